@@ -28,8 +28,8 @@ use crate::load::Load;
 use crate::node::{Node, NotLeader, Unreachable};
 use crate::read::Prepared;
 use crate::{
-    BatchBuf, Control, Kind, Origin, RangeId, ReplicaId, Replies, Reply, ReplyError, ReplyTo, Stamp,
-    Timestamp, batches, planted,
+    BatchBuf, Control, FIRST_DATA_GROUP, Kind, Origin, RangeId, ReplicaId, Replies, Reply, ReplyError,
+    ReplyTo, Stamp, Timestamp, batches, planted,
 };
 
 pub(crate) use machine::{Late, Machine};
@@ -182,6 +182,16 @@ impl Group {
             && self.own_entry.is_some_and(|own| self.machine.applied().index >= own)
     }
 
+    /// Whether it knows which slots are its own. A new group does not: requests wait for the entry that tells.
+    pub fn knows_slots(&self) -> bool {
+        self.id < FIRST_DATA_GROUP || !self.machine.apply.state().owned().is_empty()
+    }
+
+    /// Whether something was proposed here and is not applied.
+    pub fn has_proposed(&self) -> bool {
+        !self.proposed.is_empty()
+    }
+
     /// Whether entries wait to be applied. A replica that has stopped applies none.
     pub fn is_applying(&self) -> bool {
         self.standing == Standing::Sound && !self.machine.apply.is_idle()
@@ -323,11 +333,12 @@ impl Group {
         self.node.is_leader() && self.ready_since.is_some_and(|ready| ready < then)
     }
 
-    /// Whether the oracle has told the time since this replica leads, and late enough for a read that came at `since`. Alone on a full
-    /// disk it serves reads without a clock.
-    fn knows_time(&self, since: Mono, moment: &Moment<'_>) -> bool {
+    /// Whether it knows its slots, and the oracle has told the time since this replica leads and late enough for a read that came at
+    /// `since`. Alone on a full disk it serves reads without a clock.
+    fn knows_enough(&self, since: Mono, moment: &Moment<'_>) -> bool {
         let until = moment.fetched.reads_until();
-        self.ready_since.is_some_and(|ready| ready.max(since) <= until) || moment.is_alone
+        let is_told = self.ready_since.is_some_and(|ready| ready.max(since) <= until);
+        (is_told && self.knows_slots()) || moment.is_alone
     }
 
     /// Takes a batch. It is proposed in [`Group::propose`].
@@ -362,7 +373,7 @@ impl Group {
             return out.reply(to, Reply::Error(error));
         }
         let waits = after != After::Nothing && !(self.pending.is_empty() && self.proposed.is_empty());
-        if !waits && self.may_read(now) && self.knows_time(now, moment) {
+        if !waits && self.may_read(now) && self.knows_enough(now, moment) {
             return self.read_at(read, to, self.machine.apply.published(), time_ms, out);
         }
         let position = match after {
@@ -384,7 +395,7 @@ impl Group {
         if let Some(error) = self.standing_error().or_else(|| self.elsewhere()).or(moment.refuse) {
             return self.refuse_pending(Mono(u64::MAX), error, out);
         }
-        while !self.pending.is_empty() && self.leads_ready() {
+        while !self.pending.is_empty() && self.leads_ready() && self.knows_slots() {
             if self.propose_one(moment).is_err() {
                 break;
             }
@@ -594,7 +605,7 @@ impl Group {
         if self.waiting.is_empty() {
             return;
         }
-        if self.may_read(moment.mono) && self.knows_time(Mono(0), moment) {
+        if self.may_read(moment.mono) && self.knows_enough(Mono(0), moment) {
             let time_ms = self.read_time(time_ms);
             let until = if moment.is_alone { Mono(u64::MAX) } else { moment.fetched.reads_until() };
             while let Some(due) = self.waiting.next_due(applied, until) {

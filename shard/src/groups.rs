@@ -320,13 +320,11 @@ impl Groups {
         self.stopped.is_some()
             || self.perhaps_unready().all(|member| {
                 let group = &member.group;
-                // Of slots that it does not know it owns, it can read nothing.
-                let owns = group.id < FIRST_DATA_GROUP || !group.machine.apply.state().owned().is_empty();
                 if group.node.follows() {
                     // M5: who votes has had everything.
                     return group.node.is_voter();
                 }
-                let is_set_up = member.duties.is_set_up() || timeless || (full && owns);
+                let is_set_up = member.duties.is_set_up() || timeless || (full && group.knows_slots());
                 group.standing != Standing::Sound || (group.may_read(self.now.mono) && is_set_up)
             })
     }

@@ -65,6 +65,21 @@ fn every_node_answers_for_every_key() {
     }
 }
 
+/// Clients that ask without a pause while groups are founded do not keep these from learning their slots.
+#[test]
+fn requests_wait_until_a_new_group_has_its_slots() {
+    let mut cluster = Cluster::start(vec![NodeOptions::small(1, 6, seed(96)); 3]);
+    let client = cluster.connect(0, 0);
+    let mut replies = Vec::new();
+    for key in 0..400 {
+        cluster.send(client, &[words(&format!("SET {key} v")), words(&format!("GET other:{key}"))].concat());
+        cluster.run_until(5, |_| false);
+        replies.extend(cluster.take_received(client).expect("its node runs"));
+    }
+    let replies = String::from_utf8_lossy(&replies);
+    assert!(replies.contains("+OK") && !replies.contains("not owned"), "{replies}");
+}
+
 /// D1: what was acknowledged survives the crash of any node, and nobody waits for longer than two elections.
 #[test]
 fn a_node_that_crashes_costs_errors_and_no_data() {

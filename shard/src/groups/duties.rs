@@ -93,12 +93,11 @@ impl Groups {
             return;
         }
         let id = member.group.id;
-        let state = member.group.machine.apply.state();
-        if member.duties.set_up == SetUp::Own && !state.owned().is_empty() {
+        if member.duties.set_up == SetUp::Own && member.group.knows_slots() {
             member.duties.set_up = SetUp::Done;
         }
         match member.duties.set_up {
-            SetUp::Own if member.group.busy_bytes() == 0 => {
+            SetUp::Own if !member.group.has_proposed() => {
                 if let Some(spec) = self.layout.spec(id).cloned() {
                     self.propose_control(at, &own(&spec));
                 }
