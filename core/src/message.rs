@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | 1 requests | 1 read | group u32, flight u32, number u32, after u32, length u32, rkyv archive of a `Read` |
 //! | | 2 batch | group u32, length u32, the batch as it will stand in the log |
-//! | 2 replies | 3 trail | flight u32, eight marks u64 |
+//! | 2 replies | 3 trail | flight u32, eight marks u64; between nodes their ages in nanoseconds |
 //! | | 4 reply | flight u32, number u32, tag u8, then by tag: number u64, length u32 and bytes, or nothing |
 //! | 3 question | | gathering u32, part u32, subject u8, bytes to the end: what else is asked |
 //! | 4 answer | | gathering u32, part u32, bytes to the end |
@@ -116,6 +116,10 @@ pub enum Subject {
     ResetSpikes,
     /// What its rows take and cost.
     Storage,
+    /// How some of its replicas stand.
+    Groups,
+    /// To have a group led by a node.
+    Transfer,
 }
 
 impl Subject {
@@ -143,6 +147,8 @@ impl Subject {
             19 => Self::Spikes,
             20 => Self::ResetSpikes,
             21 => Self::Storage,
+            22 => Self::Groups,
+            23 => Self::Transfer,
             _ => panic!("a sibling core asked an unknown question"),
         }
     }
@@ -678,6 +684,8 @@ mod tests {
             Subject::Spikes,
             Subject::ResetSpikes,
             Subject::Storage,
+            Subject::Groups,
+            Subject::Transfer,
         ] {
             let mut bytes = Vec::new();
             put_question(&mut bytes, 8, 1, subject, b"more");

@@ -7,6 +7,8 @@
 //! | `command/COMMAND/NAME` | of a stage, of the requests of a command that it took any time; `total` of all of them |
 //! | `stall/CLASS` | of what held the core up |
 //! | `sync/KIND` | of durable writes, of syncs of files and directories, from submission to completion |
+//! | `follower/network` | of the ways of an entry to a follower and of its answer back, with the waits for a turn at both ends; told by leaders, of answers that came before the entry was applied |
+//! | `follower/disk` | in which these entries waited for the disk of the follower |
 //! | `client/unsent` | in which a client took nothing of what it was sent, up to when it did |
 
 use std::fmt;
@@ -29,6 +31,8 @@ pub enum Name {
     Stall(Stall),
     /// Durable operations.
     Sync(SyncKind),
+    /// One of the [`FOLLOWER_PARTS`].
+    Follower(&'static str),
     /// Clients that take nothing.
     Unsent,
 }
@@ -44,13 +48,17 @@ impl fmt::Display for Name {
             Self::Command(label, stage) => write!(f, "command/{}/{}", label.name(), stage_name(stage)),
             Self::Stall(class) => write!(f, "stall/{}", class.name()),
             Self::Sync(kind) => write!(f, "sync/{}", kind.name()),
+            Self::Follower(part) => write!(f, "follower/{part}"),
             Self::Unsent => f.write_str("client/unsent"),
         }
     }
 }
 
 /// What names begin with.
-pub const FAMILIES: [&str; 5] = ["stage", "command", "stall", "sync", "client"];
+pub const FAMILIES: [&str; 6] = ["stage", "command", "stall", "sync", "follower", "client"];
+
+/// What the time consists of in which a follower confirms an entry.
+pub const FOLLOWER_PARTS: [&str; 2] = ["network", "disk"];
 
 /// The stage behind the last.
 pub const TOTAL: usize = STAGE_COUNT;

@@ -3,11 +3,11 @@
 //! | stage | ends when |
 //! |---|---|
 //! | parse | every received byte of its turn has been parsed |
-//! | route | the owner core begins with the requests of that turn |
+//! | route | the owner core begins with the requests of that turn; on another node, the way back counts here as well |
 //! | admit | the owner has taken them in: reads answered from memory or started, batches accepted |
-//! | propose | its entry was handed to Raft and to the log |
-//! | persist | its entry is on stable storage |
-//! | replicate | a quorum has it |
+//! | propose | it has timestamps, from another node if the oracle is there, and its entry was handed to Raft and to the log |
+//! | persist | its entry is on the owner's stable storage |
+//! | replicate | a quorum has it; the [series](crate::series) `follower/…` tell what the network and their disks took |
 //! | commit | Raft gave it to the apply pipeline |
 //! | apply | its reply was produced |
 //! | reply | the send that carries the reply was given to the host |
@@ -110,6 +110,22 @@ impl Trail {
         }
     }
 
+    /// For a node with another counter: how many nanoseconds before `now` each mark was set, and at least one.
+    #[must_use]
+    pub fn to_ages(&self, now: u64, ticks_per_micro: u64) -> Self {
+        self.map(|mark| now.saturating_sub(mark).saturating_mul(1_000) / ticks_per_micro.max(1))
+    }
+
+    /// The marks that have these [ages](Trail::to_ages) at `now`.
+    #[must_use]
+    pub fn to_marks(&self, now: u64, ticks_per_micro: u64) -> Self {
+        self.map(|age| now.saturating_sub(age.saturating_mul(ticks_per_micro) / 1_000))
+    }
+
+    fn map(&self, change: impl Fn(u64) -> u64) -> Self {
+        Self { marks: self.marks.map(|mark| if mark == 0 { 0 } else { change(mark).max(1) }) }
+    }
+
     /// The duration of each stage, for a request whose last byte was read at `start` and whose reply was submitted at
     /// `end`. They sum to `end - start` (to 0 when `end` lies before `start`).
     #[must_use]
@@ -189,7 +205,7 @@ impl Stages {
     /// Records `count` requests that share a trail, a start and an end. Answers how long each stage of them took.
     pub fn record(&mut self, trail: &Trail, start: u64, end: u64, count: u64) -> [u64; STAGE_COUNT] {
         let (durations, displaced) = trail.measure(start, end);
-        self.displaced_ticks += displaced * count;
+        self.displaced_ticks = self.displaced_ticks.saturating_add(displaced.saturating_mul(count));
         for (stage, &ticks) in durations.iter().enumerate() {
             self.sums_ticks[stage] += ticks * count;
             self.histograms[stage].saturating_record_n(ticks.min(TICKS_MAX), count);

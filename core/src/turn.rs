@@ -30,6 +30,7 @@
 //! | `settle` | sends, back-pressure, ends of connections |
 //! | `users` | ACL, and how connections follow their users |
 //! | `report` | answers about the core itself, with `slowness` |
+//! | `replicas` | PINION GROUPS and TRANSFER |
 //! | `clients` | what clients ask about one another, and do |
 //! | `listing` | CLIENT LIST |
 //! | `monitors` | MONITOR |
@@ -60,6 +61,7 @@ mod monitors;
 pub mod owner;
 mod patience;
 pub mod portion;
+pub mod replicas;
 mod report;
 mod settings;
 mod settle;
@@ -173,6 +175,8 @@ pub struct Core<O> {
     syncs: Syncs,
     /// In which clients took nothing, in ticks.
     unsent: Spread,
+    /// What the ways to followers and their disks took, in ticks.
+    followers: [Spread; 2],
     /// Of commands, bytes received and bytes sent.
     pace: Pace<3>,
     arguments: Arguments,
@@ -258,6 +262,7 @@ impl<O: Owner> Core<O> {
         assert!(id.0 < cores, "core {id} of {cores}");
         owner.set_background_bytes_per_second(live.background_bytes_per_second.div_ceil(cores.into()));
         owner.set_scrub_bytes_per_second(live.scrub_bytes_per_second.div_ceil(cores.into()));
+        owner.set_leading(live.is_drained, live.spreads_leaderships);
         let topology = settings
             .cluster
             .as_ref()
@@ -293,6 +298,7 @@ impl<O: Owner> Core<O> {
             spikes: Spikes::new(live.latency_monitor_millis),
             syncs: Syncs::default(),
             unsent: Spread::default(),
+            followers: Default::default(),
             pace: Pace::default(),
             arguments: Arguments::new(),
             departures: (0..usize::from(cores) + others).map(|_| Departure::default()).collect(),
@@ -465,6 +471,7 @@ impl<O: Owner> Core<O> {
         if self.live.look() {
             self.slow.set_log(self.live.slowlog_above_micros, self.live.slowlog_max);
             self.spikes.set_threshold(self.live.latency_monitor_millis);
+            self.owner.set_leading(self.live.is_drained, self.live.spreads_leaderships);
             let of_core = |bytes: u64| bytes.div_ceil(self.settings.cores.into());
             let written = of_core(self.live.background_bytes_per_second);
             let scrubbed = of_core(self.live.scrub_bytes_per_second);

@@ -10,14 +10,15 @@
 //! leads goes on from the last one. The rule of joint configurations is that of section 4.3 of Ongaro's thesis.
 //!
 //! Encoding, little endian: `u64` version of the members; then the members, the voters, the voters of the configuration that is being
-//! left and the learners, each as `u8` count and so many `u64` replicas, rising.
+//! left and the learners, each as `u8` count and so many `u64` replicas, rising. A [preference](Preference) follows if there is one:
+//! `u64` replica, and `u8` 1 if an operator chose it, else 0.
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
 
 use crate::limits::MEMBERS_MAX;
 use crate::members::Members;
-use crate::{ReplicaId, planted};
+use crate::{GroupId, ReplicaId, planted};
 
 /// See the module page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +31,17 @@ pub struct Configuration {
     pub outgoing: Vec<ReplicaId>,
     /// Who is sent everything and has no vote.
     pub learners: Vec<ReplicaId>,
+    /// Who shall lead, if not the voter whose turn it is by the number of the group.
+    pub preference: Option<Preference>,
+}
+
+/// The voter that shall lead a group. It means nothing while that replica has no vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Preference {
+    /// The voter.
+    pub replica: ReplicaId,
+    /// An operator chose it, and the load does not change that.
+    pub is_pinned: bool,
 }
 
 impl Configuration {
@@ -59,6 +71,22 @@ impl Configuration {
     /// The voters beside a replica.
     pub fn others(&self, than: ReplicaId) -> impl Iterator<Item = ReplicaId> {
         self.voters.iter().copied().filter(move |voter| *voter != than)
+    }
+
+    /// The voters in the order in which they shall lead `group`. Over all groups each voter comes first equally often, and each of the
+    /// others equally often behind it.
+    pub fn succession(&self, group: GroupId) -> impl Iterator<Item = ReplicaId> {
+        let (count, number) = (self.voters.len(), group.0 as usize);
+        let is_preferred = |voter: &ReplicaId| self.preference.is_some_and(|it| it.replica == *voter);
+        let first = self.voters.iter().position(is_preferred).unwrap_or(number % count);
+        let others = (0..count - 1).map(move |rank| 1 + (rank + number / count) % (count - 1));
+        std::iter::once(0).chain(others).map(move |ahead| self.voters[(first + ahead) % count])
+    }
+
+    /// The voter that an operator wants to lead.
+    #[must_use]
+    pub fn pinned(&self) -> Option<ReplicaId> {
+        self.preference.filter(|it| it.is_pinned && self.voters.contains(&it.replica)).map(|it| it.replica)
     }
 
     /// How many other replicas have what is committed, at least.
@@ -105,6 +133,10 @@ impl Configuration {
             out.push(u8::try_from(list.len()).expect("a group has few replicas"));
             out.extend(list.iter().flat_map(|replica| replica.0.to_le_bytes()));
         }
+        if let Some(Preference { replica, is_pinned }) = self.preference {
+            out.extend(replica.0.to_le_bytes());
+            out.push(is_pinned.into());
+        }
         out.into()
     }
 
@@ -122,12 +154,20 @@ impl Configuration {
             (is_sound && replicas.first().is_none_or(|first| first.0 > 0)).then_some(replicas)
         };
         let members = Members { version: u64::from_le_bytes(*version), replicas: list()? };
-        let configuration = Self { members, voters: list()?, outgoing: list()?, learners: list()? };
+        let (voters, outgoing, learners) = (list()?, list()?, list()?);
+        let preference = match rest.split_first_chunk() {
+            None if rest.is_empty() => None,
+            Some((replica, &[pinned @ (0 | 1)])) => {
+                Some(Preference { replica: ReplicaId(u64::from_le_bytes(*replica)), is_pinned: pinned == 1 })
+            }
+            _ => return None,
+        };
+        let configuration = Self { members, voters, outgoing, learners, preference };
         let votes = |learner: &ReplicaId| {
             configuration.voters.contains(learner) || configuration.outgoing.contains(learner)
         };
         let is_possible = !configuration.voters.is_empty() && !configuration.learners.iter().any(votes);
-        (rest.is_empty() && is_possible).then_some(configuration)
+        is_possible.then_some(configuration)
     }
 
     /// As Raft has it.
@@ -246,6 +286,24 @@ mod tests {
             Configuration::founded(&replicas(&[1, 2, 3])).next(&wanted, |_| true).expect("it is joint");
         let ended = joint.next(&members(2, &[1, 2, 4]), |_| true).expect("it ends");
         assert_eq!((ended.voters, ended.outgoing), (replicas(&[1, 2]), replicas(&[])));
+    }
+
+    #[test]
+    fn all_voters_lead_and_succeed_alike() {
+        let three = Configuration::founded(&replicas(&[1, 2, 3]));
+        let order = |of: &Configuration, group| -> String {
+            of.succession(GroupId(group)).map(|voter| voter.0.to_string()).collect()
+        };
+        assert_eq!(
+            [0, 1, 2, 3, 4, 5].map(|group| order(&three, group)),
+            ["123", "231", "312", "132", "213", "321"]
+        );
+        for (replica, expected) in [(3, "312"), (9, "123")] {
+            let preference = Some(Preference { replica: ReplicaId(replica), is_pinned: true });
+            let prefers = Configuration { preference, ..three.clone() };
+            assert_eq!(order(&prefers, 0), expected);
+            assert_eq!(Configuration::decode(&prefers.encode()), Some(prefers));
+        }
     }
 
     /// D3: nothing but a configuration that can be is read as one.

@@ -10,6 +10,7 @@
 //! | nothing is served before an entry of the own term is applied, unless the only voter has no room on the disk for one | L2, D6 |
 //! | `applied <= committed <= last`, and only stable entries are applied | D1 |
 
+mod followers;
 mod machine;
 #[cfg(test)]
 mod tests;
@@ -26,10 +27,11 @@ use crate::groups::control_batch;
 use crate::lease::Lease;
 use crate::load::Load;
 use crate::node::{Node, NotLeader, Unreachable};
+use crate::peer::Condition;
 use crate::read::Prepared;
 use crate::{
-    BatchBuf, Control, FIRST_DATA_GROUP, Kind, Origin, RangeId, ReplicaId, Replies, Reply, ReplyError,
-    ReplyTo, Stamp, Timestamp, batches, planted,
+    BatchBuf, Control, FIRST_DATA_GROUP, Header, Kind, Origin, RangeId, ReplicaId, Replies, Reply,
+    ReplyError, ReplyTo, Stamp, Timestamp, batches, planted,
 };
 
 pub(crate) use machine::{Late, Machine};
@@ -61,6 +63,10 @@ struct Proposed {
     bytes: usize,
     /// By which its commands judge expiry.
     time_ms: u64,
+    /// When it left for the followers, once that was told.
+    sent: Option<Mono>,
+    /// Whether it was told to be stable here.
+    is_stable: bool,
 }
 
 /// What the groups of a core share in a turn.
@@ -107,6 +113,8 @@ pub(crate) struct Group {
     ready_since: Option<Mono>,
     /// The newest rounds of the lease that followers have confirmed in this term.
     confirmed: Vec<(ReplicaId, u64)>,
+    /// How they fared when they answered last, in this term.
+    conditions: Vec<(ReplicaId, Condition)>,
     /// Where the last batch went that is not pending.
     last_place: Place,
     /// The highest timestamp proposed, here or by a predecessor.
@@ -147,6 +155,7 @@ impl Group {
             own_entry: None,
             ready_since: None,
             confirmed: Vec::new(),
+            conditions: Vec::new(),
             last_place: Place::Refused { before: None },
             last_stamp,
             last_time_ms,
@@ -241,6 +250,7 @@ impl Group {
         self.led_term = leads;
         self.ready_since = None;
         self.confirmed.clear();
+        self.conditions.clear();
         match leads {
             Some(term) => {
                 self.lease.lead(term, self.node.is_only_voter());
@@ -260,9 +270,7 @@ impl Group {
         let submitted = self.machine.apply.last_submitted();
         while let Some(proposed) = self.proposed.pop_back_if(|proposed| proposed.index > submitted) {
             self.proposed_bytes -= proposed.bytes;
-            let entry = self.node.entry(proposed.index).map_or(&[][..], |entry| entry);
-            let headers = batches(entry).map_while(Result::ok).map(|batch| batch.header);
-            for header in headers.filter(|header| header.kind == Kind::Commands) {
+            for header in headers_of(&self.node, proposed.index) {
                 refuse_all(&header.origin, header.count, ReplyError::Unknown, out);
             }
         }
@@ -274,7 +282,8 @@ impl Group {
     pub fn configure(&mut self, next: &Configuration) -> Result<(), Unreachable> {
         self.node.configure(&next.to_raft())?;
         self.configuration = next.clone();
-        self.node.go_first(self.shall_lead());
+        self.node.set_rank(self.rank());
+        self.conditions.retain(|(replica, _)| next.voters.contains(replica));
         if let Some(term) = self.led_term.filter(|_| self.node.is_leader())
             && !planted::is("lease-across-a-configuration")
         {
@@ -283,17 +292,6 @@ impl Group {
             self.node.ping();
         }
         Ok(())
-    }
-
-    /// Whether this replica is the voter that shall lead the group. Each group has one, so that leaderships are spread.
-    pub fn shall_lead(&self) -> bool {
-        self.chosen() == self.node.replica()
-    }
-
-    /// The voter that shall lead the group.
-    pub fn chosen(&self) -> ReplicaId {
-        let voters = &self.configuration.voters;
-        voters[self.id.0 as usize % voters.len()]
     }
 
     /// Whether the replies of an entry that is committed now are wanted here: this replica has proposed it, and did not give it up.
@@ -491,7 +489,7 @@ impl Group {
         assert!(time_ms >= self.served_time_ms, "a read has seen expired what this would find");
         let bytes = entry.len();
         let index = self.node.propose(entry)?;
-        self.proposed.push_back(Proposed { index, bytes, time_ms });
+        self.proposed.push_back(Proposed { index, bytes, time_ms, sent: None, is_stable: false });
         self.proposed_bytes += bytes;
         self.last_stamp = Timestamp(next.0 - 1);
         self.last_time_ms = time_ms;
@@ -669,6 +667,13 @@ impl From<NotLeader> for Unready {
     fn from(_: NotLeader) -> Self {
         Self
     }
+}
+
+/// The batches of clients in an entry.
+fn headers_of(node: &Node, index: LogIndex) -> impl Iterator<Item = Header> {
+    let entry = node.entry(index).map_or(&[][..], |entry| entry);
+    let headers = batches(entry).map_while(Result::ok).map(|batch| batch.header);
+    headers.filter(|header| header.kind == Kind::Commands)
 }
 
 /// Answers every command of a batch with an error.

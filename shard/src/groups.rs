@@ -13,6 +13,7 @@
 mod attention;
 mod duties;
 mod error;
+mod leadership;
 mod membership;
 mod open;
 mod options;
@@ -20,6 +21,7 @@ mod peers;
 mod reap;
 mod sleep;
 mod snapshots;
+mod status;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -36,7 +38,6 @@ use crate::clock::{Fetched, Oracle, Word};
 use crate::group::{After, Group, Late, Moment, Standing};
 use crate::layout::Layout;
 use crate::limits::APPLY_COMMANDS_MAX;
-use crate::load::RangeLoad;
 use crate::node::Ready;
 use crate::planted;
 use crate::read::Prepared;
@@ -49,17 +50,20 @@ use attention::Attention;
 use duties::Duties;
 pub(crate) use duties::control_batch;
 pub use error::{OpenError, Stopped};
+pub use leadership::Unpinned;
 pub use membership::Unchanged;
 pub use open::Setup;
 pub(crate) use open::fresh;
 pub use options::Options;
 pub use peers::Led;
+pub use status::{FollowerStatus, ReplicaStatus};
 
 /// A Ready of a group whose records are in the log, not stable yet.
 struct Flight {
     position: Position,
     member: usize,
     ready: u64,
+    since: Mono,
     /// What may be said to other replicas then.
     messages: Vec<Message>,
 }
@@ -73,6 +77,8 @@ struct Member {
     flushed: LogIndex,
     /// When the log is stable up to here, this replica does not forget its configuration.
     configured: Position,
+    /// The same of its term and vote.
+    voted: Position,
     duties: Duties,
     sweep: reap::Sweep,
     snapshots: snapshots::Snapshots,
@@ -81,8 +87,7 @@ struct Member {
     /// When it wants to be looked at, if it was left alone.
     alarm: Option<Mono>,
     sleep: sleep::Sleep,
-    /// What clients had asked of it by the last tick.
-    used: u64,
+    used: leadership::Used,
 }
 
 impl Member {
@@ -399,23 +404,6 @@ impl Groups {
         node.is_leader().then(|| node.term())
     }
 
-    /// How the replicas of this core stand, for reports.
-    #[must_use]
-    pub fn describe(&self) -> String {
-        let member =
-            |Member { group, .. }: &Member| format!("{}: {:?}, {:?}", group.id, group.standing, group.node);
-        self.members.iter().map(member).collect::<Vec<_>>().join(", ")
-    }
-
-    /// What clients asked of the ranges of this core, by group.
-    pub fn loads(&self) -> impl Iterator<Item = RangeLoad> {
-        let ranges = self.layout.groups.iter();
-        ranges.filter_map(|spec| {
-            let load = self.member(spec.id)?.group.load;
-            Some(RangeLoad { group: spec.id, slots: spec.slots.clone(), load })
-        })
-    }
-
     /// The groups that halted since they were opened, in the order in which they did: they refuse to serve.
     #[must_use]
     pub fn halted(&self) -> &[GroupId] {
@@ -432,19 +420,6 @@ impl Groups {
     #[must_use]
     pub fn replica(&self, group: GroupId) -> Option<&crate::node::Node> {
         self.member(group).map(|member| &member.group.node)
-    }
-
-    /// Tables of all groups in which damage was found.
-    #[must_use]
-    pub fn damaged_tables(&self) -> usize {
-        self.members.iter().map(|member| member.group.machine.apply.tree().metrics().damaged_tables).sum()
-    }
-
-    /// Keys that reads of all groups looked for: how many they found, and how many not.
-    #[must_use]
-    pub fn lookups(&self) -> (u64, u64) {
-        let counts = self.members.iter().map(|member| member.group.machine.apply.lookups().counts());
-        counts.fold((0, 0), |sum, (hits, misses)| (sum.0 + hits, sum.1 + misses))
     }
 
     /// The layout of the node.
@@ -551,7 +526,7 @@ impl Groups {
             let member = &mut self.members[flight.member];
             member.flights -= 1;
             member.group.node.persisted(flight.ready);
-            self.post(flight.member, flight.messages);
+            self.post_after(flight.since, flight.member, flight.messages);
             self.mark(flight.member);
         }
         for number in 0..self.attention.busy.len() {
@@ -598,7 +573,11 @@ impl Groups {
         self.apply(at, out);
         let moment =
             self::moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, refuse);
-        self.members[at].group.publish(&moment, self.time_ms, out);
+        let group = &mut self.members[at].group;
+        group.publish(&moment, self.time_ms, out);
+        if !moment.is_alone {
+            group.tell_milestones(moment.mono, out);
+        }
     }
 
     /// Why writes of a group are refused now: there is no clock, or the log, or the tables of the group, find no space on the
@@ -659,6 +638,7 @@ impl Groups {
     }
 
     fn log_ready(&mut self, at: usize, ready: &mut Ready) {
+        self.hasten_heartbeats(at, ready);
         self.post(at, std::mem::take(&mut ready.messages));
         let messages = std::mem::take(&mut ready.messages_when_stable);
         let member = &mut self.members[at];
@@ -670,7 +650,8 @@ impl Groups {
             let before = ready.entries.first().map_or(commit, |first| commit.min(LogIndex(first.index - 1)));
             let hard_state = HardState { term: Term(hard_state.term), vote: hard_state.vote, commit: before };
             if !planted::is("vote-not-persisted") {
-                position = Some(self.wal.append_hard_state(id, hard_state));
+                member.voted = self.wal.append_hard_state(id, hard_state);
+                position = Some(member.voted);
             }
         }
         if !ready.entries.is_empty() {
@@ -698,7 +679,13 @@ impl Groups {
             position => {
                 let position = position.unwrap_or_else(|| self.wal.appended());
                 member.flights += 1;
-                self.flights.push_back(Flight { position, member: at, ready: ready.number, messages });
+                self.flights.push_back(Flight {
+                    position,
+                    member: at,
+                    ready: ready.number,
+                    since: self.now.mono,
+                    messages,
+                });
             }
         }
     }

@@ -46,12 +46,14 @@ pub use batch::{
 pub use command::{
     BitOp, Command, Control, Expire, ExpireWhen, LcsAnswer, Malformed, ObjectField, Read, SetWhen, TypeFilter,
 };
-pub use configuration::Configuration;
+pub use configuration::{Configuration, Preference};
 pub use digest::Digest;
 pub use execute::fields::{FieldAct, FieldOperation, FieldOverflow, field_operations};
 pub use execute::float::is_float;
 pub use group::{After, Standing};
-pub use groups::{Groups, Led, OpenError, Options, Setup, Stopped, Unchanged};
+pub use groups::{
+    FollowerStatus, Groups, Led, OpenError, Options, ReplicaStatus, Setup, Stopped, Unchanged, Unpinned,
+};
 pub use ids::{
     CATALOG_GROUP, CLOCK_GROUP, ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, RangeId,
     ReplicaId, Slot, Term, Timestamp,
@@ -64,6 +66,6 @@ pub use layout::Layout;
 pub use load::{Load, RangeLoad};
 pub use now::Now;
 pub use read::{PendingRead, Prepared, ReadFailure, encoding, glob_matches};
-pub use reply::{OwnedReply, Replies, Reply, ReplyError, ReplyTo};
+pub use reply::{Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo};
 pub use row::{Row, RowError, ValueType};
 pub use slot::{SLOT_COUNT, crc16};

@@ -84,6 +84,27 @@ pub const HAND_OVER_GROUPS: usize = 64;
 // What was handed over and not taken is noticed before the next try.
 const _: () = assert!(HAND_OVER_AFTER_MS > 2 * ELECTION_TICKS as u64 * TICK_MS);
 
+/// So many voters of a group campaign in a fixed order when they miss their leader.
+pub const RANKS: usize = 3;
+/// Ticks between two of them. Nodes do not tick together: with one they would meet.
+pub const RANK_TICKS: usize = 2;
+/// A core begins so many elections in a tick at most, and hands so many leaderships over: with thousands at once, none would end in time.
+pub const ELECTIONS_PER_TICK_MAX: usize = 128;
+/// Where more are due, a campaign counts as so many ticks younger for each voter that shall rather lead.
+pub const RANK_PATIENCE_TICKS: usize = 100;
+/// A core is unfit to lead when a write to its log takes so many milliseconds, or two ticks in a row come so late.
+pub const SLOW_MS: u64 = 300;
+/// It stays so for so many milliseconds after the last sign of it.
+pub const UNFIT_MS: u64 = 10_000;
+/// The load of a core is measured over so many milliseconds.
+pub const LOAD_WINDOW_MS: u64 = 5_000;
+/// A leadership moves when the load was uneven in so many of them in a row: by then all cores have told what the last move did.
+pub const UNEVEN_WINDOWS: u32 = 4;
+/// No leadership moves for fewer requests in a second.
+pub const LOAD_MOVED_MIN: u32 = 200;
+
+const _: () = assert!(RANKS * RANK_TICKS < ELECTION_TICKS);
+
 /// Batches of a turn are proposed as one entry up to this many bytes.
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// How long a write waits for a timestamp, and a read for its group to be ready, in milliseconds.

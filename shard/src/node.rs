@@ -23,7 +23,10 @@ use raft::{CAMPAIGN_TRANSFER, Config, ProgressState, RawNode, StateRole};
 
 use crate::configuration::changes;
 use crate::ids::ReplicaId;
-use crate::limits::{ELECTION_TICKS, HAND_OVER_ENTRIES_MAX, HEARTBEAT_TICKS, READY_COMMITTED_BYTES_MAX};
+use crate::limits::{
+    ELECTION_TICKS, HAND_OVER_ENTRIES_MAX, HEARTBEAT_TICKS, MEMBERS_MAX, RANK_TICKS, RANKS,
+    READY_COMMITTED_BYTES_MAX,
+};
 use crate::planted;
 use crate::storage::{EntryCache, LogPoint};
 
@@ -82,8 +85,8 @@ pub struct Node {
     raw: RawNode<EntryCache>,
     rand: fastrand::Rng,
     timeout_ticks: usize,
-    /// Of those that miss a leader it campaigns first.
-    goes_first: bool,
+    /// So many of those that miss a leader campaign before it.
+    rank: usize,
     seen: Seen,
     /// Ticks in which no vote is given.
     silent_ticks: usize,
@@ -91,6 +94,8 @@ pub struct Node {
     common: LogIndex,
     /// What was committed at the last tick but one, and at the last.
     committed_at_ticks: [LogIndex; 2],
+    /// The last entry, likewise.
+    last_at_ticks: [LogIndex; 2],
 }
 
 /// What decides whether a new election timeout is drawn.
@@ -144,6 +149,8 @@ impl Node {
             max_inflight_msgs: 256,
             check_quorum: true,
             pre_vote: true,
+            // Followers hear what is committed with the next entry or heartbeat: that halves the messages of a write.
+            skip_bcast_commit: true,
             max_committed_size_per_ready: READY_COMMITTED_BYTES_MAX,
             ..Config::default()
         };
@@ -155,11 +162,12 @@ impl Node {
             raw,
             rand: fastrand::Rng::with_seed(start.seed),
             timeout_ticks: 0,
-            goes_first: false,
+            rank: MEMBERS_MAX,
             seen,
             silent_ticks: if start.restarted { ELECTION_TICKS } else { 0 },
             common: LogIndex(0),
             committed_at_ticks: [LogIndex(u64::MAX); 2],
+            last_at_ticks: [LogIndex(u64::MAX); 2],
         };
         node.draw_timeout();
         node
@@ -168,14 +176,30 @@ impl Node {
     /// Lets one tick of the election clock pass.
     pub fn tick(&mut self) {
         self.committed_at_ticks = [self.committed_at_ticks[1], self.committed()];
+        self.last_at_ticks = [self.last_at_ticks[1], LogIndex(self.raw.raft.raft_log.last_index())];
         self.silent_ticks = self.silent_ticks.saturating_sub(1);
         self.raw.tick();
         self.settle(self.raw.raft.election_elapsed == 0);
     }
 
-    /// Whether this replica shall lead the group if it can: then it campaigns before the others do.
-    pub fn go_first(&mut self, goes_first: bool) {
-        self.goes_first = goes_first;
+    /// How long a campaign that the next tick begins was [put off](Node::put_off), in ticks; `None`: it begins none.
+    #[must_use]
+    pub fn overdue_ticks(&self) -> Option<usize> {
+        let overdue = (self.raw.raft.election_elapsed + 1).checked_sub(self.timeout_ticks);
+        overdue.filter(|_| self.is_voter() && !self.is_leader())
+    }
+
+    /// Lets a tick pass for a replica that does not lead, without a campaign.
+    pub fn put_off(&mut self) {
+        self.silent_ticks = self.silent_ticks.saturating_sub(1);
+        self.raw.raft.election_elapsed += 1;
+    }
+
+    /// Tells how many voters shall lead the group rather than this one: they campaign before it.
+    pub fn set_rank(&mut self, rank: usize) {
+        if std::mem::replace(&mut self.rank, rank) != rank {
+            self.draw_timeout();
+        }
     }
 
     /// Starts an election. The only voter of its group wins it at once.
@@ -223,6 +247,18 @@ impl Node {
                 && progress.state == ProgressState::Replicate
                 && progress.committed_index >= self.committed_at_ticks[0].0
         })
+    }
+
+    /// Whether another replica has on its disk what this one, if it leads, had proposed a tick ago.
+    #[must_use]
+    pub fn is_prompt(&self, replica: ReplicaId) -> bool {
+        self.confirmed_by(replica) >= Some(self.last_at_ticks[0])
+    }
+
+    /// Up to here entries are stable on this replica.
+    #[must_use]
+    pub fn stable(&self) -> LogIndex {
+        LogIndex(self.raw.raft.raft_log.persisted)
     }
 
     /// Whether every replica has all entries, and knows them to be committed, if this one leads.
@@ -442,7 +478,7 @@ impl Node {
             seed: self.rand.u64(..),
             restarted: true,
         };
-        *self = Self { common: self.common, goes_first: self.goes_first, ..Self::new(start) };
+        *self = Self { common: self.common, rank: self.rank, ..Self::new(start) };
     }
 
     /// Whether everything up to a committed entry is here.
@@ -605,11 +641,14 @@ impl Node {
         }
     }
 
+    /// The first to miss a leader campaign one after the other, so that votes are not split. When that has failed, chance decides.
     fn draw_timeout(&mut self) {
-        self.timeout_ticks = if self.goes_first {
-            ELECTION_TICKS
-        } else {
-            self.rand.usize(ELECTION_TICKS + 1..2 * ELECTION_TICKS)
+        let is_first_try = self.seen.role == StateRole::Follower;
+        self.timeout_ticks = match self.rank {
+            0 => ELECTION_TICKS,
+            _ if !is_first_try => self.rand.usize(ELECTION_TICKS + 1..2 * ELECTION_TICKS),
+            rank @ ..RANKS => ELECTION_TICKS + rank * RANK_TICKS,
+            _ => self.rand.usize(ELECTION_TICKS + RANKS * RANK_TICKS..2 * ELECTION_TICKS),
         };
         self.raw.raft.set_randomized_election_timeout(self.timeout_ticks);
     }

@@ -74,8 +74,10 @@ pub(crate) enum Said {
         message: Message,
         /// Of a heartbeat and its answer: the round of the leader's lease.
         round: u64,
-        /// Every voter has the entries up to here.
+        /// Of what a leader says: every voter has the entries up to here.
         common: LogIndex,
+        /// Of what a follower [answers](is_answer).
+        condition: Condition,
     },
     /// A core asks the oracle for timestamps.
     Ask(Ask),
@@ -87,6 +89,22 @@ pub(crate) enum Said {
     Rest(Rest),
     /// A core is alive.
     Pulse(Pulse),
+}
+
+/// How the core of a follower fares.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Condition {
+    /// It would rather not lead.
+    pub declines: bool,
+    /// Requests in a second for the groups that it leads.
+    pub load: u32,
+    /// How long this answer waited for its disk.
+    pub persist_micros: u32,
+}
+
+/// Whether a follower answers its leader with such a message.
+pub(crate) const fn is_answer(kind: MessageType) -> bool {
+    matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse)
 }
 
 /// A leader asks a follower to let the group sleep; or the follower agrees.

@@ -133,15 +133,29 @@ pub struct ReplyTo {
     pub index: u32,
 }
 
+/// How far a batch has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Milestone {
+    /// It has its timestamps, and is on its way to the log and the followers. Told in clusters only.
+    Proposed,
+    /// It is stable here, and waits for a quorum.
+    Stable,
+    /// It is committed and stable, and something that it must know is read from the disk, or there is much of it. A batch that is
+    /// answered in the turn in which it is found committed is not told of.
+    Committed,
+}
+
 /// Takes answers.
 pub trait Replies {
     /// Takes one answer, or the next part of an array.
     fn reply(&mut self, to: ReplyTo, reply: Reply<'_>);
 
-    /// Hears that the batch in `slot` of `core` is committed and stable, and that its answers come later: something it must
-    /// know is read from the disk, or there is much of it. A batch that is answered in the turn in which that is found out
-    /// is not told of.
-    fn committed(&mut self, _core: CoreId, _slot: u32) {}
+    /// Hears how far the batch in `slot` of `core` has come. Its answers come later.
+    fn reached(&mut self, _core: CoreId, _slot: u32, _milestone: Milestone) {}
+
+    /// Hears that a follower has confirmed an entry that is still waited for: how long the ways there and back took, with the waits
+    /// for a turn at both ends, and how long its disk did.
+    fn replicated(&mut self, _network_nanos: u64, _disk_nanos: u64) {}
 }
 
 impl<F: FnMut(ReplyTo, Reply<'_>)> Replies for F {

@@ -4,7 +4,7 @@ use std::io::{BufWriter, Write};
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use pinion_tools::cluster::chaos;
+use pinion_tools::cluster::{chaos, upkeep};
 use pinion_tools::{
     cluster, discard, doctor, latency, log, power, profile, programs, status, storage, storm, table, torture,
 };
@@ -32,9 +32,15 @@ enum Command {
     Storm(storm::Options),
     /// Shows what rows take and cost: tables by level, amplification, hits of the block cache, scrubbing, damage
     Storage(storage::Options),
-    /// Runs a cluster on this machine
+    /// Shows, changes and restarts a cluster, or runs one on this machine
     #[command(subcommand)]
     Cluster(cluster::Job),
+    /// Changes a group of a cluster
+    #[command(subcommand)]
+    Group(upkeep::GroupJob),
+    /// Drains a node of a cluster, and lets it lead again
+    #[command(subcommand)]
+    Node(upkeep::NodeJob),
     /// Breaks the processes, the network and the disks of a cluster under load, and checks that clients were answered nothing wrong
     Chaos(chaos::Options),
     /// Says how a running server fares; fails when it is damaged, halted or out of space
@@ -67,7 +73,9 @@ fn main() -> ExitCode {
         Command::Storm(options) => storm::run(&options),
         Command::Storage(options) => storage::run(&options).map(|text| (text, true)),
         Command::Chaos(options) => chaos::run(&options).map(|report| (report.to_string(), true)),
-        Command::Cluster(job) => cluster::run(&job).map(|text| (text, true)),
+        Command::Cluster(job) => cluster::run(&job),
+        Command::Group(job) => upkeep::with_group(&job).map(|text| (text, true)),
+        Command::Node(job) => upkeep::with_node(&job).map(|text| (text, true)),
         Command::Status(options) => status::run(&options),
         Command::Doctor(options) => doctor::run(&options),
         Command::Log(job) => streamed(|out| log::run(&job, out)),

@@ -1,7 +1,7 @@
 //! What a core tells about itself, in plain numbers.
 
 use hdrhistogram::Histogram;
-use pinion_shard::RangeLoad;
+use pinion_shard::{RangeLoad, ReplicaStatus};
 
 use crate::metrics::Counters;
 use crate::stages::STAGE_COUNT;
@@ -90,6 +90,8 @@ pub struct CoreFigures {
     pub codes: Vec<(String, u64)>,
     /// What was asked of the ranges that live on it.
     pub ranges: Vec<RangeLoad>,
+    /// How its replicas stand.
+    pub replicas: Vec<ReplicaStatus>,
     /// What its rows take and cost.
     pub storage: Storage,
     /// What held it up, by class.

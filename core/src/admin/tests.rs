@@ -33,6 +33,9 @@ fn labels_are_bounded_and_sums_stay_true() {
             load: Load { reads: 1, writes: 2, written_bytes: 3 },
         })
         .collect();
+    all[3].replicas = (0..2_000)
+        .map(|group| pinion_shard::ReplicaStatus { group, leads: true, ..Default::default() })
+        .collect();
     all[5].codes = (0..500).map(|code| (format!("E{code}"), 1)).collect();
     all[7].storage.groups = (0..2_000).map(|group| [group, 1, 2, 3]).collect();
     all[7].storage.levels = vec![[1, 2, 3]; 7];
@@ -42,6 +45,7 @@ fn labels_are_bounded_and_sums_stay_true() {
         ("pinion_core_up", "core", CORES_MAX, cores as u64),
         ("pinion_range_reads_total", "group", GROUPS_MAX, 2_000),
         ("pinion_range_written_bytes_total", "group", GROUPS_MAX, 6_000),
+        ("pinion_group_leads", "group", GROUPS_MAX, 2_000),
         ("pinion_group_table_bytes", "group", GROUPS_MAX, 2_000),
         ("pinion_group_cache_misses_total", "group", GROUPS_MAX, 6_000),
         ("pinion_flushes_total", "core", CORES_MAX, 0),

@@ -5,7 +5,7 @@ mod storage;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use pinion_shard::{Load, RangeLoad};
+use pinion_shard::{Load, RangeLoad, ReplicaStatus};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet, text,
@@ -27,6 +27,23 @@ type Shown = (fn(&Counters) -> u64, Kind, &'static str, &'static str);
 
 /// A number of a load as a metric: its name without prefix and suffix, its help, what it is.
 type ShownLoad = (&'static str, &'static str, fn(&Load) -> u64);
+
+/// The same of a replica.
+type ShownReplica = (&'static str, &'static str, fn(&ReplicaStatus) -> u64);
+
+/// What is told of each group; sums of all of these make sense.
+const REPLICAS: [ShownReplica; 6] = [
+    ("group_leads", "Whether this node leads a group", |of| of.leads.into()),
+    ("group_leaderless", "Whether it knows of no leader", |of| of.leader.is_none().into()),
+    ("group_term", "The term of a group: it rises with every election", |of| of.term),
+    ("group_lag_entries", "Committed entries that the last follower lacks, told by the leader", |of| {
+        of.followers.iter().map(|follower| follower.lag).max().unwrap_or(0)
+    }),
+    ("group_unapplied_entries", "Committed entries that are not applied here", |of| {
+        of.committed.saturating_sub(of.applied)
+    }),
+    ("group_bytes", "Bytes of the rows of a group, in memory and in tables", |of| of.bytes),
+];
 
 /// Every counter.
 const COUNTERS: &[Shown] = &[
@@ -269,6 +286,19 @@ impl Scrape {
         Ok(())
     }
 
+    fn replicas(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let mut replicas: Vec<_> = self.cores.iter().flatten().flat_map(|core| &core.replicas).collect();
+        replicas.sort_by_key(|replica| replica.group);
+        for (name, help, number) in REPLICAS {
+            let mut family = Family::of(encoder, name, help, None, MetricType::Gauge)?;
+            let labelled = replicas.iter().map(|replica| (replica.group.to_string(), number(replica)));
+            for (group, number) in bounded(labelled, GROUPS_MAX, |sum, more| *sum += more) {
+                family.number(&[("group", &group[..])], Now, number)?;
+            }
+        }
+        Ok(())
+    }
+
     /// The load of each range, by its group: they are one today.
     fn ranges(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let mut ranges: Vec<&RangeLoad> = self.cores.iter().flatten().flat_map(|core| &core.ranges).collect();
@@ -300,6 +330,7 @@ impl Collector for Scrape {
         self.cores_up(&mut encoder)?;
         self.counters(&mut encoder)?;
         self.storage(&mut encoder)?;
+        self.replicas(&mut encoder)?;
         self.stages(&mut encoder)?;
         self.stalls(&mut encoder)?;
         self.commands(&mut encoder)?;

@@ -422,6 +422,18 @@ pub enum Report {
     Latency,
     /// PINION STORAGE: what rows take and cost, by core.
     Storage,
+    /// PINION GROUPS: how the replicas of this node stand, a page of them.
+    Groups {
+        /// The group with which the page begins.
+        first: u32,
+    },
+    /// PINION TRANSFER: have a group led by a node.
+    Transfer {
+        /// The group.
+        group: u32,
+        /// The node; 0: whoever's turn it is.
+        node: u64,
+    },
     /// PINION FLUSH: flush the memtables of every core.
     Flush,
     /// The same under the names that the oracle has for it: SAVE, BGSAVE, BGREWRITEAOF.

@@ -16,6 +16,10 @@ use crate::logging;
 pub struct Live {
     /// Whether durations of requests are recorded; if not, they are only counted.
     pub latency_tracking: bool,
+    /// Whether this node leads nothing that another one can lead.
+    pub is_drained: bool,
+    /// Whether it hands leaderships over so that they are spread.
+    pub spreads_leaderships: bool,
     /// What is less grave is not logged.
     pub log_level: tracing::Level,
     /// Requests that take so many microseconds stand in the slow log; negative: none.
@@ -44,6 +48,8 @@ impl Default for Live {
     fn default() -> Self {
         Self {
             latency_tracking: true,
+            is_drained: false,
+            spreads_leaderships: true,
             log_level: logging::LEVEL,
             slowlog_above_micros: SLOWLOG_ABOVE_MICROS,
             slowlog_max: SLOWLOG_MAX,
@@ -127,11 +133,14 @@ impl Live {
         if self.shown.get(name).is_some_and(|shown| shown == value) {
             return Ok(());
         }
+        let switch = |setting: &mut bool| {
+            *setting = parse_bool(value).map_err(|_| YES_OR_NO.to_owned())?;
+            Ok::<_, String>(if *setting { "yes" } else { "no" }.to_owned())
+        };
         let shown = match name {
-            "latency-tracking" => {
-                self.latency_tracking = parse_bool(value).map_err(|_| YES_OR_NO.to_owned())?;
-                if self.latency_tracking { "yes" } else { "no" }.to_owned()
-            }
+            "latency-tracking" => switch(&mut self.latency_tracking)?,
+            "drained" => switch(&mut self.is_drained)?,
+            "spread-leaderships" => switch(&mut self.spreads_leaderships)?,
             "log-level" => {
                 let setting = Setting::named(name).expect("it stands in the table");
                 let word = parse_choice(value, setting).and_then(logging::level_named);
@@ -193,6 +202,8 @@ mod tests {
         let shown = [
             ("latency-monitor-threshold", "0"),
             ("latency-tracking", "yes"),
+            ("drained", "no"),
+            ("spread-leaderships", "yes"),
             ("log-level", "info"),
             ("slowlog-log-slower-than", "10000"),
             ("slowlog-max-len", "128"),
@@ -245,7 +256,8 @@ mod tests {
     #[test]
     fn every_setting_that_is_said_to_reload_does() {
         let other = |name: &str| match name {
-            "latency-tracking" => "no",
+            "latency-tracking" | "spread-leaderships" => "no",
+            "drained" => "yes",
             "log-level" => "debug",
             "slowlog-log-slower-than" => "-1",
             "slowlog-max-len" | "acllog-max-len" => "0",

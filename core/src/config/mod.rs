@@ -142,6 +142,10 @@ pub struct Config {
     pub logs: logging::Options,
     /// Whether durations of requests are recorded.
     pub latency_tracking: bool,
+    /// Whether this node leads nothing that another one can lead.
+    pub is_drained: bool,
+    /// Whether it hands leaderships over so that they are spread.
+    pub spreads_leaderships: bool,
     /// Requests that take so many microseconds stand in the slow log; negative: none.
     pub slowlog_above_micros: i64,
     /// Entries of the slow log, at most.
@@ -346,6 +350,8 @@ impl Given {
             admin: self.admin()?,
             logs: self.logs()?,
             latency_tracking: self.value("latency-tracking", parse_bool)?.unwrap_or(true),
+            is_drained: self.value("drained", parse_bool)?.unwrap_or(false),
+            spreads_leaderships: self.value("spread-leaderships", parse_bool)?.unwrap_or(true),
             latency_monitor_millis: self
                 .value("latency-monitor-threshold", |text| parse_count(text, 0, i64::MAX as u64))?
                 .unwrap_or(0),
@@ -493,6 +499,8 @@ impl Config {
             ("log-level", logging::name_of(self.logs.level).to_owned()),
             ("logfile", self.logs.file.as_ref().map(|path| path.display().to_string()).unwrap_or_default()),
             ("join", self.nodes.as_ref().map(|nodes| show_join(nodes.join)).unwrap_or_default()),
+            ("drained", if self.is_drained { "yes" } else { "no" }.to_owned()),
+            ("spread-leaderships", if self.spreads_leaderships { "yes" } else { "no" }.to_owned()),
             ("latency-monitor-threshold", self.latency_monitor_millis.to_string()),
             ("latency-tracking", if self.latency_tracking { "yes" } else { "no" }.to_owned()),
             ("maxclients", self.clients.clients_max.to_string()),

@@ -366,6 +366,10 @@ pub const SETTINGS: &[Setting] = &[
         "What takes so many milliseconds is kept for LATENCY; 0: nothing is",
     )
     .reloads(),
+    setting("drained", Kind::Bool, "yes|no", "no", "Lead no group that another node can lead; this one still votes, and answers for every key")
+    .reloads(),
+    setting("spread-leaderships", Kind::Bool, "yes|no", "yes", "Hand leaderships over to other nodes until they are spread by count and by load")
+    .reloads(),
     setting(
         "latency-tracking",
         Kind::Bool,

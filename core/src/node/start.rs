@@ -384,6 +384,8 @@ fn live(config: &Config, clients_possible: usize, identity: Option<Identity>) ->
     let own = config.shown.iter().map(|(name, value)| (*name, value.as_str()));
     Live {
         latency_tracking: config.latency_tracking,
+        is_drained: config.is_drained,
+        spreads_leaderships: config.spreads_leaderships,
         log_level: config.logs.level,
         slowlog_above_micros: config.slowlog_above_micros,
         slowlog_max: config.slowlog_max,

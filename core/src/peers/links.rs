@@ -11,6 +11,9 @@
 //! | what a slow node has not taken is bounded, and delays nobody else | each connection has its own queue and limit |
 //! | a snapshot delays no heartbeat and no entry | its pieces leave one by one, when all that was sent before has been taken |
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
@@ -104,7 +107,8 @@ impl Stream {
         }
         if !self.out.is_empty() {
             self.unsent_bytes += self.out.len();
-            outbox.send(self.conn, std::mem::take(&mut self.out));
+            let full = std::mem::replace(&mut self.out, outbox.buffer());
+            outbox.send(self.conn, full);
         }
     }
 }
@@ -388,7 +392,8 @@ impl Links {
         let (Some(place), most) = (self.place_of(to), self.unsent_by_one()) else { return };
         let State::Up(stream, _) = &mut self.peers[place].state else { return };
         if urgency != Urgency::Bulk {
-            if stream.has_room(most) {
+            // Entries must not crowd out what keeps their leader in office.
+            if stream.has_room(if urgency == Urgency::Heartbeat { most + most / 4 } else { most }) {
                 packet::put(&mut stream.out, Kind::Frame, |out| out.extend_from_slice(frame));
             }
         } else if stream.bulk_bytes <= most {

@@ -72,6 +72,11 @@ impl Abroad {
         self.led.iter().map(|place| place.led.copies).min().unwrap_or(0)
     }
 
+    /// What the other members said of themselves, as far as they were ever reached.
+    pub fn cards(&self) -> impl Iterator<Item = &Card> {
+        self.links.cards().flatten()
+    }
+
     /// Whether a group is led in `term` by `node`.
     fn is_led(&self, group: GroupId, node: NodeId, term: Term) -> bool {
         let place = place_of(group).and_then(|place| self.led.get(place));
@@ -332,8 +337,12 @@ impl<O: Owner> Core<O> {
     /// Replies of the node in `place`. If they make no sense, nothing that it owes is waited for any more.
     fn take_replies(&mut self, place: usize, body: &[u8]) {
         let mut items = Items::of(body);
+        let (now, per_micro) = (self.counter(), self.ticks.per_micro());
         let sound = loop {
             match items.next_checked() {
+                Ok(Some(Item::Trail { flight, trail })) => {
+                    self.desk.flights.merge_from(place, flight, &trail.to_marks(now, per_micro));
+                }
                 Ok(Some(Item::Reply { flight, index, reply })) => {
                     if !self.desk.deliver_from(place, flight, index, reply, items.rest().len()) {
                         break false;
@@ -367,6 +376,12 @@ impl<O: Owner> Core<O> {
     /// Sends what the groups and the desk have for other nodes, and sees to the connections.
     pub(super) fn go_abroad(&mut self, outbox: &mut Outbox) {
         let Some(abroad) = &mut self.abroad else { return };
+        let (now, per_micro) = (self.ticks.now(), self.ticks.per_micro());
+        for took in self.desk.replicated.drain(..).filter(|_| self.live.latency_tracking) {
+            for (spread, nanos) in self.followers.iter_mut().zip(took) {
+                spread.record(nanos.saturating_mul(per_micro) / 1_000);
+            }
+        }
         let Abroad { links, leaders, news, reply_bytes_max, version, .. } = &mut **abroad;
         if let Some(members) =
             self.owner.members().filter(|members| members.version > links.members_version())
@@ -380,7 +395,9 @@ impl<O: Owner> Core<O> {
         for (group, led) in self.owner.take_leaders() {
             leaders.note(group, led);
         }
-        for (guest, items) in self.desk.take_guest_replies(*reply_bytes_max) {
+        for (guest, items) in
+            self.desk.take_guest_replies(*reply_bytes_max, |trail| trail.to_ages(now, per_micro))
+        {
             if host_of(guest) == self.id {
                 links.replies(guest, &items);
             } else {

@@ -10,8 +10,9 @@
 
 mod guests;
 mod reports;
+mod trails;
 
-use pinion_shard::{CoreId, Replies, Reply, ReplyError, ReplyTo};
+use pinion_shard::{CoreId, Milestone, Replies, Reply, ReplyError, ReplyTo};
 
 use super::flight::{Flights, Waiter};
 use super::gathering::{Gatherings, Step};
@@ -22,11 +23,10 @@ use crate::ledger::{Budgets, Lease, Transit};
 use crate::message;
 use crate::metrics::Counters;
 use crate::peers::is_guest;
-use crate::planted;
 use crate::resp::Encoder;
 use crate::slow::{self, Slow};
 use crate::spikes::Spikes;
-use crate::stages::{STAGE_COUNT, Stage, Stages, Trail};
+use crate::stages::{STAGE_COUNT, Stages, Trail};
 use crate::tally::Tally;
 use crate::{ConnId, Outbox};
 use guests::Guests;
@@ -150,8 +150,10 @@ pub struct Desk {
     runs: Vec<Run>,
     /// Flights of this core that were answered and not marked yet.
     answered: Vec<u32>,
-    /// Flights whose writes were found committed since then, and are not answered.
-    committed: Vec<(CoreId, u32)>,
+    /// Flights whose writes have come further since then, and are not answered.
+    reached: Vec<(CoreId, u32, Milestone)>,
+    /// What the ways to followers and their disks took in this turn, in nanoseconds.
+    pub replicated: Vec<[u64; 2]>,
     /// Connections to which something happened in this turn.
     listed: Vec<ConnId>,
     outgoing: Vec<Outgoing>,
@@ -196,7 +198,8 @@ impl Desk {
             passed: Vec::new(),
             runs: Vec::new(),
             answered: Vec::new(),
-            committed: Vec::new(),
+            reached: Vec::new(),
+            replicated: Vec::new(),
             listed: Vec::new(),
             outgoing: (0..cores).map(|_| Outgoing::default()).collect(),
             unsent_bytes: 0,
@@ -566,50 +569,6 @@ impl Desk {
         self.sent(bytes);
     }
 
-    /// Notes that a flight of another core passed a stage here.
-    pub fn mark_foreign(&mut self, core: CoreId, flight: u32, stage: Stage, ticks: u64) {
-        let trails = &mut self.outgoing[core.0 as usize].trails;
-        if trails.len() <= flight as usize {
-            trails.resize(flight as usize + 1, Trail::default());
-        }
-        trails[flight as usize].mark(stage, ticks);
-    }
-
-    /// Forgets how far an earlier flight in this slot came.
-    pub fn begin_foreign(&mut self, core: CoreId, flight: u32) {
-        if let Some(trail) = self.outgoing[core.0 as usize].trails.get_mut(flight as usize)
-            && !planted::is("trail-of-another-flight")
-        {
-            *trail = Trail::default();
-        }
-    }
-
-    /// Notes that what was answered since the last call was applied by `now`. What had been proposed was found persistent
-    /// at `persisted`: a single voter is its own quorum and commits at once.
-    pub fn mark_answered(&mut self, persisted: u64, now: u64) {
-        for (core, flight) in self.committed.drain(..) {
-            let trail = if core == self.core {
-                Some(&mut self.flights.get_mut(flight).trail)
-            } else {
-                self.outgoing[core.0 as usize].trails.get_mut(flight as usize)
-            };
-            if let Some(trail) = trail {
-                mark_persisted(trail, persisted);
-            }
-        }
-        for flight in self.answered.drain(..) {
-            mark_applied(&mut self.flights.get_mut(flight).trail, persisted, now);
-        }
-        for outgoing in &mut self.outgoing {
-            for &flight in &outgoing.answered[outgoing.marked..] {
-                if let Some(trail) = outgoing.trails.get_mut(flight as usize) {
-                    mark_applied(trail, persisted, now);
-                }
-            }
-            outgoing.marked = outgoing.answered.len();
-        }
-    }
-
     /// Sends the replies to sibling cores.
     pub fn send_replies(&mut self, outbox: &mut Outbox) {
         self.outgoing_bytes = 0;
@@ -736,18 +695,6 @@ fn stage_nanos(durations: &[u64; STAGE_COUNT], ticks_per_micro: u64) -> [u64; ST
     })
 }
 
-/// Once, for what was proposed: later parts of a flight that is answered bit by bit were persistent with the first.
-fn mark_persisted(trail: &mut Trail, persisted: u64) {
-    if trail.marks()[Stage::Propose as usize] != 0 && trail.marks()[Stage::Persist as usize] == 0 {
-        trail.mark(Stage::Persist, persisted);
-    }
-}
-
-fn mark_applied(trail: &mut Trail, persisted: u64, now: u64) {
-    mark_persisted(trail, persisted);
-    trail.mark(Stage::Apply, now);
-}
-
 impl Replies for Desk {
     fn reply(&mut self, to: ReplyTo, reply: Reply<'_>) {
         if to.core == self.core {
@@ -778,9 +725,11 @@ impl Replies for Desk {
         self.outgoing_bytes += outgoing.message.len() - before;
     }
 
-    fn committed(&mut self, core: CoreId, slot: u32) {
-        if !is_guest(core) {
-            self.committed.push((core, slot));
-        }
+    fn reached(&mut self, core: CoreId, slot: u32, milestone: Milestone) {
+        self.reached.push((core, slot, milestone));
+    }
+
+    fn replicated(&mut self, network_nanos: u64, disk_nanos: u64) {
+        self.replicated.push([network_nanos, disk_nanos]);
     }
 }

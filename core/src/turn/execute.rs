@@ -9,7 +9,6 @@ use super::depart::OpenBatch;
 use super::owner::Owner;
 use super::portion::REPLY_BYTES_MAX;
 use crate::message::{Item, Items, ReadAfter};
-use crate::peers::is_guest;
 use crate::planted;
 use crate::stages::Stage;
 
@@ -68,7 +67,7 @@ impl<O: Owner> Core<O> {
         self.carry_out(from, items, begun);
         let ended = self.counter();
         for &(core, flight, _) in &self.foreign[first..] {
-            self.desk.mark_foreign(core, flight, Stage::Admit, ended);
+            self.desk.mark(core, flight, Stage::Admit, ended);
         }
         self.desk.mark_answered(ended, ended);
     }
@@ -196,26 +195,19 @@ impl<O: Owner> Core<O> {
 
     /// Notes a flight of another core when it is seen for the first time in this turn.
     fn note_foreign(&mut self, from: CoreId, flight: u32, writes: bool, begun: u64) {
-        // What came from another node has no stages here.
-        if from == self.id
-            || is_guest(from)
-            || self.foreign.iter().rev().any(|&(core, seen, _)| (core, seen) == (from, flight))
+        if from == self.id || self.foreign.iter().rev().any(|&(core, seen, _)| (core, seen) == (from, flight))
         {
             return;
         }
         self.foreign.push((from, flight, writes));
         self.desk.begin_foreign(from, flight);
-        self.desk.mark_foreign(from, flight, Stage::Route, begun);
+        self.desk.mark(from, flight, Stage::Route, begun);
     }
 
     /// Notes that the batches of this turn were handed to Raft and to the log.
     pub(super) fn mark_proposed(&mut self, ticks: u64) {
         for (core, flight, _) in self.foreign.drain(..).filter(|(_, _, writes)| *writes) {
-            if core == self.id {
-                self.desk.flights.get_mut(flight).trail.mark(Stage::Propose, ticks);
-            } else {
-                self.desk.mark_foreign(core, flight, Stage::Propose, ticks);
-            }
+            self.desk.mark(core, flight, Stage::Propose, ticks);
         }
     }
 }

@@ -1,5 +1,7 @@
 //! What a core tells a board about itself, one part in a turn: a histogram takes some microseconds to sum up.
 
+use pinion_shard::GroupId;
+
 use super::Core;
 use super::owner::Owner;
 use crate::admin::{CommandFigures, CoreFigures, Distribution};
@@ -51,6 +53,7 @@ impl<O: Owner> Core<O> {
         figures.counters = self.counters();
         figures.codes = self.desk.tally.codes().map(|(code, count)| (code.to_owned(), count)).collect();
         figures.ranges = self.owner.loads();
+        figures.replicas = self.owner.statuses(GroupId(0)..GroupId(u32::MAX));
         figures.storage = self.owner.storage();
         figures.stalls = CLASSES.map(|class| self.stalls.of(class).count());
         true

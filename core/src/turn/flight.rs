@@ -125,6 +125,14 @@ impl Flights {
         })
     }
 
+    /// Takes over the marks that the node in `place` has set, if it was asked.
+    pub fn merge_from(&mut self, place: usize, flight: u32, trail: &Trail) {
+        if let Some(flight) = self.slots.get_mut(flight as usize).filter(|flight| flight.asked == Some(place))
+        {
+            flight.trail.merge(trail);
+        }
+    }
+
     /// Who waits for reply `index`.
     #[must_use]
     pub fn waiter(&self, flight: u32, index: u32) -> Waiter {

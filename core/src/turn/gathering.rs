@@ -109,6 +109,10 @@ pub enum Report {
     Latency(Vec<Vec<u8>>),
     /// PINION STORAGE.
     Storage,
+    /// PINION GROUPS, from this one on.
+    Groups(u32),
+    /// PINION TRANSFER.
+    Transfer,
     /// LATENCY, with its words.
     Spikes(LatencyAsk, Vec<Vec<u8>>),
     /// MONITOR: every core knows of the monitor.

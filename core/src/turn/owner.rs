@@ -1,13 +1,14 @@
 //! What the turn asks of the groups of its core.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use pinion_shard::members::Members;
 use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::{
-    After, BatchBuf, CoreId, GroupId, Groups, Led, NodeId, Prepared, RangeLoad, Read, Replies, ReplyError,
-    ReplyTo, Standing, Unchanged,
+    After, BatchBuf, CoreId, GroupId, Groups, Led, NodeId, Prepared, RangeLoad, Read, ReplicaStatus, Replies,
+    ReplyError, ReplyTo, Standing, Unchanged, Unpinned,
 };
 use pinion_wal::Mono;
 
@@ -72,6 +73,24 @@ pub trait Owner {
     /// Hands over to other nodes what this core leads. Answers whether nothing is left that they could lead.
     fn retire(&mut self) -> bool {
         true
+    }
+
+    /// Changes what this core leads, as [`Groups::set_leading`].
+    fn set_leading(&mut self, _is_drained: bool, _spreads: bool) {}
+
+    /// Why this core would rather not lead.
+    fn declines(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Has a group led by a node, as [`Groups::pin_leader`]; `None`: it does not live on this core.
+    fn pin_leader(&mut self, _group: GroupId, _node: Option<NodeId>) -> Option<Result<(), Unpinned>> {
+        None
+    }
+
+    /// How those of these groups stand that live on this core.
+    fn statuses(&self, _groups: Range<GroupId>) -> Vec<ReplicaStatus> {
+        Vec::new()
     }
 
     /// Begins to take a node into the cluster, as [`Groups::admit`].
@@ -203,6 +222,22 @@ impl Owner for Groups {
 
     fn retire(&mut self) -> bool {
         Self::retire(self)
+    }
+
+    fn set_leading(&mut self, is_drained: bool, spreads: bool) {
+        Self::set_leading(self, is_drained, spreads);
+    }
+
+    fn declines(&self) -> Option<&'static str> {
+        Self::declines(self)
+    }
+
+    fn pin_leader(&mut self, group: GroupId, node: Option<NodeId>) -> Option<Result<(), Unpinned>> {
+        self.standing(group).is_some().then(|| Self::pin_leader(self, group, node))
+    }
+
+    fn statuses(&self, groups: Range<GroupId>) -> Vec<ReplicaStatus> {
+        Self::statuses(self, groups).collect()
     }
 
     fn admit(&mut self, node: NodeId, replaces: Option<NodeId>) -> Result<(), Unchanged> {

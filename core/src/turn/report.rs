@@ -8,6 +8,7 @@
 use super::Core;
 use super::gathering::{Report as Kind, Shape};
 use super::owner::Owner;
+use super::replicas;
 use super::slowness::Slowness;
 use crate::ConnId;
 use crate::chore;
@@ -56,6 +57,19 @@ impl<O: Owner> Core<O> {
                 (Kind::Latency(families), Subject::Latency)
             }
             Report::Storage => (Kind::Storage, Subject::Storage),
+            Report::Groups { first } => {
+                return self.ask_cores(
+                    conn,
+                    command,
+                    Kind::Groups(first),
+                    Subject::Groups,
+                    &first.to_le_bytes(),
+                );
+            }
+            Report::Transfer { group, node } => {
+                let detail = [&group.to_le_bytes()[..], &node.to_le_bytes()].concat();
+                return self.ask_cores(conn, command, Kind::Transfer, Subject::Transfer, &detail);
+            }
             Report::MemoryStats => (Kind::MemoryStats, Subject::Counters),
             Report::MemoryDoctor => (Kind::MemoryDoctor, Subject::Counters),
         };
@@ -118,6 +132,8 @@ impl<O: Owner> Core<O> {
             Subject::ResetStages => self.forget_durations(),
             Subject::Latency => self.sample().write(out),
             Subject::Storage => self.owner.storage().write(out),
+            Subject::Groups => self.describe_groups(detail, out),
+            Subject::Transfer => self.transfer(detail, out),
             Subject::Flush => self.owner.flush(),
             Subject::Reap => self.owner.set_reaping(true),
             Subject::ReapNothing => self.owner.set_reaping(false),
@@ -210,6 +226,8 @@ impl<O: Owner> Core<O> {
                 Kind::Clients(told) => told.encode(&answers, &mut encoder),
                 Kind::Stages => encode_stages(&answers, &mut encoder),
                 Kind::Storage => storage::encode(&answers, &mut encoder),
+                Kind::Groups(first) => self.encode_groups(first, conn, &answers, &mut encoder),
+                Kind::Transfer => replicas::encode_transfer(&answers, &mut encoder),
                 Kind::MemoryStats => self.memory(&answers).stats(&mut encoder),
                 Kind::MemoryDoctor => encoder.verbatim(self.memory(&answers).doctor().as_bytes()),
                 Kind::Latency(families) => self.encode_samples(&families, &answers, &mut encoder),

@@ -17,7 +17,7 @@ use super::owner::Owner;
 use crate::Inbox;
 use crate::conn::Phase;
 use crate::resp::Encoder;
-use crate::series::{Name, Sample, Series, TOTAL, Untaken};
+use crate::series::{FOLLOWER_PARTS, Name, Sample, Series, TOTAL, Untaken};
 use crate::spikes::Event;
 use crate::spread::Spread;
 use crate::stalls::{CLASSES, PHASE_COUNT, Stall};
@@ -90,6 +90,7 @@ impl<O: Owner> Core<O> {
         self.stalls.reset();
         self.syncs.by_kind = Default::default();
         self.unsent.reset();
+        self.followers = Default::default();
         self.desk.tally.reset_spreads();
     }
 
@@ -108,6 +109,10 @@ impl<O: Owner> Core<O> {
         }
         CLASSES.iter().for_each(|&class| put(Name::Stall(class), self.stalls.of(class)));
         SYNC_KINDS.iter().for_each(|&kind| put(Name::Sync(kind), self.syncs.of(kind)));
+        FOLLOWER_PARTS
+            .iter()
+            .zip(&self.followers)
+            .for_each(|(part, spread)| put(Name::Follower(part), spread));
         put(Name::Unsent, &self.unsent);
         Sample {
             core: u64::from(self.id.0),

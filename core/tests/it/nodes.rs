@@ -1,5 +1,8 @@
 //! Several nodes: real cores and groups on simulated disks, clocks and connections.
 
+mod leadership;
+mod stages;
+
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_wal::disk::sim::Pattern;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use pinion_wal::LogIndex;
 
 use crate::batch::{Kind, batches};
-use crate::{Replies, Reply, ReplyError, Timestamp};
+use crate::{Milestone, Replies, Reply, ReplyError, Timestamp};
 
 /// Entries that were submitted and are not applied, oldest first.
 #[derive(Default)]
@@ -33,7 +33,7 @@ impl InFlight {
         for (_, entry) in self.entries.iter().rev().take_while(|(index, _)| *index > self.told) {
             for header in batches(entry).map_while(Result::ok).map(|batch| batch.header) {
                 if header.kind == Kind::Commands {
-                    out.committed(header.origin.core, header.origin.slot);
+                    out.reached(header.origin.core, header.origin.slot, Milestone::Committed);
                 }
             }
         }

@@ -31,12 +31,6 @@ impl Places {
         self.has.get(at) == Some(&true)
     }
 
-    pub fn remove(&mut self, at: usize) {
-        if self.has(at) {
-            self.retain(|other| other != at);
-        }
-    }
-
     pub const fn is_empty(&self) -> bool {
         self.listed.is_empty()
     }
@@ -77,7 +71,7 @@ pub(super) struct Attention {
     pub dirty: Places,
     /// They have something under way, or were told something since the end of the last turn.
     pub busy: Places,
-    /// Their election clocks tick, if other nodes have replicas of them.
+    /// Their election clocks tick, if other nodes have replicas of them. Who falls asleep leaves with the next tick.
     pub awake: Places,
     /// When the others have to see to something by themselves. An entry counts if it is that of [`Member::alarm`].
     alarms: BinaryHeap<Reverse<(Mono, usize)>>,
@@ -97,7 +91,7 @@ impl Groups {
     pub(super) fn perhaps_unready(&self) -> impl Iterator<Item = &Member> {
         let Attention { awake, busy, .. } = &self.attention;
         let places = if self.peers.has_company() { awake } else { busy };
-        places.iter().map(|at| &self.members[at])
+        places.iter().map(|at| &self.members[at]).filter(|member| !member.sleep.is_asleep())
     }
 
     pub(super) fn mark(&mut self, at: usize) {

@@ -44,13 +44,13 @@ impl Groups {
     /// Groups whose voters are not yet the members, as far as this node knows either.
     #[must_use]
     pub fn groups_changing(&self) -> usize {
-        let newest = self.peers.members.version;
-        let changes = |member: &&Member| {
-            let configuration = &member.group.configuration;
-            let is_known = member.configured <= self.wal.stable();
-            !configuration.is_settled() || configuration.members.version < newest || !is_known
-        };
-        self.members.iter().filter(changes).count()
+        self.members.iter().filter(|member| self.is_changing(member)).count()
+    }
+
+    pub(super) fn is_changing(&self, member: &Member) -> bool {
+        let configuration = &member.group.configuration;
+        let is_known = member.configured <= self.wal.stable();
+        !configuration.is_settled() || configuration.members.version < self.peers.members.version || !is_known
     }
 
     /// Begins to take a node into the cluster, in the place of another one if `replaces` says so. For the core that has the catalog, on the
@@ -122,7 +122,9 @@ impl Groups {
     /// Proposes the next step of a group towards the members that it shall have.
     pub(super) fn follow_members(&mut self, at: usize) {
         let group = &mut self.members[at].group;
-        if !group.leads_ready() || !group.node.takes_changes() || self.wal.writable().is_err() {
+        let is_there = group.configuration.is_settled()
+            && group.configuration.members.version >= self.peers.members.version;
+        if is_there || !group.leads_ready() || !group.node.takes_changes() || self.wal.writable().is_err() {
             return;
         }
         let Group { configuration, node, .. } = group;
@@ -141,7 +143,7 @@ impl Groups {
         }
     }
 
-    fn propose_configuration(&mut self, at: usize, next: &Configuration) -> bool {
+    pub(super) fn propose_configuration(&mut self, at: usize, next: &Configuration) -> bool {
         self.mark(at);
         self.members[at].group.node.propose_change(next.encode()).is_ok()
     }

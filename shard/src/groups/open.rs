@@ -15,6 +15,7 @@ use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 
 use super::attention::Attention;
 use super::duties::Duties;
+use super::leadership::Used;
 use super::peers::{Led, Peers};
 use super::sleep::{Sleep, Sleepers};
 use super::snapshots::{Snapshots, remove_leftovers};
@@ -246,19 +247,20 @@ impl Opening<'_> {
         let machine = Machine::new(apply, self.spawner.clone(), self.late.clone());
         let mut group = Group::new(id, node, configuration, machine);
         group.standing = standing;
-        group.node.go_first(group.shall_lead());
+        group.node.set_rank(group.rank());
         Ok(Member {
             group,
             flights: 0,
             flushed,
             configured: Position::default(),
+            voted: Position::default(),
             duties: Duties::new(id, options.safe_point_ms, is_alone),
             sweep: super::reap::Sweep::default(),
             snapshots: Snapshots::default(),
             led: Led::default(),
             alarm: None,
             sleep: Sleep::Awake(0),
-            used: 0,
+            used: Used::default(),
         })
     }
 

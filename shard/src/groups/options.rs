@@ -28,6 +28,8 @@ pub struct Options {
     pub safe_point_ms: u64,
     /// Whether leaders hand their leadership over to the voters that shall have it.
     pub spreads_leaderships: bool,
+    /// Whether this node leads nothing that another one can lead.
+    pub is_drained: bool,
     /// How long a group rests between two sweeps for keys that expired, in milliseconds.
     pub reap_ms: u64,
 }
@@ -45,6 +47,7 @@ impl Default for Options {
             wait_ms_max: WAIT_MS_MAX,
             safe_point_ms: 5_000,
             spreads_leaderships: true,
+            is_drained: false,
             reap_ms: 30_000,
         }
     }

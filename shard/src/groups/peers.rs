@@ -9,16 +9,16 @@ use std::sync::Arc;
 use pinion_wal::{LogIndex, Mono, Term};
 use raft::eraftpb::{Message, MessageType};
 
+use super::leadership::Leadership;
 use super::sleep::Sleep;
 use super::snapshots::Pieces;
 use super::{Groups, Member};
 use crate::group::{Group, Standing};
-use crate::limits::{
-    HAND_OVER_AFTER_MS, HAND_OVER_GROUPS, HAND_OVER_PAUSE_MS, REST_TICKS, TICK_MS, UNAPPLIED_BYTES_MAX,
-};
+use crate::limits::{ELECTIONS_PER_TICK_MAX, RANK_PATIENCE_TICKS, REST_TICKS, TICK_MS, UNAPPLIED_BYTES_MAX};
 use crate::members::{Members, Register};
-use crate::peer::{Ask, Frame, Grant, Outgoing, Said};
-use crate::{CLOCK_GROUP, GroupId, NodeId, ReplicaId, Replies};
+use crate::node::Ready;
+use crate::peer::{Ask, Condition, Frame, Grant, Outgoing, Said, is_answer};
+use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, NodeId, ReplicaId, Replies};
 
 /// Who leads a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,10 +38,7 @@ pub(super) struct Peers {
     pub members: Arc<Members>,
     /// When the election clocks tick next; none without replicas on other nodes.
     next_tick: Option<Mono>,
-    /// This node is about to end: it leads nothing that others can lead.
-    pub retires: bool,
-    /// No leadership is handed over before.
-    next_transfer: Mono,
+    pub leadership: Leadership,
     /// Tells this start of the core from others.
     pub life: u64,
     pub outgoing: Vec<Outgoing>,
@@ -54,8 +51,7 @@ impl Peers {
             members: register.members(),
             register,
             next_tick: None,
-            retires: false,
-            next_transfer: now.plus_millis(HAND_OVER_AFTER_MS),
+            leadership: Leadership::new(now),
             life,
             outgoing: Vec::new(),
             pieces: Rc::default(),
@@ -95,18 +91,13 @@ impl Group {
 }
 
 impl Groups {
-    /// Whether a group that leads here shall go on to do so.
-    pub(super) fn shall_lead(&self, at: usize) -> bool {
-        !self.options.spreads_leaderships || self.members[at].group.shall_lead()
-    }
-
     /// Takes a frame of another node. What Raft has no use for, or must not see, changes nothing.
     pub fn receive(&mut self, frame: Frame, out: &mut impl Replies) {
         if self.stopped.is_some() {
             return;
         }
         match frame.0 {
-            Said::Raft { group, message, round, common } => {
+            Said::Raft { group, message, round, common, condition } => {
                 let Some(at) = self.position_of(group) else { return };
                 // The last space on the disk is for votes, and for the next start.
                 // What it cannot apply in time is held in memory: its leader sends it again.
@@ -115,8 +106,8 @@ impl Groups {
                 let leads_anew = message.get_msg_type() == MessageType::MsgTimeoutNow;
                 let member = &self.members[at];
                 let hears = member.group.standing == Standing::Sound && !member.snapshots.rests();
-                if hears && fits && !(leads_anew && self.peers.retires) {
-                    self.step(at, message, round, common, out);
+                if hears && fits && !(leads_anew && self.peers.leadership.retires) {
+                    self.step(at, message, round, common, condition, out);
                 }
             }
             Said::Ask(ask) => self.answer_ask(ask),
@@ -129,19 +120,6 @@ impl Groups {
                 }
             }
         }
-    }
-
-    /// Hands over what this core leads, because it is about to end. Answers whether nothing is left that others could lead; until then it is to
-    /// be asked again.
-    pub fn retire(&mut self) -> bool {
-        if !std::mem::replace(&mut self.peers.retires, true) {
-            self.wake_all();
-        }
-        let leads = |group: &Group| {
-            let has_heir = group.configuration.voters.iter().any(|voter| *voter != self.layout.replica());
-            group.standing == Standing::Sound && group.node.is_leader() && has_heir
-        };
-        !self.members.iter().any(|member| leads(&member.group))
     }
 
     /// Frames that left in this turn, in their order.
@@ -157,6 +135,7 @@ impl Groups {
         mut message: Message,
         round: u64,
         common: LogIndex,
+        condition: Condition,
         out: &mut impl Replies,
     ) {
         if message.get_msg_type() == MessageType::MsgHeartbeat {
@@ -170,8 +149,12 @@ impl Groups {
         }
         let group = &mut self.members[at].group;
         let (kind, from, term) = (message.get_msg_type(), ReplicaId(message.from), Term(message.term));
+        let had = group.node.confirmed_by(from).filter(|_| is_answer(kind) && term == group.node.term());
         if group.node.step(message).is_err() {
             return;
+        }
+        if let Some(had) = had {
+            group.hear(from, condition, had, self.now.mono, out);
         }
         group.notice_leadership(out);
         match kind {
@@ -187,15 +170,25 @@ impl Groups {
     /// Lets the election clocks tick. Between two ticks passes at least the time of one, also after a pause.
     pub(super) fn tick(&mut self, out: &mut impl Replies) {
         let now = self.now.mono;
-        if self.stopped.is_some() || self.peers.next_tick.is_none_or(|due| now < due) {
+        let Some(due) = self.peers.next_tick.filter(|due| now >= *due && self.stopped.is_none()) else {
             return;
-        }
+        };
         self.peers.next_tick = Some(now.plus_millis(TICK_MS));
+        self.judge_fitness(due);
+        self.attention.awake.retain(|at| !self.members[at].sleep.is_asleep());
+        let mut campaigns = Vec::new();
         for number in 0..self.attention.awake.len() {
             let at = self.attention.awake.get(number);
             self.lull(at);
             let Member { group, snapshots, .. } = &mut self.members[at];
             if group.standing == Standing::Sound && !snapshots.rests() {
+                if let Some(overdue) = group.node.overdue_ticks() {
+                    campaigns.push((
+                        (group.rank() * RANK_PATIENCE_TICKS).cast_signed() - overdue.cast_signed(),
+                        at,
+                    ));
+                    continue;
+                }
                 group.node.tick();
                 group.notice_leadership(out);
                 self.oversee_given(at);
@@ -206,29 +199,23 @@ impl Groups {
                 }
             }
         }
+        self.begin_campaigns(campaigns, out);
         self.keep_pulse();
         self.keep_for_laggards();
         self.spread_leaderships(out);
     }
 
-    /// Hands leaderships over to the voters that shall have them.
-    fn spread_leaderships(&mut self, out: &mut impl Replies) {
-        let mut left = 1 + self.members.len() / HAND_OVER_GROUPS;
-        for number in 0..self.attention.awake.len() {
-            let at = self.attention.awake.get(number);
+    /// Begins as many of the campaigns that are due as a tick has room for: those of system groups, then those with the lowest numbers.
+    fn begin_campaigns(&mut self, mut due: Vec<(isize, usize)>, out: &mut impl Replies) {
+        due.sort_unstable_by_key(|&(number, at)| (self.members[at].group.id >= FIRST_DATA_GROUP, number, at));
+        for (begun, (_, at)) in due.into_iter().enumerate() {
             let group = &mut self.members[at].group;
-            if group.node.takes_proposals() && group.lease.was_transferred() {
-                group.node.lead_anew();
+            if begun < ELECTIONS_PER_TICK_MAX {
+                group.node.tick();
                 group.notice_leadership(out);
                 self.mark(at);
-                continue;
-            }
-            let Some(heir) = self.heir_of(at) else { continue };
-            if self.hand_over_to(at, heir) {
-                left = left.saturating_sub(1);
-                if left == 0 {
-                    self.peers.next_transfer = self.now.mono.plus_millis(HAND_OVER_PAUSE_MS);
-                }
+            } else {
+                group.node.put_off();
             }
         }
     }
@@ -269,25 +256,31 @@ impl Groups {
         heir.is_some_and(|heir| self.hand_over_to(at, heir))
     }
 
-    /// To whom a group that leads here is handed over now, if to anybody. Each group has one voter that shall lead it, so that leaderships are
-    /// spread, and stay as they are once each is where it belongs (S9).
-    fn heir_of(&self, at: usize) -> Option<ReplicaId> {
-        let (group, own, now) = (&self.members[at].group, self.layout.replica(), self.now.mono);
-        let voters = &group.configuration.voters;
-        if self.peers.retires {
-            return voters.iter().copied().find(|voter| *voter != own && group.node.keeps_up(*voter));
+    /// Lets answers to heartbeats leave before entries are stable (O5): they promise nothing but the term. Else slow disks would cost the leader
+    /// its lease. Behind a disk that hangs they do wait, so that a leader without a quorum of disks steps down and tells its clients.
+    pub(super) fn hasten_heartbeats(&self, at: usize, ready: &mut Ready) {
+        let hangs = self
+            .flights
+            .front()
+            .is_some_and(|oldest| self.now.mono > oldest.since.plus_millis(self.options.wait_ms_max));
+        if ready.hard_state.is_none() && self.members[at].voted <= self.wal.stable() && !hangs {
+            let is_heartbeat =
+                |message: &mut Message| message.get_msg_type() == MessageType::MsgHeartbeatResponse;
+            ready.messages.extend(ready.messages_when_stable.extract_if(.., is_heartbeat));
         }
-        let heir = group.chosen();
-        let has_led_long = group.ready_before(Mono(now.0.saturating_sub(HAND_OVER_AFTER_MS * 1_000_000)));
-        let is_due = has_led_long && now >= self.peers.next_transfer && self.options.spreads_leaderships;
-        (heir != own && is_due && group.configuration.is_settled()).then_some(heir)
     }
 
     /// Sends what Raft has to say for a group.
     pub(super) fn post(&mut self, at: usize, messages: Vec<Message>) {
+        self.post_after(self.now.mono, at, messages);
+    }
+
+    /// The same with messages that have waited for the disk `since` then.
+    pub(super) fn post_after(&mut self, since: Mono, at: usize, messages: Vec<Message>) {
         if messages.is_empty() {
             return;
         }
+        let condition = self.condition(since);
         let Member { group, sleep, .. } = &mut self.members[at];
         if let Sleep::Asking(_) = sleep {
             // Who has agreed wakes with it. Before the next heartbeat there is time enough.
@@ -305,7 +298,9 @@ impl Groups {
                 _ => 0,
             };
             let to = ReplicaId(message.to).node();
-            self.peers.outgoing.push(Said::Raft { group: group.id, message, round, common }.to(to));
+            self.peers
+                .outgoing
+                .push(Said::Raft { group: group.id, message, round, common, condition }.to(to));
         }
     }
 

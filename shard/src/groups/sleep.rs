@@ -115,7 +115,6 @@ impl Groups {
         // All have these entries: none of them is asked for again.
         member.group.node.follow_common(rest.last);
         member.sleep = Sleep::Following(rest.pulse);
-        self.attention.awake.remove(at);
         self.mark(at);
         // Nobody wakes and campaigns before the pulse was missed for so long after it fell asleep (L1).
         let heard = self.peers.register.pulses_of(rest.pulse);
@@ -139,7 +138,6 @@ impl Groups {
         if group.configuration.others(self.layout.replica()).all(|other| agreed.contains(&other)) {
             *sleep = Sleep::Leading;
             self.sleepers.led += 1;
-            self.attention.awake.remove(at);
         }
     }
 
@@ -149,8 +147,7 @@ impl Groups {
         let (may_sleep, pulse) = (!is_busy && self.may_sleep(at), self.pulse());
         let member = &mut self.members[at];
         // Most requests come and are answered between two ticks.
-        let asked = member.group.load.reads + member.group.load.writes;
-        let is_used = std::mem::replace(&mut member.used, asked) != asked;
+        let is_used = member.used.count(&member.group);
         let Sleep::Awake(ticks) = &mut member.sleep else { return };
         *ticks = if may_sleep && !is_used { *ticks + 1 } else { 0 };
         if *ticks < REST_TICKS {
@@ -172,7 +169,6 @@ impl Groups {
             && group.configuration.is_settled()
             && group.configuration.members.version == self.peers.members.version
             && snapshots.are_over()
-            && !self.peers.retires
             && self.shall_lead(at)
     }
 
@@ -207,7 +203,7 @@ impl Groups {
         for at in 0..self.members.len() {
             let member = &mut self.members[at];
             if matches!(&member.sleep, Sleep::Following(pulse) if lost.contains(pulse)) {
-                (0..ELECTION_TICKS).for_each(|_| member.group.node.tick());
+                (0..ELECTION_TICKS).for_each(|_| member.group.node.put_off());
                 self.rouse(at);
             }
         }

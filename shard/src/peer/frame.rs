@@ -6,7 +6,7 @@ use pinion_wal::LogIndex;
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
-use super::{Ask, Grant, Part, Piece, Pulse, Rest, Said, Snapshot, Transfer};
+use super::{Ask, Condition, Grant, Part, Piece, Pulse, Rest, Said, Snapshot, Transfer, is_answer};
 use crate::limits::{FRAME_ENTRIES_MAX, PIECE_BYTES_MAX};
 use crate::storage::LogPoint;
 use crate::{CoreId, GroupId, NodeId, ReplicaId, Term, Timestamp};
@@ -23,6 +23,8 @@ const CHECKED_FROM: usize = 8;
 const REJECTS: u8 = 1;
 /// A vote is asked for because the leader hands its leadership over.
 const TRANSFERS: u8 = 2;
+/// Who answers would rather not lead.
+const DECLINES: u8 = 4;
 
 /// What a frame carries. Messages of Raft are followed by their kind.
 const RAFT: u8 = 1;
@@ -79,14 +81,16 @@ struct Fields {
 
 pub(super) fn encode(said: &Said) -> Vec<u8> {
     match said {
-        Said::Raft { group, message, round, common } => {
+        Said::Raft { group, message, round, common, condition } => {
             let kind = message.get_msg_type();
             let number = MESSAGES.iter().position(|known| *known == kind).expect("only these are sent");
             let transfers = if message.context == CAMPAIGN_TRANSFER { TRANSFERS } else { 0 };
+            let declines = if is_answer(kind) && condition.declines { DECLINES } else { 0 };
+            let fares = u64::from(condition.load) << 32 | u64::from(condition.persist_micros);
             let fields = Fields {
                 kind: RAFT,
                 message: u8::try_from(number).expect("few kinds"),
-                flags: transfers | if message.reject { REJECTS } else { 0 },
+                flags: transfers | declines | if message.reject { REJECTS } else { 0 },
                 place: group.0,
                 entries: u32::try_from(message.entries.len()).expect("a message has few entries"),
                 numbers: [
@@ -99,7 +103,7 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
                     message.commit_term,
                     message.reject_hint,
                     *round,
-                    common.0,
+                    if is_answer(kind) { fares } else { common.0 },
                 ],
             };
             frame(&fields, &message.entries, &[])
@@ -194,7 +198,7 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
         RAFT => {
             let entries = decode_entries(frame, u32_at(frame, 16) as usize)?;
             let kind = MESSAGES.get(usize::from(frame[10])).ok_or(FrameError::Value("kind of message"))?;
-            let [from, to, term, log_term, index, commit, commit_term, reject_hint, round, common] = numbers;
+            let [from, to, term, log_term, index, commit, commit_term, reject_hint, round, last] = numbers;
             let mut message = Message {
                 from,
                 to,
@@ -212,7 +216,10 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
             if frame[11] & TRANSFERS != 0 {
                 message.context = Bytes::from_static(CAMPAIGN_TRANSFER);
             }
-            Ok(Said::Raft { group: GroupId(place), message, round, common: LogIndex(common) })
+            let (common, fares) = if is_answer(*kind) { (0, last) } else { (last, 0) };
+            let declines = frame[11] & DECLINES != 0;
+            let condition = Condition { declines, load: (fares >> 32) as u32, persist_micros: fares as u32 };
+            Ok(Said::Raft { group: GroupId(place), message, round, common: LogIndex(common), condition })
         }
         ASK => Ok(Said::Ask(Ask { node: NodeId(node), core: core()?, number, count })),
         GRANT => Ok(Said::Grant(Grant { core: core()?, number, base: Timestamp(base), count, time_ms })),
@@ -317,7 +324,12 @@ mod tests {
                 MessageType::MsgRequestVote => message.context = Bytes::from_static(CAMPAIGN_TRANSFER),
                 _ => {}
             }
-            Said::Raft { group: GroupId(17), message, round: 10, common: LogIndex(2) }
+            let (common, condition) = if is_answer(kind) {
+                (LogIndex(0), Condition { declines: true, load: 5, persist_micros: 2 })
+            } else {
+                (LogIndex(2), Condition::default())
+            };
+            Said::Raft { group: GroupId(17), message, round: 10, common, condition }
         });
         let ask = Ask { node: NodeId(3), core: CoreId(1), number: 5, count: 40 };
         let grant = Grant { core: CoreId(1), number: 5, base: Timestamp(900), count: 40, time_ms: 77 };

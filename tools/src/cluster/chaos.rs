@@ -6,6 +6,8 @@
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -109,23 +111,39 @@ pub fn run(options: &Options) -> Result<Report, String> {
         nodes.clone().map(|node| site.start(node, &[])).collect::<Result<_, _>>().map_err(text)?;
     nodes.zip(&mut running).try_for_each(|(node, running)| site.wait_for(node, running)).map_err(text)?;
     let plan = Plan::new(&site, &realms, running, options.seed);
-    let shared = Shared::new(&site);
-    let (_running, faults) = std::thread::scope(|scope| {
-        let clients: Vec<_> = (0..options.clients as u64)
-            .map(|number| {
-                let shared = &shared;
-                scope.spawn(move || shared.ask_on(options.seed ^ number << 32))
-            })
+    let breaking = || plan.carry_out(Duration::from_secs(options.seconds));
+    let ((_running, faults), report) =
+        under_load(&site, options.clients, options.seed, 0..site.servers.len(), breaking)?;
+    Ok(Report { faults, ..report })
+}
+
+/// Does `work` while clients ask all nodes of a site, and judges what they were answered, and what the nodes `left` say in the end.
+///
+/// # Errors
+/// The first promise that was broken, or that of `work`.
+pub fn under_load<T>(
+    site: &Site,
+    clients: usize,
+    seed: u64,
+    left: Range<usize>,
+    work: impl FnOnce() -> Result<T, String>,
+) -> Result<(T, Report), String> {
+    let shared = Shared::new(site);
+    let done = std::thread::scope(|scope| {
+        let shared = &shared;
+        let clients: Vec<_> = (0..clients as u64)
+            .map(|number| scope.spawn(move || shared.ask_on(seed ^ number << 32)))
             .collect();
-        let broken = plan.carry_out(Duration::from_secs(options.seconds));
+        // Clients that are not told would go on for ever.
+        let done = catch_unwind(AssertUnwindSafe(work));
         shared.over.store(true, Ordering::Relaxed);
         let asked = clients
             .into_iter()
             .map(|client| client.join().unwrap_or_else(|_| Err("a client panicked".into())));
         // What a client saw says more than what came of it.
-        asked.collect::<Result<Vec<()>, String>>().and(broken)
+        asked.collect::<Result<Vec<()>, String>>().and(done.unwrap_or_else(|panic| resume_unwind(panic)))
     })?;
-    shared.judge(faults)
+    Ok((done, shared.judge(left)?))
 }
 
 /// Makes ready where the nodes run; answers with what can be broken there.
@@ -278,11 +296,11 @@ impl<'a> Shared<'a> {
         Ok(())
     }
 
-    /// Reads every key at every node, and looks for an order that explains all.
-    fn judge(self, faults: Counts) -> Result<Report, String> {
-        let mut report = Report { faults, ..Report::default() };
+    /// Reads every key at each of these nodes, and looks for an order that explains all.
+    fn judge(self, nodes: Range<usize>) -> Result<Report, String> {
+        let mut report = Report::default();
         let mut sums = [0; KEYS];
-        for node in 0..self.site.servers.len() {
+        for node in nodes {
             for (key, sum) in sums.iter_mut().enumerate() {
                 let begun = self.now();
                 let value = number_of(&read(self.site, node, &register_name(key))?)?;

@@ -157,11 +157,21 @@ impl Interval {
     /// Durable operations by kind, those that there were.
     #[must_use]
     pub fn syncs(&self) -> Vec<Line> {
-        let line = |kind: &&str| {
-            let durations = self.all(&format!("sync/{kind}"));
-            Line { name: (*kind).to_owned(), share: 0.0, durations, mostly: None }
+        self.family("sync", &SYNCS)
+    }
+
+    /// What the ways to followers and their disks took, if this node leads any.
+    #[must_use]
+    pub fn followers(&self) -> Vec<Line> {
+        self.family("follower", &pinion_core::series::FOLLOWER_PARTS)
+    }
+
+    fn family(&self, family: &str, names: &[&str]) -> Vec<Line> {
+        let line = |name: &&str| {
+            let durations = self.all(&format!("{family}/{name}"));
+            Line { name: (*name).to_owned(), share: 0.0, durations, mostly: None }
         };
-        SYNCS.iter().map(line).filter(|line| line.durations.count > 0).collect()
+        names.iter().map(line).filter(|line| line.durations.count > 0).collect()
     }
 }
 

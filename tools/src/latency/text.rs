@@ -102,6 +102,10 @@ pub fn table(interval: &Interval) -> String {
     }
     put("command", &interval.commands());
     put("sync", &interval.syncs());
+    let followers = interval.followers();
+    if !followers.is_empty() {
+        put("follower", &followers);
+    }
     let _ = writeln!(out, "{:<18}{:>10}{:>18}", "stall", "longest", "on each core");
     for (class, counts, longest) in interval.stalls() {
         let counts: Vec<String> = counts.iter().map(u64::to_string).collect();

@@ -104,7 +104,9 @@ pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, standing:
     let (stages, commands, syncs) = (interval.stages(), interval.commands(), interval.syncs());
     let height = |lines: usize, more: usize| Constraint::Length((lines + more) as u16);
     let untaken = if interval.untaken.is_empty() { 0 } else { interval.untaken.len().min(8) + 2 };
-    let middle = (interval.stalls().len() + 2).max(interval.cores.len() + 3);
+    let followers = interval.followers();
+    let abroad = if followers.is_empty() { 0 } else { followers.len() + 3 };
+    let middle = (interval.stalls().len() + 2).max(interval.cores.len() + 3) + abroad;
     let areas = Layout::vertical([
         Constraint::Length(1),
         height(stages.len(), 3),
@@ -121,10 +123,12 @@ pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, standing:
     frame.render_widget(Paragraph::new(title), top);
     durations(frame, stage_area, " stages of all requests ", 10, &stages);
     let [left, right] = Layout::horizontal([Constraint::Length(68), Constraint::Min(30)]).areas(middle);
-    let [core_area, sync_area] =
-        Layout::vertical([height(interval.cores.len(), 3), Constraint::Fill(1)]).areas(left);
+    let [core_area, sync_area, follower_area] =
+        Layout::vertical([height(interval.cores.len(), 3), Constraint::Fill(1), height(abroad, 0)])
+            .areas(left);
     cores(frame, core_area, interval);
-    sync_times(frame, sync_area, &syncs);
+    times(frame, sync_area, " syncs of the disk ", &syncs);
+    times(frame, follower_area, " entries on their way to followers ", &followers);
     stalls(frame, right, interval);
     if untaken > 0 {
         clients(frame, client_area, interval);
@@ -134,7 +138,7 @@ pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, standing:
     frame.render_widget(Paragraph::new(keys).dim(), bottom);
 }
 
-fn sync_times(frame: &mut Frame<'_>, area: Rect, lines: &[Line]) {
+fn times(frame: &mut Frame<'_>, area: Rect, title: &str, lines: &[Line]) {
     let header = ["", "count"].into_iter().chain(titles());
     let header = Row::new(header.map(right)).style(Style::new().dim());
     let rows = lines.iter().map(|line| {
@@ -143,6 +147,6 @@ fn sync_times(frame: &mut Frame<'_>, area: Rect, lines: &[Line]) {
     });
     let widths = [Constraint::Length(9), Constraint::Length(5)];
     let widths = widths.into_iter().chain((0..titles().len()).map(|_| Constraint::Length(7)));
-    let block = Block::bordered().title(" syncs of the disk ");
+    let block = Block::bordered().title(title);
     frame.render_widget(Table::new(rows, widths).header(header).block(block), area);
 }

@@ -13,3 +13,4 @@ mod promises;
 mod storm;
 mod torture;
 mod tree;
+mod upkeep;

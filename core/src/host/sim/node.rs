@@ -19,7 +19,7 @@ use pinion_wal::task::Tasks;
 use super::{SimHost, SimTicks, World};
 use crate::acl::Users;
 use crate::cluster::Advertising;
-use crate::config::DebugAccess;
+use crate::config::{DebugAccess, Live};
 use crate::peers::Neighbours;
 use crate::peers::card::Card;
 use crate::publish::Published;
@@ -170,6 +170,8 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     settings.cluster = options.cluster.clone();
     settings.users = Published::new(Users::new(options.password.as_deref()));
     settings.debug = options.debug;
+    let spreads_leaderships = options.shard.spreads_leaderships;
+    settings.live = Published::new(Live { spreads_leaderships, ..Live::default() });
     settings.neighbours = (options.member.1 > 1).then(|| {
         let nodes: Vec<SocketAddr> = (0..options.member.1).map(address_of).collect();
         Neighbours::new(Card::of(&layout, nodes, address_of(options.member.0)))

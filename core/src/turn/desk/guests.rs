@@ -1,9 +1,12 @@
 //! Replies to other nodes, and those that come from there.
 
+use std::collections::BTreeMap;
+
 use pinion_shard::{CoreId, Reply, ReplyError, ReplyTo};
 
 use super::{Desk, Waiter};
 use crate::message;
+use crate::stages::Trail;
 
 /// What guests are answered in a turn.
 #[derive(Default)]
@@ -12,6 +15,12 @@ pub struct Guests {
     outgoing: Vec<(CoreId, Vec<u8>)>,
     /// Bytes of values that may still be answered.
     room: usize,
+    /// Of their flights that have no answer yet, by guest and flight.
+    pub trails: BTreeMap<(CoreId, u32), Trail>,
+    /// Flights that were answered and not marked yet.
+    pub answered: Vec<(CoreId, u32)>,
+    /// Trails that leave with the replies of this turn.
+    pub ended: Vec<((CoreId, u32), Trail)>,
 }
 
 impl Guests {
@@ -26,6 +35,9 @@ impl Guests {
             }
             reply => reply,
         };
+        if self.answered.last() != Some(&(to.core, to.slot)) {
+            self.answered.push((to.core, to.slot));
+        }
         let known = self.outgoing.iter().position(|(guest, _)| *guest == to.core);
         let at = known.unwrap_or_else(|| {
             self.outgoing.push((to.core, Vec::new()));
@@ -41,8 +53,17 @@ impl Guests {
 }
 
 impl Desk {
-    /// Takes the replies to guests. So many bytes of values may be answered until the next call.
-    pub fn take_guest_replies(&mut self, room: usize) -> Vec<(CoreId, Vec<u8>)> {
+    /// Takes the replies to guests, with their trails as `abroad` has them. So many bytes of values may be answered until the next call.
+    pub fn take_guest_replies(
+        &mut self,
+        room: usize,
+        abroad: impl Fn(&Trail) -> Trail,
+    ) -> Vec<(CoreId, Vec<u8>)> {
+        for ((to, flight), trail) in self.guests.ended.drain(..) {
+            if let Some((_, items)) = self.guests.outgoing.iter_mut().find(|(guest, _)| *guest == to) {
+                message::put_trail(items, flight, &abroad(&trail));
+            }
+        }
         self.guests.room = room;
         std::mem::take(&mut self.guests.outgoing)
     }

@@ -39,13 +39,13 @@ impl Nodes {
     }
 }
 
-/// Asks until the answer is no longer to try again.
+/// Asks until it is known to be done: these commands may be carried out twice.
 #[expect(clippy::disallowed_methods, reason = "real servers take real time")]
 fn settled(client: &mut Client, arguments: &[&str]) -> String {
     let begun = Instant::now();
     loop {
         let reply = client.ask(arguments);
-        if !reply.starts_with("TRYAGAIN") {
+        if !reply.starts_with("TRYAGAIN") && !reply.starts_with("UNKNOWN") {
             return reply;
         }
         assert!(begun.elapsed() < Duration::from_secs(60), "{arguments:?} is never carried out");

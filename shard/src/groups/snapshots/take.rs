@@ -182,7 +182,13 @@ impl Groups {
             false => self.wal.append_restart(id, first, point.term),
         };
         member.flights += 1;
-        self.flights.push_back(Flight { position, member: at, ready: 0, messages: Vec::new() });
+        self.flights.push_back(Flight {
+            position,
+            member: at,
+            ready: 0,
+            since: self.now.mono,
+            messages: Vec::new(),
+        });
         member.snapshots.takes = Takes::Restarting(from, point);
     }
 

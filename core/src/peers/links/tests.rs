@@ -1,0 +1,54 @@
+use super::*;
+use crate::outbox::Action;
+use crate::peers::card::tests::card;
+
+/// Bytes that each of the two other nodes may leave untaken.
+const SHARE: usize = 10_000;
+
+/// Node 1, connected to nodes 2 and 3. The connection to each has its number.
+fn connected() -> Links {
+    let mut links = Links::new(card(1), &[card(2).address, card(3).address], 2 * SHARE);
+    for (peer, node) in links.peers.iter_mut().zip([2, 3]) {
+        peer.card = Some(card(node.into()));
+        peer.state = State::Up(Stream::new(ConnId { slot: node, generation: 0 }, Mono(0)), Mono(0));
+    }
+    links
+}
+
+/// The frames that leave: to whom, and their first bytes.
+fn sent(links: &mut Links) -> Vec<(u32, u8)> {
+    let (mut outbox, mut frames) = (Outbox::new(), Vec::new());
+    links.flush(&mut outbox);
+    for action in outbox.drain() {
+        let Action::Send(conn, bytes) = action else { panic!("nothing else is done") };
+        let mut packets = Packets::default();
+        packets.receive(&bytes);
+        while let Some((_, body)) = packets.next(BODY_BYTES_MAX).expect("they are sound") {
+            frames.push((conn.slot, body[0]));
+        }
+    }
+    frames
+}
+
+/// O5: a heartbeat passes all pieces of snapshots that have not left, and one piece at most is under way.
+#[test]
+fn a_heartbeat_is_not_behind_bulk() {
+    let mut links = connected();
+    (0..5).for_each(|_| links.frame(NodeId(2), Urgency::Bulk, &[b'b'; 1_000]));
+    links.frame(NodeId(2), Urgency::Heartbeat, b"h");
+    assert_eq!(sent(&mut links), [(2, b'h'), (2, b'b')]);
+    links.frame(NodeId(2), Urgency::Heartbeat, b"h");
+    assert_eq!(sent(&mut links), [(2, b'h')]);
+}
+
+/// O5: a node that takes nothing fills its own queue and no other; heartbeats still find room there.
+#[test]
+fn a_hung_node_costs_its_own_queue_only() {
+    let mut links = connected();
+    (0..100).for_each(|_| links.frame(NodeId(2), Urgency::Append, &[b'a'; 1_000]));
+    assert_eq!(sent(&mut links).len(), SHARE / 1_000);
+    assert!(!links.requests(0, 1, |out| out.push(b'r')));
+    assert!(links.requests(1, 1, |out| out.push(b'r')));
+    links.frame(NodeId(2), Urgency::Heartbeat, b"h");
+    assert_eq!(sent(&mut links), [(2, b'h'), (3, b'r')]);
+}

@@ -1,0 +1,100 @@
+//! What operators ask about the replicas of a node, and do to them.
+//!
+//! `PINION GROUPS [first]` answers an array of JSON texts: a [`NodeStatus`], then a [`CoreStatus`] for each core. It tells of a page of groups, so
+//! that ten thousand of them hold no turn up. `PINION TRANSFER group node|ANY`, at the leader of the group, answers when the change was begun.
+
+use std::net::SocketAddr;
+
+use pinion_shard::{GroupId, NodeId, ReplicaStatus, Unpinned};
+use serde::{Deserialize, Serialize};
+
+use super::Core;
+use super::owner::Owner;
+use crate::ConnId;
+use crate::resp::Encoder;
+
+/// Numbers of groups that one answer covers.
+const PAGE_GROUPS: u32 = 256;
+
+/// What a node says of itself and its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeStatus {
+    /// Its id.
+    pub node: u64,
+    /// Another one after each start.
+    pub run: String,
+    /// The version of the program.
+    pub version: String,
+    /// The members, each with where clients like the one who asks find it, if it is another one and has said so.
+    pub members: Vec<(u64, Option<SocketAddr>)>,
+    /// The group with which the next page begins.
+    pub next: Option<u32>,
+}
+
+/// What a core says of its replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CoreStatus {
+    /// Why it would rather not lead.
+    pub declines: Option<String>,
+    /// Those of the page.
+    pub replicas: Vec<ReplicaStatus>,
+}
+
+impl<O: Owner> Core<O> {
+    pub(super) fn describe_groups(&self, detail: &[u8], out: &mut Vec<u8>) {
+        let first = u32::from_le_bytes(detail.try_into().expect("a group"));
+        let replicas = self.owner.statuses(GroupId(first)..GroupId(first.saturating_add(PAGE_GROUPS)));
+        let status = CoreStatus { declines: self.owner.declines().map(str::to_owned), replicas };
+        serde_json::to_writer(out, &status).expect("a status is numbers and text");
+    }
+
+    pub(super) fn encode_groups(
+        &self,
+        first: u32,
+        conn: ConnId,
+        answers: &[Vec<u8>],
+        encoder: &mut Encoder<'_>,
+    ) {
+        let port = self.desk.conns.get(conn).and_then(|connection| connection.session.local.port());
+        let tls_port = self.settings.neighbours.as_ref().and_then(|it| it.card.client_tls_port);
+        let over_tls = port.is_some() && port == tls_port;
+        let address =
+            |node| self.abroad.as_ref()?.cards().find(|card| card.node == node)?.client_address(over_tls);
+        let members = self.owner.members().into_iter().flat_map(|members| &members.replicas);
+        let last = self.routes.groups().last().map_or(0, |route| route.group.0);
+        let status = NodeStatus {
+            node: self.settings.node.0,
+            run: self.settings.run_id.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            members: members.map(|replica| (replica.node().0, address(replica.node().0))).collect(),
+            next: first.checked_add(PAGE_GROUPS).filter(|next| *next <= last),
+        };
+        encoder.array(1 + answers.len());
+        encoder.bulk(&serde_json::to_vec(&status).expect("a status is numbers and text"));
+        answers.iter().for_each(|answer| encoder.bulk(answer));
+    }
+
+    /// The core that has the group answers with the words of the reply, the others with nothing.
+    pub(super) fn transfer(&mut self, detail: &[u8], out: &mut Vec<u8>) {
+        let (group, node) = detail.split_first_chunk().expect("a group and a node");
+        let node = u64::from_le_bytes(node.try_into().expect("a node"));
+        let words = match self
+            .owner
+            .pin_leader(GroupId(u32::from_le_bytes(*group)), (node > 0).then_some(NodeId(node)))
+        {
+            None => return,
+            Some(Ok(())) => "OK".to_owned(),
+            Some(Err(why @ Unpinned::Later)) => format!("TRYAGAIN {why}"),
+            Some(Err(why)) => format!("ERR {why}"),
+        };
+        out.extend(words.as_bytes());
+    }
+}
+
+pub(super) fn encode_transfer(answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
+    match &answers.concat()[..] {
+        b"" => encoder.error(b"ERR there is no such group: PINION GROUPS tells them"),
+        b"OK" => encoder.ok(),
+        why => encoder.error(why),
+    }
+}

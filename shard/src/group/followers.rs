@@ -1,0 +1,69 @@
+//! What a leader knows of its followers beside what Raft does: how they fare, and how long entries take to reach their disks.
+
+use pinion_wal::{LogIndex, Mono};
+
+use super::{Group, headers_of};
+use crate::limits::MEMBERS_MAX;
+use crate::peer::Condition;
+use crate::{Milestone, ReplicaId, Replies};
+
+impl Group {
+    /// How many voters shall lead the group rather than this replica.
+    pub fn rank(&self) -> usize {
+        let own = self.node.replica();
+        self.configuration.succession(self.id).position(|voter| voter == own).unwrap_or(MEMBERS_MAX)
+    }
+
+    /// How a follower fared when it answered last in this term.
+    pub fn condition_of(&self, replica: ReplicaId) -> Option<Condition> {
+        self.conditions.iter().find(|(known, _)| *known == replica).map(|(_, condition)| *condition)
+    }
+
+    /// Whether a follower would lead, and could do so at once.
+    pub fn may_succeed(&self, replica: ReplicaId) -> bool {
+        let is_willing = self.condition_of(replica).is_some_and(|condition| !condition.declines);
+        is_willing && self.node.keeps_up(replica) && self.node.is_prompt(replica)
+    }
+
+    /// Raft has taken the answer of a follower that had confirmed entries up to `before`.
+    pub fn hear(
+        &mut self,
+        from: ReplicaId,
+        condition: Condition,
+        before: LogIndex,
+        now: Mono,
+        out: &mut impl Replies,
+    ) {
+        match self.conditions.iter_mut().find(|(known, _)| *known == from) {
+            Some((_, known)) => *known = condition,
+            None => self.conditions.push((from, condition)),
+        }
+        let Some(index) = self.node.confirmed_by(from).filter(|index| *index > before) else { return };
+        let at = self.proposed.binary_search_by_key(&index, |proposed| proposed.index);
+        if let Some(sent) = at.ok().and_then(|at| self.proposed[at].sent) {
+            let whole_nanos = now.nanos_since(sent);
+            let disk_nanos = whole_nanos.min(u64::from(condition.persist_micros) * 1_000);
+            out.replicated(whole_nanos - disk_nanos, disk_nanos);
+        }
+    }
+
+    /// Tells who waits for batches that these were proposed, or have become stable here, since the last call.
+    pub fn tell_milestones(&mut self, now: Mono, out: &mut impl Replies) {
+        let mut tell = |index, milestone| {
+            for header in headers_of(&self.node, index) {
+                out.reached(header.origin.core, header.origin.slot, milestone);
+            }
+        };
+        for proposed in self.proposed.iter_mut().rev().take_while(|proposed| !proposed.is_stable) {
+            if proposed.sent.is_none() {
+                proposed.sent = Some(now);
+                tell(proposed.index, Milestone::Proposed);
+            }
+            proposed.is_stable = proposed.index <= self.node.stable();
+            // What is being applied may be answered already, and its slot somebody else's.
+            if proposed.is_stable && proposed.index > self.machine.apply.last_submitted() {
+                tell(proposed.index, Milestone::Stable);
+            }
+        }
+    }
+}

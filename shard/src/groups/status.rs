@@ -1,0 +1,132 @@
+//! What the groups of a core tell people about themselves.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Groups, Member};
+use crate::group::Standing;
+use crate::load::RangeLoad;
+use crate::{GroupId, ReplicaId};
+
+/// How one replica stands. Nodes are named by their ids.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaStatus {
+    /// Its group.
+    pub group: u32,
+    /// Why it refuses to serve, if it does.
+    pub refuses: Option<String>,
+    /// Whether it leads.
+    pub leads: bool,
+    /// Whether it votes.
+    pub votes: bool,
+    /// Whether the group sleeps: then nobody holds a lease.
+    pub sleeps: bool,
+    /// Whether its replicas are not yet those that the group shall have.
+    pub changes: bool,
+    /// The node that leads, as far as it knows.
+    pub leader: Option<u64>,
+    /// The node that an operator wants to lead.
+    pub pinned: Option<u64>,
+    /// Its term.
+    pub term: u64,
+    /// The last entry that it knows to be committed.
+    pub committed: u64,
+    /// The last entry that it has applied.
+    pub applied: u64,
+    /// Whether it may answer reads without asking anybody.
+    pub has_lease: bool,
+    /// Bytes of its rows, in memory and in tables.
+    pub bytes: u64,
+    /// The others, if it leads.
+    pub followers: Vec<FollowerStatus>,
+}
+
+/// What a leader knows of another replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowerStatus {
+    /// Its node.
+    pub node: u64,
+    /// Committed entries that it has not confirmed.
+    pub lag: u64,
+    /// Whether it has all that was proposed a tick ago.
+    pub is_prompt: bool,
+}
+
+impl Groups {
+    /// How the replicas of those of these groups stand that live on this core.
+    pub fn statuses(&self, groups: Range<GroupId>) -> impl Iterator<Item = ReplicaStatus> {
+        let closed = self.closed.range(groups.clone()).map(|(id, standing)| ReplicaStatus {
+            group: id.0,
+            refuses: refusal(standing),
+            ..ReplicaStatus::default()
+        });
+        let [first, end] =
+            [groups.start, groups.end].map(|id| self.members.partition_point(|member| member.group.id < id));
+        self.members[first..end].iter().map(|member| self.status_of(member)).chain(closed)
+    }
+
+    fn status_of(&self, member: &Member) -> ReplicaStatus {
+        let group = &member.group;
+        let (node, configuration, leader) = (&group.node, &group.configuration, group.led().by);
+        let follower = |replica: ReplicaId| {
+            let lag = node.committed().0.saturating_sub(node.confirmed_by(replica)?.0);
+            Some(FollowerStatus { node: replica.node().0, lag, is_prompt: node.is_prompt(replica) })
+        };
+        let others = configuration.others(node.replica()).chain(configuration.learners.iter().copied());
+        let rows = group.machine.apply.tree().metrics();
+        ReplicaStatus {
+            group: group.id.0,
+            refuses: refusal(&group.standing),
+            leads: leader == Some(self.layout.node),
+            votes: node.is_voter(),
+            sleeps: member.sleep.is_asleep(),
+            changes: self.is_changing(member),
+            leader: leader.map(|node| node.0),
+            pinned: configuration.pinned().map(|replica| replica.node().0),
+            term: node.term().0,
+            committed: node.committed().0,
+            applied: group.machine.applied().index.0,
+            has_lease: group.holds_lease(self.now.mono),
+            bytes: rows.memtable_bytes as u64 + rows.level_bytes.iter().sum::<u64>() + rows.blob_bytes,
+            followers: others.filter_map(follower).collect(),
+        }
+    }
+
+    /// How the replicas of this core stand, for reports.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let member =
+            |Member { group, .. }: &Member| format!("{}: {:?}, {:?}", group.id, group.standing, group.node);
+        self.members.iter().map(member).collect::<Vec<_>>().join(", ")
+    }
+
+    /// What clients asked of the ranges of this core, by group.
+    pub fn loads(&self) -> impl Iterator<Item = RangeLoad> {
+        let ranges = self.layout.groups.iter();
+        ranges.filter_map(|spec| {
+            let load = self.member(spec.id)?.group.load;
+            Some(RangeLoad { group: spec.id, slots: spec.slots.clone(), load })
+        })
+    }
+
+    /// Tables of all groups in which damage was found.
+    #[must_use]
+    pub fn damaged_tables(&self) -> usize {
+        self.members.iter().map(|member| member.group.machine.apply.tree().metrics().damaged_tables).sum()
+    }
+
+    /// Keys that reads of all groups looked for: how many they found, and how many not.
+    #[must_use]
+    pub fn lookups(&self) -> (u64, u64) {
+        let counts = self.members.iter().map(|member| member.group.machine.apply.lookups().counts());
+        counts.fold((0, 0), |sum, (hits, misses)| (sum.0 + hits, sum.1 + misses))
+    }
+}
+
+fn refusal(standing: &Standing) -> Option<String> {
+    match standing {
+        Standing::Sound => None,
+        Standing::Damaged(why) | Standing::Halted(why) => Some(why.clone()),
+    }
+}

@@ -1,0 +1,136 @@
+//! How a cluster stands: a line for each node, and one for each group that is worth it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use clap::Args;
+use pinion_core::info::human;
+use pinion_shard::ReplicaStatus;
+use serde_json::json;
+
+use super::survey::{Contact, Member, Survey};
+
+/// What is shown.
+#[derive(Clone, Debug, Args)]
+pub struct Options {
+    /// Whom to ask
+    #[command(flatten)]
+    pub contact: Contact,
+    /// Groups that get a line at most: those in trouble, then the largest
+    #[arg(long, default_value_t = 24)]
+    pub groups: usize,
+    /// Answer one JSON object, with every replica
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Answers the text to print, and whether the cluster is whole.
+///
+/// # Errors
+/// When the node that is asked first does not answer.
+pub fn run(options: &Options) -> Result<(String, bool), String> {
+    let survey = options.contact.survey()?;
+    let trouble = survey.check_whole().err();
+    let text = if options.json {
+        let members: BTreeMap<u64, &Member> =
+            survey.members.iter().map(|member| (member.id, member)).collect();
+        format!("{:#}", json!({ "trouble": trouble, "members": members }))
+    } else {
+        let verdict = trouble.as_deref().unwrap_or("all nodes answer, and all groups are whole");
+        format!("{}\n{}\n{verdict}", nodes(&survey), groups(&survey, options.groups))
+    };
+    Ok((text, trouble.is_none()))
+}
+
+fn nodes(survey: &Survey) -> String {
+    let mut text =
+        "node          clients                version  leads  follows  learns  asleep     bytes  state\n"
+            .to_owned();
+    for member @ Member { id, address, version, replicas, .. } in &survey.members {
+        let count = |is: fn(&ReplicaStatus) -> bool| replicas.values().filter(|replica| is(replica)).count();
+        let (follows, learns) =
+            (count(|it| it.votes && !it.leads), count(|it| !it.votes && it.refuses.is_none()));
+        let (leads, asleep) = (member.leaderships(), count(|it| it.sleeps));
+        let bytes = human(replicas.values().map(|replica| replica.bytes).sum());
+        let declines = Vec::from_iter(member.declines.iter().cloned()).join(", ");
+        let state = if declines.is_empty() { "up" } else { &declines };
+        let _ = match member.silence {
+            Some(_) => writeln!(text, "{id:012x}  {address:<21}  does not answer"),
+            None => writeln!(
+                text,
+                "{id:012x}  {address:<21}  {version:<7}  {leads:>5}  {follows:>7}  {learns:>6}  {asleep:>6}  {bytes:>8}  {state}"
+            ),
+        };
+    }
+    text
+}
+
+fn groups(survey: &Survey, most: usize) -> String {
+    let mut groups = Vec::from_iter(survey.groups());
+    let bytes = |group| survey.leader(group).map_or(u64::MAX, |(_, leader)| leader.bytes);
+    groups.sort_by_cached_key(|&group| (survey.trouble(group).is_none(), Reverse(bytes(group))));
+    let left_out = groups.split_off(most.min(groups.len()));
+    groups.sort_unstable();
+    let mut text = "group  leader          term   committed     lag  lease      bytes\n".to_owned();
+    text.extend(groups.into_iter().map(|group| format!("{}\n", line(survey, group).trim_end())));
+    if !left_out.is_empty() {
+        let troubled = left_out.iter().filter(|group| survey.trouble(**group).is_some()).count();
+        let _ = writeln!(
+            text,
+            "{} more groups, {troubled} of them in trouble; --groups shows more",
+            left_out.len()
+        );
+    }
+    text
+}
+
+fn line(survey: &Survey, group: u32) -> String {
+    let Some((Member { id, .. }, leader)) = survey.leader(group) else {
+        return format!("{group:>5}  no leader");
+    };
+    let lag = leader.followers.iter().map(|follower| follower.lag).max().unwrap_or(0);
+    let lease = match (leader.sleeps, leader.has_lease) {
+        (true, _) => "asleep",
+        (false, true) => "held",
+        (false, false) => "none",
+    };
+    let note = survey
+        .trouble(group)
+        .or(leader.pinned.map(|node| format!("pinned to {node:012x}")))
+        .unwrap_or_default();
+    let (term, committed, bytes) = (leader.term, leader.committed, human(leader.bytes));
+    format!("{group:>5}  {id:012x}  {term:>6}  {committed:>10}  {lag:>6}  {lease:<6}  {bytes:>8}  {note}")
+}
+
+#[cfg(test)]
+mod tests {
+    use pinion_shard::FollowerStatus;
+
+    use super::*;
+
+    #[test]
+    fn of_ten_thousand_groups_those_in_trouble_are_shown() {
+        let replica = |group| {
+            let followers = vec![FollowerStatus { node: 2, lag: 9, is_prompt: group != 77 }];
+            (
+                group,
+                ReplicaStatus {
+                    group,
+                    leads: group != 5_000,
+                    bytes: group.into(),
+                    followers,
+                    ..Default::default()
+                },
+            )
+        };
+        let member = Member { id: 1, replicas: (0..10_000).map(replica).collect(), ..Member::default() };
+        let survey = Survey { members: vec![member] };
+        let text = groups(&survey, 3);
+        let lines: Vec<&str> = text.lines().skip(1).map(str::trim).collect();
+        assert!(lines[0].starts_with("77 ") && lines[0].ends_with("000000000002 is behind"), "{text}");
+        assert!(lines[1] == "5000  no leader" && lines[2].starts_with("9999 "), "{text}");
+        assert_eq!(lines[3..], ["9997 more groups, 0 of them in trouble; --groups shows more"]);
+        assert_eq!(survey.check_whole(), Err("group 77: 000000000002 is behind".to_owned()));
+    }
+}

@@ -1,0 +1,155 @@
+//! What operators do to a cluster while it serves: move a leadership, drain a node, restart all nodes in turn. Each waits until it is done.
+
+use std::process::Command;
+
+use clap::{Args, Subcommand};
+use pinion_bench::text::say;
+
+use super::survey::{Contact, Member, within};
+
+/// Whom to ask, and for how long to wait.
+#[derive(Clone, Debug, Args)]
+pub struct Options {
+    /// Whom to ask
+    #[command(flatten)]
+    pub contact: Contact,
+    /// Give up when a step has taken so many seconds
+    #[arg(long, default_value_t = 120)]
+    pub seconds: u64,
+}
+
+/// What is done with a group.
+#[derive(Debug, Subcommand)]
+pub enum GroupJob {
+    /// Has a group led by a node from now on, whenever that one can
+    Transfer {
+        /// The group, as `cluster status` tells
+        group: u32,
+        /// Id or address of the node; `any` leaves it to the cluster again
+        node: String,
+        /// Whom to ask
+        #[command(flatten)]
+        options: Options,
+    },
+}
+
+/// What is done with the node at --address.
+#[derive(Debug, Subcommand)]
+pub enum NodeJob {
+    /// Has other nodes lead all that this one does, until `resume`, a reload or a restart; it still votes and answers
+    Drain(Options),
+    /// Lets a drained node lead again
+    Resume(Options),
+}
+
+/// Does it.
+///
+/// # Errors
+/// Why it was not done in time.
+pub fn with_group(job: &GroupJob) -> Result<String, String> {
+    let GroupJob::Transfer { group, node, options: Options { contact, seconds } } = job;
+    let survey = contact.survey()?;
+    if !survey.groups().contains(group) {
+        return Err(format!("there is no group {group}: `pinionctl cluster status` tells them"));
+    }
+    let heir = (node != "any").then(|| survey.named(node)).transpose()?;
+    if let Some(why) = heir.and_then(|heir| heir.silence.as_ref().or(heir.declines.get("drained"))) {
+        return Err(format!("{node} cannot lead ({why}): name another node"));
+    }
+    let wanted = heir.map(|heir| heir.id);
+    let name = wanted.map_or("any".to_owned(), |id| format!("{id:012x}"));
+    within(*seconds, || {
+        let survey = contact.survey()?;
+        let (leader, replica) = survey.leader(*group).ok_or("the group has no leader")?;
+        contact.order(&leader.address, &["PINION", "TRANSFER", &group.to_string(), &name])?;
+        let text = format!("group {group} is led by {:012x} at {}", leader.id, leader.address);
+        let is_noted = replica.pinned == wanted || replica.followers.is_empty();
+        if is_noted && wanted.is_none_or(|id| id == leader.id) {
+            Ok(text)
+        } else {
+            Err(format!("{text}; it is handed over when {node} has caught up and is fit to lead"))
+        }
+    })
+}
+
+/// Does it.
+///
+/// # Errors
+/// Why it was not done in time.
+pub fn with_node(job: &NodeJob) -> Result<String, String> {
+    match job {
+        NodeJob::Drain(options) => {
+            let address = &options.contact.address;
+            if options.contact.member(address)?.1.members.len() == 1 {
+                return Err(format!("{address} stands alone: nobody else could lead"));
+            }
+            drain(options, address)?;
+            Ok(format!("{address} leads nothing; `pinionctl node resume` undoes it"))
+        }
+        NodeJob::Resume(Options { contact, .. }) => {
+            contact.order(&contact.address, &["CONFIG", "SET", "drained", "no"])?;
+            Ok(format!("{} may lead again", contact.address))
+        }
+    }
+}
+
+fn drain(Options { contact, seconds }: &Options, address: &str) -> Result<(), String> {
+    contact.order(address, &["CONFIG", "SET", "drained", "yes"])?;
+    within(*seconds, || match contact.member(address)?.0.leaderships() {
+        0 => Ok(()),
+        count => Err(format!(
+            "{address} is drained and still leads {count} groups: `pinionctl cluster status` tells why no other takes them"
+        )),
+    })
+}
+
+/// Restarts one node after the other with a command of the shell. Each is drained first, and none is touched unless the cluster is whole.
+///
+/// # Errors
+/// Where it has stopped, and why.
+pub fn restart(options: &Options, command: &str) -> Result<String, String> {
+    let members = options.contact.survey()?.members;
+    if members.len() < 3 {
+        return Err("with fewer than three nodes nothing is served while one is away: restart them by hand"
+            .to_owned());
+    }
+    for member in &members {
+        restart_one(options, member.id, command)
+            .map_err(|why| format!("stopped at node {:012x}: {why}", member.id))?;
+    }
+    within(options.seconds, || options.contact.survey()?.check_whole())?;
+    Ok(format!("all {} nodes were restarted, and the cluster is whole", members.len()))
+}
+
+#[expect(clippy::disallowed_methods, reason = "runs the command of the operator")]
+fn restart_one(options: &Options, id: u64, command: &str) -> Result<(), String> {
+    let (Options { contact, seconds }, id) = (options, format!("{id:012x}"));
+    let whole =
+        || within(*seconds, || contact.survey().and_then(|survey| survey.check_whole().map(|()| survey)));
+    let Member { address, run, declines, .. } = whole()?.named(&id)?.clone();
+    let (host, port) =
+        address.rsplit_once(':').filter(|(host, _)| *host != "unix").ok_or("give --address as HOST:PORT")?;
+    let command = command
+        .replace("{host}", host.trim_matches(['[', ']']))
+        .replace("{port}", port)
+        .replace("{node}", &id);
+    drain(options, &address)?;
+    whole()?;
+    say(format_args!("{address} is drained: {command}"));
+    let status =
+        Command::new("sh").args(["-c", &command]).status().map_err(|error| format!("sh: {error}"))?;
+    if !status.success() {
+        return Err(format!(
+            "the command ended with {status}; `pinionctl node resume --address {address}` lets the node lead again"
+        ));
+    }
+    within(*seconds, || {
+        let is_new = contact.member(&address)?.0.run != run;
+        if is_new {
+            Ok(())
+        } else {
+            Err(format!("{address} was not restarted by the command, and stays drained"))
+        }
+    })?;
+    if declines.contains("drained") { drain(options, &address) } else { Ok(()) }
+}

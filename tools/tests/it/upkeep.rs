@@ -1,0 +1,194 @@
+//! The runbooks of a cluster, with real processes and the commands of the README. Clients write all the while, and every answer is judged.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use pinion_tools::cluster::chaos::under_load;
+use pinion_tools::cluster::nodes::Options;
+use pinion_tools::cluster::site::{PATIENCE, START, Site};
+use pinion_tools::cluster::survey::{Contact, Survey, within};
+use pinion_tools::login::Login;
+use pinion_tools::process::Running;
+
+use crate::{built, oracle};
+
+struct Nodes {
+    site: Site,
+    dir: PathBuf,
+}
+
+impl Nodes {
+    /// Places for four nodes, of which the first are founded together. Each test has its own number, and by that its ports.
+    fn new(test: u16, founders: u16) -> Option<Self> {
+        let (server, dir) = (Some(built::program("pinion")?), oracle::fresh_dir(&format!("upkeep-{test}")));
+        let port = 12_000 + (std::process::id() % 64) as u16 * 200 + test * 10;
+        let site = |nodes| {
+            let options =
+                Options { nodes, port, dir: dir.clone(), memory: "128MiB".into(), server: server.clone() };
+            Site::new(&options, None).expect("its directory can be made")
+        };
+        let servers = (0..4).map(|node| site(founders.max(node + 1)).servers.remove(node.into())).collect();
+        Some(Self { site: Site { servers, network: None, disk: None }, dir })
+    }
+
+    fn address(&self, node: usize) -> String {
+        format!("127.0.0.1:{}", self.site.servers[node].0.port)
+    }
+
+    fn start(&self, nodes: Range<usize>, more: &[&str]) -> Vec<Running> {
+        let more: Vec<String> = more.iter().map(ToString::to_string).collect();
+        let mut running: Vec<_> =
+            nodes.clone().map(|node| self.site.start(node, &more).expect("it starts")).collect();
+        nodes.zip(&mut running).for_each(|(node, it)| self.site.wait_for(node, it).expect("it serves"));
+        running
+    }
+
+    fn pinionctl(&self, node: usize, arguments: &[&str]) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_pinionctl"));
+        command.args(arguments).args(["--address", &self.address(node)]);
+        command
+    }
+
+    /// What `pinionctl` says: as an error if it fails.
+    fn ask(&self, node: usize, arguments: &[&str]) -> Result<String, String> {
+        let output = self.pinionctl(node, arguments).output().expect("it is built");
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(said) } else { Err(said) }
+    }
+
+    fn survey(&self, node: usize) -> Result<Survey, String> {
+        Contact { address: self.address(node), login: Login::default() }.survey()
+    }
+
+    /// Waits until three members have everything.
+    fn become_whole(&self, node: usize) -> Result<(), String> {
+        within(START.as_secs(), || self.ask(node, &["cluster", "status"]))?;
+        assert_eq!(self.survey(node)?.members.len(), 3);
+        self.see_writes(node)
+    }
+
+    /// Waits until clients have written some more.
+    fn see_writes(&self, node: usize) -> Result<(), String> {
+        let count = || {
+            let reply = self.site.connect(node, PATIENCE).and_then(|mut it| it.call(&[b"GET", b"counter:0"]));
+            reply.ok()?.text()?.parse::<u64>().ok()
+        };
+        let above = |least| {
+            within(START.as_secs(), || {
+                count().filter(|count| *count > least).ok_or("nobody writes".to_owned())
+            })
+        };
+        above(above(0)? + 5).map(drop)
+    }
+
+    fn under_load(
+        &self,
+        mut running: Vec<Running>,
+        left: Range<usize>,
+        work: impl FnOnce(&mut Vec<Running>) -> Result<(), String>,
+    ) {
+        let judged =
+            under_load(&self.site, 6, 1, left, || self.see_writes(0).and_then(|()| work(&mut running)));
+        let ((), report) =
+            judged.unwrap_or_else(|why| panic!("{why}; the logs are in {}", self.dir.display()));
+        println!("{report}");
+        drop(running);
+        let _ = std::fs::remove_dir_all(&self.dir);
+    }
+}
+
+/// M2, D1: one node becomes three, and the two new ones have everything.
+#[test]
+fn one_node_grows_to_three_under_load() {
+    let Some(nodes) = Nodes::new(0, 1) else { return };
+    nodes.under_load(nodes.start(0..1, &[]), 1..3, |running| {
+        running.extend(nodes.start(1..2, &["--join", "yes"]));
+        running.extend(nodes.start(2..3, &["--join", "yes"]));
+        nodes.become_whole(0)?;
+        drop(running.remove(0));
+        nodes.see_writes(1)
+    });
+}
+
+/// M7, D1: another machine takes the place of a dead one, so that the next one may die.
+#[test]
+fn a_dead_node_is_replaced_under_load() {
+    let Some(nodes) = Nodes::new(1, 3) else { return };
+    nodes.under_load(nodes.start(0..3, &[]), 2..4, |running| {
+        let dead = nodes.site.info(0, "node")?;
+        drop(running.remove(0));
+        let status = nodes.ask(1, &["cluster", "status"]).expect_err("one is missing");
+        assert!(status.contains(&format!("node {dead} does not answer")), "{status}");
+        let refusal = nodes
+            .ask(1, &["cluster", "restart", "--with", "exit 7", "--seconds", "0"])
+            .expect_err("one is missing");
+        assert!(refusal.contains("does not answer") && !refusal.contains("exit 7"), "{refusal}");
+        nodes.see_writes(1)?;
+        running.extend(nodes.start(3..4, &["--join", &dead]));
+        nodes.become_whole(3)?;
+        drop(running.remove(0));
+        nodes.see_writes(3)
+    });
+}
+
+/// M5, D1: a node whose directory was wiped joins anew at its old address.
+#[test]
+fn a_wiped_node_rejoins_under_load() {
+    let Some(nodes) = Nodes::new(2, 3) else { return };
+    nodes.under_load(nodes.start(0..3, &[]), 1..3, |running| {
+        let wiped = nodes.site.info(2, "node")?;
+        drop(running.pop());
+        std::fs::remove_dir_all(&nodes.site.servers[2].0.data_dir).expect("it was there");
+        nodes.see_writes(0)?;
+        running.extend(nodes.start(2..3, &["--join", &wiped]));
+        nodes.become_whole(2)?;
+        drop(running.remove(0));
+        nodes.see_writes(2)
+    });
+}
+
+/// M6, D1: a drained node leads nothing and is given nothing; when it resumes, a group can be handed to it.
+#[test]
+fn a_node_is_drained_under_load() {
+    let Some(nodes) = Nodes::new(3, 3) else { return };
+    nodes.under_load(nodes.start(0..3, &[]), 0..3, |_| {
+        let transfer = ["group", "transfer", "16", &nodes.address(1)];
+        nodes.become_whole(0)?;
+        nodes.ask(0, &transfer)?;
+        nodes.ask(1, &["node", "drain"])?;
+        nodes.see_writes(1)?;
+        assert!(nodes.ask(0, &transfer).expect_err("it is drained").contains("drained"));
+        nodes.ask(1, &["node", "resume"])?;
+        within(START.as_secs(), || {
+            let leads = nodes.survey(0)?.members[1].replicas.get(&16).is_some_and(|replica| replica.leads);
+            leads.then_some(()).ok_or("it does not get back what was pinned to it".to_owned())
+        })?;
+        nodes.ask(2, &["group", "transfer", "16", "any"]).map(drop)
+    });
+}
+
+/// D1: `pinionctl cluster restart` has each node restarted once. Its command leaves a file, which this test takes for the order.
+#[test]
+fn all_nodes_are_restarted_under_load() {
+    let Some(nodes) = Nodes::new(4, 3) else { return };
+    nodes.under_load(nodes.start(0..3, &[]), 0..3, |running| {
+        nodes.become_whole(0)?;
+        let command = format!("touch '{}/{{host}}:{{port}}'", nodes.dir.display());
+        let mut restart = nodes.pinionctl(0, &["cluster", "restart", "--with", &command]);
+        let restart = restart.stdout(Stdio::piped()).spawn().expect("it is built");
+        let restarted = (0..3).try_for_each(|node| {
+            let order = |node| nodes.dir.join(nodes.address(node));
+            within(START.as_secs(), || std::fs::remove_file(order(node)).map_err(|error| error.to_string()))?;
+            assert!(nodes.survey(node)?.members[node].declines.contains("drained"));
+            assert!(running.remove(node).stop(START).expect("it stops").success());
+            nodes.see_writes((node + 1) % 3)?;
+            assert!(!order(node + 1).exists(), "two nodes would be away");
+            running.splice(node..node, nodes.start(node..node + 1, &[]));
+            Ok(())
+        });
+        let output = restart.wait_with_output().expect("it ends");
+        assert!(output.status.success(), "{output:?}");
+        restarted
+    });
+}
