@@ -6,6 +6,7 @@
 
 mod acl_file;
 mod allocator;
+mod calls;
 mod directory;
 mod doors;
 mod error;

@@ -107,7 +107,8 @@ pub enum ConfigError {
     WhichNode,
     /// Anybody could change everything.
     #[error(
-        "--nodes has {node}: nodes trust whoever reaches their ports, so anybody on that network could read and change everything;          keep others from it and say --nodes-exposed yes"
+        "--nodes has {node}: without TLS nodes trust whoever reaches their ports, so anybody on that network could read and change everything; \
+         give --nodes-tls-cert-file, --nodes-tls-key-file and --nodes-tls-ca-cert-file, or keep others from it and say --nodes-exposed yes"
     )]
     NodesExposed {
         /// The address.

@@ -36,7 +36,7 @@ pub use print::{as_toml, print};
 pub use table::{Kind, OTHER_VARIABLES, SETTINGS, Setting};
 pub use tls::{TLS_FILES, TlsRules};
 
-use crate::host::tls::Files;
+use crate::host::tls::{Files, NodeFiles};
 use crate::{logging, planted};
 use binds::{LOOPBACK, parse_binds, show_binds};
 use nodes::{show_join, show_nodes};
@@ -136,6 +136,8 @@ pub struct Config {
     pub announced: Option<IpAddr>,
     /// The nodes of the cluster; `None`: this one stands alone.
     pub nodes: Option<Nodes>,
+    /// What TLS between them needs.
+    pub nodes_tls: NodeFiles,
     /// Where metrics and health are shown; `None`: nowhere.
     pub admin: Option<SocketAddr>,
     /// Where logs go, how they look, and what they hold at first.
@@ -347,6 +349,7 @@ impl Given {
             announced: self.value("cluster-announce-ip", bind)?,
             core_ports: self.core_ports(cpus.len())?,
             nodes: self.nodes(cpus.len())?,
+            nodes_tls: self.nodes_tls()?,
             admin: self.admin()?,
             logs: self.logs()?,
             latency_tracking: self.value("latency-tracking", parse_bool)?.unwrap_or(true),
@@ -508,6 +511,9 @@ impl Config {
             ("memory", self.memory_bytes.to_string()),
             ("node", self.nodes.as_ref().map(|nodes| nodes.own.to_string()).unwrap_or_default()),
             ("nodes", self.nodes.as_ref().map(|nodes| show_nodes(&nodes.all)).unwrap_or_default()),
+            ("nodes-tls-ca-cert-file", show_path(self.nodes_tls.ca.as_ref())),
+            ("nodes-tls-cert-file", show_path(self.nodes_tls.cert.as_ref())),
+            ("nodes-tls-key-file", show_path(self.nodes_tls.key.as_ref())),
             ("port", self.port.to_string()),
             ("protected-mode", if self.protected { "yes" } else { "no" }.to_owned()),
             ("scrub-bytes-per-second", self.scrub_bytes_per_second.to_string()),

@@ -6,6 +6,7 @@ use pinion_shard::limits::MEMBERS_MAX;
 
 use super::values::parse_bool;
 use super::{ConfigError, Given};
+use crate::host::tls::NodeFiles;
 use crate::peers::card::{Change, member_id};
 use crate::planted;
 
@@ -21,6 +22,15 @@ pub struct Nodes {
 }
 
 impl Given {
+    /// The files for TLS between nodes.
+    pub(super) fn nodes_tls(&self) -> Result<NodeFiles, ConfigError> {
+        Ok(NodeFiles {
+            cert: self.path("nodes-tls-cert-file")?,
+            key: self.path("nodes-tls-key-file")?,
+            ca: self.path("nodes-tls-ca-cert-file")?,
+        })
+    }
+
     /// The nodes that are named, if any are.
     pub(super) fn nodes(&self, cores: usize) -> Result<Option<Nodes>, ConfigError> {
         let Some(all) = self.value("nodes", parse_nodes)? else { return Ok(None) };
@@ -33,7 +43,8 @@ impl Given {
             own.filter(fits).ok_or_else(|| expected.clone())
         })?;
         let own = own.ok_or(ConfigError::WhichNode)?;
-        let open = all.iter().find(|node| !node.ip().is_loopback());
+        let is_plain = !self.nodes_tls()?.are_given();
+        let open = all.iter().find(|node| is_plain && !node.ip().is_loopback());
         if let Some(&node) = open.filter(|_| !exposed && !planted::is("open-without-password")) {
             return Err(ConfigError::NodesExposed { node });
         }

@@ -320,11 +320,35 @@ pub const SETTINGS: &[Setting] = &[
          lost; without effect as soon as it is a member",
     ),
     setting(
+        "nodes-tls-cert-file",
+        Kind::Path,
+        "FILE",
+        "none",
+        "The certificate that other nodes are shown, in PEM, for the IP address of this one; with it nodes speak only TLS to each other",
+    )
+    .reloads(),
+    setting(
+        "nodes-tls-key-file",
+        Kind::Path,
+        "FILE",
+        "none",
+        "The private key of that certificate in PEM",
+    )
+    .reloads(),
+    setting(
+        "nodes-tls-ca-cert-file",
+        Kind::Path,
+        "FILE",
+        "none",
+        "The roots of nodes' certificates in PEM, none of those of clients: whom they sign for can read and change everything",
+    )
+    .reloads(),
+    setting(
         "nodes-exposed",
         Kind::Bool,
         "yes|no",
         "no",
-        "Let those addresses be beyond loopback: whoever reaches them can read and change everything",
+        "Let those addresses be beyond loopback without TLS: whoever reaches them can read and change everything",
     ),
     setting(
         "admin-port",

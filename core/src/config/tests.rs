@@ -114,6 +114,17 @@ fn listening_beyond_loopback_needs_a_password_or_the_word() {
     assert!(resolve(&[FILE], &[], "bind = ['127.0.0.1', '::1']").is_ok());
 }
 
+/// O6: nodes do not trust a network by accident.
+#[test]
+fn nodes_beyond_loopback_need_certificates_or_the_word() {
+    let (all, own) = (("nodes", "10.0.0.1:7400"), ("node", "10.0.0.1:7400"));
+    let text = error(&[all, own, ("tls-cert-file", "of-clients")], &[], "");
+    assert!(text.contains("--nodes-tls-cert-file") && text.contains("--nodes-exposed yes"), "{text}");
+    for extra in [("nodes-tls-cert-file", "cert"), ("nodes-exposed", "yes")] {
+        assert!(resolve(&[all, own, extra], &[], "").is_ok(), "{extra:?}");
+    }
+}
+
 /// O6: a password is never shown.
 #[test]
 fn a_password_is_read_and_never_shown() {

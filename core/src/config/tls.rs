@@ -1,20 +1,32 @@
-//! TLS for clients: the files it needs, and what was made of them.
+//! TLS for clients and between nodes: the files it needs, and what was made of them.
 
 use std::path::{Path, PathBuf};
 
-use crate::host::tls::{ClientAuth, Files, Identity};
+use crate::host::tls::{ClientAuth, Files, Identity, NodeFiles, NodeIdentity};
 
 /// The settings that name files. A change of them reads the files again, also when the names stay: certificates are renewed
 /// in place.
-pub const TLS_FILES: [&str; 4] = ["tls-cert-file", "tls-key-file", "tls-ca-cert-file", "tls-auth-clients"];
+pub const TLS_FILES: [&str; 7] = [
+    "tls-cert-file",
+    "tls-key-file",
+    "tls-ca-cert-file",
+    "tls-auth-clients",
+    "nodes-tls-cert-file",
+    "nodes-tls-key-file",
+    "nodes-tls-ca-cert-file",
+];
 
-/// What clients that speak TLS are shown and asked for.
+/// What clients and nodes that speak TLS are shown and asked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsRules {
     /// Where it is read from.
     pub files: Files,
     /// What was read; `None`: there is no port for TLS.
     pub identity: Option<Identity>,
+    /// Where that for other nodes is read from.
+    pub node_files: NodeFiles,
+    /// What was read; `None`: nodes speak plain bytes. Only a start decides whether they do.
+    pub node_identity: Option<NodeIdentity>,
 }
 
 /// Whether clients show certificates.
@@ -51,6 +63,9 @@ impl TlsRules {
             "tls-cert-file" => self.files.cert = path,
             "tls-key-file" => self.files.key = path,
             "tls-ca-cert-file" => self.files.ca = path,
+            "nodes-tls-cert-file" => self.node_files.cert = path,
+            "nodes-tls-key-file" => self.node_files.key = path,
+            "nodes-tls-ca-cert-file" => self.node_files.ca = path,
             "tls-auth-clients" => match parse_auth(value) {
                 Ok(auth) => {
                     self.files.auth = auth;

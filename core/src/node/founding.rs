@@ -7,26 +7,22 @@
 
 use std::fs::OpenOptions;
 use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
-use bytes::Bytes;
 use pinion_shard::NodeId;
 use pinion_shard::layout::Founding;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use super::calls::Caller;
 use super::joining::membership;
 use crate::peers::card::{Card, cluster_of};
-use crate::peers::packet::{GREETING_BYTES_MAX, Kind, Packets, put};
 
 /// Where the id stands until the node is founded.
 const FILE: &str = "FOUNDING";
-/// Another node is given so long for each step of an answer.
-const PATIENCE: Duration = Duration::from_millis(500);
 /// Who did not answer is asked again after this time.
 const PAUSE: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 /// People are told every so many rounds whom it waits for.
@@ -122,21 +118,22 @@ pub fn forget_identity(directory: &Path) -> Result<(), FoundingError> {
     gone.map_err(system("the id that this node was founded with cannot be removed"))
 }
 
-/// Asks the others until all have answered, and answers them at `door`. `own` has no cluster yet.
+/// Asks the others until all have answered, and answers them at `door`. The caller has no cluster yet.
 ///
 /// # Errors
 /// When they do not agree, or have been founded without this one.
 pub fn found(
-    own: &Card,
+    caller: &Caller<'_>,
     door: &OwnedFd,
     stop: &mut dyn FnMut() -> bool,
     say: &mut dyn FnMut(&str),
 ) -> Result<Founding, FoundingError> {
+    let own = &caller.own;
     let listener = TcpListener::from(door.try_clone().map_err(system("the port for nodes cannot be used"))?);
     let (is_over, greeted) = (AtomicBool::new(false), Mutex::new(None));
     let founding = std::thread::scope(|scope| {
-        scope.spawn(|| answer_others(own, &listener, &is_over, &greeted));
-        let founding = ask_others(own, stop, say).and_then(|founding| {
+        scope.spawn(|| answer_others(caller, &listener, &is_over, &greeted));
+        let founding = ask_others(caller, stop, say).and_then(|founding| {
             // Who has nobody to ask may be looked for by those that have joined it, and that its directory would know.
             (0..if own.nodes.len() == 1 { ROUNDS_ALONE } else { 0 }).try_for_each(|_| wait())?;
             Ok(founding)
@@ -145,7 +142,7 @@ pub fn found(
         founding
     })?;
     match greeted.into_inner().unwrap_or_else(PoisonError::into_inner) {
-        Some(card) if own.nodes.len() == 1 => Err(late(own, &card)),
+        Some(card) if own.nodes.len() == 1 => Err(late(caller, &card)),
         _ => Ok(founding),
     }
 }
@@ -156,23 +153,24 @@ pub(super) fn wait() -> Result<(), FoundingError> {
 }
 
 fn ask_others(
-    own: &Card,
+    caller: &Caller<'_>,
     stop: &mut dyn FnMut() -> bool,
     say: &mut dyn FnMut(&str),
 ) -> Result<Founding, FoundingError> {
+    let own = &caller.own;
     let others: Vec<SocketAddr> = own.nodes.iter().copied().filter(|node| *node != own.address).collect();
     let mut cards: Vec<Card> = Vec::new();
     for round in 0.. {
         // All anew: one that was asked before may have begun again, as another.
         cards.clear();
         for &address in &others {
-            let Ok(Ok(card)) = ask(own, address) else { continue };
+            let Some(Ok(card)) = caller.ask(address) else { continue };
             if let Some((founding, _)) = membership(own, &card) {
                 // It was founded with them, and interrupted.
                 return Ok(founding);
             }
             if card.cluster.is_some() {
-                return Err(late(own, &card));
+                return Err(late(caller, &card));
             }
             if let Some(disagreement) = own.disagreement(&card) {
                 return Err(FoundingError::Disagreement(disagreement));
@@ -204,10 +202,11 @@ fn ask_others(
 }
 
 /// What a person is told whose new node finds a cluster that was founded without it: whose place it could take.
-fn late(own: &Card, card: &Card) -> FoundingError {
+fn late(caller: &Caller<'_>, card: &Card) -> FoundingError {
+    let own = &caller.own;
     let others =
         own.nodes.iter().chain(&card.known).chain([&card.address]).filter(|node| **node != own.address);
-    let there: Vec<u64> = others.filter_map(|node| Some(ask(own, *node).ok()?.ok()?.node)).collect();
+    let there: Vec<u64> = others.filter_map(|node| Some(caller.ask(*node)?.ok()?.node)).collect();
     let silent = card.members.iter().filter(|member| !there.contains(member));
     let names = |nodes: &mut dyn Iterator<Item = &u64>| {
         let names: Vec<String> = nodes.map(|node| format!("{node:012x}")).collect();
@@ -220,50 +219,21 @@ fn late(own: &Card, card: &Card) -> FoundingError {
     }
 }
 
-/// Asks one node who it is. It may have a reason to say nothing but that.
-pub(super) fn ask(own: &Card, address: SocketAddr) -> std::io::Result<Result<Card, String>> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-    let mut hello = Vec::new();
-    put(&mut hello, Kind::Hello, |out| out.extend(own.to_bytes()));
-    stream.write_all(&hello)?;
-    match receive(&mut stream)? {
-        (Kind::Welcome, card) => Card::read(&card).map(Ok).map_err(std::io::Error::other),
-        (Kind::Refusal, why) => Ok(Err(String::from_utf8_lossy(&why).into_owned())),
-        _ => Err(std::io::Error::other("no welcome")),
-    }
-}
-
 /// Answers whoever asks, until it is over, and notes who belongs to a cluster. Who comes later is answered by the cores.
-fn answer_others(own: &Card, listener: &TcpListener, is_over: &AtomicBool, greeted: &Mutex<Option<Card>>) {
+fn answer_others(
+    caller: &Caller<'_>,
+    listener: &TcpListener,
+    is_over: &AtomicBool,
+    greeted: &Mutex<Option<Card>>,
+) {
     while !is_over.load(Ordering::Relaxed) {
         let mut ready = [PollFd::new(listener, PollFlags::IN)];
         if !poll(&mut ready, Some(&PAUSE)).is_ok_and(|count| count > 0) {
             continue;
         }
-        let Ok((mut stream, _)) = listener.accept() else { continue };
-        // Who asks wrongly, or leaves, is none of our business.
-        if let Ok((Kind::Hello, card)) = receive(&mut stream) {
-            if let Some(card) = Card::read(&card).ok().filter(|card| card.cluster.is_some()) {
-                *greeted.lock().unwrap_or_else(PoisonError::into_inner) = Some(card);
-            }
-            let mut welcome = Vec::new();
-            put(&mut welcome, Kind::Welcome, |out| out.extend(own.to_bytes()));
-            let _ = stream.write_all(&welcome);
-        }
-    }
-}
-
-fn receive(stream: &mut TcpStream) -> std::io::Result<(Kind, Bytes)> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
-    let (mut packets, mut bytes) = (Packets::default(), [0; 4096]);
-    loop {
-        match packets.next(GREETING_BYTES_MAX).map_err(std::io::Error::other)? {
-            Some(packet) => return Ok(packet),
-            None => match stream.read(&mut bytes)? {
-                0 => return Err(std::io::ErrorKind::UnexpectedEof.into()),
-                count => packets.receive(&bytes[..count]),
-            },
+        let Ok((stream, from)) = listener.accept() else { continue };
+        if let Some(card) = caller.answer(stream, from).filter(|card| card.cluster.is_some()) {
+            *greeted.lock().unwrap_or_else(PoisonError::into_inner) = Some(card);
         }
     }
 }

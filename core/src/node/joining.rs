@@ -8,24 +8,26 @@ use std::net::SocketAddr;
 use pinion_shard::layout::Founding;
 use pinion_shard::{ClusterId, NodeId};
 
-use super::founding::{FoundingError, ROUNDS_TOLD, ask, wait};
+use super::calls::Caller;
+use super::founding::{FoundingError, ROUNDS_TOLD, wait};
+use crate::host::tls::NodeIdentity;
 use crate::peers::card::{Card, Change};
 
 /// A member is taken out within so many rounds, or its cluster has no majority.
 const ROUNDS_MAX: usize = 300;
 
-/// Asks until the members call this node one of theirs. `own` has no cluster yet, and says how it joins. Answers how many data groups
+/// Asks until the members call this node one of theirs. The caller has no cluster yet, and says how it joins. Answers how many data groups
 /// there are as well.
 ///
 /// # Errors
 /// Why it will be no member.
 pub fn join(
-    own: &Card,
+    caller: &Caller<'_>,
     stop: &mut dyn FnMut() -> bool,
     say: &mut dyn FnMut(&str),
 ) -> Result<(Founding, u32), FoundingError> {
     for round in 0.. {
-        if let Some(member) = ask_all(own, |card| membership(own, card))? {
+        if let Some(member) = ask_all(caller, |card| membership(&caller.own, card))? {
             return Ok(member);
         }
         if stop() {
@@ -44,30 +46,41 @@ pub fn join(
 ///
 /// # Errors
 /// Why it stays.
-pub fn remove(nodes: &[SocketAddr], member: u64) -> Result<(), FoundingError> {
-    let own = Card::of_nobody(nodes.to_vec(), Some(Change::Remove(member)));
-    for _ in 0..ROUNDS_MAX {
-        if ask_all(&own, |card| (!card.members.contains(&member)).then_some(()))?.is_some() {
+pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> Result<(), FoundingError> {
+    let caller = Caller::new(Card::of_nobody(nodes.to_vec(), Some(Change::Remove(member))), tls);
+    for round in 0..ROUNDS_MAX {
+        if ask_all(&caller, |card| (!card.members.contains(&member)).then_some(()))?.is_some() {
             return Ok(());
+        }
+        if round == 0 && caller.misfits().len() == nodes.len() {
+            break;
         }
         wait()?;
     }
-    Err(FoundingError::Disagreement(
-        "no majority of the cluster can be reached: nothing has changed".to_owned(),
-    ))
+    Err(unreached(&caller, "no majority of the cluster can be reached: nothing has changed"))
+}
+
+/// What came of asking, with the reasons that are known.
+fn unreached(caller: &Caller<'_>, outcome: &str) -> FoundingError {
+    let reasons: String =
+        caller.misfits().iter().map(|(address, why)| format!("; node {address}: {why}")).collect();
+    FoundingError::Disagreement(format!("{outcome}{reasons}"))
 }
 
 /// The members of the cluster of these nodes, by their ids, and what those say of themselves that can be reached.
 ///
 /// # Errors
 /// When none of these nodes can be reached, or none belongs to a cluster.
-pub fn members(nodes: &[SocketAddr]) -> Result<Vec<(u64, Option<Card>)>, FoundingError> {
-    let own = Card::of_nobody(nodes.to_vec(), None);
+pub fn members(
+    nodes: &[SocketAddr],
+    tls: Option<&NodeIdentity>,
+) -> Result<Vec<(u64, Option<Card>)>, FoundingError> {
+    let caller = Caller::new(Card::of_nobody(nodes.to_vec(), None), tls);
     let mut cards: Vec<Card> = Vec::new();
     let (mut addresses, mut asked) = (nodes.to_vec(), 0);
     while let Some(&address) = addresses.get(asked) {
         asked += 1;
-        if let Ok(Ok(card)) = ask(&own, address) {
+        if let Some(Ok(card)) = caller.ask(address) {
             let new: Vec<SocketAddr> =
                 card.known.iter().copied().filter(|known| !addresses.contains(known)).collect();
             addresses.extend(new);
@@ -76,21 +89,20 @@ pub fn members(nodes: &[SocketAddr]) -> Result<Vec<(u64, Option<Card>)>, Foundin
     }
     let newest = cards.iter().filter(|card| card.cluster.is_some()).max_by_key(|card| card.members_version);
     let members = newest.map(|card| card.members.clone()).ok_or_else(|| {
-        FoundingError::Disagreement(
-            "none of these nodes can be reached, or none belongs to a cluster".to_owned(),
-        )
+        unreached(&caller, "none of these nodes can be reached, or none belongs to a cluster")
     })?;
     let card_of = |member: u64| cards.iter().find(|card| card.node == member).cloned();
     Ok(members.into_iter().map(|member| (member, card_of(member))).collect())
 }
 
 /// Asks every other node once, until one says what is wanted.
-fn ask_all<T>(own: &Card, wanted: impl Fn(&Card) -> Option<T>) -> Result<Option<T>, FoundingError> {
+fn ask_all<T>(caller: &Caller<'_>, wanted: impl Fn(&Card) -> Option<T>) -> Result<Option<T>, FoundingError> {
+    let own = &caller.own;
     for &address in own.nodes.iter().filter(|node| **node != own.address) {
-        let card = match ask(own, address) {
-            Ok(Ok(card)) => card,
-            Ok(Err(refusal)) => return Err(FoundingError::Refused { address, refusal }),
-            Err(_) => continue,
+        let card = match caller.ask(address) {
+            Some(Ok(card)) => card,
+            Some(Err(refusal)) => return Err(FoundingError::Refused { address, refusal }),
+            None => continue,
         };
         if let Some(objection) = own.objection(&card).filter(|_| card.protocol != own.protocol) {
             return Err(FoundingError::Disagreement(objection));

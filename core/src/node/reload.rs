@@ -13,8 +13,10 @@ use toml_edit::{DocumentMut, Item};
 use super::acl_file;
 use crate::acl::Users;
 use crate::chore::{Answer, Chore};
-use crate::config::{Config, ConfigError, Live, LiveError, SETTINGS, Secret, as_toml, at_line, reloadable};
-use crate::host::tls::Identity;
+use crate::config::{
+    Config, ConfigError, Live, LiveError, SETTINGS, Secret, TlsRules, as_toml, at_line, reloadable,
+};
+use crate::host::tls::{Identity, IdentityError, NodeIdentity};
 use crate::logging::Logs;
 use crate::publish::Published;
 
@@ -39,6 +41,23 @@ fn read_regular(path: &Path) -> std::io::Result<String> {
         return Err(std::io::Error::other("it has more than 16 MiB"));
     }
     Ok(text)
+}
+
+/// Reads the files that `rules` name, as far as a server that was started with `config` speaks TLS.
+pub fn read_identities(
+    mut rules: TlsRules,
+    config: &Config,
+    read: &dyn Fn(&Path) -> std::io::Result<String>,
+) -> Result<TlsRules, IdentityError> {
+    rules.identity = config.tls_port.map(|_| Identity::load(&rules.files, read)).transpose()?;
+    let Some(nodes) = &config.nodes else { return Ok(rules) };
+    if config.nodes_tls.are_given() {
+        rules.node_identity = Some(NodeIdentity::load(&rules.node_files, Some(nodes.own.ip()), read)?);
+        rules.node_files.check_apart(&rules.files, read)?;
+    } else if rules.node_files.are_given() {
+        return Err(IdentityError::Plain);
+    }
+    Ok(rules)
 }
 
 /// Reads the configuration again, as at the start.
@@ -128,15 +147,12 @@ impl<'a> Reload<'a> {
         let text = |refused: LiveError| refused.to_string();
         let asked = self.live.newest().with(changes.clone()).map_err(text)?;
         // The files are read before the cores have to wait for one another. Nobody else changes what they are.
-        let identity = match asked.tls.identity {
-            None => None,
-            Some(_) => Some(Identity::load(&asked.tls.files, &read_regular).map_err(|error| {
-                text(LiveError::Value { name: error.setting().to_owned(), expected: error.to_string() })
-            })?),
-        };
+        let tls = read_identities(asked.tls, &self.loaded, &read_regular).map_err(|error| {
+            text(LiveError::Value { name: error.setting().to_owned(), expected: error.to_string() })
+        })?;
         self.live.update(|live| {
             let mut changed = live.with(changes).map_err(text)?;
-            changed.tls.identity = identity;
+            changed.tls = tls;
             also()?;
             Ok(changed)
         })

@@ -17,6 +17,7 @@ use pinion_wal::task::Tasks;
 use rustix::rand::{GetRandomFlags, getrandom};
 use tracing::{debug, error, info};
 
+use super::calls::Caller;
 use super::doors::Entrance;
 use super::troubles::{Seen, Troubles};
 use super::{
@@ -29,7 +30,6 @@ use crate::admin::http::Port;
 use crate::admin::{Board, Reporter};
 use crate::cluster::Advertising;
 use crate::config::{ClientRules, Config, ConfigError, Live, Nodes, TlsRules};
-use crate::host::tls::Identity;
 use crate::host::uring::{Cores, Doors, Opening, Plan, StartError, UringOptions, Way};
 use crate::host::{Machine, Now, Tsc};
 use crate::ledger::{Leases, Ledger, RECEIVE_BUFFER_BYTES, Use};
@@ -85,7 +85,9 @@ fn serve(
     say: &mut dyn FnMut(&str),
 ) -> Result<(), NodeError> {
     let clients_possible = make_room_for(config.clients.clients_max)?;
-    let identity = config.tls_port.map(|_| Identity::load(&config.tls, &reload::read)).transpose()?;
+    let tls =
+        TlsRules { files: config.tls.clone(), node_files: config.nodes_tls.clone(), ..TlsRules::default() };
+    let tls = reload::read_identities(tls, config, &reload::read)?;
     let Entrance { doors, names, port, core_ports, socket_file } = Entrance::open(config)?;
     let unbound = |address, cause| NodeError::Admin { address, cause };
     let admin = config
@@ -101,18 +103,18 @@ fn serve(
     let (version, data) = (env!("CARGO_PKG_VERSION"), directory.path().display());
     say(&format!("pinion {version} starts with the data in {data}"));
     let ledger = Ledger::divide(config.memory_bytes, config.cpus.len());
-    let ledger = if identity.is_some() { ledger.with_tls() } else { ledger };
+    let ledger = if tls.identity.is_some() { ledger.with_tls() } else { ledger };
     let ledger = if config.nodes.is_some() { ledger.with_nodes() } else { ledger };
     say(&format!("memory: {} MiB ({ledger})", config.memory_bytes >> 20));
     let mut asked = || signals.next() == Some(Asked::Stop);
-    let (founding, groups) = founding(config, &directory, &doors, port, &mut asked, say)?;
+    let (founding, groups) = founding(config, &directory, &doors, port, &tls, &mut asked, say)?;
     let layout = lay_out(config, &directory, &ledger, founding, groups, say)?;
     founding::forget_identity(directory.path())?;
     let mut node = Node {
         register: Arc::new(Register::new(layout.first_members())),
         layout,
         board: admin.is_some().then(|| Arc::new(Board::new(config.cpus.len()))),
-        ..Node::new(config, &ledger, port, live(config, clients_possible, identity))?
+        ..Node::new(config, &ledger, port, live(config, clients_possible, tls))?
     };
     if !core_ports.is_empty() {
         say(&format!("ports of the cores: {core_ports:?}"));
@@ -373,7 +375,7 @@ impl Node {
 
 /// What is in force, and what clients see of it: our own settings, and those of Redis that its tools ask for, as they are
 /// here.
-fn live(config: &Config, clients_possible: usize, identity: Option<Identity>) -> Live {
+fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
     let fixed = [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
@@ -395,7 +397,7 @@ fn live(config: &Config, clients_possible: usize, identity: Option<Identity>) ->
         scrub_bytes_per_second: config.scrub_bytes_per_second,
         clients: ClientRules { clients_possible, ..config.clients.clone() },
         latency_monitor_millis: config.latency_monitor_millis,
-        tls: TlsRules { files: config.tls.clone(), identity },
+        tls,
         shown: own.chain(fixed).map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
     }
 }
@@ -417,6 +419,7 @@ fn founding(
     directory: &Directory,
     doors: &[Doors],
     port: u16,
+    tls: &TlsRules,
     stop: &mut dyn FnMut() -> bool,
     say: &mut dyn FnMut(&str),
 ) -> Result<(Founding, Option<u32>), NodeError> {
@@ -437,15 +440,16 @@ fn founding(
     let layout = Layout::found(&Wanted { cores: count_of(config), groups: config.groups, founding: alone });
     let own =
         Card { cluster: None, members: Vec::new(), change: nodes.join, ..card(config, nodes, &layout, port) };
+    let caller = Caller::new(own, tls.node_identity.as_ref());
     if nodes.join.is_some() {
-        let (founding, groups) = joining::join(&own, stop, say)?;
+        let (founding, groups) = joining::join(&caller, stop, say)?;
         return Ok((founding, Some(groups)));
     }
     let door = doors[0]
         .iter()
         .find(|door| door.way == Way::Guest)
         .expect("a node of a cluster has a port for the others");
-    Ok((founding::found(&own, &door.socket, stop, say)?, config.groups))
+    Ok((founding::found(&caller, &door.socket, stop, say)?, config.groups))
 }
 
 /// Reads the layout of the directory, or founds it, gives up what a person said is lost, and homes the groups on the cores

@@ -61,6 +61,11 @@ pub enum Broken {
     /// Too long a body.
     #[error("what came is no packet of another node")]
     Length,
+    /// A record of TLS in the place of a greeting.
+    #[error(
+        "it speaks TLS and this end does not: give --nodes-tls-cert-file to all nodes and tools, or to none"
+    )]
+    Tls,
     /// Bytes changed on their way.
     #[error("a packet was damaged on its way")]
     Checksum,
@@ -102,6 +107,10 @@ impl Packets {
     /// When this is no packet: nothing behind it can be read.
     pub fn next(&mut self, most: usize) -> Result<Option<(Kind, Bytes)>, Broken> {
         let rest = &self.held[self.at..];
+        // An alert or a handshake: no greeting is as long as these bytes would say.
+        if most <= GREETING_BYTES_MAX && matches!(rest, [21 | 22, 3, 1..=3, ..]) {
+            return Err(Broken::Tls);
+        }
         let Some(header) = rest.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let [a, b, c, d, e, f, g, h, kind] = *header;
         let length = u32::from_le_bytes([a, b, c, d]) as usize;

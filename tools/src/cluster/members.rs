@@ -2,8 +2,10 @@
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use clap::Args;
+use pinion_core::host::tls::{NodeFiles, NodeIdentity};
 use pinion_core::node::{members, remove_member};
 use pinion_core::peers::card::member_id;
 
@@ -14,6 +16,31 @@ pub struct Options {
     /// Where nodes of the cluster speak to each other, as in their --nodes; one that can be reached is enough
     #[arg(long, required = true, num_args = 1.., value_delimiter = ' ')]
     pub nodes: Vec<SocketAddr>,
+    /// Where nodes speak TLS: a certificate of their authority, in PEM; that of any node will do
+    #[arg(long, value_name = "FILE")]
+    pub nodes_tls_cert_file: Option<PathBuf>,
+    /// The private key of that certificate
+    #[arg(long, value_name = "FILE")]
+    pub nodes_tls_key_file: Option<PathBuf>,
+    /// The roots of nodes' certificates
+    #[arg(long, value_name = "FILE")]
+    pub nodes_tls_ca_cert_file: Option<PathBuf>,
+}
+
+impl Options {
+    /// What nodes are shown, if they speak TLS.
+    ///
+    /// # Errors
+    /// Which file cannot be used, and why.
+    pub fn identity(&self) -> Result<Option<NodeIdentity>, String> {
+        let files = NodeFiles {
+            cert: self.nodes_tls_cert_file.clone(),
+            key: self.nodes_tls_key_file.clone(),
+            ca: self.nodes_tls_ca_cert_file.clone(),
+        };
+        let load = || NodeIdentity::load(&files, None, &|path| std::fs::read_to_string(path));
+        files.are_given().then(load).transpose().map_err(|error| error.to_string())
+    }
 }
 
 /// A table of the members.
@@ -23,7 +50,9 @@ pub struct Options {
 pub fn show(options: &Options) -> Result<String, String> {
     let mut text =
         format!("{:<12}  {:<21}  {:<21}  {:>5}  {}", "member", "address", "clients", "cores", "version");
-    for (id, card) in members(&options.nodes).map_err(|error| error.to_string())? {
+    for (id, card) in
+        members(&options.nodes, options.identity()?.as_ref()).map_err(|error| error.to_string())?
+    {
         let _ = match card {
             Some(card) => {
                 let clients =
@@ -44,6 +73,6 @@ pub fn show(options: &Options) -> Result<String, String> {
 pub fn remove(options: &Options, member: &str) -> Result<String, String> {
     let id = member_id(member)
         .ok_or_else(|| format!("{member} is no id of a member: `pinionctl cluster members` tells them"))?;
-    remove_member(&options.nodes, id).map_err(|error| error.to_string())?;
+    remove_member(&options.nodes, options.identity()?.as_ref(), id).map_err(|error| error.to_string())?;
     Ok(format!("{member} is no member any more; stop it when INFO says groups_changing:0 on all others"))
 }

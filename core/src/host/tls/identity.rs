@@ -9,6 +9,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig};
 
 use crate::planted;
@@ -49,6 +50,9 @@ pub enum IdentityError {
         /// What it is for, and what to do without.
         needs: &'static str,
     },
+    /// Files are named for nodes that speak plain bytes.
+    #[error("this node was started without TLS between nodes: it begins with a restart of all of them")]
+    Plain,
     /// A file cannot be used.
     #[error("{setting}: {path}: {reason}", path = .path.display())]
     File {
@@ -67,6 +71,7 @@ impl IdentityError {
     pub const fn setting(&self) -> &'static str {
         match self {
             Self::Missing { setting, .. } | Self::File { setting, .. } => setting,
+            Self::Plain => "nodes-tls-cert-file",
         }
     }
 }
@@ -83,7 +88,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 
 /// See the module page. Clones are the same identity.
 #[derive(Clone)]
-pub struct Identity(Arc<ServerConfig>);
+pub struct Identity(pub(super) Arc<ServerConfig>);
 
 impl PartialEq for Identity {
     fn eq(&self, other: &Self) -> bool {
@@ -108,11 +113,8 @@ impl Identity {
     /// # Errors
     /// When one is missing, is not what its setting says, or does not fit the others.
     pub fn load(files: &Files, read: Read<'_>) -> Result<Self, IdentityError> {
-        let (cert_path, chain) = certificates("tls-cert-file", files.cert.as_ref(), read)?;
-        let (key_path, text) = content("tls-key-file", files.key.as_ref(), read)?;
-        let refuse_key = |reason: String| refuse("tls-key-file", key_path, reason);
-        let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
-            .map_err(|_| refuse_key("it has no private key in PEM that is not encrypted".to_owned()))?;
+        let own =
+            certified(("tls-cert-file", files.cert.as_ref()), ("tls-key-file", files.key.as_ref()), read)?;
         let provider = provider();
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
@@ -120,28 +122,14 @@ impl Identity {
         let builder = if files.auth == ClientAuth::No {
             builder.with_no_client_auth()
         } else {
-            let (path, roots) = certificates("tls-ca-cert-file", files.ca.as_ref(), read)?;
+            let (path, store) = roots("tls-ca-cert-file", files.ca.as_ref(), read)?;
             let refuse_ca = |reason: String| refuse("tls-ca-cert-file", path, reason);
-            let mut store = RootCertStore::empty();
-            for root in roots {
-                store.add(root).map_err(|error| refuse_ca(error.to_string()))?;
-            }
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(store), provider);
             let lenient = files.auth == ClientAuth::Optional || planted::is("client-certificate-not-asked");
             let verifier = if lenient { verifier.allow_unauthenticated() } else { verifier };
             builder.with_client_cert_verifier(verifier.build().map_err(|error| refuse_ca(error.to_string()))?)
         };
-        // A key that no suite can use is the key's fault; one that does not fit is told with both files.
-        let config = builder.with_single_cert(chain, key).map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => {
-                refuse_key(format!("the key is not that of the certificate in {}", cert_path.display()))
-            }
-            error @ rustls::Error::InvalidCertificate(_) => {
-                refuse("tls-cert-file", cert_path, error.to_string())
-            }
-            error => refuse_key(error.to_string()),
-        })?;
-        Ok(Self(Arc::new(config)))
+        Ok(Self(Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own))))))
     }
 
     pub(super) fn config(&self) -> Arc<ServerConfig> {
@@ -149,7 +137,42 @@ impl Identity {
     }
 }
 
-fn refuse(setting: &'static str, path: &Path, reason: String) -> IdentityError {
+/// A chain of certificates and its key, each from the file that a setting names.
+pub(super) fn certified(
+    (cert_setting, cert): (&'static str, Option<&PathBuf>),
+    (key_setting, key): (&'static str, Option<&PathBuf>),
+    read: Read<'_>,
+) -> Result<CertifiedKey, IdentityError> {
+    let (cert_path, chain) = certificates(cert_setting, cert, read)?;
+    let (key_path, text) = content(key_setting, key, read)?;
+    let refuse_key = |reason: String| refuse(key_setting, key_path, reason);
+    let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
+        .map_err(|_| refuse_key("it has no private key in PEM that is not encrypted".to_owned()))?;
+    // A key that no suite can use is the key's fault; one that does not fit is told with both files.
+    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => {
+            refuse_key(format!("the key is not that of the certificate in {}", cert_path.display()))
+        }
+        error @ rustls::Error::InvalidCertificate(_) => refuse(cert_setting, cert_path, error.to_string()),
+        error => refuse_key(error.to_string()),
+    })
+}
+
+/// The authorities in the file that a setting names; at least one.
+pub(super) fn roots<'a>(
+    setting: &'static str,
+    path: Option<&'a PathBuf>,
+    read: Read<'_>,
+) -> Result<(&'a Path, RootCertStore), IdentityError> {
+    let (path, roots) = certificates(setting, path, read)?;
+    let mut store = RootCertStore::empty();
+    for root in roots {
+        store.add(root).map_err(|error| refuse(setting, path, error.to_string()))?;
+    }
+    Ok((path, store))
+}
+
+pub(super) fn refuse(setting: &'static str, path: &Path, reason: String) -> IdentityError {
     IdentityError::File { setting, path: path.to_owned(), reason }
 }
 
@@ -160,7 +183,9 @@ fn content<'a>(
 ) -> Result<(&'a Path, String), IdentityError> {
     let needs = match setting {
         "tls-ca-cert-file" => "the roots of clients' certificates, or tls-auth-clients no",
-        "tls-key-file" => "the private key of the certificate",
+        "nodes-tls-ca-cert-file" => "the roots of nodes' certificates",
+        "nodes-tls-cert-file" => "the certificate that nodes are shown",
+        "tls-key-file" | "nodes-tls-key-file" => "the private key of the certificate",
         _ => "the certificate of the server",
     };
     let path = path.ok_or(IdentityError::Missing { setting, needs })?;

@@ -1,9 +1,10 @@
-//! TLS between a client and its core. A machine sees plain bytes and never knows.
+//! TLS between a client and its core, and between nodes. A machine sees plain bytes and never knows.
 //!
-//! [`Identity`] is what the server shows and asks for, made from files when they change. [`Session`] turns records into bytes
-//! and back, for one connection; it knows no socket and no clock.
+//! [`Identity`] is what the server shows and asks for, made from files when they change; [`NodeIdentity`] is the same among nodes.
+//! [`Session`] turns records into bytes and back, for one connection; it knows no socket and no clock.
 
 mod identity;
+mod nodes;
 mod session;
 
 #[cfg(test)]
@@ -12,4 +13,5 @@ mod fuzz;
 pub mod testing;
 
 pub use identity::{ClientAuth, Files, Identity, IdentityError, provider};
+pub use nodes::{HUNG_UP, NodeFiles, NodeIdentity, explain};
 pub use session::{Exhausted, SESSION_BYTES, Session};

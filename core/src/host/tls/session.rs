@@ -1,11 +1,13 @@
 //! TLS of one connection: records in, plain bytes out, and back.
 
-use rustls::server::UnbufferedServerConnection;
-use rustls::unbuffered::{
-    ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus, WriteTraffic,
-};
+use std::net::IpAddr;
 
-use super::Identity;
+use rustls::CommonState;
+use rustls::client::UnbufferedClientConnection;
+use rustls::server::UnbufferedServerConnection;
+use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus};
+
+use super::{Identity, NodeIdentity};
 
 /// What a session takes beside what it has received and not opened, in bytes: keys, secrets and their schedules.
 pub const SESSION_BYTES: usize = 8 << 10;
@@ -22,9 +24,53 @@ const FAREWELL_BYTES: usize = 128;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Exhausted;
 
+/// Which end of a connection this is.
+enum End {
+    Accepted(Box<UnbufferedServerConnection>),
+    Dialed(Box<UnbufferedClientConnection>),
+}
+
+/// What a step is taken for.
+enum Work<'a> {
+    /// To hand on the bytes of records.
+    Open(&'a mut dyn FnMut(&[u8])),
+    /// To make records of these bytes.
+    Seal(&'a [u8]),
+    /// To say that nothing more will be sent.
+    Farewell,
+}
+
+/// What came of a step.
+enum Stepped {
+    /// Another one follows.
+    On,
+    PeerEnded,
+    Sealed,
+    /// Nothing can be done.
+    Stuck,
+    Failed(rustls::Error),
+}
+
+impl End {
+    fn state(&self) -> &CommonState {
+        match self {
+            Self::Accepted(tls) => tls,
+            Self::Dialed(tls) => tls,
+        }
+    }
+
+    /// Takes one step, and appends what is for the peer to `out`. Answers how many bytes of `incoming` are done with.
+    fn step(&mut self, incoming: &mut [u8], work: &mut Work<'_>, out: &mut Vec<u8>) -> (usize, Stepped) {
+        match self {
+            Self::Accepted(tls) => step(tls.process_tls_records(incoming), work, out),
+            Self::Dialed(tls) => step(tls.process_tls_records(incoming), work, out),
+        }
+    }
+}
+
 /// See the module page.
 pub struct Session {
-    tls: Box<UnbufferedServerConnection>,
+    tls: End,
     /// Received and not opened: what came since the last [`Session::open`], behind a part of a record.
     incoming: Vec<u8>,
     /// What TLS itself has to tell the peer: its part of the handshake, tickets, alerts.
@@ -41,8 +87,22 @@ impl Session {
     /// # Errors
     /// None that the identity's loading has not found before.
     pub fn new(identity: &Identity) -> Result<Self, rustls::Error> {
-        let tls = Box::new(UnbufferedServerConnection::new(identity.config())?);
-        Ok(Self { tls, incoming: Vec::new(), outgoing: Vec::new(), peer_ended: false, failed: false })
+        Ok(Self::of(End::Accepted(Box::new(UnbufferedServerConnection::new(identity.config())?))))
+    }
+
+    /// The side of who has just connected to the node at `address`. It speaks first: see [`Session::take_outgoing`].
+    ///
+    /// # Errors
+    /// None that the identity's loading has not found before.
+    pub fn dial(identity: &NodeIdentity, address: IpAddr) -> Result<Self, rustls::Error> {
+        let tls = UnbufferedClientConnection::new(identity.dialing.clone(), address.into())?;
+        let mut session = Self::of(End::Dialed(Box::new(tls)));
+        session.open(&mut Vec::new(), &mut |_| ())?;
+        Ok(session)
+    }
+
+    const fn of(tls: End) -> Self {
+        Self { tls, incoming: Vec::new(), outgoing: Vec::new(), peer_ended: false, failed: false }
     }
 
     /// Takes bytes from the peer, to be opened later. `scratch` is memory that sessions share: whoever needs none has none.
@@ -64,28 +124,14 @@ impl Session {
     pub fn open(&mut self, scratch: &mut Vec<u8>, each: &mut dyn FnMut(&[u8])) -> Result<(), rustls::Error> {
         let (mut done, mut failure) = (0, None);
         while !self.failed {
-            let status = self.tls.process_tls_records(&mut self.incoming[done..]);
-            let UnbufferedStatus { mut discard, state } = status;
-            let mut goes_on = true;
-            match state {
-                Ok(ConnectionState::ReadTraffic(mut traffic)) => {
-                    while let Some(Ok(record)) = traffic.next_record() {
-                        discard += record.discard;
-                        each(record.payload);
-                    }
-                }
-                Ok(ConnectionState::EncodeTlsData(data)) => encode(data, &mut self.outgoing),
-                Ok(ConnectionState::TransmitTlsData(data)) => data.done(),
-                Ok(ConnectionState::PeerClosed) => self.peer_ended = true,
-                Err(error) => {
-                    failure = Some(error);
-                    self.failed = true;
-                }
-                _ => goes_on = false,
-            }
+            let (discard, stepped) =
+                self.tls.step(&mut self.incoming[done..], &mut Work::Open(each), &mut self.outgoing);
             done += discard;
-            if !goes_on {
-                break;
+            match stepped {
+                Stepped::On => {}
+                Stepped::PeerEnded => self.peer_ended = true,
+                Stepped::Failed(error) => (failure, self.failed) = (Some(error), true),
+                Stepped::Sealed | Stepped::Stuck => break,
             }
         }
         if failure.is_some() {
@@ -107,10 +153,11 @@ impl Session {
     /// Takes what TLS has to tell the peer of a failure. What was received is not looked at again: it would fail once more, and
     /// the protocol has but one alert.
     fn fetch_alert(&mut self) {
-        while self.tls.wants_write()
-            && let Ok(ConnectionState::EncodeTlsData(data)) = self.tls.process_tls_records(&mut []).state
-        {
-            encode(data, &mut self.outgoing);
+        while self.tls.state().wants_write() {
+            let (_, stepped) = self.tls.step(&mut [], &mut Work::Open(&mut |_| ()), &mut self.outgoing);
+            if !matches!(stepped, Stepped::On) {
+                break;
+            }
         }
     }
 
@@ -123,7 +170,7 @@ impl Session {
     /// Whether bytes may not be exchanged yet.
     #[must_use]
     pub fn is_handshaking(&self) -> bool {
-        self.tls.is_handshaking()
+        self.tls.state().is_handshaking()
     }
 
     /// Whether the peer has said that it will send no more. It may still read.
@@ -148,8 +195,7 @@ impl Session {
     /// # Errors
     /// When the connection must end: its keys are worn out, or it has failed.
     pub fn seal(&mut self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), Exhausted> {
-        let room = plain.len() + (plain.len() / RECORD_BYTES + 1) * RECORD_OVERHEAD_BYTES;
-        self.write(room, out, |traffic, out| traffic.encrypt(plain, out))
+        self.write(Work::Seal(plain), out)
     }
 
     /// Appends to `out` that nothing more will be sent.
@@ -157,44 +203,18 @@ impl Session {
     /// # Errors
     /// When the connection is past that.
     pub fn say_farewell(&mut self, out: &mut Vec<u8>) -> Result<(), Exhausted> {
-        self.write(FAREWELL_BYTES, out, |traffic, out| traffic.queue_close_notify(out))
+        self.write(Work::Farewell, out)
     }
 
-    fn write(
-        &mut self,
-        mut room: usize,
-        out: &mut Vec<u8>,
-        mut write: impl FnMut(
-            &mut WriteTraffic<'_, rustls::server::ServerConnectionData>,
-            &mut [u8],
-        ) -> Result<usize, EncryptError>,
-    ) -> Result<(), Exhausted> {
+    fn write(&mut self, mut work: Work<'_>, out: &mut Vec<u8>) -> Result<(), Exhausted> {
         // In the handshake there may be records that were not opened: they are not to be, in passing.
-        while !self.failed && !self.tls.is_handshaking() {
+        while !self.failed && !self.is_handshaking() {
             // Nothing of it is whole: it is shown because the session remembers how far it has looked.
-            match self.tls.process_tls_records(&mut self.incoming).state {
-                Ok(ConnectionState::EncodeTlsData(data)) => encode(data, out),
-                Ok(ConnectionState::TransmitTlsData(data)) => data.done(),
-                Ok(ConnectionState::PeerClosed) => self.peer_ended = true,
-                Ok(ConnectionState::WriteTraffic(mut traffic)) => {
-                    let at = out.len();
-                    out.resize(at + room, 0);
-                    match write(&mut traffic, &mut out[at..]) {
-                        Ok(written) => {
-                            out.truncate(at + written);
-                            return Ok(());
-                        }
-                        Err(EncryptError::InsufficientSize(error)) => {
-                            out.truncate(at);
-                            room = error.required_size;
-                        }
-                        Err(EncryptError::EncryptExhausted) => {
-                            out.truncate(at);
-                            return Err(Exhausted);
-                        }
-                    }
-                }
-                _ => break,
+            match self.tls.step(&mut self.incoming, &mut work, out).1 {
+                Stepped::On => {}
+                Stepped::PeerEnded => self.peer_ended = true,
+                Stepped::Sealed => return Ok(()),
+                Stepped::Stuck | Stepped::Failed(_) => break,
             }
         }
         Err(Exhausted)
@@ -213,7 +233,64 @@ impl Session {
     }
 }
 
-fn encode(mut data: EncodeTlsData<'_, rustls::server::ServerConnectionData>, out: &mut Vec<u8>) {
+fn step<Data>(
+    status: UnbufferedStatus<'_, '_, Data>,
+    work: &mut Work<'_>,
+    out: &mut Vec<u8>,
+) -> (usize, Stepped) {
+    let UnbufferedStatus { mut discard, state } = status;
+    let stepped = match (state, work) {
+        (Ok(ConnectionState::ReadTraffic(mut traffic)), Work::Open(each)) => {
+            while let Some(Ok(record)) = traffic.next_record() {
+                discard += record.discard;
+                each(record.payload);
+            }
+            Stepped::On
+        }
+        (Ok(ConnectionState::WriteTraffic(mut traffic)), Work::Seal(plain)) => {
+            let room = plain.len() + (plain.len() / RECORD_BYTES + 1) * RECORD_OVERHEAD_BYTES;
+            encrypt(room, out, |out| traffic.encrypt(plain, out))
+        }
+        (Ok(ConnectionState::WriteTraffic(mut traffic)), Work::Farewell) => {
+            encrypt(FAREWELL_BYTES, out, |out| traffic.queue_close_notify(out))
+        }
+        (Ok(ConnectionState::EncodeTlsData(data)), _) => {
+            encode(data, out);
+            Stepped::On
+        }
+        (Ok(ConnectionState::TransmitTlsData(data)), _) => {
+            data.done();
+            Stepped::On
+        }
+        (Ok(ConnectionState::PeerClosed), _) => Stepped::PeerEnded,
+        (Ok(_), _) => Stepped::Stuck,
+        (Err(error), _) => Stepped::Failed(error),
+    };
+    (discard, stepped)
+}
+
+fn encrypt(
+    mut room: usize,
+    out: &mut Vec<u8>,
+    mut write: impl FnMut(&mut [u8]) -> Result<usize, EncryptError>,
+) -> Stepped {
+    let at = out.len();
+    loop {
+        out.resize(at + room, 0);
+        let (written, stepped) = match write(&mut out[at..]) {
+            Ok(written) => (written, Stepped::Sealed),
+            Err(EncryptError::EncryptExhausted) => (0, Stepped::Stuck),
+            Err(EncryptError::InsufficientSize(error)) => {
+                room = error.required_size;
+                continue;
+            }
+        };
+        out.truncate(at + written);
+        return stepped;
+    }
+}
+
+fn encode<Data>(mut data: EncodeTlsData<'_, Data>, out: &mut Vec<u8>) {
     let (at, mut room) = (out.len(), RECORD_OVERHEAD_BYTES);
     loop {
         out.resize(at + room, 0);

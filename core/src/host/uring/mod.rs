@@ -438,7 +438,7 @@ impl Uring {
         self.live.look();
         let Self { net, live, ring, inbox, .. } = self;
         let way = arrival.way;
-        if !self.stop_seen && net.open(arrival, live.tls.identity.as_ref(), ring, inbox) {
+        if !self.stop_seen && net.open(arrival, &live.tls, ring, inbox) {
             return;
         }
         match way {

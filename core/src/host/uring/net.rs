@@ -18,7 +18,7 @@ use secure::{Secure, Secured};
 
 use super::ring::{Completion, RECEIVE_GROUP, Ring};
 use super::{Arrival, Token, TokenKind, Way};
-use crate::host::tls::Identity;
+use crate::config::TlsRules;
 use crate::ledger::Lease;
 use crate::{Address, ConnId, Event, Inbox, Outbox, ReceiveEnd};
 
@@ -165,25 +165,17 @@ impl Net {
     }
 
     /// Takes over a connected socket: reports it and receives from it. A socket that is dead already is dropped.
-    pub fn open(
-        &mut self,
-        arrival: Arrival,
-        identity: Option<&Identity>,
-        ring: &mut Ring,
-        inbox: &mut Inbox,
-    ) -> bool {
+    pub fn open(&mut self, arrival: Arrival, rules: &TlsRules, ring: &mut Ring, inbox: &mut Inbox) -> bool {
         let Arrival { socket, way } = arrival;
         let Some((peer, local)) = addresses(&socket, way) else { return false };
-        let tls = match way {
-            Way::Plain | Way::Unix(_) | Way::Guest | Way::Dialed(_) => None,
-            Way::Tls => match self.secure.begin(identity, peer, local) {
-                Some(tls) => Some(tls),
-                None => {
-                    inbox.push(Event::Refused);
-                    return false;
-                }
-            },
-        };
+        let is_secure = if way.is_of_clients() { way == Way::Tls } else { rules.node_identity.is_some() };
+        let tls = if is_secure { self.secure.begin(rules, way, peer, local) } else { None };
+        if is_secure && tls.is_none() {
+            if way.is_of_clients() {
+                inbox.push(Event::Refused);
+            }
+            return false;
+        }
         let told = tls.is_none();
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::default());
@@ -208,11 +200,7 @@ impl Net {
             close: Close::No,
         });
         if told {
-            inbox.push(match way {
-                Way::Guest => Event::GuestCame { conn },
-                Way::Dialed(ticket) => Event::Reached { ticket, conn: Some(conn) },
-                Way::Plain | Way::Tls | Way::Unix(_) => Event::Accepted { conn, peer, local },
-            });
+            inbox.push(arrived(way, conn, peer, local));
             self.arm(conn, ring);
         } else {
             self.greet(conn, ring);
@@ -365,7 +353,7 @@ impl Net {
             error => Self::end_receive(conn, state, ReceiveEnd::Failed(-error), inbox),
         }
         if self.has_turned_back(conn) {
-            return self.fail_handshake(conn, ring, inbox);
+            return self.hung_up(conn, ring, inbox);
         }
         if has_records {
             self.records_arrived(conn, ring, inbox);
@@ -547,6 +535,15 @@ impl Net {
         }
         let entry = opcode::Close::new(types::Fd(state.socket.into_raw_fd())).build();
         super::ring::push_without_memory(ring, &entry, Token::conn(TokenKind::Close, conn));
+    }
+}
+
+/// How the machine hears of a new connection.
+const fn arrived(way: Way, conn: ConnId, peer: Address, local: Address) -> Event {
+    match way {
+        Way::Guest => Event::GuestCame { conn },
+        Way::Dialed(ticket) => Event::Reached { ticket, conn: Some(conn) },
+        Way::Plain | Way::Tls | Way::Unix(_) => Event::Accepted { conn, peer, local },
     }
 }
 

@@ -1,7 +1,7 @@
 //! How clients come to the real server, and how they go.
 
 #[path = "../../../src/host/tls/testing.rs"]
-mod testing;
+pub mod testing;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -15,7 +15,7 @@ use testing::{Authority, Issued};
 use super::process::{Scratch, Server};
 
 /// A port that was free a moment ago.
-fn free_port() -> String {
+pub fn free_port() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
     listener.local_addr().expect("it has one").port().to_string()
 }

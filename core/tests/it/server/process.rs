@@ -103,6 +103,15 @@ impl Server {
         server
     }
 
+    /// Asks it to stop, and sees that it has said each of these since it was ready.
+    pub fn stop_having_said(self, parts: &[&str]) {
+        let (code, said) = self.stop();
+        assert_eq!(code, Some(0), "{said}");
+        for part in parts {
+            assert!(said.contains(part), "{part:?} is missing in: {said}");
+        }
+    }
+
     /// Its process.
     pub fn process_id(&self) -> u32 {
         self.child.id()

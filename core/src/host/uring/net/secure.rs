@@ -7,7 +7,7 @@
 //! | the memory for TLS | no client is let in; who sends a large record, or a long handshake, is closed; replies are sealed in small pieces |
 //! | what is sealed and not taken ([`PIECE_BYTES`]) | the rest waits plain, where it is counted |
 //!
-//! The machine is told of a client when its handshake has succeeded, and of nothing else before.
+//! Each [`Circle`] has bounds of its own. The machine is told of a connection when its handshake has succeeded, and of nothing else before.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -16,9 +16,10 @@ use pinion_wal::Mono;
 
 use super::super::ring::Ring;
 use super::handshakes::{Handshakes, Step};
-use super::{Close, Conn, Net, Sending, Slot};
-use crate::host::tls::{Exhausted, Identity, SESSION_BYTES, Session};
-use crate::ledger::Lease;
+use super::{Close, Conn, Net, SEND_BYTES_MAX, Sending, Slot, Way, arrived};
+use crate::config::TlsRules;
+use crate::host::tls::{Exhausted, HUNG_UP, SESSION_BYTES, Session, explain};
+use crate::ledger::{Budget, Lease};
 use crate::{Address, ConnId, Event, Inbox, Outbox, ReceiveEnd};
 
 /// Plain bytes that are sealed at once.
@@ -27,13 +28,36 @@ const PIECE_BYTES: usize = 64 << 10;
 const PIECE_BYTES_TIGHT: usize = 2 << 10;
 /// What a client may always have sent of a record, or of its handshake.
 const INCOMING_BYTES_FREE: usize = 2 << 10;
+/// Plain bytes that are sealed at once for another node: with what sealing adds they are one send.
+const PIECE_BYTES_OF_NODES: usize = SEND_BYTES_MAX - (16 << 10);
+/// What all [strangers](Circle::Strangers) of a core may take: about a hundred of them shake hands at a time.
+const STRANGERS_BYTES_MAX: u64 = 1 << 20;
+/// Nodes have so long to shake hands, in milliseconds: less than a core waits before it connects anew.
+const NODES_HANDSHAKE_MS: u64 = 1_500;
+
+/// Connections that share memory and a line of handshakes. Whatever one circle does, the others have theirs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Circle {
+    Clients,
+    /// Who came to the port for nodes, until it has shown its certificate.
+    Strangers,
+    /// Who has, and whom this core connects to. The machine bounds their number.
+    Nodes,
+}
 
 /// What the connections of a core share for TLS.
 #[derive(Default)]
 pub struct Secure {
-    handshakes: Handshakes,
+    /// By circle.
+    shares: [Share; 3],
     /// Where records are opened.
     pub scratch: Vec<u8>,
+}
+
+/// What a circle has.
+#[derive(Default)]
+struct Share {
+    handshakes: Handshakes,
     /// What may be used; `None`: as much as there is.
     memory: Option<Lease>,
     held_bytes: usize,
@@ -42,6 +66,8 @@ pub struct Secure {
 /// What a connection has for TLS.
 pub struct Secured {
     pub session: Session,
+    way: Way,
+    circle: Circle,
     step: Step,
     peer: Address,
     local: Address,
@@ -55,6 +81,15 @@ pub struct Secured {
 }
 
 impl Secured {
+    /// Tells the operator why this connection does not come about. Lines are limited by their place: none crowds out another.
+    fn complain(&self, why: &dyn Display) {
+        match self.way {
+            Way::Dialed(_) => tracing::warn!("no TLS connection to node {}: {why}", self.peer),
+            Way::Guest => tracing::warn!("{} was refused at the port for nodes: {why}", self.peer),
+            _ => tracing::info!("no TLS connection with {}: {why}", self.peer),
+        }
+    }
+
     /// The next bytes for the peer; none if there is nothing to say.
     fn next_piece(
         &mut self,
@@ -100,24 +135,48 @@ impl Secured {
 
 impl Secure {
     pub fn new(memory: Lease, handshake_ms: u64) -> Self {
-        Self { memory: Some(memory), handshakes: Handshakes::new(handshake_ms), ..Self::default() }
+        let share = |memory, limit_ms| Share { handshakes: Handshakes::new(limit_ms), memory, held_bytes: 0 };
+        let shares = [
+            share(Some(memory), handshake_ms),
+            share(Some(Budget::fixed(STRANGERS_BYTES_MAX).lease()), NODES_HANDSHAKE_MS),
+            share(None, NODES_HANDSHAKE_MS),
+        ];
+        Self { shares, scratch: Vec::new() }
     }
 
-    /// The server's side of a new connection, if there is memory for it.
+    const fn of(&mut self, circle: Circle) -> &mut Share {
+        &mut self.shares[circle as usize]
+    }
+
+    /// Our side of a new connection, if there is memory for it.
     pub fn begin(
         &mut self,
-        identity: Option<&Identity>,
+        rules: &TlsRules,
+        way: Way,
         peer: Address,
         local: Address,
     ) -> Option<Box<Secured>> {
-        let held_bytes = self.held_bytes + SESSION_BYTES;
-        if self.memory.as_mut().is_some_and(|memory| !memory.reach(held_bytes)) {
-            tracing::warn!("a client was refused: the memory for TLS is used up; a larger --memory has more");
-            return None;
-        }
-        let session = Session::new(identity?).ok()?;
+        let (circle, session) = match way {
+            Way::Dialed(_) => (Circle::Nodes, Session::dial(rules.node_identity.as_ref()?, peer.ip()?)),
+            Way::Guest if !self.has_room_for(Circle::Strangers, SESSION_BYTES) => {
+                tracing::warn!(
+                    "{peer} was refused: too many shake hands at the port for nodes; keep others from it"
+                );
+                return None;
+            }
+            Way::Guest => (Circle::Strangers, Session::new(rules.node_identity.as_ref()?.accepting())),
+            _ if !self.has_room_for(Circle::Clients, SESSION_BYTES) => {
+                tracing::warn!(
+                    "a client was refused: the memory for TLS is used up; a larger --memory has more"
+                );
+                return None;
+            }
+            _ => (Circle::Clients, Session::new(rules.identity.as_ref()?)),
+        };
         let mut tls = Box::new(Secured {
-            session,
+            session: session.ok()?,
+            way,
+            circle,
             step: Step::Waiting,
             peer,
             local,
@@ -132,19 +191,26 @@ impl Secure {
 
     /// Counts what a connection takes now.
     pub fn count(&mut self, tls: &mut Secured) {
-        self.held_bytes -= tls.counted_bytes;
+        self.forget(tls);
         tls.counted_bytes = tls.session.held_bytes() + tls.sealed_bytes;
-        self.held_bytes += tls.counted_bytes;
+        self.of(tls.circle).held_bytes += tls.counted_bytes;
     }
 
     /// A connection is gone.
     pub const fn forget(&mut self, tls: &Secured) {
-        self.held_bytes -= tls.counted_bytes;
+        self.of(tls.circle).held_bytes -= tls.counted_bytes;
     }
 
-    fn has_room_for(&mut self, bytes: usize) -> bool {
-        let held_bytes = self.held_bytes + bytes;
-        self.memory.as_mut().is_none_or(|memory| memory.reach(held_bytes))
+    /// A stranger has shown that it is a node.
+    const fn trust(&mut self, tls: &mut Secured) {
+        self.forget(tls);
+        tls.circle = Circle::Nodes;
+        self.of(tls.circle).held_bytes += tls.counted_bytes;
+    }
+
+    fn has_room_for(&mut self, circle: Circle, bytes: usize) -> bool {
+        let Share { memory, held_bytes, .. } = self.of(circle);
+        memory.as_mut().is_none_or(|memory| memory.reach(*held_bytes + bytes))
     }
 }
 
@@ -155,10 +221,19 @@ fn step_of(slots: &[Slot], conn: ConnId) -> Step {
 }
 
 impl Net {
-    /// Begins the handshake of a client that has come, or lets it wait for its turn.
+    fn secured(&mut self, conn: ConnId) -> Option<&mut Secured> {
+        self.get(conn)?.tls.as_deref_mut()
+    }
+
+    /// Begins the handshake of a new connection, or lets it wait for its turn.
     pub(super) fn greet(&mut self, conn: ConnId, ring: &mut Ring) {
-        let step = self.secure.handshakes.come(conn, self.now);
+        let Some(&mut Secured { circle, .. }) = self.secured(conn) else { return };
+        let step = self.secure.of(circle).handshakes.come(conn, self.now);
         self.set_step(conn, step, ring);
+        if circle == Circle::Nodes {
+            // Who connects speaks first.
+            self.send_sealed(conn, ring);
+        }
     }
 
     /// From a client that is awaited is received, from one that must wait is not.
@@ -176,10 +251,11 @@ impl Net {
 
     /// Records have arrived.
     pub(super) fn records_arrived(&mut self, conn: ConnId, ring: &mut Ring, inbox: &mut Inbox) {
-        match step_of(&self.slots, conn) {
+        let Some(&mut Secured { circle, step, .. }) = self.secured(conn) else { return };
+        match step {
             Step::Over => return self.open_records(conn, ring, inbox),
             Step::Begun => {
-                self.secure.handshakes.note_ready(conn);
+                self.secure.of(circle).handshakes.note_ready(conn);
                 self.set_step(conn, Step::Ready, ring);
             }
             Step::Ready | Step::Waiting => {}
@@ -189,7 +265,7 @@ impl Net {
         let state = slots[conn.slot as usize].conn.as_mut();
         let Some(tls) = state.and_then(|state| state.tls.as_mut()) else { return };
         secure.count(tls);
-        if tls.session.unopened_bytes() > INCOMING_BYTES_FREE && !secure.has_room_for(0) {
+        if tls.session.unopened_bytes() > INCOMING_BYTES_FREE && !secure.has_room_for(tls.circle, 0) {
             self.turn_away(conn, &"the memory for TLS is used up", ring, inbox);
         }
     }
@@ -203,24 +279,29 @@ impl Net {
 
     /// Whether a handshake waits for the core.
     pub fn has_handshakes(&self) -> bool {
-        self.secure.handshakes.is_ready()
+        self.secure.shares.iter().any(|share| share.handshakes.is_ready())
     }
 
-    /// Goes on with one handshake, and ends those that take too long. Answers when the next one does.
+    /// Goes on with one handshake of each circle, and ends those that take too long. Answers when the next one does.
     pub fn shake_hands(&mut self, ring: &mut Ring, inbox: &mut Inbox) -> Option<Mono> {
-        while let Some(conn) = self.secure.handshakes.next_ready() {
+        let circles = [Circle::Nodes, Circle::Strangers, Circle::Clients];
+        circles.into_iter().filter_map(|circle| self.shake_hands_of(circle, ring, inbox)).min()
+    }
+
+    fn shake_hands_of(&mut self, circle: Circle, ring: &mut Ring, inbox: &mut Inbox) -> Option<Mono> {
+        while let Some(conn) = self.secure.of(circle).handshakes.next_ready() {
             if step_of(&self.slots, conn) == Step::Ready {
                 self.set_step(conn, Step::Begun, ring);
                 self.open_records(conn, ring, inbox);
                 break;
             }
         }
-        if let Some(memory) = &mut self.secure.memory {
-            memory.follow(self.secure.held_bytes);
+        if let Share { memory: Some(memory), held_bytes, .. } = self.secure.of(circle) {
+            memory.follow(*held_bytes);
         }
         loop {
             let Self { slots, secure, now, .. } = self;
-            match secure.handshakes.late(*now, |conn| step_of(slots, conn)) {
+            match secure.of(circle).handshakes.late(*now, |conn| step_of(slots, conn)) {
                 Ok(conn) => self.turn_away(conn, &"it took too long", ring, inbox),
                 Err(due) => return due,
             }
@@ -229,21 +310,31 @@ impl Net {
 
     /// Gives the place of a handshake to the next client that waits.
     fn end_handshake(&mut self, conn: ConnId, ring: &mut Ring) {
-        let Some(tls) = self.get(conn).and_then(|state| state.tls.as_mut()) else { return };
-        let had_begun = tls.step != Step::Waiting;
+        let Some(tls) = self.secured(conn) else { return };
+        let (circle, had_begun) = (tls.circle, tls.step != Step::Waiting);
         if std::mem::replace(&mut tls.step, Step::Over) == Step::Over || !had_begun {
             return;
         }
         let Self { slots, secure, now, .. } = self;
-        if let Some(next) = secure.handshakes.end(*now, |conn| step_of(slots, conn) == Step::Waiting) {
+        if let Some(next) =
+            secure.of(circle).handshakes.end(*now, |conn| step_of(slots, conn) == Step::Waiting)
+        {
             self.set_step(next, Step::Begun, ring);
         }
     }
 
     /// A client does not come in, for a reason that the operator may want to hear.
     fn turn_away(&mut self, conn: ConnId, why: &dyn Display, ring: &mut Ring, inbox: &mut Inbox) {
-        if let Some(tls) = self.get(conn).and_then(|state| state.tls.as_ref()) {
-            tracing::info!("no TLS connection with {}: {why}", tls.peer);
+        if let Some(tls) = self.secured(conn) {
+            tls.complain(why);
+        }
+        self.fail_handshake(conn, ring, inbox);
+    }
+
+    /// The other end has left in the handshake. That is worth a line only if this one wanted something of it.
+    pub(super) fn hung_up(&mut self, conn: ConnId, ring: &mut Ring, inbox: &mut Inbox) {
+        if let Some(tls) = self.secured(conn).filter(|tls| matches!(tls.way, Way::Dialed(_))) {
+            tls.complain(&HUNG_UP);
         }
         self.fail_handshake(conn, ring, inbox);
     }
@@ -251,7 +342,11 @@ impl Net {
     /// A client does not come in: it is told why, as far as TLS has words for it, and the machine never hears of it.
     pub(super) fn fail_handshake(&mut self, conn: ConnId, ring: &mut Ring, inbox: &mut Inbox) {
         self.end_handshake(conn, ring);
-        inbox.push(Event::HandshakeFailed);
+        match self.secured(conn).map(|tls| tls.way) {
+            Some(Way::Dialed(ticket)) => inbox.push(Event::Reached { ticket, conn: None }),
+            Some(Way::Guest) => {}
+            _ => inbox.push(Event::HandshakeFailed),
+        }
         self.close(conn, self.now, ring);
     }
 
@@ -259,7 +354,7 @@ impl Net {
         let Self { slots, secure, .. } = self;
         let Some(state) = slots[conn.slot as usize].conn.as_mut() else { return };
         let Conn { tls: Some(tls), told, .. } = state else { return };
-        let accepted = Event::Accepted { conn, peer: tls.peer, local: tls.local };
+        let accepted = arrived(tls.way, conn, tls.peer, tls.local);
         let was_told = *told;
         let opened = tls.session.open(&mut secure.scratch, &mut |plain| {
             if !std::mem::replace(told, true) {
@@ -271,11 +366,19 @@ impl Net {
             inbox.push(accepted);
         }
         secure.count(tls);
+        match &opened {
+            // Who connects hears that it is refused only when its own part of the handshake is over.
+            Err(why) if tls.circle != Circle::Clients => tls.complain(&explain(why)),
+            Err(why) if !*told => tls.complain(why),
+            _ => {}
+        }
         let is_large = tls.session.unopened_bytes() > INCOMING_BYTES_FREE;
         let end = match &opened {
             Err(_) => Some(ReceiveEnd::Failed(libc::EPROTO)),
             Ok(()) if tls.session.is_ended() => Some(ReceiveEnd::Eof),
-            Ok(()) if is_large && !secure.has_room_for(0) => Some(ReceiveEnd::Failed(libc::ENOBUFS)),
+            Ok(()) if is_large && !secure.has_room_for(tls.circle, 0) => {
+                Some(ReceiveEnd::Failed(libc::ENOBUFS))
+            }
             Ok(()) => None,
         };
         let (told, was_ended) = (*told, state.ended);
@@ -285,28 +388,37 @@ impl Net {
         } else if let Some(end) = end {
             Self::end_receive(conn, state, end, inbox);
         }
-        if told {
-            self.end_handshake(conn, ring);
+        if told && !was_told {
+            self.let_in(conn, ring);
         }
         self.send_next(conn, ring);
-        match opened {
-            _ if told => {}
-            Err(why) => self.turn_away(conn, &why, ring, inbox),
-            Ok(()) if end.is_some() || was_ended => self.fail_handshake(conn, ring, inbox),
-            Ok(()) => {}
+        if !told && (end.is_some() || was_ended) {
+            self.fail_handshake(conn, ring, inbox);
+        }
+    }
+
+    /// A handshake has succeeded.
+    fn let_in(&mut self, conn: ConnId, ring: &mut Ring) {
+        self.end_handshake(conn, ring);
+        let tls = self.slots[conn.slot as usize].conn.as_mut().and_then(|state| state.tls.as_mut());
+        if let Some(tls) = tls.filter(|tls| tls.circle == Circle::Strangers) {
+            self.secure.trust(tls);
         }
     }
 
     /// Seals and sends the next piece of what a connection has to say.
     pub(super) fn send_sealed(&mut self, conn: ConnId, ring: &mut Ring) {
-        let has_room = self.secure.has_room_for(PIECE_BYTES);
-        let piece_bytes = if has_room { PIECE_BYTES } else { PIECE_BYTES_TIGHT };
         let Self { slots, secure, broken, .. } = self;
         let Some(state) = slots[conn.slot as usize].conn.as_mut() else { return };
         let Some(tls) = &mut state.tls else { return };
         if state.broken || state.sending.is_some() {
             return;
         }
+        let piece_bytes = match tls.circle {
+            Circle::Nodes => PIECE_BYTES_OF_NODES,
+            circle if secure.has_room_for(circle, PIECE_BYTES) => PIECE_BYTES,
+            _ => PIECE_BYTES_TIGHT,
+        };
         let piece = tls.next_piece(&mut state.queue, state.close == Close::Draining, piece_bytes);
         secure.count(tls);
         match piece {

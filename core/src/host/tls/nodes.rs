@@ -1,0 +1,155 @@
+//! What nodes show each other, and whom they trust: both ends have a certificate of an authority that signs for no client.
+//!
+//! Who is connected to must have the address in its certificate; who connects may come from anywhere, as tools do. No session is
+//! resumed: every connection is judged by the roots and the date of its own time.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustls::client::danger::ServerCertVerifier as _;
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::pki_types::UnixTime;
+use rustls::server::WebPkiClientVerifier;
+use rustls::sign::SingleCertAndKey;
+use rustls::version::TLS13;
+use rustls::{CertificateError, ClientConfig, Error, ServerConfig};
+
+use super::identity::{Read, certified, refuse, roots};
+use super::{Files, Identity, IdentityError, provider};
+use crate::planted;
+
+const CERT: &str = "nodes-tls-cert-file";
+const KEY: &str = "nodes-tls-key-file";
+const CA: &str = "nodes-tls-ca-cert-file";
+
+/// What people are told of a node that ends a connection in the handshake without a word.
+pub const HUNG_UP: &str = "it hung up in the handshake, as a node without TLS does: give --nodes-tls-cert-file to all nodes or to none";
+
+/// Where certificates and keys for other nodes are, all in PEM.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeFiles {
+    /// The certificate that nodes are shown, followed by those between it and a root.
+    pub cert: Option<PathBuf>,
+    /// Its private key.
+    pub key: Option<PathBuf>,
+    /// The roots of nodes' certificates.
+    pub ca: Option<PathBuf>,
+}
+
+impl NodeFiles {
+    /// Whether TLS is wanted. One file says so: the lack of another is an error, never a reason for plain bytes.
+    #[must_use]
+    pub const fn are_given(&self) -> bool {
+        self.cert.is_some() || self.key.is_some() || self.ca.is_some()
+    }
+
+    /// Sees that no root of nodes is one of `clients` as well.
+    ///
+    /// # Errors
+    /// When one is.
+    pub fn check_apart(&self, clients: &Files, read: Read<'_>) -> Result<(), IdentityError> {
+        // What is wrong with that file is told by who needs it.
+        let Ok((_, theirs)) = roots("tls-ca-cert-file", clients.ca.as_ref(), read) else { return Ok(()) };
+        let (path, ours) = roots(CA, self.ca.as_ref(), read)?;
+        let mut keys = ours.roots.iter().map(|root| &root.subject_public_key_info);
+        if keys.any(|key| theirs.roots.iter().any(|root| root.subject_public_key_info == *key)) {
+            let reason = "it has a root of tls-ca-cert-file, so that every client could act as a node: give nodes an authority of their own";
+            return Err(refuse(CA, path, reason.to_owned()));
+        }
+        Ok(())
+    }
+}
+
+/// See the module page. Clones are the same identity.
+#[derive(Clone)]
+pub struct NodeIdentity {
+    accepting: Identity,
+    pub(super) dialing: Arc<ClientConfig>,
+}
+
+impl PartialEq for NodeIdentity {
+    fn eq(&self, other: &Self) -> bool {
+        self.accepting == other.accepting
+    }
+}
+
+impl Eq for NodeIdentity {}
+
+impl std::fmt::Debug for NodeIdentity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("NodeIdentity")
+    }
+}
+
+impl NodeIdentity {
+    /// Reads the identity of the node at `address`, or of a tool, which has none.
+    ///
+    /// # Errors
+    /// When a file is missing or is not what its setting says, or when a node with the same roots would refuse the certificate.
+    pub fn load(files: &NodeFiles, address: Option<IpAddr>, read: Read<'_>) -> Result<Self, IdentityError> {
+        let own = certified((CERT, files.cert.as_ref()), (KEY, files.key.as_ref()), read)?;
+        let roots = Arc::new(roots(CA, files.ca.as_ref(), read)?.1);
+        let of_guests = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
+        let lenient = planted::is("node-certificate-not-asked");
+        let of_guests = if lenient { of_guests.allow_unauthenticated() } else { of_guests };
+        let of_guests = of_guests.build().expect("there is a root");
+        let of_dialed = WebPkiServerVerifier::builder_with_provider(roots, provider());
+        let of_dialed = of_dialed.build().expect("there is a root");
+
+        let (cert, chain, now) = (&own.cert[0], &own.cert[1..], UnixTime::now());
+        let judged = of_guests.verify_client_cert(cert, chain, now).and_then(|_| {
+            address.map(|at| of_dialed.verify_server_cert(cert, chain, &at.into(), &[], now)).transpose()
+        });
+        if let Err(error) = judged {
+            let path = files.cert.as_ref().expect("it was read");
+            return Err(refuse(CERT, path, format!("nodes would refuse it: {}", explain(&error))));
+        }
+
+        let own = Arc::new(SingleCertAndKey::from(own));
+        let mut accepting = ServerConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13])
+            .expect("the provider has suites for it")
+            .with_client_cert_verifier(of_guests)
+            .with_cert_resolver(own.clone());
+        accepting.send_tls13_tickets = 0;
+        let mut dialing = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13])
+            .expect("the provider has suites for it")
+            .with_webpki_verifier(of_dialed)
+            .with_client_cert_resolver(own);
+        dialing.resumption = Resumption::disabled();
+        Ok(Self { accepting: Identity(Arc::new(accepting)), dialing: Arc::new(dialing) })
+    }
+
+    /// What those who connect are shown and asked for.
+    #[must_use]
+    pub const fn accepting(&self) -> &Identity {
+        &self.accepting
+    }
+}
+
+/// Why there is no TLS with another node, and what to do.
+#[must_use]
+pub fn explain(error: &Error) -> String {
+    match error {
+        Error::InvalidMessage(_) => {
+            format!("it speaks no TLS: give --{CERT} to all nodes and tools, or to none")
+        }
+        Error::NoCertificatesPresented => {
+            format!("it shows no certificate: give it one of the authority in {CA}")
+        }
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            format!("the certificate is of no authority in {CA}: have it signed by that of the nodes")
+        }
+        Error::InvalidCertificate(why) => format!(
+            "{why}: a node needs a certificate that is valid now, for its IP address, for serverAuth and clientAuth"
+        ),
+        Error::AlertReceived(alert) => {
+            format!(
+                "it refuses this end ({alert:?}): see that its {CA} has the authority of the certificate that it was shown"
+            )
+        }
+        other => other.to_string(),
+    }
+}
