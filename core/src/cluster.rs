@@ -5,7 +5,10 @@
 //! Whatever core a command arrives at, it is carried out: there is no MOVED between them. Between the nodes of a cluster there is: each
 //! serves the slots of the groups that it leads, and has copies of all others.
 //!
-//! The answers are made once for each address and protocol, not for each request: slots do not move.
+//! SLOTS and SHARDS name the leader of each range and its replicas. NODES has one line and one role for each node, and clients keep
+//! these lines by address: there every node is a master, of the slots that it leads.
+//!
+//! The answers are made once for each address and protocol, not for each request; when leaders change there is a new [`Topology`].
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -53,6 +56,8 @@ pub struct Advertised {
     port: u16,
     /// Its slots, the last ones included.
     ranges: Vec<(u16, u16)>,
+    /// Whether the node that tells has a connection to it, or is it.
+    is_reached: bool,
 }
 
 impl Advertised {
@@ -65,7 +70,13 @@ impl Advertised {
         port: u16,
         slots: impl Iterator<Item = u16>,
     ) -> Self {
-        Self { id: id_of(cluster, node, 0), host, port, ranges: ranges_of(slots) }
+        Self { id: id_of(cluster, node, 0), host, port, ranges: ranges_of(slots), is_reached: true }
+    }
+
+    /// The same, of which is known whether it can be reached.
+    #[must_use]
+    pub fn reached(self, is_reached: bool) -> Self {
+        Self { is_reached, ..self }
     }
 
     fn host(&self, own: &str) -> String {
@@ -122,6 +133,7 @@ impl Topology {
             host: None,
             port,
             ranges: ranges_of(owned(place)),
+            is_reached: true,
         });
         let nodes: Vec<Advertised> = nodes.collect();
         let own = if by_core { usize::from(own.0) } else { 0 };
@@ -191,10 +203,12 @@ impl Topology {
         ranges.sort_unstable();
         encoder.array(ranges.len());
         for ((first, last), place) in ranges {
-            encoder.array(3 + self.copies(place).count());
+            // This answer has no word for health: clients would connect to whoever it names.
+            let copies = || self.copies(place).filter(|copy| copy.is_reached);
+            encoder.array(3 + copies().count());
             encoder.integer(i64::from(first));
             encoder.integer(i64::from(last));
-            for node in std::iter::once(&self.nodes[place]).chain(self.copies(place)) {
+            for node in std::iter::once(&self.nodes[place]).chain(copies()) {
                 encoder.array(4);
                 encoder.bulk(node.host(host).as_bytes());
                 encoder.integer(i64::from(node.port));
@@ -225,9 +239,13 @@ impl Topology {
     fn lines(&self, host: &str) -> String {
         let mut text = String::new();
         for (place, node) in self.nodes.iter().enumerate() {
-            let flags = if place == self.own { "myself,master" } else { "master" };
+            let (flags, link) = match node.is_reached {
+                true if place == self.own => ("myself,master", "connected"),
+                true => ("master", "connected"),
+                false => ("master,fail?", "disconnected"),
+            };
             let host = node.host(host);
-            let _ = write!(text, "{} {host}:{}@0 {flags} - 0 0 0 connected", node.id, node.port);
+            let _ = write!(text, "{} {host}:{}@0 {flags} - 0 0 0 {link}", node.id, node.port);
             for &(first, last) in &node.ranges {
                 let _ =
                     if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
@@ -265,7 +283,7 @@ fn write_member(node: &Advertised, host: &str, role: &str, encoder: &mut Encoder
     encoder.bulk(b"replication-offset");
     encoder.integer(0);
     encoder.bulk(b"health");
-    encoder.bulk(b"online");
+    encoder.bulk(if node.is_reached { b"online" } else { b"fail" });
 }
 
 /// 40 hexadecimal digits that stay the same as long as the data directory lives: the node, the place, most of the cluster.

@@ -119,13 +119,14 @@ impl<O: Owner> Core<O> {
         let others = abroad.links.cards().flatten().filter_map(|card| {
             let address = card.client_address(over_tls)?;
             let node = NodeId(card.node);
-            Some(Advertised::node(
+            let told = Advertised::node(
                 advertising.cluster,
                 node,
                 Some(address.ip()),
                 address.port(),
                 slots_of(node),
-            ))
+            );
+            Some(told.reached(abroad.links.place_of(node).is_some()))
         });
         Some(Topology::of_nodes(advertising.announced, std::iter::once(own).chain(others).collect()))
     }

@@ -2,6 +2,7 @@
 
 mod leadership;
 mod stages;
+mod topology;
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_wal::disk::sim::Pattern;

@@ -174,7 +174,8 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     settings.live = Published::new(Live { spreads_leaderships, ..Live::default() });
     settings.neighbours = (options.member.1 > 1).then(|| {
         let nodes: Vec<SocketAddr> = (0..options.member.1).map(address_of).collect();
-        Neighbours::new(Card::of(&layout, nodes, address_of(options.member.0)))
+        let card = Card::of(&layout, nodes, address_of(options.member.0));
+        Neighbours::new(Card { client_port: 6_379, ..card })
     });
     let register = Arc::new(Register::new(layout.first_members()));
     let mut cores = Vec::new();
