@@ -19,6 +19,7 @@
 //! | `secrets-in-sketches` | SLOWLOG shows the arguments of AUTH and its kin |
 //! | `client-certificate-not-asked` | a client without a certificate comes in though it must have one |
 //! | `node-certificate-not-asked` | who shows no certificate comes in at the port for nodes |
+//! | `level-of-a-silent-node` | what a node said of its level counts however long it has been silent |
 //! | `reply-held-back` | a reply that counts as sent waits for up to twelve milliseconds |
 //! | `replies-after-background` | a turn does work of the background before its replies leave |
 //! | `trail-of-another-flight` | the stages of a request that another core serves begin with those of an earlier one |

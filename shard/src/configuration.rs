@@ -5,19 +5,20 @@
 //! | no replica on some member | learners there, which are sent everything and count in no quorum (M2) |
 //! | learners that keep up | a joint configuration: they vote as well, nobody does who is no member, and those who voted before still do |
 //! | a joint configuration | its end: who voted before and is no member has no vote any more |
+//! | a lower level than the members, and no voter but them | that level (M1) |
 //!
 //! Each step is an entry of a kind of its own that holds the whole configuration behind it, in force when it is committed; there is one at a time (M4). Whoever
 //! leads goes on from the last one. The rule of joint configurations is that of section 4.3 of Ongaro's thesis.
 //!
 //! Encoding, little endian: `u64` version of the members; then the members, the voters, the voters of the configuration that is being
 //! left and the learners, each as `u8` count and so many `u64` replicas, rising. A [preference](Preference) follows if there is one:
-//! `u64` replica, and `u8` 1 if an operator chose it, else 0.
+//! `u64` replica, and `u8` 1 if an operator chose it, else 0. Last comes the `u16` level, unless it is 0.
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
 
 use crate::limits::MEMBERS_MAX;
-use crate::members::Members;
+use crate::members::{Level, Members};
 use crate::{GroupId, ReplicaId, planted};
 
 /// See the module page.
@@ -48,7 +49,7 @@ impl Configuration {
     /// The configuration that a group is founded with.
     #[must_use]
     pub fn founded(voters: &[ReplicaId]) -> Self {
-        let members = Members { version: 0, replicas: voters.to_vec() };
+        let members = Members { replicas: voters.to_vec(), ..Members::default() };
         Self { members, voters: voters.to_vec(), ..Self::default() }
     }
 
@@ -104,10 +105,13 @@ impl Configuration {
         if !self.outgoing.is_empty() {
             return Some(Self { outgoing: Vec::new(), ..self.clone() });
         }
+        let level = wanted.level.max(self.members.level);
         let wanted = if wanted.version > self.members.version { wanted } else { &self.members };
         let (voters, new): (Vec<ReplicaId>, Vec<ReplicaId>) =
             wanted.replicas.iter().partition(|replica| self.voters.contains(replica));
         let mut next = Self { members: wanted.clone(), learners: new, ..self.clone() };
+        // M1: who is no member any more was not asked for its level, and may still vote here.
+        next.members.level = if voters == self.voters { level } else { self.members.level };
         let keeps_up = |replica: &ReplicaId| {
             self.learners.contains(replica) && (keeps_up(*replica) || planted::is("lagging-learner-promoted"))
         };
@@ -137,6 +141,9 @@ impl Configuration {
             out.extend(replica.0.to_le_bytes());
             out.push(is_pinned.into());
         }
+        if self.members.level > Level(0) {
+            out.extend(self.members.level.0.to_le_bytes());
+        }
         out.into()
     }
 
@@ -153,15 +160,20 @@ impl Configuration {
             let is_sound = replicas.len() <= MEMBERS_MAX && replicas.is_sorted_by(|a, b| a < b);
             (is_sound && replicas.first().is_none_or(|first| first.0 > 0)).then_some(replicas)
         };
-        let members = Members { version: u64::from_le_bytes(*version), replicas: list()? };
-        let (voters, outgoing, learners) = (list()?, list()?, list()?);
-        let preference = match rest.split_first_chunk() {
-            None if rest.is_empty() => None,
-            Some((replica, &[pinned @ (0 | 1)])) => {
-                Some(Preference { replica: ReplicaId(u64::from_le_bytes(*replica)), is_pinned: pinned == 1 })
+        let (replicas, voters, outgoing, learners) = (list()?, list()?, list()?, list()?);
+        let (preference, rest) = match rest.split_first_chunk() {
+            Some((replica, [pinned @ (0 | 1), rest @ ..])) => {
+                let replica = ReplicaId(u64::from_le_bytes(*replica));
+                (Some(Preference { replica, is_pinned: *pinned == 1 }), rest)
             }
+            _ => (None, rest),
+        };
+        let level = match *rest {
+            [] => Level(0),
+            [low, high] if [low, high] != [0, 0] => Level(u16::from_le_bytes([low, high])),
             _ => return None,
         };
+        let members = Members { version: u64::from_le_bytes(*version), replicas, level };
         let configuration = Self { members, voters, outgoing, learners, preference };
         let votes = |learner: &ReplicaId| {
             configuration.voters.contains(learner) || configuration.outgoing.contains(learner)
@@ -231,7 +243,7 @@ mod tests {
     }
 
     fn members(version: u64, ids: &[u64]) -> Members {
-        Members { version, replicas: replicas(ids) }
+        Members { version, replicas: replicas(ids), level: Level(0) }
     }
 
     /// Members, voters, outgoing voters and learners of each step, as text.
@@ -276,6 +288,19 @@ mod tests {
         // One of them is replaced itself before it voted.
         let next = learns.next(&members(2, &[1, 4, 6]), |_| false).expect("another learner");
         assert_eq!((next.voters, next.learners), (replicas(&[1, 2, 3]), replicas(&[4, 6])));
+    }
+
+    /// M1: a group that is late hears at once that a voter has left and that the others have a higher level.
+    #[test]
+    fn a_level_waits_for_voters_that_leave() {
+        let wanted = Members { level: Level(1), ..members(2, &[1, 2, 4]) };
+        let mut now = Configuration::founded(&replicas(&[1, 2, 3]));
+        now.preference = Some(Preference { replica: ReplicaId(2), is_pinned: false });
+        assert_eq!(steps(now.clone(), &wanted), ["123//4", "124/123/", "124//", "124//"]);
+        while let Some(next) = now.next(&wanted, |_| true) {
+            assert_eq!(now.members.level, Level(0), "before the last step");
+            now = next;
+        }
     }
 
     /// M4: what a group has begun it ends, whatever the members are meanwhile.

@@ -172,7 +172,7 @@ impl Layout {
     /// The members of the cluster when it was founded.
     #[must_use]
     pub fn first_members(&self) -> Members {
-        Members { version: 0, replicas: self.founders.clone() }
+        Members { replicas: self.founders.clone(), ..Members::default() }
     }
 
     /// Whether this node was founded alone: it may have got company since.

@@ -8,6 +8,18 @@ use crate::limits::CORES_MAX;
 use crate::peer::Pulse;
 use crate::{NodeId, ReplicaId};
 
+/// What nodes can do beyond what all of them always could. Each level includes those below; a cluster is founded at 0.
+///
+/// What an older program cannot read or execute gets the next level, and is proposed only in a group whose
+/// [configuration](crate::Configuration) has it (M1).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Level(pub u16);
+
+impl Level {
+    /// The highest that this program has.
+    pub const OWN: Self = Self(0);
+}
+
 /// The nodes of a cluster: every group has a voter on each, or is about to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
@@ -15,6 +27,8 @@ pub struct Members {
     pub version: u64,
     /// Their replicas of any group, rising.
     pub replicas: Vec<ReplicaId>,
+    /// The level in force: all of them have said that they have it. It never falls.
+    pub level: Level,
 }
 
 impl Members {

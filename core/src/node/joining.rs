@@ -104,7 +104,7 @@ fn ask_all<T>(caller: &Caller<'_>, wanted: impl Fn(&Card) -> Option<T>) -> Resul
             Some(Err(refusal)) => return Err(FoundingError::Refused { address, refusal }),
             None => continue,
         };
-        if let Some(objection) = own.objection(&card).filter(|_| card.protocol != own.protocol) {
+        if let Some(objection) = own.objection(&card).filter(|_| own.protocol_with(&card).is_none()) {
             return Err(FoundingError::Disagreement(objection));
         }
         if let Some(found) = wanted(&card).filter(|_| card.cluster.is_some()) {

@@ -9,7 +9,7 @@ use pinion_lsm::{Cache, Engine};
 use pinion_shard::clock::Word;
 use pinion_shard::layout::{self, Founding, Layout, Wanted};
 use pinion_shard::loss::accept_loss;
-use pinion_shard::members::Register;
+use pinion_shard::members::{Level, Register};
 use pinion_shard::{ClusterId, GroupId, Groups, NodeId, OpenError, Standing, rehome};
 use pinion_wal::disk::direct::DirectDisk;
 use pinion_wal::disk::{Disk, SyncTimes, block_on};
@@ -183,6 +183,9 @@ enum CoreError {
     /// Other nodes have to be reached.
     #[error("the data directory belongs to a node of a cluster: start it with --nodes and --node, as before")]
     Company,
+    /// It may hold what this program cannot execute.
+    #[error("level {} is in force in the cluster of this data directory, and this program lacks it: start a newer one", .0.0)]
+    Level(Level),
     /// It waits for something that never comes.
     #[error("the data directory cannot be opened: its recovery has stalled; this is a bug of Pinion")]
     Stalled,
@@ -352,6 +355,9 @@ impl Node {
         let now = host.now();
         let groups =
             host.complete(Some(&mut tasks), Groups::open(setup, now)).ok_or(CoreError::Stalled)??;
+        if groups.cluster_members().level > Level::OWN {
+            return Err(CoreError::Level(groups.cluster_members().level));
+        }
         if self.settings.neighbours.is_none() && groups.cluster_members().replicas != [self.layout.replica()]
         {
             return Err(CoreError::Company);

@@ -5,19 +5,30 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use pinion_shard::members::Members;
+use pinion_shard::members::{Level, Members};
 use pinion_shard::{ClusterId, Layout, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// The version of what nodes tell each other.
-pub const PROTOCOL: u32 = 2;
+/// The newest version of what nodes tell each other that this program speaks.
+pub const PROTOCOL: u32 = 3;
+/// The oldest.
+pub const PROTOCOL_MIN: u32 = 3;
 
 /// See the module page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Card {
-    /// The version of what nodes tell each other.
+    /// The newest version of what nodes tell each other that it speaks.
     pub protocol: u32,
+    /// The oldest.
+    #[serde(default)]
+    pub protocol_min: u32,
+    /// What it is capable of: the highest [`Level`] that its program has.
+    #[serde(default)]
+    pub level: u16,
+    /// The level in force in the cluster, as far as it knows.
+    #[serde(default)]
+    pub level_in_force: u16,
     /// The version of the program, for people.
     pub version: String,
     /// The cluster, in hexadecimal; `None`: it is being founded.
@@ -67,6 +78,9 @@ impl Card {
     pub fn of(layout: &Layout, nodes: Vec<SocketAddr>, address: SocketAddr) -> Self {
         Self {
             protocol: PROTOCOL,
+            protocol_min: PROTOCOL_MIN,
+            level: Level::OWN.0,
+            level_in_force: 0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster: Some(format!("{:032x}", layout.cluster.0)),
             node: layout.node.0,
@@ -91,6 +105,9 @@ impl Card {
     pub fn of_nobody(nodes: Vec<SocketAddr>, change: Option<Change>) -> Self {
         Self {
             protocol: PROTOCOL,
+            protocol_min: PROTOCOL_MIN,
+            level: Level::OWN.0,
+            level_in_force: 0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster: None,
             node: 0,
@@ -128,14 +145,32 @@ impl Card {
         serde_json::to_vec(self).expect("a card is numbers and text")
     }
 
+    /// The version that two nodes speak to each other: the newest that both know.
+    #[must_use]
+    pub fn protocol_with(&self, other: &Self) -> Option<u32> {
+        let newest = self.protocol.min(other.protocol);
+        (newest >= self.protocol_min.max(other.protocol_min)).then_some(newest)
+    }
+
+    /// Which of two nodes lacks a level that either knows to be in force, if one does (M1).
+    #[must_use]
+    pub fn lack_of_level(&self, other: &Self) -> Option<String> {
+        let in_force = self.level_in_force.max(other.level_in_force);
+        let Self { node, address, level, .. } =
+            [self, other].into_iter().find(|card| card.level < in_force)?;
+        Some(format!(
+            "level {in_force} is in force in the cluster, and node {node:012x} at {address} has only {level}: start it with a newer program"
+        ))
+    }
+
     /// Why this node has nothing to do with another, if so. M8: each looks at the other's card.
     #[must_use]
     pub fn objection(&self, other: &Self) -> Option<String> {
         let Self { protocol, cluster, node, .. } = self;
         let name = format!("node {:012x} at {}", other.node, other.address);
-        if other.protocol != *protocol {
+        if self.protocol_with(other).is_none() {
             return Some(format!(
-                "{name} has version {} of the protocol between nodes, node {node:012x} has {protocol}: bring all nodes to one \
+                "{name} has version {} of the protocol between nodes, node {node:012x} has {protocol}, and they speak none in common: bring all nodes to one \
                  version of the program",
                 other.protocol
             ));
@@ -153,6 +188,9 @@ impl Card {
                 "{name} has the id of this node: its data directory is a copy of this one's; start it with its own"
             ));
         }
+        if let Some(lack) = self.lack_of_level(other) {
+            return Some(lack);
+        }
         // Who has the newer list knows who came and who went.
         let newer = if other.members_version > self.members_version { other } else { self };
         let gone = [self, other].into_iter().find(|card| !newer.members.contains(&card.node))?;
@@ -165,13 +203,14 @@ impl Card {
     /// Takes note of another list of members.
     pub fn follow(&mut self, members: &Members) {
         self.members_version = members.version;
+        self.level_in_force = members.level.0;
         self.members = nodes_of(&members.replicas);
     }
 
     /// Why this node cannot be founded together with another, if so. M3: both lists are shown.
     #[must_use]
     pub fn disagreement(&self, other: &Self) -> Option<String> {
-        if other.protocol != self.protocol {
+        if self.protocol_with(other).is_none() {
             return self.objection(other);
         }
         let lists = |nodes: &[SocketAddr]| {
@@ -232,6 +271,9 @@ pub(super) mod tests {
         let nodes: Vec<SocketAddr> = (1..=3).map(|at| SocketAddr::from(([10, 0, 0, at], 7400))).collect();
         Card {
             protocol: PROTOCOL,
+            protocol_min: PROTOCOL_MIN,
+            level: Level::OWN.0,
+            level_in_force: 0,
             version: "1".to_owned(),
             cluster: Some("c".to_owned()),
             node,
@@ -268,6 +310,17 @@ pub(super) mod tests {
             assert!(objection.contains(why), "{objection}");
         }
         assert_eq!(Card::read(&own.to_bytes()), Ok(own));
+    }
+
+    #[test]
+    fn nodes_speak_the_newest_version_that_both_know() {
+        let of = |node, protocol_min, protocol| Card { protocol_min, protocol, ..card(node) };
+        for (min, max, spoken) in [(1, 2, None), (2, 3, Some(3)), (3, 9, Some(4)), (5, 6, None)] {
+            let (own, other) = (of(1, 3, 4), of(2, min, max));
+            assert_eq!((own.protocol_with(&other), other.protocol_with(&own)), (spoken, spoken));
+            assert_eq!(own.objection(&other).is_none(), spoken.is_some());
+            assert_eq!(own.disagreement(&other).is_none(), spoken.is_some());
+        }
     }
 
     /// M7: who was replaced is refused by all who know it, and told so by them, whatever it knows itself.

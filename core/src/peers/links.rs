@@ -11,6 +11,7 @@
 //! | what a slow node has not taken is bounded, and delays nobody else | each connection has its own queue and limit |
 //! | a snapshot delays no heartbeat and no entry | its pieces leave one by one, when all that was sent before has been taken |
 
+mod levels;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +19,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use pinion_shard::members::Members;
+use pinion_shard::members::{Level, Members};
 use pinion_shard::peer::Urgency;
 use pinion_shard::{CoreId, NodeId};
 use pinion_wal::Mono;
@@ -57,7 +58,7 @@ pub enum News {
     /// Members are at these addresses.
     Met(Vec<SocketAddr>),
     /// A node that is no member wants them changed: [`Links::answer_change`] tells how that stands.
-    Change(CoreId, u64, Change),
+    Change(CoreId, u64, Level, Change),
 }
 
 /// One connection.
@@ -237,6 +238,7 @@ impl Links {
     /// have taken over.
     pub fn follow(&mut self, members: &Members) {
         self.own.follow(members);
+        self.leave_who_lacks_the_level();
     }
 
     /// Tells somebody who wants other members how that stands: who is one by now, or why nothing will change.
@@ -331,6 +333,7 @@ impl Links {
             return;
         }
         self.next_look = now.plus_millis(LOOK_MS);
+        let ping_ms = if self.is_ahead() { levels::HEARTBEAT_MS } else { PING_MS };
         for place in 0..self.peers.len() {
             let is_member = self.is_member(&self.peers[place]);
             let peer = &mut self.peers[place];
@@ -352,7 +355,7 @@ impl Links {
                 State::Greeting(stream) => now >= stream.heard_at.plus_millis(SILENCE_MS_MAX),
                 State::Up(stream, ping_at) => {
                     if now >= *ping_at {
-                        *ping_at = now.plus_millis(PING_MS);
+                        *ping_at = now.plus_millis(ping_ms);
                         packet::put(&mut stream.out, Kind::Ping, |_| ());
                     }
                     stream.is_over || now >= stream.heard_at.plus_millis(SILENCE_MS_MAX)
@@ -583,8 +586,8 @@ impl Links {
         match (kind, guest.from) {
             (Kind::Hello, None) => {
                 let card = Card::read(&body)?;
-                if let Some(change) = card.change {
-                    news.push(News::Change(guest.name, card.node, change));
+                if let Some(change) = card.change.filter(|_| own.protocol_with(&card).is_some()) {
+                    news.push(News::Change(guest.name, card.node, Level(card.level), change));
                     return Ok(());
                 }
                 let objection = own.objection(&card);

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pinion_shard::members::Level;
 use pinion_shard::{
     Batch, CoreId, GroupId, Kind, Led, NodeId, Origin, Replies, Reply, ReplyError, ReplyTo, Slot, Term,
     Unchanged,
@@ -218,7 +219,9 @@ impl<O: Owner> Core<O> {
                         abroad.leaders.meet(&addresses);
                     }
                 }
-                News::Change(guest, node, change) => self.change_members(guest, NodeId(node), change),
+                News::Change(guest, node, level, change) => {
+                    self.change_members(guest, NodeId(node), level, change)
+                }
                 News::Lost(place) => {
                     self.forget_leaders();
                     self.give_up_on(place);
@@ -231,14 +234,14 @@ impl<O: Owner> Core<O> {
     }
 
     /// Somebody wants other members, and asks again until there are.
-    fn change_members(&mut self, guest: CoreId, node: NodeId, change: Change) {
+    fn change_members(&mut self, guest: CoreId, node: NodeId, level: Level, change: Change) {
         let Some(abroad) = &mut self.abroad else { return };
         let is_there = |gone: &NodeId| *gone == self.settings.node || abroad.links.place_of(*gone).is_some();
         let changed = match change {
             Change::Join(Some(gone)) if is_there(&NodeId(gone)) => {
                 Err(format!("node {gone:012x} is there: another one takes its place only when it is lost"))
             }
-            Change::Join(gone) => self.owner.admit(node, gone.map(NodeId)).or_else(refusal),
+            Change::Join(gone) => self.owner.admit(node, level, gone.map(NodeId)).or_else(refusal),
             Change::Remove(gone) => self.owner.dismiss(NodeId(gone)).or_else(refusal),
         };
         abroad.links.answer_change(guest, changed.err().as_deref());
@@ -389,6 +392,9 @@ impl<O: Owner> Core<O> {
         {
             links.follow(members);
             *version = None;
+        }
+        if links.is_ahead() {
+            self.owner.raise_level(&|node| links.level_of(node, self.now.mono));
         }
         for outgoing in self.owner.take_outgoing() {
             links.frame(outgoing.to, outgoing.urgency, &outgoing.frame);

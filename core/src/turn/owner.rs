@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pinion_shard::members::Members;
+use pinion_shard::members::{Level, Members};
 use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::{
     After, BatchBuf, CoreId, GroupId, Groups, Led, NodeId, Prepared, RangeLoad, Read, ReplicaStatus, Replies,
@@ -97,9 +97,12 @@ pub trait Owner {
     ///
     /// # Errors
     /// Why nothing was begun.
-    fn admit(&mut self, _node: NodeId, _replaces: Option<NodeId>) -> Result<(), Unchanged> {
+    fn admit(&mut self, _node: NodeId, _level: Level, _replaces: Option<NodeId>) -> Result<(), Unchanged> {
         Err(Unchanged::Later)
     }
+
+    /// Begins to put a level in force, as [`Groups::raise_level`].
+    fn raise_level(&mut self, _level_of: &dyn Fn(NodeId) -> Option<Level>) {}
 
     /// Begins to take a node out of the cluster, as [`Groups::dismiss`].
     ///
@@ -240,8 +243,13 @@ impl Owner for Groups {
         Self::statuses(self, groups).collect()
     }
 
-    fn admit(&mut self, node: NodeId, replaces: Option<NodeId>) -> Result<(), Unchanged> {
+    fn admit(&mut self, node: NodeId, level: Level, replaces: Option<NodeId>) -> Result<(), Unchanged> {
+        self.check_level(level)?;
         Self::admit(self, node, replaces)
+    }
+
+    fn raise_level(&mut self, level_of: &dyn Fn(NodeId) -> Option<Level>) {
+        Self::raise_level(self, level_of);
     }
 
     fn dismiss(&mut self, node: NodeId) -> Result<(), Unchanged> {

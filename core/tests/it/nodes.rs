@@ -1,6 +1,7 @@
 //! Several nodes: real cores and groups on simulated disks, clocks and connections.
 
 mod leadership;
+mod levels;
 mod stages;
 mod topology;
 

@@ -14,7 +14,7 @@ use crate::configuration::Configuration;
 use crate::group::{Group, Standing};
 use crate::layout::FIRST_INCARNATION;
 use crate::limits::MEMBERS_MAX;
-use crate::members::Members;
+use crate::members::{Level, Members};
 use crate::{CATALOG_GROUP, LogIndex, NodeId, ReplicaId, Term};
 
 /// Why a change of the list of members was not begun.
@@ -32,6 +32,9 @@ pub enum Unchanged {
     /// The cluster has as many as it can.
     #[error("a cluster has {MEMBERS_MAX} nodes at most: take one out first")]
     Full,
+    /// Who wants to join cannot do what the members may ask of it.
+    #[error("level {} is in force in the cluster, and the new node lacks it: start it with a newer program", .0.0)]
+    Level(Level),
 }
 
 impl Groups {
@@ -91,6 +94,31 @@ impl Groups {
         })
     }
 
+    /// Whether a node of this level may be [admitted](Groups::admit) at this moment (M1).
+    ///
+    /// # Errors
+    /// When it lacks the level in force.
+    pub fn check_level(&self, level: Level) -> Result<(), Unchanged> {
+        let in_force = self.peers.register.members().level;
+        if level < in_force { Err(Unchanged::Level(in_force)) } else { Ok(()) }
+    }
+
+    /// Begins to put the highest level in force that every member is known to have now, if this core leads the catalog (M1). Who joins is
+    /// a member before it is a learner of any group, and the list changes once at a time: nobody comes in between.
+    pub fn raise_level(&mut self, level_of: &dyn Fn(NodeId) -> Option<Level>) {
+        let is_settled = |at: usize| self.members[at].group.configuration.is_settled();
+        if !self.position_of(CATALOG_GROUP).is_some_and(is_settled) || self.wal.writable().is_err() {
+            return;
+        }
+        // What cannot be begun now is asked for again.
+        let _ = self.change_members(|members| {
+            let levels = members.replicas.iter().map(|replica| level_of(replica.node()).unwrap_or_default());
+            let (before, of_all) = (members.level, levels.min().unwrap_or_default());
+            members.level = before.max(of_all);
+            Ok(members.level > before)
+        });
+    }
+
     fn change_members(
         &mut self,
         change: impl FnOnce(&mut Members) -> Result<bool, Unchanged>,
@@ -123,7 +151,8 @@ impl Groups {
     pub(super) fn follow_members(&mut self, at: usize) {
         let group = &mut self.members[at].group;
         let is_there = group.configuration.is_settled()
-            && group.configuration.members.version >= self.peers.members.version;
+            && group.configuration.members.version >= self.peers.members.version
+            && group.configuration.members.level >= self.peers.members.level;
         if is_there || !group.leads_ready() || !group.node.takes_changes() || self.wal.writable().is_err() {
             return;
         }

@@ -168,6 +168,7 @@ impl Groups {
             && group.node.are_all_alike()
             && group.configuration.is_settled()
             && group.configuration.members.version == self.peers.members.version
+            && group.configuration.members.level == self.peers.members.level
             && snapshots.are_over()
             && self.shall_lead(at)
     }

@@ -3,6 +3,7 @@
 //! What a node sends to another arrives in order, in pieces, after a while, as over TCP. Between nodes that are cut off from each other,
 //! or one from the other, it stays where it is. A node that has crashed takes its connections with it.
 
+use pinion_shard::members::Level;
 use pinion_wal::Mono;
 use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
 
@@ -142,6 +143,11 @@ impl Cluster {
     pub fn restart_on(&mut self, node: usize, cores: u16) {
         self.members[node].options.cores = cores;
         self.restart(node);
+    }
+
+    /// Gives a node a program of another level, for its next start.
+    pub fn install(&mut self, node: usize, level: Level) {
+        self.members[node].options.level = level;
     }
 
     /// Ends a node as a crash does. Of what was not synced, `pattern` is left.

@@ -101,6 +101,7 @@ impl Cluster {
         let nodes = (0..self.members.len()).map(address_of).collect();
         let card = Card {
             cluster: None,
+            level: options.level.0,
             change: Some(Change::Join(Some(replaces.0))),
             ..Card::of(&Layout::found(&wanted_of(options)), nodes, address_of(at))
         };

@@ -8,7 +8,7 @@ use pinion_lsm::{Cache, Engine};
 use pinion_shard::clock::Word;
 use pinion_shard::layout::{self, Founding, LayoutError, Wanted};
 use pinion_shard::limits::PEERS_MAX;
-use pinion_shard::members::Register;
+use pinion_shard::members::{Level, Register};
 use pinion_shard::rehome::{RehomeError, rehome};
 use pinion_shard::{ClusterId, CoreId, Digest, GroupId, Groups, Layout, NodeId, OpenError, Setup};
 use pinion_wal::Ticks;
@@ -52,6 +52,8 @@ pub struct NodeOptions {
     pub member: (usize, usize),
     /// How many nodes had its place before.
     pub predecessors: u64,
+    /// The level that it says its program has.
+    pub level: Level,
 }
 
 impl NodeOptions {
@@ -74,6 +76,7 @@ impl NodeOptions {
             cluster: None,
             member: (0, 1),
             predecessors: 0,
+            level: Level::OWN,
         }
     }
 
@@ -175,7 +178,7 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     settings.neighbours = (options.member.1 > 1).then(|| {
         let nodes: Vec<SocketAddr> = (0..options.member.1).map(address_of).collect();
         let card = Card::of(&layout, nodes, address_of(options.member.0));
-        Neighbours::new(Card { client_port: 6_379, ..card })
+        Neighbours::new(Card { client_port: 6_379, level: options.level.0, ..card })
     });
     let register = Arc::new(Register::new(layout.first_members()));
     let mut cores = Vec::new();

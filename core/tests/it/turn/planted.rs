@@ -56,10 +56,11 @@ fn a_reply_out_of_turn_is_caught() {
     caught("reply-out-of-turn", pipeline_over_all_cores);
 }
 
-/// M3, D7, O1, O5, O6, O7: each check of a whole node or server fails under the bug that the table of promises names.
+/// M1, M3, D7, O1, O5, O6, O7: each check of a whole node or server fails under the bug that the table of promises names.
 #[test]
 fn bugs_of_a_server_are_caught() {
     for (bug, test) in [
+        ("level-of-a-silent-node", "nodes::levels::a_level_is_in_force_only_when_all_have_it"),
         ("groups-from-the-flags", "server::later_flags_do_not_reinterpret_the_groups"),
         ("directory-not-locked", "server::a_directory_has_one_server"),
         ("overload-is-final", "turn::pressure::overload_is_answered_in_place_with_a_typed_error"),

@@ -1,0 +1,48 @@
+//! Which [`Level`] other nodes are known to have (M1). A card holds as long as its connection: another program makes another one.
+
+use pinion_shard::NodeId;
+use pinion_shard::limits::{HEARTBEAT_TICKS, TICK_MS};
+use pinion_shard::members::Level;
+use pinion_wal::Mono;
+
+use super::{Links, State};
+use crate::planted;
+
+/// While a level waits to come in force, nodes are asked so often whether they are there, in milliseconds.
+pub const HEARTBEAT_MS: u64 = HEARTBEAT_TICKS as u64 * TICK_MS;
+
+impl Links {
+    /// Whether this node has a level that is not in force.
+    #[must_use]
+    pub const fn is_ahead(&self) -> bool {
+        self.own.level > self.own.level_in_force
+    }
+
+    /// The level of this node, or of one that was heard within the last two heartbeats.
+    #[must_use]
+    pub fn level_of(&self, node: NodeId, now: Mono) -> Option<Level> {
+        if node.0 == self.own.node {
+            return Some(Level(self.own.level));
+        }
+        let peer = &self.peers[self.place_of(node)?];
+        let State::Up(stream, ..) = &peer.state else { return None };
+        let is_fresh =
+            now <= stream.heard_at.plus_millis(2 * HEARTBEAT_MS) || planted::is("level-of-a-silent-node");
+        peer.card.as_ref().filter(|_| is_fresh).map(|card| Level(card.level))
+    }
+
+    /// Ends the connections of a node that came back with an older program while a level came in force. The next greeting tells why.
+    pub(super) fn leave_who_lacks_the_level(&mut self) {
+        for peer in &mut self.peers {
+            let Some(card) = peer.card.as_ref().filter(|card| self.own.lack_of_level(card).is_some()) else {
+                continue;
+            };
+            let its =
+                self.guests.iter_mut().filter(|guest| guest.from.is_some_and(|(node, _)| node == card.node));
+            its.for_each(|guest| guest.stream.is_over = true);
+            if let State::Up(stream, ..) = &mut peer.state {
+                stream.is_over = true;
+            }
+        }
+    }
+}

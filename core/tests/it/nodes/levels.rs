@@ -1,0 +1,80 @@
+//! Nodes whose programs differ.
+
+use pinion_core::peers::card::{Card, Change};
+use pinion_core::peers::packet::{Kind, put};
+use pinion_shard::CATALOG_GROUP;
+use pinion_shard::members::Level;
+
+use super::*;
+
+fn restart_with(cluster: &mut Cluster, node: usize, level: u16) {
+    cluster.crash(node, Pattern::Nothing);
+    cluster.install(node, Level(level));
+    cluster.restart(node);
+}
+
+fn groups(cluster: &Cluster, node: usize) -> &pinion_shard::Groups {
+    cluster.node(node).and_then(|node| node.machines().next()).expect("it runs").owner()
+}
+
+fn in_force(cluster: &Cluster) -> [u16; 3] {
+    [0, 1, 2].map(|node| groups(cluster, node).cluster_members().level.0)
+}
+
+/// What a node answers to somebody who says `card` of itself.
+fn greet(cluster: &mut Cluster, node: usize, card: &Card) -> String {
+    let mut hello = Vec::new();
+    put(&mut hello, Kind::Hello, |out| out.extend(card.to_bytes()));
+    let host = cluster.node_mut(node).expect("it runs");
+    let guest = host.let_in(0);
+    host.send(guest, &hello);
+    cluster.run_until(1_000, |_| false);
+    String::from_utf8_lossy(&cluster.node_mut(node).expect("it runs").take_received(guest)).into_owned()
+}
+
+/// M1: nodes get a newer program one by one. Its level waits for the last of them, and for one that has fallen silent. Then it outlasts
+/// a crash of all, and who lacks it neither comes back nor joins.
+#[test]
+fn a_level_is_in_force_only_when_all_have_it() {
+    let mut cluster = start(97, 1, 1);
+    let rises = |cluster: &mut Cluster| cluster.run_until(2 * MILLIS, |cluster| in_force(cluster) != [0; 3]);
+    assert!(!rises(&mut cluster));
+    let leads =
+        |node: &usize| groups(&cluster, *node).replica(CATALOG_GROUP).is_some_and(|own| own.is_leader());
+    let leader = (0..3).find(leads).expect("the catalog has a leader");
+    let (silent, last) = ((leader + 1) % 3, (leader + 2) % 3);
+    restart_with(&mut cluster, leader, 2);
+    restart_with(&mut cluster, silent, 1);
+    assert!(!rises(&mut cluster), "one has the old program");
+
+    // For more than two heartbeats, and less than it takes to give up its connection.
+    [leader, last].into_iter().for_each(|to| cluster.cut(silent, to, 4 * MILLIS));
+    cluster.run_until(500, |_| false);
+    restart_with(&mut cluster, last, 1);
+    assert!(!rises(&mut cluster), "one is silent");
+    cluster.mend();
+    assert!(cluster.run_until(2 * MILLIS, |cluster| in_force(cluster) == [1; 3]), "all have it");
+    cluster.run_until(MILLIS, |_| false);
+
+    (0..3).for_each(|node| restart_with(&mut cluster, node, u16::from(node != last)));
+    cluster.run_until(MILLIS, |_| false);
+    assert_eq!(in_force(&cluster), [1; 3]);
+    let old = Card { level: 0, ..Card::of_nobody(Vec::new(), None) };
+    let member = Card { cluster: Some(format!("{:032x}", 1)), node: last as u64 + 1, ..old.clone() };
+    for card in [member, Card { node: 99, change: Some(Change::Join(None)), ..old }] {
+        let told = greet(&mut cluster, leader, &card);
+        assert!(told.contains("level 1 is in force") && told.contains("newer program"), "{told}");
+    }
+    let client = cluster.connect(leader, 0);
+    assert_eq!(settled(&mut cluster, client, "SET k v"), "+OK\r\n");
+
+    cluster.replace(last);
+    assert!(
+        !cluster.run_until(MILLIS, |cluster| cluster.node(last).is_some()),
+        "it joins with the old program"
+    );
+    cluster.install(last, Level(1));
+    assert!(
+        cluster.run_until(4 * MILLIS, |cluster| cluster.node(last).is_some() && in_force(cluster) == [1; 3])
+    );
+}
