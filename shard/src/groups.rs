@@ -359,7 +359,7 @@ impl Groups {
         let stirred = self.busy().any(|member| member.group.machine.apply.is_stirred());
         let late =
             (stirred || !self.late.is_empty() || !self.attention.dirty.is_empty()).then_some(self.now.mono);
-        let timeless = self.waits_for_time().then_some(soon);
+        let timeless = self.waits_for_time().then(|| self.next_look_for_time());
         waits
             .chain([
                 starved,

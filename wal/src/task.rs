@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -65,7 +66,11 @@ struct Slot {
 
 /// Where wakers leave the numbers of their tasks. A mutex only because a waker must be `Sync`: it is never contended.
 #[derive(Default)]
-struct Woken(Mutex<VecDeque<usize>>);
+struct Woken {
+    slots: Mutex<VecDeque<usize>>,
+    /// Changed under the mutex: most looks find nothing, and need not take it.
+    any: AtomicBool,
+}
 
 struct TaskWaker {
     slot: usize,
@@ -78,7 +83,9 @@ impl Wake for TaskWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.woken.0.lock().unwrap_or_else(PoisonError::into_inner).push_back(self.slot);
+        let mut slots = self.woken.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        slots.push_back(self.slot);
+        self.woken.any.store(true, Ordering::Relaxed);
     }
 }
 
@@ -168,7 +175,11 @@ impl Tasks {
             self.slots[slot].work = Some(work);
             self.ready[class as usize].push_back(slot);
         }
-        let mut woken = self.woken.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.woken.any.load(Ordering::Relaxed) {
+            return;
+        }
+        let mut woken = self.woken.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        self.woken.any.store(false, Ordering::Relaxed);
         for slot in woken.drain(..) {
             // A stale wake of a finished task finds an empty slot, or costs its successor one idle poll.
             if self.slots[slot].work.is_some() {

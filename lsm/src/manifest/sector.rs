@@ -27,9 +27,12 @@ pub(crate) const fn record_bytes(len: usize) -> usize {
 pub(crate) fn encode(record: &[u8], number: u32, origin: Origin, offset: u64, out: &mut [u8]) {
     assert_eq!(out.len(), record_bytes(record.len()));
     let len = u32::try_from(record.len()).expect("edits are far below 4 GiB").to_le_bytes();
-    let mut payload = len.iter().chain(record).copied();
+    let payload = [&len, record].concat();
+    let mut parts = payload.chunks(PAYLOAD_BYTES);
     for (index, sector) in out.chunks_exact_mut(SECTOR_BYTES).enumerate() {
-        sector[..PAYLOAD_BYTES].fill_with(|| payload.next().unwrap_or(0));
+        let part = parts.next().unwrap_or_default();
+        sector[..part.len()].copy_from_slice(part);
+        sector[part.len()..PAYLOAD_BYTES].fill(0);
         sector[PAYLOAD_BYTES..PAYLOAD_BYTES + 4].copy_from_slice(&number.to_le_bytes());
         let at = offset + (index * SECTOR_BYTES) as u64;
         let crc = checksum(origin, at, &[&sector[..SECTOR_BYTES - 4]]);

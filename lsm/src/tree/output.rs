@@ -282,7 +282,8 @@ impl<'a> Writer<'a> {
 
     /// Starts to write the next `len` bytes, which `take` gives, once the write before has ended and it is their turn.
     async fn write(&mut self, len: usize, take: impl FnOnce(&mut [u8])) -> Result<(), DiskError> {
-        let mut buf = self.last_written().await?.unwrap_or_else(|| AlignedBuf::zeroed(WRITE_BYTES));
+        let spare = self.last_written().await?.filter(|buf| buf.capacity() >= len);
+        let mut buf = spare.unwrap_or_else(|| AlignedBuf::zeroed(len));
         take(&mut buf[..len]);
         self.tree.pace(self.writes, len).await;
         let (file, offset) = (self.file, self.written);

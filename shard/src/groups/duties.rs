@@ -16,6 +16,8 @@ use crate::{
 
 /// The key of the catalog row that holds the layout.
 const LAYOUT_KEY: &[u8] = b"layout";
+/// Who waits for timestamps of another node looks so often whether this one keeps the clock by now, in milliseconds.
+const LOOK_ABROAD_MS: u64 = 20;
 
 /// What is left to do for one group.
 #[derive(Debug)]
@@ -187,6 +189,12 @@ impl Groups {
         } else {
             oracle.proposal_lost();
         }
+    }
+
+    /// When who waits for timestamps looks again. A sibling core that begins to issue them tells nobody; those of another node bring a turn.
+    pub(super) fn next_look_for_time(&self) -> Mono {
+        let is_abroad = self.peers.has_company() && self.word.keeper() != self.layout.node.0;
+        self.now.mono.plus_millis(if is_abroad { LOOK_ABROAD_MS } else { 1 })
     }
 
     /// Seals memtables that are large or hold the log back, and tells the log what the tables hold.

@@ -7,6 +7,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
+use rustc_hash::FxHashMap;
+
 use super::{
     Access, AlignedBuf, BLOCK_BYTES, DiskError, DiskOp, Done, FileId, OpId, Outcome, Submission, SyncKind,
     SyncTimes,
@@ -30,7 +32,7 @@ pub struct Disk {
 struct Shared {
     next_op: u64,
     submissions: VecDeque<Submission>,
-    in_flight: BTreeMap<OpId, Waiting>,
+    in_flight: FxHashMap<OpId, Waiting>,
     mailboxes: Vec<Mailbox>,
     /// Paths of open files; a free index holds `None`.
     files: Vec<Option<String>>,

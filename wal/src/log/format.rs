@@ -134,7 +134,7 @@ pub(super) fn inspect(block: &[u8; BLOCK_BYTES]) -> Block {
         let expected = u32_at(sector, SUMMED_BYTES);
         if found == expected {
             tags[number] = Some(u32_at(sector, 504));
-        } else if sector.iter().any(|&byte| byte != 0) {
+        } else if *sector != [0; SECTOR_BYTES] {
             damage.get_or_insert((number, expected, found));
         }
     }

@@ -109,7 +109,7 @@ impl References {
     }
 
     pub fn oldest(&self) -> Option<Epoch> {
-        self.0.keys().next().copied()
+        self.0.first_key_value().map(|(epoch, _)| *epoch)
     }
 }
 

@@ -10,7 +10,7 @@
 mod nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 pub use nodes::Kind;
 
@@ -31,6 +31,9 @@ pub struct Node(pub u64);
 pub const ROOT: Node = Node(0);
 
 type Block = Arc<[u8; BLOCK_BYTES]>;
+
+/// Segments are written with zeros before they are used: all share this block.
+static ZEROS: LazyLock<Block> = LazyLock::new(|| Arc::new([0; BLOCK_BYTES]));
 
 #[derive(Clone, Debug, Default)]
 struct Content {
@@ -250,7 +253,11 @@ impl Image {
         let first = usize::try_from(offset).expect("simulated files are small") / BLOCK_BYTES;
         for (index, block) in data.chunks_exact(BLOCK_BYTES).enumerate() {
             let number = first + index;
-            let block: Block = Arc::new(block.try_into().expect("a whole block"));
+            let block: Block = if *block == ZEROS[..] {
+                ZEROS.clone()
+            } else {
+                Arc::<[u8]>::from(block).try_into().expect("a whole block")
+            };
             file.seen.put(number, block.clone());
             if durable {
                 file.pending

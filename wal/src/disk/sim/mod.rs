@@ -20,6 +20,9 @@ use super::{
 };
 use crate::Mono;
 
+/// Files without a name take nothing but memory: they are looked for once in so many operations at most.
+const COLLECT_OPERATIONS: u64 = 256;
+
 /// A simulated disk. See the module page.
 #[derive(Debug)]
 pub struct SimDisk {
@@ -32,6 +35,8 @@ pub struct SimDisk {
     in_flight: BTreeMap<(Mono, u64), Flight>,
     matched: Vec<u64>,
     completed: u64,
+    /// From so many completions on, files without a name are forgotten.
+    collect_at: u64,
     halt_after: Option<u64>,
     injected: BTreeMap<&'static str, u64>,
 }
@@ -65,6 +70,7 @@ impl SimDisk {
             in_flight: BTreeMap::new(),
             matched,
             completed: 0,
+            collect_at: COLLECT_OPERATIONS,
             halt_after: None,
             injected: BTreeMap::new(),
         }
@@ -161,7 +167,7 @@ impl SimDisk {
     /// When the next operation completes; `None` when nothing is in flight or the disk has halted.
     #[must_use]
     pub fn next_due(&self) -> Option<Mono> {
-        if self.halted() { None } else { self.in_flight.keys().next().map(|(due, _)| *due) }
+        if self.halted() { None } else { self.in_flight.first_key_value().map(|((due, _), _)| *due) }
     }
 
     /// The time of this disk: the largest `now` seen, or when the last operation completed, if that is later.
@@ -182,7 +188,8 @@ impl SimDisk {
         completed
     }
 
-    fn take(&mut self, disk: &Disk) {
+    /// Takes all submissions, and completes nothing.
+    pub fn take(&mut self, disk: &Disk) {
         while let Some(Submission { id, op }) = disk.next_submission() {
             let fault = self.fault_of(disk, &op);
             let mut micros = self.rng.u64(self.faults.micros_min..=self.faults.micros_max);
@@ -195,6 +202,9 @@ impl SimDisk {
     }
 
     fn fault_of(&mut self, disk: &Disk, op: &DiskOp) -> Option<Fault> {
+        if self.faults.rules.is_empty() && self.faults.unreadable.is_empty() {
+            return self.faults.draw(op.kind(), &mut self.rng);
+        }
         let path = path_of(disk, op);
         let mut planned = None;
         for (rule, matched) in self.faults.rules.iter().zip(&mut self.matched) {
@@ -220,7 +230,12 @@ impl SimDisk {
         self.completed += 1;
         let Flight { id, op, since, fault } = flight;
         let kind = op.kind();
-        let path = path_of(disk, &op);
+        // Most operations are of these kinds, and only an error needs the path.
+        let path = match &op {
+            DiskOp::Read { file, .. } | DiskOp::Write { file, .. } => Err(*file),
+            other => Ok(path_of(disk, other)),
+        };
+        let path = || path.unwrap_or_else(|file| disk.path_of(file));
         let offset = match &op {
             DiskOp::Read { offset, .. } | DiskOp::Write { offset, .. } => Some(*offset),
             _ => None,
@@ -230,7 +245,7 @@ impl SimDisk {
         if let Some(name) = fault.map(|fault| fault.name(kind)).or(full.then_some("no_space")) {
             *self.injected.entry(name).or_default() += 1;
         }
-        disk.complete(id, outcome.map_err(|cause| DiskError { op: kind, path, offset, cause }));
+        disk.complete(id, outcome.map_err(|cause| DiskError { op: kind, path: path(), offset, cause }));
     }
 
     fn carry_out(&mut self, op: DiskOp, since: Sequence, fault: Option<Fault>) -> Result<Done, Cause> {
@@ -267,8 +282,11 @@ impl SimDisk {
             DiskOp::List { dir } => return Ok(Done::Names(self.image.names(&dir)?)),
             DiskOp::SyncDir { dir } => {
                 self.image.sync_dir(&dir, since)?;
-                let open: BTreeSet<Node> = self.files.values().map(|(node, _)| *node).collect();
-                self.image.collect(&open);
+                if self.completed >= self.collect_at {
+                    self.collect_at = self.completed + COLLECT_OPERATIONS;
+                    let open: BTreeSet<Node> = self.files.values().map(|(node, _)| *node).collect();
+                    self.image.collect(&open);
+                }
             }
             DiskOp::FreeSpace => {
                 let capacity = self.faults.capacity_bytes.unwrap_or(1 << 40);
