@@ -13,22 +13,27 @@ mod judge;
 mod network;
 mod place;
 mod plan;
+mod rounds;
 #[cfg(test)]
 mod sleep;
 #[cfg(test)]
 mod tests;
 mod topology;
+#[cfg(test)]
+mod transcripts;
 
-use pinion_wal::Mono;
+use bytes::Bytes;
 use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
+use pinion_wal::{Mono, SimClock};
 
 use crate::crash::{SimNode, SimOptions, StartError};
+use crate::peer::Urgency;
 use crate::{GroupId, NodeId};
 
 pub use disturber::{Disturber, Subject};
 use history::History;
 use network::Network;
-use place::{Clock, Place};
+use place::Place;
 pub use plan::{Change, Fault, Plan, Step, Trouble, Weather};
 
 /// What runs came to.
@@ -126,6 +131,7 @@ pub fn run(plan: &Plan) -> Result<Report, String> {
         if history.operations() < plan.operations_max && !are_silent(plan.seed, cluster.now) {
             history.go_on(&mut cluster);
         }
+        cluster.alarm = cluster.alarm.min(disturber.next_due());
         cluster.step()?;
         history.collect(&mut cluster)?;
     }
@@ -191,6 +197,10 @@ impl Cluster {
             options.groups_options.laggard_bytes_max =
                 [1 << 10, 2 << 10, 8 << 10, 64 << 20][seed as usize % 4];
             options.groups_options.piece_bytes = 4 << 10;
+            // One entry at a time: a replica may have one of an older term, and not the next.
+            if seed % 5 < 2 {
+                options.groups_options.append_bytes_max = 0;
+            }
             Place::new(options, at < size.nodes)
         };
         Self {
@@ -238,8 +248,9 @@ impl Cluster {
         node.disk_mut().halt_after(None);
         // Its start took time, in which nothing else happened.
         self.now = self.now.max(node.now().mono);
-        place.clock = Clock::new(self.now, node.now().mono);
-        place.due = node.next_due();
+        place.clock = SimClock::new(self.now, node.now().mono);
+        place.due = place.clock.when(node.next_due());
+        place.views.clear();
         (place.node, place.trouble, place.back) = (Some(node), None, Mono(u64::MAX));
         self.check_promises(at)
     }
@@ -291,38 +302,44 @@ impl Cluster {
 
     /// Lets happen what comes next.
     fn step(&mut self) -> Result<(), String> {
-        let due = self.places.iter().map(Place::next_due).chain(self.network.next_due()).min();
-        let alarm = std::mem::replace(&mut self.alarm, Mono(u64::MAX));
-        let next = due.unwrap_or(alarm).min(alarm);
+        let mut next = std::mem::replace(&mut self.alarm, Mono(u64::MAX));
+        for (at, place) in self.places.iter().enumerate() {
+            next = next.min(place.next_due(self.network.next_due(at)));
+        }
         self.now = if next < Mono(u64::MAX) { next } else { self.now }.max(self.now.plus_micros(TURN_MICROS));
         self.end_troubles()?;
         self.ask_for_change();
         for at in 0..self.places.len() {
-            let place = &mut self.places[at];
-            if place.paused > self.now || place.node.is_none() {
-                continue;
+            if self.places[at].next_due(self.network.next_due(at)) <= self.now {
+                self.turn(at);
+                self.check(at)?;
             }
-            let frames = self.network.arrived(at, self.now);
-            if frames.is_empty() && place.next_due() > self.now {
-                continue;
-            }
-            let local = place.clock.local(self.now);
-            let node = place.node.as_mut().expect("seen above");
-            // What came while it was paused comes at once, with the time of now.
-            node.begin_turn(local);
-            place.asked.drain(..).for_each(|asked| asked.ask(node));
-            frames.iter().for_each(|frame| node.receive(frame));
-            node.end_turn();
-            let outgoing = node.take_outgoing();
-            place.due = node.next_due();
-            for outgoing in outgoing {
-                // Who comes in the place of another one has a number that leads there as well.
-                let to = usize::try_from(outgoing.to.0 - 1).expect("few nodes") % self.places.len();
-                self.network.send(at, to, outgoing.frame, self.now);
-            }
-            self.check(at)?;
         }
         Ok(())
+    }
+
+    /// One turn of a node, if it runs.
+    fn turn(&mut self, at: usize) {
+        let (count, place) = (self.places.len(), &mut self.places[at]);
+        let Some(node) = place.node.as_mut().filter(|_| place.paused <= self.now) else { return };
+        // What came while it was paused comes at once, with the time of now.
+        let local = place.clock.local(self.now);
+        node.begin_turn(local);
+        place.asked.drain(..).for_each(|asked| asked.ask(node));
+        while let Some(frame) = self.network.arrived(at, self.now) {
+            node.receive(&frame);
+        }
+        node.end_turn();
+        node.send(|outgoing| {
+            // Who comes in the place of another one has a number that leads there as well.
+            let to = usize::try_from(outgoing.to.0 - 1).expect("few nodes") % count;
+            let frame = Bytes::from(outgoing.frame);
+            if outgoing.urgency == Urgency::Heartbeat {
+                self.seen.rounds.overhear(&frame, self.now, local);
+            }
+            self.network.send(at, to, frame, self.now);
+        });
+        place.due = place.clock.when(node.next_due());
     }
 
     /// Starts nodes that have been away for long enough, and lets disks be well again.

@@ -77,7 +77,7 @@ impl Lease {
 
     /// Leadership is about to be handed over: no lease is held again in this term.
     pub fn transfer(&mut self) {
-        self.transferred = Some(self.term);
+        self.transferred = (!planted::is("late-timeout-now")).then_some(self.term);
         if !planted::is("lease-after-a-transfer") {
             self.step_down();
         }

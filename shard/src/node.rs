@@ -24,7 +24,7 @@ use raft::{CAMPAIGN_TRANSFER, Config, ProgressState, RawNode, StateRole};
 use crate::configuration::changes;
 use crate::ids::ReplicaId;
 use crate::limits::{
-    ELECTION_TICKS, HAND_OVER_ENTRIES_MAX, HEARTBEAT_TICKS, MEMBERS_MAX, RANK_TICKS, RANKS,
+    ELECTION_TICKS, ENTRY_BYTES_MAX, HAND_OVER_ENTRIES_MAX, HEARTBEAT_TICKS, MEMBERS_MAX, RANK_TICKS, RANKS,
     READY_COMMITTED_BYTES_MAX,
 };
 use crate::planted;
@@ -145,7 +145,7 @@ impl Node {
             election_tick: ELECTION_TICKS,
             heartbeat_tick: HEARTBEAT_TICKS,
             applied: start.applied.0,
-            max_size_per_msg: 1 << 20,
+            max_size_per_msg: ENTRY_BYTES_MAX as u64,
             max_inflight_msgs: 256,
             check_quorum: true,
             pre_vote: true,
@@ -164,7 +164,11 @@ impl Node {
             timeout_ticks: 0,
             rank: MEMBERS_MAX,
             seen,
-            silent_ticks: if start.restarted { ELECTION_TICKS } else { 0 },
+            silent_ticks: if start.restarted && !planted::is("vote-after-restart") {
+                ELECTION_TICKS
+            } else {
+                0
+            },
             common: LogIndex(0),
             committed_at_ticks: [LogIndex(u64::MAX); 2],
             last_at_ticks: [LogIndex(u64::MAX); 2],
@@ -200,6 +204,11 @@ impl Node {
         if std::mem::replace(&mut self.rank, rank) != rank {
             self.draw_timeout();
         }
+    }
+
+    /// From now on a message carries entries up to so many bytes, and one at least.
+    pub fn limit_appends(&mut self, bytes: usize) {
+        self.raw.raft.max_msg_size = bytes as u64;
     }
 
     /// Starts an election. The only voter of its group wins it at once.
@@ -363,11 +372,7 @@ impl Node {
         let asks = [MessageType::MsgRequestVote, MessageType::MsgRequestPreVote];
         // Who hands its leadership over holds no lease.
         let is_transfer = message.context == CAMPAIGN_TRANSFER;
-        if self.silent_ticks > 0
-            && asks.contains(&message.get_msg_type())
-            && !is_transfer
-            && !planted::is("vote-after-restart")
-        {
+        if self.is_silent() && asks.contains(&message.get_msg_type()) && !is_transfer {
             return Err(Misuse::Ignored);
         }
         let hears = message.get_msg_type() == MessageType::MsgHeartbeat;
@@ -377,6 +382,10 @@ impl Node {
         // does so for ever when that was dropped.
         if let Some(progress) = answers.and_then(|from| self.raw.raft.mut_prs().get_mut(from)) {
             progress.next_idx = progress.next_idx.max(progress.matched + 1);
+        }
+        if answers.is_some() && self.is_leader() && planted::is("older-term-committed") {
+            let counted = self.raw.raft.mut_prs().maximal_committed_index().0;
+            self.raw.raft.raft_log.commit_to(counted);
         }
         // `raft` forgets that it has heard of a leader when somebody with a higher term refuses it something. The leader, to whom this
         // is confirmed, does not hear of that.
@@ -478,7 +487,9 @@ impl Node {
             seed: self.rand.u64(..),
             restarted: true,
         };
+        let append_bytes_max = self.raw.raft.max_msg_size;
         *self = Self { common: self.common, rank: self.rank, ..Self::new(start) };
+        self.raw.raft.max_msg_size = append_bytes_max;
     }
 
     /// Whether everything up to a committed entry is here.
@@ -511,6 +522,12 @@ impl Node {
         self.raw.raft.state == StateRole::Leader
     }
 
+    /// Whether it gives nobody its vote for now: a leader may hold a lease that it has confirmed.
+    #[must_use]
+    pub const fn is_silent(&self) -> bool {
+        self.silent_ticks > 0
+    }
+
     /// Whether this replica votes.
     #[must_use]
     pub fn is_voter(&self) -> bool {
@@ -528,7 +545,7 @@ impl Node {
     #[must_use]
     pub fn is_only_voter(&self) -> bool {
         let voters = self.raw.raft.prs().conf().voters();
-        voters.ids().iter().eq(std::iter::once(self.raw.raft.id))
+        voters.is_singleton() && voters.contains(self.raw.raft.id)
     }
 
     /// Whether it knows another replica that leads.
@@ -572,6 +589,13 @@ impl Node {
     #[must_use]
     pub fn entry(&self, index: LogIndex) -> Option<&Bytes> {
         self.raw.store().entry(index).map(|entry| &entry.data)
+    }
+
+    /// Whether an entry is still here, and changes the configuration.
+    #[cfg(feature = "harness")]
+    #[must_use]
+    pub fn is_change(&self, index: LogIndex) -> bool {
+        self.raw.store().entry(index).is_some_and(|entry| entry.entry_type != EntryType::EntryNormal)
     }
 
     /// The term.

@@ -14,9 +14,11 @@
 //! | `range-one-too-short` | a range of timestamps takes one less than was asked for |
 //! | `key-written-twice` | a key named twice in one command is written twice, the first value last |
 //! | `expiry-ignores-the-given-time` | a row with an expiry counts as expired at any time |
+//! | `older-term-committed` | a leader counts who has entries of older terms, and takes them for committed |
 //! | `lease-across-a-pause` | a confirmation extends the lease by the newest round sent, not by the confirmed one |
 //! | `lease-without-end` | a lease that a quorum confirmed once holds until the leader learns of another |
 //! | `lease-after-a-transfer` | a lease holds on when leadership is handed over |
+//! | `late-timeout-now` | a lease that ended with a transfer is renewed in the same term, though the word to take over may still arrive |
 //! | `vote-after-restart` | a replica gives its vote as soon as it has started, whatever lease it may have confirmed |
 //! | `left-over-timestamps-used` | timestamps that were fetched from another node stamp work that came later |
 //! | `read-before-own-entry` | reads are answered as soon as the lease holds |

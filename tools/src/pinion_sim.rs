@@ -15,6 +15,8 @@ const SEEDS_OF_EVERY_KIND: u64 = 500;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    // Simulated nodes live for milliseconds and use a few pages of each huge one that the kernel would zero for them. If it refuses, that takes longer.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     let outcome = match &arguments.command {
         Some(Command::CrashPoints(options)) => crash_points::run(options),
         None if arguments.seeds.cluster => run_clusters(&arguments.seeds, Clusters::Groups),
@@ -97,7 +99,7 @@ fn run_plan(options: &Seeds, clusters: Clusters) -> Result<String, String> {
     if let Some(bug) = &options.plant {
         plant(bug)?;
     }
-    let mut plan = Plan::draw(options.first_seed);
+    let mut plan = clusters.draw(options.first_seed);
     if let Some(steps) = &options.steps {
         plan = Plan { operations_max: options.operations, ..plan.with_steps(steps) };
     }

@@ -70,4 +70,4 @@ pub use log::{
     Damage, Entry, EntryRef, HardState, HomeEpoch, Incarnation, OpenError, Options, Poison, Position,
     Recovered, RecoveredGroup, Unwritable, Wal, rehome,
 };
-pub use time::{Mono, Ticks};
+pub use time::{Mono, SimClock, Ticks};

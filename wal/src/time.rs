@@ -35,3 +35,38 @@ pub trait Ticks {
     /// Ticks per microsecond, at least 1.
     fn per_micro(&self) -> u64;
 }
+
+/// The clock of a simulated node against that of its cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct SimClock {
+    /// When it showed `local`.
+    since: Mono,
+    local: Mono,
+    /// How fast it runs from there on.
+    percent: u64,
+}
+
+impl SimClock {
+    /// One that shows `local` at `since`, and runs right.
+    #[must_use]
+    pub const fn new(since: Mono, local: Mono) -> Self {
+        Self { since, local, percent: 100 }
+    }
+
+    /// From now on it runs so fast.
+    pub const fn run_at(&mut self, percent: u64, now: Mono) {
+        *self = Self { since: now, local: self.local(now), percent };
+    }
+
+    /// What it shows.
+    #[must_use]
+    pub const fn local(&self, now: Mono) -> Mono {
+        Mono(self.local.0 + (now.0 - self.since.0) / 100 * self.percent)
+    }
+
+    /// When it will show that.
+    #[must_use]
+    pub const fn when(&self, local: Mono) -> Mono {
+        Mono(self.since.0 + local.0.saturating_sub(self.local.0).div_ceil(self.percent) * 100)
+    }
+}

@@ -72,6 +72,12 @@ impl<'a> Disturber<'a> {
         self.steps.is_empty() && after(if self.changes.is_empty() { LAST_MS } else { CHANGES_MS_MAX })
     }
 
+    /// When the next fault comes.
+    #[must_use]
+    pub fn next_due(&self) -> Mono {
+        self.steps.first().map_or(Mono(u64::MAX), |step| Mono(0).plus_millis(step.at_ms))
+    }
+
     /// Does what is due when clients know of `done` operations.
     ///
     /// # Errors

@@ -6,6 +6,7 @@ use super::disturber::Subject;
 use super::plan::{Change, Fault, KEEPER, Trouble};
 use super::{Cluster, Place};
 use crate::CLOCK_GROUP;
+use crate::limits::LEASE_MS;
 
 impl Subject for Cluster {
     fn now(&self) -> Mono {
@@ -27,6 +28,10 @@ impl Subject for Cluster {
                 self.network.cut(from, to, until(millis));
             }
             Fault::Deafen { millis } => self.network.deafens = until(millis),
+            Fault::HandOverLate { group, late_ms } => {
+                let Some(leader) = self.hand_over(group) else { return false };
+                self.network.detained = Some((leader, until(late_ms)..until(late_ms + LEASE_MS)));
+            }
             Fault::Weather { weather, millis } => self.network.change(weather, until(millis)),
             Fault::CrashAll { .. } | Fault::Change(_) => unreachable!("these come one by one"),
             Fault::Crash { node, .. }
@@ -83,7 +88,10 @@ impl Cluster {
             }
             Fault::Disk { trouble, millis, .. } => place.fall_ill(trouble, until(millis)),
             Fault::SetClock { millis, .. } => place.set_clock(millis),
-            Fault::Drift { percent, .. } => place.clock.run_at(percent, now),
+            Fault::Drift { percent, .. } => {
+                place.clock.run_at(percent, now);
+                place.due = now;
+            }
             _ => return false,
         }
         true

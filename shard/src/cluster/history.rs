@@ -163,6 +163,7 @@ impl History {
         let (floor, after, since) = (counter.highest, self.stamped, cluster.now);
         self.open.insert(slot, Open { group, node: at, kind, floor, after, since });
         counter.begun += i64::from(kind == Kinds::Increment);
+        place.has_clients = true;
         place.asked.push(Asked { group, kind, name: counter.name.clone(), slot });
     }
 
@@ -186,11 +187,17 @@ impl History {
                 }
                 Some(_) => {}
                 // They went with their node.
-                None => answered.extend(self.of(at).map(|slot| (slot, None))),
+                None if std::mem::take(&mut place.has_clients) => {
+                    answered.extend(self.of(at).map(|slot| (slot, None)));
+                }
+                None => {}
             }
         }
         // Numbers rise with time.
         let has_left = |open: &Open| cluster.now > open.since.plus_millis(PATIENCE_MS);
+        if answered.is_empty() && !self.open.first_key_value().is_some_and(|(_, open)| has_left(open)) {
+            return Ok(());
+        }
         answered
             .extend(self.open.iter().take_while(|(_, open)| has_left(open)).map(|(slot, _)| (*slot, None)));
         for (slot, reply) in answered {

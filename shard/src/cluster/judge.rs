@@ -1,27 +1,85 @@
 //! What must hold after every turn, whatever clients are told.
+//!
+//! | of | what holds |
+//! |---|---|
+//! | a term | one leads in it, who has everything that was committed in earlier ones |
+//! | a replica | its term and what it knows to be committed only rise |
+//! | an index | all commit the same entry there, and have the same rows behind it |
+//! | a leader | it commits by count only entries of its own term, and changes the configuration only when the last change is committed |
+//! | a lease | it rests on what a quorum has promised (`rounds`), and ends before a later leader serves |
+//! | an oracle | it issues nothing below the ceiling of an earlier one |
+//!
+//! A replica is compared with others when something of it has changed.
 
 use std::collections::BTreeMap;
 
+use pinion_wal::Mono;
 use pinion_wal::disk::sim::Pattern;
 
-use super::{Cluster, Trouble};
-use crate::{Digest, GroupId, Kind, LogIndex, Term, Timestamp, batches};
+use super::rounds::Rounds;
+use super::{Cluster, Place, Trouble};
+use crate::clock::Word;
+use crate::group::Group;
+use crate::node::Node;
+use crate::storage::LogPoint;
+use crate::{CLOCK_GROUP, Digest, GroupId, Kind, LogIndex, Term, Timestamp, batches};
 
 /// What was seen of groups, on any node.
 #[derive(Default)]
 pub(super) struct Seen {
     /// Who led each group in each term.
     pub leaders: BTreeMap<(GroupId, Term), usize>,
-    /// The newest states.
-    pub states: BTreeMap<GroupId, BTreeMap<LogIndex, Digest>>,
-    /// Up to where leaders have logged.
-    logged: BTreeMap<GroupId, LogIndex>,
+    pub rounds: Rounds,
+    /// Up to where the oracle of each term may have issued timestamps.
+    ceilings: BTreeMap<Term, Timestamp>,
+    /// By group and index.
+    committed: BTreeMap<GroupId, Vec<Committed>>,
     /// The timestamps of operations, by the numbers of their clients.
     pub stamps: BTreeMap<u32, Timestamp>,
 }
 
-/// States that are kept of a group: replicas that are further behind are compared when they have caught up.
-const STATES: usize = 2_000;
+/// What is known of an entry that is committed.
+#[derive(Clone, Copy)]
+struct Committed {
+    /// The term of the replica that knew it first.
+    known_in: Term,
+    term: Option<Term>,
+    /// Of the rows behind it.
+    digest: Option<Digest>,
+}
+
+/// How a replica stands.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct View {
+    term: Term,
+    leads: bool,
+    would_vote: bool,
+    committed: LogIndex,
+    applied: LogIndex,
+    digest: Option<Digest>,
+    /// Of a leader.
+    last: LogIndex,
+    lease_end: Mono,
+    voters: usize,
+}
+
+impl View {
+    fn of(group: &Group) -> Self {
+        let Group { node, machine, lease, .. } = group;
+        let leads = node.is_leader();
+        Self {
+            term: node.term(),
+            leads,
+            would_vote: !node.is_silent(),
+            committed: node.committed(),
+            applied: machine.apply.applied().0,
+            digest: machine.apply.digest(),
+            last: if leads { node.last().index } else { LogIndex(0) },
+            lease_end: if leads { lease.end() } else { Mono(0) },
+            voters: group.configuration.voters.len(),
+        }
+    }
+}
 
 impl Cluster {
     /// A node that has started has everything that it had confirmed, as far as that is committed.
@@ -52,79 +110,167 @@ impl Cluster {
             self.crash_for(at, Pattern::RandomHalf, 100);
             return Ok(());
         }
-        let ids = node.cores().iter().flat_map(crate::Groups::ids);
-        let seen: Vec<_> = ids.map(|group| (group, node.leads(group), node.state_of(group))).collect();
-        for (group, term, state) in seen {
-            if let Some(term) = term {
-                let leader = *self.seen.leaders.entry((group, term)).or_insert(at);
-                if leader != at {
-                    return Err(format!("nodes {leader} and {at} lead group {group} in term {term}"));
+        let mut views = std::mem::take(&mut self.places[at].views);
+        let mut number = 0;
+        for core in self.places[at].node.as_ref().expect("seen above").cores() {
+            for group in core.all() {
+                if views.len() == number {
+                    views.push(View::default());
                 }
-                self.check_voters(at, group)?;
-                self.check_leases(at, group, term)?;
-                self.note_stamps(at, group);
-            }
-            let is_new = self.places[at].states.insert(group, state) != Some(state);
-            if let Some((index, digest)) = state.filter(|_| is_new) {
-                let states = self.seen.states.entry(group).or_default();
-                if *states.entry(index).or_insert(digest) != digest {
-                    return Err(format!(
-                        "node {at} differs from others after entry {index} of group {group}"
-                    ));
+                let (before, view) = (&mut views[number], View::of(group));
+                if *before != view {
+                    let (seen, now, local) =
+                        (&mut self.seen, self.now, self.places[at].clock.local(self.now));
+                    seen.note(at, group, before, &view)
+                        .and_then(|()| seen.check_rounds(group, before, &view, [now, local]))
+                        .and_then(|()| seen.note_oracle(group, core.word(), local))
+                        .and_then(|()| check_leader(&self.places, at, group, now))
+                        .map_err(|what| format!("{what}: node {at}, group {}, {:?}", group.id, group.node))?;
+                    *before = view;
                 }
-                if states.len() > STATES {
-                    states.pop_first();
-                }
+                number += 1;
             }
         }
+        self.places[at].views = views;
         Ok(())
     }
+}
 
-    /// Nobody who came later has a vote before it has anything of the group.
-    fn check_voters(&self, leader: usize, group: GroupId) -> Result<(), String> {
-        let leader =
-            self.places[leader].node.as_ref().and_then(|node| node.replica(group)).expect("it leads");
-        for (at, place) in self.places.iter().enumerate() {
-            let Some(node) = place.node.as_ref().filter(|_| !place.is_founder()) else { continue };
-            let replica = node.replica(group);
-            let has_nothing = replica.is_some_and(|replica| replica.last().index == LogIndex(0));
-            if has_nothing && leader.counts(node.layout().replica()) {
-                return Err(format!("node {at} votes in group {group} and has nothing of it"));
-            }
+/// Judges a replica against the others, if it leads.
+fn check_leader(places: &[Place], at: usize, group: &Group, now: Mono) -> Result<(), String> {
+    if !group.node.is_leader() {
+        return Ok(());
+    }
+    let local = places[at].clock.local(now);
+    for (there, place) in places.iter().enumerate().filter(|(there, _)| *there != at) {
+        let Some(other) = place.node.as_ref().and_then(|node| node.group(group.id)) else { continue };
+        let has_nothing = !place.is_founder() && other.node.last().index == LogIndex(0);
+        if has_nothing && group.node.counts(other.node.replica()) {
+            return Err(format!("node {there} votes and has nothing"));
         }
-        Ok(())
+        let outlives = |former: &Group, now, later: &Group| {
+            former.node.term() < later.node.term() && later.leads_ready() && former.holds_lease(now)
+        };
+        if outlives(other, place.clock.local(now), group) || outlives(group, local, other) {
+            return Err(format!("reads are answered while a later leader serves, beside node {there}"));
+        }
+    }
+    Ok(())
+}
+
+impl Seen {
+    /// The rows of a group behind an entry, if they were seen.
+    pub fn digest(&self, group: GroupId, index: LogIndex) -> Option<Digest> {
+        self.committed.get(&group)?.get(index.0 as usize)?.digest
     }
 
-    /// Nobody answers reads alone while a later leader may have acknowledged writes.
-    fn check_leases(&self, leader: usize, group: GroupId, term: Term) -> Result<(), String> {
-        let now = |at: usize| self.places[at].clock.local(self.now);
-        let runs = |at: usize| self.places[at].node.as_ref();
-        if !runs(leader).is_some_and(|node| node.is_ready(group)) {
+    /// Judges what has changed of a replica.
+    fn note(&mut self, at: usize, group: &Group, before: &View, view: &View) -> Result<(), String> {
+        let node = &group.node;
+        if view.term < before.term || view.committed < before.committed {
+            return Err(format!("it was in term {} and had committed {}", before.term, before.committed));
+        }
+        self.note_committed(group, before.committed, view)?;
+        if !view.leads {
             return Ok(());
         }
-        for (at, node) in (0..self.places.len()).filter_map(|at| Some((at, runs(at)?))) {
-            if node.leads(group).is_some_and(|before| before < term) && node.holds_lease(group, now(at)) {
-                return Err(format!(
-                    "node {at} answers reads of group {group} while {leader} leads it in term {term}"
-                ));
-            }
+        if !before.leads || before.term != view.term {
+            self.note_elected(at, group)?;
+            return self.note_logged(node, view.committed, view.last);
+        }
+        if view.committed > before.committed && node.term_of(view.committed) != Some(view.term) {
+            return Err(format!("entry {} of an older term is committed by count", view.committed));
+        }
+        self.note_logged(node, before.last, view.last)
+    }
+
+    fn check_rounds(
+        &self,
+        group: &Group,
+        before: &View,
+        view: &View,
+        [now, local]: [Mono; 2],
+    ) -> Result<(), String> {
+        if view.would_vote && !before.would_vote {
+            self.rounds.check_voter(group, now)?;
+        }
+        if view.leads && (view.lease_end, view.voters) != (before.lease_end, before.voters) {
+            self.rounds.check_lease(group, local)?;
         }
         Ok(())
     }
 
-    /// Notes the timestamps of what a leader has logged.
-    fn note_stamps(&mut self, leader: usize, group: GroupId) {
-        let node = self.places[leader].node.as_ref().and_then(|node| node.replica(group)).expect("it leads");
-        let (logged, last) = (self.seen.logged.entry(group).or_default(), node.last().index);
-        // Another leader may have put others in their place.
-        for index in logged.0.min(last.0)..last.0 {
-            let entry = node.entry(LogIndex(index + 1)).map_or(&[][..], |entry| entry);
+    fn note_oracle(&mut self, group: &Group, word: &Word, local: Mono) -> Result<(), String> {
+        if group.id != CLOCK_GROUP || !group.holds_lease(local) {
+            return Ok(());
+        }
+        let Some(time_ms) = word.time_ms(local) else { return Ok(()) };
+        let (term, next) = (group.node.term(), word.next().max(Timestamp::from_millis(time_ms)));
+        self.ceilings.insert(term, word.grant().ceiling);
+        match self.ceilings.range(..term).next_back() {
+            Some((earlier, ceiling)) if next < *ceiling => {
+                Err(format!("timestamps are issued below the ceiling of term {earlier}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn note_committed(&mut self, group: &Group, before: LogIndex, view: &View) -> Result<(), String> {
+        let known = self.committed.entry(group.id).or_default();
+        let count = known.len().max(view.committed.max(view.applied).0 as usize + 1);
+        known.resize(count, Committed { known_in: view.term, term: None, digest: None });
+        for index in before.next().max(group.node.prev().index).0..=view.committed.0 {
+            if differs(&mut known[index as usize].term, group.node.term_of(LogIndex(index))) {
+                return Err(format!("others have committed another entry {index}"));
+            }
+        }
+        if differs(&mut known[view.applied.0 as usize].digest, view.digest) {
+            return Err(format!("rows differ from those of others after entry {}", view.applied));
+        }
+        Ok(())
+    }
+
+    fn note_elected(&mut self, at: usize, group: &Group) -> Result<(), String> {
+        let term = group.node.term();
+        let leader = *self.leaders.entry((group.id, term)).or_insert(at);
+        if leader != at {
+            return Err(format!("node {leader} has led in the same term"));
+        }
+        // Votes may come late: what later terms have committed meanwhile it need not have.
+        let earlier = self.committed[&group.id].iter().enumerate().filter(|(_, entry)| entry.known_in < term);
+        let point = |(index, entry): (usize, &Committed)| {
+            Some(LogPoint { index: LogIndex(index as u64), term: entry.term? })
+        };
+        match earlier.rev().find_map(point) {
+            Some(last) if !group.node.has(last) => {
+                Err(format!("a leader lacks committed entry {}", last.index))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes the timestamps of what a leader has logged behind `before`.
+    fn note_logged(&mut self, node: &Node, before: LogIndex, last: LogIndex) -> Result<(), String> {
+        for index in (before.0 + 1..=last.0).map(LogIndex) {
+            if node.is_change(index) {
+                let mut open = (node.committed().0 + 1..index.0).map(LogIndex);
+                if node.term_of(index) == Some(node.term()) && open.any(|index| node.is_change(index)) {
+                    return Err(format!("entry {index} changes the configuration while another one does"));
+                }
+                continue;
+            }
+            let entry = node.entry(index).map_or(&[][..], |entry| entry);
             for header in batches(entry).map_while(Result::ok).map(|batch| batch.header) {
                 if header.kind == Kind::Commands {
-                    self.seen.stamps.insert(header.origin.slot, header.stamp.base);
+                    self.stamps.insert(header.origin.slot, header.stamp.base);
                 }
             }
         }
-        *logged = last;
+        Ok(())
     }
+}
+
+/// Whether something else was seen before; the first that is seen is kept.
+fn differs<T: Copy + PartialEq>(first: &mut Option<T>, seen: Option<T>) -> bool {
+    seen.is_some_and(|seen| *first.get_or_insert(seen) != seen)
 }

@@ -1,6 +1,7 @@
 //! The network between simulated nodes.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 use pinion_wal::Mono;
@@ -18,10 +19,12 @@ pub(super) struct Network {
     calm_at: Mono,
     /// Who hands the leadership of a data group over before this moment hears nothing until then.
     pub deafens: Mono,
+    /// A node whose word to take a leadership over arrives at the beginning of this time, and who hears nothing throughout it.
+    pub detained: Option<(usize, Range<Mono>)>,
     /// Until when frames from one node to another are lost, each way by itself.
     cut: Vec<Vec<Mono>>,
     /// By receiver: frames by the time at which they arrive, and the order in which they were sent.
-    under_way: Vec<BTreeMap<(Mono, u64), Bytes>>,
+    under_way: Vec<VecDeque<(Mono, Bytes)>>,
     sent: u64,
     hash: u64,
     /// What happens to each frame before it leaves.
@@ -46,8 +49,9 @@ impl Network {
             weather: Weather::default(),
             calm_at: Mono(u64::MAX),
             deafens: Mono(0),
+            detained: None,
             cut: vec![vec![Mono(0); nodes]; nodes],
-            under_way: vec![BTreeMap::new(); nodes],
+            under_way: vec![VecDeque::new(); nodes],
             sent: 0,
             hash: 0,
             #[cfg(test)]
@@ -55,33 +59,38 @@ impl Network {
         }
     }
 
-    pub fn send(&mut self, from: usize, to: usize, frame: Vec<u8>, now: Mono) {
+    pub fn send(&mut self, from: usize, to: usize, frame: Bytes, now: Mono) {
         #[cfg(test)]
-        let frame = self.forge.map_or_else(|| frame.clone(), |forge| forge(frame.clone()));
+        let frame = if let Some(forge) = self.forge { forge(frame.into()).into() } else { frame };
         if now >= self.calm_at {
             self.change(Weather::default(), Mono(u64::MAX));
         }
         let Weather { lost_percent, repeated_percent, delay_micros_max } = self.weather;
         let copies = 1 + usize::from(self.rng.u8(..100) < repeated_percent);
         self.hash = self.hash.rotate_left(1) ^ pinion_lsm::hash_of(&frame) ^ now.0;
-        let frame = Bytes::from(frame);
         if now < self.deafens && hands_over(&frame) {
             self.cut.iter_mut().for_each(|cut| cut[from] = self.deafens);
         }
-        for _ in 0..copies {
+        let leaves = match &self.detained {
+            Some((node, deaf)) if *node == to && deaf.contains(&now) => return,
+            Some((node, deaf)) if *node == from && now < deaf.start && hands_over(&frame) => deaf.start,
+            _ => now,
+        };
+        for frame in std::iter::repeat_n(frame, copies) {
             if now < self.cut[from][to] || self.rng.u8(..100) < lost_percent {
                 continue;
             }
-            let delay = self.rng.u64(DELAY_MICROS_MIN..=DELAY_MICROS_MIN + delay_micros_max);
+            let due =
+                leaves.plus_micros(self.rng.u64(DELAY_MICROS_MIN..=DELAY_MICROS_MIN + delay_micros_max));
             self.sent += 1;
-            self.under_way[to].insert((now.plus_micros(delay), self.sent), frame.clone());
+            let frames = &mut self.under_way[to];
+            frames.insert(frames.partition_point(|(other, _)| *other <= due), (due, frame));
         }
     }
 
-    /// Frames that have arrived at a node.
-    pub fn arrived(&mut self, at: usize, now: Mono) -> Vec<Bytes> {
-        let later = self.under_way[at].split_off(&(now.plus_micros(1), 0));
-        std::mem::replace(&mut self.under_way[at], later).into_values().collect()
+    /// The next frame that has arrived at a node.
+    pub fn arrived(&mut self, at: usize, now: Mono) -> Option<Bytes> {
+        self.under_way[at].pop_front_if(|(due, _)| *due <= now).map(|(_, frame)| frame)
     }
 
     /// Of all frames that were sent, and when.
@@ -89,8 +98,9 @@ impl Network {
         self.hash
     }
 
-    pub fn next_due(&self) -> Option<Mono> {
-        self.under_way.iter().filter_map(|frames| frames.first_key_value()).map(|(key, _)| key.0).min()
+    /// When the next frame arrives at a node; the far end of time if none is under way.
+    pub fn next_due(&self, at: usize) -> Mono {
+        self.under_way[at].front().map_or(Mono(u64::MAX), |(due, _)| *due)
     }
 
     /// Connections of a node end: what is under way to it is lost.
@@ -116,7 +126,7 @@ impl Network {
 
     /// All is well.
     pub fn mend(&mut self) {
-        (self.weather, self.deafens) = (Weather::default(), Mono(0));
+        (self.weather, self.deafens, self.detained) = (Weather::default(), Mono(0), None);
         self.cut.iter_mut().flatten().for_each(|until| *until = Mono(0));
     }
 }

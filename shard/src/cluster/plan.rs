@@ -84,6 +84,13 @@ pub enum Fault {
         /// For how long.
         millis: u64,
     },
+    /// The leadership of a data group is handed over. The word to take it comes late, and who gave it hears nothing then.
+    HandOverLate {
+        /// The group.
+        group: usize,
+        /// How late.
+        late_ms: u64,
+    },
     /// What the network does to everything that is sent.
     Weather {
         /// How it is.
@@ -179,6 +186,7 @@ enum Kind {
     CutOff,
     CutOneWay,
     Deafen,
+    HandOverLate,
     Weather,
     Slow,
     Full,
@@ -190,7 +198,7 @@ enum Kind {
     Stall,
 }
 
-const KINDS: [Kind; 16] = [
+const KINDS: [Kind; 17] = [
     Kind::Crash,
     Kind::Leave,
     Kind::CrashAll,
@@ -198,6 +206,7 @@ const KINDS: [Kind; 16] = [
     Kind::CutOff,
     Kind::CutOneWay,
     Kind::Deafen,
+    Kind::HandOverLate,
     Kind::Weather,
     Kind::Slow,
     Kind::Full,
@@ -218,6 +227,9 @@ const LAST_MS: std::ops::Range<u64> = 10..3_000;
 const SET_MS_MAX: i64 = 10_000;
 /// Nodes that a cluster which changes has at most.
 const MEMBERS_MAX: usize = 5;
+/// Faults name nodes and groups by numbers below this.
+const NUMBERS: usize = 60;
+const _: () = assert!(NUMBERS + MEMBERS_MAX < KEEPER);
 
 impl Plan {
     /// What a seed draws.
@@ -280,7 +292,7 @@ fn stall(from_ms: u64) -> Vec<Step> {
 
 impl Kind {
     fn draw(self, at_ms: u64, rng: &mut fastrand::Rng) -> Vec<Step> {
-        let node = if rng.u8(..3) == 0 { KEEPER } else { rng.usize(..MEMBERS_MAX) };
+        let node = if rng.u8(..3) == 0 { KEEPER } else { rng.usize(..NUMBERS) };
         let millis = rng.u64(LAST_MS);
         let pattern = [Pattern::Nothing, Pattern::Everything, Pattern::RandomHalf][rng.usize(..3)];
         let fault = match self {
@@ -295,6 +307,7 @@ impl Kind {
             Self::CutOff => Fault::CutOff { node, millis },
             Self::CutOneWay => Fault::CutOneWay { from: node, to: node + rng.usize(1..MEMBERS_MAX), millis },
             Self::Deafen => Fault::Deafen { millis },
+            Self::HandOverLate => Fault::HandOverLate { group: node, late_ms: millis / 2 },
             Self::Weather => {
                 let weather = Weather {
                     lost_percent: rng.u8(..=30),
@@ -321,7 +334,7 @@ impl Kind {
 
 impl Change {
     fn draw(rng: &mut fastrand::Rng) -> Self {
-        let node = rng.usize(..MEMBERS_MAX);
+        let node = rng.usize(..NUMBERS);
         match rng.u8(..7) {
             0 => Self::Replace(node),
             1 => Self::Damage(node),

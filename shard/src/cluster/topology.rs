@@ -53,8 +53,10 @@ impl Cluster {
             }
             (Change::Join, Some(at)) => self.join(at)?,
             (Change::Leave(node), _) if members.len() > MEMBERS_MIN => self.dismiss(member(node)),
-            (Change::HandOver(group) | Change::Leave(group), _) => return Ok(self.hand_over(group)),
-            (Change::Join, None) => return Ok(self.hand_over(0)),
+            (Change::HandOver(group) | Change::Leave(group), _) => {
+                return Ok(self.hand_over(group).is_some());
+            }
+            (Change::Join, None) => return Ok(self.hand_over(0).is_some()),
         }
         Ok(true)
     }
@@ -96,11 +98,13 @@ impl Cluster {
         self.versions += 1;
     }
 
-    /// The leadership of a data group is handed over to whoever keeps up. Answers whether that has begun.
-    fn hand_over(&mut self, number: usize) -> bool {
+    /// The leadership of a data group is handed over to whoever keeps up. Answers by whom, if that has begun.
+    pub fn hand_over(&mut self, number: usize) -> Option<usize> {
         let group = self.groups[number % self.groups.len()];
-        let leader = self.leader_of(group).map(|at| &mut self.places[at]);
-        leader.and_then(|place| place.node.as_mut()).is_some_and(|node| node.hand_over(group))
+        let leader = self.leader_of(group)?;
+        let place = &mut self.places[leader];
+        place.due = self.now;
+        place.node.as_mut()?.hand_over(group).then_some(leader)
     }
 
     /// Bits flip on the disk of a node while it is down. What it says of itself when it is started alone is right, or it refuses.
@@ -120,8 +124,7 @@ impl Cluster {
         self.refused += u64::from(node.cores().iter().any(is_damaged));
         for &group in &self.groups {
             let Some((index, digest)) = node.state_of(group) else { continue };
-            let seen = self.seen.states.get(&group).and_then(|states| states.get(&index));
-            if seen.is_some_and(|seen| *seen != digest) {
+            if self.seen.digest(group, index).is_some_and(|seen| seen != digest) {
                 return Err(format!(
                     "damaged node {at} tells other rows after entry {index} of group {group}"
                 ));
@@ -132,7 +135,8 @@ impl Cluster {
 
     /// Asks the catalog for what is wanted, until it is so.
     pub fn ask_for_change(&mut self) {
-        let (Some(change), Some(leader)) = (self.wanted, self.leader_of(CATALOG_GROUP)) else { return };
+        let Some(change) = self.wanted else { return };
+        let Some(leader) = self.leader_of(CATALOG_GROUP) else { return };
         let place = &mut self.places[leader];
         let Some(node) = place.node.as_mut().filter(|_| place.paused <= self.now) else { return };
         let members = node.cores()[0].cluster_members().clone();

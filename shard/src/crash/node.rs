@@ -13,6 +13,7 @@ use pinion_wal::task::Tasks;
 use pinion_wal::{Mono, Ticks};
 
 use crate::clock::Word;
+use crate::group::Group;
 use crate::layout::{self, Founding, LayoutError, Wanted};
 use crate::members::Register;
 use crate::peer::{Frame, Outgoing};
@@ -226,9 +227,12 @@ impl SimNode {
         self.tasks.run_all();
     }
 
-    /// Frames for other nodes.
-    pub fn take_outgoing(&mut self) -> Vec<Outgoing> {
-        self.cores.iter_mut().flat_map(Groups::take_outgoing).collect()
+    /// Hands what the turn has brought forth to the disk, and frames for other nodes to `network`.
+    pub fn send(&mut self, mut network: impl FnMut(Outgoing)) {
+        self.sim.take(&self.disk);
+        for core in &mut self.cores {
+            core.take_outgoing().into_iter().for_each(&mut network);
+        }
     }
 
     /// Asks the catalog to take a node in, as [`Groups::admit`].
@@ -247,16 +251,9 @@ impl SimNode {
         self.cores[0].dismiss(node)
     }
 
-    /// Whether this node leads a group and has applied an entry of its own term.
-    #[must_use]
-    pub fn is_ready(&self, group: GroupId) -> bool {
-        self.cores[usize::from(self.layout.core_of(group).0)].leads_ready(group)
-    }
-
-    /// Whether it may answer reads of a group at `now` without asking anybody.
-    #[must_use]
-    pub fn holds_lease(&self, group: GroupId, now: Mono) -> bool {
-        self.cores[usize::from(self.layout.core_of(group).0)].holds_lease(group, now)
+    /// This node's part of a group, if its rows and log could be opened.
+    pub(crate) fn group(&self, id: GroupId) -> Option<&Group> {
+        self.cores.iter().flat_map(Groups::all).find(|group| group.id == id)
     }
 
     /// Hands over the leadership of a group, as [`Groups::hand_over`].

@@ -248,6 +248,7 @@ impl Opening<'_> {
         let mut group = Group::new(id, node, configuration, machine);
         group.standing = standing;
         group.node.set_rank(group.rank());
+        group.node.limit_appends(options.append_bytes_max);
         Ok(Member {
             group,
             flights: 0,

@@ -11,6 +11,8 @@ pub struct Options {
     pub lanes: u32,
     /// Batches of a turn are proposed as one entry up to this many bytes.
     pub entry_bytes_max: usize,
+    /// A message to another replica carries entries up to this many bytes, and one at least.
+    pub append_bytes_max: usize,
     /// Bytes of batches and waiting reads of all groups of the core that may wait or be in flight; more are refused as
     /// overload.
     pub proposal_bytes_max: usize,
@@ -40,6 +42,7 @@ impl Default for Options {
             wal: pinion_wal::Options::default(),
             lanes: 4,
             entry_bytes_max: ENTRY_BYTES_MAX,
+            append_bytes_max: ENTRY_BYTES_MAX,
             proposal_bytes_max: 128 << 20,
             replay_bytes_max: 0,
             laggard_bytes_max: 64 << 20,

@@ -232,18 +232,10 @@ impl Groups {
         begun
     }
 
-    /// Whether a group leads here and has applied an entry of its own term, for simulations.
+    /// The groups that could be opened, for simulations.
     #[cfg(feature = "harness")]
-    #[must_use]
-    pub fn leads_ready(&self, group: GroupId) -> bool {
-        self.member(group).is_some_and(|member| member.group.leads_ready())
-    }
-
-    /// Whether reads of a group may be answered here at `now`, for simulations.
-    #[cfg(feature = "harness")]
-    #[must_use]
-    pub fn holds_lease(&self, group: GroupId, now: Mono) -> bool {
-        self.member(group).is_some_and(|member| member.group.holds_lease(now))
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Group> {
+        self.members.iter().map(|member| &member.group)
     }
 
     /// The same to any voter that keeps up, for simulations.

@@ -65,35 +65,39 @@ fn rehome_forgets_entries_is_caught() {
     caught_by("rehome-forgets-entries", crash_in_moves);
 }
 
-/// Bugs of replication, leases, time and membership, each with a seed of a cluster that finds it early among the first 200.
-const BETWEEN_NODES: [(&str, u64); 14] = [
-    ("acknowledge-before-sync", 3),
-    ("report-before-stable", 4),
-    ("ignored-sync-error", 76),
-    ("vote-not-persisted", 2),
-    ("term-not-restored", 1),
-    ("vote-after-restart", 7),
-    ("lease-across-a-pause", 20),
-    ("lease-without-end", 6),
-    ("lease-after-a-transfer", 18),
-    ("read-before-own-entry", 15),
-    ("oracle-forgets-the-ceiling", 24),
-    ("stamp-below-served", 9),
-    ("left-over-timestamps-used", 2),
-    ("lagging-learner-promoted", 3),
+/// Bugs of replication, leases, time and membership.
+const BETWEEN_NODES: [&str; 18] = [
+    "acknowledge-before-sync",
+    "report-before-stable",
+    "ignored-sync-error",
+    "vote-not-persisted",
+    "term-not-restored",
+    "older-term-committed",
+    "vote-after-restart",
+    "lease-across-a-pause",
+    "lease-without-end",
+    "lease-after-a-transfer",
+    "late-timeout-now",
+    "lease-across-a-configuration",
+    "read-before-own-entry",
+    "oracle-forgets-the-ceiling",
+    "stamp-below-served",
+    "left-over-timestamps-used",
+    "lagging-learner-promoted",
+    "two-changes-at-a-time",
 ];
 
-/// T3, D1, L1, L2, M2, M6: clusters find each bug within 200 seeds, which are clean without it.
+/// T3, D1, L1, L2, M2, M4, M6: clusters find each bug within 200 seeds, which are clean without it.
 #[test]
 fn bugs_between_nodes_are_caught() {
-    for (bug, first) in BETWEEN_NODES {
+    for bug in BETWEEN_NODES {
         plant(bug);
         let fails = |seed: &u64| {
             let plan = Plan::draw(*seed);
             let outcome = std::panic::catch_unwind(|| run_cluster(&plan));
             outcome.map_or(true, |report| report.is_err())
         };
-        let caught = (first..=200).find(fails);
+        let caught = (1..=200).find(fails);
         plant("");
         println!("{bug}: {caught:?}");
         assert!(caught.is_some(), "{bug} was not caught");

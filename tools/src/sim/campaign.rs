@@ -27,6 +27,15 @@ impl Clusters {
         }
     }
 
+    /// What a seed draws for them.
+    #[must_use]
+    pub fn draw(self, seed: u64) -> Plan {
+        match self {
+            Self::Groups => Plan::draw(seed),
+            Self::Nodes => nodes::draw(seed),
+        }
+    }
+
     /// Carries a plan out. A panic is a broken promise, too.
     ///
     /// # Errors
@@ -66,7 +75,7 @@ pub fn run_all(
         prepare();
         let mut total = Report::default();
         while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
-            let outcome = clusters.run(&Plan::draw(seed));
+            let outcome = clusters.run(&clusters.draw(seed));
             each(seed, &outcome);
             match outcome {
                 Ok(report) => total += report,

@@ -7,7 +7,8 @@
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_shard::FIRST_DATA_GROUP;
-use pinion_shard::cluster::{Disturber, Plan, Report};
+use pinion_shard::cluster::{Disturber, Plan, Report, Size};
+use pinion_shard::limits::{CLOCK_DRIFT_PERCENT_MAX, MEMBERS_MAX};
 use pinion_wal::Mono;
 
 use super::linear::{self, Act, Increment, Operation};
@@ -25,6 +26,10 @@ const ANSWER_MS_MAX: u64 = 12_000;
 const HEALED_MS: u64 = 30_000;
 /// Virtual time between two commands of all clients, in microseconds.
 const ASK_MICROS_MAX: u64 = 20_000;
+/// What happens within so many microseconds comes in one turn: a turn takes its time.
+const TURN_MICROS: u64 = 100;
+/// The wall clock of a node is so wrong at most when it starts first, in milliseconds.
+const SKEW_MS_MAX: i64 = 2_000;
 
 /// What a client waits for.
 #[derive(Clone, Copy, Debug)]
@@ -52,20 +57,44 @@ struct Run {
     report: Report,
 }
 
+/// What a seed draws: three to seven nodes and eight groups or more. Large clusters take long, and are rare.
+#[must_use]
+pub fn draw(seed: u64) -> Plan {
+    let (plan, mut rng) = (Plan::draw(seed), fastrand::Rng::with_seed(seed ^ 0x7369_7a65));
+    let nodes = if rng.u8(..4) == 0 { rng.usize(4..=MEMBERS_MAX) } else { 3 };
+    let groups = if rng.u8(..8) == 0 { rng.u32(9..=16) } else { 8 };
+    Plan { size: Size { nodes, places: MEMBERS_MAX, groups, ..plan.size }, ..plan }
+}
+
+/// Founds the cluster of a plan, on one to four cores a node. In every other one no two clocks are alike.
+fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
+    let cores_max = [1, 2, 2, 4][rng.usize(..4)];
+    // Little is kept for who is behind, so that there are snapshots; where it is enough there are none.
+    let laggard_bytes_max = if rng.u8(..3) == 0 { 4 << 10 } else { 64 << 20 };
+    let options = |_| {
+        let mut options = NodeOptions::small(rng.u16(1..=cores_max), plan.size.groups, plan.seed);
+        options.shard.spreads_leaderships = plan.size.spreads;
+        options.shard.laggard_bytes_max = laggard_bytes_max;
+        options
+    };
+    let mut cluster = Cluster::start((0..plan.size.nodes).map(options).collect());
+    if rng.bool() {
+        for node in 0..plan.size.nodes {
+            cluster.set_clock(node, rng.i64(-SKEW_MS_MAX..=SKEW_MS_MAX));
+            cluster.drift(node, rng.u64(100 - CLOCK_DRIFT_PERCENT_MAX..=100 + CLOCK_DRIFT_PERCENT_MAX));
+        }
+    }
+    Patient::new(cluster, cores_max, plan.seed)
+}
+
 /// Runs a cluster.
 ///
 /// # Errors
 /// The first broken promise.
 pub fn run(plan: &Plan) -> Result<Report, String> {
     let mut rng = fastrand::Rng::with_seed(plan.seed ^ 0x6e6f_6465);
-    let options = |_| {
-        let mut options = NodeOptions::small(rng.u16(1..=2), plan.size.groups, plan.seed);
-        options.shard.spreads_leaderships = plan.size.spreads;
-        options
-    };
-    let cluster = Cluster::start((0..plan.size.nodes.max(3)).map(options).collect());
     let mut run = Run {
-        patient: Patient::new(cluster, plan.seed),
+        patient: found(plan, &mut rng),
         rng,
         clients: Vec::new(),
         registers: vec![Vec::new(); KEYS],
@@ -79,10 +108,11 @@ pub fn run(plan: &Plan) -> Result<Report, String> {
         run.patient.end_due(run.patient.cluster.now());
         disturber.disturb(&mut run.patient, run.report.done, &mut run.report)?;
         run.go_on(run.report.operations < plan.operations_max)?;
-        run.patient.cluster.step();
+        run.patient.cluster.pass_moment(TURN_MICROS);
     }
     run.heal()?;
     run.judge()?;
+    run.report.snapshots = run.patient.cluster.snapshots();
     run.report.hash = run.patient.cluster.event_hash();
     Ok(run.report.ended())
 }
@@ -93,7 +123,9 @@ impl Run {
         let now = self.patient.cluster.now();
         for at in (0..self.clients.len()).rev() {
             let client = &mut self.clients[at];
+            let is_overdue = client.asked.is_some_and(|(_, since)| now > since.plus_millis(ANSWER_MS_MAX));
             match self.patient.cluster.take_received(client.line) {
+                Some(bytes) if bytes.is_empty() && client.input.is_empty() && !is_overdue => continue,
                 Some(bytes) => client.input.extend(bytes),
                 None => {
                     // Whether what it asked was done, nobody knows.
@@ -106,9 +138,7 @@ impl Run {
                 client.input.drain(..length);
                 let (asked, _) = client.asked.take().ok_or_else(|| format!("nobody asked for {reply:?}"))?;
                 self.answered(asked, &reply, now)?;
-            } else if let Some((asked, since)) = client.asked
-                && now > since.plus_millis(ANSWER_MS_MAX)
-            {
+            } else if let Some((asked, _)) = client.asked.filter(|_| is_overdue) {
                 return Err(format!(
                     "{asked:?} was not answered within {ANSWER_MS_MAX} ms, asked of {:?}",
                     client.line
@@ -127,8 +157,11 @@ impl Run {
         }
         self.next_ask = now.plus_micros(self.rng.u64(..ASK_MICROS_MAX));
         let node = self.rng.usize(..self.patient.cluster.count());
-        if self.clients.len() < CLIENTS && self.patient.cluster.node(node).is_some() {
-            let line = self.patient.cluster.connect(node, 0);
+        if self.clients.len() < CLIENTS
+            && let Some(running) = self.patient.cluster.node(node)
+        {
+            let core = self.rng.usize(..running.machines().count());
+            let line = self.patient.cluster.connect(node, core);
             self.clients.push(Client { line, input: Vec::new(), asked: None });
         }
         let idle: Vec<usize> =
@@ -166,6 +199,7 @@ impl Run {
     fn answered(&mut self, asked: Asked, reply: &Value, now: Mono) -> Result<(), String> {
         let outcome = match reply {
             Value::Error(text) if text.starts_with("UNKNOWN") => return Ok(()),
+            Value::Error(text) if text.starts_with("IOERR") && self.patient.has_failed => return Ok(()),
             // It was not done, and never will be.
             Value::Error(text) if text.starts_with("TRYAGAIN") || text.starts_with("NOSPACE") => None,
             Value::Error(text) => return Err(format!("{asked:?} was answered {text}")),
@@ -202,7 +236,7 @@ impl Run {
         loop {
             self.go_on(false)?;
             let answered = self.clients.iter().all(|client| client.asked.is_none());
-            if answered && self.patient.cluster.serves() && self.agree() {
+            if answered && self.patient.cluster.is_whole() && self.patient.cluster.serves() && self.agree() {
                 return Ok(());
             }
             if self.patient.cluster.now() > end {
@@ -212,7 +246,7 @@ impl Run {
                     self.describe()
                 ));
             }
-            self.patient.cluster.step();
+            self.patient.cluster.pass_moment(TURN_MICROS);
         }
     }
 
@@ -224,20 +258,21 @@ impl Run {
         (0..self.patient.cluster.count()).map(node).collect::<Vec<_>>().join("; ")
     }
 
-    /// Whether all nodes run and have the same rows.
+    /// Whether all members run and have the same rows.
     fn agree(&self) -> bool {
         let digests = |node: usize| {
             let digests = self.patient.cluster.node(node)?.digests().into_iter();
             Some(digests.filter(|(group, _)| *group >= FIRST_DATA_GROUP).collect::<Vec<_>>())
         };
-        let first = digests(0);
-        first.is_some() && (1..self.patient.cluster.count()).all(|node| digests(node) == first)
+        let mut all = self.patient.cluster.belonging().map(digests);
+        let first = all.next().flatten();
+        first.is_some() && all.all(|digests| digests == first)
     }
 
     /// Reads every key at every node, and looks for an order that explains all.
     fn judge(&mut self) -> Result<(), String> {
         let mut sums = [0; KEYS];
-        for node in 0..self.patient.cluster.count() {
+        for node in self.patient.cluster.belonging().collect::<Vec<_>>() {
             self.patient.cluster.node(node).expect("all run").check();
             let line = self.patient.cluster.connect(node, 0);
             for (key, sum) in sums.iter_mut().enumerate() {
@@ -258,6 +293,7 @@ impl Run {
     }
 
     fn read(&mut self, line: ClusterClient, key: &str) -> Result<Value, String> {
+        let end = self.patient.cluster.now().plus_millis(HEALED_MS);
         loop {
             let mut request = Vec::new();
             command(&mut request, &[b"GET", key.as_bytes()]);
@@ -268,7 +304,7 @@ impl Run {
                 matches!(Value::parse(&input), Ok(Some(_)) | Err(_))
             });
             let reply = Value::parse(&input).map_err(|error| error.to_string())?;
-            match reply.filter(|_| answered) {
+            match reply.filter(|_| answered && self.patient.cluster.now() < end) {
                 Some((Value::Error(text), _)) if text.starts_with("TRYAGAIN") => {}
                 Some((value, _)) => return Ok(value),
                 None => return Err(format!("GET {key} is not answered when all is well")),

@@ -3,13 +3,18 @@
 use pinion_core::host::sim::Cluster;
 use pinion_shard::FIRST_DATA_GROUP;
 use pinion_shard::cluster::{Change, Fault, Subject, Trouble};
+use pinion_shard::limits::MEMBERS_MAX;
 use pinion_wal::Mono;
 use pinion_wal::disk::sim::{Faults, Pattern};
 
 /// A cluster, and when its faults end.
 pub(super) struct Patient {
     pub cluster: Cluster,
+    /// Whether operations of some disk were made to fail.
+    pub has_failed: bool,
     rng: fastrand::Rng,
+    /// A node comes back on so many cores at most.
+    cores_max: u16,
     /// When the network is well again.
     calm_at: Mono,
     /// By node: when it starts again if it is down, and after how many operations of its disk that start ends.
@@ -20,12 +25,21 @@ pub(super) struct Patient {
 
 /// How long bytes take when the network is well, in microseconds.
 const DELAY_MICROS: u64 = 50;
+/// Nobody is taken out of a cluster that has no more nodes.
+const MEMBERS_MIN: usize = 3;
 
 impl Patient {
-    pub fn new(cluster: Cluster, seed: u64) -> Self {
-        let count = cluster.count();
+    pub fn new(cluster: Cluster, cores_max: u16, seed: u64) -> Self {
         let rng = fastrand::Rng::with_seed(seed ^ 0x7061_7469);
-        Self { cluster, rng, calm_at: Mono(u64::MAX), back: vec![None; count], ill: vec![None; count] }
+        Self {
+            cluster,
+            has_failed: false,
+            rng,
+            cores_max,
+            calm_at: Mono(u64::MAX),
+            back: vec![None; MEMBERS_MAX],
+            ill: vec![None; MEMBERS_MAX],
+        }
     }
 
     /// Ends every fault.
@@ -40,8 +54,8 @@ impl Patient {
             self.set_delay(DELAY_MICROS, Mono(u64::MAX));
         }
         for node in 0..self.cluster.count() {
-            let has_ended = self.cluster.node(node).is_some_and(|node| node.any_exit().is_some());
-            if let Some((trouble, _)) = self.ill[node].take_if(|(_, until)| *until <= now || has_ended) {
+            let has_ended = || self.cluster.node(node).is_some_and(|node| node.any_exit().is_some());
+            if let Some((trouble, _)) = self.ill[node].take_if(|(_, until)| *until <= now || has_ended()) {
                 self.cure(node);
                 // What could not be read or written is not tried again before the next start.
                 if trouble == Trouble::Failing {
@@ -52,7 +66,7 @@ impl Patient {
                 if let Some(operations) = halt {
                     self.cluster.crash_starting(node, operations, Pattern::RandomHalf);
                 }
-                self.cluster.restart_on(node, self.rng.u16(1..=2));
+                self.cluster.restart_on(node, self.rng.u16(1..=self.cores_max));
             }
         }
     }
@@ -79,20 +93,21 @@ impl Patient {
         }
     }
 
-    /// The leadership of a data group is handed over to whoever keeps up. Answers whether that has begun.
-    fn hand_over(&mut self, number: usize) -> bool {
-        for at in 0..self.cluster.count() {
+    /// The leadership of a data group is handed over to whoever keeps up. Answers by whom, if that has begun.
+    fn hand_over(&mut self, number: usize) -> Option<usize> {
+        let count = self.cluster.count();
+        for at in (number..number + count).map(|at| at % count) {
             let Some(node) = self.cluster.node_mut(at) else { continue };
             for core in 0..node.machines().count() {
                 let groups = node.machine_mut(core).owner_mut();
                 let data: Vec<_> = groups.ids().filter(|group| *group >= FIRST_DATA_GROUP).collect();
                 let mut in_turn = (0..data.len()).map(|ahead| data[(number + ahead) % data.len()]);
                 if in_turn.any(|group| groups.hand_over(group)) {
-                    return true;
+                    return Some(at);
                 }
             }
         }
-        false
+        None
     }
 }
 
@@ -134,16 +149,20 @@ impl Subject for Patient {
             Fault::CutOneWay { from, to, millis } => self.cluster.cut(from % count, to % count, millis),
             // Here nothing is lost within a connection: all of a node break.
             Fault::Deafen { millis } => self.cluster.reset(millis as usize % count),
+            Fault::HandOverLate { group, late_ms } => {
+                let Some(leader) = self.hand_over(group) else { return false };
+                (0..count).for_each(|other| self.cluster.cut(leader, other, late_ms));
+            }
             Fault::Weather { weather, millis } => self.set_delay(weather.delay_micros_max, until(millis)),
             Fault::Disk { node, trouble, millis } => {
                 let (Some(node), until) = (running(node), until(millis)) else { return false };
+                self.has_failed |= trouble == Trouble::Failing;
                 self.ill[node] = Some((trouble, until));
                 let disk = self.cluster.node_mut(node).and_then(|node| node.disk_mut());
                 disk.expect("it runs on one").set_faults(trouble.faults());
             }
             Fault::SetClock { node, millis } => self.cluster.set_clock(node % count, millis),
-            // All nodes have one clock here.
-            Fault::Drift { .. } => return false,
+            Fault::Drift { node, percent } => self.cluster.drift(node % count, percent),
             Fault::CrashAll { .. } | Fault::Change(_) => unreachable!("these come one by one"),
         }
         true
@@ -154,15 +173,24 @@ impl Subject for Patient {
     }
 
     fn begin(&mut self, change: Change) -> Result<bool, String> {
-        Ok(match change {
-            Change::Replace(node) | Change::Damage(node) | Change::Leave(node) => {
-                let node = node % self.cluster.count();
-                (self.back[node], self.ill[node]) = (None, None);
-                self.cluster.replace(node);
-                true
+        let members: Vec<usize> = self.cluster.belonging().collect();
+        let member = |node: usize| members[node % members.len()];
+        let new = match change {
+            Change::Leave(node) if members.len() > MEMBERS_MIN => {
+                self.cluster.dismiss(member(node));
+                return Ok(true);
             }
-            Change::HandOver(number) => self.hand_over(number),
-            Change::Join => self.hand_over(0),
-        })
+            Change::Replace(node) | Change::Damage(node) | Change::Leave(node) => {
+                self.cluster.replace(member(node));
+                member(node)
+            }
+            Change::Join => match self.cluster.join() {
+                Some(node) => node,
+                None => return Ok(self.hand_over(0).is_some()),
+            },
+            Change::HandOver(number) => return Ok(self.hand_over(number).is_some()),
+        };
+        (self.back[new], self.ill[new]) = (None, None);
+        Ok(true)
     }
 }

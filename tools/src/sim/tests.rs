@@ -1,5 +1,3 @@
-use pinion_shard::cluster;
-
 use super::campaign::Clusters;
 use super::*;
 
@@ -38,7 +36,7 @@ fn seeds_that_broke_a_promise_keep_it() {
     }
     for clusters in [Clusters::Groups, Clusters::Nodes] {
         for seed in broken::seeds(clusters.flag()) {
-            let outcome = clusters.run(&cluster::Plan::draw(seed));
+            let outcome = clusters.run(&clusters.draw(seed));
             outcome.unwrap_or_else(|broken| panic!("seed {seed} of {}: {broken}", clusters.flag()));
         }
     }

@@ -1,13 +1,14 @@
-//! Simulated nodes that talk to one another: real cores on all of them, one time, one network.
+//! Simulated nodes that talk to one another: real cores on all of them, each with its clock, and one network.
 //!
 //! What a node sends to another arrives in order, in pieces, after a while, as over TCP. Between nodes that are cut off from each other,
 //! or one from the other, it stays where it is. A node that has crashed takes its connections with it.
 
+use pinion_shard::limits::MEMBERS_MAX;
 use pinion_shard::members::Level;
-use pinion_wal::Mono;
 use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
+use pinion_wal::{Mono, SimClock};
 
-use super::joining::Joining;
+use super::joining::Request;
 use super::node::{PORT, address_of};
 use super::{ClientId, Node, NodeOptions, StartError};
 
@@ -27,33 +28,59 @@ pub(super) struct Member {
     pub node: Option<Node>,
     pub disk: Option<SimDisk>,
     pub starts: u32,
-    /// It is no member yet.
-    pub joining: Option<Joining>,
+    /// Whether it is a member, or is to be one.
+    pub belongs: bool,
+    /// The others do not say so yet.
+    pub request: Option<Request>,
+    clock: SimClock,
+    /// Nothing happens there before, by the time of the cluster.
+    due: Mono,
+    /// Its connections with other nodes: its own end, and theirs.
+    pipes: Vec<(ClientId, ClusterClient)>,
+    /// The other ends of those that it lost in a crash, until they have heard of that.
+    broken: Vec<ClusterClient>,
 }
 
-/// A connection between two nodes: who connected, then who let it in.
-struct Pipe {
-    ends: [ClusterClient; 2],
+impl Member {
+    /// One that is down, with an empty disk.
+    pub fn new(options: NodeOptions, seed: u64) -> Self {
+        Self {
+            options,
+            node: None,
+            disk: Some(SimDisk::new(seed, Faults::default())),
+            starts: 0,
+            belongs: true,
+            request: None,
+            clock: SimClock::new(Mono(0), Mono(0)),
+            due: NEVER,
+            pipes: Vec::new(),
+            broken: Vec::new(),
+        }
+    }
 }
 
 /// See the module page.
 pub struct Cluster {
     pub(super) members: Vec<Member>,
-    pipes: Vec<Pipe>,
     /// Until when nothing comes from one node to another.
-    cuts: Vec<Vec<Mono>>,
+    cuts: [[Mono; MEMBERS_MAX]; MEMBERS_MAX],
+    /// When the next of these ends.
+    mends_at: Mono,
     pub(super) now: Mono,
     pub(super) rng: fastrand::Rng,
-    /// Nodes that have joined in the place of others, or are about to.
-    pub(super) replaced: u64,
+    /// Changes of the members that were asked for.
+    pub(super) changes: u64,
     /// Of the nodes that have crashed.
     hash: u64,
+    /// Those that they took in.
+    snapshots: u64,
     /// Turns since time has passed.
     turns: u32,
 }
 
 /// No moment has so many turns, unless one follows the other without end.
 const TURNS_MAX: u32 = 100_000;
+const NEVER: Mono = Mono(u64::MAX);
 
 impl Cluster {
     /// Starts nodes that are founded together, one with each of these options.
@@ -63,21 +90,18 @@ impl Cluster {
     #[must_use]
     pub fn start(options: Vec<NodeOptions>) -> Self {
         let (count, seed) = (options.len(), options[0].seed);
-        let members = options.into_iter().enumerate().map(|(own, options)| Member {
-            options: NodeOptions { member: (own, count), ..options },
-            node: None,
-            disk: Some(SimDisk::new(seed ^ (own as u64) << 40, Faults::default())),
-            starts: 0,
-            joining: None,
+        let members = options.into_iter().enumerate().map(|(own, options)| {
+            Member::new(NodeOptions { member: (own, count), ..options }, seed ^ (own as u64) << 40)
         });
         let mut cluster = Self {
             members: members.collect(),
-            pipes: Vec::new(),
-            cuts: vec![vec![Mono(0); count]; count],
+            cuts: Default::default(),
+            mends_at: NEVER,
             now: Mono(1_000),
             rng: fastrand::Rng::with_seed(seed),
-            replaced: 0,
+            changes: 0,
             hash: 0,
+            snapshots: 0,
             turns: 0,
         };
         (0..count).for_each(|node| cluster.restart(node));
@@ -97,7 +121,19 @@ impl Cluster {
         running.fold(self.hash, |hash, node| hash.rotate_left(1) ^ node.event_hash())
     }
 
-    /// How many nodes there are.
+    /// Snapshots that replicas took in.
+    #[must_use]
+    pub fn snapshots(&self) -> u64 {
+        let running = self.members.iter().filter_map(|member| member.node.as_ref());
+        self.snapshots + running.map(snapshots_of).sum::<u64>()
+    }
+
+    /// The nodes that are members, or are to be.
+    pub fn belonging(&self) -> impl Iterator<Item = usize> {
+        (0..self.members.len()).filter(|node| self.members[*node].belongs)
+    }
+
+    /// How many nodes there are, with those that were taken out.
     #[must_use]
     pub const fn count(&self) -> usize {
         self.members.len()
@@ -111,13 +147,17 @@ impl Cluster {
 
     /// A node, if it runs.
     pub fn node_mut(&mut self, node: usize) -> Option<&mut Node> {
-        self.members[node].node.as_mut()
+        let member = &mut self.members[node];
+        member.due = self.now;
+        let node = member.node.as_mut()?;
+        node.pass_time(member.clock.local(self.now));
+        Some(node)
     }
 
-    /// Whether every node that runs serves.
+    /// Whether every member that runs serves.
     #[must_use]
     pub fn serves(&self) -> bool {
-        self.members.iter().filter_map(|member| member.node.as_ref()).all(Node::serves)
+        self.belonging().filter_map(|node| self.node(node)).all(Node::serves)
     }
 
     /// Starts a node that is down.
@@ -125,15 +165,16 @@ impl Cluster {
     /// # Panics
     /// When it runs, or cannot be opened.
     pub fn restart(&mut self, node: usize) {
+        // Whoever runs the cluster keeps the list of nodes in their configurations up to date.
+        self.members[node].options.listed = self.belonging().collect();
         let member = &mut self.members[node];
         let disk = member.disk.take().expect("it is down");
         member.starts += 1;
         let seed = member.options.seed ^ u64::from(member.starts) << 20 ^ node as u64;
         let options = NodeOptions { seed, ..member.options.clone() };
-        let mut started =
+        let started =
             Node::start(disk, &options).unwrap_or_else(|failed| panic!("node {node}: {}", failed.1));
-        started.pass_time(self.now);
-        member.node = Some(started);
+        (member.node, member.due) = (Some(started), self.now);
     }
 
     /// The same on another number of cores.
@@ -157,6 +198,9 @@ impl Cluster {
     pub fn crash(&mut self, node: usize, pattern: Pattern) {
         let member = &mut self.members[node];
         let node = member.node.take().expect("it runs");
+        member.due = self.now;
+        member.broken.extend(member.pipes.drain(..).map(|(_, other)| other));
+        self.snapshots += snapshots_of(&node);
         self.hash = self.hash.rotate_left(1) ^ node.event_hash();
         member.disk = Some(node.crash_with(pattern));
     }
@@ -184,11 +228,13 @@ impl Cluster {
     /// Lets nothing come from one node to another for so long.
     pub fn cut(&mut self, from: usize, to: usize, millis: u64) {
         self.cuts[from][to] = self.now.plus_millis(millis);
+        self.mends_at = self.mends_at.min(self.cuts[from][to]);
     }
 
     /// Lets everything come through from now on.
     pub fn mend(&mut self) {
         self.cuts.iter_mut().flatten().for_each(|until| *until = Mono(0));
+        self.mends_at = self.now;
     }
 
     fn comes_through(&self, from: usize, to: usize) -> bool {
@@ -202,15 +248,24 @@ impl Cluster {
 
     /// Breaks all connections between a node and others, whatever is under way.
     pub fn reset(&mut self, node: usize) {
-        let is_its = |pipe: &Pipe| pipe.ends.iter().any(|end| end.node == node);
-        let (broken, others) = std::mem::take(&mut self.pipes).into_iter().partition(is_its);
-        self.pipes = others;
-        let broken: Vec<Pipe> = broken;
-        for end in broken.into_iter().flat_map(|pipe| pipe.ends) {
-            if let Some(node) = self.node_of(end) {
-                node.vanish(end.client);
-            }
+        let start = self.members[node].starts;
+        for (client, other) in std::mem::take(&mut self.members[node].pipes) {
+            self.vanish(ClusterClient { node, start, client });
+            self.vanish(other);
         }
+    }
+
+    /// The connection of a client breaks.
+    pub(super) fn vanish(&mut self, client: ClusterClient) {
+        if let Some(node) = self.node_of(client) {
+            node.vanish(client.client);
+        }
+    }
+
+    /// From now on the clocks of a node run so fast, whether it runs or not.
+    pub fn drift(&mut self, node: usize, percent: u64) {
+        self.members[node].clock.run_at(percent, self.now);
+        self.members[node].due = self.now;
     }
 
     /// Sets the wall clock of a node, whether it runs or not.
@@ -241,14 +296,14 @@ impl Cluster {
 
     /// Takes what a client has received; `None`: its connection is gone.
     pub fn take_received(&mut self, client: ClusterClient) -> Option<Vec<u8>> {
-        let node = self.node_of(client)?;
+        let member = &mut self.members[client.node];
+        let node = member.node.as_mut().filter(|_| member.starts == client.start)?;
         let received = node.take_received(client.client);
         if received.is_empty() && node.is_closed(client.client) { None } else { Some(received) }
     }
 
-    pub(super) fn node_of(&mut self, client: ClusterClient) -> Option<&mut Node> {
-        let member = &mut self.members[client.node];
-        member.node.as_mut().filter(|_| member.starts == client.start)
+    fn node_of(&mut self, client: ClusterClient) -> Option<&mut Node> {
+        if self.members[client.node].starts == client.start { self.node_mut(client.node) } else { None }
     }
 
     /// Steps until `done`; answers whether it came to that within `millis` of virtual time.
@@ -266,88 +321,105 @@ impl Cluster {
 
     /// One turn of one core, or the passing of time. Answers whether anything can happen any more.
     pub fn step(&mut self) -> bool {
-        self.connect_nodes();
-        self.carry();
-        self.go_on_joining();
-        let first = self.rng.usize(..self.members.len());
-        for ahead in 0..self.members.len() {
-            let at = (first + ahead) % self.members.len();
-            if let Some(node) = self.members[at].node.as_mut()
-                && node.now().mono <= self.now
-                && node.take_turn()
-            {
-                self.turns += 1;
-                assert!(self.turns < TURNS_MAX, "node {at} takes turns without end at {:?}", self.now);
-                return true;
+        self.take_turn() || self.pass_time(Mono(0))
+    }
+
+    /// Lets time pass until something happens, and `micros` at least, then all cores take the turns of that moment.
+    pub fn pass_moment(&mut self, micros: u64) {
+        while self.take_turn() {}
+        self.pass_time(self.now.plus_micros(micros));
+        while self.take_turn() {}
+    }
+
+    /// One turn of one core that has something to do at this moment. Answers whether there was one.
+    fn take_turn(&mut self) -> bool {
+        let count = self.members.len();
+        let first = self.rng.usize(..count);
+        while let Some(at) =
+            (first..first + count).map(|at| at % count).find(|at| self.members[*at].due <= self.now)
+        {
+            let member = &mut self.members[at];
+            let local = member.clock.local(self.now);
+            let mut next = None;
+            if let Some(node) = &mut member.node {
+                node.pass_time(local);
+                // Its start may have taken it ahead.
+                let ahead = Some(node.now().mono).filter(|now| *now > local);
+                if ahead.is_none() && node.take_turn() {
+                    self.turns += 1;
+                    assert!(self.turns < TURNS_MAX, "node {at} takes turns without end at {:?}", self.now);
+                    self.connect_nodes(at);
+                    return true;
+                }
+                next = ahead.or_else(|| node.next_moment());
             }
+            member.due = next.map_or(NEVER, |next| member.clock.when(next));
+            self.carry(at);
         }
-        let nodes = || self.members.iter().filter_map(|member| member.node.as_ref());
-        let ahead = nodes().map(|node| node.now().mono).filter(|now| *now > self.now);
-        let Some(next) = nodes().filter_map(Node::next_moment).chain(ahead).min() else {
-            // All are down: time passes all the same.
-            self.now = self.now.plus_millis(1);
-            return false;
-        };
-        self.now = next.max(self.now);
+        false
+    }
+
+    /// Lets time pass until something happens, and until `earliest` at least. Answers whether anything does.
+    fn pass_time(&mut self, earliest: Mono) -> bool {
+        let next = self.members.iter().fold(self.mends_at, |next, member| next.min(member.due));
+        let runs = self.members.iter().any(|member| member.due < NEVER);
+        // When all are down time passes all the same.
+        self.now = if runs { next.max(earliest).max(self.now) } else { self.now.plus_millis(1) };
         self.turns = 0;
-        let now = self.now;
-        self.members
-            .iter_mut()
-            .filter_map(|member| member.node.as_mut())
-            .for_each(|node| node.pass_time(now));
-        true
+        if self.now >= self.mends_at {
+            let lasting = self.cuts.iter().flatten().filter(|until| **until > self.now);
+            self.mends_at = lasting.copied().min().unwrap_or(NEVER);
+            (0..self.members.len()).for_each(|node| self.carry(node));
+        }
+        self.go_on_asking();
+        runs
     }
 
-    /// Lets nodes reach those that they want to connect to.
-    fn connect_nodes(&mut self) {
-        for from in 0..self.members.len() {
-            let Some(node) = self.members[from].node.as_mut() else { continue };
-            for (core, ticket, address) in node.take_dials() {
-                let to = (0..self.members.len()).find(|&to| address_of(to).ip() == address.ip());
-                let to = to.expect("nodes connect to nodes");
-                let at = usize::from(address.port() - PORT);
-                let is_cut = !self.hear(from, to);
-                let there =
-                    self.members[to].node.as_mut().filter(|node| at < node.machines().count() && !is_cut);
-                let let_in = there.map(|node| node.let_in(at));
-                let starts = [from, to].map(|node| self.members[node].starts);
-                let node = self.members[from].node.as_mut().expect("it has just dialed");
-                match let_in {
-                    None => node.miss(core, ticket),
-                    Some(client) => {
-                        let reached = node.reach(core, ticket);
-                        let here = ClusterClient { node: from, start: starts[0], client: reached };
-                        self.pipes.push(Pipe {
-                            ends: [here, ClusterClient { node: to, start: starts[1], client }],
-                        });
-                    }
-                }
+    /// Lets a node that runs reach those that it wants to connect to.
+    fn connect_nodes(&mut self, from: usize) {
+        for (core, ticket, address) in self.members[from].node.as_mut().expect("it runs").take_dials() {
+            let to = (0..self.members.len()).find(|&to| address_of(to).ip() == address.ip());
+            let to = to.expect("nodes connect to nodes");
+            let (at, hear) = (usize::from(address.port() - PORT), self.hear(from, to));
+            let there = self.node_mut(to).filter(|node| at < node.machines().count() && hear);
+            let let_in = there.map(|node| node.let_in(at));
+            let node = self.node_mut(from).expect("it has just dialed");
+            let Some(let_in) = let_in else {
+                node.miss(core, ticket);
+                continue;
+            };
+            let reached = node.reach(core, ticket);
+            for (here, own, node, client) in [(from, reached, to, let_in), (to, let_in, from, reached)] {
+                let start = self.members[node].starts;
+                self.members[here].pipes.push((own, ClusterClient { node, start, client }));
             }
         }
     }
 
-    /// Carries what nodes have sent to each other.
-    fn carry(&mut self) {
-        let mut pipes = std::mem::take(&mut self.pipes);
-        pipes.retain(|Pipe { ends }| {
-            let mut is_open = true;
-            for (from, to) in [(ends[0], ends[1]), (ends[1], ends[0])] {
-                if !self.comes_through(from.node, to.node) {
-                    continue;
-                }
-                match self.take_received(from) {
-                    Some(bytes) if bytes.is_empty() => {}
-                    Some(bytes) => self.send(to, &bytes),
-                    None => {
-                        is_open = false;
-                        if let Some(node) = self.node_of(to) {
-                            node.vanish(to.client);
-                        }
-                    }
-                }
+    /// Carries what a node has sent to others, and that connections have ended.
+    fn carry(&mut self, from: usize) {
+        for at in (0..self.members[from].pipes.len()).rev() {
+            let Member { node: Some(node), pipes, broken, .. } = &mut self.members[from] else { break };
+            let (own, other) = pipes[at];
+            if self.now < self.cuts[from][other.node] {
+                continue;
             }
-            is_open
-        });
-        self.pipes = pipes;
+            if !node.received(own).is_empty() {
+                let bytes = node.take_received(own);
+                self.send(other, &bytes);
+            } else if node.is_closed(own) {
+                broken.push(pipes.swap_remove(at).1);
+            }
+        }
+        for at in (0..self.members[from].broken.len()).rev() {
+            if self.comes_through(from, self.members[from].broken[at].node) {
+                let other = self.members[from].broken.swap_remove(at);
+                self.vanish(other);
+            }
+        }
     }
+}
+
+fn snapshots_of(node: &Node) -> u64 {
+    node.machines().map(|core| core.owner().snapshots_taken()).sum()
 }

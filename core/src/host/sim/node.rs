@@ -48,12 +48,14 @@ pub struct NodeOptions {
     pub debug: DebugAccess,
     /// What cluster clients are told; `None`: that this is no cluster.
     pub cluster: Option<Advertising>,
-    /// Which one it is of how many nodes that were founded together, from 0 on.
+    /// Its place, from 0 on, and how many nodes were founded together.
     pub member: (usize, usize),
     /// How many nodes had its place before.
     pub predecessors: u64,
     /// The level that it says its program has.
     pub level: Level,
+    /// The places of the nodes that its configuration names.
+    pub listed: Vec<usize>,
 }
 
 impl NodeOptions {
@@ -77,6 +79,7 @@ impl NodeOptions {
             member: (0, 1),
             predecessors: 0,
             level: Level::OWN,
+            listed: Vec::new(),
         }
     }
 
@@ -176,7 +179,7 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     let spreads_leaderships = options.shard.spreads_leaderships;
     settings.live = Published::new(Live { spreads_leaderships, ..Live::default() });
     settings.neighbours = (options.member.1 > 1).then(|| {
-        let nodes: Vec<SocketAddr> = (0..options.member.1).map(address_of).collect();
+        let nodes: Vec<SocketAddr> = options.listed.iter().copied().map(address_of).collect();
         let card = Card::of(&layout, nodes, address_of(options.member.0));
         Neighbours::new(Card { client_port: 6_379, level: options.level.0, ..card })
     });
