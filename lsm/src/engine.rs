@@ -1,7 +1,7 @@
 //! The engine of a core: what its trees share.
 
 use std::cell::{Cell as StdCell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 
 use pinion_wal::disk::{Disk, DiskError};
@@ -20,7 +20,7 @@ use crate::options::Options;
 use crate::scrub::Scrubber;
 use crate::table::Damage;
 use crate::tree::checkpoint::{UNFINISHED, remove_all};
-use crate::tree::{Pace, Tree, TreeShared};
+use crate::tree::{Opening, Pace, Tree, TreeShared};
 
 /// Directories of trees that are being removed.
 const DROPPED: &str = "dropped-";
@@ -62,7 +62,7 @@ pub(crate) struct EngineShared {
     pub pace: Pace,
     pub timer: Timer,
     pub scrubber: Scrubber,
-    pub findings: Findings,
+    pub findings: Rc<Findings>,
     trees: RefCell<BTreeMap<TreeId, Slot>>,
     /// The numbers that files of dropped trees had, and their successors must not have: who still reads such a file removes
     /// it by its name in the end.
@@ -102,7 +102,7 @@ impl Engine {
             pace: Pace::default(),
             timer: Timer::default(),
             scrubber,
-            findings: Findings::default(),
+            findings: Rc::default(),
             trees: RefCell::default(),
             numbers_dropped: RefCell::default(),
             poison: RefCell::default(),
@@ -124,8 +124,21 @@ impl Engine {
     /// # Errors
     /// When they do not, and like [`Engine::open_tree`].
     pub async fn open_tree_behind(&self, id: TreeId, first: LogIndex) -> Result<(Tree, Boundary), OpenError> {
+        self.open(id, Opening::Behind(first)).await
+    }
+
+    /// An empty tree in the place of one that is too damaged to be opened, for whoever has its rows elsewhere. On the disk the damaged
+    /// one stays as it is until the first flush of this one is durable; then its files go.
+    ///
+    /// # Errors
+    /// When the disk fails, there is no such tree, or it is open.
+    pub async fn supersede_tree(&self, id: TreeId) -> Result<Tree, OpenError> {
+        Ok(self.open(id, Opening::Superseding).await?.0)
+    }
+
+    async fn open(&self, id: TreeId, opening: Opening) -> Result<(Tree, Boundary), OpenError> {
         self.claim(id)?;
-        let opened = Tree::open(id, self.shared.clone(), first).await;
+        let opened = Tree::open(id, self.shared.clone(), opening).await;
         let mut trees = self.shared.trees.borrow_mut();
         let tree = match opened {
             Ok(tree) => tree,
@@ -245,7 +258,13 @@ impl Engine {
     /// places the first ones.
     #[must_use]
     pub fn take_damages(&self) -> Vec<Damage> {
-        self.shared.findings.take()
+        self.shared.findings.places.take()
+    }
+
+    /// The trees in which damage was found since the last call.
+    #[must_use]
+    pub fn take_damaged_trees(&self) -> BTreeSet<TreeId> {
+        self.shared.findings.trees.take()
     }
 
     /// Why the engine has stopped writing, if it has: the process must stop, and start again.

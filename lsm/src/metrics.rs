@@ -1,11 +1,13 @@
 //! Figures of a tree and of an engine, and what reads find.
 
 use std::cell::{Cell as StdCell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use pinion_wal::Mono;
 use pinion_wal::disk::DiskError;
 
+use crate::ids::TreeId;
 use crate::table::Damage;
 
 /// Figures of a tree, read at one moment. Counts start at the open.
@@ -113,7 +115,11 @@ pub struct ScrubMetrics {
 }
 
 /// Damage that was found and not told yet.
-pub(crate) type Findings = Rc<RefCell<Vec<Damage>>>;
+#[derive(Default)]
+pub(crate) struct Findings {
+    pub places: RefCell<Vec<Damage>>,
+    pub trees: RefCell<BTreeSet<TreeId>>,
+}
 
 /// Findings that wait to be told, at most: whoever has so many needs no more of them.
 const FINDINGS_MAX: usize = 1_000;
@@ -129,7 +135,7 @@ pub(crate) enum Cached {
 
 /// What the tables of a tree tell of their reads.
 pub(crate) struct Reads {
-    findings: Findings,
+    findings: Rc<Findings>,
     points: StdCell<u64>,
     hits: [StdCell<u64>; 4],
     misses: [StdCell<u64>; 4],
@@ -141,7 +147,7 @@ fn add_one(count: &StdCell<u64>) {
 }
 
 impl Reads {
-    pub fn new(findings: Findings) -> Self {
+    pub fn new(findings: Rc<Findings>) -> Self {
         let (hits, misses) = Default::default();
         Self { findings, points: StdCell::new(0), hits, misses }
     }
@@ -165,7 +171,8 @@ impl Reads {
 
     /// A place was found damaged for the first time.
     pub fn found(&self, damage: Damage) {
-        let mut findings = self.findings.borrow_mut();
+        self.findings.trees.borrow_mut().insert(damage.tree);
+        let mut findings = self.findings.places.borrow_mut();
         if findings.len() < FINDINGS_MAX {
             findings.push(damage);
         }

@@ -9,7 +9,8 @@ use pinion_wal::disk::{BLOCK_BYTES, Disk};
 
 use super::Tree;
 use super::checkpoint::unreadable;
-use crate::error::CheckpointError;
+use crate::boundary::Boundary;
+use crate::error::{CheckpointError, OpenError};
 use crate::format::{FileNumber, blob_path, manifest_path, table_path, tree_dir};
 use crate::ids::TreeId;
 use crate::manifest::{CURRENT, MANIFEST_BYTES_MAX, Manifest};
@@ -49,6 +50,14 @@ impl ManifestFile {
 #[must_use]
 pub fn directories(dir: &str, tree: TreeId) -> [String; 2] {
     [dir.to_owned(), format!("{dir}/{}", tree_dir(tree))]
+}
+
+/// How far the tables of `tree` reach, as its manifest on `disk` says. Nothing is changed, and no table looked at.
+///
+/// # Errors
+/// When the manifest is not there, or cannot be read.
+pub async fn boundary(disk: &Disk, tree: TreeId) -> Result<Boundary, OpenError> {
+    Ok(Manifest::load(disk, tree).await?.state.boundary)
 }
 
 impl Tree {

@@ -17,7 +17,7 @@ use super::{Sealed, TreeShared};
 use crate::cell::{Cell, CellTag, Stored};
 use crate::compact::Cuts;
 use crate::error::Poison;
-use crate::format::FileNumber;
+use crate::format::{FileNumber, tree_dir};
 use crate::ids::Timestamp;
 use crate::manifest::{CreateError, Edit, Manifest, remove_unfinished};
 use crate::memtable::{Memtable, MemtableCursor};
@@ -239,13 +239,20 @@ impl TreeShared {
             if let Some(poison) = self.engine.poisoned() {
                 return Err(poison);
             }
-            let mut manifest = self.manifest.borrow_mut().take().expect("only one edit at a time");
-            let result = if manifest.must_roll_over(self.engine.options.manifest_bytes_max) {
+            let mut manifest = self.manifest.borrow_mut().take();
+            let bytes_max = self.engine.options.manifest_bytes_max;
+            let result = if let Some(manifest) = manifest.as_mut().filter(|it| !it.must_roll_over(bytes_max))
+            {
+                manifest.append(&edit).await
+            } else {
                 let number = self.take_number();
                 next.next_number = self.next_number.get();
                 match Manifest::create(&self.engine.disk, self.id, number, &next).await {
                     Ok(new) => {
-                        std::mem::replace(&mut manifest, new).remove().await;
+                        match manifest.replace(new) {
+                            Some(former) => former.remove().await,
+                            None => self.remove_superseded().await,
+                        }
                         self.count(|work| work.rollovers += 1);
                         Ok(())
                     }
@@ -255,10 +262,8 @@ impl TreeShared {
                     }
                     Err(error) => return Err(self.engine.poison(self.id, error.into_disk())),
                 }
-            } else {
-                manifest.append(&edit).await
             };
-            *self.manifest.borrow_mut() = Some(manifest);
+            *self.manifest.borrow_mut() = manifest;
             match result {
                 Ok(()) => break,
                 // Whichever job waits here, no flush is installed before it.
@@ -270,6 +275,13 @@ impl TreeShared {
         }
         *self.state.borrow_mut() = next;
         Ok(())
+    }
+
+    /// What cannot be removed is a leftover to the next opening.
+    async fn remove_superseded(&self) {
+        for name in self.superseded.take() {
+            drop(self.engine.disk.remove(&format!("{}/{name}", tree_dir(self.id))).await);
+        }
     }
 
     pub(super) fn take_number(&self) -> FileNumber {

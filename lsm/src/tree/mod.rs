@@ -25,6 +25,7 @@ use brake::Brake;
 use cursor::Source;
 pub use cursor::{Cursor, KeyRange, Row};
 pub use ingest::Ingestion;
+pub(crate) use open::Opening;
 pub(crate) use pace::Pace;
 
 use crate::blob::garbage;
@@ -67,7 +68,10 @@ pub(crate) struct TreeShared {
     /// Keys at which tables of deeper levels are cut.
     guards: RefCell<BTreeSet<Bytes>>,
     /// Taken while an edit is being written, by whoever is inside `editing`; gone once the engine is poisoned.
+    /// A tree that supersedes another has none before its first edit.
     manifest: RefCell<Option<Manifest>>,
+    /// The names of the files of that other one, until then.
+    superseded: RefCell<Vec<String>>,
     editing: Gate,
     /// Taken while a checkpoint is made or removed.
     checkpointing: Gate,
@@ -173,10 +177,13 @@ impl Tree {
     pub(crate) async fn open(
         id: TreeId,
         engine: Rc<EngineShared>,
-        first: LogIndex,
+        opening: Opening,
     ) -> Result<Self, OpenError> {
         let reads = Rc::new(Reads::new(engine.findings.clone()));
-        let opened = open::open(&engine, id, first, &reads).await?;
+        let opened = match opening {
+            Opening::Behind(first) => open::open(&engine, id, first, &reads).await?,
+            Opening::Superseding => open::supersede(&engine, id).await?,
+        };
         let active = engine.new_memtable();
         let shared = TreeShared {
             id,
@@ -188,7 +195,8 @@ impl Tree {
             flushed_bytes: StdCell::default(),
             drop_below: RefCell::default(),
             guards: RefCell::default(),
-            manifest: RefCell::new(Some(opened.manifest)),
+            manifest: RefCell::new(opened.manifest),
+            superseded: RefCell::new(opened.superseded),
             editing: Gate::default(),
             checkpointing: Gate::default(),
             next_number: StdCell::new(opened.state.next_number),

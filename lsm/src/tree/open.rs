@@ -24,9 +24,20 @@ use crate::metrics::Reads;
 use crate::table::Table;
 use crate::version::Version;
 
+/// How a tree is opened.
+#[derive(Clone, Copy)]
+pub(crate) enum Opening {
+    /// As the disk holds it; its log begins at this entry.
+    Behind(LogIndex),
+    /// Empty, whatever the disk holds.
+    Superseding,
+}
+
 /// A tree as the disk holds it.
 pub(super) struct Opened {
-    pub manifest: Manifest,
+    pub manifest: Option<Manifest>,
+    /// Names that go with the first edit.
+    pub superseded: Vec<String>,
     pub state: State,
     pub version: Version,
 }
@@ -52,8 +63,7 @@ pub(super) async fn open(
     // What an earlier process named may not be durable, if it ended before it came to this.
     disk.sync_dir("").await?;
     disk.sync_dir(&dir).await?;
-    let number_free = names.iter().filter_map(|name| number_of_name(name)).map(|number| number.0 + 1).max();
-    let number_free = number_free.unwrap_or(1).max(engine.first_number(tree).0);
+    let number_free = number_free(engine, tree, &names);
     if !names.iter().any(|name| name == CURRENT) {
         return create(disk, tree, &names, number_free).await;
     }
@@ -79,7 +89,22 @@ pub(super) async fn open(
         let next = Manifest::create(disk, tree, number, &state).await.map_err(CreateError::into_disk)?;
         std::mem::replace(&mut manifest, next).remove().await;
     }
-    Ok(Opened { manifest, state, version })
+    Ok(Opened { manifest: Some(manifest), superseded: Vec::new(), state, version })
+}
+
+/// An empty tree beside the files of a damaged one, which `CURRENT` names until the first edit.
+pub(super) async fn supersede(engine: &EngineShared, tree: TreeId) -> Result<Opened, OpenError> {
+    let (disk, dir) = (&engine.disk, tree_dir(tree));
+    let mut names = disk.list(&dir).await?;
+    remove_leftovers(disk, &dir, names.iter().filter(|name| *name == CURRENT_NEXT)).await?;
+    names.retain(|name| number_of_name(name).is_some());
+    let state = State { next_number: number_free(engine, tree, &names), ..State::default() };
+    Ok(Opened { manifest: None, superseded: names, state, version: Version::new([]) })
+}
+
+fn number_free(engine: &EngineShared, tree: TreeId, names: &[String]) -> u64 {
+    let behind = names.iter().filter_map(|name| number_of_name(name)).map(|number| number.0 + 1).max();
+    behind.unwrap_or(1).max(engine.first_number(tree).0)
 }
 
 fn take_number(state: &mut State) -> FileNumber {
@@ -98,7 +123,7 @@ async fn create(disk: &Disk, tree: TreeId, names: &[String], number: u64) -> Res
     let mut state = State { next_number: number, ..State::default() };
     let number = take_number(&mut state);
     let manifest = Manifest::create(disk, tree, number, &state).await.map_err(CreateError::into_disk)?;
-    Ok(Opened { manifest, state, version: Version::new([]) })
+    Ok(Opened { manifest: Some(manifest), superseded: Vec::new(), state, version: Version::new([]) })
 }
 
 /// Opens the tables of a state whose tree lies on `disk`.
