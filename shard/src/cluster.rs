@@ -14,6 +14,8 @@ mod network;
 mod place;
 mod plan;
 #[cfg(test)]
+mod repair;
+#[cfg(test)]
 mod sleep;
 #[cfg(test)]
 mod tests;

@@ -23,7 +23,7 @@ use pinion_wal::{GroupId, LogIndex, Mono, Term};
 
 use crate::clock::{Fetched, Issued, NoTime, Word};
 use crate::configuration::Configuration;
-use crate::groups::control_batch;
+use crate::groups::{Led, control_batch};
 use crate::lease::Lease;
 use crate::load::Load;
 use crate::node::{Node, NotLeader, Unreachable};
@@ -43,7 +43,7 @@ use waiting::{BatchNumber, Place, Point, Wait, WaitingReads};
 pub enum Standing {
     /// It serves, or will as soon as it leads and has applied an entry of its own term.
     Sound,
-    /// Acknowledged records of its log are damaged and no peer can repair them: it refuses to serve.
+    /// Acknowledged records of its log are damaged, or rows that no peer has: it refuses to serve.
     Damaged(String),
     /// An entry cannot be executed: this replica has stopped.
     Halted(String),
@@ -91,6 +91,8 @@ pub(crate) struct Group {
     pub configuration: Configuration,
     pub machine: Machine,
     pub standing: Standing,
+    /// Of a replica that is not sound: who was heard to lead, and when.
+    pub overheard: Option<(Led, Mono)>,
     pub lease: Lease,
     /// Nobody else votes, and the log has no room for what an election writes: nothing is proposed before, and everything that ever
     /// was is applied.
@@ -142,6 +144,7 @@ impl Group {
             configuration,
             machine,
             standing: Standing::Sound,
+            overheard: None,
             lease: Lease::default(),
             stranded: false,
             load: Load::default(),
@@ -199,6 +202,11 @@ impl Group {
     /// Whether something was proposed here and is not applied.
     pub fn has_proposed(&self) -> bool {
         !self.proposed.is_empty()
+    }
+
+    /// Whether it only logs and votes until it has the rows of another replica.
+    pub const fn lacks_rows(&self) -> bool {
+        self.machine.apply.lacks_rows()
     }
 
     /// Whether entries wait to be applied. A replica that has stopped applies none.
@@ -280,7 +288,10 @@ impl Group {
 
     /// Lets a committed configuration take force. A lease that rests on the one before is void: others may vote from now on.
     pub fn configure(&mut self, next: &Configuration) -> Result<(), Unreachable> {
-        self.node.configure(&next.to_raft())?;
+        // The one before may have gone with the rows; only who campaigns or leads needs it.
+        if !self.lacks_rows() {
+            self.node.configure(&next.to_raft())?;
+        }
         self.configuration = next.clone();
         self.node.set_rank(self.rank());
         self.conditions.retain(|(replica, _)| next.voters.contains(replica));
@@ -629,7 +640,7 @@ impl Group {
     /// The error that this group answers everything with, if it does not serve.
     pub fn standing_error(&self) -> Option<ReplyError> {
         match self.standing {
-            Standing::Sound => None,
+            Standing::Sound => self.lacks_rows().then_some(ReplyError::TryAgain),
             Standing::Damaged(_) => Some(ReplyError::Damaged),
             Standing::Halted(_) => Some(ReplyError::ReadOnly),
         }

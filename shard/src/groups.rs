@@ -19,6 +19,7 @@ mod open;
 mod options;
 mod peers;
 mod reap;
+mod repair;
 mod sleep;
 mod snapshots;
 mod status;
@@ -147,6 +148,8 @@ pub struct Groups {
     /// Segments that the log had started when its oldest one was copied forward.
     rewrote_at: u64,
     snapshots_taken: u64,
+    /// What people were not told yet of repairs.
+    repairs: Vec<String>,
     options: Options,
 }
 
@@ -325,12 +328,12 @@ impl Groups {
         self.stopped.is_some()
             || self.perhaps_unready().all(|member| {
                 let group = &member.group;
-                if group.node.follows() {
+                if group.node.follows() && !group.lacks_rows() {
                     // M5: who votes has had everything.
                     return group.node.is_voter();
                 }
                 let is_set_up = member.duties.is_set_up() || timeless || (full && group.knows_slots());
-                group.standing != Standing::Sound || (group.may_read(self.now.mono) && is_set_up)
+                group.standing_error().is_some() || (group.may_read(self.now.mono) && is_set_up)
             })
     }
 
@@ -617,7 +620,7 @@ impl Groups {
             let before = group.machine.applied().index;
             let more = match group.machine.apply.run(APPLY_COMMANDS_MAX, out) {
                 Ok(more) => more,
-                Err(halt) => return self.halt(at, halt.to_string(), out),
+                Err(halt) => return self.repair_or_halt(at, &halt, out),
             };
             let applied = group.machine.applied().index;
             if applied > before {
@@ -712,7 +715,7 @@ impl Groups {
         self.halted.push(group.id);
         group.standing = Standing::Halted(text);
         // Nobody reads it any more, and the others of the core need the room.
-        group.machine.forget_rows();
+        group.machine.forget_rows(ReplyError::ReadOnly);
         group.lease.step_down();
         if group.id == CLOCK_GROUP && !self.peers.has_company() {
             self.word.forsake();

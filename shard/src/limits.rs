@@ -158,6 +158,20 @@ pub const SNAPSHOT_PAUSE_MS: u64 = 1_000;
 /// A snapshot that nobody has asked for since so many milliseconds is removed.
 pub const SNAPSHOT_KEPT_MS: u64 = 10_000;
 
+/// A core that limits the rate of snapshots takes so many bytes in a second at least.
+pub const SNAPSHOT_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+/// Under such a limit pieces are so short that a core takes this many in a second: no sender thinks that it was forgotten.
+pub const PIECES_PER_SECOND_MIN: u64 = 16;
+/// What a damaged replica says, or overhears, holds for so many milliseconds.
+pub const REPAIR_HEARD_MS: u64 = 2_000;
+/// A leader with a damaged table hands over when it has led for so many milliseconds: it knows by then who else is damaged.
+pub const REPAIR_LED_MS: u64 = 5 * TICK_MS;
+/// Lines about repairs that wait to be told.
+pub const REPAIRS_TOLD_MAX: usize = 1_000;
+
+const _: () =
+    assert!(SNAPSHOT_BYTES_PER_SECOND_MIN / PIECES_PER_SECOND_MIN >= pinion_wal::disk::BLOCK_BYTES as u64);
+const _: () = assert!(SNAPSHOTS_TAKEN_MAX as u64 * 1_000 / PIECES_PER_SECOND_MIN < PIECE_AGAIN_MS);
 const _: () = assert!(PIECE_BYTES_MAX.is_multiple_of(pinion_wal::disk::BLOCK_BYTES));
 const _: () = assert!(2 * PIECE_AGAIN_MS < PIECE_PATIENCE_MS && PIECE_PATIENCE_MS < SNAPSHOT_KEPT_MS);
 

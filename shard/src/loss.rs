@@ -5,15 +5,19 @@
 //!
 //! Everything is appended before the acceptance itself, and what is appended first is stable first: a crash leaves the group
 //! lost as it was, or accepted. It can be tried again.
+//!
+//! Not so in a cluster: a replica that has forgotten a vote or an entry could elect a leader that lacks acknowledged writes. Its node is
+//! replaced by one with another id, which learns everything before it votes.
 
 use std::fmt;
 
 use pinion_lsm::{Boundary, Engine, TreeId};
-use pinion_wal::disk::{Disk, DiskError};
+use pinion_wal::disk::{Cause, Disk, DiskError};
 use pinion_wal::{Damage, HardState, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Term, Wal};
 
+use crate::apply::State;
 use crate::rehome::log_ids;
-use crate::{CATALOG_GROUP, CLOCK_GROUP, GroupId, Layout};
+use crate::{CATALOG_GROUP, CLOCK_GROUP, GroupId, Layout, NodeId};
 
 /// What was given up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +62,14 @@ pub enum LossError {
         group: GroupId,
         /// The last group.
         last: GroupId,
+    },
+    /// Other nodes have replicas of the group.
+    #[error("no loss of group {group} is accepted: {}", replacement(*node))]
+    Replicated {
+        /// The group.
+        group: GroupId,
+        /// This node.
+        node: NodeId,
     },
     /// Nothing of the group is lost, or its loss was accepted before.
     #[error(
@@ -112,7 +124,7 @@ pub enum LossError {
 /// something stay as they are. `engine` serves to look at the rows; its tasks need not run.
 ///
 /// # Errors
-/// When the group has lost nothing, or the disk fails.
+/// When the group has lost nothing or has replicas elsewhere, or the disk fails.
 pub async fn accept_loss(
     disk: &Disk,
     engine: &Engine,
@@ -128,6 +140,9 @@ pub async fn accept_loss(
     }
     if layout.is_being_founded() {
         return Err(LossError::NothingLost { group });
+    }
+    if is_replicated(disk, layout, group).await? {
+        return Err(LossError::Replicated { group, node: layout.node });
     }
     let home = home(disk, layout, group, options).await?;
     let Home { log, mut wal, mut recovered } = home;
@@ -151,6 +166,32 @@ pub async fn accept_loss(
     wal.settle_and_mark().await.map_err(|error| LossError::Write { log, error })?;
     wal.close().await?;
     Ok(accepted)
+}
+
+/// What a person does about a member of a cluster whose log lost records.
+pub(crate) fn replacement(node: NodeId) -> String {
+    format!(
+        "a member of a cluster that has lost records must not vote again, and no older copy of its directory either; while the other nodes are \
+         healthy, stop this one, move its data directory aside, and start it with all of them in --nodes and with --join {:012x}: it \
+         copies everything from them",
+        node.0
+    )
+}
+
+/// Whether other nodes may have replicas of a group, whatever its log has lost. A node that began alone has it in its manifests: who
+/// joined it has copied tables that were flushed for that. Those of the catalog and the clock are asked as well, for one may be damaged.
+pub(crate) async fn is_replicated(disk: &Disk, layout: &Layout, group: GroupId) -> Result<bool, DiskError> {
+    for group in [group, CATALOG_GROUP, CLOCK_GROUP] {
+        let state = match pinion_lsm::copy::boundary(disk, TreeId(group.0)).await {
+            Err(pinion_lsm::OpenError::Disk(error)) if error.cause != Cause::NotFound => return Err(error),
+            boundary => boundary.ok().and_then(|boundary| State::decode(&boundary.state).ok()),
+        };
+        let configuration = state.and_then(|state| state.configuration);
+        if !configuration.map_or(layout.began_alone(), |known| known.is_alone(layout.replica())) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The log that a group is served from, open.

@@ -87,6 +87,10 @@ pub struct Node {
     timeout_ticks: usize,
     /// So many of those that miss a leader campaign before it.
     rank: usize,
+    /// It votes, and asks for no votes.
+    abstains: bool,
+    /// Replicas that are handed no leadership, and get no vote if they have none.
+    passed_over: Vec<ReplicaId>,
     seen: Seen,
     /// Ticks in which no vote is given.
     silent_ticks: usize,
@@ -163,6 +167,8 @@ impl Node {
             rand: fastrand::Rng::with_seed(start.seed),
             timeout_ticks: 0,
             rank: MEMBERS_MAX,
+            abstains: false,
+            passed_over: Vec::new(),
             seen,
             silent_ticks: if start.restarted { ELECTION_TICKS } else { 0 },
             common: LogIndex(0),
@@ -178,15 +184,38 @@ impl Node {
         self.committed_at_ticks = [self.committed_at_ticks[1], self.committed()];
         self.last_at_ticks = [self.last_at_ticks[1], LogIndex(self.raw.raft.raft_log.last_index())];
         self.silent_ticks = self.silent_ticks.saturating_sub(1);
+        if self.abstains && self.raw.raft.election_elapsed + 1 >= self.timeout_ticks {
+            // It forgets its leader when it would campaign.
+            return self.abstain();
+        }
         self.raw.tick();
         self.settle(self.raw.raft.election_elapsed == 0);
+    }
+
+    /// Neither leads nor campaigns from now on, until it [restarts](Node::restart). Term, vote and log stay.
+    pub fn abstain(&mut self) {
+        self.abstains = true;
+        let term = self.raw.raft.term;
+        self.raw.raft.become_follower(term, raft::INVALID_ID);
+        self.settle(true);
+    }
+
+    /// Names the replicas that do not [keep up](Node::keeps_up) whatever they have logged, in place of those named before.
+    pub fn pass_over(&mut self, replicas: impl Iterator<Item = ReplicaId>) {
+        self.passed_over = replicas.collect();
+    }
+
+    /// Whether it follows a leader of which it has heard within an election timeout.
+    #[must_use]
+    pub fn hears_leader(&self) -> bool {
+        self.follows() && self.silent_ticks > 0
     }
 
     /// How long a campaign that the next tick begins was [put off](Node::put_off), in ticks; `None`: it begins none.
     #[must_use]
     pub fn overdue_ticks(&self) -> Option<usize> {
         let overdue = (self.raw.raft.election_elapsed + 1).checked_sub(self.timeout_ticks);
-        overdue.filter(|_| self.is_voter() && !self.is_leader())
+        overdue.filter(|_| self.is_voter() && !self.is_leader() && !self.abstains)
     }
 
     /// Lets a tick pass for a replica that does not lead, without a campaign.
@@ -216,7 +245,7 @@ impl Node {
         let has_most = self.raw.raft.prs().get(to.0).is_some_and(|progress| {
             progress.state == ProgressState::Replicate && progress.matched + HAND_OVER_ENTRIES_MAX >= last
         });
-        if !has_most || !self.takes_proposals() {
+        if !has_most || self.passed_over.contains(&to) || !self.takes_proposals() {
             return false;
         }
         self.raw.transfer_leader(to.0);
@@ -244,6 +273,7 @@ impl Node {
     pub fn keeps_up(&self, replica: ReplicaId) -> bool {
         self.raw.raft.prs().get(replica.0).is_some_and(|progress| {
             progress.recent_active
+                && !self.passed_over.contains(&replica)
                 && progress.state == ProgressState::Replicate
                 && progress.committed_index >= self.committed_at_ticks[0].0
         })
@@ -370,6 +400,9 @@ impl Node {
         {
             return Err(Misuse::Ignored);
         }
+        if self.abstains && message.get_msg_type() == MessageType::MsgTimeoutNow {
+            return Err(Misuse::Ignored);
+        }
         let hears = message.get_msg_type() == MessageType::MsgHeartbeat;
         let answers = (message.get_msg_type() == MessageType::MsgAppendResponse).then_some(message.from);
         let stepped = self.raw.step(message);
@@ -460,20 +493,23 @@ impl Node {
         !self.raw.has_ready()
     }
 
-    /// Goes on as after a restart that finds all rows up to `point`, and a log that begins behind it. Term and vote stay; `configuration`
-    /// is that of the rows.
+    /// Goes on as after a restart that finds all rows up to `point`, and a log that begins behind it. Term and vote stay, and so do the
+    /// entries that follow `point` here; `configuration` is that of the rows.
     ///
     /// # Panics
-    /// When it leads, is not [settled](Node::is_settled), or had committed as much already: what it promised would be forgotten.
+    /// When it leads, is not [settled](Node::is_settled), or has committed something else there: what it promised would be forgotten.
     pub fn restart(&mut self, point: LogPoint, configuration: ConfState) {
         assert!(self.is_settled() && !self.is_leader(), "a replica that is at work does not restart");
-        assert!(point.index > self.committed(), "{} is committed already", point.index);
+        let is_in_log = self.term_of(point.index) == Some(point.term);
+        assert!(is_in_log || point.index > self.committed(), "{} is committed already", point.index);
+        let last = if is_in_log { self.last() } else { point };
+        let entry = |index| self.raw.store().entry(LogIndex(index)).expect("it is settled").clone();
         let start = Start {
             replica: ReplicaId(self.raw.raft.id),
             configuration,
-            hard_state: HardState { commit: point.index.0, ..self.stored_hard_state() },
+            hard_state: HardState { commit: point.index.max(self.committed()).0, ..self.stored_hard_state() },
             prev: point,
-            entries: Vec::new(),
+            entries: (point.index.0 + 1..=last.index.0).map(entry).collect(),
             applied: point.index,
             seed: self.rand.u64(..),
             restarted: true,

@@ -149,6 +149,13 @@ pub(crate) struct Snapshot {
     pub manifest: ManifestFile,
 }
 
+impl Snapshot {
+    /// Any that has everything up to `index`.
+    pub const fn reaching(index: LogIndex) -> Self {
+        Self { point: LogPoint { index, term: Term(0) }, manifest: ManifestFile { number: 0, bytes: 0 } }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     /// It is there to be asked for.
@@ -157,6 +164,10 @@ pub(crate) enum Part {
     Ask(Piece),
     /// The bytes of a piece.
     Bytes(Piece, Bytes),
+    /// The sender is damaged, and wants one that [reaches](Snapshot::reaching) so far; to 0: none would help it.
+    Want,
+    /// It was copied, and does not fit its checksums.
+    Spoilt,
 }
 
 /// A piece of a file, in bytes.

@@ -27,6 +27,7 @@
 //! | `missed-wake-of-a-fetch` | a row that was read asks for no run of what waits for it |
 //! | `snapshot-installed-before-sync` | the log goes on behind a snapshot before its rows are durable |
 //! | `tail-kept-behind-a-snapshot` | entries that contradict a snapshot stay in the log behind it |
+//! | `repair-forgets-the-log` | entries behind the rows that repair a replica leave its log |
 //! | `lagging-learner-promoted` | a learner gets a vote whatever it lacks |
 //! | `two-changes-at-a-time` | a change of the replicas is proposed while another one is under way |
 //! | `lease-across-a-configuration` | who voted alone keeps its lease without end when others vote as well |

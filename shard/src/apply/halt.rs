@@ -15,6 +15,14 @@ pub struct Halt {
     pub cause: HaltCause,
 }
 
+impl Halt {
+    /// Whether the same entry could be executed on the rows of another replica.
+    #[must_use]
+    pub const fn is_of_damaged_rows(&self) -> bool {
+        matches!(self.cause, HaltCause::Read(ReadError::Disk(_) | ReadError::Corruption(_)))
+    }
+}
+
 /// Why an entry cannot be executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HaltCause {

@@ -96,6 +96,16 @@ enum Waiting {
     Configuration(LogIndex, Term, Configuration),
 }
 
+/// Whether entries that were submitted are begun.
+#[derive(Clone, Copy)]
+enum Intake {
+    Open,
+    /// Not for now.
+    Held,
+    /// Never: the tree does not hold the rows of what was applied.
+    Rowless,
+}
+
 /// The state machine of one group. See the module page.
 pub struct Apply {
     tree: Tree,
@@ -110,6 +120,7 @@ pub struct Apply {
     /// The entry whose command was published last.
     published_of: LogIndex,
     sealing: bool,
+    intake: Intake,
     /// Of the entry behind the boundary that was opened: its commands up to here are executed.
     executed: Option<Timestamp>,
     /// Bytes that memtables had room for when this run began, and what it has written since.
@@ -147,6 +158,7 @@ impl Apply {
             applied: (applied, boundary.term),
             published_of: applied,
             sealing: false,
+            intake: Intake::Open,
             executed,
             room_bytes: usize::MAX,
             written_bytes: 0,
@@ -161,6 +173,30 @@ impl Apply {
     pub(crate) fn reopen(&self, boundary: &Boundary, lanes: Lanes) -> Result<Self, StateError> {
         let reopened = Self::open(self.tree.clone(), boundary, lanes, self.spawner().clone())?;
         Ok(Self { lookups: self.lookups.clone(), ..reopened })
+    }
+
+    /// Lets entries wait that were not begun, or go on again.
+    pub(crate) const fn hold(&mut self, holds: bool) {
+        if !self.lacks_rows() {
+            self.intake = if holds { Intake::Held } else { Intake::Open };
+        }
+    }
+
+    /// Whether entries that are submitted wait.
+    pub(crate) const fn is_held(&self) -> bool {
+        !matches!(self.intake, Intake::Open)
+    }
+
+    /// Forgets a halt and all that is in flight; executes and seals nothing any more. The entries after `submitted` are taken, and wait.
+    pub(crate) fn give_up_rows(&mut self, submitted: LogIndex) {
+        self.line = Line::new(Lanes::new(1).expect("one lane is possible"), self.spawner().clone());
+        (self.submitted, self.submitted_bytes, self.last_submitted) = (VecDeque::new(), 0, submitted);
+        (self.reading, self.halted, self.sealing, self.intake) = (None, None, false, Intake::Rowless);
+    }
+
+    /// Whether its rows were given up: nothing may be read of them.
+    pub(crate) const fn lacks_rows(&self) -> bool {
+        matches!(self.intake, Intake::Rowless)
     }
 
     /// The last entry that was applied and published whole, and its term.
@@ -191,7 +227,7 @@ impl Apply {
     #[must_use]
     pub fn digest(&self) -> Option<Digest> {
         let settled = self.reading.is_none() && self.line.is_empty() && self.halted.is_none();
-        settled.then_some(self.state.digest)
+        (settled && !self.lacks_rows()).then_some(self.state.digest)
     }
 
     /// The tree that holds the rows.
@@ -215,10 +251,15 @@ impl Apply {
         self.line.spawner()
     }
 
-    /// Whether everything submitted is applied.
+    /// Whether everything submitted is applied, or held back.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.submitted.is_empty() && self.reading.is_none() && self.line.is_empty() && !self.sealing
+        !self.has_entries() && self.line.is_empty() && !self.sealing
+    }
+
+    /// Whether an entry is begun and not all in line, or may be begun.
+    fn has_entries(&self) -> bool {
+        self.reading.is_some() || !(self.submitted.is_empty() || self.is_held())
     }
 
     /// Whether a seal was asked for and is not done.
@@ -230,7 +271,7 @@ impl Apply {
     /// Whether commands wait until memtables have reached the disk.
     #[must_use]
     pub fn waits_for_room(&self) -> bool {
-        self.is_starved() && (self.reading.is_some() || !self.submitted.is_empty()) && self.halted.is_none()
+        self.is_starved() && self.has_entries() && self.halted.is_none()
     }
 
     /// Whether [`Apply::run`] has something to do because a row was read: tasks that read rows tell nobody else.
@@ -302,7 +343,7 @@ impl Apply {
     /// Asks for the memtable to be sealed at the next entry boundary at which nothing is in flight, or before, when there is
     /// no room for what comes until then; [`Apply::run`] does it, and begins no entry until then.
     pub const fn request_seal(&mut self) {
-        self.sealing = true;
+        self.sealing = !self.lacks_rows();
     }
 
     /// Executes, for about `commands_max` commands, and publishes what is done. Answers whether there is more to do at once: what
@@ -349,7 +390,7 @@ impl Apply {
             // What is in line waits for the disk, and nothing can be added to it.
             if admitted == 0 {
                 let paused = left == 0 || (!self.may_write() && !self.is_starved());
-                return Ok(paused && (!self.submitted.is_empty() || self.reading.is_some()));
+                return Ok(paused && self.has_entries());
             }
             left = left.saturating_sub(admitted);
         }
@@ -450,7 +491,7 @@ impl Apply {
         if let Some(reading) = self.reading.take() {
             return Some(reading);
         }
-        if self.sealing {
+        if self.sealing || self.is_held() {
             return None;
         }
         let next = self.submitted.pop_front()?;

@@ -40,7 +40,7 @@ struct Open {
     since: Mono,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Counter {
     name: String,
     /// Increments that may have been carried out.
@@ -76,6 +76,7 @@ impl Asked {
 }
 
 /// See the module page.
+#[derive(Clone)]
 pub(super) struct History {
     rng: fastrand::Rng,
     counters: BTreeMap<GroupId, Counter>,

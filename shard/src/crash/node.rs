@@ -264,6 +264,11 @@ impl SimNode {
         self.cores[usize::from(self.layout.core_of(group).0)].hand_over(group)
     }
 
+    /// The groups of the cores, to be told something.
+    pub fn cores_mut(&mut self) -> &mut [Groups] {
+        &mut self.cores
+    }
+
     /// Sets the wall clock.
     pub const fn set_clock(&mut self, millis: i64) {
         self.wall_start.1 = self.wall_start.1.saturating_add_signed(millis);

@@ -40,7 +40,8 @@ pub(crate) struct Machine {
     pub apply: Apply,
     spawner: Spawner,
     late: Late,
-    forgotten: Rc<Cell<bool>>,
+    /// What reads that are under way are answered, whatever they find.
+    forgotten: Rc<Cell<Option<ReplyError>>>,
 }
 
 impl Machine {
@@ -48,9 +49,9 @@ impl Machine {
         Self { apply, spawner, late, forgotten: Rc::default() }
     }
 
-    /// Forgets the rows in memory of a group that has halted. Reads that look for them from now on are refused.
-    pub fn forget_rows(&self) {
-        self.forgotten.set(true);
+    /// Forgets the rows in memory of a group that has no use for them any more. Reads that are under way are refused with `error`.
+    pub fn forget_rows(&mut self, error: ReplyError) {
+        std::mem::take(&mut self.forgotten).set(Some(error));
         self.apply.tree().forget_active();
     }
 
@@ -72,10 +73,10 @@ impl Machine {
         let Some(pending) = self.apply.read(prepared, at, time_ms, to, out) else { return };
         let (late, forgotten) = (self.late.clone(), self.forgotten.clone());
         self.spawner.spawn(Class::Client, async move {
-            let answer = match pending.await {
+            let answer = match (pending.await, forgotten.get()) {
                 // It may have looked at what was left.
-                _ if forgotten.get() => Err(ReplyError::ReadOnly),
-                answer => answer.map_err(|_| ReplyError::Corrupt),
+                (_, Some(error)) => Err(error),
+                (answer, None) => answer.map_err(|_| ReplyError::Corrupt),
             };
             late.0.borrow_mut().push_back((to, answer));
         });

@@ -99,7 +99,7 @@ fn a_read_that_a_halt_overtakes_is_refused() {
         let prepared = machine.apply.prepare(Read::DbSize { cursor: 0, count: 10 });
         machine.read(&prepared, at, 0, to, &mut nobody);
         if halts {
-            machine.forget_rows();
+            machine.forget_rows(ReplyError::ReadOnly);
         }
         tasks.run_all();
         let mut replies = Vec::new();

@@ -214,7 +214,7 @@ impl Groups {
             let member = &self.members[at];
             // What tables hold already stays for a replica that is behind: another flush would not free it.
             let frees = member.group.machine.apply.tree().flushed_index() <= member.flushed;
-            if member.group.standing == Standing::Sound && frees {
+            if member.group.standing == Standing::Sound && frees && !member.group.machine.apply.is_held() {
                 stuck = false;
                 self.request_seal(at);
             }

@@ -49,7 +49,7 @@ impl Groups {
 
     pub(super) fn is_changing(&self, member: &Member) -> bool {
         let configuration = &member.group.configuration;
-        let is_known = member.configured <= self.wal.stable();
+        let is_known = member.configured <= self.wal.stable() && !member.group.lacks_rows();
         !configuration.is_settled() || configuration.members.version < self.peers.members.version || !is_known
     }
 

@@ -29,7 +29,7 @@ use crate::limits::APPLY_COMMANDS_MAX;
 use crate::members::Register;
 use crate::node::{Node, Start};
 use crate::storage::LogPoint;
-use crate::{CATALOG_GROUP, CLOCK_GROUP, CoreId, GroupId, LogIndex, Now, ReplyTo, Term};
+use crate::{CATALOG_GROUP, CLOCK_GROUP, CoreId, GroupId, LogIndex, Now, ReplyTo, Term, loss};
 
 /// So many trees are opened at a time: each waits for the disk again and again, and it serves them together.
 const TREES_AT_A_TIME: usize = 32;
@@ -86,7 +86,7 @@ impl Groups {
         let whole = |id| recovered.groups.get(id).is_some_and(|found| found.lost.is_none());
         let concerns_nobody = ids.iter().all(whole);
         let mut members = Vec::with_capacity(ids.len());
-        let mut closed = BTreeMap::new();
+        let (mut closed, mut lacks) = (BTreeMap::new(), Vec::new());
         let mut trees = Vec::with_capacity(ids.len());
         for ids in ids.chunks(TREES_AT_A_TIME) {
             let first = |id| recovered.groups.get(id).map_or(LogIndex(1), |found| found.first);
@@ -111,9 +111,12 @@ impl Groups {
                 None => found,
             };
             match opening.member(id, tree, found, &options).await {
-                Ok(member) => members.push(member),
+                Ok((member, lack)) => {
+                    members.push(member);
+                    lacks.extend(lack.map(|why| (id, why)));
+                }
                 Err(error) if error.concerns_one_group() => {
-                    closed.insert(id, Standing::Damaged(error.to_string()));
+                    closed.insert(id, opening.closed(id, &error).await?);
                 }
                 Err(error) => return Err(error),
             }
@@ -131,7 +134,9 @@ impl Groups {
             register.publish(&catalog.group.configuration.members);
         }
         let mut peers = Peers::new(now.mono, register, seed);
-        let is_alone = |member: &Member| member.group.configuration.is_alone(layout.replica());
+        let is_alone = |Member { group, .. }: &Member| {
+            group.configuration.is_alone(layout.replica()) && !group.lacks_rows()
+        };
         if peers.members.version > 0 || !layout.began_alone() || !members.iter().all(is_alone) {
             peers.get_company(now.mono);
             remove_leftovers(&disk, &ids).await;
@@ -159,12 +164,14 @@ impl Groups {
             halted: Vec::new(),
             rewrote_at: 0,
             snapshots_taken: 0,
+            repairs: Vec::new(),
             options,
         };
         let clock = groups.standing(CLOCK_GROUP);
         if !groups.peers.has_company() && clock.is_some_and(|standing| *standing != Standing::Sound) {
             groups.word.forsake();
         }
+        lacks.iter().for_each(|(id, why)| groups.say_rows_lack(*id, why));
         groups.tell_the_time_before();
         groups.campaign();
         Ok(groups)
@@ -204,51 +211,112 @@ struct Opening<'a> {
 }
 
 impl Opening<'_> {
+    /// The rows of a group. Where they are damaged or gone, and other nodes have them, a tree that waits for these: then it answers why.
+    async fn rows(
+        &self,
+        id: GroupId,
+        opened: Result<(Tree, Boundary), pinion_lsm::OpenError>,
+        found: &RecoveredGroup,
+    ) -> Result<(Tree, Boundary, Option<String>), OpenError> {
+        let unopened = |error| OpenError::Rows { group: id, error };
+        let before =
+            Boundary { index: LogIndex(found.first.0 - 1), term: found.prev_term, ..Boundary::default() };
+        match opened.map_err(unopened) {
+            Ok((tree, boundary)) if boundary.index < before.index && self.is_replicated(id).await? => {
+                Ok((tree, before, Some("their directory was gone or empty; put it back".to_owned())))
+            }
+            Err(error) if error.concerns_one_group() && self.is_replicated(id).await? => {
+                let tree = self.engine.supersede_tree(TreeId(id.0)).await.map_err(unopened)?;
+                Ok((tree, before, Some(error.to_string())))
+            }
+            opened => opened.map(|(tree, boundary)| (tree, boundary, None)),
+        }
+    }
+
+    async fn is_replicated(&self, id: GroupId) -> Result<bool, OpenError> {
+        let is = loss::is_replicated(self.disk, self.layout, id).await;
+        is.map_err(|error| OpenError::Rows { group: id, error: error.into() })
+    }
+
+    /// How a group stands that cannot be opened.
+    async fn closed(&self, id: GroupId, error: &OpenError) -> Result<Standing, OpenError> {
+        Ok(Standing::Damaged(match self.is_replicated(id).await? {
+            true => format!("{error} of a node that is alone; {}", loss::replacement(self.layout.node)),
+            false => error.to_string(),
+        }))
+    }
+
+    /// Brings a state machine as far as the log allows. Answers how the group stands, and why it lacks rows if it does.
+    async fn recover(
+        &self,
+        id: GroupId,
+        apply: &mut Apply,
+        (boundary, lack): (&Boundary, Option<String>),
+        found: &RecoveredGroup,
+        options: &Options,
+    ) -> Result<(Standing, Option<String>), OpenError> {
+        if let Some(damage) = &found.lost {
+            let remedy = match self.is_replicated(id).await? {
+                true => loss::replacement(self.layout.node),
+                false => format!(
+                    "restore the data directory, or give up what is lost of the group with --accept-loss {id}"
+                ),
+            };
+            return Ok((Standing::Damaged(format!("{damage}; {remedy}")), None));
+        }
+        check_continuity(id, boundary, found)?;
+        if lack.is_some() {
+            return Ok((Standing::Sound, lack));
+        }
+        let memtables =
+            Memtables { engine: self.engine, seal: self.seal, replay_bytes_max: options.replay_bytes_max };
+        let is_alone = self.is_alone(apply.state(), found);
+        // What it could not execute when it ran it cannot execute now; the other groups can.
+        match replay(self.disk, apply, boundary, found, committed(boundary, found, is_alone), memtables).await
+        {
+            Ok(()) => Ok((Standing::Sound, None)),
+            Err(Stuck::Halted(halt)) => {
+                apply.tree().forget_active();
+                Ok(match halt.is_of_damaged_rows() && !is_alone {
+                    true => (Standing::Sound, Some(halt.to_string())),
+                    false => (Standing::Halted(halt.to_string()), None),
+                })
+            }
+            Err(Stuck::Full(error)) => Err(OpenError::NoRoom { group: id, error }),
+            Err(Stuck::Poisoned(poison)) => Err(OpenError::Rows { group: id, error: poison.into() }),
+        }
+    }
+
+    /// A group, and why it lacks rows if it does.
     async fn member(
         &self,
         id: GroupId,
         tree: Result<(Tree, Boundary), pinion_lsm::OpenError>,
         found: RecoveredGroup,
         options: &Options,
-    ) -> Result<Member, OpenError> {
-        let (tree, boundary) = tree.map_err(|error| OpenError::Rows { group: id, error })?;
+    ) -> Result<(Member, Option<String>), OpenError> {
+        let (tree, boundary, lack) = self.rows(id, tree, &found).await?;
         let lanes = Lanes::new(options.lanes).expect("a number of lanes that exists");
         let mut apply = Apply::open(tree, &boundary, lanes, self.spawner.clone())
             .map_err(|error| OpenError::State { group: id, error })?;
-        let memtables =
-            Memtables { engine: self.engine, seal: self.seal, replay_bytes_max: options.replay_bytes_max };
-        let is_alone = self.is_alone(apply.state(), &found);
-        let committed = committed(&boundary, &found, is_alone);
-        let standing = match &found.lost {
-            Some(damage) => Standing::Damaged(format!(
-                "{damage}; restore the data directory, or give up what is lost of the group with --accept-loss {id}"
-            )),
-            None => {
-                check_continuity(id, &boundary, &found)?;
-                // What it could not execute when it ran it cannot execute now; the other groups can.
-                match replay(self.disk, &mut apply, &boundary, &found, committed, memtables).await {
-                    Ok(()) => Standing::Sound,
-                    Err(Stuck::Halted(halt)) => {
-                        apply.tree().forget_active();
-                        Standing::Halted(halt.to_string())
-                    }
-                    Err(Stuck::Full(error)) => return Err(OpenError::NoRoom { group: id, error }),
-                    Err(Stuck::Poisoned(poison)) => {
-                        return Err(OpenError::Rows { group: id, error: poison.into() });
-                    }
-                }
-            }
-        };
+        let is_alone = lack.is_none() && self.is_alone(apply.state(), &found);
+        let (standing, lack) = self.recover(id, &mut apply, (&boundary, lack), &found, options).await?;
         // With replicas elsewhere the log may begin before the tables end.
         let flushed = if is_alone { boundary.index } else { LogIndex(found.first.0 - 1) };
         let configuration = self.configuration(apply.state());
         let is_sound = standing == Standing::Sound;
-        let node = self.node(id, &boundary, found, &apply, configuration.to_raft(), (is_sound, is_alone));
+        // Who votes stood with the rows.
+        let voters = if lack.is_some() { ConfState::default() } else { configuration.to_raft() };
+        let mut node = self.node(id, &boundary, found, &apply, voters, (is_sound, is_alone));
+        if lack.is_some() {
+            apply.give_up_rows(apply.applied().0);
+            node.abstain();
+        }
         let machine = Machine::new(apply, self.spawner.clone(), self.late.clone());
         let mut group = Group::new(id, node, configuration, machine);
         group.standing = standing;
         group.node.set_rank(group.rank());
-        Ok(Member {
+        let member = Member {
             group,
             flights: 0,
             flushed,
@@ -261,7 +329,8 @@ impl Opening<'_> {
             alarm: None,
             sleep: Sleep::Awake(0),
             used: Used::default(),
-        })
+        };
+        Ok((member, lack))
     }
 
     fn node(

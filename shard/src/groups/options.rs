@@ -22,6 +22,8 @@ pub struct Options {
     pub laggard_bytes_max: usize,
     /// Bytes of a snapshot that are sent at a time, in whole blocks of the disk.
     pub piece_bytes: usize,
+    /// Bytes of snapshots that the core asks for in a second; 0: as many as it can take.
+    pub snapshot_bytes_per_second: u64,
     /// How long a write waits for a timestamp, and a read for its group, in milliseconds.
     pub wait_ms_max: u64,
     /// How often a group that was written to moves its safe point, in milliseconds. Reads may be so old.
@@ -44,6 +46,7 @@ impl Default for Options {
             replay_bytes_max: 0,
             laggard_bytes_max: 64 << 20,
             piece_bytes: 256 << 10,
+            snapshot_bytes_per_second: 0,
             wait_ms_max: WAIT_MS_MAX,
             safe_point_ms: 5_000,
             spreads_leaderships: true,

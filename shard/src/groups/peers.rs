@@ -85,8 +85,13 @@ impl Peers {
 impl Group {
     /// Who leads it, as far as this replica knows.
     pub(super) fn led(&self) -> Led {
+        if let Some((led, _)) = self.overheard {
+            return led;
+        }
         let leader = self.node.leader().filter(|_| self.standing == Standing::Sound);
-        Led { by: leader.map(ReplicaId::node), term: self.node.term(), copies: self.configuration.copies() }
+        // The configuration may have gone with the rows.
+        let copies = if self.lacks_rows() { 0 } else { self.configuration.copies() };
+        Led { by: leader.map(ReplicaId::node), term: self.node.term(), copies }
     }
 }
 
@@ -99,13 +104,16 @@ impl Groups {
         match frame.0 {
             Said::Raft { group, message, round, common, condition } => {
                 let Some(at) = self.position_of(group) else { return };
+                if self.members[at].group.standing != Standing::Sound {
+                    return self.overhear(at, &message);
+                }
                 // The last space on the disk is for votes, and for the next start.
                 // What it cannot apply in time is held in memory: its leader sends it again.
                 let behind = self.members[at].group.machine.apply.submitted_bytes() > UNAPPLIED_BYTES_MAX;
                 let fits = message.entries.is_empty() || (self.wal.writable().is_ok() && !behind);
                 let leads_anew = message.get_msg_type() == MessageType::MsgTimeoutNow;
                 let member = &self.members[at];
-                let hears = member.group.standing == Standing::Sound && !member.snapshots.rests();
+                let hears = member.snapshots.lets_hear(&message);
                 if hears && fits && !(leads_anew && self.peers.leadership.retires) {
                     self.step(at, message, round, common, condition, out);
                 }
@@ -176,10 +184,12 @@ impl Groups {
         self.peers.next_tick = Some(now.plus_millis(TICK_MS));
         self.judge_fitness(due);
         self.attention.awake.retain(|at| !self.members[at].sleep.is_asleep());
+        self.notice_damage();
         let mut campaigns = Vec::new();
         for number in 0..self.attention.awake.len() {
             let at = self.attention.awake.get(number);
             self.lull(at);
+            self.oversee_repair(at);
             let Member { group, snapshots, .. } = &mut self.members[at];
             if group.standing == Standing::Sound && !snapshots.rests() {
                 if let Some(overdue) = group.node.overdue_ticks() {
@@ -310,8 +320,7 @@ impl Groups {
             return self.fetched.want_nothing();
         }
         if let Some(clock) = self.member(CLOCK_GROUP) {
-            let leader = clock.group.node.leader().filter(|_| clock.group.standing == Standing::Sound);
-            self.word.set_keeper(leader.map_or(0, |leader| leader.node().0));
+            self.word.set_keeper(clock.group.led().by.map_or(0, |node| node.0));
         }
         if self.word.keeper() == self.layout.node.0 {
             return self.fetched.want_nothing();

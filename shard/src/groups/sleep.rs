@@ -108,6 +108,7 @@ impl Groups {
         let member = &mut self.members[at];
         let is_alike = member.group.standing == Standing::Sound
             && member.snapshots.are_over()
+            && !member.group.lacks_rows()
             && member.group.node.is_like(rest.from, rest.term, rest.last);
         if !is_alike {
             return;

@@ -15,7 +15,8 @@
 //! | after that | a replica whose log begins behind its rows, as any other |
 //!
 //! The log has every vote all the time. An entry that was acknowledged is in it until the edit, and in the rows from then on: only a
-//! snapshot that reaches beyond what is committed here is taken, and only if the log contradicts it or ends before it.
+//! snapshot that reaches beyond what is committed here is taken, and only if the log contradicts it or ends before it. For a
+//! [repair](super::repair) it is enough that it reaches beyond what is applied: a log that has its last entry keeps all that follow.
 
 mod copy;
 mod give;
@@ -26,8 +27,10 @@ use std::cell::{Cell, RefCell};
 use pinion_lsm::remove_all;
 use pinion_wal::disk::Disk;
 use pinion_wal::{LogIndex, Mono};
+use raft::eraftpb::Message;
 
 use super::Groups;
+use super::repair::Repair;
 use crate::group::Standing;
 use crate::peer::{Outgoing, Part, Said, Transfer};
 use crate::{GroupId, ReplicaId};
@@ -46,6 +49,7 @@ pub(super) struct Snapshots {
     takes: Takes,
     /// A snapshot for which files of this replica were used was damaged: the next one is copied whole.
     distrusts_rows: bool,
+    pub repair: Repair,
 }
 
 impl Snapshots {
@@ -54,14 +58,24 @@ impl Snapshots {
         self.takes.rests()
     }
 
+    /// Whether Raft may see a message. Rows that stand ready enter when the log is quiet: entries are sent again.
+    pub fn lets_hear(&self, message: &Message) -> bool {
+        !self.rests() && (message.entries.is_empty() || !matches!(self.takes, Takes::Copied(..)))
+    }
+
+    /// Whether one is being copied, or enters.
+    pub const fn is_taking(&self) -> bool {
+        !matches!(self.takes, Takes::Nothing | Takes::Resting(_))
+    }
+
     /// Whether something comes in that the group has to see to.
     pub const fn are_under_way(&self) -> bool {
         !matches!(self.takes, Takes::Nothing)
     }
 
-    /// Whether there is neither one for others nor one from them.
+    /// Whether there is neither one for others nor one from them, and none is wanted.
     pub const fn are_over(&self) -> bool {
-        matches!(self.gives, Gives::Nothing) && !self.are_under_way()
+        matches!(self.gives, Gives::Nothing) && !self.are_under_way() && self.repair.is_over()
     }
 
     /// Entries behind this one are needed by who takes the snapshot that is there.
@@ -134,6 +148,8 @@ impl Groups {
         let Transfer { from, snapshot, part, .. } = transfer;
         match part {
             Part::Offer => self.consider(at, from, snapshot),
+            Part::Want => self.hear_want(at, from, snapshot.point.index),
+            Part::Spoilt => self.withdraw(at, snapshot),
             Part::Ask(piece) => self.read_piece(at, from, snapshot, piece),
             Part::Bytes(piece, bytes) => {
                 self.members[at].snapshots.takes.came(snapshot, piece, bytes, self.now.mono)
@@ -141,7 +157,7 @@ impl Groups {
         }
     }
 
-    fn tell(&mut self, at: usize, to: ReplicaId, snapshot: crate::peer::Snapshot, part: Part) {
+    pub(super) fn tell(&mut self, at: usize, to: ReplicaId, snapshot: crate::peer::Snapshot, part: Part) {
         let (group, from) = (self.members[at].group.id, self.layout.replica());
         let said = Said::Snapshot(Transfer { group, from, to, snapshot, part });
         self.peers.outgoing.push(said.to(to.node()));

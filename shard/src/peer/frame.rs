@@ -36,6 +36,8 @@ const PIECE: u8 = 6;
 const REST: u8 = 7;
 const AGREED: u8 = 8;
 const PULSE: u8 = 9;
+const WANT: u8 = 10;
+const SPOILT: u8 = 11;
 
 /// The kinds of messages that travel, by their number in a frame.
 const MESSAGES: [MessageType; 9] = [
@@ -135,6 +137,8 @@ fn encode_transfer(Transfer { group, from, to, snapshot, part }: &Transfer) -> V
     let nothing = Piece { file: 0, offset: 0, bytes: 0 };
     let (kind, piece, data) = match part {
         Part::Offer => (OFFER, &nothing, &[][..]),
+        Part::Want => (WANT, &nothing, &[][..]),
+        Part::Spoilt => (SPOILT, &nothing, &[][..]),
         Part::Ask(piece) => (ASK_PIECE, piece, &[][..]),
         Part::Bytes(piece, data) => (PIECE, piece, &data[..]),
     };
@@ -223,7 +227,7 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
         }
         ASK => Ok(Said::Ask(Ask { node: NodeId(node), core: core()?, number, count })),
         GRANT => Ok(Said::Grant(Grant { core: core()?, number, base: Timestamp(base), count, time_ms })),
-        kind @ (OFFER | ASK_PIECE | PIECE) => {
+        kind @ (OFFER | ASK_PIECE | PIECE | WANT | SPOILT) => {
             decode_transfer(kind, GroupId(place), numbers, frame.slice(HEADER_BYTES..)).map(Said::Snapshot)
         }
         kind @ (REST | AGREED) => {
@@ -259,6 +263,8 @@ fn decode_transfer(
     }
     let part = match kind {
         OFFER => Part::Offer,
+        WANT => Part::Want,
+        SPOILT => Part::Spoilt,
         ASK_PIECE => Part::Ask(piece),
         _ => Part::Bytes(piece, data),
     };
@@ -349,6 +355,7 @@ mod tests {
         raft.chain([Said::Ask(ask), Said::Grant(grant)])
             .chain(parts.map(transfer))
             .chain([rest(false), rest(true), Said::Pulse(pulse)])
+            .chain([Part::Want, Part::Spoilt].map(transfer))
             .collect()
     }
 

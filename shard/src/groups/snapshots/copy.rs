@@ -43,6 +43,8 @@ pub(super) struct Desk {
     stirred: Signal,
     /// When something came that was wanted, or was wanted first.
     heard: Cell<Mono>,
+    /// No piece is asked for the first time before.
+    paced: Cell<Mono>,
     given_up: Cell<bool>,
     /// The task has ended, and nobody has looked since.
     pub ended: Cell<bool>,
@@ -61,6 +63,7 @@ impl Desk {
             asked: RefCell::default(),
             stirred: Signal::default(),
             heard: Cell::new(now),
+            paced: Cell::new(now),
             given_up: Cell::new(false),
             ended: Cell::new(false),
         }
@@ -82,16 +85,19 @@ impl Desk {
         }
     }
 
-    /// The pieces to ask for now. Gives up when none has come for long.
-    pub fn due(&self, now: Mono) -> Vec<Piece> {
+    /// The pieces to ask for now, at this rate if there is one. Gives up when none has come for long.
+    pub fn due(&self, now: Mono, bytes_per_second: Option<u64>) -> Vec<Piece> {
         let mut asked = self.asked.borrow_mut();
         let mut missing = asked.iter_mut().filter(|asked| asked.bytes.is_none()).peekable();
         if missing.peek().is_none() {
             // Whoever writes or verifies waits for nobody.
             self.heard.set(now);
         }
-        let is_due = |asked: &&mut Asked| asked.at.is_none_or(|at| now >= at.plus_millis(PIECE_AGAIN_MS));
+        let is_due = |asked: &&mut Asked| now >= self.when(asked);
         let due = missing.filter(is_due).map(|asked| {
+            if let (None, Some(rate)) = (asked.at, bytes_per_second) {
+                self.paced.set(now.plus_micros(u64::from(asked.piece.bytes) * 1_000_000 / rate));
+            }
             asked.at = Some(now);
             asked.piece
         });
@@ -113,7 +119,12 @@ impl Desk {
         }
         let asked = self.asked.borrow();
         let missing = asked.iter().filter(|asked| asked.bytes.is_none());
-        missing.map(|asked| asked.at.map_or(now, |at| at.plus_millis(PIECE_AGAIN_MS))).min()
+        missing.map(|asked| self.when(asked).max(now)).min()
+    }
+
+    /// When a piece that has not come is asked for next.
+    fn when(&self, asked: &Asked) -> Mono {
+        asked.at.map_or(self.paced.get(), |at| at.plus_millis(PIECE_AGAIN_MS))
     }
 
     fn ask(&self, piece: Piece) {

@@ -1,4 +1,4 @@
-//! What a leader has for replicas that lack entries which are gone: one checkpoint of the group at a time, for all of them.
+//! What a leader has for replicas that lack entries which are gone, or whose rows are damaged: one checkpoint of the group at a time, for all of them.
 
 use pinion_lsm::copy::{CopiedFile, contents};
 use pinion_lsm::{CheckpointError, Tree, remove_all};
@@ -7,7 +7,7 @@ use pinion_wal::task::{Class, Join};
 use pinion_wal::{LogIndex, Mono};
 
 use super::{GIVEN, dir_of};
-use crate::groups::Groups;
+use crate::groups::{Groups, Member};
 use crate::limits::{PIECES_READ_MAX, SNAPSHOT_KEPT_MS, SNAPSHOT_PAUSE_MS};
 use crate::peer::{Part, Piece, Said, Snapshot, Transfer};
 use crate::storage::LogPoint;
@@ -46,6 +46,7 @@ impl Groups {
     /// Makes, offers and removes the checkpoint of a group. Raft names who is behind again and again, as long as it is.
     pub(in crate::groups) fn oversee_given(&mut self, at: usize) {
         let now = self.now.mono;
+        let damaged = self.prepare_for_damaged(at);
         let member = &mut self.members[at];
         let behind = member.group.node.take_behind();
         let (gives, leads) = (&mut member.snapshots.gives, member.group.node.is_leader());
@@ -57,7 +58,7 @@ impl Groups {
             {
                 self.request_seal(at);
             }
-            Gives::Nothing if !behind.is_empty() && self.wal.writable().is_ok() => {
+            Gives::Nothing if !(behind.is_empty() && damaged.is_empty()) && self.wal.writable().is_ok() => {
                 let (tree, disk) = (member.group.machine.apply.tree().clone(), self.disk.clone());
                 let (reaches_to, id) = (tree.flushed_index(), member.group.id);
                 let made = self.spawner.spawn_join(Class::Background, make(tree, disk, id));
@@ -79,9 +80,12 @@ impl Groups {
                     true => SNAPSHOT_KEPT_MS,
                     false => STALE_MS,
                 };
-                if goes_on && !behind.is_empty() {
+                // Who is damaged has them in its own log.
+                let mut takers = damaged;
+                takers.extend(behind.into_iter().filter(|_| goes_on));
+                if !takers.is_empty() {
                     *used = now;
-                    behind.into_iter().for_each(|to| self.tell(at, to, snapshot, Part::Offer));
+                    takers.into_iter().for_each(|to| self.tell(at, to, snapshot, Part::Offer));
                 } else if now >= used.plus_millis(kept_ms) {
                     let (disk, dir) = (self.disk.clone(), dir_of(GIVEN, member.group.id));
                     let removed = self.spawner.spawn_join(Class::Background, async move {
@@ -93,6 +97,41 @@ impl Groups {
             }
             _ => {}
         }
+    }
+
+    /// Lets the tables of a leader come as far as damaged replicas need them. Answers those for whom its checkpoint, or else its tables, do.
+    fn prepare_for_damaged(&mut self, at: usize) -> Vec<ReplicaId> {
+        let Member { group, snapshots, .. } = &mut self.members[at];
+        let needed = snapshots.repair.wanted().map(|(_, rows_to)| rows_to).max();
+        let Some(needed) = needed.filter(|_| group.leads_ready()) else { return Vec::new() };
+        let flushed = group.machine.apply.tree().flushed_index();
+        let there = snapshots.gives.reaches_to().unwrap_or(flushed);
+        let helped = snapshots.repair.wanted().filter(|(_, rows_to)| *rows_to <= there);
+        let helped = helped.map(|(replica, _)| replica).collect();
+        if group.node.last().index < needed {
+            // Rows are replaced by those of a later entry only: where nobody writes, one that changes nothing.
+            if self.wal.writable().is_ok() && group.node.propose(bytes::Bytes::new()).is_ok() {
+                self.mark(at);
+            }
+        } else if flushed < needed && needed <= group.machine.applied().index {
+            self.request_seal(at);
+        }
+        helped
+    }
+
+    /// Who has copied the checkpoint found it damaged: it goes, and no other is made before all tables were read again.
+    pub(super) fn withdraw(&mut self, at: usize, snapshot: Snapshot) {
+        let Member { group, snapshots, .. } = &mut self.members[at];
+        if !matches!(&snapshots.gives, Gives::Ready(checkpoint, _) if checkpoint.snapshot == snapshot) {
+            return;
+        }
+        let (tree, disk, dir) =
+            (group.machine.apply.tree().clone(), self.disk.clone(), dir_of(GIVEN, group.id));
+        snapshots.gives = Gives::Removing(self.spawner.spawn_join(Class::Background, async move {
+            drop(remove_all(&disk, &dir).await);
+            // The engine tells what is found.
+            drop(tree.verify().await);
+        }));
     }
 
     /// Reads a piece of the checkpoint for another replica. What cannot be read is not answered.

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use pinion_lsm::{Boundary, FlushState, Ingestion};
 use pinion_wal::Mono;
+use pinion_wal::disk::BLOCK_BYTES;
 use pinion_wal::task::{Class, Join};
 
 use super::copy::{Abandoned, Desk, take};
@@ -11,11 +12,13 @@ use super::{TAKEN, dir_of};
 use crate::apply::{Lanes, State};
 use crate::configuration::Configuration;
 use crate::group::Standing;
-use crate::groups::{Flight, Groups};
-use crate::limits::{SNAPSHOT_PAUSE_MS, SNAPSHOTS_TAKEN_MAX};
+use crate::groups::{Flight, Groups, Member};
+use crate::limits::{
+    PIECES_PER_SECOND_MIN, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_PAUSE_MS, SNAPSHOTS_TAKEN_MAX,
+};
 use crate::peer::{Part, Piece, Snapshot};
 use crate::storage::LogPoint;
-use crate::{CATALOG_GROUP, ReplicaId, planted};
+use crate::{CATALOG_GROUP, ReplicaId, ReplyError, planted};
 
 /// What a group takes in.
 #[derive(Default)]
@@ -66,17 +69,43 @@ impl Takes {
     }
 }
 
+impl Member {
+    /// Whether rows up to a committed entry are better than what it has.
+    fn gains_by(&self, point: LogPoint) -> bool {
+        let node = &self.group.node;
+        let is_ahead = point.index > self.group.machine.applied().index;
+        !node.has(point) || (self.needs_repair() && is_ahead && node.term_of(point.index) == Some(point.term))
+    }
+}
+
 impl Groups {
+    /// Snapshots that this core is taking in.
+    fn copies(&self) -> usize {
+        self.busy().filter(|member| member.snapshots.is_taking()).count()
+    }
+
+    /// Bytes that it asks for in a second, for all of them, if that is limited.
+    fn snapshot_rate(&self) -> Option<u64> {
+        let rate = self.options.snapshot_bytes_per_second;
+        (rate > 0).then(|| rate.max(SNAPSHOT_BYTES_PER_SECOND_MIN))
+    }
+
+    fn piece_bytes(&self) -> u32 {
+        let block = BLOCK_BYTES as u64;
+        let paced =
+            self.snapshot_rate().map_or(u64::MAX, |rate| rate / PIECES_PER_SECOND_MIN / block * block);
+        u32::try_from(paced.min(self.options.piece_bytes as u64)).expect("pieces are short")
+    }
+
     /// Another replica has a snapshot: begins to copy it, if it is of use.
     pub(super) fn consider(&mut self, at: usize, from: ReplicaId, snapshot: Snapshot) {
-        let is_copying = |takes: &Takes| !matches!(takes, Takes::Nothing | Takes::Resting(_));
-        let copies = self.members.iter().filter(|member| is_copying(&member.snapshots.takes)).count();
+        let (copies, piece_bytes) = (self.copies(), self.piece_bytes());
         let member = &mut self.members[at];
         let node = &member.group.node;
         if node.is_leader() {
             return;
         }
-        if node.has(snapshot.point) {
+        if !member.gains_by(snapshot.point) {
             let message = node.confirmation(from, snapshot.point);
             return self.post(at, vec![message]);
         }
@@ -84,9 +113,8 @@ impl Groups {
             Takes::Nothing if copies < SNAPSHOTS_TAKEN_MAX && self.wal.writable().is_ok() => {
                 let desk = Rc::new(Desk::new(self.now.mono));
                 let (tree, disk) = (member.group.machine.apply.tree().clone(), self.disk.clone());
-                let lends = !member.snapshots.distrusts_rows;
+                let lends = !member.snapshots.distrusts_rows && !member.needs_repair();
                 let (dir, shared) = (dir_of(TAKEN, member.group.id), desk.clone());
-                let piece_bytes = u32::try_from(self.options.piece_bytes).expect("pieces are short");
                 let task = self.spawner.spawn_join(Class::Background, async move {
                     let taken = take((tree, lends), disk, dir, snapshot, piece_bytes, &shared).await;
                     shared.ended.set(true);
@@ -128,10 +156,15 @@ impl Groups {
                     Some(Ok(ingestion)) => Takes::Copied(from, snapshot, ingestion),
                     Some(Err(abandoned)) => {
                         self.members[at].snapshots.distrusts_rows = abandoned == Abandoned::Damaged;
+                        if abandoned == Abandoned::Damaged {
+                            self.tell(at, from, snapshot, Part::Spoilt);
+                        }
                         Takes::Resting(self.now.mono.plus_millis(SNAPSHOT_PAUSE_MS))
                     }
                     None => {
-                        for piece in copying.desk.due(self.now.mono) {
+                        // This one is not among them for the moment.
+                        let share = self.snapshot_rate().map(|rate| rate / (self.copies() as u64 + 1));
+                        for piece in copying.desk.due(self.now.mono, share) {
                             self.tell(at, from, snapshot, Part::Ask(piece));
                         }
                         Takes::Copying(copying)
@@ -154,7 +187,8 @@ impl Groups {
         let state = State::decode(&boundary.state).ok().filter(|_| is_point);
         // A flush that pauses may wait for the space that the snapshot takes.
         let is_stuck = matches!(flush, FlushState::Paused(_) | FlushState::Over);
-        let is_wanted = member.group.standing == Standing::Sound && !node.is_leader() && !node.has(point);
+        let is_wanted =
+            member.group.standing == Standing::Sound && !node.is_leader() && member.gains_by(point);
         let Some(mut state) = state.filter(|_| is_wanted && !is_stuck) else { return };
         let is_quiet =
             member.flights == 0 && node.is_settled() && apply.is_idle() && flush == FlushState::Idle;
@@ -164,6 +198,7 @@ impl Groups {
             return;
         }
         state.copied = true;
+        member.group.machine.forget_rows(ReplyError::TryAgain);
         ingestion.enter(Boundary { index: point.index, term: point.term, state: state.encode() });
         member.snapshots.takes = Takes::Entering(from, point);
     }
@@ -177,7 +212,8 @@ impl Groups {
             return;
         }
         let (id, first) = (member.group.id, point.index.next());
-        let position = match planted::is("tail-kept-behind-a-snapshot") {
+        let goes_on = member.group.node.has(point) && !planted::is("repair-forgets-the-log");
+        let position = match goes_on || planted::is("tail-kept-behind-a-snapshot") {
             true => self.wal.append_first(id, first, point.term),
             false => self.wal.append_restart(id, first, point.term),
         };
@@ -201,6 +237,7 @@ impl Groups {
             return;
         }
         let lanes = Lanes::new(self.options.lanes).expect("a number of lanes that exists");
+        let repairs = member.needs_repair();
         let group = &mut member.group;
         let apply = &mut group.machine.apply;
         *apply = apply.reopen(&boundary, lanes).expect("it was read before");
@@ -213,6 +250,9 @@ impl Groups {
         member.flushed = point.index;
         let message = member.group.node.confirmation(from, point);
         self.snapshots_taken += 1;
+        if repairs {
+            self.end_repair(at, from);
+        }
         self.post(at, vec![message]);
         self.mark(at);
     }
