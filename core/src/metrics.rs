@@ -98,7 +98,7 @@ counters! {
     proposal_bytes,
     /// Groups, now.
     groups,
-    /// Groups that lost records and refuse to serve, now.
+    /// Groups that lost records or rows and refuse to serve, now.
     groups_damaged,
     /// Groups that cannot execute an entry and refuse to serve, now.
     groups_halted,

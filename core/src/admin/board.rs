@@ -83,7 +83,10 @@ impl Board {
         for (core, figures) in answers.iter().enumerate() {
             let Some(CoreFigures { counters, .. }) = figures else { continue };
             let faults = [
-                (counters.groups_damaged, "groups lost records and refuse to serve; see the server's output"),
+                (
+                    counters.groups_damaged,
+                    "groups lost records or rows and refuse to serve; see the server's output",
+                ),
                 (counters.groups_halted, "groups halted and refuse to serve; see the server's output"),
                 (counters.tables_damaged, "tables are damaged; see the server's output"),
                 (counters.cores_without_space, "the disk is full: writes are refused; make room"),

@@ -93,7 +93,7 @@ const COUNTERS: &[Shown] = &[
     (|of| of.log_bytes, Now, "log_bytes", "Bytes of the log that are still needed"),
     (|of| of.proposal_bytes, Now, "proposal_bytes", "Bytes of proposals that are not applied"),
     (|of| of.groups, Now, "groups", "Groups"),
-    (|of| of.groups_damaged, Now, "groups_damaged", "Groups that lost records and refuse to serve"),
+    (|of| of.groups_damaged, Now, "groups_damaged", "Groups that lost records or rows and refuse to serve"),
     (|of| of.groups_halted, Now, "groups_halted", "Groups that cannot execute an entry and refuse to serve"),
     (|of| of.groups_changing, Now, "groups_changing", "Groups that are getting other replicas"),
     (

@@ -158,6 +158,8 @@ pub struct Config {
     pub background_bytes_per_second: u64,
     /// Bytes of tables that are read again in a second, to find damage; 0: none.
     pub scrub_bytes_per_second: u64,
+    /// Bytes of snapshots that all cores together copy from other nodes in a second; 0: as many as they can.
+    pub snapshot_bytes_per_second: u64,
     /// Who may use DEBUG.
     pub debug: DebugAccess,
     /// What takes so many milliseconds is kept for LATENCY; 0: nothing is.
@@ -367,6 +369,7 @@ impl Given {
             scrub_bytes_per_second: self
                 .value("scrub-bytes-per-second", parse_memory)?
                 .unwrap_or(SCRUB_BYTES_PER_SECOND),
+            snapshot_bytes_per_second: self.value("snapshot-bytes-per-second", parse_memory)?.unwrap_or(0),
             debug: self.value("enable-debug-command", DebugAccess::parse)?.unwrap_or_default(),
             accept_losses: self.value("accept-loss", parse_groups)?.unwrap_or_default(),
             cpus,
@@ -513,6 +516,7 @@ impl Config {
             ("scrub-bytes-per-second", self.scrub_bytes_per_second.to_string()),
             ("slowlog-log-slower-than", self.slowlog_above_micros.to_string()),
             ("slowlog-max-len", self.slowlog_max.to_string()),
+            ("snapshot-bytes-per-second", self.snapshot_bytes_per_second.to_string()),
             ("tcp-backlog", self.backlog.to_string()),
             ("tcp-keepalive", self.clients.keepalive_secs.to_string()),
             ("timeout", self.clients.timeout_secs.to_string()),

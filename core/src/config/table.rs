@@ -425,6 +425,13 @@ pub const SETTINGS: &[Setting] = &[
     )
     .reloads(),
     setting(
+        "snapshot-bytes-per-second",
+        Kind::Bytes,
+        "BYTES",
+        "0",
+        "Copy so much from other nodes in a second, to catch up or to be repaired, and at least 64KiB a core; 0: as fast as it can",
+    ),
+    setting(
         "enable-debug-command",
         Kind::Choice(&["yes", "no", "local"]),
         "yes|no|local",

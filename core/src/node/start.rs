@@ -15,7 +15,7 @@ use pinion_wal::disk::direct::DirectDisk;
 use pinion_wal::disk::{Disk, SyncTimes, block_on};
 use pinion_wal::task::Tasks;
 use rustix::rand::{GetRandomFlags, getrandom};
-use tracing::{debug, error, info};
+use tracing::{debug, error, info, warn};
 
 use super::doors::Entrance;
 use super::troubles::{Seen, Troubles};
@@ -224,6 +224,9 @@ impl Machine for Served {
             self.tell();
         }
         self.tell_damages();
+        for line in self.core.owner_mut().take_repairs() {
+            warn!(target: NODE, "{line}");
+        }
         for line in self.core.take_told() {
             info!(target: NODE, "{line}");
         }
@@ -267,6 +270,8 @@ struct Node {
     row_bytes: usize,
     /// What a core keeps for other nodes that lack it.
     laggard_bytes: usize,
+    /// What a core copies from other nodes in a second.
+    snapshot_bytes_per_second: u64,
     /// Where the admin port asks; `None`: there is none.
     board: Option<Arc<Board>>,
 }
@@ -315,6 +320,7 @@ impl Node {
             memtable_bytes,
             row_bytes,
             laggard_bytes: ledger.bytes_per_core(Use::Nodes) / 2,
+            snapshot_bytes_per_second: config.snapshot_bytes_per_second.div_ceil(cores.into()),
             board: None,
         })
     }
@@ -344,6 +350,7 @@ impl Node {
             options: pinion_shard::Options {
                 replay_bytes_max: self.row_bytes,
                 laggard_bytes_max: self.laggard_bytes,
+                snapshot_bytes_per_second: self.snapshot_bytes_per_second,
                 ..groups(floors.proposals.bytes(), self.log_buffer_bytes, self.memtable_bytes)
             },
         };

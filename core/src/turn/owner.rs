@@ -319,7 +319,8 @@ impl Owner for Groups {
             proposal_bytes: held.proposal_bytes as u64,
             log_bytes: self.log().retained_bytes(),
             groups: self.ids().count() as u64,
-            groups_damaged: count(|standing| matches!(standing, Standing::Damaged(_))),
+            groups_damaged: count(|standing| matches!(standing, Standing::Damaged(_)))
+                + self.groups_without_rows() as u64,
             groups_halted: count(|standing| matches!(standing, Standing::Halted(_))),
             groups_changing: self.groups_changing() as u64,
             groups_asleep: self.groups_asleep() as u64,
@@ -358,7 +359,7 @@ pub struct OwnerReport {
     pub proposal_bytes: u64,
     /// Groups of this core.
     pub groups: u64,
-    /// Those of them that lost records and refuse to serve.
+    /// Those of them that lost records or rows and refuse to serve.
     pub groups_damaged: u64,
     /// Those of them that cannot execute an entry and refuse to serve.
     pub groups_halted: u64,

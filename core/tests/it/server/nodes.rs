@@ -1,5 +1,7 @@
 //! Clusters of real processes.
 
+mod repair;
+
 use super::*;
 
 /// Addresses of nodes that no other test has: all of 127.0.0.0/8 is this machine.

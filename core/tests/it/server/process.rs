@@ -103,6 +103,20 @@ impl Server {
         server
     }
 
+    /// Waits until it has said a line with `part` in it, and answers that. It is killed when it does not.
+    #[expect(clippy::disallowed_methods, reason = "a pipe has no timeout")]
+    pub fn await_line(&mut self, part: &str) -> String {
+        let Self { child, output, said, .. } = self;
+        let (heard, patience) = std::sync::mpsc::channel::<()>();
+        std::thread::scope(|scope| {
+            scope.spawn(move || patience.recv_timeout(PATIENCE).map_err(|_| child.kill()));
+            while !said.contains(part) && output.read_line(said).expect("it says text") > 0 {}
+            let _ = heard.send(());
+        });
+        let line = said.lines().find(|line| line.contains(part));
+        line.unwrap_or_else(|| panic!("it does not say {part:?}: {said}")).to_owned()
+    }
+
     /// Its process.
     pub fn process_id(&self) -> u32 {
         self.child.id()
