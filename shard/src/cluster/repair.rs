@@ -295,9 +295,9 @@ fn crash_everywhere(harm: Harm) {
         }
         crash_repairing(again, &former, *operations)
     };
-    // Each run has a seed of its own, and takes a few operations more or less.
-    let crashes = (1..).filter(ends).nth(4).expect("a repair ends");
-    assert!(crashes > 40, "{harm:?}: {crashes} crashes");
+    // Each run has a seed of its own, and takes a few operations more or less. The first fifty only copy.
+    let crashes = (1..50).step_by(7).chain(50..).filter(ends).nth(4).expect("a repair ends");
+    assert!(crashes > 70, "{harm:?}: over after {crashes} operations");
 }
 
 /// Answers whether the repair was over before the crash.
@@ -307,9 +307,9 @@ fn crash_repairing(mut scene: Scene, former: &[String], operations: u64) -> bool
     scene.start_scrubbing(at);
     let rows_to = |scene: &Scene| scene.core(at).machine(GROUP).expect("it is open").tree().flushed_index();
     let before = rows_to(&scene);
-    scene.until(true, |scene| {
-        scene.node(at).disk_mut().image().paths().iter().any(|(path, _)| path.starts_with("incoming-"))
-    });
+    let first = format!("incoming-{0:08}/tree-{0:08}/CURRENT", GROUP.0);
+    scene.until(false, |scene| scene.cluster.leader_of(GROUP).is_some());
+    scene.until(true, |scene| scene.node(at).disk_mut().image().contents(&first).is_some());
     let vote = |scene: &Scene| {
         let state = scene.core(at).replica(GROUP).expect("it is open").stored_hard_state();
         (state.term, state.vote)
