@@ -179,9 +179,11 @@ pub(crate) fn replacement(node: NodeId) -> String {
 }
 
 /// Whether other nodes may have replicas of a group, whatever its log has lost. A node that began alone has it in its manifests: who
-/// joined it has copied tables that were flushed for that. Those of the catalog and the clock are asked as well, for one may be damaged.
+/// joined it has copied tables that were flushed for that. Those of a few other groups are asked as well, for its own may be damaged.
 pub(crate) async fn is_replicated(disk: &Disk, layout: &Layout, group: GroupId) -> Result<bool, DiskError> {
-    for group in [group, CATALOG_GROUP, CLOCK_GROUP] {
+    const DATA_GROUPS_ASKED: usize = 4;
+    let others = layout.groups.iter().take(DATA_GROUPS_ASKED).map(|spec| spec.id);
+    for group in [group, CATALOG_GROUP, CLOCK_GROUP].into_iter().chain(others) {
         let state = match pinion_lsm::copy::boundary(disk, TreeId(group.0)).await {
             Err(pinion_lsm::OpenError::Disk(error)) if error.cause != Cause::NotFound => return Err(error),
             boundary => boundary.ok().and_then(|boundary| State::decode(&boundary.state).ok()),

@@ -27,6 +27,10 @@ impl Cluster {
     /// A node that has started has everything that it had confirmed, as far as that is committed.
     pub fn check_promises(&self, at: usize) -> Result<(), String> {
         let Some(node) = &self.places[at].node else { return Ok(()) };
+        // A repair would hide it.
+        if !self.places[at].is_harmed && node.cores().iter().any(|core| core.groups_without_rows() > 0) {
+            return Err(format!("node {at} has lost rows that nobody has damaged"));
+        }
         let me = node.layout().replica();
         for group in node.cores().iter().flat_map(crate::Groups::ids) {
             let last = node.replica(group).map_or(LogIndex(0), |replica| replica.last().index);

@@ -19,6 +19,8 @@ pub(super) struct Place {
     /// When the node has something to do next, by its own clock: only a turn changes that.
     pub due: Mono,
     pub image: Option<Image>,
+    /// Its rows were damaged on purpose.
+    pub is_harmed: bool,
     /// When a node that is down starts again.
     pub back: Mono,
     /// Its next start ends after so many operations of its disk.
@@ -54,6 +56,7 @@ impl Place {
             belongs,
             due: Mono(0),
             image: None,
+            is_harmed: false,
             back: Mono(u64::MAX),
             halt: None,
             clock: Clock::new(Mono(0), Mono(0)),

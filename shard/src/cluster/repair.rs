@@ -49,6 +49,7 @@ impl Scene {
         println!("seed {seed}");
         let mut cluster = Cluster::new(seed, size);
         for place in &mut cluster.places {
+            place.is_harmed = true;
             // Snapshots and tables are those that a test brings about.
             place.options.groups_options.laggard_bytes_max = 64 << 20;
             place.options.groups_options.wal.retained_bytes_max = 64 << 20;

@@ -262,7 +262,7 @@ impl Opening<'_> {
                     "restore the data directory, or give up what is lost of the group with --accept-loss {id}"
                 ),
             };
-            return Ok((Standing::Damaged(format!("{damage}; {remedy}")), None));
+            return Ok((Standing::Damaged(format!("{damage}; {remedy}")), lack));
         }
         check_continuity(id, boundary, found)?;
         if lack.is_some() {
@@ -287,7 +287,7 @@ impl Opening<'_> {
         }
     }
 
-    /// A group, and why it lacks rows if it does.
+    /// A group, and why it asks for other rows if it does.
     async fn member(
         &self,
         id: GroupId,
@@ -330,7 +330,7 @@ impl Opening<'_> {
             sleep: Sleep::Awake(0),
             used: Used::default(),
         };
-        Ok((member, lack))
+        Ok((member, lack.filter(|_| is_sound)))
     }
 
     fn node(

@@ -55,7 +55,8 @@ impl Repair {
 impl Member {
     /// Whether it wants other rows than those that it has.
     pub(super) const fn needs_repair(&self) -> bool {
-        self.snapshots.repair.is_flawed || self.group.lacks_rows()
+        matches!(self.group.standing, Standing::Sound)
+            && (self.snapshots.repair.is_flawed || self.group.lacks_rows())
     }
 
     fn has_damaged_tables(&self) -> bool {
@@ -73,7 +74,7 @@ impl Groups {
     /// Those of them that execute nothing until then.
     #[must_use]
     pub fn groups_without_rows(&self) -> usize {
-        self.members.iter().filter(|member| member.group.lacks_rows()).count()
+        self.members.iter().filter(|member| member.needs_repair() && member.group.lacks_rows()).count()
     }
 
     /// What people are to be told of repairs since the last call; of very much the beginning.
