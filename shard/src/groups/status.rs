@@ -77,7 +77,7 @@ impl Groups {
         let rows = group.machine.apply.tree().metrics();
         ReplicaStatus {
             group: group.id.0,
-            refuses: refusal(&group.standing),
+            refuses: refusal(&group.standing).or_else(|| group.lacks_rows().then(|| WITHOUT_ROWS.to_owned())),
             leads: leader == Some(self.layout.node),
             votes: node.is_voter(),
             sleeps: member.sleep.is_asleep(),
@@ -123,6 +123,8 @@ impl Groups {
         counts.fold((0, 0), |sum, (hits, misses)| (sum.0 + hits, sum.1 + misses))
     }
 }
+
+const WITHOUT_ROWS: &str = "its rows are damaged: it waits for those of a healthy leader";
 
 fn refusal(standing: &Standing) -> Option<String> {
     match standing {
