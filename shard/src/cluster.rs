@@ -15,6 +15,8 @@ mod place;
 mod plan;
 mod rounds;
 #[cfg(test)]
+mod repair;
+#[cfg(test)]
 mod sleep;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 //! Clusters of real processes.
 
+mod repair;
 mod tls;
 
 use super::*;
