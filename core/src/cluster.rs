@@ -3,13 +3,14 @@
 //! Redis clients call a node what has an address and serves slots. Without ports of its cores, this whole server is one such
 //! node; with them, each core is one, so that a client that knows the slots sends a command to the core that owns its key.
 //! Whatever core a command arrives at, it is carried out: there is no MOVED between them. Between the nodes of a cluster there is: each
-//! serves the slots of the groups that it leads, and has copies of all others.
+//! serves the slots of the groups that it leads, and has copies of others.
 //!
 //! SLOTS and SHARDS name the leader of each range and its replicas. NODES has one line and one role for each node, and clients keep
 //! these lines by address: there every node is a master, of the slots that it leads.
 //!
 //! The answers are made once for each address and protocol, not for each request; when leaders change there is a new [`Topology`].
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
@@ -56,6 +57,8 @@ pub struct Advertised {
     port: u16,
     /// Its slots, the last ones included.
     ranges: Vec<(u16, u16)>,
+    /// Those that it has a copy of.
+    copied: Vec<(u16, u16)>,
     /// Whether the node that tells has a connection to it, or is it.
     is_reached: bool,
 }
@@ -70,7 +73,26 @@ impl Advertised {
         port: u16,
         slots: impl Iterator<Item = u16>,
     ) -> Self {
-        Self { id: id_of(cluster, node, 0), host, port, ranges: ranges_of(slots), is_reached: true }
+        Self {
+            id: id_of(cluster, node, 0),
+            host,
+            port,
+            ranges: ranges_of(slots),
+            copied: Vec::new(),
+            is_reached: true,
+        }
+    }
+
+    /// The same with copies of these slots, in rising order.
+    #[must_use]
+    pub fn copying(self, slots: impl Iterator<Item = u16>) -> Self {
+        Self { copied: ranges_of(slots), ..self }
+    }
+
+    fn has_copy(&self, slot: u16) -> bool {
+        self.copied
+            .get(self.copied.partition_point(|(_, last)| *last < slot))
+            .is_some_and(|(first, _)| *first <= slot)
     }
 
     /// The same, of which is known whether it can be reached.
@@ -95,6 +117,13 @@ fn ranges_of(slots: impl Iterator<Item = u16>) -> Vec<(u16, u16)> {
     ranges
 }
 
+/// Slots with the same leader and copies; nodes by their places.
+struct Shard {
+    leader: usize,
+    copies: Vec<usize>,
+    ranges: Vec<(u16, u16)>,
+}
+
 /// The encoded answers for one address and protocol.
 pub struct Told {
     host: IpAddr,
@@ -113,8 +142,6 @@ pub struct Topology {
     nodes: Vec<Advertised>,
     /// The place of the answering node among `nodes`.
     own: usize,
-    /// Whether each node has copies of what the others serve.
-    has_copies: bool,
     told: Vec<Told>,
 }
 
@@ -133,25 +160,37 @@ impl Topology {
             host: None,
             port,
             ranges: ranges_of(owned(place)),
+            copied: Vec::new(),
             is_reached: true,
         });
         let nodes: Vec<Advertised> = nodes.collect();
         let own = if by_core { usize::from(own.0) } else { 0 };
         assert!(own < nodes.len(), "every core has a port, or none has");
-        Self { announced: advertising.announced, nodes, own, has_copies: false, told: Vec::new() }
+        Self { announced: advertising.announced, nodes, own, told: Vec::new() }
     }
 
-    /// What the first of these nodes tells, each of which has copies of what the others serve.
+    /// What the first of these nodes tells.
     #[must_use]
     pub const fn of_nodes(announced: Option<IpAddr>, nodes: Vec<Advertised>) -> Self {
-        Self { announced, nodes, own: 0, has_copies: true, told: Vec::new() }
+        Self { announced, nodes, own: 0, told: Vec::new() }
     }
 
-    /// The nodes that have a copy of what the one in `place` serves.
-    fn copies(&self, place: usize) -> impl Iterator<Item = &Advertised> {
-        let others =
-            self.nodes.iter().enumerate().filter(move |(other, _)| self.has_copies && *other != place);
-        others.map(|(_, node)| node)
+    /// The slots of the node in `place`, by the places of the others that have copies of them.
+    fn shards(&self, place: usize) -> Vec<Shard> {
+        let mut slots: BTreeMap<Vec<usize>, Vec<u16>> = BTreeMap::new();
+        let copying: Vec<usize> =
+            (0..self.nodes.len()).filter(|at| *at != place && !self.nodes[*at].copied.is_empty()).collect();
+        for slot in self.nodes[place].ranges.iter().flat_map(|(first, last)| *first..=*last) {
+            let copies = copying.iter().copied().filter(|other| self.nodes[*other].has_copy(slot));
+            slots.entry(copies.collect()).or_default().push(slot);
+        }
+        if slots.is_empty() {
+            slots.insert(Vec::new(), Vec::new());
+        }
+        slots
+            .into_iter()
+            .map(|(copies, slots)| Shard { leader: place, copies, ranges: ranges_of(slots.into_iter()) })
+            .collect()
     }
 
     /// The id of the node that answers.
@@ -187,28 +226,29 @@ impl Topology {
             out
         };
         let name = host.to_string();
+        let shards: Vec<Shard> = (0..self.nodes.len()).flat_map(|place| self.shards(place)).collect();
         Told {
             host,
             protocol,
-            slots: encoded(&|encoder| self.write_slots(&name, encoder)),
-            shards: encoded(&|encoder| self.write_shards(&name, encoder)),
+            slots: encoded(&|encoder| self.write_slots(&shards, &name, encoder)),
+            shards: encoded(&|encoder| self.write_shards(&shards, &name, encoder)),
             nodes: encoded(&|encoder| encoder.verbatim(self.lines(&name).as_bytes())),
         }
     }
 
-    fn write_slots(&self, host: &str, encoder: &mut Encoder<'_>) {
-        let places = self.nodes.iter().enumerate();
-        let ranges = places.flat_map(|(place, node)| node.ranges.iter().map(move |range| (*range, place)));
-        let mut ranges: Vec<((u16, u16), usize)> = ranges.collect();
-        ranges.sort_unstable();
+    fn write_slots(&self, shards: &[Shard], host: &str, encoder: &mut Encoder<'_>) {
+        let mut ranges: Vec<_> =
+            shards.iter().flat_map(|shard| shard.ranges.iter().map(move |range| (*range, shard))).collect();
+        ranges.sort_unstable_by_key(|(range, _)| *range);
         encoder.array(ranges.len());
-        for ((first, last), place) in ranges {
+        for ((first, last), shard) in ranges {
             // This answer has no word for health: clients would connect to whoever it names.
-            let copies = || self.copies(place).filter(|copy| copy.is_reached);
+            let copies =
+                || shard.copies.iter().map(|place| &self.nodes[*place]).filter(|copy| copy.is_reached);
             encoder.array(3 + copies().count());
             encoder.integer(i64::from(first));
             encoder.integer(i64::from(last));
-            for node in std::iter::once(&self.nodes[place]).chain(copies()) {
+            for node in std::iter::once(&self.nodes[shard.leader]).chain(copies()) {
                 encoder.array(4);
                 encoder.bulk(node.host(host).as_bytes());
                 encoder.integer(i64::from(node.port));
@@ -218,20 +258,20 @@ impl Topology {
         }
     }
 
-    fn write_shards(&self, host: &str, encoder: &mut Encoder<'_>) {
-        encoder.array(self.nodes.len());
-        for (place, node) in self.nodes.iter().enumerate() {
+    fn write_shards(&self, shards: &[Shard], host: &str, encoder: &mut Encoder<'_>) {
+        encoder.array(shards.len());
+        for shard in shards {
             encoder.map(2);
             encoder.bulk(b"slots");
-            encoder.array(2 * node.ranges.len());
-            for &(first, last) in &node.ranges {
+            encoder.array(2 * shard.ranges.len());
+            for &(first, last) in &shard.ranges {
                 encoder.integer(i64::from(first));
                 encoder.integer(i64::from(last));
             }
             encoder.bulk(b"nodes");
-            encoder.array(1 + self.copies(place).count());
-            write_member(node, host, "master", encoder);
-            self.copies(place).for_each(|copy| write_member(copy, host, "replica", encoder));
+            encoder.array(1 + shard.copies.len());
+            write_member(&self.nodes[shard.leader], host, "master", encoder);
+            shard.copies.iter().for_each(|copy| write_member(&self.nodes[*copy], host, "replica", encoder));
         }
     }
 

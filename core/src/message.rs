@@ -118,8 +118,8 @@ pub enum Subject {
     Storage,
     /// How some of its replicas stand.
     Groups,
-    /// To have a group led by a node.
-    Transfer,
+    /// To change a group.
+    Group,
 }
 
 impl Subject {
@@ -148,7 +148,7 @@ impl Subject {
             20 => Self::ResetSpikes,
             21 => Self::Storage,
             22 => Self::Groups,
-            23 => Self::Transfer,
+            23 => Self::Group,
             _ => panic!("a sibling core asked an unknown question"),
         }
     }
@@ -685,7 +685,7 @@ mod tests {
             Subject::ResetSpikes,
             Subject::Storage,
             Subject::Groups,
-            Subject::Transfer,
+            Subject::Group,
         ] {
             let mut bytes = Vec::new();
             put_question(&mut bytes, 8, 1, subject, b"more");

@@ -30,7 +30,7 @@
 //! | `settle` | sends, back-pressure, ends of connections |
 //! | `users` | ACL, and how connections follow their users |
 //! | `report` | answers about the core itself, with `slowness` |
-//! | `replicas` | PINION GROUPS and TRANSFER |
+//! | `replicas` | PINION GROUPS and GROUP |
 //! | `clients` | what clients ask about one another, and do |
 //! | `listing` | CLIENT LIST |
 //! | `monitors` | MONITOR |

@@ -12,10 +12,12 @@ mod history;
 mod judge;
 mod network;
 mod place;
+#[cfg(test)]
+mod placed;
 mod plan;
-mod rounds;
 #[cfg(test)]
 mod repair;
+mod rounds;
 #[cfg(test)]
 mod sleep;
 #[cfg(test)]
@@ -25,6 +27,8 @@ mod topology;
 mod transcripts;
 
 use bytes::Bytes;
+use std::collections::BTreeMap;
+
 use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
 use pinion_wal::{Mono, SimClock};
 
@@ -151,6 +155,28 @@ pub fn run(plan: &Plan) -> Result<Report, String> {
     Ok(Report { operations, done, snapshots, refused, hash, ..report }.ended())
 }
 
+/// Most clusters have three replicas of each data group, the others one on every member.
+#[must_use]
+pub fn replication_factor(seed: u64) -> Option<u8> {
+    (seed % 7 < 5).then_some(crate::limits::REPLICATION_FACTOR)
+}
+
+/// Whether the cores of all members go by the same configuration of each data group, and those with a replica have applied the same entries.
+pub fn agree<'a>(mut cores: impl Iterator<Item = &'a crate::Groups>) -> bool {
+    let (mut configurations, mut states) = (BTreeMap::new(), BTreeMap::new());
+    let mut is_alike = |group: &crate::group::Group| {
+        let (known, state) =
+            (group.known_configuration(), (group.machine.applied().index, group.machine.apply.digest()));
+        *configurations.entry(group.id).or_insert(known.index) == known.index
+            && (!known.has(group.node.replica())
+                || (state.1.is_some() && *states.entry(group.id).or_insert(state) == state))
+    };
+    cores.all(|core| {
+        core.all().count() == core.ids().count()
+            && core.all().filter(|group| group.id >= crate::FIRST_DATA_GROUP).all(&mut is_alike)
+    })
+}
+
 /// Clients of every fourth seed come in bursts: in between, groups fall asleep.
 fn are_silent(seed: u64, now: Mono) -> bool {
     const BURST_NANOS: u64 = 2_000_000_000;
@@ -194,6 +220,7 @@ impl Cluster {
             let node = NodeId(at as u64 + 1);
             let small = SimOptions::small(size.groups, seed ^ node.0);
             let mut options = SimOptions { node, founders: founders.clone(), ..small };
+            options.replication_factor = replication_factor(seed);
             options.groups_options.spreads_leaderships = size.spreads;
             // Little is kept for who is behind, so that snapshots are frequent; where it is enough there are none.
             options.groups_options.laggard_bytes_max =
@@ -379,16 +406,10 @@ impl Cluster {
         (0..self.places.len()).filter_map(|at| leads(&at)).max().map(|(_, at)| at)
     }
 
-    /// Whether all nodes have applied the same entries of all groups.
+    /// Whether all members run and [`agree`].
     fn agrees(&self) -> bool {
-        let states = |place: &Place| {
-            let node = place.node.as_ref()?;
-            let groups = node.layout().groups.iter().map(|spec| spec.id);
-            groups.map(|group| node.state_of(group)).collect::<Option<Vec<_>>>()
-        };
-        let mut members = self.places.iter().filter(|place| place.belongs).map(states);
-        let first = members.next().flatten();
-        first.is_some() && members.all(|states| states == first)
+        let members = || self.places.iter().filter(|place| place.belongs).map(|place| place.node.as_ref());
+        members().all(|node| node.is_some()) && agree(members().flatten().flat_map(SimNode::cores))
     }
 
     fn describe(&self) -> String {

@@ -2,7 +2,7 @@
 //!
 //! | the group has | its leader proposes |
 //! |---|---|
-//! | no replica on some member | learners there, which are sent everything and count in no quorum (M2) |
+//! | no replica on a member where its [placement](crate::placement) wants one | learners there, which are sent everything and count in no quorum (M2) |
 //! | learners that keep up | a joint configuration: they vote as well, nobody does who is no member, and those who voted before still do |
 //! | a joint configuration | its end: who voted before and is no member has no vote any more |
 //! | a lower level than the members, and no voter but them | that level (M1) |
@@ -11,21 +11,26 @@
 //! leads goes on from the last one. The rule of joint configurations is that of section 4.3 of Ongaro's thesis.
 //!
 //! Encoding, little endian: `u64` version of the members; then the members, the voters, the voters of the configuration that is being
-//! left and the learners, each as `u8` count and so many `u64` replicas, rising. A [preference](Preference) follows if there is one:
-//! `u64` replica, and `u8` 1 if an operator chose it, else 0. Last comes the `u16` level, unless it is 0.
+//! left and the learners, each as `u8` count and so many `u64` replicas, rising. What follows is left out when all of it is 0: `u64` index, `u16` level,
+//! `u64` preferred leader, `u8` flags (1: an operator chose the leader, 2: the placement), and the voters and learners of the placement as lists.
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
 
 use crate::limits::MEMBERS_MAX;
 use crate::members::{Level, Members};
-use crate::{GroupId, ReplicaId, planted};
+use crate::placement::{Placement, Rule};
+use crate::{GroupId, LogIndex, ReplicaId, planted};
 
 /// See the module page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configuration {
-    /// Who shall vote in the end.
+    /// Of its entry; 0 as the group was founded.
+    pub index: LogIndex,
+    /// The nodes of the cluster.
     pub members: Members,
+    /// Which of them shall have replicas in the end; `None`: all shall vote.
+    pub placement: Option<Placement>,
     /// Who votes.
     pub voters: Vec<ReplicaId>,
     /// Whose majority is needed as well, while the configuration is joint.
@@ -63,10 +68,38 @@ impl Configuration {
             && self.members.replicas == only
     }
 
-    /// Whether the members vote, and nobody else does.
+    /// The replicas that the group shall have.
+    #[must_use]
+    pub fn goal(&self) -> Placement {
+        let everywhere = || Placement { voters: self.members.replicas.clone(), ..Placement::default() };
+        self.placement.clone().unwrap_or_else(everywhere)
+    }
+
+    /// Whether it has them, and no others.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.outgoing.is_empty() && self.learners.is_empty() && self.voters == self.members.replicas
+        self.outgoing.is_empty()
+            && match &self.placement {
+                Some(goal) => self.voters == goal.voters && self.learners == goal.learners,
+                None => self.voters == self.members.replicas && self.learners.is_empty(),
+            }
+    }
+
+    /// Whether a replica is sent the entries of the group.
+    #[must_use]
+    pub fn has(&self, replica: ReplicaId) -> bool {
+        [&self.voters, &self.outgoing, &self.learners].iter().any(|list| list.contains(&replica))
+    }
+
+    /// Whether a replica shall stay without a vote.
+    #[must_use]
+    pub fn keeps_learning(&self, replica: ReplicaId) -> bool {
+        self.placement.as_ref().is_some_and(|goal| goal.learners.contains(&replica))
+    }
+
+    /// The members beside one, with a replica or without.
+    pub fn other_members(&self, than: ReplicaId) -> impl Iterator<Item = ReplicaId> {
+        self.members.replicas.iter().copied().filter(move |member| *member != than)
     }
 
     /// The voters beside a replica.
@@ -79,7 +112,9 @@ impl Configuration {
     pub fn succession(&self, group: GroupId) -> impl Iterator<Item = ReplicaId> {
         let (count, number) = (self.voters.len(), group.0 as usize);
         let is_preferred = |voter: &ReplicaId| self.preference.is_some_and(|it| it.replica == *voter);
-        let first = self.voters.iter().position(is_preferred).unwrap_or(number % count);
+        let in_turn = self.members.replicas.get(number % self.members.replicas.len().max(1));
+        let by_turn = || self.voters.iter().position(|voter| Some(voter) == in_turn);
+        let first = self.voters.iter().position(is_preferred).or_else(by_turn).unwrap_or(number % count);
         let others = (0..count - 1).map(move |rank| 1 + (rank + number / count) % (count - 1));
         std::iter::once(0).chain(others).map(move |ahead| self.voters[(first + ahead) % count])
     }
@@ -101,28 +136,36 @@ impl Configuration {
     /// The next step towards `wanted`, or towards the members that the group has heard of if those are newer; none when it is there, or
     /// waits for a learner that does not keep up.
     #[must_use]
-    pub fn next(&self, wanted: &Members, keeps_up: impl Fn(ReplicaId) -> bool) -> Option<Self> {
+    pub fn next(&self, wanted: &Members, rule: Rule, keeps_up: impl Fn(ReplicaId) -> bool) -> Option<Self> {
         if !self.outgoing.is_empty() {
             return Some(Self { outgoing: Vec::new(), ..self.clone() });
         }
         let level = wanted.level.max(self.members.level);
-        let wanted = if wanted.version > self.members.version { wanted } else { &self.members };
+        let mut next = self.clone();
+        if wanted.version > self.members.version {
+            (next.members, next.placement) = (wanted.clone(), rule.place(self, &wanted.replicas));
+        }
+        let goal = next.goal();
         let (voters, new): (Vec<ReplicaId>, Vec<ReplicaId>) =
-            wanted.replicas.iter().partition(|replica| self.voters.contains(replica));
-        let mut next = Self { members: wanted.clone(), learners: new, ..self.clone() };
+            goal.voters.iter().partition(|replica| self.voters.contains(replica));
         // M1: who is no member any more was not asked for its level, and may still vote here.
         next.members.level = if voters == self.voters { level } else { self.members.level };
         let keeps_up = |replica: &ReplicaId| {
             self.learners.contains(replica) && (keeps_up(*replica) || planted::is("lagging-learner-promoted"))
         };
-        let (promoted, lagging): (Vec<ReplicaId>, Vec<ReplicaId>) =
-            next.learners.iter().partition(|new| keeps_up(new));
+        let (promoted, lagging): (Vec<ReplicaId>, Vec<ReplicaId>) = new.iter().partition(|new| keeps_up(new));
         // Who is replaced votes until somebody else does.
         if !promoted.is_empty() || (lagging.is_empty() && voters != self.voters) {
-            next.outgoing = std::mem::replace(&mut next.voters, [voters, promoted].concat());
+            let leaving = self
+                .voters
+                .iter()
+                .filter(|voter| !voters.contains(voter) && next.members.replicas.contains(voter));
+            let stand_ins = leaving.copied().take(lagging.len()).collect();
+            next.outgoing = std::mem::replace(&mut next.voters, [voters, promoted, stand_ins].concat());
             next.voters.sort_unstable();
-            next.learners = lagging;
         }
+        next.learners = [lagging, goal.learners].concat();
+        next.learners.sort_unstable();
         (next != *self).then_some(next)
     }
 
@@ -133,48 +176,48 @@ impl Configuration {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = self.members.version.to_le_bytes().to_vec();
-        for list in [&self.members.replicas, &self.voters, &self.outgoing, &self.learners] {
+        let put = |out: &mut Vec<u8>, list: &[ReplicaId]| {
             out.push(u8::try_from(list.len()).expect("a group has few replicas"));
             out.extend(list.iter().flat_map(|replica| replica.0.to_le_bytes()));
+        };
+        for list in [&self.members.replicas, &self.voters, &self.outgoing, &self.learners] {
+            put(&mut out, list);
         }
-        if let Some(Preference { replica, is_pinned }) = self.preference {
-            out.extend(replica.0.to_le_bytes());
-            out.push(is_pinned.into());
-        }
-        if self.members.level > Level(0) {
-            out.extend(self.members.level.0.to_le_bytes());
+        let (head, placement) = (out.len(), self.placement.clone().unwrap_or_default());
+        out.extend(self.index.0.to_le_bytes());
+        out.extend(self.members.level.0.to_le_bytes());
+        out.extend(self.preference.map_or(0, |it| it.replica.0).to_le_bytes());
+        out.push(
+            u8::from(self.preference.is_some_and(|it| it.is_pinned)) | u8::from(placement.is_pinned) << 1,
+        );
+        put(&mut out, &placement.voters);
+        put(&mut out, &placement.learners);
+        if out[head..] == EMPTY_TAIL {
+            out.truncate(head);
         }
         out.into()
     }
 
     /// Reads a configuration. `None`: it is none, or one that cannot be.
     #[must_use]
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (version, mut rest) = bytes.split_first_chunk()?;
-        let mut list = || {
-            let (&count, behind) = rest.split_first()?;
-            let (replicas, behind) = behind.split_at_checked(usize::from(count) * 8)?;
-            rest = behind;
-            let replicas: Vec<ReplicaId> =
-                replicas.as_chunks().0.iter().map(|id| ReplicaId(u64::from_le_bytes(*id))).collect();
-            let is_sound = replicas.len() <= MEMBERS_MAX && replicas.is_sorted_by(|a, b| a < b);
-            (is_sound && replicas.first().is_none_or(|first| first.0 > 0)).then_some(replicas)
-        };
-        let (replicas, voters, outgoing, learners) = (list()?, list()?, list()?, list()?);
-        let (preference, rest) = match rest.split_first_chunk() {
-            Some((replica, [pinned @ (0 | 1), rest @ ..])) => {
-                let replica = ReplicaId(u64::from_le_bytes(*replica));
-                (Some(Preference { replica, is_pinned: *pinned == 1 }), rest)
-            }
-            _ => (None, rest),
-        };
-        let level = match *rest {
-            [] => Level(0),
-            [low, high] if [low, high] != [0, 0] => Level(u16::from_le_bytes([low, high])),
-            _ => return None,
-        };
-        let members = Members { version: u64::from_le_bytes(*version), replicas, level };
-        let configuration = Self { members, voters, outgoing, learners, preference };
+    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let rest = &mut bytes;
+        let version = u64::from_le_bytes(take(rest)?);
+        let (replicas, voters, outgoing, learners) = (list(rest)?, list(rest)?, list(rest)?, list(rest)?);
+        if rest.is_empty() {
+            *rest = &EMPTY_TAIL;
+        }
+        let index = LogIndex(u64::from_le_bytes(take(rest)?));
+        let members = Members { version, replicas, level: Level(u16::from_le_bytes(take(rest)?)) };
+        let (preferred, [flags]) = (u64::from_le_bytes(take(rest)?), take(rest)?);
+        let preference = (preferred > 0)
+            .then_some(Preference { replica: ReplicaId(preferred), is_pinned: flags & 1 != 0 });
+        let placement = Placement { voters: list(rest)?, learners: list(rest)?, is_pinned: flags & 2 != 0 };
+        if flags > 3 || !rest.is_empty() {
+            return None;
+        }
+        let placement = Some(placement).filter(|placement| !placement.voters.is_empty());
+        let configuration = Self { index, members, placement, voters, outgoing, learners, preference };
         let votes = |learner: &ReplicaId| {
             configuration.voters.contains(learner) || configuration.outgoing.contains(learner)
         };
@@ -193,6 +236,21 @@ impl Configuration {
             ..ConfState::default()
         }
     }
+}
+
+/// The end of an encoding that says nothing.
+const EMPTY_TAIL: [u8; 21] = [0; 21];
+
+fn take<const BYTES: usize>(rest: &mut &[u8]) -> Option<[u8; BYTES]> {
+    rest.split_off(..BYTES)?.try_into().ok()
+}
+
+fn list(rest: &mut &[u8]) -> Option<Vec<ReplicaId>> {
+    let [count] = take(rest)?;
+    let replicas: Vec<_> =
+        (0..count).map(|_| take(rest).map(u64::from_le_bytes).map(ReplicaId)).collect::<Option<_>>()?;
+    let is_sound = replicas.len() <= MEMBERS_MAX && replicas.is_sorted_by(|a, b| a < b);
+    (is_sound && replicas.first().is_none_or(|first| first.0 > 0)).then_some(replicas)
 }
 
 /// What Raft is told so that it comes from one configuration to the next. `None`: voters changed otherwise than by a joint configuration.
@@ -238,6 +296,8 @@ pub(crate) fn changes(from: &ConfState, to: &ConfState) -> Option<Vec<ConfChange
 mod tests {
     use super::*;
 
+    const EVERYWHERE: Rule = Rule { group: GroupId(0), factor: MEMBERS_MAX };
+
     fn replicas(ids: &[u64]) -> Vec<ReplicaId> {
         ids.iter().map(|&id| ReplicaId(id)).collect()
     }
@@ -249,7 +309,7 @@ mod tests {
     /// Members, voters, outgoing voters and learners of each step, as text.
     fn steps(mut now: Configuration, wanted: &Members) -> Vec<String> {
         let mut steps = Vec::new();
-        while let Some(next) = now.next(wanted, |_| true) {
+        while let Some(next) = now.next(wanted, EVERYWHERE, |_| true) {
             assert_eq!(Configuration::decode(&next.encode()), Some(next.clone()));
             assert!(next.members.version >= now.members.version);
             let ids = |list: &[ReplicaId]| list.iter().map(|id| id.0.to_string()).collect::<String>();
@@ -269,7 +329,7 @@ mod tests {
         assert_eq!(steps(three.clone(), &members(1, &[1, 2, 4])), ["123//4", "124/123/", "124//"]);
         assert_eq!(steps(three.clone(), &members(1, &[2])), ["2/123/", "2//"]);
         assert_eq!(
-            three.next(&members(0, &[4]), |_| true),
+            three.next(&members(0, &[4]), EVERYWHERE, |_| true),
             None,
             "M3: an older list, or the same one, changes nothing"
         );
@@ -279,14 +339,14 @@ mod tests {
     #[test]
     fn a_learner_that_lags_is_not_promoted() {
         let (three, wanted) = (Configuration::founded(&replicas(&[1, 2, 3])), members(1, &[1, 4, 5]));
-        let learns = three.next(&wanted, |_| true).expect("learners come first");
+        let learns = three.next(&wanted, EVERYWHERE, |_| true).expect("learners come first");
         assert_eq!((&learns.voters, &learns.learners), (&three.voters, &replicas(&[4, 5])));
-        assert_eq!(learns.next(&wanted, |_| false), None);
+        assert_eq!(learns.next(&wanted, EVERYWHERE, |_| false), None);
         // One that never comes to the end holds up nobody else.
-        let joint = learns.next(&wanted, |replica| replica.0 == 4).expect("one keeps up");
+        let joint = learns.next(&wanted, EVERYWHERE, |replica| replica.0 == 4).expect("one keeps up");
         assert_eq!((joint.voters, joint.learners), (replicas(&[1, 4]), replicas(&[5])));
         // One of them is replaced itself before it voted.
-        let next = learns.next(&members(2, &[1, 4, 6]), |_| false).expect("another learner");
+        let next = learns.next(&members(2, &[1, 4, 6]), EVERYWHERE, |_| false).expect("another learner");
         assert_eq!((next.voters, next.learners), (replicas(&[1, 2, 3]), replicas(&[4, 6])));
     }
 
@@ -297,7 +357,7 @@ mod tests {
         let mut now = Configuration::founded(&replicas(&[1, 2, 3]));
         now.preference = Some(Preference { replica: ReplicaId(2), is_pinned: false });
         assert_eq!(steps(now.clone(), &wanted), ["123//4", "124/123/", "124//", "124//"]);
-        while let Some(next) = now.next(&wanted, |_| true) {
+        while let Some(next) = now.next(&wanted, EVERYWHERE, |_| true) {
             assert_eq!(now.members.level, Level(0), "before the last step");
             now = next;
         }
@@ -307,9 +367,10 @@ mod tests {
     #[test]
     fn a_joint_configuration_ends_before_the_next_change() {
         let wanted = members(1, &[1, 2]);
-        let joint =
-            Configuration::founded(&replicas(&[1, 2, 3])).next(&wanted, |_| true).expect("it is joint");
-        let ended = joint.next(&members(2, &[1, 2, 4]), |_| true).expect("it ends");
+        let joint = Configuration::founded(&replicas(&[1, 2, 3]))
+            .next(&wanted, EVERYWHERE, |_| true)
+            .expect("it is joint");
+        let ended = joint.next(&members(2, &[1, 2, 4]), EVERYWHERE, |_| true).expect("it ends");
         assert_eq!((ended.voters, ended.outgoing), (replicas(&[1, 2]), replicas(&[])));
     }
 

@@ -27,7 +27,7 @@ use crate::groups::{Led, control_batch};
 use crate::lease::Lease;
 use crate::load::Load;
 use crate::node::{Node, NotLeader, Unreachable};
-use crate::peer::Condition;
+use crate::peer::{Condition, Notice};
 use crate::read::Prepared;
 use crate::{
     BatchBuf, Control, FIRST_DATA_GROUP, Header, Kind, Origin, RangeId, ReplicaId, Replies, Reply,
@@ -93,6 +93,10 @@ pub(crate) struct Group {
     pub standing: Standing,
     /// Of a replica that is not sound: who was heard to lead, and when.
     pub overheard: Option<(Led, Mono)>,
+    /// What the leader said last, if that was that this member has no replica.
+    pub outside: Option<Box<Notice>>,
+    /// Ticks since a leader was heard, or asked for, by who has no vote.
+    pub unheard_ticks: usize,
     pub lease: Lease,
     /// Nobody else votes, and the log has no room for what an election writes: nothing is proposed before, and everything that ever
     /// was is applied.
@@ -115,8 +119,8 @@ pub(crate) struct Group {
     ready_since: Option<Mono>,
     /// The newest rounds of the lease that followers have confirmed in this term.
     confirmed: Vec<(ReplicaId, u64)>,
-    /// How they fared when they answered last, in this term.
-    conditions: Vec<(ReplicaId, Condition)>,
+    /// How they fared when they answered last in this term, and when that was.
+    conditions: Vec<(ReplicaId, (Condition, Mono))>,
     /// Where the last batch went that is not pending.
     last_place: Place,
     /// The highest timestamp proposed, here or by a predecessor.
@@ -145,6 +149,8 @@ impl Group {
             machine,
             standing: Standing::Sound,
             overheard: None,
+            outside: None,
+            unheard_ticks: 0,
             lease: Lease::default(),
             stranded: false,
             load: Load::default(),
@@ -648,7 +654,7 @@ impl Group {
 
     /// The error for what another replica has to be asked.
     fn elsewhere(&self) -> Option<ReplyError> {
-        self.node.follows().then_some(ReplyError::TryAgain)
+        (self.node.follows() || self.outside.is_some()).then_some(ReplyError::TryAgain)
     }
 
     fn read_at(

@@ -17,6 +17,7 @@ mod leadership;
 mod membership;
 mod open;
 mod options;
+mod outside;
 mod peers;
 mod reap;
 mod repair;
@@ -51,7 +52,6 @@ use attention::Attention;
 use duties::Duties;
 pub(crate) use duties::control_batch;
 pub use error::{OpenError, Stopped};
-pub use leadership::Unpinned;
 pub use membership::Unchanged;
 pub use open::Setup;
 pub(crate) use open::fresh;
@@ -328,9 +328,12 @@ impl Groups {
         self.stopped.is_some()
             || self.perhaps_unready().all(|member| {
                 let group = &member.group;
+                if group.outside.is_some() {
+                    return true;
+                }
                 if group.node.follows() && !group.lacks_rows() {
                     // M5: who votes has had everything.
-                    return group.node.is_voter();
+                    return group.node.is_voter() || group.configuration.keeps_learning(group.node.replica());
                 }
                 let is_set_up = member.duties.is_set_up() || timeless || (full && group.knows_slots());
                 group.standing_error().is_some() || (group.may_read(self.now.mono) && is_set_up)

@@ -11,10 +11,12 @@ mod format;
 
 use std::ops::Range;
 
+use crate::Configuration;
 use crate::SLOT_COUNT;
 use crate::ids::{ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, ReplicaId, Slot};
-use crate::limits::{CORES_MAX, DATA_GROUPS_MAX};
+use crate::limits::{CORES_MAX, DATA_GROUPS_MAX, MEMBERS_MAX};
 use crate::members::Members;
+use crate::placement::Rule;
 
 pub use file::{FILE, LayoutError, load, open, store};
 pub use format::FormatError;
@@ -50,15 +52,17 @@ pub struct Founding {
     pub cluster: ClusterId,
     /// The node, in 48 bits and not 0.
     pub node: NodeId,
-    /// The nodes that the cluster was founded with: each group had a voter on each of them. Who joined it later is none of them.
+    /// The nodes that the cluster was founded with. Who joined it later is none of them.
     pub founders: Vec<NodeId>,
+    /// Voters of each data group; `None`: one on every member.
+    pub replication_factor: Option<u8>,
 }
 
 impl Founding {
     /// Of a node that stands alone.
     #[must_use]
     pub fn alone(cluster: ClusterId, node: NodeId) -> Self {
-        Self { cluster, node, founders: vec![node] }
+        Self { cluster, node, founders: vec![node], replication_factor: None }
     }
 }
 
@@ -91,8 +95,10 @@ pub struct Layout {
     pub moving_to: Option<u16>,
     /// The data groups, by their slots.
     pub groups: Vec<GroupSpec>,
-    /// The replicas with which every group was founded, by their ids: its first configuration.
+    /// The members with which the cluster was founded, by the ids of their replicas.
     pub founders: Vec<ReplicaId>,
+    /// Voters of each data group; `None`: one on every member.
+    pub replication_factor: Option<u8>,
 }
 
 impl Layout {
@@ -113,7 +119,7 @@ impl Layout {
             slots: first_slot(position)..first_slot(position + 1),
             core: CoreId(0),
         });
-        let Founding { cluster, node, founders } = &wanted.founding;
+        let Founding { cluster, node, founders, replication_factor } = &wanted.founding;
         let replica = |&node: &NodeId| ReplicaId::new(node, FIRST_INCARNATION);
         let mut founders: Vec<ReplicaId> = founders.iter().map(replica).collect();
         founders.sort_unstable();
@@ -130,6 +136,7 @@ impl Layout {
             moving_to: None,
             groups: groups.collect(),
             founders,
+            replication_factor: *replication_factor,
         };
         layout.home_on(wanted.cores);
         layout.check();
@@ -173,6 +180,19 @@ impl Layout {
     #[must_use]
     pub fn first_members(&self) -> Members {
         Members { replicas: self.founders.clone(), ..Members::default() }
+    }
+
+    /// How a group is placed. Those of the system have a voter on every member.
+    #[must_use]
+    pub fn rule(&self, group: GroupId) -> Rule {
+        let factor = self.replication_factor.filter(|_| group >= FIRST_DATA_GROUP);
+        Rule { group, factor: factor.map_or(MEMBERS_MAX, usize::from) }
+    }
+
+    /// The configuration of a group when it was founded.
+    #[must_use]
+    pub fn first_configuration(&self, group: GroupId) -> Configuration {
+        self.rule(group).found(&self.founders)
     }
 
     /// Whether this node was founded alone: it may have got company since.

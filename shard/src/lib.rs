@@ -30,6 +30,7 @@ pub mod node;
 mod now;
 pub mod part;
 pub mod peer;
+pub mod placement;
 pub mod planted;
 pub mod read;
 pub mod rehome;
@@ -51,9 +52,7 @@ pub use digest::Digest;
 pub use execute::fields::{FieldAct, FieldOperation, FieldOverflow, field_operations};
 pub use execute::float::is_float;
 pub use group::{After, Standing};
-pub use groups::{
-    FollowerStatus, Groups, Led, OpenError, Options, ReplicaStatus, Setup, Stopped, Unchanged, Unpinned,
-};
+pub use groups::{FollowerStatus, Groups, Led, OpenError, Options, ReplicaStatus, Setup, Stopped, Unchanged};
 pub use ids::{
     CATALOG_GROUP, CLOCK_GROUP, ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, RangeId,
     ReplicaId, Slot, Term, Timestamp,

@@ -42,6 +42,12 @@ pub const CORES_MAX: u16 = 256;
 pub const PEERS_MAX: usize = 6;
 /// Nodes of a cluster.
 pub const MEMBERS_MAX: usize = PEERS_MAX + 1;
+/// Voters of each data group, unless the first start says otherwise; also the fewest that it may say.
+pub const REPLICATION_FACTOR: u8 = 3;
+/// No operator leaves a group with fewer voters.
+pub const VOTERS_MIN: usize = 2;
+/// A member without a replica that hears nothing of the leader asks for it every so many ticks.
+pub const SEEK_TICKS: usize = 5;
 /// Data groups of a node: a slot is never cut.
 pub const DATA_GROUPS_MAX: u32 = 16_384;
 

@@ -20,7 +20,7 @@ impl Level {
     pub const OWN: Self = Self(0);
 }
 
-/// The nodes of a cluster: every group has a voter on each, or is about to.
+/// The nodes of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     /// Rises by one with every change; 0: as the cluster was founded.

@@ -240,6 +240,14 @@ impl Node {
         self.raw.raft.max_msg_size = bytes as u64;
     }
 
+    /// Takes note of a term of which no message of Raft tells.
+    pub fn hear_of(&mut self, term: Term) {
+        if term > self.term() {
+            self.raw.raft.become_follower(term.0, raft::INVALID_ID);
+            self.settle(true);
+        }
+    }
+
     /// Starts an election. The only voter of its group wins it at once.
     pub fn campaign(&mut self) {
         // A leader and a replica that may not campaign ignore the call.

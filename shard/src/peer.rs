@@ -12,7 +12,9 @@ use pinion_wal::LogIndex;
 use raft::eraftpb::{Message, MessageType};
 
 use crate::storage::LogPoint;
-use crate::{CATALOG_GROUP, CLOCK_GROUP, CoreId, GroupId, Layout, NodeId, ReplicaId, Term, Timestamp};
+use crate::{
+    CATALOG_GROUP, CLOCK_GROUP, Configuration, CoreId, GroupId, Layout, NodeId, ReplicaId, Term, Timestamp,
+};
 
 pub use frame::FrameError;
 
@@ -57,6 +59,8 @@ impl Frame {
         match &self.0 {
             Said::Raft { group, .. }
             | Said::Snapshot(Transfer { group, .. })
+            | Said::Notice(Notice { group, .. })
+            | Said::Seek(group, _)
             | Said::Rest(Rest { group, .. }) => layout.core_of(*group),
             Said::Ask(_) => layout.core_of(CLOCK_GROUP),
             Said::Pulse(_) => layout.core_of(CATALOG_GROUP),
@@ -89,6 +93,21 @@ pub(crate) enum Said {
     Rest(Rest),
     /// A core is alive.
     Pulse(Pulse),
+    /// From a leader to a member without a replica.
+    Notice(Notice),
+    /// A member asks who leads a group.
+    Seek(GroupId, NodeId),
+}
+
+/// Who leads a group, and who has its replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Notice {
+    pub group: GroupId,
+    pub from: ReplicaId,
+    pub term: Term,
+    pub configuration: Configuration,
+    /// An entry of this term and configuration that is committed, and that all replicas have, each with sound rows; 0: there is none yet.
+    pub kept: LogPoint,
 }
 
 /// How the core of a follower fares.
@@ -96,6 +115,8 @@ pub(crate) enum Said {
 pub(crate) struct Condition {
     /// It would rather not lead.
     pub declines: bool,
+    /// Its replica waits for the rows of another.
+    pub lacks_rows: bool,
     /// Requests in a second for the groups that it leads.
     pub load: u32,
     /// How long this answer waited for its disk.
@@ -226,7 +247,12 @@ impl Said {
                 MessageType::MsgAppend | MessageType::MsgAppendResponse => Urgency::Append,
                 _ => Urgency::Heartbeat,
             },
-            Self::Ask(_) | Self::Grant(_) | Self::Rest(_) | Self::Pulse(_) => Urgency::Heartbeat,
+            Self::Ask(_)
+            | Self::Grant(_)
+            | Self::Rest(_)
+            | Self::Pulse(_)
+            | Self::Notice(_)
+            | Self::Seek(..) => Urgency::Heartbeat,
             Self::Snapshot(Transfer { part: Part::Bytes(..), .. }) => Urgency::Bulk,
             Self::Snapshot(_) => Urgency::Append,
         }

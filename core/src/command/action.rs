@@ -427,13 +427,8 @@ pub enum Report {
         /// The group with which the page begins.
         first: u32,
     },
-    /// PINION TRANSFER: have a group led by a node.
-    Transfer {
-        /// The group.
-        group: u32,
-        /// The node; 0: whoever's turn it is.
-        node: u64,
-    },
+    /// PINION GROUP: change the leader or the replicas of a group; how stands in the arguments from 2 on.
+    Group,
     /// PINION FLUSH: flush the memtables of every core.
     Flush,
     /// The same under the names that the oracle has for it: SAVE, BGSAVE, BGREWRITEAOF.

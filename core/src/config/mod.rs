@@ -517,6 +517,14 @@ impl Config {
             ("nodes-tls-ca-cert-file", show_path(self.nodes_tls.ca.as_ref())),
             ("nodes-tls-cert-file", show_path(self.nodes_tls.cert.as_ref())),
             ("nodes-tls-key-file", show_path(self.nodes_tls.key.as_ref())),
+            (
+                "replication-factor",
+                self.nodes
+                    .as_ref()
+                    .and_then(|nodes| nodes.replication_factor)
+                    .map(|factor| factor.to_string())
+                    .unwrap_or_default(),
+            ),
             ("port", self.port.to_string()),
             ("protected-mode", if self.protected { "yes" } else { "no" }.to_owned()),
             ("scrub-bytes-per-second", self.scrub_bytes_per_second.to_string()),

@@ -19,6 +19,8 @@ pub struct Nodes {
     pub own: SocketAddr,
     /// Whether it joins a cluster that exists, if it is no member yet, and in whose place.
     pub join: Option<Change>,
+    /// Voters of each data group, if that is said.
+    pub replication_factor: Option<u8>,
 }
 
 impl Given {
@@ -48,7 +50,8 @@ impl Given {
         if let Some(&node) = open.filter(|_| !exposed && !planted::is("open-without-password")) {
             return Err(ConfigError::NodesExposed { node });
         }
-        Ok(Some(Nodes { all, own, join: self.value("join", parse_join)?.flatten() }))
+        let replication_factor = self.count("replication-factor")?;
+        Ok(Some(Nodes { all, own, replication_factor, join: self.value("join", parse_join)?.flatten() }))
     }
 }
 

@@ -198,7 +198,12 @@ fn ask_others(
     }
     let own = NodeId(own.node);
     let founders: Vec<NodeId> = cards.iter().map(|card| NodeId(card.node)).chain([own]).collect();
-    Ok(Founding { cluster: cluster_of(&founders), node: own, founders })
+    Ok(Founding {
+        cluster: cluster_of(&founders),
+        node: own,
+        founders,
+        replication_factor: caller.own.replication_factor,
+    })
 }
 
 /// What a person is told whose new node finds a cluster that was founded without it: whose place it could take.

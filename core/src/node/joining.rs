@@ -118,6 +118,11 @@ fn ask_all<T>(caller: &Caller<'_>, wanted: impl Fn(&Card) -> Option<T>) -> Resul
 pub(super) fn membership(own: &Card, card: &Card) -> Option<(Founding, u32)> {
     let cluster = u128::from_str_radix(card.cluster.as_ref()?, 16).ok()?;
     let founders = card.founders.iter().copied().map(NodeId).collect();
-    let founding = Founding { cluster: ClusterId(cluster), node: NodeId(own.node), founders };
+    let founding = Founding {
+        cluster: ClusterId(cluster),
+        node: NodeId(own.node),
+        founders,
+        replication_factor: card.replication_factor,
+    };
     card.members.contains(&own.node).then_some((founding, card.groups))
 }

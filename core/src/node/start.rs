@@ -438,9 +438,13 @@ fn founding(
 ) -> Result<(Founding, Option<u32>), NodeError> {
     let disk = Disk::new();
     let stored = block_on(&disk, &mut DirectDisk::new(directory.path())?, None, layout::load(&disk))?;
+    let replication_factor = config.nodes.as_ref().and_then(|nodes| nodes.replication_factor);
     if let Some(layout) = stored {
         let founders = layout.founders.iter().map(|founder| founder.node()).collect();
-        return Ok((Founding { cluster: layout.cluster, node: layout.node, founders }, config.groups));
+        return Ok((
+            Founding { cluster: layout.cluster, node: layout.node, founders, replication_factor },
+            config.groups,
+        ));
     }
     // 48 bits, and never zero.
     let drawn = NodeId(random_number()? >> 16 | 1);
@@ -449,7 +453,8 @@ fn founding(
         return Ok((Founding::alone(ClusterId(cluster), drawn), config.groups));
     };
     let node = founding::identity(directory.path(), drawn)?;
-    let alone = Founding::alone(ClusterId(1), node);
+    let replication_factor = replication_factor.or(Some(pinion_shard::limits::REPLICATION_FACTOR));
+    let alone = Founding { replication_factor, ..Founding::alone(ClusterId(1), node) };
     let layout = Layout::found(&Wanted { cores: count_of(config), groups: config.groups, founding: alone });
     let own =
         Card { cluster: None, members: Vec::new(), change: nodes.join, ..card(config, nodes, &layout, port) };

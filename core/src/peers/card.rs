@@ -51,6 +51,8 @@ pub struct Card {
     pub address: SocketAddr,
     /// Data groups.
     pub groups: u32,
+    /// Voters of each of them; `None`: one on every member.
+    pub replication_factor: Option<u8>,
     /// Cores of the node.
     pub cores: u16,
     /// The core that speaks.
@@ -92,6 +94,7 @@ impl Card {
             nodes,
             address,
             groups: u32::try_from(layout.groups.len()).expect("within its limit"),
+            replication_factor: layout.replication_factor,
             cores: layout.cores,
             core: 0,
             client_host: None,
@@ -119,6 +122,7 @@ impl Card {
             change,
             address: SocketAddr::from(([0; 4], 0)),
             groups: 0,
+            replication_factor: None,
             cores: 0,
             core: 0,
             client_host: None,
@@ -224,6 +228,13 @@ impl Card {
                 self.address, self.nodes, other.address, other.nodes
             ));
         }
+        if self.replication_factor != other.replication_factor {
+            let [own, theirs] = [self, other]
+                .map(|card| format!("{} has {}", card.address, card.replication_factor.unwrap_or(0)));
+            return Some(format!(
+                "the nodes do not agree on the replication factor: {own}, {theirs}; give all the same --replication-factor"
+            ));
+        }
         (self.groups != other.groups).then(|| {
             format!(
                 "the nodes do not agree on the number of data groups: {} has {}, {} has {}; give all the same --groups",
@@ -285,6 +296,7 @@ pub(super) mod tests {
             address: nodes[node as usize - 1],
             nodes,
             groups: 4,
+            replication_factor: Some(3),
             cores: 1,
             core: 0,
             client_host: None,
@@ -342,6 +354,9 @@ pub(super) mod tests {
         other.nodes.pop();
         let both = own.disagreement(&other).expect("the lists differ");
         assert!(both.contains(&format!("{:?}", own.nodes)) && both.contains(&format!("{:?}", other.nodes)));
+        let more =
+            own.disagreement(&Card { replication_factor: Some(5), ..card(2) }).expect("the factors differ");
+        assert!(more.contains("has 3") && more.contains("has 5"), "{more}");
         let fewer = own.disagreement(&Card { groups: 3, ..card(2) }).expect("the groups differ");
         assert!(fewer.contains("has 4") && fewer.contains("has 3"), "{fewer}");
     }

@@ -114,9 +114,15 @@ impl<O: Owner> Core<O> {
             let led = abroad.led.iter().enumerate().filter(move |(_, place)| place.led.by == Some(node));
             led.flat_map(|(place, _)| self.routes.slots_of(place))
         };
+        let copies_of = |node: NodeId| {
+            let copied =
+                abroad.led.iter().enumerate().filter(move |(_, place)| place.led.voters.contains(&node.0));
+            copied.flat_map(|(place, _)| self.routes.slots_of(place))
+        };
         let own = self.settings.node;
         let port = if over_tls { advertising.tls_port? } else { self.settings.port };
-        let own = Advertised::node(advertising.cluster, own, None, port, slots_of(own));
+        let own =
+            Advertised::node(advertising.cluster, own, None, port, slots_of(own)).copying(copies_of(own));
         let others = abroad.links.cards().flatten().filter_map(|card| {
             let address = card.client_address(over_tls)?;
             let node = NodeId(card.node);
@@ -127,7 +133,7 @@ impl<O: Owner> Core<O> {
                 address.port(),
                 slots_of(node),
             );
-            Some(told.reached(abroad.links.place_of(node).is_some()))
+            Some(told.copying(copies_of(node)).reached(abroad.links.place_of(node).is_some()))
         });
         Some(Topology::of_nodes(advertising.announced, std::iter::once(own).chain(others).collect()))
     }

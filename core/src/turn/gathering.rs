@@ -111,8 +111,8 @@ pub enum Report {
     Storage,
     /// PINION GROUPS, from this one on.
     Groups(u32),
-    /// PINION TRANSFER.
-    Transfer,
+    /// PINION GROUP.
+    Group,
     /// LATENCY, with its words.
     Spikes(LatencyAsk, Vec<Vec<u8>>),
     /// MONITOR: every core knows of the monitor.

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pinion_shard::members::{Level, Members};
 use pinion_shard::peer::{Frame, Outgoing};
+use pinion_shard::placement::{Order, Refusal};
 use pinion_shard::{
-    After, BatchBuf, CoreId, GroupId, Groups, Led, NodeId, Prepared, RangeLoad, Read, ReplicaStatus, Replies,
-    ReplyError, ReplyTo, Standing, Unchanged, Unpinned,
+    After, BatchBuf, CoreId, GroupId, Groups, Led, LogIndex, NodeId, Prepared, RangeLoad, Read,
+    ReplicaStatus, Replies, ReplyError, ReplyTo, Standing, Unchanged,
 };
 use pinion_wal::Mono;
 
@@ -84,7 +85,12 @@ pub trait Owner {
     }
 
     /// Has a group led by a node, as [`Groups::pin_leader`]; `None`: it does not live on this core.
-    fn pin_leader(&mut self, _group: GroupId, _node: Option<NodeId>) -> Option<Result<(), Unpinned>> {
+    fn pin_leader(&mut self, _group: GroupId, _node: Option<NodeId>) -> Option<Result<(), Refusal>> {
+        None
+    }
+
+    /// Changes the replicas of a group, as [`Groups::place`]; `None`: it does not live on this core.
+    fn place(&mut self, _group: GroupId, _seen: LogIndex, _order: Order) -> Option<Result<(), Refusal>> {
         None
     }
 
@@ -235,8 +241,12 @@ impl Owner for Groups {
         Self::declines(self)
     }
 
-    fn pin_leader(&mut self, group: GroupId, node: Option<NodeId>) -> Option<Result<(), Unpinned>> {
+    fn pin_leader(&mut self, group: GroupId, node: Option<NodeId>) -> Option<Result<(), Refusal>> {
         self.standing(group).is_some().then(|| Self::pin_leader(self, group, node))
+    }
+
+    fn place(&mut self, group: GroupId, seen: LogIndex, order: Order) -> Option<Result<(), Refusal>> {
+        self.standing(group).is_some().then(|| Self::place(self, group, seen, order))
     }
 
     fn statuses(&self, groups: Range<GroupId>) -> Vec<ReplicaStatus> {

@@ -1,18 +1,25 @@
 //! What operators ask about the replicas of a node, and do to them.
 //!
 //! `PINION GROUPS [first]` answers an array of JSON texts: a [`NodeStatus`], then a [`CoreStatus`] for each core. It tells of a page of groups, so
-//! that ten thousand of them hold no turn up. `PINION TRANSFER group node|ANY`, at the leader of the group, answers when the change was begun.
+//! that ten thousand of them hold no turn up.
+//!
+//! `PINION GROUP`, at the leader of a group, answers when a change was begun; [`USAGE`] has its forms.
 
 use std::net::SocketAddr;
 
-use pinion_shard::{GroupId, NodeId, ReplicaStatus, Unpinned};
+use pinion_shard::placement::{Order, Refusal};
+use pinion_shard::{GroupId, LogIndex, NodeId, ReplicaStatus};
 use serde::{Deserialize, Serialize};
 
 use super::Core;
 use super::owner::Owner;
 use crate::ConnId;
+use crate::peers::card::member_id;
 use crate::resp::Encoder;
 
+/// How a group is changed.
+pub const USAGE: &str = "PINION GROUP takes a group that PINION GROUPS tells, and then TRANSFER node|ANY, ADD-LEARNER node index, PROMOTE node index, \
+    REMOVE node index or MOVE node node index; a node is its 12 hexadecimal digits, the index that of the configuration";
 /// Numbers of groups that one answer covers.
 const PAGE_GROUPS: u32 = 256;
 
@@ -75,25 +82,35 @@ impl<O: Owner> Core<O> {
     }
 
     /// The core that has the group answers with the words of the reply, the others with nothing.
-    pub(super) fn transfer(&mut self, detail: &[u8], out: &mut Vec<u8>) {
-        let (group, node) = detail.split_first_chunk().expect("a group and a node");
-        let node = u64::from_le_bytes(node.try_into().expect("a node"));
-        let words = match self
-            .owner
-            .pin_leader(GroupId(u32::from_le_bytes(*group)), (node > 0).then_some(NodeId(node)))
-        {
+    pub(super) fn change_group(&mut self, detail: &[u8], out: &mut Vec<u8>) {
+        let words = match self.obey(&String::from_utf8_lossy(detail).to_ascii_lowercase()) {
             None => return,
             Some(Ok(())) => "OK".to_owned(),
-            Some(Err(why @ Unpinned::Later)) => format!("TRYAGAIN {why}"),
+            Some(Err(why @ (Refusal::Later | Refusal::Outdated(_)))) => format!("TRYAGAIN {why}"),
             Some(Err(why)) => format!("ERR {why}"),
         };
         out.extend(words.as_bytes());
     }
+
+    fn obey(&mut self, line: &str) -> Option<Result<(), Refusal>> {
+        let words: Vec<&str> = line.split(' ').collect();
+        let (group, node) = (GroupId(words[0].parse().ok()?), |word| member_id(word).map(NodeId));
+        let order = match words[1..] {
+            ["transfer", "any"] => return self.owner.pin_leader(group, None),
+            ["transfer", to] => return self.owner.pin_leader(group, Some(node(to)?)),
+            ["add-learner", new, _] => Order::AddLearner(node(new)?),
+            ["promote", learner, _] => Order::Promote(node(learner)?),
+            ["remove", old, _] => Order::Remove(node(old)?),
+            ["move", from, to, _] => Order::Move(node(from)?, node(to)?),
+            _ => return None,
+        };
+        self.owner.place(group, LogIndex(words.last()?.parse().ok()?), order)
+    }
 }
 
-pub(super) fn encode_transfer(answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
+pub(super) fn encode_change(answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
     match &answers.concat()[..] {
-        b"" => encoder.error(b"ERR there is no such group: PINION GROUPS tells them"),
+        b"" => encoder.error(format!("ERR no such group or change: {USAGE}").as_bytes()),
         b"OK" => encoder.ok(),
         why => encoder.error(why),
     }

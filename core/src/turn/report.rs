@@ -66,9 +66,11 @@ impl<O: Owner> Core<O> {
                     &first.to_le_bytes(),
                 );
             }
-            Report::Transfer { group, node } => {
-                let detail = [&group.to_le_bytes()[..], &node.to_le_bytes()].concat();
-                return self.ask_cores(conn, command, Kind::Transfer, Subject::Transfer, &detail);
+            Report::Group => {
+                // Longer words mean nothing, and neither do more.
+                let words: Vec<&[u8]> =
+                    request.args(2).take(6).map(|word| &word[..word.len().min(32)]).collect();
+                return self.ask_cores(conn, command, Kind::Group, Subject::Group, &words.join(&b' '));
             }
             Report::MemoryStats => (Kind::MemoryStats, Subject::Counters),
             Report::MemoryDoctor => (Kind::MemoryDoctor, Subject::Counters),
@@ -133,7 +135,7 @@ impl<O: Owner> Core<O> {
             Subject::Latency => self.sample().write(out),
             Subject::Storage => self.owner.storage().write(out),
             Subject::Groups => self.describe_groups(detail, out),
-            Subject::Transfer => self.transfer(detail, out),
+            Subject::Group => self.change_group(detail, out),
             Subject::Flush => self.owner.flush(),
             Subject::Reap => self.owner.set_reaping(true),
             Subject::ReapNothing => self.owner.set_reaping(false),
@@ -227,7 +229,7 @@ impl<O: Owner> Core<O> {
                 Kind::Stages => encode_stages(&answers, &mut encoder),
                 Kind::Storage => storage::encode(&answers, &mut encoder),
                 Kind::Groups(first) => self.encode_groups(first, conn, &answers, &mut encoder),
-                Kind::Transfer => replicas::encode_transfer(&answers, &mut encoder),
+                Kind::Group => replicas::encode_change(&answers, &mut encoder),
                 Kind::MemoryStats => self.memory(&answers).stats(&mut encoder),
                 Kind::MemoryDoctor => encoder.verbatim(self.memory(&answers).doctor().as_bytes()),
                 Kind::Latency(families) => self.encode_samples(&families, &answers, &mut encoder),

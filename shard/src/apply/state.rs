@@ -1,7 +1,7 @@
 //! The replicated state of a group beside its rows: a function of its log alone. A flush installs it with the tables.
 //!
 //! Encoding, little endian: `u16 version` (1; 2 when it stands within an entry; 2 more when it came with a snapshot; 4 more with a
-//! configuration); `u64` safe point, last timestamp, time floor, ceiling, ceiling's time,
+//! configuration; 8 more without rows); `u64` safe point, last timestamp, time floor, ceiling, ceiling's time,
 //! idempotence rows; `u128` digest; `u32 count` and that many `u64` flush timestamps, rising; `u32 count` and that many
 //! {`u64` range, `u64` version, `u16` first slot, `u16` last slot}; `u32 length` and the configuration. The manifest that
 //! holds it has the checksum.
@@ -19,7 +19,9 @@ const WITHIN: u16 = 1;
 const COPIED: u16 = 2;
 /// More in it, when replicas came or went: versions of the program that know nothing of that must not open the group.
 const CONFIGURED: u16 = 4;
-const VERSION_MAX: u16 = VERSION + WITHIN + COPIED + CONFIGURED;
+/// More in it, when the replica has moved away.
+const HOLLOW: u16 = 8;
+const VERSION_MAX: u16 = VERSION + WITHIN + COPIED + CONFIGURED + HOLLOW;
 
 /// See the module page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,6 +46,8 @@ pub struct State {
     pub within_entry: bool,
     /// Of a boundary: the rows came from another replica at once, and the log of this one may end before them, or contradict them.
     pub copied: bool,
+    /// Of a boundary: the replica has moved to another node, and nothing is left here but the configuration.
+    pub hollow: bool,
     flushes: Vec<Timestamp>,
     owned: Vec<Owned>,
 }
@@ -146,6 +150,7 @@ impl State {
         let version = VERSION
             + more(self.within_entry, WITHIN)
             + more(self.copied, COPIED)
+            + more(self.hollow, HOLLOW)
             + more(self.configuration.is_some(), CONFIGURED);
         out.extend_from_slice(&version.to_le_bytes());
         let words = [
@@ -191,6 +196,7 @@ impl State {
         let mut state = Self::decode_fields(&mut rest).ok_or(error)?;
         state.within_entry = (version - VERSION) & WITHIN != 0;
         state.copied = (version - VERSION) & COPIED != 0;
+        state.hollow = (version - VERSION) & HOLLOW != 0;
         let is_configured = (version - VERSION) & CONFIGURED != 0;
         if rest.is_empty() && is_configured == state.configuration.is_some() { Ok(state) } else { Err(error) }
     }

@@ -152,6 +152,10 @@ fn check_leader(places: &[Place], at: usize, group: &Group, now: Mono) -> Result
         if has_nothing && group.node.counts(other.node.replica()) {
             return Err(format!("node {there} votes and has nothing"));
         }
+        let is_current = group.configuration.index >= other.configuration.index;
+        if other.is_hollow() && is_current && group.configuration.voters.contains(&other.node.replica()) {
+            return Err(format!("node {there} votes and has given its rows up"));
+        }
         let outlives = |former: &Group, now, later: &Group| {
             former.node.term() < later.node.term() && later.leads_ready() && former.holds_lease(now)
         };

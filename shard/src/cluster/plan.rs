@@ -160,6 +160,8 @@ pub enum Change {
     Leave(usize),
     /// The leadership of a data group is handed over.
     HandOver(usize),
+    /// A replica of a data group is moved to a member without one; where there is none, its leadership is handed over.
+    Move(usize),
 }
 
 impl Trouble {
@@ -340,6 +342,7 @@ impl Change {
             1 => Self::Damage(node),
             2 => Self::Join,
             3 => Self::Leave(node),
+            4 | 5 => Self::Move(node),
             _ => Self::HandOver(node),
         }
     }

@@ -56,6 +56,9 @@ impl Cluster {
             (Change::HandOver(group) | Change::Leave(group), _) => {
                 return Ok(self.hand_over(group).is_some());
             }
+            (Change::Move(number), _) => {
+                return Ok(self.move_replica(number) || self.hand_over(number).is_some());
+            }
             (Change::Join, None) => return Ok(self.hand_over(0).is_some()),
         }
         Ok(true)
@@ -105,6 +108,15 @@ impl Cluster {
         let place = &mut self.places[leader];
         place.due = self.now;
         place.node.as_mut()?.hand_over(group).then_some(leader)
+    }
+
+    /// A replica of a data group is moved. Answers whether that has begun.
+    pub fn move_replica(&mut self, number: usize) -> bool {
+        let group = self.groups[number % self.groups.len()];
+        let Some(leader) = self.leader_of(group) else { return false };
+        let place = &mut self.places[leader];
+        place.due = self.now;
+        place.node.as_mut().is_some_and(|node| node.move_any(group, number))
     }
 
     /// Bits flip on the disk of a node while it is down. What it says of itself when it is started alone is right, or it refuses.

@@ -30,6 +30,8 @@ pub struct SimOptions {
     pub node: NodeId,
     /// Nodes with which the cluster is founded.
     pub founders: Vec<NodeId>,
+    /// Voters of each data group; `None`: one on every member.
+    pub replication_factor: Option<u8>,
     /// Cores.
     pub cores: u16,
     /// Data groups.
@@ -53,6 +55,7 @@ impl SimOptions {
         Self {
             node: NodeId(1),
             founders: vec![NodeId(1)],
+            replication_factor: None,
             cores: 1,
             groups,
             lanes: 4,
@@ -120,8 +123,12 @@ impl SimNode {
         let spawner = tasks.spawner();
         let now = Now { mono: sim.clock(), wall_ms: options.wall_ms };
         let opening = async {
-            let founding =
-                Founding { cluster: ClusterId(1), node: options.node, founders: options.founders.clone() };
+            let founding = Founding {
+                cluster: ClusterId(1),
+                node: options.node,
+                founders: options.founders.clone(),
+                replication_factor: options.replication_factor,
+            };
             let wanted = Wanted { cores: options.cores, groups: Some(options.groups), founding };
             let stored = layout::open(&disk, &wanted).await?;
             let layout = rehome(&disk, stored, options.cores, &options.groups_options.wal).await?;
@@ -269,6 +276,11 @@ impl SimNode {
     /// Sets the wall clock.
     pub const fn set_clock(&mut self, millis: i64) {
         self.wall_start.1 = self.wall_start.1.saturating_add_signed(millis);
+    }
+
+    /// Moves a replica of a group that leads here, as [`Groups::move_any`].
+    pub fn move_any(&mut self, group: GroupId, number: usize) -> bool {
+        self.cores[usize::from(self.layout.core_of(group).0)].move_any(group, number)
     }
 
     /// Hands over what this node leads, as [`Groups::retire`].

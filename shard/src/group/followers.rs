@@ -3,7 +3,7 @@
 use pinion_wal::{LogIndex, Mono};
 
 use super::{Group, headers_of};
-use crate::limits::MEMBERS_MAX;
+use crate::limits::{LEASE_MS, MEMBERS_MAX};
 use crate::peer::Condition;
 use crate::{Milestone, ReplicaId, Replies};
 
@@ -16,13 +16,34 @@ impl Group {
 
     /// How a follower fared when it answered last in this term.
     pub fn condition_of(&self, replica: ReplicaId) -> Option<Condition> {
-        self.conditions.iter().find(|(known, _)| *known == replica).map(|(_, condition)| *condition)
+        self.conditions.iter().find(|(known, _)| *known == replica).map(|(_, (condition, _))| *condition)
+    }
+
+    /// Whether a replica answers, and has the rows and the entries behind them.
+    pub fn has_caught_up(&self, replica: ReplicaId) -> bool {
+        // Who has the entry that made it a replica gives its rows up for no older notice.
+        let knows = self.node.confirmed_by(replica) >= Some(self.configuration.index);
+        knows && self.has_rows(replica) && self.node.keeps_up(replica)
+    }
+
+    /// The same for an operator, who asks once: Raft forgets every second who is there, and not while the group sleeps.
+    pub fn is_well(&self, replica: ReplicaId, now: Mono) -> bool {
+        let is_heard = self
+            .conditions
+            .iter()
+            .any(|(known, (_, at))| *known == replica && now < at.plus_millis(LEASE_MS));
+        replica == self.node.replica() || (is_heard && self.has_rows(replica) && self.node.is_prompt(replica))
+    }
+
+    /// Whether a follower has said that its rows are sound.
+    pub fn has_rows(&self, replica: ReplicaId) -> bool {
+        self.condition_of(replica).is_some_and(|condition| !condition.lacks_rows)
     }
 
     /// Whether a follower would lead, and could do so at once.
     pub fn may_succeed(&self, replica: ReplicaId) -> bool {
         let is_willing = self.condition_of(replica).is_some_and(|condition| !condition.declines);
-        is_willing && self.node.keeps_up(replica) && self.node.is_prompt(replica)
+        is_willing && self.has_caught_up(replica) && self.node.is_prompt(replica)
     }
 
     /// Raft has taken the answer of a follower that had confirmed entries up to `before`.
@@ -35,8 +56,8 @@ impl Group {
         out: &mut impl Replies,
     ) {
         match self.conditions.iter_mut().find(|(known, _)| *known == from) {
-            Some((_, known)) => *known = condition,
-            None => self.conditions.push((from, condition)),
+            Some((_, known)) => *known = (condition, now),
+            None => self.conditions.push((from, (condition, now))),
         }
         let Some(index) = self.node.confirmed_by(from).filter(|index| *index > before) else { return };
         let at = self.proposed.binary_search_by_key(&index, |proposed| proposed.index);

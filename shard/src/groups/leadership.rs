@@ -19,18 +19,8 @@ use crate::limits::{
     LOAD_WINDOW_MS, SLOW_MS, UNEVEN_WINDOWS, UNFIT_MS,
 };
 use crate::peer::Condition;
+use crate::placement::Refusal;
 use crate::{Configuration, FIRST_DATA_GROUP, GroupId, NodeId, Preference, ReplicaId, Replies};
-
-/// Why a group does not get the leader that an operator wants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unpinned {
-    /// Another node has to be asked, or the same one later.
-    #[error("this node does not lead the group, or cannot change it now: ask its leader again")]
-    Later,
-    /// M6: a leadership goes to a voter only.
-    #[error("node {0:012x} has no vote in the group: name one that has")]
-    NoVoter(u64),
-}
 
 /// What a core knows of how well it can lead.
 #[derive(Default)]
@@ -105,17 +95,17 @@ impl Groups {
     ///
     /// # Errors
     /// Why nothing was begun.
-    pub fn pin_leader(&mut self, group: GroupId, node: Option<NodeId>) -> Result<(), Unpinned> {
+    pub fn pin_leader(&mut self, group: GroupId, node: Option<NodeId>) -> Result<(), Refusal> {
         let leads = |at: &usize| self.members[*at].group.leads_ready();
-        let at = self.position_of(group).filter(leads).ok_or(Unpinned::Later)?;
+        let at = self.position_of(group).filter(leads).ok_or(Refusal::Later)?;
         let configuration = &self.members[at].group.configuration;
         let pin = |node: NodeId| match configuration.voters.iter().find(|voter| voter.node() == node) {
             Some(&replica) => Ok(Preference { replica, is_pinned: true }),
-            None => Err(Unpinned::NoVoter(node.0)),
+            None => Err(Refusal::Node(node.0, "has no vote in the group")),
         };
         let preference = node.map(pin).transpose()?;
         let is_so = configuration.preference == preference || !self.peers.has_company();
-        if is_so || self.prefer(at, preference) { Ok(()) } else { Err(Unpinned::Later) }
+        if is_so || self.prefer(at, preference) { Ok(()) } else { Err(Refusal::Later) }
     }
 
     fn prefer(&mut self, at: usize, preference: Option<Preference>) -> bool {
@@ -135,9 +125,15 @@ impl Groups {
     }
 
     /// What this core says of itself in an answer that has waited for the disk `since` then.
-    pub(super) fn condition(&self, since: Mono) -> Condition {
+    pub(super) fn condition(&self, at: usize, since: Mono) -> Condition {
         let persist_micros = u32::try_from(self.now.mono.nanos_since(since) / 1_000).unwrap_or(u32::MAX);
-        Condition { declines: self.declines().is_some(), load: self.peers.leadership.load, persist_micros }
+        let lacks_rows = self.members[at].needs_repair();
+        Condition {
+            lacks_rows,
+            declines: self.declines().is_some(),
+            load: self.peers.leadership.load,
+            persist_micros,
+        }
     }
 
     /// Looks whether this core is fit to lead, in the tick that was `due` then.
@@ -166,8 +162,9 @@ impl Groups {
                 .configuration
                 .succession(group.id)
                 .take_while(|voter| Some(*voter) != group.node.leader());
-            let is_heir =
-                self.declines().is_none() && before_leader.any(|voter| voter == group.node.replica());
+            let is_heir = self.declines().is_none()
+                && group.outside.is_none()
+                && before_leader.any(|voter| voter == group.node.replica());
             drop(before_leader);
             if is_heir || (group.node.is_leader() && !self.shall_lead(at)) {
                 self.wake(at);

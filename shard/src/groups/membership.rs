@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use pinion_wal::Mono;
 use raft::eraftpb::HardState;
 
 use super::{Groups, Member};
@@ -13,9 +14,10 @@ use crate::apply::{Halt, HaltCause};
 use crate::configuration::Configuration;
 use crate::group::{Group, Standing};
 use crate::layout::FIRST_INCARNATION;
-use crate::limits::MEMBERS_MAX;
+use crate::limits::{MEMBERS_MAX, TICK_MS};
 use crate::members::{Level, Members};
-use crate::{CATALOG_GROUP, LogIndex, NodeId, ReplicaId, Term};
+use crate::placement::{Order, Refusal};
+use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, ReplicaId, Term};
 
 /// Why a change of the list of members was not begun.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,8 +53,9 @@ impl Groups {
     }
 
     pub(super) fn is_changing(&self, member: &Member) -> bool {
-        let configuration = &member.group.configuration;
-        let is_known = member.configured <= self.wal.stable() && !member.group.lacks_rows();
+        let (group, configuration) = (&member.group, member.group.known_configuration());
+        let is_known =
+            member.configured <= self.wal.stable() && (!group.lacks_rows() || group.outside.is_some());
         !configuration.is_settled() || configuration.members.version < self.peers.members.version || !is_known
     }
 
@@ -134,8 +137,51 @@ impl Groups {
             return Ok(());
         }
         members.version += 1;
-        let next = group.configuration.next(&members, |_| false).expect("the list is another one");
+        let next = group
+            .configuration
+            .next(&members, self.layout.rule(CATALOG_GROUP), |_| false)
+            .expect("the list is another one");
         if self.propose_configuration(at, &next) { Ok(()) } else { Err(Unchanged::Later) }
+    }
+
+    /// Begins to change the replicas of a data group that leads here, if its configuration is still that with the index `seen` (M4).
+    ///
+    /// # Errors
+    /// Why nothing was begun.
+    pub fn place(&mut self, id: GroupId, seen: LogIndex, order: Order) -> Result<(), Refusal> {
+        if id < FIRST_DATA_GROUP {
+            return Err(Refusal::System);
+        }
+        let at = self.position_of(id).ok_or(Refusal::Later)?;
+        let (group, now) = (&self.members[at].group, &self.members[at].group.configuration);
+        let is_current = now.outgoing.is_empty() && now.members.version >= self.peers.members.version;
+        if !group.leads_ready() || !group.node.takes_changes() || !is_current || self.wal.writable().is_err()
+        {
+            return Err(Refusal::Later);
+        }
+        if now.index != seen {
+            return Err(Refusal::Outdated(now.index.0));
+        }
+        // Only a group that is awake, and has led for a few ticks, knows who answers.
+        if self.members[at].sleep.is_asleep()
+            || !group.ready_before(Mono(self.now.mono.0.saturating_sub(3 * TICK_MS * 1_000_000)))
+        {
+            self.wake(at);
+            return Err(Refusal::Later);
+        }
+        let placement = order.apply(now, |replica| group.is_well(replica, self.now.mono))?;
+        let next = Configuration { placement: Some(placement), ..now.clone() };
+        if self.propose_configuration(at, &next) { Ok(()) } else { Err(Refusal::Later) }
+    }
+
+    /// Moves some voter of a group that leads here to some member without a replica, for simulations. Answers whether that has begun.
+    #[cfg(feature = "harness")]
+    pub fn move_any(&mut self, id: GroupId, number: usize) -> bool {
+        let Some(now) = self.member(id).map(|member| &member.group.configuration) else { return false };
+        let free: Vec<_> = now.members.replicas.iter().filter(|member| !now.has(**member)).collect();
+        let Some(to) = free.get(number / now.voters.len() % free.len().max(1)) else { return false };
+        let order = Order::Move(now.voters[number % now.voters.len()].node(), to.node());
+        self.place(id, now.index, order).is_ok()
     }
 
     /// Looks whether other nodes have come or gone since the last turn.
@@ -149,7 +195,7 @@ impl Groups {
 
     /// Proposes the next step of a group towards the members that it shall have.
     pub(super) fn follow_members(&mut self, at: usize) {
-        let group = &mut self.members[at].group;
+        let group = &self.members[at].group;
         let is_there = group.configuration.is_settled()
             && group.configuration.members.version >= self.peers.members.version
             && group.configuration.members.level >= self.peers.members.level;
@@ -157,7 +203,9 @@ impl Groups {
             return;
         }
         let Group { configuration, node, .. } = group;
-        let Some(next) = configuration.next(&self.peers.members, |replica| node.keeps_up(replica)) else {
+        let Some(next) = configuration
+            .next(&self.peers.members, self.layout.rule(group.id), |replica| group.has_caught_up(replica))
+        else {
             return;
         };
         let stays = next.voters.contains(&self.layout.replica()) || !next.outgoing.is_empty();
@@ -174,7 +222,9 @@ impl Groups {
 
     pub(super) fn propose_configuration(&mut self, at: usize, next: &Configuration) -> bool {
         self.mark(at);
-        self.members[at].group.node.propose_change(next.encode()).is_ok()
+        let node = &mut self.members[at].group.node;
+        node.propose_change(Configuration { index: node.last().index.next(), ..next.clone() }.encode())
+            .is_ok()
     }
 
     /// Lets a committed configuration take force.

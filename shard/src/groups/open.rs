@@ -270,7 +270,7 @@ impl Opening<'_> {
         }
         let memtables =
             Memtables { engine: self.engine, seal: self.seal, replay_bytes_max: options.replay_bytes_max };
-        let is_alone = self.is_alone(apply.state(), found);
+        let is_alone = self.is_alone(id, apply.state(), found);
         // What it could not execute when it ran it cannot execute now; the other groups can.
         match replay(self.disk, apply, boundary, found, committed(boundary, found, is_alone), memtables).await
         {
@@ -299,11 +299,13 @@ impl Opening<'_> {
         let lanes = Lanes::new(options.lanes).expect("a number of lanes that exists");
         let mut apply = Apply::open(tree, &boundary, lanes, self.spawner.clone())
             .map_err(|error| OpenError::State { group: id, error })?;
-        let is_alone = lack.is_none() && self.is_alone(apply.state(), &found);
+        let is_hollow = apply.state().hollow;
+        let lack = lack.or_else(|| is_hollow.then(String::new));
+        let is_alone = lack.is_none() && self.is_alone(id, apply.state(), &found);
         let (standing, lack) = self.recover(id, &mut apply, (&boundary, lack), &found, options).await?;
         // With replicas elsewhere the log may begin before the tables end.
         let flushed = if is_alone { boundary.index } else { LogIndex(found.first.0 - 1) };
-        let configuration = self.configuration(apply.state());
+        let configuration = self.configuration(id, apply.state());
         let is_sound = standing == Standing::Sound;
         // Who votes stood with the rows.
         let voters = if lack.is_some() { ConfState::default() } else { configuration.to_raft() };
@@ -331,7 +333,7 @@ impl Opening<'_> {
             sleep: Sleep::Awake(0),
             used: Used::default(),
         };
-        Ok((member, lack.filter(|_| is_sound)))
+        Ok((member, lack.filter(|_| is_sound && !is_hollow)))
     }
 
     fn node(
@@ -373,15 +375,15 @@ impl Opening<'_> {
     }
 
     /// The configuration of a group with this state.
-    fn configuration(&self, state: &State) -> Configuration {
-        let founded = || Configuration::founded(&self.layout.founders);
+    fn configuration(&self, id: GroupId, state: &State) -> Configuration {
+        let founded = || self.layout.first_configuration(id);
         state.configuration.clone().unwrap_or_else(founded)
     }
 
     /// Whether nobody else had anything of a group, or was about to, at any entry that was found.
-    fn is_alone(&self, state: &State, found: &RecoveredGroup) -> bool {
+    fn is_alone(&self, id: GroupId, state: &State, found: &RecoveredGroup) -> bool {
         let changes = |entry: &pinion_wal::Entry| entry.kind != EntryType::EntryNormal as u8;
-        self.configuration(state).is_alone(self.layout.replica()) && !found.entries.iter().any(changes)
+        self.configuration(id, state).is_alone(self.layout.replica()) && !found.entries.iter().any(changes)
     }
 }
 

@@ -14,11 +14,13 @@ use super::sleep::Sleep;
 use super::snapshots::Pieces;
 use super::{Groups, Member};
 use crate::group::{Group, Standing};
-use crate::limits::{ELECTIONS_PER_TICK_MAX, RANK_PATIENCE_TICKS, REST_TICKS, TICK_MS, UNAPPLIED_BYTES_MAX};
+use crate::limits::{
+    ELECTIONS_PER_TICK_MAX, MEMBERS_MAX, RANK_PATIENCE_TICKS, REST_TICKS, TICK_MS, UNAPPLIED_BYTES_MAX,
+};
 use crate::members::{Members, Register};
 use crate::node::Ready;
 use crate::peer::{Ask, Condition, Frame, Grant, Outgoing, Said, is_answer};
-use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, NodeId, ReplicaId, Replies};
+use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, NodeId, ReplicaId, Replies};
 
 /// Who leads a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub struct Led {
     pub term: Term,
     /// How many other nodes have what it acknowledges, at least.
     pub copies: usize,
+    /// The nodes that vote; the other places have 0.
+    pub voters: [u64; MEMBERS_MAX],
 }
 
 /// What a core knows of other nodes.
@@ -85,13 +89,19 @@ impl Peers {
 impl Group {
     /// Who leads it, as far as this replica knows.
     pub(super) fn led(&self) -> Led {
-        if let Some((led, _)) = self.overheard {
-            return led;
-        }
-        let leader = self.node.leader().filter(|_| self.standing == Standing::Sound);
+        let (by, term) = match (&self.outside, &self.overheard) {
+            (Some(notice), _) => (Some(notice.from), notice.term),
+            (None, Some((led, _))) => return *led,
+            (None, None) => {
+                (self.node.leader().filter(|_| self.standing == Standing::Sound), self.node.term())
+            }
+        };
+        let configuration = self.known_configuration();
+        let voters =
+            std::array::from_fn(|place| configuration.voters.get(place).map_or(0, |voter| voter.node().0));
         // The configuration may have gone with the rows.
-        let copies = if self.lacks_rows() { 0 } else { self.configuration.copies() };
-        Led { by: leader.map(ReplicaId::node), term: self.node.term(), copies }
+        let copies = if self.lacks_rows() && !self.is_hollow() { 0 } else { configuration.copies() };
+        Led { by: by.map(ReplicaId::node), term, copies, voters }
     }
 }
 
@@ -120,6 +130,8 @@ impl Groups {
             }
             Said::Ask(ask) => self.answer_ask(ask),
             Said::Snapshot(transfer) => self.receive_transfer(transfer),
+            Said::Notice(notice) => self.take_notice(notice, out),
+            Said::Seek(group, by) => self.hear_seek(group, by),
             Said::Rest(rest) => self.receive_rest(&rest),
             Said::Pulse(pulse) => self.peers.register.hear(pulse),
             Said::Grant(Grant { number, base, count, time_ms, .. }) => {
@@ -167,7 +179,8 @@ impl Groups {
         group.notice_leadership(out);
         match kind {
             MessageType::MsgHeartbeat if group.node.leader() == Some(from) => {
-                group.node.follow_common(common)
+                group.node.follow_common(common);
+                group.outside.take_if(|notice| notice.term <= term);
             }
             MessageType::MsgHeartbeatResponse => group.confirm(from, term, round),
             _ => {}
@@ -189,9 +202,15 @@ impl Groups {
         for number in 0..self.attention.awake.len() {
             let at = self.attention.awake.get(number);
             self.lull(at);
+            self.look_for_leader(at);
             self.oversee_repair(at);
             let Member { group, snapshots, .. } = &mut self.members[at];
             if group.standing == Standing::Sound && !snapshots.rests() {
+                if group.outside.is_some() && !group.node.is_leader() {
+                    group.node.put_off();
+                    self.oversee_given(at);
+                    continue;
+                }
                 if let Some(overdue) = group.node.overdue_ticks() {
                     campaigns.push((
                         (group.rank() * RANK_PATIENCE_TICKS).cast_signed() - overdue.cast_signed(),
@@ -250,7 +269,7 @@ impl Groups {
 
     /// The same to any voter that keeps up, for simulations.
     #[cfg(feature = "harness")]
-    pub fn hand_over(&mut self, group: GroupId) -> bool {
+    pub fn hand_over(&mut self, group: crate::GroupId) -> bool {
         let Some(at) = self.position_of(group) else { return false };
         let (group, own) = (&self.members[at].group, self.layout.replica());
         let mut others = group.configuration.voters.iter().copied().filter(|voter| *voter != own);
@@ -282,7 +301,7 @@ impl Groups {
         if messages.is_empty() {
             return;
         }
-        let condition = self.condition(since);
+        let condition = self.condition(at, since);
         let Member { group, sleep, .. } = &mut self.members[at];
         if let Sleep::Asking(_) = sleep {
             // Who has agreed wakes with it. Before the next heartbeat there is time enough.
@@ -303,6 +322,9 @@ impl Groups {
             self.peers
                 .outgoing
                 .push(Said::Raft { group: group.id, message, round, common, condition }.to(to));
+        }
+        if sent.is_some() {
+            self.give_notice(at);
         }
     }
 

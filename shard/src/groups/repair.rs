@@ -54,9 +54,10 @@ impl Repair {
 
 impl Member {
     /// Whether it wants other rows than those that it has.
-    pub(super) const fn needs_repair(&self) -> bool {
-        matches!(self.group.standing, Standing::Sound)
-            && (self.snapshots.repair.is_flawed || self.group.lacks_rows())
+    pub(super) fn needs_repair(&self) -> bool {
+        (matches!(self.group.standing, Standing::Sound)
+            && (self.snapshots.repair.is_flawed || self.group.lacks_rows()))
+            && !self.group.stands_outside()
     }
 
     fn has_damaged_tables(&self) -> bool {
@@ -74,7 +75,8 @@ impl Groups {
     /// Those of them that execute nothing until then.
     #[must_use]
     pub fn groups_without_rows(&self) -> usize {
-        self.members.iter().filter(|member| member.needs_repair() && member.group.lacks_rows()).count()
+        let lacks = |member: &&Member| member.group.lacks_rows() && !member.group.is_hollow();
+        self.members.iter().filter(lacks).filter(|member| member.needs_repair()).count()
     }
 
     /// What people are to be told of repairs since the last call; of very much the beginning.
@@ -228,7 +230,7 @@ impl Groups {
         if message.get_msg_type() == MessageType::MsgHeartbeat
             && group.overheard.is_none_or(|(led, _)| led.term <= term)
         {
-            let led = Led { by: Some(ReplicaId(message.from).node()), term, copies: 0 };
+            let led = Led { by: Some(ReplicaId(message.from).node()), term, ..Led::default() };
             group.overheard = Some((led, self.now.mono));
             self.mark(at);
         }

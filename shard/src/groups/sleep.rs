@@ -106,15 +106,21 @@ impl Groups {
             return;
         }
         let member = &mut self.members[at];
-        let is_alike = member.group.standing == Standing::Sound
-            && member.snapshots.are_over()
-            && !member.group.lacks_rows()
-            && member.group.node.is_like(rest.from, rest.term, rest.last);
-        if !is_alike {
+        let group = &mut member.group;
+        let is_alike = match &group.outside {
+            Some(notice) => {
+                (notice.from, notice.term, notice.kept.index) == (rest.from, rest.term, rest.last)
+                    && group.may_hollow_out().is_none()
+            }
+            None => !group.lacks_rows() && group.node.is_like(rest.from, rest.term, rest.last),
+        };
+        if !is_alike || group.standing != Standing::Sound || !member.snapshots.are_over() {
             return;
         }
-        // All have these entries: none of them is asked for again.
-        member.group.node.follow_common(rest.last);
+        if group.outside.is_none() {
+            // All have these entries: none of them is asked for again.
+            group.node.follow_common(rest.last);
+        }
         member.sleep = Sleep::Following(rest.pulse);
         self.mark(at);
         // Nobody wakes and campaigns before the pulse was missed for so long after it fell asleep (L1).
@@ -136,7 +142,7 @@ impl Groups {
             return;
         }
         agreed.push(rest.from);
-        if group.configuration.others(self.layout.replica()).all(|other| agreed.contains(&other)) {
+        if group.configuration.other_members(self.layout.replica()).all(|other| agreed.contains(&other)) {
             *sleep = Sleep::Leading;
             self.sleepers.led += 1;
         }
@@ -156,7 +162,7 @@ impl Groups {
         }
         let group = &member.group;
         let (from, last, term) = (self.layout.replica(), group.node.last().index, group.node.term());
-        for to in group.configuration.others(from) {
+        for to in group.configuration.other_members(from) {
             let rest = Rest { group: group.id, from, to, term, last, pulse, agrees: false };
             self.peers.outgoing.push(Said::Rest(rest).to(to.node()));
         }
@@ -206,6 +212,7 @@ impl Groups {
             let member = &mut self.members[at];
             if matches!(&member.sleep, Sleep::Following(pulse) if lost.contains(pulse)) {
                 (0..ELECTION_TICKS).for_each(|_| member.group.node.put_off());
+                member.group.outside = None;
                 self.rouse(at);
             }
         }

@@ -20,6 +20,12 @@ pub struct ReplicaStatus {
     pub leads: bool,
     /// Whether it votes.
     pub votes: bool,
+    /// Whether it is sent everything, and has no vote. Who neither votes nor learns has no replica.
+    pub learns: bool,
+    /// The index of the configuration.
+    pub configuration: u64,
+    /// Whether it waits for the rows of another replica.
+    pub lacks_rows: bool,
     /// Whether the group sleeps: then nobody holds a lease.
     pub sleeps: bool,
     /// Whether its replicas are not yet those that the group shall have.
@@ -47,9 +53,11 @@ pub struct ReplicaStatus {
 pub struct FollowerStatus {
     /// Its node.
     pub node: u64,
+    /// Whether it votes.
+    pub votes: bool,
     /// Committed entries that it has not confirmed.
     pub lag: u64,
-    /// Whether it has all that was proposed a tick ago.
+    /// Whether it has rows, and all that was proposed a tick ago.
     pub is_prompt: bool,
 }
 
@@ -68,18 +76,27 @@ impl Groups {
 
     fn status_of(&self, member: &Member) -> ReplicaStatus {
         let group = &member.group;
-        let (node, configuration, leader) = (&group.node, &group.configuration, group.led().by);
+        let (node, configuration, leader) = (&group.node, group.known_configuration(), group.led().by);
         let follower = |replica: ReplicaId| {
             let lag = node.committed().0.saturating_sub(node.confirmed_by(replica)?.0);
-            Some(FollowerStatus { node: replica.node().0, lag, is_prompt: node.is_prompt(replica) })
+            Some(FollowerStatus {
+                node: replica.node().0,
+                votes: configuration.voters.contains(&replica),
+                lag,
+                is_prompt: node.is_prompt(replica) && group.has_rows(replica),
+            })
         };
         let others = configuration.others(node.replica()).chain(configuration.learners.iter().copied());
+        let learns = configuration.learners.contains(&node.replica());
         let rows = group.machine.apply.tree().metrics();
         ReplicaStatus {
             group: group.id.0,
-            refuses: refusal(&group.standing).or_else(|| group.lacks_rows().then(|| WITHOUT_ROWS.to_owned())),
+            refuses: refusal(&group.standing),
             leads: leader == Some(self.layout.node),
-            votes: node.is_voter(),
+            votes: configuration.has(node.replica()) && !learns,
+            learns,
+            configuration: configuration.index.0,
+            lacks_rows: member.needs_repair(),
             sleeps: member.sleep.is_asleep(),
             changes: self.is_changing(member),
             leader: leader.map(|node| node.0),
@@ -123,8 +140,6 @@ impl Groups {
         counts.fold((0, 0), |sum, (hits, misses)| (sum.0 + hits, sum.1 + misses))
     }
 }
-
-const WITHOUT_ROWS: &str = "its rows are damaged: it waits for those of a healthy leader";
 
 fn refusal(standing: &Standing) -> Option<String> {
     match standing {

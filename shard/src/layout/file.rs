@@ -38,6 +38,16 @@ pub enum LayoutError {
         /// As asked for.
         wanted: u32,
     },
+    /// The same of the replication factor.
+    #[error(
+        "this cluster was founded with a replication factor of {stored}, not {wanted}: leave it out; `pinionctl group` changes the replicas of a group"
+    )]
+    Factor {
+        /// As stored.
+        stored: usize,
+        /// As asked for.
+        wanted: usize,
+    },
     /// A number outside its limits.
     #[error("{wanted} {what} were asked for; possible are 1 to {max}")]
     Limit {
@@ -75,6 +85,12 @@ pub async fn open(disk: &Disk, wanted: &Wanted) -> Result<Layout, LayoutError> {
     let stored = u32::try_from(layout.groups.len()).expect("within its limit");
     if let Some(wanted) = wanted.groups.filter(|groups| *groups != stored) {
         return Err(LayoutError::Groups { stored, wanted });
+    }
+    let stored = layout.rule(crate::FIRST_DATA_GROUP).factor;
+    if let Some(wanted) =
+        wanted.founding.replication_factor.map(usize::from).filter(|factor| *factor != stored)
+    {
+        return Err(LayoutError::Factor { stored, wanted });
     }
     Ok(layout)
 }

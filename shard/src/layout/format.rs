@@ -12,7 +12,8 @@
 //! | 40 | 8 | node id |
 //! | 48 | 2 | cores that the groups are homed on |
 //! | 50 | 2 | cores to which a move of the groups has begun; 0: none is under way; as before: it is being founded |
-//! | 52 | 4 | number of data groups |
+//! | 52 | 2 | number of data groups |
+//! | 54 | 2 | replication factor; 0: every member |
 //! | 56 | 8 each | data groups: id (4), first slot (2), slot after the last (2) |
 //! | | 8 each | up to `length`: the replicas with which every group was founded, but for that of this node; feature levels 2 and 3 |
 //!
@@ -84,7 +85,8 @@ pub(super) fn encode(layout: &Layout) -> Vec<u8> {
     out.extend(layout.node.0.to_le_bytes());
     out.extend(layout.cores.to_le_bytes());
     out.extend(layout.moving_to.unwrap_or(0).to_le_bytes());
-    out.extend(u32::try_from(layout.groups.len()).expect("within its limit").to_le_bytes());
+    out.extend(u16::try_from(layout.groups.len()).expect("within its limit").to_le_bytes());
+    out.extend([layout.replication_factor.unwrap_or(0), 0]);
     for group in &layout.groups {
         out.extend(group.id.0.to_le_bytes());
         out.extend(group.slots.start.to_le_bytes());
@@ -130,7 +132,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Layout, FormatError> {
         moving_to: Some(u16_at(bytes, 50)).filter(|cores| *cores > 0),
         groups,
         founders,
+        replication_factor: Some(bytes[54]).filter(|factor| *factor > 0),
     };
+    if usize::from(u16_at(bytes, 54)) > MEMBERS_MAX {
+        return Err(FormatError::Value("replication factor"));
+    }
     let joined = layout.feature_level == FEATURE_LEVEL_JOINED;
     if layout.founders.contains(&layout.replica()) || (joined && layout.founders.is_empty()) {
         return Err(FormatError::Value("list of founders"));
@@ -152,7 +158,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Layout, FormatError> {
 
 /// The groups, and where they end.
 fn decode_groups(bytes: &[u8], length: usize) -> Result<(Vec<GroupSpec>, usize), FormatError> {
-    let count = u32_at(bytes, 52);
+    let count = u32::from(u16_at(bytes, 52));
     let end = HEADER_BYTES + GROUP_BYTES * count as usize;
     if !(1..=DATA_GROUPS_MAX).contains(&count) || length < end {
         return Err(FormatError::Value("number of groups"));

@@ -6,10 +6,10 @@ use pinion_wal::LogIndex;
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
-use super::{Ask, Condition, Grant, Part, Piece, Pulse, Rest, Said, Snapshot, Transfer, is_answer};
+use super::{Ask, Condition, Grant, Notice, Part, Piece, Pulse, Rest, Said, Snapshot, Transfer, is_answer};
 use crate::limits::{FRAME_ENTRIES_MAX, PIECE_BYTES_MAX};
 use crate::storage::LogPoint;
-use crate::{CoreId, GroupId, NodeId, ReplicaId, Term, Timestamp};
+use crate::{Configuration, CoreId, GroupId, NodeId, ReplicaId, Term, Timestamp};
 
 /// The first four bytes, as a little-endian number: "PINP".
 const MAGIC: u32 = u32::from_le_bytes(*b"PINP");
@@ -25,6 +25,8 @@ const REJECTS: u8 = 1;
 const TRANSFERS: u8 = 2;
 /// Who answers would rather not lead.
 const DECLINES: u8 = 4;
+/// Who answers waits for rows.
+const LACKS_ROWS: u8 = 8;
 
 /// What a frame carries. Messages of Raft are followed by their kind.
 const RAFT: u8 = 1;
@@ -38,6 +40,8 @@ const AGREED: u8 = 8;
 const PULSE: u8 = 9;
 const WANT: u8 = 10;
 const SPOILT: u8 = 11;
+const NOTICE: u8 = 12;
+const SEEK: u8 = 13;
 
 /// The kinds of messages that travel, by their number in a frame.
 const MESSAGES: [MessageType; 9] = [
@@ -88,11 +92,12 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
             let number = MESSAGES.iter().position(|known| *known == kind).expect("only these are sent");
             let transfers = if message.context == CAMPAIGN_TRANSFER { TRANSFERS } else { 0 };
             let declines = if is_answer(kind) && condition.declines { DECLINES } else { 0 };
+            let lacks = if is_answer(kind) && condition.lacks_rows { LACKS_ROWS } else { 0 };
             let fares = u64::from(condition.load) << 32 | u64::from(condition.persist_micros);
             let fields = Fields {
                 kind: RAFT,
                 message: u8::try_from(number).expect("few kinds"),
-                flags: transfers | declines | if message.reject { REJECTS } else { 0 },
+                flags: transfers | declines | lacks | if message.reject { REJECTS } else { 0 },
                 place: group.0,
                 entries: u32::try_from(message.entries.len()).expect("a message has few entries"),
                 numbers: [
@@ -124,6 +129,18 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
             let Pulse { node, core, life } = pulse;
             let numbers = [from.0, to.0, term.0, last.0, node.0, core.0.into(), *life, 0, 0, 0];
             frame(&Fields { kind, place: group.0, numbers, ..Fields::default() }, &[], &[])
+        }
+        Said::Notice(Notice { group, from, term, configuration, kept }) => {
+            let numbers = [from.0, term.0, kept.index.0, kept.term.0, 0, 0, 0, 0, 0, 0];
+            frame(
+                &Fields { kind: NOTICE, place: group.0, numbers, ..Fields::default() },
+                &[],
+                &configuration.encode(),
+            )
+        }
+        Said::Seek(group, node) => {
+            let numbers = [node.0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+            frame(&Fields { kind: SEEK, place: group.0, numbers, ..Fields::default() }, &[], &[])
         }
         Said::Pulse(Pulse { node, core, life }) => {
             let numbers = [node.0, *life, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -221,8 +238,9 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
                 message.context = Bytes::from_static(CAMPAIGN_TRANSFER);
             }
             let (common, fares) = if is_answer(*kind) { (0, last) } else { (last, 0) };
-            let declines = frame[11] & DECLINES != 0;
-            let condition = Condition { declines, load: (fares >> 32) as u32, persist_micros: fares as u32 };
+            let [declines, lacks_rows] = [DECLINES, LACKS_ROWS].map(|flag| frame[11] & flag != 0);
+            let condition =
+                Condition { declines, lacks_rows, load: (fares >> 32) as u32, persist_micros: fares as u32 };
             Ok(Said::Raft { group: GroupId(place), message, round, common: LogIndex(common), condition })
         }
         ASK => Ok(Said::Ask(Ask { node: NodeId(node), core: core()?, number, count })),
@@ -243,9 +261,18 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
                 agrees: kind == AGREED,
             }))
         }
+        NOTICE => decode_notice(GroupId(place), numbers, &frame[HEADER_BYTES..]).map(Said::Notice),
+        SEEK => Ok(Said::Seek(GroupId(place), NodeId(node))),
         PULSE => Ok(Said::Pulse(Pulse { node: NodeId(node), core: core()?, life: number })),
         _ => Err(FrameError::Value("kind")),
     }
+}
+
+fn decode_notice(group: GroupId, numbers: [u64; 10], data: &[u8]) -> Result<Notice, FrameError> {
+    let [from, term, kept_index, kept_term, ..] = numbers;
+    let configuration = Configuration::decode(data).ok_or(FrameError::Value("configuration"))?;
+    let kept = LogPoint { index: LogIndex(kept_index), term: Term(kept_term) };
+    Ok(Notice { group, from: ReplicaId(from), term: Term(term), configuration, kept })
 }
 
 fn decode_transfer(
@@ -309,6 +336,7 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::placement::Rule;
 
     fn said() -> Vec<Said> {
         let entry = |index, data: &'static [u8]| Entry {
@@ -331,7 +359,7 @@ mod tests {
                 _ => {}
             }
             let (common, condition) = if is_answer(kind) {
-                (LogIndex(0), Condition { declines: true, load: 5, persist_micros: 2 })
+                (LogIndex(0), Condition { declines: true, lacks_rows: false, load: 5, persist_micros: 2 })
             } else {
                 (LogIndex(2), Condition::default())
             };
@@ -356,7 +384,15 @@ mod tests {
             .chain(parts.map(transfer))
             .chain([rest(false), rest(true), Said::Pulse(pulse)])
             .chain([Part::Want, Part::Spoilt].map(transfer))
+            .chain([Said::Notice(notice()), Said::Seek(GroupId(17), NodeId(3))])
             .collect()
+    }
+
+    fn notice() -> Notice {
+        let configuration = Rule { group: GroupId(17), factor: 1 }.found(&[ReplicaId(1), ReplicaId(2)]);
+        let configuration = Configuration { index: LogIndex(4), ..configuration };
+        let kept = LogPoint { index: LogIndex(6), term: Term(8) };
+        Notice { group: GroupId(17), from: ReplicaId(2), term: Term(8), configuration, kept }
     }
 
     #[test]

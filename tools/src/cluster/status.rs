@@ -38,7 +38,11 @@ pub fn run(options: &Options) -> Result<(String, bool), String> {
         format!("{:#}", json!({ "trouble": trouble, "members": members }))
     } else {
         let verdict = trouble.as_deref().unwrap_or("all nodes answer, and all groups are whole");
-        format!("{}\n{}\n{verdict}", nodes(&survey), groups(&survey, options.groups))
+        format!(
+            "{}\n{}(on the nodes above: L leads, v votes, l learns)\n\n{verdict}",
+            nodes(&survey),
+            groups(&survey, options.groups)
+        )
     };
     Ok((text, trouble.is_none()))
 }
@@ -49,8 +53,7 @@ fn nodes(survey: &Survey) -> String {
             .to_owned();
     for member @ Member { id, address, version, replicas, .. } in &survey.members {
         let count = |is: fn(&ReplicaStatus) -> bool| replicas.values().filter(|replica| is(replica)).count();
-        let (follows, learns) =
-            (count(|it| it.votes && !it.leads), count(|it| !it.votes && it.refuses.is_none()));
+        let (follows, learns) = (count(|it| it.votes && !it.leads), count(|it| it.learns));
         let (leads, asleep) = (member.leaderships(), count(|it| it.sleeps));
         let bytes = human(replicas.values().map(|replica| replica.bytes).sum());
         let declines = Vec::from_iter(member.declines.iter().cloned()).join(", ");
@@ -72,7 +75,7 @@ fn groups(survey: &Survey, most: usize) -> String {
     groups.sort_by_cached_key(|&group| (survey.trouble(group).is_none(), Reverse(bytes(group))));
     let left_out = groups.split_off(most.min(groups.len()));
     groups.sort_unstable();
-    let mut text = "group  leader          term   committed     lag  lease      bytes\n".to_owned();
+    let mut text = "group  leader        on        term   committed     lag  lease      bytes\n".to_owned();
     text.extend(groups.into_iter().map(|group| format!("{}\n", line(survey, group).trim_end())));
     if !left_out.is_empty() {
         let troubled = left_out.iter().filter(|group| survey.trouble(**group).is_some()).count();
@@ -99,8 +102,17 @@ fn line(survey: &Survey, group: u32) -> String {
         .trouble(group)
         .or(leader.pinned.map(|node| format!("pinned to {node:012x}")))
         .unwrap_or_default();
+    let role = |member: &Member| match leader.followers.iter().find(|follower| follower.node == member.id) {
+        Some(follower) if follower.votes => 'v',
+        Some(_) => 'l',
+        None if member.id == *id => 'L',
+        None => '.',
+    };
+    let roles: String = survey.members.iter().map(role).collect();
     let (term, committed, bytes) = (leader.term, leader.committed, human(leader.bytes));
-    format!("{group:>5}  {id:012x}  {term:>6}  {committed:>10}  {lag:>6}  {lease:<6}  {bytes:>8}  {note}")
+    format!(
+        "{group:>5}  {id:012x}  {roles:<7} {term:>6}  {committed:>10}  {lag:>6}  {lease:<6}  {bytes:>8}  {note}"
+    )
 }
 
 #[cfg(test)]
@@ -112,7 +124,7 @@ mod tests {
     #[test]
     fn of_ten_thousand_groups_those_in_trouble_are_shown() {
         let replica = |group| {
-            let followers = vec![FollowerStatus { node: 2, lag: 9, is_prompt: group != 77 }];
+            let followers = vec![FollowerStatus { node: 2, votes: true, lag: 9, is_prompt: group != 77 }];
             (
                 group,
                 ReplicaStatus {

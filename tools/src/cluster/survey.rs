@@ -168,7 +168,11 @@ impl Survey {
     pub fn trouble(&self, group: u32) -> Option<String> {
         let Some((_, leader)) = self.leader(group) else { return Some("no leader".to_owned()) };
         let refuses = |(member, replica): (&Member, &ReplicaStatus)| {
-            Some(format!("{:012x} refuses: {}", member.id, replica.refuses.as_ref()?))
+            let why = replica
+                .refuses
+                .as_deref()
+                .or(replica.lacks_rows.then_some("it waits for the rows of another node"))?;
+            Some(format!("{:012x} refuses: {why}", member.id))
         };
         let behind = leader.followers.iter().find(|follower| follower.lag > 0 && !follower.is_prompt);
         self.replicas(group)

@@ -1,11 +1,11 @@
-//! What operators do to a cluster while it serves: move a leadership, drain a node, restart all nodes in turn. Each waits until it is done.
+//! What operators do to a cluster while it serves: move a leadership or a replica, drain a node, restart all nodes in turn. Each waits until it is done.
 
 use std::process::Command;
 
 use clap::{Args, Subcommand};
 use pinion_bench::text::say;
 
-use super::survey::{Contact, Member, within};
+use super::survey::{Contact, Member, Survey, within};
 
 /// Whom to ask, and for how long to wait.
 #[derive(Clone, Debug, Args)]
@@ -31,6 +31,32 @@ pub enum GroupJob {
         #[command(flatten)]
         options: Options,
     },
+    /// Gives a node a replica of a group, without a vote, and waits until it has caught up
+    AddLearner(Replica),
+    /// Gives a learner a vote; refused while it lags
+    Promote(Replica),
+    /// Takes the replica of a group from a node; of a move that is under way to it, ends that
+    Remove(Replica),
+    /// Moves a voter of a group to another node, which catches up first
+    Move {
+        /// From where
+        #[command(flatten)]
+        replica: Replica,
+        /// Id or address of the node that gets it
+        to: String,
+    },
+}
+
+/// A replica, as arguments.
+#[derive(Debug, Args)]
+pub struct Replica {
+    /// The group, as `cluster status` tells
+    pub group: u32,
+    /// Id or address of the node
+    pub node: String,
+    /// Whom to ask
+    #[command(flatten)]
+    pub options: Options,
 }
 
 /// What is done with the node at --address.
@@ -47,21 +73,71 @@ pub enum NodeJob {
 /// # Errors
 /// Why it was not done in time.
 pub fn with_group(job: &GroupJob) -> Result<String, String> {
-    let GroupJob::Transfer { group, node, options: Options { contact, seconds } } = job;
-    let survey = contact.survey()?;
-    if !survey.groups().contains(group) {
-        return Err(format!("there is no group {group}: `pinionctl cluster status` tells them"));
+    match job {
+        GroupJob::Transfer { group, node, options } => transfer(*group, node, options),
+        GroupJob::AddLearner(replica) => place("ADD-LEARNER", replica, None, Some(false)),
+        GroupJob::Promote(replica) => place("PROMOTE", replica, None, Some(true)),
+        GroupJob::Remove(replica) => place("REMOVE", replica, None, None),
+        GroupJob::Move { replica, to } => place("MOVE", replica, Some(to), None),
     }
+}
+
+fn survey_with(contact: &Contact, group: u32) -> Result<Survey, String> {
+    let survey = Some(contact.survey()?).filter(|survey| survey.groups().contains(&group));
+    survey.ok_or_else(|| format!("there is no group {group}: `pinionctl cluster status` tells them"))
+}
+
+/// Gives an order, and waits until the node `votes` so; `None`: until it has no replica.
+fn place(order: &str, replica: &Replica, to: Option<&String>, votes: Option<bool>) -> Result<String, String> {
+    let Replica { group, node, options: Options { contact, seconds } } = replica;
+    let survey = survey_with(contact, *group)?;
+    let id = survey.named(node)?.id;
+    let to =
+        to.map(|to| survey.named(to)).transpose()?.map(|to| format!(" {:012x}", to.id)).unwrap_or_default();
+    let leader = || {
+        let survey = contact.survey()?;
+        let (leader, replica) = survey.leader(*group).ok_or("the group has no leader")?;
+        Ok::<_, String>((leader.id, leader.address.clone(), replica.clone()))
+    };
+    within(*seconds, || {
+        let (_, address, replica) = leader()?;
+        let command = format!("PINION GROUP {group} {order} {id:012x}{to} {}", replica.configuration);
+        match contact.order(&address, &Vec::from_iter(command.split(' '))) {
+            Err(why) if why.contains("-TRYAGAIN") => Err(why),
+            answer => Ok(answer),
+        }
+    })??;
+    within(*seconds, || {
+        let (leader, _, replica) = leader()?;
+        let follower = replica.followers.iter().find(|follower| follower.node == id);
+        let role = follower.map(|follower| follower.votes).or((leader == id).then_some(true));
+        if role == votes && !replica.changes && follower.is_none_or(|follower| follower.is_prompt) {
+            let others = replica
+                .followers
+                .iter()
+                .map(|it| format!(", {:012x} {}", it.node, if it.votes { "votes" } else { "learns" }));
+            return Ok(format!("group {group}: {leader:012x} leads{}", others.collect::<String>()));
+        }
+        Err("the change goes on, unless it was lost with its leader: `pinionctl cluster status` tells"
+            .to_owned())
+    })
+}
+
+fn transfer(group: u32, node: &str, Options { contact, seconds }: &Options) -> Result<String, String> {
+    let survey = survey_with(contact, group)?;
     let heir = (node != "any").then(|| survey.named(node)).transpose()?;
     if let Some(why) = heir.and_then(|heir| heir.silence.as_ref().or(heir.declines.get("drained"))) {
         return Err(format!("{node} cannot lead ({why}): name another node"));
+    }
+    if heir.is_some_and(|heir| !heir.replicas.get(&group).is_some_and(|replica| replica.votes)) {
+        return Err(format!("{node} has no vote in group {group}: `pinionctl group move` gives it one"));
     }
     let wanted = heir.map(|heir| heir.id);
     let name = wanted.map_or("any".to_owned(), |id| format!("{id:012x}"));
     within(*seconds, || {
         let survey = contact.survey()?;
-        let (leader, replica) = survey.leader(*group).ok_or("the group has no leader")?;
-        contact.order(&leader.address, &["PINION", "TRANSFER", &group.to_string(), &name])?;
+        let (leader, replica) = survey.leader(group).ok_or("the group has no leader")?;
+        contact.order(&leader.address, &["PINION", "GROUP", &group.to_string(), "TRANSFER", &name])?;
         let text = format!("group {group} is led by {:012x} at {}", leader.id, leader.address);
         let is_noted = replica.pinned == wanted || replica.followers.is_empty();
         if is_noted && wanted.is_none_or(|id| id == leader.id) {
@@ -109,8 +185,10 @@ fn drain(Options { contact, seconds }: &Options, address: &str) -> Result<(), St
 /// Where it has stopped, and why.
 pub fn restart(options: &Options, command: &str) -> Result<String, String> {
     let members = options.contact.survey()?.members;
-    if members.len() < 3 {
-        return Err("with fewer than three nodes nothing is served while one is away: restart them by hand"
+    let mut leaders =
+        members.iter().flat_map(|member| member.replicas.values()).filter(|replica| replica.leads);
+    if leaders.any(|leader| leader.followers.iter().filter(|follower| follower.votes).count() < 2) {
+        return Err("a group with fewer than three voters serves nothing while one is away: add one, or restart the nodes by hand"
             .to_owned());
     }
     for member in &members {

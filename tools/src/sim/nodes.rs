@@ -6,8 +6,7 @@
 //! rows.
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
-use pinion_shard::FIRST_DATA_GROUP;
-use pinion_shard::cluster::{Disturber, Plan, Report, Size};
+use pinion_shard::cluster::{Disturber, Plan, Report, Size, agree, replication_factor};
 use pinion_shard::limits::{CLOCK_DRIFT_PERCENT_MAX, MEMBERS_MAX};
 use pinion_wal::Mono;
 
@@ -74,6 +73,7 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
     let options = |_| {
         let mut options = NodeOptions::small(rng.u16(1..=cores_max), plan.size.groups, plan.seed);
         options.shard.spreads_leaderships = plan.size.spreads;
+        options.replication_factor = replication_factor(plan.seed);
         options.shard.laggard_bytes_max = laggard_bytes_max;
         options
     };
@@ -260,13 +260,9 @@ impl Run {
 
     /// Whether all members run and have the same rows.
     fn agree(&self) -> bool {
-        let digests = |node: usize| {
-            let digests = self.patient.cluster.node(node)?.digests().into_iter();
-            Some(digests.filter(|(group, _)| *group >= FIRST_DATA_GROUP).collect::<Vec<_>>())
-        };
-        let mut all = self.patient.cluster.belonging().map(digests);
-        let first = all.next().flatten();
-        first.is_some() && all.all(|digests| digests == first)
+        let members = || self.patient.cluster.belonging().map(|node| self.patient.cluster.node(node));
+        members().all(|node| node.is_some())
+            && agree(members().flatten().flat_map(|node| node.machines()).map(|core| core.owner()))
     }
 
     /// Reads every key at every node, and looks for an order that explains all.

@@ -1,9 +1,9 @@
 //! What the faults of a [`Plan`](pinion_shard::cluster::Plan) do to a cluster of whole nodes.
 
 use pinion_core::host::sim::Cluster;
-use pinion_shard::FIRST_DATA_GROUP;
 use pinion_shard::cluster::{Change, Fault, Subject, Trouble};
 use pinion_shard::limits::MEMBERS_MAX;
+use pinion_shard::{FIRST_DATA_GROUP, GroupId, Groups};
 use pinion_wal::Mono;
 use pinion_wal::disk::sim::{Faults, Pattern};
 
@@ -95,6 +95,15 @@ impl Patient {
 
     /// The leadership of a data group is handed over to whoever keeps up. Answers by whom, if that has begun.
     fn hand_over(&mut self, number: usize) -> Option<usize> {
+        self.with_a_group(number, Groups::hand_over)
+    }
+
+    /// Tries something with one data group after the other, on all nodes. Answers where it has worked.
+    fn with_a_group(
+        &mut self,
+        number: usize,
+        attempt: impl Fn(&mut Groups, GroupId) -> bool,
+    ) -> Option<usize> {
         let count = self.cluster.count();
         for at in (number..number + count).map(|at| at % count) {
             let Some(node) = self.cluster.node_mut(at) else { continue };
@@ -102,7 +111,7 @@ impl Patient {
                 let groups = node.machine_mut(core).owner_mut();
                 let data: Vec<_> = groups.ids().filter(|group| *group >= FIRST_DATA_GROUP).collect();
                 let mut in_turn = (0..data.len()).map(|ahead| data[(number + ahead) % data.len()]);
-                if in_turn.any(|group| groups.hand_over(group)) {
+                if in_turn.any(|group| attempt(groups, group)) {
                     return Some(at);
                 }
             }
@@ -188,6 +197,10 @@ impl Subject for Patient {
                 Some(node) => node,
                 None => return Ok(self.hand_over(0).is_some()),
             },
+            Change::Move(number) => {
+                let moved = self.with_a_group(number, |groups, group| groups.move_any(group, number));
+                return Ok(moved.or_else(|| self.hand_over(number)).is_some());
+            }
             Change::HandOver(number) => return Ok(self.hand_over(number).is_some()),
         };
         (self.back[new], self.ill[new]) = (None, None);

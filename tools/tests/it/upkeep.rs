@@ -192,3 +192,37 @@ fn all_nodes_are_restarted_under_load() {
         restarted
     });
 }
+
+/// M2, D1: of four nodes three have each group. Replicas are added, promoted, removed and moved, also back to where they were.
+#[test]
+fn replicas_are_moved_under_load() {
+    let Some(nodes) = Nodes::new(5, 4) else { return };
+    nodes.under_load(nodes.start(0..4, &[]), 0..4, |_| {
+        within(START.as_secs(), || nodes.ask(0, &["cluster", "status"]))?;
+        let (voters, others): (Vec<_>, Vec<_>) =
+            nodes.survey(0)?.members.into_iter().partition(|member| member.replicas[&16].votes);
+        let ([first, second, _], [free]) = (&voters[..], &others[..]) else { panic!("{voters:?}") };
+        // On a busy machine a replica may be behind for a moment.
+        let order = |words: &[&str]| {
+            within(START.as_secs(), || nodes.ask(0, &[&["group"], words, &["--seconds", "60"]].concat()))
+        };
+        assert!(
+            nodes
+                .ask(0, &["group", "promote", "16", &free.address])
+                .expect_err("it has nothing")
+                .contains("no learner")
+        );
+        assert!(order(&["add-learner", "16", &free.address])?.contains("learns"));
+        assert!(!order(&["promote", "16", &free.address])?.contains("learns"));
+        order(&["remove", "16", &first.address])?;
+        within(START.as_secs(), || {
+            match nodes.survey(0)?.named(&first.address)?.replicas.get(&16).map(|replica| replica.bytes) {
+                Some(0) => Ok(()),
+                bytes => Err(format!("{bytes:?} bytes stay where the group has gone from")),
+            }
+        })?;
+        order(&["move", "16", &second.address, &first.address])?;
+        order(&["transfer", "16", &first.address])?;
+        nodes.see_writes(0)
+    });
+}

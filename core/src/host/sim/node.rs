@@ -32,6 +32,8 @@ pub struct NodeOptions {
     pub cores: u16,
     /// Data groups; what a first start decides holds for ever.
     pub groups: u32,
+    /// Voters of each of them; `None`: one on every member.
+    pub replication_factor: Option<u8>,
     /// Seeds everything random.
     pub seed: u64,
     /// The world around the cores.
@@ -73,6 +75,7 @@ impl NodeOptions {
             },
             rows: pinion_lsm::Options { memtable_bytes_seal: 8 << 10, ..pinion_lsm::Options::default() },
             cache_bytes: 1 << 20,
+            replication_factor: None,
             password: None,
             debug: DebugAccess::No,
             cluster: None,
@@ -224,7 +227,12 @@ pub(super) const PORT: u16 = 7_400;
 /// What a node is founded with.
 pub(super) fn wanted_of(options: &NodeOptions) -> Wanted {
     let founders = (0..options.member.1 as u64).map(|node| NodeId(node + 1)).collect();
-    let founding = Founding { cluster: ClusterId(1), node: options.id(), founders };
+    let founding = Founding {
+        cluster: ClusterId(1),
+        node: options.id(),
+        founders,
+        replication_factor: options.replication_factor,
+    };
     Wanted { cores: options.cores, groups: Some(options.groups), founding }
 }
 

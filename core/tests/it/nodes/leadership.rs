@@ -135,7 +135,8 @@ fn a_pinned_leader_stays() {
     let heir = format!("{:012x}", groups(&mut cluster, 2).layout().node.0);
     let order = |cluster: &mut Cluster, node, line: String| {
         let client = cluster.connect(node, 0);
-        answer(cluster, client, &format!("PINION TRANSFER {line}")).expect("it runs")
+        answer(cluster, client, &format!("PINION GROUP {}", line.replace(' ', " TRANSFER ")))
+            .expect("it runs")
     };
     assert!(order(&mut cluster, 1, format!("{group} {heir}")).starts_with("-TRYAGAIN"));
     assert!(order(&mut cluster, 0, format!("{group} 00000000dead")).contains("has no vote"));

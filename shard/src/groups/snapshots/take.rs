@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use pinion_lsm::{Boundary, FlushState, Ingestion};
+use pinion_lsm::{Boundary, FlushState, Ingestion, KeyRange};
 use pinion_wal::Mono;
 use pinion_wal::disk::BLOCK_BYTES;
 use pinion_wal::task::{Class, Join};
@@ -10,13 +10,13 @@ use pinion_wal::task::{Class, Join};
 use super::copy::{Abandoned, Desk, take};
 use super::{TAKEN, dir_of};
 use crate::apply::{Lanes, State};
-use crate::configuration::Configuration;
 use crate::group::Standing;
+use crate::groups::repair::Repair;
 use crate::groups::{Flight, Groups, Member};
 use crate::limits::{
     PIECES_PER_SECOND_MIN, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_PAUSE_MS, SNAPSHOTS_TAKEN_MAX,
 };
-use crate::peer::{Part, Piece, Snapshot};
+use crate::peer::{Notice, Part, Piece, Snapshot};
 use crate::storage::LogPoint;
 use crate::{CATALOG_GROUP, ReplicaId, ReplyError, planted};
 
@@ -203,6 +203,32 @@ impl Groups {
         member.snapshots.takes = Takes::Entering(from, point);
     }
 
+    /// A member whose replica has [moved away](crate::groups::outside) takes in a snapshot without rows, as soon as nothing is in flight.
+    pub(in crate::groups) fn hollow_out(&mut self, at: usize) {
+        let member = &mut self.members[at];
+        let Some(Notice { from, kept, configuration, .. }) = member.group.may_hollow_out().cloned() else {
+            return;
+        };
+        let (node, apply) = (&member.group.node, &member.group.machine.apply);
+        let is_quiet = member.flights == 0
+            && node.is_settled()
+            && apply.is_idle()
+            && apply.tree().flush_state() == FlushState::Idle;
+        if !is_quiet
+            || member.snapshots.are_under_way()
+            || node.term() < kept.term
+            || self.wal.writable().is_err()
+        {
+            return;
+        }
+        let mut state = State::default();
+        (state.configuration, state.copied, state.hollow) = (Some(configuration), true, true);
+        member.group.machine.forget_rows(ReplyError::TryAgain);
+        let boundary = Boundary { index: kept.index, term: kept.term, state: state.encode() };
+        member.group.machine.apply.tree().excise(KeyRange { from: &[], to: None }, boundary);
+        member.snapshots.takes = Takes::Entering(from, kept);
+    }
+
     /// Lets the log go on behind the rows once they are durable.
     fn follow_rows(&mut self, at: usize, from: ReplicaId, point: LogPoint) {
         let member = &mut self.members[at];
@@ -237,17 +263,24 @@ impl Groups {
             return;
         }
         let lanes = Lanes::new(self.options.lanes).expect("a number of lanes that exists");
-        let repairs = member.needs_repair();
+        let repairs = member.needs_repair() && !member.group.is_hollow();
         let group = &mut member.group;
         let apply = &mut group.machine.apply;
         *apply = apply.reopen(&boundary, lanes).expect("it was read before");
-        let founded = || Configuration::founded(&self.layout.founders);
+        let founded = || self.layout.first_configuration(group.id);
         group.configuration = apply.state().configuration.clone().unwrap_or_else(founded);
         group.node.restart(point, group.configuration.to_raft());
         if group.id == CATALOG_GROUP {
             self.peers.register.publish(&group.configuration.members);
         }
         member.flushed = point.index;
+        group.node.set_rank(group.rank());
+        if group.is_hollow() {
+            group.machine.apply.give_up_rows(point.index);
+            group.node.abstain();
+            member.snapshots.repair = Repair::default();
+            return self.mark(at);
+        }
         let message = member.group.node.confirmation(from, point);
         self.snapshots_taken += 1;
         if repairs {

@@ -4,7 +4,6 @@ use super::super::{EMPTY, Spec};
 use crate::command::action::{Action, Report};
 use crate::command::error::CommandError;
 use crate::command::parse::few_names;
-use crate::peers::card::member_id;
 use crate::resp::{Request, parse_i64};
 use crate::series::FAMILIES;
 
@@ -19,6 +18,18 @@ pub(in crate::command::table) const PINION: &[Spec] = &[
         summary: "Flush the memtables of every core to tables, in the background",
         complexity: "O(1)",
         parse: |_| Ok(Action::Report(Report::Flush)),
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion|group",
+        arity: -5,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "0.1.0",
+        summary: "Change the leader or the replicas of a group",
+        complexity: "O(1)",
+        parse: |_| Ok(Action::Report(Report::Group)),
         ..EMPTY
     },
     Spec {
@@ -86,18 +97,6 @@ pub(in crate::command::table) const PINION: &[Spec] = &[
         parse: |_| Ok(Action::Report(Report::Storage)),
         ..EMPTY
     },
-    Spec {
-        name: "pinion|transfer",
-        arity: 4,
-        flags: "admin loading stale",
-        categories: "@admin @slow @dangerous",
-        group: "server",
-        since: "0.1.0",
-        summary: "Have a group led by a node from now on, or by any",
-        complexity: "O(1)",
-        parse: transfer,
-        ..EMPTY
-    },
 ];
 
 fn group(word: &[u8]) -> Result<u32, CommandError<'static>> {
@@ -110,14 +109,6 @@ fn groups(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
         return Err(CommandError::Syntax);
     }
     Ok(Action::Report(Report::Groups { first: request.get(2).map_or(Ok(0), group)? }))
-}
-
-/// PINION TRANSFER group node|ANY.
-fn transfer(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
-    let any = request.arg(3).eq_ignore_ascii_case(b"any").then_some(0);
-    let node = str::from_utf8(request.arg(3)).ok().and_then(member_id).or(any);
-    let node = node.ok_or(CommandError::Text("ERR a node is named by its 12 hexadecimal digits, or ANY"))?;
-    Ok(Action::Report(Report::Transfer { group: group(request.arg(2))?, node }))
 }
 
 /// PINION LATENCY [family ...].

@@ -1,0 +1,127 @@
+//! Members that have no replica of a group: how they know who leads it, and how one that had a replica is rid of its rows.
+//!
+//! With its heartbeats a leader sends each of them a [notice](Notice); who misses these asks all members. They agree to the sleep of the group as
+//! followers do, so none sleeps on old news.
+//!
+//! A replica that was taken out keeps its term, its vote and the end of its log for ever, and votes by them when it is asked: somebody who was
+//! away may still go by an old configuration. Its rows go when every replica of the new one has sound rows, and a log that reaches as far: then it is
+//! never needed as a leader. It is *hollow* from then on. Should the group come back, it [lacks rows](super::repair), and gets no vote before it has them.
+
+use super::Groups;
+use crate::group::{Group, Standing};
+use crate::limits::{ELECTION_TICKS, SEEK_TICKS};
+use crate::peer::{Notice, Said};
+use crate::storage::LogPoint;
+use crate::{Configuration, GroupId, LogIndex, NodeId, Replies};
+
+impl Group {
+    /// The newest configuration that this member has heard of.
+    pub(crate) fn known_configuration(&self) -> &Configuration {
+        self.outside.as_ref().map_or(&self.configuration, |notice| &notice.configuration)
+    }
+
+    /// Whether its rows went when its replica moved away.
+    pub(crate) const fn is_hollow(&self) -> bool {
+        self.machine.apply.state().hollow
+    }
+
+    /// Whether the group needs nothing of this member, as far as it knows.
+    pub(super) fn stands_outside(&self) -> bool {
+        self.outside.is_some() || (self.is_hollow() && !self.node.hears_leader())
+    }
+
+    /// The notice by which its rows and entries may go, if it has any.
+    pub(super) fn may_hollow_out(&self) -> Option<&Notice> {
+        let (notice, last) = (self.outside.as_deref()?, self.node.last());
+        let flushed = self.machine.apply.tree().flushed_index();
+        let has_something = last.index > if self.is_hollow() { flushed } else { LogIndex(0) };
+        let is_covered =
+            notice.kept == last || (notice.kept.index > last.index && notice.kept.term >= last.term);
+        let may_change =
+            self.standing == Standing::Sound && !self.node.is_leader() && notice.kept.index > flushed;
+        (has_something && is_covered && may_change).then_some(notice)
+    }
+
+    /// Of a leader: see [`Notice::kept`].
+    fn kept(&self) -> Option<LogPoint> {
+        let Self { node, configuration, .. } = self;
+        let mut index = node.committed().min(node.stable());
+        for voter in configuration.others(node.replica()) {
+            index = index.min(node.confirmed_by(voter).filter(|_| self.has_rows(voter))?);
+        }
+        let is_in_force = configuration.is_settled() && index >= configuration.index && node.takes_changes();
+        (is_in_force && node.term_of(index)? == node.term()).then(|| LogPoint { index, term: node.term() })
+    }
+}
+
+impl Groups {
+    /// Tells the members without a replica of a group that it leads here.
+    pub(super) fn give_notice(&mut self, at: usize) {
+        let (member, from) = (&self.members[at], self.layout.replica());
+        let (group, configuration) = (&member.group, &member.group.configuration);
+        for to in configuration
+            .other_members(from)
+            .filter(|member| !configuration.has(*member) && group.node.is_leader())
+        {
+            let kept = group.kept().filter(|_| !member.needs_repair()).unwrap_or_default();
+            let notice = Notice {
+                group: group.id,
+                from,
+                term: group.node.term(),
+                configuration: configuration.clone(),
+                kept,
+            };
+            self.peers.outgoing.push(Said::Notice(notice).to(to.node()));
+        }
+    }
+
+    pub(super) fn take_notice(&mut self, notice: Notice, out: &mut impl Replies) {
+        let Some(at) = self.position_of(notice.group) else { return };
+        let (member, own) = (&mut self.members[at], self.layout.replica());
+        let group = &mut member.group;
+        let is_old = notice.configuration.index < group.known_configuration().index
+            || group.outside.as_ref().is_some_and(|known| notice.term < known.term);
+        if is_old || notice.configuration.has(own) || !notice.configuration.members.replicas.contains(&own) {
+            return;
+        }
+        if group.standing == Standing::Sound
+            && !member.snapshots.rests()
+            && group.node.last().index > LogIndex(0)
+        {
+            group.node.hear_of(notice.term);
+            group.notice_leadership(out);
+        }
+        (group.outside, group.unheard_ticks) = (Some(Box::new(notice)), 0);
+        self.rouse(at);
+        self.mark(at);
+        self.hollow_out(at);
+    }
+
+    /// A member has lost sight of the leader of a group, which may sleep.
+    pub(super) fn hear_seek(&mut self, group: GroupId, by: NodeId) {
+        let leads = |at: &usize| self.members[*at].group.node.is_leader() && self.peers.members.has(by);
+        if let Some(at) = self.position_of(group).filter(leads) {
+            self.wake(at);
+        }
+    }
+
+    /// Lets a member that does not campaign ask for a leader that it misses, and forget it. At a tick.
+    pub(super) fn look_for_leader(&mut self, at: usize) {
+        let group = &mut self.members[at].group;
+        let campaigns = group.node.is_voter() && !group.lacks_rows();
+        if group.outside.is_none() && (campaigns || group.node.hears_leader()) {
+            return;
+        }
+        group.unheard_ticks += 1;
+        if group.unheard_ticks.is_multiple_of(SEEK_TICKS) {
+            let (own, members) =
+                (self.layout.node, self.peers.members.replicas.iter().map(|replica| replica.node()));
+            self.peers
+                .outgoing
+                .extend(members.filter(|node| *node != own).map(|node| Said::Seek(group.id, own).to(node)));
+        }
+        if group.unheard_ticks >= ELECTION_TICKS && group.outside.take().is_some() {
+            self.mark(at);
+        }
+    }
+}
