@@ -2,6 +2,7 @@
 
 mod leadership;
 mod levels;
+mod placement;
 mod stages;
 mod topology;
 

@@ -1,0 +1,56 @@
+//! Five nodes, of which three have each group.
+
+use pinion_shard::{FIRST_DATA_GROUP, GroupId, ReplicaStatus};
+
+use super::leadership::groups;
+use super::*;
+
+fn five(default: u64) -> Cluster {
+    let options = NodeOptions { replication_factor: Some(3), ..NodeOptions::small(1, 5, seed(default)) };
+    let mut cluster = Cluster::start(vec![options; 5]);
+    cluster.run_until(MILLIS, |_| false);
+    cluster
+}
+
+fn statuses(cluster: &mut Cluster, node: usize) -> Vec<ReplicaStatus> {
+    groups(cluster, node).statuses(FIRST_DATA_GROUP..GroupId(u32::MAX)).collect()
+}
+
+#[test]
+fn a_node_answers_for_groups_of_which_it_has_no_replica() {
+    let mut cluster = five(120);
+    for node in 0..5 {
+        let all = statuses(&mut cluster, node);
+        let count = |is: fn(&&ReplicaStatus) -> bool| all.iter().filter(is).count();
+        assert_eq!([count(|it| it.leads), count(|it| it.votes), count(|it| it.sleeps)], [1, 3, 5]);
+    }
+    // One has forgotten who leads, and all must hear who does instead of the other.
+    [0, 1].into_iter().for_each(|node| cluster.crash(node, Pattern::Nothing));
+    cluster.restart(1);
+    cluster.run_until(MILLIS, |_| false);
+    for node in 1..5 {
+        let client = cluster.connect(node, 0);
+        for key in 0..20 {
+            assert_eq!(answer(&mut cluster, client, &format!("INCR {key}")), Some(format!(":{node}\r\n")));
+        }
+        assert!(statuses(&mut cluster, node).iter().all(|it| it.votes || it.bytes == 0));
+    }
+}
+
+/// M4: of two operators who saw the same configuration, the second is refused.
+#[test]
+fn a_change_takes_the_index_of_the_last() {
+    let mut cluster = five(121);
+    let leader = (0..5).find(|node| statuses(&mut cluster, *node)[0].leads).expect("one leads");
+    let free: Vec<usize> = (0..5).filter(|node| !statuses(&mut cluster, *node)[0].votes).collect();
+    let client = cluster.connect(leader, 0);
+    let add = |node: usize, index: u64| format!("PINION GROUP 16 ADD-LEARNER {:012x} {index}", node + 1);
+    assert_eq!(settled(&mut cluster, client, &add(free[0], 0)), "+OK\r\n");
+    cluster.run_until(MILLIS, |_| false);
+    let index = statuses(&mut cluster, leader)[0].configuration;
+    let refusal = answer(&mut cluster, client, &add(free[1], 0)).expect("it runs");
+    assert!(refusal.contains(&format!("has index {index} by now")), "{refusal}");
+    assert_eq!(settled(&mut cluster, client, &add(free[1], index)), "+OK\r\n");
+    cluster.run_until(MILLIS, |_| false);
+    assert!(free.into_iter().all(|node| statuses(&mut cluster, node)[0].learns));
+}
