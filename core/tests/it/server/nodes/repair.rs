@@ -91,7 +91,7 @@ fn a_node_with_damaged_rows_is_repaired() {
 #[test]
 fn a_node_with_a_damaged_log_says_how_it_is_replaced() {
     let Some(cpus) = cpus(1) else { return };
-    let nodes = Nodes::new("amnesia", 9);
+    let nodes = Nodes::new("amnesia", 7);
     let (scratch, own) = (&nodes.scratches[0], &nodes.addresses[0]);
     let join = |node: usize, how: &str| {
         Server::start(&nodes.scratches[node], &[&nodes.flags(node, &cpus)[..], &["--join", how]].concat())
