@@ -44,6 +44,8 @@ pub const PEERS_MAX: usize = 6;
 pub const MEMBERS_MAX: usize = PEERS_MAX + 1;
 /// Voters of each data group, unless the first start says otherwise; also the fewest that it may say.
 pub const REPLICATION_FACTOR: u8 = 3;
+/// A group that an order has woken stays awake for so many ticks: the order comes again.
+pub const ATTENDED_TICKS: usize = 200;
 /// No operator leaves a group with fewer voters.
 pub const VOTERS_MIN: usize = 2;
 /// A member without a replica that hears nothing of the leader asks for it every so many ticks.

@@ -121,10 +121,11 @@ impl Order {
         let Placement { mut voters, mut learners, .. } = now.goal();
         match self {
             // A replica that never catches up must not hold the group for ever: those who vote now stay.
-            Self::Remove(node) if !now.is_settled() && now.learners.contains(&member(node)?) => {
+            Self::Remove(node)
+                if now.learners.contains(&member(node)?) && !now.keeps_learning(member(node)?) =>
+            {
                 voters =
                     now.voters.iter().copied().filter(|voter| now.members.replicas.contains(voter)).collect();
-                learners.retain(|learner| learner.node() != node);
             }
             _ if !now.is_settled() => return Err(Refusal::Pending),
             Self::AddLearner(node) if now.has(member(node)?) => {

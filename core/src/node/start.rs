@@ -438,7 +438,9 @@ fn founding(
 ) -> Result<(Founding, Option<u32>), NodeError> {
     let disk = Disk::new();
     let stored = block_on(&disk, &mut DirectDisk::new(directory.path())?, None, layout::load(&disk))?;
-    let replication_factor = config.nodes.as_ref().and_then(|nodes| nodes.replication_factor);
+    // Who joins takes that of the cluster.
+    let replication_factor =
+        config.nodes.as_ref().filter(|nodes| nodes.join.is_none()).and_then(|nodes| nodes.replication_factor);
     if let Some(layout) = stored {
         let founders = layout.founders.iter().map(|founder| founder.node()).collect();
         return Ok((

@@ -9,10 +9,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pinion_shard::members::Level;
+use pinion_shard::members::{Level, Members};
 use pinion_shard::{
-    Batch, CoreId, GroupId, Kind, Led, NodeId, Origin, Replies, Reply, ReplyError, ReplyTo, Slot, Term,
-    Unchanged,
+    Batch, CoreId, FIRST_DATA_GROUP, GroupId, Kind, Led, NodeId, Origin, Replies, Reply, ReplyError, ReplyTo,
+    Slot, Term, Unchanged,
 };
 use pinion_wal::Mono;
 
@@ -76,6 +76,26 @@ impl Abroad {
     /// What the other members said of themselves, as far as they were ever reached.
     pub fn cards(&self) -> impl Iterator<Item = &Card> {
         self.links.cards().flatten()
+    }
+
+    /// A group that would be left without a majority of members that are there, if `gone` were none any more. Who is no member is not let in
+    /// again, and the majority of the catalog says nothing about a group that only some of the members have.
+    fn group_that_needs(
+        &self,
+        gone: NodeId,
+        members: &Members,
+        is_there: &dyn Fn(&NodeId) -> bool,
+    ) -> Option<GroupId> {
+        let needs = |Place { led, .. }: &Place| {
+            let voters = || led.voters.into_iter().filter(|voter| *voter > 0).map(NodeId);
+            let is_everywhere = members.replicas.iter().all(|member| led.voters.contains(&member.node().0));
+            let left = voters().filter(|voter| *voter != gone && members.has(*voter) && is_there(voter));
+            members.has(gone)
+                && led.voters.contains(&gone.0)
+                && !is_everywhere
+                && left.count() <= voters().count() / 2
+        };
+        (FIRST_DATA_GROUP.0..).zip(&self.led).find(|(_, place)| needs(place)).map(|(group, _)| GroupId(group))
     }
 
     /// Whether a group is led in `term` by `node`.
@@ -243,10 +263,18 @@ impl<O: Owner> Core<O> {
     fn change_members(&mut self, guest: CoreId, node: NodeId, level: Level, change: Change) {
         let Some(abroad) = &mut self.abroad else { return };
         let is_there = |gone: &NodeId| *gone == self.settings.node || abroad.links.place_of(*gone).is_some();
+        let needs = |gone: u64| abroad.group_that_needs(NodeId(gone), self.owner.members()?, &is_there);
+        let needed_by =
+            if let Change::Join(Some(gone)) | Change::Remove(gone) = change { needs(gone) } else { None };
         let changed = match change {
             Change::Join(Some(gone)) if is_there(&NodeId(gone)) => {
                 Err(format!("node {gone:012x} is there: another one takes its place only when it is lost"))
             }
+            // It asks again.
+            Change::Join(_) if needed_by.is_some() => Ok(()),
+            Change::Remove(gone) if let Some(group) = needed_by => Err(format!(
+                "group {group} has no majority without node {gone:012x}: try again when `pinionctl cluster status` shows its other voters up"
+            )),
             Change::Join(gone) => self.owner.admit(node, level, gone.map(NodeId)).or_else(refusal),
             Change::Remove(gone) => self.owner.dismiss(NodeId(gone)).or_else(refusal),
         };

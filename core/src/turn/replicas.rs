@@ -86,7 +86,7 @@ impl<O: Owner> Core<O> {
         let words = match self.obey(&String::from_utf8_lossy(detail).to_ascii_lowercase()) {
             None => return,
             Some(Ok(())) => "OK".to_owned(),
-            Some(Err(why @ (Refusal::Later | Refusal::Outdated(_)))) => format!("TRYAGAIN {why}"),
+            Some(Err(why @ Refusal::Later)) => format!("TRYAGAIN {why}"),
             Some(Err(why)) => format!("ERR {why}"),
         };
         out.extend(words.as_bytes());

@@ -1,7 +1,7 @@
 //! Who shall lead a group, and how its leadership gets there.
 //!
 //! The voters of a group stand in an order of [succession](Configuration::succession), and the first who does not *decline* shall lead. A core
-//! declines while its node is drained or about to end, and while it is unfit: its disk is slow or full, or its turns come late. Followers say so
+//! declines while its node is drained, removed or about to end, and while it is unfit: its disk is slow or full, or its turns come late. Followers say so
 //! in their answers. The order spreads leaderships by count; an operator, or an uneven load, puts another voter first.
 //!
 //! | why nothing swings (S9) | |
@@ -54,6 +54,8 @@ pub(super) struct Used {
     ever: u64,
     /// In this window, while it led.
     lately: u64,
+    /// For so many ticks it counts as used all the same.
+    pub attended_ticks: usize,
 }
 
 impl Used {
@@ -62,7 +64,8 @@ impl Used {
         let ever = group.load.reads + group.load.writes;
         let new = ever - std::mem::replace(&mut self.ever, ever);
         self.lately = if group.node.is_leader() { self.lately + new } else { 0 };
-        new > 0
+        self.attended_ticks = self.attended_ticks.saturating_sub(1);
+        new > 0 || self.attended_ticks > 0
     }
 }
 
@@ -121,13 +124,19 @@ impl Groups {
 
     /// The same, if it holds for groups that nobody uses as well.
     fn withdraws(&self) -> Option<&'static str> {
-        self.peers.leadership.retires.then_some("stopping").or(self.options.is_drained.then_some("drained"))
+        let is_removed = self.peers.members.version > 0 && !self.peers.members.has(self.layout.node);
+        let reasons = [
+            (self.peers.leadership.retires, "stopping"),
+            (self.options.is_drained, "drained"),
+            (is_removed, "no member"),
+        ];
+        reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
     }
 
     /// What this core says of itself in an answer that has waited for the disk `since` then.
     pub(super) fn condition(&self, at: usize, since: Mono) -> Condition {
         let persist_micros = u32::try_from(self.now.mono.nanos_since(since) / 1_000).unwrap_or(u32::MAX);
-        let lacks_rows = self.members[at].needs_repair();
+        let lacks_rows = self.members[at].needs_repair() || self.members[at].group.lacks_rows();
         Condition {
             lacks_rows,
             declines: self.declines().is_some(),

@@ -14,7 +14,7 @@ use crate::apply::{Halt, HaltCause};
 use crate::configuration::Configuration;
 use crate::group::{Group, Standing};
 use crate::layout::FIRST_INCARNATION;
-use crate::limits::{MEMBERS_MAX, TICK_MS};
+use crate::limits::{ATTENDED_TICKS, MEMBERS_MAX, TICK_MS};
 use crate::members::{Level, Members};
 use crate::placement::{Order, Refusal};
 use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, ReplicaId, Term};
@@ -166,6 +166,7 @@ impl Groups {
         if self.members[at].sleep.is_asleep()
             || !group.ready_before(Mono(self.now.mono.0.saturating_sub(3 * TICK_MS * 1_000_000)))
         {
+            self.members[at].used.attended_ticks = ATTENDED_TICKS;
             self.wake(at);
             return Err(Refusal::Later);
         }

@@ -35,8 +35,8 @@ impl Group {
         let (notice, last) = (self.outside.as_deref()?, self.node.last());
         let flushed = self.machine.apply.tree().flushed_index();
         let has_something = last.index > if self.is_hollow() { flushed } else { LogIndex(0) };
-        let is_covered =
-            notice.kept == last || (notice.kept.index > last.index && notice.kept.term >= last.term);
+        let is_covered = (notice.kept.term, notice.kept.index) >= (last.term, last.index)
+            && notice.kept.index >= self.node.committed();
         let may_change =
             self.standing == Standing::Sound && !self.node.is_leader() && notice.kept.index > flushed;
         (has_something && is_covered && may_change).then_some(notice)

@@ -8,6 +8,7 @@ use clap::Args;
 use pinion_core::peers::card::member_id;
 use pinion_core::turn::replicas::{CoreStatus, NodeStatus};
 use pinion_shard::ReplicaStatus;
+use pinion_shard::limits::REPLICATION_FACTOR;
 use serde::Serialize;
 
 use crate::client::Value;
@@ -175,8 +176,14 @@ impl Survey {
             Some(format!("{:012x} refuses: {why}", member.id))
         };
         let behind = leader.followers.iter().find(|follower| follower.lag > 0 && !follower.is_prompt);
+        let voters = 1 + leader.followers.iter().filter(|follower| follower.votes).count();
+        let are_few = voters < self.members.len().min(REPLICATION_FACTOR.into());
         self.replicas(group)
+            .filter(|(member, replica)| {
+                replica.leads || leader.followers.iter().any(|follower| follower.node == member.id)
+            })
             .find_map(refuses)
+            .or_else(|| are_few.then(|| format!("only {voters} voters")))
             .or_else(|| behind.map(|follower| format!("{:012x} is behind", follower.node)))
             .or_else(|| {
                 self.replicas(group)

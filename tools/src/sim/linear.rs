@@ -158,6 +158,44 @@ pub fn check_counter(history: &[Increment], last: i64) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether a history is linearizable to a checker that is not ours, and that searches for an order.
+#[cfg(test)]
+pub(super) fn second_opinion(history: &[Operation]) -> bool {
+    #[derive(Clone)]
+    struct Register;
+
+    impl porcupine_rs::Model for Register {
+        type State = u64;
+        type Op = Act;
+        type Metadata = ();
+
+        fn init() -> u64 {
+            0
+        }
+
+        fn step(value: &u64, act: &Act) -> (bool, u64) {
+            match *act {
+                Act::Write(written) => (true, written),
+                Act::Read(read) => (read == *value, *value),
+            }
+        }
+    }
+
+    // Each write that may or may not have happened would double the search.
+    let is_seen = |value| history.iter().any(|other| other.act == Act::Read(value) && other.ended.is_some());
+    let counts =
+        |it: &&Operation| it.ended.is_some() || matches!(it.act, Act::Write(value) if is_seen(value));
+    // What ends in the moment in which another begins overlaps with it.
+    let theirs = history.iter().filter(counts).map(|operation| porcupine_rs::Operation::<Register> {
+        client_id: None,
+        call_time: 2 * operation.begun.cast_signed(),
+        return_time: operation.ended.map_or(i64::MAX, |ended| 2 * ended.cast_signed() + 1),
+        op: operation.act,
+        metadata: None,
+    });
+    porcupine_rs::check_operations(&theirs.collect::<Vec<_>>())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -216,6 +254,7 @@ mod tests {
             let expected = explainable(&history, &mut vec![false; history.len()], 0);
             let found = check_register(&history);
             assert_eq!(found.is_ok(), expected, "round {round}: {found:?} of {history:?}");
+            assert!(round % 10 > 0 || second_opinion(&history) == expected, "round {round}: {history:?}");
             if expected { sound += 1 } else { unsound += 1 }
         }
         assert!(sound > 1_000 && unsound > 1_000, "{sound} sound, {unsound} unsound: one side is not tried");

@@ -281,6 +281,8 @@ impl Run {
         }
         for (key, sum) in sums.into_iter().enumerate() {
             linear::check_register(&self.registers[key]).map_err(|what| format!("shared:{key}: {what}"))?;
+            #[cfg(test)]
+            assert!(linear::second_opinion(&self.registers[key]), "the checkers disagree about shared:{key}");
             let counted: Vec<Increment> =
                 self.counters[key].iter().copied().filter(|increment| increment.begun < u64::MAX).collect();
             linear::check_counter(&counted, sum).map_err(|what| format!("counter:{key}: {what}"))?;

@@ -80,3 +80,10 @@ fn bugs_of_every_layer_are_caught() {
         println!("{bug}: {}", caught.unwrap_or_else(|| panic!("{bug} was not caught")));
     }
 }
+
+#[test]
+fn two_checkers_accept_the_histories_of_clusters() {
+    for seed in (seeds().start..).take(12) {
+        nodes::run(&nodes::draw(seed)).unwrap_or_else(|broken| panic!("--nodes, seed {seed}: {broken}"));
+    }
+}

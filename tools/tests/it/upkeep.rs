@@ -203,9 +203,7 @@ fn replicas_are_moved_under_load() {
             nodes.survey(0)?.members.into_iter().partition(|member| member.replicas[&16].votes);
         let ([first, second, _], [free]) = (&voters[..], &others[..]) else { panic!("{voters:?}") };
         // On a busy machine a replica may be behind for a moment.
-        let order = |words: &[&str]| {
-            within(START.as_secs(), || nodes.ask(0, &[&["group"], words, &["--seconds", "60"]].concat()))
-        };
+        let order = |words: &[&str]| within(START.as_secs(), || nodes.ask(0, &[&["group"], words].concat()));
         assert!(
             nodes
                 .ask(0, &["group", "promote", "16", &free.address])

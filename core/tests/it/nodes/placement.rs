@@ -54,3 +54,16 @@ fn a_change_takes_the_index_of_the_last() {
     cluster.run_until(MILLIS, |_| false);
     assert!(free.into_iter().all(|node| statuses(&mut cluster, node)[0].learns));
 }
+
+/// The catalog has a majority without two of five members; the groups that are on both have none, and must get one of them back.
+#[test]
+fn no_member_is_replaced_that_a_group_cannot_do_without() {
+    let mut cluster = five(122);
+    cluster.crash(3, Pattern::Nothing);
+    cluster.run_until(MILLIS, |_| false);
+    cluster.replace(4);
+    cluster.run_until(MILLIS, |_| false);
+    assert_eq!(groups(&mut cluster, 0).cluster_members().version, 0);
+    cluster.restart(3);
+    assert!(cluster.run_until(4 * MILLIS, |cluster| cluster.is_whole()));
+}
