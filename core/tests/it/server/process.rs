@@ -113,7 +113,6 @@ impl Server {
     }
 
     /// Waits until it has said a line with `part` in it, and answers that. It is killed when it does not.
-    #[expect(clippy::disallowed_methods, reason = "a pipe has no timeout")]
     pub fn await_line(&mut self, part: &str) -> String {
         let Self { child, output, said, .. } = self;
         let (heard, patience) = std::sync::mpsc::channel::<()>();
