@@ -162,7 +162,7 @@ impl Scene {
             if let Some(leader) = scene.cluster.leader_of(GROUP).filter(|leader| *leader != at) {
                 scene.node(leader).cores_mut()[0].bequeath(GROUP, heir);
             }
-            scene.node(at).is_ready(GROUP)
+            scene.node(at).group(GROUP).is_some_and(crate::group::Group::leads_ready)
         });
     }
 

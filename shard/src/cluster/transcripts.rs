@@ -234,6 +234,8 @@ fn of_snapshot(transfer: &Transfer) -> String {
         Part::Offer => "offered".to_owned(),
         Part::Ask(piece) => format!("send file {}", piece.file),
         Part::Bytes(piece, _) => format!("file {}", piece.file),
+        Part::Want => "want".to_owned(),
+        Part::Spoilt => "spoilt".to_owned(),
     };
     format!("snapshot up to {}: {what}", transfer.snapshot.point.index)
 }

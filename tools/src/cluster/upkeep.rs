@@ -199,7 +199,6 @@ pub fn restart(options: &Options, command: &str) -> Result<String, String> {
     Ok(format!("all {} nodes were restarted, and the cluster is whole", members.len()))
 }
 
-#[expect(clippy::disallowed_methods, reason = "runs the command of the operator")]
 fn restart_one(options: &Options, id: u64, command: &str) -> Result<(), String> {
     let (Options { contact, seconds }, id) = (options, format!("{id:012x}"));
     let whole =
