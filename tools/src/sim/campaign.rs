@@ -151,7 +151,9 @@ mod tests {
     /// A plan that fails as long as two of its steps are there comes down to these two.
     #[test]
     fn what_a_failure_does_not_need_is_left_out() {
-        let plan = Plan::draw(1);
+        let mut plan = Plan::draw(1);
+        // Steps are told apart by their times here.
+        plan.steps.dedup_by_key(|step| step.at_ms);
         let needed = [plan.steps[7].at_ms, plan.steps[19].at_ms];
         let run = |plan: &Plan| {
             let has = |at_ms: &u64| plan.steps.iter().any(|step| step.at_ms == *at_ms);
