@@ -5,13 +5,18 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use pinion_core::signal::{Asked, StopSignals};
+use pinion_shard::FIRST_DATA_GROUP;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::nodes::Options;
+use super::survey::{Contact, within};
+use crate::login::Login;
 use crate::process::{Running, Server};
 
 /// The nodes have so long to find each other and to elect leaders.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// Then they have so many seconds to spread these.
+const SPREAD_SECONDS: u64 = 15;
 /// A node that has ended is started again after this time: until then the others can be seen to go on without it.
 const AWAY: Duration = Duration::from_secs(10);
 /// The nodes are looked at so often.
@@ -52,6 +57,9 @@ pub fn run(options: &Options) -> Result<String, String> {
         running.wait_until_ready(PATIENCE).map_err(|error| format!("node {number}: {error}"))?;
         println!("node {number}: 127.0.0.1:{}, process {}", node.server.port, running.id());
     }
+    if let Err(why) = within(SPREAD_SECONDS, || check_spread(options.port)) {
+        println!("leaderships are not spread {why}");
+    }
     println!("{}", advice(options.port));
     while !is_asked_to_stop(&signals).map_err(|error| format!("waiting failed: {error}"))? {
         for (number, node) in (1..).zip(&mut nodes) {
@@ -63,6 +71,18 @@ pub fn run(options: &Options) -> Result<String, String> {
         drop(running.stop(Duration::from_secs(10)));
     }
     Ok(format!("stopped; the data is still in {}", options.dir.display()))
+}
+
+/// Who has started first may lead everything for some seconds, and `redis-benchmark --cluster` refuses a cluster like that.
+fn check_spread(port: u16) -> Result<(), String> {
+    let survey = Contact { address: format!("127.0.0.1:{port}"), login: Login::default() }.survey()?;
+    let data = survey.groups().split_off(&FIRST_DATA_GROUP.0);
+    let leaders: Option<Vec<u64>> = data.iter().map(|group| Some(survey.leader(*group)?.0.id)).collect();
+    let leaders = leaders.ok_or("a group has no leader")?;
+    let led =
+        survey.members.iter().map(|member| leaders.iter().filter(|leader| **leader == member.id).count());
+    let is_even = led.clone().max() <= led.min().map(|least| least + 1);
+    if is_even { Ok(()) } else { Err("`pinionctl cluster status` shows them".to_owned()) }
 }
 
 fn advice(port: u16) -> String {

@@ -74,5 +74,5 @@ pub fn remove(options: &Options, member: &str) -> Result<String, String> {
     let id = member_id(member)
         .ok_or_else(|| format!("{member} is no id of a member: `pinionctl cluster members` tells them"))?;
     remove_member(&options.nodes, options.identity()?.as_ref(), id).map_err(|error| error.to_string())?;
-    Ok(format!("{member} is no member any more; stop it when INFO says groups_changing:0 on all others"))
+    Ok(format!("{member} is no member any more; stop it when `pinionctl cluster status` succeeds"))
 }
