@@ -12,7 +12,7 @@ use crate::group::{Group, Standing};
 use crate::limits::{ELECTION_TICKS, SEEK_TICKS};
 use crate::peer::{Notice, Said};
 use crate::storage::LogPoint;
-use crate::{Configuration, GroupId, LogIndex, NodeId, Replies};
+use crate::{CATALOG_GROUP, Configuration, GroupId, LogIndex, NodeId, Replies};
 
 impl Group {
     /// The newest configuration that this member has heard of.
@@ -75,7 +75,22 @@ impl Groups {
         }
     }
 
+    /// The leader of the catalog tells a node that misses it that it is no member, if so. One that was removed while it heard nothing would
+    /// lead its groups by the old list for ever.
+    pub(super) fn tell_if_removed(&mut self, group: GroupId, node: NodeId) {
+        let Some(catalog) = self.member(group).map(|member| &member.group) else { return };
+        if group == CATALOG_GROUP && catalog.node.is_leader() && !catalog.configuration.members.has(node) {
+            let (from, term, configuration) =
+                (catalog.node.replica(), catalog.node.term(), catalog.configuration.clone());
+            let notice = Notice { group, from, term, configuration, kept: LogPoint::default() };
+            self.peers.outgoing.push(Said::Notice(notice).to(node));
+        }
+    }
+
     pub(super) fn take_notice(&mut self, notice: Notice, out: &mut impl Replies) {
+        if notice.group == CATALOG_GROUP {
+            return self.peers.register.publish(&notice.configuration.members);
+        }
         let Some(at) = self.position_of(notice.group) else { return };
         let (member, own) = (&mut self.members[at], self.layout.replica());
         let group = &mut member.group;
@@ -99,6 +114,7 @@ impl Groups {
 
     /// A member has lost sight of the leader of a group, which may sleep.
     pub(super) fn hear_seek(&mut self, group: GroupId, by: NodeId) {
+        self.tell_if_removed(group, by);
         let leads = |at: &usize| self.members[*at].group.node.is_leader() && self.peers.members.has(by);
         if let Some(at) = self.position_of(group).filter(leads) {
             self.wake(at);

@@ -117,6 +117,9 @@ impl Groups {
                 if self.members[at].group.standing != Standing::Sound {
                     return self.overhear(at, &message);
                 }
+                if message.get_msg_type() == MessageType::MsgRequestPreVote {
+                    self.tell_if_removed(group, ReplicaId(message.from).node());
+                }
                 // The last space on the disk is for votes, and for the next start.
                 // What it cannot apply in time is held in memory: its leader sends it again.
                 let behind = self.members[at].group.machine.apply.submitted_bytes() > UNAPPLIED_BYTES_MAX;
