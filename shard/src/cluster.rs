@@ -280,6 +280,7 @@ impl Cluster {
         place.clock = SimClock::new(self.now, node.now().mono);
         place.due = place.clock.when(node.next_due());
         place.views.clear();
+        place.may_stop = false;
         (place.node, place.trouble, place.back) = (Some(node), None, Mono(u64::MAX));
         self.check_promises(at)
     }

@@ -17,7 +17,7 @@ use pinion_wal::Mono;
 use pinion_wal::disk::sim::Pattern;
 
 use super::rounds::Rounds;
-use super::{Cluster, Place, Trouble};
+use super::{Cluster, Place};
 use crate::clock::Word;
 use crate::group::Group;
 use crate::node::Node;
@@ -108,7 +108,7 @@ impl Cluster {
         let Some(node) = &self.places[at].node else { return Ok(()) };
         node.check();
         if let Some(stopped) = node.cores().iter().find_map(|core| core.stopped()) {
-            if !matches!(self.places[at].trouble, Some((Trouble::Failing, _))) {
+            if !self.places[at].may_stop {
                 return Err(format!("node {at} stopped: {stopped}"));
             }
             self.crash_for(at, Pattern::RandomHalf, 100);

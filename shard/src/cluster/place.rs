@@ -19,6 +19,8 @@ pub(super) struct Place {
     pub image: Option<Image>,
     /// Its rows were damaged on purpose.
     pub is_harmed: bool,
+    /// Operations of its disk were made to fail since it started: it may hear of one when the disk has another trouble by then.
+    pub may_stop: bool,
     /// When a node that is down starts again.
     pub back: Mono,
     /// Its next start ends after so many operations of its disk.
@@ -47,6 +49,7 @@ impl Place {
             due: Mono(0),
             image: None,
             is_harmed: false,
+            may_stop: false,
             back: Mono(u64::MAX),
             halt: None,
             clock: SimClock::new(Mono(0), Mono(0)),
