@@ -43,7 +43,7 @@
 //! | when | what |
 //! |---|---|
 //! | before the open | sees to it that no other process uses the directory: the log does not lock it |
-//! | after the open | keeps the entries that it needs: [`Wal::open`] gives all of them, and an open log gives none; serves no group for which [`Recovered::lost`] tells damage |
+//! | after the open | keeps the entries that it needs: [`Wal::open`] gives all of them, and [`Wal::read_entries`] reads some back later; serves no group for which [`Recovered::lost`] tells damage |
 //! | before an append | asks [`Wal::writable`] (the disk) and [`Wal::has_room`] (memory); the append itself refuses nothing |
 //! | every turn | calls [`Wal::poll`], appends, calls [`Wal::flush`] once and drives the disk; the next turn comes with a completion, or at [`Wal::next_deadline`] |
 //! | [`Wal::poll`] answers a position | may acknowledge what was appended up to it: that is durable, and nothing else is |
@@ -52,7 +52,8 @@
 //! | [`Wal::needs_truncation`] names groups | does that for them, or has the log copy their old entries forward with [`Wal::rewrite_oldest`] |
 //!
 //! [`Options::buffer_bytes`] is the memory for records on their way to the disk, and [`Options::retained_bytes_max`] the size from
-//! which on the log asks to be pruned. Whoever does not ask, or does not prune, goes beyond both.
+//! which on the log asks to be pruned. Whoever does not ask, or does not prune, goes beyond both. For each entry that it holds the log
+//! keeps an address of 8 bytes in memory.
 
 #[cfg(any(test, feature = "harness"))]
 pub mod crash;
@@ -68,6 +69,6 @@ mod time;
 pub use ids::{GroupId, LogId, LogIndex, Term};
 pub use log::{
     Damage, Entry, EntryRef, HardState, HomeEpoch, Incarnation, OpenError, Options, Poison, Position,
-    Recovered, RecoveredGroup, Unwritable, Wal, rehome,
+    ReadError, Recovered, RecoveredGroup, Unwritable, Wal, rehome,
 };
 pub use time::{Mono, SimClock, Ticks};

@@ -268,6 +268,12 @@ pub struct Join<T> {
 }
 
 impl<T> Join<T> {
+    /// Whether there is a result to be taken.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.slot.borrow().value.is_some()
+    }
+
     /// The result, if the task has finished and nobody took it yet.
     pub fn take(&self) -> Option<T> {
         self.slot.borrow_mut().value.take()

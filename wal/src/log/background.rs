@@ -40,8 +40,6 @@ pub(super) struct Background {
     job: Option<Job>,
     /// The replacement of the head that is under way.
     telling: Option<Job>,
-    /// The job reads segments, which must not be written again meanwhile.
-    pub reads: bool,
     /// Segments ready for use: their names and contents are durable.
     pub ready: Vec<SegmentFile>,
     /// Files that nobody needs and whose size is not that of a segment: they come to rest, and are given back.
@@ -82,13 +80,7 @@ impl Background {
 
     /// What has ended, if something has.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Option<Result<Outcome, DiskError>> {
-        let told = poll_slot(&mut self.telling, cx);
-        if told.is_some() {
-            return told;
-        }
-        let ended = poll_slot(&mut self.job, cx);
-        self.reads &= ended.is_none();
-        ended
+        poll_slot(&mut self.telling, cx).or_else(|| poll_slot(&mut self.job, cx))
     }
 }
 

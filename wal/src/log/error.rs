@@ -51,6 +51,16 @@ pub enum OpenError {
         /// The log that was opened.
         expected: LogId,
     },
+    /// A block with right checksums has a number that no log comes to.
+    #[error(
+        "a block in {dir} counts to {number}, which no log does: something else has written to it; treat the log as lost"
+    )]
+    Absurd {
+        /// The directory of the log.
+        dir: String,
+        /// Of segments or blocks.
+        number: u64,
+    },
     /// The log cannot be written.
     #[error("the log cannot be written: {0}")]
     Unwritable(#[from] Unwritable),
@@ -82,4 +92,15 @@ pub enum Unwritable {
     /// The log was poisoned.
     #[error("the log has stopped after a failed disk operation")]
     Poisoned,
+}
+
+/// Entries that cannot be read back. The log goes on; the next open tells of the damage unless they were dropped by then.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ReadError {
+    /// The disk failed.
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    /// It gave something else than was written.
+    #[error(transparent)]
+    Damaged(#[from] Damage),
 }

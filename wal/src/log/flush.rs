@@ -9,7 +9,7 @@
 use std::task::{Context, Poll, Waker};
 
 use crate::disk::{AlignedBuf, DiskError, DiskOp, Done, OpId};
-use crate::{GroupId, Mono, planted};
+use crate::{GroupId, LogIndex, Mono, planted};
 
 use super::background::Outcome;
 use super::error::{Poison, Unwritable};
@@ -198,11 +198,10 @@ impl Wal {
     /// Drops segments that nobody needs, in three steps: the records that made them useless become stable; block
     /// headers tell `oldest`; a flush that told it is stable.
     fn drop_segments(&mut self) {
-        // A job may be reading a segment that was dropped meanwhile.
-        while !self.background.reads
-            && self.retiring.front().is_some_and(|(_, told)| self.stable_block > *told)
+        // Somebody may be reading a segment that was dropped meanwhile.
+        while let Some((segment, _)) =
+            self.retiring.pop_front_if(|(segment, told)| self.stable_block > *told && !segment.is_read())
         {
-            let (segment, _) = self.retiring.pop_front().expect("seen above");
             match segment.file {
                 // Of another size when an earlier open had other options.
                 Some(file) if file.blocks != self.options.segment_blocks() => {
@@ -486,6 +485,14 @@ impl Wal {
             state.runs.iter().any(|run| run.epoch == oldest).then_some(*group)
         };
         self.groups.iter().filter_map(holds).collect()
+    }
+
+    /// The last entry of a group in the oldest segment, if it has one there.
+    #[must_use]
+    pub fn last_in_oldest(&self, group: GroupId) -> Option<LogIndex> {
+        let (state, oldest) = (self.groups.get(&group)?, self.segments.front()?.epoch);
+        let run = state.runs.iter().rposition(|run| run.epoch == oldest)?;
+        Some(LogIndex(state.runs.get(run + 1).map_or(state.last, |next| next.first - 1)))
     }
 
     /// What the log counted.

@@ -7,7 +7,7 @@ use crate::disk::{BLOCK_BYTES, Disk, Driver, run_until};
 use crate::fuzz::{Rounds, scribble};
 use crate::{EntryRef, GroupId, LogId, LogIndex, Mono, OpenError, Options, Recovered, Term, Wal};
 
-use super::format::{BLOCK_HEADER_BYTES, Block, BlockHeader, inspect, seal_block};
+use super::format::{BLOCK_HEADER_BYTES, Block, BlockHeader, COUNT_MAX, inspect, seal_block};
 
 const LOG: LogId = LogId(0);
 
@@ -92,4 +92,29 @@ fn fuzzed_records_neither_panic_nor_stop_the_log() {
     }
     println!("{opened} logs opened, {refused} refused");
     assert!(opened > 0);
+}
+
+#[test]
+fn numbers_near_the_largest_lose_no_later_entry() {
+    let changes: [fn(&mut BlockHeader, u64); 3] = [
+        |header, to| header.epoch.0 = to,
+        |header, to| header.stable.0 = to,
+        |header, to| header.oldest.0 = to,
+    ];
+    let (sample, path) = (crash::sample(WORKLOADS[0], 0), "log-0000/segment-00000000");
+    let mut refused = 0;
+    for change in changes {
+        for number in [COUNT_MAX / 2 - 1, COUNT_MAX - 1] {
+            let mut image = sample.clone();
+            let forge = |bytes: &mut [u8]| {
+                let block = bytes.first_chunk_mut().expect("a whole block");
+                let mut header = BlockHeader::decode(block).expect("it was written");
+                change(&mut header, number);
+                seal_block(block, &header);
+            };
+            image.damage(path, 0, forge, BLOCK_BYTES);
+            refused += usize::from(go_on(image).is_err());
+        }
+    }
+    assert!(refused >= 2);
 }

@@ -1,4 +1,4 @@
-//! What the log knows about a group: enough to say which segments it needs, nothing of its entries' contents.
+//! What the log knows about a group: which segments it needs and where its entries stand, nothing of their contents.
 //!
 //! ```text
 //! first <= last + 1          entries first..=last are in the log
@@ -6,13 +6,13 @@
 //! runs are sorted by their first index and cover first..=last without gaps
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::{GroupId, LogIndex, Term};
 
 use super::error::Damage;
 use super::format::{COUNT_MAX, u32_at, u64_at};
-use super::ids::{Epoch, HomeEpoch};
+use super::ids::{Address, Epoch, HomeEpoch, Start};
 use super::wal::SegmentFile;
 
 /// What a replica must remember of elections: its term, its vote in it (0: none) and how far it knows the log to be
@@ -66,6 +66,8 @@ pub(super) struct GroupState {
     pub last: u64,
     pub last_term: Term,
     pub runs: Vec<Run>,
+    /// Where the record of each entry starts, from `first` on.
+    pub addresses: VecDeque<Address>,
     /// Between `Adopt` and `Adopted`: the group does not live here yet.
     pub adopting: bool,
     pub loss: Option<LossMark>,
@@ -84,6 +86,7 @@ impl Default for GroupState {
             last: 0,
             last_term: Term(0),
             runs: Vec::new(),
+            addresses: VecDeque::new(),
             adopting: false,
             loss: None,
             touched: false,
@@ -116,8 +119,9 @@ impl References {
 pub(super) const SUMMARY_BYTES: usize = 64;
 
 impl GroupState {
-    /// An entry was appended at `index`, its record starting in segment `epoch`.
-    pub fn appended(&mut self, index: u64, term: Term, epoch: Epoch, references: &mut References) {
+    /// An entry was appended at `index`.
+    pub fn appended(&mut self, index: u64, term: Term, start: Start, references: &mut References) {
+        let Start { epoch, address } = start;
         assert!(
             self.first <= index && index <= self.last + 1,
             "entry {index} does not follow {}..={}",
@@ -131,6 +135,8 @@ impl GroupState {
             self.runs.push(Run { first: index, epoch });
             references.add(epoch);
         }
+        self.addresses.truncate((index - self.first) as usize);
+        self.addresses.push_back(address);
         self.last = index;
         self.last_term = term;
     }
@@ -150,12 +156,15 @@ impl GroupState {
             references.remove(run.epoch);
         }
         self.runs[0].first = first;
+        self.addresses.drain(..self.addresses.len() - self.entries());
+        self.addresses.shrink_to(4 * self.entries());
     }
 
     /// No entry is needed any more, and the next one is `first`.
     pub fn restart(&mut self, first: u64, prev_term: Term, references: &mut References) {
         (self.first, self.prev_term) = (first, prev_term);
         (self.last, self.last_term) = (first - 1, prev_term);
+        self.addresses = VecDeque::new();
         self.forget_runs(references);
     }
 
@@ -179,9 +188,11 @@ impl GroupState {
         Some(self.runs[run].epoch)
     }
 
-    /// A copy of the entry at `index` was appended in segment `epoch`.
-    pub fn moved(&mut self, index: u64, epoch: Epoch, references: &mut References) {
+    /// A copy of the entry at `index` was appended.
+    pub fn moved(&mut self, index: u64, start: Start, references: &mut References) {
+        let Start { epoch, address } = start;
         let at = self.runs.partition_point(|run| run.first <= index) - 1;
+        self.addresses[(index - self.first) as usize] = address;
         let old = self.runs[at];
         let end = self.runs.get(at + 1).map_or(self.last + 1, |next| next.first);
         let mut parts = Vec::with_capacity(3);
@@ -205,6 +216,7 @@ impl GroupState {
     /// Asserts what the module page says.
     pub fn check(&self) {
         assert!(self.first <= self.last + 1);
+        assert_eq!(self.addresses.len(), self.entries());
         assert!(self.runs.windows(2).all(|pair| pair[0].first < pair[1].first));
         assert_eq!(self.runs.first().map(|run| run.first), (self.first <= self.last).then_some(self.first));
         assert!(self.runs.last().is_none_or(|run| run.first <= self.last));
@@ -241,6 +253,7 @@ impl GroupState {
             last: header.index.0,
             last_term: Term(u64_at(body, 24)),
             runs: Vec::new(),
+            addresses: VecDeque::new(),
             adopting: body[32] & 1 != 0,
             loss: (body[32] & 2 != 0).then(|| LossMark {
                 file: u32_at(body, 36),

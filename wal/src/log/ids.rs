@@ -2,6 +2,8 @@
 
 use crate::newtype;
 
+use super::format::BLOCK_PAYLOAD_BYTES;
+
 newtype! {
     /// How many records were appended since the log was opened: a record is durable when the stable position has
     /// reached the one that its append answered.
@@ -29,4 +31,38 @@ impl BlockNumber {
     pub const fn plus(self, blocks: u64) -> Self {
         Self(self.0 + blocks)
     }
+}
+
+/// A byte among the records of the log: its block, and how many bytes of records stand before it there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Address(u64);
+
+impl Address {
+    const OFFSET_BITS: u32 = BLOCK_PAYLOAD_BYTES.ilog2() + 1;
+
+    pub const fn of(block: BlockNumber) -> Self {
+        Self(block.0 << Self::OFFSET_BITS)
+    }
+
+    pub const fn block(self) -> BlockNumber {
+        BlockNumber(self.0 >> Self::OFFSET_BITS)
+    }
+
+    pub const fn offset(self) -> usize {
+        (self.0 % (1 << Self::OFFSET_BITS)) as usize
+    }
+
+    /// So many bytes of records further on in its flush.
+    pub const fn plus(self, bytes: usize) -> Self {
+        let offset = self.offset() + bytes;
+        let block = self.block().plus((offset / BLOCK_PAYLOAD_BYTES) as u64);
+        Self(Self::of(block).0 + (offset % BLOCK_PAYLOAD_BYTES) as u64)
+    }
+}
+
+/// Where a record, or a flush, starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Start {
+    pub epoch: Epoch,
+    pub address: Address,
 }

@@ -12,7 +12,7 @@
 //! The bytes are in `FORMAT.md`. The way of a record: `wal` (append) -> `buffer` (its place in a block) -> `flush`
 //! (when it is written, when it is stable) -> `background` (segments to write to) -> and after a crash `scan` (which
 //! blocks count), `records` (which records they hold), `replay` (which groups these make), `open` (the next
-//! incarnation).
+//! incarnation). While the log is open, `fetch` reads entries back by their indexes.
 //!
 //! | promise | how |
 //! |---|---|
@@ -26,6 +26,7 @@
 mod background;
 mod buffer;
 mod error;
+mod fetch;
 mod flush;
 mod format;
 #[cfg(test)]
@@ -51,7 +52,7 @@ pub mod survey;
 mod tests;
 mod wal;
 
-pub use error::{Damage, OpenError, Poison, Unwritable};
+pub use error::{Damage, OpenError, Poison, ReadError, Unwritable};
 pub use format::RecordType;
 pub use group::HardState;
 pub use ids::{HomeEpoch, Incarnation, Position};

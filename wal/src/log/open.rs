@@ -7,7 +7,7 @@ use crate::{GroupId, LogId, Mono, planted};
 
 use super::background::{Background, build_segment};
 use super::error::{Damage, OpenError};
-use super::format::{BLOCK_PAYLOAD_BYTES, RECORD_HEADER_BYTES};
+use super::format::{BLOCK_PAYLOAD_BYTES, COUNT_MAX, RECORD_HEADER_BYTES};
 use super::head::Head;
 use super::ids::{Incarnation, Position};
 use super::options::Options;
@@ -77,6 +77,11 @@ impl Wal {
         };
         let files = read::read_segments(disk, &dir, &head, &numbers).await?;
         let chain = scan::chain(log, &head, &files);
+        // The log goes on above every number that it finds: near the largest it would write blocks that no open reads.
+        let number = chain.next_epoch.0.max(chain.end.0);
+        if number > COUNT_MAX / 2 {
+            return Err(OpenError::Absurd { dir, number });
+        }
         let outcome = replay(&dir, &head, &chain, &files)?;
         let mut damages = outcome.damages;
         // What told it first may be gone since.
@@ -186,7 +191,7 @@ pub(super) fn replay(
                 let file = &files[*file];
                 let payload = file.payload(*slot, *blocks, *bytes);
                 replay.at(segment.base.plus(*slot as u64));
-                assembler.feed(&payload, segment.epoch, |record| replay.record(record)).map_err(
+                assembler.feed(&payload, segment.start_of(*slot), |record| replay.record(record)).map_err(
                     |unknown| OpenError::Version {
                         file: SegmentFile::path(dir, file.file.number),
                         found: u32::from(unknown.record),

@@ -3,15 +3,15 @@
 use bytes::Bytes;
 
 use super::format::{Fragment, RECORD_HEADER_BYTES, RecordHeader};
-use super::ids::Epoch;
+use super::ids::Start;
 
-/// A record and the segment in which it starts.
+/// A record and where it starts.
 #[derive(Clone, Debug)]
 pub(super) struct Record {
     pub header: RecordHeader,
     /// `None` for the rest of a record whose beginning was in a segment that is gone.
     pub body: Option<Bytes>,
-    pub epoch: Epoch,
+    pub start: Start,
     /// Where its last piece begins in the records of the flush that completes it.
     pub at: usize,
 }
@@ -24,7 +24,7 @@ pub(super) struct Unknown {
 
 #[derive(Default)]
 pub(super) struct Assembler {
-    partial: Option<(RecordHeader, Vec<u8>, Epoch)>,
+    partial: Option<(RecordHeader, Vec<u8>, Start)>,
 }
 
 impl Assembler {
@@ -42,7 +42,7 @@ impl Assembler {
     pub fn feed(
         &mut self,
         payload: &Bytes,
-        epoch: Epoch,
+        flush: Start,
         mut with: impl FnMut(Record),
     ) -> Result<(), Unknown> {
         let mut at = 0;
@@ -58,24 +58,25 @@ impl Assembler {
             }
             let piece = payload.slice(at..end);
             at = end;
-            if let Some(record) = self.piece(header, piece, epoch, begin) {
+            let start = Start { address: flush.address.plus(begin), ..flush };
+            if let Some(record) = self.piece(header, piece, start, begin) {
                 with(record);
             }
         }
         Ok(())
     }
 
-    fn piece(&mut self, header: RecordHeader, piece: Bytes, epoch: Epoch, at: usize) -> Option<Record> {
+    fn piece(&mut self, header: RecordHeader, piece: Bytes, start: Start, at: usize) -> Option<Record> {
         match header.fragment {
-            Fragment::Full => Some(Record { header, body: Some(piece), epoch, at }),
+            Fragment::Full => Some(Record { header, body: Some(piece), start, at }),
             Fragment::First => {
-                self.partial = Some((header, piece.to_vec(), epoch));
+                self.partial = Some((header, piece.to_vec(), start));
                 None
             }
             Fragment::Middle | Fragment::Last => {
                 let Some((first, body, _)) = self.partial.as_mut() else {
                     let ends = header.fragment == Fragment::Last;
-                    return ends.then_some(Record { header, body: None, epoch, at });
+                    return ends.then_some(Record { header, body: None, start, at });
                 };
                 let same = (first.group, first.sequence, first.record)
                     == (header.group, header.sequence, header.record);
@@ -87,8 +88,8 @@ impl Assembler {
                 if header.fragment == Fragment::Middle {
                     return None;
                 }
-                let (header, body, epoch) = self.partial.take()?;
-                Some(Record { header, body: Some(Bytes::from(body)), epoch, at })
+                let (header, body, start) = self.partial.take()?;
+                Some(Record { header, body: Some(Bytes::from(body)), start, at })
             }
         }
     }

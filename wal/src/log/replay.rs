@@ -13,7 +13,7 @@ use crate::{GroupId, LogIndex, Term};
 use super::error::Damage;
 use super::format::{COUNT_MAX, RecordType, u64_at};
 use super::group::{GroupState, HardState, LossMark, NO_FILE, References};
-use super::ids::{BlockNumber, Epoch, HomeEpoch};
+use super::ids::{BlockNumber, Epoch, HomeEpoch, Start};
 use super::records::Record;
 
 /// An entry as it was appended.
@@ -52,7 +52,7 @@ pub struct RecoveredGroup {
 struct Replayed {
     state: GroupState,
     /// From `state.first` on.
-    slots: Vec<Option<(Entry, Epoch)>>,
+    slots: Vec<Option<(Entry, Start)>>,
     /// Damages up to this one are known not to concern it.
     cleared: usize,
     lost: Option<usize>,
@@ -171,7 +171,7 @@ impl Replay {
                     return;
                 };
                 if let Some(entry) = entry_of(&record) {
-                    *slot = Some((entry, record.epoch));
+                    *slot = Some((entry, record.start));
                 }
             }
             RecordType::HardState => {
@@ -218,7 +218,7 @@ impl Replay {
     fn summary(&mut self, record: &Record) {
         let group = record.header.group;
         let Some(told) = record.state() else { return };
-        self.in_list(record.epoch);
+        self.in_list(record.start.epoch);
         let known = self.groups.contains_key(&group);
         if known || self.summaries > 1 {
             let (summaries, entries_max) = (self.summaries, self.entries_max);
@@ -248,7 +248,7 @@ impl Replay {
 
     /// The summaries before it are the complete list, if there are as many as it says.
     fn summary_end(&mut self, record: &Record) {
-        self.in_list(record.epoch);
+        self.in_list(record.start.epoch);
         let count = record.header.sequence;
         let summaries = self.summaries;
         let named = self.groups.values().filter(|replayed| replayed.summary == summaries).count();
@@ -329,8 +329,9 @@ impl Replay {
         let mut entries = Vec::with_capacity(slots.len());
         for slot in slots {
             // Behind a hole nothing can be used.
-            let Some((entry, epoch)) = slot else { break };
-            state.appended(entry.index.0, entry.term, epoch.max(oldest), references);
+            let Some((entry, start)) = slot else { break };
+            let start = Start { epoch: start.epoch.max(oldest), ..start };
+            state.appended(entry.index.0, entry.term, start, references);
             entries.push(entry);
         }
         let commit = state.hard_state.commit.min(LogIndex(state.last));
@@ -367,7 +368,7 @@ impl Replayed {
         self.state.last = index;
         self.state.last_term = record.header.term;
         // An entry without its beginning was dropped, as records further on tell.
-        self.slots.push(entry_of(&record).map(|entry| (entry, record.epoch)));
+        self.slots.push(entry_of(&record).map(|entry| (entry, record.start)));
     }
 
     /// Takes over what a summary tells of a group that lost records.

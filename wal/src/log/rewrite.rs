@@ -52,7 +52,6 @@ impl Wal {
         let segments: Vec<Segment> = self.segments.iter().take(64).cloned().collect();
         let reader = Reader { disk: self.disk.clone(), log: self.id, segments, wanted };
         self.background.start(async move { reader.read().await.map(Outcome::Read) });
-        self.background.reads = true;
         true
     }
 
@@ -95,7 +94,7 @@ impl Reader {
             let scanned = read::read_segment(&self.disk, file).await?;
             for (slot, blocks, bytes) in scan::flushes_of(self.log, segment, &scanned) {
                 let payload = scanned.payload(slot, blocks, bytes);
-                let fed = assembler.feed(&payload, segment.epoch, |record| {
+                let fed = assembler.feed(&payload, segment.start_of(slot), |record| {
                     let (group, index) = (record.header.group, record.header.index.0);
                     if record.header.record == RecordType::Entry {
                         // What it replaced may stand in the same segment.
@@ -103,7 +102,7 @@ impl Reader {
                             entries.remove(&at);
                         }
                     }
-                    if record.epoch == epoch
+                    if record.start.epoch == epoch
                         && self.wants(&record)
                         && let Some(entry) = super::replay::entry_of(&record)
                     {

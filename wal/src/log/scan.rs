@@ -110,7 +110,7 @@ impl<'a> Walk<'a> {
             }
         }
         let ((epoch, base), _) = votes.into_iter().max_by_key(|(id, count)| (*count, *id))?;
-        Some(Segment { epoch, base: BlockNumber(base), blocks: file.file.blocks, file: Some(file.file) })
+        Some(Segment::new(epoch, BlockNumber(base), file.file.blocks, Some(file.file)))
     }
 
     fn run(mut self) -> Chain {

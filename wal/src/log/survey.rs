@@ -233,7 +233,7 @@ impl Survey {
         };
         let mut go_on = with(Met::Flush(flush));
         let payload = file.payload(slot, blocks, bytes);
-        let known = assembler.feed(&payload, segment.epoch, |record| {
+        let known = assembler.feed(&payload, segment.start_of(slot), |record| {
             let header = record.header;
             let record = Record {
                 file: path.clone(),

@@ -6,6 +6,7 @@ use crate::log::background::{Background, Outcome};
 use crate::{GroupId, LogId, LogIndex, Mono, Term};
 
 mod damage;
+mod fetch;
 mod space;
 
 fn entry(index: u64, data: &[u8]) -> EntryRef<'_> {

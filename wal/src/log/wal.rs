@@ -1,6 +1,7 @@
 //! The log of a core: appending records.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 use crate::disk::{AlignedBuf, Disk, FileId, MailboxId, OpId};
 use crate::{GroupId, LogId, LogIndex, Mono, Term};
@@ -11,7 +12,7 @@ use super::error::Poison;
 use super::format::{Fragment, RECORD_HEADER_BYTES, RecordHeader, RecordType};
 use super::group::{GroupState, Groups, HardState, References};
 use super::head::Head;
-use super::ids::{BlockNumber, Epoch, HomeEpoch, Incarnation, Position};
+use super::ids::{Address, BlockNumber, Epoch, HomeEpoch, Incarnation, Position, Start};
 use super::options::Options;
 
 /// A record is not split when less than this of it would fit.
@@ -94,6 +95,23 @@ pub(super) struct Segment {
     pub blocks: u64,
     /// `None` until its first flush is submitted.
     pub file: Option<SegmentFile>,
+    /// Who reads the segment has a clone of it: its file is not used for anything else meanwhile.
+    clones: Rc<()>,
+}
+
+impl Segment {
+    pub fn new(epoch: Epoch, base: BlockNumber, blocks: u64, file: Option<SegmentFile>) -> Self {
+        Self { epoch, base, blocks, file, clones: Rc::default() }
+    }
+
+    pub fn is_read(&self) -> bool {
+        Rc::strong_count(&self.clones) > 1
+    }
+
+    /// Of the flush that begins with this block of its file.
+    pub const fn start_of(&self, slot: usize) -> Start {
+        Start { epoch: self.epoch, address: Address::of(self.base.plus(slot as u64)) }
+    }
 }
 
 /// A segment file, open.
@@ -137,7 +155,7 @@ pub(super) struct Flight {
     pub bytes: usize,
 }
 
-/// Appending. Nothing here waits or allocates (but for the first record of a group, and once per segment); nothing is
+/// Appending. Nothing here waits or allocates (but for the first record of a group, once per segment, and as an index grows); nothing is
 /// written before [`Wal::flush`]. A record is durable once [`Wal::poll`] has answered the position that its append answered, or a
 /// higher one. A log that is poisoned takes records still, into memory and no further.
 impl Wal {
@@ -162,9 +180,9 @@ impl Wal {
                 "entry {} of group {group} does not follow {first}..={last}",
                 entry.index,
             );
-            let epoch = self.put(header, entry.data);
+            let start = self.put(header, entry.data);
             let (state, references) = self.state(group);
-            state.appended(entry.index.0, entry.term, epoch, references);
+            state.appended(entry.index.0, entry.term, start, references);
             state.hard_state.commit = header.commit;
             self.finish(group, header.sequence);
         }
@@ -287,9 +305,9 @@ impl Wal {
         header.index = entry.index;
         header.term = entry.term;
         header.commit = self.groups.get(&group).expect("a laggard is known").hard_state.commit;
-        let epoch = self.put(header, entry.data);
+        let start = self.put(header, entry.data);
         let (state, references) = self.state(group);
-        state.moved(entry.index.0, epoch, references);
+        state.moved(entry.index.0, start, references);
         self.finish(group, header.sequence);
     }
 
@@ -316,8 +334,8 @@ impl Wal {
         self.appended
     }
 
-    /// Appends one record, in as many fragments as need be. Answers the segment in which it starts.
-    fn put(&mut self, mut header: RecordHeader, body: &[u8]) -> Epoch {
+    /// Appends one record, in as many fragments as need be. Answers where it starts.
+    fn put(&mut self, mut header: RecordHeader, body: &[u8]) -> Start {
         let mut left = body;
         let mut start = None;
         loop {
@@ -340,9 +358,10 @@ impl Wal {
                 (false, true) => Fragment::Last,
             };
             header.bytes = u32::try_from(piece.len()).expect("flush_bytes_max fits 32 bits");
+            let address = Address::of(self.next_block).plus(open.buffer.len());
+            let start = *start.get_or_insert(Start { epoch: open.epoch, address });
             open.buffer.put(&header.encode());
             open.buffer.put(piece);
-            let epoch = *start.get_or_insert(open.epoch);
             let half_full = open.buffer.len() * 2 >= self.options.flush_bytes_max;
             left = rest;
             if left.is_empty() {
@@ -350,7 +369,7 @@ impl Wal {
                 if half_full {
                     self.close_buffer();
                 }
-                return epoch;
+                return start;
             }
         }
     }
@@ -363,12 +382,8 @@ impl Wal {
         let worth = flush_blocks.min(self.options.segment_blocks() / 16).max(1);
         let rotate = !self.current || self.blocks_left() < worth;
         if rotate {
-            self.segments.push_back(Segment {
-                epoch: self.next_epoch,
-                base: self.next_block,
-                blocks: self.options.segment_blocks(),
-                file: None,
-            });
+            let blocks = self.options.segment_blocks();
+            self.segments.push_back(Segment::new(self.next_epoch, self.next_block, blocks, None));
             self.current = true;
             self.next_epoch.0 += 1;
             self.metrics.segments_started += 1;
