@@ -111,6 +111,8 @@ fn fields(section: &str, seen: &Seen<'_>, settings: &Settings, now: Now) -> Vec<
             ("node", format!("{:012x}", settings.node.0)),
             ("groups_changing", counters.groups_changing.to_string()),
             ("groups_asleep", counters.groups_asleep.to_string()),
+            ("entries_read_back", counters.entries_read_back.to_string()),
+            ("snapshots_taken", counters.snapshots_taken.to_string()),
         ],
         _ => Vec::new(),
     }

@@ -106,6 +106,10 @@ counters! {
     groups_changing,
     /// Groups that nobody wants anything of, now.
     groups_asleep,
+    /// Entries that were read from the log for replicas that lacked them.
+    entries_read_back,
+    /// Snapshots that replicas took in.
+    snapshots_taken,
     /// Tables in which damage was found, now.
     tables_damaged,
     /// Cores that refuse writes because the disk is full, now.

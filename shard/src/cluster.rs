@@ -38,6 +38,7 @@ use crate::{GroupId, NodeId};
 
 pub use disturber::{Disturber, Subject};
 use history::History;
+pub use judge::{Judge, Nodes};
 use network::Network;
 use place::Place;
 pub use plan::{Change, Fault, Plan, Step, Trouble, Weather};
@@ -61,6 +62,8 @@ pub struct Report {
     pub changes: u64,
     /// Snapshots that replicas took in.
     pub snapshots: u64,
+    /// Entries that leaders read from their logs for others.
+    pub read_back: u64,
     /// Damaged nodes that refused to start, or to serve some group.
     pub refused: u64,
     /// Of everything that was sent, in its order: two runs of a seed have the same.
@@ -83,11 +86,22 @@ impl Report {
 
 impl std::fmt::Display for Report {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { seeds, full, changing, operations, done, faults, changes, snapshots, refused, hash } =
-            self;
+        let Self {
+            seeds,
+            full,
+            changing,
+            operations,
+            done,
+            faults,
+            changes,
+            snapshots,
+            read_back,
+            refused,
+            hash,
+        } = self;
         write!(f, "seeds={seeds} with_{FAULTS_FULL}_faults={full} with_{CHANGES_FULL}_changes={changing} ")?;
         write!(f, "operations={operations} done={done} faults={faults} changes={changes} ")?;
-        write!(f, "snapshots={snapshots} damaged_refused={refused} hash={hash:016x}")
+        write!(f, "snapshots={snapshots} read_back={read_back} damaged_refused={refused} hash={hash:016x}")
     }
 }
 
@@ -101,6 +115,7 @@ impl std::ops::AddAssign for Report {
         self.faults += other.faults;
         self.changes += other.changes;
         self.snapshots += other.snapshots;
+        self.read_back += other.read_back;
         self.refused += other.refused;
         self.hash = self.hash.wrapping_add(other.hash);
     }
@@ -152,7 +167,8 @@ pub fn run(plan: &Plan) -> Result<Report, String> {
     }
     let (operations, done) = (history.operations(), history.done());
     let (snapshots, refused, hash) = (cluster.snapshots(), cluster.refused, cluster.network.hash());
-    Ok(Report { operations, done, snapshots, refused, hash, ..report }.ended())
+    Ok(Report { operations, done, snapshots, read_back: cluster.judge.read_back(), refused, hash, ..report }
+        .ended())
 }
 
 /// Most clusters have three replicas of each data group, the others one on every member.
@@ -203,7 +219,7 @@ struct Cluster {
     wanted: Option<topology::Wanted>,
     /// Changes of the members so far.
     versions: u64,
-    seen: judge::Seen,
+    judge: Judge,
 }
 
 impl Cluster {
@@ -225,6 +241,13 @@ impl Cluster {
             // Little is kept for who is behind, so that snapshots are frequent; where it is enough there are none.
             options.groups_options.laggard_bytes_max =
                 [1 << 10, 2 << 10, 8 << 10, 64 << 20][seed as usize % 4];
+            // With the others the log keeps entries for as long as it has room.
+            if seed % 128 < 64 {
+                options.groups_options.laggard_entries_max = 4;
+            } else if seed % 4 != 1 {
+                // What leaders write by themselves may use timestamps that were fetched long ago.
+                options.groups_options.safe_point_ms = 100;
+            }
             options.groups_options.piece_bytes = 4 << 10;
             // One entry at a time: a replica may have one of an older term, and not the next.
             if seed % 5 < 2 {
@@ -245,7 +268,7 @@ impl Cluster {
             groups: (0..size.groups).map(|at| GroupId(crate::FIRST_DATA_GROUP.0 + at)).collect(),
             wanted: None,
             versions: 0,
-            seen: judge::Seen::default(),
+            judge: Judge::default(),
         }
     }
 
@@ -279,10 +302,8 @@ impl Cluster {
         self.now = self.now.max(node.now().mono);
         place.clock = SimClock::new(self.now, node.now().mono);
         place.due = place.clock.when(node.next_due());
-        place.views.clear();
-        place.may_stop = false;
         (place.node, place.trouble, place.back) = (Some(node), None, Mono(u64::MAX));
-        self.check_promises(at)
+        self.check_start(at)
     }
 
     /// Ends a node as a power cut would.
@@ -365,7 +386,7 @@ impl Cluster {
             let to = usize::try_from(outgoing.to.0 - 1).expect("few nodes") % count;
             let frame = Bytes::from(outgoing.frame);
             if outgoing.urgency == Urgency::Heartbeat {
-                self.seen.rounds.overhear(&frame, self.now, local);
+                self.judge.overhear(&frame, self.now, local);
             }
             self.network.send(at, to, frame, self.now);
         });

@@ -13,6 +13,7 @@
 mod attention;
 mod duties;
 mod error;
+mod laggards;
 mod leadership;
 mod membership;
 mod open;
@@ -131,6 +132,7 @@ pub struct Groups {
     /// Groups of this core whose rows cannot be opened, and why: they refuse to serve, and hold their part of the log.
     closed: BTreeMap<GroupId, Standing>,
     attention: Attention,
+    laggards: laggards::Laggards,
     sleepers: sleep::Sleepers,
     flights: VecDeque<Flight>,
     word: Arc<Word>,
@@ -148,8 +150,8 @@ pub struct Groups {
     /// Segments that the log had started when its oldest one was copied forward.
     rewrote_at: u64,
     snapshots_taken: u64,
-    /// What people were not told yet of repairs.
-    repairs: Vec<String>,
+    /// What people were not told yet of repairs, disks and clocks.
+    remarks: Vec<String>,
     options: Options,
 }
 
@@ -303,6 +305,7 @@ impl Groups {
             }
         }
         self.oversee_clock();
+        self.serve_laggards();
         self.settle(out);
         self.oversee_taken();
         self.oversee_space();
@@ -361,8 +364,9 @@ impl Groups {
         let freed =
             self.busy().any(|member| member.group.machine.apply.waits_for_room()) && self.busy().any(flushes);
         let starved = freed.then_some(soon);
-        // A row may have been read by a task that ran after the last look at what waits for it.
-        let stirred = self.busy().any(|member| member.group.machine.apply.is_stirred());
+        // A row, or an entry, may have been read by a task that ran after the last look at what waits for it.
+        let stirred =
+            self.busy().any(|member| member.group.machine.apply.is_stirred()) || self.laggards.have_news();
         let late =
             (stirred || !self.late.is_empty() || !self.attention.dirty.is_empty()).then_some(self.now.mono);
         let timeless = self.waits_for_time().then(|| self.next_look_for_time());

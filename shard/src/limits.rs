@@ -34,6 +34,8 @@ pub const CEILING_RENEWAL_MS: u64 = 1_000;
 pub const CLOCK_ANCHOR_MS: u64 = 10;
 /// A wall clock that is further ahead than this many milliseconds is followed by slewing only.
 pub const CLOCK_STEP_MS_MAX: i64 = 1_000;
+/// People are told of a node whose wall clock was as far from those of the others for so many milliseconds.
+pub const CLOCK_WRONG_MS: u64 = 3_000;
 
 const _: () = assert!(2 * CEILING_RENEWAL_MS < CEILING_WINDOW_MS);
 /// Cores of a node.
@@ -67,9 +69,9 @@ pub const APPLY_READS_AGAIN_MAX: u32 = 8;
 pub const PREFETCH_COMMANDS: usize = 16;
 
 /// A tick of the election clock, in milliseconds.
-pub const TICK_MS: u64 = 100;
+pub const TICK_MS: u64 = 75;
 /// How long a confirmed round entitles a leader to answer alone, in milliseconds.
-pub const LEASE_MS: u64 = 700;
+pub const LEASE_MS: u64 = 550;
 
 /// A clock runs faster or slower than it should by so many percent at most; beyond that a lease may outlast an election.
 pub const CLOCK_DRIFT_PERCENT_MAX: u64 = 10;
@@ -112,6 +114,8 @@ pub const UNEVEN_WINDOWS: u32 = 4;
 pub const LOAD_MOVED_MIN: u32 = 200;
 
 const _: () = assert!(RANKS * RANK_TICKS < ELECTION_TICKS);
+// A core that stands still hands nothing over: the next in rank campaigns within a second, also in a group that sleeps.
+const _: () = assert!((ELECTION_TICKS + RANK_TICKS + 1) as u64 * TICK_MS < 1_000);
 
 /// Batches of a turn are proposed as one entry up to this many bytes.
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
@@ -149,6 +153,10 @@ pub const REAP_PAUSE_MS: u64 = 10;
 
 /// Entries of a message between replicas. Their bytes end most of them before.
 pub const FRAME_ENTRIES_MAX: usize = 1 << 16;
+/// Heartbeats of a frame.
+pub const FRAME_BEATS_MAX: usize = 1 << 10;
+/// Reads of its log for other replicas that a core has under way, each of [`ENTRY_BYTES_MAX`] and one entry at most.
+pub const LOG_READS_MAX: usize = 2;
 /// Bytes of a snapshot that one frame carries.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
 /// Pieces of a snapshot that a replica asks for before it has the first of them.
@@ -174,8 +182,8 @@ pub const PIECES_PER_SECOND_MIN: u64 = 16;
 pub const REPAIR_HEARD_MS: u64 = 2_000;
 /// A leader with a damaged table hands over when it has led for so many milliseconds: it knows by then who else is damaged.
 pub const REPAIR_LED_MS: u64 = 5 * TICK_MS;
-/// Lines about repairs that wait to be told.
-pub const REPAIRS_TOLD_MAX: usize = 1_000;
+/// Lines for people that wait to be told.
+pub const REMARKS_MAX: usize = 1_000;
 
 const _: () =
     assert!(SNAPSHOT_BYTES_PER_SECOND_MIN / PIECES_PER_SECOND_MIN >= pinion_wal::disk::BLOCK_BYTES as u64);

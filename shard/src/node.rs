@@ -13,6 +13,7 @@
 //! | two nodes with the same seed and the same calls behave alike, in any thread or process | the timeout is ours |
 
 mod checks;
+mod evicted;
 #[cfg(test)]
 mod tests;
 
@@ -482,16 +483,6 @@ impl Node {
         self.raw.mut_store().drop_to(index);
     }
 
-    /// Forgets entries up to `index`, as few as leave `bytes`: a replica that lacks them gets a snapshot. They are applied, and durable
-    /// in tables.
-    ///
-    /// # Panics
-    /// When an entry was not applied yet.
-    pub fn shrink(&mut self, bytes: usize, index: LogIndex) {
-        assert!(index.0 <= self.raw.raft.raft_log.applied, "entry {index} is dropped before it was applied");
-        self.raw.mut_store().shrink(bytes, index);
-    }
-
     /// The point below the first entry that is still here.
     #[must_use]
     pub fn prev(&self) -> LogPoint {
@@ -579,7 +570,6 @@ impl Node {
     }
 
     /// Whether another replica votes, as far as this one knows.
-    #[cfg(feature = "harness")]
     #[must_use]
     pub fn counts(&self, replica: ReplicaId) -> bool {
         self.raw.raft.prs().conf().voters().contains(replica.0)
@@ -629,7 +619,7 @@ impl Node {
         self.common = self.common.max(common);
     }
 
-    /// An entry that is still here.
+    /// An entry that is still in memory.
     #[must_use]
     pub fn entry(&self, index: LogIndex) -> Option<&Bytes> {
         self.raw.store().entry(index).map(|entry| &entry.data)

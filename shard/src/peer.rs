@@ -5,6 +5,7 @@
 //! frame says is checked against our log before Raft sees it ([`crate::node`]).
 
 mod frame;
+mod heartbeats;
 
 use bytes::Bytes;
 use pinion_lsm::copy::ManifestFile;
@@ -17,6 +18,7 @@ use crate::{
 };
 
 pub use frame::FrameError;
+pub(crate) use heartbeats::{Beat, Heartbeats, Role};
 
 /// A frame on its way to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,19 +55,43 @@ impl Frame {
         frame::decode(bytes).map(Self)
     }
 
-    /// The core of a node that it is meant for. It may have gone with an earlier start of the node, and the frame with it.
+    /// The core of a node that it is meant for. It may have gone with an earlier start of the node, and the frame with it. `None`:
+    /// it may be for [several](Frame::by_core).
     #[must_use]
-    pub fn core(&self, layout: &Layout) -> CoreId {
-        match &self.0 {
+    pub fn core(&self, layout: &Layout) -> Option<CoreId> {
+        Some(match &self.0 {
             Said::Raft { group, .. }
             | Said::Snapshot(Transfer { group, .. })
             | Said::Notice(Notice { group, .. })
             | Said::Seek(group, _)
             | Said::Rest(Rest { group, .. }) => layout.core_of(*group),
+            Said::Heartbeats(_) => return None,
             Said::Ask(_) => layout.core_of(CLOCK_GROUP),
             Said::Pulse(_) => layout.core_of(CATALOG_GROUP),
             Said::Grant(grant) => grant.core,
-        }
+        })
+    }
+
+    /// Its parts, each for one core: groups that share a core on one node may not do so on another.
+    #[must_use]
+    pub fn by_core(self, layout: &Layout) -> Vec<(CoreId, Self)> {
+        let Said::Heartbeats(Heartbeats { from, to, wall_ms, mut beats }) = self.0 else {
+            return self.core(layout).map(|core| (core, self)).into_iter().collect();
+        };
+        let core = |beat: &Beat| layout.core_of(beat.group);
+        beats.sort_by_key(core);
+        let part =
+            |beats: &[Beat]| Self(Said::Heartbeats(Heartbeats { from, to, wall_ms, beats: beats.to_vec() }));
+        beats
+            .chunk_by(|one, other| core(one) == core(other))
+            .map(|beats| (core(&beats[0]), part(beats)))
+            .collect()
+    }
+
+    /// As it travels.
+    #[must_use]
+    pub fn to_bytes(&self) -> Bytes {
+        frame::encode(&self.0).into()
     }
 }
 
@@ -83,6 +109,8 @@ pub(crate) enum Said {
         /// Of what a follower [answers](is_answer).
         condition: Condition,
     },
+    /// Many of them in short.
+    Heartbeats(Heartbeats),
     /// A core asks the oracle for timestamps.
     Ask(Ask),
     /// The oracle's answer.
@@ -247,7 +275,8 @@ impl Said {
                 MessageType::MsgAppend | MessageType::MsgAppendResponse => Urgency::Append,
                 _ => Urgency::Heartbeat,
             },
-            Self::Ask(_)
+            Self::Heartbeats(_)
+            | Self::Ask(_)
             | Self::Grant(_)
             | Self::Rest(_)
             | Self::Pulse(_)

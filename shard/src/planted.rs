@@ -8,6 +8,7 @@
 //! | `stamp-below-served` | a stamp at or below a timestamp that was served is used |
 //! | `rehome-forgets-entries` | re-homing carries the hard state and not the entries behind the rows |
 //! | `oracle-forgets-the-ceiling` | a new oracle does not start above its predecessors' ceiling |
+//! | `own-clock-believed` | an oracle goes by the wall clock of its node, whatever the others show |
 //! | `term-not-restored` | a restarted replica begins at term 0 |
 //! | `ceiling-ignored` | timestamps at and above the ceiling are issued |
 //! | `ceiling-renewed-by-time-only` | a ceiling that is nearly used up is not renewed early |

@@ -1,9 +1,9 @@
-//! The entries of a group that Raft may still ask for, in memory: the `Storage` that [`crate::node`] gives to `raft`.
+//! The entries of a group that Raft may still ask for: the `Storage` that [`crate::node`] gives to `raft`.
 //!
-//! An entry is pinned here from the moment it is appended until it is persisted, applied and covered by tables: Raft
-//! can fetch what it is about to apply only synchronously, so nothing it may apply is ever missing.
+//! An entry is pinned in memory from the moment it is appended until it is persisted and applied: Raft can fetch what it is about to
+//! apply only synchronously. After that it may be evicted: its term stays here, and for a replica that lacks it the log has the rest.
 //!
-//! `prev.index < first <= applied + 1 <= last + 1`; entries are contiguous and their terms never fall.
+//! `prev <= evicted <= applied <= last`; entries are contiguous and their terms never fall.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -26,6 +26,11 @@ pub struct EntryCache {
     configuration: ConfState,
     hard_state: HardState,
     prev: LogPoint,
+    /// Of the entries behind `prev` that are not in memory, the last one of each term.
+    evicted: VecDeque<LogPoint>,
+    /// Some of these, for the moment in which they are sent.
+    lent: Vec<Entry>,
+    /// Those behind the evicted ones.
     entries: VecDeque<Entry>,
     bytes: usize,
     /// Replicas that Raft wanted to send entries to which are gone.
@@ -35,22 +40,22 @@ pub struct EntryCache {
 impl EntryCache {
     /// A cache whose entries follow `prev`.
     #[must_use]
-    pub const fn new(configuration: ConfState, hard_state: HardState, prev: LogPoint) -> Self {
-        let behind = RefCell::new(BTreeSet::new());
-        Self { configuration, hard_state, prev, entries: VecDeque::new(), bytes: 0, behind }
+    pub fn new(configuration: ConfState, hard_state: HardState, prev: LogPoint) -> Self {
+        let (evicted, lent, entries, behind) = Default::default();
+        Self { configuration, hard_state, prev, evicted, lent, entries, bytes: 0, behind }
     }
 
     /// Adds entries; those that stand at their indexes or behind them are replaced.
     ///
     /// # Panics
-    /// When the first one leaves a gap or lies at or below the dropped prefix: entries there were applied.
+    /// When the first one leaves a gap or lies among those that were dropped or evicted: entries there were applied.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         assert!(
-            first.index > self.prev.index.0 && first.index <= self.last().index.0 + 1,
+            first.index > self.evicted().index.0 && first.index <= self.last().index.0 + 1,
             "entry {} does not continue {}..={}",
             first.index,
-            self.prev.index.next(),
+            self.evicted().index.next(),
             self.last().index
         );
         while self.last().index.0 >= first.index {
@@ -74,6 +79,12 @@ impl EntryCache {
             "entry {to} was never appended: the last one is {}",
             self.last().index
         );
+        while self.prev.index < to
+            && let Some(&LogPoint { index, term }) = self.evicted.front()
+        {
+            self.prev = LogPoint { index: index.min(to), term };
+            self.evicted.pop_front_if(|last| last.index <= to);
+        }
         while self.prev.index < to {
             let gone = self.entries.pop_front().expect("`to` is at most the last entry");
             self.bytes -= gone.data.len();
@@ -81,11 +92,32 @@ impl EntryCache {
         }
     }
 
-    /// Forgets as few entries as leave `bytes`, and none behind `to`.
-    pub fn shrink(&mut self, bytes: usize, to: LogIndex) {
-        while self.bytes > bytes && self.prev.index < to {
-            self.drop_to(self.prev.index.next());
+    /// Takes as few entries out of memory as leave `bytes`, and none behind `to`.
+    pub fn evict(&mut self, bytes: usize, to: LogIndex) {
+        while self.bytes > bytes
+            && let Some(gone) = self.entries.pop_front_if(|entry| entry.index <= to.0)
+        {
+            self.bytes -= gone.data.len();
+            self.evicted.pop_back_if(|last| last.term.0 == gone.term);
+            self.evicted.push_back(LogPoint { index: LogIndex(gone.index), term: Term(gone.term) });
         }
+    }
+
+    /// The point below the first entry in memory.
+    #[must_use]
+    pub fn evicted(&self) -> LogPoint {
+        self.evicted.back().copied().unwrap_or(self.prev)
+    }
+
+    /// Whether an entry is neither dropped nor in memory.
+    #[must_use]
+    pub fn is_evicted(&self, index: LogIndex) -> bool {
+        self.prev.index < index && index <= self.evicted().index
+    }
+
+    /// Lets Raft find consecutive entries that were evicted, instead of those that were lent before.
+    pub fn lend(&mut self, entries: Vec<Entry>) {
+        self.lent = entries;
     }
 
     /// The replicas for which Raft has looked for entries that are gone, since the last call.
@@ -97,7 +129,7 @@ impl EntryCache {
     #[must_use]
     pub fn last(&self) -> LogPoint {
         let of = |entry: &Entry| LogPoint { index: LogIndex(entry.index), term: Term(entry.term) };
-        self.entries.back().map_or(self.prev, of)
+        self.entries.back().map_or_else(|| self.evicted(), of)
     }
 
     /// The last dropped entry.
@@ -111,6 +143,9 @@ impl EntryCache {
     pub fn term_of(&self, index: LogIndex) -> Option<Term> {
         if index == self.prev.index {
             return Some(self.prev.term);
+        }
+        if self.is_evicted(index) {
+            return Some(self.evicted[self.evicted.partition_point(|last| last.index < index)].term);
         }
         self.at(index.0).map(|entry| Term(entry.term))
     }
@@ -131,19 +166,19 @@ impl EntryCache {
         self.configuration = configuration;
     }
 
-    /// An entry that is here.
+    /// An entry that is in memory.
     #[must_use]
     pub fn entry(&self, index: LogIndex) -> Option<&Entry> {
         self.at(index.0)
     }
 
     fn at(&self, index: u64) -> Option<&Entry> {
-        let offset = index.checked_sub(self.prev.index.0 + 1)?;
+        let offset = index.checked_sub(self.evicted().index.0 + 1)?;
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
     fn is_sound(&self) -> bool {
-        let points = std::iter::once((self.prev.index.0, self.prev.term.0))
+        let points = std::iter::once((self.evicted().index.0, self.evicted().term.0))
             .chain(self.entries.iter().map(|e| (e.index, e.term)));
         let mut before: Option<(u64, u64)> = None;
         for (index, term) in points {
@@ -175,7 +210,13 @@ impl Storage for EntryCache {
         let mut total = 0_u64;
         let mut out = Vec::with_capacity(usize::try_from(high.saturating_sub(low)).unwrap_or(0).min(64));
         for index in low..high {
-            let entry = self.at(index).ok_or(raft::Error::Store(StorageError::Unavailable))?;
+            let lent = || self.lent.get(usize::try_from(index.checked_sub(self.lent.first()?.index)?).ok()?);
+            let entry = match self.at(index).or_else(lent) {
+                Some(entry) => entry,
+                None if !self.is_evicted(LogIndex(index)) => return Err(StorageError::Unavailable.into()),
+                None if out.is_empty() => return Err(StorageError::LogTemporarilyUnavailable.into()),
+                None => break,
+            };
             total += entry.data.len() as u64 + 64;
             if total > limit && !out.is_empty() {
                 break;
@@ -244,6 +285,26 @@ mod tests {
         assert!(matches!(cache.term(8), Err(raft::Error::Store(StorageError::Unavailable))));
         let compacted = cache.entries(6, 8, None, GetEntriesContext::empty(false));
         assert!(matches!(compacted, Err(raft::Error::Store(StorageError::Compacted))));
+    }
+
+    #[test]
+    fn evicted_entries_keep_their_terms_and_are_there_while_they_are_lent() {
+        let mut cache = cache();
+        let all = [entry(5, 1), entry(6, 3), entry(7, 3), entry(8, 4), entry(9, 4)];
+        cache.append(&all);
+        cache.evict(0, LogIndex(8));
+        assert_eq!((cache.bytes(), cache.first_index().unwrap()), (7, 5));
+        assert_eq!([4, 5, 6, 7, 8, 9].map(|index| cache.term(index).unwrap()), [1, 1, 3, 3, 4, 4]);
+        let from = |cache: &EntryCache, low| cache.entries(low, 10, None, GetEntriesContext::empty(true));
+        cache.lend(all[1..3].to_vec());
+        assert_eq!(from(&cache, 5), Err(StorageError::LogTemporarilyUnavailable.into()));
+        assert_eq!(from(&cache, 6).unwrap(), all[1..3]);
+        cache.lend(all[3..4].to_vec());
+        assert_eq!(from(&cache, 8).unwrap(), all[3..]);
+        cache.drop_to(LogIndex(6));
+        assert_eq!((cache.term(6).unwrap(), from(&cache, 6)), (3, Err(StorageError::Compacted.into())));
+        cache.drop_to(LogIndex(9));
+        assert_eq!([cache.prev(), cache.evicted()], [cache.last(); 2]);
     }
 
     #[test]

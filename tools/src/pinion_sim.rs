@@ -19,8 +19,8 @@ fn main() -> ExitCode {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let outcome = match &arguments.command {
         Some(Command::CrashPoints(options)) => crash_points::run(options),
-        None if arguments.seeds.cluster => run_clusters(&arguments.seeds, Clusters::Groups),
-        None if arguments.seeds.nodes => run_clusters(&arguments.seeds, Clusters::Nodes),
+        None if arguments.seeds.groups => run_clusters(&arguments.seeds, Clusters::Groups),
+        None if arguments.seeds.cluster => run_clusters(&arguments.seeds, Clusters::Nodes),
         None => run_seeds(&arguments.seeds),
     };
     match outcome {

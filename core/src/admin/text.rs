@@ -102,6 +102,8 @@ const COUNTERS: &[Shown] = &[
         "groups_asleep",
         "Groups that nobody wants anything of, and that cost nothing meanwhile",
     ),
+    (|of| of.entries_read_back, Total, "entries_read_back", "Entries read from the log for other replicas"),
+    (|of| of.snapshots_taken, Total, "snapshots_taken", "Snapshots that replicas took in"),
     (|of| of.tables_damaged, Now, "tables_damaged", "Tables in which damage was found"),
     (|of| of.cores_without_space, Now, "cores_without_space", "Cores that refuse writes: the disk is full"),
     (|of| of.keyspace_hits, Total, "keyspace_hits", "Keys that reads looked for and found"),

@@ -15,6 +15,8 @@ use crate::peers::card::{Card, Change};
 
 /// A member is taken out within so many rounds, or its cluster has no majority.
 const ROUNDS_MAX: usize = 300;
+/// For so many a refusal is not final: an election or the last change may be under way.
+const ROUNDS_REFUSED: usize = 100;
 
 /// Asks until the members call this node one of theirs. The caller has no cluster yet, and says how it joins. Answers how many data groups
 /// there are as well.
@@ -34,7 +36,9 @@ pub fn join(
             return Err(FoundingError::Stopped);
         }
         if round % ROUNDS_TOLD == 0 {
-            say("this node joins a cluster: waiting until a majority of its members has agreed");
+            say(
+                "this node joins a cluster: waiting until a majority of its members has agreed; in the place of a lost one, until every group has a leader without that",
+            );
         }
         wait()?;
     }
@@ -49,8 +53,18 @@ pub fn join(
 pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> Result<(), FoundingError> {
     let caller = Caller::new(Card::of_nobody(nodes.to_vec(), Some(Change::Remove(member))), tls);
     for round in 0..ROUNDS_MAX {
-        if ask_all(&caller, |card| (!card.members.contains(&member)).then_some(()))?.is_some() {
-            return Ok(());
+        match ask_all(&caller, |card| (!card.members.contains(&member)).then_some(())) {
+            Err(FoundingError::Refused { .. }) if round < ROUNDS_REFUSED => {}
+            Err(FoundingError::Refused { address, refusal }) => {
+                return Err(FoundingError::Disagreement(format!(
+                    "the member stays: {address} says that {refusal}"
+                )));
+            }
+            asked => {
+                if asked?.is_some() {
+                    return Ok(());
+                }
+            }
         }
         if round == 0 && caller.misfits().len() == nodes.len() {
             break;
@@ -81,9 +95,7 @@ pub fn members(
     while let Some(&address) = addresses.get(asked) {
         asked += 1;
         if let Some(Ok(card)) = caller.ask(address) {
-            let new: Vec<SocketAddr> =
-                card.known.iter().copied().filter(|known| !addresses.contains(known)).collect();
-            addresses.extend(new);
+            learn(&mut addresses, &card.known);
             cards.push(card);
         }
     }
@@ -95,13 +107,20 @@ pub fn members(
     Ok(members.into_iter().map(|member| (member, card_of(member))).collect())
 }
 
-/// Asks every other node once, until one says what is wanted.
+/// Asks every other node once, and those that they know of, until one says what is wanted.
 fn ask_all<T>(caller: &Caller<'_>, wanted: impl Fn(&Card) -> Option<T>) -> Result<Option<T>, FoundingError> {
     let own = &caller.own;
-    for &address in own.nodes.iter().filter(|node| **node != own.address) {
+    let (mut addresses, mut asked, mut refused) = (vec![own.address], 1, None);
+    learn(&mut addresses, &own.nodes);
+    while let Some(&address) = addresses.get(asked) {
+        asked += 1;
         let card = match caller.ask(address) {
             Some(Ok(card)) => card,
-            Some(Err(refusal)) => return Err(FoundingError::Refused { address, refusal }),
+            // It may know less than who decides.
+            Some(Err(refusal)) => {
+                refused = Some(FoundingError::Refused { address, refusal });
+                continue;
+            }
             None => continue,
         };
         if let Some(objection) = own.objection(&card).filter(|_| own.protocol_with(&card).is_none()) {
@@ -110,8 +129,18 @@ fn ask_all<T>(caller: &Caller<'_>, wanted: impl Fn(&Card) -> Option<T>) -> Resul
         if let Some(found) = wanted(&card).filter(|_| card.cluster.is_some()) {
             return Ok(Some(found));
         }
+        learn(&mut addresses, &card.known);
     }
-    Ok(None)
+    refused.map_or(Ok(None), Err)
+}
+
+/// Adds those that are new.
+fn learn(addresses: &mut Vec<SocketAddr>, told: &[SocketAddr]) {
+    for address in told {
+        if !addresses.contains(address) {
+            addresses.push(*address);
+        }
+    }
 }
 
 /// What this node is to a cluster, and how many data groups that has, if another node says that it is a member.

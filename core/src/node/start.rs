@@ -229,7 +229,7 @@ impl Machine for Served {
             self.tell();
         }
         self.tell_damages();
-        for line in self.core.owner_mut().take_repairs() {
+        for line in self.core.owner_mut().take_remarks() {
             warn!(target: NODE, "{line}");
         }
         for line in self.core.take_told() {

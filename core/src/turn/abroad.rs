@@ -11,8 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pinion_shard::members::{Level, Members};
 use pinion_shard::{
-    Batch, CoreId, FIRST_DATA_GROUP, GroupId, Kind, Led, NodeId, Origin, Replies, Reply, ReplyError, ReplyTo,
-    Slot, Term, Unchanged,
+    Batch, CATALOG_GROUP, CoreId, FIRST_DATA_GROUP, GroupId, Kind, Led, NodeId, Origin, Replies, Reply,
+    ReplyError, ReplyTo, Slot, Term, Unchanged,
 };
 use pinion_wal::Mono;
 
@@ -78,22 +78,33 @@ impl Abroad {
         self.links.cards().flatten()
     }
 
-    /// A group that would be left without a majority of members that are there, if `gone` were none any more. Who is no member is not let in
-    /// again, and the majority of the catalog says nothing about a group that only some of the members have.
+    /// A group that may be left without a majority of members that are there, if `gone` were none any more: who is no member is not let in
+    /// again.
     fn group_that_needs(
         &self,
         gone: NodeId,
         members: &Members,
         is_there: &dyn Fn(&NodeId) -> bool,
     ) -> Option<GroupId> {
+        if !members.has(gone) {
+            return None;
+        }
+        let all: Vec<u64> = members.replicas.iter().map(|member| member.node().0).collect();
+        let depend = |voters: &[u64]| {
+            let known = || voters.iter().copied().filter(|voter| *voter > 0).map(NodeId);
+            let left = known().filter(|voter| *voter != gone && members.has(*voter) && is_there(voter));
+            voters.contains(&gone.0) && left.count() <= known().count() / 2
+        };
+        let is_lost = !is_there(&gone);
+        if !is_lost && depend(&all) {
+            return Some(CATALOG_GROUP);
+        }
         let needs = |Place { led, .. }: &Place| {
-            let voters = || led.voters.into_iter().filter(|voter| *voter > 0).map(NodeId);
-            let is_everywhere = members.replicas.iter().all(|member| led.voters.contains(&member.node().0));
-            let left = voters().filter(|voter| *voter != gone && members.has(*voter) && is_there(voter));
-            members.has(gone)
-                && led.voters.contains(&gone.0)
-                && !is_everywhere
-                && left.count() <= voters().count() / 2
+            // The catalog decides without who is lost: that shows a majority of all members, and says nothing of a group that only some have.
+            let is_shown = is_lost && all.iter().all(|member| led.voters.contains(member));
+            // Who hears no leader does not know who votes.
+            let is_known = led.by.is_some() && led.is_settled;
+            !is_shown && (!is_known || depend(&led.voters))
         };
         (FIRST_DATA_GROUP.0..).zip(&self.led).find(|(_, place)| needs(place)).map(|(group, _)| GroupId(group))
     }
@@ -273,7 +284,8 @@ impl<O: Owner> Core<O> {
             // It asks again.
             Change::Join(_) if needed_by.is_some() => Ok(()),
             Change::Remove(gone) if let Some(group) = needed_by => Err(format!(
-                "group {group} has no majority without node {gone:012x}: try again when `pinionctl cluster status` shows its other voters up"
+                "group {group} may have no majority without node {gone:012x}: try again when `pinionctl cluster status` shows its other voters up; \
+                 where only two vote, add a third first"
             )),
             Change::Join(gone) => self.owner.admit(node, level, gone.map(NodeId)).or_else(refusal),
             Change::Remove(gone) => self.owner.dismiss(NodeId(gone)).or_else(refusal),
@@ -290,13 +302,13 @@ impl<O: Owner> Core<O> {
 
     /// A frame for groups of this node.
     pub(super) fn take_frame(&mut self, frame: Bytes, outbox: &mut Outbox) {
-        if let Some(core) =
-            self.owner.receive(&frame, &mut self.desk).filter(|core| core.0 < self.settings.cores)
-        {
-            let mut message = outbox.buffer();
-            message::put_frame(&mut message, &frame);
-            outbox.message(core, message);
-        }
+        self.owner.receive(&frame, &mut self.desk, |core, part| {
+            if core.0 < self.settings.cores {
+                let mut message = outbox.buffer();
+                message::put_frame(&mut message, part);
+                outbox.message(core, message);
+            }
+        });
     }
 
     /// Requests of another node for groups that this one leads. They are sorted by the cores that have these.

@@ -50,11 +50,9 @@ pub trait Owner {
     /// Ends a turn: what was submitted is proposed and logged.
     fn turn(&mut self, now: Now, out: &mut impl Replies);
 
-    /// Takes a frame of another node, if it is for this core; else answers for which. What makes no sense is an error of the
+    /// Takes a frame of another node, and gives what is for other cores to `pass_on`. What makes no sense is an error of the
     /// sender, and changes nothing.
-    fn receive(&mut self, _frame: &Bytes, _out: &mut impl Replies) -> Option<CoreId> {
-        None
-    }
+    fn receive(&mut self, _frame: &Bytes, _out: &mut impl Replies, _pass_on: impl FnMut(CoreId, &[u8])) {}
 
     /// What is to be told to other nodes since the last call, in order.
     fn take_outgoing(&mut self) -> Vec<Outgoing> {
@@ -207,14 +205,21 @@ impl Owner for Groups {
         Self::turn(self, of_shard(now), out);
     }
 
-    fn receive(&mut self, frame: &Bytes, out: &mut impl Replies) -> Option<CoreId> {
-        let frame = Frame::read(frame).ok()?;
-        let core = frame.core(self.layout());
-        if core != self.core() {
-            return Some(core);
+    fn receive(&mut self, bytes: &Bytes, out: &mut impl Replies, mut pass_on: impl FnMut(CoreId, &[u8])) {
+        let Ok(frame) = Frame::read(bytes) else { return };
+        match frame.core(self.layout()) {
+            Some(core) if core == self.core() => Self::receive(self, frame, out),
+            Some(core) => pass_on(core, bytes),
+            None => {
+                for (core, part) in frame.by_core(self.layout()) {
+                    if core == self.core() {
+                        Self::receive(self, part, out);
+                    } else {
+                        pass_on(core, &part.to_bytes());
+                    }
+                }
+            }
         }
-        Self::receive(self, frame, out);
-        None
     }
 
     fn take_outgoing(&mut self) -> Vec<Outgoing> {
@@ -342,6 +347,8 @@ impl Owner for Groups {
             groups_halted: count(|standing| matches!(standing, Standing::Halted(_))),
             groups_changing: self.groups_changing() as u64,
             groups_asleep: self.groups_asleep() as u64,
+            entries_read_back: self.entries_read_back(),
+            snapshots_taken: self.snapshots_taken(),
             tables_damaged: self.damaged_tables() as u64,
             no_space: self.log().writable().is_err(),
             lookups: self.lookups(),
@@ -385,6 +392,10 @@ pub struct OwnerReport {
     pub groups_changing: u64,
     /// Groups that sleep because nobody wants anything of them.
     pub groups_asleep: u64,
+    /// Entries that were read from the log for replicas that lacked them.
+    pub entries_read_back: u64,
+    /// Snapshots that replicas took in.
+    pub snapshots_taken: u64,
     /// Tables in which damage was found.
     pub tables_damaged: u64,
     /// Whether writes are refused because the disk is full.

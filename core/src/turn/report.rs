@@ -187,6 +187,8 @@ impl<O: Owner> Core<O> {
             groups_halted: owner.groups_halted,
             groups_changing: owner.groups_changing,
             groups_asleep: owner.groups_asleep,
+            entries_read_back: owner.entries_read_back,
+            snapshots_taken: owner.snapshots_taken,
             tables_damaged: owner.tables_damaged,
             cores_without_space: u64::from(owner.no_space),
             keyspace_hits: owner.lookups.0,

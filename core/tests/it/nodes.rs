@@ -1,5 +1,7 @@
 //! Several nodes: real cores and groups on simulated disks, clocks and connections.
 
+mod clocks;
+mod laggards;
 mod leadership;
 mod levels;
 mod placement;

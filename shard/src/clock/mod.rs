@@ -16,8 +16,10 @@ mod oracle;
 mod sync;
 #[cfg(test)]
 mod tests;
+mod walls;
 mod word;
 
 pub(crate) use fetched::Fetched;
 pub use oracle::{Oracle, Stored};
+pub(crate) use walls::Walls;
 pub use word::{Anchor, Grant, Issued, NoTime, Rate, Word};

@@ -86,10 +86,7 @@ impl Cluster {
                     self.network.cut(other, at, until(millis));
                 }
             }
-            Fault::Disk { trouble, millis, .. } => {
-                place.may_stop |= trouble == Trouble::Failing;
-                place.fall_ill(trouble, until(millis));
-            }
+            Fault::Disk { trouble, millis, .. } => place.fall_ill(trouble, until(millis)),
             Fault::SetClock { millis, .. } => place.set_clock(millis),
             Fault::Drift { percent, .. } => {
                 place.clock.run_at(percent, now);

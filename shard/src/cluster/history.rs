@@ -204,7 +204,7 @@ impl History {
         for (slot, reply) in answered {
             let Some(open) = self.open.remove(&slot) else { continue };
             let at = |e: String| format!("{e}, asked of node {} at {:?} as {open:?}", open.node, cluster.now);
-            let stamp = cluster.seen.stamps.remove(&slot);
+            let stamp = cluster.judge.stamps.remove(&slot);
             self.judge_reply(open, reply, stamp).map_err(at)?;
         }
         Ok(())

@@ -13,29 +13,44 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use pinion_wal::Mono;
 use pinion_wal::disk::sim::Pattern;
 
 use super::rounds::Rounds;
 use super::{Cluster, Place};
 use crate::clock::Word;
+use crate::crash::SimNode;
 use crate::group::Group;
 use crate::node::Node;
 use crate::storage::LogPoint;
-use crate::{CLOCK_GROUP, Digest, GroupId, Kind, LogIndex, Term, Timestamp, batches};
+use crate::{CLOCK_GROUP, CoreId, Digest, GroupId, Groups, Kind, LogIndex, Term, Timestamp, batches};
 
-/// What was seen of groups, on any node.
+/// The nodes of a simulated cluster, by their places.
+pub trait Nodes {
+    /// How many places there are.
+    fn count(&self) -> usize;
+    /// None while the node is down.
+    fn cores(&self, at: usize) -> impl Iterator<Item = &Groups>;
+    /// What its clock shows when that of the cluster shows `now`.
+    fn local(&self, at: usize, now: Mono) -> Mono;
+}
+
+/// What was seen of groups, on any node. Its errors are broken promises.
 #[derive(Default)]
-pub(super) struct Seen {
+pub struct Judge {
+    /// Of each core of each node after its last turn: how its groups stood, and the entries that it had read back.
+    views: BTreeMap<(usize, CoreId), (Vec<View>, u64)>,
+    read_back: u64,
     /// Who led each group in each term.
-    pub leaders: BTreeMap<(GroupId, Term), usize>,
-    pub rounds: Rounds,
+    pub(super) leaders: BTreeMap<(GroupId, Term), usize>,
+    rounds: Rounds,
     /// Up to where the oracle of each term may have issued timestamps.
     ceilings: BTreeMap<Term, Timestamp>,
     /// By group and index.
     committed: BTreeMap<GroupId, Vec<Committed>>,
     /// The timestamps of operations, by the numbers of their clients.
-    pub stamps: BTreeMap<u32, Timestamp>,
+    pub(super) stamps: BTreeMap<u32, Timestamp>,
 }
 
 /// What is known of an entry that is committed.
@@ -50,7 +65,7 @@ struct Committed {
 
 /// How a replica stands.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct View {
+struct View {
     term: Term,
     leads: bool,
     would_vote: bool,
@@ -81,74 +96,59 @@ impl View {
     }
 }
 
+impl Nodes for [Place] {
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    fn cores(&self, at: usize) -> impl Iterator<Item = &Groups> {
+        self[at].node.iter().flat_map(SimNode::cores)
+    }
+
+    fn local(&self, at: usize, now: Mono) -> Mono {
+        self[at].clock.local(now)
+    }
+}
+
 impl Cluster {
-    /// A node that has started has everything that it had confirmed, as far as that is committed.
-    pub fn check_promises(&self, at: usize) -> Result<(), String> {
-        let Some(node) = &self.places[at].node else { return Ok(()) };
+    /// Judges a node that has started.
+    pub(super) fn check_start(&mut self, at: usize) -> Result<(), String> {
         // A repair would hide it.
-        if !self.places[at].is_harmed && node.cores().iter().any(|core| core.groups_without_rows() > 0) {
+        if !self.places[at].is_harmed && self.places.cores(at).any(|core| core.groups_without_rows() > 0) {
             return Err(format!("node {at} has lost rows that nobody has damaged"));
         }
-        let me = node.layout().replica();
-        for group in node.cores().iter().flat_map(crate::Groups::ids) {
-            let last = node.replica(group).map_or(LogIndex(0), |replica| replica.last().index);
-            for leader in self.places.iter().filter_map(|place| place.node.as_ref()?.replica(group)) {
-                let confirmed = leader.confirmed_by(me).map(|confirmed| confirmed.min(leader.committed()));
-                if let Some(confirmed) = confirmed.filter(|confirmed| *confirmed > last) {
-                    let what = format!("entry {confirmed} of group {group} and has up to {last}");
-                    return Err(format!("node {at} had confirmed {what}: {}", node.describe()));
-                }
-            }
-        }
-        Ok(())
+        self.judge.started(&self.places[..], at)
     }
 
     /// Judges a node that has taken a turn.
-    pub fn check(&mut self, at: usize) -> Result<(), String> {
-        let Some(node) = &self.places[at].node else { return Ok(()) };
+    pub(super) fn check(&mut self, at: usize) -> Result<(), String> {
+        let Some(node) = &mut self.places[at].node else { return Ok(()) };
         node.check();
-        if let Some(stopped) = node.cores().iter().find_map(|core| core.stopped()) {
-            if !self.places[at].may_stop {
+        if let Some(stopped) = node.cores().iter().find_map(|core| core.stopped()).map(ToString::to_string) {
+            if !node.disk_mut().injected().keys().any(|fault| fault.ends_with("_error")) {
                 return Err(format!("node {at} stopped: {stopped}"));
             }
             self.crash_for(at, Pattern::RandomHalf, 100);
             return Ok(());
         }
-        let mut views = std::mem::take(&mut self.places[at].views);
-        let mut number = 0;
-        for core in self.places[at].node.as_ref().expect("seen above").cores() {
-            for group in core.all() {
-                if views.len() == number {
-                    views.push(View::default());
-                }
-                let (before, view) = (&mut views[number], View::of(group));
-                if *before != view {
-                    let (seen, now, local) =
-                        (&mut self.seen, self.now, self.places[at].clock.local(self.now));
-                    seen.note(at, group, before, &view)
-                        .and_then(|()| seen.check_rounds(group, before, &view, [now, local]))
-                        .and_then(|()| seen.note_oracle(group, core.word(), local))
-                        .and_then(|()| check_leader(&self.places, at, group, now))
-                        .map_err(|what| format!("{what}: node {at}, group {}, {:?}", group.id, group.node))?;
-                    *before = view;
-                }
-                number += 1;
-            }
-        }
-        self.places[at].views = views;
-        Ok(())
+        self.places.cores(at).try_for_each(|core| self.judge.turned(&self.places[..], at, core, self.now))
     }
 }
 
+fn group_of(nodes: &(impl Nodes + ?Sized), at: usize, id: GroupId) -> Option<(&Groups, &Group)> {
+    nodes.cores(at).find_map(|core| Some((core, core.all().find(|group| group.id == id)?)))
+}
+
 /// Judges a replica against the others, if it leads.
-fn check_leader(places: &[Place], at: usize, group: &Group, now: Mono) -> Result<(), String> {
+fn check_leader(nodes: &(impl Nodes + ?Sized), at: usize, group: &Group, now: Mono) -> Result<(), String> {
     if !group.node.is_leader() {
         return Ok(());
     }
-    let local = places[at].clock.local(now);
-    for (there, place) in places.iter().enumerate().filter(|(there, _)| *there != at) {
-        let Some(other) = place.node.as_ref().and_then(|node| node.group(group.id)) else { continue };
-        let has_nothing = !place.is_founder() && other.node.last().index == LogIndex(0);
+    let local = nodes.local(at, now);
+    for there in (0..nodes.count()).filter(|there| *there != at) {
+        let Some((core, other)) = group_of(nodes, there, group.id) else { continue };
+        let is_founder = core.layout().founders.contains(&other.node.replica());
+        let has_nothing = !is_founder && other.node.last().index == LogIndex(0);
         if has_nothing && group.node.counts(other.node.replica()) {
             return Err(format!("node {there} votes and has nothing"));
         }
@@ -159,16 +159,73 @@ fn check_leader(places: &[Place], at: usize, group: &Group, now: Mono) -> Result
         let outlives = |former: &Group, now, later: &Group| {
             former.node.term() < later.node.term() && later.leads_ready() && former.holds_lease(now)
         };
-        if outlives(other, place.clock.local(now), group) || outlives(group, local, other) {
+        if outlives(other, nodes.local(there, now), group) || outlives(group, local, other) {
             return Err(format!("reads are answered while a later leader serves, beside node {there}"));
         }
     }
     Ok(())
 }
 
-impl Seen {
+impl Judge {
+    /// A node has started: it has everything that it had confirmed, as far as that is committed.
+    pub fn started(&mut self, nodes: &(impl Nodes + ?Sized), at: usize) -> Result<(), String> {
+        self.views.retain(|(node, _), _| *node != at);
+        for (core, group) in nodes.cores(at).flat_map(|core| core.ids().map(move |group| (core, group))) {
+            let last = core.replica(group).map_or(LogIndex(0), |replica| replica.last().index);
+            for (_, Group { node: leader, .. }) in
+                (0..nodes.count()).filter_map(|there| group_of(nodes, there, group))
+            {
+                let confirmed =
+                    leader.confirmed_by(core.layout().replica()).unwrap_or_default().min(leader.committed());
+                if confirmed > last {
+                    let what = format!("entry {confirmed} of group {group} and has up to {last}");
+                    return Err(format!("node {at} had confirmed {what}: {}", core.describe()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Entries that leaders were seen to read from their logs.
+    #[must_use]
+    pub const fn read_back(&self) -> u64 {
+        self.read_back
+    }
+
+    /// An urgent frame leaves a node whose clock shows `local`.
+    pub fn overhear(&mut self, frame: &Bytes, now: Mono, local: Mono) {
+        self.rounds.overhear(frame, now, local);
+    }
+
+    /// A core of a node has taken a turn, whose frames were overheard.
+    pub fn turned(
+        &mut self,
+        nodes: &(impl Nodes + ?Sized),
+        at: usize,
+        core: &Groups,
+        now: Mono,
+    ) -> Result<(), String> {
+        let (mut views, read_back) = std::mem::take(self.views.entry((at, core.core())).or_default());
+        views.resize_with(core.all().count(), View::default);
+        let local = nodes.local(at, now);
+        for (group, before) in core.all().zip(&mut views) {
+            let view = View::of(group);
+            if *before != view {
+                self.note(at, group, before, &view)
+                    .and_then(|()| self.check_rounds(group, before, &view, [now, local]))
+                    .and_then(|()| self.note_oracle(group, core.word(), local))
+                    .and_then(|()| check_leader(nodes, at, group, now))
+                    .map_err(|what| format!("{what}: node {at}, group {}, {:?}", group.id, group.node))?;
+                *before = view;
+            }
+        }
+        self.read_back += core.entries_read_back() - read_back;
+        self.views.insert((at, core.core()), (views, core.entries_read_back()));
+        Ok(())
+    }
+
     /// The rows of a group behind an entry, if they were seen.
-    pub fn digest(&self, group: GroupId, index: LogIndex) -> Option<Digest> {
+    pub(super) fn digest(&self, group: GroupId, index: LogIndex) -> Option<Digest> {
         self.committed.get(&group)?.get(index.0 as usize)?.digest
     }
 

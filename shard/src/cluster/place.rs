@@ -4,7 +4,6 @@ use pinion_wal::disk::sim::Image;
 use pinion_wal::{Mono, SimClock};
 
 use super::history::Asked;
-use super::judge::View;
 use super::plan::Trouble;
 use crate::crash::{SimNode, SimOptions};
 
@@ -19,8 +18,6 @@ pub(super) struct Place {
     pub image: Option<Image>,
     /// Its rows were damaged on purpose.
     pub is_harmed: bool,
-    /// Operations of its disk were made to fail since it started: it may hear of one when the disk has another trouble by then.
-    pub may_stop: bool,
     /// When a node that is down starts again.
     pub back: Mono,
     /// Its next start ends after so many operations of its disk.
@@ -36,8 +33,6 @@ pub(super) struct Place {
     pub has_clients: bool,
     /// What clients have sent since its last turn.
     pub asked: Vec<Asked>,
-    /// How its groups were after that turn.
-    pub views: Vec<View>,
 }
 
 impl Place {
@@ -49,7 +44,6 @@ impl Place {
             due: Mono(0),
             image: None,
             is_harmed: false,
-            may_stop: false,
             back: Mono(u64::MAX),
             halt: None,
             clock: SimClock::new(Mono(0), Mono(0)),
@@ -58,13 +52,7 @@ impl Place {
             trouble: None,
             has_clients: false,
             asked: Vec::new(),
-            views: Vec::new(),
         }
-    }
-
-    /// Whether the cluster was founded with this node.
-    pub fn is_founder(&self) -> bool {
-        self.options.founders.contains(&self.options.node)
     }
 
     /// When something happens here next, if the next frame `arrives` then; the far end of time if nothing does.

@@ -183,7 +183,10 @@ impl Scene {
         for (path, bytes) in
             image.paths().into_iter().filter(|(path, _)| path.starts_with("log-0000/segment"))
         {
-            image.flip(&path, bytes / 2 + 100, 0);
+            // Many a block has no record of the group.
+            (bytes / 2..bytes * 3 / 4)
+                .step_by(pinion_wal::disk::BLOCK_BYTES)
+                .for_each(|block| image.flip(&path, block + 100, 0));
         }
         // It has less than it has confirmed, which is what a start is judged by.
         drop(self.cluster.start(at));
@@ -319,7 +322,7 @@ fn crash_repairing(mut scene: Scene, former: &[String], operations: u64) -> bool
     disk.halt_after(Some(disk.completed() + operations));
     scene.until(true, |scene| scene.node(at).disk_mut().halted() || scene.is_repaired(at));
     let ended = scene.is_repaired(at);
-    scene.cluster.check_promises(at).expect("it has what it has confirmed");
+    scene.cluster.check_start(at).expect("it has what it has confirmed");
     scene.cluster.crash(at, PATTERNS[operations as usize % PATTERNS.len()]);
     scene.start(at);
     assert_eq!(vote(&scene), voted);
@@ -358,10 +361,10 @@ fn who_is_no_worse_off_than_others_leads() {
     (0..3).for_each(|at| drop(scene.harm(at, GROUP, Harm::OldTable)));
     (0..3).for_each(|at| scene.start_scrubbing(at));
     scene.serve();
-    let elections = scene.cluster.seen.leaders.len();
+    let elections = scene.cluster.judge.leaders.len();
     scene.idle(5_000);
     scene.serve();
-    assert_eq!((scene.cluster.seen.leaders.len(), scene.cluster.snapshots()), (elections, 0));
+    assert_eq!((scene.cluster.judge.leaders.len(), scene.cluster.snapshots()), (elections, 0));
     assert!((0..3).all(|at| scene.core(at).groups_in_repair() == 1));
 }
 

@@ -45,7 +45,14 @@ const ROUNDS_MAX: usize = 256;
 impl Rounds {
     /// Reads a frame that leaves a node whose clock shows `local`.
     pub fn overhear(&mut self, frame: &Bytes, now: Mono, local: Mono) {
-        let Ok(Frame(Said::Raft { group, message, round, .. })) = Frame::read(frame) else { return };
+        match Frame::read(frame).expect("it was just written").0 {
+            Said::Heartbeats(heartbeats) => heartbeats.each().for_each(|said| self.note(said, now, local)),
+            said => self.note(said, now, local),
+        }
+    }
+
+    fn note(&mut self, said: Said, now: Mono, local: Mono) {
+        let Said::Raft { group, message, round, .. } = said else { return };
         let OfGroup { sent, answered, promised, handed_over } = self.0.entry(group).or_default();
         let is_it = |other: &Round| (other.term, other.number) == (message.term, round);
         match message.get_msg_type() {

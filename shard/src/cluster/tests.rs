@@ -76,10 +76,10 @@ fn leaderships_are_spread_and_then_stay() {
         let groups = cluster.groups.clone();
         let leaders =
             |cluster: &Cluster| groups.iter().map(|&group| cluster.leader_of(group)).collect::<Vec<_>>();
-        let (before, elections) = (leaders(&cluster), cluster.seen.leaders.len());
+        let (before, elections) = (leaders(&cluster), cluster.judge.leaders.len());
         assert!((0..3).all(|node| before.contains(&Some(node))), "seed {seed}: {before:?}");
         cluster.pass(&mut history, 10_000).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
-        assert_eq!((leaders(&cluster), cluster.seen.leaders.len()), (before, elections), "seed {seed}");
+        assert_eq!((leaders(&cluster), cluster.judge.leaders.len()), (before, elections), "seed {seed}");
     }
 }
 

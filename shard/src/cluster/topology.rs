@@ -136,7 +136,7 @@ impl Cluster {
         self.refused += u64::from(node.cores().iter().any(is_damaged));
         for &group in &self.groups {
             let Some((index, digest)) = node.state_of(group) else { continue };
-            if self.seen.digest(group, index).is_some_and(|seen| seen != digest) {
+            if self.judge.digest(group, index).is_some_and(|seen| seen != digest) {
                 return Err(format!(
                     "damaged node {at} tells other rows after entry {index} of group {group}"
                 ));

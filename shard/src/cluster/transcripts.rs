@@ -60,6 +60,7 @@ impl Stage {
         let mut options = SimOptions { node, founders, ..SimOptions::small(1, node.0) };
         options.groups_options.spreads_leaderships = false;
         options.groups_options.laggard_bytes_max = self.laggard_bytes_max;
+        options.groups_options.laggard_entries_max = 0;
         options.groups_options.safe_point_ms = 1_000_000;
         let disk = SimDisk::new(1, Faults { micros_min: 0, micros_max: 0, ..Faults::default() });
         let node = SimNode::start(disk, options).map_err(|refused| refused.1).expect("a disk without faults");
@@ -181,18 +182,17 @@ impl Stage {
 /// What a frame means, unless it is left out.
 fn told(outgoing: &Outgoing) -> Option<String> {
     match Frame::read(&Bytes::from(outgoing.frame.clone())).expect("a sound frame").0 {
-        Said::Raft { group: FIRST_DATA_GROUP, message, .. } => meaning(&message),
+        Said::Raft { group: FIRST_DATA_GROUP, message, .. } => Some(meaning(&message)),
         Said::Snapshot(transfer) if transfer.group == FIRST_DATA_GROUP => Some(of_snapshot(&transfer)),
         _ => None,
     }
 }
 
-fn meaning(message: &Message) -> Option<String> {
+fn meaning(message: &Message) -> String {
     let Message { term, index, log_term, commit, reject, reject_hint, .. } = message;
     let point = format!("{index} of term {log_term}");
     let answer = if *reject { "refused" } else { "granted" };
     let text = match message.get_msg_type() {
-        MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse => return None,
         MessageType::MsgRequestPreVote => format!("pre-vote? my last entry is {point}"),
         MessageType::MsgRequestPreVoteResponse => format!("pre-vote {answer}"),
         MessageType::MsgRequestVote if message.context == CAMPAIGN_TRANSFER => {
@@ -209,7 +209,7 @@ fn meaning(message: &Message) -> Option<String> {
         MessageType::MsgTimeoutNow => "take over".to_owned(),
         other => panic!("{other:?} does not travel"),
     };
-    Some(format!("term {term}: {text}"))
+    format!("term {term}: {text}")
 }
 
 fn of_entry(entry: &Entry) -> String {
@@ -287,7 +287,7 @@ fn a_snapshot_goes_as_written() {
     stage.title("1 is cut off, and no entry is kept for it");
     stage.cut_off = Some(1);
     (0..2).for_each(|_| stage.count(LEADER));
-    stage.until(|stage| stage.group(LEADER).node.cached_bytes() == 0);
+    stage.until(|stage| stage.group(LEADER).node.prev() == stage.group(LEADER).node.last());
     stage.mend(LEADER);
     assert!(snapshots_of(stage.node(1)) > 0);
     stage.title("the log goes on behind the snapshot");

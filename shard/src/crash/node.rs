@@ -13,7 +13,6 @@ use pinion_wal::task::Tasks;
 use pinion_wal::{Mono, Ticks};
 
 use crate::clock::Word;
-use crate::group::Group;
 use crate::layout::{self, Founding, LayoutError, Wanted};
 use crate::members::Register;
 use crate::peer::{Frame, Outgoing};
@@ -218,11 +217,12 @@ impl SimNode {
     /// When it is damaged.
     pub fn receive(&mut self, frame: &Bytes) {
         let frame = Frame::read(frame).expect("nobody forges frames here");
-        let core = frame.core(&self.layout);
-        let Self { cores, replies, .. } = self;
+        let Self { cores, replies, layout, .. } = self;
         let mut out = |to: ReplyTo, reply: Reply<'_>| drop(replies.insert(to, OwnedReply::from(reply)));
-        if let Some(core) = cores.get_mut(usize::from(core.0)) {
-            core.receive(frame, &mut out);
+        for (core, part) in frame.by_core(layout) {
+            if let Some(core) = cores.get_mut(usize::from(core.0)) {
+                core.receive(part, &mut out);
+            }
         }
     }
 
@@ -259,7 +259,8 @@ impl SimNode {
     }
 
     /// This node's part of a group, if its rows and log could be opened.
-    pub(crate) fn group(&self, id: GroupId) -> Option<&Group> {
+    #[cfg(test)]
+    pub(crate) fn group(&self, id: GroupId) -> Option<&crate::group::Group> {
         self.cores.iter().flat_map(Groups::all).find(|group| group.id == id)
     }
 

@@ -26,7 +26,7 @@ impl Group {
         knows && self.has_rows(replica) && self.node.keeps_up(replica)
     }
 
-    /// The same for an operator, who asks once: Raft forgets every second who is there, and not while the group sleeps.
+    /// The same for an operator, who asks once: Raft forgets with every election timeout who is there, and not while the group sleeps.
     pub fn is_well(&self, replica: ReplicaId, now: Mono) -> bool {
         let is_heard = self
             .conditions

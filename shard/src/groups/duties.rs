@@ -7,7 +7,7 @@ use super::{Groups, Member};
 use crate::clock::Stored;
 use crate::group::Standing;
 use crate::layout::GroupSpec;
-use crate::limits::TICK_MS;
+use crate::limits::{HEARTBEAT_TICKS, TICK_MS};
 use crate::storage::LogPoint;
 use crate::{
     BatchBuilder, CATALOG_GROUP, CLOCK_GROUP, Control, FIRST_DATA_GROUP, GroupId, Key, Kind, Origin, RangeId,
@@ -70,8 +70,8 @@ impl Duties {
 }
 
 impl Member {
-    /// Up to where tables hold what the log was not told yet that they do. A replica that is behind may still ask for what is kept in
-    /// memory.
+    /// Up to where tables hold what the log was not told yet that they do. A replica that is behind may still ask for what is kept for
+    /// it.
     pub(super) fn truncatable(&self) -> Option<LogPoint> {
         let tree = self.group.machine.apply.tree();
         if tree.flushed_index() <= self.flushed || self.snapshots.rests() {
@@ -169,10 +169,21 @@ impl Groups {
             oracle.step_down();
             return;
         }
+        let (walls, voters) = (&mut self.peers.walls, group.configuration.voters.len());
+        walls.note(self.layout.node, self.now);
+        let now = walls.agreed(self.now, voters);
         if !oracle.leads() {
-            oracle.lead(self.now, stored);
+            // Who has not answered yet is given a moment.
+            let asked = Mono(now.mono.0.saturating_sub(HEARTBEAT_TICKS as u64 * TICK_MS * 1_000_000));
+            if walls.are_in_doubt(self.now, voters) && !group.ready_before(asked) {
+                return;
+            }
+            oracle.lead(now, stored);
         } else if oracle.stored() != Some(stored) {
             oracle.applied(stored, true, self.now.mono);
+        }
+        if let Some(complaint) = walls.complaint(now) {
+            self.say(complaint);
         }
         self.read_time();
         let Some(oracle) = self.oracle.as_mut() else { return };
@@ -180,7 +191,7 @@ impl Groups {
         if self.wal.writable().is_err() {
             return;
         }
-        let Some(due) = oracle.turn(self.now, group.lease.end()) else { return };
+        let Some(due) = oracle.turn(now, group.lease.end()) else { return };
         // One that was proposed before the lease was lost and won again may be on its way still.
         let at = due.ceiling.max(group.proposed_to().plus(1));
         let ceiling = Control::Ceiling { ceiling: at.0, time_ms: due.time_ms };
@@ -219,6 +230,10 @@ impl Groups {
         let mut stuck = !holders.is_empty();
         for group in holders {
             let Some(at) = self.position_of(group) else { continue };
+            if self.keeps_for_snapshot(at) || self.drop_oldest_evicted(at) {
+                stuck = false;
+                continue;
+            }
             let member = &self.members[at];
             // What tables hold already stays for a replica that is behind: another flush would not free it.
             let frees = member.group.machine.apply.tree().flushed_index() <= member.flushed;
@@ -233,32 +248,6 @@ impl Groups {
         if stuck && started >= self.rewrote_at + 2 {
             self.rewrote_at = started;
             self.wal.rewrite_oldest();
-        }
-    }
-
-    /// Keeps entries for replicas that lack them within their budget. Who takes a snapshot needs those behind it: for that a group keeps
-    /// twice its share.
-    pub(super) fn keep_for_laggards(&mut self) {
-        let max = self.options.laggard_bytes_max;
-        let kept = self.attention.awake.iter().map(|at| self.members[at].group.node.cached_bytes());
-        if kept.sum::<usize>() <= max {
-            return;
-        }
-        let share = max / self.members.len();
-        for number in 0..self.attention.awake.len() {
-            let at = self.attention.awake.get(number);
-            let Member { group, snapshots, .. } = &mut self.members[at];
-            if group.standing != Standing::Sound || snapshots.rests() || group.node.cached_bytes() <= share {
-                continue;
-            }
-            let apply = &group.machine.apply;
-            let in_tables = apply.tree().flushed_index().min(apply.applied().0);
-            let needed_behind = snapshots.needed_behind().unwrap_or(in_tables);
-            group.node.shrink(share, in_tables.min(needed_behind));
-            group.node.shrink(2 * share, in_tables);
-            if group.node.cached_bytes() > 2 * share {
-                self.request_seal(at);
-            }
         }
     }
 

@@ -15,6 +15,7 @@ use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 
 use super::attention::Attention;
 use super::duties::Duties;
+use super::laggards::Laggards;
 use super::leadership::Used;
 use super::peers::{Led, Peers};
 use super::sleep::{Sleep, Sleepers};
@@ -149,6 +150,7 @@ impl Groups {
             engine,
             spawner,
             attention: Attention::default(),
+            laggards: Laggards::default(),
             sleepers: Sleepers::default(),
             flights: std::collections::VecDeque::new(),
             members,
@@ -164,7 +166,7 @@ impl Groups {
             halted: Vec::new(),
             rewrote_at: 0,
             snapshots_taken: 0,
-            repairs: Vec::new(),
+            remarks: Vec::new(),
             options,
         };
         let clock = groups.standing(CLOCK_GROUP);
@@ -409,7 +411,7 @@ pub(crate) const fn fresh() -> RecoveredGroup {
     }
 }
 
-fn raft_entry(entry: pinion_wal::Entry) -> Entry {
+pub(super) fn raft_entry(entry: pinion_wal::Entry) -> Entry {
     let pinion_wal::Entry { index, term, kind, data } = entry;
     let mut entry = Entry { index: index.0, term: term.0, data, ..Entry::default() };
     if kind != EntryType::EntryNormal as u8 {

@@ -19,9 +19,11 @@ pub struct Options {
     /// Bytes that memtables may take while the log is replayed and the disk takes no rows, if that is more than their budget:
     /// what was in memory when the disk became full must fit again, also when other cores held it, or writes that waited for room.
     pub replay_bytes_max: usize,
-    /// Bytes of entries that the groups of the core keep in memory, together, for replicas that lack them. When there are more, those
-    /// that tables hold go from the groups that keep most, and from the log: such a replica then gets a snapshot.
+    /// Bytes of entries that the groups of the core keep in memory, together, for replicas that lack them. When there are more, the
+    /// groups that keep most leave their oldest ones to the log.
     pub laggard_bytes_max: usize,
+    /// Entries of a group that the log alone keeps for them, as long as it has room. Who lacks older ones gets a snapshot.
+    pub laggard_entries_max: u64,
     /// Bytes of a snapshot that are sent at a time, in whole blocks of the disk.
     pub piece_bytes: usize,
     /// Bytes of snapshots that the core asks for in a second; 0: as many as it can take.
@@ -48,6 +50,7 @@ impl Default for Options {
             proposal_bytes_max: 128 << 20,
             replay_bytes_max: 0,
             laggard_bytes_max: 64 << 20,
+            laggard_entries_max: 1 << 20,
             piece_bytes: 256 << 10,
             snapshot_bytes_per_second: 0,
             wait_ms_max: WAIT_MS_MAX,

@@ -13,14 +13,16 @@ use super::leadership::Leadership;
 use super::sleep::Sleep;
 use super::snapshots::Pieces;
 use super::{Groups, Member};
+use crate::clock::Walls;
 use crate::group::{Group, Standing};
 use crate::limits::{
-    ELECTIONS_PER_TICK_MAX, MEMBERS_MAX, RANK_PATIENCE_TICKS, REST_TICKS, TICK_MS, UNAPPLIED_BYTES_MAX,
+    ELECTIONS_PER_TICK_MAX, FRAME_BEATS_MAX, MEMBERS_MAX, RANK_PATIENCE_TICKS, REST_TICKS, TICK_MS,
+    UNAPPLIED_BYTES_MAX,
 };
 use crate::members::{Members, Register};
 use crate::node::Ready;
-use crate::peer::{Ask, Condition, Frame, Grant, Outgoing, Said, is_answer};
-use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, NodeId, ReplicaId, Replies};
+use crate::peer::{Ask, Beat, Condition, Frame, Grant, Heartbeats, Outgoing, Role, Said, is_answer};
+use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, NodeId, Now, ReplicaId, Replies};
 
 /// Who leads a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,6 +35,8 @@ pub struct Led {
     pub copies: usize,
     /// The nodes that vote; the other places have 0.
     pub voters: [u64; MEMBERS_MAX],
+    /// Whether a majority of these is all that the group needs: they are known, and it is not on its way to others.
+    pub is_settled: bool,
 }
 
 /// What a core knows of other nodes.
@@ -46,6 +50,12 @@ pub(super) struct Peers {
     /// Tells this start of the core from others.
     pub life: u64,
     pub outgoing: Vec<Outgoing>,
+    pub walls: Walls,
+    /// Those of this turn.
+    heartbeats: Vec<Heartbeats>,
+    /// Copies of the urgent frames that left, for the judge of a simulation if it has asked for them.
+    #[cfg(feature = "harness")]
+    overheard: Option<Vec<Outgoing>>,
     pub pieces: Rc<Pieces>,
 }
 
@@ -58,6 +68,10 @@ impl Peers {
             leadership: Leadership::new(now),
             life,
             outgoing: Vec::new(),
+            walls: Walls::default(),
+            heartbeats: Vec::new(),
+            #[cfg(feature = "harness")]
+            overheard: None,
             pieces: Rc::default(),
         }
     }
@@ -74,6 +88,14 @@ impl Peers {
     /// Other nodes get replicas of the groups.
     pub fn get_company(&mut self, now: Mono) {
         self.next_tick.get_or_insert(now.plus_millis(TICK_MS));
+    }
+
+    /// Adds to the frame that leaves for a node at the end of the turn.
+    fn beat(&mut self, from: ReplicaId, to: ReplicaId, wall_ms: u64, beat: Beat) {
+        match self.heartbeats.iter_mut().rfind(|frame| frame.to == to) {
+            Some(frame) if frame.beats.len() < FRAME_BEATS_MAX => frame.beats.push(beat),
+            _ => self.heartbeats.push(Heartbeats { from, to, wall_ms, beats: vec![beat] }),
+        }
     }
 
     /// Reads the list of members if it is another one; answers whether it was.
@@ -101,7 +123,13 @@ impl Group {
             std::array::from_fn(|place| configuration.voters.get(place).map_or(0, |voter| voter.node().0));
         // The configuration may have gone with the rows.
         let copies = if self.lacks_rows() && !self.is_hollow() { 0 } else { configuration.copies() };
-        Led { by: by.map(ReplicaId::node), term, copies, voters }
+        Led {
+            by: by.map(ReplicaId::node),
+            term,
+            copies,
+            voters,
+            is_settled: configuration.outgoing.is_empty(),
+        }
     }
 }
 
@@ -131,6 +159,13 @@ impl Groups {
                     self.step(at, message, round, common, condition, out);
                 }
             }
+            Said::Heartbeats(heartbeats) => {
+                let Heartbeats { from, wall_ms, .. } = heartbeats;
+                if self.member(CLOCK_GROUP).is_some_and(|clock| clock.group.node.counts(from)) {
+                    self.peers.walls.note(from.node(), Now { wall_ms, ..self.now });
+                }
+                heartbeats.each().for_each(|said| self.receive(Frame(said), out));
+            }
             Said::Ask(ask) => self.answer_ask(ask),
             Said::Snapshot(transfer) => self.receive_transfer(transfer),
             Said::Notice(notice) => self.take_notice(notice, out),
@@ -148,8 +183,24 @@ impl Groups {
     /// Frames that left in this turn, in their order.
     pub fn take_outgoing(&mut self) -> Vec<Outgoing> {
         let mut outgoing = std::mem::take(&mut self.peers.outgoing);
+        // They go first: one that came behind the word to rest would wake its group again.
+        let heartbeats =
+            self.peers.heartbeats.drain(..).map(|frame| (frame.to.node(), Said::Heartbeats(frame)));
+        outgoing.splice(..0, heartbeats.map(|(to, said)| said.to(to)));
         outgoing.extend(self.peers.pieces.take());
+        #[cfg(feature = "harness")]
+        if let Some(overheard) = &mut self.peers.overheard {
+            overheard.extend(
+                outgoing.iter().filter(|frame| frame.urgency == crate::peer::Urgency::Heartbeat).cloned(),
+            );
+        }
         outgoing
+    }
+
+    /// The urgent frames that left since the last call; none at the first.
+    #[cfg(feature = "harness")]
+    pub fn take_overheard(&mut self) -> Vec<Outgoing> {
+        self.peers.overheard.replace(Vec::new()).unwrap_or_default()
     }
 
     fn step(
@@ -187,6 +238,9 @@ impl Groups {
             }
             MessageType::MsgHeartbeatResponse => group.confirm(from, term, round),
             _ => {}
+        }
+        if had.is_some() {
+            self.read_for(at, from);
         }
         self.mark(at);
     }
@@ -312,19 +366,25 @@ impl Groups {
         }
         let (mut sent, common) = (None, group.node.common());
         for message in messages {
-            let round = match message.get_msg_type() {
-                MessageType::MsgHeartbeat => *sent.get_or_insert_with(|| group.begin_round(self.now.mono)),
+            let (from, to) = (ReplicaId(message.from), ReplicaId(message.to));
+            let (round, by) = match message.get_msg_type() {
+                MessageType::MsgHeartbeat => {
+                    (*sent.get_or_insert_with(|| group.begin_round(self.now.mono)), Role::Leader(common))
+                }
                 MessageType::MsgHeartbeatResponse => {
-                    message.context.first_chunk().map_or(0, |round| u64::from_le_bytes(*round))
+                    let round = message.context.first_chunk().map_or(0, |round| u64::from_le_bytes(*round));
+                    (round, Role::Follower(condition))
                 }
                 // It travels beside Raft, when there is one.
                 MessageType::MsgSnapshot => continue,
-                _ => 0,
+                _ => {
+                    let said = Said::Raft { group: group.id, message, round: 0, common, condition };
+                    self.peers.outgoing.push(said.to(to.node()));
+                    continue;
+                }
             };
-            let to = ReplicaId(message.to).node();
-            self.peers
-                .outgoing
-                .push(Said::Raft { group: group.id, message, round, common, condition }.to(to));
+            let (term, commit) = (Term(message.term), LogIndex(message.commit));
+            self.peers.beat(from, to, self.now.wall_ms, Beat { group: group.id, term, commit, round, by });
         }
         if sent.is_some() {
             self.give_notice(at);

@@ -18,7 +18,7 @@ use raft::eraftpb::{Message, MessageType};
 use super::{Groups, Led, Member};
 use crate::apply::Halt;
 use crate::group::Standing;
-use crate::limits::{REPAIR_HEARD_MS, REPAIR_LED_MS, REPAIRS_TOLD_MAX, UNAPPLIED_BYTES_MAX};
+use crate::limits::{REMARKS_MAX, REPAIR_HEARD_MS, REPAIR_LED_MS, UNAPPLIED_BYTES_MAX};
 use crate::peer::{Part, Snapshot};
 use crate::{GroupId, ReplicaId, Replies};
 
@@ -79,14 +79,14 @@ impl Groups {
         self.members.iter().filter(lacks).filter(|member| member.needs_repair()).count()
     }
 
-    /// What people are to be told of repairs since the last call; of very much the beginning.
-    pub fn take_repairs(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.repairs)
+    /// What people are to be told of repairs, disks and clocks since the last call; of very much the beginning.
+    pub fn take_remarks(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.remarks)
     }
 
-    fn say(&mut self, line: String) {
-        if self.repairs.len() < REPAIRS_TOLD_MAX {
-            self.repairs.push(line);
+    pub(super) fn say(&mut self, line: String) {
+        if self.remarks.len() < REMARKS_MAX {
+            self.remarks.push(line);
         }
     }
 

@@ -6,7 +6,10 @@ use pinion_wal::LogIndex;
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
-use super::{Ask, Condition, Grant, Notice, Part, Piece, Pulse, Rest, Said, Snapshot, Transfer, is_answer};
+use super::{
+    Ask, Beat, Condition, Grant, Heartbeats, Notice, Part, Piece, Pulse, Rest, Role, Said, Snapshot,
+    Transfer, is_answer,
+};
 use crate::limits::{FRAME_ENTRIES_MAX, PIECE_BYTES_MAX};
 use crate::storage::LogPoint;
 use crate::{Configuration, CoreId, GroupId, NodeId, ReplicaId, Term, Timestamp};
@@ -16,6 +19,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"PINP");
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 104;
 const ENTRY_HEADER_BYTES: usize = 24;
+const BEAT_BYTES: usize = 40;
 /// Where the part begins that the checksum covers.
 const CHECKED_FROM: usize = 8;
 
@@ -27,6 +31,8 @@ const TRANSFERS: u8 = 2;
 const DECLINES: u8 = 4;
 /// Who answers waits for rows.
 const LACKS_ROWS: u8 = 8;
+/// A beat that answers one.
+const ANSWERS: u8 = 16;
 
 /// What a frame carries. Messages of Raft are followed by their kind.
 const RAFT: u8 = 1;
@@ -42,6 +48,7 @@ const WANT: u8 = 10;
 const SPOILT: u8 = 11;
 const NOTICE: u8 = 12;
 const SEEK: u8 = 13;
+const HEARTBEATS: u8 = 14;
 
 /// The kinds of messages that travel, by their number in a frame.
 const MESSAGES: [MessageType; 9] = [
@@ -91,13 +98,11 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
             let kind = message.get_msg_type();
             let number = MESSAGES.iter().position(|known| *known == kind).expect("only these are sent");
             let transfers = if message.context == CAMPAIGN_TRANSFER { TRANSFERS } else { 0 };
-            let declines = if is_answer(kind) && condition.declines { DECLINES } else { 0 };
-            let lacks = if is_answer(kind) && condition.lacks_rows { LACKS_ROWS } else { 0 };
-            let fares = u64::from(condition.load) << 32 | u64::from(condition.persist_micros);
+            let (flags, last) = if is_answer(kind) { encode_condition(condition) } else { (0, common.0) };
             let fields = Fields {
                 kind: RAFT,
                 message: u8::try_from(number).expect("few kinds"),
-                flags: transfers | declines | lacks | if message.reject { REJECTS } else { 0 },
+                flags: transfers | flags | if message.reject { REJECTS } else { 0 },
                 place: group.0,
                 entries: u32::try_from(message.entries.len()).expect("a message has few entries"),
                 numbers: [
@@ -110,7 +115,7 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
                     message.commit_term,
                     message.reject_hint,
                     *round,
-                    if is_answer(kind) { fares } else { common.0 },
+                    last,
                 ],
             };
             frame(&fields, &message.entries, &[])
@@ -123,6 +128,7 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
             let numbers = [0, *number, *count, base.0, *time_ms, 0, 0, 0, 0, 0];
             frame(&Fields { kind: GRANT, place: core.0.into(), numbers, ..Fields::default() }, &[], &[])
         }
+        Said::Heartbeats(heartbeats) => encode_heartbeats(heartbeats),
         Said::Snapshot(transfer) => encode_transfer(transfer),
         Said::Rest(Rest { group, from, to, term, last, pulse, agrees }) => {
             let kind = if *agrees { AGREED } else { REST };
@@ -147,6 +153,48 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
             frame(&Fields { kind: PULSE, place: core.0.into(), numbers, ..Fields::default() }, &[], &[])
         }
     }
+}
+
+/// As flags and a number.
+fn encode_condition(condition: &Condition) -> (u8, u64) {
+    let flags =
+        if condition.declines { DECLINES } else { 0 } | if condition.lacks_rows { LACKS_ROWS } else { 0 };
+    (flags, u64::from(condition.load) << 32 | u64::from(condition.persist_micros))
+}
+
+fn decode_condition(flags: u8, number: u64) -> Condition {
+    let [declines, lacks_rows] = [DECLINES, LACKS_ROWS].map(|flag| flags & flag != 0);
+    Condition { declines, lacks_rows, load: (number >> 32) as u32, persist_micros: number as u32 }
+}
+
+fn encode_heartbeats(Heartbeats { from, to, wall_ms, beats }: &Heartbeats) -> Vec<u8> {
+    let mut data = Vec::with_capacity(beats.len() * BEAT_BYTES);
+    for Beat { group, term, commit, round, by } in beats {
+        let (answers, (flags, last)) = match by {
+            Role::Leader(common) => (0, (0, common.0)),
+            Role::Follower(condition) => (ANSWERS, encode_condition(condition)),
+        };
+        data.extend(group.0.to_le_bytes());
+        data.extend([answers | flags, 0, 0, 0]);
+        data.extend_from_slice([term.0, commit.0, *round, last].map(u64::to_le_bytes).as_flattened());
+    }
+    let numbers = [from.0, to.0, *wall_ms, 0, 0, 0, 0, 0, 0, 0];
+    frame(&Fields { kind: HEARTBEATS, numbers, ..Fields::default() }, &[], &data)
+}
+
+fn decode_heartbeats([from, to, wall_ms, ..]: [u64; 10], data: &[u8]) -> Result<Heartbeats, FrameError> {
+    let (beats @ [_, ..], []) = data.as_chunks::<BEAT_BYTES>() else {
+        return Err(FrameError::Value("list of heartbeats"));
+    };
+    let beats = beats.iter().map(|beat| {
+        let (flags, [term, commit, round, last]) = (beat[4], [8, 16, 24, 32].map(|at| u64_at(beat, at)));
+        let by = match flags & ANSWERS {
+            0 => Role::Leader(LogIndex(last)),
+            _ => Role::Follower(decode_condition(flags, last)),
+        };
+        Beat { group: GroupId(u32_at(beat, 0)), term: Term(term), commit: LogIndex(commit), round, by }
+    });
+    Ok(Heartbeats { from: ReplicaId(from), to: ReplicaId(to), wall_ms, beats: beats.collect() })
 }
 
 fn encode_transfer(Transfer { group, from, to, snapshot, part }: &Transfer) -> Vec<u8> {
@@ -238,9 +286,7 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
                 message.context = Bytes::from_static(CAMPAIGN_TRANSFER);
             }
             let (common, fares) = if is_answer(*kind) { (0, last) } else { (last, 0) };
-            let [declines, lacks_rows] = [DECLINES, LACKS_ROWS].map(|flag| frame[11] & flag != 0);
-            let condition =
-                Condition { declines, lacks_rows, load: (fares >> 32) as u32, persist_micros: fares as u32 };
+            let condition = decode_condition(frame[11], fares);
             Ok(Said::Raft { group: GroupId(place), message, round, common: LogIndex(common), condition })
         }
         ASK => Ok(Said::Ask(Ask { node: NodeId(node), core: core()?, number, count })),
@@ -262,6 +308,7 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
             }))
         }
         NOTICE => decode_notice(GroupId(place), numbers, &frame[HEADER_BYTES..]).map(Said::Notice),
+        HEARTBEATS => decode_heartbeats(numbers, &frame[HEADER_BYTES..]).map(Said::Heartbeats),
         SEEK => Ok(Said::Seek(GroupId(place), NodeId(node))),
         PULSE => Ok(Said::Pulse(Pulse { node: NodeId(node), core: core()?, life: number })),
         _ => Err(FrameError::Value("kind")),
@@ -384,8 +431,20 @@ mod tests {
             .chain(parts.map(transfer))
             .chain([rest(false), rest(true), Said::Pulse(pulse)])
             .chain([Part::Want, Part::Spoilt].map(transfer))
-            .chain([Said::Notice(notice()), Said::Seek(GroupId(17), NodeId(3))])
+            .chain([
+                Said::Notice(notice()),
+                Said::Seek(GroupId(17), NodeId(3)),
+                Said::Heartbeats(heartbeats()),
+            ])
             .collect()
+    }
+
+    fn heartbeats() -> Heartbeats {
+        let condition = Condition { declines: false, lacks_rows: true, load: 5, persist_micros: 2 };
+        let beat =
+            |group, by| Beat { group: GroupId(group), term: Term(8), commit: LogIndex(3), round: 10, by };
+        let beats = vec![beat(17, Role::Leader(LogIndex(2))), beat(18, Role::Follower(condition))];
+        Heartbeats { from: ReplicaId(1), to: ReplicaId(2), wall_ms: 77, beats }
     }
 
     fn notice() -> Notice {

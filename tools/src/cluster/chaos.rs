@@ -299,16 +299,15 @@ impl<'a> Shared<'a> {
     /// Reads every key at each of these nodes, and looks for an order that explains all.
     fn judge(self, nodes: Range<usize>) -> Result<Report, String> {
         let mut report = Report::default();
-        let mut sums = [0; KEYS];
+        let mut sums = [const { Vec::new() }; KEYS];
         for node in nodes {
-            for (key, sum) in sums.iter_mut().enumerate() {
+            for (key, sums) in sums.iter_mut().enumerate() {
                 let begun = self.now();
                 let value = number_of(&read(self.site, node, &register_name(key))?)?;
                 let ended = Some(self.now());
                 let operation = Operation { act: Act::Read(value), begun, ended };
                 self.registers[key].lock().expect("no client panics").push(operation);
-                *sum =
-                    i64::try_from(number_of(&read(self.site, node, &counter_name(key))?)?).expect("a count");
+                sums.push(number_of(&read(self.site, node, &counter_name(key))?)?.cast_signed());
             }
         }
         let registers =
@@ -316,9 +315,11 @@ impl<'a> Shared<'a> {
         let counters =
             self.counters.into_iter().map(|counter| counter.into_inner().expect("no client panics"));
         let mut all_answers = Vec::new();
-        for (key, ((register, counter), sum)) in registers.zip(counters).zip(sums).enumerate() {
+        for (key, ((register, counter), sums)) in registers.zip(counters).zip(sums).enumerate() {
             check_register(&register).map_err(|what| format!("shared:{key}: {what}"))?;
-            check_counter(&counter, sum).map_err(|what| format!("counter:{key}: {what}"))?;
+            sums.into_iter()
+                .try_for_each(|sum| check_counter(&counter, sum))
+                .map_err(|what| format!("counter:{key}: {what}"))?;
             let answers = register.iter().filter_map(|operation| operation.ended);
             let sums = counter.iter().filter_map(|increment| increment.ended.map(|(at, _)| at));
             let mut answers: Vec<u64> = answers.chain(sums).collect();

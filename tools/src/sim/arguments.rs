@@ -29,12 +29,12 @@ pub struct Seeds {
     /// The first of them
     #[arg(long, env = "PINION_SEED", default_value_t = 1)]
     pub first_seed: u64,
-    /// Runs clusters of groups alone, without connections and clients, with faults of nodes, disks and network
+    /// Runs clusters of whole nodes, with their clients and connections, under faults of nodes, disks, clocks and network
     #[arg(long)]
     pub cluster: bool,
-    /// Runs clusters of whole nodes, with their clients and connections
+    /// The same with groups alone: faster, and each frame may be lost, repeated or overtaken
     #[arg(long, conflicts_with = "cluster")]
-    pub nodes: bool,
+    pub groups: bool,
     /// Runs the seeds that once broke a promise before the others
     #[arg(long)]
     pub broken_first: bool,

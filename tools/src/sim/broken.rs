@@ -3,7 +3,7 @@
 //! Each line of the list names the kind of simulation, as the command line does, the seed, and what it broke. What a seed draws may have
 //! changed since.
 
-/// The seeds of this `kind`, as in `--cluster`, `--nodes` and `--single`.
+/// The seeds of this `kind`, as in `--cluster`, `--groups` and `--single`.
 #[must_use]
 pub fn seeds(kind: &str) -> Vec<u64> {
     let lines = include_str!("../../testdata/broken-seeds.txt").lines();
@@ -18,7 +18,7 @@ mod tests {
     #[test]
     fn every_line_of_the_list_names_a_seed() {
         let lines = include_str!("../../testdata/broken-seeds.txt").lines().count();
-        let kinds = ["--cluster", "--nodes", "--single"].map(|kind| seeds(kind).len());
+        let kinds = ["--cluster", "--groups", "--single"].map(|kind| seeds(kind).len());
         assert!(lines > 0 && kinds.iter().sum::<usize>() == lines, "{kinds:?} of {lines}");
     }
 }

@@ -22,8 +22,8 @@ impl Clusters {
     #[must_use]
     pub const fn flag(self) -> &'static str {
         match self {
-            Self::Groups => "--cluster",
-            Self::Nodes => "--nodes",
+            Self::Groups => "--groups",
+            Self::Nodes => "--cluster",
         }
     }
 

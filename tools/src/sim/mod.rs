@@ -24,6 +24,7 @@ mod patient;
 pub mod session;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 use std::fmt;
 use std::hash::Hasher;

@@ -1,8 +1,8 @@
 //! Clusters of whole nodes: real cores, groups and connections between them, with faults drawn from a seed.
 //!
 //! Clients of all nodes write, read and count in keys that they share, while a plan happens to the nodes, which come back on another number
-//! of cores now and then. Judged are: every command is answered or its connection ends, within a bound; what was answered can be
-//! explained by one order of all operations on a key ([`linear`]); and when the faults are over, all nodes answer alike and have equal
+//! of cores now and then. Judged are: after every turn, what must hold among replicas; every command is answered or its connection ends,
+//! within a bound; what was answered can be explained by one order of all operations on a key ([`linear`]); and when the faults are over, all nodes answer alike and have equal
 //! rows.
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
@@ -13,6 +13,7 @@ use pinion_wal::Mono;
 use super::linear::{self, Act, Increment, Operation};
 use super::patient::Patient;
 use super::session::{command, number_of};
+use super::watch::Watch;
 use crate::client::Value;
 
 /// Keys of each kind.
@@ -47,6 +48,7 @@ struct Client {
 
 struct Run {
     patient: Patient,
+    watch: Watch,
     rng: fastrand::Rng,
     clients: Vec<Client>,
     registers: Vec<Vec<Operation>>,
@@ -68,7 +70,7 @@ pub fn draw(seed: u64) -> Plan {
 /// Founds the cluster of a plan, on one to four cores a node. In every other one no two clocks are alike.
 fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
     let cores_max = [1, 2, 2, 4][rng.usize(..4)];
-    // Little is kept for who is behind, so that there are snapshots; where it is enough there are none.
+    // Little is kept for who is behind, so that the log is read and there are snapshots; where it is enough there is neither.
     let laggard_bytes_max = if rng.u8(..3) == 0 { 4 << 10 } else { 64 << 20 };
     let options = |_| {
         let mut options = NodeOptions::small(rng.u16(1..=cores_max), plan.size.groups, plan.seed);
@@ -95,6 +97,7 @@ pub fn run(plan: &Plan) -> Result<Report, String> {
     let mut rng = fastrand::Rng::with_seed(plan.seed ^ 0x6e6f_6465);
     let mut run = Run {
         patient: found(plan, &mut rng),
+        watch: Watch::default(),
         rng,
         clients: Vec::new(),
         registers: vec![Vec::new(); KEYS],
@@ -108,16 +111,23 @@ pub fn run(plan: &Plan) -> Result<Report, String> {
         run.patient.end_due(run.patient.cluster.now());
         disturber.disturb(&mut run.patient, run.report.done, &mut run.report)?;
         run.go_on(run.report.operations < plan.operations_max)?;
-        run.patient.cluster.pass_moment(TURN_MICROS);
+        run.pass_moment()?;
     }
     run.heal()?;
     run.judge()?;
     run.report.snapshots = run.patient.cluster.snapshots();
+    run.report.read_back = run.watch.judge.read_back();
     run.report.hash = run.patient.cluster.event_hash();
     Ok(run.report.ended())
 }
 
 impl Run {
+    fn pass_moment(&mut self) -> Result<(), String> {
+        self.patient
+            .cluster
+            .pass_moment(TURN_MICROS, |cluster, node, core| self.watch.turned(cluster, node, core))
+    }
+
     /// Takes what clients were answered, and lets them ask more if they shall.
     fn go_on(&mut self, asks: bool) -> Result<(), String> {
         let now = self.patient.cluster.now();
@@ -246,7 +256,7 @@ impl Run {
                     self.describe()
                 ));
             }
-            self.patient.cluster.pass_moment(TURN_MICROS);
+            self.pass_moment()?;
         }
     }
 
@@ -267,25 +277,27 @@ impl Run {
 
     /// Reads every key at every node, and looks for an order that explains all.
     fn judge(&mut self) -> Result<(), String> {
-        let mut sums = [0; KEYS];
+        let mut sums = [const { Vec::new() }; KEYS];
         for node in self.patient.cluster.belonging().collect::<Vec<_>>() {
             self.patient.cluster.node(node).expect("all run").check();
             let line = self.patient.cluster.connect(node, 0);
-            for (key, sum) in sums.iter_mut().enumerate() {
+            for (key, sums) in sums.iter_mut().enumerate() {
                 let begun = self.patient.cluster.now().0;
                 let value = number_of(&self.read(line, &format!("shared:{key}"))?)?;
                 let ended = Some(self.patient.cluster.now().0);
                 self.registers[key].push(Operation { act: Act::Read(value), begun, ended });
-                *sum = number_of(&self.read(line, &format!("counter:{key}"))?)? as i64;
+                sums.push(number_of(&self.read(line, &format!("counter:{key}"))?)? as i64);
             }
         }
-        for (key, sum) in sums.into_iter().enumerate() {
+        for (key, sums) in sums.into_iter().enumerate() {
             linear::check_register(&self.registers[key]).map_err(|what| format!("shared:{key}: {what}"))?;
             #[cfg(test)]
             assert!(linear::second_opinion(&self.registers[key]), "the checkers disagree about shared:{key}");
             let counted: Vec<Increment> =
                 self.counters[key].iter().copied().filter(|increment| increment.begun < u64::MAX).collect();
-            linear::check_counter(&counted, sum).map_err(|what| format!("counter:{key}: {what}"))?;
+            sums.into_iter()
+                .try_for_each(|sum| linear::check_counter(&counted, sum))
+                .map_err(|what| format!("counter:{key}: {what}"))?;
         }
         Ok(())
     }

@@ -83,7 +83,7 @@ fn bugs_of_every_layer_are_caught() {
 
 #[test]
 fn two_checkers_accept_the_histories_of_clusters() {
-    for seed in (seeds().start..).take(12) {
-        nodes::run(&nodes::draw(seed)).unwrap_or_else(|broken| panic!("--nodes, seed {seed}: {broken}"));
+    for seed in (seeds().start..).take(2 * seeds().count()) {
+        nodes::run(&nodes::draw(seed)).unwrap_or_else(|broken| panic!("--cluster, seed {seed}: {broken}"));
     }
 }

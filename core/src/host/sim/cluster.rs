@@ -114,6 +114,18 @@ impl Cluster {
         self.now
     }
 
+    /// What the clock of a node shows at a time of the cluster.
+    #[must_use]
+    pub fn local(&self, node: usize, now: Mono) -> Mono {
+        self.members[node].clock.local(now)
+    }
+
+    /// How often a node was started in this place.
+    #[must_use]
+    pub fn starts(&self, node: usize) -> u32 {
+        self.members[node].starts
+    }
+
     /// The hash of everything that happened on any node.
     #[must_use]
     pub fn event_hash(&self) -> u64 {
@@ -321,18 +333,32 @@ impl Cluster {
 
     /// One turn of one core, or the passing of time. Answers whether anything can happen any more.
     pub fn step(&mut self) -> bool {
-        self.take_turn() || self.pass_time(Mono(0))
+        self.take_turn().is_some() || self.pass_time(Mono(0))
     }
 
-    /// Lets time pass until something happens, and `micros` at least, then all cores take the turns of that moment.
-    pub fn pass_moment(&mut self, micros: u64) {
-        while self.take_turn() {}
+    /// Lets time pass until something happens, and `micros` at least, then all cores take the turns of that moment. `watch` is told the node and
+    /// the core of each.
+    ///
+    /// # Errors
+    /// The first of `watch`.
+    pub fn pass_moment<E>(
+        &mut self,
+        micros: u64,
+        mut watch: impl FnMut(&mut Self, usize, usize) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut take_turns = |cluster: &mut Self| {
+            while let Some((node, core)) = cluster.take_turn() {
+                watch(cluster, node, core)?;
+            }
+            Ok(())
+        };
+        take_turns(self)?;
         self.pass_time(self.now.plus_micros(micros));
-        while self.take_turn() {}
+        take_turns(self)
     }
 
-    /// One turn of one core that has something to do at this moment. Answers whether there was one.
-    fn take_turn(&mut self) -> bool {
+    /// One turn of one core that has something to do at this moment, if there is one. Answers node and core.
+    fn take_turn(&mut self) -> Option<(usize, usize)> {
         let count = self.members.len();
         let first = self.rng.usize(..count);
         while let Some(at) =
@@ -345,18 +371,20 @@ impl Cluster {
                 node.pass_time(local);
                 // Its start may have taken it ahead.
                 let ahead = Some(node.now().mono).filter(|now| *now > local);
-                if ahead.is_none() && node.take_turn() {
+                if ahead.is_none()
+                    && let Some(core) = node.take_turn()
+                {
                     self.turns += 1;
                     assert!(self.turns < TURNS_MAX, "node {at} takes turns without end at {:?}", self.now);
                     self.connect_nodes(at);
-                    return true;
+                    return Some((at, core));
                 }
                 next = ahead.or_else(|| node.next_moment());
             }
             member.due = next.map_or(NEVER, |next| member.clock.when(next));
             self.carry(at);
         }
-        false
+        None
     }
 
     /// Lets time pass until something happens, and until `earliest` at least. Answers whether anything does.

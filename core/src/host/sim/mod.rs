@@ -348,7 +348,7 @@ impl<M: Machine> SimHost<M> {
     /// One turn of one core, or, when no core has anything to do, the passing of time. Answers whether anything can
     /// happen any more.
     pub fn step(&mut self) -> bool {
-        if self.take_turn() {
+        if self.take_turn().is_some() {
             return true;
         }
         let Some(next) = self.next_moment() else { return false };
@@ -356,8 +356,8 @@ impl<M: Machine> SimHost<M> {
         true
     }
 
-    /// One turn of one core that has something to do at this moment. Answers whether there was one.
-    pub fn take_turn(&mut self) -> bool {
+    /// One turn of one core that has something to do at this moment, if there is one. Answers which.
+    pub fn take_turn(&mut self) -> Option<usize> {
         self.arrive();
         for core in &mut self.cores {
             if core.paused_until > self.now && core.has_news(self.now) {
@@ -365,12 +365,9 @@ impl<M: Machine> SimHost<M> {
             }
         }
         let ready: Vec<usize> = (0..self.cores.len()).filter(|&core| self.is_ready(core)).collect();
-        if ready.is_empty() {
-            return false;
-        }
-        let core = ready[self.rng.usize(..ready.len())];
+        let core = self.rng.choice(ready)?;
         self.turn(core);
-        true
+        Some(core)
     }
 
     fn is_ready(&self, core: usize) -> bool {

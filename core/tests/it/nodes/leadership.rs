@@ -114,6 +114,21 @@ fn a_core_that_stalls_gives_its_leaderships_away() {
 }
 
 #[test]
+fn a_core_that_stands_still_loses_its_groups_within_a_second() {
+    for (stalled, busy_millis) in [(0, 500), (1, 600), (2, 700), (0, 0), (1, 0), (2, 0)] {
+        let mut cluster = spread(109);
+        let others = [(stalled + 1) % 3, (stalled + 2) % 3];
+        let (keys, client) = (keys_led(&mut cluster, stalled), cluster.connect(others[0], 0));
+        load(&mut cluster, client, "INCR", &keys, busy_millis);
+        cluster.node_mut(stalled).expect("it runs").pause(0, MILLIS);
+        let end = cluster.now().plus_millis(1_000);
+        let have_all =
+            cluster.run_until(1_000, |cluster| others.map(|node| led(cluster, node)).concat().len() == 8);
+        assert!(have_all && cluster.now() <= end, "node {stalled}, busy for {busy_millis} ms");
+    }
+}
+
+#[test]
 fn a_drained_node_leads_nothing_and_groups_sleep_all_the_same() {
     let mut cluster = spread(106);
     let keys = keys_led(&mut cluster, 1);

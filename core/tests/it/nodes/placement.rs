@@ -1,6 +1,6 @@
 //! Five nodes, of which three have each group.
 
-use pinion_shard::{FIRST_DATA_GROUP, GroupId, ReplicaStatus};
+use pinion_shard::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, ReplicaStatus};
 
 use super::leadership::groups;
 use super::*;
@@ -65,5 +65,46 @@ fn no_member_is_replaced_that_a_group_cannot_do_without() {
     cluster.run_until(MILLIS, |_| false);
     assert_eq!(groups(&mut cluster, 0).cluster_members().version, 0);
     cluster.restart(3);
+    assert!(cluster.run_until(4 * MILLIS, |cluster| cluster.is_whole()));
+}
+
+/// Who leads the catalog may have no replica of a group, and not know where these have moved once nobody leads it.
+#[test]
+fn no_member_is_replaced_that_a_group_has_moved_to() {
+    for catalog in 0..2 {
+        let options = NodeOptions { replication_factor: Some(3), ..NodeOptions::small(1, 1, seed(123)) };
+        let mut cluster = Cluster::start(vec![options; 5]);
+        cluster.run_until(MILLIS, |_| false);
+        let leader = (0..5).find(|node| statuses(&mut cluster, *node)[0].leads).expect("one leads");
+        let (followers, free): (Vec<usize>, Vec<usize>) =
+            (0..5).filter(|node| *node != leader).partition(|node| statuses(&mut cluster, *node)[0].votes);
+        let (catalog, new, client) = (free[catalog], free[1 - catalog], cluster.connect(leader, 0));
+        let order = format!("PINION GROUP 16 MOVE {:012x} {:012x} 0", followers[0] + 1, new + 1);
+        assert_eq!(settled(&mut cluster, client, &order), "+OK\r\n");
+        (0..5).for_each(|node| groups(&mut cluster, node).set_leading(node != catalog, true));
+        cluster.run_until(MILLIS, |_| false);
+        [followers[1], new].into_iter().for_each(|node| cluster.crash(node, Pattern::Nothing));
+        cluster.crash(leader, Pattern::Nothing);
+        cluster.restart(leader);
+        groups(&mut cluster, leader).set_leading(true, true);
+        cluster.run_until(MILLIS, |_| false);
+        assert!(groups(&mut cluster, catalog).leads(CATALOG_GROUP).is_some());
+        cluster.replace(new);
+        cluster.run_until(MILLIS, |_| false);
+        assert_eq!(groups(&mut cluster, catalog).cluster_members().version, 0);
+        cluster.restart(followers[1]);
+        assert!(cluster.run_until(4 * MILLIS, |cluster| cluster.is_whole()));
+    }
+}
+
+#[test]
+fn no_member_is_taken_out_while_the_others_have_no_majority() {
+    let mut cluster = start(124, 1, 2);
+    cluster.crash(2, Pattern::Nothing);
+    cluster.run_until(MILLIS, |_| false);
+    cluster.dismiss(1);
+    cluster.run_until(MILLIS, |_| false);
+    assert_eq!(groups(&mut cluster, 0).cluster_members().version, 0);
+    cluster.restart(2);
     assert!(cluster.run_until(4 * MILLIS, |cluster| cluster.is_whole()));
 }

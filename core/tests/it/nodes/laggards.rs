@@ -1,0 +1,84 @@
+//! A node comes back that lacks entries which the others have not kept in memory.
+
+use pinion_shard::{FIRST_DATA_GROUP, Groups};
+use pinion_wal::disk::BLOCK_BYTES;
+
+use super::leadership::groups;
+use super::*;
+
+const WRITES: u64 = 300;
+/// Bytes of a log that holds them all.
+const ROOMY: u64 = 64 << 20;
+
+/// Three nodes whose logs keep so many bytes, of which the last has missed all writes.
+fn without_one(default: u64, retained_bytes_max: u64) -> Cluster {
+    let mut options = NodeOptions::small(1, 1, seed(default));
+    (options.shard.laggard_bytes_max, options.shard.wal.retained_bytes_max) = (0, retained_bytes_max);
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(MILLIS, |_| false);
+    cluster.crash(2, Pattern::Everything);
+    cluster.run_until(MILLIS, |_| false);
+    let client = cluster.connect(0, 0);
+    for key in 0..WRITES {
+        assert_eq!(settled(&mut cluster, client, &format!("SET {key} {key:0500}")), "+OK\r\n");
+        cluster.run_until(1, |_| false);
+    }
+    cluster.run_until(MILLIS, |_| false);
+    for node in 0..2 {
+        let groups = groups(&mut cluster, node);
+        assert_eq!(groups.replica(FIRST_DATA_GROUP).expect("it has one").cached_bytes(), 0);
+        assert!(groups.log().retained_bytes() <= 2 * retained_bytes_max);
+        assert_eq!(groups.entries_read_back(), 0, "nothing is read for who is away");
+    }
+    cluster
+}
+
+/// Lets it come back. Answers the entries that were read for it, and the snapshots that it took.
+fn come_back(cluster: &mut Cluster) -> (u64, u64) {
+    cluster.restart(2);
+    cluster.run_until(MILLIS, |_| false);
+    let digest = |groups: &Groups| {
+        groups.machine(FIRST_DATA_GROUP).and_then(|machine| machine.digest()).expect("it has rows")
+    };
+    assert_eq!(digest(groups(cluster, 2)), digest(groups(cluster, 0)));
+    ((0..2).map(|node| groups(cluster, node).entries_read_back()).sum(), cluster.snapshots())
+}
+
+#[test]
+fn it_catches_up_from_the_log_of_its_leader() {
+    for restarted in [0..0, 0..2] {
+        let mut cluster = without_one(130, ROOMY);
+        for node in restarted {
+            cluster.crash(node, Pattern::Nothing);
+            cluster.restart(node);
+        }
+        let (read, snapshots) = come_back(&mut cluster);
+        assert!(
+            (WRITES..2 * WRITES).contains(&read) && snapshots == 0,
+            "{read} entries, {snapshots} snapshots"
+        );
+    }
+}
+
+#[test]
+fn a_log_that_needs_its_room_keeps_nothing_for_it() {
+    let (_, snapshots) = come_back(&mut without_one(131, 256 << 10));
+    assert!(snapshots > 0);
+}
+
+#[test]
+fn what_is_damaged_in_the_log_of_its_leader_comes_by_a_snapshot() {
+    let mut cluster = without_one(132, ROOMY);
+    for node in 0..2 {
+        let image = cluster.node_mut(node).and_then(|node| node.disk_mut()).expect("it runs").image_mut();
+        for (path, bytes) in image.paths().into_iter().filter(|(path, _)| path.contains("segment-")) {
+            (100..bytes).step_by(BLOCK_BYTES).for_each(|offset| image.flip(&path, offset, 0));
+        }
+    }
+    assert!(come_back(&mut cluster).1 > 0);
+    let said = [0, 1].map(|node| groups(&mut cluster, node).take_remarks()).concat();
+    assert!(
+        said.iter().any(|line| line.contains("group 16 cannot be read from the log: log-0000/segment-")),
+        "{said:?}"
+    );
+}

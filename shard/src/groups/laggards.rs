@@ -1,0 +1,161 @@
+//! What is kept for replicas that lack entries, and how they come by it.
+//!
+//! | entries | are | until |
+//! |---|---|---|
+//! | the newest | in memory | those of the core exceed [`Options::laggard_bytes_max`](super::Options::laggard_bytes_max) |
+//! | older ones | evicted, and read back from the log | it asks for their segment, the disk is full, or a group has more than [`Options::laggard_entries_max`](super::Options::laggard_entries_max) |
+//! | the oldest | dropped: who lacks them takes a [snapshot](super::snapshots) | |
+//!
+//! Each answer of a replica, to entries or to a heartbeat, lets one read begin: for one that is away nothing is read.
+
+use std::collections::VecDeque;
+
+use pinion_wal::task::{Class, Join};
+use pinion_wal::{Entry, LogIndex, ReadError};
+
+use super::open::raft_entry;
+use super::{Groups, Member};
+use crate::ReplicaId;
+use crate::group::Standing;
+use crate::limits::{ENTRY_BYTES_MAX, LOG_READS_MAX};
+
+/// A replica on another node, and the place of its group among the members.
+type Laggard = (usize, ReplicaId);
+
+/// For whom the log of a core is read.
+#[derive(Default)]
+pub(super) struct Laggards {
+    waiting: VecDeque<Laggard>,
+    reads: Vec<Reading>,
+    entries_read: u64,
+}
+
+struct Reading {
+    laggard: Laggard,
+    /// Up to here entries were evicted when it began, and so committed. Later ones may be replaced meanwhile.
+    evicted: LogIndex,
+    task: Join<Result<Vec<Entry>, ReadError>>,
+}
+
+impl Laggards {
+    /// Whether a read has ended since the last turn.
+    pub fn have_news(&self) -> bool {
+        self.reads.iter().any(|reading| reading.task.is_finished())
+    }
+}
+
+impl Member {
+    /// Whether its replica takes part in its group at this moment.
+    fn is_at_work(&self) -> bool {
+        self.group.standing == Standing::Sound && !self.snapshots.rests()
+    }
+}
+
+impl Groups {
+    /// Entries that this core has read from its log for other replicas since it was opened.
+    #[must_use]
+    pub const fn entries_read_back(&self) -> u64 {
+        self.laggards.entries_read
+    }
+
+    /// Keeps entries within their budgets. Once in a tick.
+    pub(super) fn keep_for_laggards(&mut self) {
+        let (bytes_max, entries_max) = (self.options.laggard_bytes_max, self.options.laggard_entries_max);
+        let kept = self.attention.awake.iter().map(|at| self.members[at].group.node.cached_bytes());
+        let share = if kept.sum::<usize>() > bytes_max { bytes_max / self.members.len() } else { usize::MAX };
+        for number in 0..self.attention.awake.len() {
+            let at = self.attention.awake.get(number);
+            if !self.members[at].is_at_work() {
+                continue;
+            }
+            let Member { group, snapshots, .. } = &mut self.members[at];
+            group.node.evict(share);
+            let surplus = LogIndex(group.node.evicted().0.saturating_sub(entries_max));
+            if surplus > group.node.prev().index {
+                // Who takes a snapshot needs the entries behind it.
+                let in_tables = group.machine.apply.tree().flushed_index();
+                group.node.drop_to(surplus.min(snapshots.needed_behind().unwrap_or(in_tables)));
+                if surplus.0 > in_tables.0 + entries_max {
+                    self.request_seal(at);
+                }
+            }
+            if self.wal.writable().is_err() {
+                self.drop_oldest_evicted(at);
+            }
+        }
+    }
+
+    /// Whether a group holds the oldest segment for who copies its snapshot, and may: the log grows to twice its size for that.
+    pub(super) fn keeps_for_snapshot(&self, at: usize) -> bool {
+        let Member { group, snapshots, .. } = &self.members[at];
+        let is_needed =
+            |behind| group.node.prev().index <= behind && Some(behind) < self.wal.last_in_oldest(group.id);
+        snapshots.needed_behind().is_some_and(is_needed)
+            && self.wal.retained_bytes() < 2 * self.options.wal.retained_bytes_max
+    }
+
+    /// Gives up the evicted entries of a group that hold the oldest segment of the log, as far as tables have them. Answers whether there were any.
+    pub(super) fn drop_oldest_evicted(&mut self, at: usize) -> bool {
+        let member = &mut self.members[at];
+        let in_tables = member.group.machine.apply.tree().flushed_index();
+        let last = self.wal.last_in_oldest(member.group.id).unwrap_or_default();
+        let last = last.min(member.group.node.evicted()).min(in_tables);
+        let drops = member.is_at_work() && last > member.group.node.prev().index;
+        if drops {
+            member.group.node.drop_to(last);
+            self.mark(at);
+        }
+        drops
+    }
+
+    /// A replica has answered its leader here: the log is read if it awaits something of it.
+    pub(super) fn read_for(&mut self, at: usize, replica: ReplicaId) {
+        let Laggards { waiting, reads, .. } = &mut self.laggards;
+        if self.members[at].group.node.awaited_by(replica).is_some()
+            && !waiting.contains(&(at, replica))
+            && !reads.iter().any(|reading| reading.laggard == (at, replica))
+        {
+            waiting.push_back((at, replica));
+        }
+    }
+
+    /// Sends what was read, and begins the next reads.
+    pub(super) fn serve_laggards(&mut self) {
+        while let Some(ended) = self.laggards.reads.iter().position(|reading| reading.task.is_finished()) {
+            let reading = self.laggards.reads.remove(ended);
+            self.send_read(&reading);
+        }
+        while self.laggards.reads.len() < LOG_READS_MAX
+            && let Some(laggard @ (at, replica)) = self.laggards.waiting.pop_front()
+        {
+            let group = &self.members[at].group;
+            let Some(first) = group.node.awaited_by(replica) else { continue };
+            // A quorum may be waiting for this replica.
+            let task =
+                self.spawner.spawn_join(Class::Raft, self.wal.read_entries(group.id, first, ENTRY_BYTES_MAX));
+            self.laggards.reads.push(Reading { laggard, evicted: group.node.evicted(), task });
+        }
+    }
+
+    fn send_read(&mut self, &Reading { laggard: (at, to), evicted, ref task }: &Reading) {
+        let member = &mut self.members[at];
+        let Some(read) = task.take().filter(|_| member.is_at_work()) else { return };
+        let (id, node) = (member.group.id, &mut member.group.node);
+        match read {
+            Ok(mut entries) => {
+                entries.retain(|entry| entry.index <= evicted);
+                self.laggards.entries_read += entries.len() as u64;
+                node.send_evicted(to, entries.into_iter().map(raft_entry).collect());
+            }
+            Err(error) => {
+                // Once tables have what these entries wrote, the log can do without them.
+                node.drop_to(node.evicted());
+                self.request_seal(at);
+                self.say(format!(
+                    "entries of group {id} cannot be read from the log: {error}; who lacks them gets a snapshot; check the disk"
+                ));
+            }
+        }
+        self.mark(at);
+    }
+}

@@ -1,0 +1,40 @@
+//! Entries that Raft counts as there, and that only the log has.
+
+use pinion_wal::LogIndex;
+use raft::eraftpb::Entry;
+
+use super::Node;
+use crate::ReplicaId;
+
+impl Node {
+    /// Takes entries that are applied out of memory, as few as leave `bytes`.
+    pub fn evict(&mut self, bytes: usize) {
+        let applied = LogIndex(self.raw.raft.raft_log.applied);
+        self.raw.mut_store().evict(bytes, applied);
+    }
+
+    /// The last entry that is not in memory.
+    #[must_use]
+    pub fn evicted(&self) -> LogIndex {
+        self.raw.store().evicted().index
+    }
+
+    /// The entry that this replica, if it leads, would send to another one now, had it not been evicted.
+    #[must_use]
+    pub fn awaited_by(&self, replica: ReplicaId) -> Option<LogIndex> {
+        let progress = self.raw.raft.prs().get(replica.0).filter(|_| self.is_leader())?;
+        let next = LogIndex(progress.next_idx);
+        (!progress.is_paused() && self.raw.store().is_evicted(next)).then_some(next)
+    }
+
+    /// Sends another replica what it [awaits](Node::awaited_by) of these, which the log gave for indexes that were evicted before.
+    pub fn send_evicted(&mut self, to: ReplicaId, entries: Vec<Entry>) {
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
+        let lent = first.index..=last.index;
+        self.raw.mut_store().lend(entries);
+        while self.awaited_by(to).is_some_and(|next| lent.contains(&next.0)) {
+            self.raw.raft.send_append(to.0);
+        }
+        self.raw.mut_store().lend(Vec::new());
+    }
+}

@@ -1,0 +1,49 @@
+//! The [`Judge`] of groups, beside a cluster of whole nodes: it sees every turn of every core.
+
+use pinion_core::host::sim::Cluster;
+use pinion_shard::Groups;
+use pinion_shard::cluster::{Judge, Nodes};
+use pinion_shard::limits::MEMBERS_MAX;
+use pinion_wal::Mono;
+
+/// See the module page.
+#[derive(Default)]
+pub(super) struct Watch {
+    pub judge: Judge,
+    /// Of each node, as far as they were judged.
+    starts: [u32; MEMBERS_MAX],
+}
+
+struct Whole<'a>(&'a Cluster);
+
+impl Nodes for Whole<'_> {
+    fn count(&self) -> usize {
+        self.0.count()
+    }
+
+    fn cores(&self, at: usize) -> impl Iterator<Item = &Groups> {
+        self.0.node(at).into_iter().flat_map(|node| node.machines()).map(|core| core.owner())
+    }
+
+    fn local(&self, at: usize, now: Mono) -> Mono {
+        self.0.local(at, now)
+    }
+}
+
+impl Watch {
+    /// Judges a core that has just taken a turn.
+    pub fn turned(&mut self, cluster: &mut Cluster, at: usize, core: usize) -> Result<(), String> {
+        let (now, starts) = (cluster.now(), cluster.starts(at));
+        let node = cluster.node_mut(at).expect("it has taken a turn");
+        for outgoing in node.machine_mut(core).owner_mut().take_overheard() {
+            self.judge.overhear(&outgoing.frame.into(), now, node.now().mono);
+        }
+        let nodes = Whole(cluster);
+        if std::mem::replace(&mut self.starts[at], starts) != starts {
+            self.judge.started(&nodes, at)?;
+        }
+        let groups = nodes.cores(at).nth(core).expect("it has taken a turn");
+        groups.check();
+        self.judge.turned(&nodes, at, groups, now)
+    }
+}
