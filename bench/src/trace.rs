@@ -1,4 +1,7 @@
 //! Skewed reads of blocks, the same for every cache: one text for both workspaces.
+#![expect(clippy::disallowed_methods, reason = "measuring needs a clock")]
+
+use std::time::Instant;
 
 use clap::Args;
 
@@ -50,8 +53,8 @@ impl Trace {
     }
 }
 
-/// Reads everything through a cache, of which `is_hit` is told each number, and prints the part that it held. The first tenth only
-/// fills it.
+/// Reads everything through a cache, of which `is_hit` is told each number, and prints the part that it held and the reads of a
+/// second, with all that `is_hit` does. The first tenth only fills it.
 ///
 /// # Errors
 /// Those of `is_hit`.
@@ -62,11 +65,13 @@ pub fn run(trace: &Trace, mut is_hit: impl FnMut(u32) -> Result<bool, String>) -
         is_hit(number)?;
     }
     let mut hits = 0;
+    let begun = Instant::now();
     for &number in rest {
         hits += usize::from(is_hit(number)?);
     }
+    let rate = rest.len() as f64 / begun.elapsed().as_secs_f64();
     println!(
-        "reads={} hits={hits} hit_percent={:.2}",
+        "reads={} hits={hits} hit_percent={:.2} rate={rate:.0}",
         rest.len(),
         100.0 * hits as f64 / rest.len().max(1) as f64
     );

@@ -1,0 +1,120 @@
+//! What `lsm/src/cache.rs` names of its crate, with the fields that it uses and no files behind them.
+//!
+//! What a hit, an insertion or an eviction of a block works on has the type that it has there. The rest does nothing.
+
+pub mod ids {
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+    pub struct TreeId(pub u32);
+
+    #[derive(Clone, Copy, Default)]
+    pub struct FileNumber(pub u64);
+}
+
+pub mod format {
+    use crate::ids::{FileNumber, TreeId};
+
+    #[derive(Clone, Copy, Default)]
+    pub struct Origin {
+        pub tree: TreeId,
+        pub number: FileNumber,
+    }
+}
+
+pub mod table {
+    use std::cell::Cell;
+
+    use crate::cache::Held;
+    use crate::format::Origin;
+    use crate::ids::TreeId;
+
+    pub mod block {
+        pub struct Block;
+
+        impl Block {
+            pub fn memory_bytes(&self) -> usize {
+                std::hint::black_box(crate::trace::BLOCK_BYTES)
+            }
+
+            pub fn bytes_at(&self) -> *const u8 {
+                std::ptr::from_ref(self).cast()
+            }
+        }
+    }
+
+    pub struct Meta {
+        pub blocks: Vec<Held<block::Block>>,
+        pub cached_blocks: Cell<u32>,
+    }
+
+    impl Meta {
+        pub fn new(blocks: usize) -> Self {
+            Self { blocks: (0..blocks).map(|_| Held::default()).collect(), cached_blocks: Cell::new(0) }
+        }
+
+        pub fn memory_bytes(&self) -> usize {
+            0
+        }
+    }
+
+    #[derive(Default)]
+    pub struct TableFile {
+        pub tree: TreeId,
+        pub origin: Origin,
+        meta: Held<Meta>,
+    }
+
+    impl TableFile {
+        pub fn held_meta(&self) -> &Held<Meta> {
+            &self.meta
+        }
+    }
+}
+
+pub mod blob {
+    use std::cell::RefCell;
+
+    use rustc_hash::FxHashMap;
+
+    use crate::cache::Held;
+    use crate::format::Origin;
+    use crate::ids::TreeId;
+    pub use crate::table::block::Block as Value;
+
+    pub struct BlobInfo {
+        pub origin: Origin,
+    }
+
+    pub struct BlobFile {
+        pub tree: TreeId,
+        pub info: BlobInfo,
+        pub cached: RefCell<FxHashMap<u64, Held<Value>>>,
+    }
+}
+
+pub mod gate {
+    #[derive(Clone)]
+    pub struct Throttle;
+
+    impl Throttle {
+        pub fn new(_bytes_max: usize) -> Self {
+            Self
+        }
+
+        pub fn set_bytes_max(&self, _bytes_max: usize) {}
+    }
+}
+
+pub mod slab {
+    #[derive(Clone)]
+    pub struct Slab;
+
+    impl Slab {
+        pub fn new() -> Self {
+            Self
+        }
+
+        pub fn change_kept_bytes(&self, _before: usize, _now: usize) {}
+    }
+
+    pub fn prefetch(_at: *const u8) {}
+}
