@@ -41,7 +41,8 @@ pub struct Options {
 /// Builds the peers and prints the table; from the top of the source tree.
 const PEERS: &str = "bench/peers/run";
 /// The part of the table that is about storage.
-const STORAGE_ROWS: [&str; 3] = ["log ", "rows, ", "block cache"];
+const STORAGE_ROWS: [&str; 6] =
+    ["log ", "recovery of the log", "replay of commands", "rows, ", "block cache", "growth to "];
 
 /// Does the work and prints a line of figures for each part of it.
 ///

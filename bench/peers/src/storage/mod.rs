@@ -10,6 +10,7 @@ use clap::{Args, ValueEnum};
 use crate::Outcome;
 use fjall::Fjall;
 use rocks::Rocks;
+pub use work::KEY_BYTES;
 use work::Load;
 
 /// The work and the engine, as flags.

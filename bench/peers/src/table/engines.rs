@@ -12,6 +12,7 @@ use super::process::{figures, said, words};
 use super::rows::{Place, self_program};
 use super::{Promise, Row, Side, wanted};
 use crate::figures::Figures;
+use crate::storage::KEY_BYTES;
 
 /// What a row is called, the work it is about, and which figure of it.
 struct Shown {
@@ -27,7 +28,7 @@ const fn rate(title: &'static str, workload: &'static str, promise: Promise) -> 
 }
 
 /// In the order in which the work is done.
-const ROWS: [Shown; 15] = [
+const ROWS: [Shown; 13] = [
     rate("sequential fill", "fill-sequential", Promise::Shown),
     rate("random fill", "fill-random", Promise::AtLeast(1.5, 4.0)),
     rate("read cached", "read-cached", Promise::AtLeast(1.5, 4.0)),
@@ -40,20 +41,6 @@ const ROWS: [Shown; 15] = [
         promise: Promise::AtMost(1.0, 0.5),
     },
     rate("overwrite", "overwrite", Promise::AtLeast(1.5, 4.0)),
-    Shown {
-        title: "write amplification of five overwrites",
-        workload: "overwrite-five",
-        figure: "write_amp",
-        unit: "times",
-        promise: Promise::AtMost(1.2, 0.9),
-    },
-    Shown {
-        title: "space amplification after five overwrites",
-        workload: "overwrite-five",
-        figure: "space_amp",
-        unit: "times",
-        promise: Promise::AtMost(1.2, 0.9),
-    },
     rate("read cold", "read-cold", Promise::AtLeast(1.0, 1.3)),
     rate("read at snapshots, ten versions of a row", "read-versions", Promise::Shown),
     rate("delete nine of ten", "delete", Promise::Shown),
@@ -66,6 +53,24 @@ const ROWS: [Shown; 15] = [
         figure: "write_amp",
         unit: "times",
         promise: Promise::Shown,
+    },
+];
+
+/// These have runs of their own, [`beyond_memory`].
+const AMPLIFICATION: [Shown; 2] = [
+    Shown {
+        title: "write amplification of five overwrites, set 4x the memory",
+        workload: "overwrite-five",
+        figure: "write_amp",
+        unit: "times",
+        promise: Promise::AtMost(1.2, 0.9),
+    },
+    Shown {
+        title: "space amplification after five overwrites, set 4x the memory",
+        workload: "overwrite-five",
+        figure: "space_amp",
+        unit: "times",
+        promise: Promise::AtMost(1.2, 0.9),
     },
 ];
 
@@ -97,8 +102,8 @@ impl Runs {
     }
 }
 
-/// What our block cache holds of skewed reads beside the crate `quick_cache`. A point of about sixty is 0.985.
-pub fn cache_row(place: &Place<'_>, emit: &mut dyn FnMut(Row<'_>)) {
+/// What our block cache holds of skewed reads beside the crate `quick_cache`, and how fast. A point of about sixty is 0.985.
+pub fn cache_rows(place: &Place<'_>, emit: &mut dyn FnMut(Row<'_>)) {
     let name = String::from("block cache, skewed reads that it held; theirs = quick_cache");
     if wanted(place.options, &name) {
         let held = |program: &Path| figures(program, &words("cache"))?.get("hit_percent");
@@ -106,37 +111,66 @@ pub fn cache_row(place: &Place<'_>, emit: &mut dyn FnMut(Row<'_>)) {
         let theirs: Side<'_> = Box::new(move || held(&self_program()));
         emit(Row { name, unit: "%", promise: Promise::AtLeast(0.985, 1.0), ours, theirs });
     }
+    let name = String::from("block cache alone, speed of the same reads; theirs = quick_cache");
+    if wanted(place.options, &name) {
+        let side = |cache: &str| -> Side<'_> {
+            let arguments = words(&format!("{cache} --reads 20000000"));
+            Box::new(move || figures(&self_program().with_file_name("cache-alone"), &arguments)?.get("rate"))
+        };
+        let (ours, theirs) = (side("pinion"), side("quick-cache"));
+        emit(Row { name, unit: "reads/s", promise: Promise::AtLeast(0.7, 1.0), ours, theirs });
+    }
 }
 
 /// All rows of our tree beside each of the other engines.
 pub fn rows(place: &Place<'_>, emit: &mut dyn FnMut(Row<'_>)) {
+    let keys = place.options.keys;
     for peer in ["rocksdb", "fjall"] {
-        let name = |shown: &Shown| format!("rows, {}; theirs = {peer}", shown.title);
-        let asked: Vec<&Shown> = ROWS.iter().filter(|shown| wanted(place.options, &name(shown))).collect();
-        let mut workloads: Vec<&str> = asked.iter().map(|shown| shown.workload).collect();
-        workloads.dedup();
-        let runs = |program: PathBuf, command: &str, dir: &str| {
-            let dir = place.fresh_dir(dir)?;
-            let line = format!(
-                "{command} --dir {} --rows {} --workload {}",
-                dir.display(),
-                place.options.keys,
-                workloads.join(",")
-            );
-            Ok(Runs { program, arguments: words(&line), said: RefCell::default() })
+        rows_of(place, peer, &ROWS, &format!("--rows {keys}"), emit);
+        rows_of(place, peer, &AMPLIFICATION, &beyond_memory(keys), emit);
+    }
+}
+
+/// Flags for a set of four times the bytes of memtables and cache together.
+///
+/// The set grows and the cache shrinks, so that at a million `keys` memtables stay about as large as in the other rows: tiny ones
+/// would wrong engines whose levels have fixed sizes.
+fn beyond_memory(keys: u64) -> String {
+    const VALUE_BYTES: u64 = 100;
+    let rows = keys * 3 / 2;
+    let budget_bytes = rows * (KEY_BYTES as u64 + VALUE_BYTES) / 4;
+    let cache_bytes = budget_bytes / 4;
+    let memtable_bytes = budget_bytes - cache_bytes;
+    format!(
+        "--rows {rows} --value-bytes {VALUE_BYTES} --memtable-bytes {memtable_bytes} --cache-bytes {cache_bytes}"
+    )
+}
+
+/// Rows that come of the same runs; both sides are given the flags in `sizes`.
+fn rows_of(place: &Place<'_>, peer: &str, all: &[Shown], sizes: &str, emit: &mut dyn FnMut(Row<'_>)) {
+    let name = |shown: &Shown| format!("rows, {}; theirs = {peer}", shown.title);
+    let asked: Vec<&Shown> = all.iter().filter(|shown| wanted(place.options, &name(shown))).collect();
+    let mut workloads: Vec<&str> = asked.iter().map(|shown| shown.workload).collect();
+    workloads.dedup();
+    let runs = |program: PathBuf, command: &str, dir: &str| {
+        let dir = place.fresh_dir(dir)?;
+        let line = format!("{command} --dir {} {sizes} --workload {}", dir.display(), workloads.join(","));
+        Ok(Runs { program, arguments: words(&line), said: RefCell::default() })
+    };
+    let ours = runs(place.program("pinion-bench"), "storage", "rows-ours");
+    let theirs = runs(self_program(), &format!("storage --engine {peer}"), "rows-theirs");
+    let (ours, theirs) = match ours.and_then(|ours| Ok((ours, theirs?))) {
+        Ok(sides) => sides,
+        Err(error) => return super::rows::failed("rows", error, emit),
+    };
+    for shown in asked {
+        let (ours, theirs) = (ours.side(shown), theirs.side(shown));
+        // Beside fjall all rates have the same promise, cold reads too; tails and amplification have none.
+        let promise = match (peer, shown.promise) {
+            ("rocksdb", promise) => promise,
+            (_, Promise::AtLeast(..)) => Promise::AtLeast(1.5, 4.0),
+            _ => Promise::Shown,
         };
-        let ours = runs(place.program("pinion-bench"), "storage", "rows-ours");
-        let theirs = runs(self_program(), &format!("storage --engine {peer}"), "rows-theirs");
-        let (ours, theirs) = match ours.and_then(|ours| Ok((ours, theirs?))) {
-            Ok(sides) => sides,
-            Err(error) => return super::rows::failed("rows", error, emit),
-        };
-        for shown in asked {
-            let (ours, theirs) = (ours.side(shown), theirs.side(shown));
-            // Tails and amplification are promised beside RocksDB.
-            let promise =
-                if peer == "rocksdb" || shown.figure == "rate" { shown.promise } else { Promise::Shown };
-            emit(Row { name: name(shown), unit: shown.unit, promise, ours, theirs });
-        }
+        emit(Row { name: name(shown), unit: shown.unit, promise, ours, theirs });
     }
 }

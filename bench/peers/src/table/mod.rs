@@ -5,7 +5,10 @@
 
 mod cores;
 mod engines;
+mod growth;
+mod keys;
 mod process;
+mod replay;
 mod rows;
 
 use std::path::PathBuf;
@@ -36,6 +39,9 @@ pub struct Options {
     /// Keys of the key-value rows, and rows of the stores without a server
     #[arg(long, default_value_t = 1_000_000)]
     pub keys: u64,
+    /// Memory of each server in the rows of growth, whatever its keys; about two fifths of it are the cache
+    #[arg(long, default_value = "1GiB")]
+    pub growth_memory: String,
     /// Measure although other programs are running
     #[arg(long)]
     pub busy: bool,

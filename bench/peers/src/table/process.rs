@@ -13,6 +13,8 @@ pub struct Server {
     child: Child,
     /// Where it listens.
     pub port: u16,
+    /// When its process was started.
+    pub begun: Instant,
 }
 
 impl Server {
@@ -34,6 +36,7 @@ impl Server {
         }
         let out = std::fs::File::create(log).map_err(|e| e.to_string())?;
         let err = out.try_clone().map_err(|e| e.to_string())?;
+        let begun = Instant::now();
         let child = Command::new("taskset")
             .args(["-c", cpus])
             .arg(program)
@@ -43,7 +46,7 @@ impl Server {
             .stderr(err)
             .spawn()
             .map_err(|e| format!("{}: {e}", program.display()))?;
-        let mut server = Self { child, port };
+        let mut server = Self { child, port, begun };
         let end = Instant::now() + Duration::from_secs(60);
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             let ended = server.child.try_wait().map_err(|e| e.to_string())?;
@@ -82,6 +85,13 @@ impl Server {
         let found =
             text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.trim().parse().ok());
         found.ok_or_else(|| format!("INFO has no number {field}"))
+    }
+
+    /// A number from PINION STORAGE, of the first core.
+    pub fn storage(&self, figure: &str) -> Result<u64, String> {
+        let text = said(Path::new("redis-cli"), &words(&format!("-p {} pinion storage", self.port)))?;
+        let found = text.lines().skip_while(|line| *line != figure).nth(1).and_then(|line| line.parse().ok());
+        found.ok_or_else(|| format!("PINION STORAGE has no number {figure}"))
     }
 
     /// Flushes the memtables of a Pinion server, and waits until the rows are in tables.

@@ -23,8 +23,10 @@ pub fn each(options: &Options, emit: &mut dyn FnMut(Row<'_>)) {
     place.one_client_row(emit);
     super::cores::rows(&place, emit);
     place.log_rows(emit);
+    super::replay::rows(&place, emit);
     super::engines::rows(&place, emit);
-    super::engines::cache_row(&place, emit);
+    super::engines::cache_rows(&place, emit);
+    super::growth::rows(&place, emit);
     place.echo_rows(emit);
 }
 
@@ -53,9 +55,15 @@ impl Place<'_> {
     }
 
     fn pinion(&self) -> Result<Server, String> {
-        let dir = self.fresh_dir("pinion")?;
-        let line = format!("--port {PINION_PORT} --cores 0 --memory 4GiB --data-dir {}", dir.display());
-        Server::start(&self.program("pinion"), &words(&line), PINION_PORT, SERVER_CPU, &self.log("pinion"))
+        self.fresh_dir("pinion")?;
+        self.pinion_in("pinion", PINION_PORT, "4GiB")
+    }
+
+    /// A server of one core on whatever the directory `name` holds.
+    pub fn pinion_in(&self, name: &str, port: u16, memory: &str) -> Result<Server, String> {
+        let dir = self.options.dir.join(name);
+        let line = format!("--port {port} --cores 0 --memory {memory} --data-dir {}", dir.display());
+        Server::start(&self.program("pinion"), &words(&line), port, SERVER_CPU, &self.log(name))
     }
 
     /// `saving` is empty (memory only) or the sync policy of the append-only file.
