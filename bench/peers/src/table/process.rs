@@ -98,12 +98,19 @@ impl Server {
     pub fn flush(&self) -> Result<(), String> {
         /// What the system groups write meanwhile stays in memory.
         const LEFT_BYTES: u64 = 8 << 20;
-        let reply = self.say("PINION FLUSH")?;
-        if reply != "+OK" {
-            return Err(format!("PINION FLUSH: {reply:?}"));
+        let end = Instant::now() + Duration::from_secs(600);
+        // Asked again and again: a group that is flushing already passes over the request.
+        while Instant::now() < end {
+            let reply = self.say("PINION FLUSH")?;
+            if reply != "+OK" {
+                return Err(format!("PINION FLUSH: {reply:?}"));
+            }
+            std::thread::sleep(Duration::from_millis(200));
+            if self.info("memtable_bytes")? <= LEFT_BYTES {
+                return Ok(());
+            }
         }
-        while self.info("memtable_bytes")? > LEFT_BYTES {}
-        Ok(())
+        Err("the memtables are not flushed after ten minutes".to_owned())
     }
 
     /// Nanoseconds of CPU that all threads of the server have used.
