@@ -18,3 +18,13 @@ adapt run_external_server_test {r config set $param $val} {catch {r config set $
 adapt run_external_server_test {r function flush} {catch {r function flush}}
 # In the unit about pauses a test that fails leaves the clients paused, and the next one would stand still.
 adapt test {incr ::num_failed} {if {[string match *pause* $::curfile]} {catch {r client unpause}}; incr ::num_failed}
+
+# The suite skips a whole block with one line: name each test in its text instead. One that stands in a loop counts once.
+proc ignore_each {code why} {
+    foreach {- name} [regexp -all -inline -line {^\s*test\s+(.*\S)} $code] {
+        send_data_packet $::test_server_fd ignore "$name: $why"
+    }
+}
+foreach block {tags start_server} {
+    adapt $block {send_data_packet $::test_server_fd ignore $err} {ignore_each $code $err}
+}

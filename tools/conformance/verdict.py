@@ -39,7 +39,8 @@ class Expected:
 def judge(suite, outcomes, expected, listing=False):
     """Prints what is wrong, why tests are left out, and their share. Whether all is well.
 
-    `outcomes` has for each test "ok", "err" or "ignore" (the suite left it out by itself), and the text of the failure.
+    `outcomes` has for each test "ok", "err" or "ignore" (the suite left it out by itself), and the text of the failure or
+    the suite's reason. The share counts both: what fails as the list expects, and what the suite skips.
     With `listing`, tests that fail and are not expected to are printed in the form of the list, with the text behind them.
     """
     counts, reasons, used, wrong = collections.Counter(), collections.Counter(), set(), 0
@@ -47,7 +48,7 @@ def judge(suite, outcomes, expected, listing=False):
         line = expected.find(suite, test)
         used.add(line)
         if outcome == "err" and line:
-            counts["left out"] += 1
+            counts["listed"] += 1
             reasons[expected.reasons[suite, line]] += 1
         elif outcome == "err":
             wrong += 1
@@ -59,14 +60,15 @@ def judge(suite, outcomes, expected, listing=False):
                 wrong += 1
                 print(f"PASSES, take it off the list\t{suite}\t{test}")
         else:
-            counts["ignored"] += 1
+            counts["skipped"] += 1
+            reasons[f"skipped by the suite: {text or 'it gives no reason'}"] += 1
     for gone in sorted(line for of, line in expected.reasons if of == suite and line not in used):
         wrong += 1
         print(f"IS NOT THERE, take it off the list\t{suite}\t{gone}")
     for reason, count in reasons.most_common():
         print(f"{count:5}  {reason}")
-    ran = len(outcomes) - counts["ignored"]
-    print(f"{suite}: {counts['passed']} of {ran} tests passed, {counts['left out']} are left out by the list "
-          f"({100 * counts['left out'] / max(1, ran):.0f} %), {wrong} wrong; "
-          f"the suite left out {counts['ignored']} by itself", flush=True)
+    left_out = counts["listed"] + counts["skipped"]
+    print(f"{suite}: {counts['passed']} of {len(outcomes)} tests passed, {wrong} wrong, {left_out} left out "
+          f"({100 * left_out / max(1, len(outcomes)):.0f} %): {counts['listed']} fail as the list expects, "
+          f"{counts['skipped']} are skipped by the suite", flush=True)
     return wrong == 0 and counts["passed"] > 0
