@@ -101,7 +101,7 @@ pub(in crate::command) fn replicaof(request: Request<'_>) -> Parsed<'_> {
     }
     match parse_i64(request.arg(2)) {
         Some(0..=65_535) => Err(CommandError::Text(
-            "ERR This server cannot follow another one: it has no replication yet. Copy the keys with a client",
+            "ERR This server cannot follow another one: nodes replicate with --nodes and --join. From Redis, copy the keys with a client",
         )),
         _ => Err(CommandError::Text("ERR Invalid master port")),
     }
