@@ -108,7 +108,7 @@ pub enum OpenError {
     /// The log begins behind the rows: the end of the manifest is lost, or the log is not that of the tree. Nothing was
     /// removed.
     #[error(
-        "the manifest of tree {tree} ends at entry {rows}, but the log begins at {first}: the end of the manifest is lost, or the files do not belong together; restore the whole data directory"
+        "the manifest of tree {tree} ends at entry {rows}, but the log begins at {first}: the end of the manifest is lost, or the files do not belong together; rebuild a replica from its peers; only without peers restore the whole data directory"
     )]
     Behind {
         /// The tree.

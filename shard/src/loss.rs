@@ -81,7 +81,7 @@ pub enum LossError {
     },
     /// The rows end before the log begins: accepting what the log lost would not help.
     #[error(
-        "group {group}: its rows contain everything up to entry {rows}, but its log begins at {first}: what is between is in no file, and accepting a loss cannot replace it; restore the whole data directory"
+        "group {group}: its rows contain everything up to entry {rows}, but its log begins at {first}: what is between is in no file, and accepting a loss cannot replace it; a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the whole data directory"
     )]
     Gap {
         /// The group.

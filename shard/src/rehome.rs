@@ -57,7 +57,7 @@ pub enum RehomeError {
     },
     /// A log that this directory had is not there.
     #[error(
-        "the directory {dir} is gone, and with it acknowledged writes: put it back, restore the whole data directory, or give up what is lost with --accept-loss {groups}"
+        "the directory {dir} is gone, and with it acknowledged writes: put it back; else a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the whole data directory, or give up what is lost with --accept-loss {groups}"
     )]
     LogGone {
         /// Where it was.
@@ -67,7 +67,7 @@ pub enum RehomeError {
     },
     /// No log knows of a group, and none tells why.
     #[error(
-        "no log holds group {group}, and acknowledged writes are gone with it: put the missing directories log-* back, restore the whole data directory, or give up what is lost of it with --accept-loss {group}"
+        "no log holds group {group}, and acknowledged writes are gone with it: put the missing directories log-* back; else a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the whole data directory, or give up what is lost of it with --accept-loss {group}"
     )]
     GroupGone {
         /// The group.
@@ -78,7 +78,7 @@ pub enum RehomeError {
 fn remedy(cores: Option<u16>) -> String {
     match cores {
         Some(cores) => format!("open the directory with {cores} cores, as before"),
-        None => "restore the whole data directory".into(),
+        None => "a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the whole data directory".into(),
     }
 }
 

@@ -95,7 +95,7 @@ pub enum ReplyError {
     Damaged,
     /// The group that keeps the time refuses to serve: no write gets a timestamp.
     #[error(
-        "group 1, which keeps the time, refuses to serve: reads go on, no write is taken; the server said at its start why; restore the data directory, or give up what the group lost with --accept-loss 1"
+        "group 1, which keeps the time, refuses to serve: reads go on, no write is taken; the server said at its start why; only on a lone node restore the data directory, or give up what the group lost with --accept-loss 1"
     )]
     NoClock,
     /// A block with this key does not verify.
@@ -103,7 +103,7 @@ pub enum ReplyError {
     Corrupt,
     /// Damaged tables cannot be merged, and those above them wait for that.
     #[error(
-        "tables of the group are damaged and hold up the others: it takes no write, rows that are sound can be read; restore the data directory"
+        "tables of the group are damaged and hold up the others: it takes no write, rows that are sound can be read; a cluster repairs them; only on a lone node restore the data directory"
     )]
     TablesDamaged,
     /// The deadline passed before execution.

@@ -139,17 +139,17 @@ impl Status {
         complain(
             self.groups_damaged > 0,
             format!("{} of {} groups are damaged and refuse", self.groups_damaged, self.groups),
-            "the server named them at its start: restore the data directory, or give up what is lost with --accept-loss",
+            "the server named them at its start: a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the data directory, or give up what is lost with --accept-loss",
         );
         complain(
             self.groups_halted > 0,
             format!("{} of {} groups cannot execute their log", self.groups_halted, self.groups),
-            "the server named the entry: start the version that wrote it, or restore the data directory",
+            "the server named the entry: start the version that wrote it; else a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the data directory",
         );
         complain(
             self.tables_damaged > 0,
             format!("{} tables are damaged", self.tables_damaged),
-            "pinionctl storage names them, with what is lost: put these files back from a copy, or restore the data directory",
+            "pinionctl storage names them, with what is lost: a cluster repairs them; only on a lone node put these files back from a copy, or restore the data directory",
         );
         complain(
             self.disk_full,

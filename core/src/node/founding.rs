@@ -39,8 +39,8 @@ pub enum FoundingError {
     /// The others have been founded, with somebody else.
     #[error(
         "the cluster was founded before, and this directory is new: node {address} says that its members are {members}, of which {silent} \
-         cannot be reached; restore the data directory of this node, or say --join yes to make it one more member, or --join with the id \
-         of a lost one to take its place"
+         cannot be reached; say --join with the id of a lost member to take its place, or --join yes to make this node one more; \
+         never restore an older copy of a member's directory"
     )]
     Late {
         /// Who says so.

@@ -70,7 +70,7 @@ pub struct Owned {
 #[error(
     "the replicated state (version {version}, {bytes} bytes) {}",
     if self.is_newer() { "is not one that this version knows; open it with the version that wrote it" }
-    else { "is malformed; restore the whole data directory" }
+    else { "is malformed; restore the whole data directory, but never on a member of a cluster" }
 )]
 pub struct StateError {
     /// The version it names.

@@ -47,7 +47,7 @@ pub enum OpenError {
     },
     /// The log does not continue where the rows end.
     #[error(
-        "group {group}: its rows contain everything up to entry {rows}, but its log holds {first} to {last}: the files do not belong together; restore the whole data directory"
+        "group {group}: its rows contain everything up to entry {rows}, but its log holds {first} to {last}: the files do not belong together; a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the whole data directory"
     )]
     Gap {
         /// The group.
@@ -61,7 +61,7 @@ pub enum OpenError {
     },
     /// The log knows nothing of a group that lives here, and tells no damage: it is not the log that was here.
     #[error(
-        "log-{log:04} knows nothing of group {group}: it was emptied or replaced, and acknowledged writes are gone with it; put it back, restore the whole data directory, or give up what is lost of it with --accept-loss {group}"
+        "log-{log:04} knows nothing of group {group}: it was emptied or replaced, and acknowledged writes are gone with it; put it back; else a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the whole data directory, or give up what is lost of it with --accept-loss {group}"
     )]
     Unknown {
         /// The log.
@@ -71,7 +71,7 @@ pub enum OpenError {
     },
     /// The log has entries of a term in which this replica never voted.
     #[error(
-        "group {group}: its log has entries of term {entry}, but its hard state ends at term {term}: the log is damaged; restore the whole data directory"
+        "group {group}: its log has entries of term {entry}, but its hard state ends at term {term}: the log is damaged; a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the whole data directory"
     )]
     Vote {
         /// The group.

@@ -368,7 +368,7 @@ impl Verdict {
         if !self.is_good() {
             let _ = writeln!(
                 text,
-                "remedy: restore the data directory from a copy, or give up what groups lost: `pinionctl discard` shows what that would be"
+                "remedy: a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the data directory from a copy, or give up what groups lost: `pinionctl discard` shows what that would be"
             );
         }
         for damage in self.dead.iter().take(LISTED_MAX) {

@@ -178,7 +178,7 @@ fn describe(held: &Held, tree: TreeId) -> Result<Described, String> {
     let dir = survey::dir_name(tree);
     let file = |name: &str| {
         let path = format!("{dir}/{name}");
-        held.map(&path)?.ok_or_else(|| format!("{path} is missing; restore the whole data directory"))
+        held.map(&path)?.ok_or_else(|| missing(&path))
     };
     let name = survey::current(tree, &file("CURRENT")?).map_err(|e| e.to_string())?;
     survey::describe(tree, &name, &file(&name)?).map_err(|e| e.to_string())
@@ -213,7 +213,9 @@ impl Blobs<'_> {
 }
 
 fn missing(file: &str) -> String {
-    format!("{file} is missing; restore the whole data directory")
+    format!(
+        "{file} is missing; a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the whole data directory"
+    )
 }
 
 fn value_text(cell: SurveyedCell<'_>, whole: bool, blobs: &mut Blobs<'_>) -> Result<String, String> {

@@ -26,8 +26,11 @@ pub enum OpenError {
     /// The disk failed; try again when it is repaired.
     #[error("the log cannot be opened: {0}")]
     Disk(#[from] DiskError),
-    /// The small file that tells which incarnations count is damaged or missing: restore it or the whole directory.
-    #[error("the log cannot be opened: {0}; restore the file from a copy of the data directory")]
+    /// The small file that tells which incarnations count is damaged or missing: restore it or the whole directory,
+    /// unless this is a replica, which would forget what it has promised.
+    #[error(
+        "the log cannot be opened: {0}; rebuild a replica from its peers, with an empty directory; only without peers restore the file from a copy of the data directory"
+    )]
     Head(Damage),
     /// The log was written by another version of this program: use that version.
     #[error(

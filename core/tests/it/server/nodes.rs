@@ -102,7 +102,7 @@ fn strangers_are_not_let_into_a_cluster() {
     assert!(code == Some(1) && said.contains("--nodes"), "{said}");
     std::fs::remove_dir_all(nodes.scratches[2].path().join("data")).expect("it was there");
     let (code, said) = outcome(pinion(&nodes.scratches[2]).args(nodes.flags(2, &cpus)));
-    assert!(code == Some(1) && said.contains("founded before") && said.contains("restore"), "{said}");
+    assert!(code == Some(1) && said.contains("founded before") && said.contains("never restore"), "{said}");
     assert_eq!(settled(&mut servers[0].connect(), &["SET", "key", "value"]), "OK");
 }
 
