@@ -20,7 +20,7 @@ use crate::client::Value;
 const KEYS: usize = 4;
 /// Clients at a time.
 const CLIENTS: usize = 12;
-/// A command that was not answered after this virtual time never is, in milliseconds.
+/// A command that was not answered after this virtual time never is, in milliseconds. Later pauses of its node come on top.
 const ANSWER_MS_MAX: u64 = 12_000;
 /// When nothing is wrong any more, all nodes agree within this virtual time, in milliseconds.
 const HEALED_MS: u64 = 30_000;
@@ -43,7 +43,8 @@ enum Asked {
 struct Client {
     line: ClusterClient,
     input: Vec<u8>,
-    asked: Option<(Asked, Mono)>,
+    /// Since when, and for how long its node had stood still by then.
+    asked: Option<(Asked, Mono, u64)>,
 }
 
 struct Run {
@@ -133,7 +134,10 @@ impl Run {
         let now = self.patient.cluster.now();
         for at in (0..self.clients.len()).rev() {
             let client = &mut self.clients[at];
-            let is_overdue = client.asked.is_some_and(|(_, since)| now > since.plus_millis(ANSWER_MS_MAX));
+            let patience_ms = ANSWER_MS_MAX + self.patient.paused_ms[client.line.node];
+            let is_overdue = client
+                .asked
+                .is_some_and(|(_, since, paused_ms)| now > since.plus_millis(patience_ms - paused_ms));
             match self.patient.cluster.take_received(client.line) {
                 Some(bytes) if bytes.is_empty() && client.input.is_empty() && !is_overdue => continue,
                 Some(bytes) => client.input.extend(bytes),
@@ -146,9 +150,9 @@ impl Run {
             let reply = Value::parse(&client.input).map_err(|error| error.to_string())?;
             if let Some((reply, length)) = reply {
                 client.input.drain(..length);
-                let (asked, _) = client.asked.take().ok_or_else(|| format!("nobody asked for {reply:?}"))?;
+                let (asked, ..) = client.asked.take().ok_or_else(|| format!("nobody asked for {reply:?}"))?;
                 self.answered(asked, &reply, now)?;
-            } else if let Some((asked, _)) = client.asked.filter(|_| is_overdue) {
+            } else if let Some((asked, ..)) = client.asked.filter(|_| is_overdue) {
                 return Err(format!(
                     "{asked:?} was not answered within {ANSWER_MS_MAX} ms, asked of {:?}",
                     client.line
@@ -197,7 +201,7 @@ impl Run {
             }
         };
         self.report.operations += 1;
-        self.clients[at].asked = Some((asked, now));
+        self.clients[at].asked = Some((asked, now, self.patient.paused_ms[self.clients[at].line.node]));
         self.patient.cluster.send(self.clients[at].line, &request);
     }
 

@@ -12,6 +12,8 @@ pub(super) struct Patient {
     pub cluster: Cluster,
     /// Whether operations of some disk were made to fail.
     pub has_failed: bool,
+    /// By node: for how many milliseconds it was told to stand still, altogether.
+    pub paused_ms: [u64; MEMBERS_MAX],
     rng: fastrand::Rng,
     /// A node comes back on so many cores at most.
     cores_max: u16,
@@ -34,6 +36,7 @@ impl Patient {
         Self {
             cluster,
             has_failed: false,
+            paused_ms: [0; MEMBERS_MAX],
             rng,
             cores_max,
             calm_at: Mono(u64::MAX),
@@ -143,6 +146,7 @@ impl Subject for Patient {
             }
             Fault::Pause { node, millis, .. } => {
                 let Some(node) = running(node) else { return false };
+                self.paused_ms[node] += millis;
                 let node = self.cluster.node_mut(node).expect("it runs");
                 let cores = node.machines().count();
                 // All of its cores, or one.
