@@ -41,7 +41,29 @@ use history::History;
 pub use judge::{Judge, Nodes};
 use network::Network;
 use place::Place;
-pub use plan::{Change, Fault, Plan, Step, Trouble, Weather};
+pub use plan::{Change, Fault, KEEPER, Plan, Step, Trouble, Weather};
+
+/// Bugs of replication, leases, time and membership that simulated clusters must find.
+pub const PLANTED: [&str; 18] = [
+    "acknowledge-before-sync",
+    "report-before-stable",
+    "ignored-sync-error",
+    "vote-not-persisted",
+    "term-not-restored",
+    "older-term-committed",
+    "vote-after-restart",
+    "lease-across-a-pause",
+    "lease-without-end",
+    "lease-after-a-transfer",
+    "late-timeout-now",
+    "lease-across-a-configuration",
+    "read-before-own-entry",
+    "oracle-forgets-the-ceiling",
+    "stamp-below-served",
+    "left-over-timestamps-used",
+    "lagging-learner-promoted",
+    "two-changes-at-a-time",
+];
 
 /// What runs came to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +86,8 @@ pub struct Report {
     pub snapshots: u64,
     /// Entries that leaders read from their logs for others.
     pub read_back: u64,
+    /// Tables of members that were damaged.
+    pub damaged: u64,
     /// Damaged nodes that refused to start, or to serve some group.
     pub refused: u64,
     /// Of everything that was sent, in its order: two runs of a seed have the same.
@@ -96,12 +120,14 @@ impl std::fmt::Display for Report {
             changes,
             snapshots,
             read_back,
+            damaged,
             refused,
             hash,
         } = self;
         write!(f, "seeds={seeds} with_{FAULTS_FULL}_faults={full} with_{CHANGES_FULL}_changes={changing} ")?;
         write!(f, "operations={operations} done={done} faults={faults} changes={changes} ")?;
-        write!(f, "snapshots={snapshots} read_back={read_back} damaged_refused={refused} hash={hash:016x}")
+        write!(f, "snapshots={snapshots} read_back={read_back} tables_damaged={damaged} ")?;
+        write!(f, "damaged_refused={refused} hash={hash:016x}")
     }
 }
 
@@ -116,6 +142,7 @@ impl std::ops::AddAssign for Report {
         self.changes += other.changes;
         self.snapshots += other.snapshots;
         self.read_back += other.read_back;
+        self.damaged += other.damaged;
         self.refused += other.refused;
         self.hash = self.hash.wrapping_add(other.hash);
     }
@@ -194,7 +221,8 @@ pub fn agree<'a>(mut cores: impl Iterator<Item = &'a crate::Groups>) -> bool {
 }
 
 /// Clients of every fourth seed come in bursts: in between, groups fall asleep.
-fn are_silent(seed: u64, now: Mono) -> bool {
+#[must_use]
+pub fn are_silent(seed: u64, now: Mono) -> bool {
     const BURST_NANOS: u64 = 2_000_000_000;
     seed % 4 == 1 && (now.0 / BURST_NANOS) % 2 == 1
 }

@@ -24,7 +24,9 @@ use crate::crash::SimNode;
 use crate::group::Group;
 use crate::node::Node;
 use crate::storage::LogPoint;
-use crate::{CLOCK_GROUP, CoreId, Digest, GroupId, Groups, Kind, LogIndex, Term, Timestamp, batches};
+use crate::{
+    CLOCK_GROUP, Command, CoreId, Digest, GroupId, Groups, Kind, LogIndex, Term, Timestamp, batches,
+};
 
 /// The nodes of a simulated cluster, by their places.
 pub trait Nodes {
@@ -51,6 +53,8 @@ pub struct Judge {
     committed: BTreeMap<GroupId, Vec<Committed>>,
     /// The timestamps of operations, by the numbers of their clients.
     pub(super) stamps: BTreeMap<u32, Timestamp>,
+    /// Those of SETs, by their values.
+    sets: BTreeMap<Vec<u8>, Timestamp>,
 }
 
 /// What is known of an entry that is committed.
@@ -76,6 +80,7 @@ struct View {
     last: LogIndex,
     lease_end: Mono,
     voters: usize,
+    hands_over: bool,
 }
 
 impl View {
@@ -92,6 +97,7 @@ impl View {
             last: if leads { node.last().index } else { LogIndex(0) },
             lease_end: if leads { lease.end() } else { Mono(0) },
             voters: group.configuration.voters.len(),
+            hands_over: lease.was_transferred(),
         }
     }
 }
@@ -192,6 +198,11 @@ impl Judge {
         self.read_back
     }
 
+    /// The timestamp of the batch in which a leader was seen to log a SET of this value.
+    pub fn take_stamp(&mut self, value: &[u8]) -> Option<Timestamp> {
+        self.sets.remove(value)
+    }
+
     /// An urgent frame leaves a node whose clock shows `local`.
     pub fn overhear(&mut self, frame: &Bytes, now: Mono, local: Mono) {
         self.rounds.overhear(frame, now, local);
@@ -259,7 +270,8 @@ impl Judge {
         if view.would_vote && !before.would_vote {
             self.rounds.check_voter(group, now)?;
         }
-        if view.leads && (view.lease_end, view.voters) != (before.lease_end, before.voters) {
+        let lease = |view: &View| (view.lease_end, view.voters, view.hands_over);
+        if view.leads && lease(view) != lease(before) {
             self.rounds.check_lease(group, local)?;
         }
         Ok(())
@@ -325,9 +337,15 @@ impl Judge {
                 continue;
             }
             let entry = node.entry(index).map_or(&[][..], |entry| entry);
-            for header in batches(entry).map_while(Result::ok).map(|batch| batch.header) {
-                if header.kind == Kind::Commands {
-                    self.stamps.insert(header.origin.slot, header.stamp.base);
+            for batch in
+                batches(entry).map_while(Result::ok).filter(|batch| batch.header.kind == Kind::Commands)
+            {
+                let stamp = batch.header.stamp.base;
+                self.stamps.insert(batch.header.origin.slot, stamp);
+                for command in batch.commands() {
+                    if let Ok(Command::Set { value, .. }) = command {
+                        self.sets.insert(value.to_vec(), stamp);
+                    }
                 }
             }
         }

@@ -152,7 +152,7 @@ pub enum Trouble {
 pub enum Change {
     /// A node loses its disk, and another one comes in its place.
     Replace(usize),
-    /// The same, but bits of its disk have flipped: it must not say anything wrong before it is replaced.
+    /// Bits of its disk flip: it must not say anything wrong before it is repaired or replaced.
     Damage(usize),
     /// One more node joins, if there is a place for it.
     Join,

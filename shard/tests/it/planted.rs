@@ -65,32 +65,10 @@ fn rehome_forgets_entries_is_caught() {
     caught_by("rehome-forgets-entries", crash_in_moves);
 }
 
-/// Bugs of replication, leases, time and membership.
-const BETWEEN_NODES: [&str; 18] = [
-    "acknowledge-before-sync",
-    "report-before-stable",
-    "ignored-sync-error",
-    "vote-not-persisted",
-    "term-not-restored",
-    "older-term-committed",
-    "vote-after-restart",
-    "lease-across-a-pause",
-    "lease-without-end",
-    "lease-after-a-transfer",
-    "late-timeout-now",
-    "lease-across-a-configuration",
-    "read-before-own-entry",
-    "oracle-forgets-the-ceiling",
-    "stamp-below-served",
-    "left-over-timestamps-used",
-    "lagging-learner-promoted",
-    "two-changes-at-a-time",
-];
-
 /// T3, D1, L1, L2, M2, M4, M6: clusters find each bug within 200 seeds, which are clean without it.
 #[test]
 fn bugs_between_nodes_are_caught() {
-    for bug in BETWEEN_NODES {
+    for bug in pinion_shard::cluster::PLANTED {
         plant(bug);
         let fails = |seed: &u64| {
             let plan = Plan::draw(*seed);

@@ -2,11 +2,12 @@
 //!
 //! Clients of all nodes write, read and count in keys that they share, while a plan happens to the nodes, which come back on another number
 //! of cores now and then. Judged are: after every turn, what must hold among replicas; every command is answered or its connection ends,
-//! within a bound; what was answered can be explained by one order of all operations on a key ([`linear`]); and when the faults are over, all nodes answer alike and have equal
+//! within a bound; what was answered can be explained by one order of all operations on a key ([`linear`]); timestamps of SETs follow real time across keys; and when the faults are over, all nodes answer alike and have equal
 //! rows.
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
-use pinion_shard::cluster::{Disturber, Plan, Report, Size, agree, replication_factor};
+use pinion_shard::Timestamp;
+use pinion_shard::cluster::{Disturber, Plan, Report, Size, agree, are_silent, replication_factor};
 use pinion_shard::limits::{CLOCK_DRIFT_PERCENT_MAX, MEMBERS_MAX};
 use pinion_wal::Mono;
 
@@ -34,8 +35,8 @@ const SKEW_MS_MAX: i64 = 2_000;
 /// What a client waits for.
 #[derive(Clone, Copy, Debug)]
 enum Asked {
-    /// The operation with this number on a register.
-    Register(usize, usize),
+    /// The operation with this number on a register, and the highest timestamp of a SET that was answered before.
+    Register(usize, usize, Timestamp),
     /// The increment with this number of a counter.
     Counter(usize, usize),
 }
@@ -56,14 +57,17 @@ struct Run {
     counters: Vec<Vec<Increment>>,
     next_value: u64,
     next_ask: Mono,
+    /// The highest timestamp of a SET that was answered.
+    stamped: Timestamp,
     report: Report,
 }
 
-/// What a seed draws: three to seven nodes and eight groups or more. Large clusters take long, and are rare.
+/// What a seed draws: three to seven nodes and eight groups or more. Large clusters take long, and are rare. Some begin as one node, and grow.
 #[must_use]
 pub fn draw(seed: u64) -> Plan {
     let (plan, mut rng) = (Plan::draw(seed), fastrand::Rng::with_seed(seed ^ 0x7369_7a65));
     let nodes = if rng.u8(..4) == 0 { rng.usize(4..=MEMBERS_MAX) } else { 3 };
+    let nodes = if plan.size.nodes == 1 && !plan.steps.is_empty() { 1 } else { nodes };
     let groups = if rng.u8(..8) == 0 { rng.u32(9..=16) } else { 8 };
     Plan { size: Size { nodes, places: MEMBERS_MAX, groups, ..plan.size }, ..plan }
 }
@@ -105,17 +109,20 @@ pub fn run(plan: &Plan) -> Result<Report, String> {
         counters: vec![Vec::new(); KEYS],
         next_value: 1,
         next_ask: Mono(0),
+        stamped: Timestamp::ZERO,
         report: Report::default(),
     };
     let mut disturber = Disturber::new(plan);
     while !disturber.is_over(run.patient.cluster.now()) {
         run.patient.end_due(run.patient.cluster.now());
         disturber.disturb(&mut run.patient, run.report.done, &mut run.report)?;
-        run.go_on(run.report.operations < plan.operations_max)?;
+        let are_silent = are_silent(plan.seed, run.patient.cluster.now());
+        run.go_on(!are_silent && run.report.operations < plan.operations_max)?;
         run.pass_moment()?;
     }
     run.heal()?;
     run.judge()?;
+    run.report.damaged = run.patient.damaged;
     run.report.snapshots = run.patient.cluster.snapshots();
     run.report.read_back = run.watch.judge.read_back();
     run.report.hash = run.patient.cluster.event_hash();
@@ -207,7 +214,7 @@ impl Run {
 
     fn begin(&mut self, key: usize, act: Act, now: Mono) -> Asked {
         self.registers[key].push(Operation { act, begun: now.0, ended: None });
-        Asked::Register(key, self.registers[key].len() - 1)
+        Asked::Register(key, self.registers[key].len() - 1, self.stamped)
     }
 
     fn answered(&mut self, asked: Asked, reply: &Value, now: Mono) -> Result<(), String> {
@@ -221,13 +228,14 @@ impl Run {
         };
         self.report.done += u64::from(outcome.is_some());
         match (asked, outcome) {
-            (Asked::Register(key, number), outcome) => {
+            (Asked::Register(key, number, after), outcome) => {
                 let operation = &mut self.registers[key][number];
                 match outcome {
                     Some(value) => {
                         operation.ended = Some(now.0);
-                        if let Act::Read(read) = &mut operation.act {
-                            *read = number_of(value)?;
+                        match &mut operation.act {
+                            Act::Read(read) => *read = number_of(value)?,
+                            &mut Act::Write(written) => self.judge_stamp(written, after)?,
                         }
                     }
                     // As a read without an answer it counts for nothing.
@@ -240,6 +248,16 @@ impl Run {
             (Asked::Counter(key, number), None) => self.counters[key][number].begun = u64::MAX,
             (asked, Some(other)) => return Err(format!("{asked:?} was answered {other:?}")),
         }
+        Ok(())
+    }
+
+    /// A SET is answered that was sent when one with the timestamp `after` had been.
+    fn judge_stamp(&mut self, value: u64, after: Timestamp) -> Result<(), String> {
+        let Some(stamp) = self.watch.judge.take_stamp(value.to_string().as_bytes()) else { return Ok(()) };
+        if stamp <= after {
+            return Err(format!("SET {value} got timestamp {stamp:?} after {after:?} was told"));
+        }
+        self.stamped = self.stamped.max(stamp);
         Ok(())
     }
 
@@ -320,6 +338,9 @@ impl Run {
             let reply = Value::parse(&input).map_err(|error| error.to_string())?;
             match reply.filter(|_| answered && self.patient.cluster.now() < end) {
                 Some((Value::Error(text), _)) if text.starts_with("TRYAGAIN") => {}
+                // The read that finds damage is refused; then the group gets another leader.
+                Some((Value::Error(text), _))
+                    if text.starts_with("IOERR") && self.patient.harmed.is_some() => {}
                 Some((value, _)) => return Ok(value),
                 None => return Err(format!("GET {key} is not answered when all is well")),
             }

@@ -1,17 +1,21 @@
 //! What the faults of a [`Plan`](pinion_shard::cluster::Plan) do to a cluster of whole nodes.
 
 use pinion_core::host::sim::Cluster;
-use pinion_shard::cluster::{Change, Fault, Subject, Trouble};
+use pinion_shard::cluster::{Change, Fault, KEEPER, Subject, Trouble};
 use pinion_shard::limits::MEMBERS_MAX;
-use pinion_shard::{FIRST_DATA_GROUP, GroupId, Groups};
+use pinion_shard::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, Groups};
 use pinion_wal::Mono;
 use pinion_wal::disk::sim::{Faults, Pattern};
 
 /// A cluster, and when its faults end.
 pub(super) struct Patient {
     pub cluster: Cluster,
-    /// Whether operations of some disk were made to fail.
+    /// Whether operations of some disk were made to fail, or its tables damaged.
     pub has_failed: bool,
+    /// The node whose tables were damaged. Nobody may have noticed yet, so no other one loses anything until it is replaced.
+    pub harmed: Option<usize>,
+    /// Tables that were damaged.
+    pub damaged: u64,
     /// By node: for how many milliseconds it was told to stand still, altogether.
     pub paused_ms: [u64; MEMBERS_MAX],
     rng: fastrand::Rng,
@@ -36,6 +40,8 @@ impl Patient {
         Self {
             cluster,
             has_failed: false,
+            harmed: None,
+            damaged: 0,
             paused_ms: [0; MEMBERS_MAX],
             rng,
             cores_max,
@@ -85,6 +91,40 @@ impl Patient {
         self.cure(node);
         self.cluster.crash(node, pattern);
         self.back[node] = Some((self.cluster.now().plus_millis(away_ms), halt));
+    }
+
+    /// A node crashes, and comes back with a flipped bit in every other table.
+    fn damage(&mut self, node: usize) {
+        self.crash(node, Pattern::Everything, 1, None);
+        (self.harmed, self.has_failed) = (Some(node), true);
+        let image = self.cluster.disk_mut(node).expect("it is down").image_mut();
+        for (path, bytes) in image.paths() {
+            if path.ends_with(".table") && bytes > 0 && self.rng.bool() {
+                // Most of a small table is padding.
+                let bytes = if self.rng.bool() { bytes.min(64) } else { bytes };
+                image.flip(&path, self.rng.u64(..bytes), self.rng.u8(..8));
+                self.damaged += 1;
+            }
+        }
+    }
+
+    /// The node that a fault names.
+    fn named(&self, number: usize) -> usize {
+        let count = self.cluster.count();
+        let Some(behind) = number.checked_sub(KEEPER) else { return number % count };
+        let term =
+            |at: &usize| self.cluster.node(*at)?.machines().find_map(|core| core.owner().leads(CLOCK_GROUP));
+        ((0..count).max_by_key(term).unwrap_or(0) + behind) % count
+    }
+
+    /// A node hears nobody for so long.
+    fn deafen(&mut self, node: usize, millis: u64) {
+        (0..self.cluster.count()).for_each(|other| self.cluster.cut(other, node, millis));
+    }
+
+    /// Nobody hears a node for so long.
+    fn mute(&mut self, node: usize, millis: u64) {
+        (0..self.cluster.count()).for_each(|other| self.cluster.cut(node, other, millis));
     }
 
     fn set_delay(&mut self, micros_max: u64, until: Mono) {
@@ -137,6 +177,7 @@ impl Subject for Patient {
         let until = |millis| self.cluster.now().plus_millis(millis);
         // The next one from there on that runs.
         let running = |node: usize| {
+            let node = self.named(node);
             (node..node + count).map(|node| node % count).find(|node| self.cluster.node(*node).is_some())
         };
         match fault {
@@ -144,9 +185,12 @@ impl Subject for Patient {
                 let Some(node) = running(node) else { return false };
                 self.crash(node, pattern, away_ms, halt);
             }
-            Fault::Pause { node, millis, .. } => {
+            Fault::Pause { node, millis, deaf_ms } => {
                 let Some(node) = running(node) else { return false };
                 self.paused_ms[node] += millis;
+                if let Some(deaf_ms) = deaf_ms {
+                    self.deafen(node, millis + deaf_ms);
+                }
                 let node = self.cluster.node_mut(node).expect("it runs");
                 let cores = node.machines().count();
                 // All of its cores, or one.
@@ -154,17 +198,22 @@ impl Subject for Patient {
                 paused.for_each(|core| node.pause(core, millis));
             }
             Fault::CutOff { node, millis } => {
-                for other in (1..count).map(|ahead| (node + ahead) % count) {
-                    self.cluster.cut(node % count, other, millis);
-                    self.cluster.cut(other, node % count, millis);
-                }
+                self.deafen(self.named(node), millis);
+                self.mute(self.named(node), millis);
             }
-            Fault::CutOneWay { from, to, millis } => self.cluster.cut(from % count, to % count, millis),
+            Fault::CutOneWay { from, to, millis } => {
+                let [from, to] = [from, to].map(|number| self.named(number));
+                self.cluster.cut(from, if to == from { (from + 1) % count } else { to }, millis);
+            }
             // Here nothing is lost within a connection: all of a node break.
-            Fault::Deafen { millis } => self.cluster.reset(millis as usize % count),
+            Fault::Deafen { millis } if millis % 2 == 0 => self.cluster.reset(millis as usize / 2 % count),
+            Fault::Deafen { millis } => {
+                let Some(leader) = self.hand_over(millis as usize) else { return false };
+                self.deafen(leader, millis);
+            }
             Fault::HandOverLate { group, late_ms } => {
                 let Some(leader) = self.hand_over(group) else { return false };
-                (0..count).for_each(|other| self.cluster.cut(leader, other, late_ms));
+                self.mute(leader, late_ms);
             }
             Fault::Weather { weather, millis } => self.set_delay(weather.delay_micros_max, until(millis)),
             Fault::Disk { node, trouble, millis } => {
@@ -174,8 +223,8 @@ impl Subject for Patient {
                 let disk = self.cluster.node_mut(node).and_then(|node| node.disk_mut());
                 disk.expect("it runs on one").set_faults(trouble.faults());
             }
-            Fault::SetClock { node, millis } => self.cluster.set_clock(node % count, millis),
-            Fault::Drift { node, percent } => self.cluster.drift(node % count, percent),
+            Fault::SetClock { node, millis } => self.cluster.set_clock(self.named(node), millis),
+            Fault::Drift { node, percent } => self.cluster.drift(self.named(node), percent),
             Fault::CrashAll { .. } | Fault::Change(_) => unreachable!("these come one by one"),
         }
         true
@@ -188,14 +237,23 @@ impl Subject for Patient {
     fn begin(&mut self, change: Change) -> Result<bool, String> {
         let members: Vec<usize> = self.cluster.belonging().collect();
         let member = |node: usize| members[node % members.len()];
+        // With fewer a lost disk is a lost majority.
+        let change = if members.len() < MEMBERS_MIN { Change::Join } else { change };
+        let harmed = self.harmed.filter(|node| members.contains(node));
         let new = match change {
             Change::Leave(node) if members.len() > MEMBERS_MIN => {
                 self.cluster.dismiss(member(node));
                 return Ok(true);
             }
+            Change::Damage(node) if harmed.is_none() => {
+                self.damage(member(node));
+                return Ok(true);
+            }
             Change::Replace(node) | Change::Damage(node) | Change::Leave(node) => {
-                self.cluster.replace(member(node));
-                member(node)
+                let node = harmed.unwrap_or(member(node));
+                self.harmed = None;
+                self.cluster.replace(node);
+                node
             }
             Change::Join => match self.cluster.join() {
                 Some(node) => node,

@@ -217,6 +217,11 @@ impl Cluster {
         member.disk = Some(node.crash_with(pattern));
     }
 
+    /// The disk of a node that is down.
+    pub fn disk_mut(&mut self, node: usize) -> Option<&mut SimDisk> {
+        self.members[node].disk.as_mut()
+    }
+
     /// Ends a start of a node that is down after so many operations of its disk, as a crash does.
     ///
     /// # Panics

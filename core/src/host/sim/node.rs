@@ -181,7 +181,7 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     settings.debug = options.debug;
     let spreads_leaderships = options.shard.spreads_leaderships;
     settings.live = Published::new(Live { spreads_leaderships, ..Live::default() });
-    settings.neighbours = (options.member.1 > 1).then(|| {
+    settings.neighbours = (!options.listed.is_empty()).then(|| {
         let nodes: Vec<SocketAddr> = options.listed.iter().copied().map(address_of).collect();
         let card = Card::of(&layout, nodes, address_of(options.member.0));
         Neighbours::new(Card { client_port: 6_379, level: options.level.0, ..card })
