@@ -102,7 +102,7 @@ fn fields(section: &str, seen: &Seen<'_>, settings: &Settings, now: Now) -> Vec<
             ("client_output_held_bytes", counters.unsent_bytes.to_string()),
         ],
         "memory" => Memory::of(counters, settings).fields(),
-        "persistence" => persistence(counters),
+        "persistence" => persistence(counters, now),
         "stats" => stats(seen),
         "replication" => replication(settings),
         "cpu" => cpu(counters, settings),
@@ -177,13 +177,15 @@ pub fn human(bytes: u64) -> String {
     format!("{:.2}{}", bytes as f64 / (1u64 << (10 * unit)) as f64, UNITS[unit - 1])
 }
 
-fn persistence(counters: &Counters) -> Vec<(&'static str, String)> {
+fn persistence(counters: &Counters, now: Now) -> Vec<(&'static str, String)> {
     let written = if counters.cores_without_space == 0 { "ok" } else { "err" };
     vec![
         ("loading", "0".to_owned()),
         ("async_loading", "0".to_owned()),
         ("rdb_changes_since_last_save", "0".to_owned()),
         ("rdb_bgsave_in_progress", "0".to_owned()),
+        // As LASTSAVE: whatever was answered is on the disk.
+        ("rdb_last_save_time", (now.wall_ms / 1_000).to_string()),
         ("rdb_last_bgsave_status", "ok".to_owned()),
         ("aof_enabled", "1".to_owned()),
         ("aof_rewrite_in_progress", "0".to_owned()),
@@ -204,6 +206,7 @@ fn stats(seen: &Seen<'_>) -> Vec<(&'static str, String)> {
         ("instantaneous_input_kbps", kibibytes(counters.input_bytes_per_second)),
         ("instantaneous_output_kbps", kibibytes(counters.output_bytes_per_second)),
         ("rejected_connections", counters.connections_refused.to_string()),
+        ("expired_keys", counters.expired_keys.to_string()),
         ("evicted_keys", "0".to_owned()),
         ("evicted_clients", "0".to_owned()),
         ("keyspace_hits", counters.keyspace_hits.to_string()),

@@ -118,6 +118,8 @@ counters! {
     keyspace_hits,
     /// Keys that reads looked for and did not find.
     keyspace_misses,
+    /// Keys that were reclaimed after their time.
+    expired_keys,
     /// Attempts to log in that failed.
     denied_logins,
     /// Commands refused to users that may not run them.
@@ -161,6 +163,7 @@ impl Counters {
         subtract(|of| &mut of.requests_forwarded);
         subtract(|of| &mut of.keyspace_hits);
         subtract(|of| &mut of.keyspace_misses);
+        subtract(|of| &mut of.expired_keys);
         subtract(|of| &mut of.denied_logins);
         subtract(|of| &mut of.denied_commands);
         subtract(|of| &mut of.denied_keys);

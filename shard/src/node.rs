@@ -243,7 +243,7 @@ impl Node {
 
     /// Takes note of a term of which no message of Raft tells.
     pub fn hear_of(&mut self, term: Term) {
-        if term > self.term() {
+        if term > self.term() && term.0 <= checks::TERM_MAX {
             self.raw.raft.become_follower(term.0, raft::INVALID_ID);
             self.settle(true);
         }

@@ -64,6 +64,12 @@ impl Users {
         self.get(name).filter(|user| user.accepts(&password))
     }
 
+    /// Whether the default user needs a password, and takes this one.
+    #[must_use]
+    pub fn require(&self, password: &[u8]) -> bool {
+        !self.default.is_open() && self.authenticate(DEFAULT, password).is_some()
+    }
+
     fn put(&mut self, user: User) {
         let user = Arc::new(user);
         if user.name == DEFAULT {

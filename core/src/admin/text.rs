@@ -108,6 +108,7 @@ const COUNTERS: &[Shown] = &[
     (|of| of.cores_without_space, Now, "cores_without_space", "Cores that refuse writes: the disk is full"),
     (|of| of.keyspace_hits, Total, "keyspace_hits", "Keys that reads looked for and found"),
     (|of| of.keyspace_misses, Total, "keyspace_misses", "Keys that reads looked for and did not find"),
+    (|of| of.expired_keys, Total, "expired_keys", "Keys that were reclaimed after their time"),
     (|of| of.denied_logins, Total, "denied_logins", "Attempts to log in that failed"),
     (|of| of.denied_commands, Total, "denied_commands", "Commands refused to users that may not run them"),
     (|of| of.denied_keys, Total, "denied_keys", "Commands refused to users that may not use their keys"),

@@ -46,7 +46,7 @@
 //! | INFO, `rdb_changes_since_last_save` | counted | 0 | all that was acknowledged is saved |
 //! | DBSIZE, MEMORY USAGE, of keys that have expired | as if they were there, until something else meets them | they are not there | every read judges expiry, and none deletes |
 //! | INFO keyspace | keys of each database | no line | a write does not look whether its key is new; DBSIZE counts |
-//! | INFO stats, `expired_keys` | counted | no such field | nothing happens when a key expires: reads pass over it, and a sweep reclaims it later |
+//! | INFO stats, `expired_keys` | counted when a key is met | counted when it is reclaimed, on each replica, and again when that is replayed | nothing happens when a key expires: reads pass over it, and a sweep reclaims it later |
 //! | INFO replication, in a cluster | its role and its replicas | `role:master`, `connected_slaves:0` | groups have replicas, nodes have none; `pinionctl cluster status` shows them |
 //! | CLUSTER ADDSLOTS, MEET, RESET and what else changes slots or nodes | done | `ERR This server lays out …` | slots belong to groups; nodes come with `--join` |
 //! | CLUSTER NODES, the port of the bus | the port + 10000 | 0 | there is no such bus |

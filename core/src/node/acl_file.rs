@@ -25,12 +25,26 @@ pub fn read(path: Option<&Path>) -> Result<Option<Vec<u8>>, String> {
 /// Cores may wait for it: it touches no file.
 ///
 /// # Errors
-/// When a line makes no sense: in a sentence for people, which holds no secret.
+/// When a line makes no sense, or lets anybody in though a password is set: in a sentence for people, which holds no secret.
 pub fn users(config: &Config, text: Option<&[u8]>, users: &Users) -> Result<Users, String> {
     let password = config.password.as_ref().map(Secret::bytes);
     let Some(text) = text else { return Ok(Users::new(password)) };
     let path = config.acl_file.as_deref().unwrap_or(Path::new("the ACL file"));
-    users.loaded(text, password).map_err(|error| format!("{}: {error}", path.display()))
+    let users = users.loaded(text, password).map_err(|error| format!("{}: {error}", path.display()))?;
+    match overridden(config, &users) {
+        Some(why) if users.default_user().is_open() => Err(why),
+        _ => Ok(users),
+    }
+}
+
+/// What people are told if `requirepass` is set, and is not what the default user asks for.
+pub fn overridden(config: &Config, users: &Users) -> Option<String> {
+    let path = config.acl_file.as_deref()?.display();
+    (!users.require(config.password.as_ref()?.bytes())).then(|| {
+        format!(
+            "{path}: its line for the user default overrides requirepass: take out that line, or requirepass"
+        )
+    })
 }
 
 /// Writes the users in force to the ACL file, whole or not at all.

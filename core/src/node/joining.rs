@@ -71,7 +71,10 @@ pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> 
         }
         wait()?;
     }
-    Err(unreached(&caller, "no majority of the cluster can be reached: nothing has changed"))
+    Err(unreached(
+        &caller,
+        "no majority of the cluster can be reached; when one is back, `pinionctl cluster status` shows whether the member is still one",
+    ))
 }
 
 /// What came of asking, with the reasons that are known.

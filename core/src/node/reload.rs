@@ -192,7 +192,7 @@ impl<'a> Reload<'a> {
         };
         let failed = |cause: std::io::Error| {
             let hint = match cause.kind() {
-                std::io::ErrorKind::PermissionDenied => {
+                std::io::ErrorKind::PermissionDenied | std::io::ErrorKind::ReadOnlyFilesystem => {
                     "; its owner can write it by hand: the values in force stay until then"
                 }
                 _ => "",
@@ -245,20 +245,23 @@ fn rewritten(text: &str, live: &Live, loaded: &Config) -> Result<String, toml_ed
     Ok(document.to_string())
 }
 
-/// The users after a reload. Without an ACL file those that were made at run time stay, and the default user has a new password if
-/// the configuration does.
+/// The users after a reload. Without an ACL file those that were made at run time stay, and the default user has the password of
+/// the configuration; one that was set at run time stays only if that never had any.
 fn reloaded_users(
     config: &Config,
     before: &Config,
     text: Option<&[u8]>,
     users: &Users,
 ) -> Result<Users, String> {
+    let changed = config.password != before.password;
     if text.is_some() {
         let config = Config { acl_file: before.acl_file.clone(), ..config.clone() };
-        return acl_file::users(&config, text, users);
+        let users = acl_file::users(&config, text, users)?;
+        return acl_file::overridden(&config, &users).filter(|_| changed).map_or(Ok(users), Err);
     }
-    let changed = config.password != before.password;
-    Ok(if changed { users.with_password(config.password.as_ref().map(Secret::bytes)) } else { users.clone() })
+    let password = config.password.as_ref().map(Secret::bytes);
+    let was_undone = password.is_some_and(|password| !users.require(password));
+    Ok(if changed || was_undone { users.with_password(password) } else { users.clone() })
 }
 
 /// Puts `text` in the place of a file: a crash leaves the old one or the new one. Only its owner may read one that was not there.
@@ -290,6 +293,26 @@ mod tests {
         let hardware = Hardware { cpus: vec![0], memory_bytes: 8 << 30 };
         let config = Given::default().resolve(&hardware, &|_| unreachable!("no file is named"));
         Config { shown, ..config.expect("the defaults make sense") }
+    }
+
+    #[test]
+    fn a_configured_password_is_in_force_after_a_reload_or_that_is_refused() {
+        let with = |password: &str| {
+            let flags = [("requirepass".to_owned(), password.to_owned())].into();
+            let (hardware, read) =
+                (Hardware { cpus: vec![0], memory_bytes: 8 << 30 }, |_: &Path| Ok(String::new()));
+            let config = Given::collect(&flags, &Default::default(), &read)
+                .and_then(|given| given.resolve(&hardware, &read));
+            Config { acl_file: Some("users.acl".into()), ..config.expect("it makes sense") }
+        };
+        let (old, new, open) = (with("old"), with("new"), Users::default());
+        let closed = reloaded_users(&old, &old, None, &open).expect("there is no file");
+        assert!(closed.require(b"old"), "CONFIG SET is undone");
+        assert!(reloaded_users(&old, &old, Some(&closed.text()), &closed).is_ok());
+        for (config, saved) in [(&new, &closed), (&old, &open)] {
+            let refused = reloaded_users(config, &old, Some(&saved.text()), &closed).err();
+            assert!(refused.is_some_and(|why| why.contains("overrides requirepass")));
+        }
     }
 
     #[test]

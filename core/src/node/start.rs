@@ -288,6 +288,9 @@ impl Node {
         let mut settings = Settings::new(pinion_shard::CoreId(0), cores, NodeId(0));
         let text = acl_file::read(config.acl_file.as_deref()).map_err(NodeError::Users)?;
         let users = acl_file::users(config, text.as_deref(), &Users::default()).map_err(NodeError::Users)?;
+        if let Some(line) = acl_file::overridden(config, &users) {
+            warn!(target: NODE, "{line}");
+        }
         let open = config.protected && users.default_user().is_open();
         if let Some(bind) = config.beyond_loopback().filter(|_| open) {
             return Err(NodeError::Exposed(ConfigError::Exposed { bind }));

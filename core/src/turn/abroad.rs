@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pinion_shard::members::{Level, Members};
+use pinion_shard::members::Level;
 use pinion_shard::{
     Batch, CATALOG_GROUP, CoreId, FIRST_DATA_GROUP, GroupId, Kind, Led, NodeId, Origin, Replies, Reply,
     ReplyError, ReplyTo, Slot, Term, Unchanged,
@@ -83,12 +83,10 @@ impl Abroad {
     fn group_that_needs(
         &self,
         gone: NodeId,
-        members: &Members,
+        owner: &impl Owner,
         is_there: &dyn Fn(&NodeId) -> bool,
     ) -> Option<GroupId> {
-        if !members.has(gone) {
-            return None;
-        }
+        let members = owner.members().filter(|members| members.has(gone))?;
         let all: Vec<u64> = members.replicas.iter().map(|member| member.node().0).collect();
         let depend = |voters: &[u64]| {
             let known = || voters.iter().copied().filter(|voter| *voter > 0).map(NodeId);
@@ -96,11 +94,12 @@ impl Abroad {
             voters.contains(&gone.0) && left.count() <= known().count() / 2
         };
         let is_lost = !is_there(&gone);
-        if !is_lost && depend(&all) {
+        // Who seems lost may come back, and commit its own removal: the others must be a majority before that is logged.
+        if (!is_lost && depend(&all)) || owner.catalog_voters().is_some_and(|voters| depend(&voters)) {
             return Some(CATALOG_GROUP);
         }
         let needs = |Place { led, .. }: &Place| {
-            // The catalog decides without who is lost: that shows a majority of all members, and says nothing of a group that only some have.
+            // The catalog has a majority of all members without who is lost; that says nothing of a group that only some have.
             let is_shown = is_lost && all.iter().all(|member| led.voters.contains(member));
             // Who hears no leader does not know who votes.
             let is_known = led.by.is_some() && led.is_settled;
@@ -274,7 +273,7 @@ impl<O: Owner> Core<O> {
     fn change_members(&mut self, guest: CoreId, node: NodeId, level: Level, change: Change) {
         let Some(abroad) = &mut self.abroad else { return };
         let is_there = |gone: &NodeId| *gone == self.settings.node || abroad.links.place_of(*gone).is_some();
-        let needs = |gone: u64| abroad.group_that_needs(NodeId(gone), self.owner.members()?, &is_there);
+        let needs = |gone: u64| abroad.group_that_needs(NodeId(gone), &self.owner, &is_there);
         let needed_by =
             if let Change::Join(Some(gone)) | Change::Remove(gone) = change { needs(gone) } else { None };
         let changed = match change {

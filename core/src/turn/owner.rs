@@ -69,6 +69,11 @@ pub trait Owner {
         None
     }
 
+    /// The nodes that vote in the catalog, if this core leads it.
+    fn catalog_voters(&self) -> Option<Vec<u64>> {
+        None
+    }
+
     /// Hands over to other nodes what this core leads. Answers whether nothing is left that they could lead.
     fn retire(&mut self) -> bool {
         true
@@ -234,6 +239,10 @@ impl Owner for Groups {
         Some(self.cluster_members())
     }
 
+    fn catalog_voters(&self) -> Option<Vec<u64>> {
+        Self::catalog_voters(self)
+    }
+
     fn retire(&mut self) -> bool {
         Self::retire(self)
     }
@@ -352,6 +361,7 @@ impl Owner for Groups {
             tables_damaged: self.damaged_tables() as u64,
             no_space: self.log().writable().is_err(),
             lookups: self.lookups(),
+            expired_keys: self.expired_keys(),
         }
     }
 }
@@ -402,4 +412,6 @@ pub struct OwnerReport {
     pub no_space: bool,
     /// Keys that reads found, and keys that they did not find.
     pub lookups: (u64, u64),
+    /// Keys that were reclaimed after their time.
+    pub expired_keys: u64,
 }

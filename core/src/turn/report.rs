@@ -193,6 +193,7 @@ impl<O: Owner> Core<O> {
             cores_without_space: u64::from(owner.no_space),
             keyspace_hits: owner.lookups.0,
             keyspace_misses: owner.lookups.1,
+            expired_keys: owner.expired_keys,
             commands_per_second,
             input_bytes_per_second,
             output_bytes_per_second,

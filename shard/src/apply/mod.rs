@@ -74,6 +74,8 @@ impl std::fmt::Debug for Apply {
 pub(crate) struct Lookups {
     hits: Cell<u64>,
     misses: Cell<u64>,
+    /// Those that sweeps found expired, and removed.
+    pub expired: Cell<u64>,
 }
 
 impl Lookups {
@@ -411,15 +413,15 @@ impl Apply {
     }
 
     fn ground(&mut self) -> Ground<'_> {
-        let Self { tree, state, cell, written_bytes: written, .. } = self;
-        Ground { tree, state, cell, written }
+        let Self { tree, state, cell, lookups, written_bytes: written, .. } = self;
+        Ground { tree, state, cell, written, lookups }
     }
 
     /// Executes and publishes what is in flight.
     fn progress(&mut self, out: &mut impl Replies) -> Result<(), Halt> {
         while !self.line.is_empty() {
-            let Self { tree, state, cell, written_bytes: written, line, .. } = self;
-            line.progress(&mut Ground { tree, state, cell, written })?;
+            let Self { tree, state, cell, lookups, written_bytes: written, line, .. } = self;
+            line.progress(&mut Ground { tree, state, cell, written, lookups })?;
             self.publish(out);
             if !self.line.goes_on() {
                 break;
@@ -593,8 +595,8 @@ impl Apply {
     }
 
     fn put_in_line(&mut self, entry: LogIndex, data: &Bytes, item: Item) -> Result<(), HaltCause> {
-        let Self { tree, state, cell, written_bytes: written, line, .. } = self;
-        Ok(line.admit(&Ground { tree, state, cell, written }, entry, data, item)?)
+        let Self { tree, state, cell, lookups, written_bytes: written, line, .. } = self;
+        Ok(line.admit(&Ground { tree, state, cell, written, lookups }, entry, data, item)?)
     }
 
     /// Puts commands of an entry in line, as many as it takes.

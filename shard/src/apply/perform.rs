@@ -35,6 +35,7 @@ pub(super) struct Ground<'g> {
     pub cell: &'g mut Vec<u8>,
     /// Bytes of rows written in this run.
     pub written: &'g mut usize,
+    pub lookups: &'g super::Lookups,
 }
 
 /// A key of a command, encoded.
@@ -505,6 +506,7 @@ impl Ground<'_> {
             if !self.wrote(&place, env.at) {
                 self.write(&place, env.at, Write::Delete);
                 reaped += 1;
+                self.lookups.expired.update(|keys| keys + 1);
             }
         }
         answer(Reply::Int(reaped));

@@ -178,6 +178,7 @@ impl Member {
         is_at_rest
             && (has_company || serves || group.standing != Standing::Sound)
             && !self.is_sealing()
+            && !duties.flushes_again
             && self.truncatable().is_none()
     }
 }

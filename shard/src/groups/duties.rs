@@ -25,6 +25,8 @@ pub(super) struct Duties {
     set_up: SetUp,
     safe_point: SafePoint,
     safe_point_ms: u64,
+    /// Somebody asked for a flush while one was under way.
+    pub flushes_again: bool,
 }
 
 /// What a group must have in its log before it serves.
@@ -54,7 +56,7 @@ impl Duties {
             CLOCK_GROUP => SetUp::Done,
             _ => SetUp::Own,
         };
-        Self { set_up, safe_point: SafePoint::Idle, safe_point_ms }
+        Self { set_up, safe_point: SafePoint::Idle, safe_point_ms, flushes_again: false }
     }
 
     pub fn is_set_up(&self) -> bool {
@@ -221,7 +223,9 @@ impl Groups {
                 self.wal.append_first(member.group.id, index.next(), term);
             }
             let tree = member.group.machine.apply.tree();
-            if tree.should_seal() && !member.is_sealing() {
+            if !member.is_sealing()
+                && (std::mem::take(&mut member.duties.flushes_again) || tree.should_seal())
+            {
                 self.request_seal(at);
             }
         }
@@ -270,6 +274,7 @@ impl Groups {
     /// Asks every group to flush its memtable, at its next entry boundary.
     pub fn flush(&mut self) {
         for at in 0..self.members.len() {
+            self.members[at].duties.flushes_again = self.members[at].is_sealing();
             self.request_seal(at);
         }
     }

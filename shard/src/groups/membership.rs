@@ -46,6 +46,13 @@ impl Groups {
         &self.peers.members
     }
 
+    /// The nodes that vote in the catalog, if this core leads it.
+    #[must_use]
+    pub fn catalog_voters(&self) -> Option<Vec<u64>> {
+        let catalog = self.member(CATALOG_GROUP).filter(|member| member.group.node.is_leader())?;
+        Some(catalog.group.configuration.voters.iter().map(|voter| voter.node().0).collect())
+    }
+
     /// Groups whose voters are not yet the members, as far as this node knows either.
     #[must_use]
     pub fn groups_changing(&self) -> usize {

@@ -139,6 +139,12 @@ impl Groups {
         let counts = self.members.iter().map(|member| member.group.machine.apply.lookups().counts());
         counts.fold((0, 0), |sum, (hits, misses)| (sum.0 + hits, sum.1 + misses))
     }
+
+    /// Keys of all groups that were reclaimed after their time.
+    #[must_use]
+    pub fn expired_keys(&self) -> u64 {
+        self.members.iter().map(|member| member.group.machine.apply.lookups().expired.get()).sum()
+    }
 }
 
 fn refusal(standing: &Standing) -> Option<String> {

@@ -17,8 +17,8 @@ pub enum Misuse {
     /// A kind that only a replica sends to itself, or a snapshot, which travels beside Raft.
     #[error("messages of this kind do not travel between replicas")]
     Local,
-    /// A message of a peer without a term.
-    #[error("the message has no term")]
+    /// A message of a peer without a term, or with one that no elections lead to.
+    #[error("the message has no term that can be")]
     NoTerm,
     /// Its entries have gaps, terms that fall, or terms above the sender's.
     #[error("the entries of the message are not contiguous")]
@@ -88,8 +88,11 @@ pub(super) fn check(raw: &RawNode<EntryCache>, message: &Message) -> Result<(), 
     Ok(())
 }
 
+/// No group comes so far by elections, and counting on from here never overflows.
+pub(super) const TERM_MAX: u64 = 1 << 55;
+
 const fn check_term(message: &Message) -> Result<(), Misuse> {
-    if message.term == 0 { Err(Misuse::NoTerm) } else { Ok(()) }
+    if message.term == 0 || message.term > TERM_MAX { Err(Misuse::NoTerm) } else { Ok(()) }
 }
 
 fn check_entries(message: &Message) -> Result<(), Misuse> {

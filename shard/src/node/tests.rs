@@ -140,6 +140,16 @@ fn who_was_replaced_acknowledges_nothing() {
     assert_eq!(drain(&mut node).len(), 1);
 }
 
+/// The next election would overflow it, after every start.
+#[test]
+fn a_term_beyond_all_elections_is_refused() {
+    let mut node = leader_of_three();
+    let term = node.term();
+    assert_eq!(node.step(Message { term: u64::MAX, ..acknowledges(2, LogIndex(1)) }), Err(Misuse::NoTerm));
+    node.hear_of(Term(u64::MAX));
+    assert!(node.is_leader() && node.term() == term);
+}
+
 /// Three nodes in memory, with lost and reordered messages; everything they do, as text.
 fn transcript(seed: u64) -> String {
     let mut rand = fastrand::Rng::with_seed(seed);

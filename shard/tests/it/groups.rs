@@ -711,9 +711,23 @@ fn expired_keys_are_reaped() {
     node.pass_to(node.now().wall_ms + 6_000);
     let machine = node.cores()[0].machine(GROUP).expect("it lives here");
     assert_ne!(machine.state().digest, before, "tombstones were written");
+    assert_eq!(node.cores()[0].expired_keys(), 3);
     let applied = node.applied(GROUP);
     node.pass_to(node.now().wall_ms + 20_000);
     assert!(node.applied(GROUP).0 <= applied.0 + 2, "a group that rests is left alone");
     assert_eq!(ask(&mut node, "kept"), bulk("v"));
     assert_eq!(ask(&mut node, "b"), nil());
+}
+
+#[test]
+fn a_flush_that_is_asked_for_during_another_follows_it() {
+    let mut node = start(SimDisk::new(1, Faults::default()), SimOptions::small(1, 1));
+    assert_eq!(write(&mut node, 1, &[("a", "v")]), ok());
+    let tree = node.cores()[0].machine(GROUP).expect("it lives here").tree().clone();
+    node.cores_mut()[0].flush();
+    assert_eq!(write(&mut node, 2, &[("b", "v")]), ok());
+    assert!(!tree.is_idle() && tree.active_bytes() > 0, "the first is under way, without the second row");
+    node.cores_mut()[0].flush();
+    node.pass_to(node.now().wall_ms + 100);
+    assert_eq!(tree.memtable_bytes(), 0);
 }

@@ -167,9 +167,11 @@ impl Interval {
     }
 
     fn family(&self, family: &str, names: &[&str]) -> Vec<Line> {
+        let of = |name: &&str| self.all(&format!("{family}/{name}"));
+        let whole = names.iter().map(|name| of(name).sum).sum();
         let line = |name: &&str| {
-            let durations = self.all(&format!("{family}/{name}"));
-            Line { name: (*name).to_owned(), share: 0.0, durations, mostly: None }
+            let durations = of(name);
+            Line { name: (*name).to_owned(), share: share(durations.sum, whole), durations, mostly: None }
         };
         names.iter().map(line).filter(|line| line.durations.count > 0).collect()
     }
@@ -193,6 +195,6 @@ fn core_between(before: &CoreSample, now: &CoreSample, seconds: f64) -> CoreInte
     }
 }
 
-fn share(part: u64, whole: u64) -> f64 {
+pub(super) fn share(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }

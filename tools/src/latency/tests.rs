@@ -137,7 +137,7 @@ fn the_table_has_everything() {
     };
     assert!(table.starts_with("20,000 requests/s, 39.1 MiB/s in, 0 B/s out, 2 cores, within 2.0 s\n"));
     assert_eq!(line("persist "), "persist 20004 100.0 % 214 us 200 us 400 us 400 us 20.0 ms 20.0 ms");
-    assert_eq!(line("write "), "write 902 0.0 % 224 us 180 us 180 us 20.0 ms 20.0 ms 20.0 ms");
+    assert_eq!(line("write "), "write 902 100.0 % 224 us 180 us 180 us 20.0 ms 20.0 ms 20.0 ms");
     assert!(line("set ").ends_with("persist 100 %"));
     assert_eq!(line("disk "), "disk 20.0 ms 0 2");
     assert_eq!(line("preempted "), "preempted - 0 0");

@@ -94,7 +94,7 @@ pub fn table(interval: &Interval) -> String {
             &format!("core {}", core.core),
             &[Line {
                 name: format!("{} requests/s", thousands(core.requests)),
-                share: 0.0,
+                share: super::interval::share(durations.sum, interval.all("stage/total").sum),
                 durations,
                 mostly: None,
             }],

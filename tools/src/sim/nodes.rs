@@ -27,8 +27,8 @@ const ANSWER_MS_MAX: u64 = 12_000;
 const HEALED_MS: u64 = 30_000;
 /// Virtual time between two commands of all clients, in microseconds.
 const ASK_MICROS_MAX: u64 = 20_000;
-/// What happens within so many microseconds comes in one turn: a turn takes its time.
-const TURN_MICROS: u64 = 100;
+/// What happens within so many microseconds comes in one turn: a turn takes its time. Each seed has one of them, from idle cores to busy ones.
+const TURN_MICROS: [u64; 3] = [100, 500, 2_000];
 /// The wall clock of a node is so wrong at most when it starts first, in milliseconds.
 const SKEW_MS_MAX: i64 = 2_000;
 
@@ -51,6 +51,7 @@ struct Client {
 struct Run {
     patient: Patient,
     watch: Watch,
+    turn_micros: u64,
     rng: fastrand::Rng,
     clients: Vec<Client>,
     registers: Vec<Vec<Operation>>,
@@ -103,6 +104,7 @@ pub fn run(plan: &Plan) -> Result<Report, String> {
     let mut run = Run {
         patient: found(plan, &mut rng),
         watch: Watch::default(),
+        turn_micros: TURN_MICROS[rng.usize(..TURN_MICROS.len())],
         rng,
         clients: Vec::new(),
         registers: vec![Vec::new(); KEYS],
@@ -133,7 +135,7 @@ impl Run {
     fn pass_moment(&mut self) -> Result<(), String> {
         self.patient
             .cluster
-            .pass_moment(TURN_MICROS, |cluster, node, core| self.watch.turned(cluster, node, core))
+            .pass_moment(self.turn_micros, |cluster, node, core| self.watch.turned(cluster, node, core))
     }
 
     /// Takes what clients were answered, and lets them ask more if they shall.

@@ -364,15 +364,17 @@ impl<M: Machine> SimHost<M> {
                 core.held_since.get_or_insert(self.now);
             }
         }
-        let ready: Vec<usize> = (0..self.cores.len()).filter(|&core| self.is_ready(core)).collect();
-        let core = self.rng.choice(ready)?;
+        let nth = self.rng.choice(0..self.ready().count())?;
+        let core = self.ready().nth(nth)?;
         self.turn(core);
         Some(core)
     }
 
-    fn is_ready(&self, core: usize) -> bool {
-        let core = &self.cores[core];
-        core.exit.is_none() && core.paused_until <= self.now && core.has_news(self.now)
+    fn ready(&self) -> impl Iterator<Item = usize> {
+        let is_ready = |core: &SimCore<M>| {
+            core.exit.is_none() && core.paused_until <= self.now && core.has_news(self.now)
+        };
+        (0..self.cores.len()).filter(move |&core| is_ready(&self.cores[core]))
     }
 
     /// Brings what is due at this moment.
@@ -469,9 +471,11 @@ impl<M: Machine> SimHost<M> {
     fn carry_out_all(&mut self, core: usize) {
         let mut actions = Vec::new();
         self.cores[core].outbox.swap_actions(&mut actions);
-        for action in actions {
+        for action in actions.drain(..) {
             self.carry_out(core, action);
         }
+        // Its memory is used again.
+        self.cores[core].outbox.swap_actions(&mut actions);
     }
 
     fn carry_out(&mut self, core: usize, action: Action) {

@@ -108,3 +108,23 @@ fn no_member_is_taken_out_while_the_others_have_no_majority() {
     cluster.restart(2);
     assert!(cluster.run_until(4 * MILLIS, |cluster| cluster.is_whole()));
 }
+
+/// Its own answer would commit that, when it is back, and leave a catalog that needs the dead.
+#[test]
+fn a_member_that_restarts_while_another_is_dead_is_not_taken_out() {
+    let mut cluster = start(125, 1, 2);
+    cluster.run_until(MILLIS, |_| false);
+    let leader =
+        (0..3).find(|node| groups(&mut cluster, *node).catalog_voters().is_some()).expect("one leads");
+    let [leaving, dead] = [1, 2].map(|ahead| (leader + ahead) % 3);
+    cluster.crash(dead, Pattern::Nothing);
+    cluster.run_until(MILLIS, |_| false);
+    cluster.dismiss(leaving);
+    for _ in 0..4 {
+        cluster.crash(leaving, Pattern::Everything);
+        cluster.run_until(400, |_| false);
+        cluster.restart(leaving);
+        cluster.run_until(MILLIS, |_| false);
+    }
+    assert_eq!(groups(&mut cluster, leader).cluster_members().version, 0);
+}

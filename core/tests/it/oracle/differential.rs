@@ -10,6 +10,11 @@ use super::wire::{Connection, Peer, Value, request};
 
 /// How far a time may differ that was counted from the arrival of a command.
 const SLACK_MS: i64 = 600_000;
+/// Absolute times are drawn from these, in seconds since 1970: they must be equal.
+const ABSOLUTE: std::ops::Range<i64> = 4_000_000_000..5_000_000_000;
+/// Of whole scans.
+const FILTERS: [&str; 6] =
+    ["match {a}*", "match *[1-3]", "match [^{]?*", "type string", "type list", "match *1* type STRING"];
 /// Commands between two comparisons of all keys.
 const COMMANDS_PER_SCAN: u64 = 500;
 /// Pipelines up to so many bytes are sent byte by byte now and then.
@@ -44,7 +49,14 @@ pub(super) fn differential(mut pair: [&mut dyn Peer; 2], seed: u64, commands: u6
                 number += 1;
             }
         }
-        let [left, right] = pair.each_mut().map(|peer| keys(&mut **peer));
+        let filter = FILTERS[generator.below(FILTERS.len())];
+        let [left, right] = pair.each_mut().map(|peer| keys(&mut **peer, filter));
+        if left != right {
+            return Err(format!(
+                "seed {seed}, after {number} commands: scan {filter}: {left:?} and {right:?}"
+            ));
+        }
+        let [left, right] = pair.each_mut().map(|peer| keys(&mut **peer, ""));
         if left != right {
             return Err(format!("seed {seed}, after {number} commands: keys {left:?} and {right:?}"));
         }
@@ -106,9 +118,11 @@ fn is_comparable(command: &Request) -> bool {
 
 fn same(command: &Request, left: &Value, right: &Value) -> bool {
     match (word(command, 0).as_slice(), left, right) {
+        (b"expiretime", Value::Int(at), _) if ABSOLUTE.contains(at) => left == right,
+        (b"pexpiretime", Value::Int(at), _) if ABSOLUTE.contains(&(at / 1000)) => left == right,
         (b"ttl" | b"expiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, SLACK_MS / 1000),
         (b"pttl" | b"pexpiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, SLACK_MS),
-        // The order of keys is each server's own.
+        // The order of keys is each server's own: whole scans are compared.
         (b"scan", Value::Array(left), Value::Array(right)) => left.len() == right.len(),
         _ => left == right,
     }
@@ -118,11 +132,13 @@ fn near(left: i64, right: i64, slack: i64) -> bool {
     (left < 0) == (right < 0) && left.abs_diff(right) <= if left < 0 { 0 } else { slack as u64 }
 }
 
-/// All keys, by a whole scan.
-fn keys(connection: &mut dyn Peer) -> BTreeSet<Value> {
+/// All keys that pass a filter, by a whole scan.
+fn keys(connection: &mut dyn Peer, filter: &str) -> BTreeSet<Value> {
     let (mut found, mut cursor) = (BTreeSet::new(), b"0".to_vec());
     loop {
-        let page = connection.ask(&[b"scan".to_vec(), cursor, b"count".to_vec(), b"3".to_vec()]);
+        let mut scan = vec![b"scan".to_vec(), cursor, b"count".to_vec(), b"3".to_vec()];
+        scan.extend(filter.split_whitespace().map(Vec::from));
+        let page = connection.ask(&scan);
         let Value::Array(parts) = page else { panic!("no page: {page:?}") };
         let [Value::Bulk(next), Value::Array(keys)] = parts.as_slice() else { panic!("no page: {parts:?}") };
         found.extend(keys.iter().cloned());

@@ -16,9 +16,6 @@ const DEPTH: usize = 16;
 const ROUNDS: usize = 60;
 /// The slowest that are asked for.
 const SLOWEST: usize = 1_000;
-/// What the kernel takes for the way there and back, with a server and a client that both sleep: two wake-ups of a virtual
-/// machine are most of it.
-const KERNEL_NANOS: u64 = 500_000;
 /// Host machines take the CPU away, which no guest counts: it must not happen once.
 const TRIES: usize = 10;
 
@@ -32,6 +29,18 @@ fn kept_waiting(process: u32) -> u64 {
         text.split(' ').nth(1).and_then(|nanos| nanos.parse::<u64>().ok()).unwrap_or(0)
     };
     threads.map(of_thread).sum::<u64>() + of_thread("/proc/thread-self/schedstat".into())
+}
+
+/// What the kernel takes for the way there and back, with a server and a client that both sleep: the median of PINGs.
+fn kernel_nanos(client: &mut Client) -> u64 {
+    let ping = |_| {
+        std::thread::sleep(Duration::from_millis(1));
+        let begun = Instant::now();
+        assert_eq!(client.ask(&["PING"]), "PONG");
+        begun.elapsed().as_nanos() as u64
+    };
+    let mut nanos: Vec<u64> = (0..ROUNDS).map(ping).collect();
+    *nanos.select_nth_unstable(ROUNDS / 2).1
 }
 
 /// Sends writes of keys with this prefix, some at a time; answers how long the client waited for each.
@@ -97,6 +106,7 @@ fn stages_name_what_clients_wait_for() {
     let Some(cpus) = super::cpus(1) else { return };
     let server = Server::start(&scratch, &["--cores", &cpus, "--memory", "256MiB"]);
     let mut client = server.connect();
+    let kernel_nanos = kernel_nanos(&mut client);
     let mut least = 1.0_f64;
     for attempt in 0..TRIES {
         assert_eq!(client.ask(&["PINION", "SLOWEST", "RESET"]), "OK");
@@ -115,9 +125,12 @@ fn stages_name_what_clients_wait_for() {
             assert!(whole <= wait, "{key}: {whole} ns in the server, but {wait} ns for its client");
             if key.ends_with(&format!(":{}", DEPTH - 1)) {
                 waited += wait;
-                unnamed += (wait - whole).saturating_sub(KERNEL_NANOS);
+                unnamed += (wait - whole).saturating_sub(kernel_nanos);
             }
         }
+        println!(
+            "waited {waited} ns; {unnamed} without a name beyond PINGs of {kernel_nanos}; {kept_waiting} without a CPU"
+        );
         least = least.min(unnamed.saturating_sub(kept_waiting) as f64 / waited as f64);
         if least <= 0.05 {
             return;
