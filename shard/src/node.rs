@@ -608,10 +608,15 @@ impl Node {
     /// Up to here every voter has the entries: nobody will ask for them again. It never goes back.
     pub fn common(&mut self) -> LogIndex {
         if self.is_leader() {
-            let matched = self.raw.raft.prs().iter().map(|(_, progress)| progress.matched);
-            self.common = self.common.max(LogIndex(matched.min().unwrap_or(0)));
+            self.common = self.common.max(self.confirmed_by_all());
         }
         self.common
+    }
+
+    /// Of a leader: the last entry that all replicas have confirmed. Unlike [`Node::common`] it falls when one is added.
+    #[must_use]
+    pub fn confirmed_by_all(&self) -> LogIndex {
+        LogIndex(self.raw.raft.prs().iter().map(|(_, progress)| progress.matched).min().unwrap_or(0))
     }
 
     /// The leader says what [`Node::common`] is.

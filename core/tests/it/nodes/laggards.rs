@@ -82,3 +82,20 @@ fn what_is_damaged_in_the_log_of_its_leader_comes_by_a_snapshot() {
         "{said:?}"
     );
 }
+
+/// All that were there before it have everything, and nothing is written: only its asking keeps the checkpoint.
+#[test]
+fn a_new_member_may_take_its_time_to_copy_an_idle_group() {
+    let mut options = NodeOptions::small(1, 1, seed(133));
+    options.shard.snapshot_bytes_per_second = pinion_shard::limits::SNAPSHOT_BYTES_PER_SECOND_MIN;
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(MILLIS, |_| false);
+    let client = cluster.connect(0, 0);
+    for key in 0..WRITES {
+        assert_eq!(settled(&mut cluster, client, &format!("SET {key} {key:0500}")), "+OK\r\n");
+    }
+    cluster.run_until(MILLIS, |_| false);
+    cluster.replace(2);
+    assert!(cluster.run_until(2 * MILLIS, |cluster| cluster.is_whole()));
+    assert!(cluster.snapshots() > 0);
+}

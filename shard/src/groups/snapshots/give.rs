@@ -72,11 +72,11 @@ impl Groups {
             Gives::Removing(removed) if removed.take().is_some() => *gives = Gives::Nothing,
             Gives::Resting(until) if now >= *until => *gives = Gives::Nothing,
             Gives::Ready(checkpoint, used) => {
-                let (snapshot, node) = (checkpoint.snapshot, &mut member.group.node);
+                let (snapshot, node) = (checkpoint.snapshot, &member.group.node);
                 // Who has it finds the entries behind it here.
                 let goes_on = leads && snapshot.point.index >= node.prev().index;
                 let kept_ms = match goes_on {
-                    true if node.common() >= snapshot.point.index => 0,
+                    true if node.confirmed_by_all() >= snapshot.point.index => 0,
                     true => SNAPSHOT_KEPT_MS,
                     false => STALE_MS,
                 };
