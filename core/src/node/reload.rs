@@ -109,7 +109,7 @@ impl<'a> Reload<'a> {
 
     fn take_over(&mut self, config: Config) -> Result<String, String> {
         let reloads = reloadable();
-        let before = self.live.newest();
+        let (before, was_open) = (self.live.newest(), self.users.newest().default_user().is_open());
         let shown = |name: &str| config.shown.iter().find(|(known, _)| *known == name);
         let changes = reloads.iter().filter_map(|&name| shown(name)).map(|(name, value)| (*name, &value[..]));
         // Another ACL file needs a restart, like other settings of the start.
@@ -118,7 +118,8 @@ impl<'a> Reload<'a> {
             let loaded = |users: &Users| reloaded_users(&config, &self.loaded, text.as_deref(), users);
             self.change(changes, || self.users.update(loaded))
         })?;
-        let password = (self.loaded.password != config.password).then_some("requirepass");
+        let is_closed = was_open && config.password.is_some();
+        let password = (is_closed || self.loaded.password != config.password).then_some("requirepass");
         self.loaded.password.clone_from(&config.password);
         let after = self.live.newest();
         let differs = |name: &&str| before.shown.get(*name) != after.shown.get(*name);
@@ -169,7 +170,14 @@ impl<'a> Reload<'a> {
                     format!("{why}. WARNING: ACL errors detected, no change to the previously active ACL rules was performed")
                 })
             }
-            Chore::SaveUsers => acl_file::save(self.acl_file()?, &self.users),
+            Chore::SaveUsers => {
+                let (path, users) = (self.acl_file()?, self.users.newest());
+                if self.loaded.password.is_some() && users.default_user().is_open() {
+                    return Err("nothing was saved: the user default needs no password, and with requirepass set the next start would refuse that"
+                        .to_owned());
+                }
+                acl_file::save(path, &self.users)
+            }
             Chore::TrimMemory => {
                 super::allocator::trim();
                 Ok(())
@@ -245,8 +253,8 @@ fn rewritten(text: &str, live: &Live, loaded: &Config) -> Result<String, toml_ed
     Ok(document.to_string())
 }
 
-/// The users after a reload. Without an ACL file those that were made at run time stay, and the default user has the password of
-/// the configuration; one that was set at run time stays only if that never had any.
+/// The users after a reload. Without an ACL file those that were made at run time stay, and the default user gets the password of
+/// the configuration if that is new, or if it has none: one that was replaced at run time may have leaked, and does not come back.
 fn reloaded_users(
     config: &Config,
     before: &Config,
@@ -260,7 +268,7 @@ fn reloaded_users(
         return acl_file::overridden(&config, &users).filter(|_| changed).map_or(Ok(users), Err);
     }
     let password = config.password.as_ref().map(Secret::bytes);
-    let was_undone = password.is_some_and(|password| !users.require(password));
+    let was_undone = password.is_some() && users.default_user().is_open();
     Ok(if changed || was_undone { users.with_password(password) } else { users.clone() })
 }
 
@@ -308,6 +316,8 @@ mod tests {
         let (old, new, open) = (with("old"), with("new"), Users::default());
         let closed = reloaded_users(&old, &old, None, &open).expect("there is no file");
         assert!(closed.require(b"old"), "CONFIG SET is undone");
+        let rotated = reloaded_users(&old, &old, None, &Users::new(Some(b"rotated")));
+        assert!(rotated.is_ok_and(|users| !users.require(b"old")));
         assert!(reloaded_users(&old, &old, Some(&closed.text()), &closed).is_ok());
         for (config, saved) in [(&new, &closed), (&old, &open)] {
             let refused = reloaded_users(config, &old, Some(&saved.text()), &closed).err();

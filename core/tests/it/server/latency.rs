@@ -40,7 +40,8 @@ fn kernel_nanos(client: &mut Client) -> u64 {
         begun.elapsed().as_nanos() as u64
     };
     let mut nanos: Vec<u64> = (0..ROUNDS).map(ping).collect();
-    *nanos.select_nth_unstable(ROUNDS / 2).1
+    // A delay in the server itself must not pass for it.
+    (*nanos.select_nth_unstable(ROUNDS / 2).1).min(500_000)
 }
 
 /// Sends writes of keys with this prefix, some at a time; answers how long the client waited for each.
