@@ -75,11 +75,11 @@ impl Groups {
         }
     }
 
-    /// The leader of the catalog tells a node that misses it that it is no member, if so. One that was removed while it heard nothing would
-    /// lead its groups by the old list for ever.
+    /// A node that misses the leader of the catalog is told that it is no member, if so. One that was removed while it heard nothing would
+    /// lead its groups by the old list for ever. Any member tells it: the leader may be among those who let it in no more.
     pub(super) fn tell_if_removed(&mut self, group: GroupId, node: NodeId) {
         let Some(catalog) = self.member(group).map(|member| &member.group) else { return };
-        if group == CATALOG_GROUP && catalog.node.is_leader() && !catalog.configuration.members.has(node) {
+        if group == CATALOG_GROUP && !catalog.configuration.members.has(node) {
             let (from, term, configuration) =
                 (catalog.node.replica(), catalog.node.term(), catalog.configuration.clone());
             let notice = Notice { group, from, term, configuration, kept: LogPoint::default() };

@@ -134,9 +134,10 @@ impl Groups {
     fn agreed(&mut self, at: usize, rest: &Rest) {
         let Member { group, sleep, .. } = &mut self.members[at];
         let Sleep::Asking(agreed) = sleep else { return };
-        // Whatever was said or written meanwhile has ended the attempt.
+        // Whatever was said or written meanwhile has ended the attempt, and so has a list of members that it must follow.
         if group.node.term() != rest.term
             || group.node.last().index != rest.last
+            || group.configuration.members.version < self.peers.members.version
             || agreed.contains(&rest.from)
         {
             return;
