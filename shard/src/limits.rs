@@ -150,6 +150,8 @@ pub const PATTERN_BYTES_MAX: usize = 1 << 10;
 pub const REAP_ROWS: u32 = 512;
 /// Rest between two pages of a sweep, in milliseconds.
 pub const REAP_PAUSE_MS: u64 = 10;
+/// An expiry is waited for in steps of so many milliseconds at most: a client may name one beyond what a clock counts in nanoseconds.
+pub const REAP_WAIT_MS_MAX: u64 = 86_400_000;
 
 /// Entries of a message between replicas. Their bytes end most of them before.
 pub const FRAME_ENTRIES_MAX: usize = 1 << 16;

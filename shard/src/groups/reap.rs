@@ -11,7 +11,7 @@ use pinion_wal::task::{Class, Spawner};
 
 use super::Groups;
 use crate::key::{REDIS_KEYSPACE, RowKind, ScanPosition, decode_row};
-use crate::limits::{PAGE_BYTES_MAX, REAP_PAUSE_MS, REAP_ROWS};
+use crate::limits::{PAGE_BYTES_MAX, REAP_PAUSE_MS, REAP_ROWS, REAP_WAIT_MS_MAX};
 use crate::{Control, List, Row, Timestamp};
 
 /// Where the sweep of a group stands.
@@ -51,7 +51,8 @@ impl Sweep {
         }
         // What has expired is in nobody's way: a second more does not matter.
         let expires = self.next_expiry?;
-        let due = if expires < time_ms { self.rest } else { now.plus_millis((expires - time_ms).max(1_000)) };
+        let wait_ms = expires.checked_sub(time_ms).map(|left_ms| left_ms.clamp(1_000, REAP_WAIT_MS_MAX));
+        let due = wait_ms.map_or(self.rest, |wait_ms| now.plus_millis(wait_ms));
         Some(due.max(self.rest))
     }
 }

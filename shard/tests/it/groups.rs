@@ -637,15 +637,15 @@ fn a_read_does_not_judge_expiry_ahead_of_the_log() {
     }
 }
 
-/// A node whose group holds `count` keys that expire after 300 ms.
-fn mortals(count: u32) -> SimNode {
+/// A node whose group holds `count` keys that expire so.
+fn mortals(count: u32, expire: Expire) -> SimNode {
     let groups_options = Options { reap_ms: 1_000, wal: pinion_wal::Options::tiny(), ..Options::default() };
     let options = SimOptions { groups_options, ..SimOptions::small(1, 1) };
     let mut node = start(SimDisk::new(1, Faults::default()), options);
     let mut builder = BatchBuilder::default();
     for number in 0..count {
         let name = format!("mortal {number}");
-        let (key, expire) = (Key::new(name.as_bytes()), Expire::In(300));
+        let key = Key::new(name.as_bytes());
         builder.push(&Command::Set { key, value: b"v", when: SetWhen::Always, expire, get: false });
     }
     node.submit(GROUP, builder.finish(Kind::Commands, Origin { node: NodeId(1), core: CoreId(0), slot: 3 }));
@@ -656,7 +656,7 @@ fn mortals(count: u32) -> SimNode {
 /// O1: reclaiming writes tombstones: it waits while there is no memory for them, and asks for no turn meanwhile.
 #[test]
 fn nothing_is_reaped_without_room() {
-    let mut node = mortals(1_000);
+    let mut node = mortals(1_000, Expire::In(300));
     let engine = node.cores()[0].engine().clone();
     let (before, room) = (engine.memtable_bytes(), engine.memtable_bytes_max());
     engine.set_memtable_bytes_max(0);
@@ -672,10 +672,17 @@ fn nothing_is_reaped_without_room() {
     assert_ne!(node.cores()[0].machine(GROUP).expect("it lives here").state().digest, before, "reaped");
 }
 
+#[test]
+fn a_sweep_waits_for_the_latest_expiry_there_is() {
+    let mut node = mortals(1, Expire::At(i64::MAX));
+    node.pass_to(node.now().wall_ms + 6_000);
+    assert_eq!(ask(&mut node, "mortal 0"), bulk("v"));
+}
+
 /// What a FLUSHALL has hidden is not reclaimed again, key by key, when it expires.
 #[test]
 fn what_was_flushed_is_not_reaped() {
-    let mut node = mortals(10 * pinion_shard::limits::REAP_ROWS);
+    let mut node = mortals(10 * pinion_shard::limits::REAP_ROWS, Expire::In(300));
     let mut builder = BatchBuilder::default();
     builder.push(&Command::FlushAll);
     node.submit(GROUP, builder.finish(Kind::Commands, Origin { node: NodeId(1), core: CoreId(0), slot: 4 }));

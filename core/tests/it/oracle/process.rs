@@ -1,14 +1,19 @@
 //! Servers started for a test.
 
 #![expect(clippy::disallowed_types, reason = "a free port is found by taking one")]
+#![expect(clippy::disallowed_methods, reason = "what a real server prints goes to a real file")]
 
+use std::fs::File;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 
 use super::wire::{Connection, Peer};
 
 const REDIS: &str = "/usr/bin/redis-server";
+/// The file with what a server prints, and how much of it a failing test shows.
+const OUTPUT: &str = "output";
+const SHOWN_BYTES_MAX: usize = 12_000;
 
 /// A directory of one test, removed at its end.
 pub(super) struct Scratch(PathBuf);
@@ -38,6 +43,8 @@ impl Drop for Scratch {
 pub(super) struct Server {
     child: Child,
     pub(super) address: SocketAddr,
+    /// Holds what it prints.
+    output: Scratch,
 }
 
 impl Server {
@@ -69,8 +76,11 @@ impl Server {
             let free = TcpListener::bind("127.0.0.1:0").expect("loopback is there");
             let address = free.local_addr().expect("it is bound");
             drop(free);
-            let child = command(address).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-            let mut server = Server { child: child.expect("the server is installed"), address };
+            let output = Scratch::new(&format!("output-{}", address.port()));
+            let file = File::create(output.path().join(OUTPUT)).expect("a file can be made");
+            let same = file.try_clone().expect("it is open");
+            let child = command(address).stdout(file).stderr(same).spawn();
+            let mut server = Server { child: child.expect("the server is installed"), address, output };
             if server.answers() {
                 return server;
             }
@@ -95,7 +105,13 @@ impl Server {
 }
 
 impl Drop for Server {
+    /// A test that fails shows how its servers fared: the oracle has defects of its own.
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            let said = std::fs::read(self.output.path().join(OUTPUT)).unwrap_or_default();
+            let said = String::from_utf8_lossy(&said[..said.len().min(SHOWN_BYTES_MAX)]);
+            println!("the server at {} ({:?}) said:\n{said}", self.address, self.child.try_wait());
+        }
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
