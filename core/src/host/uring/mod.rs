@@ -4,7 +4,7 @@
 //! |---|---|
 //! | gather | completions become events, or end disk operations; messages and handed connections are taken |
 //! | turn | the time is sampled, then the machine runs |
-//! | carry out | sends, closes, messages and disk submissions are queued; buffers are lent back |
+//! | carry out | disk submissions, sends, closes and messages are queued, and the disk is started if many sends would hold it up; buffers are lent back |
 //! | background | if the machine has work that nobody waits for: what is queued is submitted, then slices of it run until there is news |
 //! | enter | one system call submits everything and waits: not at all while there is work, else until something happens or the deadline |
 //!
@@ -68,6 +68,9 @@ const TOO_MANY_CONNECTIONS: &[u8] = b"-ERR max number of clients + cluster conne
 const FULL_MESH_NANOS: u64 = 20_000;
 /// So many slices of background work run at most between two turns: deadlines wait for them.
 const BACKGROUND_SLICES_MAX: usize = 10;
+/// Before so many sends the disk is started by a system call of its own. A send takes 5 to 8 us on loopback, and a turn of 50 clients
+/// that write has some 20: they held up the log's flush for as long as it takes, and a tenth of these clients' rate.
+const ACTIONS_BEHIND_DISK_MIN: usize = 4;
 /// After its machine has finished, a core waits this long for clients to take their last replies, in milliseconds.
 const FAREWELL_MS: u64 = 1_000;
 /// Kernel workers per core, of either kind.
@@ -294,7 +297,6 @@ impl Uring {
                 ready();
             }
             self.carry_out();
-            // Behind the log's writes: these take longer.
             self.net.push_long_sends(&mut self.ring);
             self.end_watch(Stall::CarryOut);
             if self.outbox.take_background() {
@@ -473,6 +475,7 @@ impl Uring {
 
     fn carry_out(&mut self) {
         self.outbox.swap_actions(&mut self.actions);
+        self.start_disk();
         let mut actions = std::mem::take(&mut self.actions);
         for action in actions.drain(..) {
             match action {
@@ -494,10 +497,18 @@ impl Uring {
         inbox.clear(|message| outbox.recycle(message), |slab, buffer| ring.lend(slab, buffer));
         ring.publish_buffers();
         self.net.feed_starved(&mut self.ring);
-        if let Some(ops) = &mut self.disk_ops
-            && ops.submit(&self.disk, &mut self.ring) > 0
-        {
+    }
+
+    /// Gives the disk its work before the turn's sends, so that it works while the kernel carries these out. The kernel holds
+    /// requests to a disk back until the end of the call that brought them: before many sends they get a call of their own.
+    fn start_disk(&mut self) {
+        let Some(ops) = &mut self.disk_ops else { return };
+        let before = ops.in_flight();
+        if ops.submit(&self.disk, &mut self.ring) > 0 {
             self.outbox.run_again();
+        }
+        if ops.in_flight() > before && self.actions.len() >= ACTIONS_BEHIND_DISK_MIN {
+            self.ring.submit();
         }
     }
 
@@ -585,7 +596,7 @@ impl Uring {
                 return if interrupted { Look::Interrupted } else { Look::Found };
             }
             last = now;
-            // Whoever else needs this CPU gets it at once; when there is nobody, this takes a fraction of a microsecond.
+            // Whoever else needs this CPU gets it at once; when there is nobody, this takes a microsecond or two.
             std::thread::yield_now();
         }
         if deadline.is_some_and(|deadline| deadline <= last) { Look::Found } else { Look::Nothing }

@@ -219,6 +219,11 @@ impl Ring {
         }
     }
 
+    /// Submits what is queued, and no more. What the kernel does not take now is left to the next [`Ring::enter`], which tells why.
+    pub fn submit(&mut self) {
+        let _ = self.uring.submit();
+    }
+
     /// Submits what is queued, lets the kernel finish what it can, and waits as asked.
     pub fn enter(&mut self, wait: Wait) -> io::Result<()> {
         // What was stashed is answered at once.

@@ -29,33 +29,53 @@ const FAILURE: i32 = 32;
 pub const COURTESY_MICROS: u64 = 200;
 /// A core that worked for so many microseconds gives way as well: who waits for the end of its time slice waits for milliseconds.
 pub const UNRESTED_MICROS: u64 = 500;
-/// Who gave way and was back sooner was alone, in nanoseconds.
-const ALONE_NANOS: u64 = 1_500;
+/// Who gave way and was back within so many times the shortest absence was alone. That is the kernel's own time: 0.3 us on one
+/// machine, 2 us on another. A core that takes it for a client's lets its news wait for [`COURTESY_MICROS`] in every turn.
+const ALONE_TIMES: u64 = 3;
+/// Whatever the shortest absence was, the bound lies between these, in nanoseconds.
+const ALONE_NANOS: (u64, u64) = (1_500, 6_000);
 /// Who was away for longer, in nanoseconds, gave way to somebody who computes, and not to clients.
 const ABUSED_NANOS: u64 = 500_000;
 /// Turns without courtesy after that.
 const OFFENDED_TURNS: u32 = 1_000;
+/// A core that was alone so many times in a row gives way once in so many turns: each time is a system call.
+const LONELY_TURNS: u32 = 16;
 
 /// Whether a core gives way to others before it takes its news.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct Courtesy {
-    offended: u32,
+    /// Turns without courtesy that are left.
+    pause: u32,
+    /// How often in a row nobody else ran.
+    lonely: u32,
+    shortest_nanos: u64,
+}
+
+impl Default for Courtesy {
+    fn default() -> Self {
+        Self { pause: 0, lonely: 0, shortest_nanos: ALONE_NANOS.1 }
+    }
 }
 
 impl Courtesy {
     /// Whether it does, where there is a reason to. Each call counts as a turn.
     pub const fn is_due(&mut self) -> bool {
-        let is_due = self.offended == 0;
-        self.offended = self.offended.saturating_sub(1);
+        let is_due = self.pause == 0;
+        self.pause = self.pause.saturating_sub(1);
         is_due
     }
 
     /// It gave way, and was back after so long. Answers whether there may be others who want to run.
-    pub const fn gave_way(&mut self, nanos: u64) -> bool {
+    pub fn gave_way(&mut self, nanos: u64) -> bool {
+        self.shortest_nanos = self.shortest_nanos.min(nanos);
+        let was_alone = nanos <= (ALONE_TIMES * self.shortest_nanos).clamp(ALONE_NANOS.0, ALONE_NANOS.1);
+        self.lonely = if was_alone { self.lonely.saturating_add(1) } else { 0 };
         if nanos > ABUSED_NANOS {
-            self.offended = OFFENDED_TURNS;
+            self.pause = OFFENDED_TURNS;
+        } else if self.lonely >= LONELY_TURNS {
+            self.pause = LONELY_TURNS - 1;
         }
-        nanos > ALONE_NANOS && nanos <= ABUSED_NANOS
+        !was_alone && nanos <= ABUSED_NANOS
     }
 }
 
@@ -105,6 +125,29 @@ mod tests {
         assert!(courtesy.is_due());
         assert!(!courtesy.gave_way(3_000_000));
         assert_eq!((0..2 * OFFENDED_TURNS).filter(|_| courtesy.is_due()).count(), OFFENDED_TURNS as usize);
+    }
+
+    #[test]
+    fn a_slow_kernel_is_not_taken_for_a_client() {
+        let mut slow = Courtesy::default();
+        assert_eq!(
+            [2_000, 1_400, 3_400, 12_000].map(|nanos| slow.gave_way(nanos)),
+            [false, false, false, true]
+        );
+        let mut fast = Courtesy::default();
+        assert_eq!([300, 1_400, 3_400].map(|nanos| fast.gave_way(nanos)), [false, false, true]);
+    }
+
+    #[test]
+    fn a_core_that_is_alone_seldom_gives_way_until_somebody_comes() {
+        let mut courtesy = Courtesy::default();
+        let mut given = |nanos| {
+            let turn = |_: &u32| courtesy.is_due().then(|| courtesy.gave_way(nanos)).is_some();
+            (0..10 * LONELY_TURNS).filter(turn).count() as u32
+        };
+        given(300);
+        assert_eq!(given(300), 10);
+        assert!(given(20_000) > 9 * LONELY_TURNS);
     }
 
     #[test]
