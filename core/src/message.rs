@@ -538,7 +538,7 @@ pub fn put_quiet(out: &mut Vec<u8>) {
 }
 
 /// Errors without a field, by their code; `Moved` is [`MOVED`] plus its slot.
-const ERRORS: [ReplyError; 22] = [
+const ERRORS: [ReplyError; 23] = [
     ReplyError::WrongType,
     ReplyError::NotAnInteger,
     ReplyError::NotAFloat,
@@ -561,6 +561,7 @@ const ERRORS: [ReplyError; 22] = [
     ReplyError::TablesDamaged,
     ReplyError::DeadlinePassed,
     ReplyError::Unknown,
+    ReplyError::TooLongToCombine,
 ];
 const MOVED: u32 = 1 << 16;
 

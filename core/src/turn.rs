@@ -201,6 +201,8 @@ pub struct Core<O> {
     was_crowded: bool,
     /// Flights of other cores that came in this turn, and whether they are writes.
     foreign: Vec<(CoreId, u32, bool)>,
+    /// Reads among them that may look at every byte of a value.
+    foreign_scans: usize,
     /// The flight of commands that this core answers itself; new in every turn that needs it.
     own_flight: Option<u32>,
     /// Questions to sibling cores: to whom, for which gathering, about what, and what else.
@@ -312,6 +314,7 @@ impl<O: Owner> Core<O> {
             postponed: VecDeque::new(),
             was_crowded: false,
             foreign: Vec::new(),
+            foreign_scans: 0,
             own_flight: None,
             questions: Vec::new(),
             share: settings.usage.share(),

@@ -63,6 +63,10 @@ pub const APPLY_STEPS_MAX: usize = 1024;
 pub const APPLY_FETCHED_BYTES_MAX: usize = 16 << 20;
 /// Bytes of a row before any was read.
 pub const APPLY_ROW_BYTES: usize = VALUE_BYTES_MAX;
+/// Rows that one command asks the disk for at the same time.
+pub const APPLY_ROWS_IN_FLIGHT: usize = 64;
+/// The strings of a BITOP, each counted as long as the longest: it is executed at a stretch, on every replica and in every replay.
+pub const BITOP_BYTES_MAX: usize = 8 * VALUE_BYTES_MAX;
 /// Failed reads of rows that one command tries again before its replica halts.
 pub const APPLY_READS_AGAIN_MAX: u32 = 8;
 /// Commands whose memory is asked for before the first of them is touched.

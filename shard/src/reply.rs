@@ -54,6 +54,9 @@ pub enum ReplyError {
     /// The answer would have more than [`READ_BYTES_MAX`](crate::limits::READ_BYTES_MAX).
     #[error("the values of these keys have more than 64 MiB in one group: ask for fewer keys")]
     AnswerTooLong,
+    /// The strings of a BITOP have more than [`BITOP_BYTES_MAX`](crate::limits::BITOP_BYTES_MAX).
+    #[error("the number of strings times the longest is more than 128 MiB: combine them in several steps")]
+    TooLongToCombine,
     /// The expiry does not fit.
     #[error("the expire time is invalid")]
     InvalidExpire,

@@ -14,6 +14,8 @@ use crate::{Timestamp, planted};
 const VERSION: u8 = 1;
 const FLAG_EXPIRY: u8 = 1;
 const FLAG_GENERATION: u8 = 2;
+/// Bytes before the value, at most.
+pub(crate) const HEAD_BYTES_MAX: usize = 3 + 8 + 8;
 
 /// What a key holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

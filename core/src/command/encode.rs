@@ -86,7 +86,7 @@ fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>
         ReplyError::CrossSlot => {
             return encoder.error(b"CROSSSLOT Keys in request don't hash to the same slot");
         }
-        ReplyError::AnswerTooLong => "TOOLONG",
+        ReplyError::AnswerTooLong | ReplyError::TooLongToCombine => "TOOLONG",
         ReplyError::ReadOnly => "READONLY",
         // Clients of Redis Cluster try again at this code; the request may succeed unchanged.
         ReplyError::Overloaded if planted::is("overload-is-final") => "ERR",
@@ -166,6 +166,7 @@ mod tests {
             ReplyError::Overloaded,
             ReplyError::NoSpace,
             ReplyError::AnswerTooLong,
+            ReplyError::TooLongToCombine,
             ReplyError::ReadOnly,
             ReplyError::Poisoned,
             ReplyError::Damaged,

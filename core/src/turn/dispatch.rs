@@ -177,6 +177,7 @@ impl<O: Owner> Core<O> {
                 self.write(conn, route, &write, waiter);
             }
             Action::Read(read) => {
+                self.portion.take_read(&read);
                 let route = match key_of_read(&read) {
                     Some(key) => self.routes.of_key(&key),
                     None => unreachable!("a read that the parser answers has one key"),

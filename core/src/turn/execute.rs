@@ -7,7 +7,7 @@ use pinion_shard::{BatchBuf, CoreId, GroupId, Kind, Origin, Read, Replies, Reply
 use super::Core;
 use super::depart::OpenBatch;
 use super::owner::Owner;
-use super::portion::REPLY_BYTES_MAX;
+use super::portion::{REPLY_BYTES_MAX, SCANS_MAX, is_scan};
 use crate::message::{Item, Items, ReadAfter};
 use crate::planted;
 use crate::stages::Stage;
@@ -35,7 +35,7 @@ struct Window<'a> {
 impl<O: Owner> Core<O> {
     /// Carries out the requests of a sibling core, or keeps those for which there is no room behind those that were kept before.
     pub(super) fn carry_out_or_postpone(&mut self, from: CoreId, mut items: Items<'_>) {
-        if self.postponed.is_empty() {
+        if self.postponed.is_empty() && !self.is_full_for_siblings() {
             self.carry_out_foreign(from, &mut items);
         }
         if !items.rest().is_empty() {
@@ -43,8 +43,9 @@ impl<O: Owner> Core<O> {
         }
     }
 
-    /// Goes on with requests that were kept.
+    /// Begins a turn with the requests that were kept.
     pub(super) fn carry_out_postponed(&mut self) {
+        self.foreign_scans = 0;
         while !self.is_full_for_siblings()
             && let Some((from, kept)) = self.postponed.pop_front()
         {
@@ -57,7 +58,8 @@ impl<O: Owner> Core<O> {
     }
 
     fn is_full_for_siblings(&self) -> bool {
-        self.desk.outgoing_bytes() >= REPLY_BYTES_MAX && !planted::is("turn-without-bound")
+        (self.desk.outgoing_bytes() >= REPLY_BYTES_MAX || self.foreign_scans >= SCANS_MAX)
+            && !planted::is("turn-without-bound")
     }
 
     /// Carries out requests of a sibling core as long as there is room for the replies; `items` are then those left.
@@ -145,6 +147,7 @@ impl<O: Owner> Core<O> {
             match item {
                 Item::Read { group, flight, index, after, read } => {
                     self.note_foreign(from, flight, false, begun);
+                    self.foreign_scans += usize::from(from != self.id && is_scan(&read));
                     let to = ReplyTo { core: from, slot: flight, index };
                     window.reads[window.len] = Some(Waiting { group, to, after, read });
                     window.len += 1;

@@ -10,10 +10,13 @@
 //! | commands of a portion ([`COMMANDS_MAX`]), bytes of the replies to them ([`REPLY_BYTES_MAX`]) | everybody who comes behind |
 //! | bytes of long replies, made or awaited from siblings ([`LONG_REPLY_BYTES_MAX`]) | who asks for long ones |
 //! | bytes that RESTORE unpacks, as many as of replies | the same |
+//! | BITCOUNT and BITPOS, whose replies are short however much they look at ([`SCANS_MAX`]) | the same, and the requests of siblings |
 //! | bytes of the replies to a sibling core's requests ([`REPLY_BYTES_MAX`]) | the requests behind, of all siblings |
 //!
 //! How long a reply is shows when it is made. So the core carries out its own reads in between: after [`UNSEEN_COMMANDS_MAX`]
 //! commands, or sooner, when the replies may have [`UNSEEN_BYTES_MAX`] bytes, each as many as the newest one of its connection.
+
+use pinion_shard::Read;
 
 use crate::conn::Connection;
 use crate::planted;
@@ -24,11 +27,18 @@ pub const COMMANDS_MAX: usize = 2_048;
 pub const LONG_COMMANDS_MIN: usize = 128;
 /// Commands that one counts for which every core is asked about: INFO takes a tenth of a millisecond.
 const REPORT_COMMANDS: usize = 256;
+/// Reads of a portion, or of siblings in a turn, that may look at every byte of the longest value: 3 ms each.
+pub const SCANS_MAX: usize = 8;
 /// Bytes of replies after which a portion is full.
 pub const REPLY_BYTES_MAX: usize = 512 << 10;
 /// Bytes of long replies, made or awaited from siblings, after which no more are asked for: everybody waits while they are copied
 /// and sent. Beside 50 clients that asked for 16 MiB each, the p99 of short requests was 11 ms with 512 KiB, 3 to 4 ms with this.
 pub const LONG_REPLY_BYTES_MAX: usize = 128 << 10;
+
+/// Whether a read may look at every byte of a value.
+pub const fn is_scan(read: &Read<'_>) -> bool {
+    matches!(read, Read::BitCount { .. } | Read::BitPos { .. })
+}
 
 /// Bytes of replies that were made while a portion was taken in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,6 +77,14 @@ impl Portion {
     /// Notes that the command just added asks every core.
     pub const fn take_report(&mut self) {
         self.commands += REPORT_COMMANDS;
+    }
+
+    /// Notes that the command just added is this read.
+    #[inline]
+    pub const fn take_read(&mut self, read: &Read<'_>) {
+        if is_scan(read) {
+            self.commands += COMMANDS_MAX / SCANS_MAX;
+        }
     }
 
     /// Notes that the command just added made so many bytes of a few.

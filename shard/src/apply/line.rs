@@ -5,16 +5,18 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use pinion_lsm::{OwnedCell, Probe, ReadError, Tree};
+use pinion_lsm::{OwnedCell, ReadError, Tree};
 use pinion_wal::planted;
 use pinion_wal::task::{Class, Join, Spawner};
 
 use super::decode::Item;
 use super::halt::{Halt, HaltCause};
-use super::perform::{Fetched, Ground, Performed, Place};
+use super::perform::{Fetched, Ground, Performed, Place, Wanted, fetched_of};
 use crate::execute::Footprint;
 use crate::key::REDIS_KEYSPACE;
-use crate::limits::{APPLY_FETCHED_BYTES_MAX, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX};
+use crate::limits::{
+    APPLY_FETCHED_BYTES_MAX, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_ROWS_IN_FLIGHT, APPLY_STEPS_MAX,
+};
 use crate::reply::OwnedReply;
 use crate::{BatchError, Command, Control, Key, Kind, LogIndex, Reply, ReplyError, Term};
 
@@ -75,7 +77,9 @@ struct Waiting {
     data: Bytes,
     item: Item,
     lanes: u8,
-    fetches: Vec<(usize, Fetch)>,
+    /// Rows by the numbers of their keys: not asked for yet, being read, and read.
+    wanted: Wanted,
+    fetches: VecDeque<(usize, Fetch)>,
     fetched: Vec<(usize, Fetched)>,
     /// Reads that failed and are tried again.
     failures: u32,
@@ -224,27 +228,23 @@ impl Line {
         item: Item,
     ) -> Result<(), BatchError> {
         let archive = &data[item.span.clone()];
-        let (lanes, probes, charge) = match item.kind {
+        let (lanes, wanted, charge) = match item.kind {
             Kind::Commands => {
                 let command = Command::open(archive).map_err(|_| malformed(&item))?;
                 let charge = self.charge(ground, &command, archive.len());
-                (lanes_of(self.lanes, &command), ground.probes_of_command(&command), charge)
+                (lanes_of(self.lanes, &command), ground.wanted_by_command(&command), charge)
             }
             Kind::Control => {
                 let control = Control::open(archive).map_err(|_| malformed(&item))?;
-                (self.lanes.all(), ground.probes_of_control(&control), archive.len())
+                (self.lanes.all(), ground.wanted_by_control(&control), archive.len())
             }
         };
         self.charged += charge;
-        let fetches: Vec<_> = probes
-            .into_iter()
-            .map(|(key, probe)| (key, fetch(&self.spawner, &self.shared, ground.tree, probe)))
-            .collect();
         self.shared.stirred.set(true);
         self.metrics.queued += 1;
-        self.metrics.fetched += fetches.len() as u64;
-        let (data, fetched) = (data.clone(), Vec::new());
-        let waiting = Waiting { data, item, lanes, fetches, fetched, failures: 0, charge };
+        let (data, fetches, fetched) = (data.clone(), VecDeque::new(), Vec::new());
+        let mut waiting = Waiting { data, item, lanes, wanted, fetches, fetched, failures: 0, charge };
+        self.metrics.fetched += waiting.fetch_more(&self.spawner, &self.shared, ground.tree);
         self.steps.push_back(Step { entry, work: Work::Waiting(Box::new(waiting)) });
         Ok(())
     }
@@ -282,6 +282,7 @@ impl Line {
             let Work::Waiting(waiting) = work else { continue };
             let halt = |cause: HaltCause| Halt { index: *entry, cause };
             waiting.collect().map_err(|error| halt(error.into()))?;
+            self.metrics.fetched += waiting.fetch_more(&self.spawner, &self.shared, ground.tree);
             let barred = waiting.lanes & held != 0 && !blind_to_lanes;
             if barred || !waiting.fetches.is_empty() {
                 held |= waiting.lanes;
@@ -297,10 +298,10 @@ impl Line {
                         *work = Work::Done(waiting.item.clone(), reply);
                         self.metrics.overtook += u64::from(held != 0);
                     }
-                    Performed::Needs(key, probe) => {
+                    Performed::Needs => {
                         held |= waiting.lanes;
-                        waiting.fetches.push((key, fetch(&self.spawner, &self.shared, ground.tree, probe)));
-                        self.metrics.fetched += 1;
+                        waiting.want_anew(ground);
+                        self.metrics.fetched += waiting.fetch_more(&self.spawner, &self.shared, ground.tree);
                     }
                 }
             }
@@ -341,41 +342,56 @@ impl Line {
 /// A row that is being read from the disk.
 type Fetch = Join<Result<Fetched, ReadError>>;
 
-fn fetch(spawner: &Spawner, shared: &Rc<Shared>, tree: &Tree, probe: Probe) -> Fetch {
-    let (tree, shared) = (tree.clone(), shared.clone());
-    shared.fetching.set(shared.fetching.get() + 1);
-    spawner.spawn_join(Class::Apply, async move {
-        let row = tree.read(probe).await;
-        shared.fetched(row.as_ref().unwrap_or(&None));
-        row
-    })
-}
-
 impl Waiting {
-    /// Takes the rows that have come. One whose read failed is asked for anew when the command is performed, a few times.
+    /// Asks the disk for wanted rows while few are being read. Answers for how many.
+    fn fetch_more(&mut self, spawner: &Spawner, shared: &Rc<Shared>, tree: &Tree) -> u64 {
+        let count = self.wanted.probes.len().min(APPLY_ROWS_IN_FLIGHT - self.fetches.len());
+        let bytes_max = self.wanted.bytes_max;
+        shared.fetching.update(|rows| rows + count);
+        for (key, probe) in self.wanted.probes.drain(..count) {
+            let (tree, shared) = (tree.clone(), shared.clone());
+            let fetch = spawner.spawn_join(Class::Apply, async move {
+                let row = tree.read_front(probe, bytes_max).await;
+                shared.fetched(row.as_ref().unwrap_or(&None));
+                row
+            });
+            self.fetches.push_back((key, fetch));
+        }
+        count as u64
+    }
+
+    /// Takes the rows that have come, in order. One whose read failed is asked for anew when the command is performed, a few times.
     fn collect(&mut self) -> Result<(), ReadError> {
-        let mut at = 0;
-        while at < self.fetches.len() {
-            match self.fetches[at].1.take() {
-                None => at += 1,
-                Some(result) => {
-                    let (key, _) = self.fetches.swap_remove(at);
-                    match result {
-                        Ok(row) => self.fetched.push((key, row)),
-                        Err(_) if self.failures < APPLY_READS_AGAIN_MAX => self.failures += 1,
-                        Err(error) => return Err(error),
-                    }
-                }
+        while let Some((key, result)) =
+            self.fetches.front().and_then(|(key, fetch)| Some((*key, fetch.take()?)))
+        {
+            self.fetches.pop_front();
+            match result {
+                Ok(row) => self.fetched.push((key, row)),
+                Err(_) if self.failures < APPLY_READS_AGAIN_MAX => self.failures += 1,
+                Err(error) => return Err(error),
             }
         }
         Ok(())
     }
 
+    /// Wants every row that has left the memory since the last look: one by one, each would make the command begin anew.
+    fn want_anew(&mut self, ground: &Ground<'_>) {
+        let archive = &self.data[self.item.span.clone()];
+        self.wanted = match self.item.kind {
+            Kind::Commands => ground.wanted_by_command(&Command::open(archive).expect("it was admitted")),
+            Kind::Control => ground.wanted_by_control(&Control::open(archive).expect("it was admitted")),
+        };
+        self.wanted.probes.retain(|(key, _)| fetched_of(&self.fetched, *key).is_none());
+        assert!(!self.wanted.probes.is_empty(), "a command needs a row that it does not want");
+    }
+
     fn perform(
-        &self,
+        &mut self,
         ground: &mut Ground<'_>,
         answer: impl FnOnce(Reply<'_>),
     ) -> Result<Performed, HaltCause> {
+        self.fetched.sort_by_key(|(key, _)| *key);
         perform(ground, &self.data, &self.item, &self.fetched, answer)
     }
 }

@@ -1,5 +1,7 @@
 //! Performing one command on the tree: looking at its rows, executing, writing.
 
+use std::collections::VecDeque;
+
 use pinion_lsm::{Cell, Get, OwnedCell, Probe, Tree};
 use pinion_wal::planted;
 
@@ -10,8 +12,8 @@ use crate::execute::bits::combine;
 use crate::execute::fields::bytes_touched;
 use crate::execute::{Env, Footprint, Write, as_string, execute_one};
 use crate::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE};
-use crate::limits::{APPLY_CELL_BYTES_KEPT, FLOAT_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::row::{Row, RowError};
+use crate::limits::{APPLY_CELL_BYTES_KEPT, BITOP_BYTES_MAX, FLOAT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::row::{HEAD_BYTES_MAX, Row, RowError};
 use crate::{
     BitOp, Command, Control, Key, List, RangeId, Reply, ReplyError, RowKey, RowKind, Slot, Timestamp,
 };
@@ -23,8 +25,27 @@ pub(super) type Fetched = Option<(Timestamp, OwnedCell)>;
 pub(super) enum Performed {
     /// It is done, and its reply was given.
     Done,
-    /// Nothing was changed: the row of its key number `usize` must be read first.
-    Needs(usize, Probe),
+    /// Nothing was changed: a row must be read first, one of its [`Wanted`].
+    Needs,
+}
+
+/// The rows that a command needs from the disk.
+#[derive(Default)]
+pub(super) struct Wanted {
+    /// By the numbers of their keys, rising.
+    pub probes: VecDeque<(usize, Probe)>,
+    /// It looks at no more of a cell: what is kept is bounded, however many keys it names.
+    pub bytes_max: usize,
+}
+
+/// What was fetched for key number `number`; `fetched` is sorted by these.
+pub(super) fn fetched_of(fetched: &[(usize, Fetched)], number: usize) -> Option<&Fetched> {
+    fetched.binary_search_by_key(&number, |(of, _)| *of).ok().map(|at| &fetched[at].1)
+}
+
+/// The longest string that a BITOP of these keys takes, in bytes.
+fn combined_bytes_max(keys: List<'_>) -> usize {
+    BITOP_BYTES_MAX / (keys.len() - 1)
 }
 
 /// The tree and the state that commands work on.
@@ -55,7 +76,7 @@ impl Place {
 
 enum Looked<R> {
     Seen(R),
-    Needs(Probe),
+    Needs,
 }
 
 /// The live row in a cell.
@@ -99,7 +120,7 @@ impl Ground<'_> {
             (Get::OnDisk(_), Some(Some((at, cell)))) => {
                 Ok(Looked::Seen(once(live(*at, cell.borrow(), forgotten, time_ms)?)))
             }
-            (Get::OnDisk(probe), None) => Ok(Looked::Needs(probe)),
+            (Get::OnDisk(_), None) => Ok(Looked::Needs),
         }
     }
 
@@ -212,7 +233,7 @@ impl Ground<'_> {
                 self.write(place, env.at, write);
                 Ok(Performed::Done)
             }
-            Looked::Needs(probe) => Ok(Performed::Needs(0, probe)),
+            Looked::Needs => Ok(Performed::Needs),
         }
     }
 
@@ -271,7 +292,7 @@ impl Ground<'_> {
             match self.exists(number, &place, env, fetched)? {
                 Looked::Seen(true) => found.push(place),
                 Looked::Seen(false) => {}
-                Looked::Needs(probe) => return Ok(Ok(Performed::Needs(number, probe))),
+                Looked::Needs => return Ok(Ok(Performed::Needs)),
             }
         }
         // A key named twice is there once.
@@ -298,7 +319,7 @@ impl Ground<'_> {
                 match self.exists(number, &Place::new(REDIS_KEYSPACE, &key), env, fetched)? {
                     Looked::Seen(true) => return Ok(Err(false)),
                     Looked::Seen(false) => {}
-                    Looked::Needs(probe) => return Ok(Ok(Performed::Needs(number, probe))),
+                    Looked::Needs => return Ok(Ok(Performed::Needs)),
                 }
             }
         }
@@ -329,7 +350,7 @@ impl Ground<'_> {
         let same = from.bytes() == to.bytes();
         let [from, to] = [from, to].map(|key| Place::new(REDIS_KEYSPACE, &key));
         let mut cell = std::mem::take(self.cell);
-        let source = fetched.iter().find(|(of, _)| *of == 0).map(|(_, fetched)| fetched);
+        let source = fetched_of(fetched, 0);
         let looked = self.look(&from, env.time_ms, source, |row| match row {
             Some(row) => {
                 row.encode(&mut cell);
@@ -342,13 +363,13 @@ impl Ground<'_> {
             Looked::Seen(true) => {}
             Looked::Seen(false) if remove => return Ok(Err(Reply::Error(ReplyError::NoSuchKey))),
             Looked::Seen(false) => return Ok(Err(Reply::Int(0))),
-            Looked::Needs(probe) => return Ok(Ok(Performed::Needs(0, probe))),
+            Looked::Needs => return Ok(Ok(Performed::Needs)),
         }
         if !replace && !same {
             match self.exists(1, &to, env, fetched)? {
                 Looked::Seen(true) => return Ok(Err(Reply::Int(0))),
                 Looked::Seen(false) => {}
-                Looked::Needs(probe) => return Ok(Ok(Performed::Needs(1, probe))),
+                Looked::Needs => return Ok(Ok(Performed::Needs)),
             }
         }
         if !same {
@@ -369,19 +390,22 @@ impl Ground<'_> {
         env: &Env,
         fetched: &[(usize, Fetched)],
     ) -> Result<Result<Performed, Reply<'static>>, HaltCause> {
-        let mut all = Vec::new();
+        let (mut all, bytes_max) = (Vec::new(), combined_bytes_max(keys));
         for (number, key) in keys.keys().skip(1).enumerate() {
             let place = Place::new(REDIS_KEYSPACE, &key);
-            let fetched = fetched.iter().find(|(of, _)| *of == number).map(|(_, fetched)| fetched);
+            let fetched = fetched_of(fetched, number);
             let looked = self.look(&place, env.time_ms, fetched, |row| {
-                let row = as_string(row)?;
-                combine(op, &mut all, row.map_or(b"", |row| row.value), number == 0);
+                let value = as_string(row)?.map_or(&[][..], |row| row.value);
+                if value.len() > bytes_max {
+                    return Err(ReplyError::TooLongToCombine);
+                }
+                combine(op, &mut all, value, number == 0);
                 Ok(())
             })?;
             match looked {
                 Looked::Seen(Ok(())) => {}
                 Looked::Seen(Err(error)) => return Ok(Err(Reply::Error(error))),
-                Looked::Needs(probe) => return Ok(Ok(Performed::Needs(number, probe))),
+                Looked::Needs => return Ok(Ok(Performed::Needs)),
             }
         }
         let to = Place::new(REDIS_KEYSPACE, &keys.keys().next().expect("there are two"));
@@ -395,31 +419,35 @@ impl Ground<'_> {
     }
 
     /// The reads that a command needs from the disk.
-    pub fn probes_of_command(&self, command: &Command<'_>) -> Vec<(usize, Probe)> {
+    pub fn wanted_by_command(&self, command: &Command<'_>) -> Wanted {
         match *command {
-            Command::Del { keys } => self.probes(&mut keys.keys()),
+            Command::Del { keys } => self.wanted(&mut keys.keys(), 0),
             // What is replaced need not be known.
             Command::Transfer { keys, replace, .. } => {
-                self.probes(&mut keys.keys().take(if replace { 1 } else { 2 }))
+                self.wanted(&mut keys.keys().take(if replace { 1 } else { 2 }), usize::MAX)
             }
-            Command::BitOp { keys, .. } => self.probes(&mut keys.keys().skip(1)),
-            Command::MSet { pairs, only_new: true } => self.probes(&mut pairs.pairs().map(|(key, _)| key)),
+            // Of a string that is too long, enough to see that.
+            Command::BitOp { keys, .. } => {
+                self.wanted(&mut keys.keys().skip(1), combined_bytes_max(keys) + 1)
+            }
+            Command::MSet { pairs, only_new: true } => self.wanted(&mut pairs.pairs().map(|(key, _)| key), 0),
             _ => match command.footprint() {
-                Footprint::One { key, reads: true } => self.probes(&mut std::iter::once(key)),
-                _ => Vec::new(),
+                Footprint::One { key, reads: true } => self.wanted(&mut std::iter::once(key), usize::MAX),
+                _ => Wanted::default(),
             },
         }
     }
 
     /// The reads that a control needs from the disk.
-    pub fn probes_of_control(&self, control: &Control<'_>) -> Vec<(usize, Probe)> {
+    pub fn wanted_by_control(&self, control: &Control<'_>) -> Wanted {
         match control {
-            Control::Reap { keys } => self.probes(&mut keys.keys()),
-            _ => Vec::new(),
+            Control::Reap { keys } => self.wanted(&mut keys.keys(), 0),
+            _ => Wanted::default(),
         }
     }
 
-    fn probes(&self, keys: &mut dyn Iterator<Item = Key<'_>>) -> Vec<(usize, Probe)> {
+    /// The rows of those keys that the disk has, with `value_bytes` of their values at least.
+    fn wanted(&self, keys: &mut dyn Iterator<Item = Key<'_>>, value_bytes: usize) -> Wanted {
         let probe = |(number, key): (usize, Key<'_>)| {
             let place = Place::new(REDIS_KEYSPACE, &key);
             match self.tree.get(&place.row, place.hash, Timestamp::MAX, |_, _| ()) {
@@ -427,7 +455,8 @@ impl Ground<'_> {
                 Get::Found(()) | Get::Absent => None,
             }
         };
-        keys.enumerate().filter_map(probe).collect()
+        let probes = keys.enumerate().filter_map(probe).collect();
+        Wanted { probes, bytes_max: value_bytes.saturating_add(HEAD_BYTES_MAX) }
     }
 
     fn exists(
@@ -437,7 +466,7 @@ impl Ground<'_> {
         env: &Env,
         fetched: &[(usize, Fetched)],
     ) -> Result<Looked<bool>, HaltCause> {
-        let fetched = fetched.iter().find(|(of, _)| *of == number).map(|(_, fetched)| fetched);
+        let fetched = fetched_of(fetched, number);
         self.look(place, env.time_ms, fetched, |row| row.is_some())
     }
 
@@ -494,11 +523,11 @@ impl Ground<'_> {
         let mut expired = Vec::new();
         for (number, key) in keys.keys().enumerate() {
             let place = Place::new(REDIS_KEYSPACE, &key);
-            let fetched = fetched.iter().find(|(of, _)| *of == number).map(|(_, fetched)| fetched);
+            let fetched = fetched_of(fetched, number);
             match self.look(&place, 0, fetched, |row| row.is_some_and(|row| row.expired(env.time_ms)))? {
                 Looked::Seen(true) => expired.push(place),
                 Looked::Seen(false) => {}
-                Looked::Needs(probe) => return Ok(Performed::Needs(number, probe)),
+                Looked::Needs => return Ok(Performed::Needs),
             }
         }
         let mut reaped = 0;

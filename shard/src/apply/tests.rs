@@ -362,6 +362,47 @@ fn rows_fetched_ahead_are_bounded_in_bytes() {
     assert!((1 << 20..=17 << 20).contains(&most), "{most} bytes were held");
 }
 
+/// O1: a command on many keys holds little of their rows, and reads few at a time.
+#[test]
+fn a_command_on_many_keys_holds_little_of_their_rows() {
+    let mut replica = Replica::open(1);
+    replica.execute(100, 0, &[set(b"large", &vec![7; 256 << 10])]);
+    replica.flush();
+    let keys = [b"large".as_slice(); 300];
+    let delete = Command::Del { keys: crate::List::new(&keys) };
+    replica.apply.submit(entry(replica.next_index().0, 200, 0, &[delete])).expect("it is the next");
+    replica.run_once().expect("it is admitted");
+    assert_eq!(replica.apply.metrics().fetched, crate::limits::APPLY_ROWS_IN_FLIGHT as u64);
+    let mut most = 0;
+    while replica.run_once().expect("it can be executed") || replica.step_disk() || !replica.apply.is_idle() {
+        most = most.max(replica.apply.line.fetched_bytes());
+    }
+    assert_eq!(replica.take_replies().pop().map(|(_, reply)| reply), Some(OwnedReply::Plain(Reply::Int(1))));
+    assert!((1..=300 * crate::row::HEAD_BYTES_MAX).contains(&most), "{most} bytes were held");
+}
+
+/// T12: a BITOP is refused from the same length on, whether its rows are in memory or only their fronts were read.
+#[test]
+fn what_is_combined_is_bounded_wherever_it_is() {
+    const SOURCES: usize = 1_024;
+    let longest = crate::limits::BITOP_BYTES_MAX / SOURCES;
+    let mut replica = Replica::open(1);
+    replica.execute(100, 0, &[set(b"fits", &vec![7; longest]), set(b"longer", &vec![7; longest + 1])]);
+    replica.execute(102, 0, &[set(b"longest", &vec![7; 2 * longest])]);
+    for base in [200, 300] {
+        let refused = Reply::Error(ReplyError::TooLongToCombine);
+        let cases = [("fits", Reply::Int(longest as i64)), ("longer", refused), ("longest", refused)];
+        for (at, (source, expected)) in (base..).zip(cases) {
+            let mut keys = vec![b"none".as_slice(); SOURCES + 1];
+            (keys[0], keys[SOURCES]) = (b"result", source.as_bytes());
+            let combine = Command::BitOp { op: crate::BitOp::Or, keys: crate::List::new(&keys) };
+            assert_eq!(replica.execute(at, 0, &[combine]), [OwnedReply::Plain(expected)], "{source}");
+        }
+        assert_eq!(replica.read_at(&get(b"result"), base + 2, 0), OwnedReply::Bulk(vec![7; longest]));
+        replica.flush();
+    }
+}
+
 /// O1: what a read of several keys answers is bounded in bytes, whether its rows are in memory or on the disk.
 #[test]
 fn a_read_of_many_keys_is_bounded_in_bytes() {

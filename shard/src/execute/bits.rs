@@ -95,8 +95,9 @@ pub(crate) fn find_bit(value: &[u8], bits: Range<usize>, bit: bool) -> Option<us
     }
     found(first, head)
         .or_else(|| {
-            let within = value[first + 1..last].iter().position(|&byte| byte != other)?;
-            found(first + 1 + within, 0xff)
+            let (words, _) = value[first + 1..last].as_chunks::<8>();
+            let from = first + 1 + 8 * words.iter().take_while(|word| **word == [other; 8]).count();
+            (from..last).find_map(|at| found(at, 0xff))
         })
         .or_else(|| found(last, tail))
 }

@@ -1,7 +1,10 @@
 //! No client holds up a core: what one turn takes in is bounded, whatever is asked of it, and everybody's turn comes.
 
 use super::*;
-use pinion_core::turn::portion::{COMMANDS_MAX, LONG_COMMANDS_MIN, REPLY_BYTES_MAX, UNSEEN_COMMANDS_MAX};
+use pinion_core::host::sim::NodeOptions;
+use pinion_core::turn::portion::{
+    COMMANDS_MAX, LONG_COMMANDS_MIN, REPLY_BYTES_MAX, SCANS_MAX, UNSEEN_COMMANDS_MAX,
+};
 
 const LONG_BYTES: usize = 256 << 10;
 /// With its head and its end.
@@ -91,6 +94,25 @@ fn a_turn_takes_in_few_reports() {
     let (commands, _) = most_of_a_turn(&mut host, 0, |host| host.received(client).len() == expected.len());
     assert!((1..=20).contains(&commands), "{commands} in one turn");
     assert_eq!(host.take_received(client), expected.as_bytes());
+}
+
+/// O5: a short reply may have taken a look at megabytes, for a client of this core or for those of siblings.
+#[test]
+fn a_turn_carries_out_few_scans_of_bits() {
+    let mut node =
+        super::node::fresh(&NodeOptions { world: at_once(), ..NodeOptions::small(6, 1, seed(86)) });
+    let clients: Vec<_> = (0..6).map(|core| node.connect(core)).collect();
+    let pipeline = [words("BITCOUNT k"), words("BITPOS k 0")].concat().repeat(200);
+    clients.iter().for_each(|&client| node.send(client, &pipeline));
+    let (expected, mut before, mut most) = (":0\r\n".repeat(400), 0, 0);
+    assert!(node.run_until(MILLIS, |node| {
+        let reads =
+            node.machines().flat_map(|core| Owner::loads(core.owner())).map(|range| range.load.reads).sum();
+        most = u64::max(most, reads - std::mem::replace(&mut before, reads));
+        clients.iter().all(|&client| node.received(client) == expected.as_bytes())
+    }));
+    // Two portions of its own; for siblings to the end of a window of reads.
+    assert!((1..=3 * SCANS_MAX as u64 + 16).contains(&most), "{most} in one turn");
 }
 
 /// O5: who asks for little does not wait for what others have asked for, here or on a sibling; and those come to their turn, too.

@@ -13,7 +13,7 @@ fn start(disk: SimDisk, options: &NodeOptions) -> Node {
     node
 }
 
-fn fresh(options: &NodeOptions) -> Node {
+pub(super) fn fresh(options: &NodeOptions) -> Node {
     start(SimDisk::new(options.seed, Faults::default()), options)
 }
 
