@@ -92,6 +92,7 @@ impl Memory {
         add("proposal_bytes", self.proposals);
         fields.extend([
             ("maxmemory_policy", "noeviction".to_owned()),
+            ("mem_fragmentation_ratio", format!("{:.2}", self.resident as f64 / self.used().max(1) as f64)),
             ("used_memory_human", human(self.used())),
             ("used_memory_rss_human", human(self.resident)),
             ("used_memory_peak_human", human(self.peak())),

@@ -105,6 +105,16 @@ pub fn shortened(backlog: u32, allowed: &str) -> Option<String> {
     })
 }
 
+/// Says so when other nodes send clients and tools to an address on which this one does not listen for them.
+pub fn out_of_reach(config: &Config) -> Option<String> {
+    let told = config.announced.unwrap_or(config.nodes.as_ref()?.own.ip());
+    (!told.is_loopback() && config.binds.iter().all(|bind| bind.address.is_loopback())).then(|| {
+        format!(
+            "clients and pinionctl are sent to {told} for this node, and it listens for them on loopback only: give it --bind and a password"
+        )
+    })
+}
+
 /// Sockets for all cores on each address.
 type Bound = Vec<(Vec<OwnedFd>, SocketAddr)>;
 

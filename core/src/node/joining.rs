@@ -3,6 +3,7 @@
 //! Who wants that asks the members, one after the other and again and again: the one that leads the catalog begins the change, and all
 //! tell who is a member by now.
 
+use std::cmp::Reverse;
 use std::net::SocketAddr;
 
 use pinion_shard::layout::Founding;
@@ -51,9 +52,18 @@ pub fn join(
 /// # Errors
 /// Why it stays.
 pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> Result<(), FoundingError> {
+    let cards = cards(nodes, tls)?;
+    if !cards[0].members.contains(&member) {
+        return Err(FoundingError::Disagreement(format!(
+            "{member:012x} is no member, and nothing was changed: `pinionctl cluster members` tells who is one"
+        )));
+    }
+    // A node that has missed its coming does not list it either.
+    let is_gone =
+        |card: &Card| card.members_version > cards[0].members_version && !card.members.contains(&member);
     let caller = Caller::new(Card::of_nobody(nodes.to_vec(), Some(Change::Remove(member))), tls);
     for round in 0..ROUNDS_MAX {
-        match ask_all(&caller, |card| (!card.members.contains(&member)).then_some(())) {
+        match ask_all(&caller, |card| is_gone(card).then_some(())) {
             Err(FoundingError::Refused { .. }) if round < ROUNDS_REFUSED => {}
             Err(FoundingError::Refused { address, refusal }) => {
                 return Err(FoundingError::Disagreement(format!(
@@ -65,9 +75,6 @@ pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> 
                     return Ok(());
                 }
             }
-        }
-        if round == 0 && caller.misfits().len() == nodes.len() {
-            break;
         }
         wait()?;
     }
@@ -92,6 +99,13 @@ pub fn members(
     nodes: &[SocketAddr],
     tls: Option<&NodeIdentity>,
 ) -> Result<Vec<(u64, Option<Card>)>, FoundingError> {
+    let cards = cards(nodes, tls)?;
+    let card_of = |member: u64| cards.iter().find(|card| card.node == member).cloned();
+    Ok(cards[0].members.iter().map(|&member| (member, card_of(member))).collect())
+}
+
+/// What the nodes of a cluster say that can be reached, one at least; first who has the newest list of members.
+fn cards(nodes: &[SocketAddr], tls: Option<&NodeIdentity>) -> Result<Vec<Card>, FoundingError> {
     let caller = Caller::new(Card::of_nobody(nodes.to_vec(), None), tls);
     let mut cards: Vec<Card> = Vec::new();
     let (mut addresses, mut asked) = (nodes.to_vec(), 0);
@@ -102,12 +116,11 @@ pub fn members(
             cards.push(card);
         }
     }
-    let newest = cards.iter().filter(|card| card.cluster.is_some()).max_by_key(|card| card.members_version);
-    let members = newest.map(|card| card.members.clone()).ok_or_else(|| {
-        unreached(&caller, "none of these nodes can be reached, or none belongs to a cluster")
-    })?;
-    let card_of = |member: u64| cards.iter().find(|card| card.node == member).cloned();
-    Ok(members.into_iter().map(|member| (member, card_of(member))).collect())
+    cards.sort_by_key(|card| Reverse((card.cluster.is_some(), card.members_version)));
+    if cards.first().is_none_or(|card| card.cluster.is_none()) {
+        return Err(unreached(&caller, "none of these nodes can be reached, or none belongs to a cluster"));
+    }
+    Ok(cards)
 }
 
 /// Asks every other node once, and those that they know of, until one says what is wanted.

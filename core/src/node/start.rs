@@ -97,7 +97,9 @@ fn serve(
     // Held until the process is gone: on some ways out, cores that nobody waits for still write.
     let directory = ManuallyDrop::new(Directory::hold(&config.data_dir)?);
     let allowed = reload::read(Path::new("/proc/sys/net/core/somaxconn")).unwrap_or_default();
-    if let Some(line) = doors::shortened(config.backlog, &allowed) {
+    for line in
+        [doors::shortened(config.backlog, &allowed), doors::out_of_reach(config)].into_iter().flatten()
+    {
         say(&line);
     }
     let (version, data) = (env!("CARGO_PKG_VERSION"), directory.path().display());
@@ -397,6 +399,7 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
         ("appendonly", "yes"),
         ("databases", "1"),
         ("maxmemory-policy", "noeviction"),
+        ("proto-max-bulk-len", "16777216"),
         ("save", ""),
     ];
     let own = config.shown.iter().map(|(name, value)| (*name, value.as_str()));

@@ -9,7 +9,7 @@
 //! | what | redis-server | here |
 //! |---|---|---|
 //! | arguments of one request | 2^31 - 1 | [`limits::ARGUMENTS_MAX`], same error |
-//! | one argument | 512 MiB by default | [`limits::BULK_BYTES_MAX`] by default, same error |
+//! | one argument | 512 MiB by default | [`limits::BULK_BYTES_MAX`], same error |
 //! | one request | 1 GiB, then closed without a word | [`limits::REQUEST_BYTES_MAX`], an error, then closed |
 //! | an inline request before authentication | 64 KiB of arguments | the bounds of other requests then: 10 arguments, 16 KiB each |
 //! | a line without an end | refused when more than 64 KiB of it were *read* | refused beyond 64 KiB, however it was cut |

@@ -9,6 +9,7 @@ mod stages;
 mod topology;
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
+use pinion_shard::limits::{ELECTION_TICKS, TICK_MS};
 use pinion_wal::disk::sim::Pattern;
 
 use crate::turn::{seed, words};
@@ -109,7 +110,8 @@ fn a_node_that_crashes_costs_errors_and_no_data() {
             );
             assert_eq!(settled(&mut cluster, client, &format!("SET {victim}:{key} again")), "+OK\r\n");
         }
-        assert!(cluster.now().nanos_since(before) < 5_000_000_000, "the others took too long");
+        let took_ms = cluster.now().nanos_since(before) / 1_000_000;
+        assert!(took_ms < 2 * ELECTION_TICKS as u64 * TICK_MS, "the others took {took_ms} ms");
         cluster.restart(victim);
         assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
         cluster.run_until(1_000, |_| false);

@@ -68,10 +68,9 @@ impl Report {
     /// How many times longer than quiet the slowest hundredth of good requests took in the storm.
     #[must_use]
     pub fn slowdown(&self) -> Option<f64> {
-        let p99 = |name| self.phases.iter().filter(move |phase| phase.name == name).map(Phase::p99);
-        // The machine is never quite quiet: of the two quiet phases the worse one is the measure.
-        let quiet = p99("quiet").chain(p99("quiet again")).max()?;
-        Some(p99("storm").max()? as f64 / quiet.max(1) as f64)
+        let p99 = |name| self.phases.iter().find(|phase| phase.name == name).map(Phase::p99);
+        // The quiet behind it is no measure: a storm may leave a server slow.
+        Some(p99("storm")? as f64 / p99("quiet")?.max(1) as f64)
     }
 
     fn findings(&self) -> Vec<Finding> {
@@ -211,13 +210,16 @@ mod tests {
 
     #[test]
     fn each_fault_is_bad() {
-        let bad: [fn(&mut Report); 6] = [
+        let bad: [fn(&mut Report); 7] = [
             |report| report.faults.cut = 1,
             |report| report.faults.wrong = 1,
             |report| report.faults.refused = 31,
             |report| report.unanswered = 1,
             |report| report.resident_bytes_max = Some(111 << 20),
             |report| report.phases[1] = phase("storm", 210_000),
+            |report| {
+                report.phases[1..].clone_from_slice(&[phase("storm", 900_000), phase("quiet again", 900_000)])
+            },
         ];
         for (number, spoil) in bad.iter().enumerate() {
             let mut report = report();

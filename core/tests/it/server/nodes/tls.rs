@@ -127,6 +127,8 @@ fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
     assert!(settled(&mut third.connect(), &["GET", "key"]) == long);
     let all = [0, 1, 2].map(|node| nodes.address(node));
     let id = u64::from_str_radix(&info(&mut second.connect(), "node"), 16).expect("an id");
+    let mistyped = remove_member(&all, Some(&tool), id ^ 1).expect_err("there is no such member");
+    assert!(mistyped.to_string().contains("nothing was changed"), "{mistyped}");
     remove_member(&all, Some(&tool), id).expect("the tool is heard");
     assert!((0..100).any(|_| members(&all, Some(&tool)).is_ok_and(|members| members.len() == 2)));
     first.stop_having_said(&["it speaks no TLS", "it shows no certificate", "of no authority", "expired"]);
