@@ -128,7 +128,7 @@ struct Shared {
     /// Whether something may be executed that could not be when the line was last walked: set by every step that is
     /// admitted and by every fetch that ends.
     stirred: Cell<bool>,
-    /// Rows that are being read.
+    /// Rows that are being read, or will be for commands in line.
     fetching: Cell<usize>,
     /// Bytes of the rows that were read and not used yet.
     fetched_bytes: Cell<usize>,
@@ -137,13 +137,15 @@ struct Shared {
 }
 
 impl Shared {
-    fn fetched(&self, row: &Fetched) {
+    /// A row has come, of which `bytes_max` were kept at most.
+    fn fetched(&self, row: &Fetched, bytes_max: usize) {
         let bytes = bytes_of(row);
         self.stirred.set(true);
         self.fetching.set(self.fetching.get() - 1);
         self.fetched_bytes.set(self.fetched_bytes.get() + bytes);
-        // The largest, fading.
-        self.row_bytes.set(bytes.max(self.row_bytes.get() / 8 * 7));
+        // The largest, fading; but the front of a row does not tell that rows are short.
+        let faded = if bytes < bytes_max { self.row_bytes.get() / 8 * 7 } else { self.row_bytes.get() };
+        self.row_bytes.set(bytes.max(faded));
     }
 }
 
@@ -240,6 +242,7 @@ impl Line {
             }
         };
         self.charged += charge;
+        self.shared.fetching.update(|rows| rows + wanted.probes.len());
         self.shared.stirred.set(true);
         self.metrics.queued += 1;
         let (data, fetches, fetched) = (data.clone(), VecDeque::new(), Vec::new());
@@ -301,6 +304,7 @@ impl Line {
                     Performed::Needs => {
                         held |= waiting.lanes;
                         waiting.want_anew(ground);
+                        self.shared.fetching.update(|rows| rows + waiting.wanted.probes.len());
                         self.metrics.fetched += waiting.fetch_more(&self.spawner, &self.shared, ground.tree);
                     }
                 }
@@ -347,12 +351,11 @@ impl Waiting {
     fn fetch_more(&mut self, spawner: &Spawner, shared: &Rc<Shared>, tree: &Tree) -> u64 {
         let count = self.wanted.probes.len().min(APPLY_ROWS_IN_FLIGHT - self.fetches.len());
         let bytes_max = self.wanted.bytes_max;
-        shared.fetching.update(|rows| rows + count);
         for (key, probe) in self.wanted.probes.drain(..count) {
             let (tree, shared) = (tree.clone(), shared.clone());
             let fetch = spawner.spawn_join(Class::Apply, async move {
                 let row = tree.read_front(probe, bytes_max).await;
-                shared.fetched(row.as_ref().unwrap_or(&None));
+                shared.fetched(row.as_ref().unwrap_or(&None), bytes_max);
                 row
             });
             self.fetches.push_back((key, fetch));
