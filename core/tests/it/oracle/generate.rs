@@ -9,8 +9,12 @@ pub(super) type Request = Vec<Vec<u8>>;
 /// Draws commands of all families.
 pub(super) struct Generator {
     rng: fastrand::Rng,
+    /// The last of the longest durations that PEXPIRE was given, in milliseconds.
+    longest_ms: i64,
 }
 
+/// The longest duration that is drawn and has an end, in milliseconds.
+const LONGEST_MS: i64 = i64::MAX / 1_000;
 /// Keys in few slots, so that commands meet; `{a}` shares a slot.
 const KEYS: &[&str] = &["{a}1", "{a}2", "{a}3", "{a}4", "b", "c", "", "k\u{0}\r\n\u{fffd}"];
 const NUMBERS: &[&str] = &[
@@ -81,7 +85,7 @@ const WORDS: &[&str] = &[
 
 impl Generator {
     pub(super) fn new(seed: u64) -> Generator {
-        Generator { rng: fastrand::Rng::with_seed(seed) }
+        Generator { rng: fastrand::Rng::with_seed(seed), longest_ms: LONGEST_MS }
     }
 
     pub(super) fn below(&mut self, bound: usize) -> usize {
@@ -147,6 +151,16 @@ impl Generator {
             ]),
             _ => (self.rng.i64(1000..1_000_000) * unit).to_string().into_bytes(),
         }
+    }
+
+    /// The same, but never the longest twice: GT and LT would then tell whether a millisecond has passed in between.
+    fn fresh_duration_ms(&mut self) -> Vec<u8> {
+        let duration = self.duration(true);
+        if duration != LONGEST_MS.to_string().as_bytes() {
+            return duration;
+        }
+        self.longest_ms -= 1_000_000;
+        self.longest_ms.to_string().into_bytes()
     }
 
     /// A point in time, far from now.
@@ -307,7 +321,7 @@ impl Generator {
     fn expire(&mut self) -> Request {
         let (name, amount) = match self.rng.u8(0..4) {
             0 => ("expire", self.duration(false)),
-            1 => ("pexpire", self.duration(true)),
+            1 => ("pexpire", self.fresh_duration_ms()),
             2 => ("expireat", self.moment(false)),
             _ => ("pexpireat", self.moment(true)),
         };
