@@ -27,7 +27,7 @@ pub const COMMANDS_MAX: usize = 2_048;
 pub const LONG_COMMANDS_MIN: usize = 128;
 /// Commands that one counts for which every core is asked about: INFO takes a tenth of a millisecond.
 const REPORT_COMMANDS: usize = 256;
-/// Reads of a portion, or of siblings in a turn, that may look at every byte of the longest value: 3 ms each.
+/// Reads of a portion, or of siblings in a turn, that may look at every byte of the longest value.
 pub const SCANS_MAX: usize = 8;
 /// Bytes of replies after which a portion is full.
 pub const REPLY_BYTES_MAX: usize = 512 << 10;

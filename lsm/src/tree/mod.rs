@@ -367,26 +367,10 @@ impl Tree {
     /// # Errors
     /// When the disk fails or a block is damaged: this read has no answer.
     pub async fn read(&self, probe: Probe) -> Result<Option<(Timestamp, OwnedCell)>, ReadError> {
-        self.read_front(probe, usize::MAX).await
-    }
-
-    /// As [`Tree::read`], keeping no more than the first `bytes_max` bytes of the value.
-    ///
-    /// # Errors
-    /// As there.
-    pub async fn read_front(
-        &self,
-        probe: Probe,
-        bytes_max: usize,
-    ) -> Result<Option<(Timestamp, OwnedCell)>, ReadError> {
         let Probe { key, hash, at, version, excised } = probe;
-        let front = |at, cell: Cell<'_>| {
-            let bytes = cell.bytes();
-            (at, Cell::new(cell.tag(), &bytes[..bytes.len().min(bytes_max)]).to_owned())
-        };
         let excision = excised.iter().find(|excision| excision.span.covers(&key));
         for table in excision.map_or(&version, |excision| &excision.instead).candidates(&key, at) {
-            let found = table.get(&key, hash, at, front).await?;
+            let found = table.get(&key, hash, at, |at, cell| (at, cell.to_owned())).await?;
             if found.is_some() {
                 return Ok(found);
             }

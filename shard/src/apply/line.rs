@@ -137,15 +137,19 @@ struct Shared {
 }
 
 impl Shared {
-    /// A row has come, of which `bytes_max` were kept at most.
-    fn fetched(&self, row: &Fetched, bytes_max: usize) {
-        let bytes = bytes_of(row);
+    /// A row has come: answers its first `bytes_max` bytes, which are kept.
+    fn fetched(&self, mut row: Fetched, bytes_max: usize) -> Fetched {
+        // The largest, fading.
+        self.row_bytes.set(bytes_of(&row).max(self.row_bytes.get() / 8 * 7));
+        if let Some((_, OwnedCell::Inline(bytes))) = &mut row
+            && bytes.len() > bytes_max
+        {
+            *bytes = Bytes::copy_from_slice(&bytes[..bytes_max]);
+        }
         self.stirred.set(true);
         self.fetching.set(self.fetching.get() - 1);
-        self.fetched_bytes.set(self.fetched_bytes.get() + bytes);
-        // The largest, fading; but the front of a row does not tell that rows are short.
-        let faded = if bytes < bytes_max { self.row_bytes.get() / 8 * 7 } else { self.row_bytes.get() };
-        self.row_bytes.set(bytes.max(faded));
+        self.fetched_bytes.set(self.fetched_bytes.get() + bytes_of(&row));
+        row
     }
 }
 
@@ -354,9 +358,8 @@ impl Waiting {
         for (key, probe) in self.wanted.probes.drain(..count) {
             let (tree, shared) = (tree.clone(), shared.clone());
             let fetch = spawner.spawn_join(Class::Apply, async move {
-                let row = tree.read_front(probe, bytes_max).await;
-                shared.fetched(row.as_ref().unwrap_or(&None), bytes_max);
-                row
+                let row = tree.read(probe).await.inspect_err(|_| drop(shared.fetched(None, 0)))?;
+                Ok(shared.fetched(row, bytes_max))
             });
             self.fetches.push_back((key, fetch));
         }

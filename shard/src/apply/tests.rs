@@ -379,7 +379,7 @@ fn a_command_on_many_keys_holds_little_of_their_rows() {
     }
     assert_eq!(replica.take_replies().pop().map(|(_, reply)| reply), Some(OwnedReply::Plain(Reply::Int(1))));
     assert!((1..=300 * crate::row::HEAD_BYTES_MAX).contains(&most), "{most} bytes were held");
-    // What was kept of them does not make the next rows seem short.
+    // The next rows are taken for as long as these were, not as what was kept of them.
     let names: Vec<_> = (0..100).map(|number: u8| [number]).collect();
     replica.execute(300, 0, &names.iter().map(|name| set(name, b"v")).collect::<Vec<_>>());
     replica.flush();
@@ -387,7 +387,8 @@ fn a_command_on_many_keys_holds_little_of_their_rows() {
         names.iter().map(|name| Command::Append { key: Key::new(name), value: b"x" }).collect();
     replica.apply.submit(entry(replica.next_index().0, 500, 0, &appends)).expect("it is the next");
     replica.run_once().expect("some are admitted");
-    assert_eq!(replica.apply.metrics().fetched, 300 + 1);
+    let begun = replica.apply.metrics().fetched - 300;
+    assert!((32..=65).contains(&begun), "{begun} are read at once");
 }
 
 /// T12: a BITOP is refused from the same length on, whether its rows are in memory or only their fronts were read.

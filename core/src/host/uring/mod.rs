@@ -68,7 +68,7 @@ const TOO_MANY_CONNECTIONS: &[u8] = b"-ERR max number of clients + cluster conne
 const FULL_MESH_NANOS: u64 = 20_000;
 /// So many slices of background work run at most between two turns: deadlines wait for them.
 const BACKGROUND_SLICES_MAX: usize = 10;
-/// Before so many sends the disk is started by a system call of its own. A send takes 5 to 8 us on loopback, and a turn of 50 clients
+/// Before so many sends the disk is started by a system call of its own. A send takes some 8 us on loopback, and a turn of 50 clients
 /// that write has some 20: they held up the log's flush for as long as it takes, and a tenth of these clients' rate.
 const ACTIONS_BEHIND_DISK_MIN: usize = 4;
 /// After its machine has finished, a core waits this long for clients to take their last replies, in milliseconds.

@@ -29,8 +29,8 @@ const FAILURE: i32 = 32;
 pub const COURTESY_MICROS: u64 = 200;
 /// A core that worked for so many microseconds gives way as well: who waits for the end of its time slice waits for milliseconds.
 pub const UNRESTED_MICROS: u64 = 500;
-/// Who gave way and was back within so many times the shortest absence was alone. That is the kernel's own time: 0.3 us on one
-/// machine, 2 us on another. A core that takes it for a client's lets its news wait for [`COURTESY_MICROS`] in every turn.
+/// Who gave way and was back within so many times the shortest absence was alone. That is the kernel's own time, which differs
+/// between machines: 1.4 to 3.4 us on a virtual Xeon. A core that takes it for a client's lets its news wait for [`COURTESY_MICROS`] in every turn.
 const ALONE_TIMES: u64 = 3;
 /// Whatever the shortest absence was, the bound lies between these, in nanoseconds.
 const ALONE_NANOS: (u64, u64) = (1_500, 6_000);
