@@ -7,10 +7,11 @@
 //! 3. When all have agreed, the leader stops its clock, too.
 //!
 //! Whatever Raft has to say or to write wakes a replica, and so does a read that waits for a lease. A leader that wakes sends heartbeats, a
-//! follower that somebody else has woken tells its leader. Who misses the pulse for an election timeout wakes as though its clock had run.
+//! follower that somebody else has woken tells its leader. Who misses the pulse for an election timeout wakes by itself.
+//! Whatever wakes a follower, its clock has run for as long as it has missed the pulse.
 //!
 //! Terms, votes and entries are what they were. Leases end by the time whether their groups sleep or not (L1), and who sleeps gives nobody a
-//! vote earlier than if it were awake: its clock stands.
+//! vote earlier than if it were awake: its clock stands while the pulse is heard.
 
 use super::{Groups, Member};
 use crate::group::Standing;
@@ -69,6 +70,12 @@ impl Groups {
         }
         let was = std::mem::replace(&mut self.members[at].sleep, Sleep::Awake(0));
         self.sleepers.led -= usize::from(was == Sleep::Leading);
+        if let Sleep::Following(pulse) = was {
+            // Else who is woken by a campaign, just before it misses the pulse itself, refuses its vote for a whole timeout.
+            let trusted = self.sleepers.trusted.iter().find(|trusted| trusted.pulse == pulse);
+            let missed_ticks = trusted.map_or(ELECTION_TICKS, |trusted| trusted.missed_ticks);
+            (0..missed_ticks).for_each(|_| self.members[at].group.node.put_off());
+        }
         self.attention.awake.insert(at);
         self.mark(at);
         true
@@ -207,12 +214,11 @@ impl Groups {
         }
     }
 
-    /// Wakes those that slept under pulses that are lost, as though their clocks had run.
+    /// Wakes those that slept under pulses that are lost.
     fn wake_from(&mut self, lost: &[Pulse]) {
         for at in 0..self.members.len() {
             let member = &mut self.members[at];
             if matches!(&member.sleep, Sleep::Following(pulse) if lost.contains(pulse)) {
-                (0..ELECTION_TICKS).for_each(|_| member.group.node.put_off());
                 member.group.outside = None;
                 self.rouse(at);
             }
