@@ -31,7 +31,8 @@ pub enum DiskOp {
     Open { file: FileId, path: String, access: Access },
     /// Closes `file`. The number may be used again after the completion.
     Close { file: FileId },
-    /// Reserves blocks so that `file` is at least `bytes` long (reads of the reserved part give zeros).
+    /// Reserves blocks so that `file` is at least `bytes` long (reads of the reserved part give zeros). A file system
+    /// in memory may only be asked whether it has the room.
     Preallocate { file: FileId, bytes: u64 },
     /// Reads `len` bytes at `offset` into the front of `buf`. Fewer bytes (end of file) are the error
     /// [`Short`](super::Cause::Short).

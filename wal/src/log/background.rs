@@ -13,12 +13,10 @@ use crate::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
 use crate::planted;
 
 use super::head::Head;
+use super::pace::Pace;
 use super::pool::{Pool, Resting};
 use super::rewrite::Laggards;
 use super::wal::SegmentFile;
-
-/// Bytes of zeros written at once into a new segment.
-const ZERO_BYTES: usize = 1 << 20;
 
 pub(super) enum Outcome {
     Built(SegmentFile),
@@ -45,6 +43,8 @@ pub(super) struct Background {
     /// Files that nobody needs and whose size is not that of a segment: they come to rest, and are given back.
     pub unfit: Vec<SegmentFile>,
     pub pool: Pool,
+    /// Of the segment that is being built.
+    pub pace: Pace,
     /// The number of the next file.
     pub next_number: u32,
     /// When a full disk is asked again.
@@ -101,10 +101,11 @@ pub(super) async fn build_segment(
     dir: String,
     number: u32,
     bytes: u64,
+    pace: Pace,
 ) -> Result<SegmentFile, DiskError> {
     let new = format!("{dir}/new-{number:08}");
     let path = SegmentFile::path(&dir, number);
-    match fill(&disk, &new, bytes).await {
+    match fill(&disk, &new, bytes, &pace).await {
         Err(error) if error.is_full() => match disk.remove(&new).await {
             Err(other) if other.cause != Cause::NotFound => return Err(other),
             _ => return Err(error),
@@ -119,15 +120,14 @@ pub(super) async fn build_segment(
     Ok(SegmentFile { file, number, blocks: bytes / BLOCK_BYTES as u64 })
 }
 
-async fn fill(disk: &Disk, path: &str, bytes: u64) -> Result<(), DiskError> {
+async fn fill(disk: &Disk, path: &str, bytes: u64, pace: &Pace) -> Result<(), DiskError> {
     let (file, _) = disk.open(path, Access::CreateNew).await?;
     let filled = async {
         disk.preallocate(file, bytes).await?;
-        let chunk = ZERO_BYTES.min(usize::try_from(bytes).unwrap_or(ZERO_BYTES));
-        let mut buf = AlignedBuf::zeroed(chunk);
+        let mut buf = AlignedBuf::zeroed(Pace::longest(bytes));
         let mut offset = 0;
         while offset < bytes {
-            let len = chunk.min(usize::try_from(bytes - offset).unwrap_or(chunk));
+            let len = pace.next(offset, bytes).await;
             buf = disk.write(file, offset, buf, len, false).await?;
             offset += len as u64;
         }

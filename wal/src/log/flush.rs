@@ -11,11 +11,12 @@ use std::task::{Context, Poll, Waker};
 use crate::disk::{AlignedBuf, DiskError, DiskOp, Done, OpId};
 use crate::{GroupId, LogIndex, Mono, planted};
 
-use super::background::Outcome;
+use super::background::{Background, Outcome};
 use super::error::{Poison, Unwritable};
 use super::format::BlockHeader;
 use super::ids::{BlockNumber, Position};
 use super::metrics::Metrics;
+use super::pace::Urgency;
 use super::wal::{Flight, Segment, Wal};
 
 /// So many times [`Options::flights_max`](super::Options::flights_max) are known at a time, completed ones included that wait for one
@@ -27,28 +28,22 @@ impl Wal {
     /// Submits what the policy says; called at the end of each turn. `idle` tells that no more input waits.
     ///
     /// Nothing in flight: at once, unless more records are expected within the wait. Something in flight: when the wait
-    /// is over or `wait_bytes` are there, up to `flights_max` flights; beyond that records gather in the open flush.
+    /// is over (it is longer when records come fast) or `wait_bytes` are there, up to `flights_max` flights; beyond that records
+    /// gather in the open flush.
     pub fn flush(&mut self, now: Mono, idle: bool) {
         self.now = self.now.max(now);
         if self.poison.is_some() {
             return;
         }
-        self.note_rate();
+        self.batching.note_turn(self.now, self.appended, &self.options);
+        if let Some(open) = &mut self.open {
+            open.since.get_or_insert(self.now);
+        }
         if self.flush_is_due(idle) {
             self.close_buffer();
         }
         self.submit_closed();
         self.mark_when_idle();
-    }
-
-    fn note_rate(&mut self) {
-        let Some(open) = &mut self.open else { return };
-        if open.since.is_none() {
-            open.since = Some(self.now);
-            let gap = self.now.nanos_since(self.last_append).min(1_000_000_000);
-            self.gap_nanos = (self.gap_nanos * 7 + gap) / 8;
-            self.last_append = self.now;
-        }
     }
 
     fn flush_is_due(&self, idle: bool) -> bool {
@@ -60,8 +55,7 @@ impl Wal {
         if waited || open.buffer.len() >= self.options.wait_bytes {
             return true;
         }
-        let pays = self.gap_nanos * 2 <= self.options.wait_micros * 1_000;
-        self.under_way() + self.closed.len() == 0 && (idle || !pays)
+        self.under_way() + self.closed.len() == 0 && (idle || !self.batching.are_records_near(&self.options))
     }
 
     /// Flights that have not completed.
@@ -115,7 +109,15 @@ impl Wal {
             self.metrics.flushes += 1;
             self.metrics.flush_bytes += len as u64;
             self.metrics.flushes_overlapped += u64::from(!self.flights.is_empty());
-            self.flights.push_back(Flight { op, end, last: closed.last, done: false, bytes });
+            self.flights.push_back(Flight {
+                op,
+                end,
+                last: closed.last,
+                since: self.now,
+                done: false,
+                bytes,
+            });
+            self.background.pace.earn(len);
             if planted::is("acknowledge-before-sync") {
                 self.stable = closed.last;
             }
@@ -168,6 +170,7 @@ impl Wal {
     fn flight_completed(&mut self, op: OpId, outcome: Result<Done, DiskError>) {
         let flight = self.flights.iter_mut().find(|flight| flight.op == op);
         let flight = flight.expect("only flights complete in the mailbox of the log");
+        self.batching.note_flight(self.now.nanos_since(flight.since), &self.options);
         match outcome {
             Ok(Done::Buffer(buf)) => {
                 flight.done = true;
@@ -245,6 +248,7 @@ impl Wal {
 
     fn run_background(&mut self, cx: &mut Context<'_>) {
         loop {
+            self.background.pace.set(self.urgency());
             self.start_telling();
             if !self.background.has_job() && !self.start_job() && !self.background.is_telling() {
                 return;
@@ -272,6 +276,19 @@ impl Wal {
                 }
                 Some(Err(error)) => return self.poison(error),
             }
+        }
+    }
+
+    /// How fast a new segment is written.
+    fn urgency(&self) -> Urgency {
+        let unbound = self.segments.iter().filter(|segment| segment.file.is_none()).count();
+        let Background { ready, rewrite_wanted, retry, .. } = &self.background;
+        if ready.len() <= unbound || *rewrite_wanted || retry.is_some() {
+            Urgency::Needed
+        } else if self.marked {
+            Urgency::Idle
+        } else {
+            Urgency::Beside
         }
     }
 
@@ -342,6 +359,7 @@ impl Wal {
 impl Wal {
     /// Closes the files of a log that [has settled](Wal::settle) or is given up. A job in the background is waited for.
     pub async fn close(mut self) -> Result<(), DiskError> {
+        self.background.pace.set(Urgency::Needed);
         std::future::poll_fn(|cx| {
             // Until nothing is left that ends now: what goes on has been polled, and wakes this.
             while let Some(ended) = self.background.poll(cx) {
@@ -399,7 +417,9 @@ impl Wal {
     }
 
     fn waited_at(&self, since: Mono) -> Mono {
-        since.plus_micros(self.options.wait_micros)
+        let ahead = self.flights.iter().rfind(|flight| !flight.done);
+        let late = ahead.map(|ahead| ahead.since.plus_micros(self.batching.micros_behind(&self.options)));
+        since.plus_micros(self.options.wait_micros).max(late.unwrap_or(since))
     }
 
     /// Whether new entries may be appended. Hard states, truncation and what is in flight always may: on a full disk

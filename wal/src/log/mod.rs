@@ -24,6 +24,7 @@
 //! | a segment is used again only when nobody needs it | needed entries are counted by segment; headers tell the oldest needed segment before an older one is overwritten |
 
 mod background;
+mod batching;
 mod buffer;
 mod error;
 mod fetch;
@@ -39,6 +40,7 @@ mod ids;
 mod metrics;
 mod open;
 mod options;
+mod pace;
 mod pool;
 mod read;
 mod records;

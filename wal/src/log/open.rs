@@ -6,6 +6,7 @@ use crate::disk::{BLOCK_BYTES, Cause, Disk, DiskError};
 use crate::{GroupId, LogId, Mono, planted};
 
 use super::background::{Background, build_segment};
+use super::batching::Batching;
 use super::error::{Damage, OpenError};
 use super::format::{BLOCK_PAYLOAD_BYTES, COUNT_MAX, RECORD_HEADER_BYTES};
 use super::head::Head;
@@ -134,8 +135,7 @@ impl Wal {
             marker_since: chain.end,
             marked: true,
             idle_since: None,
-            gap_nanos: 1_000_000,
-            last_append: Mono::default(),
+            batching: Batching::default(),
             now: Mono::default(),
             background,
             poison: None,
@@ -259,7 +259,15 @@ async fn fill_pool(
     if background.ready.is_empty() {
         let number = background.next_number;
         background.next_number += 1;
-        match build_segment(disk.clone(), dir.to_owned(), number, options.segment_bytes).await {
+        match build_segment(
+            disk.clone(),
+            dir.to_owned(),
+            number,
+            options.segment_bytes,
+            background.pace.clone(),
+        )
+        .await
+        {
             Ok(file) => background.ready.push(file),
             // A full disk: what is there can be read, and writes resume when there is room.
             Err(error) if error.is_full() => background.retry = Some(Mono::default()),

@@ -21,6 +21,8 @@ pub struct Options {
     pub buffer_bytes: usize,
     /// How long a flush waits for more records when their rate makes that pay, in microseconds.
     pub wait_micros: u64,
+    /// How long at most a flush waits for one that is under way when several turns append in the time of one, in microseconds.
+    pub wait_behind_micros: u64,
     /// A flush of so many bytes waits no longer, unless `flights_max` are under way.
     pub wait_bytes: usize,
     /// How long a log is idle before it writes its stable marker, in microseconds.
@@ -47,6 +49,7 @@ impl Default for Options {
             flights_max: 4,
             buffer_bytes: 4 << 20,
             wait_micros: 20,
+            wait_behind_micros: 1_000,
             wait_bytes: 8 << 10,
             marker_micros: 2_000,
             pool_segments: 2,

@@ -110,9 +110,8 @@ impl Wal {
         } else if ready < wanted && !refused {
             let number = background.next_number;
             background.next_number += 1;
-            let bytes = self.options.segment_bytes;
-            background
-                .start(async move { build_segment(disk, dir, number, bytes).await.map(Outcome::Built) });
+            let build = build_segment(disk, dir, number, self.options.segment_bytes, background.pace.clone());
+            background.start(async move { build.await.map(Outcome::Built) });
         } else if ready > wanted + READY_SLACK || !background.unfit.is_empty() {
             let mut files = std::mem::take(&mut background.unfit);
             files.extend(background.ready.drain(..ready.saturating_sub(wanted)));

@@ -7,6 +7,7 @@ use crate::{GroupId, LogId, LogIndex, Mono, Term};
 
 mod damage;
 mod fetch;
+mod pacing;
 mod space;
 
 fn entry(index: u64, data: &[u8]) -> EntryRef<'_> {

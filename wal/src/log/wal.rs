@@ -7,6 +7,7 @@ use crate::disk::{AlignedBuf, Disk, FileId, MailboxId, OpId};
 use crate::{GroupId, LogId, LogIndex, Mono, Term};
 
 use super::background::Background;
+use super::batching::Batching;
 use super::buffer::FlushBuffer;
 use super::error::Poison;
 use super::format::{Fragment, RECORD_HEADER_BYTES, RecordHeader, RecordType};
@@ -77,9 +78,7 @@ pub struct Wal {
     /// Whether the last flush is a marker (or nothing was appended at all).
     pub(super) marked: bool,
     pub(super) idle_since: Option<Mono>,
-    /// Smoothed nanoseconds between turns that append, and the last such turn.
-    pub(super) gap_nanos: u64,
-    pub(super) last_append: Mono,
+    pub(super) batching: Batching,
     pub(super) now: Mono,
 
     pub(super) background: Background,
@@ -150,6 +149,8 @@ pub(super) struct Flight {
     pub op: OpId,
     pub end: BlockNumber,
     pub last: Position,
+    /// When it was submitted.
+    pub since: Mono,
     pub done: bool,
     /// Bytes of its buffer, while the kernel has it.
     pub bytes: usize,

@@ -28,6 +28,8 @@ const SECTOR_BYTES: usize = 512;
 /// The files of one core and its operations in flight.
 pub struct DiskOps {
     root: OwnedFd,
+    /// Whether the file system keeps its files in memory.
+    is_in_memory: bool,
     /// By [`FileId`].
     files: Vec<Option<OwnedFd>>,
     flying: Vec<Option<Flying>>,
@@ -81,7 +83,8 @@ enum Step {
 impl DiskOps {
     /// The disk of the directory `root`.
     pub fn new(root: OwnedFd) -> Self {
-        Self { root, files: Vec::new(), flying: Vec::new(), free: Vec::new() }
+        let is_in_memory = fs::fstatfs(&root).is_ok_and(|stat| stat.f_type == libc::TMPFS_MAGIC);
+        Self { root, is_in_memory, files: Vec::new(), flying: Vec::new(), free: Vec::new() }
     }
 
     /// Operations in the kernel.
@@ -176,6 +179,17 @@ impl DiskOps {
                 let fd = self.take(file)?.into_raw_fd();
                 Prepared::Fly(Work::Plain, Some(opcode::Close::new(types::Fd(fd)).build()))
             }
+            // There it would take every page at once, and writes of the log stand behind it in the queue of the kernel's worker:
+            // 200 ms for a segment. The zeros that follow take the pages one piece after the other.
+            DiskOp::Preallocate { bytes, .. } if self.is_in_memory && self.free_bytes()? < bytes => {
+                return Err(Cause::from_errno(libc::ENOSPC));
+            }
+            DiskOp::Preallocate { file, bytes } if self.is_in_memory => {
+                let file =
+                    self.files.get(file.0 as usize).and_then(Option::as_ref).ok_or(Cause::Os(libc::EBADF))?;
+                os(fs::ftruncate(file, bytes.max(os(fs::fstat(file))?.st_size.cast_unsigned())))?;
+                Prepared::Done(Done::Nothing)
+            }
             DiskOp::Preallocate { file, bytes } => {
                 let fd = types::Fd(self.fd(file)?);
                 Prepared::Fly(Work::Plain, Some(opcode::Fallocate::new(fd, bytes).build()))
@@ -207,11 +221,14 @@ impl DiskOps {
                 Prepared::Fly(Work::Path { _path: path }, Some(entry))
             }
             DiskOp::List { dir } => Prepared::Done(Done::Names(self.list(&dir)?)),
-            DiskOp::FreeSpace => {
-                let stat = os(fs::fstatvfs(&self.root))?;
-                Prepared::Done(Done::Free(stat.f_bavail * stat.f_frsize))
-            }
+            DiskOp::FreeSpace => Prepared::Done(Done::Free(self.free_bytes()?)),
         })
+    }
+
+    fn free_bytes(&self) -> Result<u64, Cause> {
+        let stat = os(fs::fstatvfs(&self.root))?;
+        // A file system without a limit counts no blocks at all.
+        Ok(if stat.f_blocks == 0 { u64::MAX / 2 } else { stat.f_bavail * stat.f_frsize })
     }
 
     /// Submits the next step of the operation in `slot`, for operations that may take several.

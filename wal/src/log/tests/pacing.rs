@@ -1,0 +1,104 @@
+//! When flushes leave, and when the zeros of new segments do.
+
+use super::*;
+
+/// A log on a disk that takes the same time for every operation.
+struct Timed {
+    disk: Disk,
+    sim: SimDisk,
+    wal: Wal,
+    now: Mono,
+    index: u64,
+}
+
+impl Timed {
+    fn new(write_micros: u64) -> Self {
+        let options = Options { segment_bytes: 2 << 20, retained_bytes_max: 1 << 30, ..Options::tiny() };
+        let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
+        let (wal, _) = block_on(&disk, &mut sim, None, Wal::open(&disk, LogId(0), options)).unwrap();
+        sim.set_faults(Faults { micros_min: write_micros, micros_max: write_micros, ..Faults::default() });
+        let mut timed = Self { now: sim.clock(), disk, sim, wal, index: 0 };
+        timed.pass(100_000);
+        timed
+    }
+
+    /// Turns of ten microseconds.
+    fn pass(&mut self, micros: u64) {
+        for _ in 0..micros / 10 {
+            self.wal.flush(self.now, true);
+            self.sim.drive(&self.disk, self.now);
+            self.now = self.now.plus_micros(10);
+            self.sim.drive(&self.disk, self.now);
+            self.wal.poll(self.now).unwrap();
+        }
+    }
+
+    /// Appends so many short entries, one in each `gap` microseconds. Answers how many flushes they took.
+    fn write(&mut self, entries: u64, gap: u64) -> u64 {
+        let before = self.wal.metrics().flushes;
+        for _ in 0..entries {
+            self.index += 1;
+            self.wal.append_entries(GroupId(1), LogIndex(self.index - 1), &[entry(self.index, b"x")]);
+            self.pass(gap);
+        }
+        self.wal.metrics().flushes - before
+    }
+}
+
+/// Records that come fast share flushes; those that come singly wait for none that is under way.
+#[test]
+fn a_flush_waits_for_the_one_ahead_only_when_that_pays() {
+    let mut log = Timed::new(400);
+    log.write(50, 50);
+    let flushes = log.write(400, 50);
+    assert!(flushes <= 400 / 6, "{flushes} flushes, though eight records come in the time of one");
+    log.write(50, 350);
+    let overlapped = log.wal.metrics().flushes_overlapped;
+    assert_eq!(log.write(100, 350), 100);
+    assert!(log.wal.metrics().flushes_overlapped - overlapped > 90);
+}
+
+/// A disk that takes milliseconds gets several flushes at a time however fast records come.
+#[test]
+fn a_slow_disk_is_not_waited_for() {
+    let mut log = Timed::new(10_000);
+    log.write(400, 50);
+    assert!(log.wal.flights.len() > 1);
+}
+
+/// O4: a new segment is written beside the log's own writes and in step with them, and is ready before it is needed.
+#[test]
+fn zeros_go_in_step_with_the_log() {
+    let mut log = Timed::new(100);
+    let segment_bytes = log.wal.options.segment_bytes;
+    while log.wal.metrics().segments_started < 2 {
+        log.write(1, 300);
+    }
+    let before = log.wal.metrics();
+    while log.wal.metrics().segments_created == before.segments_created {
+        log.write(1, 300);
+        assert!(!log.wal.background.ready.is_empty());
+    }
+    let written = log.wal.metrics().flush_bytes - before.flush_bytes;
+    assert!(
+        (segment_bytes * 4 / 10..segment_bytes * 6 / 10).contains(&written),
+        "it was ready after {written} bytes"
+    );
+}
+
+/// The segment that a log began is finished when nobody writes any more, and a close does not wait for writes that never come.
+#[test]
+fn a_segment_is_finished_without_writes() {
+    for closes in [false, true] {
+        let mut log = Timed::new(100);
+        log.write(10, 300);
+        assert!(log.wal.background.has_job() && !log.wal.marked);
+        if closes {
+            let Timed { disk, mut sim, wal, .. } = log;
+            block_on(&disk, &mut sim, None, wal.close()).unwrap();
+        } else {
+            log.pass(100_000);
+            assert_eq!((log.wal.background.has_job(), log.wal.background.ready.len()), (false, 2));
+        }
+    }
+}
