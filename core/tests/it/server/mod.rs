@@ -11,6 +11,7 @@ mod nodes;
 mod process;
 mod reload;
 mod supervisor;
+mod upgrade;
 mod users;
 
 use std::process::Command;
