@@ -148,7 +148,15 @@ pub struct Connection {
     pub halt: Option<Halt>,
     /// Whether it stands in the list of connections to be settled at the end of this turn.
     pub listed: bool,
+    /// The [lanes](lane) of all groups that it ever wrote to.
+    pub lanes: u64,
     written: Vec<Written>,
+}
+
+/// One of 64 bits, by which a connection remembers a group.
+#[must_use]
+pub const fn lane(group: GroupId) -> u64 {
+    1 << (group.0 % u64::BITS)
 }
 
 /// What a read of a connection must wait for. See [`Connection::read_after`].
@@ -196,6 +204,7 @@ impl Connection {
             monitoring: Monitoring::No,
             halt: None,
             listed: false,
+            lanes: 0,
             written: Vec::new(),
         }
     }
@@ -285,6 +294,7 @@ impl Connection {
 
     /// Notes a write: command number `position - 1` of the batch that flies as `flight`.
     pub fn wrote(&mut self, group: GroupId, turn: u64, flight: u32, position: u32) {
+        self.lanes |= lane(group);
         match self.written.iter_mut().find(|written| written.group == group) {
             Some(written) => {
                 let unanswered = written.unanswered + 1;
@@ -301,6 +311,12 @@ impl Connection {
         if self.written[index].unanswered == 0 {
             self.written.swap_remove(index);
         }
+    }
+
+    /// Whether a write is not answered yet.
+    #[must_use]
+    pub const fn awaits_writes(&self) -> bool {
+        !self.written.is_empty()
     }
 
     /// What a read of `group` must wait for, so that it sees this connection's earlier writes there.

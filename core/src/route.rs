@@ -125,7 +125,8 @@ pub const fn key_of_read<'a>(read: &Read<'a>) -> Option<Key<'a>> {
         | Read::Lcs { .. }
         | Read::Scan { .. }
         | Read::DbSize { .. }
-        | Read::InSlot { .. } => None,
+        | Read::InSlot { .. }
+        | Read::Copies => None,
     }
 }
 

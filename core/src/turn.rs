@@ -35,6 +35,7 @@
 //! | `listing` | CLIENT LIST |
 //! | `monitors` | MONITOR |
 //! | `halting` | clients whose commands wait: CLIENT PAUSE, WAIT, DEBUG SLEEP |
+//! | `copies` | how many replicas have what a client in WAIT wrote |
 //! | `spikes` | LATENCY |
 //! | `watching` | what held the core up, and PINION LATENCY |
 //!
@@ -45,6 +46,7 @@
 mod abroad;
 mod clients;
 mod cluster;
+mod copies;
 mod debug;
 pub mod depart;
 pub mod desk;
@@ -153,6 +155,7 @@ pub struct Core<O> {
     shown: Vec<u8>,
     /// Connections in WAIT or DEBUG SLEEP, by when they are answered.
     awaiting: BTreeSet<(Mono, ConnId)>,
+    census: copies::Census,
     id: CoreId,
     routes: Routes,
     /// What cluster clients are told, in cluster mode.
@@ -281,6 +284,7 @@ impl<O: Owner> Core<O> {
             monitors: Vec::new(),
             shown: Vec::new(),
             awaiting: BTreeSet::new(),
+            census: copies::Census::default(),
             id,
             users: settings.users.seen(),
             denied: acl::Log::default(),
@@ -612,7 +616,8 @@ impl<O: Owner> Machine for Core<O> {
             outbox.stop_node();
         }
         self.end_if_over(outbox);
-        let left = !self.desk.next_pages.is_empty() || !self.postponed.is_empty();
+        let left =
+            !self.desk.next_pages.is_empty() || !self.desk.counted.is_empty() || !self.postponed.is_empty();
         self.set_deadline(ready || more || left, outbox);
         if self.tasks.is_any_ready() {
             outbox.leave_background();

@@ -271,6 +271,8 @@ pub enum Read<'a> {
         /// What is asked.
         answer: LcsAnswer,
     },
+    /// WAIT: Bulk, the bytes of [`Copies`](crate::Copies). It looks at no row: the group answers it, not its state machine.
+    Copies,
 }
 
 /// What the system itself writes to the log of a group.
@@ -557,6 +559,7 @@ impl<'a> Read<'a> {
                 fields::check(fields)?;
                 Self::BitField { key: key.key(archive)?, fields }
             }
+            ArchivedRead::Copies => Self::Copies,
             ArchivedRead::Lcs { keys, answer } => Self::Lcs {
                 keys: keys.list(archive)?,
                 answer: match answer {

@@ -30,7 +30,7 @@ use crate::node::{Node, NotLeader, Unreachable};
 use crate::peer::{Condition, Notice};
 use crate::read::Prepared;
 use crate::{
-    BatchBuf, Control, FIRST_DATA_GROUP, Header, Kind, Origin, RangeId, ReplicaId, Replies, Reply,
+    BatchBuf, Control, FIRST_DATA_GROUP, Header, Kind, Origin, RangeId, Read, ReplicaId, Replies, Reply,
     ReplyError, ReplyTo, Stamp, Timestamp, batches, planted,
 };
 
@@ -624,6 +624,11 @@ impl Group {
             let time_ms = self.read_time(time_ms);
             let until = if moment.is_alone { Mono(u64::MAX) } else { moment.fetched.reads_until() };
             while let Some(due) = self.waiting.next_due(applied, until) {
+                if matches!(due.read, Read::Copies) {
+                    let to = due.to;
+                    self.tell_copies(to, out);
+                    continue;
+                }
                 let now = (self.machine.apply.published(), time_ms);
                 let (at, time_ms) = due.point.map_or(now, |point| (point.at, point.time_ms));
                 self.served = self.served.max(at);
@@ -665,6 +670,9 @@ impl Group {
         time_ms: u64,
         out: &mut impl Replies,
     ) {
+        if matches!(read.read(), Read::Copies) {
+            return self.tell_copies(to, out);
+        }
         self.served = self.served.max(at);
         let time_ms = self.read_time(time_ms);
         self.machine.read(read, at, time_ms, to, out);

@@ -12,6 +12,7 @@ pub mod clock;
 pub mod cluster;
 mod command;
 mod configuration;
+mod copies;
 #[cfg(feature = "harness")]
 pub mod crash;
 mod digest;
@@ -48,6 +49,7 @@ pub use command::{
     BitOp, Command, Control, Expire, ExpireWhen, LcsAnswer, Malformed, ObjectField, Read, SetWhen, TypeFilter,
 };
 pub use configuration::{Configuration, Preference};
+pub use copies::Copies;
 pub use digest::Digest;
 pub use execute::fields::{FieldAct, FieldOperation, FieldOverflow, field_operations};
 pub use execute::float::is_float;

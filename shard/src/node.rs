@@ -619,6 +619,15 @@ impl Node {
         LogIndex(self.raw.raft.prs().iter().map(|(_, progress)| progress.matched).min().unwrap_or(0))
     }
 
+    /// Of a leader: every replica, itself included, with the last entry that it has on its disk.
+    pub fn confirmed(&self) -> impl Iterator<Item = (ReplicaId, LogIndex)> {
+        self.raw
+            .raft
+            .prs()
+            .iter()
+            .map(|(replica, progress)| (ReplicaId(*replica), LogIndex(progress.matched)))
+    }
+
     /// The leader says what [`Node::common`] is.
     pub fn follow_common(&mut self, common: LogIndex) {
         self.common = self.common.max(common);

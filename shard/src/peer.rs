@@ -55,6 +55,20 @@ impl Frame {
         frame::decode(bytes).map(Self)
     }
 
+    /// The node in whose name it speaks, if it names one. No node passes on what another has said.
+    #[must_use]
+    pub fn sender(&self) -> Option<NodeId> {
+        Some(match &self.0 {
+            Said::Raft { message, .. } => ReplicaId(message.from).node(),
+            Said::Heartbeats(Heartbeats { from, .. })
+            | Said::Snapshot(Transfer { from, .. })
+            | Said::Notice(Notice { from, .. })
+            | Said::Rest(Rest { from, .. }) => from.node(),
+            Said::Ask(Ask { node, .. }) | Said::Pulse(Pulse { node, .. }) | Said::Seek(_, node) => *node,
+            Said::Grant(_) => return None,
+        })
+    }
+
     /// The core of a node that it is meant for. It may have gone with an earlier start of the node, and the frame with it. `None`:
     /// it may be for [several](Frame::by_core).
     #[must_use]

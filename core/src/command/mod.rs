@@ -21,7 +21,7 @@
 //! | RESTORE of a payload above 16 MiB, as DUMP makes of a string that is 16 bytes shorter | taken | the protocol error of an argument that is too long; SET takes the string | one bound for all arguments |
 //! | BITOP whose number of strings times the longest is above 128 MiB | done | `TOOLONG …` | every replica executes it at a stretch, and again in a replay |
 //! | a name of a client above 1024 bytes | taken | refused | it is kept for each connection |
-//! | WAIT for more replicas than a majority needs beside the leader | counts those that have the write | waits to its end, and answers as many as a majority needs | no write is answered before these have it; nobody asks the others |
+//! | WAIT for no more replicas than a majority needs beside the leader | counts those that have the write | answers as many as a majority needs, at once | no write is answered before these have it; the others are counted only for who wants more |
 //! | COPY to another database than 0 | taken | as in cluster mode: `ERR DB index is out of range` | there is one database |
 //! | SELECT of another database than 0 | taken | as with `databases 1`: `ERR DB index is out of range` | there is one database |
 //! | MSET, MSETNX, RENAME, RENAMENX, COPY, BITOP, LCS over several slots | taken | `CROSSSLOT …`, unless there is one data group | groups share no transaction yet |

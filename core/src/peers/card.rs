@@ -11,9 +11,11 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 /// The newest version of what nodes tell each other that this program speaks.
-pub const PROTOCOL: u32 = 3;
+pub const PROTOCOL: u32 = 4;
 /// The oldest.
 pub const PROTOCOL_MIN: u32 = 3;
+/// The first that has [`Read::Copies`](pinion_shard::Read::Copies).
+pub const PROTOCOL_OF_COPIES: u32 = 4;
 
 /// See the module page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,6 +7,7 @@
 //! | invariant | why |
 //! |---|---|
 //! | nothing of a node is handed on before it has shown a card that fits | M8 |
+//! | no frame names another sender than the node of its connection | else one broken node could vote and acknowledge for all |
 //! | a reply leaves on the connection of its request, or not at all | who asked learns with the end of the connection that no reply comes |
 //! | what a slow node has not taken is bounded, and delays nobody else | each connection has its own queue and limit |
 //! | a snapshot delays no heartbeat and no entry | its pieces leave one by one, when all that was sent before has been taken |
@@ -20,7 +21,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use pinion_shard::members::{Level, Members};
-use pinion_shard::peer::Urgency;
+use pinion_shard::peer::{Frame, Urgency};
 use pinion_shard::{CoreId, NodeId};
 use pinion_wal::Mono;
 
@@ -43,10 +44,11 @@ const STRANGE_MS_MAX: u64 = 60_000;
 const GUESTS_MAX: usize = 250;
 
 /// What came from other nodes, or of them.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "most are frames: a box would cost each an allocation")]
 pub enum News {
-    /// A frame for groups.
-    Frame(Bytes),
+    /// A frame for groups, and its bytes.
+    Frame(Frame, Bytes),
     /// Requests for groups that this node leads: the body of the packet.
     Requests(CoreId, Bytes),
     /// Replies to requests that were sent to a node, by its place: the body of the packet.
@@ -610,7 +612,15 @@ impl Links {
                 }
                 news.push(News::Met([&[card.address], &card.known[..]].concat()));
             }
-            (Kind::Frame, Some(_)) => news.push(News::Frame(body)),
+            (Kind::Frame, Some((node, _))) => match frame_of(NodeId(node), &body) {
+                Ok(frame) => news.push(News::Frame(frame, body)),
+                Err(why) => {
+                    self.told.push(format!(
+                        "node {node:012x} has sent a frame that is refused, and its connection is ended: {why}; if this goes on, replace that node"
+                    ));
+                    return Err(why);
+                }
+            },
             (Kind::Requests, Some(_)) => news.push(News::Requests(guest.name, body)),
             (Kind::Ping, Some(_)) => packet::put(&mut guest.stream.out, Kind::Pong, |_| ()),
             _ => return Err(Broken::Kind(kind as u8).to_string()),
@@ -651,5 +661,14 @@ impl Links {
                 why => format!("no connection to node {address}: {why}; it is tried again and again"),
             });
         }
+    }
+}
+
+/// What `node` has sent, or why nobody is to see it.
+fn frame_of(node: NodeId, bytes: &Bytes) -> Result<Frame, String> {
+    let frame = Frame::read(bytes).map_err(|error| error.to_string())?;
+    match frame.sender().filter(|sender| *sender != node) {
+        Some(other) => Err(format!("it speaks in the name of node {:012x}", other.0)),
+        None => Ok(frame),
     }
 }

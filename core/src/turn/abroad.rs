@@ -8,8 +8,8 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use pinion_shard::members::Level;
+use pinion_shard::peer::Frame;
 use pinion_shard::{
     Batch, CATALOG_GROUP, CoreId, FIRST_DATA_GROUP, GroupId, Kind, Led, NodeId, Origin, Replies, Reply,
     ReplyError, ReplyTo, Slot, Term, Unchanged,
@@ -20,7 +20,7 @@ use super::Core;
 use super::owner::Owner;
 use crate::cluster::{Advertised, Topology};
 use crate::message::{self, Item, Items, Nonsense};
-use crate::peers::card::{Card, Change};
+use crate::peers::card::{Card, Change, PROTOCOL_OF_COPIES};
 use crate::peers::leaders::{Leaders, place_of};
 use crate::peers::links::{Links, News};
 use crate::peers::{Neighbours, PLACES_MAX, host_of};
@@ -71,6 +71,12 @@ impl Abroad {
     /// How many other nodes have every write that was answered, at least.
     pub fn copies(&self) -> usize {
         self.led.iter().map(|place| place.led.copies).min().unwrap_or(0)
+    }
+
+    /// Whether the leader of the data group in `place` knows what WAIT asks.
+    pub fn tells_copies(&self, place: usize) -> bool {
+        let Some(away) = self.led.get(place).and_then(|place| place.away) else { return true };
+        self.links.cards().nth(away).flatten().is_some_and(|card| card.protocol >= PROTOCOL_OF_COPIES)
     }
 
     /// What the other members said of themselves, as far as they were ever reached.
@@ -239,7 +245,7 @@ impl<O: Owner> Core<O> {
         let mut news = std::mem::take(&mut abroad.news);
         for new in news.drain(..) {
             match new {
-                News::Frame(frame) => self.take_frame(frame, outbox),
+                News::Frame(frame, bytes) => self.take_frame(frame, &bytes, outbox),
                 News::Requests(guest, body) => {
                     if self.take_requests(guest, &body, outbox).is_err()
                         && let Some(abroad) = &mut self.abroad
@@ -300,8 +306,8 @@ impl<O: Owner> Core<O> {
     }
 
     /// A frame for groups of this node.
-    pub(super) fn take_frame(&mut self, frame: Bytes, outbox: &mut Outbox) {
-        self.owner.receive(&frame, &mut self.desk, |core, part| {
+    pub(super) fn take_frame(&mut self, frame: Frame, bytes: &[u8], outbox: &mut Outbox) {
+        self.owner.receive(frame, bytes, &mut self.desk, |core, part| {
             if core.0 < self.settings.cores {
                 let mut message = outbox.buffer();
                 message::put_frame(&mut message, part);

@@ -12,7 +12,7 @@ mod guests;
 mod reports;
 mod trails;
 
-use pinion_shard::{CoreId, Milestone, Replies, Reply, ReplyError, ReplyTo};
+use pinion_shard::{Copies, CoreId, Milestone, Replies, Reply, ReplyError, ReplyTo};
 
 use super::flight::{Flights, Waiter};
 use super::gathering::{Gatherings, Step};
@@ -139,6 +139,8 @@ pub struct Desk {
     pub reports: Vec<u32>,
     /// Pages to be asked for.
     pub next_pages: Vec<NextPage>,
+    /// What the leaders of data groups have answered to WAIT; `None`: an error.
+    pub counted: Vec<(u32, Option<Copies>)>,
     /// What was counted.
     pub counters: Counters,
     /// The same by command.
@@ -191,6 +193,7 @@ impl Desk {
             gatherings: Gatherings::default(),
             reports: Vec::new(),
             next_pages: Vec::new(),
+            counted: Vec::new(),
             counters: Counters::default(),
             tally: Tally::default(),
             open: None,
@@ -373,7 +376,7 @@ impl Desk {
                 gathering.element(part, open.next, reply);
                 self.gathered_bytes += gathering.held_bytes() - before;
             }
-            Waiter::Answered => unreachable!("an answered waiter opens no array"),
+            Waiter::Census { .. } | Waiter::Answered => unreachable!("such a waiter opens no array"),
         }
     }
 
@@ -398,7 +401,7 @@ impl Desk {
                 };
                 self.finish(open.waiter, open.flight, head);
             }
-            Waiter::Answered => unreachable!("an answered waiter opens no array"),
+            Waiter::Census { .. } | Waiter::Answered => unreachable!("such a waiter opens no array"),
         }
     }
 
@@ -415,6 +418,11 @@ impl Desk {
                 let step = self.gatherings.get_mut(gathering).part(part, reply);
                 self.note_group_answered(gathering, flight);
                 self.step(gathering, part, flight, step);
+            }
+            Waiter::Census { place } => {
+                let copies = if let Reply::Bulk(bytes) = reply { Copies::from_bytes(bytes) } else { None };
+                self.counted.push((place, copies));
+                self.flights.release(flight);
             }
             Waiter::Answered => unreachable!("an answered waiter is not answered again"),
         }

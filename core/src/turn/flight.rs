@@ -29,6 +29,11 @@ pub enum Waiter {
         /// Which part.
         part: u32,
     },
+    /// All clients in WAIT.
+    Census {
+        /// Which data group was asked for its copies.
+        place: u32,
+    },
     /// Nobody any more: it was answered.
     Answered,
 }

@@ -1,7 +1,7 @@
 //! Clients whose commands wait: for the end of CLIENT PAUSE, in WAIT, or in DEBUG SLEEP.
 //!
 //! Nothing more of such a connection is parsed; it is received from as long as little has come, so that its end is noticed.
-//! What it has sent already is taken up again when it goes on. Replicas beyond a majority do not tell, so that WAIT for more ends by its time, by
+//! What it has sent already is taken up again when it goes on. WAIT ends when enough replicas [were counted](super::copies), by its time, by
 //! CLIENT UNBLOCK, or when the client sends no more.
 //!
 //! A connection in WAIT or DEBUG SLEEP stands in `awaiting` if that has an end. Those that a pause holds back are looked for
@@ -19,8 +19,11 @@ use crate::resp::Encoder;
 use crate::tally::Label;
 
 /// The answer to WAIT when so many replicas have a write, or to DEBUG SLEEP.
-fn waited(copies: i64) -> impl FnOnce(bool, &mut Encoder<'_>) {
-    move |asleep, encoder| if asleep { encoder.ok() } else { encoder.integer(copies) }
+fn waited(copies: Option<i64>, encoder: &mut Encoder<'_>) {
+    match copies {
+        Some(copies) => encoder.integer(copies),
+        None => encoder.ok(),
+    }
 }
 
 impl<O: Owner> Core<O> {
@@ -77,7 +80,7 @@ impl<O: Owner> Core<O> {
         i64::try_from(copies).expect("a cluster has few nodes")
     }
 
-    /// WAIT: what was written before is answered before, and then has its copies; no replica will ever tell of more.
+    /// WAIT: what was written before is answered before, and then has the copies of a majority; for more the leaders are asked.
     pub(super) fn wait_for_replicas(&mut self, conn: ConnId, replicas: i64, millis: u64) {
         let copies = self.copies();
         let Some(connection) = self.desk.conns.get_mut(conn) else { return };
@@ -91,6 +94,7 @@ impl<O: Owner> Core<O> {
         let nanos = millis.checked_mul(1_000_000).filter(|&nanos| nanos > 0);
         let until = nanos.and_then(|nanos| self.now.mono.0.checked_add(nanos)).map(Mono);
         self.await_end(conn, place, until, false);
+        self.count_copies_for(conn, replicas);
     }
 
     /// DEBUG SLEEP: only this connection waits.
@@ -108,27 +112,28 @@ impl<O: Owner> Core<O> {
     pub(super) fn end_waits(&mut self) {
         while self.awaiting.first().is_some_and(|(until, _)| *until <= self.now.mono) {
             if let Some((_, conn)) = self.awaiting.pop_first() {
-                self.end_wait(conn, waited(self.copies()));
+                self.stop_waiting(conn);
             }
         }
     }
 
     /// Answers a client that is in WAIT or DEBUG SLEEP, and lets it go on. Answers whether it was.
-    fn end_wait(&mut self, conn: ConnId, reply: impl FnOnce(bool, &mut Encoder<'_>)) -> bool {
+    fn end_wait(&mut self, conn: ConnId, reply: impl FnOnce(Option<i64>, &mut Encoder<'_>)) -> bool {
+        let copies = self.census.leave(conn).max(self.copies());
         let halt = self.desk.conns.get(conn).and_then(|connection| connection.halt);
         let Some(Halt::Awaits { place, until, asleep }) = halt else { return false };
         if let Some(until) = until {
             self.awaiting.remove(&(until, conn));
         }
         let flight = self.own_flight();
-        self.desk.answer_place(conn, place, flight, |encoder| reply(asleep, encoder));
+        self.desk.answer_place(conn, place, flight, |encoder| reply((!asleep).then_some(copies), encoder));
         self.go_on(conn);
         true
     }
 
-    /// As [`Core::end_wait`], for a client that sends no more.
+    /// As [`Core::end_wait`], with the answer that is true now.
     pub(super) fn stop_waiting(&mut self, conn: ConnId) {
-        self.end_wait(conn, waited(self.copies()));
+        self.end_wait(conn, waited);
     }
 
     /// CLIENT UNBLOCK: the number of the client, and whether it is to get an error.
@@ -137,7 +142,7 @@ impl<O: Owner> Core<O> {
         let id = u64::from_le_bytes(*id);
         let conn = self.desk.conns.iter().find(|conn| conn.session.client.id == id).map(|conn| conn.id);
         let ended = conn.is_some_and(|conn| match failing {
-            [0] => self.end_wait(conn, waited(self.copies())),
+            [0] => self.end_wait(conn, waited),
             _ => self.end_wait(conn, |_, encoder| {
                 encoder.error(b"UNBLOCKED client unblocked via CLIENT UNBLOCK");
             }),
@@ -149,7 +154,7 @@ impl<O: Owner> Core<O> {
     pub(super) fn next_halt_end(&self) -> Option<Mono> {
         let pause = self.pause.filter(|_| self.desk.counters.clients_blocked > 0).map(|pause| pause.until);
         let wait = self.awaiting.first().map(|(until, _)| *until);
-        pause.into_iter().chain(wait).min()
+        pause.into_iter().chain(wait).chain(self.census.next_round()).min()
     }
 
     fn halt(&mut self, conn: ConnId, halt: Halt) {

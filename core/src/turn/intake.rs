@@ -3,6 +3,8 @@
 use pinion_shard::CoreId;
 use pinion_wal::Mono;
 
+use pinion_shard::peer::Frame;
+
 use super::Core;
 use super::dispatch::Flow;
 use super::owner::Owner;
@@ -108,6 +110,7 @@ impl<O: Owner> Core<O> {
                 Event::Stop => self.begin_stop(),
             }
         }
+        self.count_copies();
         self.end_waits();
         self.take_in_backlog();
         self.ask_next_pages();
@@ -146,7 +149,11 @@ impl<O: Owner> Core<O> {
                 self.describe(subject, detail, &mut answer);
                 outbox.message(crate::CoreId(from.0), answer);
             }
-            Message::Frame(frame) => self.take_frame(bytes::Bytes::copy_from_slice(frame), outbox),
+            Message::Frame(bytes) => {
+                let frame =
+                    Frame::read(&bytes::Bytes::copy_from_slice(bytes)).expect("a sibling core has read it");
+                self.take_frame(frame, bytes, outbox);
+            }
             Message::RequestsOf(guest, items) => self.carry_out_or_postpone(guest, items),
             Message::RepliesTo(guest, items) => self.reply_abroad(guest, items),
             Message::Quiet => self.quiet_cores += 1,

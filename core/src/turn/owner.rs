@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use pinion_shard::members::{Level, Members};
 use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::placement::{Order, Refusal};
@@ -50,9 +49,15 @@ pub trait Owner {
     /// Ends a turn: what was submitted is proposed and logged.
     fn turn(&mut self, now: Now, out: &mut impl Replies);
 
-    /// Takes a frame of another node, and gives what is for other cores to `pass_on`. What makes no sense is an error of the
-    /// sender, and changes nothing.
-    fn receive(&mut self, _frame: &Bytes, _out: &mut impl Replies, _pass_on: impl FnMut(CoreId, &[u8])) {}
+    /// Takes a frame of another node, and gives what is for other cores to `pass_on`.
+    fn receive(
+        &mut self,
+        _frame: Frame,
+        _bytes: &[u8],
+        _out: &mut impl Replies,
+        _pass_on: impl FnMut(CoreId, &[u8]),
+    ) {
+    }
 
     /// What is to be told to other nodes since the last call, in order.
     fn take_outgoing(&mut self) -> Vec<Outgoing> {
@@ -210,8 +215,13 @@ impl Owner for Groups {
         Self::turn(self, of_shard(now), out);
     }
 
-    fn receive(&mut self, bytes: &Bytes, out: &mut impl Replies, mut pass_on: impl FnMut(CoreId, &[u8])) {
-        let Ok(frame) = Frame::read(bytes) else { return };
+    fn receive(
+        &mut self,
+        frame: Frame,
+        bytes: &[u8],
+        out: &mut impl Replies,
+        mut pass_on: impl FnMut(CoreId, &[u8]),
+    ) {
         match frame.core(self.layout()) {
             Some(core) if core == self.core() => Self::receive(self, frame, out),
             Some(core) => pass_on(core, bytes),

@@ -1,6 +1,7 @@
 //! Several nodes: real cores and groups on simulated disks, clocks and connections.
 
 mod clocks;
+mod copies;
 mod laggards;
 mod leadership;
 mod levels;
@@ -118,16 +119,6 @@ fn a_node_that_crashes_costs_errors_and_no_data() {
         let back = cluster.connect(victim, 0);
         assert_eq!(settled(&mut cluster, back, &format!("GET {victim}:7")), "$5\r\nagain\r\n");
     }
-}
-
-/// WAIT tells how many other nodes have what was written: one of the two, for certain.
-#[test]
-fn a_write_that_was_answered_has_a_copy() {
-    let mut cluster = start(94, 1, 2);
-    let client = cluster.connect(1, 0);
-    assert_eq!(settled(&mut cluster, client, "SET k v"), "+OK\r\n");
-    assert_eq!(settled(&mut cluster, client, "WAIT 1 0"), ":1\r\n");
-    assert_eq!(settled(&mut cluster, client, "WAIT 2 100"), ":1\r\n");
 }
 
 /// M5, D1: a node that has lost everything is replaced by another one, which serves when it votes in every group, and not before. Nothing is

@@ -5,7 +5,7 @@ use pinion_wal::{LogIndex, Mono};
 use super::{Group, headers_of};
 use crate::limits::{LEASE_MS, MEMBERS_MAX};
 use crate::peer::Condition;
-use crate::{Milestone, ReplicaId, Replies};
+use crate::{Copies, Milestone, ReplicaId, Replies, Reply, ReplyTo};
 
 impl Group {
     /// How many voters shall lead the group rather than this replica.
@@ -38,6 +38,14 @@ impl Group {
     /// Whether a follower has said that its rows are sound.
     pub fn has_rows(&self, replica: ReplicaId) -> bool {
         self.condition_of(replica).is_some_and(|condition| !condition.lacks_rows)
+    }
+
+    /// Answers [`Read::Copies`](crate::Read::Copies), as a leader that may read.
+    #[cold]
+    pub(super) fn tell_copies(&self, to: ReplyTo, out: &mut impl Replies) {
+        let is_sound = |replica| replica == self.node.replica() || self.has_rows(replica);
+        let held = self.node.confirmed().filter(|(replica, _)| is_sound(*replica)).map(|(_, index)| index);
+        out.reply(to, Reply::Bulk(&Copies::new(self.node.committed(), held).to_bytes()));
     }
 
     /// Whether a follower would lead, and could do so at once.

@@ -196,6 +196,11 @@ impl Apply {
                     }
                 }))
             }
+            Read::Copies => {
+                // Rows know of no replica.
+                out.reply(to, Reply::Nil);
+                None
+            }
             _ => unreachable!("{:?} has one key and was answered", prepared.read),
         }
     }
@@ -236,7 +241,8 @@ const fn one_key<'a>(read: &Read<'a>) -> Option<Key<'a>> {
         | Read::Lcs { .. }
         | Read::Scan { .. }
         | Read::DbSize { .. }
-        | Read::InSlot { .. } => None,
+        | Read::InSlot { .. }
+        | Read::Copies => None,
     }
 }
 
@@ -318,7 +324,8 @@ fn answer_one<'r>(read: &Read<'_>, row: Option<Row<'r>>, time_ms: u64) -> Reply<
         | Read::BitField { .. }
         | Read::Scan { .. }
         | Read::DbSize { .. }
-        | Read::InSlot { .. } => {
+        | Read::InSlot { .. }
+        | Read::Copies => {
             panic!("{read:?} has not one key")
         }
     }

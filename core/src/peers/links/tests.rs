@@ -52,3 +52,32 @@ fn a_hung_node_costs_its_own_queue_only() {
     links.frame(NodeId(2), Urgency::Heartbeat, b"h");
     assert_eq!(sent(&mut links), [(2, b'h'), (3, b'r')]);
 }
+
+/// The frame by which a node tells that it is alive, as `shard/FORMAT.md` has it.
+fn pulse(node: u64) -> Vec<u8> {
+    let mut checked = vec![0; 96];
+    checked[..2].copy_from_slice(&[1, 9]);
+    checked[16..24].copy_from_slice(&node.to_le_bytes());
+    [b"PINP", &crc32c::crc32c(&checked).to_le_bytes()[..], &checked].concat()
+}
+
+/// M8: a member that speaks in the name of another, or sends what is no frame, is not heard, loses its connection, and people are told.
+#[test]
+fn a_member_speaks_in_its_own_name_only() {
+    for (frame, why) in
+        [(pulse(3), "in the name of node 000000000003"), (vec![7; 200], "does not begin as a frame")]
+    {
+        let (mut links, mut outbox, mut news) = (connected(), Outbox::new(), Vec::new());
+        let stream = Stream::new(ConnId { slot: 9, generation: 0 }, Mono(0));
+        links.guests.push(Guest { stream, name: guest(CoreId(0), 1), from: Some((2, 0)) });
+        let mut bytes = Vec::new();
+        for frame in [pulse(2), frame, pulse(2)] {
+            packet::put(&mut bytes, Kind::Frame, |out| out.extend(frame));
+        }
+        links.received(Whose::Guest(0), &bytes, Mono(0), &mut outbox, &mut news);
+        assert!(matches!(&news[..], [News::Frame(_, bytes)] if *bytes == pulse(2)), "{news:?}");
+        assert!(links.guests.is_empty());
+        let told = links.take_told().concat();
+        assert!(told.starts_with("node 000000000002") && told.contains(why), "{told}");
+    }
+}

@@ -343,7 +343,7 @@ impl Model {
                 }
                 OwnedReply::Nested(told)
             }
-            Read::Lcs { .. } => unreachable!("it has tests of its own"),
+            Read::Lcs { .. } | Read::Copies => unreachable!("it has tests of its own"),
             Read::Scan { .. } | Read::DbSize { .. } | Read::InSlot { .. } => {
                 unreachable!("compared by their keys")
             }
