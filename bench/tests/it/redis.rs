@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 /// A running server; dropping it ends it and removes its directory.
@@ -25,10 +26,15 @@ pub fn installed() -> bool {
     false
 }
 
-/// A port that nobody listens on.
+/// A port that nobody listens on, and another one each time. It lies below those that the kernel gives away: any socket could get one of
+/// these before the server has it.
 pub fn free_port() -> u16 {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    free.expect("a free port").port()
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    let next = |_| {
+        let number = std::process::id().wrapping_mul(100).wrapping_add(TRIED.fetch_add(1, Ordering::Relaxed));
+        20_000 + u16::try_from(number % 10_000).expect("it is small")
+    };
+    (0..10_000).map(next).find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).expect("a free port")
 }
 
 impl Redis {
