@@ -1,7 +1,7 @@
 //! How long a flush waits for more records, by what the log has measured of their rate and of its disk.
 //!
-//! A flush that overlaps another saves its records half the time of one. It costs a block of the log however little it holds, and 20 to
-//! 40 us of CPU on a virtual disk. So a flush overlaps at once while records come singly, and waits for the one ahead when
+//! A flush that overlaps another saves its records half the time of one. It costs a block of the log however little it holds, and the
+//! CPU of a write. So a flush overlaps at once while records come singly, and waits for the one ahead when
 //! several more will come meanwhile (group commit). It does not wait for one that is late. Measured against overlapping always: a
 //! tenth more writes for 50 clients and a tenth less for four; at 16,000 a second p99.9 fell from 24 to 17 ms.
 
