@@ -366,9 +366,7 @@ impl Cluster {
     fn take_turn(&mut self) -> Option<(usize, usize)> {
         let count = self.members.len();
         let first = self.rng.usize(..count);
-        while let Some(at) =
-            (first..first + count).map(|at| at % count).find(|at| self.members[*at].due <= self.now)
-        {
+        while let Some(at) = (first..count).chain(0..first).find(|at| self.members[*at].due <= self.now) {
             let member = &mut self.members[at];
             let local = member.clock.local(self.now);
             let mut next = None;

@@ -93,6 +93,8 @@ pub struct SimHost<M> {
     wires: Vec<Wire>,
     /// Those that the server has not closed.
     open: Vec<usize>,
+    /// Those on which something may be under way, rising. To look at all in every turn took a fifteenth of a cluster's simulation.
+    stirred: Vec<usize>,
     /// Messages under way, by sender and receiver.
     mesh: Vec<VecDeque<(Mono, Vec<u8>)>>,
     disk: Option<(Disk, SimDisk)>,
@@ -137,6 +139,7 @@ impl<M: Machine> SimHost<M> {
             cores: cores.collect(),
             wires: Vec::new(),
             open: Vec::new(),
+            stirred: Vec::new(),
             mesh: (0..count * count).map(|_| VecDeque::new()).collect(),
             disk,
             ticks,
@@ -268,12 +271,12 @@ impl<M: Machine> SimHost<M> {
     /// A client sends bytes.
     pub fn send(&mut self, client: ClientId, bytes: &[u8]) {
         let due = self.now.plus_micros(self.rng.u64(..=self.world.network_micros_max));
-        self.wires[client.0].send(due, bytes);
+        self.stir(client.0).send(due, bytes);
     }
 
     /// A client sends no more.
     pub fn finish(&mut self, client: ClientId) {
-        self.wires[client.0].finishing = true;
+        self.stir(client.0).finishing = true;
     }
 
     /// A client vanishes: its connection breaks.
@@ -379,10 +382,10 @@ impl<M: Machine> SimHost<M> {
 
     /// Brings what is due at this moment.
     fn arrive(&mut self) {
-        for at in 0..self.open.len() {
-            self.arrive_at(self.open[at]);
+        for at in 0..self.stirred.len() {
+            self.arrive_at(self.stirred[at]);
         }
-        self.open.retain(|at| !self.wires[*at].closed);
+        self.stirred.retain(|at| !self.wires[*at].is_still());
         let count = self.cores.len();
         for pair in 0..self.mesh.len() {
             while self.mesh[pair].front().is_some_and(|(due, _)| *due <= self.now) {
@@ -428,6 +431,7 @@ impl<M: Machine> SimHost<M> {
             wire.closed = true;
             inbox.push(Event::Closed { conn: wire.conn });
             self.cores[wire.core].free.push(wire.conn.slot);
+            self.open.retain(|at| *at != index);
         }
     }
 
@@ -535,13 +539,23 @@ impl<M: Machine> SimHost<M> {
     fn wire(&mut self, core: usize, conn: ConnId) -> Option<&mut Wire> {
         let is_it = |at: &&usize| self.wires[**at].core == core && self.wires[**at].conn == conn;
         let at = *self.open.iter().rfind(is_it)?;
-        Some(&mut self.wires[at]).filter(|wire| !wire.closed)
+        Some(self.stir(at))
+    }
+
+    /// A wire on which something is about to happen.
+    fn stir(&mut self, at: usize) -> &mut Wire {
+        if let Err(place) = self.stirred.binary_search(&at)
+            && !self.wires[at].closed
+        {
+            self.stirred.insert(place, at);
+        }
+        &mut self.wires[at]
     }
 
     /// The next moment at which something happens by itself, if there is one.
     #[must_use]
     pub fn next_moment(&self) -> Option<Mono> {
-        let wires = self.open.iter().filter_map(|at| self.wires[*at].next_due());
+        let wires = self.stirred.iter().filter_map(|at| self.wires[*at].next_due());
         let mesh = self.mesh.iter().filter_map(|pair| pair.front().map(|(due, _)| *due));
         let alive = self.cores.iter().filter(|core| core.exit.is_none());
         let deadlines = alive.filter_map(|core| {

@@ -94,6 +94,12 @@ impl Wire {
         self.closing.filter(|_| !self.closed).map(|since| since.plus_millis(LINGER_MS))
     }
 
+    /// Whether nothing happens on it before one of its ends does something.
+    pub fn is_still(&self) -> bool {
+        let is_ending = self.closing.is_some() || (self.finishing && !self.ended);
+        self.closed || (self.sending.is_empty() && self.unread.is_empty() && !is_ending)
+    }
+
     pub fn next_due(&self) -> Option<Mono> {
         if self.closing.is_some() {
             return self.cut_at();
