@@ -327,20 +327,7 @@ impl Groups {
     /// full, they come to read.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        let (timeless, full) = (self.word.is_forsaken(), self.wal.writable().is_err());
-        self.stopped.is_some()
-            || self.perhaps_unready().all(|member| {
-                let group = &member.group;
-                if group.outside.is_some() {
-                    return true;
-                }
-                if group.node.follows() && !group.lacks_rows() {
-                    // M5: who votes has had everything.
-                    return group.node.is_voter() || group.configuration.keeps_learning(group.node.replica());
-                }
-                let is_set_up = member.duties.is_set_up() || timeless || (full && group.knows_slots());
-                group.standing_error().is_some() || (group.may_read(self.now.mono) && is_set_up)
-            })
+        self.stopped.is_some() || self.unready().next().is_none()
     }
 
     /// When [`Groups::turn`] has something to do, if nothing else happens.

@@ -188,6 +188,10 @@ pub const PIECES_PER_SECOND_MIN: u64 = 16;
 pub const REPAIR_HEARD_MS: u64 = 2_000;
 /// A leader with a damaged table hands over when it has led for so many milliseconds: it knows by then who else is damaged.
 pub const REPAIR_LED_MS: u64 = 5 * TICK_MS;
+/// A leader whose entries no quorum takes for so many ticks gives them up, although its heartbeats are answered.
+pub const STUCK_TICKS: usize = 64;
+/// A core tells of messages that contradict its logs once in so many milliseconds.
+pub const CONTRADICTION_TOLD_MS: u64 = 60_000;
 /// Lines for people that wait to be told.
 pub const REMARKS_MAX: usize = 1_000;
 

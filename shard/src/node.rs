@@ -26,7 +26,7 @@ use crate::configuration::changes;
 use crate::ids::ReplicaId;
 use crate::limits::{
     ELECTION_TICKS, ENTRY_BYTES_MAX, HAND_OVER_ENTRIES_MAX, HEARTBEAT_TICKS, MEMBERS_MAX, RANK_TICKS, RANKS,
-    READY_COMMITTED_BYTES_MAX,
+    READY_COMMITTED_BYTES_MAX, STUCK_TICKS,
 };
 use crate::planted;
 use crate::storage::{EntryCache, LogPoint};
@@ -101,6 +101,8 @@ pub struct Node {
     committed_at_ticks: [LogIndex; 2],
     /// The last entry, likewise.
     last_at_ticks: [LogIndex; 2],
+    /// Ticks in a row in which it has led, and nothing was committed of what waits for that.
+    stuck_ticks: usize,
 }
 
 /// What decides whether a new election timeout is drawn.
@@ -179,6 +181,7 @@ impl Node {
             common: LogIndex(0),
             committed_at_ticks: [LogIndex(u64::MAX); 2],
             last_at_ticks: [LogIndex(u64::MAX); 2],
+            stuck_ticks: 0,
         };
         node.draw_timeout();
         node
@@ -188,6 +191,9 @@ impl Node {
     pub fn tick(&mut self) {
         self.committed_at_ticks = [self.committed_at_ticks[1], self.committed()];
         self.last_at_ticks = [self.last_at_ticks[1], LogIndex(self.raw.raft.raft_log.last_index())];
+        let [before, committed] = self.committed_at_ticks;
+        let is_stuck = self.is_leader() && before == committed && committed < self.last_at_ticks[1];
+        self.stuck_ticks = if is_stuck { self.stuck_ticks + 1 } else { 0 };
         self.silent_ticks = self.silent_ticks.saturating_sub(1);
         if self.abstains && self.raw.raft.election_elapsed + 1 >= self.timeout_ticks {
             // It forgets its leader when it would campaign.
@@ -200,9 +206,20 @@ impl Node {
     /// Neither leads nor campaigns from now on, until it [restarts](Node::restart). Term, vote and log stay.
     pub fn abstain(&mut self) {
         self.abstains = true;
+        self.step_down();
+    }
+
+    /// Neither leads nor follows anybody, until the next election or word of a leader.
+    pub fn step_down(&mut self) {
         let term = self.raw.raft.term;
         self.raw.raft.become_follower(term, raft::INVALID_ID);
         self.settle(true);
+    }
+
+    /// Whether it has led others for [`STUCK_TICKS`] in which no quorum has taken its entries.
+    #[must_use]
+    pub fn is_stuck(&self) -> bool {
+        self.stuck_ticks >= STUCK_TICKS && self.is_leader() && !self.is_only_voter()
     }
 
     /// Names the replicas that do not [keep up](Node::keeps_up) whatever they have logged, in place of those named before.
@@ -243,7 +260,7 @@ impl Node {
 
     /// Takes note of a term of which no message of Raft tells.
     pub fn hear_of(&mut self, term: Term) {
-        if term > self.term() && term.0 <= checks::TERM_MAX {
+        if term > self.term() && checks::is_plausible(&self.raw, term.0) {
             self.raw.raft.become_follower(term.0, raft::INVALID_ID);
             self.settle(true);
         }

@@ -77,6 +77,9 @@ impl Board {
             Health::Good => Vec::new(),
             Health::Bad(lines) => lines,
         };
+        if answers.iter().flatten().any(|figures| figures.starting) {
+            lines.push("groups have not served since the start; see `pinionctl cluster status`".to_owned());
+        }
         if answers.iter().flatten().any(|figures| figures.stopping) {
             lines.push("the server is stopping".to_owned());
         }

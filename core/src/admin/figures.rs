@@ -76,6 +76,8 @@ pub struct CommandFigures {
 /// What one core counted since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CoreFigures {
+    /// Whether some group of it has not served since the start.
+    pub starting: bool,
     /// Whether it was asked to stop.
     pub stopping: bool,
     /// Its counters.

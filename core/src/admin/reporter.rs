@@ -29,8 +29,8 @@ impl Reporter {
         Self { board, core, answered: 0, drawing: None }
     }
 
-    /// After a turn at `now`.
-    pub fn after_turn<O: Owner>(&mut self, core: &Core<O>, now: Mono, outbox: &mut Outbox) {
+    /// After a turn at `now`; `starting`: some group has not served yet.
+    pub fn after_turn<O: Owner>(&mut self, core: &Core<O>, starting: bool, now: Mono, outbox: &mut Outbox) {
         let asked = self.board.asked();
         if self.drawing.is_none() && asked > self.answered {
             self.drawing = Some((asked, Draw::default(), CoreFigures::default()));
@@ -39,7 +39,7 @@ impl Reporter {
             return outbox.wake_at(now.plus_millis(LOOK_MILLIS));
         };
         if core.draw(&mut draw, &mut figures) {
-            self.board.answer(self.core, question, figures);
+            self.board.answer(self.core, question, CoreFigures { starting, ..figures });
             self.answered = question;
             outbox.wake_at(now.plus_millis(LOOK_MILLIS));
         } else {

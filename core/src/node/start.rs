@@ -11,6 +11,7 @@ use pinion_shard::layout::{self, Founding, Layout, Wanted};
 use pinion_shard::loss::accept_loss;
 use pinion_shard::members::{Level, Register};
 use pinion_shard::{ClusterId, GroupId, Groups, NodeId, OpenError, Standing, rehome};
+use pinion_wal::Mono;
 use pinion_wal::disk::direct::DirectDisk;
 use pinion_wal::disk::{Disk, SyncTimes, block_on};
 use pinion_wal::task::Tasks;
@@ -42,6 +43,8 @@ use crate::storage;
 use crate::turn::{Core, Settings};
 use crate::{Inbox, Outbox};
 
+/// A member that has restarted waits so many milliseconds for the leaders of its groups before it lets clients in without them.
+const LEADERS_AWAITED_MS: u64 = 5_000;
 /// Of the memtable budget of a core, one memtable is sealed at this part, so that several can be on their way to disk.
 const MEMTABLE_SEAL_PART: usize = 4;
 
@@ -109,12 +112,18 @@ fn serve(
     let ledger = if config.nodes.is_some() { ledger.with_nodes() } else { ledger };
     say(&format!("memory: {} MiB ({ledger})", config.memory_bytes >> 20));
     let mut asked = || signals.next() == Some(Asked::Stop);
-    let (founding, groups) = founding(config, &directory, &doors, port, &tls, &mut asked, say)?;
+    let stored = stored_layout(&directory)?;
+    let is_new = stored.is_none();
+    let (founding, groups) = match stored {
+        Some(layout) => (founding_of(&layout, config), config.groups),
+        None => founding(config, &directory, &doors, port, &tls, &mut asked, say)?,
+    };
     let layout = lay_out(config, &directory, &ledger, founding, groups, say)?;
     founding::forget_identity(directory.path())?;
     let mut node = Node {
         register: Arc::new(Register::new(layout.first_members())),
         layout,
+        is_new,
         board: admin.is_some().then(|| Arc::new(Board::new(config.cpus.len()))),
         ..Node::new(config, &ledger, port, live(config, clients_possible, tls))?
     };
@@ -129,7 +138,7 @@ fn serve(
         unsent_bytes_max: ledger.bytes_per_core(Use::Nodes) / 2,
         ..Neighbours::new(card(config, nodes, &node.layout, port))
     });
-    let board = node.board.clone();
+    let (board, register) = (node.board.clone(), node.register.clone());
     let (layout, cores) = (node.layout.clone(), config.cpus.len());
     let (vitals, live) = (node.settings.vitals.clone(), node.settings.live.clone());
     let users = node.settings.users.clone();
@@ -158,6 +167,7 @@ fn serve(
         admin.serve(board).map_err(|cause| unbound(address, cause))?;
         say(&format!("metrics on http://{address}/metrics, health on /livez and /readyz"));
     }
+    warn_of_a_short_list(config, &register);
     if names.len() > 1 {
         say(&format!("listening on {}", names.join(", ")));
     }
@@ -202,9 +212,39 @@ struct Served {
     troubles: Troubles,
     /// Who answers the admin port, if there is one.
     reporter: Option<Reporter>,
+    /// Whether the node is new: then clients wait until it has everything (M5).
+    is_new: bool,
+    /// Since when leaders are all that it waits for.
+    leaderless_since: Option<Mono>,
+    /// Whether clients may come.
+    is_open: bool,
+    /// Whether some group has not served since the start.
+    is_starting: bool,
 }
 
 impl Served {
+    /// Looks whether clients may come. Groups without a majority must not keep them from the others, nor operators from asking why.
+    fn go_on_starting(&mut self, now: Mono) {
+        let groups = self.core.owner();
+        self.is_starting = !groups.is_ready();
+        self.is_open |= !self.is_starting;
+        if self.is_open || self.is_new {
+            return;
+        }
+        let Some((first, count)) = groups.leaderless() else {
+            self.leaderless_since = None;
+            return;
+        };
+        self.is_open = now >= self.leaderless_since.get_or_insert(now).plus_millis(LEADERS_AWAITED_MS);
+        if self.is_open {
+            warn!(
+                target: NODE,
+                "no leader is heard for {count} groups, such as {first}: they answer TRYAGAIN until a majority of their nodes is back; \
+                 `pinionctl cluster status` shows who is missing"
+            );
+        }
+    }
+
     /// Tells of damage that was found in tables.
     fn tell_damages(&self) {
         for damage in self.core.owner().engine().take_damages() {
@@ -227,6 +267,9 @@ impl Served {
 impl Machine for Served {
     fn turn(&mut self, now: Now, inbox: &mut Inbox, outbox: &mut Outbox) {
         self.core.turn(now, inbox, outbox);
+        if self.is_starting {
+            self.go_on_starting(now.mono);
+        }
         if self.core.owner().halted().len() > self.told {
             self.tell();
         }
@@ -245,7 +288,7 @@ impl Machine for Served {
             no_space: self.core.owner().log().writable().is_err(),
         });
         if let Some(reporter) = &mut self.reporter {
-            reporter.after_turn(&self.core, now.mono, outbox);
+            reporter.after_turn(&self.core, self.is_starting, now.mono, outbox);
         }
     }
 
@@ -255,7 +298,7 @@ impl Machine for Served {
     }
 
     fn is_ready(&self) -> bool {
-        self.core.owner().is_ready()
+        self.is_open
     }
 }
 
@@ -266,6 +309,8 @@ fn refuses(id: GroupId, why: &str) {
 /// What every core of a node is opened with.
 struct Node {
     layout: Layout,
+    /// Whether its directory was laid out by this start.
+    is_new: bool,
     word: Arc<Word>,
     register: Arc<Register>,
     seed: u64,
@@ -322,6 +367,7 @@ impl Node {
             .expect("memory is addressable");
         Ok(Self {
             layout,
+            is_new: true,
             word: Arc::default(),
             register: Arc::default(),
             seed: random_number()?,
@@ -387,7 +433,16 @@ impl Node {
         let told = groups.halted().len();
         let reporter = self.board.clone().map(|board| Reporter::new(board, usize::from(core.0)));
         let core = Core::over(Rc::new(settings), groups, tasks, ticks).timing_syncs(times);
-        Ok(Served { core, told, troubles: Troubles::default(), reporter })
+        Ok(Served {
+            core,
+            told,
+            troubles: Troubles::default(),
+            reporter,
+            is_new: self.is_new,
+            leaderless_since: None,
+            is_open: false,
+            is_starting: true,
+        })
     }
 }
 
@@ -431,8 +486,41 @@ fn card(config: &Config, nodes: &Nodes, layout: &Layout, port: u16) -> Card {
     }
 }
 
-/// Who the node is, with whom the cluster was founded, and how many data groups it shall have, if that is known: as its directory says,
-/// or, at a first start, as it finds out.
+/// The layout of a directory that is not new.
+fn stored_layout(directory: &Directory) -> Result<Option<Layout>, NodeError> {
+    let disk = Disk::new();
+    Ok(block_on(&disk, &mut DirectDisk::new(directory.path())?, None, layout::load(&disk))?)
+}
+
+/// What a node wants that was founded before.
+fn founding_of(layout: &Layout, config: &Config) -> Founding {
+    let founders = layout.founders.iter().map(|founder| founder.node()).collect();
+    Founding {
+        cluster: layout.cluster,
+        node: layout.node,
+        founders,
+        replication_factor: replication_factor(config),
+    }
+}
+
+/// The one that is asked for. Who joins takes that of the cluster.
+fn replication_factor(config: &Config) -> Option<u8> {
+    config.nodes.as_ref().filter(|nodes| nodes.join.is_none()).and_then(|nodes| nodes.replication_factor)
+}
+
+/// A node that began alone and has kept its settings would found a second cluster, should it lose its directory.
+fn warn_of_a_short_list(config: &Config, register: &Register) {
+    let members = register.members().replicas.len();
+    if members > 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.all.len() == 1) {
+        warn!(
+            target: NODE,
+            "--nodes names only this node, and its cluster has {members}: name all of them, or a start with an empty directory founds a \
+             second cluster while the others are away"
+        );
+    }
+}
+
+/// With whom a node with a new directory is founded, or whom it joins, and how many data groups it has.
 fn founding(
     config: &Config,
     directory: &Directory,
@@ -442,18 +530,6 @@ fn founding(
     stop: &mut dyn FnMut() -> bool,
     say: &mut dyn FnMut(&str),
 ) -> Result<(Founding, Option<u32>), NodeError> {
-    let disk = Disk::new();
-    let stored = block_on(&disk, &mut DirectDisk::new(directory.path())?, None, layout::load(&disk))?;
-    // Who joins takes that of the cluster.
-    let replication_factor =
-        config.nodes.as_ref().filter(|nodes| nodes.join.is_none()).and_then(|nodes| nodes.replication_factor);
-    if let Some(layout) = stored {
-        let founders = layout.founders.iter().map(|founder| founder.node()).collect();
-        return Ok((
-            Founding { cluster: layout.cluster, node: layout.node, founders, replication_factor },
-            config.groups,
-        ));
-    }
     // 48 bits, and never zero.
     let drawn = NodeId(random_number()? >> 16 | 1);
     let Some(nodes) = &config.nodes else {
@@ -461,7 +537,7 @@ fn founding(
         return Ok((Founding::alone(ClusterId(cluster), drawn), config.groups));
     };
     let node = founding::identity(directory.path(), drawn)?;
-    let replication_factor = replication_factor.or(Some(pinion_shard::limits::REPLICATION_FACTOR));
+    let replication_factor = replication_factor(config).or(Some(pinion_shard::limits::REPLICATION_FACTOR));
     let alone = Founding { replication_factor, ..Founding::alone(ClusterId(1), node) };
     let layout = Layout::found(&Wanted { cores: count_of(config), groups: config.groups, founding: alone });
     let own =

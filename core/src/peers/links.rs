@@ -36,6 +36,10 @@ const LOOK_MS: u64 = 100;
 const PING_MS: u64 = 500;
 /// Who has said nothing for so long is taken for dead, in milliseconds.
 const SILENCE_MS_MAX: u64 = 2_000;
+/// The same for who owes answers and has lost a leadership,
+const DEPOSED_SILENCE_MS_MAX: u64 = 750;
+/// if it has not answered a ping for so many milliseconds either.
+const DEPOSED_PONG_MS_MAX: u64 = 300;
 /// A node that cannot be reached is tried again after so many milliseconds.
 const AGAIN_MS: u64 = 200;
 /// A node that others told of, and that has not shown itself to be a member, is forgotten after so many milliseconds.
@@ -78,6 +82,8 @@ struct Stream {
     unsent_bytes: usize,
     /// When something came last.
     heard_at: Mono,
+    /// When it is taken for dead, unless more comes.
+    dead_at: Mono,
     /// Whether it is to be ended at the next look: what came made no sense, something that it is owed was lost, or it has come anew.
     is_over: bool,
 }
@@ -92,6 +98,7 @@ impl Stream {
             bulk_bytes: 0,
             unsent_bytes: 0,
             heard_at: now,
+            dead_at: now.plus_millis(SILENCE_MS_MAX),
             is_over: false,
         }
     }
@@ -183,6 +190,16 @@ struct Guest {
     name: CoreId,
     /// The node and its core, once it has said so.
     from: Option<(u64, u16)>,
+    /// When it was last told that this core is there.
+    answered_at: Mono,
+}
+
+impl Guest {
+    /// Tells it that this core is there.
+    fn pong(&mut self) {
+        self.answered_at = self.stream.heard_at;
+        packet::put(&mut self.stream.out, Kind::Pong, |_| ());
+    }
 }
 
 /// Whose connection it is.
@@ -354,19 +371,24 @@ impl Links {
                 }
                 State::Down(_) => false,
                 State::Dialing(since) => now >= since.plus_millis(SILENCE_MS_MAX),
-                State::Greeting(stream) => now >= stream.heard_at.plus_millis(SILENCE_MS_MAX),
+                State::Greeting(stream) => now >= stream.dead_at,
                 State::Up(stream, ping_at) => {
                     if now >= *ping_at {
                         *ping_at = now.plus_millis(ping_ms);
                         packet::put(&mut stream.out, Kind::Ping, |_| ());
                     }
-                    stream.is_over || now >= stream.heard_at.plus_millis(SILENCE_MS_MAX)
+                    stream.is_over || now >= stream.dead_at
                 }
             };
             if is_late {
                 self.end(Whose::Peer(place), "it does not answer", now, outbox, news);
             }
         }
+        // On a slow way its pings are behind long entries: it would end the connection, and begin with these again, for ever.
+        let is_unanswered = |guest: &&mut Guest| {
+            guest.from.is_some() && guest.stream.heard_at >= guest.answered_at.plus_millis(PING_MS + LOOK_MS)
+        };
+        self.guests.iter_mut().filter(is_unanswered).for_each(Guest::pong);
         let is_over = |guest: &Guest| {
             guest.stream.is_over || now >= guest.stream.heard_at.plus_millis(2 * SILENCE_MS_MAX)
         };
@@ -424,6 +446,15 @@ impl Links {
     pub fn give_up(&mut self, place: usize) {
         if let State::Up(stream, _) = &mut self.peers[place].state {
             stream.is_over = true;
+        }
+    }
+
+    /// A node that owes answers has lost a leadership: if it is silent as well, they are not waited for as long as otherwise.
+    pub fn depose(&mut self, place: usize, now: Mono) {
+        if let State::Up(stream, _) = &mut self.peers[place].state {
+            packet::put(&mut stream.out, Kind::Ping, |_| ());
+            let silent_at = stream.heard_at.plus_millis(DEPOSED_SILENCE_MS_MAX);
+            stream.dead_at = stream.dead_at.min(silent_at.max(now.plus_millis(DEPOSED_PONG_MS_MAX)));
         }
     }
 
@@ -503,7 +534,7 @@ impl Links {
             following.into_iter().find(|&number| is_free(number)).expect("guests are fewer than numbers");
         self.last_number = number;
         let name = guest(CoreId(self.own.core), number);
-        self.guests.push(Guest { stream: Stream::new(conn, now), name, from: None });
+        self.guests.push(Guest { stream: Stream::new(conn, now), name, from: None, answered_at: now });
     }
 
     fn received(&mut self, whose: Whose, bytes: &[u8], now: Mono, outbox: &mut Outbox, news: &mut Vec<News>) {
@@ -511,7 +542,7 @@ impl Links {
         if stream.is_over {
             return;
         }
-        stream.heard_at = now;
+        (stream.heard_at, stream.dead_at) = (now, now.plus_millis(SILENCE_MS_MAX));
         stream.packets.receive(bytes);
         loop {
             let greeted = match whose {
@@ -622,7 +653,7 @@ impl Links {
                 }
             },
             (Kind::Requests, Some(_)) => news.push(News::Requests(guest.name, body)),
-            (Kind::Ping, Some(_)) => packet::put(&mut guest.stream.out, Kind::Pong, |_| ()),
+            (Kind::Ping, Some(_)) => guest.pong(),
             _ => return Err(Broken::Kind(kind as u8).to_string()),
         }
         Ok(())

@@ -4,7 +4,7 @@
 //! A request for a group that another node leads departs to that node as one for a sibling departs to that sibling; its flight waits
 //! here. With it goes the term in which the node leads: in another one it refuses, so that requests which were on their way for
 //! long do not come after later ones that went elsewhere. When the connection ends, what was owed on it is given up: of writes
-//! nobody knows then whether they were carried out.
+//! nobody knows then whether they were carried out. That to a silent node is ended early when a group of it has lost its leader.
 
 use std::sync::Arc;
 
@@ -132,9 +132,15 @@ impl<O: Owner> Core<O> {
         abroad.version = Some(version);
         let Abroad { links, leaders, led, .. } = &mut **abroad;
         links.meet(&leaders.met(), self.now.mono);
+        let all = leaders.all();
+        let mut deposed = [false; PLACES_MAX];
+        let changed = led.iter().zip(&all).filter(|(before, led)| before.led.by != led.by);
+        changed.filter_map(|(before, _)| before.away).for_each(|place| deposed[place] = true);
+        let owes = |place: &usize| deposed[*place] && !self.desk.flights.asked_of(*place).is_empty();
+        (0..PLACES_MAX).filter(owes).for_each(|place| links.depose(place, self.now.mono));
         led.clear();
         let away = |led: &Led| led.by.and_then(|node| links.place_of(node));
-        led.extend(leaders.all().into_iter().map(|led| Place { led, away: away(&led) }));
+        led.extend(all.into_iter().map(|led| Place { led, away: away(&led) }));
         if self.topology.is_some() {
             self.topology = self.nodes_told(false);
             if let Some(port) = self.topology_over_tls.as_ref().map(|(port, _)| *port) {

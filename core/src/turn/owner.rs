@@ -92,6 +92,11 @@ pub trait Owner {
         None
     }
 
+    /// Whether the log of this core has no room.
+    fn is_full(&self) -> bool {
+        false
+    }
+
     /// Has a group led by a node, as [`Groups::pin_leader`]; `None`: it does not live on this core.
     fn pin_leader(&mut self, _group: GroupId, _node: Option<NodeId>) -> Option<Result<(), Refusal>> {
         None
@@ -263,6 +268,10 @@ impl Owner for Groups {
 
     fn declines(&self) -> Option<&'static str> {
         Self::declines(self)
+    }
+
+    fn is_full(&self) -> bool {
+        self.log().writable().is_err()
     }
 
     fn pin_leader(&mut self, group: GroupId, node: Option<NodeId>) -> Option<Result<(), Refusal>> {

@@ -43,6 +43,9 @@ pub struct NodeStatus {
 pub struct CoreStatus {
     /// Why it would rather not lead.
     pub declines: Option<String>,
+    /// Whether its log has no room. Earlier programs do not tell.
+    #[serde(default)]
+    pub is_full: bool,
     /// Those of the page.
     pub replicas: Vec<ReplicaStatus>,
 }
@@ -51,7 +54,8 @@ impl<O: Owner> Core<O> {
     pub(super) fn describe_groups(&self, detail: &[u8], out: &mut Vec<u8>) {
         let first = u32::from_le_bytes(detail.try_into().expect("a group"));
         let replicas = self.owner.statuses(GroupId(first)..GroupId(first.saturating_add(PAGE_GROUPS)));
-        let status = CoreStatus { declines: self.owner.declines().map(str::to_owned), replicas };
+        let declines = self.owner.declines().map(str::to_owned);
+        let status = CoreStatus { declines, is_full: self.owner.is_full(), replicas };
         serde_json::to_writer(out, &status).expect("a status is numbers and text");
     }
 

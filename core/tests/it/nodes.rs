@@ -2,6 +2,7 @@
 
 mod clocks;
 mod copies;
+mod disks;
 mod laggards;
 mod leadership;
 mod levels;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a term | one leads in it, who has everything that was committed in earlier ones |
 //! | a replica | its term and what it knows to be committed only rise |
+//! | a log | nobody says what contradicts it |
 //! | an index | all commit the same entry there, and have the same rows behind it |
 //! | a leader | it commits by count only entries of its own term, and changes the configuration only when the last change is committed |
 //! | a lease | it rests on what a quorum has promised (`rounds`), and ends before a later leader serves |
@@ -216,6 +217,9 @@ impl Judge {
         core: &Groups,
         now: Mono,
     ) -> Result<(), String> {
+        if core.was_contradicted() {
+            return Err(format!("a log is contradicted by a member, on node {at}: {}", core.describe()));
+        }
         let (mut views, read_back) = std::mem::take(self.views.entry((at, core.core())).or_default());
         views.resize_with(core.all().count(), View::default);
         let local = nodes.local(at, now);

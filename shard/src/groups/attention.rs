@@ -87,11 +87,36 @@ impl Groups {
         self.attention.busy.iter().map(|at| &self.members[at])
     }
 
-    /// The groups of which one may not serve yet. Who leads alone is busy until it does, and who sleeps did.
-    pub(super) fn perhaps_unready(&self) -> impl Iterator<Item = &Member> {
+    /// The groups that keep this core from [being ready](Groups::is_ready).
+    pub(super) fn unready(&self) -> impl Iterator<Item = &Member> {
+        let (timeless, full) = (self.word.is_forsaken(), self.wal.writable().is_err());
+        let is_ready = move |Member { group, duties, .. }: &Member| {
+            if group.outside.is_some() {
+                return true;
+            }
+            if group.node.follows() && !group.lacks_rows() {
+                // M5: who votes has had everything.
+                return group.node.is_voter() || group.configuration.keeps_learning(group.node.replica());
+            }
+            let is_set_up = duties.is_set_up() || timeless || (full && group.knows_slots());
+            group.standing_error().is_some() || (group.may_read(self.now.mono) && is_set_up)
+        };
+        // Who leads alone is busy until it serves, and who sleeps did.
         let Attention { awake, busy, .. } = &self.attention;
         let places = if self.peers.has_company() { awake } else { busy };
-        places.iter().map(|at| &self.members[at]).filter(|member| !member.sleep.is_asleep())
+        let members = places.iter().map(|at| &self.members[at]);
+        members.filter(move |member| !member.sleep.is_asleep() && !is_ready(member))
+    }
+
+    /// One of the groups that keep this core from [being ready](Groups::is_ready), and how many they are, if none of them hears a leader:
+    /// that may last. `None` without other nodes, and while this one copies from a leader.
+    #[must_use]
+    pub fn leaderless(&self) -> Option<(GroupId, usize)> {
+        let first = self.unready().next().filter(|_| self.peers.has_company())?;
+        let count = self
+            .unready()
+            .try_fold(0, |count, member| (!member.group.node.follows()).then_some(count + 1))?;
+        Some((first.group.id, count))
     }
 
     pub(super) fn mark(&mut self, at: usize) {

@@ -16,13 +16,13 @@ use super::{Groups, Member};
 use crate::clock::Walls;
 use crate::group::{Group, Standing};
 use crate::limits::{
-    ELECTIONS_PER_TICK_MAX, FRAME_BEATS_MAX, MEMBERS_MAX, RANK_PATIENCE_TICKS, REST_TICKS, TICK_MS,
-    UNAPPLIED_BYTES_MAX,
+    CONTRADICTION_TOLD_MS, ELECTIONS_PER_TICK_MAX, FRAME_BEATS_MAX, MEMBERS_MAX, RANK_PATIENCE_TICKS,
+    REST_TICKS, TICK_MS, UNAPPLIED_BYTES_MAX,
 };
 use crate::members::{Members, Register};
-use crate::node::Ready;
+use crate::node::{Misuse, Ready};
 use crate::peer::{Ask, Beat, Condition, Frame, Grant, Heartbeats, Outgoing, Role, Said, is_answer};
-use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, NodeId, Now, ReplicaId, Replies};
+use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, NodeId, Now, ReplicaId, Replies, loss};
 
 /// Who leads a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,6 +51,8 @@ pub(super) struct Peers {
     pub life: u64,
     pub outgoing: Vec<Outgoing>,
     pub walls: Walls,
+    /// When people were last told of a message that contradicts a log.
+    contradicted: Option<Mono>,
     /// Those of this turn.
     heartbeats: Vec<Heartbeats>,
     /// Copies of the urgent frames that left, for the judge of a simulation if it has asked for them.
@@ -69,6 +71,7 @@ impl Peers {
             life,
             outgoing: Vec::new(),
             walls: Walls::default(),
+            contradicted: None,
             heartbeats: Vec::new(),
             #[cfg(feature = "harness")]
             overheard: None,
@@ -224,8 +227,9 @@ impl Groups {
         let group = &mut self.members[at].group;
         let (kind, from, term) = (message.get_msg_type(), ReplicaId(message.from), Term(message.term));
         let had = group.node.confirmed_by(from).filter(|_| is_answer(kind) && term == group.node.term());
-        if group.node.step(message).is_err() {
-            return;
+        if let Err(misuse) = group.node.step(message) {
+            let id = group.id;
+            return self.tell_contradiction(id, from.node(), misuse);
         }
         if let Some(had) = had {
             group.hear(from, condition, had, self.now.mono, out);
@@ -243,6 +247,35 @@ impl Groups {
             self.read_for(at, from);
         }
         self.mark(at);
+    }
+
+    /// Tells people of a refused message, unless delays and changes of members explain it.
+    fn tell_contradiction(&mut self, id: GroupId, from: NodeId, misuse: Misuse) {
+        let (now, from) = (self.now.mono, from.0);
+        let was_told = self.peers.contradicted.is_some_and(|at| now < at.plus_millis(CONTRADICTION_TOLD_MS));
+        if was_told || matches!(misuse, Misuse::WrongReceiver | Misuse::WrongSender | Misuse::Ignored) {
+            return;
+        }
+        self.peers.contradicted = Some(now);
+        self.say(match misuse {
+            Misuse::Forgotten => format!(
+                "group {id} lacks entries here that node {from:012x} says were confirmed, as when a directory is put back from a copy or a \
+                 disk loses synced writes; {}",
+                loss::replacement(self.layout.node)
+            ),
+            // Which of the two is wrong, neither can tell.
+            Misuse::Committed => format!(
+                "group {id} has committed other entries here than node {from:012x} sends: a member has lost data, or was restored from a copy; \
+                 keep the directories of all nodes before you replace any"
+            ),
+            _ => format!("group {id} refuses what node {from:012x} says: {misuse}; if this goes on, replace that node"),
+        });
+    }
+
+    /// Whether a member was found to contradict the logs of this core, for the judge of a simulation.
+    #[cfg(feature = "harness")]
+    pub(crate) const fn was_contradicted(&self) -> bool {
+        self.peers.contradicted.is_some()
     }
 
     /// Lets the election clocks tick. Between two ticks passes at least the time of one, also after a pause.
@@ -276,6 +309,10 @@ impl Groups {
                     continue;
                 }
                 group.node.tick();
+                // Followers with full disks answer heartbeats and take no entries: who waits for these must hear something.
+                if group.node.is_stuck() && group.has_proposed() {
+                    group.node.step_down();
+                }
                 group.notice_leadership(out);
                 self.oversee_given(at);
                 self.follow_members(at);
@@ -326,7 +363,7 @@ impl Groups {
 
     /// The same to any voter that keeps up, for simulations.
     #[cfg(feature = "harness")]
-    pub fn hand_over(&mut self, group: crate::GroupId) -> bool {
+    pub fn hand_over(&mut self, group: GroupId) -> bool {
         let Some(at) = self.position_of(group) else { return false };
         let (group, own) = (&self.members[at].group, self.layout.replica());
         let mut others = group.configuration.voters.iter().copied().filter(|voter| *voter != own);

@@ -26,9 +26,12 @@ pub enum Misuse {
     /// It contradicts an entry that is committed here.
     #[error("the message contradicts a committed entry")]
     Committed,
-    /// It vouches for entries that this replica does not have.
-    #[error("the message lies beyond the end of this log")]
+    /// It confirms entries that this leader never had.
+    #[error("the message confirms entries beyond the end of this log")]
     Beyond,
+    /// A leader relies on entries that this replica has confirmed, and does not have.
+    #[error("entries that this replica has confirmed are not in its log")]
+    Forgotten,
     /// `raft` had no use for it.
     #[error("the message came too late or too early")]
     Ignored,
@@ -54,45 +57,52 @@ pub(super) fn check(raw: &RawNode<EntryCache>, message: &Message) -> Result<(), 
     let stale = message.term < raft.term;
     match message.get_msg_type() {
         MessageType::MsgAppend => {
-            check_term(message)?;
+            check_term(raw, message)?;
             check_entries(message)?;
             if !stale {
                 check_append(raw, message)?;
             }
         }
         MessageType::MsgHeartbeat => {
-            check_term(message)?;
+            check_term(raw, message)?;
             if !stale && message.commit > last {
-                return Err(Misuse::Beyond);
+                return Err(Misuse::Forgotten);
             }
         }
-        MessageType::MsgAppendResponse => {
-            check_term(message)?;
-            if !stale && (message.index > last || message.reject_hint > last || message.commit > last) {
+        MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse => {
+            check_term(raw, message)?;
+            let is_beyond = message.index.max(message.reject_hint) > last;
+            if is_beyond && raft.state == raft::StateRole::Leader && message.term == raft.term {
                 return Err(Misuse::Beyond);
             }
-        }
-        MessageType::MsgHeartbeatResponse => {
-            check_term(message)?;
-            if !stale && message.commit > last {
-                return Err(Misuse::Beyond);
+            // Who led before a crash may have sent what its own disk never got, and a follower may know of a later leader's commits.
+            if !stale && (is_beyond || message.commit > last) {
+                return Err(Misuse::Ignored);
             }
         }
         MessageType::MsgRequestVote
         | MessageType::MsgRequestVoteResponse
         | MessageType::MsgRequestPreVote
         | MessageType::MsgRequestPreVoteResponse
-        | MessageType::MsgTimeoutNow => check_term(message)?,
+        | MessageType::MsgTimeoutNow => check_term(raw, message)?,
         _ => return Err(Misuse::Local),
     }
     Ok(())
 }
 
 /// No group comes so far by elections, and counting on from here never overflows.
-pub(super) const TERM_MAX: u64 = 1 << 55;
+const TERM_MAX: u64 = 1 << 55;
+/// No replica misses so many elections. Without this bound one message could use up all terms.
+pub(super) const TERM_LEAP_MAX: u64 = 1 << 32;
 
-const fn check_term(message: &Message) -> Result<(), Misuse> {
-    if message.term == 0 || message.term > TERM_MAX { Err(Misuse::NoTerm) } else { Ok(()) }
+/// Whether elections can have led to `term`. Who has no entry yet cannot tell how old its group is.
+pub(super) fn is_plausible(raw: &RawNode<EntryCache>, term: u64) -> bool {
+    let is_near = term <= raw.raft.term + TERM_LEAP_MAX || raw.raft.raft_log.last_index() == 0;
+    (1..=TERM_MAX).contains(&term) && is_near
+}
+
+fn check_term(raw: &RawNode<EntryCache>, message: &Message) -> Result<(), Misuse> {
+    if is_plausible(raw, message.term) { Ok(()) } else { Err(Misuse::NoTerm) }
 }
 
 fn check_entries(message: &Message) -> Result<(), Misuse> {

@@ -147,7 +147,22 @@ fn a_term_beyond_all_elections_is_refused() {
     let term = node.term();
     assert_eq!(node.step(Message { term: u64::MAX, ..acknowledges(2, LogIndex(1)) }), Err(Misuse::NoTerm));
     node.hear_of(Term(u64::MAX));
+    let far = term.0 + checks::TERM_LEAP_MAX + 1;
+    assert_eq!(node.step(Message { term: far, ..acknowledges(2, LogIndex(1)) }), Err(Misuse::NoTerm));
+    node.hear_of(Term(far));
     assert!(node.is_leader() && node.term() == term);
+    let mut new = Node::new(start(4, &[1, 2, 3], 1));
+    new.hear_of(Term(far));
+    assert_eq!(new.term(), Term(far), "who has no entry believes it");
+}
+
+#[test]
+fn who_confirms_entries_that_nobody_proposed_commits_nothing() {
+    let mut node = leader_of_three();
+    let index = node.propose(Bytes::from_static(b"x")).expect("it leads");
+    drain(&mut node);
+    assert_eq!(node.step(acknowledges(2, index.next())), Err(Misuse::Beyond));
+    assert!(drain(&mut node).is_empty());
 }
 
 /// Three nodes in memory, with lost and reordered messages; everything they do, as text.

@@ -37,7 +37,10 @@ pub fn run(options: &Options) -> Result<(String, bool), String> {
             survey.members.iter().map(|member| (member.id, member)).collect();
         format!("{:#}", json!({ "trouble": trouble, "members": members }))
     } else {
-        let verdict = trouble.as_deref().unwrap_or("all nodes answer, and all groups are whole");
+        let verdict = trouble.as_deref().unwrap_or(match survey.members.len() {
+            2 => "both nodes answer, and all groups are whole; neither can be spared: add a third",
+            _ => "all nodes answer, and all groups are whole",
+        });
         format!(
             "{}\n{}(on the nodes above: L leads, v votes, l learns)\n\n{verdict}",
             nodes(&survey),
@@ -120,6 +123,13 @@ mod tests {
     use pinion_shard::FollowerStatus;
 
     use super::*;
+
+    #[test]
+    fn a_full_disk_is_trouble() {
+        let survey = |is_full| Survey { members: vec![Member { id: 1, is_full, ..Member::default() }] };
+        assert_eq!(survey(false).check_whole(), Ok(()));
+        assert_eq!(survey(true).check_whole(), Err("node 000000000001 has a full disk".to_owned()));
+    }
 
     #[test]
     fn of_ten_thousand_groups_those_in_trouble_are_shown() {

@@ -44,6 +44,8 @@ pub struct Member {
     pub run: String,
     /// Why cores of it would rather not lead.
     pub declines: BTreeSet<String>,
+    /// Whether a log of it has no room.
+    pub is_full: bool,
     /// Its replicas, by group.
     pub replicas: BTreeMap<u32, ReplicaStatus>,
 }
@@ -82,6 +84,7 @@ impl Contact {
                 .ok_or_else(|| format!("{address}: PINION GROUPS was answered {reply:?}"))?;
             for core in cores {
                 member.declines.extend(core.declines);
+                member.is_full |= core.is_full;
                 member.replicas.extend(core.replicas.into_iter().map(|replica| (replica.group, replica)));
             }
             let Some(next) = node.next.filter(|next| *next > first) else {
@@ -192,7 +195,7 @@ impl Survey {
             })
     }
 
-    /// Whether every member answers, and every group has a leader and all of its replicas.
+    /// Whether every member answers and has room, and every group has a leader and all of its replicas.
     ///
     /// # Errors
     /// The first thing that is amiss.
@@ -200,10 +203,12 @@ impl Survey {
         let silent = |member: &Member| {
             Some(format!("node {:012x} does not answer: {}", member.id, member.silence.as_ref()?))
         };
+        let full = self.members.iter().find(|member| member.is_full);
         let troubled = |group| Some(format!("group {group}: {}", self.trouble(group)?));
         self.members
             .iter()
             .find_map(silent)
+            .or_else(|| full.map(|member| format!("node {:012x} has a full disk", member.id)))
             .or_else(|| self.groups().into_iter().find_map(troubled))
             .map_or(Ok(()), Err)
     }

@@ -1,10 +1,14 @@
-//! Real processes that replicate, on a network that can be cut.
+//! Real processes that replicate: those of the demo, and others on a network that can be cut.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
 
 use pinion_tools::client::Value;
 use pinion_tools::cluster::network::{DEVICE, Network};
 use pinion_tools::cluster::nodes::Options;
 use pinion_tools::cluster::site::{START, Site};
-use rustix::process::Signal;
+use pinion_tools::cluster::survey::within;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{built, oracle};
 
@@ -56,5 +60,58 @@ fn a_leader_that_stood_still_alone_answers_nothing_old() {
         site.network.as_ref().expect("it was made").switch().mend();
     }
     drop(running);
+    let _ = std::fs::remove_dir_all(&dir);
+}
+
+/// Ends its nodes, however the test does.
+struct Demo(Child);
+
+impl Drop for Demo {
+    fn drop(&mut self) {
+        let _ = kill_process(Pid::from_child(&self.0), Signal::TERM);
+        let _ = self.0.wait();
+    }
+}
+
+/// Runs a tool of Redis until it succeeds and says `part`: on a busy machine leaders change, and these tools try nothing again.
+fn until_it_says(line: &str, part: &str) {
+    let (program, arguments) = line.split_once(' ').expect("it has arguments");
+    let attempt = || {
+        let output = Command::new("timeout")
+            .args(["20", program])
+            .args(arguments.split(' '))
+            .output()
+            .expect("it runs");
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() && said.contains(part) { Ok(()) } else { Err(said) }
+    };
+    within(120, attempt).unwrap_or_else(|why| panic!("{line}: {why}"));
+}
+
+/// What the README has a newcomer do.
+#[test]
+fn the_demo_serves_the_tools_of_redis_and_outlives_a_node() {
+    let Some(program) = built::program("pinion").filter(|_| oracle::installed()) else { return };
+    let dir = oracle::fresh_dir("demo");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_pinionctl"));
+    let [one, two, three] = [0, 1, 2].map(|node| 7_800 + std::process::id() % 33 * 3 + node);
+    command
+        .args(["cluster", "demo", "--port", &one.to_string(), "--dir"])
+        .arg(&dir)
+        .arg("--server")
+        .arg(program);
+    let mut demo = Demo(command.stdout(Stdio::piped()).spawn().expect("it runs"));
+    let mut lines = BufReader::new(demo.0.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
+    let first = lines.find_map(|line| line.split_once(", process ")?.1.parse().ok()).and_then(Pid::from_raw);
+    assert!(lines.any(|line| line.starts_with("Ctrl-C")), "the demo has ended");
+    (0..8).for_each(|key| until_it_says(&format!("redis-cli -c -p {one} set hello:{key} world"), "OK"));
+    until_it_says(&format!("redis-benchmark --cluster -p {one} -t set,get -n 1000 -c 6 --csv"), "\"GET\"");
+    kill_process(first.expect("the demo names its processes"), Signal::KILL).expect("it runs");
+    for key in 0..8 {
+        until_it_says(&format!("redis-cli -c -p {two} get hello:{key}"), "world");
+        until_it_says(&format!("redis-cli -c -p {three} set hello:{key} again"), "OK");
+    }
+    until_it_says(&format!("redis-cli -c -p {one} get hello:0"), "again");
+    drop(demo);
     let _ = std::fs::remove_dir_all(&dir);
 }

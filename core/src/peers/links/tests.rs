@@ -69,7 +69,12 @@ fn a_member_speaks_in_its_own_name_only() {
     {
         let (mut links, mut outbox, mut news) = (connected(), Outbox::new(), Vec::new());
         let stream = Stream::new(ConnId { slot: 9, generation: 0 }, Mono(0));
-        links.guests.push(Guest { stream, name: guest(CoreId(0), 1), from: Some((2, 0)) });
+        links.guests.push(Guest {
+            stream,
+            name: guest(CoreId(0), 1),
+            from: Some((2, 0)),
+            answered_at: Mono(0),
+        });
         let mut bytes = Vec::new();
         for frame in [pulse(2), frame, pulse(2)] {
             packet::put(&mut bytes, Kind::Frame, |out| out.extend(frame));
@@ -79,5 +84,26 @@ fn a_member_speaks_in_its_own_name_only() {
         assert!(links.guests.is_empty());
         let told = links.take_told().concat();
         assert!(told.starts_with("node 000000000002") && told.contains(why), "{told}");
+    }
+}
+
+/// Who sends one entry for longer than a silence may last hears something meanwhile.
+#[test]
+fn a_long_packet_on_a_slow_way_is_not_taken_for_silence() {
+    let (mut links, mut outbox, mut news) = (Links::new(card(1), &[], SHARE), Outbox::new(), Vec::new());
+    let stream = Stream::new(ConnId { slot: 9, generation: 0 }, Mono(0));
+    links.guests.push(Guest { stream, name: guest(CoreId(0), 1), from: Some((2, 0)), answered_at: Mono(0) });
+    let mut bytes = Vec::new();
+    packet::put(&mut bytes, Kind::Frame, |out| out.extend([0; 10_000]));
+    let mut told_at = Mono(0);
+    for (looks, piece) in (1..100).zip(bytes.chunks(100)) {
+        let now = Mono(0).plus_millis(looks * LOOK_MS);
+        links.received(Whose::Guest(0), piece, now, &mut outbox, &mut news);
+        links.look(now, &mut outbox, &mut news);
+        links.flush(&mut outbox);
+        if outbox.drain().any(|action| matches!(action, Action::Send(..))) {
+            told_at = now;
+        }
+        assert!(now < told_at.plus_millis(SILENCE_MS_MAX));
     }
 }

@@ -62,11 +62,36 @@ fn writes_go_on_within_two_election_timeouts_of_a_crash() {
         cluster.crash(victim, Pattern::Nothing);
         let (before, client) = (cluster.now(), cluster.connect((victim + 1) % 3, 0));
         for key in keys {
-            assert_eq!(settled(&mut cluster, client, &format!("SET {key} v")), "+OK\r\n");
+            set(&mut cluster, client, &key);
         }
         let millis = cluster.now().nanos_since(before) / 1_000_000;
         assert!(millis < 2 * ELECTION_TICKS as u64 * TICK_MS, "without node {victim}: {millis} ms");
     }
+}
+
+/// A node that loses its power, or its network, ends no connection: what was sent to it is given up when its groups elect.
+#[test]
+fn writes_go_on_within_two_election_timeouts_of_a_silent_loss() {
+    for victim in 0..3 {
+        let mut cluster = spread(110 + victim as u64);
+        let (keys, client) = (keys_led(&mut cluster, victim), cluster.connect((victim + 1) % 3, 0));
+        for key in &keys {
+            set(&mut cluster, client, key);
+        }
+        cluster.node_mut(victim).expect("it runs").pause(0, MILLIS);
+        let before = cluster.now();
+        set(&mut cluster, client, &keys[0]);
+        let millis = cluster.now().nanos_since(before) / 1_000_000;
+        assert!(millis < 2 * ELECTION_TICKS as u64 * TICK_MS, "without node {victim}: {millis} ms");
+    }
+}
+
+/// Sets a key. One request may have left for a node that was lost before anybody knew.
+fn set(cluster: &mut Cluster, client: ClusterClient, key: &str) {
+    let line = format!("SET {key} v");
+    let reply = settled(cluster, client, &line);
+    let reply = if reply.starts_with("-UNKNOWN") { settled(cluster, client, &line) } else { reply };
+    assert_eq!(reply, "+OK\r\n");
 }
 
 /// S9: a node whose disk is slow gives away what it leads within a second, and gets nothing back until its disk is quick again.

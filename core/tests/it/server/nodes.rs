@@ -55,6 +55,15 @@ fn settled(client: &mut Client, arguments: &[&str]) -> String {
     }
 }
 
+#[track_caller]
+#[expect(clippy::disallowed_methods, reason = "real servers take real time")]
+fn eventually(mut is_so: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !is_so() {
+        assert!(begun.elapsed() < Duration::from_secs(60), "it does not come about");
+    }
+}
+
 /// D1: three processes found a cluster; each answers for all keys; whichever is killed takes nothing with it, and finds what it missed
 /// when it comes back.
 #[test]
@@ -83,6 +92,26 @@ fn a_cluster_loses_a_process_and_no_data() {
         let (code, said) = server.stop();
         assert_eq!(code, Some(0), "{said}");
     }
+}
+
+/// Who comes back alone lets clients in, tells them and its operator what is missing, and is not ready.
+#[test]
+fn a_member_without_a_majority_says_so() {
+    let Some(cpus) = cpus(1) else { return };
+    let nodes = Nodes::new("minority", 3);
+    let mut servers = nodes.start_all(&cpus);
+    assert_eq!(settled(&mut servers[0].connect(), &["SET", "key", "value"]), "OK");
+    servers.iter_mut().for_each(Server::kill);
+    servers[0] =
+        Server::start(&nodes.scratches[0], &[&nodes.flags(0, &cpus)[..], &["--admin-port", "0"]].concat());
+    servers[0].await_line("no leader is heard");
+    let port = admin::admin_of(&servers[0]);
+    eventually(|| admin::path(port, "/readyz").1.contains("have not served since the start"));
+    let mut client = servers[0].connect();
+    assert!(client.ask(&["GET", "key"]).starts_with("TRYAGAIN"));
+    servers[1] = nodes.start(1, &cpus);
+    assert_eq!(settled(&mut client, &["GET", "key"]), "value");
+    eventually(|| admin::path(port, "/readyz").0.contains("200"));
 }
 
 /// M3, M8, O7: who has another list, or comes back with an empty directory, is refused and told why; the others do not notice.
@@ -132,6 +161,9 @@ fn a_cluster_grows_and_outlives_its_first_node() {
     }
     servers.iter().for_each(follow);
     let lost = info(&mut client, "node");
+    servers[0].kill();
+    servers[0] = start(0, "no");
+    servers[0].await_line("--nodes names only this node");
     servers[0].kill();
     std::fs::remove_dir_all(nodes.scratches[0].path().join("data")).expect("it was there");
     let alone = [

@@ -26,14 +26,6 @@ fn read_all(server: &Server) {
     }
 }
 
-#[track_caller]
-fn eventually(mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < Duration::from_secs(60), "it does not come about");
-    }
-}
-
 fn files(scratch: &Scratch, dir: &str, part: &str) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(scratch.path().join("data").join(dir)).expect("it is there");
     let entries = entries.map(|entry| entry.expect("it can be listed"));
