@@ -484,6 +484,8 @@ impl Groups {
         for member in &self.members {
             if member.group.standing == Standing::Sound {
                 member.group.check();
+                let leads = member.group.node.is_leader();
+                assert!(leads || member.sleep != sleep::Sleep::Leading, "a group sleeps without a leader");
             }
         }
     }

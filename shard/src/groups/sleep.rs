@@ -142,7 +142,9 @@ impl Groups {
         let Member { group, sleep, .. } = &mut self.members[at];
         let Sleep::Asking(agreed) = sleep else { return };
         // Whatever was said or written meanwhile has ended the attempt, and so has a list of members that it must follow.
-        if group.node.term() != rest.term
+        // Who has stepped down for want of a quorum is still in its term: asleep it would keep all from electing.
+        if !group.node.is_leader()
+            || group.node.term() != rest.term
             || group.node.last().index != rest.last
             || group.configuration.members.version < self.peers.members.version
             || agreed.contains(&rest.from)

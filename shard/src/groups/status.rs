@@ -113,8 +113,18 @@ impl Groups {
     /// How the replicas of this core stand, for reports.
     #[must_use]
     pub fn describe(&self) -> String {
-        let member =
-            |Member { group, .. }: &Member| format!("{}: {:?}, {:?}", group.id, group.standing, group.node);
+        let member = |member @ Member { group, sleep, .. }: &Member| {
+            let states = [
+                (sleep.is_asleep(), ", asleep"),
+                (member.needs_repair(), ", in repair"),
+                (group.outside.is_some(), ", outside"),
+                (group.is_hollow(), ", hollow"),
+                (!group.node.is_voter(), ", no voter"),
+            ];
+            let states: String =
+                states.into_iter().filter_map(|(holds, state)| holds.then_some(state)).collect();
+            format!("{}: {:?}{states}, {:?}", group.id, group.standing, group.node)
+        };
         self.members.iter().map(member).collect::<Vec<_>>().join(", ")
     }
 
