@@ -161,10 +161,11 @@ impl Run {
                 client.input.drain(..length);
                 let (asked, ..) = client.asked.take().ok_or_else(|| format!("nobody asked for {reply:?}"))?;
                 self.answered(asked, &reply, now)?;
-            } else if let Some((asked, ..)) = client.asked.filter(|_| is_overdue) {
+            } else if let Some((asked, since, _)) = client.asked.filter(|_| is_overdue) {
+                let line = client.line;
                 return Err(format!(
-                    "{asked:?} was not answered within {ANSWER_MS_MAX} ms, asked of {:?}",
-                    client.line
+                    "{asked:?} was not answered within {ANSWER_MS_MAX} ms, asked of {line:?} at {since:?}: {}",
+                    self.describe()
                 ));
             }
         }

@@ -65,9 +65,11 @@ impl Patient {
         for node in 0..self.cluster.count() {
             let has_ended = || self.cluster.node(node).is_some_and(|node| node.any_exit().is_some());
             if let Some((trouble, _)) = self.ill[node].take_if(|(_, until)| *until <= now || has_ended()) {
+                // Another trouble may have come between a failure and the end of its core.
+                let has_failed = trouble == Trouble::Failing || (self.has_failed && has_ended());
                 self.cure(node);
                 // What could not be read or written is not tried again before the next start.
-                if trouble == Trouble::Failing {
+                if has_failed {
                     self.crash(node, Pattern::RandomHalf, 1, None);
                 }
             }
