@@ -93,7 +93,7 @@ pub struct SimHost<M> {
     wires: Vec<Wire>,
     /// Those that the server has not closed.
     open: Vec<usize>,
-    /// Those on which something may be under way, rising. To look at all in every turn took a fifteenth of a cluster's simulation.
+    /// Those on which something may be under way, rising. Most wires of a cluster are idle in any turn.
     stirred: Vec<usize>,
     /// Messages under way, by sender and receiver.
     mesh: Vec<VecDeque<(Mono, Vec<u8>)>>,
