@@ -183,7 +183,8 @@ impl Uring {
         let core = mesh.core();
         siblings.set_ring(core, Some(ring.fd()));
         let mut clock = siblings.clock();
-        let now = clock.sample().mono;
+        let ticks = Rc::new(Tsc::new());
+        let (now, now_ticks) = (clock.sample().mono, ticks.now());
         Ok(Self {
             core,
             ring,
@@ -199,7 +200,7 @@ impl Uring {
             keepalive_secs: live.clients.keepalive_secs,
             live,
             clock,
-            ticks: Rc::new(Tsc::new()),
+            ticks,
             inbox: Inbox::with_slab(slab),
             outbox: Outbox::new(),
             actions: Vec::new(),
@@ -210,7 +211,7 @@ impl Uring {
             courtesy: Courtesy::default(),
             rested: Mono::default(),
             now,
-            now_ticks: 0,
+            now_ticks,
             watched_ticks: 0,
         })
     }
