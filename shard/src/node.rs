@@ -14,6 +14,7 @@
 
 mod checks;
 mod evicted;
+mod tail;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +33,7 @@ use crate::planted;
 use crate::storage::{EntryCache, LogPoint};
 
 pub use checks::Misuse;
+use tail::Tail;
 
 /// Everything a node starts from: what recovery found.
 pub struct Start {
@@ -423,7 +425,7 @@ impl Node {
     ///
     /// # Errors
     /// When the message contradicts our log or cannot come from a member of this group; nothing has happened.
-    pub fn step(&mut self, message: Message) -> Result<(), Misuse> {
+    pub fn step(&mut self, mut message: Message) -> Result<(), Misuse> {
         checks::check(&self.raw, &message)?;
         let asks = [MessageType::MsgRequestVote, MessageType::MsgRequestPreVote];
         // Who hands its leadership over holds no lease.
@@ -436,7 +438,16 @@ impl Node {
         }
         let hears = message.get_msg_type() == MessageType::MsgHeartbeat;
         let answers = (message.get_msg_type() == MessageType::MsgAppendResponse).then_some(message.from);
+        let gives_tail = self.abstains && message.get_msg_type() == MessageType::MsgRequestPreVote;
+        let (asked_with, said) = (tail::point_of(&message), self.raw.raft.msgs.len());
+        let given = Tail::take_from(&mut message);
         let stepped = self.raw.step(message);
+        if gives_tail {
+            self.give_tail(asked_with, said);
+        }
+        if let Some(tail) = given {
+            self.take_tail(tail);
+        }
         // `raft` 0.7 takes a late refusal for one of entries that are known to have matched since, asks for the one before them, and
         // does so for ever when that was dropped.
         if let Some(progress) = answers.and_then(|from| self.raw.raft.mut_prs().get_mut(from)) {

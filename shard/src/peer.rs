@@ -287,6 +287,7 @@ impl Said {
         match self {
             Self::Raft { message, .. } => match message.get_msg_type() {
                 MessageType::MsgAppend | MessageType::MsgAppendResponse => Urgency::Append,
+                _ if !message.entries.is_empty() => Urgency::Append,
                 _ => Urgency::Heartbeat,
             },
             Self::Heartbeats(_)

@@ -10,6 +10,8 @@
 //! every tick that it wants rows that reach beyond what it has applied. They come as a [snapshot](super::snapshots), which takes the place of the
 //! damaged ones in one durable step; what its log has behind that is applied then.
 //!
+//! While nobody leads, one that lacks rows gives a voter that asks for its vote the entries which that one lacks for it.
+//!
 //! Nothing of this is stored: after a crash the damage is found again, or the new rows are there.
 
 use pinion_wal::{LogIndex, Mono, Term};

@@ -3,6 +3,7 @@
 use raft::RawNode;
 use raft::eraftpb::{Entry, Message, MessageType};
 
+use super::tail::is_refusal;
 use crate::storage::EntryCache;
 
 /// Why a message was refused.
@@ -79,6 +80,10 @@ pub(super) fn check(raw: &RawNode<EntryCache>, message: &Message) -> Result<(), 
             if !stale && (is_beyond || message.commit > last) {
                 return Err(Misuse::Ignored);
             }
+        }
+        _ if is_refusal(message) && !message.entries.is_empty() => {
+            check_term(raw, message)?;
+            check_entries(message)?;
         }
         MessageType::MsgRequestVote
         | MessageType::MsgRequestVoteResponse

@@ -304,3 +304,118 @@ fn random_message(rand: &mut fastrand::Rng) -> Message {
     message.entries = entries.into();
     message
 }
+
+/// A voter of three in term 4, of whose entries the first is committed. Each is a term, or the negative one of a change.
+fn voter_with(replica: u64, entries: &[i64]) -> Node {
+    let entry = |(index, term): (u64, &i64)| Entry {
+        index,
+        term: term.unsigned_abs(),
+        entry_type: if *term < 0 { EntryType::EntryConfChangeV2 } else { EntryType::EntryNormal },
+        ..Entry::default()
+    };
+    let mut node = Node::new(Start {
+        hard_state: HardState { term: 4, commit: 1, ..HardState::default() },
+        entries: (1..).zip(entries).map(entry).collect(),
+        ..start(replica, &[1, 2, 3], replica)
+    });
+    drain(&mut node);
+    node
+}
+
+/// What a node says to another one, once all is stable.
+fn said_to(node: &mut Node, to: u64) -> Vec<Message> {
+    let mut said = Vec::new();
+    while let Some(ready) = node.ready() {
+        node.persisted(ready.number);
+        said.extend(ready.messages.into_iter().chain(ready.messages_when_stable));
+    }
+    said.retain(|message| message.to == to);
+    said
+}
+
+/// Replica 1 campaigns so often, with only replica 2 to hear it, which has no rows.
+fn campaign_beside_one_without_rows(own: &[i64], other: &[i64], times: usize) -> Node {
+    let (mut healthy, mut rowless) = (voter_with(1, own), voter_with(2, other));
+    rowless.abstain();
+    for _ in 0..times {
+        healthy.campaign();
+        // Who would vote, then who does.
+        for _ in 0..2 {
+            said_to(&mut healthy, 2).into_iter().for_each(|message| rowless.step(message).unwrap());
+            said_to(&mut rowless, 1).into_iter().for_each(|message| healthy.step(message).unwrap());
+        }
+        healthy.check();
+    }
+    healthy
+}
+
+#[test]
+fn a_replica_without_rows_gives_its_tail_to_who_can_lead() {
+    let healthy = campaign_beside_one_without_rows(&[3, 3], &[3, 3, 3, 4], 2);
+    assert!(healthy.is_leader(), "{healthy:?}");
+    assert_eq!(
+        [3, 4, 5].map(|index| healthy.term_of(LogIndex(index))),
+        [3, 4, 5].map(|term| Some(Term(term)))
+    );
+}
+
+#[test]
+fn a_tail_replaces_no_entry() {
+    let healthy = campaign_beside_one_without_rows(&[3, 3], &[3, 4, 4], 3);
+    assert!(!healthy.is_leader());
+    assert_eq!(healthy.last(), LogPoint { index: LogIndex(2), term: Term(3) });
+}
+
+#[test]
+fn a_tail_brings_no_change_behind_an_open_one() {
+    for own in [&[3][..], &[3, -3]] {
+        let healthy = campaign_beside_one_without_rows(own, &[3, -3, 3, -4, 4], 3);
+        assert!(!healthy.is_leader());
+        assert_eq!(healthy.last().index, LogIndex(3));
+    }
+    let (mut asker, mut rowless) = (voter_with(1, &[3, -3]), voter_with(2, &[3, -3, -3, 4]));
+    rowless.raw.raft.raft_log.commit_to(4);
+    rowless.abstain();
+    asker.campaign();
+    said_to(&mut asker, 2).into_iter().for_each(|message| rowless.step(message).unwrap());
+    said_to(&mut rowless, 1).into_iter().for_each(|message| asker.step(message).unwrap());
+    assert_eq!((asker.committed(), asker.last().index), (LogIndex(2), LogIndex(4)));
+}
+
+#[test]
+fn a_tail_that_comes_late_or_has_gaps_is_not_taken() {
+    let (mut asker, mut rowless) = (voter_with(1, &[3]), voter_with(2, &[3, 4]));
+    rowless.abstain();
+    asker.campaign();
+    said_to(&mut asker, 2).into_iter().for_each(|message| rowless.step(message).unwrap());
+    let refusal = said_to(&mut rowless, 1).remove(0);
+    let from_third = |kind, term| Message { msg_type: kind, from: 3, to: 1, term, ..Message::default() };
+    let mut follower = voter_with(1, &[3]);
+    follower.step(from_third(MessageType::MsgHeartbeat, 4)).unwrap();
+    let mut longer = voter_with(1, &[3, 3]);
+    let mut candidate = voter_with(1, &[3]);
+    candidate.campaign();
+    candidate.step(from_third(MessageType::MsgRequestPreVoteResponse, 5)).unwrap();
+    for (node, term) in [(&mut follower, 4), (&mut longer, 4), (&mut candidate, 5)] {
+        let before = node.last();
+        node.step(Message { term, ..refusal.clone() }).unwrap();
+        assert_eq!(node.last(), before, "{node:?}");
+    }
+    assert_eq!(asker.step(Message { index: 7, ..refusal.clone() }), Err(Misuse::Entries));
+    asker.step(refusal).unwrap();
+    assert_eq!(asker.last().index, LogIndex(2));
+}
+
+#[test]
+fn no_tail_is_given_of_entries_that_were_just_replaced() {
+    let (mut asker, mut rowless) = (voter_with(1, &[1, 2]), voter_with(2, &[1, 3, 3]));
+    rowless.abstain();
+    let entries = [(2, 2), (3, 5)].map(|(index, term)| Entry { index, term, ..Entry::default() });
+    let mut append = Message { from: 3, to: 2, term: 5, index: 1, log_term: 1, ..Message::default() };
+    (append.msg_type, append.entries) = (MessageType::MsgAppend, entries.to_vec().into());
+    rowless.step(append).unwrap();
+    asker.campaign();
+    said_to(&mut asker, 2).into_iter().for_each(|message| rowless.step(message).unwrap());
+    let refusal = said_to(&mut rowless, 1).remove(0);
+    assert!(refusal.reject && refusal.entries.is_empty(), "{refusal:?}");
+}
