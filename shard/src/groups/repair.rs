@@ -10,7 +10,7 @@
 //! every tick that it wants rows that reach beyond what it has applied. They come as a [snapshot](super::snapshots), which takes the place of the
 //! damaged ones in one durable step; what its log has behind that is applied then.
 //!
-//! While nobody leads, one that lacks rows gives a voter that asks for its vote the entries which that one lacks for it.
+//! One that lacks rows gives who asks for its vote the entries which that one lacks for it, within the limits of `node/tail.rs`.
 //!
 //! Nothing of this is stored: after a crash the damage is found again, or the new rows are there.
 
