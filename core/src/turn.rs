@@ -561,9 +561,8 @@ impl<O: Owner> Core<O> {
 
     /// Records the replies that left in this turn.
     fn record(&mut self, end: u64) {
-        let Self { live, stages, slow, spikes, ticks, now, .. } = self;
+        let Self { live, slow, spikes, ticks, now, .. } = self;
         let record = live.latency_tracking.then(|| Record {
-            stages,
             slow,
             spikes,
             ticks_per_micro: ticks.per_micro(),
@@ -579,6 +578,7 @@ impl<O: Owner> Machine for Core<O> {
         self.look_at_live();
         self.look_at_users();
         let begun = self.counter();
+        self.desk.fill_histograms(&mut self.stages);
         self.now = now;
         self.look_at_traffic();
         self.look_abroad();

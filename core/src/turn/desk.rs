@@ -112,10 +112,16 @@ struct Run {
     count: usize,
 }
 
-/// Where the durations of replies are recorded.
+/// A run that has left, on its way into the histograms.
+struct Measured {
+    passed: Passed,
+    trail: Trail,
+    end_ticks: u64,
+    count: u64,
+}
+
+/// Where replies that took long are recorded.
 pub struct Record<'a> {
-    /// By stage.
-    pub stages: &'a mut Stages,
     /// The slowest of them.
     pub slow: &'a mut Slow,
     /// What took longer than a person wants to hear of.
@@ -150,6 +156,8 @@ pub struct Desk {
     passed: Vec<Left>,
     /// The same, counted: empty between turns.
     runs: Vec<Run>,
+    /// Those of the last turn.
+    measured: Vec<Measured>,
     /// Flights of this core that were answered and not marked yet.
     answered: Vec<u32>,
     /// Flights whose writes have come further since then, and are not answered.
@@ -200,6 +208,7 @@ impl Desk {
             scratch: Vec::new(),
             passed: Vec::new(),
             runs: Vec::new(),
+            measured: Vec::new(),
             answered: Vec::new(),
             reached: Vec::new(),
             replicated: Vec::new(),
@@ -617,8 +626,8 @@ impl Desk {
             // What came while nothing was recorded has no beginning.
             if let Some(record) = record.as_mut().filter(|_| run.start_ticks > 0) {
                 let trail = self.flights.get(run.flight).trail;
-                let durations = record.stages.record(&trail, run.start_ticks, end, count as u64);
-                self.tally.record(run.label, run.failed, &durations, count as u64);
+                let durations = trail.durations(run.start_ticks, end);
+                self.measured.push(Measured { passed: run, trail, end_ticks: end, count: count as u64 });
                 let whole = nanos(durations.iter().sum(), record.ticks_per_micro);
                 record.spikes.note_command(run.label, whole, record.wall_ms);
                 if record.slow.wants(whole) && !run.label.is_rejected() {
@@ -641,6 +650,16 @@ impl Desk {
             }
         }
         self.passed = passed;
+    }
+
+    /// Adds what the last turn measured to the histograms, before this turn's requests can ask for them; between turns they are one
+    /// behind. On a core with little to do their counters are in no cache, 3 us that a reply need not wait for: the end of its send
+    /// brings the next turn.
+    pub fn fill_histograms(&mut self, stages: &mut Stages) {
+        for Measured { passed, trail, end_ticks, count } in self.measured.drain(..) {
+            let durations = stages.record(&trail, passed.start_ticks, end_ticks, count);
+            self.tally.record(passed.label, passed.failed, &durations, count);
+        }
     }
 
     /// Keeps requests that passed together and took long.

@@ -174,6 +174,9 @@ impl<O: Owner> Core<O> {
 
     /// Reads of a window: all keys are encoded, then all memory is asked for in rounds, then all are answered.
     fn read_window(&mut self, window: &mut Window<'_>) {
+        if window.len == 0 {
+            return;
+        }
         let reads = &window.reads[..window.len];
         let mut prepared: [Option<O::Prepared<'_>>; WINDOW] = std::array::from_fn(|_| None);
         for (waiting, prepared) in reads.iter().flatten().zip(&mut prepared) {

@@ -520,10 +520,11 @@ impl Apply {
     ) -> Result<usize, HaltCause> {
         let data = reading.data.clone();
         let mut done = 0;
+        // Commands are taken out one by one: to iterate over it by value would copy some kilobytes.
+        let mut window: [Option<Opened<'_>>; PREFETCH_COMMANDS] = [const { None }; PREFETCH_COMMANDS];
         loop {
-            let mut window: [Option<Opened<'_>>; PREFETCH_COMMANDS] = [const { None }; PREFETCH_COMMANDS];
             let opened = self.open_window(reading, &data, &mut window)?;
-            for (number, opened) in window.into_iter().flatten().enumerate() {
+            for (number, opened) in window[..opened].iter_mut().filter_map(Option::take).enumerate() {
                 if number > 0 && !(self.line.is_empty() && self.may_write()) {
                     reading.rewind(&opened.item, &mut self.state);
                     return Ok(done);
@@ -558,7 +559,7 @@ impl Apply {
             }
             *slot = Some(Opened { item, command, place });
         }
-        for opened in window.iter().flatten() {
+        for opened in window[..opened].iter().flatten() {
             if let Some(place) = &opened.place {
                 self.tree.prefetch_put(&place.row, place.hash);
             }

@@ -109,6 +109,8 @@ fn an_apply_that_waits_for_the_disk_is_told_as_apply() {
         // At once: who looks for expired rows brings them to memory, too.
         node.disk_mut().expect("it has one").set_faults(slow(OpKind::Read, "", true));
         expect(&mut node, clients[usize::from(cores) - 1], &words("INCR n"), ":2\r\n");
+        // Histograms are a turn behind.
+        node.run_until(1, |_| false);
         let sample = &samples(&node)[usize::from(cores) - 1];
         assert!(longest(sample, "command/incr/apply") >= 10 * QUIET);
         assert!(longest(sample, "command/incr/persist") > 0);

@@ -156,6 +156,8 @@ fn the_slowest_requests_keep_their_stages() {
             host.take_received(client);
         }
     }
+    // Histograms are a turn behind.
+    host.run_until(1, |_| false);
     let mut records = Vec::new();
     for core in host.machines() {
         core.check();
