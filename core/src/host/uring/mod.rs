@@ -41,7 +41,7 @@ use disk::DiskOps;
 use listener::{Accepted, Arrival, Listener};
 use net::Net;
 use ring::{Completion, Ring, Wait};
-use spin::{COURTESY_MICROS, Courtesy, Spin};
+use spin::{Awaited, COURTESY_MICROS, Courtesy, Look, Spins};
 
 pub use cores::{Cores, Opening, Plan, StartError, with_echo};
 pub use error::RingError;
@@ -147,8 +147,7 @@ pub struct Uring {
     bell: Box<[u8; 8]>,
     bell_armed: bool,
     stop_seen: bool,
-    /// Waits for messages, and waits for the disk.
-    spins: [Spin; 2],
+    spins: Spins,
     courtesy: Courtesy,
     /// When this thread last let others have its CPU.
     rested: Mono,
@@ -158,16 +157,6 @@ pub struct Uring {
     now_ticks: u64,
     /// The counter when what the host does between turns was looked at last.
     watched_ticks: u64,
-}
-
-/// What a look around came to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Look {
-    /// There is news, or the deadline has passed.
-    Found,
-    /// There is news, but somebody else ran on this CPU meanwhile.
-    Interrupted,
-    Nothing,
 }
 
 impl Uring {
@@ -207,7 +196,7 @@ impl Uring {
             bell: Box::new([0; 8]),
             bell_armed: false,
             stop_seen: false,
-            spins: [Spin::new(spin::MESSAGES_MICROS), Spin::new(spin::DISK_MICROS)],
+            spins: Spins::new(),
             courtesy: Courtesy::default(),
             rested: Mono::default(),
             now,
@@ -256,7 +245,7 @@ impl Uring {
     /// Waits until an operation has ended: awake for a moment, as a running core does, if that was worth it before.
     fn wait_for_disk(&mut self) {
         let from = self.moment();
-        if let Some(micros) = self.spins[1].micros() {
+        if let Some(micros) = self.spins.of(Awaited::Disk).micros() {
             self.enter_ring(Wait::No);
             let (mut last, mut alone) = (from, true);
             while !self.ring.is_ready() && last < from.plus_micros(micros) {
@@ -266,13 +255,14 @@ impl Uring {
                 last = now;
             }
             let is_ready = self.ring.is_ready();
-            self.spins[1].looked(is_ready && alone);
+            self.spins.of(Awaited::Disk).looked(Look { found: is_ready, interrupted: !alone });
             if is_ready {
                 return self.enter_ring(Wait::No);
             }
         }
         self.enter_ring(Wait::Forever);
-        self.spins[1].slept(from, self.moment());
+        let to = self.moment();
+        self.spins.of(Awaited::Disk).slept(from, to);
     }
 
     /// Runs the machine until it has finished. `ready` is called once, when it says that clients may come; they may when
@@ -383,6 +373,7 @@ impl Uring {
                 TokenKind::Disk => {
                     let ops = self.disk_ops.as_mut().expect("operations come from a disk");
                     ops.completed(&self.disk, completion, &mut self.ring);
+                    self.spins.disk_ended(self.moment());
                 }
                 TokenKind::Accept => self.accepted(completion),
                 TokenKind::Close => {
@@ -534,17 +525,23 @@ impl Uring {
         if self.mesh.is_waiting() {
             return self.enter_ring(Wait::Nanos(FULL_MESH_NANOS));
         }
-        let kind = usize::from(self.disk.in_flight() > 0);
-        if let Some(micros) = self.spins[kind].micros() {
+        let awaited = self.spins.awaited(self.disk.in_flight() > 0, self.now);
+        if let Some(micros) = self.spins.of(awaited).micros() {
+            let has_submitted = self.ring.has_queued();
             self.enter_ring(Wait::No);
+            // The kernel's work for a submission leaves the CPU cold, a virtual one most of all. An idle turn while the disk works
+            // makes the one behind it some 3 us shorter. It submits nothing, so there is one only.
+            if has_submitted && awaited == Awaited::Disk {
+                return;
+            }
             let look = self.look_around(micros, deadline);
-            self.spins[kind].looked(look == Look::Found);
-            if look != Look::Nothing {
+            self.spins.of(awaited).looked(look);
+            if look.found {
                 return;
             }
         }
         if let Some((from, to)) = self.sleep(deadline) {
-            self.spins[kind].slept(from, to);
+            self.spins.of(awaited).slept(from, to);
         }
     }
 
@@ -594,13 +591,13 @@ impl Uring {
                 }
             }
             if found {
-                return if interrupted { Look::Interrupted } else { Look::Found };
+                return Look { found, interrupted };
             }
             last = now;
             // Whoever else needs this CPU gets it at once; when there is nobody, this takes a microsecond or two.
             std::thread::yield_now();
         }
-        if deadline.is_some_and(|deadline| deadline <= last) { Look::Found } else { Look::Nothing }
+        Look { found: deadline.is_some_and(|deadline| deadline <= last), interrupted }
     }
 
     /// Sleeps until there is news or the deadline has passed; answers from when to when, if it slept.

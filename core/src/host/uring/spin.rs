@@ -6,7 +6,7 @@
 //! which somebody else took the CPU, cost much more.
 //!
 //! A core that waits for its log looks longer than one that waits for messages: a synced write of 4 KiB that a thread waits
-//! for asleep took 108 us here, awake 79 us.
+//! for asleep took 108 us here, awake 79 us. It also looks longer right behind it, for what the client that was answered asks next.
 //!
 //! A core that has news while its log is under way gives way once more before it takes them ([`Courtesy`]): clients that share
 //! the CPU then send all they have, and one turn and one flush serve many. Durable writes of 200 clients on two cores that they
@@ -15,15 +15,20 @@
 use pinion_wal::Mono;
 
 /// How long a core that waits for messages looks, in microseconds.
-pub const MESSAGES_MICROS: u64 = 15;
+const MESSAGES_MICROS: u64 = 15;
 /// How long a core that waits for its disk looks, in microseconds.
-pub const DISK_MICROS: u64 = 250;
+const DISK_MICROS: u64 = 250;
+/// How long a core looks right behind an operation of its disk, in microseconds. A client that waited for that has fallen asleep:
+/// on loopback its next request comes some 25 us behind the reply, and would have to wake the core, which takes 10 more.
+const SEQUEL_MICROS: u64 = 60;
 /// A look that was away for more microseconds than this was interrupted by somebody who needs the CPU.
 pub const INTERRUPTED_MICROS: u64 = 50;
 const CREDIT_MAX: i32 = 64;
 const CREDIT_MIN: i32 = -64;
-/// A look that found nothing costs as much as this many short sleeps earn.
+/// A look that was interrupted, or found no message, costs as much as this many short sleeps earn.
 const FAILURE: i32 = 32;
+/// The same for one that only found nothing, before or behind the disk: some writes of every disk are late.
+const MISS: i32 = 4;
 
 /// Others may run before news are taken until so many microseconds have passed.
 pub const COURTESY_MICROS: u64 = 200;
@@ -79,17 +84,74 @@ impl Courtesy {
     }
 }
 
-/// The credit of one core for waits of one kind.
+/// What a core waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    Messages,
+    Disk,
+    /// Messages, right behind the disk.
+    Sequel,
+}
+
+/// What a look came to.
+#[derive(Clone, Copy, Debug)]
+pub struct Look {
+    /// There is news, or the deadline has passed.
+    pub found: bool,
+    /// Somebody else ran on this CPU meanwhile.
+    pub interrupted: bool,
+}
+
+/// The credits of one core.
+#[derive(Debug)]
+pub struct Spins {
+    by_awaited: [Spin; 3],
+    /// Until when waits are those for a [sequel](Awaited::Sequel).
+    sequel_end: Mono,
+}
+
+impl Spins {
+    /// Without any credit yet.
+    pub fn new() -> Self {
+        let by_awaited = [
+            Spin::new(MESSAGES_MICROS, FAILURE),
+            Spin::new(DISK_MICROS, MISS),
+            Spin::new(SEQUEL_MICROS, MISS),
+        ];
+        Self { by_awaited, sequel_end: Mono::default() }
+    }
+
+    /// An operation of the disk has ended.
+    pub fn disk_ended(&mut self, now: Mono) {
+        self.sequel_end = now.plus_micros(SEQUEL_MICROS);
+    }
+
+    /// What the core waits for behind a turn that began at `begun`.
+    pub fn awaited(&self, is_disk_busy: bool, begun: Mono) -> Awaited {
+        match is_disk_busy {
+            true => Awaited::Disk,
+            false if begun < self.sequel_end => Awaited::Sequel,
+            false => Awaited::Messages,
+        }
+    }
+
+    pub const fn of(&mut self, awaited: Awaited) -> &mut Spin {
+        &mut self.by_awaited[awaited as usize]
+    }
+}
+
+/// The credit for waits of one kind.
 #[derive(Clone, Copy, Debug)]
 pub struct Spin {
     micros: u64,
+    /// What a look costs that finds nothing.
+    miss: i32,
     credit: i32,
 }
 
 impl Spin {
-    /// Looks that last `micros`, without any credit yet.
-    pub const fn new(micros: u64) -> Self {
-        Self { micros, credit: 0 }
+    const fn new(micros: u64, miss: i32) -> Self {
+        Self { micros, miss, credit: 0 }
     }
 
     /// How long to look now, if it is worth it.
@@ -97,9 +159,13 @@ impl Spin {
         (self.credit > 0).then_some(self.micros)
     }
 
-    /// A look has ended, with news and without interruption or otherwise.
-    pub fn looked(&mut self, well: bool) {
-        self.earn(if well { 1 } else { -FAILURE });
+    /// A look has ended.
+    pub fn looked(&mut self, look: Look) {
+        self.earn(match look {
+            Look { interrupted: true, .. } => -FAILURE,
+            Look { found: false, .. } => -self.miss,
+            Look { found: true, .. } => 1,
+        });
     }
 
     /// The core slept from `from` to `to`.
@@ -115,6 +181,9 @@ impl Spin {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const FOUND: Look = Look { found: true, interrupted: false };
+    const NOTHING: Look = Look { found: false, interrupted: false };
 
     #[test]
     fn courtesy_ends_when_it_is_abused() {
@@ -152,14 +221,14 @@ mod tests {
 
     #[test]
     fn looking_starts_after_short_sleeps_and_ends_when_it_finds_nothing() {
-        let mut spin = Spin::new(MESSAGES_MICROS);
+        let mut spin = *Spins::new().of(Awaited::Messages);
         assert_eq!(spin.micros(), None);
         for _ in 0..CREDIT_MAX {
             spin.slept(Mono(0), Mono(MESSAGES_MICROS * 1_000 - 1));
         }
         assert_eq!(spin.micros(), Some(MESSAGES_MICROS));
-        spin.looked(false);
-        spin.looked(false);
+        spin.looked(NOTHING);
+        spin.looked(NOTHING);
         assert_eq!(spin.micros(), None);
         for _ in 0..1000 {
             spin.slept(Mono(0), Mono(MESSAGES_MICROS * 10_000));
@@ -168,5 +237,27 @@ mod tests {
             spin.slept(Mono(0), Mono(1));
         }
         assert_eq!(spin.micros(), None, "long sleeps are outweighed one by one");
+    }
+
+    #[test]
+    fn a_disk_that_is_late_now_and_then_keeps_its_credit_and_a_shared_cpu_does_not() {
+        let stays_awake = |tenth: Look| {
+            let mut spin = *Spins::new().of(Awaited::Disk);
+            (1..=1_000).for_each(|number| spin.looked(if number % 10 == 0 { tenth } else { FOUND }));
+            spin.micros().is_some()
+        };
+        assert!(stays_awake(NOTHING));
+        assert!(!stays_awake(Look { interrupted: true, ..NOTHING }));
+        assert!(!stays_awake(Look { interrupted: true, ..FOUND }));
+    }
+
+    #[test]
+    fn a_sequel_is_awaited_right_behind_the_disk_only() {
+        let (mut spins, ended) = (Spins::new(), Mono(1_000_000));
+        assert_eq!(spins.awaited(false, Mono(0)), Awaited::Messages);
+        spins.disk_ended(ended);
+        assert_eq!(spins.awaited(true, ended), Awaited::Disk);
+        assert_eq!(spins.awaited(false, ended), Awaited::Sequel);
+        assert_eq!(spins.awaited(false, ended.plus_micros(SEQUEL_MICROS)), Awaited::Messages);
     }
 }
