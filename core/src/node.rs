@@ -7,6 +7,7 @@
 mod acl_file;
 mod allocator;
 mod calls;
+mod code;
 mod directory;
 mod doors;
 mod error;

@@ -58,6 +58,7 @@ const WARM_BYTES_MAX: usize = 256 << 20;
 /// When the node cannot be started, or ended other than by being asked to.
 pub fn run(config: &Config, load: Load<'_>) -> Result<(), NodeError> {
     allocator::give_back_what_is_freed();
+    super::code::put_on_huge_pages();
     let signals = StopSignals::take_over()
         .map_err(|cause| NodeError::System { what: "signals cannot be taken over", cause })?;
     let logs = Logs::start(&config.logs).map_err(|cause| NodeError::System {
