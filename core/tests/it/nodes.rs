@@ -1,5 +1,6 @@
 //! Several nodes: real cores and groups on simulated disks, clocks and connections.
 
+mod admission;
 mod clocks;
 mod copies;
 mod disks;

@@ -7,7 +7,7 @@ use std::collections::BinaryHeap;
 use pinion_wal::Mono;
 
 use super::{Groups, Led, Member};
-use crate::group::Standing;
+use crate::group::{Group, Standing};
 use crate::{GroupId, Replies};
 
 /// Some of the groups of a core, by their places among its members.
@@ -95,8 +95,7 @@ impl Groups {
                 return true;
             }
             if group.node.follows() && !group.lacks_rows() {
-                // M5: who votes has had everything.
-                return group.node.is_voter() || group.configuration.keeps_learning(group.node.replica());
+                return group.has_arrived();
             }
             let is_set_up = duties.is_set_up() || timeless || (full && group.knows_slots());
             group.standing_error().is_some() || (group.may_read(self.now.mono) && is_set_up)
@@ -109,13 +108,13 @@ impl Groups {
     }
 
     /// One of the groups that keep this core from [being ready](Groups::is_ready), and how many they are, if none of them hears a leader:
-    /// that may last. `None` without other nodes, and while this one copies from a leader.
+    /// that may last. `None` without other nodes, while this one copies from a leader, and until it has joined them all.
     #[must_use]
     pub fn leaderless(&self) -> Option<(GroupId, usize)> {
         let first = self.unready().next().filter(|_| self.peers.has_company())?;
-        let count = self
-            .unready()
-            .try_fold(0, |count, member| (!member.group.node.follows()).then_some(count + 1))?;
+        let count = self.unready().try_fold(0, |count, Member { group, .. }| {
+            (!group.node.follows() && group.has_arrived()).then_some(count + 1)
+        })?;
         Some((first.group.id, count))
     }
 
@@ -185,6 +184,13 @@ impl Groups {
             }
             false
         });
+    }
+}
+
+impl Group {
+    /// M5: whether this replica has had everything that was committed when it joined. Who votes has.
+    fn has_arrived(&self) -> bool {
+        self.node.is_voter() || self.configuration.keeps_learning(self.node.replica())
     }
 }
 

@@ -1,10 +1,10 @@
 //! Nodes whose programs differ.
 
 use pinion_core::peers::card::{Card, Change};
-use pinion_core::peers::packet::{Kind, put};
 use pinion_shard::CATALOG_GROUP;
 use pinion_shard::members::Level;
 
+use super::admission::greet;
 use super::*;
 
 fn restart_with(cluster: &mut Cluster, node: usize, level: u16) {
@@ -19,17 +19,6 @@ fn groups(cluster: &Cluster, node: usize) -> &pinion_shard::Groups {
 
 fn in_force(cluster: &Cluster) -> [u16; 3] {
     [0, 1, 2].map(|node| groups(cluster, node).cluster_members().level.0)
-}
-
-/// What a node answers to somebody who says `card` of itself.
-fn greet(cluster: &mut Cluster, node: usize, card: &Card) -> String {
-    let mut hello = Vec::new();
-    put(&mut hello, Kind::Hello, |out| out.extend(card.to_bytes()));
-    let host = cluster.node_mut(node).expect("it runs");
-    let guest = host.let_in(0);
-    host.send(guest, &hello);
-    cluster.run_until(1_000, |_| false);
-    String::from_utf8_lossy(&cluster.node_mut(node).expect("it runs").take_received(guest)).into_owned()
 }
 
 /// M1: nodes get a newer program one by one. Its level waits for the last of them, and for one that has fallen silent. Then it outlasts

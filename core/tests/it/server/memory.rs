@@ -59,6 +59,8 @@ fn write_rows(server: &Server, seed: u64, bytes: usize, sizes: std::ops::Range<u
                 line.clear();
                 let read = stream.read_until(b'\n', &mut line).expect("it answers");
                 assert!(read > 0, "the server closed a connection");
+                let reply = String::from_utf8_lossy(&line);
+                assert!(reply == "+OK\r\n" || reply.starts_with("-TRYAGAIN"), "{reply}");
             }
         });
     }
@@ -123,8 +125,8 @@ fn check_peak_of(server: &Server, memory_mib: u64, after: &str) {
     assert!(peak_kib <= allowed_kib, "{} MiB were resident after {after}", peak_kib >> 10);
 }
 
-/// O1: whatever clients do, the resident memory of the server stays within what it was given, and it serves; so does
-/// that of the server that recovers after it was killed.
+/// O1, O5: whatever clients do, the resident memory of the server stays within what it was given, and it serves or says to try again; so
+/// does that of the server that recovers after it was killed.
 #[test]
 fn resident_memory_stays_within_its_bound() {
     let scratch = Scratch::new("memory");
