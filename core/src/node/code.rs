@@ -1,7 +1,7 @@
 //! The server's own code, on huge pages.
 //!
-//! A turn with one request runs through more than a hundred functions, each once. On small pages most of them cost a walk of the page
-//! tables, in a virtual machine of two kinds of them: 3 us of a durable write. `build.rs` lets the code of a release begin at a huge page.
+//! A turn with one request runs through many functions, each once, on pages that the CPU has forgotten. In a virtual machine a trial with
+//! huge ones took 3 us off a durable write. `build.rs` lets the code of a release begin at a huge page.
 #![expect(unsafe_code, reason = "advice to the kernel about the program's own mapping")]
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;

@@ -626,13 +626,12 @@ impl Desk {
             // What came while nothing was recorded has no beginning.
             if let Some(record) = record.as_mut().filter(|_| run.start_ticks > 0) {
                 let trail = self.flights.get(run.flight).trail;
-                let durations = trail.durations(run.start_ticks, end);
                 self.measured.push(Measured { passed: run, trail, end_ticks: end, count: count as u64 });
-                let whole = nanos(durations.iter().sum(), record.ticks_per_micro);
+                let whole = nanos(end.saturating_sub(run.start_ticks), record.ticks_per_micro);
                 record.spikes.note_command(run.label, whole, record.wall_ms);
                 if record.slow.wants(whole) && !run.label.is_rejected() {
                     let alike = passed[first..].iter().filter(|left| left.passed == run).take(count);
-                    self.keep(alike, &durations, record);
+                    self.keep(alike, &trail.durations(run.start_ticks, end), record);
                 }
             } else {
                 self.tally.count(run.label, run.failed, count as u64);

@@ -7,8 +7,8 @@ use std::collections::BinaryHeap;
 use pinion_wal::Mono;
 
 use super::{Groups, Led, Member};
-use crate::group::{Group, Standing};
-use crate::{GroupId, Replies};
+use crate::group::Standing;
+use crate::{FIRST_DATA_GROUP, GroupId, Replies};
 
 /// Some of the groups of a core, by their places among its members.
 #[derive(Debug, Default)]
@@ -95,7 +95,8 @@ impl Groups {
                 return true;
             }
             if group.node.follows() && !group.lacks_rows() {
-                return group.has_arrived();
+                // M5: who votes has had everything.
+                return group.node.is_voter() || group.configuration.keeps_learning(group.node.replica());
             }
             let is_set_up = duties.is_set_up() || timeless || (full && group.knows_slots());
             group.standing_error().is_some() || (group.may_read(self.now.mono) && is_set_up)
@@ -108,12 +109,14 @@ impl Groups {
     }
 
     /// One of the groups that keep this core from [being ready](Groups::is_ready), and how many they are, if none of them hears a leader:
-    /// that may last. `None` without other nodes, while this one copies from a leader, and until it has joined them all.
+    /// that may last. `None` without other nodes, while this one copies from a leader, and while it joins (M5).
     #[must_use]
     pub fn leaderless(&self) -> Option<(GroupId, usize)> {
         let first = self.unready().next().filter(|_| self.peers.has_company())?;
         let count = self.unready().try_fold(0, |count, Member { group, .. }| {
-            (!group.node.follows() && group.has_arrived()).then_some(count + 1)
+            // Every member votes in the system groups; of a data group it may have no replica.
+            let joins = group.id < FIRST_DATA_GROUP && !group.node.is_voter();
+            (!group.node.follows() && !joins).then_some(count + 1)
         })?;
         Some((first.group.id, count))
     }
@@ -184,13 +187,6 @@ impl Groups {
             }
             false
         });
-    }
-}
-
-impl Group {
-    /// M5: whether this replica has had everything that was committed when it joined. Who votes has.
-    fn has_arrived(&self) -> bool {
-        self.node.is_voter() || self.configuration.keeps_learning(self.node.replica())
     }
 }
 

@@ -37,6 +37,17 @@ fn a_node_answers_for_groups_of_which_it_has_no_replica() {
     }
 }
 
+/// That it has no vote in some groups does not make a member one that joins: without leaders it may let clients in, to tell them so.
+#[test]
+fn a_member_that_restarts_alone_gives_up_waiting() {
+    let mut cluster = five(119);
+    assert!(statuses(&mut cluster, 0).iter().any(|it| !it.votes));
+    (0..5).for_each(|node| cluster.crash(node, Pattern::Nothing));
+    cluster.restart(0);
+    cluster.run_until(MILLIS, |_| false);
+    assert!(groups(&mut cluster, 0).leaderless().is_some());
+}
+
 /// M4: of two operators who saw the same configuration, the second is refused.
 #[test]
 fn a_change_takes_the_index_of_the_last() {
