@@ -9,7 +9,15 @@
 //! | commands that wait for replies ([`PENDING_REPLIES_MAX`]) | parsing and receiving stop until half of them have left |
 //! | the same on a core where too many of all connections wait ([`PENDING_REPLIES_CROWDED`]) | the same |
 //! | reply bytes that the client has not taken, and those it awaits, if each read is answered like the newest command ([`UNSENT_BYTES_MAX`]) | the same |
-//! | the first read, while nothing was answered | the same, until it is |
+//! | the first read, while nothing was answered | parsing stops until it is |
+//! | reply bytes of a client on probation ([`UNSENT_BYTES_PROBATION`]) | parsing stops; receiving goes on |
+//!
+//! A client is on probation until it has taken [`PROBATION_BYTES`]: replies are fresh memory, and while they are made for one
+//! that never reads all others wait.
+//!
+//! Many clients send a whole pipeline before they read, and would wait for ever for a server that waits for them. So probation
+//! ends before receiving stops; and when a client that is not received from takes nothing for a while, what it has left untaken is
+//! [excused](Connection::excused_bytes), again and again, as long as its core has memory to spare.
 //!
 //! A connection ends in steps: no more is parsed; what is owed is answered and sent; the host closes; it is forgotten.
 
@@ -37,6 +45,10 @@ pub const PENDING_REPLIES_CROWDED: usize = 16;
 pub const UNSENT_BYTES_MAX: usize = 1 << 20;
 /// The same while the replies of its core are too many.
 pub const UNSENT_BYTES_CROWDED: usize = 4 << 10;
+/// The same while it is on probation.
+pub const UNSENT_BYTES_PROBATION: usize = 128 << 10;
+/// Reply bytes by which a client shows that it reads: more than the kernels on both sides hold for one that does not.
+pub const PROBATION_BYTES: usize = 1 << 20;
 
 /// Replies from this length on are long: who asks for them waits for others who do, not for everybody.
 pub const LONG_BYTES: usize = 16 << 10;
@@ -45,7 +57,8 @@ const UNKNOWN_BYTES: usize = LONG_BYTES;
 
 /// Bytes of a client that waits by its own wish, up to which more is received.
 const HALTED_INPUT_BYTES_MAX: usize = 4 << 10;
-/// The same of one that goes on in the next turn: to stop receiving and to begin again costs more than it saves.
+/// The same of one that goes on in the next turn (to stop receiving and to begin again costs more than it saves), or is on
+/// probation.
 const QUEUED_INPUT_BYTES_MAX: usize = 16 << 10;
 
 /// How far a connection has come.
@@ -118,6 +131,12 @@ pub struct Connection {
     pub out: Vec<u8>,
     /// Given to the host and not taken by the kernel.
     pub unsent_bytes: usize,
+    /// Those of them that count against no bound of this connection, until its client takes something.
+    pub excused_bytes: usize,
+    /// Whether it will be looked at for that.
+    pub watched: bool,
+    /// Bytes that its client has yet to take before its probation ends.
+    pub probation_bytes: usize,
     /// Bytes of the newest reply; `None`: there was none.
     pub newest_bytes: Option<usize>,
     /// When its client last took something, began to be owed something, or was suspected to take nothing.
@@ -189,6 +208,9 @@ impl Connection {
             ring: ReplyRing::default(),
             out: Vec::new(),
             unsent_bytes: 0,
+            excused_bytes: 0,
+            watched: false,
+            probation_bytes: PROBATION_BYTES,
             newest_bytes: None,
             taken_at: Mono::default(),
             phase: Phase::Open,
@@ -222,7 +244,7 @@ impl Connection {
             && self.halt.is_none()
             && self.ring.len() < pending_max(crowded)
             && !self.awaits_first()
-            && (self.expected_bytes() < unsent_max(crowded) || planted::is("replies-never-pause"))
+            && (self.expected_bytes() < self.unsent_max(crowded) || planted::is("replies-never-pause"))
     }
 
     /// Whether a connection that was stopped at a bound is far enough below it.
@@ -230,7 +252,7 @@ impl Connection {
     pub fn may_resume(&self, crowded: bool) -> bool {
         self.ring.len() <= pending_max(crowded) / 2
             && !self.awaits_first()
-            && self.expected_bytes() <= unsent_max(crowded) / 2
+            && self.expected_bytes() <= self.unsent_max(crowded) / 2
     }
 
     /// Whether commands that had to wait may be parsed now.
@@ -245,10 +267,25 @@ impl Connection {
     pub fn must_pause(&self, crowded: bool) -> bool {
         let ahead_bytes_max = match self.halt {
             Some(_) => Some(HALTED_INPUT_BYTES_MAX),
-            None => self.queued.then_some(QUEUED_INPUT_BYTES_MAX),
+            None => (self.queued || (self.is_on_probation() && !crowded)).then_some(QUEUED_INPUT_BYTES_MAX),
         };
         ahead_bytes_max.is_none_or(|most| self.input.len() > most)
             && (self.stalled || !self.may_parse(crowded))
+    }
+
+    /// Whether its client has yet to show that it reads.
+    #[must_use]
+    pub const fn is_on_probation(&self) -> bool {
+        self.probation_bytes > 0
+    }
+
+    /// Reply bytes that its client may leave untaken.
+    const fn unsent_max(&self, crowded: bool) -> usize {
+        match (crowded, self.is_on_probation()) {
+            (true, _) => UNSENT_BYTES_CROWDED,
+            (false, true) => UNSENT_BYTES_PROBATION,
+            (false, false) => UNSENT_BYTES_MAX,
+        }
     }
 
     /// Whether nobody is there for whom anything would be done.
@@ -270,9 +307,23 @@ impl Connection {
         self.unsent_bytes + self.out.len() + self.ring.early_bytes()
     }
 
-    /// The same with those that reads are expected to come to.
+    /// The same with those that reads are expected to come to, and without those that are excused.
     fn expected_bytes(&self) -> usize {
-        self.reply_bytes() + self.ring.awaited_bytes()
+        self.reply_bytes() + self.ring.awaited_bytes() - self.excused_bytes
+    }
+
+    /// Notes that its client has taken something, and that sends of so many bytes have ended with it.
+    pub const fn took(&mut self, bytes: usize, now: Mono) {
+        self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
+        self.probation_bytes = self.probation_bytes.saturating_sub(bytes);
+        self.excused_bytes = 0;
+        self.taken_at = now;
+    }
+
+    /// Whether it and its client may wait for each other: the one to send, the other until replies are taken.
+    #[must_use]
+    pub const fn may_be_deadlocked(&self) -> bool {
+        self.paused && self.unsent_bytes > self.excused_bytes && matches!(self.phase, Phase::Open)
     }
 
     /// Whether its first read is under way: how long its replies are shows when that is answered.
@@ -338,12 +389,10 @@ impl Connection {
     pub fn check(&self) {
         self.ring.check();
         assert!(self.written.iter().all(|written| written.unanswered > 0));
+        assert!(self.excused_bytes <= self.unsent_bytes);
+        assert!(!(self.paused && self.is_on_probation()), "probation keeps a client from sending");
         assert!(self.ring.len() <= PENDING_REPLIES_MAX, "more commands were taken in than may wait");
     }
-}
-
-const fn unsent_max(crowded: bool) -> usize {
-    if crowded { UNSENT_BYTES_CROWDED } else { UNSENT_BYTES_MAX }
 }
 
 const fn pending_max(crowded: bool) -> usize {

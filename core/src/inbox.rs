@@ -95,11 +95,11 @@ pub enum Event {
         /// Why.
         end: ReceiveEnd,
     },
-    /// One buffer given to [`Outbox::send`](crate::Outbox::send) was taken over by the kernel whole.
+    /// The kernel has taken over more of what was given to [`Outbox::send`](crate::Outbox::send).
     Sent {
         /// The connection.
         conn: ConnId,
-        /// The bytes of that buffer.
+        /// The bytes of the buffers that it has whole by that: one, several in a row, or none.
         bytes: usize,
     },
     /// Sending failed: everything queued for this connection was dropped, and whatever is sent from now on will be.

@@ -4,8 +4,8 @@
 //! outbox's pool and return to it by themselves: a buffer given away belongs to the host until the kernel (or the sibling
 //! core) has taken it.
 //!
-//! Sends of one connection reach the client in order; each answers with one [`Event::Sent`](crate::Event::Sent) or
-//! one `Broken` for all. The machine counts what is outstanding and stops reading from who does not read.
+//! Sends of one connection reach the client in order; each answers with one [`Event::Sent`](crate::Event::Sent), or
+//! several in a row with one for their sum, or one `Broken` for all. The machine counts what is outstanding and stops reading from who does not read.
 //!
 //! Disk submissions are not here: the host takes them from the [`pinion_wal::disk::Disk`] handle.
 

@@ -85,6 +85,12 @@ impl Lease {
         (self.budget.floor_bytes + self.budget.pool_chunks * self.budget.chunk_bytes) as usize
     }
 
+    /// Bytes that might be used with all that is free at this moment.
+    #[must_use]
+    pub fn bytes_in_reach(&self) -> usize {
+        self.bytes() + (self.budget.pool.free() * self.budget.chunk_bytes) as usize
+    }
+
     /// Whether some of it is of the pool.
     #[must_use]
     pub const fn is_above_floor(&self) -> bool {

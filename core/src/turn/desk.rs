@@ -309,6 +309,17 @@ impl Desk {
         admitted
     }
 
+    /// Bytes that may yet be left untaken before that is half of what this core can have for replies.
+    #[must_use]
+    pub fn spare_bytes(&self) -> usize {
+        (self.send_buffers.bytes_in_reach() / 2).saturating_sub(self.unsent_bytes)
+    }
+
+    /// Notes that replies which clients do not take keep one from going on.
+    pub const fn press(&mut self) {
+        self.pressed = true;
+    }
+
     /// Whether replies of this core take from what siblings could use.
     #[must_use]
     pub const fn takes_from_siblings(&self) -> bool {

@@ -78,8 +78,7 @@ impl<O: Owner> Core<O> {
                             let nanos = self.now.mono.nanos_since(connection.taken_at);
                             self.unsent.record(nanos.saturating_mul(self.ticks.per_micro()) / 1_000);
                         }
-                        connection.unsent_bytes = connection.unsent_bytes.saturating_sub(bytes);
-                        connection.taken_at = self.now.mono;
+                        connection.took(bytes, self.now.mono);
                         connection.session.active_ms = self.now.mono.0 / 1_000_000;
                         self.desk.sent(bytes);
                         self.desk.list(conn);

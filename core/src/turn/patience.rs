@@ -6,6 +6,8 @@
 //! | `client-output-buffer-limit`, hard | who leaves so many bytes untaken, at once |
 //! | `client-output-buffer-limit`, soft | who leaves so many untaken for longer than the time of the limit |
 //!
+//! Within these limits, one that goes on sending and takes nothing is [excused](crate::conn::Connection::excused_bytes).
+//!
 //! A connection is looked at again when its time may have come, and not in between: what it did meanwhile moves the look, it
 //! does not cost one.
 
@@ -17,10 +19,16 @@ use pinion_wal::Mono;
 use super::Core;
 use super::owner::Owner;
 use crate::ConnId;
-use crate::conn::{Connection, Monitoring, Phase};
+use crate::conn::{Connection, Monitoring, Phase, UNSENT_BYTES_MAX};
 
 /// Looks at connections that are gone are dropped when there are so many more looks than connections.
 const STALE_LOOKS_MAX: usize = 1_024;
+
+/// A client that is not received from, and takes nothing for so many milliseconds, is taken to be still sending; for as many more
+/// with each doubling of what it has left. One that reads slowly seems to take nothing between two sends, and shall not get much by it.
+const DEADLOCK_MILLIS: u64 = 250;
+/// A core excuses one client in so many milliseconds: the replies that follow are there before the next one is judged.
+const EXCUSE_MILLIS: u64 = 5;
 
 /// What a look is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +37,8 @@ enum For {
     Silence,
     /// Replies above the soft limit.
     Untaken,
+    /// A client that sends on and takes nothing.
+    Deadlock,
 }
 
 /// When which connection is looked at.
@@ -37,6 +47,8 @@ pub(super) struct Patience {
     looks: BinaryHeap<Reverse<(Mono, ConnId, For)>>,
     /// The `timeout` that the looks follow, in seconds; 0: none.
     timeout_secs: u32,
+    /// Nobody is excused before.
+    next_excuse: Mono,
 }
 
 impl Patience {
@@ -50,6 +62,19 @@ impl Patience {
         if !std::mem::replace(&mut connection.suspected, true) {
             self.looks.push(Reverse((until, connection.id, For::Untaken)));
         }
+    }
+
+    /// Looks whether a connection and its client wait for each other, when they may have done so for long enough.
+    pub fn watch(&mut self, connection: &mut Connection, earliest: Mono) {
+        if !std::mem::replace(&mut connection.watched, true) {
+            let due = self.excusable_at(connection).max(earliest);
+            self.looks.push(Reverse((due, connection.id, For::Deadlock)));
+        }
+    }
+
+    fn excusable_at(&self, connection: &Connection) -> Mono {
+        let doublings = (connection.unsent_bytes / UNSENT_BYTES_MAX).max(1).ilog2();
+        connection.taken_at.plus_millis(DEADLOCK_MILLIS * u64::from(1 + doublings)).max(self.next_excuse)
     }
 }
 
@@ -78,7 +103,7 @@ impl<O: Owner> Core<O> {
 
     /// Looks at a new connection when it may have been silent for too long.
     pub(super) fn begin_patience(&mut self, conn: ConnId) {
-        let Patience { looks, timeout_secs } = &mut self.patience;
+        let Patience { looks, timeout_secs, .. } = &mut self.patience;
         if *timeout_secs == 0 {
             return;
         }
@@ -101,6 +126,7 @@ impl<O: Owner> Core<O> {
             match why {
                 For::Silence => self.look_for_silence(conn),
                 For::Untaken => self.look_for_untaken(conn),
+                For::Deadlock => self.look_for_deadlock(conn),
             }
         }
     }
@@ -135,6 +161,26 @@ impl<O: Owner> Core<O> {
             self.patience.suspect(connection, until);
         } else {
             self.cut_for_untaken(conn);
+        }
+    }
+
+    fn look_for_deadlock(&mut self, conn: ConnId) {
+        let (now, spare_bytes) = (self.now.mono, self.desk.spare_bytes());
+        let Some(connection) = self.desk.conns.get_mut(conn) else { return };
+        connection.watched = false;
+        if !connection.may_be_deadlocked() {
+            return;
+        }
+        if now < self.patience.excusable_at(connection) {
+            self.patience.watch(connection, now);
+        } else if spare_bytes < UNSENT_BYTES_MAX + connection.newest_bytes.unwrap_or(0) {
+            self.patience.watch(connection, now.plus_millis(DEADLOCK_MILLIS));
+            // Nobody waits for ever: who holds the most is closed in time, be it this one.
+            self.desk.press();
+        } else {
+            connection.excused_bytes = connection.unsent_bytes;
+            self.patience.next_excuse = now.plus_millis(EXCUSE_MILLIS);
+            self.desk.list(conn);
         }
     }
 

@@ -110,6 +110,9 @@ impl<O: Owner> Core<O> {
             }
             return outbox.close(conn);
         }
+        if connection.is_on_probation() && connection.must_pause(crowded) {
+            connection.probation_bytes = 0;
+        }
         if connection.stalled && connection.phase == Phase::Open && connection.may_go_on(crowded) {
             self.queue(conn);
         }
@@ -121,6 +124,9 @@ impl<O: Owner> Core<O> {
         } else if connection.paused && !connection.stalled && connection.may_resume(crowded) {
             connection.paused = false;
             outbox.resume_receive(conn);
+        }
+        if connection.may_be_deadlocked() {
+            self.patience.watch(connection, self.now.mono);
         }
     }
 }

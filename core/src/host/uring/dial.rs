@@ -64,7 +64,7 @@ fn connecting(address: SocketAddr) -> rustix::io::Result<OwnedFd> {
     let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, None)?;
     sockopt::set_tcp_nodelay(&socket, true)?;
     sockopt::set_tcp_user_timeout(&socket, UNCONFIRMED_MS_MAX)?;
-    bound_unsent_bytes(&socket)?;
+    bound_unsent_bytes(&socket, false)?;
     match rustix::net::connect(&socket, &address) {
         Ok(()) | Err(Errno::INPROGRESS) => Ok(socket),
         Err(errno) => Err(errno),

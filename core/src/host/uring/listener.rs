@@ -132,6 +132,7 @@ pub fn listen(doors: &[Door], backlog: u32, keepalive_secs: u32) -> std::io::Res
         }
         // Accepted connections inherit it.
         set_keepalive(socket, keepalive_secs)?;
+        bound_unsent_bytes(socket, way.is_of_clients())?;
         // Accepted connections inherit it: those that are left behind shall not keep the next server from its port.
         sockopt::set_socket_reuseaddr(socket, true)?;
         rustix::net::listen(socket, backlog)?;
@@ -146,7 +147,6 @@ fn bound(address: SocketAddr, shared: bool) -> rustix::io::Result<OwnedFd> {
     sockopt::set_socket_reuseport(&socket, shared)?;
     // Accepted connections inherit it: a reply is sent when it is there.
     sockopt::set_tcp_nodelay(&socket, true)?;
-    bound_unsent_bytes(&socket)?;
     if address.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, true)?;
     }

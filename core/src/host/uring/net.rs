@@ -37,9 +37,11 @@ const LONG_SEND_BYTES: usize = SEND_BYTES_MAX_FILE;
 /// Of them so many bytes are given to the kernel in a turn, a tenth of a millisecond, however many clients ask for them.
 const LONG_SENDS_BYTES_MAX: usize = SEND_BYTES_MAX;
 
-/// Of what is not on its way to a client yet the kernel holds so many bytes: one send, and the next behind it. By itself it
-/// takes megabytes for each client that reads nothing.
-const UNSENT_BYTES_MAX: libc::c_int = 2 * SEND_BYTES_MAX as libc::c_int;
+/// Of what is not on its way to a client yet the kernel holds so many bytes. By itself it takes megabytes for each client that
+/// reads nothing, and others wait while they are copied. GETs of 20 kB to 1 MB on loopback cost no more than with 512 KiB.
+const UNSENT_BYTES_MAX: libc::c_int = 64 << 10;
+/// The same towards another node: one send, and the next behind it.
+const UNSENT_BYTES_MAX_NODE: libc::c_int = 2 * SEND_BYTES_MAX as libc::c_int;
 
 /// The connections of one core.
 #[derive(Default)]
@@ -215,7 +217,14 @@ impl Net {
         if state.broken {
             return outbox.recycle(buffer);
         }
-        state.queue.push_back(buffer);
+        match state.queue.back_mut() {
+            // Else each short reply that a client does not take would keep a whole buffer, which nobody counts.
+            Some(last) if state.of_client && last.capacity() - last.len() >= buffer.len() => {
+                last.extend_from_slice(&buffer);
+                outbox.recycle(buffer);
+            }
+            _ => state.queue.push_back(buffer),
+        }
         self.send_next(conn, ring);
     }
 
@@ -557,9 +566,10 @@ fn addresses(socket: &OwnedFd, way: Way) -> Option<(Address, Address)> {
     Some((peer.into(), local.into()))
 }
 
-/// Bounds what the kernel holds for a client that takes nothing. Connections accepted from `socket` inherit it.
-pub fn bound_unsent_bytes(socket: &OwnedFd) -> rustix::io::Result<()> {
-    let (value, len) = (UNSENT_BYTES_MAX, size_of_val(&UNSENT_BYTES_MAX) as libc::socklen_t);
+/// Bounds what the kernel holds for a client, or a node, that takes nothing. Connections accepted from `socket` inherit it.
+pub fn bound_unsent_bytes(socket: &OwnedFd, of_clients: bool) -> rustix::io::Result<()> {
+    let value = if of_clients { UNSENT_BYTES_MAX } else { UNSENT_BYTES_MAX_NODE };
+    let len = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the kernel reads `len` bytes of `value`, which has as many.
     let result = unsafe {
         let from = (&raw const value).cast();

@@ -229,3 +229,20 @@ fn many_groups_take_no_more_memory_than_one() {
         assert_eq!(server.connect().ask(&["GET", "a"]), groups);
     }
 }
+
+/// Requests and replies of a pipeline may be more than the kernels hold, also when nothing is read before all is sent.
+#[test]
+fn a_long_pipeline_is_received_before_its_replies_are_read() {
+    const REQUESTS: usize = 20_000;
+    let scratch = Scratch::new("long-pipeline");
+    let server = Server::start(&scratch, &["--memory", "2GiB"]);
+    let text = "v".repeat(2_000);
+    let reply = format!("${}\r\n{text}\r\n", text.len());
+    let mut client = connect(&server);
+    client.set_write_timeout(Some(Duration::from_secs(60))).expect("a timeout can be set");
+    let requests = format!("*2\r\n$4\r\nECHO\r\n{reply}").repeat(REQUESTS);
+    client.write_all(requests.as_bytes()).expect("the server receives on");
+    let mut replies = vec![0; REQUESTS * reply.len()];
+    client.read_exact(&mut replies).expect("it answers");
+    assert!(replies == reply.repeat(REQUESTS).as_bytes());
+}
