@@ -3,6 +3,8 @@
 //! Judged is the load of which no request crosses from one CPU to another (`--near`), as on one core none does: each core serves
 //! as many clients as the only one. What clients get that send to both cores from either CPU is shown beside it: the kernel then
 //! wakes threads on the other CPU, which costs the clients as much more as the server.
+//!
+//! What the machine itself allows is shown, too: two servers of one core each, which share nothing but the disk.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -14,6 +16,7 @@ use super::{Promise, Row, Side, wanted};
 /// Ports of the servers, far from the usual ones.
 const ONE_PORT: u16 = 17_604;
 const TWO_PORT: u16 = 17_605;
+const OTHER_PORT: u16 = 17_609;
 
 /// A server, where it and the load on it run, and the CPU that it took for a request in each run so far.
 struct Confined<'a> {
@@ -39,14 +42,26 @@ impl<'a> Confined<'a> {
         Ok(confined)
     }
 
-    fn load(&self, more: &str, figure: &str) -> Result<f64, String> {
+    fn arguments(&self, more: &str) -> Vec<String> {
         let (port, cpus, options) = (self.server.port, self.cpus, self.place.options);
         let (keys, seconds) = (options.keys, options.seconds);
-        let line = format!(
+        words(&format!(
             "load --address 127.0.0.1:{port} --cluster --cpus {cpus} --keys {keys} --seconds {seconds} {more}"
-        );
+        ))
+    }
+
+    /// The rates of this server and another one, loaded at the same time, together.
+    fn rate_beside(&self, other: &Self, more: &str) -> Result<f64, String> {
+        let (program, arguments) = (self.place.program("pinion-bench"), other.arguments(more));
+        std::thread::scope(|scope| {
+            let others = scope.spawn(|| figures(&program, &arguments)?.get("rate"));
+            Ok(self.load(more, "rate")? + others.join().expect("a load does not panic")?)
+        })
+    }
+
+    fn load(&self, more: &str, figure: &str) -> Result<f64, String> {
         let before = self.server.cpu_nanos();
-        let found = figures(&self.place.program("pinion-bench"), &words(&line))?;
+        let found = figures(&self.place.program("pinion-bench"), &self.arguments(more))?;
         if found.get("errors")? > 0.0 || found.get("moved")? > 0.0 {
             return Err(format!("{} errors, {} redirections", found.get("errors")?, found.get("moved")?));
         }
@@ -106,4 +121,23 @@ pub fn rows(place: &Place<'_>, emit: &mut dyn FnMut(Row<'_>)) {
             theirs,
         });
     }
+    unshared(place, &two, &one, emit);
+}
+
+/// Durable writes of two servers that share nothing but the machine, against one of them and against the server of two cores.
+fn unshared(place: &Place<'_>, two: &Confined<'_>, one: &Confined<'_>, emit: &mut dyn FnMut(Row<'_>)) {
+    const LOAD: &str = "--operation set --near";
+    let name = "SET on two cores, two servers of one core each, P1; theirs = one of them".to_owned();
+    if !wanted(place.options, &name) {
+        return;
+    }
+    let other = match Confined::start(place, "1", OTHER_PORT) {
+        Ok(other) => other,
+        Err(error) => return super::rows::failed(&name, error, emit),
+    };
+    let both = || -> Side<'_> { Box::new(|| one.rate_beside(&other, LOAD)) };
+    let (unit, promise) = ("ops/s", Promise::Shown);
+    emit(Row { name, unit, promise, ours: both(), theirs: Box::new(|| one.load(LOAD, "rate")) });
+    let name = "SET on two cores, one server, P1; theirs = two servers of one core each".to_owned();
+    emit(Row { name, unit, promise, ours: Box::new(|| two.load(LOAD, "rate")), theirs: both() });
 }
