@@ -28,7 +28,7 @@ impl Rows {
 type Figure = (fn(&Rows) -> u64, Kind, &'static str, &'static str);
 
 /// Every number that is neither of a level nor of a group.
-pub const FIGURES: [Figure; 30] = [
+pub const FIGURES: [Figure; 32] = [
     (|of| of.sum(|tree| tree.sealed as u64), Now, "memtables_waiting", "Memtables that wait to be flushed"),
     (|of| of.sum(|tree| tree.work.flushes), Total, "flushes", "Memtables flushed to tables"),
     (
@@ -89,6 +89,12 @@ pub const FIGURES: [Figure; 30] = [
     ),
     (|of| of.sum(|tree| tree.blob_live_bytes), Now, "blob_live_bytes", "Those of them that tables refer to"),
     (|of| of.sum(|tree| tree.reads.points), Total, "table_reads", "Reads of a key that came to the tables"),
+    (
+        |of| of.sum(|tree| tree.reads.row_hits),
+        Total,
+        "row_hits",
+        "Those of them that found their row cached by itself",
+    ),
     (|of| of.sum(|tree| tree.reads.filter.hits), Total, "filter_hits", "Filters found in the block cache"),
     (|of| of.sum(|tree| tree.reads.filter.misses), Total, "filter_misses", "Filters read from the disk"),
     (|of| of.sum(|tree| tree.reads.index.hits), Total, "index_hits", "Indexes found in the block cache"),
@@ -103,6 +109,7 @@ pub const FIGURES: [Figure; 30] = [
     ),
     (|of| of.sum(|tree| tree.reads.values.misses), Total, "value_misses", "Large values read from the disk"),
     (|of| of.cache.budget_bytes as u64, Now, "cache_budget_bytes", "Bytes that cached blocks may take"),
+    (|of| of.cache.row_bytes as u64, Now, "cache_row_bytes", "Bytes of that which single rows have"),
     (|of| of.cache.evicted, Total, "cache_evictions", "Blocks pushed out of the block cache"),
     (|of| of.scrub.bytes, Total, "scrub_bytes", "Bytes of tables read again to find damage"),
     (|of| of.scrub.passes, Total, "scrub_passes", "Passes over all tables to find damage"),
@@ -164,7 +171,7 @@ impl Storage {
             let parts = [tree.reads.filter, tree.reads.index, tree.reads.data, tree.reads.values];
             let sum = |of: fn(&Lookups) -> u64| parts.iter().map(of).sum();
             let bytes = tree.level_bytes.iter().sum::<u64>() + tree.blob_bytes;
-            [u64::from(*group), bytes, sum(|part| part.hits), sum(|part| part.misses)]
+            [u64::from(*group), bytes, sum(|part| part.hits) + tree.reads.row_hits, sum(|part| part.misses)]
         };
         Self {
             memtable_bytes: engine.memtable_bytes() as u64,

@@ -1,4 +1,4 @@
-//! The block cache of a core: data blocks, the metas of tables and values of blob files, under one budget of bytes.
+//! The block cache of a core: data blocks, the metas of tables, values of blob files and single rows, under one budget of bytes.
 //!
 //! Replacement is S3-FIFO (Yang, Zhang, Qiu, Yue, Rashmi: "FIFO queues are all you need for cache eviction", SOSP 2023):
 //! new blocks enter a small queue; those used again move to the main queue; those not used leave, and if they come back soon
@@ -9,6 +9,8 @@
 //!
 //! Each tree has a floor: while it holds less, nothing of it goes for the sake of others, however hot they are. All floors
 //! together are a part of the budget ([`FLOORS_PART`]), so the rest goes where it is used most.
+//!
+//! Of a cache that is full, the [row cache](crate::row_cache) has as much as it earns, and none of what floors and metas need.
 //!
 //! A hit costs no lookup: what is cached hangs where it is used ([`Held`]), blocks at their meta, metas at their
 //! table, values at their blob file. The cache itself keeps the books, and takes away what has to go.
@@ -26,6 +28,7 @@ use crate::blob::{BlobFile, Value};
 use crate::format::Origin;
 use crate::gate::Throttle;
 use crate::ids::TreeId;
+use crate::row_cache::{Balance, RowCache};
 use crate::slab::{Slab, prefetch};
 use crate::table::block::Block;
 use crate::table::{Meta, TableFile};
@@ -109,6 +112,12 @@ const SMALL_PART: usize = 32;
 const GHOSTS_PART: usize = 2;
 /// The floors of all trees that have something in the cache share this part of the budget.
 const FLOORS_PART: usize = 4;
+/// This part of the budget is left to blocks that may be pushed out, whatever rows earn.
+const BLOCKS_PART: usize = 16;
+/// Rows and blocks are balanced whenever this part of the budget was read from the disk …
+const BALANCE_PART: usize = 16 * BLOCKS_PART;
+/// … and after so many bytes at the latest: the pages that rows have earned meanwhile are added at once.
+const BALANCE_BYTES_MAX: usize = 1 << 20;
 
 /// Blocks of tables that went away that are looked at in a turn.
 const FORGOTTEN_AT_ONCE: usize = 500;
@@ -119,6 +128,7 @@ pub struct Cache {
     slab: Slab,
     inner: Rc<RefCell<Inner>>,
     reads: Throttle,
+    rows: Rc<RowCache>,
 }
 
 /// Figures of a cache.
@@ -130,6 +140,8 @@ pub struct CacheMetrics {
     pub used_bytes: usize,
     /// Those of them that indexes and filters of tables take.
     pub meta_bytes: usize,
+    /// Those that single rows take.
+    pub row_bytes: usize,
     /// Blocks and metas held.
     pub entries: usize,
     /// Blocks that were inserted after a read from the disk.
@@ -152,8 +164,7 @@ struct Inner {
     main: VecDeque<Ticket>,
     ghosts: VecDeque<u64>,
     ghost_names: FxHashSet<u64>,
-    /// Bytes held of each tree.
-    of_trees: FxHashMap<TreeId, usize>,
+    of_trees: FxHashMap<TreeId, Holding>,
     live: usize,
     /// Metas of tables that went away, whose blocks are still to go; and how many of the first one have been looked at.
     leaving: VecDeque<Rc<Meta>>,
@@ -161,6 +172,16 @@ struct Inner {
     next_stamp: u64,
     inserted: u64,
     evicted: u64,
+    /// Bytes that were read since rows and blocks were balanced, and `evicted` then.
+    read_bytes: usize,
+    evicted_before: u64,
+}
+
+/// Bytes held of a tree, and those of them that are metas.
+#[derive(Default)]
+struct Holding {
+    bytes: usize,
+    meta_bytes: usize,
 }
 
 /// An entry in a queue; stale when the slot holds another stamp.
@@ -210,13 +231,14 @@ impl Cache {
     pub fn new(bytes: usize) -> Self {
         let inner = Inner { budget: bytes, ..Inner::default() };
         let reads = Throttle::new(read_bytes_max(bytes));
-        Self { slab: Slab::new(), inner: Rc::new(RefCell::new(inner)), reads }
+        Self { slab: Slab::new(), inner: Rc::new(RefCell::new(inner)), reads, rows: Rc::default() }
     }
 
     /// Changes the budget, so that bytes can be leased between cores; what no longer fits is pushed out.
     pub fn resize(&self, bytes: usize) {
         let mut inner = self.inner.borrow_mut();
         let before = std::mem::replace(&mut inner.budget, bytes);
+        self.fit_rows(&mut inner, 0);
         inner.make_room(0);
         self.slab.change_kept_bytes(before, bytes);
         drop(inner);
@@ -226,6 +248,53 @@ impl Cache {
     /// What bounds the reads in flight.
     pub(crate) const fn reads(&self) -> &Throttle {
         &self.reads
+    }
+
+    /// The row cache.
+    #[inline]
+    pub(crate) fn rows(&self) -> &RowCache {
+        &self.rows
+    }
+
+    /// Notes that so many bytes were read, and now and then moves memory between blocks and rows, if it is short.
+    fn balance(&self, inner: &mut Inner, bytes: usize) {
+        inner.read_bytes += bytes;
+        if inner.read_bytes < (inner.budget / BALANCE_PART).min(BALANCE_BYTES_MAX) {
+            return;
+        }
+        let wanted = self.rows.wanted_bytes(Balance {
+            budget_bytes: inner.budget,
+            block_bytes: inner.used - inner.meta_used - inner.reserved - self.rows.bytes(),
+            read_bytes: std::mem::take(&mut inner.read_bytes),
+        });
+        if std::mem::replace(&mut inner.evicted_before, inner.evicted) != inner.evicted {
+            self.resize_rows(inner, wanted, 0);
+        }
+    }
+
+    /// Has rows give way, if they must, to `coming` bytes that stay.
+    fn fit_rows(&self, inner: &mut Inner, coming: usize) {
+        if inner.used + coming > inner.budget {
+            self.resize_rows(inner, self.rows.bytes(), coming);
+        }
+    }
+
+    /// Gives rows `wanted` bytes, or as many as are left beside what must stay and `coming` bytes more of it.
+    fn resize_rows(&self, inner: &mut Inner, wanted: usize, coming: usize) {
+        let before = self.rows.bytes();
+        if before == 0 && wanted == 0 {
+            return;
+        }
+        let floor = inner.floor();
+        let stays: usize = inner.of_trees.values().map(|of| of.bytes.min(floor).max(of.meta_bytes)).sum();
+        let for_blocks = (inner.budget / BLOCKS_PART).max(inner.reserved + inner.budget / BLOCKS_PART / 2);
+        let left = inner.budget.saturating_sub(stays + coming + for_blocks);
+        let more = wanted.min(left).saturating_sub(before);
+        if more > 0 {
+            inner.make_room(more);
+        }
+        self.rows.resize(wanted.min(left).min(before + inner.budget.saturating_sub(inner.used)), &self.slab);
+        inner.used = inner.used - before + self.rows.bytes();
     }
 
     /// The slab that memtables and blocks share.
@@ -242,6 +311,7 @@ impl Cache {
             budget_bytes: inner.budget,
             used_bytes: inner.used,
             meta_bytes: inner.meta_used,
+            row_bytes: self.rows.bytes(),
             entries: inner.live,
             inserted: inner.inserted,
             evicted: inner.evicted,
@@ -255,9 +325,9 @@ impl Cache {
         }
         let bytes = meta.memory_bytes() + ENTRY_BYTES;
         let item = Item::Meta(Rc::downgrade(file));
-        let entry =
-            self.inner.borrow_mut().insert(item, file.tree, name_of(file.origin, u64::MAX), bytes, true);
-        if let Some(entry) = entry {
+        let mut inner = self.inner.borrow_mut();
+        self.fit_rows(&mut inner, bytes);
+        if let Some(entry) = inner.insert(item, file.tree, name_of(file.origin, u64::MAX), bytes, true) {
             file.held_meta().put(meta.clone(), std::ptr::null(), entry, USES_MAX);
         }
         meta
@@ -281,8 +351,9 @@ impl Cache {
         // Counted before there is room for it, so that making room does not push out its meta.
         meta.cached_blocks.set(meta.cached_blocks.get() + 1);
         let name = name_of(file.origin, number as u64);
-        let entry = self.inner.borrow_mut().insert(item, file.tree, name, bytes, hot);
-        match entry {
+        let mut inner = self.inner.borrow_mut();
+        self.balance(&mut inner, bytes);
+        match inner.insert(item, file.tree, name, bytes, hot) {
             Some(entry) => meta.blocks[number].put(block.clone(), block.bytes_at(), entry, 0),
             None => meta.cached_blocks.set(meta.cached_blocks.get() - 1),
         }
@@ -301,7 +372,10 @@ impl Cache {
     pub(crate) fn reserve(&self, bytes: usize) -> Option<Reserved> {
         let bytes = bytes + ENTRY_BYTES;
         let mut inner = self.inner.borrow_mut();
-        if inner.reserved + bytes > inner.budget / RESERVED_PART {
+        // Beside rows it is half of what is left to blocks.
+        let part =
+            if self.rows.bytes() > inner.budget / RESERVED_PART { 2 * BLOCKS_PART } else { RESERVED_PART };
+        if inner.reserved + bytes > inner.budget / part {
             return None;
         }
         inner.make_room(bytes);
@@ -320,6 +394,7 @@ impl Cache {
         if bytes > inner.budget / VALUE_PART || file.cached.borrow().contains_key(&offset) {
             return;
         }
+        self.balance(&mut inner, bytes);
         let item = Item::Value(Rc::downgrade(file), offset);
         if let Some(entry) = inner.insert(item, file.tree, name_of(file.info.origin, offset), bytes, false) {
             let held = Held::default();
@@ -385,8 +460,11 @@ impl Inner {
             return None;
         }
         self.next_stamp += 1;
+        let of_tree = self.of_trees.entry(tree).or_default();
+        of_tree.bytes += bytes;
         if matches!(item, Item::Meta(_)) {
             self.meta_used += bytes;
+            of_tree.meta_bytes += bytes;
         }
         let slot = self.free.pop().unwrap_or_else(|| {
             self.entries.push(None);
@@ -396,7 +474,6 @@ impl Inner {
         let stamp = self.next_stamp;
         let ticket = Ticket { slot, stamp };
         self.entries[slot as usize] = Some(Entry { item, tree, name, bytes, stamp, in_small });
-        *self.of_trees.entry(tree).or_default() += bytes;
         if in_small {
             self.small.push_back(ticket);
             self.small_used += bytes;
@@ -420,11 +497,15 @@ impl Inner {
         }
     }
 
+    /// The floor of each tree, in bytes.
+    fn floor(&self) -> usize {
+        self.budget / FLOORS_PART / self.of_trees.len().max(1)
+    }
+
     /// Whether an entry stays because its tree would hold less than its floor without it.
     fn is_protected(&self, ticket: Ticket) -> bool {
-        let floor = self.budget / FLOORS_PART / self.of_trees.len().max(1);
         let entry = self.entries[ticket.slot as usize].as_ref().filter(|entry| entry.stamp == ticket.stamp);
-        entry.is_some_and(|entry| self.of_trees[&entry.tree] < floor + entry.bytes)
+        entry.is_some_and(|entry| self.of_trees[&entry.tree].bytes < self.floor() + entry.bytes)
     }
 
     fn current(&mut self, ticket: Ticket) -> Option<&mut Entry> {
@@ -488,13 +569,14 @@ impl Inner {
     fn remove(&mut self, slot: u32) {
         let entry = self.entries[slot as usize].take().expect("removed once");
         self.used -= entry.bytes;
-        if matches!(entry.item, Item::Meta(_)) {
-            self.meta_used -= entry.bytes;
-        }
         self.live -= 1;
         let of_tree = self.of_trees.get_mut(&entry.tree).expect("a tree with entries is counted");
-        *of_tree -= entry.bytes;
-        if *of_tree == 0 {
+        of_tree.bytes -= entry.bytes;
+        if matches!(entry.item, Item::Meta(_)) {
+            self.meta_used -= entry.bytes;
+            of_tree.meta_bytes -= entry.bytes;
+        }
+        if of_tree.bytes == 0 {
             self.of_trees.remove(&entry.tree);
         }
         if entry.in_small {

@@ -46,7 +46,7 @@ impl Kept {
             Heat::Hot => true,
             Heat::New => {
                 let held = cache.metrics();
-                held.used_bytes < held.budget_bytes / IDLE_PART
+                held.used_bytes - held.row_bytes < (held.budget_bytes - held.row_bytes) / IDLE_PART
             }
             Heat::Cold => false,
         };

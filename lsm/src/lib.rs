@@ -18,6 +18,7 @@
 //! | a checkpoint is there as a whole or not at all, and shares no name with its tree | `tree::checkpoint` |
 //! | what is excised is gone for new reads at once, and for a replay with the boundary | `tree::excise` |
 //! | a file from elsewhere is whole, and verified, before an edit names it | `tree::ingest` |
+//! | a cached row is the newest version of its key in the tables | `tree::cached` |
 //! | versions go by the applied safe point and by what the owner declared dead, by nothing else | `compact::rules` |
 //!
 //! The bytes are described in `FORMAT.md`.
@@ -119,6 +120,7 @@ mod memtable;
 mod metrics;
 mod options;
 mod regions;
+mod row_cache;
 mod scrub;
 mod slab;
 mod table;

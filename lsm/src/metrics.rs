@@ -89,6 +89,8 @@ pub struct Lookups {
 pub struct ReadMetrics {
     /// Point reads that memtables did not answer.
     pub points: u64,
+    /// Those of them that the row cache answered.
+    pub row_hits: u64,
     /// Filters that were asked for a key.
     pub filter: Lookups,
     /// Indexes that were searched because a filter did not rule the table out.
@@ -131,14 +133,15 @@ pub(crate) enum Cached {
     Index,
     Data,
     Value,
+    Row,
 }
 
 /// What the tables of a tree tell of their reads.
 pub(crate) struct Reads {
     findings: Rc<Findings>,
     points: StdCell<u64>,
-    hits: [StdCell<u64>; 4],
-    misses: [StdCell<u64>; 4],
+    hits: [StdCell<u64>; 5],
+    misses: [StdCell<u64>; 5],
 }
 
 #[inline]
@@ -185,7 +188,7 @@ impl Reads {
         };
         let [filter, index, data, values] =
             [Cached::Filter, Cached::Index, Cached::Data, Cached::Value].map(of);
-        ReadMetrics { points: self.points.get(), filter, index, data, values }
+        ReadMetrics { points: self.points.get(), row_hits: of(Cached::Row).hits, filter, index, data, values }
     }
 }
 

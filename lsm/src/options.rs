@@ -36,6 +36,11 @@ pub struct Options {
     pub compression: Compression,
     /// How tables of the last level are compressed, once it holds more than the first one would.
     pub compression_last: Compression,
+    /// Bits of filter for each key of a table, 1 to 64, save on the last level. Most reads pass the upper levels, which have few of
+    /// the keys: there a bit spares the most reads of the disk, as in Dayan et al.: "Monkey: Optimal Navigable Key-Value Store", SIGMOD 2017.
+    pub filter_bits: usize,
+    /// The same of the tables that get [`Options::compression_last`].
+    pub filter_bits_last: usize,
     /// Bytes that flushes and compactions write in a second while there is room for what comes meanwhile, and more when there is
     /// less, or if it is below 2.5 MiB; 0: as many as they can. Beside them the log's writes take longer, the more so the more they write.
     pub background_bytes_per_second: u64,
@@ -59,6 +64,8 @@ impl Default for Options {
             blob_garbage_percent_max: 25,
             compression: Compression::Lz4,
             compression_last: Compression::Zstd,
+            filter_bits: 14,
+            filter_bits_last: 10,
             background_bytes_per_second: 0,
             scrub_bytes_per_second: 0,
         }
@@ -73,6 +80,7 @@ impl Options {
         assert!(self.table_bytes >= self.block_bytes as u64);
         assert!(self.level0_tables_compact > 0 && self.level0_tables_compact <= self.level0_tables_max);
         assert!(self.level_growth > 1);
+        assert!((1..=64).contains(&self.filter_bits) && (1..=64).contains(&self.filter_bits_last));
         assert!(self.memtable_bytes_seal <= self.memtable_bytes_max);
         assert!(self.blob_bytes_min > 0 && self.blob_garbage_percent_max <= 100);
     }

@@ -24,6 +24,7 @@ pub(crate) struct Version {
     runs: Vec<Vec<Rc<Table>>>,
     /// How many of them are of level 0.
     level0_runs: usize,
+    at_max: Timestamp,
 }
 
 /// Where a table stands in a version.
@@ -60,7 +61,8 @@ impl Version {
         runs.reverse();
         let level0_runs = runs.len();
         runs.extend(levels[1..].iter().filter(|level| !level.is_empty()).cloned());
-        let version = Self { levels, runs, level0_runs };
+        let at_max = levels.iter().flatten().map(|table| table.info.at_max).max().unwrap_or(Timestamp::ZERO);
+        let version = Self { levels, runs, level0_runs, at_max };
         version.check();
         version
     }
@@ -146,6 +148,11 @@ impl Version {
     /// How many tables of level 0 may hold the same key.
     pub const fn level0_runs(&self) -> usize {
         self.level0_runs
+    }
+
+    /// No row is newer.
+    pub const fn at_max(&self) -> Timestamp {
+        self.at_max
     }
 
     /// The last keys of the tables of the next level below `level` that has any.

@@ -168,6 +168,7 @@ impl Store for Pinion<'_> {
             memtable_bytes_seal: self.memtable_bytes / SEAL_PART,
             memtable_bytes_max: self.memtable_bytes,
             compression_last: Compression::Lz4,
+            filter_bits: 10,
             ..Options::default()
         };
         let engine = Engine::new(self.disk.clone(), self.tasks.spawner(), Cache::new(cache_bytes), options);

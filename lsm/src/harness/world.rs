@@ -65,6 +65,8 @@ pub(super) fn options(seed: u64) -> Options {
         blob_garbage_percent_max: [25, 50, 0][(seed % 3) as usize],
         compression: [Compression::None, Compression::Lz4][(seed % 2) as usize],
         compression_last: Compression::Zstd,
+        filter_bits: 14,
+        filter_bits_last: 10,
         background_bytes_per_second: 0,
         scrub_bytes_per_second: 0,
     }

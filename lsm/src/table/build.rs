@@ -28,6 +28,7 @@ pub(crate) struct TableBuilder {
     origin: Origin,
     block_bytes: usize,
     compression: Compression,
+    filter_bits: usize,
     block: BlockBuilder,
     index: IndexBuilder,
     hashes: Vec<u64>,
@@ -60,11 +61,18 @@ enum Stage {
 }
 
 impl TableBuilder {
-    pub fn new(tree: TreeId, number: FileNumber, block_bytes: usize, compression: Compression) -> Self {
+    pub fn new(
+        tree: TreeId,
+        number: FileNumber,
+        block_bytes: usize,
+        compression: Compression,
+        filter_bits: usize,
+    ) -> Self {
         Self {
             origin: Origin { tree, number },
             block_bytes,
             compression,
+            filter_bits,
             block: BlockBuilder::default(),
             index: IndexBuilder::default(),
             hashes: Vec::new(),
@@ -154,7 +162,7 @@ impl TableBuilder {
             Stage::Rows => {
                 assert!(!self.is_empty(), "an empty table is not written");
                 self.end_block(None);
-                self.stage = Stage::Filter(FilterBuilder::default());
+                self.stage = Stage::Filter(FilterBuilder::new(self.filter_bits));
             }
             Stage::Filter(filter) => {
                 if !filter.add_some(&self.hashes, FILTER_KEYS) {

@@ -13,7 +13,10 @@
 //! | 20 | 4 | reserved, zero |
 //! | 24 | | payload, authentication tag |
 
+use std::cell::RefCell;
+
 use lz4_flex::block::CompressTable;
+use zstd::zstd_safe::{CCtx, DCtx};
 
 use crate::error::{Flaw, ReadError};
 use crate::format::{Origin, Put, Take, checksum, corruption};
@@ -46,10 +49,17 @@ pub enum Compression {
 
 const ZSTD_LEVEL: i32 = 1;
 
+thread_local! {
+    /// Nothing of one block stays in it for the next. To make one asks the processor for its features, which a virtual machine
+    /// answers more slowly than a block is unpacked.
+    static ZSTD_DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+}
+
 /// Memory for compression, used again from block to block.
 #[derive(Default)]
 pub(crate) struct Scratch {
     table: CompressTable,
+    zstd: Option<CCtx<'static>>,
     bytes: Vec<u8>,
 }
 
@@ -88,7 +98,7 @@ pub(crate) fn seal(
 }
 
 fn compress(out: &mut Vec<u8>, scratch: &mut Scratch, raw: &[u8], wanted: Compression) -> Compression {
-    let Scratch { table, bytes } = scratch;
+    let Scratch { table, zstd, bytes } = scratch;
     let bytes_max = match wanted {
         Compression::None => 0,
         Compression::Lz4 => lz4_flex::block::get_maximum_output_size(raw.len()),
@@ -100,7 +110,9 @@ fn compress(out: &mut Vec<u8>, scratch: &mut Scratch, raw: &[u8], wanted: Compre
     let done = match wanted {
         Compression::None => None,
         Compression::Lz4 => lz4_flex::block::compress_into_with_table(raw, bytes, table).ok(),
-        Compression::Zstd => zstd::bulk::compress_to_buffer(raw, bytes, ZSTD_LEVEL).ok(),
+        Compression::Zstd => {
+            zstd.get_or_insert_with(CCtx::create).compress(&mut bytes[..], raw, ZSTD_LEVEL).ok()
+        }
     };
     let worth = raw.len() - raw.len() / 8;
     if let Some(len) = done.filter(|&len| len < worth) {
@@ -172,7 +184,7 @@ pub(crate) fn open(
         }
         0 => None,
         1 => lz4_flex::block::decompress_into(payload, into).ok(),
-        2 => zstd::bulk::decompress_to_buffer(payload, into).ok(),
+        2 => ZSTD_DECOMPRESSOR.with_borrow_mut(|zstd| zstd.decompress(into, payload).ok()),
         other => {
             let (file, number) = (file.to_owned(), other.into());
             return Err(ReadError::Unsupported { file, what: "compression", number });

@@ -1,23 +1,28 @@
 //! Blocked Bloom filters: all bits of a key lie in one cache line (Putze, Sanders, Singler: "Cache-, Hash- and
-//! Space-Efficient Bloom Filters", 2007). Ten bits and six probes a key: about one false answer in a hundred.
+//! Space-Efficient Bloom Filters", 2007). Six probes a key: about one false answer in a hundred with ten bits for
+//! each, one in four hundred with fourteen.
 
 use crate::slab::Piece;
 
 const LINE_BYTES: usize = 64;
-const BITS_PER_KEY: usize = 10;
 const PROBES: u32 = 6;
 
 /// The filter of a table that is being built.
 #[derive(Default)]
 pub(crate) struct FilterBuilder {
+    bits_per_key: usize,
     bytes: Vec<u8>,
     added: usize,
 }
 
 impl FilterBuilder {
+    pub const fn new(bits_per_key: usize) -> Self {
+        Self { bits_per_key, bytes: Vec::new(), added: 0 }
+    }
+
     /// Adds the next keys, at most `keys_max`, of all that the filter will hold; answers whether there are more.
     pub fn add_some(&mut self, hashes: &[u64], keys_max: usize) -> bool {
-        let lines = (hashes.len() * BITS_PER_KEY).div_ceil(LINE_BYTES * 8).max(1);
+        let lines = (hashes.len() * self.bits_per_key).div_ceil(LINE_BYTES * 8).max(1);
         if self.bytes.is_empty() {
             self.bytes = vec![0; lines * LINE_BYTES];
         }
@@ -90,15 +95,17 @@ mod tests {
     #[test]
     fn holds_every_key_and_few_others() {
         let hashes: Vec<u64> = (0..10_000u32).map(|n| hash_of(&n.to_le_bytes())).collect();
-        let mut builder = FilterBuilder::default();
-        while builder.add_some(&hashes, 999) {}
-        let bytes = builder.bytes();
-        assert!(bytes.len() * 8 <= hashes.len() * BITS_PER_KEY + LINE_BYTES * 8);
-        let mut piece = Slab::new().piece(bytes.len());
-        piece[..bytes.len()].copy_from_slice(bytes);
-        let filter = Filter::parse(piece, bytes.len()).unwrap();
-        assert!(hashes.iter().all(|&hash| filter.may_hold(hash)));
-        let wrong = (10_000..110_000u32).filter(|n| filter.may_hold(hash_of(&n.to_le_bytes()))).count();
-        assert!(wrong < 2_000, "{wrong} of 100000 false answers");
+        for (bits, wrong_max) in [(10, 1_300), (14, 350)] {
+            let mut builder = FilterBuilder::new(bits);
+            while builder.add_some(&hashes, 999) {}
+            let bytes = builder.bytes();
+            assert!(bytes.len() * 8 <= hashes.len() * bits + LINE_BYTES * 8);
+            let mut piece = Slab::new().piece(bytes.len());
+            piece[..bytes.len()].copy_from_slice(bytes);
+            let filter = Filter::parse(piece, bytes.len()).unwrap();
+            assert!(hashes.iter().all(|&hash| filter.may_hold(hash)));
+            let wrong = (10_000..110_000u32).filter(|n| filter.may_hold(hash_of(&n.to_le_bytes()))).count();
+            assert!(wrong < wrong_max, "{wrong} of 100000 false answers with {bits} bits");
+        }
     }
 }

@@ -16,6 +16,7 @@ mod footer;
 mod fuzz;
 mod index;
 mod read;
+mod reading;
 mod scan;
 pub mod survey;
 #[cfg(test)]
@@ -26,7 +27,8 @@ pub(crate) use build::TableBuilder;
 pub(crate) use check::{Check, Step};
 pub use damage::Damage;
 pub(crate) use damage::Quarantine;
-pub(crate) use read::{Bytes, Look, Meta, Reading, Table, TableFile};
+pub(crate) use read::{Look, Meta, Table, TableFile};
+pub(crate) use reading::{Bytes, Reading};
 pub(crate) use scan::TableScan;
 pub(crate) use walk::RunWalk;
 

@@ -4,7 +4,7 @@ use std::cell::{Cell as StdCell, RefCell};
 use std::ops::Range;
 use std::rc::{Rc, Weak};
 
-use pinion_wal::disk::{AlignedBuf, BLOCK_BYTES, Disk, DiskOp, Done, FileId, OpFuture};
+use pinion_wal::disk::{BLOCK_BYTES, Disk, DiskOp, FileId};
 use pinion_wal::task::yield_now;
 
 use super::block::{Block, Found};
@@ -13,6 +13,7 @@ use super::envelope::{self, ENVELOPE_BYTES, Kind, Place};
 use super::filter::Filter;
 use super::footer::{FOOTER_BYTES, Footer};
 use super::index::{Handle, Index, Parsing};
+use super::reading::{Bytes, Reading};
 use super::{Part, TableInfo};
 use crate::blob::{BlobFile, BlobRef, REF_BYTES, Value};
 use crate::cache::{Cache, Held};
@@ -162,7 +163,7 @@ impl Table {
         let Some(first) = meta.index.seek(key) else { return Look::Absent };
         for number in first..meta.index.len() {
             let Some(block) = meta.blocks[number].used() else { return Look::Wait };
-            self.file.reads.hit(Cached::Data);
+            self.file.note_hit();
             match block.find(key, hash, at) {
                 Found::Row(row) => {
                     let row = block.row(row);
@@ -307,14 +308,14 @@ impl Table {
     /// A data block.
     pub async fn block(self: &Rc<Self>, meta: &Rc<Meta>, number: usize) -> Result<Rc<Block>, ReadError> {
         if let Some(block) = meta.blocks[number].used() {
-            self.file.reads.hit(Cached::Data);
+            self.file.note_hit();
             return Ok(block.clone());
         }
         let handle = meta.index.handle(number);
         let _held = self.file.cache.reads().enter(handle.bytes as usize).await;
         // Whoever was let in before may have brought it.
         if let Some(block) = meta.blocks[number].used() {
-            self.file.reads.hit(Cached::Data);
+            self.file.note_hit();
             return Ok(block.clone());
         }
         self.file.reads.miss(Cached::Data);
@@ -425,46 +426,6 @@ impl Table {
     }
 }
 
-/// Bytes of a file on their way.
-pub(crate) struct Reading {
-    op: OpFuture,
-    skip: usize,
-    len: usize,
-}
-
-impl Reading {
-    /// Starts to read the blocks of the disk in which `len` bytes at `offset` lie.
-    pub fn start(disk: &Disk, file: FileId, offset: u64, len: u64) -> Self {
-        let start = offset / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
-        let end = (offset + len).next_multiple_of(BLOCK_BYTES as u64);
-        let bytes = |len: u64| usize::try_from(len).expect("blocks fit memory");
-        let span = bytes(end - start);
-        let op = disk.start(DiskOp::Read { file, offset: start, buf: AlignedBuf::zeroed(span), len: span });
-        Self { op, skip: bytes(offset - start), len: bytes(len) }
-    }
-
-    /// Waits for them.
-    pub async fn end(self) -> Result<Bytes, ReadError> {
-        let Self { op, skip, len } = self;
-        Ok(Bytes { buf: op.await.map(Done::into_buffer)?, skip, len })
-    }
-}
-
-/// Bytes that were read.
-pub(crate) struct Bytes {
-    buf: AlignedBuf,
-    skip: usize,
-    len: usize,
-}
-
-impl std::ops::Deref for Bytes {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &self.buf[self.skip..self.skip + self.len]
-    }
-}
-
 impl Meta {
     /// Bytes of memory held.
     pub fn memory_bytes(&self) -> usize {
@@ -481,6 +442,13 @@ impl Meta {
 impl TableFile {
     pub const fn held_meta(&self) -> &Held<Meta> {
         &self.meta
+    }
+
+    /// A data block was cached.
+    #[inline]
+    fn note_hit(&self) {
+        self.reads.hit(Cached::Data);
+        self.cache.rows().note_block_hit();
     }
 }
 

@@ -6,7 +6,8 @@ use std::rc::Rc;
 
 use super::Table;
 use super::block::Block;
-use super::read::{Bytes, Meta, Reading};
+use super::read::Meta;
+use super::reading::{Bytes, Reading};
 use crate::cell::Stored;
 use crate::error::ReadError;
 use crate::ids::Timestamp;

@@ -107,7 +107,7 @@ fn a_cut_or_changed_block_never_panics() {
 }
 
 pub(super) fn build(compression: Compression) -> (Vec<u8>, TableInfo) {
-    let mut builder = TableBuilder::new(ORIGIN.tree, ORIGIN.number, 256, compression);
+    let mut builder = TableBuilder::new(ORIGIN.tree, ORIGIN.number, 256, compression, 10);
     for number in 0..20u32 {
         let key = format!("key-{number:04}");
         builder.add(key.as_bytes(), Timestamp(9), Cell::Inline(&[b'v'; 40]).into());
@@ -264,7 +264,7 @@ pub(super) fn with_table<R>(bytes: &[u8], info: TableInfo, with: impl AsyncFnOnc
 #[test]
 fn a_large_table_is_ended_and_its_index_parsed_in_parts() {
     const KEYS: u32 = 20_000;
-    let mut builder = TableBuilder::new(ORIGIN.tree, ORIGIN.number, 64, Compression::Lz4);
+    let mut builder = TableBuilder::new(ORIGIN.tree, ORIGIN.number, 64, Compression::Lz4, 10);
     for key in 0..KEYS {
         builder.add(&key.to_be_bytes(), Timestamp(1), Cell::Inline(&[7; 40]).into());
     }

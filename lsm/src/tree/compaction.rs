@@ -159,12 +159,8 @@ impl TreeShared {
         let cuts = Cuts::new(options.table_bytes, version.ends_below(pick.target));
         // Before a first flush nothing tells a small tree from a large one, which has more to lose.
         let large_bytes = self.flushed_bytes.get().level1_bytes(options).unwrap_or(0);
-        let compression = if is_large_and_last(&version, pick.target, large_bytes) {
-            options.compression_last
-        } else {
-            options.compression
-        };
-        let mut output = Output::new(self, Writes::Compaction, compression, cuts, &numbers);
+        let is_last = is_large_and_last(&version, pick.target, large_bytes);
+        let mut output = Output::new(self, Writes::Compaction, is_last, cuts, &numbers);
         output.cut_at(self.guards.borrow().iter().cloned());
         if let Err(error) = self.write_merged(pick, &version, inputs, below, &mut output).await {
             output.abandon().await;

@@ -79,7 +79,7 @@ impl TreeShared {
         let numbers = || self.take_number();
         let options = &self.engine.options;
         let cuts = Cuts::new(options.table_bytes, self.version.borrow().ends_below(0));
-        let mut output = Output::new(self, Writes::Flush, options.compression, cuts, &numbers);
+        let mut output = Output::new(self, Writes::Flush, false, cuts, &numbers);
         if let Err(error) =
             self.write_memtable(&memtable, excised.as_deref().map(|it| &it.span), &mut output).await
         {
@@ -101,6 +101,9 @@ impl TreeShared {
                 "flush order is seal order"
             );
             memtable.leave_budget();
+            if excised.is_some() {
+                self.forget_rows();
+            }
             *self.flushed.borrow_mut() = boundary;
             if table_bytes > 0 {
                 let mut usual = self.flushed_bytes.get();
@@ -127,6 +130,7 @@ impl TreeShared {
             (Vec::new(), Vec::new(), Vec::<(Timestamp, CellTag, usize)>::new());
         walk.seek(b"");
         while walk.copy_key(&mut key) {
+            self.forget_row(&key);
             if excised.is_some_and(|span| span.covers(&key))
                 && !pinion_wal::planted::is("excised-rows-flushed")
             {

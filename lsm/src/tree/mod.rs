@@ -2,6 +2,7 @@
 
 mod blobs;
 mod brake;
+mod cached;
 pub(crate) mod checkpoint;
 mod compaction;
 pub mod copy;
@@ -22,6 +23,7 @@ use pinion_wal::LogIndex;
 use pinion_wal::disk::DiskError;
 
 use brake::Brake;
+use cached::Asked;
 use cursor::Source;
 pub use cursor::{Cursor, KeyRange, Row};
 pub use ingest::Ingestion;
@@ -41,6 +43,7 @@ use crate::manifest::{Manifest, State};
 use crate::memtable::Memtable;
 use crate::metrics::{Reads, Spell, TreeMetrics, Work};
 use crate::options::Options;
+use crate::row_cache::{self, Owner};
 use crate::table::{Damage, Look, Table};
 use crate::version::{TablePlace, Version};
 use excise::Excision;
@@ -59,6 +62,8 @@ pub(crate) struct TreeShared {
     engine: Rc<EngineShared>,
     memtables: RefCell<Memtables>,
     version: RefCell<Rc<Version>>,
+    /// Its name in the row cache.
+    owner: StdCell<Owner>,
     flushed: RefCell<Boundary>,
     safe_point: StdCell<Timestamp>,
     /// How large its flushes are.
@@ -145,6 +150,9 @@ enum Step {
     #[default]
     Active,
     Sealed,
+    /// The slots of a page of the row cache.
+    Page,
+    CachedRow,
     Filter,
     /// A block of one of the tables that may hold the key.
     Block(TablePlace, usize),
@@ -187,6 +195,7 @@ impl Tree {
         let active = engine.new_memtable();
         let shared = TreeShared {
             id,
+            owner: StdCell::new(engine.cache.rows().new_owner()),
             engine,
             memtables: RefCell::new(Memtables { active, sealed: VecDeque::new() }),
             version: RefCell::new(Rc::new(opened.version)),
@@ -258,14 +267,20 @@ impl Tree {
         self.shared.memtables.borrow().active.prefetch_put(key, hash);
     }
 
-    /// Asks for what [`Tree::get`] will look at next: the entry of a memtable, else filter, place, block and row of a table,
-    /// one a call. Answers whether there is more to ask for; call it for a whole batch before the next round, after
+    /// Asks for what [`Tree::get`] will look at next: the entry of a memtable, else a cached row, else filter, place, block and row of a
+    /// table, one a call. Answers whether there is more to ask for; call it for a whole batch before the next round, after
     /// [`Tree::prefetch_slot`]. Should the tree change between two rounds, a hint is of no use, and does no harm.
     #[inline]
     pub fn prefetch_next(&self, key: &[u8], hash: u64, hint: &mut Hint) -> bool {
         hint.0 = match hint.0 {
             Step::Active => self.prefetch_active(key, hash),
             Step::Sealed => self.prefetch_sealed(key, hash),
+            Step::Page => {
+                self.shared.rows().prefetch_slots(hash);
+                Step::CachedRow
+            }
+            Step::CachedRow if self.shared.rows().prefetch_row(hash) => Step::Done,
+            Step::CachedRow => self.prefetch_filters(key, hash),
             Step::Filter => {
                 let version = self.shared.version.borrow();
                 let mut places = version.places(key).filter_map(|place| {
@@ -297,7 +312,7 @@ impl Tree {
             return Step::Done;
         }
         if memtables.sealed.is_empty() {
-            return self.prefetch_filters(key, hash);
+            return self.prefetch_flushed(key, hash);
         }
         memtables.sealed.iter().for_each(|sealed| sealed.memtable.prefetch_slot(hash));
         Step::Sealed
@@ -308,7 +323,12 @@ impl Tree {
         if memtables.sealed.iter().any(|sealed| sealed.memtable.prefetch_entry(hash)) {
             return Step::Done;
         }
-        self.prefetch_filters(key, hash)
+        self.prefetch_flushed(key, hash)
+    }
+
+    #[inline]
+    fn prefetch_flushed(&self, key: &[u8], hash: u64) -> Step {
+        if self.shared.rows().prefetch_place(hash) { Step::Page } else { self.prefetch_filters(key, hash) }
     }
 
     #[inline]
@@ -347,7 +367,18 @@ impl Tree {
         }
         self.shared.reads.point();
         let version = self.shared.version.borrow();
-        for table in instead.unwrap_or(&version).candidates(key, at) {
+        let asked = Asked { key, hash, at, version: instead.unwrap_or(&version) };
+        let caches_rows = instead.is_none() && !self.shared.rows().is_off();
+        if caches_rows && let Some(found) = self.shared.cached_row(asked, &mut once) {
+            return Get::Found(found);
+        }
+        let mut once = |at: Timestamp, cell: Cell<'_>| {
+            if caches_rows {
+                self.shared.cache_row(asked, at, cell, row_cache::Source::CachedBlock);
+            }
+            once(at, cell)
+        };
+        for table in asked.version.candidates(key, at) {
             match table.look(key, hash, at, &mut once) {
                 Look::Found(found) => return Get::Found(found),
                 Look::Absent => {}
@@ -369,10 +400,12 @@ impl Tree {
     pub async fn read(&self, probe: Probe) -> Result<Option<(Timestamp, OwnedCell)>, ReadError> {
         let Probe { key, hash, at, version, excised } = probe;
         let excision = excised.iter().find(|excision| excision.span.covers(&key));
-        for table in excision.map_or(&version, |excision| &excision.instead).candidates(&key, at) {
-            let found = table.get(&key, hash, at, |at, cell| (at, cell.to_owned())).await?;
-            if found.is_some() {
-                return Ok(found);
+        let asked =
+            Asked { key: &key, hash, at, version: excision.map_or(&version, |excision| &excision.instead) };
+        for table in asked.version.candidates(&key, at) {
+            if let Some((at, cell)) = table.get(&key, hash, at, |at, cell| (at, cell.to_owned())).await? {
+                self.shared.cache_row(asked, at, cell.borrow(), row_cache::Source::Disk);
+                return Ok(Some((at, cell)));
             }
         }
         Ok(None)

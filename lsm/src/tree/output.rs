@@ -15,7 +15,6 @@ use crate::ids::Timestamp;
 use crate::keep::{Heat, Kept};
 use crate::manifest::Edit;
 use crate::options::Options;
-use crate::table::envelope::Compression;
 use crate::table::{TableBuilder, TableInfo};
 
 use super::TreeShared;
@@ -30,7 +29,8 @@ pub(super) struct Output<'a> {
     /// Who writes.
     writes: Writes,
     options: &'a Options,
-    compression: Compression,
+    /// Whether they are of a last level that is large.
+    is_last: bool,
     cuts: Cuts,
     cache: &'a Cache,
     kept: Kept,
@@ -101,7 +101,7 @@ impl<'a> Output<'a> {
     pub fn new(
         tree: &'a TreeShared,
         writes: Writes,
-        compression: Compression,
+        is_last: bool,
         cuts: Cuts,
         numbers: &'a dyn Fn() -> FileNumber,
     ) -> Self {
@@ -110,7 +110,7 @@ impl<'a> Output<'a> {
             tree,
             writes,
             options: &engine.options,
-            compression,
+            is_last,
             cuts,
             cache: &engine.cache,
             kept: Kept::default(),
@@ -152,7 +152,14 @@ impl<'a> Output<'a> {
         if self.table.is_none() {
             let number = (self.numbers)();
             let writer = Writer::create(self.tree, self.writes, table_path(self.tree.id, number)).await?;
-            let builder = TableBuilder::new(self.tree.id, number, self.options.block_bytes, self.compression);
+            let options = self.options;
+            let (compression, filter_bits) = if self.is_last {
+                (options.compression_last, options.filter_bits_last)
+            } else {
+                (options.compression, options.filter_bits)
+            };
+            let builder =
+                TableBuilder::new(self.tree.id, number, options.block_bytes, compression, filter_bits);
             self.table = Some((writer, builder));
         }
         let (writer, builder) = self.table.as_mut().expect("just opened");

@@ -26,11 +26,15 @@ struct Filled {
 
 impl Filled {
     fn new() -> Self {
+        Self::with(Options::default())
+    }
+
+    fn with(options: Options) -> Self {
         let options = Options {
             memtable_bytes_seal: BUDGET_BYTES / 4,
             memtable_bytes_max: BUDGET_BYTES,
             table_bytes: BUDGET_BYTES as u64 / 8,
-            ..Options::default()
+            ..options
         };
         let mut world = World::with(SimDisk::new(1, Faults::default()), "", options);
         let (tree, _) = world.open().expect("a working disk");
@@ -103,4 +107,20 @@ fn rows_that_come_in_order_are_written_once() {
     let mut filled = Filled::new();
     (0..ROWS).for_each(|number| filled.put(number.to_be_bytes(), true));
     assert_within(filled.amplification("in order", ROWS), [115, 115, 115]);
+}
+
+/// With a filter that is all but perfect above and useless below, blocks are looked at for absent keys only once there is a last level.
+#[test]
+fn the_last_level_has_filters_of_its_own_size() {
+    let mut filled = Filled::with(Options { filter_bits: 64, filter_bits_last: 1, ..Options::default() });
+    for (rows, expected) in [(0..ROWS / 16, 0..1), (ROWS / 16..ROWS, 500..2_000)] {
+        rows.for_each(|number| filled.put(key(number), true));
+        filled.seal();
+        let tree = filled.tree.clone();
+        for number in ROWS..ROWS + 1_000 {
+            assert_eq!(filled.world.get(&tree, &key(number), filled.now), Ok(None));
+        }
+        let data = tree.metrics().reads.data;
+        assert!(expected.contains(&(data.hits + data.misses)), "{data:?}");
+    }
 }

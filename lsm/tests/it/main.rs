@@ -13,6 +13,7 @@ mod memory;
 mod metamorphic;
 mod pace;
 mod planted;
+mod row_cache;
 mod rows;
 mod scrub;
 mod warmth;

@@ -54,6 +54,12 @@ pub fn settings() -> Vec<(&'static str, Setting)> {
         ("no compression", compressed(None, None), 4 << 10, NewProcess),
         ("LZ4", compressed(Lz4, Lz4), 64 << 10, InPlace),
         ("Zstandard above LZ4", compressed(Zstd, Lz4), 0, Never),
+        (
+            "filters that let nearly everything pass",
+            Options { filter_bits: 1, filter_bits_last: 1, ..small.clone() },
+            0,
+            InPlace,
+        ),
         ("nothing in level 0", level0(1, 1), 20 << 10, InPlace),
         ("everything in level 0", level0(1_000, 1_000), 20 << 10, NewProcess),
         (

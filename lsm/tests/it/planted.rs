@@ -5,6 +5,7 @@ use pinion_wal::planted::plant;
 
 use crate::ingest::loss_of_a_copied_checkpoint;
 use crate::metamorphic::failure;
+use crate::row_cache::stale_row;
 
 /// Whether one of `cases` fails while `bug` is planted; without it all must be clean up to there.
 fn is_caught(bug: &str, cases: impl Iterator<Item = Box<dyn Fn() -> Option<String>>>) {
@@ -89,4 +90,20 @@ fn scrubbing_that_compares_nothing_is_caught() {
 #[test]
 fn a_lost_directory_sync_of_a_checkpoint_is_caught() {
     is_caught("checkpoint-directory-sync-lost", crashes(Workload::Checkpoint));
+}
+
+#[test]
+fn stale_cached_rows_are_caught() {
+    for bug in [
+        "row-outlives-its-flush",
+        "row-cached-behind-its-flush",
+        "row-of-replaced-tables",
+        "old-row-cached",
+        "row-outlives-its-excision",
+    ] {
+        is_caught(
+            bug,
+            (1..=12).map(|seed| Box::new(move || stale_row(seed)) as Box<dyn Fn() -> Option<String>>),
+        );
+    }
 }

@@ -152,7 +152,8 @@ fn reads_are_counted_by_what_they_need() {
     world.engine.cache().resize(4 << 20);
     assert_eq!(world.get(&tree, &key(7), 1), Ok(expected(7, 1)));
     let (none, missed) = (Lookups::default(), Lookups { hits: 0, misses: 1 });
-    let first = ReadMetrics { points: 1, filter: missed, index: missed, data: missed, values: none };
+    let first =
+        ReadMetrics { points: 1, row_hits: 0, filter: missed, index: missed, data: missed, values: none };
     assert_eq!(tree.metrics().reads, first);
     for _ in 0..3 {
         assert_eq!(world.get(&tree, &key(7), 1), Ok(expected(7, 1)));
@@ -160,7 +161,7 @@ fn reads_are_counted_by_what_they_need() {
     let found = Lookups { hits: 3, misses: 1 };
     assert_eq!(
         tree.metrics().reads,
-        ReadMetrics { points: 4, filter: found, index: found, data: found, values: none }
+        ReadMetrics { points: 4, row_hits: 0, filter: found, index: found, data: found, values: none }
     );
     // A filter rules out most of what is not there.
     (1_000..1_100).for_each(|number| assert_eq!(world.get(&tree, &key(number), 1), Ok(None)));

@@ -58,6 +58,14 @@ fn put_core(core: &CoreStorage, largest: u64, out: &mut String) -> std::fmt::Res
         CLASSES.iter().map(|class| format!("{class} {}", percent(core.hit_ratio(class)))).collect();
     let (used, most) = (bytes("cache_bytes"), bytes("cache_budget_bytes"));
     writeln!(out, "cache      {used} of {most}; found in it: {}", found.join(", "))?;
+    if core.figure("cache_row_bytes") > 0 {
+        let (hits, reads) = (number("row_hits"), number("table_reads"));
+        writeln!(
+            out,
+            "           {} of it are single rows, which answered {hits} of {reads} reads",
+            bytes("cache_row_bytes")
+        )?;
+    }
     writeln!(
         out,
         "work       {} flushes ({}), {} compactions ({}), {} given up, paced for {:.1} s; writes were held for {:.1} s, \

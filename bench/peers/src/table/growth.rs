@@ -14,8 +14,10 @@ const SMALL_PORT: u16 = 17_607;
 const LARGE_PORT: u16 = 17_608;
 /// A server whose flushes and compactions wrote nothing for so long has none left.
 const QUIET: Duration = Duration::from_secs(3);
-/// The cache is warmed for the time of so many runs.
-const WARM_RUNS: f64 = 10.0;
+/// The cache is warmed by so many requests for each row that it could hold: most ask for rows that it has already.
+const WARM_REQUESTS: u64 = 5;
+/// Seconds of one run of them.
+const WARM_SECONDS: f64 = 5.0;
 
 /// A server with all its keys in tables.
 struct Filled<'a> {
@@ -35,9 +37,12 @@ impl<'a> Filled<'a> {
         server.flush()?;
         settle(&server)?;
         let mut filled = Self { place, server, keys, cache_bytes: 0, seed: 0 };
-        filled.rate(place.options.seconds * WARM_RUNS)?;
-        // Not sooner: a core leases its cache as it needs it.
-        filled.cache_bytes = filled.server.storage("cache_budget_bytes")?;
+        let mut requests = 0;
+        while requests <= WARM_REQUESTS * keys.min(filled.cache_bytes / keys::ROW_BYTES) {
+            requests += (filled.rate(WARM_SECONDS)? * WARM_SECONDS) as u64;
+            // Not sooner: a core leases its cache as it needs it.
+            filled.cache_bytes = filled.server.storage("cache_budget_bytes")?;
+        }
         Ok(filled)
     }
 

@@ -18,7 +18,7 @@ use std::rc::Rc;
 
 use clap::{Parser, ValueEnum};
 
-use stand_ins::{blob, format, gate, ids, slab, table};
+use stand_ins::{blob, format, gate, ids, row_cache, slab, table};
 use table::block::Block;
 use table::{Meta, TableFile};
 use trace::Trace;

@@ -104,6 +104,30 @@ pub mod gate {
     }
 }
 
+pub mod row_cache {
+    #[expect(dead_code, reason = "no row is offered")]
+    pub struct Balance {
+        pub budget_bytes: usize,
+        pub block_bytes: usize,
+        pub read_bytes: usize,
+    }
+
+    #[derive(Default)]
+    pub struct RowCache;
+
+    impl RowCache {
+        pub fn bytes(&self) -> usize {
+            std::hint::black_box(0)
+        }
+
+        pub fn wanted_bytes(&self, _balance: Balance) -> usize {
+            std::hint::black_box(0)
+        }
+
+        pub fn resize(&self, _bytes: usize, _slab: &crate::slab::Slab) {}
+    }
+}
+
 pub mod slab {
     #[derive(Clone)]
     pub struct Slab;
