@@ -6,11 +6,11 @@
 //!
 //! | bound | what happens at it |
 //! |---|---|
-//! | commands that wait for replies ([`PENDING_REPLIES_MAX`]) | parsing and receiving stop until half of them have left |
+//! | commands that wait for replies ([`PENDING_REPLIES_MAX`]) | parsing stops until half of them have left; so does receiving, 16 KiB later |
 //! | the same on a core where too many of all connections wait ([`PENDING_REPLIES_CROWDED`]) | the same |
 //! | reply bytes that the client has not taken, and those it awaits, if each read is answered like the newest command ([`UNSENT_BYTES_MAX`]) | the same |
-//! | the first read, while nothing was answered | parsing stops until it is |
-//! | reply bytes of a client on probation ([`UNSENT_BYTES_PROBATION`]) | parsing stops; receiving goes on |
+//! | the first read, while nothing was answered | the same, until it is |
+//! | reply bytes of a client on probation ([`UNSENT_BYTES_PROBATION`]) | parsing stops |
 //!
 //! A client is on probation until it has taken [`PROBATION_BYTES`]: replies are fresh memory, and while they are made for one
 //! that never reads all others wait.
@@ -57,9 +57,9 @@ const UNKNOWN_BYTES: usize = LONG_BYTES;
 
 /// Bytes of a client that waits by its own wish, up to which more is received.
 const HALTED_INPUT_BYTES_MAX: usize = 4 << 10;
-/// The same of one that goes on in the next turn (to stop receiving and to begin again costs more than it saves), or is on
-/// probation.
-const QUEUED_INPUT_BYTES_MAX: usize = 16 << 10;
+/// The same of any other, unless its core is crowded and it does not go on in the next turn: to stop receiving and to begin again
+/// costs more than it saves, and who has sent no more than this does not wait with its sending.
+const AHEAD_INPUT_BYTES_MAX: usize = 16 << 10;
 
 /// How far a connection has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -267,7 +267,7 @@ impl Connection {
     pub fn must_pause(&self, crowded: bool) -> bool {
         let ahead_bytes_max = match self.halt {
             Some(_) => Some(HALTED_INPUT_BYTES_MAX),
-            None => (self.queued || (self.is_on_probation() && !crowded)).then_some(QUEUED_INPUT_BYTES_MAX),
+            None => (self.queued || !crowded).then_some(AHEAD_INPUT_BYTES_MAX),
         };
         ahead_bytes_max.is_none_or(|most| self.input.len() > most)
             && (self.stalled || !self.may_parse(crowded))
