@@ -7,8 +7,8 @@
 //! | bound | what happens at it |
 //! |---|---|
 //! | commands that wait for replies ([`PENDING_REPLIES_MAX`]) | parsing stops until half of them have left; so does receiving, 16 KiB later |
-//! | the same on a core where too many of all connections wait ([`PENDING_REPLIES_CROWDED`]) | the same |
-//! | reply bytes that the client has not taken, and those it awaits, if each read is answered like the newest command ([`UNSENT_BYTES_MAX`]) | the same |
+//! | the same on a core where too many of all connections wait ([`PENDING_REPLIES_CROWDED`]) | the same, but receiving stops at once |
+//! | reply bytes that the client has not taken, and those it awaits, if each read is answered like the newest command ([`UNSENT_BYTES_MAX`]) | as at the first |
 //! | the first read, while nothing was answered | the same, until it is |
 //! | reply bytes of a client on probation ([`UNSENT_BYTES_PROBATION`]) | parsing stops |
 //!

@@ -50,8 +50,7 @@ pub enum Compression {
 const ZSTD_LEVEL: i32 = 1;
 
 thread_local! {
-    /// Nothing of one block stays in it for the next. To make one asks the processor for its features, which a virtual machine
-    /// answers more slowly than a block is unpacked.
+    /// Nothing of one block stays in it for the next. It is kept, so that none is allocated and set up for each block.
     static ZSTD_DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
 }
 

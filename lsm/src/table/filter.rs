@@ -1,6 +1,6 @@
 //! Blocked Bloom filters: all bits of a key lie in one cache line (Putze, Sanders, Singler: "Cache-, Hash- and
 //! Space-Efficient Bloom Filters", 2007). Six probes a key: about one false answer in a hundred with ten bits for
-//! each, one in four hundred with fourteen.
+//! each, at most 3.5 in a thousand with fourteen.
 
 use crate::slab::Piece;
 

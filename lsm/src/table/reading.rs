@@ -12,7 +12,7 @@ const SPARE_BYTES: usize = 2 * BLOCK_BYTES;
 const SPARES_MAX: usize = 256;
 
 thread_local! {
-    /// To allocate and zero one for each read took a tenth of a core whose reads go to the disk.
+    /// Else each read allocates and zeroes one: the allocator and `memset` had a tenth of a core whose reads go to the disk.
     static SPARES: RefCell<Vec<AlignedBuf>> = const { RefCell::new(Vec::new()) };
 }
 
