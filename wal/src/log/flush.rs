@@ -27,7 +27,8 @@ pub(super) const LATE_FLIGHTS: usize = 4;
 impl Wal {
     /// Submits what the policy says; called at the end of each turn. `idle` tells that no more input waits.
     ///
-    /// Nothing in flight: at once, unless more records are expected within the wait. Something in flight: when the wait
+    /// Nothing in flight: at once, unless more records are expected within the wait, or come so fast that the disk is given a rest.
+    /// Something in flight: when the wait
     /// is over (it is longer when records come fast) or `wait_bytes` are there, up to `flights_max` flights; beyond that records
     /// gather in the open flush.
     pub fn flush(&mut self, now: Mono, idle: bool) {
@@ -55,7 +56,9 @@ impl Wal {
         if waited || open.buffer.len() >= self.options.wait_bytes {
             return true;
         }
-        self.under_way() + self.closed.len() == 0 && (idle || !self.batching.are_records_near(&self.options))
+        let is_free =
+            self.under_way() + self.closed.len() == 0 && self.now >= self.batching.rested_at(&self.options);
+        is_free && (idle || !self.batching.are_records_near(&self.options))
     }
 
     /// Flights that have not completed.
@@ -117,7 +120,8 @@ impl Wal {
                 done: false,
                 bytes,
             });
-            self.background.pace.earn(len);
+            self.background.pace.earn(end.0 - closed.start.0);
+            self.batching.note_submission(self.now);
             if planted::is("acknowledge-before-sync") {
                 self.stable = closed.last;
             }
@@ -281,11 +285,11 @@ impl Wal {
 
     /// How fast a new segment is written.
     fn urgency(&self) -> Urgency {
-        let unbound = self.segments.iter().filter(|segment| segment.file.is_none()).count();
+        let unbound = self.unbound_segments();
         let Background { ready, rewrite_wanted, retry, .. } = &self.background;
         if ready.len() <= unbound || *rewrite_wanted || retry.is_some() {
             Urgency::Needed
-        } else if self.marked {
+        } else if self.now >= self.batching.quiet_at || self.has_surplus() {
             Urgency::Idle
         } else {
             Urgency::Beside
@@ -413,13 +417,17 @@ impl Wal {
         let marker = self.idle_since.map(|since| since.plus_micros(self.options.marker_micros));
         // While a job runs its end brings the next turn.
         let retry = self.background.retry.filter(|_| !self.background.is_busy());
-        [wait, marker, retry, self.pool_deadline()].into_iter().flatten().min()
+        let is_paced = self.background.has_job() && self.background.pace.urgency() == Urgency::Beside;
+        let quiet = is_paced.then_some(self.batching.quiet_at);
+        [wait, marker, retry, quiet, self.pool_deadline()].into_iter().flatten().min()
     }
 
     fn waited_at(&self, since: Mono) -> Mono {
         let ahead = self.flights.iter().rfind(|flight| !flight.done);
-        let late = ahead.map(|ahead| ahead.since.plus_micros(self.batching.micros_behind(&self.options)));
-        since.plus_micros(self.options.wait_micros).max(late.unwrap_or(since))
+        let late = ahead.map(|ahead| self.batching.late_at(ahead.since, &self.options));
+        since
+            .plus_micros(self.options.wait_micros)
+            .max(late.unwrap_or_else(|| self.batching.rested_at(&self.options)))
     }
 
     /// Whether new entries may be appended. Hard states, truncation and what is in flight always may: on a full disk
@@ -431,7 +439,7 @@ impl Wal {
         if self.background.retry.is_none() {
             return Ok(());
         }
-        let unbound = self.segments.iter().filter(|segment| segment.file.is_none()).count();
+        let unbound = self.unbound_segments();
         let spare = self.background.ready.len().saturating_sub(unbound);
         let room = spare >= 2 || spare == 1 && self.blocks_left() * 4 >= self.options.segment_blocks();
         if room { Ok(()) } else { Err(Unwritable::NoSpace) }

@@ -21,12 +21,14 @@ pub struct Options {
     pub buffer_bytes: usize,
     /// How long a flush waits for more records when their rate makes that pay, in microseconds.
     pub wait_micros: u64,
-    /// How long at most a flush waits for one that is under way when several turns append in the time of one, in microseconds.
+    /// How long at most a flush leaves after the one before it when several turns append in the time of one, in microseconds.
     pub wait_behind_micros: u64,
     /// A flush of so many bytes waits no longer, unless `flights_max` are under way.
     pub wait_bytes: usize,
     /// How long a log is idle before it writes its stable marker, in microseconds.
     pub marker_micros: u64,
+    /// How long nothing is appended before a new segment is filled at the speed of the disk, and not in step with the log, in milliseconds.
+    pub quiet_millis: u64,
     /// Segments that are made ready for use in advance; at least two.
     pub pool_segments: usize,
     /// For how long at least the log keeps as many files as it used at one time, in milliseconds; it is twice that at
@@ -52,6 +54,7 @@ impl Default for Options {
             wait_behind_micros: 1_000,
             wait_bytes: 8 << 10,
             marker_micros: 2_000,
+            quiet_millis: 100,
             pool_segments: 2,
             keep_millis: 60_000,
             give_back_millis: 10_000,
@@ -70,6 +73,7 @@ impl Options {
             flush_bytes_max: 16 << 10,
             buffer_bytes: 128 << 10,
             retained_bytes_max: 512 << 10,
+            quiet_millis: 10,
             keep_millis: 20,
             give_back_millis: 1,
             ..Self::default()

@@ -1,7 +1,9 @@
 //! How fast a new segment is filled with zeros.
 //!
 //! A synced write waits for what the disk was given before it, 4 ms behind a megabyte on a virtual disk. So zeros go in short
-//! pieces and in step with the log: twice as fast as it is written, which has a segment ready when half of another is used.
+//! pieces and in step with the log, a little faster than it is written: a segment is ready when four fifths of another are used.
+//! Only a log that nobody has written to for a while fills at the speed of the disk: under a light load there are pauses of
+//! milliseconds all the time, and a segment that was filled in these doubled p99.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -9,8 +11,8 @@ use std::task::Poll;
 
 use crate::disk::BLOCK_BYTES;
 
-/// Bytes of zeros for each byte that the log writes.
-const LEAD: u64 = 2;
+/// Bytes of zeros for each block that the log writes.
+const LEAD_BYTES: u64 = BLOCK_BYTES as u64 * 5 / 4;
 /// Bytes of the usual piece, or half a segment.
 const PIECE_BYTES: u64 = 64 << 10;
 /// Bytes of the longest piece.
@@ -22,7 +24,7 @@ pub(super) enum Urgency {
     /// No other is ready, or somebody waits for the end of the job: as fast as the disk goes.
     #[default]
     Needed,
-    /// Nobody writes: one short piece after the other.
+    /// Nobody has written for [a while](super::Options::quiet_millis), or files wait to be given back: one short piece after the other.
     Idle,
     /// In step with the log.
     Beside,
@@ -49,9 +51,13 @@ impl Pace {
         self.0.urgency.set(urgency);
     }
 
-    /// The log has written so many bytes.
-    pub fn earn(&self, bytes: usize) {
-        self.0.credit.set(self.0.credit.get().saturating_add(LEAD * bytes as u64));
+    pub fn urgency(&self) -> Urgency {
+        self.0.urgency.get()
+    }
+
+    /// The log has written so many blocks.
+    pub fn earn(&self, blocks: u64) {
+        self.0.credit.set(self.0.credit.get().saturating_add(LEAD_BYTES * blocks));
     }
 
     /// Waits until the piece at `offset` of a segment is due, and answers its bytes.
@@ -67,7 +73,7 @@ impl Pace {
             Urgency::Beside if credit.get() >= usual => Poll::Ready(credit.get().min(PIECE_BYTES_MAX)),
             Urgency::Beside => Poll::Pending,
         });
-        let bytes = due.await.min(segment_bytes - offset);
+        let bytes = due.await.min(segment_bytes - offset) / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
         credit.set(credit.get().saturating_sub(bytes));
         bytes as usize
     }

@@ -93,9 +93,10 @@ impl Pool {
 impl Wal {
     /// Starts what brings the files nearer to what is wanted, if anything does.
     pub(super) fn start_pool_job(&mut self) -> bool {
-        let unbound = self.segments.iter().filter(|segment| segment.file.is_none()).count();
+        let unbound = self.unbound_segments();
         let wanted = self.options.pool_segments + unbound;
         let (disk, dir) = (self.disk.clone(), self.dir.clone());
+        let has_surplus = self.has_surplus();
         let background = &mut self.background;
         let ready = background.ready.len();
         if ready >= wanted {
@@ -112,7 +113,7 @@ impl Wal {
             background.next_number += 1;
             let build = build_segment(disk, dir, number, self.options.segment_bytes, background.pace.clone());
             background.start(async move { build.await.map(Outcome::Built) });
-        } else if ready > wanted + READY_SLACK || !background.unfit.is_empty() {
+        } else if has_surplus || !background.unfit.is_empty() {
             let mut files = std::mem::take(&mut background.unfit);
             files.extend(background.ready.drain(..ready.saturating_sub(wanted)));
             background.start(async move { put_to_rest(&disk, &dir, files).await });
@@ -149,6 +150,16 @@ impl Wal {
         }
         let leaves = pool.leaving(self.active_files(), &self.options).is_some();
         Some(if leaves { pool.give_back_at } else { pool.look_at })
+    }
+
+    /// Whether so many files are ready that some are to rest, which waits for the end of a segment that is being built.
+    pub(super) fn has_surplus(&self) -> bool {
+        self.background.ready.len() > self.options.pool_segments + self.unbound_segments() + READY_SLACK
+    }
+
+    /// Segments that were begun and have no file yet.
+    pub(super) fn unbound_segments(&self) -> usize {
+        self.segments.iter().filter(|segment| segment.file.is_none()).count()
     }
 
     /// Segment files that do not rest.

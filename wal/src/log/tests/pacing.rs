@@ -51,11 +51,32 @@ fn a_flush_waits_for_the_one_ahead_only_when_that_pays() {
     let mut log = Timed::new(400);
     log.write(50, 50);
     let flushes = log.write(400, 50);
-    assert!(flushes <= 400 / 6, "{flushes} flushes, though eight records come in the time of one");
+    assert!(
+        (400 / 14..=400 / 11).contains(&flushes),
+        "{flushes} flushes, though twelve records come in one and its rest"
+    );
     log.write(50, 350);
     let overlapped = log.wal.metrics().flushes_overlapped;
     assert_eq!(log.write(100, 350), 100);
     assert!(log.wal.metrics().flushes_overlapped - overlapped > 90);
+}
+
+/// A client that waits for each answer never waits for a rest of the disk, also not soon after many others have left.
+#[test]
+fn one_client_waits_for_the_disk_alone() {
+    let mut log = Timed::new(400);
+    log.write(400, 50);
+    let mut waits = Vec::new();
+    for _ in 0..20 {
+        let from = log.now;
+        log.write(1, 10);
+        while log.wal.stable() < log.wal.appended() {
+            log.pass(10);
+        }
+        waits.push(log.now.nanos_since(from) / 1_000);
+        log.pass(30);
+    }
+    assert!(waits[8..].iter().all(|&micros| micros <= 420), "{waits:?}");
 }
 
 /// A disk that takes milliseconds gets several flushes at a time however fast records come.
@@ -66,24 +87,27 @@ fn a_slow_disk_is_not_waited_for() {
     assert!(log.wal.flights.len() > 1);
 }
 
-/// O4: a new segment is written beside the log's own writes and in step with them, and is ready before it is needed.
+/// O4: a new segment is written beside the log's own writes and in step with them, and is ready before it is needed. That
+/// holds with pauses, too, in which the log writes its marker.
 #[test]
 fn zeros_go_in_step_with_the_log() {
-    let mut log = Timed::new(100);
-    let segment_bytes = log.wal.options.segment_bytes;
-    while log.wal.metrics().segments_started < 2 {
-        log.write(1, 300);
+    for gap in [300, 4_000] {
+        let mut log = Timed::new(100);
+        let segment_bytes = log.wal.options.segment_bytes;
+        while log.wal.metrics().segments_started < 2 {
+            log.write(1, gap);
+        }
+        let before = log.wal.metrics();
+        while log.wal.metrics().segments_created == before.segments_created {
+            log.write(1, gap);
+            assert!(!log.wal.background.ready.is_empty());
+        }
+        let written = log.wal.metrics().flush_bytes - before.flush_bytes;
+        assert!(
+            (segment_bytes * 7 / 10..segment_bytes * 9 / 10).contains(&written),
+            "with a record in {gap} us it was ready after {written} bytes"
+        );
     }
-    let before = log.wal.metrics();
-    while log.wal.metrics().segments_created == before.segments_created {
-        log.write(1, 300);
-        assert!(!log.wal.background.ready.is_empty());
-    }
-    let written = log.wal.metrics().flush_bytes - before.flush_bytes;
-    assert!(
-        (segment_bytes * 4 / 10..segment_bytes * 6 / 10).contains(&written),
-        "it was ready after {written} bytes"
-    );
 }
 
 /// The segment that a log began is finished when nobody writes any more, and a close does not wait for writes that never come.
@@ -97,8 +121,12 @@ fn a_segment_is_finished_without_writes() {
             let Timed { disk, mut sim, wal, .. } = log;
             block_on(&disk, &mut sim, None, wal.close()).unwrap();
         } else {
+            log.pass(5_000);
+            let quiet = log.wal.next_deadline().expect("nothing else wakes the owner");
+            assert!(log.wal.is_marked() && quiet > log.now && quiet < log.now.plus_millis(10));
             log.pass(100_000);
             assert_eq!((log.wal.background.has_job(), log.wal.background.ready.len()), (false, 2));
+            assert_eq!(log.wal.next_deadline(), None);
         }
     }
 }
