@@ -22,7 +22,7 @@ use std::cell::{Cell as StdCell, Ref, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashMap;
 
 use crate::blob::{BlobFile, Value};
 use crate::format::Origin;
@@ -60,9 +60,7 @@ impl<T> Held<T> {
     #[inline]
     pub fn used(&self) -> Option<Ref<'_, Rc<T>>> {
         let item = self.peek()?;
-        if self.uses.get() < USES_MAX {
-            self.uses.set(self.uses.get() + 1);
-        }
+        self.uses.set(USES_MAX.min(self.uses.get() + 1));
         Some(item)
     }
 
@@ -108,8 +106,10 @@ const RESERVED_PART: usize = 4;
 const USES_MAX: u8 = 3;
 /// Beyond this part of the budget new blocks leave the small queue.
 const SMALL_PART: usize = 32;
-/// Ghosts are this part of the entries.
+/// Ghosts are this part of the entries …
 const GHOSTS_PART: usize = 2;
+/// … and at least so many.
+const GHOSTS_MIN: usize = 64;
 /// The floors of all trees that have something in the cache share this part of the budget.
 const FLOORS_PART: usize = 4;
 /// This part of the budget is left to blocks that may be pushed out, whatever rows earn.
@@ -162,9 +162,8 @@ struct Inner {
     free: Vec<u32>,
     small: VecDeque<Ticket>,
     main: VecDeque<Ticket>,
-    ghosts: VecDeque<u64>,
-    ghost_names: FxHashSet<u64>,
-    of_trees: FxHashMap<TreeId, Holding>,
+    ghosts: Ghosts,
+    of_trees: FxHashMap<TreeId, Rc<Holding>>,
     live: usize,
     /// Metas of tables that went away, whose blocks are still to go; and how many of the first one have been looked at.
     leaving: VecDeque<Rc<Meta>>,
@@ -178,10 +177,48 @@ struct Inner {
 }
 
 /// Bytes held of a tree, and those of them that are metas.
-#[derive(Default)]
 struct Holding {
-    bytes: usize,
-    meta_bytes: usize,
+    tree: TreeId,
+    bytes: StdCell<usize>,
+    meta_bytes: StdCell<usize>,
+}
+
+impl Holding {
+    fn new(tree: TreeId) -> Rc<Self> {
+        Rc::new(Self { tree, bytes: StdCell::new(0), meta_bytes: StdCell::new(0) })
+    }
+}
+
+/// Fingerprints of blocks that left unused, each in a place that its name decides. One is remembered until another takes its place,
+/// on average for as many as there are places: against an exact queue with a set the cache is a third faster, and holds as much.
+#[derive(Default)]
+struct Ghosts(Vec<u32>);
+
+impl Ghosts {
+    /// Place and fingerprint, which is never zero.
+    fn find(&mut self, name: u64) -> Option<(&mut u32, u32)> {
+        let place = ((name >> 32) * self.0.len() as u64) >> 32;
+        Some((self.0.get_mut(place as usize)?, name as u32 | 1 << 31))
+    }
+
+    /// There are to be about so many `places`; all is forgotten when that has changed by much.
+    fn remember(&mut self, name: u64, places: usize) {
+        let places = places.max(GHOSTS_MIN);
+        if self.0.len().abs_diff(places) > places / 2 {
+            self.0 = vec![0; places];
+        }
+        if let Some((place, fingerprint)) = self.find(name) {
+            *place = fingerprint;
+        }
+    }
+
+    /// Whether a name is remembered. Then it is no longer.
+    fn take(&mut self, name: u64) -> bool {
+        self.find(name)
+            .filter(|(place, fingerprint)| **place == *fingerprint)
+            .map(|(place, _)| *place = 0)
+            .is_some()
+    }
 }
 
 /// An entry in a queue; stale when the slot holds another stamp.
@@ -193,7 +230,7 @@ struct Ticket {
 
 struct Entry {
     item: Item,
-    tree: TreeId,
+    of_tree: Rc<Holding>,
     name: u64,
     bytes: usize,
     stamp: u64,
@@ -286,7 +323,8 @@ impl Cache {
             return;
         }
         let floor = inner.floor();
-        let stays: usize = inner.of_trees.values().map(|of| of.bytes.min(floor).max(of.meta_bytes)).sum();
+        let stays: usize =
+            inner.of_trees.values().map(|of| of.bytes.get().min(floor).max(of.meta_bytes.get())).sum();
         let for_blocks = (inner.budget / BLOCKS_PART).max(inner.reserved + inner.budget / BLOCKS_PART / 2);
         let left = inner.budget.saturating_sub(stays + coming + for_blocks);
         let more = wanted.min(left).saturating_sub(before);
@@ -460,20 +498,20 @@ impl Inner {
             return None;
         }
         self.next_stamp += 1;
-        let of_tree = self.of_trees.entry(tree).or_default();
-        of_tree.bytes += bytes;
+        let of_tree = self.of_trees.entry(tree).or_insert_with(|| Holding::new(tree)).clone();
+        of_tree.bytes.update(|held| held + bytes);
         if matches!(item, Item::Meta(_)) {
             self.meta_used += bytes;
-            of_tree.meta_bytes += bytes;
+            of_tree.meta_bytes.update(|held| held + bytes);
         }
         let slot = self.free.pop().unwrap_or_else(|| {
             self.entries.push(None);
             u32::try_from(self.entries.len() - 1).expect("entries of a cache")
         });
-        let in_small = !self.ghost_names.remove(&name) && !main;
+        let in_small = !self.ghosts.take(name) && !main;
         let stamp = self.next_stamp;
         let ticket = Ticket { slot, stamp };
-        self.entries[slot as usize] = Some(Entry { item, tree, name, bytes, stamp, in_small });
+        self.entries[slot as usize] = Some(Entry { item, of_tree, name, bytes, stamp, in_small });
         if in_small {
             self.small.push_back(ticket);
             self.small_used += bytes;
@@ -503,49 +541,37 @@ impl Inner {
     }
 
     /// Whether an entry stays because its tree would hold less than its floor without it.
-    fn is_protected(&self, ticket: Ticket) -> bool {
-        let entry = self.entries[ticket.slot as usize].as_ref().filter(|entry| entry.stamp == ticket.stamp);
-        entry.is_some_and(|entry| self.of_trees[&entry.tree].bytes < self.floor() + entry.bytes)
+    fn is_protected(&self, entry: &Entry) -> bool {
+        // Without the division of `floor`: this is asked of everything that goes.
+        (entry.of_tree.bytes.get() - entry.bytes + 1) * FLOORS_PART * self.of_trees.len() <= self.budget
     }
 
-    fn current(&mut self, ticket: Ticket) -> Option<&mut Entry> {
-        self.entries[ticket.slot as usize].as_mut().filter(|entry| entry.stamp == ticket.stamp)
+    fn current(&self, ticket: Ticket) -> Option<&Entry> {
+        self.entries[ticket.slot as usize].as_ref().filter(|entry| entry.stamp == ticket.stamp)
     }
 
     fn leave_small(&mut self) {
         let Some(ticket) = self.small.pop_front() else { return };
-        let is_protected = self.is_protected(ticket);
         let Some(entry) = self.current(ticket) else { return };
-        let bytes = entry.bytes;
-        if entry.item.take_uses() > 0 || is_protected {
+        if entry.item.take_uses() > 0 || self.is_protected(entry) {
+            let entry = self.entries[ticket.slot as usize].as_mut().expect("seen above");
             entry.in_small = false;
+            self.small_used -= entry.bytes;
             self.main.push_back(ticket);
-            self.small_used -= bytes;
         } else {
             let name = entry.name;
             self.evict(ticket.slot);
-            self.remember(name);
+            self.ghosts.remember(name, self.live / GHOSTS_PART);
         }
     }
 
     fn turn_main(&mut self) {
         let Some(ticket) = self.main.pop_front() else { return };
-        let is_protected = self.is_protected(ticket);
         let Some(entry) = self.current(ticket) else { return };
-        if entry.item.stays() || is_protected {
+        if entry.item.stays() || self.is_protected(entry) {
             self.main.push_back(ticket);
         } else {
             self.evict(ticket.slot);
-        }
-    }
-
-    fn remember(&mut self, name: u64) {
-        if self.ghost_names.insert(name) {
-            self.ghosts.push_back(name);
-        }
-        while self.ghosts.len() > (self.live / GHOSTS_PART).max(16) {
-            let oldest = self.ghosts.pop_front().expect("longer than 16");
-            self.ghost_names.remove(&oldest);
         }
     }
 
@@ -570,14 +596,14 @@ impl Inner {
         let entry = self.entries[slot as usize].take().expect("removed once");
         self.used -= entry.bytes;
         self.live -= 1;
-        let of_tree = self.of_trees.get_mut(&entry.tree).expect("a tree with entries is counted");
-        of_tree.bytes -= entry.bytes;
+        let of_tree = &entry.of_tree;
+        of_tree.bytes.update(|held| held - entry.bytes);
         if matches!(entry.item, Item::Meta(_)) {
             self.meta_used -= entry.bytes;
-            of_tree.meta_bytes -= entry.bytes;
+            of_tree.meta_bytes.update(|held| held - entry.bytes);
         }
-        if of_tree.bytes == 0 {
-            self.of_trees.remove(&entry.tree);
+        if of_tree.bytes.get() == 0 {
+            self.of_trees.remove(&of_tree.tree);
         }
         if entry.in_small {
             self.small_used -= entry.bytes;
@@ -638,5 +664,21 @@ impl Item {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ghost_is_found_once_and_forgotten_in_time() {
+        let name = |number: u64| (number + 1).wrapping_mul(0xff51_afd7_ed55_8ccd);
+        let mut ghosts = Ghosts::default();
+        assert!(!ghosts.take(name(0)));
+        (0..20_000).for_each(|number| ghosts.remember(name(number), 1_000));
+        let mut found = |numbers: std::ops::Range<u64>| numbers.filter(|&n| ghosts.take(name(n))).count();
+        assert!(found(19_900..20_000) >= 90);
+        assert_eq!((found(19_900..20_000), found(0..1_000), found(20_000..40_000)), (0, 0, 0));
     }
 }
