@@ -53,6 +53,27 @@ pub fn must_idle(percent: f64, busy: bool) -> Result<(), String> {
     Err(format!("{why} ({percent:.0} % of {IDLE_PERCENT_MIN}; --busy measures all the same)"))
 }
 
+/// Waits until the disks are next to idle, for five seconds at most: what one side of a comparison goes on writing behind its run shall
+/// not hold up the other. What it has left in the kernel's cache is not seen.
+pub fn let_disks_settle() {
+    const LOOK: Duration = Duration::from_millis(200);
+    const QUIET_KILOBYTES: u64 = 256;
+    let written = || {
+        let text = read("/proc/vmstat").ok()?;
+        text.lines().find_map(|line| line.strip_prefix("pgpgout ")?.parse::<u64>().ok())
+    };
+    let begun = Instant::now();
+    while let Some(before) = written() {
+        if begun.elapsed() > Duration::from_secs(5) {
+            return eprintln!("the disks are still being written to; measuring all the same");
+        }
+        std::thread::sleep(LOOK);
+        if written().is_none_or(|after| after <= before + QUIET_KILOBYTES) {
+            return;
+        }
+    }
+}
+
 /// What the machine takes from a thread that only looks at the clock, for two seconds: no tail of a latency can be better.
 #[must_use]
 pub fn stalls() -> String {

@@ -253,6 +253,10 @@ pub fn run(options: &Options) -> Result<String, LoadError> {
     ));
     for _ in 0..options.pairs {
         for side in &mut sides {
+            // Disks of a busy machine never settle.
+            if !options.busy {
+                machine::let_disks_settle();
+            }
             side.run(options, rate)?;
         }
     }

@@ -103,8 +103,14 @@ pub fn wanted(options: &Options, name: &str) -> bool {
 /// Runs the pairs of one row and prints it; answers whether what it must hold holds, if it was measured.
 fn measure(options: &Options, mut row: Row<'_>) -> Option<bool> {
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let settled = |side: &mut Side<'_>| {
+        if !options.busy {
+            machine::let_disks_settle();
+        }
+        side()
+    };
     for _ in 0..options.pairs {
-        match ((row.ours)(), (row.theirs)()) {
+        match (settled(&mut row.ours), settled(&mut row.theirs)) {
             (Ok(a), Ok(b)) => {
                 ours.push(a);
                 theirs.push(b);
