@@ -17,7 +17,8 @@
 //!
 //! Many clients send a whole pipeline before they read, and would wait for ever for a server that waits for them. So probation
 //! ends before receiving stops; and when a client that is not received from takes nothing for a while, what it has left untaken is
-//! [excused](Connection::excused_bytes), again and again, as long as its core has memory to spare.
+//! [excused](Connection::excused_bytes), again and again, as long as its core has memory to spare. One that reads slowly looks the
+//! same for a while: what it was given are its [`Arrears`], and it is closed for them if others need the memory.
 //!
 //! A connection ends in steps: no more is parsed; what is owed is answered and sent; the host closes; it is forgotten.
 
@@ -99,6 +100,15 @@ pub enum Halt {
     },
 }
 
+/// Replies that were made ahead, beyond the bound of a connection, for a client that has begun to take them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Arrears {
+    /// When it began, or last had taken half.
+    pub since: Mono,
+    /// What it had left untaken then, or at a later excuse.
+    pub bytes: usize,
+}
+
 /// The last write of a connection to a group that is not answered yet.
 #[derive(Clone, Copy, Debug)]
 struct Written {
@@ -135,6 +145,8 @@ pub struct Connection {
     pub excused_bytes: usize,
     /// Whether it will be looked at for that.
     pub watched: bool,
+    /// From what it first takes behind an excuse until it is within its bound again.
+    pub arrears: Option<Arrears>,
     /// Bytes that its client has yet to take before its probation ends.
     pub probation_bytes: usize,
     /// Bytes of the newest reply; `None`: there was none.
@@ -210,6 +222,7 @@ impl Connection {
             unsent_bytes: 0,
             excused_bytes: 0,
             watched: false,
+            arrears: None,
             probation_bytes: PROBATION_BYTES,
             newest_bytes: None,
             taken_at: Mono::default(),
@@ -313,11 +326,24 @@ impl Connection {
     }
 
     /// Notes that its client has taken something, and that sends of so many bytes have ended with it.
-    pub const fn took(&mut self, bytes: usize, now: Mono) {
+    pub fn took(&mut self, bytes: usize, now: Mono) {
         self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
         self.probation_bytes = self.probation_bytes.saturating_sub(bytes);
-        self.excused_bytes = 0;
         self.taken_at = now;
+        let was_excused = std::mem::take(&mut self.excused_bytes) > 0;
+        if self.unsent_bytes <= UNSENT_BYTES_MAX {
+            self.arrears = None;
+        } else if self.arrears.map_or(was_excused, |arrears| self.unsent_bytes <= arrears.bytes / 2) {
+            self.arrears = Some(Arrears { since: now, bytes: self.unsent_bytes });
+        }
+    }
+
+    /// Lets more replies be made, as if its client had taken those that there are.
+    pub const fn excuse(&mut self) {
+        self.excused_bytes = self.unsent_bytes;
+        if let Some(arrears) = &mut self.arrears {
+            arrears.bytes = self.unsent_bytes;
+        }
     }
 
     /// Whether it and its client may wait for each other: the one to send, the other until replies are taken.

@@ -8,6 +8,7 @@
 //! | `directory-not-locked` | a server uses a data directory without locking it |
 //! | `overload-is-final` | overload is answered with an error after which no client tries again |
 //! | `replies-never-pause` | a client that takes no replies is read on |
+//! | `slow-reader-spared` | a client that takes a little now and then keeps all replies that were made ahead for it |
 //! | `turn-without-bound` | a turn takes in all that clients have sent |
 //! | `open-without-password` | any address is listened on, password or not |
 //! | `password-shown` | the debug output of a configuration holds the password |

@@ -18,6 +18,7 @@ use pinion_wal::Mono;
 
 use super::Core;
 use super::owner::Owner;
+use super::settle::is_long_ago;
 use crate::ConnId;
 use crate::conn::{Connection, Monitoring, Phase, UNSENT_BYTES_MAX};
 
@@ -175,10 +176,12 @@ impl<O: Owner> Core<O> {
             self.patience.watch(connection, now);
         } else if spare_bytes < UNSENT_BYTES_MAX + connection.newest_bytes.unwrap_or(0) {
             self.patience.watch(connection, now.plus_millis(DEADLOCK_MILLIS));
-            // Nobody waits for ever: who holds the most is closed in time, be it this one.
-            self.desk.press();
+            // Nobody waits for ever: who holds the most is closed in time, be it this one. One that reads does not wait.
+            if connection.arrears.is_none() || is_long_ago(connection.taken_at, now) {
+                self.desk.press();
+            }
         } else {
-            connection.excused_bytes = connection.unsent_bytes;
+            connection.excuse();
             self.patience.next_excuse = now.plus_millis(EXCUSE_MILLIS);
             self.desk.list(conn);
         }

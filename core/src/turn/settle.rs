@@ -9,12 +9,18 @@ use crate::planted;
 use crate::{ConnId, Outbox};
 
 /// While replies are refused for want of memory, a client that seems to have taken nothing for so long is looked at, in
-/// milliseconds. If it has taken nothing since it was looked at before, it is closed.
+/// milliseconds. If it has taken nothing since it was looked at before, it is closed. So is one that has not halved its
+/// [arrears](crate::conn::Arrears) in that time.
 const UNTAKEN_MILLIS_MAX: u64 = 10_000;
 /// Within such spans of time a planted delay holds replies back, three in a row.
 const HELD_BACK_NANOS: u64 = 4_000_000;
 /// One such client at a time: the memory of one that was closed is free by then.
 pub(super) const LOOK_MILLIS: u64 = 1_000;
+
+/// Whether [`UNTAKEN_MILLIS_MAX`] have passed since `time`.
+pub(super) fn is_long_ago(time: Mono, now: Mono) -> bool {
+    now >= time.plus_millis(UNTAKEN_MILLIS_MAX)
+}
 
 impl<O: Owner> Core<O> {
     /// Closes the client that holds the most memory with replies that it does not take, if others have less for it.
@@ -30,17 +36,24 @@ impl<O: Owner> Core<O> {
             return;
         }
         self.cut_after = now.plus_millis(LOOK_MILLIS);
-        let idle = |conn: &&Connection| {
-            conn.phase != Phase::Closing
-                && conn.unsent_bytes > 0
-                && now >= conn.taken_at.plus_millis(UNTAKEN_MILLIS_MAX)
+        let is_idle = |conn: &Connection| conn.unsent_bytes > 0 && is_long_ago(conn.taken_at, now);
+        let is_behind = |conn: &Connection| {
+            conn.arrears.is_some_and(|arrears| is_long_ago(arrears.since, now))
+                && !planted::is("slow-reader-spared")
         };
-        let worst = self.desk.conns.iter().filter(idle).max_by_key(|conn| conn.unsent_bytes);
-        if let Some(conn) = worst.map(|conn| conn.id)
-            && let Some(connection) = self.desk.conns.get_mut(conn)
-        {
+        let suspects = self
+            .desk
+            .conns
+            .iter()
+            .filter(|conn| conn.phase != Phase::Closing && (is_idle(conn) || is_behind(conn)));
+        let worst = suspects.max_by_key(|conn| conn.unsent_bytes).map(|conn| conn.id);
+        let Some(connection) = worst.and_then(|conn| self.desk.conns.get_mut(conn)) else { return };
+        let conn = connection.id;
+        if is_idle(connection) {
             connection.taken_at = now;
             outbox.break_idle(conn);
+        } else {
+            self.cut_for_untaken(conn);
         }
     }
 

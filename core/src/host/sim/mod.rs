@@ -295,6 +295,11 @@ impl<M: Machine> SimHost<M> {
         self.wires[client.0].reading = reading;
     }
 
+    /// Lets a client that [does not read](Self::set_reading) take the oldest send that waits for it.
+    pub fn read_once(&mut self, client: ClientId) {
+        self.wires[client.0].reads_once = true;
+    }
+
     /// What a client has received and not taken.
     #[must_use]
     pub fn received(&self, client: ClientId) -> &[u8] {
@@ -416,17 +421,16 @@ impl<M: Machine> SimHost<M> {
                 inbox.push(Event::ReceiveEnded { conn: wire.conn, end: ReceiveEnd::Eof });
             }
         }
+        if std::mem::take(&mut wire.reads_once) {
+            wire.read_next(inbox);
+        }
         if !wire.reading && !wire.broken && wire.cut_at().is_none_or(|at| self.now < at) {
             return;
         }
         if !wire.reading {
             wire.unread.clear();
         }
-        while let Some(bytes) = wire.unread.pop_front() {
-            wire.received.extend_from_slice(&bytes);
-            wire.read_bytes += bytes.len() as u64;
-            inbox.push(Event::Sent { conn: wire.conn, bytes: bytes.len() });
-        }
+        while wire.read_next(inbox) {}
         if wire.closing.is_some() && !wire.closed {
             wire.closed = true;
             inbox.push(Event::Closed { conn: wire.conn });

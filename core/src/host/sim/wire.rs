@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use pinion_wal::Mono;
 
-use crate::ConnId;
 use crate::host::uring::LINGER_MS;
+use crate::{ConnId, Event, Inbox};
 
 /// A simulated client: never used twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +21,8 @@ pub(super) struct Wire {
     /// Read by the client.
     pub received: Vec<u8>,
     pub reading: bool,
+    /// It takes one send, though it is not reading.
+    pub reads_once: bool,
     pub paused: bool,
     /// Bytes that the client had read when the server last asked.
     pub read_before: u64,
@@ -47,6 +49,7 @@ impl Wire {
             unread: VecDeque::new(),
             received: Vec::new(),
             reading: true,
+            reads_once: false,
             paused: false,
             read_before: 0,
             read_bytes: 0,
@@ -75,6 +78,15 @@ impl Wire {
             self.sending.push_front((now, rest));
         }
         Some(bytes)
+    }
+
+    /// The client takes the oldest send; answers whether there was one.
+    pub fn read_next(&mut self, inbox: &mut Inbox) -> bool {
+        let Some(bytes) = self.unread.pop_front() else { return false };
+        self.received.extend_from_slice(&bytes);
+        self.read_bytes += bytes.len() as u64;
+        inbox.push(Event::Sent { conn: self.conn, bytes: bytes.len() });
+        true
     }
 
     /// Breaks the connection if its client has read nothing since the last call; answers whether it did.

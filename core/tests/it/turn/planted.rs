@@ -65,6 +65,7 @@ fn bugs_of_a_server_are_caught() {
         ("directory-not-locked", "server::a_directory_has_one_server"),
         ("overload-is-final", "turn::pressure::overload_is_answered_in_place_with_a_typed_error"),
         ("replies-never-pause", "turn::pressure::a_slow_reader_stops_being_read_from_and_loses_nothing"),
+        ("slow-reader-spared", "turn::untaken::a_slow_reader_costs_itself_only"),
         ("turn-without-bound", "turn::fairness::a_turn_copies_so_many_bytes_at_most"),
         ("turn-without-bound", "turn::fairness::a_turn_takes_in_so_many_commands_at_most"),
         ("password-not-asked", "turn::pressure::a_password_stands_before_every_command"),

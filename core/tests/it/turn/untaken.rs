@@ -99,6 +99,31 @@ fn nobody_waits_for_ever_to_send() {
     await_reply(&mut host, client, &(reply.repeat(500) + &"+PONG\r\n".repeat(10_000)));
 }
 
+/// O5: a slow reader that was given replies ahead pays for them, and not the client whose pipeline waits for the memory. As long as
+/// nobody does, it stays.
+#[test]
+fn a_slow_reader_costs_itself_only() {
+    let (mut host, slow, reply) = with_endless_senders(seed(96), 1);
+    host.run_until(5_000, |_| false);
+    let client = host.connect(0);
+    host.set_reading(client, false);
+    let mut has_sent = false;
+    for second in 0..60 {
+        if second % 4 == 0 {
+            host.read_once(slow[0]);
+        }
+        if second == 30 {
+            assert!(!host.is_closed(slow[0]) && !host.received(slow[0]).is_empty());
+            host.send(client, &[words("GET k").repeat(500), words("PING").repeat(10_000)].concat());
+        }
+        host.run_until(1_000, |_| false);
+        has_sent = second > 30 && host.unreceived_bytes(client) == 0;
+    }
+    assert!(has_sent && !host.is_closed(client) && host.is_closed(slow[0]));
+    host.set_reading(client, true);
+    await_reply(&mut host, client, &(reply.repeat(500) + &"+PONG\r\n".repeat(10_000)));
+}
+
 /// Who pauses for a moment in its reading is not taken for one that will read only in the end.
 #[test]
 fn a_short_pause_earns_few_replies() {

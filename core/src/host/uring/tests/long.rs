@@ -43,7 +43,7 @@ fn the_kernel_takes_little_for_a_client_that_reads_nothing() {
     while let Ok(more) = send(&accepted, &bytes, SendFlags::DONTWAIT) {
         taken += more;
     }
-    assert!(taken < 1 << 20, "{taken} bytes were taken; without a bound it is megabytes");
+    assert!(taken < 512 << 10, "{taken} bytes were taken; without a bound it is megabytes");
 }
 
 /// O1: bytes of replies are counted, so short ones that wait must not keep a buffer each.
