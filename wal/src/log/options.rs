@@ -54,7 +54,7 @@ impl Default for Options {
             wait_behind_micros: 1_000,
             wait_bytes: 8 << 10,
             marker_micros: 2_000,
-            quiet_millis: 100,
+            quiet_millis: 200,
             pool_segments: 2,
             keep_millis: 60_000,
             give_back_millis: 10_000,
