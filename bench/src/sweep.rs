@@ -156,8 +156,10 @@ pub fn run(options: &Options) -> Result<String, LoadError> {
     if let Some(complaint) = closed.complaint() {
         return Err(LoadError::Options(complaint));
     }
+    let mut open = options.load.clone();
     let (rate, steps) = bisect(most, options.precision, |asked| {
-        let mut open = options.load.clone();
+        // Not the keys that the step before has brought into a cache.
+        open.seed = open.seed.wrapping_add(1);
         (open.rate, open.preload, open.requests) = (Some(asked), false, None);
         let report = load::run(&open)?;
         let step = Step::new(asked, options.p99, &report);

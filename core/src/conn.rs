@@ -22,10 +22,12 @@
 //!
 //! A connection ends in steps: no more is parsed; what is owed is answered and sent; the host closes; it is forgotten.
 
+mod arrivals;
 mod ring;
 mod session;
 mod table;
 
+pub use arrivals::Arrivals;
 pub use ring::{Passed, Place, ReplyRing, Sketch};
 pub use session::Session;
 pub use table::Conns;
@@ -133,8 +135,8 @@ pub struct Connection {
     pub input: Vec<u8>,
     /// The parser gets no further before `input` has this many bytes.
     pub input_need: usize,
-    /// When the newest of `input` was read, in ticks.
-    pub input_ticks: u64,
+    /// When `input` was read.
+    pub arrivals: Arrivals,
     /// What is owed.
     pub ring: ReplyRing,
     /// To be sent at the end of the turn.
@@ -216,7 +218,7 @@ impl Connection {
             parser: Parser::new(),
             input: Vec::new(),
             input_need: 0,
-            input_ticks: 0,
+            arrivals: Arrivals::default(),
             ring: ReplyRing::default(),
             out: Vec::new(),
             unsent_bytes: 0,

@@ -6,9 +6,9 @@
 //! | background | a slice of the work that nobody waits for |
 //! | carry-out | the host, between the end of a turn and the next: giving sends and messages out, taking events in |
 //! | enter | a system call that was not to wait: the kernel worked for us, or ran somebody else |
-//! | preempted | nothing of ours: the core looked for news, and the kernel ran somebody else |
-//! | overslept | sleep beyond a deadline: the timer or the scheduler was late |
-//! | disk | a durable write or a sync, ten milliseconds or more |
+//! | preempted | nothing of ours: the core looked for news or gave way, and the kernel ran somebody else |
+//! | overslept | sleep beyond a deadline: the timer or the scheduler was late. A core in use sleeps for five milliseconds at most |
+//! | disk | a durable write or a sync, ten milliseconds or more beside the stalls of its core |
 //!
 //! When the kernel takes the CPU in the midst of a turn, the phase that it interrupted is named: a counter cannot tell.
 

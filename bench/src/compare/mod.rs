@@ -168,10 +168,13 @@ impl Side<'_> {
     fn run(&mut self, options: &Options, rate: Option<f64>) -> Result<(), LoadError> {
         let mut flags = options.flags(self);
         flags.rate = rate;
+        // Both sides of a pair get the same keys, and no run those that the one before has brought into a cache.
+        flags.seed = flags.seed.wrapping_add(1 + self.runs.len() as u64);
         // The warm-up is a run of its own, so that the CPU it takes counts nowhere.
         if flags.warm_up_seconds > 0.0 {
             let mut warm = flags.clone();
             (warm.seconds, warm.warm_up_seconds, warm.requests) = (flags.warm_up_seconds, 0.0, None);
+            warm.seed = !flags.seed;
             clean(self.name, &warm)?;
             flags.warm_up_seconds = 0.0;
         }

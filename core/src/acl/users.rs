@@ -119,13 +119,16 @@ impl Users {
         self.with(DEFAULT, [&b"resetpass"[..], &rule]).expect("they are rules")
     }
 
-    /// The users of an ACL file in the place of these. Without a line for it the default user is as `password` makes it. Users
-    /// that are what they were keep their connections.
+    /// The users of an ACL file in the place of these. Without a line for it the default user is as `password` makes it, and
+    /// without that as it is. Users that are what they were keep their connections.
     ///
     /// # Errors
     /// When a line is none of a user.
     pub fn loaded(&self, text: &[u8], password: Option<&[u8]>) -> Result<Self, FileError> {
         let mut users = Self { next_id: self.next_id, ..Self::new(password) };
+        if password.is_none() {
+            users.put(User::clone(&self.default));
+        }
         for (name, rules) in file::parse(text)? {
             let mut user = if name == DEFAULT { User::new(0, name.clone()) } else { users.fresh(&name) };
             for rule in &rules {

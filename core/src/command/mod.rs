@@ -40,8 +40,13 @@
 //! | ACL LOG | keys and names whole | their first 256 bytes | who is refused shall not fill the memory |
 //! | ACL SAVE, LOAD without an ACL file | advise CONFIG REWRITE | advise `--aclfile` | users are kept in that file only |
 //! | ACL LOAD | ends every connection but those of the default user | ends those whose user is gone or has other rules | a reload shall not disturb whom it does not concern |
-//! | ACL LOAD, a file without a line for the default user | it may do everything, without a password | it has the password that `requirepass` gives | a missing line shall not open the server |
+//! | ACL LOAD, a file without a line for the default user | it may do everything, without a password | it has the password that `requirepass` gives, or stays as it is | a missing line shall not open the server |
 //! | protected mode, while the default user is off and needs no password | refuses other machines | lets them log in as somebody else | nobody gets in without logging in |
+//! | protected mode, when the password goes | who is connected from another machine and never logged in may do everything | is closed | it would not be let in a moment later |
+//! | ACL SAVE of rules that cannot be read as they are listed | written; the next start fails | refused | a server shall start with what it has saved |
+//! | CONFIG REWRITE after users have changed, without an ACL file | writes them | writes the rest, and says what is missing | users are kept in that file only |
+//! | CONFIG SET of `requirepass` and a file of TLS at once | taken | refused | files are read by another thread, which no password reaches |
+//! | a request beyond the bounds that [`resp`](crate::resp) lists | taken | refused | nothing grows without bound |
 //! | CONFIG GET requirepass | the password | nothing; CONFIG REWRITE says so when it has changed | only its hash is kept |
 //! | MGET of more than `READ_BYTES_MAX` from one group | taken | `TOOLONG …` | a reply is held in memory whole |
 //! | SCAN, COUNT above 65536 | taken | counts as 65536 | bounds the work of one request |

@@ -90,6 +90,12 @@ pub enum ConfigError {
         /// Why.
         reason: String,
     },
+    /// The file that shall hold the password has none.
+    #[error("the first line of {} is empty: write the password there, or leave requirepass-file out", path.display())]
+    EmptyPassword {
+        /// The file.
+        path: PathBuf,
+    },
     /// Both ways to set a password were used.
     #[error("both requirepass and requirepass-file are given: keep one")]
     TwoPasswords,

@@ -306,7 +306,8 @@ impl Given {
                     path: path.clone(),
                     reason: cause.to_string(),
                 })?;
-                Some(text.lines().next().unwrap_or("").to_owned())
+                let line = text.lines().next().filter(|line| !line.is_empty());
+                Some(line.ok_or(ConfigError::EmptyPassword { path })?.to_owned())
             }
         };
         if given.is_some() && from_file.is_some() {

@@ -134,6 +134,10 @@ fn a_password_is_read_and_never_shown() {
     assert!(config.shown.iter().all(|(_, value)| !value.contains("s3cret")));
     let both = error(&[("requirepass-file", "secret"), ("requirepass", "x")], &[], "");
     assert!(both.contains("keep one"), "{both}");
+    for text in ["", "\ns3cret"] {
+        let empty = error(&[("requirepass-file", "f.toml")], &[], text);
+        assert!(empty.contains("the first line of f.toml is empty"), "{empty}");
+    }
     let unquoted = error(&[FILE], &[], "# mine\nrequirepass = s3cret");
     assert!(!unquoted.contains("s3cret") && unquoted.contains("line 2, column 15"), "{unquoted}");
     let wrong = error(&[FILE], &[], "requirepass = 12345");

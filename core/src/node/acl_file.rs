@@ -50,9 +50,14 @@ pub fn overridden(config: &Config, users: &Users) -> Option<String> {
 /// Writes the users in force to the ACL file, whole or not at all.
 ///
 /// # Errors
-/// When it cannot be written, in a sentence for people.
+/// When it cannot be written, or the next start could not read it: in a sentence for people.
 pub fn save(path: &Path, users: &Published<Users>) -> Result<(), String> {
     let failed =
         |cause| format!("the ACL file {} cannot be written, it is as it was: {cause}", path.display());
-    replace(path, &users.newest().text()).map_err(failed)
+    let users = users.newest();
+    let text = users.text();
+    users.loaded(&text, None).map_err(|error| {
+        format!("nothing was saved: what ACL LIST shows could not be loaded: {error}. Give that user its rules anew, after 'reset'")
+    })?;
+    replace(path, &text).map_err(failed)
 }

@@ -2,7 +2,8 @@
 //!
 //! A reload gives every reloadable setting the value that flags, environment and file give it now, or its default: what
 //! CONFIG SET changed and CONFIG REWRITE did not write is undone. So is what ACL SETUSER changed and ACL SAVE did not write, if
-//! there is an ACL file. A configuration or a file that does not load changes nothing.
+//! there is an ACL file, unless it concerns a default user of which neither file nor `requirepass` says anything.
+//! A configuration or a file that does not load changes nothing.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -121,6 +122,10 @@ impl<'a> Reload<'a> {
         let is_closed = was_open && config.password.is_some();
         let password = (is_closed || self.loaded.password != config.password).then_some("requirepass");
         self.loaded.password.clone_from(&config.password);
+        self.warn_of_unkept_default();
+        for (name, value) in self.loaded.shown.iter_mut().filter(|(name, _)| reloads.contains(name)) {
+            shown(name).into_iter().for_each(|(_, new)| value.clone_from(new));
+        }
         let after = self.live.newest();
         let differs = |name: &&str| before.shown.get(*name) != after.shown.get(*name);
         let changed: Vec<&str> = reloads.iter().copied().filter(differs).chain(password).collect();
@@ -168,7 +173,9 @@ impl<'a> Reload<'a> {
                 let loaded = |users: &Users| acl_file::users(&self.loaded, text.as_deref(), users);
                 self.users.update(loaded).map_err(|why| {
                     format!("{why}. WARNING: ACL errors detected, no change to the previously active ACL rules was performed")
-                })
+                })?;
+                self.warn_of_unkept_default();
+                Ok(())
             }
             Chore::SaveUsers => {
                 let (path, users) = (self.acl_file()?, self.users.newest());
@@ -213,14 +220,38 @@ impl<'a> Reload<'a> {
             format!("Rewriting config file: {} is not TOML: {why}", path.display())
         })?;
         replace(path, text.as_bytes()).map_err(failed)?;
-        let at_start = Users::new(self.loaded.password.as_ref().map(Secret::bytes));
-        let (now, then) = (self.users.newest(), at_start.default_user());
-        if self.loaded.acl_file.is_none() && !now.default_user().has_passwords_of(then) {
-            return Err("Rewriting config file: everything was written but requirepass: the server keeps hashes of passwords \
-                        only. Write the new one to the file yourself, or keep users in an ACL file (--aclfile)"
-                .to_owned());
+        self.check_users_kept()
+            .map_err(|what| format!("Rewriting config file: everything was written but {what}"))
+    }
+
+    /// Refuses with what of the users a restart would forget, though redis-server's CONFIG REWRITE keeps it; and what to do.
+    fn check_users_kept(&self) -> Answer {
+        let unloadable = |why| format!("users: {why}");
+        let text = acl_file::read(self.loaded.acl_file.as_deref()).map_err(unloadable)?;
+        let next = acl_file::users(&self.loaded, text.as_deref(), &Users::default()).map_err(unloadable)?;
+        let now = self.users.newest();
+        let what = match text {
+            Some(_) if now.default_user().line() != next.default_user().line() => {
+                "the user default, requirepass included: it is kept in the ACL file, which ACL SAVE writes"
+            }
+            None if !now.default_user().has_passwords_of(next.default_user()) => {
+                "requirepass: the server keeps hashes of passwords only. Write the new one to the file yourself, or keep users in \
+                 an ACL file (--aclfile)"
+            }
+            None if now.text() != next.text() => "users: keep them in an ACL file (--aclfile)",
+            _ => return Ok(()),
+        };
+        Err(what.to_owned())
+    }
+
+    /// Once the ACL file is loaded, only a default user of which it says nothing can differ from that of the next start.
+    fn warn_of_unkept_default(&self) {
+        if self.loaded.acl_file.is_some() && self.check_users_kept().is_err() {
+            tracing::warn!(
+                "the ACL file has no line for the user default: it stays as it was, and a restart opens it to all. ACL SAVE keeps it, \
+                 the line 'user default off' closes it"
+            );
         }
-        Ok(())
     }
 }
 
@@ -264,6 +295,8 @@ fn reloaded_users(
     let changed = config.password != before.password;
     if text.is_some() {
         let config = Config { acl_file: before.acl_file.clone(), ..config.clone() };
+        // A password that was taken out of the configuration shall go.
+        let users = if changed { &users.with_password(None) } else { users };
         let users = acl_file::users(&config, text, users)?;
         return acl_file::overridden(&config, &users).filter(|_| changed).map_or(Ok(users), Err);
     }
@@ -319,6 +352,15 @@ mod tests {
         let rotated = reloaded_users(&old, &old, None, &Users::new(Some(b"rotated")));
         assert!(rotated.is_ok_and(|users| !users.require(b"old")));
         assert!(reloaded_users(&old, &old, Some(&closed.text()), &closed).is_ok());
+        let none = Config { password: None, ..old.clone() };
+        let is_open = |before| {
+            reloaded_users(&none, before, Some(b""), &closed).map(|users| users.default_user().is_open())
+        };
+        assert_eq!(
+            (is_open(&old), is_open(&none)),
+            (Ok(true), Ok(false)),
+            "only one that was configured goes"
+        );
         for (config, saved) in [(&new, &closed), (&old, &open)] {
             let refused = reloaded_users(config, &old, Some(&saved.text()), &closed).err();
             assert!(refused.is_some_and(|why| why.contains("overrides requirepass")));

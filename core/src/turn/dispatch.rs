@@ -280,15 +280,15 @@ impl<O: Owner> Core<O> {
         self.desk.answer_here(conn, start, flight, encode);
     }
 
-    /// When the last byte of a connection's newest input was read.
+    /// When the last byte of the command in hand was read.
     pub(super) fn start_ticks(&self, conn: ConnId) -> u64 {
-        self.desk.conns.get(conn).map_or(0, |connection| connection.input_ticks)
+        self.desk.conns.get(conn).map_or(0, |connection| connection.arrivals.ticks())
     }
 
     /// A place in the order of a connection's replies.
     pub(super) fn place(&mut self, conn: ConnId) -> Place {
         let connection = self.desk.conns.get_mut(conn).expect("a command comes from a connection");
-        connection.ring.take_place(connection.input_ticks)
+        connection.ring.take_place(connection.arrivals.ticks())
     }
 
     pub(super) fn take_place(&mut self, conn: ConnId, command: CommandId) -> Waiter {

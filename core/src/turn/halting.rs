@@ -172,7 +172,7 @@ impl<O: Owner> Core<O> {
         }
         self.desk.counters.clients_blocked -= 1;
         // What was held back by somebody's wish was not slow.
-        connection.input_ticks = self.begun_ticks;
+        connection.arrivals.begin(self.begun_ticks);
         if connection.stalled {
             self.queue(conn);
         }

@@ -13,7 +13,6 @@ use crate::chore;
 use crate::command::Client;
 use crate::conn::{Connection, Phase, Session};
 use crate::message::{self, Item, Message, Subject};
-use crate::planted;
 use crate::resp::limits::Limits;
 use crate::resp::{Arguments, Next};
 use crate::tally::Label;
@@ -64,11 +63,7 @@ impl<O: Owner> Core<O> {
                     self.begin_patience(conn);
                     if self.stopping.is_some() {
                         self.drain(conn);
-                    } else if self.settings.protected
-                        && !peer.is_local()
-                        && self.users.default_user().is_open()
-                        && !planted::is("strangers-let-in")
-                    {
+                    } else if !peer.is_local() && self.keeps_strangers_out() {
                         self.refuse_stranger(conn);
                     }
                 }
@@ -170,7 +165,11 @@ impl<O: Owner> Core<O> {
         if connection.phase != Phase::Open {
             return;
         }
-        connection.input_ticks = ticks;
+        if connection.stalled {
+            connection.arrivals.came_behind(connection.input.len(), ticks);
+        } else {
+            connection.arrivals.begin(ticks);
+        }
         connection.session.active_ms = self.now.mono.0 / 1_000_000;
         if !connection.input.is_empty() {
             connection.input.extend_from_slice(bytes);
@@ -204,6 +203,7 @@ impl<O: Owner> Core<O> {
         if connection.phase == Phase::Open {
             self.desk.counters.input_held_bytes -= consumed as u64;
             input.drain(..consumed);
+            connection.arrivals.drain(consumed);
             if input.is_empty() && input.capacity() > INPUT_BYTES_KEPT {
                 input = Vec::new();
             }
@@ -277,7 +277,11 @@ impl<O: Owner> Core<O> {
                 authenticated: connection.session.client.identity.is_authenticated(),
                 bulk_bytes_max: self.settings.value_bytes_max,
             };
-            match connection.parser.next(&bytes[at..], arguments, &limits) {
+            let next = connection.parser.next(&bytes[at..], arguments, &limits);
+            if let Next::Request { consumed, .. } = &next {
+                connection.arrivals.reach(at + consumed);
+            }
+            match next {
                 Next::Request { request, consumed } => match self.dispatch(conn, request) {
                     Flow::Next => at += consumed,
                     Flow::Wait => {

@@ -8,6 +8,7 @@ use crate::acl::{self, Denial, Reason, answer, encode_denials, merged, read_deni
 use crate::chore::Chore;
 use crate::command::{AclAsk, CommandError, CommandId};
 use crate::message::Subject;
+use crate::planted;
 use crate::resp::{Encoder, Request, parse_i64};
 
 /// Entries that ACL LOG shows unless it is told.
@@ -137,14 +138,23 @@ impl<O: Owner> Core<O> {
         self.denied.note(denial, self.live.acl_log_max);
     }
 
-    /// Takes over users that changed. A connection whose user is gone is answered what it is owed, and ends.
+    /// Whether protected mode is in force: anybody who came would be let in.
+    pub(super) fn keeps_strangers_out(&self) -> bool {
+        self.settings.protected && self.users.default_user().is_open() && !planted::is("strangers-let-in")
+    }
+
+    /// Takes over users that changed. A connection whose user is gone is answered what it is owed, and ends. So does one from another
+    /// machine that has not logged in by the time when protected mode comes into force.
     pub(super) fn look_at_users(&mut self) {
         if !self.users.look() {
             return;
         }
+        let keeps_strangers_out = self.keeps_strangers_out();
         let Self { users, desk, .. } = self;
         let left = |connection: &mut crate::conn::Connection| {
-            let stays = connection.session.client.identity.follow(users);
+            let identity = &mut connection.session.client.identity;
+            let is_stranger = !connection.session.peer.is_local() && !identity.is_proven();
+            let stays = identity.follow(users) && !(is_stranger && keeps_strangers_out);
             (!stays).then_some(connection.id)
         };
         let left: Vec<ConnId> = desk.conns.iter_mut().filter_map(left).collect();

@@ -36,6 +36,11 @@ impl Syncs {
     const fn of(&self, kind: SyncKind) -> &Spread {
         &self.by_kind[kind as usize]
     }
+
+    /// A stall of the core is none of the disk.
+    fn excuse(&self, ticks: u64) {
+        self.times.iter().for_each(|times| times.excuse(ticks));
+    }
 }
 
 impl<O: Owner> Core<O> {
@@ -51,11 +56,13 @@ impl<O: Owner> Core<O> {
         let Self { stalls, spikes, syncs, ticks, now, .. } = self;
         let per_micro = ticks.per_micro();
         let mut note = |class, ticks| {
-            stalls.note(class, ticks, per_micro);
             spikes.note(Event::of_stall(class), nanos(ticks, per_micro), now.wall_ms);
+            stalls.note(class, ticks, per_micro)
         };
         for (class, ticks) in inbox.away().take() {
-            note(class, ticks);
+            if note(class, ticks) {
+                syncs.excuse(ticks);
+            }
         }
         let Syncs { times, by_kind } = syncs;
         if let Some(times) = times {
@@ -82,7 +89,10 @@ impl<O: Owner> Core<O> {
         let (ticks, per_micro) = (ended.saturating_sub(begun), self.ticks.per_micro());
         let stalled = self.stalls.note(class, ticks, per_micro);
         self.spikes.note(Event::of_stall(class), nanos(ticks, per_micro), self.now.wall_ms);
-        self.desk.counters.turns_stalled += u64::from(stalled);
+        if stalled {
+            self.desk.counters.turns_stalled += 1;
+            self.syncs.excuse(ticks);
+        }
     }
 
     pub(super) fn forget_durations(&mut self) {

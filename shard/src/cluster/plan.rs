@@ -8,7 +8,7 @@ use std::fmt;
 use pinion_wal::disk::sim::{Faults, Pattern};
 
 use super::Size;
-use crate::limits::CLOCK_DRIFT_PERCENT_MAX;
+use crate::limits::{CLOCK_DRIFT_PERCENT_MAX, LEASE_MS};
 
 /// A cluster, and what happens to it.
 #[derive(Clone, Debug)]
@@ -198,9 +198,10 @@ enum Kind {
     Replace,
     Waver,
     Stall,
+    Doze,
 }
 
-const KINDS: [Kind; 17] = [
+const KINDS: [Kind; 18] = [
     Kind::Crash,
     Kind::Leave,
     Kind::CrashAll,
@@ -218,6 +219,7 @@ const KINDS: [Kind; 17] = [
     Kind::Replace,
     Kind::Waver,
     Kind::Stall,
+    Kind::Doze,
 ];
 /// Time before the first fault: the first leaders are elected in peace.
 const PEACE_MS: u64 = 3_000;
@@ -292,6 +294,16 @@ fn stall(from_ms: u64) -> Vec<Step> {
     [(0, slow), (400, pause)].map(|(after_ms, fault)| Step { at_ms: from_ms + after_ms, fault }).into()
 }
 
+/// The clock goes to a node that has fetched timestamps so far. That one stands still again and again: for longer than its lease, and not for
+/// so long that it loses its groups.
+fn doze(from_ms: u64) -> Vec<Step> {
+    let pause = |after_ms, millis| Step {
+        at_ms: from_ms + after_ms,
+        fault: Fault::Pause { node: KEEPER, millis, deaf_ms: None },
+    };
+    vec![pause(0, 1_300), pause(1_800, LEASE_MS), pause(2_700, LEASE_MS)]
+}
+
 impl Kind {
     fn draw(self, at_ms: u64, rng: &mut fastrand::Rng) -> Vec<Step> {
         let node = if rng.u8(..3) == 0 { KEEPER } else { rng.usize(..NUMBERS) };
@@ -329,6 +341,7 @@ impl Kind {
             Self::Replace => Fault::Change(Change::Replace(node)),
             Self::Waver => return waver(at_ms),
             Self::Stall => return stall(at_ms),
+            Self::Doze => return doze(at_ms),
         };
         vec![Step { at_ms, fault }]
     }

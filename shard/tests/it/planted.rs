@@ -65,7 +65,7 @@ fn rehome_forgets_entries_is_caught() {
     caught_by("rehome-forgets-entries", crash_in_moves);
 }
 
-/// T3, D1, L1, L2, M2, M4, M6: clusters find each bug but one within 200 seeds, which are clean without it.
+/// T3, D1, L1, L2, M2, M4, M6: clusters find each bug within 200 seeds, which are clean without it.
 #[test]
 fn bugs_between_nodes_are_caught() {
     for bug in pinion_shard::cluster::PLANTED {
@@ -75,9 +75,7 @@ fn bugs_between_nodes_are_caught() {
             let outcome = std::panic::catch_unwind(|| run_cluster(&plan));
             outcome.map_or(true, |report| report.is_err())
         };
-        // It shows only where a node loses the clock and has timestamps left from before, in one seed of some hundreds.
-        let seeds = if bug == "stamp-below-served" { 400 } else { 200 };
-        let caught = (1..=seeds).find(fails);
+        let caught = (1..=200).find(fails);
         plant("");
         println!("{bug}: {caught:?}");
         assert!(caught.is_some(), "{bug} was not caught");

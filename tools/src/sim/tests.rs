@@ -81,16 +81,13 @@ fn bugs_of_every_layer_are_caught() {
     }
 }
 
-/// Clusters of whole nodes find each bug between nodes within 200 seeds, but for one, which `pinion-sim` finds clean without it.
+/// Clusters of whole nodes find each bug between nodes within 200 seeds, which `pinion-sim` finds clean without it.
 #[cfg(debug_assertions)]
 #[test]
 fn whole_nodes_catch_bugs_between_them() {
     for bug in pinion_shard::cluster::PLANTED {
         pinion_wal::planted::plant(bug);
-        // It shows only where a node loses the clock and has timestamps left from before, in one seed of some hundreds.
-        let seeds = if bug == "stamp-below-served" { 400 } else { 200 };
-        let caught =
-            (1..=seeds).find_map(|seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?)));
+        let caught = (1..=200).find_map(|seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?)));
         pinion_wal::planted::plant("");
         let (seed, broken) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
         println!("{bug}: seed {seed}: {broken:.120}");

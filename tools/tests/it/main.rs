@@ -7,6 +7,7 @@ mod discard;
 mod doors;
 mod grafana;
 mod house;
+mod latency;
 mod oracle;
 mod packaging;
 mod promises;

@@ -50,8 +50,17 @@ impl SyncKind {
 /// The durable operations of whoever submits through a [`Disk::timed`](super::Disk::timed) handle.
 pub struct SyncTimes {
     ticks: Rc<dyn Ticks>,
-    open: RefCell<BTreeMap<OpId, (SyncKind, u64)>>,
+    open: RefCell<BTreeMap<OpId, Open>>,
     done: RefCell<Vec<(SyncKind, u64)>>,
+}
+
+/// An operation in flight. Times are ticks.
+#[derive(Debug)]
+struct Open {
+    kind: SyncKind,
+    begun: u64,
+    /// Since the last [`SyncTimes::take`], and in the time before: a ring shows what completed in a stall at its second look at the latest.
+    excused: [u64; 2],
 }
 
 impl std::fmt::Debug for SyncTimes {
@@ -71,26 +80,37 @@ impl SyncTimes {
     }
 
     pub(super) fn begin(&self, id: OpId, kind: SyncKind) {
-        self.open.borrow_mut().insert(id, (kind, self.ticks.now()));
+        self.open.borrow_mut().insert(id, Open { kind, begun: self.ticks.now(), excused: [0; 2] });
     }
 
     pub(super) fn end(&self, id: OpId) {
-        let Some((kind, begun)) = self.open.borrow_mut().remove(&id) else { return };
+        let Some(Open { kind, begun, excused }) = self.open.borrow_mut().remove(&id) else { return };
         let mut done = self.done.borrow_mut();
         if done.len() < DONE_MAX {
-            done.push((kind, self.ticks.now().saturating_sub(begun)));
+            done.push((kind, self.ticks.now().saturating_sub(begun + excused[0] + excused[1])));
         }
+    }
+
+    /// The submitter was held up for the last `ticks`, and could not see what completed: they are not counted as the disk's,
+    /// unless two calls of [`take`](Self::take) find an operation still in flight. So what an operation took is a lower bound then. [`oldest`](Self::oldest) is not changed.
+    pub fn excuse(&self, ticks: u64) {
+        let now = self.ticks.now();
+        for open in self.open.borrow_mut().values_mut() {
+            open.excused[0] = now.saturating_sub(open.begun).min(open.excused[0] + ticks);
+        }
+        self.done.borrow_mut().iter_mut().for_each(|(_, took)| *took = took.saturating_sub(ticks));
     }
 
     /// Hands what completed since the last call to `each`, with the ticks that it took; of more than 4,096 the first ones.
     pub fn take(&self, mut each: impl FnMut(SyncKind, u64)) {
+        self.open.borrow_mut().values_mut().for_each(|open| open.excused = [0, open.excused[0]]);
         self.done.borrow_mut().drain(..).for_each(|(kind, ticks)| each(kind, ticks));
     }
 
     /// For how many ticks the oldest operation in flight has been so; 0 when there is none.
     #[must_use]
     pub fn oldest(&self) -> u64 {
-        let begun = self.open.borrow().values().map(|(_, begun)| *begun).min();
+        let begun = self.open.borrow().values().map(|open| open.begun).min();
         begun.map_or(0, |begun| self.ticks.now().saturating_sub(begun))
     }
 }
@@ -145,5 +165,22 @@ mod tests {
         assert_eq!(seen, [(SyncKind::Write, 40), (SyncKind::File, 50)]);
         assert_eq!(times.oldest(), 0);
         times.take(|_, _| panic!("it was taken"));
+    }
+
+    #[test]
+    fn only_the_last_stalls_of_the_submitter_are_excused() {
+        let counter = Rc::new(Counter::default());
+        let times = Rc::new(SyncTimes::new(counter.clone()));
+        let disk = Disk::new().timed(&times);
+        let sync = disk.submit(DiskOp::Sync { file: disk.reserve_file("f") }, disk.mailbox());
+        for _ in 0..20 {
+            times.take(|_, _| panic!("it is in flight"));
+            counter.0.update(|now| now + 5);
+            times.excuse(5);
+        }
+        disk.complete(sync, Ok(Done::Nothing));
+        let mut seen = Vec::new();
+        times.take(|_, ticks| seen.push(ticks));
+        assert_eq!(seen, [90]);
     }
 }

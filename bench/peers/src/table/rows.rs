@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::process::{Server, figures, words};
 use super::{Options, Promise, Row, Side, wanted};
@@ -92,9 +93,12 @@ impl Place<'_> {
     }
 
     fn load_for(&self, seconds: f64, port: u16, more: &str, figure: &str) -> Result<f64, String> {
-        let keys = self.options.keys;
-        let line =
-            format!("load --address 127.0.0.1:{port} --cpus 1 --keys {keys} --seconds {seconds} {more}");
+        /// No load asks for the keys that the one before has brought into a cache.
+        static SEED: AtomicU64 = AtomicU64::new(1);
+        let (keys, seed) = (self.options.keys, SEED.fetch_add(1, Ordering::Relaxed));
+        let line = format!(
+            "load --address 127.0.0.1:{port} --cpus 1 --keys {keys} --seed {seed} --seconds {seconds} {more}"
+        );
         let found = figures(&self.program("pinion-bench"), &words(&line))?;
         if found.get("errors")? > 0.0 {
             return Err(format!("{} error replies", found.get("errors")?));
@@ -149,7 +153,7 @@ impl Place<'_> {
                     return failed("GET cache", error, emit);
                 }
                 // The first reads bring the blocks into the cache.
-                drop(self.load(PINION_PORT, "--operation get --pipeline 64", "rate"));
+                drop(self.load_for(5.0, PINION_PORT, "--operation get --pipeline 64", "rate"));
             }
             for (pipeline, must, goal) in rows {
                 let load = format!("--operation get --warm-up-seconds 0.3 --pipeline {pipeline}");

@@ -66,6 +66,9 @@ const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 const TOO_MANY_CONNECTIONS: &[u8] = b"-ERR max number of clients + cluster connections reached\r\n";
 /// A core with messages that found no room looks again after this many nanoseconds.
 const FULL_MESH_NANOS: u64 = 20_000;
+/// A core wakes by itself so many milliseconds after its last events. Only by a deadline can one that sleeps tell that it was woken and
+/// given no CPU. Until then the time counts for a write that is under way, and must not make a stall of the disk of it.
+const WATCHED_MILLIS: u64 = crate::stalls::DISK_STALL_MICROS / 2 / 1_000;
 /// So many slices of background work run at most between two turns: deadlines wait for them.
 const BACKGROUND_SLICES_MAX: usize = 10;
 /// Before so many sends the disk is started by a system call of its own. A send takes some 8 us on loopback, and a turn of 50 clients
@@ -151,6 +154,8 @@ pub struct Uring {
     courtesy: Courtesy,
     /// When this thread last let others have its CPU.
     rested: Mono,
+    /// When a turn last had events.
+    news_at: Mono,
     /// When the turn began.
     now: Mono,
     /// The counter at that moment.
@@ -199,6 +204,7 @@ impl Uring {
             spins: Spins::new(),
             courtesy: Courtesy::default(),
             rested: Mono::default(),
+            news_at: Mono::default(),
             now,
             now_ticks,
             watched_ticks: 0,
@@ -280,6 +286,9 @@ impl Uring {
             let now = self.clock.sample();
             self.now = now.mono;
             self.now_ticks = self.ticks.now();
+            if !self.inbox.is_empty() {
+                self.news_at = now.mono;
+            }
             machine.turn(now, &mut self.inbox, &mut self.outbox);
             self.begin_watch();
             if machine.is_ready()
@@ -557,6 +566,7 @@ impl Uring {
             let from = last.unwrap_or(begun);
             std::thread::yield_now();
             let now = self.moment();
+            self.note_absence(from, now);
             if !self.courtesy.gave_way(now.nanos_since(from)) {
                 break;
             }
@@ -575,21 +585,15 @@ impl Uring {
         let end = deadline.map_or(end, |deadline| deadline.min(end));
         let mut interrupted = false;
         while last < end {
-            let found = if self.ring.is_ready() {
+            let is_ready = self.ring.is_ready();
+            let found = is_ready || self.mesh.has_mail() || self.has_news();
+            let mut now = self.moment();
+            self.note_absence(last, now);
+            if is_ready {
                 self.enter_ring(Wait::No);
-                true
-            } else {
-                self.mesh.has_mail() || self.has_news()
-            };
-            let now = self.moment();
-            if now > last.plus_micros(spin::INTERRUPTED_MICROS) {
-                interrupted = true;
-                // What the kernel did for us is told apart.
-                if !found {
-                    let ticks = now.nanos_since(last) * self.ticks.per_micro() / 1_000;
-                    self.inbox.away().note(Stall::Preempted, ticks);
-                }
+                now = self.moment();
             }
+            interrupted |= now > last.plus_micros(spin::INTERRUPTED_MICROS);
             if found {
                 return Look { found, interrupted };
             }
@@ -597,13 +601,23 @@ impl Uring {
             // Whoever else needs this CPU gets it at once; when there is nobody, this takes a microsecond or two.
             std::thread::yield_now();
         }
+        self.note_absence(last, self.moment());
         Look { found: deadline.is_some_and(|deadline| deadline <= last), interrupted }
+    }
+
+    /// In this time the core did nothing but offer its CPU to others.
+    fn note_absence(&mut self, from: Mono, to: Mono) {
+        if to > from.plus_micros(spin::INTERRUPTED_MICROS) {
+            self.inbox.away().note(Stall::Preempted, to.nanos_since(from) * self.ticks.per_micro() / 1_000);
+        }
     }
 
     /// Sleeps until there is news or the deadline has passed; answers from when to when, if it slept.
     fn sleep(&mut self, deadline: Option<Mono>) -> Option<(Mono, Mono)> {
         self.arm_bell();
         let from = self.moment();
+        let watch = Some(self.news_at.plus_millis(WATCHED_MILLIS)).filter(|until| from < *until);
+        let deadline = deadline.into_iter().chain(watch).min();
         let wait = match deadline {
             None => Wait::Forever,
             Some(deadline) if deadline <= from => Wait::No,

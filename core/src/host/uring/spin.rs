@@ -39,10 +39,13 @@ pub const UNRESTED_MICROS: u64 = 500;
 const ALONE_TIMES: u64 = 3;
 /// Whatever the shortest absence was, the bound lies between these, in nanoseconds.
 const ALONE_NANOS: (u64, u64) = (1_500, 6_000);
-/// Who was away for longer, in nanoseconds, gave way to somebody who computes, and not to clients.
+/// Who was away for longer, in nanoseconds, gave way to somebody who computes, and not to clients; or the whole machine stood still.
 const ABUSED_NANOS: u64 = 500_000;
-/// Turns without courtesy after that.
-const OFFENDED_TURNS: u32 = 1_000;
+/// Once that is forgiven. When it comes again soon, courtesy pauses for about so many turns, then twice as many and so on. A long pause
+/// at once cost two cores a tenth of their durable writes, on a virtual machine that its host stops ten times a second.
+const OFFENDED_TURNS_MIN: u32 = 32;
+/// The longest pause.
+const OFFENDED_TURNS_MAX: u32 = 1_000;
 /// A core that was alone so many times in a row gives way once in so many turns: each time is a system call.
 const LONELY_TURNS: u32 = 16;
 
@@ -51,6 +54,8 @@ const LONELY_TURNS: u32 = 16;
 pub struct Courtesy {
     /// Turns without courtesy that are left.
     pause: u32,
+    /// The pause that the next abuse brings. Each harmless absence takes a turn off.
+    grudge: u32,
     /// How often in a row nobody else ran.
     lonely: u32,
     shortest_nanos: u64,
@@ -58,7 +63,7 @@ pub struct Courtesy {
 
 impl Default for Courtesy {
     fn default() -> Self {
-        Self { pause: 0, lonely: 0, shortest_nanos: ALONE_NANOS.1 }
+        Self { pause: 0, grudge: 0, lonely: 0, shortest_nanos: ALONE_NANOS.1 }
     }
 }
 
@@ -76,11 +81,15 @@ impl Courtesy {
         let was_alone = nanos <= (ALONE_TIMES * self.shortest_nanos).clamp(ALONE_NANOS.0, ALONE_NANOS.1);
         self.lonely = if was_alone { self.lonely.saturating_add(1) } else { 0 };
         if nanos > ABUSED_NANOS {
-            self.pause = OFFENDED_TURNS;
-        } else if self.lonely >= LONELY_TURNS {
+            self.pause = self.grudge;
+            self.grudge = (2 * self.grudge + OFFENDED_TURNS_MIN).min(OFFENDED_TURNS_MAX);
+            return false;
+        }
+        self.grudge = self.grudge.saturating_sub(1);
+        if self.lonely >= LONELY_TURNS {
             self.pause = LONELY_TURNS - 1;
         }
-        !was_alone && nanos <= ABUSED_NANOS
+        !was_alone
     }
 }
 
@@ -192,8 +201,14 @@ mod tests {
         assert!(courtesy.gave_way(20_000), "a client has run, and others may want to");
         assert!(!courtesy.gave_way(300), "nobody else was there");
         assert!(courtesy.is_due());
-        assert!(!courtesy.gave_way(3_000_000));
-        assert_eq!((0..2 * OFFENDED_TURNS).filter(|_| courtesy.is_due()).count(), OFFENDED_TURNS as usize);
+        let mut pause_after = |harmless: u32| {
+            (0..harmless).for_each(|_| assert!(courtesy.gave_way(20_000)));
+            assert!(!courtesy.gave_way(3_000_000));
+            (0..).take_while(|_| !courtesy.is_due()).count()
+        };
+        assert_eq!([100; 4].map(&mut pause_after), [0; 4], "a stall now and then is nobody's fault");
+        assert_eq!([0; 6].map(&mut pause_after), [32, 96, 224, 480, 992, 1_000]);
+        assert_eq!([10, 1_000].map(&mut pause_after), [990, 0]);
     }
 
     #[test]

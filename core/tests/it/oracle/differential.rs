@@ -8,8 +8,10 @@ use super::generate::{Generator, Request};
 use super::process::Server;
 use super::wire::{Connection, Peer, Value, request};
 
-/// How far a time may differ that was counted from the arrival of a command.
-const SLACK_MS: i64 = 600_000;
+/// A time that was counted from the arrival of a command may differ by as much as the round has taken, which no expiry outlives, and by this.
+const ROUNDING_MS: i64 = 1_000;
+/// By so much more if a server runs on virtual time.
+const VIRTUAL_MS: i64 = 600_000;
 /// Absolute times are drawn from these, in seconds since 1970: they must be equal.
 const ABSOLUTE: std::ops::Range<i64> = 4_000_000_000..5_000_000_000;
 /// Of whole scans.
@@ -21,10 +23,13 @@ const COMMANDS_PER_SCAN: u64 = 500;
 const BYTES_ALONE_MAX: usize = 2_000;
 
 /// Tells both servers, which are empty, the same random commands; the first difference is the error.
+#[expect(clippy::disallowed_methods, reason = "real servers have real clocks")]
 pub(super) fn differential(mut pair: [&mut dyn Peer; 2], seed: u64, commands: u64) -> Result<(), String> {
     let mut generator = Generator::new(seed);
     let mut number = 0;
+    let slack_ms = ROUNDING_MS + VIRTUAL_MS * i64::from(pair.iter().any(|peer| peer.is_simulated()));
     while number < commands {
+        let begun = std::time::Instant::now();
         let hello =
             vec![b"hello".to_vec(), if generator.below(2) == 0 { b"2".to_vec() } else { b"3".to_vec() }];
         for connection in &mut pair {
@@ -40,7 +45,7 @@ pub(super) fn differential(mut pair: [&mut dyn Peer; 2], seed: u64, commands: u6
             }
             for command in &pipeline {
                 let [left, right] = pair.each_mut().map(|peer| comparable(command, peer.reply()));
-                if !same(command, &left, &right) {
+                if !same(command, &left, &right, slack_ms + begun.elapsed().as_millis() as i64) {
                     let command = shown(command);
                     return Err(format!(
                         "seed {seed}, about command {number}: {command}: {left:?} and {right:?}"
@@ -116,12 +121,12 @@ fn is_comparable(command: &Request) -> bool {
     !crossing && !differs_by_design(command)
 }
 
-fn same(command: &Request, left: &Value, right: &Value) -> bool {
+fn same(command: &Request, left: &Value, right: &Value, slack_ms: i64) -> bool {
     match (word(command, 0).as_slice(), left, right) {
         (b"expiretime", Value::Int(at), _) if ABSOLUTE.contains(at) => left == right,
         (b"pexpiretime", Value::Int(at), _) if ABSOLUTE.contains(&(at / 1000)) => left == right,
-        (b"ttl" | b"expiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, SLACK_MS / 1000),
-        (b"pttl" | b"pexpiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, SLACK_MS),
+        (b"ttl" | b"expiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, slack_ms / 1000),
+        (b"pttl" | b"pexpiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, slack_ms),
         // The order of keys is each server's own: whole scans are compared.
         (b"scan", Value::Array(left), Value::Array(right)) => left.len() == right.len(),
         _ => left == right,

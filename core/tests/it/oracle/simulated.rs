@@ -31,6 +31,10 @@ impl Simulated {
 }
 
 impl Peer for Simulated {
+    fn is_simulated(&self) -> bool {
+        true
+    }
+
     fn send(&mut self, bytes: &[u8]) {
         self.node.send(self.client, bytes);
     }

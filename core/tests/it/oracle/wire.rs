@@ -112,6 +112,11 @@ pub(super) trait Peer {
     /// The reply to the next request that was sent.
     fn reply(&mut self) -> Value;
 
+    /// Whether its time is not that of this machine.
+    fn is_simulated(&self) -> bool {
+        false
+    }
+
     /// The reply to one request.
     fn ask(&mut self, args: &[Vec<u8>]) -> Value {
         self.send(&request(args));

@@ -56,6 +56,13 @@ fn a_reload_changes_what_may_change_and_says_the_rest() {
     let written = std::fs::read_to_string(&file).expect("it is there");
     let expected = "# mine\nslowlog_max_len = 8 # few\ntcp_backlog = 100\nlatency_tracking = false\n";
     assert_eq!(written, expected);
+    // What was in force at the start is written too, once a reload has taken it away.
+    scratch.write("pinion.toml", "tcp_backlog = 100\n");
+    hang_up(&server);
+    await_value(&mut client, "latency-tracking", "yes");
+    assert_eq!(client.ask(&["CONFIG", "SET", "slowlog-max-len", "5"]), "OK");
+    assert_eq!(client.ask(&["CONFIG", "REWRITE"]), "OK");
+    assert!(std::fs::read_to_string(&file).expect("it is there").contains("slowlog_max_len = 5"));
     let (code, said) = server.stop();
     assert_eq!(code, Some(0), "{said}");
     assert!(

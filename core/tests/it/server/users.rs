@@ -96,6 +96,38 @@ fn a_start_with_a_wrong_acl_file_is_refused() {
     assert!(text.contains("ready on") && !text.contains("secret"), "{text}");
 }
 
+/// With an ACL file, too, no command says OK and leaves a server that is open, or that does not start again.
+#[test]
+fn what_an_acl_file_does_not_keep_is_told() {
+    let scratch = Scratch::new("acl-unkept");
+    let Some(cpus) = super::cpus(1) else { return };
+    let [config, file] = ["pinion.toml", "users.acl"].map(|name| {
+        scratch.write(name, "");
+        scratch.path().join(name).display().to_string()
+    });
+    let flags = ["--cores", &cpus, "--memory", "128MiB", "--config", &config, "--aclfile", &file];
+    let server = Server::start(&scratch, &flags);
+    let mut client = server.connect();
+    assert_eq!(client.ask(&["CONFIG", "SET", "requirepass", "secret"]), "OK");
+    assert!(client.ask(&["CONFIG", "REWRITE"]).contains("ACL SAVE"));
+    assert_eq!(client.ask(&["ACL", "LOAD"]), "OK");
+    assert!(server.connect().ask(&["PING"]).starts_with("NOAUTH"));
+    for rules in [&["%R~*", "%W~app:*", "%W~*"][..], &["(+get ~f(x))"]] {
+        assert_eq!(client.ask(&[&["ACL", "SETUSER", "bob", "reset"], rules].concat()), "OK");
+        assert!(client.ask(&["ACL", "SAVE"]).contains("nothing was saved"), "{rules:?}");
+        assert_eq!(std::fs::read_to_string(&file).expect("it is there"), "");
+    }
+    for command in [&["ACL", "SETUSER", "bob", "reset"][..], &["ACL", "SAVE"], &["CONFIG", "REWRITE"]] {
+        assert_eq!(client.ask(command), "OK");
+    }
+    assert_eq!(client.ask(&["ACL", "SETUSER", "default", "-get"]), "OK");
+    assert!(client.ask(&["CONFIG", "REWRITE"]).contains("ACL SAVE"));
+    scratch.write("users.acl", "nonsense");
+    assert!(client.ask(&["CONFIG", "REWRITE"]).contains("users.acl"));
+    let (_, said) = server.stop();
+    assert!(said.contains("no line for the user default"), "{said}");
+}
+
 /// A server without an ACL file says so, and CONFIG REWRITE tells what it cannot write.
 #[test]
 fn a_password_that_is_kept_nowhere_is_told() {
@@ -113,6 +145,8 @@ fn a_password_that_is_kept_nowhere_is_told() {
         );
     }
     assert_eq!(client.ask(&["CONFIG", "REWRITE"]), "OK");
+    assert_eq!(client.ask(&["ACL", "SETUSER", "bob", "on"]), "OK");
+    assert!(client.ask(&["CONFIG", "REWRITE"]).contains("everything was written but users"));
     assert_eq!(client.ask(&["CONFIG", "SET", "requirepass", "secret", "slowlog-max-len", "6"]), "OK");
     let told = client.ask(&["CONFIG", "REWRITE"]);
     assert!(told.contains("everything was written but requirepass") && !told.contains("secret"), "{told}");

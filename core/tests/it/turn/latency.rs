@@ -28,6 +28,17 @@ fn start(disk: SimDisk, options: &NodeOptions) -> Node {
     node
 }
 
+/// For just so long, however late the next event is.
+fn run_for(node: &mut Node, millis: u64) {
+    let end = node.now().mono.plus_millis(millis);
+    while node.now().mono < end {
+        if node.take_turn().is_none() {
+            let next = node.next_moment().map_or(end, |next| next.min(end));
+            node.pass_time(next);
+        }
+    }
+}
+
 fn slow(kind: OpKind, path_part: &str, for_ever: bool) -> Faults {
     let fault = Fault::Slow(50_000);
     let rule = Rule { kind: Some(kind), path_part: path_part.to_owned(), nth: 1, for_ever, fault };
@@ -141,6 +152,46 @@ fn a_core_without_a_cpu_is_told_as_such() {
     assert_eq!(stalls(&samples[1]), ["stall/preempted 1"]);
     let longest = longest(&samples[1], "stall/preempted");
     assert!((15_000_000..21_000_000).contains(&longest), "{longest}");
+}
+
+/// A core that is held up while its disk writes does not blame the disk.
+#[test]
+fn a_stall_of_a_core_is_none_of_its_disk() {
+    let mut node = fresh(&NodeOptions::small(1, 2, seed(60)));
+    let client = node.connect(0);
+    node.run_until(50, |_| false);
+    node.send(client, &words("SET a 1"));
+    assert!(node.run_until(MILLIS, |node| samples(node)[0].syncing > 0));
+    node.pause(0, 100);
+    assert!(node.run_until(MILLIS, |node| node.received(client) == b"+OK\r\n"));
+    let sample = &samples(&node)[0];
+    assert!(longest(sample, "stall/preempted") >= 10 * QUIET);
+    assert!(longest(sample, "sync/write") < QUIET && found(sample, "stall/disk").is_none(), "{sample:?}");
+}
+
+/// Commands that wait in a connection behind one that must, count from when each was read.
+#[test]
+fn a_backlog_is_part_of_what_stages_name() {
+    let world = World { network_micros_max: 0, ..World::default() };
+    let mut node = fresh(&NodeOptions { world, ..NodeOptions::small(1, 1, seed(61)) });
+    let client = node.connect(0);
+    run_for(&mut node, 50);
+    node.disk_mut().expect("it has one").set_faults(slow(OpKind::Write, "", false));
+    node.send(client, &["SET a 1", "HELLO 2"].map(words).concat());
+    let sent = [0, 1, 2, 3].map(|number| {
+        run_for(&mut node, 10);
+        node.send(client, &words(&format!("GET key:{number}")));
+        node.now().mono
+    });
+    assert!(node.run_until(MILLIS, |node| node.received(client).ends_with(&b"$-1\r\n".repeat(4))));
+    let records: Vec<_> = node.machines().flat_map(|core| core.slow().slowest().cloned()).collect();
+    for (number, sent) in sent.into_iter().enumerate() {
+        let words = [b"GET".to_vec(), format!("key:{number}").into_bytes()];
+        let record = records.iter().find(|record| pinion_core::slow::sketch::show(&record.sketch) == words);
+        let (named, waited) =
+            (record.expect("all are kept").whole_nanos(), node.now().mono.nanos_since(sent));
+        assert!(waited > QUIET && waited.abs_diff(named) * 20 <= waited, "{number}: {named} of {waited} ns");
+    }
 }
 
 /// A client that takes nothing is named, with what it was sent and for how long; the stages of the others do not change.

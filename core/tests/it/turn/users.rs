@@ -148,8 +148,13 @@ fn strangers_are_refused_while_no_password_is_asked() {
         &["GET k", "AUTH secret", "GET k"].map(words).concat(),
         &format!("{NO_AUTH}+OK\r\n$-1\r\n"),
     );
+    let lurker = host.connect_from(1, address);
+    expect(&mut host, lurker, &words("GET k"), NO_AUTH);
     expect(&mut host, admin, &words("ACL SETUSER default nopass"), "+OK\r\n");
+    host.send(lurker, &words("GET k"));
     assert!(refused(&mut host));
+    assert!(host.run_until(100, |host| host.is_closed(lurker)) && host.received(lurker).is_empty());
+    expect(&mut host, stranger, &words("GET k"), "$-1\r\n");
     let mut open = memory_node(seed(74), 1, 1, World::default(), |settings| settings.protected = false);
     let stranger = open.connect_from(0, address);
     expect(&mut open, stranger, &words("GET k"), "$-1\r\n");
