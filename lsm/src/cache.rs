@@ -100,7 +100,7 @@ const READ_PART: usize = 16;
 const READ_BYTES_MIN: usize = 1 << 20;
 /// A value takes at most this part of the budget; a larger one is not cached.
 const VALUE_PART: usize = 64;
-/// Blocks of tables that are being written take at most this part of the budget.
+/// Blocks of tables that are being written, or are read ahead, take at most this part of the budget.
 const RESERVED_PART: usize = 4;
 /// Uses that are counted.
 const USES_MAX: u8 = 3;

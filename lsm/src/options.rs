@@ -28,7 +28,7 @@ pub struct Options {
     /// Values of at least this many bytes, at least 1, go to blob files, where compactions leave them, as in Lu et al.: "WiscKey:
     /// Separating Keys from Values in SSD-Conscious Storage", FAST 2016.
     pub blob_bytes_min: usize,
-    /// A flush or a compaction starts a new blob file after this many bytes.
+    /// A flush or a compaction starts a new blob file after this many bytes. Getting garbage back needs room for what is live of one.
     pub blob_file_bytes: u64,
     /// The values of a blob file are written anew when more of it than this, in percent, is garbage and it pays.
     pub blob_garbage_percent_max: u64,
@@ -60,7 +60,7 @@ impl Default for Options {
             level_growth: 10,
             manifest_bytes_max: 1 << 20,
             blob_bytes_min: 4 << 10,
-            blob_file_bytes: 256 << 20,
+            blob_file_bytes: 64 << 20,
             blob_garbage_percent_max: 25,
             compression: Compression::Lz4,
             compression_last: Compression::Zstd,

@@ -133,7 +133,6 @@ pub(crate) struct Group {
     served_time_ms: u64,
     /// Whether clients wrote since the safe point was last looked at.
     written: bool,
-    client_entries: u64,
     /// The term that was last seen, to notice a change of leadership.
     led_term: Option<Term>,
 }
@@ -171,7 +170,6 @@ impl Group {
             served: Timestamp::ZERO,
             served_time_ms: 0,
             written: false,
-            client_entries: 0,
             led_term: None,
         }
     }
@@ -464,7 +462,6 @@ impl Group {
             next = next.plus(count);
         }
         self.written = true;
-        self.client_entries += 1;
         let entry = self.concatenate(batches, bytes);
         self.propose_entry(entry, next, time_ms)?;
         Ok(())
@@ -561,11 +558,6 @@ impl Group {
     /// Whether clients have written since the last call.
     pub const fn take_written(&mut self) -> bool {
         std::mem::replace(&mut self.written, false)
-    }
-
-    /// Entries of clients proposed so far.
-    pub const fn client_entries(&self) -> u64 {
-        self.client_entries
     }
 
     /// Undoes a [`Group::take_written`].

@@ -108,8 +108,8 @@ impl Member {
             return None;
         }
         let sweeps = self.group.id >= FIRST_DATA_GROUP;
-        let entries = self.group.client_entries();
-        let sweep = sweeps.then(|| self.sweep.next_deadline(entries, now, time_ms)).flatten();
+        let sweep =
+            sweeps.then(|| self.sweep.next_deadline(&self.group.machine.apply, now, time_ms)).flatten();
         [self.duties.next_deadline(), sweep].into_iter().flatten().min()
     }
 

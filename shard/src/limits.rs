@@ -143,7 +143,7 @@ pub const LCS_BYTES_MAX: usize = 256 << 10;
 pub const LCS_NUMBERS_MAX: usize = 512 << 18;
 /// Numbers of an LCS that is answered at once, as other reads are; a longer one is a task.
 pub const LCS_AT_ONCE_NUMBERS: usize = 1 << 19;
-/// Bytes of keys after which a page of SCAN, or of a sweep for expired keys, ends.
+/// Bytes of keys after which a page of SCAN ends; for one of a sweep for expired keys the values count, too.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;
 /// Rows of deleted and expired keys that such a page may pass over, when it was asked for fewer keys.
 pub const PAGE_DEAD_ROWS: u32 = 1_024;

@@ -49,7 +49,7 @@
 //! | [`Wal::poll`] answers a position | may acknowledge what was appended up to it: that is durable, and nothing else is |
 //! | [`Wal::poll`] answers a [`Poison`] | acknowledges nothing more and ends the process; the next open finds everything that was acknowledged |
 //! | entries are not needed any more | says so with [`Wal::append_first`]: nothing else prunes the log |
-//! | [`Wal::needs_truncation`] names groups | does that for them, or has the log copy their old entries forward with [`Wal::rewrite_oldest`] |
+//! | [`Wal::needs_truncation`] names groups | does that for them, or has the log copy their old entries forward with [`Wal::rewrite`] |
 //!
 //! [`Options::buffer_bytes`] is the memory for records on their way to the disk, and [`Options::retained_bytes_max`] the size from
 //! which on the log asks to be pruned. Whoever does not ask, or does not prune, goes beyond both. For each entry that it holds the log

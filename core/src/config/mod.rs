@@ -162,6 +162,8 @@ pub struct Config {
     pub scrub_bytes_per_second: u64,
     /// Bytes of snapshots that all cores together copy from other nodes in a second; 0: as many as they can.
     pub snapshot_bytes_per_second: u64,
+    /// Values of at least so many bytes go to blob files; 0: none does.
+    pub blob_bytes_min: u64,
     /// Who may use DEBUG.
     pub debug: DebugAccess,
     /// What takes so many milliseconds is kept for LATENCY; 0: nothing is.
@@ -195,6 +197,8 @@ pub const SLOWLOG_MAX: usize = 128;
 pub const ACL_LOG_MAX: usize = 128;
 /// Bytes of tables that are read again in a second, unless it is told.
 const SCRUB_BYTES_PER_SECOND: u64 = 8 << 20;
+/// A smaller value shares a block of the disk with others.
+const BLOB_BYTES_MIN: u64 = 4 << 10;
 /// Bytes that flushes and compactions write in a second, unless it is told.
 pub const BACKGROUND_BYTES_PER_SECOND: u64 = 0;
 /// Connections that wait to be accepted on each core, unless it is told.
@@ -374,6 +378,7 @@ impl Given {
                 .value("scrub-bytes-per-second", parse_memory)?
                 .unwrap_or(SCRUB_BYTES_PER_SECOND),
             snapshot_bytes_per_second: self.value("snapshot-bytes-per-second", parse_memory)?.unwrap_or(0),
+            blob_bytes_min: self.value("blob-bytes-min", parse_memory)?.unwrap_or(BLOB_BYTES_MIN),
             debug: self.value("enable-debug-command", DebugAccess::parse)?.unwrap_or_default(),
             accept_losses: self.value("accept-loss", parse_groups)?.unwrap_or_default(),
             cpus,
@@ -491,6 +496,7 @@ impl Config {
             ("admin-port", self.admin.map(|at| at.port().to_string()).unwrap_or_default()),
             ("background-bytes-per-second", self.background_bytes_per_second.to_string()),
             ("bind", show_binds(&self.binds)),
+            ("blob-bytes-min", self.blob_bytes_min.to_string()),
             ("client-output-buffer-limit", self.clients.output.to_string()),
             ("cluster-announce-ip", self.announced.map(|at| at.to_string()).unwrap_or_default()),
             ("cluster-enabled", if self.cluster { "yes" } else { "no" }.to_owned()),

@@ -460,6 +460,13 @@ pub const SETTINGS: &[Setting] = &[
         "Copy so much from other nodes in a second, to catch up or to be repaired, and at least 64KiB a core; 0: as fast as it can",
     ),
     setting(
+        "blob-bytes-min",
+        Kind::Bytes,
+        "BYTES",
+        "4KiB",
+        "Values from this size on stand in files of their own, which compactions seldom copy; 0: none. What is written stays readable",
+    ),
+    setting(
         "enable-debug-command",
         Kind::Choice(&["yes", "no", "local"]),
         "yes|no|local",

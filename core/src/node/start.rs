@@ -325,6 +325,7 @@ struct Node {
     laggard_bytes: usize,
     /// What a core copies from other nodes in a second.
     snapshot_bytes_per_second: u64,
+    blob_bytes_min: u64,
     /// Where the admin port asks; `None`: there is none.
     board: Option<Arc<Board>>,
 }
@@ -378,6 +379,7 @@ impl Node {
             row_bytes,
             laggard_bytes: ledger.bytes_per_core(Use::Nodes) / 2,
             snapshot_bytes_per_second: config.snapshot_bytes_per_second.div_ceil(cores.into()),
+            blob_bytes_min: config.blob_bytes_min,
             board: None,
         })
     }
@@ -393,7 +395,8 @@ impl Node {
         // What cores lease begins with its floor.
         let floors = Leases::of(&self.settings.budgets);
         let cache = Cache::new(floors.cache.bytes());
-        let engine = Engine::new(disk.clone(), spawner.clone(), cache, rows(floors.memtables.bytes()));
+        let rows = rows(floors.memtables.bytes(), self.blob_bytes_min);
+        let engine = Engine::new(disk.clone(), spawner.clone(), cache, rows);
         engine.warm(floors.memtables.bytes().min(WARM_BYTES_MAX));
         let setup = pinion_shard::Setup {
             core,
@@ -574,19 +577,19 @@ fn lay_out(
     let wal = groups(proposals, buffers, memtables).wal;
     for group in config.accept_losses.iter().copied().map(GroupId) {
         let tasks = Tasks::new(Rc::new(Tsc::new()));
-        let engine = Engine::new(disk.clone(), tasks.spawner(), Cache::new(0), rows(memtables));
+        let engine =
+            Engine::new(disk.clone(), tasks.spawner(), Cache::new(0), rows(memtables, config.blob_bytes_min));
         let accepted = accept_loss(&disk, &engine, &layout, group, &wal);
         say(&block_on(&disk, &mut driver, None, accepted)?.to_string());
     }
     Ok(block_on(&disk, &mut driver, None, rehome::rehome(&disk, layout, wanted.cores, &wal))?)
 }
 
-fn rows(memtable_bytes: usize) -> pinion_lsm::Options {
+fn rows(memtable_bytes: usize, blob_bytes_min: u64) -> pinion_lsm::Options {
     pinion_lsm::Options {
         memtable_bytes_seal: memtable_bytes / MEMTABLE_SEAL_PART,
         memtable_bytes_max: memtable_bytes,
-        // With blob files a start on a full disk is refused where one without them finds room.
-        blob_bytes_min: usize::MAX,
+        blob_bytes_min: usize::try_from(blob_bytes_min).ok().filter(|&bytes| bytes > 0).unwrap_or(usize::MAX),
         ..pinion_lsm::Options::default()
     }
 }

@@ -9,6 +9,8 @@ use crate::table::TableInfo;
 
 /// A blob file below this part of the longest one is small: many of them would keep many files open.
 const SMALL_PART: u64 = 16;
+/// A compaction writes values of so many whole blob files at most, or so many times the bytes of the tables that may have to follow it.
+const STEP_TIMES: u64 = 4;
 
 /// Bytes that tables refer to, by blob file. Parts of one file have the shares of the whole file: they count once.
 pub(crate) fn live<'a>(tables: impl Iterator<Item = &'a TableInfo>) -> BTreeMap<FileNumber, u64> {
@@ -27,6 +29,9 @@ pub(crate) struct Usage {
     small: BTreeSet<FileNumber>,
     /// Garbage of the stale files.
     garbage_bytes: u64,
+    live: BTreeMap<FileNumber, u64>,
+    /// See [`STEP_TIMES`].
+    step_bytes: u64,
 }
 
 impl Usage {
@@ -36,10 +41,14 @@ impl Usage {
         tables: impl Iterator<Item = &'a TableInfo>,
         options: &Options,
     ) -> Self {
-        let live = live(tables);
-        let mut usage = Self { stale: BTreeSet::new(), small: BTreeSet::new(), garbage_bytes: 0 };
+        let mut table_bytes = 0;
+        let live =
+            live(tables.filter(|table| !table.blobs.is_empty()).inspect(|table| table_bytes += table.bytes));
+        let step_bytes = options.blob_file_bytes.max(table_bytes).saturating_mul(STEP_TIMES);
+        let mut usage =
+            Self { stale: BTreeSet::new(), small: BTreeSet::new(), garbage_bytes: 0, live, step_bytes };
         for file in files {
-            let live = live.get(&file.number).copied().unwrap_or(0);
+            let live = usage.live.get(&file.number).copied().unwrap_or(0);
             let garbage = file.blob_bytes.saturating_sub(live);
             if garbage * 100 > file.blob_bytes * options.blob_garbage_percent_max {
                 usage.stale.insert(file.number);
@@ -51,18 +60,37 @@ impl Usage {
         usage
     }
 
-    /// The files whose values a compaction of `inputs` writes anew, and how many bytes that takes: the stale ones, and small
-    /// ones if several become one.
-    pub fn leaving<'a>(&self, inputs: impl Iterator<Item = &'a TableInfo>) -> (BTreeSet<FileNumber>, u64) {
-        let mut shares = live(inputs);
-        let small = shares.keys().filter(|file| self.small.contains(file)).count();
-        shares.retain(|file, _| self.stale.contains(file) || small > 1 && self.small.contains(file));
-        let bytes = shares.values().sum();
-        (shares.into_keys().collect(), bytes)
+    /// The files whose values a compaction of `inputs` writes anew, and how many bytes that takes: the oldest stale ones, and small
+    /// ones if several become one. All that is live in them fits `room` bytes, also what other tables refer to.
+    pub fn leaving<'a>(
+        &self,
+        inputs: impl Iterator<Item = &'a TableInfo>,
+        room: u64,
+    ) -> (BTreeSet<FileNumber>, u64) {
+        let (shares, mut taken_bytes) = (live(inputs), 0);
+        let mut fits = |file: &FileNumber| {
+            let fits = shares.contains_key(file)
+                && taken_bytes < self.step_bytes
+                && taken_bytes + self.live[file] <= room;
+            taken_bytes += if fits { self.live[file] } else { 0 };
+            fits
+        };
+        let mut files: BTreeSet<_> = self.stale.iter().copied().filter(&mut fits).collect();
+        let small: Vec<_> = self.small.iter().copied().filter(fits).collect();
+        if small.len() > 1 {
+            files.extend(small);
+        }
+        let bytes = files.iter().map(|file| shares[file]).sum();
+        (files, bytes)
     }
 
-    /// Those of `tables` that are worth writing anew for the sake of the stale files alone: all that refer to them, when that
-    /// brings back more than they are long, or none. Once it does, it does so until there is none left.
+    /// Whether one of `files` is stale.
+    pub fn has_stale(&self, files: &BTreeSet<FileNumber>) -> bool {
+        !self.stale.is_disjoint(files)
+    }
+
+    /// Those of `tables` that are worth writing anew for the sake of the stale files alone: none, unless these
+    /// bring back more than all are long that refer to them; then those of the oldest, whose space comes back with the last.
     pub fn worth_rewriting<'a>(&self, tables: impl Iterator<Item = &'a TableInfo>) -> BTreeSet<FileNumber> {
         let is_concerned =
             |table: &&TableInfo| table.blobs.iter().any(|share| self.stale.contains(&share.file));
@@ -70,6 +98,9 @@ impl Usage {
         if self.garbage_bytes <= concerned.iter().map(|table| table.bytes).sum() {
             return BTreeSet::new();
         }
-        concerned.iter().map(|table| table.number).collect()
+        let files = concerned.iter().flat_map(|table| &table.blobs).map(|share| share.file);
+        let oldest = files.filter(|file| self.stale.contains(file)).min();
+        let has_oldest = |table: &&TableInfo| table.blobs.iter().any(|share| Some(share.file) == oldest);
+        concerned.into_iter().filter(has_oldest).map(|table| table.number).collect()
     }
 }

@@ -139,7 +139,7 @@ fn picked(shares: &str, small: bool) -> String {
     let blob_file_bytes = if small { 1 << 20 } else { 1_000 };
     let options = Options { blob_file_bytes, blob_garbage_percent_max: 25, ..Options::default() };
     let usage = Usage::new(used, tables.iter(), &options);
-    let (files, bytes) = usage.leaving(tables[..1].iter());
+    let (files, bytes) = usage.leaving(tables[..1].iter(), u64::MAX);
     let files: Vec<String> = files.iter().map(|file| file.0.to_string()).collect();
     let anew = usage.worth_rewriting(tables.iter());
     let anew: Vec<String> = anew.iter().map(|table| table.0.to_string()).collect();

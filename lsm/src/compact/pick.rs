@@ -82,7 +82,7 @@ fn pick_full(shape: &Shape<'_>, targets: &Targets, options: &Options) -> Option<
             return if is_nearly_full { u64::MAX } else { percent };
         }
         let staying = shape.levels[level].iter().filter(|table| !shape.is_taken(table));
-        let bytes: u64 = staying.map(|table| table.bytes).sum();
+        let bytes: u64 = staying.map(TableShape::weight_bytes).sum();
         bytes.saturating_mul(100) / targets.bytes[level].max(1)
     };
     let mut pressing: Vec<(u64, usize)> = (0..shape.levels.len() - 1)
@@ -144,7 +144,8 @@ fn column<'s>(shape: &'s Shape<'s>, target: usize, top: &TableShape<'_>) -> Opti
 fn cheapest<'s>(shape: &'s Shape<'s>, level: usize, target: usize) -> Option<Merging<'s>> {
     let tables = shape.levels[level].iter();
     let mergings = tables.filter_map(|table| Merging::new(shape, level, target, vec![*table]));
-    mergings.min_by_key(|merging| merging.bytes().saturating_mul(1_000) / merging.inputs[0].bytes.max(1))
+    mergings
+        .min_by_key(|merging| merging.bytes().saturating_mul(1_000) / merging.inputs[0].weight_bytes().max(1))
 }
 
 /// The compaction that frees most for what it reads, if that is enough.
@@ -270,6 +271,7 @@ mod tests {
         TableShape {
             number: FileNumber(number.parse().unwrap()),
             bytes: 10,
+            blob_bytes: 0,
             rows: 10,
             tombstones: if word.ends_with('^') { 10 } else { 0 },
             min: min.as_bytes(),

@@ -48,6 +48,7 @@ impl Played {
         TableShape {
             number: self.number,
             bytes: self.bytes,
+            blob_bytes: 0,
             rows: self.rows.len() as u64,
             tombstones: self.tombstones,
             min: self.rows.first_key_value().expect("no table is empty").0,

@@ -9,6 +9,8 @@ use crate::options::Options;
 pub(crate) struct TableShape<'a> {
     pub number: FileNumber,
     pub bytes: u64,
+    /// Bytes of the values in blob files that it refers to.
+    pub blob_bytes: u64,
     pub rows: u64,
     /// Tombstones that nobody needs once they have reached the rows that they hide.
     pub tombstones: u64,
@@ -22,6 +24,13 @@ pub(crate) struct TableShape<'a> {
     pub dead: bool,
     /// It is worth writing anew where it is, for the space that its blob files give back then.
     pub stale: bool,
+}
+
+impl TableShape<'_> {
+    /// What it counts in the size of its level: large values hide large ones, wherever they stand.
+    pub const fn weight_bytes(&self) -> u64 {
+        self.bytes + self.blob_bytes
+    }
 }
 
 /// The tables of a tree by level, those of level 0 newest first, the others by key; and the compactions under way.
@@ -42,7 +51,7 @@ pub(crate) struct Flushed {
 }
 
 impl Flushed {
-    /// Follows the tables of one more flush by a quarter of the way.
+    /// Follows the files of one more flush by a quarter of the way.
     pub fn follow(&mut self, bytes: u64) {
         self.usual_bytes = Some(self.usual_bytes.map_or(bytes, |usual| usual - usual / 4 + bytes / 4));
     }
@@ -129,7 +138,7 @@ pub(crate) struct Targets {
 impl Shape<'_> {
     pub fn targets(&self, options: &Options) -> Targets {
         let last = self.levels.len() - 1;
-        let bytes_of = |tables: &Vec<TableShape<'_>>| tables.iter().map(|table| table.bytes).sum();
+        let bytes_of = |tables: &Vec<TableShape<'_>>| tables.iter().map(TableShape::weight_bytes).sum();
         let mut level_bytes: u64 = self.levels[1..].iter().map(bytes_of).max().unwrap_or(0);
         let Some(level1_bytes) = self.level1_bytes else {
             return Targets { base: last, bytes: vec![u64::MAX; self.levels.len()] };
@@ -184,6 +193,7 @@ mod tests {
                 let table = TableShape {
                     number: FileNumber(1),
                     bytes,
+                    blob_bytes: 0,
                     rows: 1,
                     tombstones: 0,
                     min: b"a",

@@ -5,6 +5,7 @@
 //! manifest says about a table ([`TableInfo`]) suffices to choose it; its footer, index and filter ([`Meta`]) are read
 //! at first use and are cached like blocks, but favoured.
 
+mod ahead;
 pub(crate) mod block;
 mod build;
 mod check;
@@ -126,6 +127,11 @@ impl TableInfo {
             (info.file, info.origin, counts)
         };
         facts(self) == facts(other) && self.file_keys() == other.file_keys() && self.blobs == other.blobs
+    }
+
+    /// Bytes of the blobs that rows of the file refer to.
+    pub fn blob_bytes(&self) -> u64 {
+        self.blobs.iter().map(|share| share.bytes).sum()
     }
 
     /// First and last key of the file.

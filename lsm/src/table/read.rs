@@ -44,7 +44,7 @@ pub(crate) struct TableFile {
     path: String,
     id: FileId,
     disk: Disk,
-    cache: Cache,
+    pub(super) cache: Cache,
     /// The meta, while it is cached.
     meta: Held<Meta>,
     /// The meta that somebody uses, cached or not: all share one.
@@ -318,9 +318,18 @@ impl Table {
             self.file.note_hit();
             return Ok(block.clone());
         }
+        self.take_block(meta, number, &self.read(handle.offset, handle.bytes.into()).await?)
+    }
+
+    /// Verifies and caches a data block that was read from the disk.
+    pub(super) fn take_block(
+        &self,
+        meta: &Rc<Meta>,
+        number: usize,
+        bytes: &[u8],
+    ) -> Result<Rc<Block>, ReadError> {
         self.file.reads.miss(Cached::Data);
-        let bytes = self.read(handle.offset, handle.bytes.into()).await?;
-        let block = Rc::new(self.decode_block(&bytes, handle.offset)?);
+        let block = Rc::new(self.decode_block(bytes, meta.index.handle(number).offset)?);
         self.file.cache.insert_block(&self.file, meta, number, &block, false);
         Ok(block)
     }

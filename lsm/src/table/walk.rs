@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 
+use super::ahead::ReadAhead;
 use super::block::Block;
 use super::{Meta, Table};
 use crate::cell::Stored;
@@ -19,6 +20,7 @@ pub(crate) struct RunWalk {
     visible: Option<(usize, Rc<Block>, usize)>,
     /// The first row, in the way of the walk, that is not of the key.
     next: Option<Spot>,
+    ahead: ReadAhead,
 }
 
 #[derive(Clone)]
@@ -34,8 +36,16 @@ struct Spot {
 
 impl RunWalk {
     /// A walk at no key, which sees versions at or before `at`.
-    pub const fn new(tables: Vec<Rc<Table>>, at: Timestamp) -> Self {
-        Self { tables, at, key: Vec::new(), valid: false, visible: None, next: None }
+    pub fn new(tables: Vec<Rc<Table>>, at: Timestamp) -> Self {
+        Self {
+            tables,
+            at,
+            key: Vec::new(),
+            valid: false,
+            visible: None,
+            next: None,
+            ahead: ReadAhead::default(),
+        }
     }
 
     /// The key it stands at.
@@ -52,6 +62,7 @@ impl RunWalk {
 
     /// Moves to the first key at or after `key`.
     pub async fn seek(&mut self, key: &[u8]) -> Result<(), ReadError> {
+        self.ahead = ReadAhead::default();
         let table = self.tables.partition_point(|table| table.info.ends_before(key));
         self.next = match self.tables.get(table) {
             None => None,
@@ -69,6 +80,7 @@ impl RunWalk {
 
     /// Moves to the last key before `key`, or to the last of all.
     pub async fn seek_before(&mut self, key: Option<&[u8]>) -> Result<(), ReadError> {
+        self.ahead = ReadAhead::backward();
         let end = self.tables.len();
         let after = key.map_or(end, |key| self.tables.partition_point(|table| *table.info.min < *key));
         self.next = match after.checked_sub(1) {
@@ -170,14 +182,14 @@ impl RunWalk {
     }
 
     /// The first row of the table in a block.
-    async fn spot(&self, table: usize, meta: Rc<Meta>, number: usize) -> Result<Spot, ReadError> {
-        let block = self.tables[table].block(&meta, number).await?;
+    async fn spot(&mut self, table: usize, meta: Rc<Meta>, number: usize) -> Result<Spot, ReadError> {
+        let block = self.ahead.block(&self.tables[table], &meta, number).await?;
         let rows = self.tables[table].rows(&block);
         Ok(Spot { table, meta, number, block, row: rows.start, rows })
     }
 
     /// The spot itself, or the next row if it is past its block.
-    async fn settled(&self, mut spot: Spot) -> Result<Option<Spot>, ReadError> {
+    async fn settled(&mut self, mut spot: Spot) -> Result<Option<Spot>, ReadError> {
         while spot.row >= spot.rows.end {
             let Spot { table, meta, number, .. } = spot;
             spot = if number + 1 < self.tables[table].blocks(&meta).end {
@@ -193,7 +205,7 @@ impl RunWalk {
     }
 
     /// The row before the spot.
-    async fn before(&self, mut spot: Spot) -> Result<Option<Spot>, ReadError> {
+    async fn before(&mut self, mut spot: Spot) -> Result<Option<Spot>, ReadError> {
         while spot.row <= spot.rows.start {
             let Spot { table, meta, number, .. } = spot;
             spot = if number > self.tables[table].blocks(&meta).start {

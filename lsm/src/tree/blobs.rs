@@ -31,17 +31,17 @@ impl TreeShared {
         self.usage(version).worth_rewriting(tables.map(|(_, table)| &table.info))
     }
 
-    /// Has a compaction write values of stale blob files anew. If they do not fit into `free` bytes beside its tables they stay
-    /// where they are, unless it is for them alone.
+    /// Has a compaction write values of stale blob files anew, as far as they fit into `free` bytes beside its tables. One that is
+    /// for them alone is refused if none does.
     pub(super) fn take_values(&self, version: &Version, pick: &mut Pick, free: u64) -> Result<(), DiskError> {
         let tables = version.tables().map(|(_, table)| &table.info);
-        let (files, bytes) = self.usage(version).leaving(tables.filter(|table| pick.has(table.number)));
-        if pick.bytes + bytes <= free {
-            pick.leaving = files;
-            pick.bytes += bytes;
-        } else if pick.stale {
+        let (usage, inputs) = (self.usage(version), tables.filter(|table| pick.has(table.number)));
+        let (files, bytes) = usage.leaving(inputs, free.saturating_sub(pick.bytes));
+        if pick.stale && !usage.has_stale(&files) {
             return Err(self.no_space());
         }
+        pick.leaving = files;
+        pick.bytes += bytes;
         Ok(())
     }
 

@@ -97,7 +97,8 @@ impl TreeShared {
 
     /// How much a compaction counts among those of the core that run at a time: one for each 256 KiB that the tree has.
     pub(crate) fn compaction_shares(&self) -> usize {
-        let bytes: u64 = self.version.borrow().tables().map(|(_, table)| table.info.bytes).sum();
+        let bytes: u64 =
+            self.version.borrow().tables().map(|(_, table)| table.info.bytes + table.info.blob_bytes()).sum();
         usize::try_from(bytes >> 18).unwrap_or(usize::MAX).clamp(1, COMPACTION_SHARES_OF_ONE)
     }
 
@@ -234,6 +235,7 @@ impl TreeShared {
             TableShape {
                 number: info.number,
                 bytes: info.bytes,
+                blob_bytes: info.blob_bytes(),
                 rows: info.rows,
                 tombstones: if info.at_max <= rules.safe_point { info.tombstones } else { 0 },
                 min: &info.min,

@@ -87,7 +87,7 @@ impl TreeShared {
             return self.retried_or_final(error).map(Err);
         }
         let written = output.into_written();
-        let (bytes, table_bytes) = (written.bytes(), written.table_bytes());
+        let bytes = written.bytes();
         let mut recorded = boundary.clone();
         if pinion_wal::planted::is("replay-from-wrong-index") {
             recorded.index.0 = recorded.index.0.saturating_sub(1).max(self.flushed.borrow().index.0);
@@ -105,9 +105,9 @@ impl TreeShared {
                 self.forget_rows();
             }
             *self.flushed.borrow_mut() = boundary;
-            if table_bytes > 0 {
+            if bytes > 0 {
                 let mut usual = self.flushed_bytes.get();
-                usual.follow(table_bytes);
+                usual.follow(bytes);
                 self.flushed_bytes.set(usual);
             }
             self.count(|work| {

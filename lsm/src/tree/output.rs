@@ -65,14 +65,10 @@ impl Written {
         }
     }
 
-    /// Bytes of the tables.
-    pub fn table_bytes(&self) -> u64 {
-        self.tables.iter().map(|(info, _)| info.bytes).sum()
-    }
-
     /// Bytes of all files.
     pub fn bytes(&self) -> u64 {
-        self.table_bytes() + self.blobs.iter().map(|(info, _)| info.file_bytes()).sum::<u64>()
+        let tables = self.tables.iter().map(|(info, _)| info.bytes);
+        tables.chain(self.blobs.iter().map(|(info, _)| info.file_bytes())).sum()
     }
 }
 

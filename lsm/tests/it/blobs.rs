@@ -107,6 +107,44 @@ fn garbage_is_given_back_once_nobody_reads_it() {
     assert_eq!(world.wait(async move { verifying.verify().await }), Ok(()));
 }
 
+/// D6: deleting gives space back on a disk that has no room for a copy of what stays.
+#[test]
+fn garbage_is_given_back_step_by_step_on_a_disk_that_is_nearly_full() {
+    let mut world = sim(Faults::default());
+    let (tree, _) = world.open().unwrap();
+    (1..=6).for_each(|at| write(&mut world, &tree, (at - 1) * 150..at * 150, at, LARGE));
+    let before = world.driver.image().used_bytes();
+    world.driver.set_capacity(Some(before + before / 12));
+    for key in (0..900).step_by(2).map(key) {
+        tree.put(&key, Tree::hash(&key), Timestamp(7), Cell::Tombstone);
+    }
+    tree.set_safe_point(Timestamp(7));
+    write(&mut world, &tree, 0..0, 7, LARGE);
+    (0..10).for_each(|_| world.run());
+    let after = world.driver.image().used_bytes();
+    assert!(after < before * 2 / 3, "{after} of {before} bytes: {:?}", tree.metrics());
+    for number in (1..900).step_by(2) {
+        assert_eq!(world.get(&tree, &key(number), 9), expected(number, number / 150 + 1, LARGE));
+    }
+}
+
+/// The references to them would never fill a level.
+#[test]
+fn few_large_values_among_many_small_ones_are_not_kept_twice() {
+    let mut world = sim(Faults::default());
+    let (tree, _) = world.open().unwrap();
+    for key in (1_000..40_000).map(key) {
+        tree.put(&key, Tree::hash(&key), Timestamp(1), Cell::Inline(b"small"));
+    }
+    for at in 1..=90 {
+        tree.set_safe_point(Timestamp(at));
+        let first = at % 30 * 4;
+        write(&mut world, &tree, first..first + 4, at, 10 * LARGE);
+    }
+    let (metrics, live) = (tree.metrics(), 120 * 10 * LARGE as u64);
+    assert!(metrics.blob_bytes < live * 7 / 5, "{live} are live: {metrics:?}");
+}
+
 /// A read takes the blocks of the disk in which its value lies, and no others.
 #[test]
 fn a_read_takes_exactly_its_value() {

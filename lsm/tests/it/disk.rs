@@ -411,6 +411,8 @@ fn a_cursor_goes_on_where_a_read_failed() {
         });
         let mut world = World::new(SimDisk::from_image(flushed(), 1, faults));
         let (tree, _) = world.open().unwrap();
+        // Without room nothing is read ahead, whose failure the cursor would not see.
+        world.engine.cache().resize(0);
         let mut expected: Vec<_> = (0..200).map(key).collect();
         expected.sort_unstable();
         for forward in [true, false] {

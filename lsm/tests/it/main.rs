@@ -1,5 +1,6 @@
 //! The crate from outside.
 
+mod ahead;
 mod amplification;
 mod blobs;
 mod cache;

@@ -131,6 +131,7 @@ pub struct Apply {
     halted: Option<Halt>,
     in_flight: InFlight,
     lookups: Rc<Lookups>,
+    expiry_ms_min: Option<u64>,
     cell: Vec<u8>,
 }
 
@@ -167,6 +168,8 @@ impl Apply {
             halted: None,
             in_flight: InFlight::default(),
             lookups: Rc::default(),
+            // Nothing is known of the rows in tables.
+            expiry_ms_min: Some(0),
             cell: Vec::new(),
         })
     }
@@ -247,6 +250,16 @@ impl Apply {
     /// What reads looked for.
     pub(crate) const fn lookups(&self) -> &Rc<Lookups> {
         &self.lookups
+    }
+
+    /// No row that has come since [`Apply::forget_expiries`] expires before this time; `None`: none of them ever does.
+    pub(crate) const fn expiry_ms_min(&self) -> Option<u64> {
+        self.expiry_ms_min
+    }
+
+    /// For who is about to look through the newest version of all rows, published or not.
+    pub(crate) const fn forget_expiries(&mut self) {
+        self.expiry_ms_min = None;
     }
 
     pub(crate) const fn spawner(&self) -> &Spawner {
@@ -413,15 +426,15 @@ impl Apply {
     }
 
     fn ground(&mut self) -> Ground<'_> {
-        let Self { tree, state, cell, lookups, written_bytes: written, .. } = self;
-        Ground { tree, state, cell, written, lookups }
+        let Self { tree, state, cell, lookups, expiry_ms_min, written_bytes: written, .. } = self;
+        Ground { tree, state, cell, written, lookups, expiry_ms_min }
     }
 
     /// Executes and publishes what is in flight.
     fn progress(&mut self, out: &mut impl Replies) -> Result<(), Halt> {
         while !self.line.is_empty() {
-            let Self { tree, state, cell, lookups, written_bytes: written, line, .. } = self;
-            line.progress(&mut Ground { tree, state, cell, written, lookups })?;
+            let Self { tree, state, cell, lookups, expiry_ms_min, written_bytes: written, line, .. } = self;
+            line.progress(&mut Ground { tree, state, cell, written, lookups, expiry_ms_min })?;
             self.publish(out);
             if !self.line.goes_on() {
                 break;
@@ -596,8 +609,8 @@ impl Apply {
     }
 
     fn put_in_line(&mut self, entry: LogIndex, data: &Bytes, item: Item) -> Result<(), HaltCause> {
-        let Self { tree, state, cell, lookups, written_bytes: written, line, .. } = self;
-        Ok(line.admit(&Ground { tree, state, cell, written, lookups }, entry, data, item)?)
+        let Self { tree, state, cell, lookups, expiry_ms_min, written_bytes: written, line, .. } = self;
+        Ok(line.admit(&Ground { tree, state, cell, written, lookups, expiry_ms_min }, entry, data, item)?)
     }
 
     /// Puts commands of an entry in line, as many as it takes.

@@ -57,6 +57,8 @@ pub(super) struct Ground<'g> {
     /// Bytes of rows written in this run.
     pub written: &'g mut usize,
     pub lookups: &'g super::Lookups,
+    /// The earliest expiry of the rows that were written.
+    pub expiry_ms_min: &'g mut Option<u64>,
 }
 
 /// A key of a command, encoded.
@@ -131,6 +133,9 @@ impl Ground<'_> {
             Write::Put => Cell::Inline(self.cell),
             Write::Delete => Cell::Tombstone,
         };
+        if let Ok(Row { expiry_ms: Some(expiry), .. }) = Row::decode(cell.bytes()) {
+            *self.expiry_ms_min = Some(self.expiry_ms_min.map_or(expiry, |known| known.min(expiry)));
+        }
         self.state.digest.add(&place.row, at, cell);
         self.tree.put(&place.row, place.hash, at, cell);
         *self.written += place.row.len() + cell.bytes().len();

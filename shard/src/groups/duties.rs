@@ -18,6 +18,10 @@ use crate::{
 const LAYOUT_KEY: &[u8] = b"layout";
 /// Who waits for timestamps of another node looks so often whether this one keeps the clock by now, in milliseconds.
 const LOOK_ABROAD_MS: u64 = 20;
+/// Below so many bytes a memtable is too small for a table, which costs three syncs and a part in a compaction.
+const SMALL_BYTES: u64 = 256 << 10;
+/// Copies for the sake of such memtables take about this part of the log at most.
+const REWRITTEN_PART: u64 = 8;
 
 /// What is left to do for one group.
 #[derive(Debug)]
@@ -230,6 +234,16 @@ impl Groups {
             }
         }
         self.seal_the_largest();
+        self.free_the_oldest_segment();
+    }
+
+    /// When the log has grown beyond what it may keep.
+    fn free_the_oldest_segment(&mut self) {
+        if let Some((id, error)) = self.wal.take_rewrite_error() {
+            self.say(format!(
+                "entries of group {id} cannot be read from the log: {error}; it grows until tables have them; check the disk"
+            ));
+        }
         let holders = self.wal.needs_truncation();
         let mut stuck = !holders.is_empty();
         for group in holders {
@@ -243,7 +257,12 @@ impl Groups {
             let frees = member.group.machine.apply.tree().flushed_index() <= member.flushed;
             if member.group.standing == Standing::Sound && frees && !member.group.machine.apply.is_held() {
                 stuck = false;
-                self.request_seal(at);
+                if self.is_worth_rewriting(at) {
+                    self.wal.rewrite(group);
+                } else {
+                    self.wal.cancel_rewrite(group);
+                    self.request_seal(at);
+                }
             }
         }
         // Who does not apply does not truncate: its entries are copied out of the oldest segment. That fills one segment at
@@ -253,6 +272,20 @@ impl Groups {
             self.rewrote_at = started;
             self.wal.rewrite_oldest();
         }
+    }
+
+    /// Whether a group that holds the oldest segment has so few rows that its entries are better copied forward than made a tiny table.
+    /// It is flushed all the same once its copies have cost as much, or when the log has gone on by a segment meanwhile.
+    fn is_worth_rewriting(&self, at: usize) -> bool {
+        let (member, wal) = (&self.members[at], &self.options.wal);
+        let share_bytes = wal.retained_bytes_max / REWRITTEN_PART / self.members.len() as u64;
+        let row_bytes = member.group.machine.apply.tree().active_bytes() as u64;
+        let cost_bytes = row_bytes.max(self.wal.rewrite_cost_bytes(member.group.id));
+        row_bytes > 0
+            && cost_bytes <= share_bytes.min(SMALL_BYTES)
+            && !member.is_sealing()
+            && self.wal.writable().is_ok()
+            && self.wal.retained_bytes() <= wal.retained_bytes_max + wal.segment_bytes
     }
 
     /// Seals the largest active memtable while those that are not on their way to tables take half of the budget: the

@@ -1,15 +1,18 @@
 //! Reclaiming what expired: the leader looks through the rows in the background, a page at a time, and proposes a `Reap` of
-//! the keys it found. Each replica judges them again by the time of the entry. Nothing is looked through when nothing can
-//! have expired since the last sweep.
+//! the keys it found. Each replica judges them again by the time of the entry.
+//!
+//! A sweep reads all rows of its group, so there is one only when something may have expired: by what the last one saw, and by what was
+//! written since it began. Of rows that were opened, or came with a snapshot, nothing is known before the first.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use pinion_lsm::{KeyRange, Tree};
+use pinion_lsm::{KeyRange, ReadError, Tree};
 use pinion_wal::Mono;
 use pinion_wal::task::{Class, Spawner};
 
 use super::Groups;
+use crate::apply::Apply;
 use crate::key::{REDIS_KEYSPACE, RowKind, ScanPosition, decode_row};
 use crate::limits::{PAGE_BYTES_MAX, REAP_PAUSE_MS, REAP_ROWS, REAP_WAIT_MS_MAX};
 use crate::{Control, List, Row, Timestamp};
@@ -25,33 +28,30 @@ pub(super) struct Sweep {
     /// Not before.
     rest: Mono,
     found: Rc<RefCell<Option<Page>>>,
-    /// Entries of clients when this sweep began; `None` before the first one.
-    began_at: Option<u64>,
-    /// The earliest expiry of this sweep, and of the last whole one, in milliseconds.
+    /// The earliest expiry that this sweep has seen, or the last one, in milliseconds.
     earliest: Option<u64>,
-    next_expiry: Option<u64>,
 }
 
 /// What one page held.
 struct Page {
     expired: Vec<Vec<u8>>,
-    /// The earliest expiry that has not come yet.
+    /// The earliest expiry, also of those: a `Reap` may be refused, or lost with its leader.
     earliest: Option<u64>,
     next: u64,
 }
 
 impl Sweep {
     /// When to look again, if there is a reason to.
-    pub fn next_deadline(&self, entries: u64, now: Mono, time_ms: u64) -> Option<Mono> {
+    pub fn next_deadline(&self, apply: &Apply, now: Mono, time_ms: u64) -> Option<Mono> {
         if self.paused {
             return None;
         }
-        if self.cursor > 0 || self.looking || self.began_at != Some(entries) {
+        if self.cursor > 0 || self.looking {
             return Some(self.rest);
         }
         // What has expired is in nobody's way: a second more does not matter.
-        let expires = self.next_expiry?;
-        let wait_ms = expires.checked_sub(time_ms).map(|left_ms| left_ms.clamp(1_000, REAP_WAIT_MS_MAX));
+        let expires = self.earliest.into_iter().chain(apply.expiry_ms_min()).min()?;
+        let wait_ms = (expires > time_ms).then(|| (expires - time_ms).clamp(1_000, REAP_WAIT_MS_MAX));
         let due = wait_ms.map_or(self.rest, |wait_ms| now.plus_millis(wait_ms));
         Some(due.max(self.rest))
     }
@@ -71,29 +71,25 @@ impl Groups {
         self.take_page(at);
         let (now, time_ms, pause_ms) = (self.now.mono, self.time_ms, self.options.reap_ms);
         let member = &mut self.members[at];
-        let entries = member.group.client_entries();
-        let sweep = &mut member.sweep;
-        if sweep.looking || sweep.next_deadline(entries, now, time_ms).is_none_or(|due| now < due) {
+        let (sweep, apply) = (&mut member.sweep, &mut member.group.machine.apply);
+        if sweep.looking || sweep.next_deadline(apply, now, time_ms).is_none_or(|due| now < due) {
             return;
         }
         // Tombstones take memory, too.
-        if !member.group.machine.apply.tree().room() {
+        if !apply.tree().room() {
             sweep.rest = now.plus_millis(pause_ms);
             return;
         }
         if sweep.cursor == 0 {
-            sweep.began_at = Some(entries);
+            apply.forget_expiries();
             sweep.earliest = None;
-            sweep.rest = now.plus_millis(pause_ms);
         }
         sweep.looking = true;
-        let apply = &member.group.machine.apply;
-        let (tree, published) = (apply.tree().clone(), apply.published());
-        let forgotten = apply.state().forgotten(published);
+        let (tree, forgotten) = (apply.tree().clone(), apply.state().forgotten(Timestamp::MAX));
         let time_ms = member.group.read_time(time_ms);
         let (found, cursor, spawner) = (sweep.found.clone(), sweep.cursor, self.spawner.clone());
         self.spawner.spawn(Class::Background, async move {
-            *found.borrow_mut() = Some(look(&tree, &spawner, (published, forgotten), time_ms, cursor).await);
+            *found.borrow_mut() = Some(look(&tree, &spawner, forgotten, time_ms, cursor).await);
         });
     }
 
@@ -109,37 +105,29 @@ impl Groups {
         sweep.looking = false;
         sweep.cursor = page.next;
         sweep.earliest = [sweep.earliest, page.earliest].into_iter().flatten().min();
-        if page.next == 0 {
-            sweep.next_expiry = sweep.earliest;
-            sweep.rest = now.plus_millis(pause_ms);
-        } else {
-            sweep.rest = now.plus_millis(REAP_PAUSE_MS);
-        }
+        sweep.rest = now.plus_millis(if page.next == 0 { pause_ms } else { REAP_PAUSE_MS });
         if !page.expired.is_empty() {
             let keys: Vec<&[u8]> = page.expired.iter().map(Vec::as_slice).collect();
             // What is not proposed now is found again by the next sweep.
-            if !self.propose_control(at, &Control::Reap { keys: List::new(&keys) }) {
-                self.members[at].sweep.began_at = None;
-            }
+            self.propose_control(at, &Control::Reap { keys: List::new(&keys) });
         }
     }
 }
 
-/// Looks through a page of rows as they were `at`, without those that a FLUSHALL has `forgotten`. A row that cannot be read
-/// ends the sweep: reads of clients report it.
-async fn look(
-    tree: &Tree,
-    spawner: &Spawner,
-    (at, forgotten): (Timestamp, Timestamp),
-    time_ms: u64,
-    cursor: u64,
-) -> Page {
+/// Looks through a page of the newest rows, without those that a FLUSHALL has `forgotten`. A row that cannot be read
+/// ends the sweep: reads of clients report it. If the disk has failed, there will be another.
+async fn look(tree: &Tree, spawner: &Spawner, forgotten: Timestamp, time_ms: u64, cursor: u64) -> Page {
     let from = ScanPosition(cursor).first_row(REDIS_KEYSPACE);
     let to = [REDIS_KEYSPACE.kind, REDIS_KEYSPACE.id + 1];
-    let mut rows = tree.cursor(KeyRange { from: &from, to: Some(&to) }, at);
+    let mut rows = tree.cursor(KeyRange { from: &from, to: Some(&to) }, Timestamp::MAX);
     let mut page = Page { expired: Vec::new(), earliest: None, next: 0 };
     let (mut looked, mut bytes, mut last) = (0, 0, None);
-    while let Ok(Some(row)) = rows.next().await {
+    loop {
+        let row = match rows.next().await {
+            Ok(Some(row)) => row,
+            Err(ReadError::Disk(_)) => return Page { earliest: Some(0), ..page },
+            Ok(None) | Err(_) => break,
+        };
         let mut raw = Vec::new();
         let parts = decode_row(row.key, &mut raw).filter(|parts| parts.kind == RowKind::Metadata as u8);
         let Some(parts) = parts else { continue };
@@ -149,15 +137,15 @@ async fn look(
             break;
         }
         looked += 1;
+        bytes += row.value.len();
         last = Some(parts.position);
         let expiry_ms = Row::decode(row.value).ok().and_then(|row| row.expiry_ms);
-        match expiry_ms.filter(|_| row.at > forgotten) {
-            Some(expiry) if time_ms > expiry => {
+        if let Some(expiry) = expiry_ms.filter(|_| row.at > forgotten) {
+            page.earliest = Some(page.earliest.map_or(expiry, |known| known.min(expiry)));
+            if time_ms > expiry {
                 bytes += raw.len();
                 page.expired.push(raw);
             }
-            Some(expiry) => page.earliest = Some(page.earliest.map_or(expiry, |known| known.min(expiry))),
-            None => {}
         }
         spawner.pace().await;
     }

@@ -120,9 +120,11 @@ impl CoreStorage {
     }
 
     /// Bytes of tables for each byte of the deepest levels, which hold no superseded rows, or few; `None`: there are no tables.
+    /// Files of large values count as well, against what tables refer to.
     #[must_use]
     pub fn space_amplification(&self) -> Option<f64> {
-        ratio(self.table_bytes(), self.figure("deepest_level_bytes"))
+        let stored = self.table_bytes() + self.figure("blob_bytes");
+        ratio(stored, self.figure("deepest_level_bytes") + self.figure("blob_live_bytes"))
     }
 
     /// Data blocks looked at for each key that tables were asked for; `None`: none was.

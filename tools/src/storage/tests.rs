@@ -62,7 +62,7 @@ fn a_table_shows_sizes_amplification_and_damage() {
         &format!("level 1           5       1,234,567    80.00M  {}\n", "#".repeat(40)),
         &format!("level 0           2           1,000    20.00M  {}\n", "#".repeat(10)),
         "values            4                     8.00M  75.0 % in use\n",
-        "3.50 times written, 1.25 times stored, 1.20 blocks for a key",
+        "3.50 times written, 1.26 times stored, 1.20 blocks for a key",
         "data 75.0 %, index -, filter -",
         "0 given up, paced for 2.0 s",
         "held for 1.5 s, slowed down for 0.3 s",

@@ -79,6 +79,7 @@ impl Watched {
 
 impl Drop for Watched {
     fn drop(&mut self) {
+        let _ = self.running.signal(rustix::process::Signal::KILL);
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
@@ -134,16 +135,22 @@ fn a_stall_of_the_disk_is_named() {
 
 #[test]
 fn a_stall_of_one_core_is_named() {
-    if pinion_core::pin::available().len() < 2 {
-        return eprintln!("NOT RUN: it takes two CPUs");
+    let scope = std::fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope").unwrap_or_default();
+    if pinion_core::pin::available().len() < 2 || matches!(scope.trim(), "2" | "3") {
+        return eprintln!("NOT RUN: it takes two CPUs, and leave to trace a child");
     }
     let Some(server) = Watched::start("stalled-core", None) else { return };
     let thread = server.thread("pinion-1").expect("cores have names");
     server.plant_until_named(
-        |_| hold(thread),
+        |client| {
+            // Both cores answer it: one that is out of use sleeps without a deadline, and misses nothing.
+            say(client, "PINION STAGES RESET");
+            std::thread::sleep(Duration::from_millis(1));
+            hold(thread);
+        },
         |told| {
             let [other, held] = [0, 1].map(|core| long(&told["cores"][core], "stall/"));
-            other.is_empty() && held.len() == 1 && held != ["disk"]
+            other.is_empty() && (held == ["overslept"] || held == ["preempted"])
         },
     );
 }

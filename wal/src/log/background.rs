@@ -1,21 +1,23 @@
-//! What the log does beside the commit path, one job at a time: filling the pool of segments ([pool](super::pool)),
-//! reading what a laggard still needs. The head is told beside the job: until it is, a segment that vanishes may be one
+//! What the log does beside the commit path, one job at a time: filling the pool of segments ([pool](super::pool)).
+//! Entries that are to be [copied forward](super::rewrite) are read meanwhile. The head is told beside the job: until it is, a segment that vanishes may be one
 //! that never was, and a build may take long.
 //!
 //! A job is a future over the disk alone; the log polls it in its own `poll` and acts on the result.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use crate::Mono;
 use crate::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
-use crate::planted;
+use crate::{GroupId, Mono, planted};
 
+use super::error::ReadError;
 use super::head::Head;
+use super::ids::Epoch;
 use super::pace::Pace;
 use super::pool::{Pool, Resting};
-use super::rewrite::Laggards;
+use super::rewrite::Piece;
 use super::wal::SegmentFile;
 
 pub(super) enum Outcome {
@@ -27,7 +29,7 @@ pub(super) enum Outcome {
         files: Vec<Resting>,
         free_bytes: u64,
     },
-    Read(Laggards),
+    Read(Piece),
     Told(Head),
 }
 
@@ -38,6 +40,8 @@ pub(super) struct Background {
     job: Option<Job>,
     /// The replacement of the head that is under way.
     telling: Option<Job>,
+    /// The read of entries that are to be copied forward.
+    reading: Option<Job>,
     /// Segments ready for use: their names and contents are durable.
     pub ready: Vec<SegmentFile>,
     /// Files that nobody needs and whose size is not that of a segment: they come to rest, and are given back.
@@ -49,15 +53,14 @@ pub(super) struct Background {
     pub next_number: u32,
     /// When a full disk is asked again.
     pub retry: Option<Mono>,
-    /// The oldest segment is to be rewritten.
-    pub rewrite_wanted: bool,
-    /// Entries that were read and are still to be appended.
-    pub laggards: Option<Laggards>,
+    /// Whose entries are to be copied out of which segment.
+    pub rewrites: BTreeMap<GroupId, Epoch>,
+    pub rewrite_error: Option<(GroupId, ReadError)>,
 }
 
 impl Background {
     pub const fn is_busy(&self) -> bool {
-        self.has_job() || self.is_telling()
+        self.has_job() || self.is_telling() || self.is_reading()
     }
 
     pub const fn has_job(&self) -> bool {
@@ -66,6 +69,15 @@ impl Background {
 
     pub const fn is_telling(&self) -> bool {
         self.telling.is_some()
+    }
+
+    pub const fn is_reading(&self) -> bool {
+        self.reading.is_some()
+    }
+
+    pub fn read(&mut self, piece: impl Future<Output = Result<Outcome, DiskError>> + 'static) {
+        assert!(self.reading.is_none(), "one piece at a time");
+        self.reading = Some(Box::pin(piece));
     }
 
     pub fn start(&mut self, job: impl Future<Output = Result<Outcome, DiskError>> + 'static) {
@@ -80,7 +92,7 @@ impl Background {
 
     /// What has ended, if something has.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Option<Result<Outcome, DiskError>> {
-        poll_slot(&mut self.telling, cx).or_else(|| poll_slot(&mut self.job, cx))
+        [&mut self.telling, &mut self.job, &mut self.reading].into_iter().find_map(|slot| poll_slot(slot, cx))
     }
 }
 

@@ -27,7 +27,7 @@ const GAP_BLOCKS_MAX: u64 = 8;
 
 impl Wal {
     /// Reads the entries of a group from `first` on, as they are at this call: until they have `bytes` of contents together, and 1024
-    /// at most. They end before one whose record is not stable, which may be the copy that [`Wal::rewrite_oldest`] has just made; there are
+    /// at most. They end before one whose record is not stable, which may be the copy that [`Wal::rewrite`] has just made; there are
     /// none if the log does not have `first`.
     ///
     /// The log may be used meanwhile, but uses no segment again until the future has ended or is dropped, and must not be closed before.
@@ -40,9 +40,20 @@ impl Wal {
         first: LogIndex,
         bytes: usize,
     ) -> impl Future<Output = Result<Vec<Entry>, ReadError>> + use<> {
+        self.read_some(group, first, ENTRIES_MAX, bytes)
+    }
+
+    /// The same of `count` entries at most.
+    pub(super) fn read_some(
+        &self,
+        group: GroupId,
+        first: LogIndex,
+        count: usize,
+        bytes: usize,
+    ) -> impl Future<Output = Result<Vec<Entry>, ReadError>> + use<> {
         let addresses = self.groups.get(&group).and_then(|state| {
             let before = usize::try_from(first.0.checked_sub(state.first)?).ok()?;
-            Some(state.addresses.iter().skip(before).take(ENTRIES_MAX).copied().collect())
+            Some(state.addresses.iter().skip(before).take(count.min(ENTRIES_MAX)).copied().collect())
         });
         let fetch = Fetch {
             disk: self.disk.clone(),

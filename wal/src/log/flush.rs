@@ -164,7 +164,6 @@ impl Wal {
         self.drop_segments();
         self.note_use();
         self.run_background(cx);
-        self.rewrite_some();
         match &self.poison {
             Some(poison) => Err(poison.clone()),
             None => Ok(self.stable),
@@ -254,7 +253,8 @@ impl Wal {
         loop {
             self.background.pace.set(self.urgency());
             self.start_telling();
-            if !self.background.has_job() && !self.start_job() && !self.background.is_telling() {
+            self.start_rewrite();
+            if !self.background.has_job() && !self.start_pool_job() && !self.background.is_busy() {
                 return;
             }
             match self.background.poll(cx) {
@@ -272,7 +272,7 @@ impl Wal {
                 Some(Ok(Outcome::Rests { files, free_bytes })) => {
                     self.background.pool.rests(files, free_bytes);
                 }
-                Some(Ok(Outcome::Read(laggards))) => self.background.laggards = Some(laggards),
+                Some(Ok(Outcome::Read(piece))) => self.append_piece(piece),
                 Some(Ok(Outcome::Told(head))) => self.head_told(head),
                 Some(Err(error)) if error.is_full() && !planted::is("full-disk-poisons") => {
                     let millis = self.options.no_space_retry_millis;
@@ -286,8 +286,8 @@ impl Wal {
     /// How fast a new segment is written.
     fn urgency(&self) -> Urgency {
         let unbound = self.unbound_segments();
-        let Background { ready, rewrite_wanted, retry, .. } = &self.background;
-        if ready.len() <= unbound || *rewrite_wanted || retry.is_some() {
+        let Background { ready, retry, .. } = &self.background;
+        if ready.len() <= unbound || retry.is_some() {
             Urgency::Needed
         } else if self.now >= self.batching.quiet_at || self.has_surplus() {
             Urgency::Idle
@@ -306,11 +306,6 @@ impl Wal {
                 Ok(Outcome::Told(head))
             });
         }
-    }
-
-    /// Starts the most urgent job there is, if any.
-    fn start_job(&mut self) -> bool {
-        self.start_pool_job() || self.background.rewrite_wanted && self.start_rewrite()
     }
 
     /// Flushes everything appended and waits until it is stable. For start and stop; a running core uses
@@ -494,7 +489,7 @@ impl Wal {
     }
 
     /// Above `retained_bytes_max`: the groups that keep the oldest segment. Their owner flushes their memtables and
-    /// calls [`Wal::append_first`], or has their entries moved by [`Wal::rewrite_oldest`].
+    /// calls [`Wal::append_first`], or has their entries moved by [`Wal::rewrite`].
     #[must_use]
     pub fn needs_truncation(&self) -> Vec<GroupId> {
         if self.retained_bytes() <= self.options.retained_bytes_max {

@@ -7,6 +7,7 @@
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use crate::{GroupId, LogIndex, Term};
 
@@ -73,6 +74,8 @@ pub(super) struct GroupState {
     pub loss: Option<LossMark>,
     /// Whether a record was appended since the last marker.
     pub touched: bool,
+    /// What copying its entries forward has cost since it last truncated. It is not stored.
+    pub rewritten_bytes: u64,
 }
 
 impl Default for GroupState {
@@ -90,6 +93,7 @@ impl Default for GroupState {
             adopting: false,
             loss: None,
             touched: false,
+            rewritten_bytes: 0,
         }
     }
 }
@@ -147,6 +151,7 @@ impl GroupState {
             return;
         }
         self.first = first;
+        self.rewritten_bytes = 0;
         self.prev_term = prev_term;
         if first > self.last {
             return self.restart(first, prev_term, references);
@@ -186,6 +191,12 @@ impl GroupState {
         }
         let run = self.runs.partition_point(|run| run.first <= index).checked_sub(1)?;
         Some(self.runs[run].epoch)
+    }
+
+    /// The indexes of the first entries that follow one another in a segment.
+    pub fn first_run_in(&self, epoch: Epoch) -> Option<Range<u64>> {
+        let at = self.runs.iter().position(|run| run.epoch == epoch)?;
+        Some(self.runs[at].first..self.runs.get(at + 1).map_or(self.last + 1, |next| next.first))
     }
 
     /// A copy of the entry at `index` was appended.
@@ -262,6 +273,7 @@ impl GroupState {
                 found: u32_at(body, 52),
             }),
             touched: false,
+            rewritten_bytes: 0,
         };
         let (first, last) = (state.first, state.last);
         (first > 0 && last < COUNT_MAX && first <= last + 1).then_some(state)

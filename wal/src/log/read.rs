@@ -126,21 +126,12 @@ pub(super) async fn read_segments(
         files.push(Scanned::new(SegmentFile { file, number, blocks: bytes / BLOCK_BYTES as u64 }));
     }
     let all = planted::is("checksum-without-position");
-    Reader::new(disk, READS_IN_FLIGHT).read(&mut files, |block| all || head.needs(block)).await?;
+    Reader::new(disk).read(&mut files, |block| all || head.needs(block)).await?;
     Ok(files)
-}
-
-/// Reads one segment that is in use.
-pub(super) async fn read_segment(disk: &Disk, file: SegmentFile) -> Result<Scanned, DiskError> {
-    let mut files = [Scanned::new(file)];
-    Reader::new(disk, 2).read(&mut files, |_| true).await?;
-    let [file] = files;
-    Ok(file)
 }
 
 struct Reader<'a> {
     disk: &'a Disk,
-    in_flight_max: usize,
     in_flight: VecDeque<Read>,
     /// Buffers of reads that held nothing.
     spare: Vec<AlignedBuf>,
@@ -156,8 +147,8 @@ struct Read {
 }
 
 impl<'a> Reader<'a> {
-    const fn new(disk: &'a Disk, in_flight_max: usize) -> Self {
-        Self { disk, in_flight_max, in_flight: VecDeque::new(), spare: Vec::new() }
+    const fn new(disk: &'a Disk) -> Self {
+        Self { disk, in_flight: VecDeque::new(), spare: Vec::new() }
     }
 
     async fn read(
@@ -174,7 +165,7 @@ impl<'a> Reader<'a> {
                 let buf = spare.unwrap_or_else(|| AlignedBuf::zeroed(len));
                 let done = self.disk.start(DiskOp::Read { file, offset, buf, len });
                 self.in_flight.push_back(Read { index, file, offset, len, done });
-                if self.in_flight.len() >= self.in_flight_max {
+                if self.in_flight.len() >= READS_IN_FLIGHT {
                     self.take(files, &needs).await?;
                 }
             }

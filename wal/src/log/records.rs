@@ -33,11 +33,6 @@ impl Assembler {
         self.partial = None;
     }
 
-    /// Whether the last record is not complete yet.
-    pub const fn is_partial(&self) -> bool {
-        self.partial.is_some()
-    }
-
     /// Calls `with` for every record that ends in this flush.
     pub fn feed(
         &mut self,

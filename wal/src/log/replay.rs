@@ -405,11 +405,11 @@ impl Replayed {
     }
 }
 
-pub(super) fn is_entry(record: &Record) -> bool {
+fn is_entry(record: &Record) -> bool {
     matches!(record.header.record, RecordType::Entry | RecordType::EntryAgain)
 }
 
-pub(super) fn entry_of(record: &Record) -> Option<Entry> {
+fn entry_of(record: &Record) -> Option<Entry> {
     Some(Entry {
         index: record.header.index,
         term: record.header.term,

@@ -1,135 +1,96 @@
-//! Copying forward what laggards still need of the oldest segment, so that it can be dropped.
+//! Copying forward what groups still need of the oldest segment, so that it can be dropped.
+//!
+//! Entries are [read by their indexes](super::fetch), a piece of one group at a time, and none while flushes wait. What cannot be read
+//! stays where it is.
 
-use std::collections::{BTreeMap, VecDeque};
-
-use crate::GroupId;
-use crate::disk::{Disk, DiskError};
+use crate::{GroupId, LogIndex};
 
 use super::background::Outcome;
-use super::format::RecordType;
+use super::error::ReadError;
 use super::ids::Epoch;
-use super::records::{Assembler, Record};
 use super::replay::Entry;
-use super::wal::{EntryRef, Segment, Wal};
-use super::{read, scan};
+use super::wal::{EntryRef, Wal};
 
-/// Bytes of entries copied forward in one turn.
-const REWRITE_BYTES: usize = 256 << 10;
+/// Bytes of entries in a piece, and one entry more.
+const PIECE_BYTES: usize = 256 << 10;
+/// What an entry costs beside its bytes: of a group that seldom writes, each takes a read of its own.
+const ENTRY_BYTES: u64 = 1 << 10;
 
-/// Entries of the oldest segment that were needed when it was read.
-pub(super) struct Laggards {
+/// Entries of a group that stood in the segment `epoch` when they were asked for.
+pub(super) struct Piece {
+    group: GroupId,
     epoch: Epoch,
-    entries: VecDeque<(GroupId, Entry)>,
+    entries: Result<Vec<Entry>, ReadError>,
 }
 
 impl Wal {
-    /// Has the entries that are still needed of the oldest segment copied forward in the background, so that it can be
-    /// dropped: for groups that will not truncate soon. Nothing happens while the oldest segment is the current one.
+    /// Has the entries that a group has in the oldest segment copied forward in the background: for one that will not truncate soon.
+    /// Nothing happens while that segment is the current one, or damage keeps it.
+    pub fn rewrite(&mut self, group: GroupId) {
+        if self.segments.len() > 1 && self.pinned.is_none() {
+            self.background.rewrites.insert(group, self.segments[0].epoch);
+        }
+    }
+
+    /// Copies nothing more of a group than what is being read.
+    pub fn cancel_rewrite(&mut self, group: GroupId) {
+        self.background.rewrites.remove(&group);
+    }
+
+    /// Whose entries could not be read for copying since the last call, and why; of several the last.
+    pub const fn take_rewrite_error(&mut self) -> Option<(GroupId, ReadError)> {
+        self.background.rewrite_error.take()
+    }
+
+    /// [`Wal::rewrite`] of all groups.
     pub fn rewrite_oldest(&mut self) {
-        self.background.rewrite_wanted = true;
+        self.groups_in_oldest().into_iter().for_each(|group| self.rewrite(group));
     }
 
-    /// Starts reading; answers whether it did. What is wanted stays wanted until the oldest segment is stable whole.
-    pub(super) fn start_rewrite(&mut self) -> bool {
-        let (Some(oldest), Some(second)) = (self.segments.front(), self.segments.get(1)) else {
-            self.background.rewrite_wanted = false;
-            return false;
-        };
-        if self.stable_block < second.base || self.background.laggards.is_some() {
-            return false;
-        }
-        self.background.rewrite_wanted = false;
-        if self.references.oldest() != Some(oldest.epoch) || self.pinned.is_some() {
-            return false;
-        }
-        let mut wanted: BTreeMap<GroupId, Vec<(u64, u64)>> = BTreeMap::new();
-        for (group, state) in &self.groups {
-            for (index, run) in state.runs.iter().enumerate().filter(|(_, run)| run.epoch == oldest.epoch) {
-                let end = state.runs.get(index + 1).map_or(state.last + 1, |next| next.first);
-                wanted.entry(*group).or_default().push((run.first, end));
-            }
-        }
-        let segments: Vec<Segment> = self.segments.iter().take(64).cloned().collect();
-        let reader = Reader { disk: self.disk.clone(), log: self.id, segments, wanted };
-        self.background.start(async move { reader.read().await.map(Outcome::Read) });
-        true
+    /// What copying a group has cost since it last truncated, and the least that it costs to copy all its entries once more: in bytes,
+    /// with 1 KiB for each entry. `u64::MAX` once some could not be read.
+    #[must_use]
+    pub fn rewrite_cost_bytes(&self, group: GroupId) -> u64 {
+        let state = self.groups.get(&group);
+        state.map_or(0, |state| state.rewritten_bytes.saturating_add(state.entries() as u64 * ENTRY_BYTES))
     }
 
-    /// Appends again what is still needed and still stands only where it was read: at most [`REWRITE_BYTES`] at a time,
-    /// and nothing while flushes wait.
-    pub(super) fn rewrite_some(&mut self) {
-        let Some(mut laggards) = self.background.laggards.take() else { return };
-        let mut bytes = 0;
-        while bytes < REWRITE_BYTES && self.closed.is_empty() {
-            let Some((group, entry)) = laggards.entries.pop_front() else { return };
-            let at = self.groups.get(&group).and_then(|state| state.epoch_of(entry.index.0));
-            if at != Some(laggards.epoch) {
+    /// Starts to read the next piece, if one is due.
+    pub(super) fn start_rewrite(&mut self) {
+        while let Some((&group, &epoch)) = self.background.rewrites.first_key_value()
+            && !self.background.is_reading()
+            && self.closed.is_empty()
+            && self.segments.get(1).is_none_or(|second| second.base <= self.stable_block)
+        {
+            let Some(run) = self.groups.get(&group).and_then(|state| state.first_run_in(epoch)) else {
+                self.cancel_rewrite(group);
                 continue;
-            }
-            bytes += entry.data.len();
-            let entry =
-                EntryRef { index: entry.index, term: entry.term, kind: entry.kind, data: &entry.data };
-            self.append_again(group, &entry);
-            self.metrics.entries_rewritten += 1;
+            };
+            let reading = self.read_some(group, LogIndex(run.start), run.count(), PIECE_BYTES);
+            self.background
+                .read(async move { Ok(Outcome::Read(Piece { group, epoch, entries: reading.await })) });
         }
-        self.background.laggards = Some(laggards);
-    }
-}
-
-struct Reader {
-    disk: Disk,
-    log: crate::LogId,
-    /// The oldest, and those after it: a record may end there.
-    segments: Vec<Segment>,
-    wanted: BTreeMap<GroupId, Vec<(u64, u64)>>,
-}
-
-impl Reader {
-    async fn read(self) -> Result<Laggards, DiskError> {
-        let epoch = self.segments[0].epoch;
-        let mut entries: BTreeMap<(GroupId, u64), Entry> = BTreeMap::new();
-        let mut assembler = Assembler::default();
-        for segment in &self.segments {
-            let Some(file) = segment.file else { break };
-            let scanned = read::read_segment(&self.disk, file).await?;
-            for (slot, blocks, bytes) in scan::flushes_of(self.log, segment, &scanned) {
-                let payload = scanned.payload(slot, blocks, bytes);
-                let fed = assembler.feed(&payload, segment.start_of(slot), |record| {
-                    let (group, index) = (record.header.group, record.header.index.0);
-                    if record.header.record == RecordType::Entry {
-                        // What it replaced may stand in the same segment.
-                        while let Some((&at, _)) = entries.range((group, index)..=(group, u64::MAX)).next() {
-                            entries.remove(&at);
-                        }
-                    }
-                    if record.start.epoch == epoch
-                        && self.wants(&record)
-                        && let Some(entry) = super::replay::entry_of(&record)
-                    {
-                        entries.insert((group, index), entry);
-                    }
-                });
-                if fed.is_err() {
-                    break;
-                }
-                if segment.epoch != epoch && !assembler.is_partial() {
-                    break;
-                }
-            }
-            if !assembler.is_partial() {
-                break;
-            }
-        }
-        let entries = entries.into_iter().map(|((group, _), entry)| (group, entry)).collect();
-        Ok(Laggards { epoch, entries })
     }
 
-    fn wants(&self, record: &Record) -> bool {
-        let index = record.header.index.0;
-        super::replay::is_entry(record)
-            && self
-                .wanted
-                .get(&record.header.group)
-                .is_some_and(|ranges| ranges.iter().any(|(first, end)| (*first..*end).contains(&index)))
+    /// Appends again what is still needed, and still stands only where it was read.
+    pub(super) fn append_piece(&mut self, Piece { group, epoch, entries }: Piece) {
+        let mut cost_bytes = if entries.is_ok() { 0 } else { u64::MAX };
+        let entries = entries.unwrap_or_else(|error| {
+            self.background.rewrite_error = Some((group, error));
+            Vec::new()
+        });
+        if entries.is_empty() {
+            self.cancel_rewrite(group);
+        }
+        for Entry { index, term, kind, data } in entries {
+            if self.groups.get(&group).and_then(|state| state.epoch_of(index.0)) == Some(epoch) {
+                self.append_again(group, &EntryRef { index, term, kind, data: &data });
+                self.metrics.entries_rewritten += 1;
+                cost_bytes += ENTRY_BYTES + data.len() as u64;
+            }
+        }
+        if let Some(state) = self.groups.get_mut(&group) {
+            state.rewritten_bytes = state.rewritten_bytes.saturating_add(cost_bytes);
+        }
     }
 }

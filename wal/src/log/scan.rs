@@ -31,22 +31,6 @@ pub(super) enum Found {
     Damage { damage: LossMark, start: BlockNumber },
 }
 
-/// The flushes of a segment that is in use: slot, blocks and bytes of each.
-pub(super) fn flushes_of(log: LogId, segment: &Segment, file: &Scanned) -> Vec<(usize, usize, usize)> {
-    let mut flushes = Vec::new();
-    let mut slot = 0;
-    while let Some(header) = file.blocks.get(slot).and_then(valid) {
-        let number = segment.base.plus(slot as u64);
-        let blocks = usize::from(header.flush_blocks);
-        if header.log != log || header.epoch != segment.epoch || header.number != number || blocks == 0 {
-            break;
-        }
-        flushes.push((slot, blocks, header.flush_bytes as usize));
-        slot += blocks;
-    }
-    flushes
-}
-
 /// What counts of a log.
 #[derive(Default)]
 pub(super) struct Chain {

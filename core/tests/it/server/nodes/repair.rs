@@ -7,10 +7,15 @@ use super::*;
 
 const KEYS: usize = 100;
 
+/// Every third is long enough for a blob file.
+fn value(key: usize) -> String {
+    format!("{key:04}").repeat(if key.is_multiple_of(3) { 1_200 } else { 1 })
+}
+
 fn write_all(server: &Server) {
     let mut client = server.connect();
     for key in 0..KEYS {
-        eventually(|| client.ask(&["SET", &format!("key:{key}"), &key.to_string()]) == "OK");
+        eventually(|| client.ask(&["SET", &format!("key:{key}"), &value(key)]) == "OK");
     }
 }
 
@@ -20,8 +25,8 @@ fn read_all(server: &Server) {
     for key in 0..KEYS {
         eventually(|| {
             let reply = settled(&mut client, &["GET", &format!("key:{key}")]);
-            assert!(reply == key.to_string() || reply.starts_with("IOERR"), "key {key} is {reply}");
-            reply == key.to_string()
+            assert!(reply == value(key) || reply.starts_with("IOERR"), "key {key} is {reply}");
+            reply == value(key)
         });
     }
 }
@@ -74,6 +79,7 @@ fn a_node_with_damaged_rows_is_repaired() {
     servers[0].await_line("group 16 is repaired");
     servers[0].await_line("group 17 is repaired");
     eventually(|| is_whole(&servers[0]) && !tables.iter().any(|path| path.exists()));
+    assert!(!files(scratch, "tree-00000016", ".blobs").is_empty());
     servers[1].kill();
     read_all(&servers[0]);
 }

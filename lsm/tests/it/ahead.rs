@@ -1,0 +1,68 @@
+//! What cursors read of tables that are not cached.
+
+use pinion_lsm::{Boundary, Cell, Compression, KeyRange, Options, Timestamp, Tree};
+use pinion_wal::LogIndex;
+use pinion_wal::disk::OpKind;
+use pinion_wal::disk::sim::{Fault, Faults, Pattern, Rule, SimDisk};
+
+use crate::disk::World;
+
+const ROWS: u32 = 20_000;
+
+/// Some 600 blocks in several tables, just opened.
+fn cold() -> (World<SimDisk>, Tree) {
+    let options = Options { table_bytes: 1 << 20, compression: Compression::None, ..Options::default() };
+    let mut world = World::with(SimDisk::new(1, Faults::default()), "", options.clone());
+    let (tree, _) = world.open().expect("it is new");
+    for key in (0..ROWS).map(u32::to_be_bytes) {
+        tree.put(&key, Tree::hash(&key), Timestamp(1), Cell::Inline(&key.repeat(25)));
+    }
+    tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+    world.run();
+    let disk = SimDisk::from_image(world.driver.crashed(Pattern::Nothing, 1), 1, Faults::default());
+    let mut world = World::with(disk, "", options);
+    let (tree, _) = world.open().expect("it was flushed");
+    (world, tree)
+}
+
+/// Checks so many rows from one end; answers how many operations of the disk that took.
+fn walk(world: &mut World<SimDisk>, tree: &Tree, rows: u32, is_backward: bool) -> u64 {
+    let (before, mut cursor) = (world.driver.completed(), tree.cursor(KeyRange::default(), Timestamp::MAX));
+    world.wait(async {
+        for number in 0..rows {
+            let key = if is_backward { ROWS - 1 - number } else { number }.to_be_bytes();
+            let row = if is_backward { cursor.prev().await } else { cursor.next().await };
+            let row = row.expect("it can be read").expect("there is another");
+            assert_eq!((row.key, row.value), (&key[..], &key.repeat(25)[..]));
+        }
+    });
+    world.driver.completed() - before
+}
+
+#[test]
+fn a_long_walk_reads_many_blocks_at_a_time_both_ways() {
+    for is_backward in [false, true] {
+        let (mut world, tree) = cold();
+        let reads = walk(&mut world, &tree, ROWS, is_backward);
+        let blocks = tree.metrics().reads.data.misses;
+        assert!(reads * 10 < blocks, "{reads} reads for {blocks} blocks");
+        assert_eq!(walk(&mut world, &tree, ROWS, is_backward), 0, "all of them are cached");
+    }
+}
+
+#[test]
+fn what_is_read_ahead_counts_for_the_cache() {
+    let (mut world, tree) = cold();
+    world.engine.cache().resize(0);
+    assert!(walk(&mut world, &tree, 2_000, false) > tree.metrics().reads.data.misses);
+}
+
+/// The sector that fails may lie beyond the rows that are wanted.
+#[test]
+fn a_walk_goes_on_when_reading_ahead_fails() {
+    let (mut world, tree) = cold();
+    let (kind, path_part) = (Some(OpKind::Read), String::new());
+    let rule = Rule { kind, path_part, nth: 8, for_ever: false, fault: Fault::Error(5) };
+    world.driver.set_faults(Faults { rules: vec![rule], ..Faults::default() });
+    assert!(walk(&mut world, &tree, 5_000, false) > 8);
+}
