@@ -109,7 +109,7 @@ impl<'a> Reload<'a> {
     }
 
     fn take_over(&mut self, config: Config) -> Result<String, String> {
-        let reloads = reloadable();
+        let (reloads, users_before) = (reloadable(), self.users.newest().text());
         let (before, was_open) = (self.live.newest(), self.users.newest().default_user().is_open());
         let shown = |name: &str| config.shown.iter().find(|(known, _)| *known == name);
         let changes = reloads.iter().filter_map(|&name| shown(name)).map(|(name, value)| (*name, &value[..]));
@@ -138,6 +138,9 @@ impl<'a> Reload<'a> {
             [] => "the configuration was reloaded: no setting that may change has changed".to_owned(),
             names => format!("the configuration was reloaded: {} changed", names.join(", ")),
         };
+        if self.users.newest().text() != users_before {
+            line += "; users changed";
+        }
         if !waiting.is_empty() {
             line += &format!("; {} will change with a restart", waiting.join(", "));
         }
