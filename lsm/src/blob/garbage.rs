@@ -90,8 +90,12 @@ impl Usage {
     }
 
     /// Those of `tables` that are worth writing anew for the sake of the stale files alone: none, unless these
-    /// bring back more than all are long that refer to them; then those of the oldest, whose space comes back with the last.
-    pub fn worth_rewriting<'a>(&self, tables: impl Iterator<Item = &'a TableInfo>) -> BTreeSet<FileNumber> {
+    /// bring back more than all are long that refer to them; then those of the oldest that fits `room` bytes, whose space comes back with the last.
+    pub fn worth_rewriting<'a>(
+        &self,
+        tables: impl Iterator<Item = &'a TableInfo>,
+        room: u64,
+    ) -> BTreeSet<FileNumber> {
         let is_concerned =
             |table: &&TableInfo| table.blobs.iter().any(|share| self.stale.contains(&share.file));
         let concerned: Vec<_> = tables.filter(is_concerned).collect();
@@ -99,7 +103,8 @@ impl Usage {
             return BTreeSet::new();
         }
         let files = concerned.iter().flat_map(|table| &table.blobs).map(|share| share.file);
-        let oldest = files.filter(|file| self.stale.contains(file)).min();
+        let room = room.saturating_sub(concerned.iter().map(|table| table.bytes).max().unwrap_or(0));
+        let oldest = files.filter(|file| self.stale.contains(file) && self.live[file] <= room).min();
         let has_oldest = |table: &&TableInfo| table.blobs.iter().any(|share| Some(share.file) == oldest);
         concerned.into_iter().filter(has_oldest).map(|table| table.number).collect()
     }

@@ -122,7 +122,7 @@ fn table(number: u64, bytes: u64, blobs: Vec<Share>) -> TableInfo {
 /// What is written anew of blob files of 1,000 bytes each, when the tables of 300 bytes refer to them as `shares` says: one
 /// table a word, `file:bytes` with commas between. First the files that a compaction of the first table leaves, then the
 /// tables that are worth writing anew.
-fn picked(shares: &str, small: bool) -> String {
+fn picked(shares: &str, small: bool, room: u64) -> String {
     let share = |text: &str| {
         let (file, bytes) = text.split_once(':').unwrap();
         share_of(file.parse().unwrap(), bytes.parse().unwrap())
@@ -139,9 +139,9 @@ fn picked(shares: &str, small: bool) -> String {
     let blob_file_bytes = if small { 1 << 20 } else { 1_000 };
     let options = Options { blob_file_bytes, blob_garbage_percent_max: 25, ..Options::default() };
     let usage = Usage::new(used, tables.iter(), &options);
-    let (files, bytes) = usage.leaving(tables[..1].iter(), u64::MAX);
+    let (files, bytes) = usage.leaving(tables[..1].iter(), room);
     let files: Vec<String> = files.iter().map(|file| file.0.to_string()).collect();
-    let anew = usage.worth_rewriting(tables.iter());
+    let anew = usage.worth_rewriting(tables.iter(), room);
     let anew: Vec<String> = anew.iter().map(|table| table.0.to_string()).collect();
     format!(
         "{} of {bytes}, {}",
@@ -167,6 +167,8 @@ fn values_are_written_anew_when_it_pays() {
         ("1:900,2:900 3:1000", true, "1+2 of 1800, none"),
         ("1:1000 2:1000", true, " of 0, none"),
     ] {
-        assert_eq!(picked(shares, small), expected, "{shares}");
+        assert_eq!(picked(shares, small, u64::MAX), expected, "{shares}");
     }
+    let with_room = [1_000, 500, 50].map(|room| picked("1:700 2:100", false, room));
+    assert_eq!(with_room, ["1 of 700, 0", " of 0, 1", " of 0, none"], "the oldest that fits comes first");
 }

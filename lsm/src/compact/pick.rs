@@ -7,8 +7,7 @@
 //! Compactions that run at the same time have no table in common, and their results do not overlap in a level. Of level 0
 //! a table goes down only with the older ones that it overlaps.
 //!
-//! What the disk has no room for is passed over, and every pick begins with the most pressing again. How much room values
-//! take that leave their files is not known here: such a compaction may be begun in vain, and keep others from their turn.
+//! What the disk has no room for is passed over, and every pick begins with the most pressing again.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

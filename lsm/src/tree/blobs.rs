@@ -25,10 +25,10 @@ impl TreeShared {
     }
 
     /// The tables that are worth writing anew where they are, for the space that their blob files give back then.
-    pub(super) fn stale(&self, version: &Version) -> BTreeSet<FileNumber> {
+    pub(super) fn stale(&self, version: &Version, room: u64) -> BTreeSet<FileNumber> {
         // What level 0 refers to is as new as its tables, and moves with them.
         let tables = version.tables().filter(|(level, table)| *level > 0 && !table.is_damaged());
-        self.usage(version).worth_rewriting(tables.map(|(_, table)| &table.info))
+        self.usage(version).worth_rewriting(tables.map(|(_, table)| &table.info), room)
     }
 
     /// Has a compaction write values of stale blob files anew, as far as they fit into `free` bytes beside its tables. One that is

@@ -229,7 +229,7 @@ impl TreeShared {
     }
 
     fn shape<'a>(&self, version: &'a Version, claims: &'a [Pick], room: u64) -> Shape<'a> {
-        let (rules, stale) = (self.drop_rules(), self.stale(version));
+        let (rules, stale) = (self.drop_rules(), self.stale(version, room));
         let shape = |table: &'a Rc<Table>| {
             let info = &table.info;
             TableShape {
@@ -258,6 +258,7 @@ impl TreeShared {
 
 /// Whether nothing lies deeper, and enough there that a slower compression pays.
 fn is_large_and_last(version: &Version, level: usize, bytes_min: u64) -> bool {
-    let bytes: u64 = version.levels[level].iter().map(|table| table.info.bytes).sum();
+    let bytes: u64 =
+        version.levels[level].iter().map(|table| table.info.bytes + table.info.blob_bytes()).sum();
     bytes >= bytes_min && version.levels[level + 1..].iter().all(Vec::is_empty)
 }
