@@ -296,7 +296,8 @@ impl Uring {
             {
                 ready();
             }
-            self.carry_out();
+            let sends = self.carry_out();
+            self.courtesy.note_sends(sends);
             self.net.push_long_sends(&mut self.ring);
             self.end_watch(Stall::CarryOut);
             if self.outbox.take_background() {
@@ -474,11 +475,14 @@ impl Uring {
         }
     }
 
-    fn carry_out(&mut self) {
+    /// Does what the outbox says; answers how many sends were among it.
+    fn carry_out(&mut self) -> u64 {
         self.outbox.swap_actions(&mut self.actions);
         self.start_disk();
         let mut actions = std::mem::take(&mut self.actions);
+        let mut sends = 0;
         for action in actions.drain(..) {
+            sends += u64::from(matches!(action, Action::Send(..)));
             match action {
                 Action::Send(conn, buffer) => self.net.send(conn, buffer, &mut self.ring, &mut self.outbox),
                 Action::Close(conn) => self.net.close(conn, self.now, &mut self.ring),
@@ -498,6 +502,7 @@ impl Uring {
         inbox.clear(|message| outbox.recycle(message), |slab, buffer| ring.lend(slab, buffer));
         ring.publish_buffers();
         self.net.feed_starved(&mut self.ring);
+        sends
     }
 
     /// Gives the disk its work before the turn's sends, so that it works while the kernel carries these out. The kernel holds
@@ -554,11 +559,12 @@ impl Uring {
         }
     }
 
-    /// Lets others run before the news are taken, while the log is under way, and after long work.
+    /// Lets others run before the news are taken: while the log is under way, after many replies, and after long work.
     fn give_way(&mut self) {
         let begun = self.moment();
         let is_late = begun >= self.rested.plus_micros(spin::UNRESTED_MICROS);
-        if !(is_late || self.disk.in_flight() > 0) || !self.courtesy.is_due() {
+        let has_reason = is_late || self.disk.in_flight() > 0 || self.courtesy.has_answered_many();
+        if !has_reason || !self.courtesy.is_due() {
             return;
         }
         let mut last = None;

@@ -26,6 +26,11 @@ const REGISTERED_MAX: u32 = 16;
 const REFUSALS_MAX: u32 = 10_000;
 /// See [`REFUSALS_MAX`].
 const REFUSAL_NANOS: u64 = 1_000_000;
+/// Linux from 6.13 on finishes so many operations in a call, and leaves the others to the next one. Requests of fifty clients that
+/// came together would take three turns, and the first twenty a flush of their own.
+const FINISHED_PER_CALL: usize = 20;
+/// An enter makes so many calls at most, which keeps its turn short.
+const CALLS_MAX: usize = 4;
 /// The group number of the receive buffers.
 pub const RECEIVE_GROUP: u16 = 0;
 
@@ -225,7 +230,20 @@ impl Ring {
     }
 
     /// Submits what is queued, lets the kernel finish what it can, and waits as asked.
-    pub fn enter(&mut self, wait: Wait) -> io::Result<()> {
+    pub fn enter(&mut self, mut wait: Wait) -> io::Result<()> {
+        for _ in 0..CALLS_MAX {
+            let before = self.uring.completion().len();
+            self.enter_once(wait)?;
+            let has_stopped = self.uring.completion().len() >= before + FINISHED_PER_CALL;
+            if !(has_stopped && self.uring.submission().taskrun()) {
+                break;
+            }
+            wait = Wait::No;
+        }
+        Ok(())
+    }
+
+    fn enter_once(&mut self, wait: Wait) -> io::Result<()> {
         // What was stashed is answered at once.
         let wait = if self.stashed.is_empty() { wait } else { Wait::No };
         let submissions = u32::try_from(self.uring.submission().len()).expect("the queue is small");

@@ -8,7 +8,7 @@
 //! A core that waits for its log looks longer than one that waits for messages: a synced write of 4 KiB that a thread waits
 //! for asleep took 108 us here, awake 79 us. It also looks longer right behind it, for what the client that was answered asks next.
 //!
-//! A core that has news while its log is under way gives way once more before it takes them ([`Courtesy`]): clients that share
+//! A core that has news while its log is under way, or behind many replies, gives way once more before it takes them ([`Courtesy`]): clients that share
 //! the CPU then send all they have, and one turn and one flush serve many. Durable writes of 200 clients on two cores that they
 //! shared went from 60 to 90 thousand a second.
 
@@ -41,6 +41,12 @@ const ALONE_TIMES: u64 = 3;
 const ALONE_NANOS: (u64, u64) = (1_500, 6_000);
 /// Who was away for longer, in nanoseconds, gave way to somebody who computes, and not to clients; or the whole machine stood still.
 const ABUSED_NANOS: u64 = 500_000;
+/// So much longer for each client of those that are answered together: to read and to send again takes one 8 to 25 us.
+const CLIENT_NANOS: u64 = 30_000;
+/// No more of them count, or a whole time slice would be taken for theirs.
+const CLIENTS_MAX: u64 = 50;
+/// From so many sends on a turn is followed by courtesy.
+const MANY_SENDS: u64 = 8;
 /// Once that is forgiven. When it comes again soon, courtesy pauses for about so many turns, then twice as many and so on. A long pause
 /// at once cost two cores a tenth of their durable writes, on a virtual machine that its host stops ten times a second.
 const OFFENDED_TURNS_MIN: u32 = 32;
@@ -59,15 +65,32 @@ pub struct Courtesy {
     /// How often in a row nobody else ran.
     lonely: u32,
     shortest_nanos: u64,
+    /// Sends of the last turn.
+    sends: u64,
+    /// The most sends of a turn, less one for each turn that has sent since.
+    clients: u64,
 }
 
 impl Default for Courtesy {
     fn default() -> Self {
-        Self { pause: 0, grudge: 0, lonely: 0, shortest_nanos: ALONE_NANOS.1 }
+        Self { pause: 0, grudge: 0, lonely: 0, shortest_nanos: ALONE_NANOS.1, sends: 0, clients: 0 }
     }
 }
 
 impl Courtesy {
+    /// A turn has ended with so many sends.
+    pub fn note_sends(&mut self, sends: u64) {
+        self.sends = sends;
+        if sends > 0 {
+            self.clients = sends.min(CLIENTS_MAX).max(self.clients.saturating_sub(1));
+        }
+    }
+
+    /// Whether the last turn has given many clients something to do.
+    pub const fn has_answered_many(&self) -> bool {
+        self.sends >= MANY_SENDS
+    }
+
     /// Whether it does, where there is a reason to. Each call counts as a turn.
     pub const fn is_due(&mut self) -> bool {
         let is_due = self.pause == 0;
@@ -80,7 +103,7 @@ impl Courtesy {
         self.shortest_nanos = self.shortest_nanos.min(nanos);
         let was_alone = nanos <= (ALONE_TIMES * self.shortest_nanos).clamp(ALONE_NANOS.0, ALONE_NANOS.1);
         self.lonely = if was_alone { self.lonely.saturating_add(1) } else { 0 };
-        if nanos > ABUSED_NANOS {
+        if nanos > ABUSED_NANOS + self.clients * CLIENT_NANOS {
             self.pause = self.grudge;
             self.grudge = (2 * self.grudge + OFFENDED_TURNS_MIN).min(OFFENDED_TURNS_MAX);
             return false;
@@ -209,6 +232,19 @@ mod tests {
         assert_eq!([100; 4].map(&mut pause_after), [0; 4], "a stall now and then is nobody's fault");
         assert_eq!([0; 6].map(&mut pause_after), [32, 96, 224, 480, 992, 1_000]);
         assert_eq!([10, 1_000].map(&mut pause_after), [990, 0]);
+    }
+
+    #[test]
+    fn many_clients_may_take_longer_than_one_and_never_a_time_slice() {
+        let mut courtesy = Courtesy::default();
+        let mut bears = |turns: &[u64], micros: u64| {
+            turns.iter().for_each(|&sends| courtesy.note_sends(sends));
+            courtesy.gave_way(micros * 1_000)
+        };
+        assert!(!bears(&[1], 900));
+        assert!(bears(&[50, 0, 2], 900));
+        assert!(!bears(&[1_000], 3_000));
+        assert!(!bears(&[1; 50], 900), "they have left");
     }
 
     #[test]
