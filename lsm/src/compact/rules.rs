@@ -46,6 +46,11 @@ impl DropRules {
 }
 
 impl Judge<'_> {
+    /// Whether all older versions go.
+    pub const fn keeps_no_more(&self) -> bool {
+        self.covered
+    }
+
     /// Whether the next version stays. `bottom` tells whether no older version of the key lies deeper.
     pub fn keeps(&mut self, at: Timestamp, tombstone: bool, bottom: impl FnOnce() -> bool) -> bool {
         if tombstone && pinion_wal::planted::is("tombstone-dropped-under-reader") {

@@ -8,6 +8,11 @@ use super::order::Spot;
 use crate::cell::Cell;
 use crate::ids::Timestamp;
 
+/// Keys whose entries are asked for together.
+const PREFETCHED_KEYS: usize = 16;
+/// Versions of each that are asked for, at most.
+const PREFETCHED_VERSIONS: usize = 4;
+
 /// A place in the key order of a memtable: at a key, or at none.
 ///
 /// New keys may arrive between two calls: the cursor remembers the entry it stands on, which never moves, and finds
@@ -63,6 +68,33 @@ impl MemtableCursor {
         let Some(spot) = self.current_spot() else { return };
         let previous = self.table.inner.borrow().order.previous(spot);
         self.settle(previous);
+    }
+
+    /// Asks for the memory of some keys from the cursor on, with their versions down to the first at or before `at`, and answers how
+    /// many keys these are. Entries lie in the order of their writes: who walks by keys misses the caches once for each, unless these
+    /// misses overlap.
+    pub fn prefetch(&self, at: Timestamp) -> usize {
+        let inner = self.table.inner.borrow();
+        let (order, arena) = (&inner.order, &inner.arena);
+        let spots = std::iter::successors(self.current_spot(), |&spot| Some(order.next(spot)));
+        let (mut entries, mut keys) = ([Ref::NONE; PREFETCHED_KEYS], 0);
+        for anchor in spots.map_while(|spot| order.at(spot)).take(PREFETCHED_KEYS) {
+            arena.prefetch(anchor);
+            entries[keys] = anchor;
+            keys += 1;
+        }
+        for step in 0..PREFETCHED_VERSIONS {
+            for next in entries.iter_mut().filter(|next| **next != Ref::NONE) {
+                let entry = arena.entry(*next);
+                *next = match step {
+                    0 => entry.newest(),
+                    _ if entry.at() > at => entry.older(),
+                    _ => Ref::NONE,
+                };
+                arena.prefetch(*next);
+            }
+        }
+        keys
     }
 
     /// Copies the key under the cursor; answers whether there is one.

@@ -129,7 +129,12 @@ impl TreeShared {
         let (mut key, mut bytes, mut rows) =
             (Vec::new(), Vec::new(), Vec::<(Timestamp, CellTag, usize)>::new());
         walk.seek(b"");
+        let mut prefetched = 0;
         while walk.copy_key(&mut key) {
+            if prefetched == 0 {
+                prefetched = walk.prefetch(rules.safe_point);
+            }
+            prefetched -= 1;
             self.forget_row(&key);
             if excised.is_some_and(|span| span.covers(&key))
                 && !pinion_wal::planted::is("excised-rows-flushed")
@@ -140,14 +145,14 @@ impl TreeShared {
             }
             output.was_read = walk.was_read();
             let (mut judge, mut versions, mut more) = (rules.judge(&key), walk.versions(), true);
-            while more {
+            while more && !judge.keeps_no_more() {
                 more = walk.walk(&mut versions, |at, cell| {
                     // Older versions may lie in tables: a tombstone must hide them.
                     if judge.keeps(at, cell == Cell::Tombstone, || false) {
                         bytes.extend_from_slice(cell.bytes());
                         rows.push((at, cell.tag(), bytes.len()));
                     }
-                    bytes.len() < COPIED_BYTES
+                    bytes.len() < COPIED_BYTES && !judge.keeps_no_more()
                 });
                 let mut start = 0;
                 for (at, tag, end) in rows.drain(..) {
