@@ -4,8 +4,8 @@
 //! new blocks enter a small queue; those used again move to the main queue; those not used leave, and if they come back soon
 //! after (a ghost remembers their names) they enter the main queue at once. The sizes of the queues ([`SMALL_PART`],
 //! [`GHOSTS_PART`]) are nearer to Clock-Pro than to the paper, which suits skewed reads better. A scan
-//! passes through the small queue and pushes nothing out of the main one. Metas (index and filter of a table) enter the
-//! main queue at the highest count, and stay while a block of their table is cached.
+//! passes through the small queue and pushes nothing out of the main one. Metas (index and filter of a partition of a table) enter the
+//! main queue at the highest count, and stay while a block of their partition is cached.
 //!
 //! Each tree has a floor: while it holds less, nothing of it goes for the sake of others, however hot they are. All floors
 //! together are a part of the budget ([`FLOORS_PART`]), so the rest goes where it is used most.
@@ -13,7 +13,7 @@
 //! Of a cache that is full, the [row cache](crate::row_cache) has as much as it earns, and none of what floors and metas need.
 //!
 //! A hit costs no lookup: what is cached hangs where it is used ([`Held`]), blocks at their meta, metas at their
-//! table, values at their blob file. The cache itself keeps the books, and takes away what has to go.
+//! partition, values at their blob file. The cache itself keeps the books, and takes away what has to go.
 //!
 //! Invariants: the bytes of all entries are at most the budget, save what a single insertion could not make room for
 //! (then it is not cached); something is held exactly as long as the cache has an entry for it.
@@ -31,7 +31,7 @@ use crate::ids::TreeId;
 use crate::row_cache::{Balance, RowCache};
 use crate::slab::{Slab, prefetch};
 use crate::table::block::Block;
-use crate::table::{Meta, TableFile};
+use crate::table::{Meta, Partition};
 
 /// A place for something cached, where it is used.
 #[derive(Debug)]
@@ -257,7 +257,7 @@ enum Item {
         meta: Weak<Meta>,
         number: usize,
     },
-    Meta(Weak<TableFile>),
+    Meta(Weak<Partition>),
     /// The value at an offset.
     Value(Weak<BlobFile>, u64),
 }
@@ -356,17 +356,23 @@ impl Cache {
         }
     }
 
-    /// Caches a meta, unless another one of this table was faster; answers the one to be used.
-    pub(crate) fn insert_meta(&self, file: &Rc<TableFile>, meta: Rc<Meta>) -> Rc<Meta> {
-        if let Some(meta) = file.held_meta().used() {
+    /// Caches a meta, unless another one of this partition was faster; answers the one to be used.
+    pub(crate) fn insert_meta(&self, partition: &Rc<Partition>, meta: Rc<Meta>) -> Rc<Meta> {
+        if let Some(meta) = partition.meta.used() {
             return meta.clone();
         }
         let bytes = meta.memory_bytes() + ENTRY_BYTES;
-        let item = Item::Meta(Rc::downgrade(file));
+        let item = Item::Meta(Rc::downgrade(partition));
         let mut inner = self.inner.borrow_mut();
         self.fit_rows(&mut inner, bytes);
-        if let Some(entry) = inner.insert(item, file.tree, name_of(file.origin, u64::MAX), bytes, true) {
-            file.held_meta().put(meta.clone(), std::ptr::null(), entry, USES_MAX);
+        if let Some(entry) = inner.insert(
+            item,
+            partition.tree,
+            name_of(partition.origin, !partition.extent.start),
+            bytes,
+            true,
+        ) {
+            partition.meta.put(meta.clone(), std::ptr::null(), entry, USES_MAX);
         }
         meta
     }
@@ -374,13 +380,13 @@ impl Cache {
     /// Caches a block, if its meta is cached, it is not cached yet and there is room; a `hot` one at once in the main queue.
     pub(crate) fn insert_block(
         &self,
-        file: &Rc<TableFile>,
+        partition: &Rc<Partition>,
         meta: &Rc<Meta>,
         number: usize,
         block: &Rc<Block>,
         hot: bool,
     ) {
-        let cached = file.held_meta().used().is_some_and(|cached| Rc::ptr_eq(&cached, meta));
+        let cached = partition.meta.used().is_some_and(|cached| Rc::ptr_eq(&cached, meta));
         if !cached || !meta.blocks[number].is_empty() {
             return;
         }
@@ -388,10 +394,10 @@ impl Cache {
         let item = Item::Block { meta: Rc::downgrade(meta), number };
         // Counted before there is room for it, so that making room does not push out its meta.
         meta.cached_blocks.set(meta.cached_blocks.get() + 1);
-        let name = name_of(file.origin, number as u64);
+        let name = name_of(partition.origin, partition.extent.start + number as u64);
         let mut inner = self.inner.borrow_mut();
         self.balance(&mut inner, bytes);
-        match inner.insert(item, file.tree, name, bytes, hot) {
+        match inner.insert(item, partition.tree, name, bytes, hot) {
             Some(entry) => meta.blocks[number].put(block.clone(), block.bytes_at(), entry, 0),
             None => meta.cached_blocks.set(meta.cached_blocks.get() - 1),
         }
@@ -448,14 +454,15 @@ impl Cache {
         inner.sweep();
     }
 
-    /// Drops the entries of a table that goes away: its blocks are many, and [follow](Self::forget_some).
-    pub(crate) fn forget(&self, file: &TableFile) {
-        let Some(meta) = file.held_meta().item.take() else { return };
+    /// Drops the entries of a partition that goes away: its blocks are many, and [follow](Self::forget_some).
+    pub(crate) fn forget(&self, partition: &Partition) {
+        let Some(meta) = partition.meta.item.take() else { return };
         let mut inner = self.inner.borrow_mut();
-        inner.remove(file.held_meta().entry.get());
+        inner.remove(partition.meta.entry.get());
         if meta.cached_blocks.get() > 0 {
             inner.leaving.push_back(meta);
         }
+        inner.sweep();
     }
 
     /// Whether blocks of tables that went away are still held.
@@ -620,7 +627,9 @@ impl Item {
             Self::Block { meta, number } => {
                 meta.upgrade().map_or(0, |meta| meta.blocks[*number].uses.replace(0))
             }
-            Self::Meta(file) => file.upgrade().map_or(0, |file| file.held_meta().uses.replace(0)),
+            Self::Meta(partition) => {
+                partition.upgrade().map_or(0, |partition| partition.meta.uses.replace(0))
+            }
             Self::Value(file, offset) => file
                 .upgrade()
                 .map_or(0, |file| file.cached.borrow().get(offset).map_or(0, |held| held.uses.replace(0))),
@@ -634,9 +643,9 @@ impl Item {
             Self::Block { meta, number } => {
                 meta.upgrade().is_some_and(|meta| spend(&meta.blocks[*number].uses))
             }
-            Self::Meta(file) => file.upgrade().is_some_and(|file| {
-                let has_blocks = file.held_meta().peek().is_some_and(|meta| meta.cached_blocks.get() > 0);
-                spend(&file.held_meta().uses) || has_blocks
+            Self::Meta(partition) => partition.upgrade().is_some_and(|partition| {
+                let has_blocks = partition.meta.peek().is_some_and(|meta| meta.cached_blocks.get() > 0);
+                spend(&partition.meta.uses) || has_blocks
             }),
             Self::Value(file, offset) => file
                 .upgrade()
@@ -653,9 +662,9 @@ impl Item {
                     meta.cached_blocks.set(meta.cached_blocks.get() - 1);
                 }
             }
-            Self::Meta(file) => {
-                if let Some(file) = file.upgrade() {
-                    drop(file.held_meta().item.take());
+            Self::Meta(partition) => {
+                if let Some(partition) = partition.upgrade() {
+                    drop(partition.meta.item.take());
                 }
             }
             Self::Value(file, offset) => {

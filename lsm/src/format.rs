@@ -3,7 +3,7 @@
 use crate::error::{Corruption, Flaw};
 use crate::ids::TreeId;
 
-/// The version of all layouts of this crate.
+/// The version of all layouts of this crate, save that of a table with several partitions.
 pub(crate) const FORMAT_VERSION: u32 = 1;
 /// The version of this program, as `major << 16 | minor << 8 | patch`.
 pub(crate) const CREATOR_VERSION: u32 = 1 << 8;

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use crate::cache::{Cache, Reserved};
 use crate::table::block::Block;
-use crate::table::{Table, TableBuilder};
+use crate::table::{BlockPlace, Table};
 
 /// A larger block, that of a large row, is not kept: memory for such comes and goes in pieces that fit few others.
 const BLOCK_BYTES_MAX: usize = 16 << 10;
@@ -31,7 +31,7 @@ pub(crate) enum Heat {
 pub(crate) struct Kept(Vec<KeptBlock>);
 
 struct KeptBlock {
-    number: usize,
+    at: BlockPlace,
     block: Rc<Block>,
     place: Reserved,
     /// Whether readers have used what it holds.
@@ -39,9 +39,8 @@ struct KeptBlock {
 }
 
 impl Kept {
-    /// Keeps the block that `builder` has ended last, if it is worth it and there is room.
-    pub fn keep(&mut self, builder: &TableBuilder, heat: Heat, cache: &Cache) {
-        let Some((number, raw)) = builder.last_block() else { return };
+    /// Keeps a block that was just built, if it is worth it and there is room.
+    pub fn keep(&mut self, (at, raw): (BlockPlace, &[u8]), heat: Heat, cache: &Cache) {
         let is_wanted = match heat {
             Heat::Hot => true,
             Heat::New => {
@@ -57,20 +56,22 @@ impl Kept {
             let mut piece = cache.slab().piece(raw.len());
             piece[..raw.len()].copy_from_slice(raw);
             let block = Block::parse(piece, raw.len()).expect("a block that was just built");
-            self.0.push(KeptBlock { number, block: Rc::new(block), place, hot: heat == Heat::Hot });
+            self.0.push(KeptBlock { at, block: Rc::new(block), place, hot: heat == Heat::Hot });
         }
     }
 
     /// Caches the blocks as those of `table`.
     pub async fn settle(self, table: &Rc<Table>) {
-        if self.0.is_empty() {
-            return;
-        }
-        // Where the disk fails, who reads the table is told.
-        let Ok(meta) = table.cached_meta().await else { return };
-        for KeptBlock { number, block, place, hot } in self.0 {
-            drop(place);
-            table.cache_block(&meta, number, &block, hot);
+        let mut blocks = self.0.into_iter().peekable();
+        while let Some(partition) = blocks.peek().map(|kept| kept.at.partition) {
+            // Where the disk fails, who reads the table is told.
+            let Ok(meta) = table.cached_meta(partition).await else { return };
+            while let Some(KeptBlock { at, block, place, hot }) =
+                blocks.next_if(|kept| kept.at.partition == partition)
+            {
+                drop(place);
+                table.cache_block(&meta, at.number, &block, hot);
+            }
         }
     }
 }

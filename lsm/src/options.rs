@@ -13,6 +13,9 @@ pub struct Options {
     pub memtable_bytes_max: usize,
     /// A data block ends before it exceeds this many raw bytes, unless one row alone does. At most 64 KiB.
     pub block_bytes: usize,
+    /// A partition of a table, which has a filter and an index of its own, ends with the key that follows so many blocks, at least 1, or
+    /// with its 8,000th key.
+    pub partition_blocks: usize,
     /// A flush or a compaction starts a new table after this many bytes, at least `block_bytes`. Each keeps a file open.
     pub table_bytes: u64,
     /// Level 0 is compacted where this many of its tables may hold the same key …
@@ -54,6 +57,7 @@ impl Default for Options {
             memtable_bytes_seal: 256 << 20,
             memtable_bytes_max: 1 << 30,
             block_bytes: 4096,
+            partition_blocks: 256,
             table_bytes: 32 << 20,
             level0_tables_compact: 4,
             level0_tables_max: 20,
@@ -79,7 +83,7 @@ impl Options {
         assert!(self.block_bytes > 0 && self.block_bytes <= crate::table::block::BLOCK_BYTES_MAX);
         assert!(self.table_bytes >= self.block_bytes as u64);
         assert!(self.level0_tables_compact > 0 && self.level0_tables_compact <= self.level0_tables_max);
-        assert!(self.level_growth > 1);
+        assert!(self.level_growth > 1 && self.partition_blocks > 0);
         assert!((1..=64).contains(&self.filter_bits) && (1..=64).contains(&self.filter_bits_last));
         assert!(self.memtable_bytes_seal <= self.memtable_bytes_max);
         assert!(self.blob_bytes_min > 0 && self.blob_garbage_percent_max <= 100);

@@ -55,6 +55,7 @@ pub(super) fn options(seed: u64) -> Options {
         memtable_bytes_seal: 1 << 20,
         memtable_bytes_max: 1 << 30,
         block_bytes: [200, 512, 2048][(seed % 3) as usize],
+        partition_blocks: [2, 1][(seed % 2) as usize],
         table_bytes: 2 << 10,
         level0_tables_compact: 2,
         level0_tables_max: 1_000,

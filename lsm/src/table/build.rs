@@ -8,17 +8,18 @@ use xxhash_rust::xxh3::Xxh3;
 use super::TableInfo;
 use super::block::BlockBuilder;
 use super::envelope::{Compression, Kind, Scratch, seal};
-use super::filter::FilterBuilder;
+use super::filter;
 use super::footer::{FOOTER_BYTES, Footer};
 use super::index::{Handle, IndexBuilder, separator};
+use super::partition::{BlockPlace, Extent};
 use crate::blob::{BlobRef, Share};
 use crate::cell::Stored;
 use crate::format::{FileNumber, Origin};
 use crate::hash::hash_of;
-use crate::ids::{Timestamp, TreeId};
+use crate::ids::Timestamp;
 
-/// Keys that are added to the filter at once: some 50 us of work.
-const FILTER_KEYS: usize = 2_000;
+/// A partition has no more keys than this: its filter is made in one go.
+const PARTITION_KEYS: usize = 8_000;
 
 /// A larger index is not compressed: that takes milliseconds in which the core does nothing else.
 const INDEX_COMPRESSED_BYTES_MAX: usize = 64 << 10;
@@ -26,13 +27,15 @@ const INDEX_COMPRESSED_BYTES_MAX: usize = 64 << 10;
 /// A table that is being built. Pure: the bytes in `pending` are to be written in their order.
 pub(crate) struct TableBuilder {
     origin: Origin,
-    block_bytes: usize,
-    compression: Compression,
-    filter_bits: usize,
+    options: TableOptions,
     block: BlockBuilder,
+    /// Of the open partition: index, hashes of the keys, first key.
     index: IndexBuilder,
     hashes: Vec<u64>,
-    stage: Stage,
+    min: Vec<u8>,
+    /// Those before it.
+    extents: Vec<Extent>,
+    ended: Option<BlockPlace>,
     /// The last block that ended, and its last key.
     raw: Vec<u8>,
     raw_end: Vec<u8>,
@@ -42,8 +45,8 @@ pub(crate) struct TableBuilder {
     /// Bytes of the file that were taken.
     taken: u64,
     file_hash: Xxh3,
-    min: Vec<u8>,
     last: Vec<u8>,
+    keys: u64,
     rows: u64,
     tombstones: u64,
     at_min: Timestamp,
@@ -52,31 +55,25 @@ pub(crate) struct TableBuilder {
     blobs: BTreeMap<FileNumber, u64>,
 }
 
-/// What comes next in the file.
-enum Stage {
-    Rows,
-    Filter(FilterBuilder),
-    /// Behind the filter, which lies there.
-    Index(Handle),
+/// What [`Options`](crate::Options) say for one table.
+#[derive(Clone, Copy)]
+pub(crate) struct TableOptions {
+    pub block_bytes: usize,
+    pub partition_blocks: usize,
+    pub compression: Compression,
+    pub filter_bits: usize,
 }
 
 impl TableBuilder {
-    pub fn new(
-        tree: TreeId,
-        number: FileNumber,
-        block_bytes: usize,
-        compression: Compression,
-        filter_bits: usize,
-    ) -> Self {
+    pub fn new(origin: Origin, options: TableOptions) -> Self {
         Self {
-            origin: Origin { tree, number },
-            block_bytes,
-            compression,
-            filter_bits,
+            origin,
+            options,
             block: BlockBuilder::default(),
             index: IndexBuilder::default(),
             hashes: Vec::new(),
-            stage: Stage::Rows,
+            extents: Vec::new(),
+            ended: None,
             raw: Vec::new(),
             raw_end: Vec::new(),
             scratch: Scratch::default(),
@@ -85,6 +82,7 @@ impl TableBuilder {
             file_hash: Xxh3::new(),
             min: Vec::new(),
             last: Vec::new(),
+            keys: 0,
             rows: 0,
             tombstones: 0,
             at_min: Timestamp::MAX,
@@ -96,17 +94,21 @@ impl TableBuilder {
     /// Adds a row: keys rise, versions of a key fall.
     pub fn add(&mut self, key: &[u8], at: Timestamp, cell: Stored<'_>) {
         let order = key.cmp(&self.last);
-        if self.rows == 0 || order.is_ne() {
-            assert!(self.rows == 0 || order.is_gt(), "keys of a table rise");
+        assert!(order.is_ge(), "keys of a table rise");
+        let is_new = self.rows == 0 || order.is_gt();
+        if is_new && self.is_partition_full() {
+            self.end_partition();
+        } else if !self.block.is_empty() && self.block.may_exceed(self.options.block_bytes, key, cell) {
+            self.end_block(Some(key));
+        }
+        if is_new {
+            if self.hashes.is_empty() {
+                self.min = key.to_vec();
+            }
             self.hashes.push(hash_of(key));
             self.last.clear();
             self.last.extend_from_slice(key);
-        }
-        if self.rows == 0 {
-            self.min = key.to_vec();
-        }
-        if !self.block.is_empty() && self.block.may_exceed(self.block_bytes, key, cell) {
-            self.end_block(Some(key));
+            self.keys += 1;
         }
         let hash = *self.hashes.last().expect("pushed with the first version of the key");
         self.block.add(key, hash, at, cell);
@@ -120,23 +122,18 @@ impl TableBuilder {
         self.at_max = self.at_max.max(at);
     }
 
-    /// The data block that ended last: its number and its bytes.
-    pub fn last_block(&self) -> Option<(usize, &[u8])> {
-        Some((self.blocks().checked_sub(1)?, &self.raw))
+    fn is_partition_full(&self) -> bool {
+        self.index.len() >= self.options.partition_blocks || self.hashes.len() >= PARTITION_KEYS
     }
 
-    /// Data blocks that have ended.
-    pub const fn blocks(&self) -> usize {
-        self.index.len()
+    /// The data block that has ended since the last call, if any, and its bytes. A row ends one at most.
+    pub fn take_ended(&mut self) -> Option<(BlockPlace, &[u8])> {
+        Some((self.ended.take()?, &self.raw))
     }
 
     /// Whether `key` is the last key added: its versions must not be parted.
     pub fn ends_with(&self, key: &[u8]) -> bool {
         self.rows > 0 && self.last == key
-    }
-
-    pub const fn is_empty(&self) -> bool {
-        self.rows == 0
     }
 
     /// Bytes of the file so far, without the open block.
@@ -156,33 +153,32 @@ impl TableBuilder {
         self.taken += into.len() as u64;
     }
 
-    /// Does a part of the work of [`TableBuilder::finish`] once all rows are there; answers whether there are more such parts.
-    pub fn prepare(&mut self) -> bool {
-        match &mut self.stage {
-            Stage::Rows => {
-                assert!(!self.is_empty(), "an empty table is not written");
-                self.end_block(None);
-                self.stage = Stage::Filter(FilterBuilder::new(self.filter_bits));
-            }
-            Stage::Filter(filter) => {
-                if !filter.add_some(&self.hashes, FILTER_KEYS) {
-                    let filter = std::mem::take(filter);
-                    self.stage = Stage::Index(self.append(filter.bytes(), Kind::Filter, Compression::None));
-                }
-            }
-            Stage::Index(_) => return false,
-        }
-        true
+    /// Ends the open block, and writes filter and index of its partition.
+    fn end_partition(&mut self) {
+        self.end_block(None);
+        let filter = filter::build(&self.hashes, self.options.filter_bits);
+        self.hashes.clear();
+        let filter = self.append(&filter, Kind::Filter, Compression::None);
+        let index = std::mem::take(&mut self.index).finish();
+        let is_large = index.len() > INDEX_COMPRESSED_BYTES_MAX;
+        let compression = if is_large { Compression::None } else { self.options.compression };
+        let index = self.append(&index, Kind::Index, compression);
+        let start = self.extents.last().map_or(0, Extent::end);
+        let (min, max) = (std::mem::take(&mut self.min), self.last.clone());
+        self.extents.push(Extent { start, filter, index, min, max });
     }
 
     /// Ends the table; what is pending then are whole blocks.
     pub fn finish(&mut self) -> TableInfo {
-        while self.prepare() {}
-        let Stage::Index(filter) = self.stage else { unreachable!("the filter is written") };
-        let index = std::mem::take(&mut self.index).finish();
-        let is_large = index.len() > INDEX_COMPRESSED_BYTES_MAX;
-        let compression = if is_large { Compression::None } else { self.compression };
-        let index = self.append(&index, Kind::Index, compression);
+        assert!(self.rows > 0, "an empty table is not written");
+        self.end_partition();
+        let (filter, index) = if let [only] = &*self.extents {
+            (only.filter, only.index)
+        } else {
+            let directory =
+                self.append(&Extent::encode_all(&self.extents), Kind::Directory, Compression::None);
+            (Handle { bytes: 0, ..directory }, directory)
+        };
         let end = self.file_bytes();
         let footer_at = end.next_multiple_of(BLOCK_BYTES as u64);
         let zeros = vec![0; usize::try_from(footer_at - end).expect("less than a block")];
@@ -192,7 +188,7 @@ impl TableBuilder {
             filter,
             index,
             rows: self.rows,
-            keys: self.hashes.len() as u64,
+            keys: self.keys,
             tombstones: self.tombstones,
             at_min: self.at_min,
             at_max: self.at_max,
@@ -210,21 +206,22 @@ impl TableBuilder {
             tombstones: self.tombstones,
             at_min: self.at_min,
             at_max: self.at_max,
-            min: std::mem::take(&mut self.min),
+            min: self.extents[0].min.clone(),
             max: std::mem::take(&mut self.last),
             part: None,
             blobs: self.blobs.iter().map(|(&file, &bytes)| Share { name: file, file, bytes }).collect(),
         }
     }
 
-    /// Ends a block; `next` is the first key of the next one.
+    /// Ends a block; `next` is the first key of the next one of its partition.
     fn end_block(&mut self, next: Option<&[u8]>) {
         self.raw_end.clear();
         self.raw_end.extend_from_slice(self.block.last_key());
         let mut raw = std::mem::take(&mut self.raw);
         self.block.finish(&mut raw);
-        let handle = self.append(&raw, Kind::Data, self.compression);
+        let handle = self.append(&raw, Kind::Data, self.options.compression);
         self.raw = raw;
+        self.ended = Some(BlockPlace { partition: self.extents.len(), number: self.index.len() });
         if self.index.len() == 0 {
             self.index.begin(&self.min);
         }

@@ -9,6 +9,7 @@ use pinion_wal::planted;
 use pinion_wal::task::Spawner;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::partition::Extent;
 use super::{Damage, Meta, Table};
 use crate::error::{Flaw, ReadError};
 use crate::format::corruption;
@@ -29,8 +30,11 @@ pub(crate) struct Check {
     pub gives_up: bool,
 }
 
+#[derive(Default)]
 struct Blocks {
-    meta: Rc<Meta>,
+    partition: usize,
+    /// That of the partition, once it was read.
+    meta: Option<Meta>,
     next: usize,
     damaged: usize,
 }
@@ -54,8 +58,8 @@ impl Check {
     /// # Errors
     /// When the disk fails: the next call tries the same piece again.
     pub async fn go_on(&mut self, table: &Rc<Table>) -> Result<Step, ReadError> {
-        if let Some(blocks) = self.blocks.take() {
-            return self.read_blocks(blocks, table).await;
+        if self.blocks.is_some() {
+            return self.read_blocks(table).await;
         }
         if self.at == table.footer_at() {
             return self.judge(table).await;
@@ -89,11 +93,11 @@ impl Check {
         self.look_closer(table).await
     }
 
-    /// Goes on block by block. Without footer, filter and index no row of the table is found.
+    /// Goes on block by block. Without footer and directory no row of the table is found.
     async fn look_closer(&mut self, table: &Rc<Table>) -> Result<Step, ReadError> {
-        match table.load_meta().await {
-            Ok(meta) => {
-                self.blocks = Some(Blocks { meta: Rc::new(meta), next: 0, damaged: 0 });
+        match table.load_directory().await {
+            Ok(_) => {
+                self.blocks = Some(Blocks::default());
                 Ok(Step::Read(0))
             }
             Err(error @ ReadError::Disk(_)) if !self.gives_up => Err(error),
@@ -104,33 +108,48 @@ impl Check {
         }
     }
 
-    async fn read_blocks(&mut self, mut blocks: Blocks, table: &Rc<Table>) -> Result<Step, ReadError> {
-        let mut read = 0;
-        while read < PIECE_BYTES && blocks.next < blocks.meta.index.len() {
-            let (offset, bytes) = blocks.meta.block_range(blocks.next);
-            let opened = table.read(offset, bytes as u64).await;
-            match opened.and_then(|bytes| table.open_block(&bytes, offset)) {
-                Err(error @ ReadError::Disk(_)) if !self.gives_up => {
-                    self.blocks = Some(blocks);
-                    return Err(error);
-                }
-                Err(cause) => {
-                    table.note(table.damage(Some(&blocks.meta), offset, cause));
-                    blocks.damaged += 1;
-                }
-                Ok(_) => {}
-            }
-            blocks.next += 1;
-            read += bytes as u64;
+    async fn read_blocks(&mut self, table: &Rc<Table>) -> Result<Step, ReadError> {
+        let blocks = self.blocks.as_mut().expect("the caller has seen them");
+        let (partitions, mut read) = (&table.directory().await?.partitions, 0);
+        while let Some(partition) = partitions.get(blocks.partition).filter(|_| read < PIECE_BYTES) {
+            read += blocks.read_next(table, &partition.extent, self.gives_up).await?;
         }
-        if read > 0 {
-            self.blocks = Some(blocks);
-        } else if blocks.damaged > 0 {
-            return Ok(Step::Over { misread: false });
-        } else {
+        if read == 0 {
+            if blocks.damaged > 0 {
+                return Ok(Step::Over { misread: false });
+            }
             *self = Self { again: true, gives_up: self.gives_up, ..Self::new() };
         }
         Ok(Step::Read(read))
+    }
+}
+
+impl Blocks {
+    /// Reads the meta of the partition at `extent`, or its next block; answers how many bytes these were.
+    async fn read_next(&mut self, table: &Table, extent: &Extent, gives_up: bool) -> Result<u64, ReadError> {
+        let block = self.meta.as_ref().map(|meta| meta.block_range(self.next));
+        let (offset, bytes) = block.unwrap_or((extent.filter.offset, extent.meta_bytes()));
+        let read = match block {
+            None => table.load_meta(self.partition, extent).await.map(|meta| self.meta = Some(meta)),
+            Some(_) => table
+                .read(offset, bytes as u64)
+                .await
+                .and_then(|bytes| table.open_block(&bytes, offset))
+                .map(drop),
+        };
+        match read {
+            Err(error @ ReadError::Disk(_)) if !gives_up => return Err(error),
+            Err(cause) => {
+                table.note(table.damage(self.meta.as_ref(), offset, cause));
+                self.damaged += 1;
+            }
+            Ok(()) => {}
+        }
+        self.next += usize::from(block.is_some());
+        if self.meta.as_ref().is_none_or(|meta| self.next == meta.index.len()) {
+            (self.partition, self.meta, self.next) = (self.partition + 1, None, 0);
+        }
+        Ok(bytes as u64)
     }
 }
 

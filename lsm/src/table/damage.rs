@@ -120,22 +120,24 @@ impl Table {
     /// Passes `result` on, and notes the place at `offset` if its bytes are damaged. A disk that fails may answer the next time.
     pub(super) fn noting<T>(&self, offset: u64, result: Result<T, ReadError>) -> Result<T, ReadError> {
         if let Err(cause @ (ReadError::Corruption(_) | ReadError::Unsupported { .. })) = &result {
-            let meta = self.known_meta();
-            self.note(self.damage(meta.as_deref(), offset, cause.clone()));
+            self.note(self.damage(None, offset, cause.clone()));
         }
         result
     }
 
-    /// Damage of the data block at `offset`; of everything, if no data block stands there or the index is not known.
+    /// Damage of the data block at `offset`; of the whole partition if no data block stands there or neither `meta` nor anybody else
+    /// has its index; of everything if there is no partition.
     pub(super) fn damage(&self, meta: Option<&Meta>, offset: u64, cause: ReadError) -> Damage {
-        let block = meta.and_then(|meta| meta.index.block_at(offset).map(|block| (meta, block)));
-        let (file_min, file_max) = self.info.file_keys();
-        let (bytes, keys) = match block {
-            Some((meta, block)) => {
+        let partition = self.file.directory.get().and_then(|directory| directory.at(offset));
+        let used = partition.and_then(|partition| partition.used_meta.borrow().upgrade());
+        let block = meta.or(used.as_deref()).and_then(|meta| Some((meta, meta.index.block_at(offset)?)));
+        let (bytes, keys) = match (partition.map(|partition| &partition.extent), block) {
+            (Some(extent), Some((meta, block))) => {
                 let (first, last) = meta.index.keys(block);
-                (meta.index.handle(block).bytes.into(), (first.unwrap_or(file_min), last))
+                (meta.index.handle(block).bytes.into(), (first.unwrap_or(&extent.min), last))
             }
-            None => (self.info.bytes, (file_min, file_max)),
+            (Some(extent), None) => (extent.end() - extent.start, (&*extent.min, &*extent.max)),
+            (None, _) => (self.info.bytes, self.info.file_keys()),
         };
         let keys = Some((keys.0.to_vec(), keys.1.to_vec()));
         Damage { tree: self.file.tree, file: self.path().to_owned(), offset, cause, bytes, keys }

@@ -5,7 +5,7 @@
 //! | 0 | 4 | CRC-32C over (tree, file number, offset) and all that follows |
 //! | 4 | 4 | bytes of the stored payload |
 //! | 8 | 4 | bytes of the raw block |
-//! | 12 | 1 | kind: 1 data, 2 filter, 3 index, 4 blob |
+//! | 12 | 1 | kind: 1 data, 2 filter, 3 index, 4 blob, 5 directory |
 //! | 13 | 1 | compression: 0 none, 1 LZ4, 2 Zstd |
 //! | 14 | 1 | encryption: 0 none |
 //! | 15 | 1 | bytes of the authentication tag after the payload: 0 without encryption |
@@ -33,6 +33,7 @@ pub(crate) enum Kind {
     Filter = 2,
     Index = 3,
     Blob = 4,
+    Directory = 5,
 }
 
 /// How the payload of a block is compressed. One that would not get an eighth smaller is stored as it is.

@@ -7,40 +7,15 @@ use crate::slab::Piece;
 const LINE_BYTES: usize = 64;
 const PROBES: u32 = 6;
 
-/// The filter of a table that is being built.
-#[derive(Default)]
-pub(crate) struct FilterBuilder {
-    bits_per_key: usize,
-    bytes: Vec<u8>,
-    added: usize,
-}
-
-impl FilterBuilder {
-    pub const fn new(bits_per_key: usize) -> Self {
-        Self { bits_per_key, bytes: Vec::new(), added: 0 }
+/// The filter of keys with these hashes.
+pub(crate) fn build(hashes: &[u64], bits_per_key: usize) -> Vec<u8> {
+    let lines = (hashes.len() * bits_per_key).div_ceil(LINE_BYTES * 8).max(1);
+    let mut bytes = vec![0; lines * LINE_BYTES];
+    for &hash in hashes {
+        let line = &mut bytes[line_of(hash, lines) * LINE_BYTES..][..LINE_BYTES];
+        bits_of(hash).for_each(|bit| line[bit / 8] |= 1 << (bit % 8));
     }
-
-    /// Adds the next keys, at most `keys_max`, of all that the filter will hold; answers whether there are more.
-    pub fn add_some(&mut self, hashes: &[u64], keys_max: usize) -> bool {
-        let lines = (hashes.len() * self.bits_per_key).div_ceil(LINE_BYTES * 8).max(1);
-        if self.bytes.is_empty() {
-            self.bytes = vec![0; lines * LINE_BYTES];
-        }
-        let end = hashes.len().min(self.added + keys_max);
-        for &hash in &hashes[self.added..end] {
-            let start = line_of(hash, lines) * LINE_BYTES;
-            for bit in bits_of(hash) {
-                self.bytes[start + bit / 8] |= 1 << (bit % 8);
-            }
-        }
-        self.added = end;
-        end < hashes.len()
-    }
-
-    /// The filter.
-    pub fn bytes(&self) -> &[u8] {
-        &self.bytes
-    }
+    bytes
 }
 
 fn line_of(hash: u64, lines: usize) -> usize {
@@ -96,9 +71,7 @@ mod tests {
     fn holds_every_key_and_few_others() {
         let hashes: Vec<u64> = (0..10_000u32).map(|n| hash_of(&n.to_le_bytes())).collect();
         for (bits, wrong_max) in [(10, 1_300), (14, 350)] {
-            let mut builder = FilterBuilder::new(bits);
-            while builder.add_some(&hashes, 999) {}
-            let bytes = builder.bytes();
+            let bytes = &build(&hashes, bits);
             assert!(bytes.len() * 8 <= hashes.len() * bits + LINE_BYTES * 8);
             let mut piece = Slab::new().piece(bytes.len());
             piece[..bytes.len()].copy_from_slice(bytes);

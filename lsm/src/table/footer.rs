@@ -3,13 +3,13 @@
 //! | offset | bytes | field |
 //! |---|---|---|
 //! | 0 | 8 | magic |
-//! | 8 | 4 | format version |
+//! | 8 | 4 | format version: 1, or 2 if there are several partitions |
 //! | 12 | 4 | version of the program that wrote it |
 //! | 16 | 4 | tree under which it was written |
 //! | 20 | 8 | file number |
-//! | 28 | 8 | end of the data blocks |
-//! | 36 | 8, 4 | filter: offset, bytes of the envelope |
-//! | 48 | 8, 4 | index: offset, bytes of the envelope |
+//! | 28 | 8 | end of the data blocks; in version 2 of the partitions |
+//! | 36 | 8, 4 | filter: offset, bytes of the envelope; none in version 2 |
+//! | 48 | 8, 4 | index, in version 2 the directory: offset, bytes of the envelope |
 //! | 60 | 8 | rows |
 //! | 68 | 8 | keys |
 //! | 76 | 8 | tombstones |
@@ -28,6 +28,8 @@ use crate::ids::Timestamp;
 
 pub(crate) const FOOTER_BYTES: usize = BLOCK_BYTES;
 const MAGIC: u64 = u64::from_le_bytes(*b"PINTABLE");
+/// The format version of a table with a directory.
+const PARTITIONED_VERSION: u32 = 2;
 const CRC_AT: usize = FOOTER_BYTES - 4;
 
 /// What a table says about itself.
@@ -45,10 +47,19 @@ pub(crate) struct Footer {
 }
 
 impl Footer {
+    /// Where the directory is, if there are several partitions.
+    pub fn directory(&self) -> Option<Handle> {
+        (self.filter.bytes == 0).then_some(self.index)
+    }
+
+    fn version(&self) -> u32 {
+        self.directory().map_or(FORMAT_VERSION, |_| PARTITIONED_VERSION)
+    }
+
     pub fn encode(&self, origin: Origin, offset: u64) -> Vec<u8> {
         let mut out = Vec::with_capacity(FOOTER_BYTES);
         out.put_u64(MAGIC);
-        out.put_u32(FORMAT_VERSION);
+        out.put_u32(self.version());
         out.put_u32(CREATOR_VERSION);
         out.put_u32(origin.tree.0);
         out.put_u64(origin.number.0);
@@ -81,7 +92,7 @@ impl Footer {
         }
         let mut u32_next = || take.u32().expect("within the footer");
         let version = u32_next();
-        if version != FORMAT_VERSION {
+        if ![FORMAT_VERSION, PARTITIONED_VERSION].contains(&version) {
             let (file, number) = (file.to_owned(), version.into());
             return Err(ReadError::Unsupported { file, what: "format version", number });
         }
@@ -111,7 +122,8 @@ impl Footer {
             file_hash: u64_next(),
         };
         let end = |handle: Handle| handle.offset.saturating_add(handle.bytes.into());
-        if filter.offset != data_bytes || index.offset != end(filter) || end(index) > offset {
+        let are_in_line = filter.offset == data_bytes && index.offset == end(filter) && end(index) <= offset;
+        if !are_in_line || index.bytes == 0 || version != footer.version() {
             return Err(corruption(file, offset, Flaw::Layout, data_bytes, filter.offset).into());
         }
         Ok(footer)

@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::envelope::{Compression, falsify, stored_bytes};
 use super::footer::{FOOTER_BYTES, Footer};
 use super::survey::walk_table;
-use super::tests::{ORIGIN, build, with_table};
+use super::tests::{ORIGIN, build, build_partitioned, with_table};
 use super::*;
 use crate::compact::Merge;
 use crate::error::ReadError;
@@ -58,7 +58,8 @@ fn read_all(bytes: &[u8], info: &TableInfo) -> bool {
 }
 
 fn fuzz(of: &'static str, change: impl Fn(&mut [u8], &mut fastrand::Rng)) {
-    let sound = [Compression::None, Compression::Lz4, Compression::Zstd].map(build);
+    let compressions = [Compression::None, Compression::Lz4, Compression::Zstd];
+    let sound = [compressions.map(build), compressions.map(build_partitioned)].concat();
     assert!(sound.iter().all(|(bytes, info)| read_all(bytes, info)));
     let mut rounds = Rounds::new(of, 500);
     let mut refused = 0;
@@ -70,7 +71,7 @@ fn fuzz(of: &'static str, change: impl Fn(&mut [u8], &mut fastrand::Rng)) {
     assert!(refused > rounds.count() / 10, "{refused} of {} were refused", rounds.count());
 }
 
-/// D3: blocks, filter and index.
+/// D3: blocks, filters, indexes and the directory.
 #[test]
 fn fuzzed_blocks_never_panic() {
     fuzz("fuzzed_blocks", |bytes, rng| {

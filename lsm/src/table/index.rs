@@ -1,18 +1,19 @@
-//! The index of a table: for every data block its end among the keys, and its place.
+//! The index of a partition: for every data block its end among the keys, and its place.
 //!
 //! | part | bytes | |
 //! |---|---|---|
 //! | blocks | 4 | how many, at least one |
-//! | first key | 4 + n | the first key of the table |
+//! | first key | 4 + n | the first key of the partition |
 //! | each block | 8, 4, 4 + n | offset, bytes of its envelope, end |
 //!
 //! The end of a block is not before its last key, and before the first key of the next block, unless that is a version of
 //! the same key: the shortest such key is written ([`separator`]), older versions wrote the last key itself. The last
-//! block ends with the last key of the table.
+//! block ends with the last key of the partition.
 
 use std::ops::Range;
 
 use super::block::shared;
+use super::partition::Extent;
 use crate::format::{Put, Take};
 
 /// Prefixes of a cache line.
@@ -40,7 +41,7 @@ impl IndexBuilder {
         self.count as usize
     }
 
-    /// Begins with the first key of the table.
+    /// Begins with the first key of the partition.
     pub fn begin(&mut self, first_key: &[u8]) {
         self.bytes.put_u32(0);
         self.bytes.put_string(first_key);
@@ -65,7 +66,7 @@ pub(crate) fn separator<'a>(last: &'a [u8], next: &'a [u8]) -> &'a [u8] {
     if len < last.len().min(next.len()) { &next[..len] } else { last }
 }
 
-/// An index in memory. Searches go through eight bytes of each end, after what all keys of the table share: first
+/// An index in memory. Searches go through eight bytes of each end, after what all keys of the partition share: first
 /// through every [`SAMPLE`]th of them, a small array that stays in the nearest caches, then through one line of them.
 #[derive(Debug)]
 pub(crate) struct Index {
@@ -82,11 +83,11 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// Parses an index whose data blocks end at `data_bytes` and hold keys from `min` to `max`.
-    pub fn parse(bytes: &[u8], data_bytes: u64, min: &[u8], max: &[u8]) -> Option<Self> {
-        let mut parsing = Parsing::new(bytes, min, max)?;
+    /// Parses the index of the partition at `extent`.
+    pub fn parse(bytes: &[u8], extent: &Extent) -> Option<Self> {
+        let mut parsing = Parsing::new(bytes, extent)?;
         while parsing.go_on()? {}
-        parsing.finish(data_bytes)
+        parsing.finish()
     }
 
     /// The first and the last key that an index names.
@@ -140,7 +141,7 @@ impl Index {
         &self.keys[start..self.stops[block] as usize]
     }
 
-    /// The blocks that may hold keys from `min` to `max`, both of which lie within the first and the last key of the table.
+    /// The blocks that may hold keys from `min` to `max`, both of which lie within the first and the last key of the partition.
     pub fn blocks(&self, min: &[u8], max: &[u8]) -> Range<usize> {
         let last = self.len() - 1;
         let (first, end) = (self.seek(min).unwrap_or(last), self.seek(max).unwrap_or(last));
@@ -150,7 +151,7 @@ impl Index {
     }
 
     /// The first block whose end is not before `key`: it holds the key, if any block does. `key` lies within the first and
-    /// the last key of the table.
+    /// the last key of the partition.
     #[inline]
     pub fn seek(&self, key: &[u8]) -> Option<usize> {
         let wanted = head(key, self.prefix_len);
@@ -175,13 +176,13 @@ pub(crate) struct Parsing<'a> {
     index: Index,
     /// Where the next block begins.
     offset: u64,
-    min: &'a [u8],
-    max: &'a [u8],
+    extent: &'a Extent,
 }
 
 impl<'a> Parsing<'a> {
-    /// Begins with `bytes` that tell of keys from `min` to `max`.
-    pub fn new(bytes: &'a [u8], min: &'a [u8], max: &'a [u8]) -> Option<Self> {
+    /// Begins with `bytes` that tell of the partition at `extent`.
+    pub fn new(bytes: &'a [u8], extent: &'a Extent) -> Option<Self> {
+        let Extent { min, max, .. } = extent;
         let mut rest = Take::new(bytes);
         let count = rest.u32()? as usize;
         if rest.string()? != min || count == 0 || count > bytes.len() {
@@ -197,7 +198,7 @@ impl<'a> Parsing<'a> {
             keys: Vec::new(),
             stops: Vec::with_capacity(count),
         };
-        Some(Self { rest, blocks_left: count, index, offset: 0, min, max })
+        Some(Self { rest, blocks_left: count, index, offset: extent.start, extent })
     }
 
     /// Parses the next blocks; answers whether there are more, or nothing if this is no index.
@@ -226,13 +227,13 @@ impl<'a> Parsing<'a> {
         Some(self.blocks_left > 0)
     }
 
-    /// The index, once there are no more blocks, if it fits data that ends at `data_bytes`.
-    pub fn finish(self, data_bytes: u64) -> Option<Index> {
-        let Self { rest, mut index, offset, min, max, .. } = self;
-        if offset != data_bytes || !rest.rest.is_empty() {
+    /// The index, once there are no more blocks, if it fits its partition.
+    pub fn finish(self) -> Option<Index> {
+        let Self { rest, mut index, offset, extent, .. } = self;
+        if offset != extent.filter.offset || !rest.rest.is_empty() {
             return None;
         }
-        if index.key(0) < min || index.key(index.len() - 1) != max {
+        if *index.key(0) < *extent.min || index.key(index.len() - 1) != extent.max {
             return None;
         }
         index.keys.shrink_to_fit();
@@ -241,7 +242,7 @@ impl<'a> Parsing<'a> {
 }
 
 /// Eight bytes of a key after `skip`, as a number that orders as they do.
-fn head(key: &[u8], skip: usize) -> u64 {
+pub(super) fn head(key: &[u8], skip: usize) -> u64 {
     let rest = key.get(skip..).unwrap_or_default();
     if let Some(head) = rest.first_chunk::<8>() {
         return u64::from_be_bytes(*head);

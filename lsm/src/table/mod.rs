@@ -1,9 +1,9 @@
 //! Tables: sorted files that never change.
 //!
-//! A file is data blocks, one filter, one index, zeros, and a footer that ends it on a multiple of 4 KiB. Every block
+//! A file is [partitions](partition) of data blocks, a filter and an index each, their directory, zeros, and a footer that ends it on a multiple of 4 KiB. Every block
 //! stands in an [envelope] whose checksum is bound to tree, file number and offset. What the
-//! manifest says about a table ([`TableInfo`]) suffices to choose it; its footer, index and filter ([`Meta`]) are read
-//! at first use and are cached like blocks, but favoured.
+//! manifest says about a table ([`TableInfo`]) suffices to choose it; footer and directory are read at first use and stay,
+//! index and filter of a partition ([`Meta`]) are cached like blocks, but favoured.
 
 mod ahead;
 pub(crate) mod block;
@@ -16,6 +16,7 @@ mod footer;
 #[cfg(test)]
 mod fuzz;
 mod index;
+mod partition;
 mod read;
 mod reading;
 mod scan;
@@ -24,11 +25,12 @@ pub mod survey;
 mod tests;
 mod walk;
 
-pub(crate) use build::TableBuilder;
+pub(crate) use build::{TableBuilder, TableOptions};
 pub(crate) use check::{Check, Step};
 pub use damage::Damage;
 pub(crate) use damage::Quarantine;
-pub(crate) use read::{Look, Meta, Table, TableFile};
+pub(crate) use partition::{BlockPlace, Meta, Partition};
+pub(crate) use read::{Look, Table};
 pub(crate) use reading::{Bytes, Reading};
 pub(crate) use scan::TableScan;
 pub(crate) use walk::RunWalk;

@@ -1,8 +1,8 @@
 //! Reading tables: from the cache without waiting, or through it from the disk.
 
-use std::cell::{Cell as StdCell, RefCell};
+use std::cell::{Cell as StdCell, OnceCell, Ref};
 use std::ops::Range;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 
 use pinion_wal::disk::{BLOCK_BYTES, Disk, DiskOp, FileId};
 use pinion_wal::task::yield_now;
@@ -12,20 +12,21 @@ use super::damage::Quarantine;
 use super::envelope::{self, ENVELOPE_BYTES, Kind, Place};
 use super::filter::Filter;
 use super::footer::{FOOTER_BYTES, Footer};
-use super::index::{Handle, Index, Parsing};
+use super::index::{Handle, Parsing};
+use super::partition::{BlockPlace, Directory, Extent, Meta, Partition};
 use super::reading::{Bytes, Reading};
 use super::{Part, TableInfo};
 use crate::blob::{BlobFile, BlobRef, REF_BYTES, Value};
 use crate::cache::{Cache, Held};
 use crate::cell::{Cell, Stored};
 use crate::error::{Flaw, ReadError};
-use crate::format::{Origin, corruption, table_path};
+use crate::format::{corruption, table_path};
 use crate::ids::{Timestamp, TreeId};
 use crate::metrics::{Cached, Reads};
 use crate::slab::{Piece, prefetch};
 
-/// Index and filter take about this part of a table.
-const META_PART: u64 = 16;
+/// A meta that is being read takes about so many times its stored bytes.
+const META_TIMES: usize = 4;
 
 /// An open table: the rows of a file, or a part of them.
 pub(crate) struct Table {
@@ -40,28 +41,16 @@ pub(crate) struct Table {
 pub(crate) struct TableFile {
     /// The tree that has it; it may have been made for another one.
     pub tree: TreeId,
-    pub origin: Origin,
     path: String,
     id: FileId,
     disk: Disk,
     pub(super) cache: Cache,
-    /// The meta, while it is cached.
-    meta: Held<Meta>,
-    /// The meta that somebody uses, cached or not: all share one.
-    used_meta: RefCell<Weak<Meta>>,
+    /// There from the first use on.
+    pub(super) directory: OnceCell<Directory>,
     /// No table of the tree needs the file any more: it goes with its last holder.
     obsolete: StdCell<bool>,
     pub(super) quarantine: Quarantine,
     pub(super) reads: Rc<Reads>,
-}
-
-/// Index and filter of a table, and those of its blocks that are cached.
-pub(crate) struct Meta {
-    pub index: Index,
-    filter: Filter,
-    pub blocks: Vec<Held<Block>>,
-    /// Blocks of the table in the cache: while there are any, the meta stays.
-    pub cached_blocks: StdCell<u32>,
 }
 
 /// The answer of a table without waiting.
@@ -85,13 +74,11 @@ impl Table {
     ) -> Rc<Self> {
         let file = TableFile {
             tree,
-            origin: info.origin,
             path: table_path(tree, info.file),
             id,
             disk,
             cache,
-            meta: Held::default(),
-            used_meta: RefCell::default(),
+            directory: OnceCell::new(),
             obsolete: StdCell::new(false),
             quarantine: Quarantine::default(),
             reads,
@@ -127,12 +114,50 @@ impl Table {
         &self.file.path
     }
 
-    /// The blocks that may hold rows of the table; of those at the ends of a part it may be none.
+    /// The partitions that may hold rows of the table.
+    pub async fn partitions(&self) -> Result<Range<usize>, ReadError> {
+        let directory = self.directory().await?;
+        Ok(directory.seek(&self.info.min)..directory.seek(&self.info.max) + 1)
+    }
+
+    /// The blocks of one of them that may hold rows of the table; of those at the ends of a part it may be none.
     pub fn blocks(&self, meta: &Meta) -> Range<usize> {
         match self.info.part {
             None => 0..meta.index.len(),
-            Some(_) => meta.index.blocks(&self.info.min, &self.info.max),
+            Some(_) => {
+                meta.index.blocks(self.within(meta, &self.info.min), self.within(meta, &self.info.max))
+            }
         }
+    }
+
+    /// The first block that does not end before `key`, which lies within the first and the last key of the file.
+    pub async fn seek(&self, key: &[u8]) -> Result<(Rc<Meta>, usize), ReadError> {
+        let meta = self.meta(self.directory().await?.seek(key)).await?;
+        let number = meta.index.seek(self.within(&meta, key)).unwrap_or(meta.index.len() - 1);
+        Ok((meta, number))
+    }
+
+    /// The key nearest to `key` that an index can be asked for.
+    fn within<'a>(&'a self, meta: &Meta, key: &'a [u8]) -> &'a [u8] {
+        let Extent { min, max, .. } = &self.partition(meta).extent;
+        key.clamp(min, max)
+    }
+
+    fn partition(&self, meta: &Meta) -> &Rc<Partition> {
+        &self.file.directory.get().expect("the meta was found by it").partitions[meta.partition]
+    }
+
+    /// The place of the meta that knows of `key`, if the table was used before.
+    #[inline]
+    fn held_meta(&self, key: &[u8]) -> Option<&Held<Meta>> {
+        let directory = self.file.directory.get()?;
+        Some(&directory.partitions[directory.seek(key)].meta)
+    }
+
+    /// The meta of a partition, if there is such a one and it is cached.
+    #[inline]
+    fn peek_meta(&self, partition: usize) -> Option<Ref<'_, Rc<Meta>>> {
+        self.file.directory.get()?.partitions.get(partition)?.meta.peek()
     }
 
     /// The rows of a block that belong to the table.
@@ -154,7 +179,7 @@ impl Table {
         at: Timestamp,
         with: impl FnOnce(Timestamp, Cell<'_>) -> R,
     ) -> Look<R> {
-        let Some(meta) = self.file.meta.used() else { return Look::Wait };
+        let Some(meta) = self.held_meta(key).and_then(Held::used) else { return Look::Wait };
         self.file.reads.hit(Cached::Filter);
         if !meta.filter.may_hold(hash) {
             return Look::Absent;
@@ -206,28 +231,28 @@ impl Table {
 
     /// Asks for the line of the filter that [`Table::look`] will test.
     #[inline]
-    pub fn prefetch_filter(&self, hash: u64) {
-        if let Some(meta) = self.file.meta.peek() {
+    pub fn prefetch_filter(&self, key: &[u8], hash: u64) {
+        if let Some(meta) = self.held_meta(key).and_then(Held::peek) {
             meta.filter.prefetch(hash);
         }
     }
 
     /// The block in which [`Table::look`] will search, if it may find something; its place is asked for.
     #[inline]
-    pub fn prefetch_place(&self, key: &[u8], hash: u64) -> Option<usize> {
-        let meta = self.file.meta.peek()?;
+    pub fn prefetch_place(&self, key: &[u8], hash: u64) -> Option<BlockPlace> {
+        let meta = self.held_meta(key)?.peek()?;
         if !meta.filter.may_hold(hash) {
             return None;
         }
         let number = meta.index.seek(key)?;
         prefetch(std::ptr::from_ref(&meta.blocks[number]).cast());
-        Some(number)
+        Some(BlockPlace { partition: meta.partition, number })
     }
 
     /// Asks for the tags of a block, if it is cached.
     #[inline]
-    pub fn prefetch_block(&self, number: usize) {
-        if let Some(meta) = self.file.meta.peek()
+    pub fn prefetch_block(&self, BlockPlace { partition, number }: BlockPlace) {
+        if let Some(meta) = self.peek_meta(partition)
             && let Some(block) = meta.blocks.get(number)
         {
             block.prefetch();
@@ -236,8 +261,8 @@ impl Table {
 
     /// Asks for the row of a block that `hash` points to, if it is cached.
     #[inline]
-    pub fn prefetch_row(&self, number: usize, hash: u64) {
-        if let Some(meta) = self.file.meta.peek()
+    pub fn prefetch_row(&self, BlockPlace { partition, number }: BlockPlace, hash: u64) {
+        if let Some(meta) = self.peek_meta(partition)
             && let Some(block) = meta.blocks.get(number).and_then(Held::peek)
         {
             block.prefetch_row(hash);
@@ -252,7 +277,12 @@ impl Table {
         at: Timestamp,
         with: impl FnOnce(Timestamp, Cell<'_>) -> R,
     ) -> Result<Option<R>, ReadError> {
-        let meta = self.meta().await?;
+        let directory = self.directory().await?;
+        let partition = directory.seek(key);
+        if *key < *directory.partitions[partition].extent.min {
+            return Ok(None);
+        }
+        let meta = self.meta(partition).await?;
         if !meta.filter.may_hold(hash) {
             return Ok(None);
         }
@@ -274,35 +304,48 @@ impl Table {
         Ok(None)
     }
 
-    /// Footer, index and filter.
-    pub async fn meta(self: &Rc<Self>) -> Result<Rc<Meta>, ReadError> {
-        if let Some(meta) = self.file.meta.used() {
+    /// The partitions of the file.
+    pub(super) async fn directory(&self) -> Result<&Directory, ReadError> {
+        if let Some(directory) = self.file.directory.get() {
+            return Ok(directory);
+        }
+        // Once in the life of a table: it shall not make the future of every read larger.
+        Box::pin(self.first_directory()).await
+    }
+
+    async fn first_directory(&self) -> Result<&Directory, ReadError> {
+        let _held = self.file.cache.reads().enter(FOOTER_BYTES).await;
+        match self.file.directory.get() {
+            Some(directory) => Ok(directory),
+            None => self.noting(self.footer_at(), self.load_directory().await),
+        }
+    }
+
+    /// Index and filter of a partition.
+    pub async fn meta(&self, number: usize) -> Result<Rc<Meta>, ReadError> {
+        if let Some(meta) = self.directory().await?.partitions[number].meta.used() {
             return Ok(meta.clone());
         }
         [Cached::Filter, Cached::Index].into_iter().for_each(|part| self.file.reads.miss(part));
-        let meta = self.shared_meta().await?;
-        Ok(self.file.cache.insert_meta(&self.file, meta))
+        Box::pin(self.cached_meta(number)).await
     }
 
-    /// The meta that others use, or a fresh one. Many may want it at the same time: it is read once.
-    async fn shared_meta(&self) -> Result<Rc<Meta>, ReadError> {
-        let part = usize::try_from(self.info.bytes / META_PART).expect("files fit memory");
-        let _held = self.file.cache.reads().enter(part).await;
-        let cached = self.file.meta.used().map(|meta| meta.clone());
-        if let Some(meta) = cached.or_else(|| self.file.used_meta.borrow().upgrade()) {
+    /// The meta that others use, or a fresh one without a place in the cache: for scans that must not push out what is hot.
+    pub async fn meta_uncached(&self, number: usize) -> Result<Rc<Meta>, ReadError> {
+        let Partition { extent, used_meta, .. } = &*self.directory().await?.partitions[number];
+        let known = || used_meta.borrow().upgrade();
+        if let Some(meta) = known() {
             return Ok(meta);
         }
-        let meta = Rc::new(self.noting(self.footer_at(), self.load_meta().await)?);
-        *self.file.used_meta.borrow_mut() = Rc::downgrade(&meta);
-        Ok(meta)
-    }
-
-    /// The meta, without a place in the cache: for scans that must not push out what is hot.
-    pub async fn meta_uncached(&self) -> Result<Rc<Meta>, ReadError> {
-        match self.file.meta.used().map(|meta| meta.clone()) {
-            Some(meta) => Ok(meta),
-            None => self.shared_meta().await,
+        let _held = self.file.cache.reads().enter(META_TIMES * extent.meta_bytes()).await;
+        // Whoever was let in before may have brought it.
+        if let Some(meta) = known() {
+            return Ok(meta);
         }
+        let meta = self.noting(extent.filter.offset, self.load_meta(number, extent).await)?;
+        let meta = known().unwrap_or_else(|| Rc::new(meta));
+        *used_meta.borrow_mut() = Rc::downgrade(&meta);
+        Ok(meta)
     }
 
     /// A data block.
@@ -330,29 +373,24 @@ impl Table {
     ) -> Result<Rc<Block>, ReadError> {
         self.file.reads.miss(Cached::Data);
         let block = Rc::new(self.decode_block(bytes, meta.index.handle(number).offset)?);
-        self.file.cache.insert_block(&self.file, meta, number, &block, false);
+        self.file.cache.insert_block(self.partition(meta), meta, number, &block, false);
         Ok(block)
     }
 
     /// The meta, cached without a reader who asked for it.
-    pub async fn cached_meta(&self) -> Result<Rc<Meta>, ReadError> {
-        let meta = self.meta_uncached().await?;
-        Ok(self.file.cache.insert_meta(&self.file, meta))
+    pub async fn cached_meta(&self, number: usize) -> Result<Rc<Meta>, ReadError> {
+        let meta = self.meta_uncached(number).await?;
+        Ok(self.file.cache.insert_meta(self.partition(&meta), meta))
     }
 
     /// Caches a block that was not read; one with `hot` rows comes to stay.
     pub fn cache_block(&self, meta: &Rc<Meta>, number: usize, block: &Rc<Block>, hot: bool) {
-        self.file.cache.insert_block(&self.file, meta, number, block, hot);
+        self.file.cache.insert_block(self.partition(meta), meta, number, block, hot);
     }
 
     /// Whether a block is cached and was used.
     pub fn is_hot(&self, meta: &Meta, number: usize) -> bool {
         self.file.cache.is_hot(&meta.blocks[number])
-    }
-
-    /// The meta, if anybody holds it.
-    pub(super) fn known_meta(&self) -> Option<Rc<Meta>> {
-        self.file.used_meta.borrow().upgrade()
     }
 
     /// Verifies and opens the data block at the front of `bytes`, which lie at `offset`; damage is noted.
@@ -386,11 +424,25 @@ impl Table {
         Ok(footer)
     }
 
-    /// Reads the meta. That of a large table is a megabyte: others have their turn between its parts.
-    pub(super) async fn load_meta(&self) -> Result<Meta, ReadError> {
-        let Footer { filter, index, data_bytes, .. } = self.footer().await?;
-        let (min, max) = self.info.file_keys();
-        let bytes = self.read(filter.offset, u64::from(filter.bytes) + u64::from(index.bytes)).await?;
+    /// Reads footer and directory, also if they are known.
+    pub(super) async fn load_directory(&self) -> Result<&Directory, ReadError> {
+        let (footer, keys) = (self.footer().await?, self.info.file_keys());
+        let extents = match footer.directory() {
+            None => vec![Extent::only(&footer, keys)],
+            Some(Handle { offset, bytes }) => {
+                let bytes = self.read(offset, bytes.into()).await?;
+                let (piece, len) = self.open_envelope(&bytes, offset, Kind::Directory)?;
+                let layout = || corruption(&self.file.path, offset, Flaw::Layout, 0u64, 0u64);
+                Extent::decode_all(&piece[..len], offset, Some(keys)).ok_or_else(layout)?
+            }
+        };
+        Ok(self.file.directory.get_or_init(|| Directory::new(self.file.tree, self.info.origin, extents)))
+    }
+
+    /// Reads a meta. That of a large table with one partition is a megabyte: others have their turn between its parts.
+    pub(super) async fn load_meta(&self, partition: usize, extent: &Extent) -> Result<Meta, ReadError> {
+        let Extent { filter, index, .. } = *extent;
+        let bytes = self.read(filter.offset, extent.meta_bytes() as u64).await?;
         let (filter_bytes, index_bytes) = bytes.split_at(filter.bytes as usize);
         let layout = |handle: Handle| corruption(&self.file.path, handle.offset, Flaw::Layout, 0u64, 0u64);
         let (piece, len) = self.open_envelope(filter_bytes, filter.offset, Kind::Filter)?;
@@ -398,19 +450,19 @@ impl Table {
         yield_now().await;
         let (piece, len) = self.open_envelope(index_bytes, index.offset, Kind::Index)?;
         yield_now().await;
-        let mut parsing = Parsing::new(&piece[..len], min, max).ok_or_else(|| layout(index))?;
+        let mut parsing = Parsing::new(&piece[..len], extent).ok_or_else(|| layout(index))?;
         while parsing.go_on().ok_or_else(|| layout(index))? {
             yield_now().await;
         }
-        let index = parsing.finish(data_bytes).ok_or_else(|| layout(index))?;
+        let index = parsing.finish().ok_or_else(|| layout(index))?;
         let blocks = std::iter::repeat_with(Held::default).take(index.len()).collect();
-        Ok(Meta { index, filter, blocks, cached_blocks: StdCell::new(0) })
+        Ok(Meta { partition, index, filter, blocks, cached_blocks: StdCell::new(0) })
     }
 
     /// Notes that the rows of the block at `offset` do not rise.
     pub fn out_of_order(&self, offset: u64) -> ReadError {
         let cause: ReadError = corruption(&self.file.path, offset, Flaw::Order, 0u64, 0u64).into();
-        self.note(self.damage(self.known_meta().as_deref(), offset, cause.clone()));
+        self.note(self.damage(None, offset, cause.clone()));
         cause
     }
 
@@ -435,24 +487,7 @@ impl Table {
     }
 }
 
-impl Meta {
-    /// Bytes of memory held.
-    pub fn memory_bytes(&self) -> usize {
-        self.index.memory_bytes() + self.filter.memory_bytes() + self.blocks.len() * size_of::<Held<Block>>()
-    }
-
-    /// The bytes of the envelope of a block.
-    pub fn block_range(&self, number: usize) -> (u64, usize) {
-        let Handle { offset, bytes } = self.index.handle(number);
-        (offset, bytes as usize)
-    }
-}
-
 impl TableFile {
-    pub const fn held_meta(&self) -> &Held<Meta> {
-        &self.meta
-    }
-
     /// A data block was cached.
     #[inline]
     fn note_hit(&self) {
@@ -463,7 +498,9 @@ impl TableFile {
 
 impl Drop for TableFile {
     fn drop(&mut self) {
-        self.cache.forget(self);
+        for partition in self.directory.get().into_iter().flat_map(|directory| &directory.partitions) {
+            self.cache.forget(partition);
+        }
         drop(self.disk.start(DiskOp::Close { file: self.id }));
         if self.obsolete.get() {
             // When it fails, the next open finds a leftover and removes it.

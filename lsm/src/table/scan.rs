@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::Table;
 use super::block::Block;
-use super::read::Meta;
+use super::partition::Meta;
 use super::reading::{Bytes, Reading};
 use crate::cell::Stored;
 use crate::error::ReadError;
@@ -18,8 +18,9 @@ const WINDOW_BYTES: usize = 128 << 10;
 /// A walk over the rows of tables that follow one another, in order.
 pub(crate) struct TableScan {
     tables: VecDeque<Rc<Table>>,
+    /// Of the first table.
     meta: Option<Rc<Meta>>,
-    /// Blocks of the first table that are still to be read.
+    /// Blocks of its partition that are still to be read.
     blocks: Range<usize>,
     /// Bytes of the first table, and where they begin.
     window: Option<(u64, Bytes)>,
@@ -102,23 +103,13 @@ impl TableScan {
         self.table().out_of_order(offset)
     }
 
-    /// Loads the next block, or steps to the next table; false at the end of all.
+    /// Loads the next block, or steps to the next partition or table; false at the end of all.
     async fn next_block(&mut self) -> Result<bool, ReadError> {
         (self.block, self.is_hot) = (None, false);
         let Some(table) = self.tables.front().cloned() else { return Ok(false) };
-        let meta = match &self.meta {
-            Some(meta) => meta.clone(),
-            None => {
-                let meta = self.meta.insert(table.meta_uncached().await?);
-                self.blocks = table.blocks(meta);
-                meta.clone()
-            }
+        let Some(meta) = self.meta.clone().filter(|_| !self.blocks.is_empty()) else {
+            return self.next_partition(&table).await.map(|()| true);
         };
-        if self.blocks.is_empty() {
-            self.tables.pop_front();
-            (self.meta, self.window) = (None, None);
-            return Ok(true);
-        }
         let (offset, len) = meta.block_range(self.blocks.start);
         let within = |(start, bytes): &(u64, Bytes)| {
             let skip = usize::try_from(offset - start).expect("blocks follow one another");
@@ -138,6 +129,18 @@ impl TableScan {
         self.is_hot = table.is_hot(&meta, self.blocks.start);
         self.blocks.start += 1;
         Ok(true)
+    }
+
+    async fn next_partition(&mut self, table: &Table) -> Result<(), ReadError> {
+        let partitions = table.partitions().await?;
+        let next = self.meta.take().map_or(partitions.start, |meta| meta.partition + 1);
+        if next < partitions.end {
+            self.blocks = table.blocks(self.meta.insert(table.meta_uncached(next).await?));
+        } else {
+            self.tables.pop_front();
+            self.window = None;
+        }
+        Ok(())
     }
 
     /// Has the window begin with the next block, and starts to read what is behind it.

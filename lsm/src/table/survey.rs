@@ -11,6 +11,7 @@ use super::envelope::{self, Kind, Place};
 use super::filter::Filter;
 use super::footer::{FOOTER_BYTES, Footer};
 use super::index::{Handle, Index};
+use super::partition::Extent;
 use crate::blob::{BlobInfo, BlobRef, garbage};
 use crate::boundary::Boundary;
 use crate::cell::{Cell, Stored};
@@ -258,16 +259,19 @@ pub fn walk_table(
     let origin = info.map_or(Origin { tree, number }, |info| info.origin);
     let blobs = described.map(|described| &described.blobs);
     let file = File { path: table_path(tree, number), tree, origin, blobs, bytes, slab: Slab::new() };
-    let (footer, filter, index) = file.meta(info)?;
+    let footer = file.footer(info)?;
     let mut own = |row: SurveyedRow<'_>| !info.is_none_or(|info| info.covers(row.key)) || with(row);
     let mut walk =
         Walk { counted: Counted::default(), last: None, at_min: Timestamp(u64::MAX), at_max: Timestamp(0) };
-    for block in 0..index.len() {
-        if !file.rows(index.handle(block), &filter, &mut walk, &mut own)? {
-            return Ok(walk.counted);
+    for extent in file.extents(&footer, info)? {
+        let (filter, index) = file.meta(&extent)?;
+        for block in 0..index.len() {
+            if !file.rows(index.handle(block), (&extent, &filter), &mut walk, &mut own)? {
+                return Ok(walk.counted);
+            }
+            walk.counted.blocks += 1;
         }
     }
-    walk.counted.blocks = index.len();
     file.whole(&footer, &walk)?;
     Ok(walk.counted)
 }
@@ -308,7 +312,7 @@ impl File<'_> {
         Ok((piece, len))
     }
 
-    fn meta(&self, info: Option<&TableInfo>) -> Result<(Footer, Filter, Index), ReadError> {
+    fn footer(&self, info: Option<&TableInfo>) -> Result<Footer, ReadError> {
         let len = self.bytes.len() as u64;
         if let Some(info) = info.filter(|info| info.bytes != len) {
             return Err(self.broken(0, Flaw::Length, info.bytes, len));
@@ -324,22 +328,33 @@ impl File<'_> {
                 return Err(self.broken(footer_at as u64, Flaw::Identity, expected, found));
             }
         }
-        let layout = |handle: Handle| self.broken(handle.offset, Flaw::Layout, 0, 0);
-        let (piece, len) = self.part(footer.filter, Kind::Filter)?;
-        let filter = Filter::parse(piece, len).ok_or_else(|| layout(footer.filter))?;
-        let (piece, len) = self.part(footer.index, Kind::Index)?;
-        let (first, last) = match info {
-            Some(info) => info.file_keys(),
-            None => Index::span(&piece[..len]).ok_or_else(|| layout(footer.index))?,
+        Ok(footer)
+    }
+
+    fn extents(&self, footer: &Footer, info: Option<&TableInfo>) -> Result<Vec<Extent>, ReadError> {
+        let keys = info.map(TableInfo::file_keys);
+        let extents = if let Some(handle) = footer.directory() {
+            let (piece, len) = self.part(handle, Kind::Directory)?;
+            Extent::decode_all(&piece[..len], handle.offset, keys)
+        } else {
+            let (piece, len) = self.part(footer.index, Kind::Index)?;
+            keys.or_else(|| Index::span(&piece[..len])).map(|keys| vec![Extent::only(footer, keys)])
         };
-        let index = Index::parse(&piece[..len], footer.data_bytes, first, last);
-        Ok((footer, filter, index.ok_or_else(|| layout(footer.index))?))
+        extents.ok_or_else(|| self.broken(footer.index.offset, Flaw::Layout, 0, 0))
+    }
+
+    fn meta(&self, extent: &Extent) -> Result<(Filter, Index), ReadError> {
+        let layout = |handle: Handle| self.broken(handle.offset, Flaw::Layout, 0, 0);
+        let (piece, len) = self.part(extent.filter, Kind::Filter)?;
+        let filter = Filter::parse(piece, len).ok_or_else(|| layout(extent.filter))?;
+        let (piece, len) = self.part(extent.index, Kind::Index)?;
+        Ok((filter, Index::parse(&piece[..len], extent).ok_or_else(|| layout(extent.index))?))
     }
 
     fn rows(
         &self,
         handle: Handle,
-        filter: &Filter,
+        (extent, filter): (&Extent, &Filter),
         walk: &mut Walk,
         with: &mut dyn FnMut(SurveyedRow<'_>) -> bool,
     ) -> Result<bool, ReadError> {
@@ -354,7 +369,7 @@ impl File<'_> {
                 None => (true, true),
                 Some((last, at)) => (*last != key, *last < key || *last == key && *at > row.at),
             };
-            if !in_order || !filter.may_hold(hash_of(&key)) {
+            if !in_order || key < extent.min || key > extent.max || !filter.may_hold(hash_of(&key)) {
                 return Err(self.broken(offset, Flaw::Order, 0, number as u64));
             }
             walk.counted.rows += 1;

@@ -7,8 +7,8 @@ use pinion_wal::disk::{Access, AlignedBuf, Disk, block_on};
 
 use super::block::{Block, BlockBuilder, Found};
 use super::envelope::{Compression, Kind, Place};
-use super::footer::Footer;
-use super::index::Parsing;
+use super::index::{Handle, IndexBuilder, Parsing};
+use super::partition::Extent;
 use super::*;
 use crate::cell::Cell;
 use crate::error::{Flaw, ReadError};
@@ -107,7 +107,17 @@ fn a_cut_or_changed_block_never_panics() {
 }
 
 pub(super) fn build(compression: Compression) -> (Vec<u8>, TableInfo) {
-    let mut builder = TableBuilder::new(ORIGIN.tree, ORIGIN.number, 256, compression, 10);
+    build_with(compression, usize::MAX)
+}
+
+/// The same rows in several partitions.
+pub(super) fn build_partitioned(compression: Compression) -> (Vec<u8>, TableInfo) {
+    build_with(compression, 2)
+}
+
+fn build_with(compression: Compression, partition_blocks: usize) -> (Vec<u8>, TableInfo) {
+    let options = TableOptions { block_bytes: 256, partition_blocks, compression, filter_bits: 10 };
+    let mut builder = TableBuilder::new(ORIGIN, options);
     for number in 0..20u32 {
         let key = format!("key-{number:04}");
         builder.add(key.as_bytes(), Timestamp(9), Cell::Inline(&[b'v'; 40]).into());
@@ -123,7 +133,11 @@ pub(super) fn build(compression: Compression) -> (Vec<u8>, TableInfo) {
 /// The bytes of a table never change: whoever changes them must raise the format version.
 #[test]
 fn the_bytes_of_a_table_are_golden() {
-    let (bytes, info) = build(Compression::None);
+    assert_golden("table.hex", build(Compression::None));
+    assert_golden("partitioned.hex", build_partitioned(Compression::None));
+}
+
+fn assert_golden(name: &str, (bytes, info): (Vec<u8>, TableInfo)) {
     let mut golden = String::new();
     writeln!(golden, "{} bytes, hash {:016x}", info.bytes, info.file_hash).unwrap();
     let last = bytes.len() - 4096;
@@ -132,7 +146,7 @@ fn the_bytes_of_a_table_are_golden() {
         golden += "\n";
         golden += &crate::testing::hex(part);
     }
-    crate::testing::assert_golden("table.hex", &golden);
+    crate::testing::assert_golden(name, &golden);
 }
 
 #[test]
@@ -264,26 +278,46 @@ pub(super) fn with_table<R>(bytes: &[u8], info: TableInfo, with: impl AsyncFnOnc
 #[test]
 fn a_large_table_is_ended_and_its_index_parsed_in_parts() {
     const KEYS: u32 = 20_000;
-    let mut builder = TableBuilder::new(ORIGIN.tree, ORIGIN.number, 64, Compression::Lz4, 10);
+    let options = TableOptions {
+        block_bytes: 4096,
+        partition_blocks: usize::MAX,
+        compression: Compression::Lz4,
+        filter_bits: 10,
+    };
+    let (mut builder, mut index) = (TableBuilder::new(ORIGIN, options), IndexBuilder::default());
+    index.begin(&[0; 4]);
     for key in 0..KEYS {
-        builder.add(&key.to_be_bytes(), Timestamp(1), Cell::Inline(&[7; 40]).into());
+        builder.add(&key.to_be_bytes(), Timestamp(1), Cell::Tombstone.into());
+        index.add(Handle { offset: key.into(), bytes: 1 }, &key.to_be_bytes());
     }
-    let parts = std::iter::repeat_with(|| builder.prepare()).take_while(|&more| more).count();
-    assert!(parts >= KEYS as usize / 2_000, "{parts} parts");
-    let (blocks, info) = (builder.blocks(), builder.finish());
-    let mut bytes = vec![0; builder.ready_bytes()];
-    builder.take(&mut bytes);
-    let footer_at = bytes.len() - FOOTER_BYTES;
-    let footer =
-        Footer::decode(&bytes[footer_at..], "", ORIGIN, footer_at as u64).expect("it was just written");
-    let start = footer.index.offset as usize;
-    let place = Place { file: "", origin: ORIGIN, offset: footer.index.offset };
-    let (piece, len, _) =
-        envelope::open(&bytes[start..], Kind::Index, place, &Slab::new()).expect("it was just written");
-    let mut parsing = Parsing::new(&piece[..len], &info.min, &info.max).expect("an index");
+    let TableInfo { min, max, .. } = builder.finish();
+    assert_eq!(builder.take_ended().map(|(last, _)| last.partition), Some(2));
+    // Tables from before there were partitions have such an index.
+    let end = Handle { offset: KEYS.into(), bytes: 1 };
+    let (bytes, extent) = (index.finish(), Extent { start: 0, filter: end, index: end, min, max });
+    let mut parsing = Parsing::new(&bytes, &extent).expect("an index");
     let parts =
         std::iter::repeat_with(|| parsing.go_on().expect("an index")).take_while(|&more| more).count();
-    assert!(parts >= blocks / 4_000 - 1, "{parts} parts for {blocks} blocks");
-    let index = parsing.finish(footer.data_bytes).expect("it fits the data");
-    assert_eq!(index.len(), blocks);
+    assert!(parts >= 4, "{parts} parts");
+    assert_eq!(parsing.finish().expect("it fits the data").len(), KEYS as usize);
+}
+
+#[test]
+fn a_damaged_filter_costs_the_rows_of_its_partition_and_no_others() {
+    let (mut bytes, info) = build_partitioned(Compression::None);
+    let second = async |table: Rc<Table>| table.directory().await.unwrap().partitions[1].extent.clone();
+    let Extent { filter, min, max, .. } = with_table(&bytes, info.clone(), second);
+    assert!(info.min < min && max < info.max);
+    bytes[filter.offset as usize + envelope::ENVELOPE_BYTES] ^= 1;
+    let lost = |table: &Table| table.damages().into_iter().map(|damage| damage.keys).collect::<Vec<_>>();
+    with_table(&bytes, info, async |table| {
+        let mut check = Check::new();
+        while let Step::Read(_) = check.go_on(&table).await.unwrap() {}
+        assert_eq!(lost(&table), [Some((min.clone(), max.clone()))]);
+        for key in (0..20).map(|number| format!("key-{number:04}").into_bytes()) {
+            let found = table.get(&key, hash_of(&key), Timestamp::MAX, |at, _| at).await;
+            assert_eq!(found.ok(), (key < min || key > max).then_some(Some(Timestamp(9))));
+        }
+        assert_eq!(lost(&table).len(), 1, "reads find the same place");
+    });
 }

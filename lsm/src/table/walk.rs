@@ -67,10 +67,7 @@ impl RunWalk {
         self.next = match self.tables.get(table) {
             None => None,
             Some(found) => {
-                let meta = found.meta().await?;
-                let is_within = *found.info.min < *key;
-                let number = if is_within { meta.index.seek(key) } else { None };
-                let number = number.unwrap_or(found.blocks(&meta).start);
+                let (meta, number) = found.seek(key.max(&found.info.min)).await?;
                 let spot = self.spot(table, meta, number).await?;
                 Some(Spot { row: spot.block.lower_bound(key).max(spot.rows.start), ..spot })
             }
@@ -86,12 +83,14 @@ impl RunWalk {
         self.next = match after.checked_sub(1) {
             None => None,
             Some(table) => {
-                let meta = self.tables[table].meta().await?;
                 // The index knows keys within the table only.
-                let within = key.filter(|key| **key <= *self.tables[table].info.max);
-                let number = within.and_then(|key| meta.index.seek(key));
-                let number = number.unwrap_or(self.tables[table].blocks(&meta).end - 1);
-                let spot = self.spot(table, meta, number).await?;
+                let spot = match key.filter(|key| **key <= *self.tables[table].info.max) {
+                    Some(key) => {
+                        let (meta, number) = self.tables[table].seek(key).await?;
+                        self.spot(table, meta, number).await?
+                    }
+                    None => self.last_of(table, self.tables[table].partitions().await?.end - 1).await?,
+                };
                 let row = key.map_or(spot.rows.end, |key| spot.block.lower_bound(key).min(spot.rows.end));
                 self.before(Spot { row, ..spot }).await?
             }
@@ -188,17 +187,31 @@ impl RunWalk {
         Ok(Spot { table, meta, number, block, row: rows.start, rows })
     }
 
+    /// The same of the table's first block in a partition.
+    async fn first_of(&mut self, table: usize, partition: usize) -> Result<Spot, ReadError> {
+        let meta = self.tables[table].meta(partition).await?;
+        let first = self.tables[table].blocks(&meta).start;
+        self.spot(table, meta, first).await
+    }
+
+    /// The same of its last one.
+    async fn last_of(&mut self, table: usize, partition: usize) -> Result<Spot, ReadError> {
+        let meta = self.tables[table].meta(partition).await?;
+        let last = self.tables[table].blocks(&meta).end - 1;
+        self.spot(table, meta, last).await
+    }
+
     /// The spot itself, or the next row if it is past its block.
     async fn settled(&mut self, mut spot: Spot) -> Result<Option<Spot>, ReadError> {
         while spot.row >= spot.rows.end {
             let Spot { table, meta, number, .. } = spot;
             spot = if number + 1 < self.tables[table].blocks(&meta).end {
                 self.spot(table, meta, number + 1).await?
+            } else if meta.partition + 1 < self.tables[table].partitions().await?.end {
+                self.first_of(table, meta.partition + 1).await?
             } else {
                 let Some(next) = self.tables.get(table + 1) else { return Ok(None) };
-                let meta = next.meta().await?;
-                let first = next.blocks(&meta).start;
-                self.spot(table + 1, meta, first).await?
+                self.first_of(table + 1, next.partitions().await?.start).await?
             };
         }
         Ok(Some(spot))
@@ -210,11 +223,11 @@ impl RunWalk {
             let Spot { table, meta, number, .. } = spot;
             spot = if number > self.tables[table].blocks(&meta).start {
                 self.spot(table, meta, number - 1).await?
+            } else if meta.partition > self.tables[table].partitions().await?.start {
+                self.last_of(table, meta.partition - 1).await?
             } else {
                 let Some(table) = table.checked_sub(1) else { return Ok(None) };
-                let meta = self.tables[table].meta().await?;
-                let last = self.tables[table].blocks(&meta).end - 1;
-                self.spot(table, meta, last).await?
+                self.last_of(table, self.tables[table].partitions().await?.end - 1).await?
             };
             spot.row = spot.rows.end;
         }

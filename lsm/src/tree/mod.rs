@@ -44,7 +44,7 @@ use crate::memtable::Memtable;
 use crate::metrics::{Reads, Spell, TreeMetrics, Work};
 use crate::options::Options;
 use crate::row_cache::{self, Owner};
-use crate::table::{Damage, Look, Table};
+use crate::table::{BlockPlace, Damage, Look, Table};
 use crate::version::{TablePlace, Version};
 use excise::Excision;
 
@@ -155,9 +155,9 @@ enum Step {
     CachedRow,
     Filter,
     /// A block of one of the tables that may hold the key.
-    Block(TablePlace, usize),
+    Block(TablePlace, BlockPlace),
     /// A row of it.
-    Row(TablePlace, usize),
+    Row(TablePlace, BlockPlace),
     Done,
 }
 
@@ -288,15 +288,15 @@ impl Tree {
                 });
                 places.next().unwrap_or(Step::Done)
             }
-            Step::Block(place, number) => {
+            Step::Block(place, block) => {
                 if let Some(table) = self.shared.version.borrow().table_at(place) {
-                    table.prefetch_block(number);
+                    table.prefetch_block(block);
                 }
-                Step::Row(place, number)
+                Step::Row(place, block)
             }
-            Step::Row(place, number) => {
+            Step::Row(place, block) => {
                 if let Some(table) = self.shared.version.borrow().table_at(place) {
-                    table.prefetch_row(number, hash);
+                    table.prefetch_row(block, hash);
                 }
                 Step::Done
             }
@@ -334,7 +334,7 @@ impl Tree {
     #[inline]
     fn prefetch_filters(&self, key: &[u8], hash: u64) -> Step {
         let version = self.shared.version.borrow();
-        version.candidates(key, Timestamp::MAX).for_each(|table| table.prefetch_filter(hash));
+        version.candidates(key, Timestamp::MAX).for_each(|table| table.prefetch_filter(key, hash));
         Step::Filter
     }
 

@@ -10,12 +10,12 @@ use crate::blob::{BlobBuilder, BlobInfo, REF_BYTES};
 use crate::cache::Cache;
 use crate::cell::{Cell, Stored};
 use crate::compact::Cuts;
-use crate::format::{FileNumber, blob_path, table_path, tree_dir};
+use crate::format::{FileNumber, Origin, blob_path, table_path, tree_dir};
 use crate::ids::Timestamp;
 use crate::keep::{Heat, Kept};
 use crate::manifest::Edit;
 use crate::options::Options;
-use crate::table::{TableBuilder, TableInfo};
+use crate::table::{TableBuilder, TableInfo, TableOptions};
 
 use super::TreeShared;
 use super::pace::Writes;
@@ -154,15 +154,15 @@ impl<'a> Output<'a> {
             } else {
                 (options.compression, options.filter_bits)
             };
-            let builder =
-                TableBuilder::new(self.tree.id, number, options.block_bytes, compression, filter_bits);
+            let Options { block_bytes, partition_blocks, .. } = *options;
+            let options = TableOptions { block_bytes, partition_blocks, compression, filter_bits };
+            let builder = TableBuilder::new(Origin { tree: self.tree.id, number }, options);
             self.table = Some((writer, builder));
         }
         let (writer, builder) = self.table.as_mut().expect("just opened");
-        let blocks = builder.blocks();
         builder.add(key, at, cell);
-        if builder.blocks() > blocks {
-            self.kept.keep(builder, self.writes.heat(self.block_is_hot), self.cache);
+        if let Some(ended) = builder.take_ended() {
+            self.kept.keep(ended, self.writes.heat(self.block_is_hot), self.cache);
             self.block_is_hot = false;
         }
         // Of a compaction the last row decides: the rows of a hot block may come to lie in many.
@@ -239,13 +239,10 @@ impl<'a> Output<'a> {
 
     async fn end_table(&mut self) -> Result<(), DiskError> {
         let Some((writer, builder)) = &mut self.table else { return Ok(()) };
-        while builder.prepare() {
-            self.tree.engine.spawner.pace().await;
-        }
-        // While the builder knows the last block.
-        self.kept.keep(builder, self.writes.heat(self.block_is_hot), self.cache);
-        self.block_is_hot = false;
         let info = builder.finish();
+        let last = builder.take_ended().expect("a table ends with a block");
+        self.kept.keep(last, self.writes.heat(self.block_is_hot), self.cache);
+        self.block_is_hot = false;
         while builder.ready_bytes() > 0 {
             let len = builder.ready_bytes().min(WRITE_BYTES);
             writer.write(len, |into| builder.take(into)).await?;

@@ -1,6 +1,6 @@
-//! What cursors read of tables that are not cached.
+//! What is read of tables that are not cached.
 
-use pinion_lsm::{Boundary, Cell, Compression, KeyRange, Options, Timestamp, Tree};
+use pinion_lsm::{Boundary, Cell, Compression, Get, KeyRange, Options, Timestamp, Tree};
 use pinion_wal::LogIndex;
 use pinion_wal::disk::OpKind;
 use pinion_wal::disk::sim::{Fault, Faults, Pattern, Rule, SimDisk};
@@ -11,7 +11,10 @@ const ROWS: u32 = 20_000;
 
 /// Some 600 blocks in several tables, just opened.
 fn cold() -> (World<SimDisk>, Tree) {
-    let options = Options { table_bytes: 1 << 20, compression: Compression::None, ..Options::default() };
+    cold_under(Options { table_bytes: 1 << 20, compression: Compression::None, ..Options::default() })
+}
+
+fn cold_under(options: Options) -> (World<SimDisk>, Tree) {
     let mut world = World::with(SimDisk::new(1, Faults::default()), "", options.clone());
     let (tree, _) = world.open().expect("it is new");
     for key in (0..ROWS).map(u32::to_be_bytes) {
@@ -65,4 +68,17 @@ fn a_walk_goes_on_when_reading_ahead_fails() {
     let rule = Rule { kind, path_part, nth: 8, for_ever: false, fault: Fault::Error(5) };
     world.driver.set_faults(Faults { rules: vec![rule], ..Faults::default() });
     assert!(walk(&mut world, &tree, 5_000, false) > 8);
+}
+
+#[test]
+fn a_cache_that_is_smaller_than_the_index_of_a_table_keeps_what_is_asked_for() {
+    let is_cached_with = |partition_blocks| {
+        let options = Options { block_bytes: 128, partition_blocks, ..Options::default() };
+        let (mut world, tree) = cold_under(options);
+        world.engine.cache().resize(64 << 10);
+        let key = 77u32.to_be_bytes();
+        assert!(world.get(&tree, &key, 1).expect("it can be read").is_some());
+        matches!(tree.get(&key, Tree::hash(&key), Timestamp(1), |_, _| ()), Get::Found(()))
+    };
+    assert_eq!([Options::default().partition_blocks, usize::MAX].map(is_cached_with), [true, false]);
 }

@@ -14,6 +14,7 @@ pub fn settings() -> Vec<(&'static str, Setting)> {
         memtable_bytes_seal: 24 << 10,
         memtable_bytes_max: 1 << 20,
         block_bytes: 512,
+        partition_blocks: 2,
         table_bytes: 8 << 10,
         level0_tables_compact: 2,
         level0_tables_max: 8,

@@ -20,7 +20,7 @@ use clap::{Parser, ValueEnum};
 
 use stand_ins::{blob, format, gate, ids, row_cache, slab, table};
 use table::block::Block;
-use table::{Meta, TableFile};
+use table::{Meta, Partition};
 use trace::Trace;
 
 #[derive(Parser)]
@@ -52,18 +52,18 @@ fn main() -> Result<(), String> {
 /// The steps of a table that wants a block: its meta, the block's place there, an insertion if that is empty.
 fn ours(trace: &Trace, blocks: &[Rc<Block>]) -> Result<(), String> {
     let cache = cache::Cache::new(trace.cache_bytes());
-    let file = Rc::new(TableFile::default());
-    let meta = cache.insert_meta(&file, Rc::new(Meta::new(blocks.len())));
+    let partition = Rc::new(Partition::default());
+    let meta = cache.insert_meta(&partition, Rc::new(Meta::new(blocks.len())));
     // The meta has no bytes here: it is counted for what any entry costs besides its own.
     let entry_bytes = cache.metrics().used_bytes;
     cache.resize(trace.cache_bytes() + (trace.room() + 1) * entry_bytes);
     trace::run(trace, |number| {
         let number = number as usize;
         let found =
-            file.held_meta().used().and_then(|meta| meta.blocks[number].used().map(|block| block.clone()));
+            partition.meta.used().and_then(|meta| meta.blocks[number].used().map(|block| block.clone()));
         let is_hit = black_box(found).is_some();
         if !is_hit {
-            cache.insert_block(&file, &meta, number, &blocks[number], false);
+            cache.insert_block(&partition, &meta, number, &blocks[number], false);
         }
         Ok(is_hit)
     })?;

@@ -57,16 +57,16 @@ pub mod table {
     }
 
     #[derive(Default)]
-    pub struct TableFile {
-        pub tree: TreeId,
-        pub origin: Origin,
-        meta: Held<Meta>,
+    pub struct Extent {
+        pub start: u64,
     }
 
-    impl TableFile {
-        pub fn held_meta(&self) -> &Held<Meta> {
-            &self.meta
-        }
+    #[derive(Default)]
+    pub struct Partition {
+        pub tree: TreeId,
+        pub origin: Origin,
+        pub extent: Extent,
+        pub meta: Held<Meta>,
     }
 }
 
