@@ -31,6 +31,8 @@ pub struct Options {
     pub quiet_millis: u64,
     /// Segments that are made ready for use in advance; at least two.
     pub pool_segments: usize,
+    /// When more segments than these were begun within so many milliseconds, as many are made ready, up to four times these.
+    pub pool_millis: u64,
     /// For how long at least the log keeps as many files as it used at one time, in milliseconds; it is twice that at
     /// most. Then they are given back.
     pub keep_millis: u64,
@@ -56,6 +58,7 @@ impl Default for Options {
             marker_micros: 2_000,
             quiet_millis: 200,
             pool_segments: 2,
+            pool_millis: 250,
             keep_millis: 60_000,
             give_back_millis: 10_000,
             retained_bytes_max: 1 << 30,
@@ -74,6 +77,7 @@ impl Options {
             buffer_bytes: 128 << 10,
             retained_bytes_max: 512 << 10,
             quiet_millis: 10,
+            pool_millis: 0,
             keep_millis: 20,
             give_back_millis: 1,
             ..Self::default()

@@ -9,6 +9,8 @@
 //! back one by one. A file system may tell its device of freed space (a mount with `discard`), and every other write waits
 //! meanwhile, 10 ms for 64 MiB: hence the time between them.
 
+use std::collections::VecDeque;
+
 use crate::Mono;
 use crate::disk::{Access, BLOCK_BYTES, Disk, DiskError};
 use crate::planted;
@@ -19,6 +21,8 @@ use super::wal::{SegmentFile, Wal};
 
 /// Files that are ready beyond those that are wanted, before some come to rest.
 const READY_SLACK: usize = 2;
+/// However fast the log is written, so many times [`Options::pool_segments`] are wanted at most.
+const READY_TIMES_MAX: usize = 4;
 
 /// A file that nobody needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +45,9 @@ pub(super) struct Pool {
     free_bytes: u64,
     /// The most segments in use at one time: of late, and in the time before.
     most: [usize; 2],
+    /// Segments that were begun, and when those were that count for the rate.
+    started: u64,
+    starts: VecDeque<Mono>,
     /// When `most` moves on.
     look_at: Mono,
     /// When the next file may be given back.
@@ -78,11 +85,22 @@ impl Pool {
         }
     }
 
+    /// So many segments were begun since the log was opened.
+    fn note_started(&mut self, started: u64, now: Mono, options: &Options) {
+        self.starts.extend((std::mem::replace(&mut self.started, started)..started).map(|_| now));
+        while self.starts.pop_front_if(|at| at.plus_millis(options.pool_millis) <= now).is_some() {}
+    }
+
+    /// How many files are to be ready, by the rate at which they are used.
+    fn wanted(&self, options: &Options) -> usize {
+        self.starts.len().clamp(options.pool_segments, READY_TIMES_MAX * options.pool_segments)
+    }
+
     /// The place of a file that is to go: one that has not the size of a segment, or any if there are more than were used of
     /// late, or if they take more of the disk than they leave.
     fn leaving(&self, active: usize, options: &Options) -> Option<usize> {
         let unfit = self.resting.iter().position(|file| file.blocks != options.segment_blocks());
-        let kept = self.most[0].max(self.most[1]) + options.pool_segments;
+        let kept = self.most[0].max(self.most[1]) + self.wanted(options);
         let resting_bytes = self.resting.len() as u64 * options.segment_bytes;
         let surplus = active + self.resting.len() > kept || resting_bytes > self.free_bytes;
         unfit.or_else(|| self.resting.len().checked_sub(1).filter(|_| surplus))
@@ -93,8 +111,7 @@ impl Pool {
 impl Wal {
     /// Starts what brings the files nearer to what is wanted, if anything does.
     pub(super) fn start_pool_job(&mut self) -> bool {
-        let unbound = self.unbound_segments();
-        let wanted = self.options.pool_segments + unbound;
+        let wanted = self.wanted_files();
         let (disk, dir) = (self.disk.clone(), self.dir.clone());
         let has_surplus = self.has_surplus();
         let background = &mut self.background;
@@ -136,10 +153,11 @@ impl Wal {
         true
     }
 
-    /// Notes how many segments are in use.
+    /// Notes how many segments are in use, and how fast they are begun.
     pub(super) fn note_use(&mut self) {
         let in_use = self.segments.len() + self.retiring.len();
         self.background.pool.note(in_use, self.now, &self.options);
+        self.background.pool.note_started(self.metrics.segments_started, self.now, &self.options);
     }
 
     /// When a file that rests must be looked at again.
@@ -154,7 +172,12 @@ impl Wal {
 
     /// Whether so many files are ready that some are to rest, which waits for the end of a segment that is being built.
     pub(super) fn has_surplus(&self) -> bool {
-        self.background.ready.len() > self.options.pool_segments + self.unbound_segments() + READY_SLACK
+        self.background.ready.len() > self.wanted_files() + READY_SLACK
+    }
+
+    /// How many are to be ready.
+    fn wanted_files(&self) -> usize {
+        self.background.pool.wanted(&self.options) + self.unbound_segments()
     }
 
     /// Segments that were begun and have no file yet.

@@ -13,7 +13,13 @@ struct Timed {
 
 impl Timed {
     fn new(write_micros: u64) -> Self {
-        let options = Options { segment_bytes: 2 << 20, retained_bytes_max: 1 << 30, ..Options::tiny() };
+        Self::with(
+            write_micros,
+            Options { segment_bytes: 2 << 20, retained_bytes_max: 1 << 30, ..Options::tiny() },
+        )
+    }
+
+    fn with(write_micros: u64, options: Options) -> Self {
         let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
         let (wal, _) = block_on(&disk, &mut sim, None, Wal::open(&disk, LogId(0), options)).unwrap();
         sim.set_faults(Faults { micros_min: write_micros, micros_max: write_micros, ..Faults::default() });
@@ -129,4 +135,18 @@ fn a_segment_is_finished_without_writes() {
             assert_eq!(log.wal.next_deadline(), None);
         }
     }
+}
+
+#[test]
+fn the_faster_a_log_is_written_the_more_segments_are_ready() {
+    let ready = |gap| {
+        let mut log =
+            Timed::with(10, Options { pool_millis: 20, retained_bytes_max: 1 << 30, ..Options::tiny() });
+        log.write(1_000, gap);
+        let busy = log.wal.background.ready.len();
+        log.pass(100_000);
+        (busy, log.wal.background.ready.len())
+    };
+    let (slow, fast) = (ready(1_000), ready(100));
+    assert!(slow.0 <= 2 && (5..=8).contains(&fast.0) && fast.1 <= 4, "{slow:?}, {fast:?}");
 }
