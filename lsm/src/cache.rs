@@ -8,7 +8,8 @@
 //! main queue at the highest count, and stay while a block of their partition is cached.
 //!
 //! Each tree has a floor: while it holds less, nothing of it goes for the sake of others, however hot they are. All floors
-//! together are a part of the budget ([`FLOORS_PART`]), so the rest goes where it is used most.
+//! together are a part of the budget ([`FLOORS_PART`]), so the rest goes where it is used most. And it has a ceiling
+//! ([`CEILING_PERCENT`]): what it holds above that is only lent, and gets no further round in the main queue, however hot, while room is made for another tree.
 //!
 //! Of a cache that is full, the [row cache](crate::row_cache) has as much as it earns, and none of what floors and metas need.
 //!
@@ -112,6 +113,8 @@ const GHOSTS_PART: usize = 2;
 const GHOSTS_MIN: usize = 64;
 /// The floors of all trees that have something in the cache share this part of the budget.
 const FLOORS_PART: usize = 4;
+/// The ceiling of a tree, in percent of the budget.
+const CEILING_PERCENT: usize = 75;
 /// This part of the budget is left to blocks that may be pushed out, whatever rows earn.
 const BLOCKS_PART: usize = 16;
 /// Rows and blocks are balanced whenever this part of the budget was read from the disk …
@@ -276,7 +279,7 @@ impl Cache {
         let mut inner = self.inner.borrow_mut();
         let before = std::mem::replace(&mut inner.budget, bytes);
         self.fit_rows(&mut inner, 0);
-        inner.make_room(0);
+        inner.make_room(0, None);
         self.slab.change_kept_bytes(before, bytes);
         drop(inner);
         self.reads.set_bytes_max(read_bytes_max(bytes));
@@ -329,7 +332,7 @@ impl Cache {
         let left = inner.budget.saturating_sub(stays + coming + for_blocks);
         let more = wanted.min(left).saturating_sub(before);
         if more > 0 {
-            inner.make_room(more);
+            inner.make_room(more, None);
         }
         self.rows.resize(wanted.min(left).min(before + inner.budget.saturating_sub(inner.used)), &self.slab);
         inner.used = inner.used - before + self.rows.bytes();
@@ -422,7 +425,7 @@ impl Cache {
         if inner.reserved + bytes > inner.budget / part {
             return None;
         }
-        inner.make_room(bytes);
+        inner.make_room(bytes, None);
         if inner.used + bytes > inner.budget {
             return None;
         }
@@ -500,7 +503,7 @@ fn name_of(origin: Origin, place: u64) -> u64 {
 impl Inner {
     /// The number of the new entry, if there is room for it.
     fn insert(&mut self, item: Item, tree: TreeId, name: u64, bytes: usize, main: bool) -> Option<u32> {
-        self.make_room(bytes);
+        self.make_room(bytes, Some(tree));
         if self.used + bytes > self.budget {
             return None;
         }
@@ -531,14 +534,14 @@ impl Inner {
         Some(slot)
     }
 
-    /// Pushes out until `bytes` more fit, or nothing may go.
-    fn make_room(&mut self, bytes: usize) {
+    /// Pushes out until `bytes` more fit, which may be of a tree, or nothing may go.
+    fn make_room(&mut self, bytes: usize, of: Option<TreeId>) {
         // Every entry is looked at a few times at most: each look takes one use away, or moves it on.
         let mut looks = (self.small.len() + self.main.len()) * (USES_MAX as usize + 2);
         while self.used + bytes > self.budget && looks > 0 {
             looks -= 1;
             let from_small = self.small_used > self.budget / SMALL_PART || self.main.is_empty();
-            if from_small && !self.small.is_empty() { self.leave_small() } else { self.turn_main() }
+            if from_small && !self.small.is_empty() { self.leave_small() } else { self.turn_main(of) }
         }
     }
 
@@ -551,6 +554,13 @@ impl Inner {
     fn is_protected(&self, entry: &Entry) -> bool {
         // Without the division of `floor`: this is asked of everything that goes.
         (entry.of_tree.bytes.get() - entry.bytes + 1) * FLOORS_PART * self.of_trees.len() <= self.budget
+    }
+
+    /// Whether an entry lies above the ceiling of its tree while another one is `needy`.
+    fn is_lent(&self, entry: &Entry, needy: Option<TreeId>) -> bool {
+        needy.is_some_and(|tree| tree != entry.of_tree.tree)
+            && entry.of_tree.bytes.get() > self.budget / 100 * CEILING_PERCENT
+            && !matches!(entry.item, Item::Meta(_))
     }
 
     fn current(&self, ticket: Ticket) -> Option<&Entry> {
@@ -572,10 +582,10 @@ impl Inner {
         }
     }
 
-    fn turn_main(&mut self) {
+    fn turn_main(&mut self, needy: Option<TreeId>) {
         let Some(ticket) = self.main.pop_front() else { return };
         let Some(entry) = self.current(ticket) else { return };
-        if entry.item.stays() || self.is_protected(entry) {
+        if !self.is_lent(entry, needy) && entry.item.stays() || self.is_protected(entry) {
             self.main.push_back(ticket);
         } else {
             self.evict(ticket.slot);
