@@ -108,6 +108,10 @@ impl CommandError<'_> {
                 let word = shortened(text(word), QUOTED_BYTES_MAX);
                 encoder.error(&[before.as_bytes(), word, behind.as_bytes()].concat());
             }
+            CommandError::Later(name @ ("move" | "swapdb")) => {
+                let name = name.to_ascii_uppercase();
+                encoder.error(format!("ERR {name} is not allowed in cluster mode").as_bytes());
+            }
             CommandError::Later(name) => {
                 let why = "strings and keys are, other types, transactions, scripts and messages are not";
                 encoder.error(format!("ERR '{name}' is not served yet: {why}").as_bytes());

@@ -16,6 +16,7 @@
 //! | what | redis-server | here | why |
 //! |---|---|---|---|
 //! | a command that is not served yet (`later.rs`) | served | `ERR '…' is not served yet: …` | it comes later |
+//! | MOVE, SWAPDB | served, unless in cluster mode | refused in the words of that mode | there is only database 0 |
 //! | key above `KEY_BYTES_MAX` | taken | `ERR key exceeds maximum allowed size (32768 bytes)` | keys stand whole in the indexes of tables |
 //! | a string above 16 MiB, by SETRANGE, SETBIT, BITFIELD, APPEND or RESTORE | taken up to 512 MiB | `ERR string exceeds maximum allowed size (proto-max-bulk-len)`; that setting is fixed | a value is one row, and is written whole |
 //! | RESTORE of a payload above 16 MiB, as DUMP makes of a string that is 16 bytes shorter | taken | the protocol error of an argument that is too long; SET takes the string | one bound for all arguments |
@@ -62,7 +63,7 @@
 //! | CLUSTER NODES, the port of the bus | the port + 10000 | 0 | there is no such bus |
 //! | CLUSTER NODES, roles | masters and replicas | only masters; SLOTS and SHARDS name the replicas | a line has one role, and a node leads some groups and follows others |
 //! | a command for a slot of another core of this node, with `--core-ports` | `MOVED …` | carried out | a hop between cores costs less than a redirection |
-//! | SAVE, BGSAVE, BGREWRITEAOF | write a snapshot, or the log anew | flush the rows in memory to tables, so that the log behind them may go | every acknowledged write is on the disk before and after |
+//! | SAVE, BGSAVE, BGREWRITEAOF | write a snapshot, or the log anew | begin to flush the rows in memory to tables, so that the log behind them may go, and answer at once; INFO shows no save in progress | every acknowledged write is on the disk before and after |
 //! | LASTSAVE | when a snapshot was written | now | all that was acknowledged is saved |
 //! | SHUTDOWN, its options | choose whether a snapshot is written | change nothing | all that was acknowledged is saved |
 //! | CONFIG SET of what cannot change, to the value that it has | refused | `OK` | tools set what they rely on, and it holds |

@@ -60,8 +60,9 @@ pub struct Options {
     /// Send so many writes, one at a time, and show where their time goes, also outside of the server
     #[arg(long, value_name = "N", conflicts_with_all = ["once", "json", "since_start", "slowest"])]
     pub requests: Option<u32>,
-    /// Show so many of the slowest requests that the server keeps, each with its stages
-    #[arg(long, value_name = "N", conflicts_with_all = ["once", "json", "since_start"])]
+    /// Show so many of the slowest requests that the server keeps, or ten, each with its stages
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "10")]
+    #[arg(conflicts_with_all = ["once", "json", "since_start"])]
     pub slowest: Option<u32>,
     /// Who to log in as
     #[command(flatten)]

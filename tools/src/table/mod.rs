@@ -164,8 +164,11 @@ impl Target {
         let all: Vec<TreeId> = held.names("")?.iter().filter_map(|name| survey::tree_named(name)).collect();
         let wanted: Vec<TreeId> =
             all.iter().copied().filter(|tree| self.tree.is_none_or(|only| only == *tree)).collect();
+        let dir = self.root.display();
+        if all.is_empty() {
+            return Err(format!("{dir} has no trees: name a data directory"));
+        }
         if wanted.is_empty() {
-            let dir = self.root.display();
             return Err(format!(
                 "{dir} has no such tree: name a data directory, and with --group one of {all:?}"
             ));

@@ -217,6 +217,7 @@ fn refusals_in_the_words_of_the_oracle() {
     let later =
         "is not served yet: strings and keys are, other types, transactions, scripts and messages are not";
     refused("MULTI", &format!("ERR 'multi' {later}"));
+    refused("move k 1", "ERR MOVE is not allowed in cluster mode");
     refused("zAdd k 1 a", &format!("ERR 'zadd' {later}"));
     let (long, cut) = ("a".repeat(200), "a".repeat(128));
     refused(

@@ -379,6 +379,9 @@ impl Drop for Ring {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+    use std::os::unix::net::UnixStream;
+
     use super::*;
 
     #[test]
@@ -418,6 +421,26 @@ mod tests {
     }
 
     #[test]
+    fn one_enter_brings_what_fifty_clients_have_sent() {
+        let mut slab = Slab::new(64, 64);
+        let mut ring = Ring::new().expect("this kernel has what the host needs");
+        ring.provide(&mut slab).expect("buffers are accepted");
+        let pairs = [(); 50].map(|()| UnixStream::pair().expect("a socket pair"));
+        for (_, theirs) in &pairs {
+            let entry =
+                opcode::RecvMulti::new(io_uring::types::Fd(theirs.as_raw_fd()), RECEIVE_GROUP).build();
+            // SAFETY: the operation points to no memory but the slab's, and the socket outlives the ring's use of it.
+            unsafe { ring.push(&entry, Token::disk(1)) };
+        }
+        ring.enter(Wait::No).expect("entering works");
+        for mut ours in pairs.iter().map(|(ours, _)| ours) {
+            ours.write_all(b"x").expect("the pair is open");
+        }
+        ring.enter(Wait::Forever).expect("entering works");
+        assert_eq!(std::iter::from_fn(|| ring.next()).count(), pairs.len());
+    }
+
+    #[test]
     fn an_enter_without_completions_ends_at_its_time() {
         let mut ring = Ring::new().expect("this kernel has what the host needs");
         ring.enter(Wait::Nanos(1_000_000)).expect("a timeout is no error");
@@ -426,8 +449,6 @@ mod tests {
 
     #[test]
     fn bytes_arrive_in_lent_buffers() {
-        use std::io::Write;
-        use std::os::unix::net::UnixStream;
         let mut slab = Slab::new(4, 64);
         let mut ring = Ring::new().expect("this kernel has what the host needs");
         ring.provide(&mut slab).expect("buffers are accepted");

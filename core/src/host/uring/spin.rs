@@ -42,8 +42,8 @@ const ALONE_NANOS: (u64, u64) = (1_500, 6_000);
 /// Who was away for longer, in nanoseconds, gave way to somebody who computes, and not to clients; or the whole machine stood still.
 const ABUSED_NANOS: u64 = 500_000;
 /// So much longer for each client of those that are answered together: to read and to send again takes one 8 to 25 us.
-const CLIENT_NANOS: u64 = 30_000;
-/// No more of them count, or a whole time slice would be taken for theirs.
+const CLIENT_NANOS: u64 = 16_000;
+/// No more of them count, or a whole time slice would be taken for theirs: that is 1.4 ms with two CPUs, and longer with more.
 const CLIENTS_MAX: u64 = 50;
 /// From so many sends on a turn is followed by courtesy.
 const MANY_SENDS: u64 = 8;
@@ -243,7 +243,7 @@ mod tests {
         };
         assert!(!bears(&[1], 900));
         assert!(bears(&[50, 0, 2], 900));
-        assert!(!bears(&[1_000], 3_000));
+        assert!(!bears(&[1_000], 1_400));
         assert!(!bears(&[1; 50], 900), "they have left");
     }
 
