@@ -16,6 +16,7 @@
 //! | 7 frame | | bytes to the end: what another node said to groups of the receiver |
 //! | 8 requests of | as 1 | guest u16, then the items |
 //! | 9 replies to | as 2 | guest u16, then the items |
+//! | 10 nudge | | none: the receiver is to take a turn |
 //!
 //! Items stand in the order in which the owner carries them out: a read that waits for a batch of its own turn stands
 //! behind that batch. Sender and receiver are cores of one process, so a malformed message is an error of ours. Items also travel
@@ -34,6 +35,7 @@ const SHOWN: u8 = 6;
 const FRAME: u8 = 7;
 const REQUESTS_OF: u8 = 8;
 const REPLIES_TO: u8 = 9;
+const NUDGE: u8 = 10;
 
 const READ: u8 = 1;
 const BATCH: u8 = 2;
@@ -182,6 +184,8 @@ pub enum Message<'a> {
     },
     /// The sender was stopped and asks nothing any more.
     Quiet,
+    /// The engine of the receiver has news of its crew, which any turn takes.
+    Nudge,
     /// What clients of the sender have sent, for monitors; nothing: some of it was lost.
     Shown(&'a [u8]),
     /// A frame of another node for groups of the receiver.
@@ -214,6 +218,7 @@ impl<'a> Message<'a> {
             },
             ANSWER => Self::Answer { gathering: items.u32()?, part: items.u32()?, bytes: items.rest },
             QUIET => Self::Quiet,
+            NUDGE => Self::Nudge,
             SHOWN => Self::Shown(items.rest),
             FRAME => Self::Frame(items.rest),
             REQUESTS_OF => Self::RequestsOf(items.guest()?, items),
@@ -535,6 +540,11 @@ fn put_for_guest(out: &mut Vec<u8>, kind: u8, guest: CoreId, items: &[u8]) {
 /// Writes into an empty buffer that this core asks nothing any more.
 pub fn put_quiet(out: &mut Vec<u8>) {
     out.push(QUIET);
+}
+
+/// Writes a [`Message::Nudge`].
+pub fn put_nudge(out: &mut Vec<u8>) {
+    out.push(NUDGE);
 }
 
 /// Errors without a field, by their code; `Moved` is [`MOVED`] plus its slot.

@@ -9,7 +9,7 @@
 //! | persist | its entry is on the owner's stable storage |
 //! | replicate | a quorum has it; the [series](crate::series) `follower/…` tell what the network and their disks took |
 //! | commit | Raft gave it to the apply pipeline |
-//! | apply | its reply was produced |
+//! | apply | its reply was produced; all the time of what asks every core, or waits for a file, counts here |
 //! | reply | the send that carries the reply was given to the host |
 //!
 //! The path begins when its last byte was taken from the kernel. A [`Trail`] holds one reading of the time-stamp

@@ -28,7 +28,7 @@ impl Rows {
 type Figure = (fn(&Rows) -> u64, Kind, &'static str, &'static str);
 
 /// Every number that is neither of a level nor of a group.
-pub const FIGURES: [Figure; 32] = [
+pub const FIGURES: [Figure; 33] = [
     (|of| of.sum(|tree| tree.sealed as u64), Now, "memtables_waiting", "Memtables that wait to be flushed"),
     (|of| of.sum(|tree| tree.work.flushes), Total, "flushes", "Memtables flushed to tables"),
     (
@@ -38,6 +38,12 @@ pub const FIGURES: [Figure; 32] = [
         "Bytes of tables and large values written by flushes",
     ),
     (|of| of.sum(|tree| tree.work.compactions), Total, "compactions", "Compactions of tables"),
+    (
+        |of| of.sum(|tree| tree.work.jobs_lent),
+        Total,
+        "subcompactions_lent",
+        "Parts of compactions that idle cores did for this one",
+    ),
     (
         |of| of.sum(|tree| tree.work.compaction_bytes),
         Total,
@@ -124,7 +130,7 @@ pub const FIGURES: [Figure; 32] = [
 ];
 
 /// What the rows of one core take and cost, at one moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Storage {
     /// Bytes of rows that are not flushed.
     pub memtable_bytes: u64,
@@ -138,6 +144,13 @@ pub struct Storage {
     pub groups: Vec<[u64; 4]>,
     /// Damage of tables, in words.
     pub damages: Vec<String>,
+}
+
+impl Default for Storage {
+    fn default() -> Self {
+        let (levels, groups, damages) = Default::default();
+        Self { memtable_bytes: 0, cache_bytes: 0, figures: [0; FIGURES.len()], levels, groups, damages }
+    }
 }
 
 /// Damage as a person wants to know it. Slots tell nothing of a key but where it lives.

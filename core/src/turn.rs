@@ -247,6 +247,7 @@ impl Core<Groups> {
     #[must_use]
     pub fn over(settings: Rc<Settings>, groups: Groups, tasks: Tasks, ticks: Rc<dyn Ticks>) -> Self {
         let routes = Routes::of(groups.layout());
+        groups.engine().join(&settings.crew, settings.core.0.into());
         Self::new(settings, routes, groups, tasks, ticks)
     }
 }
@@ -265,7 +266,7 @@ impl<O: Owner> Core<O> {
         let others = if settings.neighbours.is_some() { PLACES_MAX } else { 0 };
         let live = settings.live.seen();
         assert!(id.0 < cores, "core {id} of {cores}");
-        owner.set_background_bytes_per_second(live.background_bytes_per_second.div_ceil(cores.into()));
+        owner.set_background_bytes_per_second(live.background_bytes_per_second);
         owner.set_scrub_bytes_per_second(live.scrub_bytes_per_second.div_ceil(cores.into()));
         owner.set_leading(live.is_drained, live.spreads_leaderships);
         let topology = settings
@@ -479,10 +480,8 @@ impl<O: Owner> Core<O> {
             self.slow.set_log(self.live.slowlog_above_micros, self.live.slowlog_max);
             self.spikes.set_threshold(self.live.latency_monitor_millis);
             self.owner.set_leading(self.live.is_drained, self.live.spreads_leaderships);
-            let of_core = |bytes: u64| bytes.div_ceil(self.settings.cores.into());
-            let written = of_core(self.live.background_bytes_per_second);
-            let scrubbed = of_core(self.live.scrub_bytes_per_second);
-            self.owner.set_background_bytes_per_second(written);
+            let scrubbed = self.live.scrub_bytes_per_second.div_ceil(self.settings.cores.into());
+            self.owner.set_background_bytes_per_second(self.live.background_bytes_per_second);
             self.owner.set_scrub_bytes_per_second(scrubbed);
         }
         let most = self.live.maxmemory;
@@ -580,10 +579,10 @@ impl<O: Owner> Machine for Core<O> {
         let begun = self.counter();
         self.desk.fill_histograms(&mut self.stages);
         self.now = now;
+        self.begun_ticks = begun;
         self.look_at_traffic();
         self.look_abroad();
         self.turn += 1;
-        self.begun_ticks = begun;
         self.desk.counters.turns += 1;
         self.note_away(inbox);
         self.begin_groups();
@@ -623,12 +622,18 @@ impl<O: Owner> Machine for Core<O> {
             outbox.leave_background();
         }
         self.turn_micros = (self.ticks.now() - from) / self.ticks.per_micro();
+        self.owner.note_work(self.turn_micros);
     }
 
     fn background(&mut self, outbox: &mut Outbox) {
         let begun = self.counter();
         let owed = if self.owner.is_behind() { std::mem::take(&mut self.turn_micros) } else { 0 };
         let left = self.tasks.run(Class::Background, owed.clamp(BACKGROUND_MICROS, BEHIND_MICROS_MAX));
+        while let Some(core) = self.owner.next_to_wake() {
+            let mut message = outbox.buffer();
+            message::put_nudge(&mut message);
+            outbox.message(core, message);
+        }
         self.follow_leases();
         self.note_stall_of(Stall::Background, begun, self.counter());
         self.end_if_over(outbox);

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 
 use pinion_wal::disk::{Disk, DiskError};
-use pinion_wal::task::Spawner;
+use pinion_wal::task::{Class, Spawner};
 use pinion_wal::{LogIndex, Mono};
 
 use crate::boundary::Boundary;
 use crate::cache::Cache;
+use crate::crew::{Crew, Member};
 use crate::error::{OpenError, Poison};
 use crate::format::{FileNumber, number_of_name, tree_dir, tree_of_dir};
 use crate::gate::{Throttle, Timer};
@@ -20,7 +21,7 @@ use crate::options::Options;
 use crate::scrub::Scrubber;
 use crate::table::Damage;
 use crate::tree::checkpoint::{UNFINISHED, remove_all};
-use crate::tree::{Opening, Pace, Tree, TreeShared};
+use crate::tree::{Opening, Tree, TreeShared};
 
 /// Directories of trees that are being removed.
 const DROPPED: &str = "dropped-";
@@ -59,7 +60,7 @@ pub(crate) struct EngineShared {
     pub moving: Throttle,
     /// See [`Options::background_bytes_per_second`].
     pub background_bytes_per_second: StdCell<u64>,
-    pub pace: Pace,
+    member: RefCell<Rc<Member>>,
     pub timer: Timer,
     pub scrubber: Scrubber,
     pub findings: Rc<Findings>,
@@ -77,7 +78,7 @@ enum Slot {
 }
 
 impl Engine {
-    /// An engine without open trees. Their directories lie where the paths of `disk` begin; no other engine may use them.
+    /// An engine without open trees. Their directories lie where the paths of `disk` begin; no other engine may open them.
     ///
     /// # Panics
     /// When the options contradict each other.
@@ -99,7 +100,7 @@ impl Engine {
             behind: Rc::default(),
             compacting_bytes: StdCell::new(0),
             moving: Throttle::new(MOVING_BYTES_MAX),
-            pace: Pace::default(),
+            member: RefCell::new(Rc::new(Member::new(Crew::new(1), 0))),
             timer: Timer::default(),
             scrubber,
             findings: Rc::default(),
@@ -210,6 +211,34 @@ impl Engine {
         self.shared.timer.tick(now);
         self.shared.cache.forget_some();
         self.shared.scrub(now);
+        if let Some(loan) = self.shared.member().take_news() {
+            let engine = self.shared.clone();
+            self.shared.spawner.spawn(Class::Background, async move {
+                let files = loan.job.run_borrowed(&engine).await;
+                engine.member().answer(files);
+            });
+        }
+    }
+
+    /// Becomes the engine with this `number` in a crew, once. From then on others wait for it: its owner tells of
+    /// [its work](Engine::note_work), [wakes them](Engine::next_to_wake), and runs its tasks until the process ends.
+    ///
+    /// # Panics
+    /// When the crew has no such number.
+    pub fn join(&self, crew: &Crew, number: usize) {
+        self.shared.member.replace(Rc::new(Member::new(crew.clone(), number)));
+    }
+
+    /// This thread has worked for so many microseconds on something else than flushes and compactions. From a tenth of its time on
+    /// it does none for others, and leaves its own to those who are idle.
+    pub fn note_work(&self, micros: u64) {
+        self.shared.member().note_work(self.shared.timer.now(), micros);
+    }
+
+    /// An engine of the crew whose [`Engine::tick`] is needed now. Ask until there is none whenever tasks have run.
+    #[must_use]
+    pub fn next_to_wake(&self) -> Option<usize> {
+        self.shared.member().next_to_wake()
     }
 
     /// When [`Engine::tick`] is needed next, if at all.
@@ -288,7 +317,10 @@ impl Engine {
     /// Whether flushes or compactions need more of the time than they get: writes are about to be slowed down.
     #[must_use]
     pub fn is_behind(&self) -> bool {
-        Rc::strong_count(&self.shared.behind) > 1 || self.memtable_bytes() > self.memtable_bytes_max() / 4 * 3
+        let borrowed = self.shared.member().borrowed.borrow().clone();
+        borrowed.is_some_and(|loan| loan.job.progress.is_behind(&self.shared.options))
+            || Rc::strong_count(&self.shared.behind) > 1
+            || self.memtable_bytes() > self.memtable_bytes_max() / 4 * 3
     }
 
     /// What stands in the way of a flush that pauses, if one does.
@@ -335,6 +367,11 @@ impl Engine {
 }
 
 impl EngineShared {
+    /// Its part in its crew, which may be one of itself alone.
+    pub fn member(&self) -> Rc<Member> {
+        self.member.borrow().clone()
+    }
+
     pub fn memtable_bytes(&self) -> usize {
         self.memtable_bytes.get()
     }

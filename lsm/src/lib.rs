@@ -92,6 +92,7 @@
 //! | at the start | calls [`Engine::remove_leftovers`], opens its trees, puts again what its log holds behind the [`Boundary`] of each, and names the safe point again: it is not stored |
 //! | before it admits a write | asks [`Tree::room`]; the put itself refuses nothing |
 //! | every turn | calls [`Engine::tick`], runs the tasks and drives the disk: flushes and compactions run there |
+//! | other threads have engines, too | may let them [join](Engine::join) a [`Crew`], in which idle ones compact for the others |
 //! | [`Tree::should_seal`] | calls [`Tree::seal`] between two entries of its log |
 //! | [`Tree::flushed`] has reached an entry | may drop its log up to there: so far rows are durable, and no further |
 //! | [`Tree::flush_state`] is paused | makes room on the disk, or repairs it: the flush is tried again by itself |
@@ -106,6 +107,7 @@ mod boundary;
 mod cache;
 mod cell;
 mod compact;
+mod crew;
 mod engine;
 mod error;
 mod format;
@@ -132,6 +134,7 @@ mod version;
 pub use boundary::Boundary;
 pub use cache::{Cache, CacheMetrics};
 pub use cell::{Cell, OwnedCell};
+pub use crew::Crew;
 pub use engine::Engine;
 pub use error::{CheckpointError, Corruption, Flaw, OpenError, Poison, ReadError};
 pub use hash::hash_of;

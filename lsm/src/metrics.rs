@@ -57,7 +57,9 @@ pub struct Work {
     pub compaction_bytes: u64,
     /// Compactions that wrote a table anew for the garbage in its blob files alone.
     pub blob_rewrites: u64,
-    /// Nanoseconds for which writes of both waited, so that the log's writes need not.
+    /// Sub-compactions that other engines of the [`Crew`](crate::Crew) have done.
+    pub jobs_lent: u64,
+    /// Nanoseconds for which writes of flushes and compactions waited, so that the log's writes need not.
     pub paced_nanos: u64,
     /// Bytes that flushes and compactions have written, those included that are under way or were given up.
     pub written_bytes: u64,

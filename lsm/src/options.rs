@@ -14,7 +14,7 @@ pub struct Options {
     /// A data block ends before it exceeds this many raw bytes, unless one row alone does. At most 64 KiB.
     pub block_bytes: usize,
     /// A partition of a table, which has a filter and an index of its own, ends with the key that follows so many blocks, at least 1, or
-    /// with its 8,000th key.
+    /// with its 8,000th key. With keys from 256 bytes on it has more blocks.
     pub partition_blocks: usize,
     /// A flush or a compaction starts a new table after this many bytes, at least `block_bytes`. Each keeps a file open.
     pub table_bytes: u64,
@@ -26,6 +26,8 @@ pub struct Options {
     /// How much larger each deeper level is; at least 2. The sizes follow from that of the largest level and from what flushes write, as in Dong et al.:
     /// "Optimizing Space Amplification in RocksDB", CIDR 2017.
     pub level_growth: u64,
+    /// A compaction that reads at least this many bytes may be done by idle engines of the [`Crew`](crate::Crew).
+    pub lent_bytes_min: u64,
     /// A manifest is replaced by a new one after this many bytes, or twice its first record if that is more.
     pub manifest_bytes_max: u64,
     /// Values of at least this many bytes, at least 1, go to blob files, where compactions leave them, as in Lu et al.: "WiscKey:
@@ -46,6 +48,7 @@ pub struct Options {
     pub filter_bits_last: usize,
     /// Bytes that flushes and compactions write in a second while there is room for what comes meanwhile, and more when there is
     /// less, or if it is below 2.5 MiB; 0: as many as they can. Beside them the log's writes take longer, the more so the more they write.
+    /// It is the rate of all engines of a crew together.
     pub background_bytes_per_second: u64,
     /// Bytes of tables that are read again in a second, to find damage; 0: none.
     pub scrub_bytes_per_second: u64,
@@ -62,6 +65,7 @@ impl Default for Options {
             level0_tables_compact: 4,
             level0_tables_max: 20,
             level_growth: 10,
+            lent_bytes_min: 4 << 20,
             manifest_bytes_max: 1 << 20,
             blob_bytes_min: 4 << 10,
             blob_file_bytes: 64 << 20,

@@ -135,11 +135,6 @@ impl Version {
         self.runs.get(place.run)?.get(place.index)
     }
 
-    /// Whether no level below `level` may hold `key`.
-    pub fn is_bottom(&self, level: usize, key: &[u8]) -> bool {
-        self.levels[level + 1..].iter().all(|level| covering(level, key).is_none())
-    }
-
     /// Sorted runs of tables, newest first.
     pub fn runs(&self) -> impl Iterator<Item = Vec<Rc<Table>>> {
         self.runs.iter().cloned()

@@ -275,8 +275,8 @@ impl<'a, S: Store> Work<'a, S> {
                     }
                     Workload::ReadCold => {
                         self.store.open(false, (self.row_bytes() / COLD_CACHE_PART) as usize)?;
-                        // Indexes and filters come into the cache.
-                        self.repeat(self.cold_reads() / 5, Self::read).map(drop)
+                        // Indexes and filters come into the cache, also where each megabyte has its own.
+                        self.repeat(self.cold_reads(), Self::read).map(drop)
                     }
                     Workload::SeekDeleted => self.delete().map(drop),
                     _ => Ok(()),

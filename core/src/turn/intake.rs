@@ -151,6 +151,7 @@ impl<O: Owner> Core<O> {
             Message::RequestsOf(guest, items) => self.carry_out_or_postpone(guest, items),
             Message::RepliesTo(guest, items) => self.reply_abroad(guest, items),
             Message::Quiet => self.quiet_cores += 1,
+            Message::Nudge => {}
             Message::Shown(lines) => {
                 self.desk.transit.arrive(bytes.len());
                 self.take_shown(lines);

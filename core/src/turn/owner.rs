@@ -149,6 +149,14 @@ pub trait Owner {
     /// Whether work in the background needs more of the time than it gets.
     fn is_behind(&self) -> bool;
 
+    /// A turn took so many microseconds: a core that is busy does no compactions for others.
+    fn note_work(&mut self, _micros: u64) {}
+
+    /// A sibling that was lent a compaction, or whose own is done.
+    fn next_to_wake(&mut self) -> Option<CoreId> {
+        None
+    }
+
     /// Unflushed rows may take so many bytes from now on.
     fn set_memtable_bytes_max(&mut self, bytes: usize);
 
@@ -158,7 +166,7 @@ pub trait Owner {
     /// Writes that wait or are in flight may take so many bytes from now on.
     fn set_proposal_bytes_max(&mut self, bytes: usize);
 
-    /// Flushes and compactions write so many bytes in a second from now on, unless they are behind; 0: as many as they can.
+    /// Flushes and compactions of all cores write so many bytes in a second from now on, unless they are behind; 0: as many as they can.
     fn set_background_bytes_per_second(&mut self, bytes: u64);
 
     /// So many bytes of tables are read again in a second from now on, to find damage.
@@ -321,6 +329,14 @@ impl Owner for Groups {
             cache_bytes: self.engine().cache().metrics().used_bytes,
             proposal_bytes: self.proposal_bytes(),
         }
+    }
+
+    fn note_work(&mut self, micros: u64) {
+        self.engine().note_work(micros);
+    }
+
+    fn next_to_wake(&mut self) -> Option<CoreId> {
+        self.engine().next_to_wake().map(|core| CoreId(core as u16))
     }
 
     fn is_behind(&self) -> bool {

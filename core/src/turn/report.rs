@@ -19,7 +19,7 @@ use crate::message::{self, Subject};
 use crate::metrics::Counters;
 use crate::resp::{Encoder, Protocol, Request};
 use crate::slow;
-use crate::stages::{STAGES, StageFigures};
+use crate::stages::{STAGES, Stage, StageFigures};
 use crate::stalls::{CLASSES, PHASE_COUNT};
 use crate::storage;
 use crate::tally::Tally;
@@ -204,9 +204,10 @@ impl<O: Owner> Core<O> {
     /// Encodes the reports whose last answer came.
     pub(super) fn finish_reports(&mut self) {
         for gathering in std::mem::take(&mut self.desk.reports) {
-            let flight = self.own_flight();
+            let flight = self.desk.flights.start(None);
             self.desk.flights.hold(flight);
             let Some((kind, answers)) = self.desk.take_report(gathering) else {
+                self.desk.mark(self.id, flight, Stage::Apply, self.counter());
                 self.desk.refuse_report(gathering, flight);
                 continue;
             };
@@ -239,6 +240,7 @@ impl<O: Owner> Core<O> {
                 Kind::Slowness(kind) => self.encode_slowness(kind, &answers, &mut encoder),
                 Kind::Info(sections) => encoder.verbatim(self.info(&answers, &sections).as_bytes()),
             }
+            self.desk.mark(self.id, flight, Stage::Apply, self.counter());
             self.desk.finish_report(gathering, flight, &encoded);
         }
     }

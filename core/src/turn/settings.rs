@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use pinion_lsm::Crew;
 use pinion_shard::{CoreId, NodeId};
 use pinion_wal::Mono;
 
@@ -40,6 +41,8 @@ pub struct Settings {
     pub buffer_bytes: u64,
     /// What the cores hold together; the settings of all cores of a node are clones of one.
     pub usage: Usage,
+    /// Lets idle cores compact for the others.
+    pub crew: Crew,
     /// Who may use DEBUG.
     pub debug: DebugAccess,
     /// The port that clients connect to.
@@ -78,6 +81,7 @@ impl Settings {
             memory_bytes_max: 0,
             buffer_bytes: 1 << 20,
             usage: Usage::default(),
+            crew: Crew::new(cores.into()),
             debug: DebugAccess::No,
             port: 6379,
             cluster: None,

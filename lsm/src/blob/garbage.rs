@@ -9,7 +9,8 @@ use crate::table::TableInfo;
 
 /// A blob file below this part of the longest one is small: many of them would keep many files open.
 const SMALL_PART: u64 = 16;
-/// A compaction writes values of so many whole blob files at most, or so many times the bytes of the tables that may have to follow it.
+/// A compaction writes values of so many whole blob files, or so many times the bytes of the tables that may have to follow it,
+/// and of one file more at most.
 const STEP_TIMES: u64 = 4;
 
 /// Bytes that tables refer to, by blob file. Parts of one file have the shares of the whole file: they count once.

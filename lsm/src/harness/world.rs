@@ -18,6 +18,7 @@ use super::model::{Model, OwnedRow, Put, Range};
 use crate::boundary::Boundary;
 use crate::cache::Cache;
 use crate::cell::{Cell, OwnedCell};
+use crate::crew::Crew;
 use crate::engine::Engine;
 use crate::error::{OpenError, ReadError};
 use crate::ids::{Timestamp, TreeId};
@@ -55,11 +56,12 @@ pub(super) fn options(seed: u64) -> Options {
         memtable_bytes_seal: 1 << 20,
         memtable_bytes_max: 1 << 30,
         block_bytes: [200, 512, 2048][(seed % 3) as usize],
-        partition_blocks: [2, 1][(seed % 2) as usize],
+        partition_blocks: [4, 3, 1][(seed % 3) as usize],
         table_bytes: 2 << 10,
         level0_tables_compact: 2,
         level0_tables_max: 1_000,
         level_growth: 2,
+        lent_bytes_min: 32 << 10,
         manifest_bytes_max: 24 << 10,
         blob_bytes_min: [6_000, 60, 1][(seed % 3) as usize],
         blob_file_bytes: 8 << 10,
@@ -79,6 +81,8 @@ pub(super) struct World {
     pub sim: SimDisk,
     pub tasks: Tasks,
     pub engine: Engine,
+    /// Of its crew: it has no trees, and compacts for that one.
+    other: Engine,
     pub tree: Option<Tree>,
     pub model: Model,
     /// The largest boundary that the tree called durable.
@@ -114,9 +118,14 @@ impl World {
     pub fn new(image: Image, seed: u64, faults: Faults, cache_bytes: usize, options: Options) -> Self {
         let (disk, sim) = (Disk::new(), SimDisk::from_image(image, seed, faults));
         let tasks = Tasks::new(Rc::new(Counter(StdCell::new(0))));
-        let engine = Engine::new(disk.clone(), tasks.spawner(), Cache::new(cache_bytes), options);
+        let crew = Crew::new(2);
+        let [engine, other] = [0, 1].map(|number| {
+            let engine = Engine::new(disk.clone(), tasks.spawner(), Cache::new(cache_bytes), options.clone());
+            engine.join(&crew, number);
+            engine
+        });
         let (model, durable, hint) = (Model::default(), LogIndex(0), Hint::default());
-        Self { disk, sim, tasks, engine, tree: None, model, durable, hint, copies: BTreeMap::new() }
+        Self { disk, sim, tasks, engine, other, tree: None, model, durable, hint, copies: BTreeMap::new() }
     }
 
     /// Ends the process without warning and opens, in another one, what the disk holds: nothing is lost, for the machine
@@ -152,15 +161,17 @@ impl World {
     pub fn step(&mut self) -> bool {
         self.tasks.run_all();
         let mut moved = Driver::drive(&mut self.sim, &self.disk) > 0;
+        let engines = || [&self.engine, &self.other].into_iter();
+        moved |= engines().find_map(Engine::next_to_wake).is_some();
         let mut now = self.sim.clock();
         if !moved
             && !self.sim.halted()
-            && let Some(deadline) = self.engine.next_deadline()
+            && let Some(deadline) = engines().filter_map(Engine::next_deadline).min()
         {
             now = now.max(deadline);
             moved = true;
         }
-        self.engine.tick(now);
+        engines().for_each(|engine| engine.tick(now));
         self.tasks.run_all();
         if let Some(tree) = &self.tree {
             self.durable = self.durable.max(tree.flushed().index);

@@ -21,6 +21,9 @@ use crate::ids::Timestamp;
 /// A partition has no more keys than this: its filter is made in one go.
 const PARTITION_KEYS: usize = 8_000;
 
+/// It is as long again for each so many bytes of its first or last key, which stay in memory with the directory.
+const LONG_KEY_BYTES: usize = 256;
+
 /// A larger index is not compressed: that takes milliseconds in which the core does nothing else.
 const INDEX_COMPRESSED_BYTES_MAX: usize = 64 << 10;
 
@@ -123,7 +126,8 @@ impl TableBuilder {
     }
 
     fn is_partition_full(&self) -> bool {
-        self.index.len() >= self.options.partition_blocks || self.hashes.len() >= PARTITION_KEYS
+        let times = 1 + self.min.len().max(self.last.len()) / LONG_KEY_BYTES;
+        self.index.len() / times >= self.options.partition_blocks || self.hashes.len() >= PARTITION_KEYS
     }
 
     /// The data block that has ended since the last call, if any, and its bytes. A row ends one at most.

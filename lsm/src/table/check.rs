@@ -23,7 +23,7 @@ pub(crate) struct Check {
     hash: Box<Xxh3>,
     at: u64,
     /// The file does not fit its hash, or not all of it can be read: block by block it shows where.
-    blocks: Option<Blocks>,
+    blocks: Option<Box<Blocks>>,
     /// It did not fit before, and all blocks were sound.
     again: bool,
     /// What the disk does not read counts as damage.
@@ -97,7 +97,7 @@ impl Check {
     async fn look_closer(&mut self, table: &Rc<Table>) -> Result<Step, ReadError> {
         match table.load_directory().await {
             Ok(_) => {
-                self.blocks = Some(Blocks::default());
+                self.blocks = Some(Box::default());
                 Ok(Step::Read(0))
             }
             Err(error @ ReadError::Disk(_)) if !self.gives_up => Err(error),

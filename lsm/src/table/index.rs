@@ -150,8 +150,8 @@ impl Index {
         first..(end + more + 1).min(self.len())
     }
 
-    /// The first block whose end is not before `key`: it holds the key, if any block does. `key` lies within the first and
-    /// the last key of the partition.
+    /// The first block whose end is not before `key`: it holds the key, if any block does. For a key outside the first and
+    /// the last one of the partition it is any block, or none.
     #[inline]
     pub fn seek(&self, key: &[u8]) -> Option<usize> {
         let wanted = head(key, self.prefix_len);

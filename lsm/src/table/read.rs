@@ -49,6 +49,8 @@ pub(crate) struct TableFile {
     pub(super) directory: OnceCell<Directory>,
     /// No table of the tree needs the file any more: it goes with its last holder.
     obsolete: StdCell<bool>,
+    /// A reader has found one of its blocks cached.
+    was_hit: StdCell<bool>,
     pub(super) quarantine: Quarantine,
     pub(super) reads: Rc<Reads>,
 }
@@ -80,6 +82,7 @@ impl Table {
             cache,
             directory: OnceCell::new(),
             obsolete: StdCell::new(false),
+            was_hit: StdCell::new(false),
             quarantine: Quarantine::default(),
             reads,
         };
@@ -144,7 +147,7 @@ impl Table {
     }
 
     fn partition(&self, meta: &Meta) -> &Rc<Partition> {
-        &self.file.directory.get().expect("the meta was found by it").partitions[meta.partition]
+        &self.file.partitions()[meta.partition]
     }
 
     /// The place of the meta that knows of `key`, if the table was used before.
@@ -154,10 +157,18 @@ impl Table {
         Some(&directory.partitions[directory.seek(key)].meta)
     }
 
+    /// Whether the directory is known, and rules `key` out.
+    fn is_between_partitions(&self, key: &[u8]) -> bool {
+        self.file
+            .directory
+            .get()
+            .is_some_and(|directory| *key < *directory.partitions[directory.seek(key)].extent.min)
+    }
+
     /// The meta of a partition, if there is such a one and it is cached.
     #[inline]
     fn peek_meta(&self, partition: usize) -> Option<Ref<'_, Rc<Meta>>> {
-        self.file.directory.get()?.partitions.get(partition)?.meta.peek()
+        self.file.partitions().get(partition)?.meta.peek()
     }
 
     /// The rows of a block that belong to the table.
@@ -179,7 +190,9 @@ impl Table {
         at: Timestamp,
         with: impl FnOnce(Timestamp, Cell<'_>) -> R,
     ) -> Look<R> {
-        let Some(meta) = self.held_meta(key).and_then(Held::used) else { return Look::Wait };
+        let Some(meta) = self.held_meta(key).and_then(Held::used) else {
+            return if self.is_between_partitions(key) { Look::Absent } else { Look::Wait };
+        };
         self.file.reads.hit(Cached::Filter);
         if !meta.filter.may_hold(hash) {
             return Look::Absent;
@@ -277,9 +290,8 @@ impl Table {
         at: Timestamp,
         with: impl FnOnce(Timestamp, Cell<'_>) -> R,
     ) -> Result<Option<R>, ReadError> {
-        let directory = self.directory().await?;
-        let partition = directory.seek(key);
-        if *key < *directory.partitions[partition].extent.min {
+        let partition = self.directory().await?.seek(key);
+        if self.is_between_partitions(key) {
             return Ok(None);
         }
         let meta = self.meta(partition).await?;
@@ -388,6 +400,14 @@ impl Table {
         self.file.cache.insert_block(self.partition(meta), meta, number, block, hot);
     }
 
+    /// Whether a reader has found a block of its file cached, and some still are.
+    pub fn is_warm(&self) -> bool {
+        let has_blocks = |partition: &Rc<Partition>| {
+            partition.meta.peek().is_some_and(|meta| meta.cached_blocks.get() > 0)
+        };
+        self.file.was_hit.get() && self.file.partitions().iter().any(has_blocks)
+    }
+
     /// Whether a block is cached and was used.
     pub fn is_hot(&self, meta: &Meta, number: usize) -> bool {
         self.file.cache.is_hot(&meta.blocks[number])
@@ -488,9 +508,15 @@ impl Table {
 }
 
 impl TableFile {
+    /// None before its first use.
+    fn partitions(&self) -> &[Rc<Partition>] {
+        self.directory.get().map_or(&[], |directory| &directory.partitions)
+    }
+
     /// A data block was cached.
     #[inline]
     fn note_hit(&self) {
+        self.was_hit.set(true);
         self.reads.hit(Cached::Data);
         self.cache.rows().note_block_hit();
     }
@@ -498,7 +524,7 @@ impl TableFile {
 
 impl Drop for TableFile {
     fn drop(&mut self) {
-        for partition in self.directory.get().into_iter().flat_map(|directory| &directory.partitions) {
+        for partition in self.partitions() {
             self.cache.forget(partition);
         }
         drop(self.disk.start(DiskOp::Close { file: self.id }));

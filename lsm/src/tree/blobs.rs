@@ -6,14 +6,11 @@ use std::rc::Rc;
 use pinion_wal::disk::{DiskError, FileId};
 
 use super::TreeShared;
-use super::output::{Output, Written};
+use super::written::Written;
 use crate::blob::garbage::Usage;
-use crate::blob::{BlobFile, BlobInfo, BlobRef};
-use crate::cell::{Cell, Stored};
+use crate::blob::{BlobFile, BlobInfo};
 use crate::compact::Pick;
-use crate::error::ReadError;
 use crate::format::FileNumber;
-use crate::ids::Timestamp;
 use crate::table::{Table, TableInfo};
 use crate::version::Version;
 
@@ -42,29 +39,6 @@ impl TreeShared {
         }
         pick.leaving = files;
         pick.bytes += bytes;
-        Ok(())
-    }
-
-    /// Adds a row of `table` to what a compaction writes: where its value is, or the value, if that is `leaving` its blob file.
-    pub(super) async fn add_merged(
-        &self,
-        (key, at, cell): (&[u8], Timestamp, Stored<'_>),
-        table: &Table,
-        leaving: &BTreeSet<FileNumber>,
-        output: &mut Output<'_>,
-    ) -> Result<(), ReadError> {
-        let Stored::Blob(blob) = cell else { return Ok(output.add(key, at, cell).await?) };
-        let blob = BlobRef::decode(blob);
-        let file = table.blob_file(blob)?;
-        if !leaving.contains(&file.info.number) {
-            let own = BlobRef { file: file.info.number, ..blob }.encode();
-            return Ok(output.add(key, at, Stored::Blob(&own)).await?);
-        }
-        let held = self.engine.moving.enter(blob.value_bytes as usize).await;
-        let value = file.load(blob).await?;
-        output.add(key, at, Stored::Here(Cell::Inline(&value))).await?;
-        drop((value, held));
-        self.engine.spawner.pace().await;
         Ok(())
     }
 

@@ -126,8 +126,8 @@ impl TreeShared {
                 _ => error.into(),
             })?;
         }
-        let number = self.take_number();
-        state.next_number = self.next_number.get();
+        let number = self.progress.take_number();
+        state.next_number = self.progress.next_number();
         let manifest = Manifest::create(&disk.within(dir), self.id, number, &state).await;
         drop(manifest.map_err(CreateError::into_disk)?);
         if !pinion_wal::planted::is("checkpoint-directory-sync-lost") {

@@ -11,9 +11,7 @@ use pinion_wal::task::Class;
 
 use super::TreeShared;
 use super::jobs::Backoff;
-use super::output::Output;
-use super::pace::Writes;
-use crate::compact::{Cuts, DropRules, Merge, Pick, Shape, TableShape, pick, stack};
+use crate::compact::{DropRules, Pick, Shape, TableShape, pick};
 use crate::engine::COMPACTION_SHARES_OF_ONE;
 use crate::error::{Poison, ReadError};
 use crate::format::{FileNumber, tree_dir};
@@ -21,11 +19,6 @@ use crate::ids::Timestamp;
 use crate::manifest::Edit;
 use crate::table::{Table, TableInfo};
 use crate::version::Version;
-
-/// After so many bytes of rows a compaction asks whether it may go on: a few microseconds.
-const PACED_BYTES: usize = 2 << 10;
-/// What a row counts beside its value.
-const ROW_BYTES: usize = 64;
 
 /// A compaction under way; dropped when it has ended.
 struct Claimed<'a> {
@@ -37,6 +30,7 @@ impl<'a> Claimed<'a> {
     fn new(tree: &'a TreeShared, pick: Pick) -> Self {
         let taken = &tree.engine.compacting_bytes;
         taken.set(taken.get() + pick.bytes);
+        tree.engine.member().note_compacting(true);
         tree.claims.borrow_mut().push(pick.clone());
         Self { tree, pick }
     }
@@ -46,6 +40,7 @@ impl Drop for Claimed<'_> {
     fn drop(&mut self) {
         let taken = &self.tree.engine.compacting_bytes;
         taken.set(taken.get() - self.pick.bytes);
+        self.tree.engine.member().note_compacting(taken.get() > 0);
         self.tree.claims.borrow_mut().retain(|claim| claim.inputs != self.pick.inputs);
     }
 }
@@ -133,11 +128,6 @@ impl TreeShared {
 
     async fn compact(self: &Rc<Self>, pick: &Pick) -> Result<Result<(), Poison>, ReadError> {
         let version = self.version();
-        let find = |numbers: &[FileNumber]| -> Vec<Rc<Table>> {
-            let tables = version.tables().map(|(_, table)| table);
-            tables.filter(|table| numbers.contains(&table.info.number)).cloned().collect()
-        };
-        let (inputs, below) = (find(&pick.inputs), find(&pick.below));
         let replaced: Vec<FileNumber> = [&pick.inputs[..], &pick.below].concat();
         let edit = Edit { removed: replaced.clone(), ..Edit::default() };
         let done = |bytes: u64| {
@@ -151,59 +141,19 @@ impl TreeShared {
             return Ok(self.install(edit, &replaced, Vec::new(), || done(0)).await);
         }
         if pick.is_move {
-            let added = vec![(pick.target, inputs[0].info.clone())];
-            let tables = vec![(pick.target, inputs[0].clone())];
+            let (_, moved) =
+                version.tables().find(|(_, table)| pick.has(table.info.number)).expect("it was just picked");
+            let added = vec![(pick.target, moved.info.clone())];
+            let tables = vec![(pick.target, moved.clone())];
             return Ok(self.install(Edit { added, ..edit }, &replaced, tables, || done(0)).await);
         }
-        let numbers = || self.take_number();
-        let options = &self.engine.options;
-        let cuts = Cuts::new(options.table_bytes, version.ends_below(pick.target));
-        // Before a first flush nothing tells a small tree from a large one, which has more to lose.
-        let large_bytes = self.flushed_bytes.get().level1_bytes(options).unwrap_or(0);
-        let is_last = is_large_and_last(&version, pick.target, large_bytes);
-        let mut output = Output::new(self, Writes::Compaction, is_last, cuts, &numbers);
-        output.cut_at(self.guards.borrow().iter().cloned());
-        if let Err(error) = self.write_merged(pick, &version, inputs, below, &mut output).await {
-            output.abandon().await;
-            let ReadError::Disk(error) = error else { return Err(error) };
-            return Ok(Err(self.retried_or_final(error)?));
-        }
-        let written = output.into_written();
+        let written = match self.merge(pick, &version).await {
+            Err(ReadError::Disk(error)) => return Ok(Err(self.retried_or_final(error)?)),
+            merged => merged?,
+        };
         let (bytes, edit) = (written.bytes(), Edit { removed: edit.removed, ..written.edit(pick.target) });
         let tables = self.open_tables(&version, written, pick.target).await;
         Ok(self.install(edit, &replaced, tables, || done(bytes)).await)
-    }
-
-    async fn write_merged(
-        &self,
-        pick: &Pick,
-        version: &Version,
-        inputs: Vec<Rc<Table>>,
-        below: Vec<Rc<Table>>,
-        output: &mut Output<'_>,
-    ) -> Result<(), ReadError> {
-        let rules = self.drop_rules();
-        // Tables of level 0 come newest first, and so do the runs that are merged.
-        let runs = stack(inputs.into_iter().rev()).into_iter().rev();
-        let mut merge = Merge::new(runs.chain([below])).await?;
-        let mut judge = rules.judge(&[]);
-        let mut unpaced_bytes = 0;
-        while let Some((key, at, cell)) = merge.row() {
-            if merge.is_new_key() {
-                judge = rules.judge(key);
-            }
-            unpaced_bytes += ROW_BYTES + cell.bytes().len();
-            if judge.keeps(at, cell.is_tombstone(), || version.is_bottom(pick.target, key)) {
-                output.was_read = merge.is_hot();
-                self.add_merged((key, at, cell), merge.table(), &pick.leaving, output).await?;
-            }
-            merge.advance().await?;
-            if unpaced_bytes >= PACED_BYTES {
-                unpaced_bytes = 0;
-                self.engine.spawner.pace().await;
-            }
-        }
-        Ok(output.finish().await?)
     }
 
     /// Starts what the safe point allows now, and did not at `before`: the removal of dead tables, and of what tombstones hide.
@@ -254,11 +204,4 @@ impl TreeShared {
             level1_bytes: self.flushed_bytes.get().level1_bytes(&self.engine.options),
         }
     }
-}
-
-/// Whether nothing lies deeper, and enough there that a slower compression pays.
-fn is_large_and_last(version: &Version, level: usize, bytes_min: u64) -> bool {
-    let bytes: u64 =
-        version.levels[level].iter().map(|table| table.info.bytes + table.info.blob_bytes()).sum();
-    bytes >= bytes_min && version.levels[level + 1..].iter().all(Vec::is_empty)
 }

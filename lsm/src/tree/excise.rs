@@ -107,7 +107,8 @@ impl TreeShared {
         for (level, table) in self.version.borrow().tables() {
             let Some(left) = span.cut(&table.info) else { continue };
             removed.push(table.info.number);
-            let part = |info| (level, table.sibling(TableInfo { number: self.take_number(), ..info }));
+            let part =
+                |info| (level, table.sibling(TableInfo { number: self.progress.take_number(), ..info }));
             parts.extend(left.into_iter().map(part));
         }
         for (level, table) in instead.tables() {

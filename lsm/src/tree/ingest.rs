@@ -66,7 +66,7 @@ impl Tree {
         }
         self.shared.sync_names(&tree_dir(self.id())).await?;
         let tables = found.tables().map(|(level, table)| {
-            let (number, own) = (self.shared.take_number(), &files[&table.info.file]);
+            let (number, own) = (self.shared.progress.take_number(), &files[&table.info.file]);
             let (file, blobs) = (own.info.file, own.info.blobs.clone());
             (level, own.sibling(TableInfo { number, file, blobs, ..table.info.clone() }))
         });
@@ -173,10 +173,10 @@ impl TreeShared {
         path_of: fn(TreeId, FileNumber) -> String,
     ) -> Result<(FileNumber, FileId), CheckpointError> {
         let disk = &self.engine.disk;
-        let mut number = self.take_number();
+        let mut number = self.progress.take_number();
         if number == origin.number {
             // What has the number under which it was written was written here.
-            number = self.take_number();
+            number = self.progress.take_number();
         }
         let own = path_of(self.id, number);
         disk.link(path, &own).await?;

@@ -6,13 +6,16 @@
 //! many files were open.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use pinion_wal::disk::{DiskError, OpKind};
 use pinion_wal::task::Class;
 
+use super::author::Author;
 use super::excise::{Excision, Span};
 use super::output::Output;
 use super::pace::Writes;
+use super::written::Written;
 use super::{Sealed, TreeShared};
 use crate::cell::{Cell, CellTag, Stored};
 use crate::compact::Cuts;
@@ -21,7 +24,6 @@ use crate::format::{FileNumber, tree_dir};
 use crate::ids::Timestamp;
 use crate::manifest::{CreateError, Edit, Manifest, remove_unfinished};
 use crate::memtable::{Memtable, MemtableCursor};
-use crate::options::Options;
 use crate::table::Table;
 use crate::version::Version;
 
@@ -54,8 +56,8 @@ impl TreeShared {
             let tree = self.clone();
             spawner.spawn(Class::Flush, async move { tree.flush_all().await });
         }
-        let Options { level0_tables_compact: compact, level0_tables_max: max, .. } = self.engine.options;
-        let is_behind = self.version.borrow().level0_runs() > compact.midpoint(compact.midpoint(max));
+        self.progress.level0_runs.store(self.version.borrow().level0_runs(), Ordering::Relaxed);
+        let is_behind = self.progress.is_behind(&self.engine.options);
         *self.behind.borrow_mut() = is_behind.then(|| self.engine.behind.clone());
         self.start_compaction();
     }
@@ -76,17 +78,10 @@ impl TreeShared {
 
     async fn flush(self: &Rc<Self>, sealed: Sealed) -> Result<Result<(), Poison>, DiskError> {
         let Sealed { memtable, boundary, excised } = sealed;
-        let numbers = || self.take_number();
-        let options = &self.engine.options;
-        let cuts = Cuts::new(options.table_bytes, self.version.borrow().ends_below(0));
-        let mut output = Output::new(self, Writes::Flush, false, cuts, &numbers);
-        if let Err(error) =
-            self.write_memtable(&memtable, excised.as_deref().map(|it| &it.span), &mut output).await
-        {
-            output.abandon().await;
-            return self.retried_or_final(error).map(Err);
-        }
-        let written = output.into_written();
+        let written = match self.write_flush(&memtable, excised.as_deref().map(|it| &it.span)).await {
+            Ok(written) => written,
+            Err(error) => return self.retried_or_final(error).map(Err),
+        };
         let bytes = written.bytes();
         let mut recorded = boundary.clone();
         if pinion_wal::planted::is("replay-from-wrong-index") {
@@ -116,6 +111,18 @@ impl TreeShared {
             });
         });
         Ok(installed.await)
+    }
+
+    async fn write_flush(
+        &self,
+        memtable: &Rc<Memtable>,
+        excised: Option<&Span>,
+    ) -> Result<Written, DiskError> {
+        let cuts = Cuts::new(self.engine.options.table_bytes, self.version.borrow().ends_below(0));
+        let author = Author { engine: &self.engine, progress: &self.progress, writes: Writes::Flush };
+        let mut output = Output::new(author, false, cuts);
+        let result = self.write_memtable(memtable, excised, &mut output).await;
+        output.conclude(result).await?.named(&self.engine.disk, self.id).await
     }
 
     async fn write_memtable(
@@ -239,7 +246,7 @@ impl TreeShared {
     /// Appends `edit` to the manifest, or to a new one; waits while the disk is full or no more files can be open.
     async fn record(&self, edit: &Edit) -> Result<(), Poison> {
         let mut next = self.state.borrow().clone();
-        next.next_number = self.next_number.get();
+        next.next_number = self.progress.next_number();
         let mut edit = edit.clone();
         edit.next_number = Some(FileNumber(next.next_number));
         next.apply(self.id, &edit).expect("an edit of our own fits our state");
@@ -254,8 +261,8 @@ impl TreeShared {
             {
                 manifest.append(&edit).await
             } else {
-                let number = self.take_number();
-                next.next_number = self.next_number.get();
+                let number = self.progress.take_number();
+                next.next_number = self.progress.next_number();
                 match Manifest::create(&self.engine.disk, self.id, number, &next).await {
                     Ok(new) => {
                         match manifest.replace(new) {
@@ -291,12 +298,6 @@ impl TreeShared {
         for name in self.superseded.take() {
             drop(self.engine.disk.remove(&format!("{}/{name}", tree_dir(self.id))).await);
         }
-    }
-
-    pub(super) fn take_number(&self) -> FileNumber {
-        let number = self.next_number.get();
-        self.next_number.set(number + 1);
-        FileNumber(number)
     }
 
     pub(super) fn note_trouble(&self, error: DiskError) {

@@ -1,5 +1,6 @@
 //! A tree: the versioned rows of one group.
 
+mod author;
 mod blobs;
 mod brake;
 mod cached;
@@ -10,18 +11,24 @@ mod cursor;
 mod excise;
 mod ingest;
 mod jobs;
+mod lending;
 mod open;
 mod output;
 mod pace;
+mod subcompaction;
+mod written;
 
 use std::cell::{Cell as StdCell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use pinion_wal::LogIndex;
 use pinion_wal::disk::DiskError;
 
+use author::Progress;
 use brake::Brake;
 use cached::Asked;
 use cursor::Source;
@@ -29,6 +36,8 @@ pub use cursor::{Cursor, KeyRange, Row};
 pub use ingest::Ingestion;
 pub(crate) use open::Opening;
 pub(crate) use pace::Pace;
+pub(crate) use subcompaction::Job;
+pub(crate) use written::Files;
 
 use crate::blob::garbage;
 use crate::boundary::Boundary;
@@ -81,7 +90,7 @@ pub(crate) struct TreeShared {
     /// Taken while a checkpoint is made or removed.
     checkpointing: Gate,
     state: RefCell<State>,
-    next_number: StdCell<u64>,
+    progress: Arc<Progress>,
     flushing: StdCell<bool>,
     /// What stands in the way of the flush: it pauses before it tries again.
     paused: RefCell<Option<DiskError>>,
@@ -89,7 +98,7 @@ pub(crate) struct TreeShared {
     compacting: StdCell<usize>,
     /// Compactions under way.
     claims: RefCell<Vec<Pick>>,
-    /// There while level 0 is a quarter of the way from where it is compacted to where it is full.
+    /// There while it [is behind](Progress::is_behind).
     behind: RefCell<Option<Rc<()>>>,
     work: StdCell<Work>,
     /// Shared by all tables.
@@ -208,7 +217,7 @@ impl Tree {
             superseded: RefCell::new(opened.superseded),
             editing: Gate::default(),
             checkpointing: Gate::default(),
-            next_number: StdCell::new(opened.state.next_number),
+            progress: Arc::new(Progress::new(id, opened.state.next_number)),
             state: RefCell::new(opened.state),
             flushing: StdCell::new(false),
             paused: RefCell::default(),
@@ -644,7 +653,11 @@ impl TreeShared {
             blob_bytes: blobs.values().map(|file| file.info.blob_bytes).sum(),
             blob_live_bytes: live.values().sum(),
             damaged_tables: damaged_tables + blobs.values().filter(|file| file.is_damaged()).count(),
-            work: self.work.get(),
+            work: Work {
+                written_bytes: self.progress.written_bytes.load(Ordering::Relaxed),
+                paced_nanos: self.progress.paced_nanos.load(Ordering::Relaxed),
+                ..self.work.get()
+            },
             reads: self.reads.metrics(),
             full_nanos: self.full.nanos(self.engine.timer.now()),
             slowed_nanos: self.brake.held_nanos(),

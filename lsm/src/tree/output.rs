@@ -6,28 +6,27 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use pinion_wal::disk::{Access, AlignedBuf, DiskError, DiskOp, Done, FileId, OpFuture};
 
-use crate::blob::{BlobBuilder, BlobInfo, REF_BYTES};
+use crate::blob::{BlobBuilder, REF_BYTES};
 use crate::cache::Cache;
 use crate::cell::{Cell, Stored};
 use crate::compact::Cuts;
-use crate::format::{FileNumber, Origin, blob_path, table_path, tree_dir};
-use crate::ids::Timestamp;
+use crate::format::{Origin, blob_path, table_path};
+use crate::ids::{Timestamp, TreeId};
 use crate::keep::{Heat, Kept};
-use crate::manifest::Edit;
 use crate::options::Options;
-use crate::table::{TableBuilder, TableInfo, TableOptions};
+use crate::table::{TableBuilder, TableOptions};
 
-use super::TreeShared;
+use super::author::Author;
 use super::pace::Writes;
+use super::written::Written;
 
 /// Bytes written at once.
 const WRITE_BYTES: usize = 256 << 10;
 
 /// Tables that a job is writing, and blob files for their large values.
 pub(super) struct Output<'a> {
-    tree: &'a TreeShared,
-    /// Who writes.
-    writes: Writes,
+    author: Author<'a>,
+    tree: TreeId,
     options: &'a Options,
     /// Whether they are of a last level that is large.
     is_last: bool,
@@ -43,33 +42,6 @@ pub(super) struct Output<'a> {
     table: Option<(Writer<'a>, TableBuilder)>,
     blobs: Option<(Writer<'a>, BlobBuilder)>,
     done: Written,
-    numbers: &'a dyn Fn() -> FileNumber,
-}
-
-/// Whole, durable files that no edit names yet.
-#[derive(Default)]
-pub(super) struct Written {
-    pub tables: Vec<(TableInfo, FileId)>,
-    /// What is kept of each table.
-    pub kept: Vec<Kept>,
-    pub blobs: Vec<(BlobInfo, FileId)>,
-}
-
-impl Written {
-    /// The edit that adds it, with the tables at `level`.
-    pub fn edit(&self, level: usize) -> Edit {
-        Edit {
-            added: self.tables.iter().map(|(info, _)| (level, info.clone())).collect(),
-            blobs: self.blobs.iter().map(|(info, _)| *info).collect(),
-            ..Edit::default()
-        }
-    }
-
-    /// Bytes of all files.
-    pub fn bytes(&self) -> u64 {
-        let tables = self.tables.iter().map(|(info, _)| info.bytes);
-        tables.chain(self.blobs.iter().map(|(info, _)| info.file_bytes())).sum()
-    }
 }
 
 impl Writes {
@@ -84,8 +56,7 @@ impl Writes {
 
 /// A file that is being written.
 struct Writer<'a> {
-    tree: &'a TreeShared,
-    writes: Writes,
+    author: Author<'a>,
     path: String,
     file: FileId,
     /// The last write, which goes on while more rows come.
@@ -94,17 +65,11 @@ struct Writer<'a> {
 }
 
 impl<'a> Output<'a> {
-    pub fn new(
-        tree: &'a TreeShared,
-        writes: Writes,
-        is_last: bool,
-        cuts: Cuts,
-        numbers: &'a dyn Fn() -> FileNumber,
-    ) -> Self {
-        let engine = &tree.engine;
+    pub fn new(author: Author<'a>, is_last: bool, cuts: Cuts) -> Self {
+        let engine = author.engine;
         Self {
-            tree,
-            writes,
+            author,
+            tree: author.progress.tree,
             options: &engine.options,
             is_last,
             cuts,
@@ -116,7 +81,6 @@ impl<'a> Output<'a> {
             table: None,
             blobs: None,
             done: Written::default(),
-            numbers,
         }
     }
 
@@ -146,8 +110,8 @@ impl<'a> Output<'a> {
             self.end_table().await?;
         }
         if self.table.is_none() {
-            let number = (self.numbers)();
-            let writer = Writer::create(self.tree, self.writes, table_path(self.tree.id, number)).await?;
+            let number = self.author.progress.take_number();
+            let writer = Writer::create(self.author, table_path(self.tree, number)).await?;
             let options = self.options;
             let (compression, filter_bits) = if self.is_last {
                 (options.compression_last, options.filter_bits_last)
@@ -156,17 +120,17 @@ impl<'a> Output<'a> {
             };
             let Options { block_bytes, partition_blocks, .. } = *options;
             let options = TableOptions { block_bytes, partition_blocks, compression, filter_bits };
-            let builder = TableBuilder::new(Origin { tree: self.tree.id, number }, options);
+            let builder = TableBuilder::new(Origin { tree: self.tree, number }, options);
             self.table = Some((writer, builder));
         }
         let (writer, builder) = self.table.as_mut().expect("just opened");
         builder.add(key, at, cell);
         if let Some(ended) = builder.take_ended() {
-            self.kept.keep(ended, self.writes.heat(self.block_is_hot), self.cache);
+            self.kept.keep(ended, self.author.writes.heat(self.block_is_hot), self.cache);
             self.block_is_hot = false;
         }
         // Of a compaction the last row decides: the rows of a hot block may come to lie in many.
-        let has_hot = self.writes == Writes::Flush && self.block_is_hot;
+        let has_hot = self.author.writes == Writes::Flush && self.block_is_hot;
         self.block_is_hot = has_hot || self.was_read && !cell.is_tombstone();
         if builder.ready_bytes() >= WRITE_BYTES {
             writer.write(WRITE_BYTES, |into| builder.take(into)).await?;
@@ -189,10 +153,10 @@ impl<'a> Output<'a> {
             self.end_blobs().await?;
         }
         if self.blobs.is_none() {
-            let number = (self.numbers)();
-            let writer = Writer::create(self.tree, self.writes, blob_path(self.tree.id, number)).await?;
+            let number = self.author.progress.take_number();
+            let writer = Writer::create(self.author, blob_path(self.tree, number)).await?;
             // Who reads a value waits for it to be unpacked, whatever the level of its table is.
-            let builder = BlobBuilder::new(self.tree.id, number, self.options.compression);
+            let builder = BlobBuilder::new(self.tree, number, self.options.compression);
             self.blobs = Some((writer, builder));
         }
         let (writer, builder) = self.blobs.as_mut().expect("just opened");
@@ -203,45 +167,35 @@ impl<'a> Output<'a> {
         Ok(blob.encode())
     }
 
-    /// Ends the last files and makes all of them durable, names included.
+    /// Ends the last files and syncs them. Their names are not [durable](Written::named) yet.
     pub async fn finish(&mut self) -> Result<(), DiskError> {
         self.end_blobs().await?;
-        self.end_table().await?;
-        if !self.done.tables.is_empty() {
-            self.tree.engine.disk.sync_dir(&tree_dir(self.tree.id)).await?;
-        }
-        Ok(())
+        self.end_table().await
     }
 
-    /// What was written, with the open files.
-    pub fn into_written(self) -> Written {
-        assert!(self.table.is_none() && self.blobs.is_none(), "finished");
-        self.done
-    }
-
-    /// Closes and removes everything written. What cannot be removed is a leftover for the next open.
-    pub async fn abandon(self) {
+    /// What was written, if the `result` of adding and finishing is good; else all of it is removed.
+    pub async fn conclude<E>(self, result: Result<(), E>) -> Result<Written, E> {
+        let Err(error) = result else {
+            assert!(self.table.is_none() && self.blobs.is_none(), "finished");
+            return Ok(self.done);
+        };
+        let disk = &self.author.engine.disk;
         let (table, blobs) = (self.table.map(|(writer, _)| writer), self.blobs.map(|(writer, _)| writer));
-        let mut open = Vec::new();
         for mut writer in table.into_iter().chain(blobs) {
             // A write must not outlive its file; how it ends does not matter any more.
             let _ = writer.last_written().await;
-            open.push((writer.path, writer.file));
+            drop(disk.start(DiskOp::Close { file: writer.file }));
+            drop(disk.start(DiskOp::Remove { path: writer.path }));
         }
-        let table = |(info, file): (TableInfo, FileId)| (table_path(self.tree.id, info.file), file);
-        let blobs = |(info, file): (BlobInfo, FileId)| (blob_path(self.tree.id, info.number), file);
-        let done = self.done.tables.into_iter().map(table).chain(self.done.blobs.into_iter().map(blobs));
-        for (path, file) in done.chain(open) {
-            drop(self.tree.engine.disk.start(DiskOp::Close { file }));
-            drop(self.tree.engine.disk.start(DiskOp::Remove { path }));
-        }
+        self.done.close(disk).remove(disk, self.tree);
+        Err(error)
     }
 
     async fn end_table(&mut self) -> Result<(), DiskError> {
         let Some((writer, builder)) = &mut self.table else { return Ok(()) };
         let info = builder.finish();
         let last = builder.take_ended().expect("a table ends with a block");
-        self.kept.keep(last, self.writes.heat(self.block_is_hot), self.cache);
+        self.kept.keep(last, self.author.writes.heat(self.block_is_hot), self.cache);
         self.block_is_hot = false;
         while builder.ready_bytes() > 0 {
             let len = builder.ready_bytes().min(WRITE_BYTES);
@@ -249,7 +203,7 @@ impl<'a> Output<'a> {
         }
         writer.last_written().await?;
         assert_eq!(writer.written, info.bytes);
-        self.tree.engine.disk.sync(writer.file).await?;
+        self.author.engine.disk.sync(writer.file).await?;
         self.done.tables.push((info, writer.file));
         self.done.kept.push(std::mem::take(&mut self.kept));
         self.table = None;
@@ -266,7 +220,7 @@ impl<'a> Output<'a> {
         writer.last_written().await?;
         assert_eq!(writer.written, info.file_bytes());
         if !pinion_wal::planted::is("blobs-not-synced") {
-            self.tree.engine.disk.sync(writer.file).await?;
+            self.author.engine.disk.sync(writer.file).await?;
         }
         self.done.blobs.push((info, writer.file));
         self.blobs = None;
@@ -275,9 +229,9 @@ impl<'a> Output<'a> {
 }
 
 impl<'a> Writer<'a> {
-    async fn create(tree: &'a TreeShared, writes: Writes, path: String) -> Result<Self, DiskError> {
-        let (file, _) = tree.engine.disk.open(&path, Access::CreateNew).await?;
-        Ok(Self { tree, writes, path, file, writing: None, written: 0 })
+    async fn create(author: Author<'a>, path: String) -> Result<Self, DiskError> {
+        let (file, _) = author.engine.disk.open(&path, Access::CreateNew).await?;
+        Ok(Self { author, path, file, writing: None, written: 0 })
     }
 
     /// Starts to write the next `len` bytes, which `take` gives, once the write before has ended and it is their turn.
@@ -285,10 +239,10 @@ impl<'a> Writer<'a> {
         let spare = self.last_written().await?.filter(|buf| buf.capacity() >= len);
         let mut buf = spare.unwrap_or_else(|| AlignedBuf::zeroed(len));
         take(&mut buf[..len]);
-        self.tree.pace(self.writes, len).await;
+        self.author.pace(len).await;
         let (file, offset) = (self.file, self.written);
         self.writing =
-            Some(self.tree.engine.disk.start(DiskOp::Write { file, offset, buf, len, durable: false }));
+            Some(self.author.engine.disk.start(DiskOp::Write { file, offset, buf, len, durable: false }));
         self.written += len as u64;
         Ok(())
     }

@@ -6,6 +6,7 @@ mod blobs;
 mod cache;
 mod checkpoint;
 mod crash;
+mod crew;
 mod disk;
 mod dropped;
 mod excise;

@@ -19,6 +19,7 @@ pub fn settings() -> Vec<(&'static str, Setting)> {
         level0_tables_compact: 2,
         level0_tables_max: 8,
         level_growth: 2,
+        lent_bytes_min: 0,
         manifest_bytes_max: 32 << 10,
         ..Options::default()
     };
@@ -61,6 +62,7 @@ pub fn settings() -> Vec<(&'static str, Setting)> {
             0,
             InPlace,
         ),
+        ("nothing is lent", Options { lent_bytes_min: u64::MAX, ..small.clone() }, 0, Never),
         ("nothing in level 0", level0(1, 1), 20 << 10, InPlace),
         ("everything in level 0", level0(1_000, 1_000), 20 << 10, NewProcess),
         (

@@ -3,6 +3,7 @@
 use pinion_lsm::harness::{Report, Workload, crash_points, flipped_bytes, random_operations};
 use pinion_wal::planted::plant;
 
+use crate::crew::loss_by_a_failed_loan;
 use crate::ingest::loss_of_a_copied_checkpoint;
 use crate::metamorphic::failure;
 use crate::row_cache::stale_row;
@@ -106,4 +107,9 @@ fn stale_cached_rows_are_caught() {
             (1..=12).map(|seed| Box::new(move || stale_row(seed)) as Box<dyn Fn() -> Option<String>>),
         );
     }
+}
+
+#[test]
+fn a_failed_loan_that_is_not_done_again_is_caught() {
+    is_caught("failed-loan-forgotten", std::iter::once(Box::new(loss_by_a_failed_loan) as Box<_>));
 }

@@ -73,7 +73,14 @@ impl NodeOptions {
                 wal: pinion_wal::Options::tiny(),
                 ..pinion_shard::Options::default()
             },
-            rows: pinion_lsm::Options { memtable_bytes_seal: 8 << 10, ..pinion_lsm::Options::default() },
+            rows: pinion_lsm::Options {
+                memtable_bytes_seal: 8 << 10,
+                block_bytes: 512,
+                partition_blocks: 2,
+                table_bytes: 4 << 10,
+                lent_bytes_min: 0,
+                ..pinion_lsm::Options::default()
+            },
             cache_bytes: 1 << 20,
             replication_factor: None,
             password: None,

@@ -185,3 +185,26 @@ fn the_slowest_requests_keep_their_stages() {
             && writes.clone().any(|record| record.stage_nanos[Stage::Persist as usize] > 0)
     );
 }
+
+#[test]
+fn the_wait_for_other_cores_is_part_of_making_a_report() {
+    let mut host = memory_node(seed(24), 3, 3, World::default(), |_| {});
+    let client = host.connect(0);
+    expect(&mut host, client, &words("SLOWLOG RESET"), "+OK\r\n");
+    expect(&mut host, client, &words("PING"), "+PONG\r\n");
+    let (sums, _) = host.machines().next().expect("there are three").stages().sums_ticks();
+    assert!(sums[Stage::Apply as usize] > sums[Stage::Reply as usize], "{sums:?}");
+}
+
+#[test]
+fn a_pause_that_was_asked_for_is_no_latency() {
+    let whole_ticks = |millis: u32| {
+        let mut host = memory_node(seed(25), 1, 1, World::default(), |_| {});
+        let client = host.connect(0);
+        expect(&mut host, client, &words(&format!("CLIENT PAUSE {millis} WRITE")), "+OK\r\n");
+        expect(&mut host, client, &words("SET a 1"), "+OK\r\n");
+        expect(&mut host, client, &words("PING"), "+PONG\r\n");
+        host.machines().map(|core| core.stages().sums_ticks().1).sum::<u64>()
+    };
+    assert!(whole_ticks(400) < 2 * whole_ticks(40));
+}

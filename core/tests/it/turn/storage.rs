@@ -55,3 +55,24 @@ fn storage_is_told_with_what_is_damaged() {
     assert!(told.contains(&format!("group 16: {path} is damaged at byte 0")), "{told}");
     assert!(told.contains("scrub_bytes\r\n:") && told.contains("keys of the slots "), "{told}");
 }
+
+#[test]
+fn a_core_without_rows_compacts_for_the_one_that_has_them() {
+    let options = NodeOptions::small(3, 1, seed(62));
+    let mut node = start(SimDisk::new(options.seed, Faults::default()), &options);
+    let client = node.connect(0);
+    let value = |key| {
+        let mut rng = fastrand::Rng::with_seed(key);
+        (0..100).map(|_| rng.alphanumeric()).collect::<String>()
+    };
+    for key in 0..800 {
+        expect(&mut node, client, &words(&format!("SET key:{key} {}", value(key))), "+OK\r\n");
+    }
+    let lent = |node: &mut Node| storages(node).iter().any(|core| figure(core, "subcompactions_lent") > 1);
+    assert!(node.run_until(MILLIS, lent), "no core has helped");
+    let mut node = start(node.crash_with(Pattern::Nothing), &options);
+    let client = node.connect(0);
+    for key in 0..800 {
+        expect(&mut node, client, &words(&format!("GET key:{key}")), &format!("$100\r\n{}\r\n", value(key)));
+    }
+}
