@@ -21,6 +21,8 @@ use crate::text::say;
 const BESIDE_MIN: f64 = 16e6;
 /// And at most in quiet.
 const QUIET_MAX: f64 = 1e6;
+/// What is promised: p99 beside them is at most so many times that in quiet.
+const RATIO_MAX: f64 = 2.0;
 /// Percent of the CPUs that the host may take away.
 const STOLEN_MAX: f64 = 5.0;
 /// Requests that a connection of the SETs at full speed has under way.
@@ -260,13 +262,16 @@ fn figures(name: &str, windows: &[Window], of: fn(&Window) -> &Tally) -> Result<
                 "no window was {what}: fill for longer, measure more windows, or wait until the machine has its CPUs for itself"
             )));
         }
-        Ok((sum.micros(0.99), windows.len()))
+        let written: f64 = windows.iter().map(|window| window.written).sum();
+        Ok((sum.micros(0.99), windows.len(), written / 1e6 / windows.len() as f64))
     };
-    let (beside, beside_windows) = p99(Beside::Background, "beside flushes and compactions")?;
-    let (quiet, quiet_windows) = p99(Beside::Nothing, "in quiet")?;
+    let (beside, beside_windows, written) = p99(Beside::Background, "beside flushes and compactions")?;
+    let (quiet, quiet_windows, _) = p99(Beside::Nothing, "in quiet")?;
     Ok(format!(
-        "operation={name} beside_p99_us={beside:.0} quiet_p99_us={quiet:.0} ratio={:.2} beside_windows={beside_windows} quiet_windows={quiet_windows}",
-        beside / quiet
+        "operation={name} beside_p99_us={beside:.0} quiet_p99_us={quiet:.0} ratio={:.2} beside_windows={beside_windows} quiet_windows={quiet_windows} \
+         written_mb_per_s={written:.0} verdict={}",
+        beside / quiet,
+        if beside <= RATIO_MAX * quiet { "holds" } else { "MISSED" }
     ))
 }
 
@@ -314,6 +319,7 @@ mod tests {
         ];
         let line = figures("get", &windows, gets_of).expect("both were seen");
         assert!(line.contains("ratio=1.50 beside_windows=1 quiet_windows=1"), "{line}");
+        assert!(line.ends_with("written_mb_per_s=200 verdict=holds"), "{line}");
         let error = figures("get", &windows[..3], gets_of).expect_err("it was never quiet").to_string();
         assert!(error.contains("in quiet"), "{error}");
         let picture = picture(&windows).expect("it can be drawn");

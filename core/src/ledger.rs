@@ -7,6 +7,7 @@
 mod lease;
 mod pool;
 mod pressure;
+mod shares;
 mod sync;
 mod transit;
 
@@ -18,6 +19,7 @@ use std::fmt;
 pub use lease::{Budget, Lease};
 pub use pool::Pool;
 pub use pressure::Pressure;
+pub use shares::{Claimant, Shares};
 pub use transit::Transit;
 
 /// Bytes of one receive buffer.
@@ -140,8 +142,10 @@ impl Ledger {
     pub fn budgets(&self) -> Budgets {
         let shared = |of| Budget::shared(self.bytes(of), self.cores);
         let transit_bytes = self.bytes(Use::SendBuffers) / TRANSIT_PART_OF;
+        let cache = shared(Use::Cache);
         Budgets {
-            cache: shared(Use::Cache),
+            cache_shares: Shares::of(&cache, self.cores as usize),
+            cache,
             memtables: shared(Use::Memtables),
             proposals: shared(Use::Proposals),
             partial_commands: shared(Use::PartialCommands),
@@ -171,6 +175,8 @@ impl Ledger {
 pub struct Budgets {
     /// Blocks of tables.
     pub cache: Budget,
+    /// Who has a right to how much of that.
+    pub cache_shares: Shares,
     /// Rows that are not flushed.
     pub memtables: Budget,
     /// Writes accepted and not yet applied.
@@ -192,6 +198,7 @@ impl Budgets {
         let budget = Budget::fixed(bytes);
         Self {
             cache: budget.clone(),
+            cache_shares: Shares::of(&budget, 1),
             memtables: budget.clone(),
             proposals: budget.clone(),
             partial_commands: budget.clone(),

@@ -4,6 +4,7 @@
 //! [`FIGURES`], then `"levels"`, `"groups"` and `"damages"`. A level is `[tables, bytes, rows]`; a group is `[number, bytes of its
 //! tables and large values, hits of the block cache, misses]`; damage is told in words.
 
+use pinion_lsm::IoClass::{Compaction, Flush, Log, Read, Scrub, Snapshot};
 use pinion_lsm::{CacheMetrics, Damage, Engine, Lookups, ScrubMetrics, TreeMetrics};
 use pinion_shard::position_of;
 
@@ -16,6 +17,7 @@ pub struct Rows {
     trees: Vec<(u32, TreeMetrics)>,
     cache: CacheMetrics,
     scrub: ScrubMetrics,
+    engine: Engine,
 }
 
 impl Rows {
@@ -28,8 +30,14 @@ impl Rows {
 type Figure = (fn(&Rows) -> u64, Kind, &'static str, &'static str);
 
 /// Every number that is neither of a level nor of a group.
-pub const FIGURES: [Figure; 33] = [
+pub const FIGURES: [Figure; 43] = [
     (|of| of.sum(|tree| tree.sealed as u64), Now, "memtables_waiting", "Memtables that wait to be flushed"),
+    (
+        |of| of.sum(|tree| u64::from(!tree.is_idle)),
+        Now,
+        "trees_at_work",
+        "Groups with a flush or a compaction that is under way or due",
+    ),
     (|of| of.sum(|tree| tree.work.flushes), Total, "flushes", "Memtables flushed to tables"),
     (
         |of| of.sum(|tree| tree.work.flush_bytes),
@@ -62,11 +70,55 @@ pub const FIGURES: [Figure; 33] = [
         "background_bytes",
         "Bytes that flushes and compactions have written, those included that are under way or were given up",
     ),
+    (|of| of.engine.token_use(Log).bytes, Total, "log_token_bytes", "Bytes of the disk that the log used"),
+    (|of| of.engine.token_use(Read).bytes, Total, "read_token_bytes", "Bytes of the disk that readers used"),
     (
-        |of| of.sum(|tree| tree.work.paced_nanos) / 1_000,
+        |of| of.engine.token_use(Flush).bytes,
         Total,
-        "background_paced_micros",
-        "Microseconds for which flushes and compactions waited, so that synced writes need not",
+        "flush_token_bytes",
+        "Bytes of the disk that flushes used",
+    ),
+    (
+        |of| of.engine.token_use(Flush).waited_nanos / 1_000,
+        Total,
+        "flush_token_wait_micros",
+        "Microseconds that flushes waited for the disk's rate",
+    ),
+    (
+        |of| of.engine.token_use(Compaction).bytes,
+        Total,
+        "compaction_token_bytes",
+        "Bytes of the disk that compactions used",
+    ),
+    (
+        |of| of.engine.token_use(Compaction).waited_nanos / 1_000,
+        Total,
+        "compaction_token_wait_micros",
+        "Microseconds that compactions waited for the disk's rate",
+    ),
+    (
+        |of| of.engine.token_use(Snapshot).bytes,
+        Total,
+        "snapshot_token_bytes",
+        "Bytes of the disk that snapshots used",
+    ),
+    (
+        |of| of.engine.token_use(Snapshot).waited_nanos / 1_000,
+        Total,
+        "snapshot_token_wait_micros",
+        "Microseconds that snapshots waited for the disk's rate",
+    ),
+    (
+        |of| of.engine.token_use(Scrub).bytes,
+        Total,
+        "scrub_token_bytes",
+        "Bytes of the disk that scrubbing used",
+    ),
+    (
+        |of| of.engine.token_use(Scrub).waited_nanos / 1_000,
+        Total,
+        "scrub_token_wait_micros",
+        "Microseconds that scrubbing waited for the disk's rate",
     ),
     (
         |of| of.sum(|tree| tree.full_nanos) / 1_000,
@@ -171,7 +223,12 @@ impl Storage {
     #[must_use]
     pub fn of(engine: &Engine) -> Self {
         let trees = engine.tree_metrics().into_iter().map(|(tree, metrics)| (tree.0, metrics)).collect();
-        let rows = Rows { trees, cache: engine.cache().metrics(), scrub: engine.scrub_metrics() };
+        let rows = Rows {
+            trees,
+            cache: engine.cache().metrics(),
+            scrub: engine.scrub_metrics(),
+            engine: engine.clone(),
+        };
         let mut levels = Vec::new();
         for (_, tree) in &rows.trees {
             levels.resize(levels.len().max(tree.level_tables.len()), [0; 3]);

@@ -86,7 +86,7 @@ use crate::cluster::{Advertising, Topology};
 use crate::config::Live;
 use crate::conn::Conns;
 use crate::host::{Machine, Now};
-use crate::ledger::Leases;
+use crate::ledger::{Claimant, Leases};
 use crate::message::{self, Subject};
 use crate::metrics::{Counters, Pace};
 use crate::peers::PLACES_MAX;
@@ -169,6 +169,7 @@ pub struct Core<O> {
     ticks: Rc<dyn Ticks>,
     desk: Desk,
     leases: Leases,
+    cache_claimant: Claimant,
     stages: Stages,
     slow: Slow,
     stalls: Stalls,
@@ -266,7 +267,7 @@ impl<O: Owner> Core<O> {
         let others = if settings.neighbours.is_some() { PLACES_MAX } else { 0 };
         let live = settings.live.seen();
         assert!(id.0 < cores, "core {id} of {cores}");
-        owner.set_background_bytes_per_second(live.background_bytes_per_second);
+        owner.set_disk_bytes_per_second(live.disk_bytes_per_second);
         owner.set_scrub_bytes_per_second(live.scrub_bytes_per_second.div_ceil(cores.into()));
         owner.set_leading(live.is_drained, live.spreads_leaderships);
         let topology = settings
@@ -299,6 +300,7 @@ impl<O: Owner> Core<O> {
             ticks,
             desk: Desk::new(id, cores, &settings.budgets),
             leases: Leases::of(&settings.budgets),
+            cache_claimant: Claimant::new(&settings.budgets.cache_shares, id),
             stages: Stages::new(),
             slow: Slow::new(live.slowlog_above_micros, live.slowlog_max),
             stalls: Stalls::default(),
@@ -481,7 +483,7 @@ impl<O: Owner> Core<O> {
             self.spikes.set_threshold(self.live.latency_monitor_millis);
             self.owner.set_leading(self.live.is_drained, self.live.spreads_leaderships);
             let scrubbed = self.live.scrub_bytes_per_second.div_ceil(self.settings.cores.into());
-            self.owner.set_background_bytes_per_second(self.live.background_bytes_per_second);
+            self.owner.set_disk_bytes_per_second(self.live.disk_bytes_per_second);
             self.owner.set_scrub_bytes_per_second(scrubbed);
         }
         let most = self.live.maxmemory;
@@ -501,6 +503,7 @@ impl<O: Owner> Core<O> {
         if leases.memtables.follow(held.memtable_bytes / 3 * 4) {
             owner.set_memtable_bytes_max(leases.memtables.bytes());
         }
+        self.cache_claimant.follow(&mut leases.cache, held.spared_by_tib, self.now.mono);
         if leases.cache.follow(held.cache_bytes) {
             owner.set_cache_bytes_max(leases.cache.bytes());
         }
@@ -514,8 +517,13 @@ impl<O: Owner> Core<O> {
             outbox.run_again();
         }
         let next_look = self.abroad.as_ref().and_then(|abroad| abroad.next_look());
-        let deadlines =
-            [self.owner.next_deadline(), self.patience.next_look(), self.next_halt_end(), next_look];
+        let deadlines = [
+            self.owner.next_deadline(),
+            self.patience.next_look(),
+            self.next_halt_end(),
+            next_look,
+            self.cache_claimant.next_deadline(&self.leases.cache),
+        ];
         for at in deadlines.into_iter().flatten() {
             outbox.wake_at(at);
         }

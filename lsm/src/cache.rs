@@ -151,6 +151,9 @@ pub struct CacheMetrics {
     pub inserted: u64,
     /// Entries that were pushed out.
     pub evicted: u64,
+    /// What more memory would have earned: reads of blocks that had left shortly before, for each TiB that keeping all such blocks would have
+    /// taken. It wraps around.
+    pub spared_by_tib: u64,
 }
 
 #[derive(Default)]
@@ -174,6 +177,8 @@ struct Inner {
     next_stamp: u64,
     inserted: u64,
     evicted: u64,
+    spared_by_tib: u64,
+    fetched_bytes: u64,
     /// Bytes that were read since rows and blocks were balanced, and `evicted` then.
     read_bytes: usize,
     evicted_before: u64,
@@ -290,6 +295,16 @@ impl Cache {
         &self.reads
     }
 
+    /// A reader asks the disk for so many bytes.
+    pub(crate) fn note_fetch(&self, bytes: u64) {
+        self.inner.borrow_mut().fetched_bytes += bytes;
+    }
+
+    /// The sum of them.
+    pub(crate) fn fetched_bytes(&self) -> u64 {
+        self.inner.borrow().fetched_bytes
+    }
+
     /// The row cache.
     #[inline]
     pub(crate) fn rows(&self) -> &RowCache {
@@ -356,6 +371,7 @@ impl Cache {
             entries: inner.live,
             inserted: inner.inserted,
             evicted: inner.evicted,
+            spared_by_tib: inner.spared_by_tib,
         }
     }
 
@@ -518,7 +534,12 @@ impl Inner {
             self.entries.push(None);
             u32::try_from(self.entries.len() - 1).expect("entries of a cache")
         });
-        let in_small = !self.ghosts.take(name) && !main;
+        let is_back = self.ghosts.take(name);
+        if is_back {
+            let ghost_bytes = (self.ghosts.0.len() * bytes) as u64;
+            self.spared_by_tib = self.spared_by_tib.wrapping_add((1 << 40) / ghost_bytes);
+        }
+        let in_small = !is_back && !main;
         let stamp = self.next_stamp;
         let ticket = Ticket { slot, stamp };
         self.entries[slot as usize] = Some(Entry { item, of_tree, name, bytes, stamp, in_small });

@@ -1,4 +1,4 @@
-//! What the engines of a process share: the rate at which they write in the background, and the time of those that are idle.
+//! What the engines of a process share: their [I/O tokens](crate::tokens), and the time of those that are idle.
 //!
 //! An engine that has a compaction to do hires idle ones, and lends each a [`Job`]. They read files that never change, write new ones
 //! that no manifest names, and answer which these are. Only the owner of the tree makes them count.
@@ -13,7 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use pinion_wal::Mono;
 use pinion_wal::task::Signal;
 
-use crate::tree::{Files, Job, Pace};
+use crate::tokens::Clocks;
+use crate::tree::{Files, Job};
 
 /// A thread is busy that worked for others for so many microseconds …
 const BUSY_MICROS: u64 = 10_000;
@@ -29,7 +30,7 @@ pub struct Crew(Arc<Shared>);
 
 struct Shared {
     seats: Vec<Seat>,
-    pace: Mutex<Pace>,
+    clocks: Mutex<Clocks>,
 }
 
 /// What the others know of an engine. Each looks at its own in every turn, so no two share a cache line.
@@ -63,7 +64,7 @@ impl Crew {
     #[must_use]
     pub fn new(engines: usize) -> Self {
         let seats = std::iter::repeat_with(Seat::default).take(engines).collect();
-        Self(Arc::new(Shared { seats, pace: Mutex::default() }))
+        Self(Arc::new(Shared { seats, clocks: Mutex::default() }))
     }
 }
 
@@ -73,7 +74,7 @@ impl fmt::Debug for Crew {
     }
 }
 
-/// No lock is held for more than an assignment or two.
+/// No lock is held for more than a few assignments.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -103,8 +104,8 @@ impl Member {
         &self.crew.0.seats[self.number]
     }
 
-    pub fn pace(&self) -> MutexGuard<'_, Pace> {
-        locked(&self.crew.0.pace)
+    pub fn clocks(&self) -> MutexGuard<'_, Clocks> {
+        locked(&self.crew.0.clocks)
     }
 
     pub fn note_work(&self, now: Mono, micros: u64) {

@@ -3,6 +3,7 @@
 use std::cell::{Cell as StdCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 
 use pinion_wal::disk::{Disk, DiskError};
 use pinion_wal::task::{Class, Spawner};
@@ -20,6 +21,7 @@ use crate::metrics::{Findings, ScrubMetrics, TreeMetrics};
 use crate::options::Options;
 use crate::scrub::Scrubber;
 use crate::table::Damage;
+use crate::tokens::{IoClass, TokenUse, Tokens};
 use crate::tree::checkpoint::{UNFINISHED, remove_all};
 use crate::tree::{Opening, Tree, TreeShared};
 
@@ -53,13 +55,12 @@ pub(crate) struct EngineShared {
     /// Lets in so many compactions of this core at a time.
     pub compactions: Throttle,
     /// Held by each tree whose compactions are behind, and by the engine.
-    pub behind: Rc<()>,
+    pub behind: Arc<()>,
     /// Bytes of the tables that they read, and of the values that they write anew.
     pub compacting_bytes: StdCell<u64>,
     /// Lets in who writes such a value.
     pub moving: Throttle,
-    /// See [`Options::background_bytes_per_second`].
-    pub background_bytes_per_second: StdCell<u64>,
+    pub tokens: Tokens,
     member: RefCell<Rc<Member>>,
     pub timer: Timer,
     pub scrubber: Scrubber,
@@ -94,10 +95,10 @@ impl Engine {
             cache,
             memtable_bytes: Rc::default(),
             memtable_bytes_max: StdCell::new(options.memtable_bytes_max),
-            background_bytes_per_second: StdCell::new(options.background_bytes_per_second),
+            tokens: Tokens::new(options.disk_bytes_per_second),
             options,
             compactions: Throttle::new(COMPACTION_SHARES_MAX),
-            behind: Rc::default(),
+            behind: Arc::default(),
             compacting_bytes: StdCell::new(0),
             moving: Throttle::new(MOVING_BYTES_MAX),
             member: RefCell::new(Rc::new(Member::new(Crew::new(1), 0))),
@@ -210,6 +211,7 @@ impl Engine {
     pub fn tick(&self, now: Mono) {
         self.shared.timer.tick(now);
         self.shared.cache.forget_some();
+        self.shared.follow_tokens(IoClass::Read, self.shared.cache.fetched_bytes());
         self.shared.scrub(now);
         if let Some(loan) = self.shared.member().take_news() {
             let engine = self.shared.clone();
@@ -256,9 +258,21 @@ impl Engine {
         self.shared.scrubber.set_rate(bytes);
     }
 
-    /// Changes [`Options::background_bytes_per_second`].
-    pub fn set_background_bytes_per_second(&self, bytes: u64) {
-        self.shared.background_bytes_per_second.set(bytes);
+    /// Changes [`Options::disk_bytes_per_second`].
+    pub fn set_disk_bytes_per_second(&self, bytes: u64) {
+        self.shared.tokens.bytes_per_second.set(bytes);
+    }
+
+    /// The log of this engine's owner has written so many bytes in all.
+    #[inline]
+    pub fn note_log_bytes(&self, bytes: u64) {
+        self.shared.follow_tokens(IoClass::Log, bytes);
+    }
+
+    /// What a class has used of the disk through this engine; of log and reads up to 64 KiB are not counted yet.
+    #[must_use]
+    pub fn token_use(&self, class: IoClass) -> TokenUse {
+        self.shared.tokens.used(class)
     }
 
     /// Figures of all open trees, by their numbers.
@@ -319,7 +333,7 @@ impl Engine {
     pub fn is_behind(&self) -> bool {
         let borrowed = self.shared.member().borrowed.borrow().clone();
         borrowed.is_some_and(|loan| loan.job.progress.is_behind(&self.shared.options))
-            || Rc::strong_count(&self.shared.behind) > 1
+            || self.shared.trees_behind() > 0
             || self.memtable_bytes() > self.memtable_bytes_max() / 4 * 3
     }
 
@@ -374,6 +388,11 @@ impl EngineShared {
 
     pub fn memtable_bytes(&self) -> usize {
         self.memtable_bytes.get()
+    }
+
+    /// Trees whose compactions are behind.
+    pub fn trees_behind(&self) -> usize {
+        Arc::strong_count(&self.behind) - 1
     }
 
     /// An empty memtable, which counts for the budget.

@@ -93,6 +93,7 @@
 //! | before it admits a write | asks [`Tree::room`]; the put itself refuses nothing |
 //! | every turn | calls [`Engine::tick`], runs the tasks and drives the disk: flushes and compactions run there |
 //! | other threads have engines, too | may let them [join](Engine::join) a [`Crew`], in which idle ones compact for the others |
+//! | [`Options::disk_bytes_per_second`] is to cover its log and its copies, too | calls [`Engine::note_log_bytes`] every turn, and awaits [`Tree::take_snapshot_tokens`] |
 //! | [`Tree::should_seal`] | calls [`Tree::seal`] between two entries of its log |
 //! | [`Tree::flushed`] has reached an entry | may drop its log up to there: so far rows are durable, and no further |
 //! | [`Tree::flush_state`] is paused | makes room on the disk, or repairs it: the flush is tried again by itself |
@@ -128,6 +129,7 @@ mod slab;
 mod table;
 #[cfg(test)]
 mod testing;
+mod tokens;
 mod tree;
 mod version;
 
@@ -145,6 +147,7 @@ pub use slab::{Piece, Slab};
 pub use table::Damage;
 pub use table::envelope::Compression;
 pub use table::survey;
+pub use tokens::{IoClass, SNAPSHOT_WAIT_MILLIS_MAX, TokenUse};
 pub use tree::checkpoint::remove_all;
 pub use tree::copy;
 pub use tree::{Cursor, FlushState, Get, Hint, Ingestion, KeyRange, Probe, Row, Tree};

@@ -17,6 +17,8 @@ pub struct TreeMetrics {
     pub memtable_bytes: usize,
     /// Sealed memtables that are not flushed.
     pub sealed: usize,
+    /// See [`Tree::is_idle`](crate::Tree::is_idle).
+    pub is_idle: bool,
     /// Tables by level.
     pub level_tables: Vec<usize>,
     /// Bytes by level.
@@ -59,8 +61,6 @@ pub struct Work {
     pub blob_rewrites: u64,
     /// Sub-compactions that other engines of the [`Crew`](crate::Crew) have done.
     pub jobs_lent: u64,
-    /// Nanoseconds for which writes of flushes and compactions waited, so that the log's writes need not.
-    pub paced_nanos: u64,
     /// Bytes that flushes and compactions have written, those included that are under way or were given up.
     pub written_bytes: u64,
     /// Attempts at a flush, a compaction or an edit that the disk made fail, and that are repeated.

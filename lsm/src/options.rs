@@ -46,10 +46,10 @@ pub struct Options {
     pub filter_bits: usize,
     /// The same of the tables that get [`Options::compression_last`].
     pub filter_bits_last: usize,
-    /// Bytes that flushes and compactions write in a second while there is room for what comes meanwhile, and more when there is
-    /// less, or if it is below 2.5 MiB; 0: as many as they can. Beside them the log's writes take longer, the more so the more they write.
-    /// It is the rate of all engines of a crew together.
-    pub background_bytes_per_second: u64,
+    /// Bytes that all engines of a crew and their logs read and write in a second; 0: as many as they can. Each [class](crate::IoClass) gets
+    /// what the higher ones leave, and at least a request in 200 ms. Log and reads never wait; flushes and compactions take more when they
+    /// fall behind. Beside them the log's writes take longer, the more so the more they write.
+    pub disk_bytes_per_second: u64,
     /// Bytes of tables that are read again in a second, to find damage; 0: none.
     pub scrub_bytes_per_second: u64,
 }
@@ -74,7 +74,7 @@ impl Default for Options {
             compression_last: Compression::Zstd,
             filter_bits: 14,
             filter_bits_last: 10,
-            background_bytes_per_second: 0,
+            disk_bytes_per_second: 0,
             scrub_bytes_per_second: 0,
         }
     }

@@ -14,8 +14,10 @@ use pinion_wal::task::Class;
 use crate::blob::{BlobCheck, BlobFile};
 use crate::engine::EngineShared;
 use crate::error::ReadError;
+use crate::hash::hash_of;
 use crate::metrics::ScrubMetrics;
 use crate::table::{Check, Step, Table};
+use crate::tokens::{IoClass, Slack};
 use crate::tree::TreeShared;
 
 /// A pass begins so long after the one before, at the earliest: a few small tables need not be read all the time.
@@ -133,6 +135,7 @@ impl EngineShared {
         let bytes = self.scrub_next(&mut pass).await;
         let now = self.timer.now();
         scrubber.rest(began, now, bytes);
+        self.take_tokens(IoClass::Scrub, bytes, || Slack::WHOLE).await;
         if pass.failures > 0 {
             scrubber.due.set(now.plus_millis(RETRY_MILLIS));
         }
@@ -155,6 +158,9 @@ impl EngineShared {
                 left.push((Left::Blobs(Rc::downgrade(file), None), file.info.file_bytes()));
             }
         });
+        // Anywhere, so that a server which never runs for a whole pass does not read the same files each time.
+        let first = hash_of(&now.0.to_le_bytes()) as usize % left.len().max(1);
+        left.rotate_left(first);
         let bytes = left.iter().map(|(_, bytes)| bytes).sum();
         self.scrubber.count(|metrics| (metrics.pass_bytes, metrics.pass_bytes_left) = (bytes, bytes));
         Pass { began: Some(now), left, ..Pass::default() }

@@ -163,6 +163,7 @@ impl Groups {
         self.now = now;
         self.read_time();
         self.engine.tick(now.mono);
+        self.engine.note_log_bytes(self.wal.metrics().flush_bytes);
         self.look_at_members();
         self.tick(out);
         self.collect_stable();

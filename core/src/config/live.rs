@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use super::values::{parse_bool, parse_choice, parse_count, parse_memory, parse_micros};
 use super::{
-    ACL_LOG_MAX, BACKGROUND_BYTES_PER_SECOND, ClientRules, SETTINGS, SLOWLOG_ABOVE_MICROS, SLOWLOG_MAX,
-    Setting, TlsRules,
+    ACL_LOG_MAX, ClientRules, DISK_BYTES_PER_SECOND, SETTINGS, SLOWLOG_ABOVE_MICROS, SLOWLOG_MAX, Setting,
+    TlsRules,
 };
 use crate::logging;
 
@@ -30,8 +30,8 @@ pub struct Live {
     pub acl_log_max: usize,
     /// Bytes of memory above which commands that add to it are refused; 0: none.
     pub maxmemory: u64,
-    /// Bytes that flushes and compactions of all cores together write in a second unless they are behind; 0: as many as they can.
-    pub background_bytes_per_second: u64,
+    /// See [`pinion_lsm::Options::disk_bytes_per_second`].
+    pub disk_bytes_per_second: u64,
     /// Bytes of tables that all cores together read again in a second, to find damage; 0: none.
     pub scrub_bytes_per_second: u64,
     /// What holds for client connections.
@@ -55,7 +55,7 @@ impl Default for Live {
             slowlog_max: SLOWLOG_MAX,
             acl_log_max: ACL_LOG_MAX,
             maxmemory: 0,
-            background_bytes_per_second: BACKGROUND_BYTES_PER_SECOND,
+            disk_bytes_per_second: DISK_BYTES_PER_SECOND,
             scrub_bytes_per_second: 0,
             clients: ClientRules::default(),
             latency_monitor_millis: 0,
@@ -173,10 +173,10 @@ impl Live {
                     parse_memory(value).map_err(|_| "argument must be a memory value".to_owned())?;
                 self.maxmemory.to_string()
             }
-            "background-bytes-per-second" => {
-                self.background_bytes_per_second =
+            "disk-bytes-per-second" => {
+                self.disk_bytes_per_second =
                     parse_memory(value).map_err(|_| "argument must be a memory value".to_owned())?;
-                self.background_bytes_per_second.to_string()
+                self.disk_bytes_per_second.to_string()
             }
             "scrub-bytes-per-second" => {
                 self.scrub_bytes_per_second =
@@ -209,7 +209,7 @@ mod tests {
             ("slowlog-max-len", "128"),
             ("acllog-max-len", "128"),
             ("maxmemory", "0"),
-            ("background-bytes-per-second", "0"),
+            ("disk-bytes-per-second", "0"),
             ("scrub-bytes-per-second", "0"),
             ("maxclients", "10000"),
             ("timeout", "0"),
@@ -264,7 +264,7 @@ mod tests {
             "log-level" => "debug",
             "slowlog-log-slower-than" => "-1",
             "slowlog-max-len" | "acllog-max-len" => "0",
-            "maxmemory" | "background-bytes-per-second" | "scrub-bytes-per-second" => "1048576",
+            "maxmemory" | "disk-bytes-per-second" | "scrub-bytes-per-second" => "1048576",
             "maxclients" | "timeout" | "tcp-keepalive" => "7",
             name if name.ends_with("-file") => "/a/file.pem",
             "tls-auth-clients" => "optional",

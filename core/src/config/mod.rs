@@ -156,8 +156,8 @@ pub struct Config {
     pub acl_log_max: usize,
     /// Bytes of memory above which commands that add to it are refused; 0: none.
     pub maxmemory: u64,
-    /// Bytes that flushes and compactions of all cores together write in a second unless they are behind; 0: as many as they can.
-    pub background_bytes_per_second: u64,
+    /// See [`pinion_lsm::Options::disk_bytes_per_second`].
+    pub disk_bytes_per_second: u64,
     /// Bytes of tables that are read again in a second, to find damage; 0: none.
     pub scrub_bytes_per_second: u64,
     /// Bytes of snapshots that all cores together copy from other nodes in a second; 0: as many as they can.
@@ -199,8 +199,8 @@ pub const ACL_LOG_MAX: usize = 128;
 const SCRUB_BYTES_PER_SECOND: u64 = 8 << 20;
 /// A smaller value shares a block of the disk with others.
 const BLOB_BYTES_MIN: u64 = 4 << 10;
-/// Bytes that flushes and compactions write in a second, unless it is told.
-pub const BACKGROUND_BYTES_PER_SECOND: u64 = 0;
+/// Bytes that the disk reads and writes in a second, unless it is told: nothing is known of it.
+pub const DISK_BYTES_PER_SECOND: u64 = 0;
 /// Connections that wait to be accepted on each core, unless it is told.
 pub const BACKLOG: u32 = 1024;
 /// The port of plain bytes, unless it is said.
@@ -371,9 +371,9 @@ impl Given {
             slowlog_max: self.count("slowlog-max-len")?.unwrap_or(SLOWLOG_MAX),
             acl_log_max: self.count("acllog-max-len")?.unwrap_or(ACL_LOG_MAX),
             maxmemory: self.value("maxmemory", parse_memory)?.unwrap_or(0),
-            background_bytes_per_second: self
-                .value("background-bytes-per-second", parse_memory)?
-                .unwrap_or(BACKGROUND_BYTES_PER_SECOND),
+            disk_bytes_per_second: self
+                .value("disk-bytes-per-second", parse_memory)?
+                .unwrap_or(DISK_BYTES_PER_SECOND),
             scrub_bytes_per_second: self
                 .value("scrub-bytes-per-second", parse_memory)?
                 .unwrap_or(SCRUB_BYTES_PER_SECOND),
@@ -494,7 +494,7 @@ impl Config {
             ("acllog-max-len", self.acl_log_max.to_string()),
             ("admin-bind", self.admin.map(|at| at.ip().to_string()).unwrap_or_default()),
             ("admin-port", self.admin.map(|at| at.port().to_string()).unwrap_or_default()),
-            ("background-bytes-per-second", self.background_bytes_per_second.to_string()),
+            ("disk-bytes-per-second", self.disk_bytes_per_second.to_string()),
             ("bind", show_binds(&self.binds)),
             ("blob-bytes-min", self.blob_bytes_min.to_string()),
             ("client-output-buffer-limit", self.clients.output.to_string()),

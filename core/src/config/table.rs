@@ -437,11 +437,11 @@ pub const SETTINGS: &[Setting] = &[
     )
     .reloads(),
     setting(
-        "background-bytes-per-second",
+        "disk-bytes-per-second",
         Kind::Bytes,
         "BYTES",
         "0",
-        "Flush and compact so much in a second, so that synced writes need not wait, and more when it is behind; 0: as fast as it can",
+        "What the disk is to read and write in a second: flushes, compactions, snapshots and scrubbing get what log and reads leave, and more when they are behind; 0: no limit",
     )
     .reloads(),
     setting(

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! So the leases of all cores never exceed the line, no core can be starved, and a core alone under load may use half of
-//! what was meant for its siblings. Chunks that are idle go back; a core with more than an equal share gives one back when
-//! a sibling looked for some in vain, also when it uses them (a cache is never idle).
+//! what was meant for its siblings. Chunks that are idle go back; a core with more than its share gives one back when
+//! a sibling looked for some in vain, also when it uses them (a cache is never idle). Shares are equal, save [those of the cache](super::Shares).
 
 use super::pool::Pool;
 use super::sync::Arc;
@@ -59,7 +59,12 @@ impl Budget {
     /// What a core leases of this line, at first its floor.
     #[must_use]
     pub fn lease(&self) -> Lease {
-        Lease { budget: self.clone(), chunks: 0, wants: false }
+        Lease { budget: self.clone(), chunks: 0, share: self.fair_chunks, wants: false }
+    }
+
+    /// An equal share of the pool.
+    pub(super) const fn fair_chunks(&self) -> u64 {
+        self.fair_chunks
     }
 }
 
@@ -68,6 +73,8 @@ impl Budget {
 pub struct Lease {
     budget: Budget,
     chunks: u64,
+    /// Chunks that it keeps, or gets, whoever else wants them.
+    share: u64,
     /// Whether the pool was told that this core wants more.
     wants: bool,
 }
@@ -91,6 +98,15 @@ impl Lease {
         self.bytes() + (self.budget.pool.free() * self.budget.chunk_bytes) as usize
     }
 
+    /// Whether there is a pool.
+    pub(super) const fn is_shared(&self) -> bool {
+        self.budget.pool_chunks > 0
+    }
+
+    pub(super) const fn set_share(&mut self, chunks: u64) {
+        self.share = chunks;
+    }
+
     /// Whether some of it is of the pool.
     #[must_use]
     pub const fn is_above_floor(&self) -> bool {
@@ -99,20 +115,20 @@ impl Lease {
 
     /// Whether `bytes` may be used; leases what is missing, as far as it is free.
     pub fn reach(&mut self, bytes: usize) -> bool {
-        let Budget { pool, chunk_bytes, fair_chunks, .. } = &self.budget;
-        if bytes > self.bytes() && (self.chunks < *fair_chunks || !pool.is_wanted()) {
+        let Budget { pool, chunk_bytes, .. } = &self.budget;
+        if bytes > self.bytes() && (self.chunks < self.share || !pool.is_wanted()) {
             let missing = (bytes - self.bytes()) as u64;
             self.chunks += pool.take(missing.div_ceil(*chunk_bytes));
         }
         let reached = bytes <= self.bytes();
-        self.want(!reached && self.chunks < self.budget.fair_chunks);
+        self.want(!reached && self.chunks < self.share);
         reached
     }
 
     /// Leases one chunk more than `used` bytes need, gives back what lies beyond, and one more when a sibling wants it and
     /// this core has more than its share. Call it once a turn. Answers whether [`Lease::bytes`] has changed.
     pub fn follow(&mut self, used: usize) -> bool {
-        if self.budget.fair_chunks == 0 {
+        if !self.is_shared() {
             return false;
         }
         let before = self.chunks;
@@ -120,7 +136,7 @@ impl Lease {
         let needed = used as u64 + chunk_bytes;
         self.reach(needed as usize);
         let mut keep = needed.saturating_sub(floor_bytes).div_ceil(chunk_bytes);
-        if self.chunks > self.budget.fair_chunks && self.budget.pool.is_wanted() {
+        if self.chunks > self.share && self.budget.pool.is_wanted() {
             keep = keep.min(self.chunks - 1);
         }
         self.give_all_but(keep);

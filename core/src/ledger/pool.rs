@@ -1,7 +1,7 @@
 //! What is free of one budget, in chunks that cores lease and give back.
 //!
 //! `free + leased by all cores = chunks`, at every moment and in every interleaving: a chunk is leased once, and none is
-//! lost. A core that finds too little free says so; siblings that hold more than an equal share then give some back.
+//! lost. A core that finds too little free says so; siblings that hold more than their share then give some back.
 
 use super::sync::{Arc, AtomicU64, Ordering, planted};
 
@@ -9,7 +9,7 @@ use super::sync::{Arc, AtomicU64, Ordering, planted};
 #[derive(Debug)]
 pub struct Pool {
     free: AtomicU64,
-    /// Cores that hold less than an equal share and want more.
+    /// Cores that hold less than their share and want more.
     wanting: AtomicU64,
 }
 
@@ -59,7 +59,7 @@ impl Pool {
         }
     }
 
-    /// Whether a core with less than an equal share wants more.
+    /// Whether a core with less than its share wants more.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.wanting.load(Ordering::Relaxed) > 0

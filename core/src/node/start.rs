@@ -471,7 +471,7 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
         slowlog_max: config.slowlog_max,
         acl_log_max: config.acl_log_max,
         maxmemory: config.maxmemory,
-        background_bytes_per_second: config.background_bytes_per_second,
+        disk_bytes_per_second: config.disk_bytes_per_second,
         scrub_bytes_per_second: config.scrub_bytes_per_second,
         clients: ClientRules { clients_possible, ..config.clients.clone() },
         latency_monitor_millis: config.latency_monitor_millis,
@@ -600,6 +600,9 @@ fn groups(
     memtable_bytes: usize,
 ) -> pinion_shard::Options {
     let wal = pinion_wal::Options::default().with_buffer_bytes(log_buffer_bytes);
+    // A start holds what the log retains, which is two segments at least.
+    let wal =
+        pinion_wal::Options { segment_bytes: wal.segment_bytes.min(1 << memtable_bytes.ilog2()), ..wal };
     // What memtables cannot hold need not be replayed, nor read again at every start.
     let retained_bytes_max = (memtable_bytes as u64).clamp(2 * wal.segment_bytes, wal.retained_bytes_max);
     let wal = pinion_wal::Options { retained_bytes_max, ..wal };

@@ -166,8 +166,8 @@ pub trait Owner {
     /// Writes that wait or are in flight may take so many bytes from now on.
     fn set_proposal_bytes_max(&mut self, bytes: usize);
 
-    /// Flushes and compactions of all cores write so many bytes in a second from now on, unless they are behind; 0: as many as they can.
-    fn set_background_bytes_per_second(&mut self, bytes: u64);
+    /// Changes [`pinion_lsm::Options::disk_bytes_per_second`].
+    fn set_disk_bytes_per_second(&mut self, bytes: u64);
 
     /// So many bytes of tables are read again in a second from now on, to find damage.
     fn set_scrub_bytes_per_second(&mut self, bytes: u64);
@@ -324,9 +324,11 @@ impl Owner for Groups {
     }
 
     fn held(&self) -> Held {
+        let cache = self.engine().cache().metrics();
         Held {
             memtable_bytes: self.engine().memtable_bytes(),
-            cache_bytes: self.engine().cache().metrics().used_bytes,
+            cache_bytes: cache.used_bytes,
+            spared_by_tib: cache.spared_by_tib,
             proposal_bytes: self.proposal_bytes(),
         }
     }
@@ -355,8 +357,8 @@ impl Owner for Groups {
         Self::set_proposal_bytes_max(self, bytes);
     }
 
-    fn set_background_bytes_per_second(&mut self, bytes: u64) {
-        self.engine().set_background_bytes_per_second(bytes);
+    fn set_disk_bytes_per_second(&mut self, bytes: u64) {
+        self.engine().set_disk_bytes_per_second(bytes);
     }
 
     fn set_scrub_bytes_per_second(&mut self, bytes: u64) {
@@ -412,6 +414,8 @@ pub struct Held {
     pub memtable_bytes: usize,
     /// Bytes of cached blocks, filters and indexes of tables.
     pub cache_bytes: usize,
+    /// What more of them would have earned: see [`pinion_lsm::CacheMetrics`].
+    pub spared_by_tib: u64,
     /// Bytes of writes that wait or are in flight.
     pub proposal_bytes: usize,
 }

@@ -3,14 +3,15 @@
 //! As with tables, the file is read to its end and compared with its hash. Only when it does not fit, every blob is read by
 //! itself, up to the first that is damaged; if none is, it was a fault of reading.
 
-use pinion_wal::task::Spawner;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::BlobFile;
+use crate::engine::EngineShared;
 use crate::error::{Flaw, ReadError};
 use crate::format::corruption;
 use crate::table::Step;
 use crate::table::envelope::{self, ENVELOPE_BYTES};
+use crate::tokens::{IoClass, Slack};
 
 /// Bytes read at once, unless a single blob is larger.
 const PIECE_BYTES: u64 = 256 << 10;
@@ -93,11 +94,12 @@ impl BlobCheck {
 }
 
 impl BlobFile {
-    /// Reads the whole file and compares it with its checksums.
-    pub async fn verify(&self, spawner: &Spawner) -> Result<(), ReadError> {
+    /// Reads the whole file and compares it with its checksums. Somebody waits for that, so it waits for no tokens.
+    pub async fn verify(&self, engine: &EngineShared, class: IoClass) -> Result<(), ReadError> {
         let mut check = BlobCheck::new();
-        while let Step::Read(_) = check.go_on(self).await? {
-            spawner.pace().await;
+        while let Step::Read(bytes) = check.go_on(self).await? {
+            engine.take_tokens(class, bytes, || Slack::NONE).await;
+            engine.spawner.pace().await;
         }
         self.damages().into_iter().next().map_or(Ok(()), |damage| Err(damage.cause))
     }

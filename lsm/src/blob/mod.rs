@@ -26,7 +26,7 @@ mod tests;
 
 pub(crate) use build::BlobBuilder;
 pub(crate) use check::BlobCheck;
-pub(crate) use read::{BlobFile, Value};
+pub(crate) use read::{BlobFile, Value, ValuesAhead};
 
 use pinion_wal::disk::BLOCK_BYTES;
 

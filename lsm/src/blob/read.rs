@@ -1,4 +1,4 @@
-//! Reading blobs: each alone, with one read of the disk.
+//! Reading blobs: each alone, with one read of the disk, or several at a time for a walk.
 //!
 //! Values are cached like blocks, because a value that is read again and again must not cost a read of the disk each time.
 //! But one value takes no more than a [64th](VALUE_PART) of the budget: a larger one goes around the cache, and pushes
@@ -13,12 +13,12 @@ use rustc_hash::FxHashMap;
 use super::{BlobInfo, BlobRef};
 use crate::cache::{Cache, Held};
 use crate::error::{Flaw, ReadError};
-use crate::format::{blob_path, corruption};
+use crate::format::{FileNumber, blob_path, corruption};
 use crate::ids::TreeId;
 use crate::metrics::{Cached, Reads};
 use crate::slab::{Piece, Slab};
 use crate::table::envelope::{self, Kind, Place};
-use crate::table::{Bytes, Damage, Quarantine, Reading};
+use crate::table::{Bytes, Damage, Quarantine, ReadAhead, Reading};
 
 /// An open blob file. It stays open, and stays on the disk, as long as anyone holds it.
 pub(crate) struct BlobFile {
@@ -119,24 +119,50 @@ impl BlobFile {
         if let Some(value) = self.look(blob) {
             return Ok(value);
         }
+        self.cache.note_fetch(blob.stored_bytes.into());
+        Ok(self.take_in(blob, self.load(blob).await?))
+    }
+
+    /// The same for a walk: values lie in the order of their keys.
+    async fn read_ahead(
+        self: &Rc<Self>,
+        blob: BlobRef,
+        ahead: &mut ReadAhead,
+    ) -> Result<Rc<Value>, ReadError> {
+        if let Some(value) = self.look(blob) {
+            return Ok(value);
+        }
+        let (file, range) =
+            ((self.info.number, self.info.blob_bytes), (blob.offset, blob.stored_bytes as usize));
+        match ahead
+            .bytes(file, range, &self.cache, async |offset, len| self.read_range(offset, len).await)
+            .await
+        {
+            Some(bytes) => Ok(self.take_in(blob, self.open(blob, Ok(bytes))?)),
+            None => self.read(blob).await,
+        }
+    }
+
+    fn take_in(self: &Rc<Self>, blob: BlobRef, value: Value) -> Rc<Value> {
         self.reads.miss(Cached::Value);
-        let value = Rc::new(self.load(blob).await?);
+        let value = Rc::new(value);
         self.cache.insert_value(self, blob.offset, &value);
-        Ok(value)
+        value
     }
 
     /// A value, past the cache.
     pub async fn load(&self, blob: BlobRef) -> Result<Value, ReadError> {
-        let BlobRef { offset, stored_bytes, .. } = blob;
-        let loaded = async {
-            let bytes = self.read_range(offset, stored_bytes.into()).await?;
-            blob.open(&bytes, self.place(offset), self.cache.slab())
-        };
-        let loaded = loaded.await;
-        if let Err(cause @ (ReadError::Corruption(_) | ReadError::Unsupported { .. })) = &loaded {
-            self.note(offset, stored_bytes.into(), cause.clone());
+        let read = self.read_range(blob.offset, blob.stored_bytes.into()).await;
+        self.open(blob, read.as_deref().map_err(Clone::clone))
+    }
+
+    /// Verifies what was `read` of a value; damage is noted.
+    fn open(&self, blob: BlobRef, read: Result<&[u8], ReadError>) -> Result<Value, ReadError> {
+        let opened = read.and_then(|bytes| blob.open(bytes, self.place(blob.offset), self.cache.slab()));
+        if let Err(cause @ (ReadError::Corruption(_) | ReadError::Unsupported { .. })) = &opened {
+            self.note(blob.offset, blob.stored_bytes.into(), cause.clone());
         }
-        loaded
+        opened
     }
 
     /// Verifies the blob at `offset`, whose envelope is `bytes`.
@@ -193,6 +219,38 @@ impl BlobFile {
         if *max > *keys.1 {
             keys.1 = max.to_vec();
         }
+    }
+}
+
+/// What a walk has read ahead of the blob files that it used last.
+#[derive(Default)]
+pub(crate) struct ValuesAhead {
+    is_backward: bool,
+    /// The one that was used last comes last.
+    files: Vec<(FileNumber, ReadAhead)>,
+}
+
+impl ValuesAhead {
+    /// So many files at most. Where more take turns, each is forgotten before much is read ahead of it.
+    const FILES_MAX: usize = 8;
+
+    pub const fn new(is_backward: bool) -> Self {
+        Self { is_backward, files: Vec::new() }
+    }
+
+    /// As [`BlobFile::read`].
+    pub async fn read(&mut self, file: &Rc<BlobFile>, blob: BlobRef) -> Result<Rc<Value>, ReadError> {
+        let mut ahead = match self.files.iter().position(|(number, _)| *number == file.info.number) {
+            Some(place) => self.files.remove(place).1,
+            None if self.is_backward => ReadAhead::backward(),
+            None => ReadAhead::default(),
+        };
+        let value = file.read_ahead(blob, &mut ahead).await;
+        if self.files.len() == Self::FILES_MAX {
+            self.files.remove(0);
+        }
+        self.files.push((file.info.number, ahead));
+        value
     }
 }
 

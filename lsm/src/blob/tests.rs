@@ -110,6 +110,7 @@ fn table(number: u64, bytes: u64, blobs: Vec<Share>) -> TableInfo {
         file_hash: 0,
         rows: 2,
         tombstones: 1,
+        shadowed: 0,
         at_min: Timestamp(5),
         at_max: Timestamp(6),
         min: b"a".to_vec(),

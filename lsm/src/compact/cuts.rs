@@ -1,5 +1,7 @@
 //! Where the tables of an output end.
 
+use crate::table::block::compare;
+
 /// A table ends when it is full, or half full and at the end of a table of the level below: then it overlaps one less when
 /// its turn comes, and tables of different flushes lie above one another.
 #[derive(Debug)]
@@ -19,7 +21,7 @@ impl Cuts {
     /// Whether a table of `bytes` ends before `key`, which is new to it. Keys rise from call to call.
     pub fn is_end(&mut self, bytes: u64, key: &[u8]) -> bool {
         let before = self.passed;
-        self.passed += self.ends[before..].iter().take_while(|end| end[..] < *key).count();
+        self.passed += self.ends[before..].iter().take_while(|end| compare(end, key).is_lt()).count();
         bytes >= self.table_bytes || self.passed > before && bytes >= self.table_bytes / 2
     }
 }

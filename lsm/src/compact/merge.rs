@@ -6,6 +6,7 @@ use std::rc::Rc;
 use crate::cell::Stored;
 use crate::error::ReadError;
 use crate::ids::Timestamp;
+use crate::table::block::compare;
 use crate::table::{Table, TableScan};
 
 /// Runs of tables, newest first, read as one.
@@ -51,6 +52,11 @@ impl Merge {
         current.into_iter().chain(self.oldest).any(|scan| self.scans[scan].is_hot())
     }
 
+    /// Bytes that were read since the last call.
+    pub fn take_fetched_bytes(&mut self) -> usize {
+        self.scans.iter_mut().map(|scan| std::mem::take(&mut scan.fetched_bytes)).sum()
+    }
+
     /// The table of the current row.
     pub fn table(&self) -> &Table {
         self.scans[*self.order.last().expect("the merge stands on a row")].table()
@@ -63,10 +69,14 @@ impl Merge {
         key.clear();
         key.extend_from_slice(self.scans[stepped].key());
         *at = self.scans[stepped].at();
-        self.step(stepped).await?;
+        if self.scans[stepped].advance_in_block() {
+            self.place(stepped);
+        } else {
+            self.step(stepped).await?;
+        }
         while let Some(&next) = self.order.last() {
             let scan = &self.scans[next];
-            let order = scan.key().cmp(&self.last.0);
+            let order = compare(scan.key(), &self.last.0);
             match order.then_with(|| self.last.1.cmp(&scan.at())) {
                 Ordering::Greater => {
                     self.is_new_key = order.is_gt();
@@ -87,15 +97,25 @@ impl Merge {
     /// Moves a scan, which has no place in the order, to its next row, and gives it one, if there is a row.
     async fn step(&mut self, index: usize) -> Result<(), ReadError> {
         if self.scans[index].advance().await? {
-            let place = self.order.partition_point(|&other| self.is_before(index, other));
-            self.order.insert(place, index);
+            self.place(index);
         }
         Ok(())
     }
 
+    /// From the front: most rows are of the largest run, and follow one another there.
+    #[inline]
+    fn place(&mut self, index: usize) {
+        let mut place = self.order.len();
+        self.order.push(index);
+        while place > 0 && !self.is_before(index, self.order[place - 1]) {
+            self.order.swap(place - 1, place);
+            place -= 1;
+        }
+    }
+
     fn is_before(&self, index: usize, other: usize) -> bool {
         let (a, b) = (&self.scans[index], &self.scans[other]);
-        let order = a.key().cmp(b.key()).then_with(|| b.at().cmp(&a.at()));
+        let order = compare(a.key(), b.key()).then_with(|| b.at().cmp(&a.at()));
         order.then(index.cmp(&other)).is_lt()
     }
 }

@@ -1,7 +1,8 @@
 //! What to compact next: a pure function of the shape of a tree.
 //!
 //! In this order: tables without a needed row go; what lies too deep in level 0, or is too much below it, goes down, from the
-//! most pressing level; tombstones go after the rows that they hide, where that frees much for what it reads; values leave blob
+//! most pressing level; tombstones go after the rows that they hide, where that frees much for what it reads; tables that are mostly
+//! old versions are written anew; values leave blob
 //! files that are full of garbage.
 //!
 //! Compactions that run at the same time have no table in common, and their results do not overlap in a level. Of level 0
@@ -57,6 +58,7 @@ pub(crate) fn pick(shape: &Shape<'_>, options: &Options) -> Option<Pick> {
     let pick = pick_dead(shape)
         .or_else(|| pick_full(shape, &targets, options))
         .or_else(|| pick_garbage(shape, &targets))
+        .or_else(|| pick_shadowed(shape))
         .or_else(|| pick_stale(shape));
     pick.filter(|pick| pick.percent / 100 > shape.claims.len() as u64)
 }
@@ -163,6 +165,16 @@ fn pick_garbage(shape: &Shape<'_>, targets: &Targets) -> Option<Pick> {
     Some(merging.pick(100))
 }
 
+/// A table that stays where it is, and loses half of its rows or more. Level 0 is small, and its order is that of its files.
+fn pick_shadowed(shape: &Shape<'_>) -> Option<Pick> {
+    let is_due = |table: &&TableShape<'_>| table.shadowed >= table.rows.div_ceil(2);
+    let mut levels = shape.levels.iter().enumerate().skip(1);
+    let merging = levels.find_map(|(level, tables)| {
+        tables.iter().filter(is_due).find_map(|table| Merging::new(shape, level, level, vec![*table]))
+    });
+    Some(merging?.pick(100))
+}
+
 /// A table that stays where it is, and lets go of its blob files.
 fn pick_stale(shape: &Shape<'_>) -> Option<Pick> {
     let mergings = shape.levels.iter().enumerate().flat_map(|(level, tables)| {
@@ -263,9 +275,9 @@ mod tests {
     use super::*;
 
     /// A table as text: `number:first-last`, 10 rows of a byte; `!` marks damage, `~` death, `^` tombstones throughout, `*` values
-    /// that are worth writing anew.
+    /// that are worth writing anew, `%` old versions by half.
     fn table(word: &str) -> TableShape<'_> {
-        let (number, keys) = word.trim_end_matches(['!', '~', '^', '*']).split_once(':').unwrap();
+        let (number, keys) = word.trim_end_matches(['!', '~', '^', '*', '%']).split_once(':').unwrap();
         let (min, max) = keys.split_once('-').unwrap();
         TableShape {
             number: FileNumber(number.parse().unwrap()),
@@ -273,6 +285,7 @@ mod tests {
             blob_bytes: 0,
             rows: 10,
             tombstones: if word.ends_with('^') { 10 } else { 0 },
+            shadowed: if word.ends_with('%') { 5 } else { 4 },
             min: min.as_bytes(),
             max: max.as_bytes(),
             open: false,
@@ -405,6 +418,8 @@ mod tests {
             ("1:a-b^| |8:a-b 9:c-d", "0>2: 1 + 8"),
             ("|1:a-z^|2:a-a 3:b-b 4:c-c 5:d-d 6:e-e 7:f-f 8:g-g 9:h-h", ""),
             ("| |8:a-b^ 9:c-d", "2>2: 8 + "),
+            // Old versions go where they are, but not in level 0.
+            ("1:a-b%| |8:a-b!% 9:c-d%", "2>2: 9 + "),
             // Values leave full blob files last; their table stays where it is.
             ("| |8:a-b 9:c-d*", "2>2: 9 + "),
             ("| |8:a-b!* 9:c-d*", "2>2: 9 + "),

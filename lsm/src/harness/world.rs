@@ -70,7 +70,7 @@ pub(super) fn options(seed: u64) -> Options {
         compression_last: Compression::Zstd,
         filter_bits: 14,
         filter_bits_last: 10,
-        background_bytes_per_second: 0,
+        disk_bytes_per_second: 0,
         scrub_bytes_per_second: 0,
     }
 }

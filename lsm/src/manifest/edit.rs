@@ -17,6 +17,7 @@
 //! | 6 blob file added | number 8, then tree 4 and number 8 under which it was written, bytes of blobs 8, hash 8 |
 //! | 7 shares of a table that the edit has added | number 8, then of each blob file: its number in rows 8, number 8, bytes 8 |
 //! | 10 part added | number 8, name of the file 8, bounds 1, first key 4 + n, last key 4 + n, then field 4 of the whole file |
+//! | 11 shadowed rows of a table that the edit has added; need not be known | number 8, rows 8 |
 //!
 //! The first record of a file holds the whole state; each later one changes it.
 
@@ -40,6 +41,7 @@ const TABLE_REMOVED: u8 = 5;
 const BLOBS_ADDED: u8 = 6;
 const SHARES: u8 = 7;
 const PART_ADDED: u8 = 10;
+const SHADOWED: u8 = 11;
 
 /// In the bounds of a part: it ends before its last key.
 const OPEN: u8 = 1;
@@ -82,6 +84,13 @@ impl Edit {
                 if is_plain { (TABLE_ADDED, Vec::new()) } else { (PART_ADDED, encode_part(table)) };
             encode_table(*level, table, &mut field);
             put_field(&mut out, tag, &field);
+            if table.shadowed > 0 {
+                put_field(
+                    &mut out,
+                    SHADOWED,
+                    [table.number.0, table.shadowed].map(u64::to_le_bytes).as_flattened(),
+                );
+            }
             if !table.blobs.is_empty() {
                 let shares = table.blobs.iter().flat_map(|share| [share.name.0, share.file.0, share.bytes]);
                 let mut field = Vec::new();
@@ -120,6 +129,10 @@ impl Edit {
         Ok(edit)
     }
 
+    fn added_as(&mut self, number: u64) -> Option<&mut TableInfo> {
+        self.added.iter_mut().map(|(_, table)| table).rfind(|table| table.number.0 == number)
+    }
+
     /// Answers whether the tag is known; `None` when the contents make no sense.
     fn take_field(&mut self, tag: u8, contents: &[u8], file: &str) -> Result<Option<bool>, OpenError> {
         let mut take = Take::new(contents);
@@ -150,12 +163,16 @@ impl Edit {
                 Some(())
             })(),
             SHARES => (|| {
-                let number = FileNumber(take.u64()?);
-                let (_, table) = self.added.iter_mut().rfind(|(_, table)| table.number == number)?;
+                let table = self.added_as(take.u64()?)?;
                 while !take.rest.is_empty() {
                     let (name, file) = (FileNumber(take.u64()?), FileNumber(take.u64()?));
                     table.blobs.push(Share { name, file, bytes: take.u64()? });
                 }
+                Some(())
+            })(),
+            SHADOWED => (|| {
+                let table = self.added_as(take.u64()?)?;
+                table.shadowed = take.u64().filter(|&rows| rows < table.rows)?;
                 Some(())
             })(),
             _ => return Ok(Some(false)),
@@ -166,7 +183,7 @@ impl Edit {
 
 fn put_field(out: &mut Vec<u8>, tag: u8, contents: &[u8]) {
     out.put_u8(tag);
-    out.put_u8(MUST_KNOW);
+    out.put_u8(if tag == SHADOWED { 0 } else { MUST_KNOW });
     out.put_string(contents);
 }
 
@@ -193,6 +210,7 @@ fn decode_table(take: &mut Take<'_>) -> Option<(usize, TableInfo)> {
         file_hash: take.u64()?,
         rows: take.u64()?,
         tombstones: take.u64()?,
+        shadowed: 0,
         at_min: Timestamp(take.u64()?),
         at_max: Timestamp(take.u64()?),
         min: take.string()?.to_vec(),
@@ -239,6 +257,7 @@ mod tests {
             file_hash: 0x0102_0304_0506_0708,
             rows: 5,
             tombstones: 1,
+            shadowed: 0,
             at_min: Timestamp(10),
             at_max: Timestamp(20),
             min: b"a".to_vec(),
@@ -279,6 +298,16 @@ mod tests {
         let bytes = edit.encode();
         assert_eq!(Edit::decode(&bytes, "f", 0), Ok(edit));
         crate::testing::assert_golden("part.hex", &crate::testing::hex(&bytes));
+    }
+
+    #[test]
+    fn shadowed_rows_are_told_in_a_field_that_older_readers_skip() {
+        let mut edit = Edit { added: full().added, ..Edit::default() };
+        let without = edit.encode();
+        edit.added[0].1.shadowed = 3;
+        let field = [11, 0, 16, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0];
+        assert_eq!(edit.encode(), [&without[..], &field].concat());
+        assert_eq!(Edit::decode(&edit.encode(), "f", 0), Ok(edit));
     }
 
     #[test]

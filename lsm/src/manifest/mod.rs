@@ -475,6 +475,7 @@ mod tests {
             file_hash: 0,
             rows: 2,
             tombstones: 1,
+            shadowed: 0,
             at_min: crate::ids::Timestamp(5),
             at_max: crate::ids::Timestamp(6),
             min: min.into(),

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use super::block::Block;
 use super::{Bytes, Meta, Table};
-use crate::cache::Reserved;
+use crate::cache::{Cache, Reserved};
 use crate::error::ReadError;
 use crate::format::FileNumber;
 
@@ -16,7 +16,7 @@ const SPAN_BYTES_MAX: u64 = 96 << 10;
 
 /// See the module page.
 #[derive(Default)]
-pub(super) struct ReadAhead {
+pub(crate) struct ReadAhead {
     is_backward: bool,
     /// Bytes of the next read, if its block is not longer.
     span_bytes: u64,
@@ -45,36 +45,47 @@ impl ReadAhead {
         number: usize,
     ) -> Result<Rc<Block>, ReadError> {
         if meta.blocks[number].is_empty() {
-            let range = meta.block_range(number);
-            if self.stored(table, range).is_none() {
-                self.window = None;
-                self.window = self.read(table, range).await;
-            }
-            if let Some(bytes) = self.stored(table, range) {
+            let (file, read) =
+                ((table.info.file, table.footer_at()), async |offset, len| table.read(offset, len).await);
+            if let Some(bytes) = self.bytes(file, meta.block_range(number), &table.file.cache, read).await {
                 return table.take_block(meta, number, bytes);
             }
         }
         table.block(meta, number).await
     }
 
-    fn stored(&self, table: &Table, (offset, len): (u64, usize)) -> Option<&[u8]> {
-        let window = self.window.as_ref().filter(|window| window.file == table.info.file)?;
+    /// A `range` of a `file` of so many bytes, from what was `read` ahead, or is now; `None`: it is to be read by itself.
+    pub async fn bytes(
+        &mut self,
+        (file, file_bytes): (FileNumber, u64),
+        range: (u64, usize),
+        cache: &Cache,
+        read: impl AsyncFnOnce(u64, u64) -> Result<Bytes, ReadError>,
+    ) -> Option<&[u8]> {
+        if self.stored(file, range).is_none() {
+            self.window = None;
+            let (offset, len) = self.next_span(range, file_bytes)?;
+            let reserved = cache.reserve(len as usize)?;
+            cache.note_fetch(len);
+            let bytes = read(offset, len).await.inspect_err(|_| self.span_bytes = 0).ok()?;
+            self.window = Some(Window { file, offset, bytes, _reserved: reserved });
+        }
+        self.stored(file, range)
+    }
+
+    fn stored(&self, file: FileNumber, (offset, len): (u64, usize)) -> Option<&[u8]> {
+        let window = self.window.as_ref().filter(|window| window.file == file)?;
         window.bytes.get(usize::try_from(offset.checked_sub(window.offset)?).ok()?..)?.get(..len)
     }
 
-    /// A block and what follows it in the walk; `None`: the block is to be read by itself.
-    async fn read(&mut self, table: &Table, (offset, len): (u64, usize)) -> Option<Window> {
+    /// Offset and length of a range with what follows it in the walk, if that is worth it.
+    fn next_span(&mut self, (offset, len): (u64, usize), file_bytes: u64) -> Option<(u64, u64)> {
         let (span, len) = (self.span_bytes, len as u64);
         self.span_bytes = (2 * span.max(len)).min(SPAN_BYTES_MAX);
-        if span < 2 * len {
-            return None;
-        }
-        let (offset, end) = match self.is_backward {
-            true => ((offset + len).saturating_sub(span), offset + len),
-            false => (offset, (offset + span).min(table.footer_at())),
-        };
-        let reserved = table.file.cache.reserve(span as usize)?;
-        let bytes = table.read(offset, end - offset).await.inspect_err(|_| self.span_bytes = 0).ok()?;
-        Some(Window { file: table.info.file, offset, bytes, _reserved: reserved })
+        let end = offset.checked_add(len).filter(|&end| end <= file_bytes && 0 < len && 2 * len <= span)?;
+        Some(match self.is_backward {
+            true => (end.saturating_sub(span), span.min(end)),
+            false => (offset, span.min(file_bytes - offset)),
+        })
     }
 }

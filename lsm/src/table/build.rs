@@ -6,7 +6,7 @@ use pinion_wal::disk::BLOCK_BYTES;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::TableInfo;
-use super::block::BlockBuilder;
+use super::block::{BlockBuilder, compare};
 use super::envelope::{Compression, Kind, Scratch, seal};
 use super::filter;
 use super::footer::{FOOTER_BYTES, Footer};
@@ -96,7 +96,7 @@ impl TableBuilder {
 
     /// Adds a row: keys rise, versions of a key fall.
     pub fn add(&mut self, key: &[u8], at: Timestamp, cell: Stored<'_>) {
-        let order = key.cmp(&self.last);
+        let order = compare(key, &self.last);
         assert!(order.is_ge(), "keys of a table rise");
         let is_new = self.rows == 0 || order.is_gt();
         if is_new && self.is_partition_full() {
@@ -206,6 +206,7 @@ impl TableBuilder {
             origin: self.origin,
             bytes: footer_at + FOOTER_BYTES as u64,
             file_hash: footer.file_hash,
+            shadowed: self.rows - self.keys,
             rows: self.rows,
             tombstones: self.tombstones,
             at_min: self.at_min,

@@ -6,13 +6,14 @@
 use std::rc::Rc;
 
 use pinion_wal::planted;
-use pinion_wal::task::Spawner;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::partition::Extent;
 use super::{Damage, Meta, Table};
+use crate::engine::EngineShared;
 use crate::error::{Flaw, ReadError};
 use crate::format::corruption;
+use crate::tokens::{IoClass, Slack};
 
 /// Bytes read at once, unless a single block is larger.
 const PIECE_BYTES: u64 = 256 << 10;
@@ -130,7 +131,7 @@ impl Blocks {
         let block = self.meta.as_ref().map(|meta| meta.block_range(self.next));
         let (offset, bytes) = block.unwrap_or((extent.filter.offset, extent.meta_bytes()));
         let read = match block {
-            None => table.load_meta(self.partition, extent).await.map(|meta| self.meta = Some(meta)),
+            None => table.load_meta(self.partition, extent, None).await.map(|meta| self.meta = Some(meta)),
             Some(_) => table
                 .read(offset, bytes as u64)
                 .await
@@ -154,11 +155,12 @@ impl Blocks {
 }
 
 impl Table {
-    /// Reads the whole file and compares it with its checksums.
-    pub async fn verify(self: &Rc<Self>, spawner: &Spawner) -> Result<(), ReadError> {
+    /// Reads the whole file and compares it with its checksums. Somebody waits for that, so it waits for no tokens.
+    pub async fn verify(self: &Rc<Self>, engine: &EngineShared, class: IoClass) -> Result<(), ReadError> {
         let mut check = Check::new();
-        while let Step::Read(_) = check.go_on(self).await? {
-            spawner.pace().await;
+        while let Step::Read(bytes) = check.go_on(self).await? {
+            engine.take_tokens(class, bytes, || Slack::NONE).await;
+            engine.spawner.pace().await;
         }
         self.damages().into_iter().next().map_or(Ok(()), |damage| Err(damage.cause))
     }

@@ -25,6 +25,7 @@ pub mod survey;
 mod tests;
 mod walk;
 
+pub(crate) use ahead::ReadAhead;
 pub(crate) use build::{TableBuilder, TableOptions};
 pub(crate) use check::{Check, Step};
 pub use damage::Damage;
@@ -60,6 +61,8 @@ pub(crate) struct TableInfo {
     pub file_hash: u64,
     pub rows: u64,
     pub tombstones: u64,
+    /// Rows behind a newer version of their key; 0 if the manifest does not say.
+    pub shadowed: u64,
     pub at_min: Timestamp,
     pub at_max: Timestamp,
     /// First and last key; bounds of them if it is a part.

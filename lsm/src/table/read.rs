@@ -230,7 +230,7 @@ impl Table {
     }
 
     /// The value that a row of this table refers to.
-    pub async fn value(&self, blob: &[u8; REF_BYTES]) -> Result<Rc<Value>, ReadError> {
+    async fn value(&self, blob: &[u8; REF_BYTES]) -> Result<Rc<Value>, ReadError> {
         let blob = BlobRef::decode(blob);
         self.blob_file(blob)?.read(blob).await
     }
@@ -335,15 +335,18 @@ impl Table {
 
     /// Index and filter of a partition.
     pub async fn meta(&self, number: usize) -> Result<Rc<Meta>, ReadError> {
-        if let Some(meta) = self.directory().await?.partitions[number].meta.used() {
+        let partition = &self.directory().await?.partitions[number];
+        if let Some(meta) = partition.meta.used() {
             return Ok(meta.clone());
         }
+        self.file.cache.note_fetch(partition.extent.meta_bytes() as u64);
         [Cached::Filter, Cached::Index].into_iter().for_each(|part| self.file.reads.miss(part));
         Box::pin(self.cached_meta(number)).await
     }
 
-    /// The meta that others use, or a fresh one without a place in the cache: for scans that must not push out what is hot.
-    pub async fn meta_uncached(&self, number: usize) -> Result<Rc<Meta>, ReadError> {
+    /// The meta that others use, or a fresh one without a place in the cache: for scans that must not push out what is hot. They may
+    /// have begun to read it `ahead`.
+    pub async fn meta_uncached(&self, number: usize, ahead: Option<Reading>) -> Result<Rc<Meta>, ReadError> {
         let Partition { extent, used_meta, .. } = &*self.directory().await?.partitions[number];
         let known = || used_meta.borrow().upgrade();
         if let Some(meta) = known() {
@@ -354,7 +357,7 @@ impl Table {
         if let Some(meta) = known() {
             return Ok(meta);
         }
-        let meta = self.noting(extent.filter.offset, self.load_meta(number, extent).await)?;
+        let meta = self.noting(extent.filter.offset, self.load_meta(number, extent, ahead).await)?;
         let meta = known().unwrap_or_else(|| Rc::new(meta));
         *used_meta.borrow_mut() = Rc::downgrade(&meta);
         Ok(meta)
@@ -373,6 +376,7 @@ impl Table {
             self.file.note_hit();
             return Ok(block.clone());
         }
+        self.file.cache.note_fetch(handle.bytes.into());
         self.take_block(meta, number, &self.read(handle.offset, handle.bytes.into()).await?)
     }
 
@@ -391,7 +395,7 @@ impl Table {
 
     /// The meta, cached without a reader who asked for it.
     pub async fn cached_meta(&self, number: usize) -> Result<Rc<Meta>, ReadError> {
-        let meta = self.meta_uncached(number).await?;
+        let meta = self.meta_uncached(number, None).await?;
         Ok(self.file.cache.insert_meta(self.partition(&meta), meta))
     }
 
@@ -459,10 +463,19 @@ impl Table {
         Ok(self.file.directory.get_or_init(|| Directory::new(self.file.tree, self.info.origin, extents)))
     }
 
+    pub(super) fn start_meta(&self, extent: &Extent) -> Result<Reading, ReadError> {
+        self.start_read(extent.filter.offset, extent.meta_bytes() as u64)
+    }
+
     /// Reads a meta. That of a large table with one partition is a megabyte: others have their turn between its parts.
-    pub(super) async fn load_meta(&self, partition: usize, extent: &Extent) -> Result<Meta, ReadError> {
+    pub(super) async fn load_meta(
+        &self,
+        partition: usize,
+        extent: &Extent,
+        ahead: Option<Reading>,
+    ) -> Result<Meta, ReadError> {
         let Extent { filter, index, .. } = *extent;
-        let bytes = self.read(filter.offset, extent.meta_bytes() as u64).await?;
+        let bytes = ahead.map_or_else(|| self.start_meta(extent), Ok)?.end().await?;
         let (filter_bytes, index_bytes) = bytes.split_at(filter.bytes as usize);
         let layout = |handle: Handle| corruption(&self.file.path, handle.offset, Flaw::Layout, 0u64, 0u64);
         let (piece, len) = self.open_envelope(filter_bytes, filter.offset, Kind::Filter)?;

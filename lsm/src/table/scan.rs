@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::Table;
 use super::block::Block;
-use super::partition::Meta;
+use super::partition::{Extent, Meta, Partition};
 use super::reading::{Bytes, Reading};
 use crate::cell::Stored;
 use crate::error::ReadError;
@@ -26,6 +26,8 @@ pub(crate) struct TableScan {
     window: Option<(u64, Bytes)>,
     /// Those behind, from the first block that does not lie within.
     ahead: Option<(u64, Reading)>,
+    /// Filter and index of the next partition.
+    meta_ahead: Option<Reading>,
     block: Option<Block>,
     /// Whether readers have it in the cache, and used it.
     is_hot: bool,
@@ -34,6 +36,8 @@ pub(crate) struct TableScan {
     rows: Range<usize>,
     key: Vec<u8>,
     at: Timestamp,
+    /// Bytes that were read, for whoever pays for them.
+    pub fetched_bytes: usize,
 }
 
 impl TableScan {
@@ -45,33 +49,36 @@ impl TableScan {
             blocks: 0..0,
             window: None,
             ahead: None,
+            meta_ahead: None,
             block: None,
             is_hot: false,
             row: 0,
             rows: 0..0,
             key: Vec::new(),
             at: Timestamp::ZERO,
+            fetched_bytes: 0,
         }
     }
 
     /// Moves to the next row; answers whether there is one.
     pub async fn advance(&mut self) -> Result<bool, ReadError> {
-        loop {
-            if let Some(block) = &self.block
-                && let Some(row) = self.rows.next()
-            {
-                self.row = row;
-                let found = block.row(row);
-                self.at = found.at;
-                self.key.clear();
-                self.key.extend_from_slice(block.prefix());
-                self.key.extend_from_slice(found.suffix);
-                return Ok(true);
-            }
+        while !self.advance_in_block() {
             if !self.next_block().await? {
                 return Ok(false);
             }
         }
+        Ok(true)
+    }
+
+    /// The same within the block at hand.
+    #[inline]
+    pub fn advance_in_block(&mut self) -> bool {
+        let (Some(block), Some(row)) = (&self.block, self.rows.next()) else { return false };
+        let found = block.row(row);
+        (self.row, self.at) = (row, found.at);
+        self.key.truncate(block.prefix().len());
+        self.key.extend_from_slice(found.suffix);
+        true
     }
 
     pub fn key(&self) -> &[u8] {
@@ -125,6 +132,7 @@ impl TableScan {
         let (_, bytes) = self.window.as_ref().expect("just read");
         let block = table.decode_block(&bytes[skip..skip + len], offset)?;
         self.rows = table.rows(&block);
+        block.prefix().clone_into(&mut self.key);
         self.block = Some(block);
         self.is_hot = table.is_hot(&meta, self.blocks.start);
         self.blocks.start += 1;
@@ -135,7 +143,8 @@ impl TableScan {
         let partitions = table.partitions().await?;
         let next = self.meta.take().map_or(partitions.start, |meta| meta.partition + 1);
         if next < partitions.end {
-            self.blocks = table.blocks(self.meta.insert(table.meta_uncached(next).await?));
+            let meta = table.meta_uncached(next, self.meta_ahead.take()).await?;
+            self.blocks = table.blocks(self.meta.insert(meta));
         } else {
             self.tables.pop_front();
             self.window = None;
@@ -145,26 +154,33 @@ impl TableScan {
 
     /// Has the window begin with the next block, and starts to read what is behind it.
     async fn next_window(&mut self, table: &Table, meta: &Meta) -> Result<(), ReadError> {
-        let start = |number: usize| {
-            let (offset, len) = meta.block_range(number);
-            let bytes = (WINDOW_BYTES.max(len) as u64).min(table.info.bytes - offset);
+        let partitions = &table.directory().await?.partitions[..table.partitions().await?.end];
+        let start = |extent: &Extent, (offset, len): (u64, usize)| {
+            let bytes = (WINDOW_BYTES.max(len) as u64).min(extent.filter.offset - offset);
             Ok::<_, ReadError>((offset, table.start_read(offset, bytes)?))
         };
-        let (offset, reading) = match self.ahead.take() {
-            Some(ahead) => ahead,
-            None => start(self.blocks.start)?,
-        };
+        let (extent, first) = (&partitions[meta.partition].extent, meta.block_range(self.blocks.start));
+        // How long the first block of a partition is was not known ahead.
+        let (offset, reading) =
+            match self.ahead.take().filter(|(offset, _)| *offset == first.0 && first.1 <= WINDOW_BYTES) {
+                Some(ahead) => ahead,
+                None => start(extent, first)?,
+            };
         let bytes = reading.end().await?;
+        self.fetched_bytes += bytes.len();
         let end = offset + bytes.len() as u64;
-        let is_behind = |&number: &usize| {
-            let (offset, len) = meta.block_range(number);
-            offset + len as u64 > end
-        };
-        // Large rows are read one at a time: of many scans together they would take much memory.
-        let next = self.blocks.clone().find(is_behind);
-        let next = next.filter(|&number| meta.block_range(number).1 <= WINDOW_BYTES);
-        self.ahead = next.map(start).transpose()?;
         self.window = Some((offset, bytes));
+        let mut blocks = self.blocks.clone().map(|number| meta.block_range(number));
+        if let Some(next) = blocks.find(|&(offset, len)| offset + len as u64 > end) {
+            // Large rows are read one at a time: of many scans together they would take much memory.
+            self.ahead = (next.1 <= WINDOW_BYTES).then(|| start(extent, next)).transpose()?;
+        } else if let Some(Partition { extent, used_meta, .. }) =
+            partitions.get(meta.partition + 1).map(Rc::as_ref)
+        {
+            self.ahead = Some(start(extent, (extent.start, 0))?);
+            let is_wanted = used_meta.borrow().strong_count() == 0 && extent.meta_bytes() <= WINDOW_BYTES;
+            self.meta_ahead = is_wanted.then(|| table.start_meta(extent)).transpose()?;
+        }
         Ok(())
     }
 }

@@ -1,19 +1,45 @@
 //! Who writes files for a tree: the engine that has it, or another one.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
-use super::pace::Writes;
 use crate::engine::EngineShared;
 use crate::format::FileNumber;
 use crate::ids::TreeId;
 use crate::options::Options;
+use crate::tokens::{IoClass, Slack};
 
 /// See the module page.
 #[derive(Clone, Copy)]
 pub(super) struct Author<'a> {
     pub engine: &'a EngineShared,
     pub progress: &'a Progress,
-    pub writes: Writes,
+    pub is_flush: bool,
+}
+
+impl Author<'_> {
+    /// Waits until so many bytes may be read or written.
+    pub async fn take_tokens(self, bytes: usize) {
+        let class = if self.is_flush { IoClass::Flush } else { IoClass::Compaction };
+        self.engine.take_tokens(class, bytes as u64, || self.slack()).await;
+    }
+
+    /// How much is left of the room that it may take its time for: memtables may grow to three quarters of their budget, of which half is
+    /// always in use, and level 0 until it [is behind](Progress::is_behind).
+    fn slack(self) -> Slack {
+        let (engine, options) = (self.engine, &self.engine.options);
+        let (whole, end, used) = if self.is_flush {
+            let quarter = engine.memtable_bytes_max.get() / 4;
+            (quarter, 3 * quarter, engine.memtable_bytes())
+        } else if self.progress.behind.strong_count() > 1 {
+            // Whichever tree that is, it may be waiting for the place of this compaction.
+            return Slack::NONE;
+        } else {
+            let room = (options.level0_tables_max - options.level0_tables_compact) / 4;
+            (room, options.level0_tables_compact + room, self.progress.level0_runs.load(Ordering::Relaxed))
+        };
+        Slack { left: end.saturating_sub(used).min(whole), whole }
+    }
 }
 
 /// What a tree and all who write for it know of each other. Nothing else is passed by these numbers, so they need no order.
@@ -21,15 +47,22 @@ pub(crate) struct Progress {
     pub tree: TreeId,
     next_number: AtomicU64,
     pub level0_runs: AtomicUsize,
+    /// [`EngineShared::behind`] of the engine that has the tree.
+    behind: Weak<()>,
     /// As in [`Work`](crate::Work).
     pub written_bytes: AtomicU64,
-    pub paced_nanos: AtomicU64,
 }
 
 impl Progress {
-    pub fn new(tree: TreeId, next_number: u64) -> Self {
-        let (level0_runs, written_bytes, paced_nanos) = Default::default();
-        Self { tree, next_number: next_number.into(), level0_runs, written_bytes, paced_nanos }
+    pub fn new(tree: TreeId, next_number: u64, owner: &EngineShared) -> Self {
+        let (level0_runs, written_bytes) = Default::default();
+        Self {
+            tree,
+            next_number: next_number.into(),
+            level0_runs,
+            behind: Arc::downgrade(&owner.behind),
+            written_bytes,
+        }
     }
 
     pub fn take_number(&self) -> FileNumber {

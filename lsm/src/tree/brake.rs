@@ -15,10 +15,12 @@ const WAIT_MILLIS_MAX: u64 = 500;
 /// Nobody waits for less than this: rows come in batches.
 const WAIT_NANOS_MIN: u64 = 1_000_000;
 
-/// Bytes of rows a second that a tree takes whose level 0 is deeper than it should be by `excess` runs, when `left` bytes are left of the
+/// Bytes of rows a second that a tree takes whose level 0 is deeper than it should be by `excess` runs, as one of so many `trees` whose compactions are
+/// behind, when `left` bytes are left of the
 /// last `quarter` of all memtables; `None` when nothing has to wait.
-pub(super) fn bytes_per_second(excess: usize, left: usize, quarter: usize) -> Option<u64> {
-    let by_depth = excess.checked_sub(1).map(|more| BYTES_PER_SECOND_MAX >> more.min(20));
+pub(super) fn bytes_per_second((excess, trees): (usize, usize), left: usize, quarter: usize) -> Option<u64> {
+    let by_depth =
+        excess.checked_sub(1).map(|more| (BYTES_PER_SECOND_MAX >> more.min(20)) / trees.max(1) as u64);
     // Squared, because many trees may fill the memtables together.
     let squared = |bytes: usize| (bytes as u128).pow(2);
     let by_memory = (left < quarter)
@@ -101,16 +103,21 @@ mod tests {
             }
             (bytes as u64 / SECONDS, brake.held_nanos() / 1_000_000)
         };
-        assert_eq!(taken(bytes_per_second(0, 100, 100)), (100_000 * ROW_BYTES as u64, 0));
+        assert_eq!(taken(bytes_per_second((0, 1), 100, 100)), (100_000 * ROW_BYTES as u64, 0));
         let cases = (1..8).map(|excess| (excess, 100, BYTES_PER_SECOND_MAX >> (excess - 1)));
         let cases = cases.chain([(0, 50, BYTES_PER_SECOND_MAX / 4), (2, 25, BYTES_PER_SECOND_MAX / 16)]);
         for (excess, left, expected) in cases {
-            let (bytes, millis) = taken(bytes_per_second(excess, left, 100));
+            let (bytes, millis) = taken(bytes_per_second((excess, 1), left, 100));
             assert!(bytes.abs_diff(expected) < expected / 8, "{bytes} bytes a second at {excess}, {left}");
             assert!(millis > SECONDS * 300, "{millis} ms at {excess}, {left}");
         }
+        assert_eq!(
+            bytes_per_second((1, 8), 100, 100),
+            bytes_per_second((4, 1), 100, 100),
+            "trees share the rate"
+        );
         for (excess, left) in [(40, 100), (0, 0)] {
-            let (bytes, _) = taken(bytes_per_second(excess, left, 100));
+            let (bytes, _) = taken(bytes_per_second((excess, 1), left, 100));
             assert_eq!(bytes * SECONDS, SECONDS * 1_000 / WAIT_MILLIS_MAX * ROW_BYTES as u64);
         }
     }

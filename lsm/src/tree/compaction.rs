@@ -156,12 +156,12 @@ impl TreeShared {
         Ok(self.install(edit, &replaced, tables, || done(bytes)).await)
     }
 
-    /// Starts what the safe point allows now, and did not at `before`: the removal of dead tables, and of what tombstones hide.
+    /// Starts what the safe point allows now, and did not at `before`: the removal of dead tables, and of what tombstones and newer versions hide.
     pub(super) fn follow_safe_point(self: &Rc<Self>, before: Timestamp) {
         let rules = self.drop_rules();
         let is_due = |info: &TableInfo| {
             let is_passed = before < info.at_max && info.at_max <= rules.safe_point;
-            rules.is_dead(info) || is_passed && info.tombstones > 0
+            rules.is_dead(info) || is_passed && (info.tombstones > 0 || info.shadowed > 0)
         };
         if self.version.borrow().tables().any(|(_, table)| is_due(&table.info)) {
             self.start_compaction();
@@ -188,6 +188,7 @@ impl TreeShared {
                 blob_bytes: info.blob_bytes(),
                 rows: info.rows,
                 tombstones: if info.at_max <= rules.safe_point { info.tombstones } else { 0 },
+                shadowed: if info.at_max <= rules.safe_point { info.shadowed } else { 0 },
                 min: &info.min,
                 max: &info.max,
                 open: info.part.as_ref().is_some_and(|part| part.open),

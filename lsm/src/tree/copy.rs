@@ -14,6 +14,7 @@ use crate::error::{CheckpointError, OpenError};
 use crate::format::{FileNumber, blob_path, manifest_path, table_path, tree_dir};
 use crate::ids::TreeId;
 use crate::manifest::{CURRENT, MANIFEST_BYTES_MAX, Manifest};
+use crate::tokens::{IoClass, Slack};
 
 /// A file of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +62,13 @@ pub async fn boundary(disk: &Disk, tree: TreeId) -> Result<Boundary, OpenError> 
 }
 
 impl Tree {
+    /// Waits until so many bytes of a checkpoint may be read or written, for [`SNAPSHOT_WAIT_MILLIS_MAX`](crate::SNAPSHOT_WAIT_MILLIS_MAX) at
+    /// most. That does not keep the tree open.
+    pub fn take_snapshot_tokens(&self, bytes: u64) -> impl Future<Output = ()> + use<> {
+        let engine = self.shared.engine.clone();
+        async move { engine.take_tokens(IoClass::Snapshot, bytes, || Slack::WHOLE).await }
+    }
+
     /// Gives those files of the copy `dir` their names there that this tree has already, under whatever numbers: of an earlier
     /// checkpoint from the same place, most are. Answers their paths in the copy, which needs to have its first two files.
     ///

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use pinion_wal::task::Spawner;
 
 use super::excise::Excision;
-use crate::blob::REF_BYTES;
+use crate::blob::{BlobRef, ValuesAhead};
 use crate::cell::{Cell, CellTag, Stored};
 use crate::error::ReadError;
 use crate::ids::Timestamp;
@@ -52,6 +52,7 @@ pub struct Cursor {
     /// The key of the last answer; none outside the range.
     key: Option<Vec<u8>>,
     value: Vec<u8>,
+    values: ValuesAhead,
     /// A buffer for the next key.
     spare: Vec<u8>,
     /// Lets other tasks run when many keys without a visible row are passed.
@@ -103,7 +104,7 @@ enum Rows {
 enum Seen {
     Here(CellTag),
     /// Its value is in a blob file of this table.
-    Blob(Rc<Table>, [u8; REF_BYTES]),
+    Blob(Rc<Table>, BlobRef),
 }
 
 impl Cursor {
@@ -118,6 +119,7 @@ impl Cursor {
             ranks: Ranks::default(),
             key: None,
             value: Vec::new(),
+            values: ValuesAhead::default(),
             spare: Vec::new(),
             spawner,
             passed: 0,
@@ -144,6 +146,7 @@ impl Cursor {
     async fn step(&mut self, way: Way) -> Result<Option<Row<'_>>, ReadError> {
         if self.way != Some(way) {
             self.way = None;
+            self.values = ValuesAhead::new(way == Way::Backward);
             for source in &mut self.sources {
                 source.position(way, self.key.as_deref(), &self.from, self.to.as_deref()).await?;
             }
@@ -161,7 +164,7 @@ impl Cursor {
             key.extend_from_slice(self.sources[best].key().expect("the best source stands at a key"));
             let found = match self.visible(best, &key) {
                 Some((at, Seen::Blob(table, blob))) => {
-                    let value = table.value(&blob).await?;
+                    let value = self.values.read(table.blob_file(blob)?, blob).await?;
                     self.value.clear();
                     self.value.extend_from_slice(&value);
                     Some((at, CellTag::Inline))
@@ -250,7 +253,7 @@ impl Cursor {
             Rows::Memtable { walk, .. } => walk.visible(at, &mut take),
             Rows::Tables(walk) => walk.visible().map(|(at, cell, table)| match cell {
                 Stored::Here(cell) => take(at, cell),
-                Stored::Blob(blob) => (at, Seen::Blob(table.clone(), *blob)),
+                Stored::Blob(blob) => (at, Seen::Blob(table.clone(), BlobRef::decode(blob))),
             }),
         })
     }

@@ -135,6 +135,7 @@ mod tests {
             file_hash: 0,
             rows: 9,
             tombstones: 0,
+            shadowed: 0,
             at_min: Timestamp(1),
             at_max: Timestamp(2),
             min: min.into(),

@@ -25,6 +25,7 @@ use crate::ids::{Timestamp, TreeId};
 use crate::manifest::Manifest;
 use crate::metrics::Reads;
 use crate::table::{Table, TableInfo};
+use crate::tokens::IoClass;
 use crate::version::Version;
 
 /// Tables that stand ready to enter a tree. Should they not, their files go with this. The tree stays open meanwhile.
@@ -126,10 +127,10 @@ impl TreeShared {
         let opened = open_tables(&disk, &self.engine.cache, source, &state, &reads).await;
         let found = opened.map_err(refused)?;
         for table in found.by_file().into_values() {
-            table.verify(&self.engine.spawner).await.map_err(|error| refused(error.into()))?;
+            table.verify(&self.engine, IoClass::Snapshot).await.map_err(|error| refused(error.into()))?;
         }
         for file in found.blob_files().into_values() {
-            file.verify(&self.engine.spawner).await.map_err(|error| refused(error.into()))?;
+            file.verify(&self.engine, IoClass::Snapshot).await.map_err(|error| refused(error.into()))?;
         }
         Ok((state.boundary, found))
     }

@@ -14,7 +14,6 @@ use pinion_wal::task::Class;
 use super::author::Author;
 use super::excise::{Excision, Span};
 use super::output::Output;
-use super::pace::Writes;
 use super::written::Written;
 use super::{Sealed, TreeShared};
 use crate::cell::{Cell, CellTag, Stored};
@@ -119,8 +118,8 @@ impl TreeShared {
         excised: Option<&Span>,
     ) -> Result<Written, DiskError> {
         let cuts = Cuts::new(self.engine.options.table_bytes, self.version.borrow().ends_below(0));
-        let author = Author { engine: &self.engine, progress: &self.progress, writes: Writes::Flush };
-        let mut output = Output::new(author, false, cuts);
+        let author = Author { engine: &self.engine, progress: &self.progress, is_flush: true };
+        let mut output = Output::new(author, false, cuts, self.guards.borrow().iter().cloned().collect());
         let result = self.write_memtable(memtable, excised, &mut output).await;
         output.conclude(result).await?.named(&self.engine.disk, self.id).await
     }

@@ -48,7 +48,10 @@ impl TreeShared {
                     parts.push(files.open(&engine.disk, self.id).await.map_err(ReadError::from));
                 }
                 None if has_failed || planted::is("failed-loan-forgotten") => {}
-                None => parts.push(loan.job.run_at_home(engine, version).await),
+                None => {
+                    self.count(|work| work.abandoned += 1);
+                    parts.push(loan.job.run_at_home(engine, version).await);
+                }
             }
         }
         self.join(parts).await

@@ -14,7 +14,6 @@ mod jobs;
 mod lending;
 mod open;
 mod output;
-mod pace;
 mod subcompaction;
 mod written;
 
@@ -35,7 +34,6 @@ use cursor::Source;
 pub use cursor::{Cursor, KeyRange, Row};
 pub use ingest::Ingestion;
 pub(crate) use open::Opening;
-pub(crate) use pace::Pace;
 pub(crate) use subcompaction::Job;
 pub(crate) use written::Files;
 
@@ -54,6 +52,7 @@ use crate::metrics::{Reads, Spell, TreeMetrics, Work};
 use crate::options::Options;
 use crate::row_cache::{self, Owner};
 use crate::table::{BlockPlace, Damage, Look, Table};
+use crate::tokens::IoClass;
 use crate::version::{TablePlace, Version};
 use excise::Excision;
 
@@ -99,7 +98,7 @@ pub(crate) struct TreeShared {
     /// Compactions under way.
     claims: RefCell<Vec<Pick>>,
     /// There while it [is behind](Progress::is_behind).
-    behind: RefCell<Option<Rc<()>>>,
+    behind: RefCell<Option<Arc<()>>>,
     work: StdCell<Work>,
     /// Shared by all tables.
     reads: Rc<Reads>,
@@ -204,6 +203,7 @@ impl Tree {
         let active = engine.new_memtable();
         let shared = TreeShared {
             id,
+            progress: Arc::new(Progress::new(id, opened.state.next_number, &engine)),
             owner: StdCell::new(engine.cache.rows().new_owner()),
             engine,
             memtables: RefCell::new(Memtables { active, sealed: VecDeque::new() }),
@@ -217,7 +217,6 @@ impl Tree {
             superseded: RefCell::new(opened.superseded),
             editing: Gate::default(),
             checkpointing: Gate::default(),
-            progress: Arc::new(Progress::new(id, opened.state.next_number)),
             state: RefCell::new(opened.state),
             flushing: StdCell::new(false),
             paused: RefCell::default(),
@@ -427,10 +426,10 @@ impl Tree {
     pub async fn verify(&self) -> Result<(), ReadError> {
         let version = self.shared.version.borrow().clone();
         for table in version.by_file().into_values() {
-            table.verify(&self.shared.engine.spawner).await?;
+            table.verify(&self.shared.engine, IoClass::Scrub).await?;
         }
         for file in version.blob_files().values() {
-            file.verify(&self.shared.engine.spawner).await?;
+            file.verify(&self.shared.engine, IoClass::Scrub).await?;
         }
         Ok(())
     }
@@ -554,7 +553,7 @@ impl Tree {
             (memtable_bytes_max.saturating_sub(engine.memtable_bytes()), memtable_bytes_max / 4);
         // While a flush pauses, whose ever it is, waiting does not help: who finds no room is told so soon.
         let left = if left < quarter && engine.paused().is_some() { quarter } else { left };
-        let bytes_per_second = brake::bytes_per_second(excess, left, quarter);
+        let bytes_per_second = brake::bytes_per_second((excess, engine.trees_behind()), left, quarter);
         let row_bytes = self.shared.memtables.borrow().active.row_bytes();
         self.shared.brake.holds(row_bytes, bytes_per_second, &engine.timer)
     }
@@ -586,8 +585,7 @@ impl Tree {
     /// Whether no memtable waits for its flush and no compaction is due.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        let shared = &self.shared;
-        !shared.flushing.get() && shared.compacting.get() == 0 && shared.memtables.borrow().sealed.is_empty()
+        self.shared.is_idle()
     }
 
     /// Moves the safe point up: no read below it will come, so versions that only such reads could see may go. It never moves
@@ -597,9 +595,9 @@ impl Tree {
         self.shared.follow_safe_point(before);
     }
 
-    /// Names the keys at which ranges begin or end that may leave the tree one day, in place of those named before: compactions
+    /// Names the keys at which ranges begin or end that may leave the tree one day, in place of those named before: flushes and compactions
     /// write no table with keys on both sides of one. An excision then takes whole tables, whose space returns at once. Those that
-    /// are there already, and those of level 0, are cut when a compaction rewrites them.
+    /// are there already are cut when a compaction rewrites them.
     ///
     /// Like the safe point, they are named again after each opening.
     pub fn set_guards<'a>(&self, keys: impl IntoIterator<Item = &'a [u8]>) {
@@ -635,6 +633,10 @@ impl TreeShared {
         room
     }
 
+    fn is_idle(&self) -> bool {
+        !self.flushing.get() && self.compacting.get() == 0 && self.memtables.borrow().sealed.is_empty()
+    }
+
     pub fn metrics(&self) -> TreeMetrics {
         let version = self.version.borrow();
         let by_level = |of: fn(&Table) -> u64| {
@@ -646,6 +648,7 @@ impl TreeShared {
         TreeMetrics {
             memtable_bytes: self.memtable_bytes(),
             sealed: self.memtables.borrow().sealed.len(),
+            is_idle: self.is_idle(),
             level_tables: version.levels.iter().map(Vec::len).collect(),
             level_bytes: by_level(|table| table.info.bytes),
             level_rows: by_level(|table| table.info.rows),
@@ -655,7 +658,6 @@ impl TreeShared {
             damaged_tables: damaged_tables + blobs.values().filter(|file| file.is_damaged()).count(),
             work: Work {
                 written_bytes: self.progress.written_bytes.load(Ordering::Relaxed),
-                paced_nanos: self.progress.paced_nanos.load(Ordering::Relaxed),
                 ..self.work.get()
             },
             reads: self.reads.metrics(),

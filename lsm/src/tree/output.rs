@@ -2,22 +2,21 @@
 //! numbers.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use pinion_wal::disk::{Access, AlignedBuf, DiskError, DiskOp, Done, FileId, OpFuture};
 
 use crate::blob::{BlobBuilder, REF_BYTES};
-use crate::cache::Cache;
 use crate::cell::{Cell, Stored};
 use crate::compact::Cuts;
 use crate::format::{Origin, blob_path, table_path};
-use crate::ids::{Timestamp, TreeId};
+use crate::ids::Timestamp;
 use crate::keep::{Heat, Kept};
 use crate::options::Options;
 use crate::table::{TableBuilder, TableOptions};
 
 use super::author::Author;
-use super::pace::Writes;
 use super::written::Written;
 
 /// Bytes written at once.
@@ -26,12 +25,9 @@ const WRITE_BYTES: usize = 256 << 10;
 /// Tables that a job is writing, and blob files for their large values.
 pub(super) struct Output<'a> {
     author: Author<'a>,
-    tree: TreeId,
-    options: &'a Options,
     /// Whether they are of a last level that is large.
     is_last: bool,
     cuts: Cuts,
-    cache: &'a Cache,
     kept: Kept,
     /// Whether readers used what is added next.
     pub was_read: bool,
@@ -44,12 +40,12 @@ pub(super) struct Output<'a> {
     done: Written,
 }
 
-impl Writes {
-    fn heat(self, is_hot: bool) -> Heat {
-        match self {
-            _ if is_hot => Heat::Hot,
-            Self::Flush => Heat::New,
-            Self::Compaction => Heat::Cold,
+impl Author<'_> {
+    const fn heat(self, is_hot: bool) -> Heat {
+        match (is_hot, self.is_flush) {
+            (true, _) => Heat::Hot,
+            (false, true) => Heat::New,
+            (false, false) => Heat::Cold,
         }
     }
 }
@@ -65,42 +61,32 @@ struct Writer<'a> {
 }
 
 impl<'a> Output<'a> {
-    pub fn new(author: Author<'a>, is_last: bool, cuts: Cuts) -> Self {
-        let engine = author.engine;
+    /// No table will hold keys on both sides of one of the `guards`, which rise.
+    pub fn new(author: Author<'a>, is_last: bool, cuts: Cuts, guards: VecDeque<Bytes>) -> Self {
         Self {
             author,
-            tree: author.progress.tree,
-            options: &engine.options,
             is_last,
             cuts,
-            cache: &engine.cache,
             kept: Kept::default(),
             was_read: false,
             block_is_hot: false,
-            guards: VecDeque::new(),
+            guards,
             table: None,
             blobs: None,
             done: Written::default(),
         }
     }
 
-    /// Has no table hold keys on both sides of one of these, which rise.
-    pub fn cut_at(&mut self, guards: impl IntoIterator<Item = Bytes>) {
-        self.guards = guards.into_iter().collect();
-    }
-
     /// Adds a row, in the order of a table. A large value goes to a blob file.
     pub async fn add(&mut self, key: &[u8], at: Timestamp, cell: Stored<'_>) -> Result<(), DiskError> {
-        match cell {
-            Stored::Here(Cell::Inline(value)) if value.len() >= self.options.blob_bytes_min => {
-                let blob = self.add_blob(value).await?;
-                self.add_row(key, at, Stored::Blob(&blob)).await
+        let blob;
+        let cell = match cell {
+            Stored::Here(Cell::Inline(value)) if value.len() >= self.author.engine.options.blob_bytes_min => {
+                blob = self.add_blob(value).await?;
+                Stored::Blob(&blob)
             }
-            _ => self.add_row(key, at, cell).await,
-        }
-    }
-
-    async fn add_row(&mut self, key: &[u8], at: Timestamp, cell: Stored<'_>) -> Result<(), DiskError> {
+            _ => cell,
+        };
         // A guard is passed once, between two keys.
         let is_apart = self.passes_guard(key);
         if let Some((_, builder)) = &self.table
@@ -110,31 +96,35 @@ impl<'a> Output<'a> {
             self.end_table().await?;
         }
         if self.table.is_none() {
-            let number = self.author.progress.take_number();
-            let writer = Writer::create(self.author, table_path(self.tree, number)).await?;
-            let options = self.options;
-            let (compression, filter_bits) = if self.is_last {
-                (options.compression_last, options.filter_bits_last)
-            } else {
-                (options.compression, options.filter_bits)
-            };
-            let Options { block_bytes, partition_blocks, .. } = *options;
-            let options = TableOptions { block_bytes, partition_blocks, compression, filter_bits };
-            let builder = TableBuilder::new(Origin { tree: self.tree, number }, options);
-            self.table = Some((writer, builder));
+            self.begin_table().await?;
         }
         let (writer, builder) = self.table.as_mut().expect("just opened");
         builder.add(key, at, cell);
         if let Some(ended) = builder.take_ended() {
-            self.kept.keep(ended, self.author.writes.heat(self.block_is_hot), self.cache);
+            self.kept.keep(ended, self.author.heat(self.block_is_hot), &self.author.engine.cache);
             self.block_is_hot = false;
         }
         // Of a compaction the last row decides: the rows of a hot block may come to lie in many.
-        let has_hot = self.author.writes == Writes::Flush && self.block_is_hot;
+        let has_hot = self.author.is_flush && self.block_is_hot;
         self.block_is_hot = has_hot || self.was_read && !cell.is_tombstone();
         if builder.ready_bytes() >= WRITE_BYTES {
             writer.write(WRITE_BYTES, |into| builder.take(into)).await?;
         }
+        Ok(())
+    }
+
+    async fn begin_table(&mut self) -> Result<(), DiskError> {
+        let Author { engine, progress, .. } = self.author;
+        let origin = Origin { tree: progress.tree, number: progress.take_number() };
+        let writer = Writer::create(self.author, table_path(origin.tree, origin.number)).await?;
+        let options @ &Options { block_bytes, partition_blocks, .. } = &engine.options;
+        let (compression, filter_bits) = if self.is_last {
+            (options.compression_last, options.filter_bits_last)
+        } else {
+            (options.compression, options.filter_bits)
+        };
+        let options = TableOptions { block_bytes, partition_blocks, compression, filter_bits };
+        self.table = Some((writer, TableBuilder::new(origin, options)));
         Ok(())
     }
 
@@ -148,15 +138,17 @@ impl<'a> Output<'a> {
     }
 
     async fn add_blob(&mut self, value: &[u8]) -> Result<[u8; REF_BYTES], DiskError> {
-        let is_full = |builder: &BlobBuilder| builder.file_bytes() >= self.options.blob_file_bytes;
+        let is_full =
+            |builder: &BlobBuilder| builder.file_bytes() >= self.author.engine.options.blob_file_bytes;
         if self.blobs.as_ref().is_some_and(|(_, builder)| is_full(builder)) {
             self.end_blobs().await?;
         }
         if self.blobs.is_none() {
             let number = self.author.progress.take_number();
-            let writer = Writer::create(self.author, blob_path(self.tree, number)).await?;
+            let writer = Writer::create(self.author, blob_path(self.author.progress.tree, number)).await?;
             // Who reads a value waits for it to be unpacked, whatever the level of its table is.
-            let builder = BlobBuilder::new(self.tree, number, self.options.compression);
+            let builder =
+                BlobBuilder::new(self.author.progress.tree, number, self.author.engine.options.compression);
             self.blobs = Some((writer, builder));
         }
         let (writer, builder) = self.blobs.as_mut().expect("just opened");
@@ -187,7 +179,7 @@ impl<'a> Output<'a> {
             drop(disk.start(DiskOp::Close { file: writer.file }));
             drop(disk.start(DiskOp::Remove { path: writer.path }));
         }
-        self.done.close(disk).remove(disk, self.tree);
+        self.done.close(disk).remove(disk, self.author.progress.tree);
         Err(error)
     }
 
@@ -195,7 +187,7 @@ impl<'a> Output<'a> {
         let Some((writer, builder)) = &mut self.table else { return Ok(()) };
         let info = builder.finish();
         let last = builder.take_ended().expect("a table ends with a block");
-        self.kept.keep(last, self.author.writes.heat(self.block_is_hot), self.cache);
+        self.kept.keep(last, self.author.heat(self.block_is_hot), &self.author.engine.cache);
         self.block_is_hot = false;
         while builder.ready_bytes() > 0 {
             let len = builder.ready_bytes().min(WRITE_BYTES);
@@ -239,7 +231,8 @@ impl<'a> Writer<'a> {
         let spare = self.last_written().await?.filter(|buf| buf.capacity() >= len);
         let mut buf = spare.unwrap_or_else(|| AlignedBuf::zeroed(len));
         take(&mut buf[..len]);
-        self.author.pace(len).await;
+        self.author.progress.written_bytes.fetch_add(len as u64, Ordering::Relaxed);
+        self.author.take_tokens(len).await;
         let (file, offset) = (self.file, self.written);
         self.writing =
             Some(self.author.engine.disk.start(DiskOp::Write { file, offset, buf, len, durable: false }));

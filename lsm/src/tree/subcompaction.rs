@@ -11,7 +11,6 @@ use bytes::Bytes;
 use super::author::{Author, Progress};
 use super::open::open_tables;
 use super::output::Output;
-use super::pace::Writes;
 use super::written::{Files, Written};
 use crate::blob::BlobRef;
 use crate::cell::{Cell, Stored};
@@ -27,6 +26,8 @@ use crate::version::Version;
 
 /// After so many bytes of rows a compaction asks whether it may go on: a few microseconds.
 const PACED_BYTES: usize = 2 << 10;
+/// Tokens are taken for so many bytes at a time: a class that gets little is granted requests, however small they are.
+const CHARGED_BYTES: usize = 256 << 10;
 /// What a row counts beside its value.
 const ROW_BYTES: usize = 64;
 
@@ -73,22 +74,21 @@ impl Job {
     async fn run(&self, engine: &EngineShared, inputs: &Version) -> Result<Written, ReadError> {
         let below = self.deeper.first().into_iter().flatten();
         let cuts = Cuts::new(engine.options.table_bytes, below.map(|table| table.max.clone()).collect());
-        let author = Author { engine, progress: &self.progress, writes: Writes::Compaction };
-        let mut output = Output::new(author, self.is_last, cuts);
-        output.cut_at(self.guards.iter().cloned());
-        let merged = self.merge(engine, inputs, &mut output).await;
+        let author = Author { engine, progress: &self.progress, is_flush: false };
+        let mut output = Output::new(author, self.is_last, cuts, self.guards.clone().into());
+        let merged = self.merge(author, inputs, &mut output).await;
         output.conclude(merged).await
     }
 
     async fn merge(
         &self,
-        engine: &EngineShared,
+        author: Author<'_>,
         inputs: &Version,
         output: &mut Output<'_>,
     ) -> Result<(), ReadError> {
         let mut merge = Merge::new(inputs.runs()).await?;
         let mut judge = self.rules.judge(&[]);
-        let mut unpaced_bytes = 0;
+        let (mut unpaced_bytes, mut read_bytes) = (0, 0);
         while let Some((key, at, cell)) = merge.row() {
             if merge.is_new_key() {
                 judge = self.rules.judge(key);
@@ -96,7 +96,13 @@ impl Job {
             unpaced_bytes += ROW_BYTES + cell.bytes().len();
             if judge.keeps(at, cell.is_tombstone(), || self.is_bottom(key)) {
                 output.was_read = merge.is_hot();
-                self.add(engine, (key, at, cell), merge.table(), output).await?;
+                match cell {
+                    Stored::Here(_) => output.add(key, at, cell).await?,
+                    Stored::Blob(blob) => {
+                        let row = (key, at, BlobRef::decode(blob));
+                        read_bytes += self.add_blob(author, row, merge.table(), output).await?;
+                    }
+                }
             }
             merge.advance().await?;
             if unpaced_bytes >= PACED_BYTES {
@@ -104,9 +110,14 @@ impl Job {
                     break;
                 }
                 unpaced_bytes = 0;
-                engine.spawner.pace().await;
+                read_bytes += merge.take_fetched_bytes();
+                author.engine.spawner.pace().await;
+            }
+            if read_bytes >= CHARGED_BYTES {
+                author.take_tokens(std::mem::take(&mut read_bytes)).await;
             }
         }
+        author.take_tokens(read_bytes + merge.take_fetched_bytes()).await;
         Ok(output.finish().await?)
     }
 
@@ -118,26 +129,25 @@ impl Job {
         })
     }
 
-    /// Adds a row of `table`: where its value is, or the value, if that leaves its blob file.
-    async fn add(
+    /// Adds a row of `table`: where its value is, or the value, if that leaves its blob file. Answers the bytes that it has read.
+    async fn add_blob(
         &self,
-        engine: &EngineShared,
-        (key, at, cell): (&[u8], Timestamp, Stored<'_>),
+        author: Author<'_>,
+        (key, at, blob): (&[u8], Timestamp, BlobRef),
         table: &Table,
         output: &mut Output<'_>,
-    ) -> Result<(), ReadError> {
-        let Stored::Blob(blob) = cell else { return Ok(output.add(key, at, cell).await?) };
-        let blob = BlobRef::decode(blob);
+    ) -> Result<usize, ReadError> {
         let file = table.blob_file(blob)?;
         if !self.leaving.contains(&file.info.number) {
             let own = BlobRef { file: file.info.number, ..blob }.encode();
-            return Ok(output.add(key, at, Stored::Blob(&own)).await?);
+            output.add(key, at, Stored::Blob(&own)).await?;
+            return Ok(0);
         }
-        let held = engine.moving.enter(blob.value_bytes as usize).await;
+        let held = author.engine.moving.enter(blob.value_bytes as usize).await;
         let value = file.load(blob).await?;
         output.add(key, at, Stored::Here(Cell::Inline(&value))).await?;
         drop((value, held));
-        engine.spawner.pace().await;
-        Ok(())
+        author.engine.spawner.pace().await;
+        Ok(blob.stored_bytes as usize)
     }
 }

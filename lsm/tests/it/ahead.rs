@@ -1,6 +1,6 @@
 //! What is read of tables that are not cached.
 
-use pinion_lsm::{Boundary, Cell, Compression, Get, KeyRange, Options, Timestamp, Tree};
+use pinion_lsm::{Boundary, Cell, Compression, Get, IoClass, KeyRange, Options, Timestamp, Tree};
 use pinion_wal::LogIndex;
 use pinion_wal::disk::OpKind;
 use pinion_wal::disk::sim::{Fault, Faults, Pattern, Rule, SimDisk};
@@ -51,6 +51,41 @@ fn a_long_walk_reads_many_blocks_at_a_time_both_ways() {
         assert!(reads * 10 < blocks, "{reads} reads for {blocks} blocks");
         assert_eq!(walk(&mut world, &tree, ROWS, is_backward), 0, "all of them are cached");
     }
+}
+
+#[test]
+fn a_long_walk_reads_many_values_of_blob_files_at_a_time_both_ways() {
+    for is_backward in [false, true] {
+        let (mut world, tree) =
+            cold_under(Options { blob_bytes_min: 1, blob_file_bytes: 64 << 10, ..Options::default() });
+        let reads = walk(&mut world, &tree, ROWS, is_backward);
+        assert_eq!(tree.metrics().reads.values.misses, ROWS.into());
+        assert!(reads * 20 < ROWS.into(), "{reads} reads");
+    }
+}
+
+#[test]
+fn what_readers_fetch_takes_tokens_and_what_they_find_does_not() {
+    let (mut world, tree) = cold();
+    for _ in 0..2 {
+        walk(&mut world, &tree, ROWS, false);
+        world.run();
+        let (taken, stored) =
+            (world.engine.token_use(IoClass::Read).bytes, tree.metrics().level_bytes.iter().sum());
+        assert!(taken.abs_diff(stored) < stored / 8, "{taken} bytes for {stored}");
+    }
+}
+
+#[test]
+fn more_cache_would_spare_reads_that_come_again_and_none_of_a_scan() {
+    let spared = |cache_bytes, walks| {
+        let (mut world, tree) = cold();
+        world.engine.cache().resize(cache_bytes);
+        (0..walks).for_each(|_| _ = walk(&mut world, &tree, ROWS, false));
+        world.engine.cache().metrics().spared_by_tib
+    };
+    assert_eq!([spared(2 << 20, 1), spared(4 << 20, 3)], [0, 0]);
+    assert!(spared(2 << 20, 3) > 0);
 }
 
 #[test]

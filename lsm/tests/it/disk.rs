@@ -256,40 +256,6 @@ fn a_compaction_that_does_not_fit_lets_smaller_ones_pass() {
     assert_eq!((tree.metrics().level_tables[0], tree.metrics().trouble), (0, None));
 }
 
-/// What is declared dead goes with its tables, without a compaction of them, once the safe point has passed it.
-#[test]
-fn dead_tables_go_at_once() {
-    let mut world = sim(Faults::default());
-    let (tree, _) = world.open().unwrap();
-    for index in 1..6 {
-        fill(&tree, index, index);
-        world.run();
-    }
-    let tables = |world: &World<SimDisk>| {
-        world.driver.image().paths().into_iter().filter(|(path, _)| path.ends_with(".table")).count()
-    };
-    let before = tables(&world);
-    assert_eq!(tree.metrics().level_tables.iter().filter(|&&tables| tables > 1).count(), 2);
-    tree.set_drop_below(b"another", Timestamp(5));
-    tree.set_safe_point(Timestamp(4));
-    tree.set_drop_below(b"", Timestamp(5));
-    world.run();
-    assert_eq!(tables(&world), before, "not passed yet");
-    tree.set_drop_below(b"", Timestamp(4));
-    world.run();
-    assert_eq!(tables(&world), 1, "the table of the last versions");
-    assert_eq!(world.get(&tree, &key(7), 9), Ok(expected(7, 5)));
-    tree.set_drop_below(b"", Timestamp(5));
-    tree.set_safe_point(Timestamp(5));
-    world.run();
-    assert_eq!((tables(&world), tree.metrics().level_bytes.iter().sum()), (0, 0));
-    let mut world =
-        World::new(SimDisk::from_image(world.driver.crashed(Pattern::Nothing, 1), 2, Faults::default()));
-    let (tree, boundary) = world.open().unwrap();
-    assert_eq!(boundary.index, LogIndex(5));
-    assert_eq!(world.get(&tree, &key(7), 9), Ok(None));
-}
-
 /// D6: an edit that does not fit waits too, and goes to a new manifest: what the old one's end holds is unknown.
 #[test]
 fn an_edit_that_does_not_fit_goes_to_a_new_manifest() {

@@ -1,8 +1,8 @@
-//! Trees that are removed whole.
+//! What goes without a write: whole trees, dead tables, old versions.
 
 use pinion_lsm::{KeyRange, OpenError, Timestamp};
 use pinion_wal::LogIndex;
-use pinion_wal::disk::sim::{Faults, SimDisk};
+use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
 
 use crate::disk::{TREE, World, expected, fill, key, sim};
 
@@ -72,4 +72,56 @@ fn a_reader_of_a_dropped_tree_takes_nothing_from_the_next() {
     drop(tree);
     let (tree, _) = world.open().unwrap();
     assert_eq!(world.get(&tree, &key(7), 9), Ok(expected(7, 1)));
+}
+
+/// Also when nothing is written any more, and after a restart.
+#[test]
+fn old_versions_go_when_the_safe_point_has_passed_them() {
+    let mut world = sim(Faults::default());
+    let (tree, _) = world.open().unwrap();
+    (1..4).for_each(|index| fill(&tree, index, index));
+    world.run();
+    let mut world =
+        World::new(SimDisk::from_image(world.driver.crashed(Pattern::Nothing, 1), 2, Faults::default()));
+    let (tree, _) = world.open().unwrap();
+    for (safe_point, rows) in [(2, 600), (3, 200)] {
+        tree.set_safe_point(Timestamp(safe_point));
+        world.run();
+        assert_eq!((tree.metrics().level_rows.iter().sum::<u64>(), tree.is_idle()), (rows, true));
+        assert_eq!(world.get(&tree, &key(7), safe_point), Ok(expected(7, safe_point)));
+    }
+}
+
+/// What is declared dead goes with its tables, without a compaction of them, once the safe point has passed it.
+#[test]
+fn dead_tables_go_at_once() {
+    let mut world = sim(Faults::default());
+    let (tree, _) = world.open().unwrap();
+    for index in 1..6 {
+        fill(&tree, index, index);
+        world.run();
+    }
+    let tables = |world: &World<SimDisk>| {
+        world.driver.image().paths().into_iter().filter(|(path, _)| path.ends_with(".table")).count()
+    };
+    let before = tables(&world);
+    assert_eq!(tree.metrics().level_tables.iter().filter(|&&tables| tables > 1).count(), 2);
+    tree.set_drop_below(b"another", Timestamp(5));
+    tree.set_safe_point(Timestamp(4));
+    tree.set_drop_below(b"", Timestamp(5));
+    world.run();
+    assert_eq!(tables(&world), before, "not passed yet");
+    tree.set_drop_below(b"", Timestamp(4));
+    world.run();
+    assert_eq!(tables(&world), 1, "the table of the last versions");
+    assert_eq!(world.get(&tree, &key(7), 9), Ok(expected(7, 5)));
+    tree.set_drop_below(b"", Timestamp(5));
+    tree.set_safe_point(Timestamp(5));
+    world.run();
+    assert_eq!((tables(&world), tree.metrics().level_bytes.iter().sum()), (0, 0));
+    let mut world =
+        World::new(SimDisk::from_image(world.driver.crashed(Pattern::Nothing, 1), 2, Faults::default()));
+    let (tree, boundary) = world.open().unwrap();
+    assert_eq!(boundary.index, LogIndex(5));
+    assert_eq!(world.get(&tree, &key(7), 9), Ok(None));
 }

@@ -122,9 +122,11 @@ fn compactions_cut_tables_at_guards() {
     let options = Options { level0_tables_compact: 3, ..Options::default() };
     world.engine = Engine::new(world.disk.clone(), world.tasks.spawner(), Cache::new(4 << 20), options);
     let (tree, _) = world.open().unwrap();
+    (1..3).for_each(|index| fill(&tree, index, index));
+    world.run();
     // In no order, one twice, one before and one behind all keys.
     tree.set_guards([&[0x80][..], &[0x40], &[], &[0x80], &[0xff; 9]]);
-    (1..4).for_each(|index| fill(&tree, index, index));
+    fill(&tree, 3, 3);
     world.run();
     let tables = |tree: &Tree| -> usize { tree.metrics().level_tables.iter().sum() };
     assert_eq!((tree.metrics().work.compactions, tables(&tree), files(&world)), (1, 3, 3));

@@ -83,7 +83,7 @@ pub fn settings() -> Vec<(&'static str, Setting)> {
         ),
         (
             "flushes and compactions that take their time",
-            Options { background_bytes_per_second: 1 << 20, ..small.clone() },
+            Options { disk_bytes_per_second: 1 << 20, ..small.clone() },
             20 << 10,
             InPlace,
         ),

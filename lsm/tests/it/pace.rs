@@ -12,10 +12,10 @@ const ROWS: u64 = 4 << 10;
 const BYTES_PER_SECOND: u64 = 8 << 20;
 
 /// Milliseconds that it takes to flush 4 MiB of rows, and to compact as many, when all memtables may take `memtable_bytes_max`
-/// and level 0 is full with so many tables.
-fn millis(memtable_bytes_max: usize, level0_tables_max: usize) -> [u64; 2] {
+/// and level 0 is full with so many tables, beside a log that writes so much in a second.
+fn millis(memtable_bytes_max: usize, level0_tables_max: usize, log_bytes: u64) -> [u64; 2] {
     let options = Options {
-        background_bytes_per_second: BYTES_PER_SECOND,
+        disk_bytes_per_second: BYTES_PER_SECOND,
         memtable_bytes_seal: memtable_bytes_max / 2,
         memtable_bytes_max,
         level0_tables_compact: 2,
@@ -46,6 +46,7 @@ fn millis(memtable_bytes_max: usize, level0_tables_max: usize) -> [u64; 2] {
             }
             now = now.plus_millis(1);
             world.engine.tick(now);
+            world.engine.note_log_bytes(now.0 / 1_000_000 * log_bytes / 1_000);
         }
         let flushed = flushed.expect("an idle tree has flushed");
         [flushed.nanos_since(begun) / 1_000_000, now.nanos_since(flushed) / 1_000_000]
@@ -53,8 +54,8 @@ fn millis(memtable_bytes_max: usize, level0_tables_max: usize) -> [u64; 2] {
     let alone = flush(1);
     assert!(alone[1] <= 2, "one table is not compacted, but that took {} ms", alone[1]);
     let [flushed, compacted] = flush(2);
-    // The compaction writes both versions of each row.
-    [flushed, compacted / 2]
+    // The compaction reads and writes both versions of each row.
+    [flushed, compacted / 4]
 }
 
 /// O4: flushes and compactions write no faster than they are asked to while there is room for what comes meanwhile, and as fast as they
@@ -64,12 +65,14 @@ fn the_background_takes_its_time_while_there_is_room() {
     let bytes = ROWS * ROW_BYTES as u64;
     let whole = bytes * 1_000 / BYTES_PER_SECOND;
     let is_paced = |millis: u64| (whole * 9 / 10..whole * 12 / 10).contains(&millis);
-    let [flush, compaction] = millis(1 << 30, 100);
+    let [flush, compaction] = millis(1 << 30, 100, 0);
     assert!(is_paced(flush) && is_paced(compaction), "{flush} and {compaction} ms");
+    let [flush, compaction] = millis(1 << 30, 100, BYTES_PER_SECOND / 2);
+    assert!(is_paced(flush / 2) && is_paced(compaction / 2), "{flush} and {compaction} ms beside a log");
     // The memtable alone is three quarters of the budget.
-    let [flush, compaction] = millis(bytes as usize * 5 / 4, 100);
+    let [flush, compaction] = millis(bytes as usize * 5 / 4, 100, 0);
     assert!(flush < whole / 20 && is_paced(compaction), "{flush} and {compaction} ms");
     // Half way to a full level 0.
-    let [flush, compaction] = millis(1 << 30, 3);
+    let [flush, compaction] = millis(1 << 30, 3, 0);
     assert!(is_paced(flush) && compaction < whole / 20, "{flush} and {compaction} ms");
 }

@@ -193,3 +193,18 @@ fn a_tree_tells_its_size_and_how_long_it_was_full() {
     world.run();
     assert_eq!(tree.metrics().full_nanos, full);
 }
+
+#[test]
+fn starts_at_different_times_scrub_different_files_first() {
+    let (mut image, paths) = two_tables();
+    paths.iter().for_each(|path| image.flip(path, 100, 3));
+    let first_found = |nanos| {
+        let (mut world, _tree) = open(image.clone(), Faults::default());
+        world.engine.set_scrub_bytes_per_second(1 << 30);
+        world.engine.tick(Mono(nanos));
+        scrubbed(&mut world);
+        world.engine.take_damages().remove(0).file
+    };
+    let found: Vec<_> = (1..10).map(first_found).collect();
+    assert!(paths.iter().all(|path| found.contains(path)), "{found:?}");
+}

@@ -145,6 +145,7 @@ impl Apply {
         let executed = std::mem::take(&mut state.within_entry).then_some(state.last);
         state.copied = false;
         perform::hand_over(&tree, state.safe_point);
+        perform::name_guards(&tree, &state);
         let mut applied = boundary.index;
         if pinion_wal::planted::is("replay-from-wrong-index") {
             applied.0 = applied.0.saturating_sub(1);

@@ -1,6 +1,6 @@
 //! Performing one command on the tree: looking at its rows, executing, writing.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use pinion_lsm::{Cell, Get, OwnedCell, Probe, Tree};
 use pinion_wal::planted;
@@ -11,7 +11,7 @@ use super::state::Owned;
 use crate::execute::bits::combine;
 use crate::execute::fields::bytes_touched;
 use crate::execute::{Env, Footprint, Write, as_string, execute_one};
-use crate::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE};
+use crate::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition};
 use crate::limits::{APPLY_CELL_BYTES_KEPT, BITOP_BYTES_MAX, FLOAT_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::row::{HEAD_BYTES_MAX, Row, RowError};
 use crate::{
@@ -490,12 +490,15 @@ impl Ground<'_> {
         answer: impl FnOnce(Reply<'_>),
     ) -> Result<Performed, HaltCause> {
         match *control {
-            Control::Own { range, version, first_slot, last_slot } => self.state.own(Owned {
-                range: RangeId(range),
-                version,
-                first: Slot(first_slot),
-                last: Slot(last_slot),
-            }),
+            Control::Own { range, version, first_slot, last_slot } => {
+                self.state.own(Owned {
+                    range: RangeId(range),
+                    version,
+                    first: Slot(first_slot),
+                    last: Slot(last_slot),
+                });
+                name_guards(self.tree, self.state);
+            }
             Control::SafePoint { at } => {
                 self.state.move_safe_point(Timestamp(at));
                 hand_over(self.tree, self.state.safe_point);
@@ -557,6 +560,13 @@ pub(super) fn hand_over(tree: &Tree, safe_point: Timestamp) {
     if forgotten > Timestamp::ZERO {
         tree.set_drop_below(&[REDIS_KEYSPACE.kind, REDIS_KEYSPACE.id], forgotten);
     }
+}
+
+/// Tells the tree where the ranges of its group part, so that no table has rows of two.
+pub(super) fn name_guards(tree: &Tree, state: &State) {
+    let first_row = |owned: &Owned| ScanPosition(u64::from(owned.first.0) << 48).first_row(REDIS_KEYSPACE);
+    let guards: BTreeSet<_> = state.owned().iter().map(first_row).collect();
+    tree.set_guards(guards.iter().skip(1).map(|guard| &guard[..]));
 }
 
 const fn moved(slot: Slot) -> Reply<'static> {

@@ -34,6 +34,23 @@ fn a_write_is_read_back_at_its_timestamp() {
     assert_eq!(replica.read_at(&get(b"k"), 99, 7), NIL);
 }
 
+#[test]
+fn no_table_has_rows_of_two_ranges_also_after_a_restart() {
+    let mut replica = Replica::open_without_ranges(1);
+    let own = |range, first_slot, last_slot| Control::Own { range, version: 1, first_slot, last_slot };
+    replica.control(10, 0, &[own(1, 9_000, 16_383), own(2, 0, 2_999), own(3, 3_000, 8_999)]);
+    let keys: Vec<[u8; 1]> = (0..50).map(|key| [key]).collect();
+    let sets: Vec<_> = keys.iter().map(|key| set(key, b"v")).collect();
+    for round in 1..3 {
+        replica.execute(100 * round, 0, &sets);
+        replica.apply.request_seal();
+        replica.settle();
+        assert_eq!(replica.apply.tree().metrics().level_tables.iter().sum::<usize>() as u64, 3 * round);
+        let (disk, sim) = replica.close();
+        replica = Replica::on(disk, sim, 1, pinion_lsm::Options::default(), 1 << 20);
+    }
+}
+
 /// FLUSHALL hides what was written up to it, and only from readers above it.
 #[test]
 fn a_flush_is_seen_from_its_timestamp_on() {

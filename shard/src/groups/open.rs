@@ -64,11 +64,12 @@ impl Groups {
     /// When something on disk does not fit together. Damage to acknowledged records or to the rows of one group, or an entry
     /// of it that cannot be executed, is no error: that group refuses to serve ([`Groups::standing`]), the others go on.
     pub async fn open(setup: Setup, now: Now) -> Result<Self, OpenError> {
-        let Setup { core, layout, disk, spawner, engine, word, register, seed, options } = setup;
+        let Setup { core, layout, disk, spawner, engine, word, register, seed, mut options } = setup;
         let log = LogId(u32::from(core.0));
         let (mut wal, mut recovered) = Wal::open(&disk, log, options.wal.clone())
             .await
             .map_err(|error| OpenError::Log { log, error })?;
+        options.wal = wal.options().clone();
         let ids = layout.groups_on(core);
         if let Some(&group) = recovered.groups.keys().find(|group| !ids.contains(group)) {
             return Err(OpenError::Stray { log, group });

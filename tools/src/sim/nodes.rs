@@ -83,6 +83,8 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
         options.shard.spreads_leaderships = plan.size.spreads;
         options.replication_factor = replication_factor(plan.seed);
         options.shard.laggard_bytes_max = laggard_bytes_max;
+        // About what the log takes, so that everything else waits for tokens.
+        options.rows.disk_bytes_per_second = if plan.seed % 8 == 7 { 1 << 20 } else { 0 };
         options
     };
     let mut cluster = Cluster::start((0..plan.size.nodes).map(options).collect());

@@ -51,7 +51,9 @@ fn a_table_shows_sizes_amplification_and_damage() {
             ("scrub_left_bytes", 50),
             ("writes_held_micros", 1_500_000),
             ("writes_slowed_micros", 300_000),
-            ("background_paced_micros", 2_000_000),
+            ("read_token_bytes", 1 << 20),
+            ("flush_token_bytes", 5 << 20),
+            ("flush_token_wait_micros", 2_000_000),
         ])
     };
     let sample = told(&[busy, storage(&[])]);
@@ -64,7 +66,7 @@ fn a_table_shows_sizes_amplification_and_damage() {
         "values            4                     8.00M  75.0 % in use\n",
         "3.50 times written, 1.26 times stored, 1.20 blocks for a key",
         "data 75.0 %, index -, filter -",
-        "0 given up, paced for 2.0 s",
+        "read 1.00M, flush 5.00M (waited 2.0 s), compaction ",
         "held for 1.5 s, slowed down for 0.3 s",
         "75.0 % of this pass",
         "group 29                               29.00M  75.0 % found in the cache\n",

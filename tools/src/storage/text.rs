@@ -68,17 +68,17 @@ fn put_core(core: &CoreStorage, largest: u64, out: &mut String) -> std::fmt::Res
     }
     writeln!(
         out,
-        "work       {} flushes ({}), {} compactions ({}), {} given up, paced for {:.1} s; writes were held for {:.1} s, \
+        "work       {} flushes ({}), {} compactions ({}), {} given up; writes were held for {:.1} s, \
          slowed down for {:.1} s",
         number("flushes"),
         bytes("flush_bytes"),
         number("compactions"),
         bytes("compaction_bytes"),
         number("outputs_abandoned"),
-        core.figure("background_paced_micros") as f64 / 1e6,
         core.figure("writes_held_micros") as f64 / 1e6,
         core.figure("writes_slowed_micros") as f64 / 1e6,
     )?;
+    put_tokens(core, out)?;
     let (passes, read) = (number("scrub_passes"), bytes("scrub_bytes"));
     writeln!(
         out,
@@ -90,6 +90,17 @@ fn put_core(core: &CoreStorage, largest: u64, out: &mut String) -> std::fmt::Res
         writeln!(out, "DAMAGE     {damage}")?;
     }
     writeln!(out)
+}
+
+fn put_tokens(core: &CoreStorage, out: &mut String) -> std::fmt::Result {
+    let told = ["log", "read", "flush", "compaction", "snapshot", "scrub"].map(|class| {
+        let bytes = human(core.figure(&format!("{class}_token_bytes")));
+        match core.figure(&format!("{class}_token_wait_micros")) {
+            0 => format!("{class} {bytes}"),
+            micros => format!("{class} {bytes} (waited {:.1} s)", micros as f64 / 1e6),
+        }
+    });
+    writeln!(out, "I/O tokens {}", told.join(", "))
 }
 
 fn put_groups(core: &CoreStorage, out: &mut String) -> std::fmt::Result {

@@ -446,6 +446,12 @@ impl Wal {
         self.poison.as_ref()
     }
 
+    /// The options in force: those that it was opened with, but on a full disk segments keep the size that they had.
+    #[must_use]
+    pub const fn options(&self) -> &super::options::Options {
+        &self.options
+    }
+
     /// Bytes of all segments that are needed.
     #[must_use]
     pub fn retained_bytes(&self) -> u64 {

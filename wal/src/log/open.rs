@@ -60,7 +60,7 @@ impl Wal {
     ///
     /// # Panics
     /// When the options contradict each other ([`Options::check`]).
-    pub async fn open(disk: &Disk, log: LogId, options: Options) -> Result<(Self, Recovered), OpenError> {
+    pub async fn open(disk: &Disk, log: LogId, mut options: Options) -> Result<(Self, Recovered), OpenError> {
         options.check();
         let dir = dir_of(log);
         let names = list_or_create(disk, &dir).await?;
@@ -97,7 +97,7 @@ impl Wal {
         let mark = head.damage.or(damages.first().copied());
         let head =
             raise_incarnation(disk, log, &dir, head.reopened(oldest, base, chain.end, mark), head).await?;
-        let background = fill_pool(disk, &dir, &options, &chain, &files, &names, mark.is_some()).await?;
+        let background = fill_pool(disk, &dir, &mut options, &chain, &files, &names, mark.is_some()).await?;
         let pinned = if mark.is_none() && outcome.states.values().all(|s| s.loss.is_none()) {
             None
         } else {
@@ -223,7 +223,7 @@ async fn raise_incarnation(
 async fn fill_pool(
     disk: &Disk,
     dir: &str,
-    options: &Options,
+    options: &mut Options,
     chain: &Chain,
     files: &[Scanned],
     names: &[String],
@@ -270,9 +270,23 @@ async fn fill_pool(
         {
             Ok(file) => background.ready.push(file),
             // A full disk: what is there can be read, and writes resume when there is room.
-            Err(error) if error.is_full() => background.retry = Some(Mono::default()),
+            Err(error) if error.is_full() => {
+                background.retry = Some(Mono::default());
+                keep_segment_size(&mut background, options);
+            }
             Err(error) => return Err(error),
         }
     }
     Ok(background)
+}
+
+/// The files that were kept for a start on a full disk may have another size than is asked for now. Theirs holds until the next open.
+fn keep_segment_size(background: &mut Background, options: &mut Options) {
+    let blocks = background.unfit.iter().map(|file| file.blocks).max().unwrap_or(0);
+    let bytes = blocks * BLOCK_BYTES as u64;
+    if bytes >= 4 * options.flush_bytes_max as u64 {
+        options.segment_bytes = bytes;
+        options.retained_bytes_max = options.retained_bytes_max.max(2 * bytes);
+        background.ready.extend(background.unfit.extract_if(.., |file| file.blocks == blocks));
+    }
 }

@@ -23,6 +23,8 @@ use super::wal::{SegmentFile, Wal};
 const READY_SLACK: usize = 2;
 /// However fast the log is written, so many times [`Options::pool_segments`] are wanted at most.
 const READY_TIMES_MAX: usize = 4;
+/// Those beyond the usual ones are wanted while the disk has room for so many segments: flushes need it more.
+const AMPLE_SEGMENTS: u64 = 32;
 
 /// A file that nobody needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +43,7 @@ impl Resting {
 #[derive(Default)]
 pub(super) struct Pool {
     pub resting: Vec<Resting>,
-    /// Free bytes of the file system when something was last put here or taken away.
+    /// Free bytes of the file system when that was last asked.
     free_bytes: u64,
     /// The most segments in use at one time: of late, and in the time before.
     most: [usize; 2],
@@ -82,6 +84,10 @@ impl Pool {
         if now >= self.look_at {
             self.most = [in_use, self.most[0]];
             self.look_at = now.plus_millis(options.keep_millis);
+            if self.resting.is_empty() {
+                // Who wants more files asks again.
+                self.free_bytes = u64::MAX;
+            }
         }
     }
 
@@ -93,7 +99,9 @@ impl Pool {
 
     /// How many files are to be ready, by the rate at which they are used.
     fn wanted(&self, options: &Options) -> usize {
-        self.starts.len().clamp(options.pool_segments, READY_TIMES_MAX * options.pool_segments)
+        let times =
+            if self.free_bytes < AMPLE_SEGMENTS * options.segment_bytes { 1 } else { READY_TIMES_MAX };
+        self.starts.len().clamp(options.pool_segments, times * options.pool_segments)
     }
 
     /// The place of a file that is to go: one that has not the size of a segment, or any if there are more than were used of
@@ -114,6 +122,7 @@ impl Wal {
         let wanted = self.wanted_files();
         let (disk, dir) = (self.disk.clone(), self.dir.clone());
         let has_surplus = self.has_surplus();
+        let usual = self.options.pool_segments + self.unbound_segments();
         let background = &mut self.background;
         let ready = background.ready.len();
         if ready >= wanted {
@@ -128,8 +137,14 @@ impl Wal {
         } else if ready < wanted && !refused {
             let number = background.next_number;
             background.next_number += 1;
-            let build = build_segment(disk, dir, number, self.options.segment_bytes, background.pace.clone());
-            background.start(async move { build.await.map(Outcome::Built) });
+            let (bytes, pace) = (self.options.segment_bytes, background.pace.clone());
+            background.start(async move {
+                let free_bytes = if ready < usual { u64::MAX } else { disk.free_space().await? };
+                if free_bytes < AMPLE_SEGMENTS * bytes {
+                    return Ok(Outcome::Rests { files: Vec::new(), free_bytes });
+                }
+                build_segment(disk, dir, number, bytes, pace).await.map(Outcome::Built)
+            });
         } else if has_surplus || !background.unfit.is_empty() {
             let mut files = std::mem::take(&mut background.unfit);
             files.extend(background.ready.drain(..ready.saturating_sub(wanted)));

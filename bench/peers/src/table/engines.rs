@@ -1,9 +1,6 @@
 //! Rows without a server: our tree and other engines do the same work in turn.
 //!
-//! One run of a side does all the work of a pair and brings the figures of every row; the first row waits for it. What both
-//! sides are given is in `bench/src/storage/work.rs`: the same memory for memtables and cache, blocks of 4 KiB, LZ4, ten bits of
-//! filter for a key, no log, one thread for compactions, all threads on one CPU. Writers are measured until nothing is left
-//! to be compacted.
+//! One run of a side does all the work of a pair and brings the figures of every row; the first row waits for it.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -13,6 +10,11 @@ use super::rows::{Place, self_program};
 use super::{Promise, Row, Side, wanted};
 use crate::figures::Figures;
 use crate::storage::KEY_BYTES;
+
+/// What both sides are given, by `bench/src/storage/work.rs` and the stores under it.
+pub const CONFIGURATION: &str = "Rows, in all engines: no log, 32 MiB in four memtables, 512 MiB of cache (cold: a sixteenth of the rows), \
+    blocks of 4 KiB, LZ4, ten bits of filter for a key, all threads on one CPU, writers timed until nothing is left to compact. Direct I/O, \
+    save in fjall, which has none and keeps its own filters: its files leave the kernel's cache before cold reads.";
 
 /// What a row is called, the work it is about, and which figure of it.
 struct Shown {

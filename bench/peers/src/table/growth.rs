@@ -12,8 +12,8 @@ use super::{Promise, Row, Side, keys, wanted};
 
 const SMALL_PORT: u16 = 17_607;
 const LARGE_PORT: u16 = 17_608;
-/// A server whose flushes and compactions wrote nothing for so long has none left.
-const QUIET: Duration = Duration::from_secs(3);
+/// Flushes and compactions are waited for so long.
+const SETTLE_SECONDS_MAX: u32 = 1_800;
 /// The cache is warmed by so many requests for each row that it could hold: most ask for rows that it has already.
 const WARM_REQUESTS: u64 = 5;
 /// Seconds of one run of them.
@@ -63,13 +63,13 @@ impl<'a> Filled<'a> {
 }
 
 fn settle(server: &Server) -> Result<(), String> {
-    loop {
-        let before = server.storage("background_bytes")?;
-        std::thread::sleep(QUIET);
-        if server.storage("background_bytes")? == before {
+    for _ in 0..SETTLE_SECONDS_MAX {
+        if server.storage("trees_at_work")? == 0 {
             return Ok(());
         }
+        std::thread::sleep(Duration::from_secs(1));
     }
+    Err(format!("the server still flushes or compacts after {SETTLE_SECONDS_MAX} s"))
 }
 
 /// A row for each larger size. Their names do not say GET: who asks for the rows of that name does not wait for these.

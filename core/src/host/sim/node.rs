@@ -187,7 +187,11 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     settings.users = Published::new(Users::new(options.password.as_deref()));
     settings.debug = options.debug;
     let spreads_leaderships = options.shard.spreads_leaderships;
-    settings.live = Published::new(Live { spreads_leaderships, ..Live::default() });
+    settings.live = Published::new(Live {
+        spreads_leaderships,
+        disk_bytes_per_second: options.rows.disk_bytes_per_second,
+        ..Live::default()
+    });
     settings.neighbours = (!options.listed.is_empty()).then(|| {
         let nodes: Vec<SocketAddr> = options.listed.iter().copied().map(address_of).collect();
         let card = Card::of(&layout, nodes, address_of(options.member.0));

@@ -8,9 +8,8 @@ use super::process::{Scratch, Server};
 
 /// What the server is given.
 const MEMORY_MIB: u64 = 256;
-/// What the server is given that starts after a kill: it holds the log that tables do not cover, whose bound is at least
-/// 128 MiB for each core.
-const RECOVERY_MEMORY_MIB: u64 = 512;
+/// What the server is given that has up to a thousand groups.
+const GROUPS_MEMORY_MIB: u64 = 512;
 /// What it may take, in hundredths.
 const ALLOWED_PERCENT: u64 = 110;
 /// Bytes that the writers of small rows write: several times what memtables hold.
@@ -165,9 +164,8 @@ fn resident_memory_stays_within_its_bound() {
     }
     assert_eq!(value, "b");
     server.kill();
-    let memory = format!("{RECOVERY_MEMORY_MIB}MiB");
     let server = Server::start(&scratch, &["--cores", &cpus, "--memory", &memory]);
-    check_peak_of(&server, RECOVERY_MEMORY_MIB, "the recovery");
+    check_peak(&server, "the recovery");
     assert_eq!(server.connect().ask(&["GET", "a"]), "b");
 }
 
@@ -210,7 +208,7 @@ fn short_commands_that_write_much_stay_within_the_bound() {
 #[test]
 fn many_groups_take_no_more_memory_than_one() {
     let Some(cpus) = super::cpus(2) else { return };
-    let memory = format!("{RECOVERY_MEMORY_MIB}MiB");
+    let memory = format!("{GROUPS_MEMORY_MIB}MiB");
     for groups in ["1", "64", "1000"] {
         let scratch = Scratch::new(&format!("groups-{groups}"));
         let options = ["--cores", &cpus, "--memory", &memory, "--groups", groups];
@@ -221,11 +219,11 @@ fn many_groups_take_no_more_memory_than_one() {
                 scope.spawn(move || write_rows(server, seed, WRITTEN_BYTES / 4, 300..500, 100));
             }
         });
-        check_peak_of(&server, RECOVERY_MEMORY_MIB, &format!("writes to {groups} groups"));
+        check_peak_of(&server, GROUPS_MEMORY_MIB, &format!("writes to {groups} groups"));
         assert_eq!(server.connect().ask(&["SET", "a", groups]), "OK");
         server.kill();
         let server = Server::start(&scratch, &options);
-        check_peak_of(&server, RECOVERY_MEMORY_MIB, &format!("a start with {groups} groups"));
+        check_peak_of(&server, GROUPS_MEMORY_MIB, &format!("a start with {groups} groups"));
         assert_eq!(server.connect().ask(&["GET", "a"]), groups);
     }
 }

@@ -233,7 +233,7 @@ impl Owner for MemoryGroups {
 
     fn set_reaping(&mut self, _: bool) {}
 
-    fn set_background_bytes_per_second(&mut self, _: u64) {}
+    fn set_disk_bytes_per_second(&mut self, _: u64) {}
 
     fn set_scrub_bytes_per_second(&mut self, _: u64) {}
 

@@ -163,7 +163,7 @@ pub(super) async fn take(
 ) -> Result<Ingestion, Abandoned> {
     remove_all(&disk, &dir).await?;
     let copied = async {
-        let copy = Copy { disk: &disk, dir: &dir, piece_bytes, desk };
+        let copy = Copy { tree: &tree, disk: &disk, dir: &dir, piece_bytes, desk };
         let first = snapshot.manifest.with_current(tree.id()).ok_or(Abandoned::Damaged)?;
         for dir in directories(&dir, tree.id()) {
             disk.make_dir(&dir).await?;
@@ -188,6 +188,7 @@ pub(super) async fn take(
 }
 
 struct Copy<'a> {
+    tree: &'a Tree,
     disk: &'a Disk,
     dir: &'a str,
     piece_bytes: u32,
@@ -227,6 +228,7 @@ impl Copy<'_> {
                 *open = Some(self.disk.open(&path, Access::CreateNew).await?.0);
             }
             let file = open.expect("the first piece of a file comes first");
+            self.tree.take_snapshot_tokens(piece.bytes.into()).await;
             let mut buf = AlignedBuf::zeroed(bytes.len());
             buf.copy_from_slice(&bytes);
             self.disk.write(file, piece.offset, buf, bytes.len(), false).await?;

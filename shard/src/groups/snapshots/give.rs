@@ -149,7 +149,9 @@ impl Groups {
         let (path, disk) = (format!("{}/{}", dir_of(GIVEN, group), file.path), self.disk.clone());
         let from = self.layout.replica();
         pieces.under_way.set(pieces.under_way.get() + 1);
+        let tokens = member.group.machine.apply.tree().take_snapshot_tokens(piece.bytes.into());
         self.spawner.spawn(Class::Background, async move {
+            tokens.await;
             if let Ok(buf) = read(&disk, &path, piece).await {
                 let bytes = buf[..piece.bytes as usize].to_vec().into();
                 let said = Transfer { group, from, to, snapshot, part: Part::Bytes(piece, bytes) };

@@ -139,14 +139,16 @@ fn a_segment_is_finished_without_writes() {
 
 #[test]
 fn the_faster_a_log_is_written_the_more_segments_are_ready() {
-    let ready = |gap| {
+    let ready = |gap, capacity_bytes| {
         let mut log =
             Timed::with(10, Options { pool_millis: 20, retained_bytes_max: 1 << 30, ..Options::tiny() });
-        log.write(1_000, gap);
+        log.sim.set_faults(Faults { micros_min: 10, micros_max: 10, capacity_bytes, ..Faults::default() });
+        log.write(if capacity_bytes.is_some() { 200 } else { 1_000 }, gap);
         let busy = log.wal.background.ready.len();
         log.pass(100_000);
         (busy, log.wal.background.ready.len())
     };
-    let (slow, fast) = (ready(1_000), ready(100));
+    let (slow, fast) = (ready(1_000, None), ready(100, None));
+    assert!(ready(100, Some(2 << 20)).0 <= 2, "not with the last room of the disk");
     assert!(slow.0 <= 2 && (5..=8).contains(&fast.0) && fast.1 <= 4, "{slow:?}, {fast:?}");
 }

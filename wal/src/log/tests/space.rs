@@ -213,3 +213,24 @@ fn a_log_goes_on_behind_a_state_from_elsewhere() {
         });
     }
 }
+
+#[test]
+fn a_start_on_a_full_disk_makes_do_with_segments_of_another_size() {
+    let sized = |segment_bytes| Options { segment_bytes, ..Options::tiny() };
+    let vote = async |disk: &Disk, options, vote| {
+        let (mut wal, recovered) = Wal::open(disk, LogId(0), options).await.unwrap();
+        wal.append_hard_state(GroupId(1), HardState { term: Term(vote), vote, commit: LogIndex(0) });
+        wal.settle_and_mark().await.unwrap();
+        wal.close().await.unwrap();
+        recovered.groups.get(&GroupId(1)).map(|group| group.hard_state.vote)
+    };
+    for (before, after) in [(64 << 10, 128 << 10), (128 << 10, 64 << 10)] {
+        let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
+        block_on(&disk, &mut sim, None, vote(&disk, sized(before), 1));
+        let used = sim.image().paths().iter().map(|(_, bytes)| bytes).sum();
+        sim.set_faults(Faults { capacity_bytes: Some(used), ..Faults::default() });
+        assert_eq!(block_on(&disk, &mut sim, None, vote(&disk, sized(after), 2)), Some(1));
+        sim.set_faults(Faults::default());
+        assert_eq!(block_on(&disk, &mut sim, None, vote(&disk, sized(after), 3)), Some(2));
+    }
+}
