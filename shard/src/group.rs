@@ -529,8 +529,8 @@ impl Group {
             let Some(Pending { number, batch, .. }) = self.pending.pop_front() else { return };
             self.pending_bytes -= batch.as_bytes().len();
             refuse(&batch, error, out);
-            self.last_place =
-                self.last_place.refused_after().not_before(Timestamp::ZERO, self.served_time_ms);
+            let published = self.machine.apply.published();
+            self.last_place = self.last_place.refused_after().not_before(published, self.served_time_ms);
             self.waiting.place(number, self.last_place);
         }
     }
@@ -623,6 +623,11 @@ impl Group {
                 }
                 let now = (self.machine.apply.published(), time_ms);
                 let (at, time_ms) = due.point.map_or(now, |point| (point.at, point.time_ms));
+                if at < self.machine.apply.state().safe_point {
+                    // It has waited so long that its versions may be gone.
+                    out.reply(due.to, Reply::Error(ReplyError::TryAgain));
+                    continue;
+                }
                 self.served = self.served.max(at);
                 let prepared = self.machine.apply.prepare(due.read);
                 self.machine.read(&prepared, at, time_ms, due.to, out);

@@ -72,26 +72,69 @@ fn machine(late: &Late) -> (Machine, Tasks) {
 
 fn nobody(_: ReplyTo, _: Reply<'_>) {}
 
+/// Applies a batch as the next entry, at a hundred times its index.
+fn apply(machine: &mut Machine, builder: BatchBuilder, kind: Kind) {
+    let (index, mut batch) = (machine.applied().index.next(), builder.finish(kind, Origin::default()));
+    batch.stamp(&Stamp { base: Timestamp(index.0 * 100), ..Stamp::default() });
+    let entry =
+        Committed { index, term: pinion_wal::Term(1), data: batch.into_bytes().into(), answer: false };
+    machine.apply.submit(entry).expect("it is the next");
+    machine.apply.run(10, &mut nobody).expect("it can be executed");
+}
+
+fn control(machine: &mut Machine, control: &Control<'_>) {
+    let mut builder = BatchBuilder::default();
+    builder.push_control(control);
+    apply(machine, builder, Kind::Control);
+}
+
+fn write_a_key(machine: &mut Machine) {
+    control(machine, &Control::Own { range: 1, version: 1, first_slot: 0, last_slot: 16383 });
+    let mut set = BatchBuilder::default();
+    let (when, expire) = (SetWhen::Always, Expire::Keep);
+    set.push(&Command::Set { key: Key::new(b"k"), value: b"v", when, expire, get: false });
+    apply(machine, set, Kind::Commands);
+}
+
+fn moment<'a>(mono: Mono, word: &'a Word, fetched: &'a Fetched) -> Moment<'a> {
+    Moment { mono, word, fetched, entry_bytes_max: 1 << 20, wait_ms_max: 2_000, refuse: None, is_alone: true }
+}
+
+/// One that has waited for so long is refused. One behind a refused batch is not, however old the batch before that is.
+#[test]
+fn no_read_looks_below_the_safe_point() {
+    let (mut machine, _tasks) = machine(&Late::default());
+    write_a_key(&mut machine);
+    [200, 300].into_iter().for_each(|at| control(&mut machine, &Control::SafePoint { at }));
+    let mut group = Group::new(GroupId(16), leader(), Configuration::default(), machine);
+    group.stranded = true;
+    let last = Point { index: LogIndex(2), at: Timestamp(200), time_ms: 0 };
+    group.last_place = Place::Entry { base: last.at, last };
+    let mut builder = BatchBuilder::default();
+    builder.push(&Command::IncrBy { key: Key::new(b"k"), delta: 1 });
+    group.submit(builder.finish(Kind::Commands, Origin::default()), Mono(0));
+    let (read, to) =
+        (Read::Get { key: Key::new(b"k") }, ReplyTo { core: crate::CoreId(0), slot: 0, index: 0 });
+    for (number, placed) in [(0, Some(group.last_place)), (1, None)] {
+        group.waiting.push(&read, to, Wait { batch: BatchNumber(number), position: None, placed }, Mono(0));
+    }
+    group.refuse_pending(Mono(1), ReplyError::Overloaded, &mut nobody);
+    let mut replies = Vec::new();
+    let mut out = |_, reply: Reply<'_>| replies.push(OwnedReply::from(reply));
+    group.publish(&moment(Mono(1), &Word::new(), &Fetched::default()), 0, &mut out);
+    assert_eq!(
+        replies,
+        [OwnedReply::Plain(Reply::Error(ReplyError::TryAgain)), OwnedReply::Bulk(b"v".to_vec())]
+    );
+}
+
 /// A read that was accepted before its group halted, and looks at the rows only afterwards, does not take what is left in
 /// tables for what there is.
 #[test]
 fn a_read_that_a_halt_overtakes_is_refused() {
     let late = Late::default();
     let (mut machine, mut tasks) = machine(&late);
-    let mut own = BatchBuilder::default();
-    own.push_control(&Control::Own { range: 1, version: 1, first_slot: 0, last_slot: 16383 });
-    let mut set = BatchBuilder::default();
-    let (when, expire) = (SetWhen::Always, Expire::Keep);
-    set.push(&Command::Set { key: Key::new(b"k"), value: b"v", when, expire, get: false });
-    let batches =
-        [own.finish(Kind::Control, Origin::default()), set.finish(Kind::Commands, Origin::default())];
-    for (index, mut batch) in (1..).zip(batches) {
-        batch.stamp(&Stamp { base: Timestamp(index * 100), ..Stamp::default() });
-        let data = batch.into_bytes().into();
-        let entry = Committed { index: LogIndex(index), term: pinion_wal::Term(1), data, answer: false };
-        machine.apply.submit(entry).expect("it is the next");
-        machine.apply.run(10, &mut nobody).expect("it can be executed");
-    }
+    write_a_key(&mut machine);
     let at = machine.apply.published();
     assert_eq!(at, Timestamp(200));
     let to = ReplyTo { core: crate::CoreId(0), slot: 0, index: 0 };
@@ -135,17 +178,7 @@ fn a_batch_outlives_a_leadership_that_ended_unnoticed() {
     let mut replies = Vec::new();
     let mut out = |_, reply: Reply<'_>| replies.push(OwnedReply::from(reply));
     for millis in [0, 3_000] {
-        let mono = Mono(millis * 1_000_000);
-        let moment = Moment {
-            mono,
-            word: &word,
-            fetched: &fetched,
-            entry_bytes_max: 1 << 20,
-            wait_ms_max: 2_000,
-            refuse: None,
-            is_alone: true,
-        };
-        group.propose(&moment, &mut out);
+        group.propose(&moment(Mono(millis * 1_000_000), &word, &fetched), &mut out);
     }
     assert_eq!(replies, [OwnedReply::Plain(Reply::Error(ReplyError::TryAgain))]);
     assert!(!group.is_waiting());
