@@ -56,7 +56,8 @@ pub fn must_idle(percent: f64, busy: bool) -> Result<(), String> {
 /// Waits until the disks are next to idle, for five seconds at most: what one side of a comparison goes on writing behind its run shall
 /// not hold up the other. What it has left in the kernel's cache is not seen.
 pub fn let_disks_settle() {
-    const LOOK: Duration = Duration::from_millis(200);
+    // Longer than a log of ours waits before it writes new segments in a pause.
+    const LOOK: Duration = Duration::from_millis(300);
     const QUIET_KILOBYTES: u64 = 256;
     let written = || {
         let text = read("/proc/vmstat").ok()?;

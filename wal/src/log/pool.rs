@@ -8,6 +8,9 @@
 //! A log grows, is truncated and grows again: it keeps as many files as it used at one time not long ago, and gives the others
 //! back one by one. A file system may tell its device of freed space (a mount with `discard`), and every other write waits
 //! meanwhile, 10 ms for 64 MiB: hence the time between them.
+//!
+//! Until files come back, each byte of the log costs one of zeros. So a log that grows stocks up while it is quiet: the next burst of
+//! writes has the disk to itself.
 
 use std::collections::VecDeque;
 
@@ -15,11 +18,11 @@ use crate::Mono;
 use crate::disk::{Access, BLOCK_BYTES, Disk, DiskError};
 use crate::planted;
 
-use super::background::{Outcome, build_segment};
+use super::background::{Background, Outcome, build_segment};
 use super::options::Options;
 use super::wal::{SegmentFile, Wal};
 
-/// Files that are ready beyond those that are wanted, before some come to rest.
+/// Files that may be ready beyond those that are wanted: a quiet log builds so many, and more come to rest.
 const READY_SLACK: usize = 2;
 /// However fast the log is written, so many times [`Options::pool_segments`] are wanted at most.
 const READY_TIMES_MAX: usize = 4;
@@ -50,6 +53,8 @@ pub(super) struct Pool {
     /// Segments that were begun, and when those were that count for the rate.
     started: u64,
     starts: VecDeque<Mono>,
+    /// So many had been begun when a file was last given back.
+    shrunk_at: u64,
     /// When `most` moves on.
     look_at: Mono,
     /// When the next file may be given back.
@@ -97,10 +102,13 @@ impl Pool {
         while self.starts.pop_front_if(|at| at.plus_millis(options.pool_millis) <= now).is_some() {}
     }
 
+    const fn is_ample(&self, options: &Options) -> bool {
+        self.free_bytes >= AMPLE_SEGMENTS * options.segment_bytes
+    }
+
     /// How many files are to be ready, by the rate at which they are used.
     fn wanted(&self, options: &Options) -> usize {
-        let times =
-            if self.free_bytes < AMPLE_SEGMENTS * options.segment_bytes { 1 } else { READY_TIMES_MAX };
+        let times = if self.is_ample(options) { READY_TIMES_MAX } else { 1 };
         self.starts.len().clamp(options.pool_segments, times * options.pool_segments)
     }
 
@@ -122,6 +130,7 @@ impl Wal {
         let wanted = self.wanted_files();
         let (disk, dir) = (self.disk.clone(), self.dir.clone());
         let has_surplus = self.has_surplus();
+        let stocks_up = self.stock_up_at().is_some_and(|at| at <= self.now);
         let usual = self.options.pool_segments + self.unbound_segments();
         let background = &mut self.background;
         let ready = background.ready.len();
@@ -134,7 +143,7 @@ impl Wal {
             && let Some(file) = background.pool.take_whole(&self.options)
         {
             background.start(async move { wake(&disk, &dir, file).await.map(Outcome::Woken) });
-        } else if ready < wanted && !refused {
+        } else if ready < wanted && !refused || stocks_up {
             let number = background.next_number;
             background.next_number += 1;
             let (bytes, pace) = (self.options.segment_bytes, background.pace.clone());
@@ -143,7 +152,13 @@ impl Wal {
                 if free_bytes < AMPLE_SEGMENTS * bytes {
                     return Ok(Outcome::Rests { files: Vec::new(), free_bytes });
                 }
-                build_segment(disk, dir, number, bytes, pace).await.map(Outcome::Built)
+                match build_segment(disk, dir, number, bytes, pace).await {
+                    // A quota is not seen in the free space. Nobody waits for this file.
+                    Err(error) if error.is_full() && ready >= usual => {
+                        Ok(Outcome::Rests { files: Vec::new(), free_bytes: 0 })
+                    }
+                    built => built.map(Outcome::Built),
+                }
             });
         } else if has_surplus || !background.unfit.is_empty() {
             let mut files = std::mem::take(&mut background.unfit);
@@ -155,6 +170,17 @@ impl Wal {
         true
     }
 
+    /// When a file is to be built that is not wanted yet: for a log that has filled a segment since it last shrank, may grow on,
+    /// and has no file that rests.
+    fn stock_up_at(&self) -> Option<Mono> {
+        let Background { pool, ready, .. } = &self.background;
+        let is_short = (self.wanted_files()..self.options.pool_segments + READY_SLACK).contains(&ready.len());
+        let grows = pool.started > pool.shrunk_at.max(1)
+            && pool.resting.is_empty()
+            && (self.active_files() as u64) < self.options.retained_bytes_max / self.options.segment_bytes;
+        (is_short && grows && pool.is_ample(&self.options)).then_some(self.batching.quiet_at)
+    }
+
     fn start_giving_back(&mut self) -> bool {
         let active = self.active_files();
         let pool = &mut self.background.pool;
@@ -162,6 +188,7 @@ impl Wal {
             return false;
         };
         let file = pool.resting.swap_remove(at);
+        pool.shrunk_at = pool.started;
         pool.give_back_at = self.now.plus_millis(self.options.give_back_millis);
         let (disk, dir) = (self.disk.clone(), self.dir.clone());
         self.background.start(async move { give_back(&disk, &dir, file).await });
@@ -175,11 +202,14 @@ impl Wal {
         self.background.pool.note_started(self.metrics.segments_started, self.now, &self.options);
     }
 
-    /// When a file that rests must be looked at again.
+    /// When the files must be looked at again.
     pub(super) fn pool_deadline(&self) -> Option<Mono> {
         let pool = &self.background.pool;
-        if self.background.has_job() || pool.resting.is_empty() {
+        if self.background.has_job() {
             return None;
+        }
+        if pool.resting.is_empty() {
+            return self.stock_up_at();
         }
         let leaves = pool.leaving(self.active_files(), &self.options).is_some();
         Some(if leaves { pool.give_back_at } else { pool.look_at })

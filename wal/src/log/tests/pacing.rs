@@ -152,3 +152,36 @@ fn the_faster_a_log_is_written_the_more_segments_are_ready() {
     assert!(ready(100, Some(2 << 20)).0 <= 2, "not with the last room of the disk");
     assert!(slow.0 <= 2 && (5..=8).contains(&fast.0) && fast.1 <= 4, "{slow:?}, {fast:?}");
 }
+
+#[test]
+fn a_growing_log_writes_the_zeros_of_the_next_burst_in_a_pause() {
+    for (capacity_bytes, stock) in [(None, 4), (Some(32 << 20), 2)] {
+        let mut log = Timed::new(100);
+        log.sim.set_faults(Faults { micros_min: 100, micros_max: 100, capacity_bytes, ..Faults::default() });
+        while log.wal.metrics().segments_started < 2 || log.wal.background.ready.len() < 2 {
+            log.write(1, 300);
+        }
+        log.pass(5_000);
+        assert_eq!(log.wal.next_deadline(), Some(log.wal.batching.quiet_at), "nothing else wakes the owner");
+        log.pass(200_000);
+        assert_eq!((log.wal.background.ready.len(), log.wal.next_deadline()), (stock, None));
+        let before = log.wal.metrics().segments_created;
+        while log.wal.metrics().segments_started < 4 {
+            log.write(1, 300);
+        }
+        assert_eq!(log.wal.metrics().segments_created == before, stock == 4);
+    }
+}
+
+#[test]
+fn a_quiet_log_on_a_full_disk_rests_between_its_attempts() {
+    let mut log = Timed::new(100);
+    let capacity_bytes = Some(7 << 20);
+    log.sim.set_faults(Faults { micros_min: 100, micros_max: 100, capacity_bytes, ..Faults::default() });
+    while log.wal.background.retry.is_none() {
+        log.write(1, 300);
+    }
+    log.pass(100_000);
+    assert!(log.wal.metrics().segments_started > 1 && !log.wal.background.has_job());
+    assert_eq!(log.wal.next_deadline(), log.wal.background.retry);
+}
