@@ -32,6 +32,8 @@
 //! | DUMP of a value above 256 KiB | compressed | as it is: redis-server reads both | compressing would hold up the core |
 //! | LCS of a string above 256 KiB | compared, if the other one is short | `ERR Insufficient memory, …`, as for others that are too long | bounds the work of one request |
 //! | LCS while 16 long ones wait on the same core | waits | `TRYAGAIN …` | bounds what waits on a core |
+//! | a request under overload, one that has waited two seconds for its group, a read in a pipeline that the safe point has passed | waits | `TRYAGAIN …` | no queue grows without bound, and old versions go |
+//! | a write while the disk is full | `MISCONF …`, or the server ends | `NOSPACE …` | reads go on, and writes when there is room |
 //! | SCAN with MATCH, KEYS, the empty key | found by `*` and an empty pattern | found by `*`, `**`, …; not by an empty pattern | an empty pattern stands for none inside; one key is not worth an exception |
 //! | SCAN, KEYS, COMMAND LIST, CONFIG GET, a pattern above `PATTERN_BYTES_MAX` | taken | `ERR pattern exceeds maximum allowed size (1024 bytes)` | a match costs its length times that of the name |
 //! | COMMAND INFO, COMMAND DOCS, CONFIG GET, INFO, LATENCY HISTOGRAM of more than 256 names | taken | `ERR too many names: …` | each is looked for among all there are |

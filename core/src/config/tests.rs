@@ -70,6 +70,7 @@ fn errors_say_which_setting_from_where_and_what_was_expected() {
         (error(&[FILE], &[], "port = 'abc'"), ["port in f.toml", "abc", "65535"]),
         (error(&[FILE], &[], "port = true"), ["port in f.toml", "true", "whole number"]),
         (error(&[FILE], &[], "prot = 1"), ["f.toml", "prot", "did you mean port"]),
+        (error(&[FILE], &[], "background_bytes_per_second = 1"), ["f.toml", "background", "mean disk_bytes"]),
         (error(&[FILE], &[], "data_dri = 1"), ["f.toml", "data_dri", "did you mean data_dir"]),
         (error(&[FILE], &[], "data_dir = 'a'\ndata-dir = 'b'"), ["f.toml", "data-dir", "twice"]),
         (error(&[], &[("PINION_PROT", "1")], ""), ["PINION_PROT", "did you mean PINION_PORT", "Unset it"]),

@@ -19,7 +19,7 @@ const OPEN_FILES_GOOD: u64 = 65_536;
 const BACKLOG: u64 = 1024;
 /// A device that interrupts one core so often costs it more than one part of a hundred.
 const INTERRUPTS_PER_SECOND_MAX: f64 = 2_000.0;
-/// A core cannot even make its first segments with less.
+/// A core cannot even make its first segments of full size with less.
 const FREE_BYTES_PER_CORE_MIN: u64 = 256 * MIB;
 /// A core keeps so much log, and compaction needs room beside it.
 const FREE_BYTES_PER_CORE_GOOD: u64 = 2 * GIB;
