@@ -26,7 +26,11 @@ const FILLING_BYTES: usize = 256 << 10;
 const LEFT_BYTES: u64 = 64 << 20;
 /// Within this time a full disk must be noticed, and room on it too.
 const NOTICE_PATIENCE: Duration = Duration::from_secs(120);
-/// How long a full disk and one with room again are used.
+/// A server has recovered when it takes so many values in a row, with such pauses. One proves nothing: it may go to what is left of a segment.
+/// These are more than a segment holds, and take longer than the log waits before it asks a full disk again.
+const IN_A_ROW: u32 = 256;
+const PAUSE: Duration = Duration::from_millis(8);
+/// How long a full disk is used.
 const USED: Duration = Duration::from_millis(500);
 /// What the server may use when nothing else is said: with little memory it goes to the disk soon.
 const MEMORY: [&str; 2] = ["--memory", "256MiB"];
@@ -56,7 +60,7 @@ pub struct Report {
     reads: u64,
     /// Writes that were refused because the disk was full.
     no_space: u64,
-    /// The longest time until a write was taken after there was room.
+    /// The longest time for which writes were refused after there was room.
     recovery_max: Duration,
 }
 
@@ -168,11 +172,8 @@ impl<'a> Run<'a> {
             let recovered = (|| {
                 std::thread::sleep(USED);
                 disk.make_room().map_err(|e| format!("no room can be made: {e}"))?;
-                let begun = Instant::now();
                 let mut client = connect(*port)?;
-                filling.until_taken(&mut client)?;
-                report.recovery_max = report.recovery_max.max(begun.elapsed());
-                std::thread::sleep(USED);
+                report.recovery_max = report.recovery_max.max(filling.until_taken(&mut client)?);
                 filling.verify(&mut client)?;
                 filling.remove(&mut client)
             })();
@@ -256,13 +257,18 @@ impl Filling {
         Err(format!("a full disk was not noticed within {NOTICE_PATIENCE:?}"))
     }
 
-    fn until_taken(&mut self, client: &mut Client) -> Result<(), String> {
-        let end = Instant::now() + NOTICE_PATIENCE;
-        while Instant::now() < end {
-            if self.write(client)?.is_none() {
-                return Ok(());
+    /// Answers when the last write was refused.
+    fn until_taken(&mut self, client: &mut Client) -> Result<Duration, String> {
+        let (begun, mut refused, mut taken) = (Instant::now(), Duration::ZERO, 0);
+        while refused < NOTICE_PATIENCE {
+            match self.write(client)? {
+                Some(_) => (refused, taken) = (begun.elapsed(), 0),
+                None => taken += 1,
             }
-            std::thread::sleep(Duration::from_millis(5));
+            if taken == IN_A_ROW {
+                return Ok(refused);
+            }
+            std::thread::sleep(PAUSE);
         }
         Err(format!("there was room for {NOTICE_PATIENCE:?}, and writes were still refused"))
     }
