@@ -41,7 +41,7 @@ use disk::DiskOps;
 use listener::{Accepted, Arrival, Listener};
 use net::Net;
 use ring::{Completion, Ring, Wait};
-use spin::{Awaited, COURTESY_MICROS, Courtesy, Look, Spins};
+use spin::{Awaited, Courtesy, Look, Spins};
 
 pub use cores::{Cores, Opening, Plan, StartError, with_echo};
 pub use error::RingError;
@@ -568,7 +568,7 @@ impl Uring {
             return;
         }
         let mut last = None;
-        while last.is_none_or(|last: Mono| last < begun.plus_micros(COURTESY_MICROS)) {
+        while last.is_none_or(|last: Mono| last < begun.plus_micros(self.courtesy.micros())) {
             let from = last.unwrap_or(begun);
             std::thread::yield_now();
             let now = self.moment();

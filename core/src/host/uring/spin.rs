@@ -30,8 +30,10 @@ const FAILURE: i32 = 32;
 /// The same for one that only found nothing, before or behind the disk: some writes of every disk are late.
 const MISS: i32 = 4;
 
-/// Others may run before news are taken until so many microseconds have passed.
-pub const COURTESY_MICROS: u64 = 200;
+/// Others may run before news are taken until so many microseconds have passed …
+const COURTESY_MICROS: u64 = 200;
+/// … and so many more for each client of those that are answered together. Who stops in their midst parts them, and each part needs a sync.
+const COURTESY_CLIENT_MICROS: u64 = 8;
 /// A core that worked for so many microseconds gives way as well: who waits for the end of its time slice waits for milliseconds.
 pub const UNRESTED_MICROS: u64 = 500;
 /// Who gave way and was back within so many times the shortest absence was alone. That is the kernel's own time, which differs
@@ -89,6 +91,11 @@ impl Courtesy {
     /// Whether the last turn has given many clients something to do.
     pub const fn has_answered_many(&self) -> bool {
         self.sends >= MANY_SENDS
+    }
+
+    /// For how long it gives way at most, as long as others run.
+    pub const fn micros(&self) -> u64 {
+        COURTESY_MICROS + self.clients * COURTESY_CLIENT_MICROS
     }
 
     /// Whether it does, where there is a reason to. Each call counts as a turn.
@@ -245,6 +252,16 @@ mod tests {
         assert!(bears(&[50, 0, 2], 900));
         assert!(!bears(&[1_000], 1_400));
         assert!(!bears(&[1; 50], 900), "they have left");
+    }
+
+    #[test]
+    fn courtesy_lasts_longer_behind_many_replies_within_a_bound() {
+        let mut courtesy = Courtesy::default();
+        let micros = [0, 25, 0, 1_000].map(|sends| {
+            courtesy.note_sends(sends);
+            courtesy.micros()
+        });
+        assert_eq!(micros, [200, 400, 400, 600]);
     }
 
     #[test]
