@@ -352,6 +352,15 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_level_without_room_for_a_table_is_passed_over() {
+        let shape = shape("2:a-b 1:a-f| |8:a-a 9:b-b 10:d-d", &[]);
+        for (level_growth, table_bytes, target) in [(3, 100, 1), (4, 100, 2), (4, 14, 1)] {
+            let found = pick(&shape, &Options { level_growth, table_bytes, ..options() }).unwrap();
+            assert_eq!(found.target, target, "growth {level_growth}, tables of {table_bytes}");
+        }
+    }
+
     /// Each of several at a time is disjoint from the others, and asks for a level that is fuller.
     #[test]
     fn compactions_at_the_same_time_are_disjoint() {

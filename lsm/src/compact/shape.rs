@@ -42,7 +42,7 @@ pub(crate) struct Shape<'a> {
     pub claims: &'a [Pick],
     /// Bytes that a compaction may write.
     pub room: u64,
-    /// The most bytes of the level into which level 0 is compacted, unless it is the last. None before a first flush.
+    /// Level 0 is compacted into a level of at most so many bytes, if that has room for a table. None before a first flush.
     pub level1_bytes: Option<u64>,
 }
 
@@ -127,7 +127,7 @@ pub(crate) fn stack<T: Span>(oldest_first: impl Iterator<Item = T>) -> Vec<Vec<T
 }
 
 /// How large levels should be, derived from the largest: it is the last one in the end, and each above it a growth smaller,
-/// up to one of at most `level1_bytes`. So nearly all rows lie in the last level, and what they supersede takes little
+/// up to one of at most `level1_bytes`, or the last that has room for a table. So nearly all rows lie in the last level, and what they supersede takes little
 /// space. The levels between level 0 and the first of these stay empty. Before a first flush no level has a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Targets {
@@ -148,7 +148,10 @@ impl Shape<'_> {
         let mut bytes = vec![0; self.levels.len()];
         bytes[last] = u64::MAX;
         let mut base = last;
-        while level_bytes > level1_bytes && base > 1 {
+        // Tables go down whole, and have half of `table_bytes` or all that level 0 held. A level without room for one would only pass
+        // them on, written once more.
+        let least_bytes = level1_bytes.min(options.table_bytes) / 2;
+        while level_bytes > level1_bytes && level_bytes / options.level_growth >= least_bytes && base > 1 {
             base -= 1;
             level_bytes /= options.level_growth;
             bytes[base] = level_bytes;
@@ -216,8 +219,9 @@ mod tests {
         assert_eq!(targets(&[900, 0, 0, 0, 0]), (4, vec![0, 0, 0, 0]), "level 0 does not count");
         assert_eq!(targets(&[0, 0, 0, 0, 100]), (4, vec![0, 0, 0, 0]));
         assert_eq!(targets(&[0, 0, 0, 5, 1_000]), (3, vec![0, 0, 0, 100]));
-        assert_eq!(targets(&[0, 0, 0, 5, 2_000]), (2, vec![0, 0, 20, 200]));
-        assert_eq!(targets(&[0, 2_000, 7, 0, 0]), (2, vec![0, 0, 20, 200]), "as written before");
+        assert_eq!(targets(&[0, 0, 0, 5, 2_000]), (3, vec![0, 0, 0, 200]), "20 would hold no table");
+        assert_eq!(targets(&[0, 0, 0, 5, 5_000]), (2, vec![0, 0, 50, 500]));
+        assert_eq!(targets(&[0, 5_000, 7, 0, 0]), (2, vec![0, 0, 50, 500]), "as written before");
         assert_eq!(targets(&[0, 0, 0, 0, 9_000_000]), (1, vec![0, 9_000, 90_000, 900_000]));
     }
 }
