@@ -1,25 +1,45 @@
-//! Any range of a file, read in whole blocks of the disk.
+//! Any range of a file, read in whole sectors of the disk.
+//!
+//! A compressed data block mostly lies across two blocks of the disk. In sectors of 512 bytes it is half as much to transfer, into one page of memory.
 
 use std::cell::RefCell;
+use std::ops::RangeInclusive;
 
 use pinion_wal::disk::{AlignedBuf, BLOCK_BYTES, Disk, DiskOp, Done, FileId, OpFuture};
 
 use crate::error::ReadError;
 
-/// Bytes of a buffer that is used again: a data block lies in two blocks of the disk.
-const SPARE_BYTES: usize = 2 * BLOCK_BYTES;
-/// So many are kept.
-const SPARES_MAX: usize = 256;
+/// Bytes that a compaction reads at once.
+pub(super) const WINDOW_BYTES: usize = 128 << 10;
+
+/// Buffers that are used again: for reads of how many bytes, and how many are kept. Those of data blocks, and those of windows.
+const KINDS: [(RangeInclusive<usize>, usize); 2] =
+    [(0..=2 * BLOCK_BYTES, 256), (WINDOW_BYTES..=WINDOW_BYTES + BLOCK_BYTES, 4)];
 
 thread_local! {
-    /// Else each read allocates and zeroes one: the allocator and `memset` had a tenth of a core whose reads go to the disk.
-    static SPARES: RefCell<Vec<AlignedBuf>> = const { RefCell::new(Vec::new()) };
+    /// Else each read allocates and zeroes one: the allocator and `memset` had a tenth of a core whose reads go to the disk. For a
+    /// window the kernel would have to find fresh pages.
+    static SPARES: RefCell<[Vec<AlignedBuf>; KINDS.len()]> = RefCell::default();
 }
 
 /// Room for so many bytes, with any contents.
 fn buffer(bytes: usize) -> AlignedBuf {
-    let spare = if bytes <= SPARE_BYTES { SPARES.with_borrow_mut(Vec::pop) } else { None };
-    spare.unwrap_or_else(|| AlignedBuf::zeroed(bytes.max(SPARE_BYTES)))
+    let Some(kind) = KINDS.iter().position(|(reads, _)| reads.contains(&bytes)) else {
+        return AlignedBuf::zeroed(bytes);
+    };
+    SPARES
+        .with_borrow_mut(|spares| spares[kind].pop())
+        .unwrap_or_else(|| AlignedBuf::zeroed(*KINDS[kind].0.end()))
+}
+
+/// Keeps a buffer for the next read, if it is of use.
+fn spare(buf: AlignedBuf) {
+    if let Some(kind) = KINDS.iter().position(|(reads, _)| *reads.end() == buf.capacity()) {
+        SPARES.with_borrow_mut(|spares| {
+            let has_room = spares[kind].len() < KINDS[kind].1;
+            spares[kind].extend(has_room.then_some(buf));
+        });
+    }
 }
 
 /// Bytes of a file on their way.
@@ -30,10 +50,10 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// Starts to read the blocks of the disk in which `len` bytes at `offset` lie.
+    /// Starts to read the sectors in which `len` bytes at `offset` lie.
     pub fn start(disk: &Disk, file: FileId, offset: u64, len: u64) -> Self {
-        let start = offset / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
-        let end = (offset + len).next_multiple_of(BLOCK_BYTES as u64);
+        let sector = disk.sector_bytes(file) as u64;
+        let (start, end) = (offset / sector * sector, (offset + len).next_multiple_of(sector));
         let bytes = |len: u64| usize::try_from(len).expect("blocks fit memory");
         let span = bytes(end - start);
         let op = disk.start(DiskOp::Read { file, offset: start, buf: buffer(span), len: span });
@@ -65,7 +85,28 @@ impl std::ops::Deref for Bytes {
 
 impl Drop for Bytes {
     fn drop(&mut self) {
-        let Some(buf) = self.buf.take().filter(|buf| buf.capacity() == SPARE_BYTES) else { return };
-        SPARES.with_borrow_mut(|spares| spares.extend((spares.len() < SPARES_MAX).then_some(buf)));
+        self.buf.take().into_iter().for_each(spare);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pinion_wal::disk::sim::{Faults, SimDisk};
+    use pinion_wal::disk::{Access, block_on};
+
+    use super::*;
+
+    #[test]
+    fn a_read_takes_the_sectors_of_its_bytes_and_no_others() {
+        let (disk, mut driver) = (Disk::new(), SimDisk::new(1, Faults::default()));
+        let (file, _) = block_on(&disk, &mut driver, None, disk.open("f", Access::CreateNew)).unwrap();
+        // A driver that does not know says 0.
+        for (sector, expected) in [(4096, (0, 8192)), (0, (0, 8192)), (8192, (0, 8192)), (512, (3584, 1024))]
+        {
+            disk.set_sector_bytes(file, sector);
+            let reading = Reading::start(&disk, file, 4000, 100);
+            let DiskOp::Read { offset, len, .. } = disk.next_submission().unwrap().op else { unreachable!() };
+            assert_eq!(((offset, len), offset + reading.skip as u64), (expected, 4000));
+        }
     }
 }

@@ -7,13 +7,10 @@ use std::rc::Rc;
 use super::Table;
 use super::block::Block;
 use super::partition::{Extent, Meta, Partition};
-use super::reading::{Bytes, Reading};
+use super::reading::{Bytes, Reading, WINDOW_BYTES};
 use crate::cell::Stored;
 use crate::error::ReadError;
 use crate::ids::Timestamp;
-
-/// Bytes read at once.
-const WINDOW_BYTES: usize = 128 << 10;
 
 /// A walk over the rows of tables that follow one another, in order.
 pub(crate) struct TableScan {

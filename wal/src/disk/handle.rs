@@ -10,8 +10,8 @@ use std::task::{Context, Poll, Waker};
 use rustc_hash::FxHashMap;
 
 use super::{
-    Access, AlignedBuf, BLOCK_BYTES, DiskError, DiskOp, Done, FileId, OpId, Outcome, Submission, SyncKind,
-    SyncTimes,
+    Access, AlignedBuf, BLOCK_BYTES, DiskError, DiskOp, Done, FileId, OpId, Outcome, SECTOR_BYTES,
+    Submission, SyncKind, SyncTimes,
 };
 
 /// A queue of completions for a part that polls (the log), as opposed to one that awaits (a job).
@@ -34,12 +34,17 @@ struct Shared {
     submissions: VecDeque<Submission>,
     in_flight: FxHashMap<OpId, Waiting>,
     mailboxes: Vec<Mailbox>,
-    /// Paths of open files; a free index holds `None`.
-    files: Vec<Option<String>>,
+    /// A free index holds `None`.
+    files: Vec<Option<OpenFile>>,
     /// Files whose close is in flight: nothing may be submitted for them, and their numbers are not free yet.
     closing: BTreeMap<OpId, FileId>,
     /// Durable operations that are measured.
     timed: BTreeMap<OpId, Rc<SyncTimes>>,
+}
+
+struct OpenFile {
+    path: String,
+    sector_bytes: usize,
 }
 
 #[derive(Default)]
@@ -145,14 +150,29 @@ impl Disk {
             shared.files.push(None);
             shared.files.len() - 1
         });
-        shared.files[index] = Some(path);
+        shared.files[index] = Some(OpenFile { path, sector_bytes: BLOCK_BYTES });
         FileId(u32::try_from(index).expect("file numbers are small"))
     }
 
     /// The path of an open file; empty when the number is free.
     #[must_use]
     pub fn path_of(&self, file: FileId) -> String {
-        self.shared.borrow().files.get(file.0 as usize).cloned().flatten().unwrap_or_default()
+        self.shared.borrow().file(file).map(|open| open.path.clone()).unwrap_or_default()
+    }
+
+    /// The unit of reads of an open file, in bytes: [`BLOCK_BYTES`], or a part of it where the driver knows that the device takes that.
+    #[must_use]
+    pub fn sector_bytes(&self, file: FileId) -> usize {
+        self.shared.borrow().sector_bytes(file)
+    }
+
+    /// For drivers, before they complete the opening of `file`: it can be read in units of so many bytes. What is no part of a block is ignored.
+    pub fn set_sector_bytes(&self, file: FileId, bytes: usize) {
+        if let Some(Some(open)) = self.shared.borrow_mut().files.get_mut(file.0 as usize)
+            && BLOCK_BYTES.is_multiple_of(bytes)
+        {
+            open.sector_bytes = bytes.max(SECTOR_BYTES);
+        }
     }
 
     /// For drivers: the next submission, oldest first.
@@ -185,8 +205,8 @@ impl Disk {
     }
 }
 
-/// Operations to be awaited; [`DiskOp`] says what each does. Lengths and offsets are in bytes, and multiples of [`BLOCK_BYTES`].
-/// Each answers the error of the disk if it fails, and panics like [`Disk::start`]. If the future is dropped, the operation
+/// Operations to be awaited; [`DiskOp`] says what each does. Lengths and offsets are in bytes, and multiples of [`BLOCK_BYTES`];
+/// those of reads, of [`Disk::sector_bytes`]. Each answers the error of the disk if it fails, and panics like [`Disk::start`]. If the future is dropped, the operation
 /// finishes unseen: a file that it opens stays open.
 impl Disk {
     /// Opens a file; answers its number and its size in bytes.
@@ -320,7 +340,8 @@ impl Shared {
     }
 
     fn assert_sound(&mut self, op: &DiskOp) {
-        let aligned = |bytes: u64| bytes.is_multiple_of(BLOCK_BYTES as u64);
+        let unit = if let DiskOp::Read { file, .. } = op { self.sector_bytes(*file) } else { BLOCK_BYTES };
+        let aligned = |bytes: u64| bytes.is_multiple_of(unit as u64);
         match op {
             DiskOp::Read { file, offset, buf, len } | DiskOp::Write { file, offset, buf, len, .. } => {
                 assert!(*len > 0 && *len <= buf.capacity(), "{len} bytes of a buffer of {}", buf.capacity());
@@ -344,9 +365,16 @@ impl Shared {
         }
     }
 
+    fn file(&self, file: FileId) -> Option<&OpenFile> {
+        self.files.get(file.0 as usize)?.as_ref()
+    }
+
+    fn sector_bytes(&self, file: FileId) -> usize {
+        self.file(file).map_or(BLOCK_BYTES, |open| open.sector_bytes)
+    }
+
     fn is_open(&self, file: FileId) -> bool {
-        let named = self.files.get(file.0 as usize).is_some_and(Option::is_some);
-        named && !self.closing.values().any(|&closing| closing == file)
+        self.file(file).is_some() && !self.closing.values().any(|&closing| closing == file)
     }
 }
 

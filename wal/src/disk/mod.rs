@@ -8,7 +8,7 @@
 //! | invariant | who keeps it |
 //! |---|---|
 //! | a buffer belongs to its operation from submission to completion | ownership: it moves |
-//! | offsets, lengths and capacities are multiples of [`BLOCK_BYTES`] | asserted at submission |
+//! | offsets, lengths and capacities are multiples of [`BLOCK_BYTES`]; a read may be of whole [sectors](Disk::sector_bytes) | asserted at submission |
 //! | every submission completes exactly once | driver; asserted in [`Disk::complete`] |
 //! | paths are relative to the data directory, with `/` between parts and no `..` | asserted at submission |
 
@@ -33,3 +33,5 @@ pub use syncs::{SYNC_KINDS, SyncKind, SyncTimes};
 
 /// The unit of direct I/O, in bytes: offsets, lengths and addresses are multiples of it.
 pub const BLOCK_BYTES: usize = 4096;
+/// The smallest sector of any device, in bytes.
+pub const SECTOR_BYTES: usize = 512;

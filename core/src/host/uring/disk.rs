@@ -13,7 +13,7 @@ use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
 
 use io_uring::{opcode, squeue, types};
 use pinion_wal::disk::{
-    Access, AlignedBuf, Cause, Disk, DiskError, DiskOp, Done, FileId, OpId, OpKind, Submission,
+    Access, AlignedBuf, Cause, Disk, DiskError, DiskOp, Done, FileId, OpId, OpKind, SECTOR_BYTES, Submission,
 };
 use rustix::fs::{self, Mode, OFlags};
 
@@ -22,8 +22,6 @@ use super::ring::{Completion, Ring, take_descriptor};
 
 /// Waits for the data, and what is needed to read it back, to be on stable storage.
 const RWF_DSYNC: i32 = 2;
-/// Direct I/O transfers whole sectors: a read that ends within one has reached the end of the file.
-const SECTOR_BYTES: usize = 512;
 
 /// The files of one core and its operations in flight.
 pub struct DiskOps {
@@ -106,7 +104,7 @@ impl DiskOps {
         let slot = completion.token.slot();
         let flying = self.flying[slot as usize].take().expect("an operation completes once");
         let Flying { id, kind, place, offset, work } = flying;
-        match self.step(work, completion.result) {
+        match self.step(disk, work, completion.result) {
             Step::Done(result) => {
                 self.free.push(slot);
                 disk.complete(id, result.map_err(|cause| place.error(disk, kind, offset, cause)));
@@ -261,7 +259,7 @@ impl DiskOps {
         unsafe { ring.push(&entry, Token::disk(slot)) };
     }
 
-    fn step(&mut self, work: Work, result: i32) -> Step {
+    fn step(&mut self, disk: &Disk, work: Work, result: i32) -> Step {
         let failed = || Step::Done(Err(Cause::from_errno(-result)));
         match work {
             Work::Open { file, path, mut access, direct: true } if result == -libc::EINVAL => {
@@ -280,13 +278,14 @@ impl DiskOps {
                 Step::Again(Work::Remove { path, is_dir: true })
             }
             _ if result < 0 => failed(),
-            Work::Open { file, .. } => Step::Done(self.opened(file, take_descriptor(result))),
+            Work::Open { file, .. } => Step::Done(self.opened(disk, file, take_descriptor(result))),
             Work::Read { fd, buf, len, got } => {
                 let step = result.unsigned_abs() as usize;
                 let got = got + step;
                 if got == len {
                     Step::Done(Ok(Done::Buffer(buf)))
                 } else if step == 0 || !got.is_multiple_of(SECTOR_BYTES) {
+                    // Direct I/O transfers whole sectors: a read that ends within one has reached the end of the file.
                     Step::Done(Err(Cause::Short { expected: len, got }))
                 } else {
                     Step::Again(Work::Read { fd, buf, len, got })
@@ -305,8 +304,11 @@ impl DiskOps {
         }
     }
 
-    fn opened(&mut self, file: FileId, fd: OwnedFd) -> Result<Done, Cause> {
+    fn opened(&mut self, disk: &Disk, file: FileId, fd: OwnedFd) -> Result<Done, Cause> {
         let stat = os(fs::fstat(&fd))?;
+        if let Some(bytes) = sector_bytes(&fd) {
+            disk.set_sector_bytes(file, bytes);
+        }
         let index = file.0 as usize;
         if self.files.len() <= index {
             self.files.resize_with(index + 1, || None);
@@ -379,6 +381,15 @@ const fn open_flags(access: Access) -> i32 {
             Access::ReadWrite => libc::O_RDWR,
             Access::CreateNew => libc::O_RDWR | libc::O_CREAT | libc::O_EXCL,
         }
+}
+
+/// The unit of direct I/O on a file, if its file system tells it.
+fn sector_bytes(file: &OwnedFd) -> Option<usize> {
+    let wanted = fs::StatxFlags::DIOALIGN;
+    let stat = fs::statx(file, c"", fs::AtFlags::EMPTY_PATH, wanted).ok()?;
+    let is_told = stat.stx_mask & wanted.bits() != 0;
+    // A read that comes in parts goes on in the midst of its buffer.
+    is_told.then_some(stat.stx_dio_offset_align.max(stat.stx_dio_mem_align) as usize)
 }
 
 fn c_path(path: String) -> Result<CString, Cause> {

@@ -15,9 +15,7 @@ use std::sync::{Arc, LazyLock};
 pub use nodes::Kind;
 
 use super::Pattern;
-use crate::disk::{BLOCK_BYTES, Cause};
-
-const SECTOR_BYTES: usize = 512;
+use crate::disk::{BLOCK_BYTES, Cause, SECTOR_BYTES};
 
 /// The order in which things were done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -16,7 +16,8 @@ use image::Sequence;
 pub use image::{Image, Kind, Node, ROOT};
 
 use super::{
-    Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError, DiskOp, Done, Driver, FileId, OpId, Submission,
+    Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError, DiskOp, Done, Driver, FileId, OpId,
+    SECTOR_BYTES, Submission,
 };
 use crate::Mono;
 
@@ -240,6 +241,12 @@ impl SimDisk {
             DiskOp::Read { offset, .. } | DiskOp::Write { offset, .. } => Some(*offset),
             _ => None,
         };
+        // Sectors of both common sizes come up in every run.
+        if let DiskOp::Open { file, .. } = op
+            && self.completed.is_multiple_of(2)
+        {
+            disk.set_sector_bytes(file, SECTOR_BYTES);
+        }
         let outcome = self.carry_out(op, since, fault);
         let full = outcome.as_ref().is_err_and(|cause| *cause == Cause::NoSpace);
         if let Some(name) = fault.map(|fault| fault.name(kind)).or(full.then_some("no_space")) {
