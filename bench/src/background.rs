@@ -1,6 +1,6 @@
 //! What requests wait for beside flushes and compactions, against what they wait for in quiet.
 //!
-//! SETs at full speed leave a core with tables to compact. Then an open loop of reads and synced writes goes on until that is done,
+//! SETs at full speed leave a core with tables to compact. Then an open loop of cached reads and synced writes goes on until that is done,
 //! and for a while in quiet. Each window of it belongs to what the server wrote meanwhile; those in which the host took the CPUs away
 //! belong to nobody: everything stands still then, whatever the server does.
 
@@ -42,7 +42,7 @@ pub struct Options {
     /// CPUs for the load, a thread on each; the open loop takes the first
     #[arg(long)]
     cpus: Option<Cpus>,
-    /// Rows, of which the first 100,000 are read and written in the open loop
+    /// Rows, of which the first 10,000 are read and written in the open loop
     #[arg(long, default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(HOT_ROWS..))]
     keys: u64,
     /// Bytes of a value
@@ -75,7 +75,9 @@ pub struct Options {
 }
 
 /// Rows of the open loop: they fit into the cache.
-const HOT_ROWS: u64 = 100_000;
+const HOT_ROWS: u64 = 10_000;
+/// They are read at random before, so many times each on average: then all but a few are cached.
+const WARM_TIMES: u64 = 10;
 
 const EXAMPLES: &str = "\
 A server on CPU 0, the load on CPU 1:
@@ -153,6 +155,8 @@ pub fn run(options: &Options) -> Result<String, LoadError> {
         ..flags(Operation::Set, options.keys)
     };
     say(format_args!("at full speed: {}", clean(&fill)?));
+    let requests = Some(WARM_TIMES * HOT_ROWS);
+    clean(&load::Options { requests, pipeline: PIPELINE, ..flags(Operation::Get, HOT_ROWS) })?;
     let open = |operation, rate| load::Options {
         rate: Some(rate),
         pace: Pace::Poisson,
