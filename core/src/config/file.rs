@@ -72,10 +72,12 @@ fn as_text(path: &Path, setting: &Setting, value: &toml::Value) -> Result<String
     }
 }
 
+/// The former and the present name of a setting: another one is nearer to the former.
+pub const RENAMED: (&str, &str) = ("background-bytes-per-second", "disk-bytes-per-second");
+
 /// The setting whose name is most like `name`; that of the file itself counts where it may be given.
 pub fn nearest(name: &str, with_config: bool) -> &'static Setting {
-    // It was renamed, and another name is nearer than its new one.
-    let name = if name == "background-bytes-per-second" { "disk-bytes-per-second" } else { name };
+    let name = if name == RENAMED.0 { RENAMED.1 } else { name };
     let settings = SETTINGS.iter().filter(|setting| with_config || setting.name != "config");
     settings.min_by_key(|setting| distance(setting.name, name)).expect("the table is not empty")
 }

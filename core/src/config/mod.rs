@@ -576,7 +576,9 @@ pub fn command() -> Command {
         let arg = Arg::new(setting.name).long(setting.name).value_name(setting.value_name).help(help);
         command = command.arg(arg.action(ArgAction::Set));
     }
-    command
+    let (former, present) = file::RENAMED;
+    let refuse = move |_: &str| Err::<String, _>(format!("this setting is --{present} now"));
+    command.arg(Arg::new(former).long(former).hide(true).value_parser(refuse))
 }
 
 /// The flags of a parsed command line, by name.
