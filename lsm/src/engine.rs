@@ -65,6 +65,8 @@ pub(crate) struct EngineShared {
     pub timer: Timer,
     pub scrubber: Scrubber,
     pub findings: Rc<Findings>,
+    /// What stands in the way of each flush that pauses. Every tree that waits for room asks for them in every turn.
+    pub pauses: RefCell<BTreeMap<TreeId, DiskError>>,
     trees: RefCell<BTreeMap<TreeId, Slot>>,
     /// The numbers that files of dropped trees had, and their successors must not have: who still reads such a file removes
     /// it by its name in the end.
@@ -105,6 +107,7 @@ impl Engine {
             timer: Timer::default(),
             scrubber,
             findings: Rc::default(),
+            pauses: RefCell::default(),
             trees: RefCell::default(),
             numbers_dropped: RefCell::default(),
             poison: RefCell::default(),
@@ -402,9 +405,7 @@ impl EngineShared {
 
     /// See [`Engine::paused`].
     pub fn paused(&self) -> Option<DiskError> {
-        let mut found = None;
-        self.each_open(|tree| found = found.take().or_else(|| tree.paused()));
-        found
+        self.pauses.borrow().values().next().cloned()
     }
 
     pub fn each_open(&self, mut each: impl FnMut(&Rc<TreeShared>)) {

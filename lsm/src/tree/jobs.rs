@@ -306,9 +306,9 @@ impl TreeShared {
 
     async fn pause_flush(&self, error: DiskError, backoff: &mut Backoff) {
         self.note_trouble(error.clone());
-        *self.paused.borrow_mut() = Some(error);
+        self.engine.pauses.borrow_mut().insert(self.id, error);
         backoff.wait(self).await;
-        *self.paused.borrow_mut() = None;
+        self.engine.pauses.borrow_mut().remove(&self.id);
     }
 
     pub(super) fn count(&self, change: impl FnOnce(&mut crate::metrics::Work)) {

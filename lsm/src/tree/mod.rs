@@ -91,8 +91,6 @@ pub(crate) struct TreeShared {
     state: RefCell<State>,
     progress: Arc<Progress>,
     flushing: StdCell<bool>,
-    /// What stands in the way of the flush: it pauses before it tries again.
-    paused: RefCell<Option<DiskError>>,
     /// Tasks that compact, or are about to.
     compacting: StdCell<usize>,
     /// Compactions under way.
@@ -219,7 +217,6 @@ impl Tree {
             checkpointing: Gate::default(),
             state: RefCell::new(opened.state),
             flushing: StdCell::new(false),
-            paused: RefCell::default(),
             compacting: StdCell::new(0),
             claims: RefCell::default(),
             behind: RefCell::default(),
@@ -514,7 +511,7 @@ impl Tree {
         } else if shared.engine.is_poisoned() {
             FlushState::Over
         } else {
-            shared.paused.borrow().clone().map_or(FlushState::Underway, FlushState::Paused)
+            shared.engine.pauses.borrow().get(&shared.id).cloned().map_or(FlushState::Underway, FlushState::Paused)
         }
     }
 
@@ -669,11 +666,6 @@ impl TreeShared {
 
     pub fn version(&self) -> Rc<Version> {
         self.version.borrow().clone()
-    }
-
-    /// What stands in the way of the flush, while it pauses.
-    pub fn paused(&self) -> Option<DiskError> {
-        self.paused.borrow().clone()
     }
 
     pub fn memtable_bytes(&self) -> usize {
