@@ -35,8 +35,9 @@ const KEY_BITS: u32 = 31;
 
 /// The largest value of a cell, in bytes.
 pub(super) const VALUE_BYTES_MAX: usize = (1 << VALUE_BITS) - 1;
-/// Chunks grow by this factor, from the smallest piece to a region: a tree with few rows owns little.
-const GROWTH: usize = 4;
+/// Chunks grow by this factor, from the smallest piece to a region: a tree with few rows owns little. What is unused of the last
+/// one counts for the budget: the more that is, the smaller are the tables of many trees.
+const GROWTH: usize = 2;
 
 pub(super) struct Arena {
     slab: Slab,

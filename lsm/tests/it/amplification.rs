@@ -96,7 +96,7 @@ fn overwriting_five_times_writes_and_holds_little() {
         let number = filled.rng.u64(..ROWS);
         filled.put(key(number), true);
     }
-    assert_within(filled.amplification("five overwrites", ROWS), [660, 140, 125]);
+    assert_within(filled.amplification("five overwrites", ROWS), [640, 140, 130]);
     // Deleted rows give their space back, though nothing is written after them.
     (0..ROWS / 10 * 9).for_each(|number| filled.put(key(number), false));
     assert_within(filled.amplification("nine of ten deleted", ROWS - ROWS / 10 * 9), [3_000, 1_300, 150]);

@@ -59,6 +59,8 @@ fn the_largest_memtable_makes_room_for_all() {
 /// O5: while memtables fill up faster than they are flushed a write waits, and its answer comes although nothing else happens.
 #[test]
 fn a_write_that_is_slowed_down_is_answered() {
+    /// Small memtables grow by chunks that double, and would leap over the last quarter of a power of two.
+    const BUDGET_BYTES: usize = self::BUDGET_BYTES / 4 * 5;
     let faults = writes_of_tables(Fault::Slow(60_000_000));
     let mut node = SimNode::start(SimDisk::new(1, faults), options(BUDGET_BYTES))
         .unwrap_or_else(|refused| panic!("{}", refused.1));
