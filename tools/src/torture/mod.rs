@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::client::Client;
+use crate::client::{Client, Value};
 use crate::process::{Running, Server, free_port, sibling_program};
 pub use ground::{Ground, KeptCache};
 use writer::{Ended, Observer, PATIENCE, Tally, Writer};
@@ -73,6 +73,8 @@ pub struct Report {
     kills: u32,
     kills_in_start: u32,
     stops: u32,
+    /// Lives in which a flush was begun shortly before the end.
+    flushes: u32,
     checks: u64,
     tally: Tally,
     took: Duration,
@@ -86,12 +88,13 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "seed={} kills={} kills_in_start={} stops={} checks={} acknowledged={} unknown={} refused={} try_again={} \
+            "seed={} kills={} kills_in_start={} stops={} flushes={} checks={} acknowledged={} unknown={} refused={} try_again={} \
              loading={} reads={} start_ms_max={} resident_kib_max={} seconds={:.1} lost=0",
             self.seed,
             self.kills,
             self.kills_in_start,
             self.stops,
+            self.flushes,
             self.checks,
             self.tally.acknowledged,
             self.tally.unknown,
@@ -224,12 +227,23 @@ impl<'a, G: Ground> Torture<'a, G> {
         let port = self.server.port;
         let life = Duration::from_micros(self.rng.u64(0..=self.load.life_ms_max * 1_000));
         let gently = self.rng.u32(0..10) == 0;
+        // Half of the lives end 1 to 256 ms behind the beginning of a flush: within it, or a compaction that follows it.
+        let (flushes, after_flush) =
+            (self.rng.bool(), life.min(Duration::from_millis(1 << self.rng.u32(..9))));
         let mut observer = Observer::new(self.writers.len(), self.rng.u64(..));
         let (ended, stopped) = std::thread::scope(|scope| {
             let seen = scope.spawn(|| observer.live(port));
             let loads: Vec<_> =
                 self.writers.iter_mut().map(|writer| scope.spawn(move || writer.live(port))).collect();
-            std::thread::sleep(life);
+            std::thread::sleep(life - after_flush);
+            // The load alone fills no memtable in a life. The end may come before the answer.
+            let flush = scope.spawn(move || {
+                flushes
+                    && Client::connect(("127.0.0.1", port), PATIENCE)
+                        .and_then(|mut client| client.call(&[b"PINION", b"FLUSH"]))
+                        .is_ok_and(|reply| !matches!(reply, Value::Error(_)))
+            });
+            std::thread::sleep(after_flush);
             self.report.resident_kib_max = self.report.resident_kib_max.max(running.resident_kib_max());
             let stopped = if gently {
                 running.stop(STOP_PATIENCE).map_err(|e| e.to_string()).and_then(|status| {
@@ -241,6 +255,7 @@ impl<'a, G: Ground> Torture<'a, G> {
             let mut ended: Vec<Ended> =
                 loads.into_iter().map(|load| load.join().expect("a writer panics on nothing")).collect();
             ended.push(seen.join().expect("an observer panics on nothing"));
+            self.report.flushes += u32::from(flush.join().expect("a client panics on nothing"));
             (ended, stopped)
         });
         for ended in ended {
