@@ -55,7 +55,8 @@ impl Rocks {
         let mut cache = LruCacheOptions::default();
         cache.set_capacity(cache_bytes);
         cache.set_num_shard_bits(0);
-        blocks.set_block_cache(&Cache::new_lru_cache_opts(&cache));
+        let cache = Cache::new_lru_cache_opts(&cache);
+        blocks.set_block_cache(&cache);
         blocks.set_bloom_filter(10.0, false);
         // The cache is the budget of everything that is read.
         blocks.set_cache_index_and_filter_blocks(true);
@@ -64,6 +65,11 @@ impl Rocks {
         options.set_block_based_table_factory(&blocks);
         options.create_if_missing(true);
         options.set_compression_type(DBCompressionType::Lz4);
+        options.set_enable_blob_files(true);
+        options.set_min_blob_size(4096);
+        options.set_blob_compression_type(DBCompressionType::Lz4);
+        options.set_enable_blob_gc(true);
+        options.set_blob_cache(&cache);
         options.set_write_buffer_size(self.memtable_bytes / MEMTABLES);
         options.set_max_write_buffer_number(MEMTABLES as i32);
         options.set_max_background_jobs(2);
