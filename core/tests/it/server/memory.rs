@@ -39,27 +39,28 @@ fn connect(server: &Server) -> TcpStream {
     stream
 }
 
-/// Writes values in pipelines and reads every reply: OK, or an error that says to try again.
+/// Writes values in pipelines and reads every reply: OK, or an error that says to try again. Only the first counts for the `bytes`.
 fn write_rows(server: &Server, seed: u64, bytes: usize, sizes: std::ops::Range<usize>, pipeline: usize) {
     let (mut rng, noise) = (fastrand::Rng::with_seed(seed), noise(seed));
     let (mut stream, mut written, mut line) = (BufReader::new(connect(server)), 0, Vec::new());
     while written < bytes {
-        let mut requests = Vec::new();
+        let (mut requests, mut lens) = (Vec::new(), Vec::new());
         for _ in 0..pipeline {
             let (from, len) = (rng.usize(..1000), rng.usize(sizes.clone()));
             requests
                 .extend_from_slice(&set(&format!("key:{}", rng.u32(..1_000_000)), &noise[from..from + len]));
-            written += len;
+            lens.push(len);
         }
         let mut sender = stream.get_ref().try_clone().expect("a socket can be shared");
         std::thread::scope(|scope| {
             scope.spawn(move || sender.write_all(&requests).expect("it reads"));
-            for _ in 0..pipeline {
+            for len in lens {
                 line.clear();
                 let read = stream.read_until(b'\n', &mut line).expect("it answers");
                 assert!(read > 0, "the server closed a connection");
                 let reply = String::from_utf8_lossy(&line);
                 assert!(reply == "+OK\r\n" || reply.starts_with("-TRYAGAIN"), "{reply}");
+                written += if reply == "+OK\r\n" { len } else { 0 };
             }
         });
     }
