@@ -117,8 +117,9 @@ pub use settings::Settings;
 const TASK_MICROS: u64 = 500;
 /// Time for background tasks in one slice: what comes meanwhile waits so long.
 const BACKGROUND_MICROS: u64 = 50;
-/// Once background work is behind it gets as much as the turn before took, up to this.
-const BEHIND_MICROS_MAX: u64 = 500;
+/// Once background work is behind it gets as much as the turn before took, up to this; twice as much with each further step of its
+/// backlog. A turn of a thousand busy groups takes milliseconds.
+const BEHIND_MICROS: u64 = 500;
 /// Time after which a stop no longer waits for clients.
 const STOP_MILLIS_MAX: u64 = 5_000;
 /// Time after which it no longer waits for other nodes to lead what this one does.
@@ -635,8 +636,9 @@ impl<O: Owner> Machine for Core<O> {
 
     fn background(&mut self, outbox: &mut Outbox) {
         let begun = self.counter();
-        let owed = if self.owner.is_behind() { std::mem::take(&mut self.turn_micros) } else { 0 };
-        let left = self.tasks.run(Class::Background, owed.clamp(BACKGROUND_MICROS, BEHIND_MICROS_MAX));
+        let most = self.owner.backlog().0.checked_sub(1).map_or(0, |further| BEHIND_MICROS << further);
+        let owed = std::mem::take(&mut self.turn_micros).min(most);
+        let left = self.tasks.run(Class::Background, owed.max(BACKGROUND_MICROS));
         while let Some(core) = self.owner.next_to_wake() {
             let mut message = outbox.buffer();
             message::put_nudge(&mut message);

@@ -9,6 +9,7 @@ use pinion_wal::disk::{Disk, DiskError};
 use pinion_wal::task::{Class, Spawner};
 use pinion_wal::{LogIndex, Mono};
 
+use crate::backlog::{Backlog, Backlogs};
 use crate::boundary::Boundary;
 use crate::cache::Cache;
 use crate::crew::{Crew, Member};
@@ -56,6 +57,7 @@ pub(crate) struct EngineShared {
     pub compactions: Throttle,
     /// Held by each tree whose compactions are behind, and by the engine.
     pub behind: Arc<()>,
+    pub backlogs: Backlogs,
     /// Bytes of the tables that they read, and of the values that they write anew.
     pub compacting_bytes: StdCell<u64>,
     /// Lets in who writes such a value.
@@ -101,6 +103,7 @@ impl Engine {
             options,
             compactions: Throttle::new(COMPACTION_SHARES_MAX),
             behind: Arc::default(),
+            backlogs: Backlogs::default(),
             compacting_bytes: StdCell::new(0),
             moving: Throttle::new(MOVING_BYTES_MAX),
             member: RefCell::new(Rc::new(Member::new(Crew::new(1), 0))),
@@ -331,13 +334,16 @@ impl Engine {
         self.shared.memtable_bytes()
     }
 
-    /// Whether flushes or compactions need more of the time than they get: writes are about to be slowed down.
+    /// How much more of the time flushes or compactions need than they get: by the last quarter of the budget of memtables, the
+    /// deepest level 0, and that of a compaction that it does for another engine.
     #[must_use]
-    pub fn is_behind(&self) -> bool {
-        let borrowed = self.shared.member().borrowed.borrow().clone();
-        borrowed.is_some_and(|loan| loan.job.progress.is_behind(&self.shared.options))
-            || self.shared.trees_behind() > 0
-            || self.memtable_bytes() > self.memtable_bytes_max() / 4 * 3
+    pub fn backlog(&self) -> Backlog {
+        let (borrowed, max) = (self.shared.member().borrowed.borrow().clone(), self.memtable_bytes_max());
+        let of_others =
+            borrowed.map_or(Backlog::NONE, |loan| loan.job.progress.backlog(&self.shared.options));
+        Backlog::of(self.memtable_bytes(), max / 4 * 3, max)
+            .max(self.shared.backlogs.largest())
+            .max(of_others)
     }
 
     /// What stands in the way of a flush that pauses, if one does.

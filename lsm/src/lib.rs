@@ -103,6 +103,7 @@
 //! Memory has two budgets: [`Options::memtable_bytes_max`] for rows that are not in tables, and that of the [`Cache`]. Beside them a
 //! flush holds a few rows, and a compaction one of each table that it merges.
 
+mod backlog;
 mod blob;
 mod boundary;
 mod cache;
@@ -133,6 +134,7 @@ mod tokens;
 mod tree;
 mod version;
 
+pub use backlog::Backlog;
 pub use boundary::Boundary;
 pub use cache::{Cache, CacheMetrics};
 pub use cell::{Cell, OwnedCell};

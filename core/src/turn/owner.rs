@@ -146,8 +146,8 @@ pub trait Owner {
     /// What is held of the budgets that cores lease.
     fn held(&self) -> Held;
 
-    /// Whether work in the background needs more of the time than it gets.
-    fn is_behind(&self) -> bool;
+    /// How much more of the time work in the background needs than it gets.
+    fn backlog(&self) -> pinion_lsm::Backlog;
 
     /// A turn took so many microseconds: a core that is busy does no compactions for others.
     fn note_work(&mut self, _micros: u64) {}
@@ -341,8 +341,8 @@ impl Owner for Groups {
         self.engine().next_to_wake().map(|core| CoreId(core as u16))
     }
 
-    fn is_behind(&self) -> bool {
-        self.engine().is_behind()
+    fn backlog(&self) -> pinion_lsm::Backlog {
+        self.engine().backlog()
     }
 
     fn set_memtable_bytes_max(&mut self, bytes: usize) {

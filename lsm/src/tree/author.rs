@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
+use crate::backlog::Backlog;
 use crate::engine::EngineShared;
 use crate::format::FileNumber;
 use crate::ids::TreeId;
@@ -76,7 +77,12 @@ impl Progress {
 
     /// Whether level 0 is a quarter of the way from where it is compacted to where it is full.
     pub fn is_behind(&self, options: &Options) -> bool {
+        self.backlog(options) > Backlog::NONE
+    }
+
+    /// How far it is on the rest of that way.
+    pub fn backlog(&self, options: &Options) -> Backlog {
         let (compact, max) = (options.level0_tables_compact, options.level0_tables_max);
-        self.level0_runs.load(Ordering::Relaxed) > compact.midpoint(compact.midpoint(max))
+        Backlog::of(self.level0_runs.load(Ordering::Relaxed), compact.midpoint(compact.midpoint(max)), max)
     }
 }

@@ -16,6 +16,7 @@ use super::excise::{Excision, Span};
 use super::output::Output;
 use super::written::Written;
 use super::{Sealed, TreeShared};
+use crate::backlog::Backlog;
 use crate::cell::{Cell, CellTag, Stored};
 use crate::compact::Cuts;
 use crate::error::Poison;
@@ -56,8 +57,9 @@ impl TreeShared {
             spawner.spawn(Class::Flush, async move { tree.flush_all().await });
         }
         self.progress.level0_runs.store(self.version.borrow().level0_runs(), Ordering::Relaxed);
-        let is_behind = self.progress.is_behind(&self.engine.options);
-        *self.behind.borrow_mut() = is_behind.then(|| self.engine.behind.clone());
+        let (engine, backlog) = (&self.engine, self.progress.backlog(&self.engine.options));
+        *self.behind.borrow_mut() =
+            (backlog > Backlog::NONE).then(|| (engine.behind.clone(), engine.backlogs.count(backlog)));
         self.start_compaction();
     }
 

@@ -95,8 +95,8 @@ pub(crate) struct TreeShared {
     compacting: StdCell<usize>,
     /// Compactions under way.
     claims: RefCell<Vec<Pick>>,
-    /// There while it [is behind](Progress::is_behind).
-    behind: RefCell<Option<Arc<()>>>,
+    /// There while it [is behind](Progress::is_behind): by these its engine counts it, and its backlog.
+    behind: RefCell<Option<(Arc<()>, Rc<()>)>>,
     work: StdCell<Work>,
     /// Shared by all tables.
     reads: Rc<Reads>,
@@ -511,7 +511,13 @@ impl Tree {
         } else if shared.engine.is_poisoned() {
             FlushState::Over
         } else {
-            shared.engine.pauses.borrow().get(&shared.id).cloned().map_or(FlushState::Underway, FlushState::Paused)
+            shared
+                .engine
+                .pauses
+                .borrow()
+                .get(&shared.id)
+                .cloned()
+                .map_or(FlushState::Underway, FlushState::Paused)
         }
     }
 

@@ -252,8 +252,8 @@ impl Owner for MemoryGroups {
         self.groups.values().filter_map(|group| group.log.front().map(|(_, _, due, _)| *due)).min()
     }
 
-    fn is_behind(&self) -> bool {
-        false
+    fn backlog(&self) -> pinion_lsm::Backlog {
+        pinion_lsm::Backlog::NONE
     }
 
     fn is_idle(&self) -> bool {
