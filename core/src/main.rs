@@ -13,7 +13,7 @@ const EXIT_CONFIG: u8 = 2;
 const EXIT_FAILED: u8 = 1;
 
 fn main() -> ExitCode {
-    let matches = config::command().get_matches();
+    let matches = config::parser().get_matches();
     let flags = config::flags(&matches);
     let read = |path: &Path| std::fs::read_to_string(path);
     // A variable whose name is not text is none of ours.

@@ -576,9 +576,15 @@ pub fn command() -> Command {
         let arg = Arg::new(setting.name).long(setting.name).value_name(setting.value_name).help(help);
         command = command.arg(arg.action(ArgAction::Set));
     }
+    command
+}
+
+/// [`command`] as the server parses it: a flag that was renamed is refused with its present name. No completion shall offer that one.
+#[must_use]
+pub fn parser() -> Command {
     let (former, present) = file::RENAMED;
     let refuse = move |_: &str| Err::<String, _>(format!("this setting is --{present} now"));
-    command.arg(Arg::new(former).long(former).hide(true).value_parser(refuse))
+    command().arg(Arg::new(former).long(former).hide(true).value_parser(refuse))
 }
 
 /// The flags of a parsed command line, by name.

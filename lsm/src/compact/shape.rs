@@ -127,8 +127,9 @@ pub(crate) fn stack<T: Span>(oldest_first: impl Iterator<Item = T>) -> Vec<Vec<T
 }
 
 /// How large levels should be, derived from the largest: it is the last one in the end, and each above it a growth smaller,
-/// up to one of at most `level1_bytes`, or the last that has room for a table. So nearly all rows lie in the last level, and what they supersede takes little
-/// space. The levels between level 0 and the first of these stay empty. Before a first flush no level has a limit.
+/// up to one of at most `level1_bytes`, or the last that has room for a table. So nearly all rows lie in the last level, and
+/// what they supersede takes little space. The levels between level 0 and the first of these stay empty.
+/// Before a first flush no level has a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Targets {
     /// The first level below level 0 that is in use.

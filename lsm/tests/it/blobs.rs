@@ -145,7 +145,7 @@ fn few_large_values_among_many_small_ones_are_not_kept_twice() {
     assert!(metrics.blob_bytes < live * 7 / 5, "{live} are live: {metrics:?}");
 }
 
-/// A read takes the blocks of the disk in which its value lies, and no others.
+/// A read takes no more than the blocks of the disk in which its value lies.
 #[test]
 fn a_read_takes_exactly_its_value() {
     let mut world = sim(Faults::default());

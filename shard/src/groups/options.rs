@@ -31,7 +31,7 @@ pub struct Options {
     /// How long a write waits for a timestamp, and a read for its group, in milliseconds.
     pub wait_ms_max: u64,
     /// How often a group that was written to moves its safe point, in milliseconds. A read may wait so long to begin; one that
-    /// has begun keeps its rows. Flushes write every later version: with five seconds 1.6 times the bytes of one, at 450,000 SETs a second on a million keys.
+    /// has begun keeps its rows. Flushes write every later version: the longer this is, the more.
     pub safe_point_ms: u64,
     /// Whether leaders hand their leadership over to the voters that shall have it.
     pub spreads_leaderships: bool,

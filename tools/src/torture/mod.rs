@@ -73,7 +73,7 @@ pub struct Report {
     kills: u32,
     kills_in_start: u32,
     stops: u32,
-    /// Lives in which a flush was begun shortly before the end.
+    /// Lives in which the server agreed to flush shortly before the end.
     flushes: u32,
     checks: u64,
     tally: Tally,
@@ -231,18 +231,12 @@ impl<'a, G: Ground> Torture<'a, G> {
         let (flushes, after_flush) =
             (self.rng.bool(), life.min(Duration::from_millis(1 << self.rng.u32(..9))));
         let mut observer = Observer::new(self.writers.len(), self.rng.u64(..));
-        let (ended, stopped) = std::thread::scope(|scope| {
+        let (ended, stopped, flushed) = std::thread::scope(|scope| {
             let seen = scope.spawn(|| observer.live(port));
             let loads: Vec<_> =
                 self.writers.iter_mut().map(|writer| scope.spawn(move || writer.live(port))).collect();
             std::thread::sleep(life - after_flush);
-            // The load alone fills no memtable in a life. The end may come before the answer.
-            let flush = scope.spawn(move || {
-                flushes
-                    && Client::connect(("127.0.0.1", port), PATIENCE)
-                        .and_then(|mut client| client.call(&[b"PINION", b"FLUSH"]))
-                        .is_ok_and(|reply| !matches!(reply, Value::Error(_)))
-            });
+            let flushed = scope.spawn(move || if flushes { flush(port) } else { Ok(false) });
             std::thread::sleep(after_flush);
             self.report.resident_kib_max = self.report.resident_kib_max.max(running.resident_kib_max());
             let stopped = if gently {
@@ -255,8 +249,7 @@ impl<'a, G: Ground> Torture<'a, G> {
             let mut ended: Vec<Ended> =
                 loads.into_iter().map(|load| load.join().expect("a writer panics on nothing")).collect();
             ended.push(seen.join().expect("an observer panics on nothing"));
-            self.report.flushes += u32::from(flush.join().expect("a client panics on nothing"));
-            (ended, stopped)
+            (ended, stopped, flushed.join().expect("a client panics on nothing"))
         });
         for ended in ended {
             if let Ended::Broken(broken) = ended {
@@ -264,6 +257,7 @@ impl<'a, G: Ground> Torture<'a, G> {
             }
         }
         stopped?;
+        self.report.flushes += u32::from(flushed?);
         self.report.tally.reads += observer.reads;
         observer.tell(&mut self.writers);
         if gently {
@@ -282,5 +276,16 @@ impl<'a, G: Ground> Torture<'a, G> {
             Ok(status) => Err(format!("stopped with {status}")),
             Err(error) => Err(error.to_string()),
         }
+    }
+}
+
+/// Has the server begin a flush, for the load alone fills no memtable in a life. Answers whether it agreed: its end may come first.
+fn flush(port: u16) -> Result<bool, String> {
+    match Client::connect(("127.0.0.1", port), PATIENCE)
+        .and_then(|mut client| client.call(&[b"PINION", b"FLUSH"]))
+    {
+        Ok(Value::Error(error)) if error.starts_with("ERR unknown") => Err(format!("PINION FLUSH: {error}")),
+        Ok(Value::Error(_)) | Err(_) => Ok(false),
+        Ok(_) => Ok(true),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::process::{Scratch, Server};
 
@@ -40,10 +40,13 @@ fn connect(server: &Server) -> TcpStream {
 }
 
 /// Writes values in pipelines and reads every reply: OK, or an error that says to try again. Only the first counts for the `bytes`.
+#[expect(clippy::disallowed_methods, reason = "a server that refuses for ever must end the test")]
 fn write_rows(server: &Server, seed: u64, bytes: usize, sizes: std::ops::Range<usize>, pipeline: usize) {
     let (mut rng, noise) = (fastrand::Rng::with_seed(seed), noise(seed));
     let (mut stream, mut written, mut line) = (BufReader::new(connect(server)), 0, Vec::new());
+    let mut last_taken = Instant::now();
     while written < bytes {
+        let before = written;
         let (mut requests, mut lens) = (Vec::new(), Vec::new());
         for _ in 0..pipeline {
             let (from, len) = (rng.usize(..1000), rng.usize(sizes.clone()));
@@ -63,6 +66,10 @@ fn write_rows(server: &Server, seed: u64, bytes: usize, sizes: std::ops::Range<u
                 written += if reply == "+OK\r\n" { len } else { 0 };
             }
         });
+        if written > before {
+            last_taken = Instant::now();
+        }
+        assert!(last_taken.elapsed() < Duration::from_secs(120), "it takes no more writes");
     }
 }
 
