@@ -236,7 +236,7 @@ impl<'a, G: Ground> Torture<'a, G> {
             let loads: Vec<_> =
                 self.writers.iter_mut().map(|writer| scope.spawn(move || writer.live(port))).collect();
             std::thread::sleep(life - after_flush);
-            let flushed = scope.spawn(move || if flushes { flush(port) } else { Ok(false) });
+            let flushed = scope.spawn(move || flushes && flush(port));
             std::thread::sleep(after_flush);
             self.report.resident_kib_max = self.report.resident_kib_max.max(running.resident_kib_max());
             let stopped = if gently {
@@ -257,7 +257,7 @@ impl<'a, G: Ground> Torture<'a, G> {
             }
         }
         stopped?;
-        self.report.flushes += u32::from(flushed?);
+        self.report.flushes += u32::from(flushed);
         self.report.tally.reads += observer.reads;
         observer.tell(&mut self.writers);
         if gently {
@@ -279,13 +279,10 @@ impl<'a, G: Ground> Torture<'a, G> {
     }
 }
 
-/// Has the server begin a flush, for the load alone fills no memtable in a life. Answers whether it agreed: its end may come first.
-fn flush(port: u16) -> Result<bool, String> {
-    match Client::connect(("127.0.0.1", port), PATIENCE)
-        .and_then(|mut client| client.call(&[b"PINION", b"FLUSH"]))
-    {
-        Ok(Value::Error(error)) if error.starts_with("ERR unknown") => Err(format!("PINION FLUSH: {error}")),
-        Ok(Value::Error(_)) | Err(_) => Ok(false),
-        Ok(_) => Ok(true),
-    }
+/// Has the server begin a flush, for the load alone fills no memtable in a life. Answers whether it agreed: its end may come first, and
+/// other servers do not know the command.
+fn flush(port: u16) -> bool {
+    let reply = Client::connect(("127.0.0.1", port), PATIENCE)
+        .and_then(|mut client| client.call(&[b"PINION", b"FLUSH"]));
+    reply.is_ok_and(|reply| !matches!(reply, Value::Error(_)))
 }
