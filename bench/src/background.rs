@@ -18,7 +18,7 @@ use crate::plot::{self, Chart, Line, Scale};
 use crate::text::say;
 
 /// Bytes that flushes and compactions write in a second, at least, when requests are said to run beside them.
-const BESIDE_MIN: f64 = 16e6;
+const BESIDE_MIN: f64 = 8e6;
 /// And at most in quiet.
 const QUIET_MAX: f64 = 1e6;
 /// What is promised: p99 beside them is at most so many times that in quiet.
@@ -151,10 +151,9 @@ pub fn run(options: &Options) -> Result<String, LoadError> {
     let fill = load::Options {
         seconds: options.fill_seconds,
         pipeline: PIPELINE,
-        preload: true,
         ..flags(Operation::Set, options.keys)
     };
-    say(format_args!("at full speed: {}", clean(&fill)?));
+    clean(&load::Options { pipeline: PIPELINE, ..flags(Operation::Fill, options.keys) })?;
     let requests = Some(WARM_TIMES * HOT_ROWS);
     clean(&load::Options { requests, pipeline: PIPELINE, ..flags(Operation::Get, HOT_ROWS) })?;
     let open = |operation, rate| load::Options {
@@ -165,6 +164,10 @@ pub fn run(options: &Options) -> Result<String, LoadError> {
         ..flags(operation, HOT_ROWS)
     };
     let (gets, sets) = (open(Operation::Get, options.gets), open(Operation::Set, options.sets));
+    // The rows are read all the while: a compaction keeps those cached that were read when it came to them.
+    let rate = Some(HOT_ROWS as f64);
+    let (_, filled) = both(&load::Options { seconds: options.fill_seconds, rate, ..gets.clone() }, &fill)?;
+    say(format_args!("at full speed: {filled}"));
     let mut windows: Vec<Window> = Vec::new();
     let is_quiet = |windows: &[Window]| {
         windows.iter().filter(|window| window.beside() == Beside::Nothing).count() >= options.quiet as usize
@@ -208,14 +211,17 @@ fn clean(flags: &load::Options) -> Result<Report, LoadError> {
     report.complaint().map_or(Ok(report), |complaint| Err(LoadError::Options(complaint)))
 }
 
-/// Both loads at once.
+/// Two such loads at once.
+fn both(gets: &load::Options, sets: &load::Options) -> Result<(Report, Report), LoadError> {
+    std::thread::scope(|scope| {
+        let sets = scope.spawn(|| clean(sets));
+        Ok((clean(gets)?, sets.join().expect("a load does not panic")?))
+    })
+}
+
 fn measure(server: &Server, gets: &load::Options, sets: &load::Options) -> Result<Window, LoadError> {
     let (bytes, times) = (written(server)?, machine::cpu_times().map_err(LoadError::Options)?);
-    let (gets, sets) = std::thread::scope(|scope| {
-        let sets = scope.spawn(|| clean(sets));
-        (clean(gets), sets.join().expect("a load does not panic"))
-    });
-    let (gets, sets) = (gets?, sets?);
+    let (gets, sets) = both(gets, sets)?;
     let stolen = stolen_percent(&times, &machine::cpu_times().map_err(LoadError::Options)?);
     let written = (written(server)? - bytes) / gets.took().as_secs_f64();
     Ok(Window { end: 0.0, written, stolen, gets: gets.tally().clone(), sets: sets.tally().clone() })
@@ -255,7 +261,7 @@ fn csv(window: &Window) -> String {
     format!("{end:.1},{a:.1},{b:.1},{c:.1},{d:.1},{written:.0},{stolen:.1}")
 }
 
-/// The p99 of all requests beside the background, that of those in quiet, and their ratio.
+/// The p99 of all requests beside the background, that of those in quiet or of their median window if that is less, and their ratio.
 fn figures(name: &str, windows: &[Window], of: fn(&Window) -> &Tally) -> Result<String, LoadError> {
     let p99 = |beside, what: &str| {
         let mut sum = Tally::default();
@@ -271,6 +277,11 @@ fn figures(name: &str, windows: &[Window], of: fn(&Window) -> &Tally) -> Result<
     };
     let (beside, beside_windows, written) = p99(Beside::Background, "beside flushes and compactions")?;
     let (quiet, quiet_windows, _) = p99(Beside::Nothing, "in quiet")?;
+    // A stall that falls into the quiet must not excuse anything.
+    let in_quiet = windows.iter().filter(|window| window.beside() == Beside::Nothing);
+    let mut each: Vec<f64> = in_quiet.map(|window| of(window).micros(0.99)).collect();
+    each.sort_by(f64::total_cmp);
+    let quiet = quiet.min(each[(each.len() - 1) / 2]);
     Ok(format!(
         "operation={name} beside_p99_us={beside:.0} quiet_p99_us={quiet:.0} ratio={:.2} beside_windows={beside_windows} quiet_windows={quiet_windows} \
          written_mb_per_s={written:.0} verdict={}",
@@ -320,9 +331,10 @@ mod tests {
             window(4.0, 200e6, 40.0, 90_000),
             window(6.0, 5e6, 0.0, 50_000),
             window(8.0, 0.0, 0.0, 2_000),
+            window(10.0, 0.0, 0.0, 70_000),
         ];
         let line = figures("get", &windows, gets_of).expect("both were seen");
-        assert!(line.contains("ratio=1.50 beside_windows=1 quiet_windows=1"), "{line}");
+        assert!(line.contains("ratio=1.50 beside_windows=1 quiet_windows=2"), "{line}");
         assert!(line.ends_with("written_mb_per_s=200 verdict=holds"), "{line}");
         let error = figures("get", &windows[..3], gets_of).expect_err("it was never quiet").to_string();
         assert!(error.contains("in quiet"), "{error}");

@@ -15,6 +15,7 @@ mod files;
 mod machine;
 mod raft_log;
 mod ring;
+mod sectors;
 mod storage;
 mod table;
 // As above.
@@ -49,6 +50,8 @@ enum Command {
     Storage(storage::Options),
     /// Reads a directory's files once, in order, with large direct reads
     ReadFiles(files::Options),
+    /// Reads random sectors through a bare ring, one read at a time
+    ReadSectors(sectors::Options),
 }
 
 fn main() -> std::process::ExitCode {
@@ -60,6 +63,7 @@ fn main() -> std::process::ExitCode {
         Command::Cache(options) => blocks::run(&options),
         Command::Storage(options) => storage::run(&options),
         Command::ReadFiles(options) => files::run(&options),
+        Command::ReadSectors(options) => sectors::run(&options),
     };
     match outcome {
         Ok(()) => std::process::ExitCode::SUCCESS,

@@ -18,7 +18,7 @@ use pinion_wal::disk::Disk;
 use pinion_wal::task::{Class, SLICE_MICROS, Tasks};
 use pinion_wal::{LogIndex, Mono, Ticks};
 
-use super::work::Store;
+use super::work::{KEY_BYTES, Store};
 
 const TREE: TreeId = TreeId(16);
 /// A memtable is sealed when it has this part of the memory of all, as in a server.
@@ -146,7 +146,6 @@ impl<'a> Pinion<'a> {
     }
 
     fn read(&mut self, key: &[u8], at: Timestamp) -> Result<Option<usize>, String> {
-        let bytes = |cell: Cell<'_>| (cell != Cell::Tombstone).then(|| cell.bytes().len());
         self.pace()?;
         match self.tree().get(key, Tree::hash(key), at, |_, cell| bytes(cell)) {
             Get::Found(found) => Ok(found),
@@ -158,6 +157,10 @@ impl<'a> Pinion<'a> {
             }
         }
     }
+}
+
+fn bytes(cell: Cell<'_>) -> Option<usize> {
+    (cell != Cell::Tombstone).then(|| cell.bytes().len())
 }
 
 impl Store for Pinion<'_> {
@@ -195,6 +198,26 @@ impl Store for Pinion<'_> {
 
     fn get(&mut self, key: &[u8]) -> Result<Option<usize>, String> {
         self.read(key, Timestamp::MAX)
+    }
+
+    fn get_many(&mut self, keys: &[[u8; KEY_BYTES]]) -> Result<Vec<Option<usize>>, String> {
+        let (mut found, mut reads) = (Vec::new(), Vec::new());
+        for key in keys {
+            let tree = self.tree().clone();
+            match tree.get(key, Tree::hash(key), Timestamp::MAX, |_, cell| bytes(cell)) {
+                Get::Found(bytes) => found.push(bytes),
+                Get::Absent => found.push(None),
+                Get::OnDisk(probe) => reads.push(
+                    self.tasks.spawner().spawn_join(Class::Client, async move { tree.read(probe).await }),
+                ),
+            }
+        }
+        for read in reads {
+            found.push(
+                self.wait(read)?.map_err(|e| e.to_string())?.and_then(|(_, cell)| bytes(cell.borrow())),
+            );
+        }
+        Ok(found)
     }
 
     fn scan(&mut self, key: &[u8], rows: usize) -> Result<usize, String> {

@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use hdrhistogram::Histogram;
@@ -25,6 +25,10 @@ const HOT_READS_MAX: u64 = 2_000_000;
 const LARGE_BYTES: usize = 16 << 10;
 /// For cold reads, the cache has this part of the bytes of all rows.
 const COLD_CACHE_PART: u64 = 16;
+/// Rounds of cold reads. One alone takes no longer than a stall of a virtual machine.
+const COLD_ROUNDS: u64 = 50;
+/// Keys that are asked for together.
+const MANY_KEYS: usize = 16;
 
 /// The work, as flags.
 #[derive(Clone, Debug, Args)]
@@ -73,6 +77,8 @@ pub enum Workload {
     OverwriteFive,
     /// Reads random rows from the disk: the cache has room for a sixteenth of them
     ReadCold,
+    /// The same with 16 keys at a time, as a pipeline or MGET brings them
+    ReadColdMany,
     /// Reads random rows at random snapshots, of which each saw another version
     ReadVersions,
     /// Deletes nine of ten rows in random order
@@ -102,6 +108,10 @@ pub trait Store {
     fn delete(&mut self, key: &[u8]) -> Result<(), String>;
     /// Reads a row: the bytes of its value.
     fn get(&mut self, key: &[u8]) -> Result<Option<usize>, String>;
+    /// Reads several rows, as well as the engine can; the answers come in any order.
+    fn get_many(&mut self, keys: &[[u8; KEY_BYTES]]) -> Result<Vec<Option<usize>>, String> {
+        keys.iter().map(|key| self.get(key)).collect()
+    }
     /// Reads up to `rows` rows from `key` on; answers how many.
     fn scan(&mut self, key: &[u8], rows: usize) -> Result<usize, String>;
     /// Keeps the rows as they are now, until the store is closed.
@@ -110,6 +120,10 @@ pub trait Store {
     fn get_at(&mut self, snapshot: usize, key: &[u8]) -> Result<Option<usize>, String>;
     /// Flushes everything, and waits until no compaction is due.
     fn settle(&mut self) -> Result<(), String>;
+    /// Takes the files out of the kernel's cache, if the engine has no direct I/O. That is not timed.
+    fn forget_pages(&mut self) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 /// What a workload came to.
@@ -198,6 +212,8 @@ struct Work<'a, S> {
     /// Values are parts of it.
     text: Vec<u8>,
     put_bytes: u64,
+    /// Time within a workload that is not the engine's.
+    untimed: Duration,
     latency: Histogram<u64>,
 }
 
@@ -212,12 +228,22 @@ impl<'a, S: Store> Work<'a, S> {
             text.extend([part, part].concat());
         }
         let latency = Histogram::new_with_bounds(1, 60_000_000_000, 3).expect("the bounds are sound");
-        Self { store, load, rows, holds: Holds::Other, rng, text, put_bytes: 0, latency }
+        Self {
+            store,
+            load,
+            rows,
+            holds: Holds::Other,
+            rng,
+            text,
+            put_bytes: 0,
+            untimed: Duration::ZERO,
+            latency,
+        }
     }
 
     fn measure(&mut self, workload: Workload) -> Result<Outcome, String> {
         self.prepare(workload)?;
-        self.put_bytes = 0;
+        (self.put_bytes, self.untimed) = (0, Duration::ZERO);
         self.latency.reset();
         let process = std::process::id();
         let cpu = || cpu_nanos(process).unwrap_or(0);
@@ -225,7 +251,7 @@ impl<'a, S: Store> Work<'a, S> {
             (process_bytes("write_bytes:")?, process_bytes("read_bytes:")?);
         let (cpu_before, begun) = (cpu(), Instant::now());
         let operations = self.work(workload)?;
-        let nanos = begun.elapsed().as_nanos() as u64;
+        let nanos = begun.elapsed().saturating_sub(self.untimed).as_nanos() as u64;
         let outcome = Outcome {
             workload,
             rows: self.rows,
@@ -239,7 +265,7 @@ impl<'a, S: Store> Work<'a, S> {
             row_bytes: self.row_bytes(),
             latency: self.latency.clone(),
         };
-        if workload == Workload::ReadCold {
+        if matches!(workload, Workload::ReadCold | Workload::ReadColdMany) {
             self.store.open(false, self.load.cache_bytes)?;
         }
         // What this workload left to be done is not the next one's.
@@ -273,10 +299,10 @@ impl<'a, S: Store> Work<'a, S> {
                     Workload::ReadCached | Workload::ReadHot | Workload::SeekNext => {
                         (0..self.rows).try_for_each(|number| self.read(number))
                     }
-                    Workload::ReadCold => {
+                    Workload::ReadCold | Workload::ReadColdMany => {
                         self.store.open(false, (self.row_bytes() / COLD_CACHE_PART) as usize)?;
-                        // Indexes and filters come into the cache, also where each megabyte has its own.
-                        self.repeat(self.cold_reads(), Self::read).map(drop)
+                        // The cache fills, and gets indexes and filters, also where each megabyte has its own.
+                        self.read_cold(COLD_ROUNDS / 10, 1).map(drop)
                     }
                     Workload::SeekDeleted => self.delete().map(drop),
                     _ => Ok(()),
@@ -304,9 +330,8 @@ impl<'a, S: Store> Work<'a, S> {
                     work.read(if is_hot { number / 10 } else { number })
                 });
             }
-            Workload::ReadCold => {
-                return self.repeat(self.cold_reads(), Self::read);
-            }
+            Workload::ReadCold => return self.read_cold(COLD_ROUNDS, 1),
+            Workload::ReadColdMany => return self.read_cold(COLD_ROUNDS, MANY_KEYS as u64),
             Workload::SeekNext | Workload::SeekDeleted => {
                 return self.repeat((rows / 20).max(1), |work, number| {
                     work.store.scan(&key(number), SEEK_ROWS + 1).map(drop)
@@ -401,6 +426,16 @@ impl<'a, S: Store> Work<'a, S> {
         self.check(number, found, self.load.value_bytes)
     }
 
+    /// Reads a row together with random others.
+    fn read_many(&mut self, first: u64) -> Result<(), String> {
+        let mut keys = [key(first); MANY_KEYS];
+        keys[1..].fill_with(|| key(self.rng.u64(..self.rows)));
+        match self.store.get_many(&keys)? {
+            found if found == [Some(self.load.value_bytes); MANY_KEYS] => Ok(()),
+            found => Err(format!("row {first} and those read with it have values of {found:?} bytes")),
+        }
+    }
+
     fn check(&self, number: u64, found: Option<usize>, value_bytes: usize) -> Result<(), String> {
         if found == Some(value_bytes) {
             return Ok(());
@@ -412,9 +447,16 @@ impl<'a, S: Store> Work<'a, S> {
         self.rows * (KEY_BYTES + self.load.value_bytes) as u64
     }
 
-    /// So few that the kernel's cache, which some engines cannot do without, has hardly any of them.
-    fn cold_reads(&self) -> u64 {
-        (self.rows / 1_000).max(1)
+    /// A round has so few reads that the kernel's cache, which some engines cannot do without, has hardly any of them.
+    fn read_cold(&mut self, rounds: u64, keys: u64) -> Result<u64, String> {
+        let reads = (self.rows / 1_000).clamp(1, 1_000).div_ceil(keys);
+        for _ in 0..rounds {
+            let begun = Instant::now();
+            self.store.forget_pages()?;
+            self.untimed += begun.elapsed();
+            self.repeat(reads, if keys == 1 { Self::read } else { Self::read_many })?;
+        }
+        Ok(rounds * reads * keys)
     }
 
     fn large_rows(&self) -> u64 {

@@ -16,8 +16,8 @@ fn every_workload_runs_on_a_tree_for_each_number_of_rows() {
     );
     let text = figures(&flags);
     let names: Vec<&str> = text.lines().filter_map(|line| line.split_whitespace().next()).collect();
-    assert_eq!(names.len(), 28, "{text}");
-    assert_eq!(names[..14], names[14..], "the same work for each number of rows");
+    assert_eq!(names.len(), 30, "{text}");
+    assert_eq!(names[..15], names[15..], "the same work for each number of rows");
     let lines = |name: &str| text.lines().filter(|line| line.starts_with(name)).collect::<Vec<_>>();
     let rows: Vec<f64> = lines("read-cached").into_iter().map(|line| figure(line, "rows")).collect();
     assert_eq!(rows, [1000.0, 2000.0]);
@@ -26,6 +26,6 @@ fn every_workload_runs_on_a_tree_for_each_number_of_rows() {
         assert!(figure(line, "write_amp") > 0.5 && figure(line, "space_amp") > 0.3, "{line}");
     }
     let svg = std::fs::read_to_string(&picture).expect("it was drawn");
-    assert_eq!(svg.matches("<circle").count(), 28);
+    assert_eq!(svg.matches("<circle").count(), 30);
     let _ = std::fs::remove_dir_all(&dir);
 }

@@ -137,9 +137,6 @@ impl Store for Fjall {
         if fresh && self.dir.exists() {
             std::fs::remove_dir_all(&self.dir).map_err(|e| e.to_string())?;
         }
-        if self.dir.exists() {
-            forget(&self.dir).map_err(|e| e.to_string())?;
-        }
         let (next, visible) = (SequenceNumberCounter::default(), SequenceNumberCounter::default());
         let config = Config::new(&self.dir, next.clone(), visible.clone())
             .use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes as u64)))
@@ -190,6 +187,10 @@ impl Store for Fjall {
         let Open { tree, snapshots, .. } = self.store();
         let found = tree.get(key, snapshots[snapshot]).map_err(|e| e.to_string())?;
         Ok(found.map(|value| value.len()))
+    }
+
+    fn forget_pages(&mut self) -> Result<(), String> {
+        forget(&self.dir).map_err(|e| e.to_string())
     }
 
     fn settle(&mut self) -> Result<(), String> {

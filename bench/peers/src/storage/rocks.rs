@@ -8,7 +8,7 @@ use rocksdb::{
     SnapshotWithThreadMode, WriteOptions,
 };
 
-use super::work::{Load, Store};
+use super::work::{KEY_BYTES, Load, Store};
 
 /// Memtables that share the memory for them.
 const MEMTABLES: usize = 4;
@@ -108,6 +108,11 @@ impl Store for Rocks {
     fn get(&mut self, key: &[u8]) -> Result<Option<usize>, String> {
         let found = self.store().db.get_pinned(key).map_err(text)?;
         Ok(found.map(|value| value.len()))
+    }
+
+    fn get_many(&mut self, keys: &[[u8; KEY_BYTES]]) -> Result<Vec<Option<usize>>, String> {
+        let found = self.store().db.multi_get(keys).into_iter();
+        found.map(|found| Ok(found.map_err(text)?.map(|value| value.len()))).collect()
     }
 
     fn scan(&mut self, key: &[u8], rows: usize) -> Result<usize, String> {

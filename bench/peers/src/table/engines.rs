@@ -14,7 +14,7 @@ use crate::storage::KEY_BYTES;
 /// What both sides are given, by `bench/src/storage/work.rs` and the stores under it.
 pub const CONFIGURATION: &str = "Rows, in all engines: no log, 32 MiB in four memtables, 512 MiB of cache (cold: a sixteenth of the rows), \
     blocks of 4 KiB, LZ4, ten bits of filter for a key, all threads on one CPU, writers timed until nothing is left to compact. Direct I/O, \
-    save in fjall, which has none and keeps its own filters: its files leave the kernel's cache before cold reads. Values from 4 KiB lie \
+    save in fjall, which has none and keeps its own filters: its files leave the kernel's cache before each thousand cold reads. Values from 4 KiB lie \
     in blob files, save in fjall, where that is another kind of tree.";
 
 /// What a row is called, the work it is about, and which figure of it.
@@ -31,7 +31,7 @@ const fn rate(title: &'static str, workload: &'static str, promise: Promise) -> 
 }
 
 /// In the order in which the work is done.
-const ROWS: [Shown; 13] = [
+const ROWS: [Shown; 14] = [
     rate("sequential fill", "fill-sequential", Promise::Shown),
     rate("random fill", "fill-random", Promise::AtLeast(1.5, 4.0)),
     rate("read cached", "read-cached", Promise::AtLeast(1.5, 4.0)),
@@ -45,6 +45,7 @@ const ROWS: [Shown; 13] = [
     },
     rate("overwrite", "overwrite", Promise::AtLeast(1.5, 4.0)),
     rate("read cold", "read-cold", Promise::AtLeast(1.0, 1.3)),
+    rate("read cold, 16 keys at a time", "read-cold-many", Promise::Shown),
     rate("read at snapshots, ten versions of a row", "read-versions", Promise::Shown),
     rate("delete nine of ten", "delete", Promise::Shown),
     rate("seek + 50 next among deleted rows", "seek-deleted", Promise::Shown),
@@ -131,6 +132,17 @@ pub fn rows(place: &Place<'_>, emit: &mut dyn FnMut(Row<'_>)) {
     for peer in ["rocksdb", "fjall"] {
         rows_of(place, peer, &ROWS, &format!("--rows {keys}"), emit);
         rows_of(place, peer, &AMPLIFICATION, &beyond_memory(keys), emit);
+    }
+    let name = String::from("rows, read cold: a bare ring in our place; theirs = fjall");
+    if wanted(place.options, &name) {
+        let side = |command: String| -> Side<'_> {
+            Box::new(move || {
+                let line = format!("{command} --dir {}", place.fresh_dir("rows-theirs")?.display());
+                figures(&self_program(), &words(&line))?.get("rate")
+            })
+        };
+        let theirs = side(format!("storage --engine fjall --rows {keys} --workload read-cold"));
+        emit(Row { name, unit: "ops/s", promise: Promise::Shown, ours: side("read-sectors".into()), theirs });
     }
 }
 

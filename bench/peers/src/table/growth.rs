@@ -1,8 +1,8 @@
-//! What is left of the rate of GETs when a server has ten and fifty times the keys, and no more memory.
+//! What is left of the rate of GETs when a server has ten and fifty times the keys.
 //!
 //! Each server is filled once, flushed, left until it compacts no more, and warmed. Keys are asked for as in YCSB: Zipfian with an
-//! exponent of 0.99, the popular ones spread over all blocks. A row is judged if the cache is smaller than the larger data; it may
-//! hold all of the smaller, which is the harder measure.
+//! exponent of 0.99, the popular ones spread over all blocks. The cache is about a quarter of the data at every size, so that the row
+//! tells what a larger tree costs. With `--growth-memory` it does not grow: that is the harder measure, and tells more of the disk.
 
 use std::time::Duration;
 
@@ -12,6 +12,8 @@ use super::{Promise, Row, Side, keys, wanted};
 
 const SMALL_PORT: u16 = 17_607;
 const LARGE_PORT: u16 = 17_608;
+/// Memory of a server for each million keys: the least that a core takes.
+const MIB_PER_MILLION: u64 = 96;
 /// Flushes and compactions are waited for so long.
 const SETTLE_SECONDS_MAX: u32 = 1_800;
 /// The cache is warmed by so many requests for each row that it could hold: most ask for rows that it has already.
@@ -32,7 +34,9 @@ struct Filled<'a> {
 impl<'a> Filled<'a> {
     fn start(place: &'a Place<'a>, name: &str, port: u16, keys: u64) -> Result<Self, String> {
         place.fresh_dir(name)?;
-        let server = place.pinion_in(name, port, &place.options.growth_memory)?;
+        let in_step = || format!("{}MiB", MIB_PER_MILLION * keys.div_ceil(1_000_000));
+        let server =
+            place.pinion_in(name, port, &place.options.growth_memory.clone().unwrap_or_else(in_step))?;
         keys::fill(port, keys, 64)?;
         server.flush()?;
         settle(&server)?;
@@ -98,8 +102,9 @@ pub fn rows(place: &Place<'_>, emit: &mut dyn FnMut(Row<'_>)) {
         };
         let (cache_bytes, data_bytes) = (large.cache_bytes, many * keys::ROW_BYTES);
         let promise = if cache_bytes < data_bytes { Promise::AtLeast(0.6, 0.85) } else { Promise::Shown };
-        let [cache, more, less] = [cache_bytes, data_bytes, few * keys::ROW_BYTES].map(|bytes| bytes >> 20);
-        let name = format!("{} (cache {cache} MiB, data {more} and {less} MiB)", title(many));
+        let [cache, smaller, more, less] =
+            [cache_bytes, small.cache_bytes, data_bytes, few * keys::ROW_BYTES].map(|bytes| bytes >> 20);
+        let name = format!("{} (cache {cache} and {smaller} MiB, data {more} and {less} MiB)", title(many));
         let ours: Side<'_> = Box::new(|| large.rate(seconds));
         let theirs: Side<'_> = Box::new(|| small.rate(seconds));
         emit(Row { name, unit: "ops/s", promise, ours, theirs });

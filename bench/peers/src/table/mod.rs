@@ -39,9 +39,9 @@ pub struct Options {
     /// Keys of the key-value rows, and rows of the stores without a server
     #[arg(long, default_value_t = 1_000_000)]
     pub keys: u64,
-    /// Memory of each server in the rows of growth, whatever its keys; about two fifths of it are the cache
-    #[arg(long, default_value = "1GiB")]
-    pub growth_memory: String,
+    /// Memory of each server in the rows of growth, whatever its keys; about two fifths of it are the cache. By default 96 MiB for each million
+    #[arg(long)]
+    pub growth_memory: Option<String>,
     /// Measure although other programs are running
     #[arg(long)]
     pub busy: bool,
