@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use pinion_wal::Mono;
 use pinion_wal::task::Signal;
 
+use crate::tact::Tact;
 use crate::tokens::Clocks;
 use crate::tree::{Files, Job};
 
@@ -31,6 +32,7 @@ pub struct Crew(Arc<Shared>);
 struct Shared {
     seats: Vec<Seat>,
     clocks: Mutex<Clocks>,
+    tact: Mutex<Tact>,
 }
 
 /// What the others know of an engine. Each looks at its own in every turn, so no two share a cache line.
@@ -64,7 +66,7 @@ impl Crew {
     #[must_use]
     pub fn new(engines: usize) -> Self {
         let seats = std::iter::repeat_with(Seat::default).take(engines).collect();
-        Self(Arc::new(Shared { seats, clocks: Mutex::default() }))
+        Self(Arc::new(Shared { seats, clocks: Mutex::default(), tact: Mutex::default() }))
     }
 }
 
@@ -106,6 +108,10 @@ impl Member {
 
     pub fn clocks(&self) -> MutexGuard<'_, Clocks> {
         locked(&self.crew.0.clocks)
+    }
+
+    pub fn tact(&self) -> MutexGuard<'_, Tact> {
+        locked(&self.crew.0.tact)
     }
 
     pub fn note_work(&self, now: Mono, micros: u64) {

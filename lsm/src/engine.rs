@@ -269,7 +269,8 @@ impl Engine {
         self.shared.tokens.bytes_per_second.set(bytes);
     }
 
-    /// The log of this engine's owner has written so many bytes in all.
+    /// The log of this engine's owner has written so many bytes in all. While that rises by 256 KiB to 16 MiB a second, tables are written in
+    /// small synced pieces, with pauses.
     #[inline]
     pub fn note_log_bytes(&self, bytes: u64) {
         self.shared.follow_tokens(IoClass::Log, bytes);
@@ -338,12 +339,7 @@ impl Engine {
     /// deepest level 0, and that of a compaction that it does for another engine.
     #[must_use]
     pub fn backlog(&self) -> Backlog {
-        let (borrowed, max) = (self.shared.member().borrowed.borrow().clone(), self.memtable_bytes_max());
-        let of_others =
-            borrowed.map_or(Backlog::NONE, |loan| loan.job.progress.backlog(&self.shared.options));
-        Backlog::of(self.memtable_bytes(), max / 4 * 3, max)
-            .max(self.shared.backlogs.largest())
-            .max(of_others)
+        self.shared.backlog()
     }
 
     /// What stands in the way of a flush that pauses, if one does.
@@ -397,6 +393,13 @@ impl EngineShared {
 
     pub fn memtable_bytes(&self) -> usize {
         self.memtable_bytes.get()
+    }
+
+    /// See [`Engine::backlog`].
+    pub fn backlog(&self) -> Backlog {
+        let (borrowed, max) = (self.member().borrowed.borrow().clone(), self.memtable_bytes_max.get());
+        let of_others = borrowed.map_or(Backlog::NONE, |loan| loan.job.progress.backlog(&self.options));
+        Backlog::of(self.memtable_bytes(), max / 4 * 3, max).max(self.backlogs.largest()).max(of_others)
     }
 
     /// Trees whose compactions are behind.

@@ -7,7 +7,7 @@
 use std::rc::Rc;
 
 use crate::cache::{Cache, Reserved};
-use crate::table::block::Block;
+use crate::table::block::{Block, RowSet};
 use crate::table::{BlockPlace, Table};
 
 /// A larger block, that of a large row, is not kept: memory for such comes and goes in pieces that fit few others.
@@ -19,8 +19,8 @@ const IDLE_PART: usize = 4;
 /// What readers are expected to want of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Heat {
-    /// They used its rows: those that a flush writes in memory, those of a compaction in a cached block.
-    Hot,
+    /// They used its rows: those that a flush writes in memory, those of a compaction in a cached block. These they asked for by key.
+    Hot(RowSet),
     /// Nobody knows: it is kept, to be tried by readers, while the cache is nearly idle.
     New,
     Cold,
@@ -42,7 +42,7 @@ impl Kept {
     /// Keeps a block that was just built, if it is worth it and there is room.
     pub fn keep(&mut self, (at, raw): (BlockPlace, &[u8]), heat: Heat, cache: &Cache) {
         let is_wanted = match heat {
-            Heat::Hot => true,
+            Heat::Hot(_) => true,
             Heat::New => {
                 let held = cache.metrics();
                 held.used_bytes - held.row_bytes < (held.budget_bytes - held.row_bytes) / IDLE_PART
@@ -56,7 +56,10 @@ impl Kept {
             let mut piece = cache.slab().piece(raw.len());
             piece[..raw.len()].copy_from_slice(raw);
             let block = Block::parse(piece, raw.len()).expect("a block that was just built");
-            self.0.push(KeptBlock { at, block: Rc::new(block), place, hot: heat == Heat::Hot });
+            if let Heat::Hot(found) = heat {
+                block.found.set(found);
+            }
+            self.0.push(KeptBlock { at, block: Rc::new(block), place, hot: heat != Heat::New });
         }
     }
 

@@ -128,6 +128,7 @@ mod row_cache;
 mod scrub;
 mod slab;
 mod table;
+mod tact;
 #[cfg(test)]
 mod testing;
 mod tokens;

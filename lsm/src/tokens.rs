@@ -83,7 +83,7 @@ struct Clock {
 
 impl Clocks {
     /// Answers when a request may begin that keeps the disk for `nanos`.
-    fn take(&mut self, class: IoClass, now: Mono, nanos: u64, slack: Slack) -> Mono {
+    pub fn take(&mut self, class: IoClass, now: Mono, nanos: u64, slack: Slack) -> Mono {
         let (own, lower) = self.0[class as usize..].split_first_mut().expect("each class has a clock");
         let wait = slack.of(own.next_at.nanos_since(now));
         let wait = match class {
@@ -136,6 +136,9 @@ impl EngineShared {
         let bytes = all_bytes.saturating_sub(self.tokens.used(class).bytes);
         if bytes >= PORTION_BYTES {
             self.charge(class, bytes, Slack::WHOLE);
+            if class == IoClass::Log {
+                self.member().tact().note_log(self.timer.now(), bytes);
+            }
         }
     }
 

@@ -45,11 +45,16 @@ impl Merge {
         self.is_new_key
     }
 
-    /// Whether readers have the block of the current row in the cache, and used it, or that of the oldest run at this place: rows that
+    /// Whether readers have the block of the current row in the cache, and walked through it, or that of the oldest run at this place: rows that
     /// they read may have been written anew since.
     pub fn is_hot(&self) -> bool {
         let current = self.order.last().copied();
         current.into_iter().chain(self.oldest).any(|scan| self.scans[scan].is_hot())
+    }
+
+    /// Whether point reads have found the current row in the cache.
+    pub fn was_found(&self) -> bool {
+        self.order.last().is_some_and(|&scan| self.scans[scan].was_found())
     }
 
     /// Bytes that were read since the last call.

@@ -6,6 +6,10 @@
 //! A replay begins where the tables end, and reads the newest version: the safe point never takes that away. What is
 //! declared dead is gone for a replay as well, so the owner declares only what the tables, as far as they reach, have dead.
 
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::ids::Timestamp;
@@ -15,9 +19,11 @@ use crate::table::TableInfo;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DropRules {
     pub safe_point: Timestamp,
-    /// Versions at or below the timestamp are dead under the prefix.
-    pub drop_below: Option<(Bytes, Timestamp)>,
+    pub drop_below: DropBelow,
 }
+
+/// Under each prefix the versions at or below its timestamp are dead. One may lie under another, as a collection does in its keyspace.
+pub(crate) type DropBelow = Arc<BTreeMap<Bytes, Timestamp>>;
 
 /// Judges the versions of one key, from the newest to the oldest.
 pub(crate) struct Judge<'a> {
@@ -30,19 +36,35 @@ pub(crate) struct Judge<'a> {
 
 impl DropRules {
     pub fn judge(&self, key: &[u8]) -> Judge<'_> {
-        let dead =
-            self.drop_below.as_ref().filter(|(prefix, at)| *at <= self.safe_point && key.starts_with(prefix));
-        let dead_below = dead.map_or(Timestamp::ZERO, |(_, at)| *at);
+        let dead_below = if self.drop_below.is_empty() { Timestamp::ZERO } else { self.dead_below(key) };
         Judge { rules: self, dead_below, covered: false }
     }
 
     /// Whether every version of a table is declared dead.
     pub fn is_dead(&self, table: &TableInfo) -> bool {
-        self.drop_below.as_ref().is_some_and(|(prefix, at)| {
-            let is_under = |key: &[u8]| key.starts_with(prefix);
-            *at <= self.safe_point && table.at_max <= *at && is_under(&table.min) && is_under(&table.max)
-        })
+        let dead_below = self.dead_below(common_prefix(&table.min, &table.max));
+        dead_below > Timestamp::ZERO && table.at_max <= dead_below
     }
+
+    /// The latest declaration for a prefix of `key` that the safe point has passed.
+    fn dead_below(&self, mut key: &[u8]) -> Timestamp {
+        let (mut latest, mut end) = (Timestamp::ZERO, Bound::Included(key));
+        // What lies between a key and a prefix of it has that prefix too.
+        while let Some((before, &at)) = self.drop_below.range::<[u8], _>((Bound::Unbounded, end)).next_back()
+        {
+            key = common_prefix(key, before);
+            let is_prefix = key.len() == before.len();
+            if is_prefix && at <= self.safe_point {
+                latest = latest.max(at);
+            }
+            end = if is_prefix { Bound::Excluded(key) } else { Bound::Included(key) };
+        }
+        latest
+    }
+}
+
+fn common_prefix<'a>(one: &'a [u8], other: &[u8]) -> &'a [u8] {
+    &one[..one.iter().zip(other).take_while(|(a, b)| a == b).count()]
 }
 
 impl Judge<'_> {
@@ -73,7 +95,7 @@ mod tests {
 
     /// The versions that stay of tombstones (`-`) and values (`+`) at rising timestamps from 1.
     fn kept(versions: &str, safe_point: u64, dead: u64, bottom: bool) -> Vec<u64> {
-        let drop_below = Some((Bytes::from_static(b"k"), Timestamp(dead)));
+        let drop_below = Arc::new([(Bytes::from_static(b"k"), Timestamp(dead))].into());
         let rules = DropRules { safe_point: Timestamp(safe_point), drop_below };
         let mut judge = rules.judge(b"key");
         let versions = versions.bytes().enumerate().map(|(index, kind)| (index as u64 + 1, kind == b'-'));
@@ -103,10 +125,17 @@ mod tests {
         assert_eq!(kept("+++", 9, 3, false), Vec::<u64>::new());
         assert_eq!(kept("+++", 9, 2, false), [3]);
         assert_eq!(kept("+++", 2, 3, false), [2, 3], "not passed yet");
-        let rules = DropRules {
-            safe_point: Timestamp(9),
-            drop_below: Some((Bytes::from_static(b"x"), Timestamp(9))),
-        };
-        assert!(rules.judge(b"key").keeps(Timestamp(1), false, || true), "another prefix");
+    }
+
+    #[test]
+    fn every_prefix_of_a_key_counts_and_no_other() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut word = || (0..rng.usize(..5)).map(|_| rng.u8(..3)).collect::<Bytes>();
+        for _ in 0..2_000 {
+            let drop_below = Arc::new((1..12).map(|at| (word(), Timestamp(at))).collect());
+            let (rules, key) = (DropRules { safe_point: Timestamp(9), drop_below }, word());
+            let passed = rules.drop_below.iter().filter(|(prefix, at)| key.starts_with(prefix) && at.0 <= 9);
+            assert_eq!(rules.dead_below(&key), passed.map(|(_, at)| *at).max().unwrap_or_default());
+        }
     }
 }

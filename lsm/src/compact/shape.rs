@@ -150,8 +150,9 @@ impl Shape<'_> {
         bytes[last] = u64::MAX;
         let mut base = last;
         // Tables go down whole, and have half of `table_bytes` or all that level 0 held. A level without room for one would only pass
-        // them on, written once more.
-        let least_bytes = level1_bytes.min(options.table_bytes) / 2;
+        // them on, written once more. Yet under long overwrites it gathers rows while level 0 presses: a level of 15 MB spared a quarter
+        // of the writes there, one of 10 MB a twentieth, and either cost a fill a third more.
+        let least_bytes = (level1_bytes / 2).min(options.table_bytes / 3);
         while level_bytes > level1_bytes && level_bytes / options.level_growth >= least_bytes && base > 1 {
             base -= 1;
             level_bytes /= options.level_growth;

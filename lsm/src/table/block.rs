@@ -139,6 +139,24 @@ pub(crate) struct Block {
     prefix: usize,
     rows: usize,
     end: usize,
+    /// The rows that point reads have found, here or where they stood before.
+    pub found: std::cell::Cell<RowSet>,
+}
+
+/// Some rows of a block. Those that lie 128 apart, which only tiny ones do, count as one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RowSet(u128);
+
+impl RowSet {
+    pub const NONE: Self = Self(0);
+
+    pub const fn with(self, row: usize) -> Self {
+        Self(self.0 | 1 << (row % 128))
+    }
+
+    pub fn has(self, row: usize) -> bool {
+        self.with(row) == self
+    }
 }
 
 /// A row of a block, in place.
@@ -172,7 +190,7 @@ impl Block {
         if count == 0 || rows > len {
             return Err(0);
         }
-        let block = Self { piece, count, starts, prefix, rows, end: len };
+        let block = Self { piece, count, starts, prefix, rows, end: len, found: RowSet::NONE.into() };
         for row in 0..count {
             let start = block.start(row);
             block.decode(start).ok_or(start)?;
@@ -213,6 +231,13 @@ impl Block {
     #[inline]
     pub fn row(&self, row: usize) -> BlockRow<'_> {
         self.decode(self.start(row)).expect("every row was decoded when the block was parsed")
+    }
+
+    /// A row that a point read has found.
+    #[inline]
+    pub fn found_row(&self, row: usize) -> BlockRow<'_> {
+        self.found.update(|found| found.with(row));
+        self.row(row)
     }
 
     pub fn copy_key(&self, row: usize, into: &mut Vec<u8>) {

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use pinion_wal::disk::{BLOCK_BYTES, Disk, DiskOp, FileId};
 use pinion_wal::task::yield_now;
 
-use super::block::{Block, Found};
+use super::block::{Block, Found, RowSet};
 use super::damage::Quarantine;
 use super::envelope::{self, ENVELOPE_BYTES, Kind, Place};
 use super::filter::Filter;
@@ -204,7 +204,7 @@ impl Table {
             self.file.note_hit();
             match block.find(key, hash, at) {
                 Found::Row(row) => {
-                    let row = block.row(row);
+                    let row = block.found_row(row);
                     return match row.cell {
                         Stored::Here(cell) => Look::Found(with(row.at, cell)),
                         Stored::Blob(blob) => self.look_blob(blob, row.at, with),
@@ -303,7 +303,7 @@ impl Table {
             let block = self.block(&meta, number).await?;
             match block.find(key, hash, at) {
                 Found::Row(row) => {
-                    let row = block.row(row);
+                    let row = block.found_row(row);
                     return Ok(Some(match row.cell {
                         Stored::Here(cell) => with(row.at, cell),
                         Stored::Blob(blob) => with(row.at, Cell::Inline(&self.value(blob).await?)),
@@ -412,9 +412,10 @@ impl Table {
         self.file.was_hit.get() && self.file.partitions().iter().any(has_blocks)
     }
 
-    /// Whether a block is cached and was used.
-    pub fn is_hot(&self, meta: &Meta, number: usize) -> bool {
-        self.file.cache.is_hot(&meta.blocks[number])
+    /// The rows that were found in a block, if it is cached and was used.
+    pub fn hot_rows(&self, meta: &Meta, number: usize) -> Option<RowSet> {
+        let held = &meta.blocks[number];
+        held.peek().filter(|_| self.file.cache.is_hot(held)).map(|block| block.found.get())
     }
 
     /// Verifies and opens the data block at the front of `bytes`, which lie at `offset`; damage is noted.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::Table;
-use super::block::Block;
+use super::block::{Block, RowSet};
 use super::partition::{Extent, Meta, Partition};
 use super::reading::{Bytes, Reading, WINDOW_BYTES};
 use crate::cell::Stored;
@@ -26,8 +26,8 @@ pub(crate) struct TableScan {
     /// Filter and index of the next partition.
     meta_ahead: Option<Reading>,
     block: Option<Block>,
-    /// Whether readers have it in the cache, and used it.
-    is_hot: bool,
+    /// What readers found in it, if they have it in the cache, and used it.
+    hot_rows: Option<RowSet>,
     row: usize,
     /// Rows of the block that are still to come.
     rows: Range<usize>,
@@ -48,7 +48,7 @@ impl TableScan {
             ahead: None,
             meta_ahead: None,
             block: None,
-            is_hot: false,
+            hot_rows: None,
             row: 0,
             rows: 0..0,
             key: Vec::new(),
@@ -90,9 +90,14 @@ impl TableScan {
         self.block.as_ref().expect("the scan stands on a row").row(self.row).cell
     }
 
-    /// Whether the current row lies in a block that readers have in the cache, and used.
-    pub const fn is_hot(&self) -> bool {
-        self.is_hot
+    /// Whether the current row lies in a block that readers have in the cache, and walked through.
+    pub fn is_hot(&self) -> bool {
+        self.hot_rows == Some(RowSet::NONE)
+    }
+
+    /// Whether point reads have found the current row in the cache.
+    pub fn was_found(&self) -> bool {
+        self.hot_rows.is_some_and(|rows| rows.has(self.row))
     }
 
     /// The table of the current row.
@@ -109,7 +114,7 @@ impl TableScan {
 
     /// Loads the next block, or steps to the next partition or table; false at the end of all.
     async fn next_block(&mut self) -> Result<bool, ReadError> {
-        (self.block, self.is_hot) = (None, false);
+        (self.block, self.hot_rows) = (None, None);
         let Some(table) = self.tables.front().cloned() else { return Ok(false) };
         let Some(meta) = self.meta.clone().filter(|_| !self.blocks.is_empty()) else {
             return self.next_partition(&table).await.map(|()| true);
@@ -131,7 +136,7 @@ impl TableScan {
         self.rows = table.rows(&block);
         block.prefix().clone_into(&mut self.key);
         self.block = Some(block);
-        self.is_hot = table.is_hot(&meta, self.blocks.start);
+        self.hot_rows = table.hot_rows(&meta, self.blocks.start);
         self.blocks.start += 1;
         Ok(true)
     }

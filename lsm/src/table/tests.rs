@@ -137,6 +137,23 @@ fn the_bytes_of_a_table_are_golden() {
     assert_golden("partitioned.hex", build_partitioned(Compression::None));
 }
 
+/// Another release of a compressor may write other bytes, but must read these.
+#[test]
+fn compressed_blocks_of_earlier_programs_are_read() {
+    const LZ4: &str =
+        "a35ac10c14000000400100000101000000000000000000008f70696e696f6e2c200800ff20606e696f6e2c20";
+    const ZSTD: &str =
+        "59c116b1190000004001000001020000000000000000000028b52ffd6040007d00004070696e696f6e2c20010035530b17";
+    let raw = b"pinion, ".repeat(40);
+    for (compression, golden) in [(Compression::Lz4, LZ4), (Compression::Zstd, ZSTD)] {
+        let byte = |at| u8::from_str_radix(&golden[at..at + 2], 16).unwrap();
+        let bytes: Vec<u8> = (0..golden.len()).step_by(2).map(byte).collect();
+        let place = Place { file: "f", origin: ORIGIN, offset: 0 };
+        let (piece, len, _) = envelope::open(&bytes, Kind::Data, place, &Slab::new()).unwrap();
+        assert_eq!((&piece[..len], bytes[13]), (&raw[..], compression as u8));
+    }
+}
+
 fn assert_golden(name: &str, (bytes, info): (Vec<u8>, TableInfo)) {
     let mut golden = String::new();
     writeln!(golden, "{} bytes, hash {:016x}", info.bytes, info.file_hash).unwrap();

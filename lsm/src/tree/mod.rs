@@ -40,7 +40,7 @@ pub(crate) use written::Files;
 use crate::blob::garbage;
 use crate::boundary::Boundary;
 use crate::cell::{Cell, OwnedCell};
-use crate::compact::{Flushed, Pick};
+use crate::compact::{DropBelow, Flushed, Pick};
 use crate::engine::EngineShared;
 use crate::error::{OpenError, ReadError};
 use crate::gate::Gate;
@@ -77,7 +77,7 @@ pub(crate) struct TreeShared {
     /// How large its flushes are.
     flushed_bytes: StdCell<Flushed>,
     /// Versions at or below the timestamp are dead under the prefix, once the safe point has passed it.
-    drop_below: RefCell<Option<(Bytes, Timestamp)>>,
+    drop_below: RefCell<DropBelow>,
     /// Keys at which tables of deeper levels are cut.
     guards: RefCell<BTreeSet<Bytes>>,
     /// Taken while an edit is being written, by whoever is inside `editing`; gone once the engine is poisoned.
@@ -609,9 +609,16 @@ impl Tree {
 
     /// Declares the versions at or below `at` of keys that start with `prefix` dead, once the safe point has passed
     /// `at`: a compaction may drop them, and tables without other versions go at once. Readers must judge them themselves:
-    /// the tree does not hide them. It takes the place of the declaration before, and is not stored.
+    /// the tree does not hide them. So go the keys before a FLUSHALL, and the former generations of a collection that was replaced.
+    ///
+    /// It takes the place of the declaration for the same prefix, and is not stored. Each is kept in memory until [`Timestamp::ZERO`] takes it back.
     pub fn set_drop_below(&self, prefix: &[u8], at: Timestamp) {
-        *self.shared.drop_below.borrow_mut() = Some((Bytes::copy_from_slice(prefix), at));
+        let mut declared = self.shared.drop_below.take();
+        match at {
+            Timestamp::ZERO => Arc::make_mut(&mut declared).remove(prefix),
+            _ => Arc::make_mut(&mut declared).insert(Bytes::copy_from_slice(prefix), at),
+        };
+        self.shared.drop_below.replace(declared);
         self.shared.follow_safe_point(self.shared.safe_point.get());
     }
 }

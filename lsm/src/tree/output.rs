@@ -14,7 +14,9 @@ use crate::format::{Origin, blob_path, table_path};
 use crate::ids::Timestamp;
 use crate::keep::{Heat, Kept};
 use crate::options::Options;
+use crate::table::block::RowSet;
 use crate::table::{TableBuilder, TableOptions};
+use crate::tact::PIECE_BYTES;
 
 use super::author::Author;
 use super::written::Written;
@@ -31,8 +33,9 @@ pub(super) struct Output<'a> {
     kept: Kept,
     /// Whether readers used what is added next.
     pub was_read: bool,
-    /// Whether they will want the block that is being built.
-    block_is_hot: bool,
+    /// Whether they walked through the block that it comes from.
+    pub is_among_hot: bool,
+    block: Interest,
     /// Keys at which a table ends too, in order; those that lie behind the last row.
     guards: VecDeque<Bytes>,
     table: Option<(Writer<'a>, TableBuilder)>,
@@ -40,10 +43,25 @@ pub(super) struct Output<'a> {
     done: Written,
 }
 
-impl Author<'_> {
-    const fn heat(self, is_hot: bool) -> Heat {
-        match (is_hot, self.is_flush) {
-            (true, _) => Heat::Hot,
+/// What readers did with the rows of the block that is being built.
+#[derive(Default)]
+struct Interest {
+    rows: usize,
+    read: RowSet,
+    /// Of rows that only stood in a hot block the last one decides: they may come to lie in many.
+    is_among_hot: bool,
+}
+
+impl Interest {
+    const fn add(&mut self, was_read: bool, is_among_hot: bool) {
+        let read = if was_read { self.read.with(self.rows) } else { self.read };
+        *self = Self { rows: self.rows + 1, read, is_among_hot };
+    }
+
+    fn take_heat(&mut self, author: Author<'_>) -> Heat {
+        let Self { read, is_among_hot, .. } = std::mem::take(self);
+        match (is_among_hot || read != RowSet::NONE, author.is_flush) {
+            (true, _) => Heat::Hot(read),
             (false, true) => Heat::New,
             (false, false) => Heat::Cold,
         }
@@ -69,7 +87,8 @@ impl<'a> Output<'a> {
             cuts,
             kept: Kept::default(),
             was_read: false,
-            block_is_hot: false,
+            is_among_hot: false,
+            block: Interest::default(),
             guards,
             table: None,
             blobs: None,
@@ -101,16 +120,21 @@ impl<'a> Output<'a> {
         let (writer, builder) = self.table.as_mut().expect("just opened");
         builder.add(key, at, cell);
         if let Some(ended) = builder.take_ended() {
-            self.kept.keep(ended, self.author.heat(self.block_is_hot), &self.author.engine.cache);
-            self.block_is_hot = false;
+            self.kept.keep(ended, self.block.take_heat(self.author), &self.author.engine.cache);
         }
-        // Of a compaction the last row decides: the rows of a hot block may come to lie in many.
-        let has_hot = self.author.is_flush && self.block_is_hot;
-        self.block_is_hot = has_hot || self.was_read && !cell.is_tombstone();
+        let is_live = !cell.is_tombstone();
+        self.block.add(is_live && self.was_read, is_live && self.is_among_hot);
         if builder.ready_bytes() >= WRITE_BYTES {
             writer.write(WRITE_BYTES, |into| builder.take(into)).await?;
         }
         Ok(())
+    }
+
+    /// Readers used an older version of this key, which is not added.
+    pub fn note_read(&mut self, key: &[u8]) {
+        if self.table.as_ref().is_some_and(|(_, builder)| builder.ends_with(key)) {
+            self.block.read = self.block.read.with(self.block.rows - 1);
+        }
     }
 
     async fn begin_table(&mut self) -> Result<(), DiskError> {
@@ -187,8 +211,7 @@ impl<'a> Output<'a> {
         let Some((writer, builder)) = &mut self.table else { return Ok(()) };
         let info = builder.finish();
         let last = builder.take_ended().expect("a table ends with a block");
-        self.kept.keep(last, self.author.heat(self.block_is_hot), &self.author.engine.cache);
-        self.block_is_hot = false;
+        self.kept.keep(last, self.block.take_heat(self.author), &self.author.engine.cache);
         while builder.ready_bytes() > 0 {
             let len = builder.ready_bytes().min(WRITE_BYTES);
             writer.write(len, |into| builder.take(into)).await?;
@@ -226,13 +249,27 @@ impl<'a> Writer<'a> {
         Ok(Self { author, path, file, writing: None, written: 0 })
     }
 
-    /// Starts to write the next `len` bytes, which `take` gives, once the write before has ended and it is their turn.
-    async fn write(&mut self, len: usize, take: impl FnOnce(&mut [u8])) -> Result<(), DiskError> {
+    /// Writes the next `len` bytes, which `take` gives, when it is their turn: with [tact](crate::tact), or while more rows come.
+    async fn write(&mut self, mut len: usize, mut take: impl FnMut(&mut [u8])) -> Result<(), DiskError> {
+        let engine = self.author.engine;
+        self.author.take_tokens(len).await;
+        while len >= PIECE_BYTES && self.author.take_tactful_turn().await {
+            let begun = engine.timer.now();
+            self.start(PIECE_BYTES, &mut take).await?;
+            self.last_written().await?;
+            engine.disk.sync(self.file).await?;
+            engine.member().tact().note_piece(engine.timer.now().nanos_since(begun));
+            len -= PIECE_BYTES;
+        }
+        if len > 0 { self.start(len, take).await } else { Ok(()) }
+    }
+
+    /// Starts a write, once the one before has ended.
+    async fn start(&mut self, len: usize, take: impl FnOnce(&mut [u8])) -> Result<(), DiskError> {
         let spare = self.last_written().await?.filter(|buf| buf.capacity() >= len);
         let mut buf = spare.unwrap_or_else(|| AlignedBuf::zeroed(len));
         take(&mut buf[..len]);
         self.author.progress.written_bytes.fetch_add(len as u64, Ordering::Relaxed);
-        self.author.take_tokens(len).await;
         let (file, offset) = (self.file, self.written);
         self.writing =
             Some(self.author.engine.disk.start(DiskOp::Write { file, offset, buf, len, durable: false }));

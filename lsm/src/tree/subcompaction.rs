@@ -95,7 +95,7 @@ impl Job {
             }
             unpaced_bytes += ROW_BYTES + cell.bytes().len();
             if judge.keeps(at, cell.is_tombstone(), || self.is_bottom(key)) {
-                output.was_read = merge.is_hot();
+                (output.is_among_hot, output.was_read) = (merge.is_hot(), merge.was_found());
                 match cell {
                     Stored::Here(_) => output.add(key, at, cell).await?,
                     Stored::Blob(blob) => {
@@ -103,6 +103,8 @@ impl Job {
                         read_bytes += self.add_blob(author, row, merge.table(), output).await?;
                     }
                 }
+            } else if merge.was_found() {
+                output.note_read(key);
             }
             merge.advance().await?;
             if unpaced_bytes >= PACED_BYTES {

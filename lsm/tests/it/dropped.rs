@@ -1,6 +1,6 @@
 //! What goes without a write: whole trees, dead tables, old versions.
 
-use pinion_lsm::{KeyRange, OpenError, Timestamp};
+use pinion_lsm::{Boundary, Cell, KeyRange, OpenError, Timestamp, Tree};
 use pinion_wal::LogIndex;
 use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
 
@@ -124,4 +124,28 @@ fn dead_tables_go_at_once() {
     let (tree, boundary) = world.open().unwrap();
     assert_eq!(boundary.index, LogIndex(5));
     assert_eq!(world.get(&tree, &key(7), 9), Ok(None));
+}
+
+#[test]
+fn compactions_drop_the_former_generations_of_replaced_collections() {
+    let mut world = sim(Faults::default());
+    let (tree, _) = world.open().unwrap();
+    for generation in 1..4 {
+        for collection in *b"abcd" {
+            let key = [collection, generation as u8];
+            tree.put(&key, Tree::hash(&key), Timestamp(generation), Cell::Inline(b"element"));
+        }
+        tree.seal(Boundary { index: LogIndex(generation), ..Boundary::default() });
+        if generation == 3 {
+            for (collection, at) in [(b"a", 2), (b"b", 1), (b"c", 2), (b"c", 0)] {
+                tree.set_drop_below(collection, Timestamp(at));
+            }
+            tree.set_safe_point(Timestamp(3));
+        }
+        world.run();
+    }
+    let left = |collection| {
+        (1..4).filter(|&generation| world.get(&tree, &[collection, generation], 9).unwrap().is_some()).count()
+    };
+    assert_eq!(b"abcd".map(left), [1, 2, 3, 3]);
 }

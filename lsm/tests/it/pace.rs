@@ -76,3 +76,37 @@ fn the_background_takes_its_time_while_there_is_room() {
     let [flush, compaction] = millis(1 << 30, 3, 0);
     assert!(is_paced(flush) && compaction < whole / 20, "{flush} and {compaction} ms");
 }
+
+/// O4: beside a log that writes little a table is written in small pieces, with pauses; else at once.
+#[test]
+fn tables_are_written_with_tact_beside_a_log_that_writes_little() {
+    // Every operation of the disk takes a millisecond. Answers those of a flush, and the most bytes in one.
+    let flush_beside = |log_bytes: u64| {
+        let options = Options { compression: Compression::None, ..Options::default() };
+        let mut world = World::with(SimDisk::new(1, Faults::default()), "", options);
+        let (tree, _) = world.open().expect("it is new");
+        for key in (0..ROWS).map(key) {
+            tree.put(&key, Tree::hash(&key), Timestamp(1), Cell::Inline(&[7; ROW_BYTES]));
+        }
+        let (mut millis, mut most_bytes) = (0, 0);
+        while tree.flushed().index < LogIndex(1) {
+            millis += 1;
+            world.engine.tick(Mono::default().plus_millis(millis));
+            world.engine.note_log_bytes(millis * log_bytes / 1_000);
+            if millis == 1_000 {
+                tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+            }
+            let before = tree.metrics().work.written_bytes;
+            world.tasks.run_all();
+            most_bytes = most_bytes.max(tree.metrics().work.written_bytes - before);
+            Driver::drive(&mut world.driver, &world.disk);
+        }
+        drop(tree);
+        let (tree, _) = world.open().expect("it is whole");
+        assert!((0..ROWS).all(|number| world.get(&tree, &key(number), 1).unwrap().is_some()));
+        (millis - 1_000, most_bytes >> 10)
+    };
+    let [silent, little, much] = [0, 1 << 20, 100 << 20].map(flush_beside);
+    assert!(silent == much && matches!(silent, (..100, 256)), "{silent:?} {much:?}");
+    assert!(matches!(little, (500..800, 64)), "{little:?}");
+}

@@ -8,18 +8,16 @@ use crate::ingest::loss_of_a_copied_checkpoint;
 use crate::metamorphic::failure;
 use crate::row_cache::stale_row;
 
-/// Whether one of `cases` fails while `bug` is planted; without it all must be clean up to there.
-fn is_caught(bug: &str, cases: impl Iterator<Item = Box<dyn Fn() -> Option<String>>>) {
+/// One of `cases` fails while `bug` is planted, and `by` is part of what it says; without it all must be clean up to there.
+fn is_caught(bug: &str, by: &str, cases: impl Iterator<Item = Box<dyn Fn() -> Option<String>>>) {
     for case in cases {
         plant("");
         assert_eq!(case(), None, "without {bug}");
         plant(bug);
         let failure = std::panic::catch_unwind(std::panic::AssertUnwindSafe(&case));
         plant("");
-        match failure {
-            Ok(None) => {}
-            Ok(Some(what)) => return println!("{bug}: {what}"),
-            Err(_) => return println!("{bug}: an assertion of the crate itself"),
+        if let Some(what) = failure.unwrap_or_else(|panic| Some(*panic.downcast().expect("it says why"))) {
+            return assert!(what.contains(by), "{bug} was not caught by `{by}`: {what}");
         }
     }
     panic!("{bug} was not caught");
@@ -44,53 +42,57 @@ fn crashes(workload: Workload) -> impl Iterator<Item = Box<dyn Fn() -> Option<St
 
 #[test]
 fn a_tombstone_dropped_under_a_reader_is_caught() {
-    is_caught("tombstone-dropped-under-reader", random_runs());
-    is_caught("tombstone-dropped-under-reader", settings());
+    is_caught("tombstone-dropped-under-reader", "instead of", random_runs());
+    is_caught("tombstone-dropped-under-reader", "instead of", settings());
 }
 
 #[test]
 fn a_replay_from_the_wrong_index_is_caught() {
-    is_caught("replay-from-wrong-index", random_runs());
-    is_caught("replay-from-wrong-index", settings());
+    is_caught("replay-from-wrong-index", "a checkpoint at", random_runs());
+    is_caught("replay-from-wrong-index", "a checkpoint at", settings());
 }
 
 #[test]
 fn rows_that_survive_their_excision_are_caught() {
-    is_caught("excised-rows-flushed", random_runs());
-    is_caught("excised-rows-flushed", crashes(Workload::Excise));
+    is_caught("excised-rows-flushed", "instead of", random_runs());
+    is_caught("excised-rows-flushed", "instead of", crashes(Workload::Excise));
 }
 
 #[test]
 fn tables_that_enter_before_they_are_durable_are_caught() {
     let case: Box<dyn Fn() -> Option<String>> = Box::new(loss_of_a_copied_checkpoint);
-    is_caught("ingested-before-sync", std::iter::once(case));
+    is_caught("ingested-before-sync", "table is damaged", std::iter::once(case));
 }
 
 #[test]
 fn garbage_counted_twice_is_caught() {
-    is_caught("blob-garbage-counted-twice", random_runs());
-    is_caught("blob-garbage-counted-twice", settings());
+    is_caught("blob-garbage-counted-twice", "an edit of our own fits our state", random_runs());
+    is_caught("blob-garbage-counted-twice", "an edit of our own fits our state", settings());
 }
 
 #[test]
 fn a_lost_sync_of_blob_files_is_caught() {
-    is_caught("blobs-not-synced", crashes(Workload::Flush));
+    is_caught("blobs-not-synced", "blobs is damaged", crashes(Workload::Flush));
 }
 
 #[test]
 fn a_lost_directory_sync_of_the_manifest_is_caught() {
-    is_caught("manifest-directory-sync-lost", crashes(Workload::Rollover));
+    is_caught("manifest-directory-sync-lost", "MANIFEST", crashes(Workload::Rollover));
 }
 
 #[test]
 fn scrubbing_that_compares_nothing_is_caught() {
     let failure = |seed| flipped_bytes(Workload::Flush, seed, 997).failure;
-    is_caught("scrub-without-comparison", (1..20).map(|seed| Box::new(move || failure(seed)) as Box<_>));
+    is_caught(
+        "scrub-without-comparison",
+        "scrubbing found []",
+        (1..20).map(|seed| Box::new(move || failure(seed)) as Box<_>),
+    );
 }
 
 #[test]
 fn a_lost_directory_sync_of_a_checkpoint_is_caught() {
-    is_caught("checkpoint-directory-sync-lost", crashes(Workload::Checkpoint));
+    is_caught("checkpoint-directory-sync-lost", "the checkpoint copies/", crashes(Workload::Checkpoint));
 }
 
 #[test]
@@ -104,6 +106,7 @@ fn stale_cached_rows_are_caught() {
     ] {
         is_caught(
             bug,
+            "instead of",
             (1..=12).map(|seed| Box::new(move || stale_row(seed)) as Box<dyn Fn() -> Option<String>>),
         );
     }
@@ -111,5 +114,9 @@ fn stale_cached_rows_are_caught() {
 
 #[test]
 fn a_failed_loan_that_is_not_done_again_is_caught() {
-    is_caught("failed-loan-forgotten", std::iter::once(Box::new(loss_by_a_failed_loan) as Box<_>));
+    is_caught(
+        "failed-loan-forgotten",
+        "rows are lost",
+        std::iter::once(Box::new(loss_by_a_failed_loan) as Box<_>),
+    );
 }

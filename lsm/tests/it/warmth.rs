@@ -1,11 +1,11 @@
 //! What readers have in the cache stays there while tables are replaced.
 
-use pinion_lsm::{Boundary, Cell, Timestamp, Tree};
+use pinion_lsm::{Boundary, Cell, Get, Options, Timestamp, Tree};
 use pinion_wal::LogIndex;
 use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule};
+use pinion_wal::disk::sim::{Fault, Faults, Rule, SimDisk};
 
-use crate::disk::{expected, fill, key, sim};
+use crate::disk::{World, expected, fill, key, sim};
 
 /// Nobody waits for the disk to read what was just flushed, nor what was hot before a compaction.
 #[test]
@@ -73,4 +73,30 @@ fn rows_that_were_read_in_memory_stay_in_the_cache() {
         world.run();
     }
     assert!(tree.metrics().work.compactions > 0);
+}
+
+/// O4: a compaction spreads the rows of a block over many, and keeps those cached into which the rows go that were read.
+#[test]
+fn scattered_rows_stay_in_the_cache_through_compactions() {
+    let options = Options { level0_tables_compact: 3, ..Options::default() };
+    let mut world = World::with(SimDisk::new(1, Faults::default()), "", options);
+    let (tree, _) = world.open().expect("a working disk");
+    let is_cached = |number: u64| {
+        let key = number.to_be_bytes();
+        matches!(tree.get(&key, Tree::hash(&key), Timestamp::MAX, |_, _| ()), Get::Found(()))
+    };
+    let read = (1..12_000).step_by(600);
+    for index in 1..7 {
+        // The last flush writes the rows of the first anew.
+        for key in (index % 5..12_000).step_by(5).map(u64::to_be_bytes) {
+            tree.put(&key, Tree::hash(&key), Timestamp(index), Cell::Inline(&[7; 20]));
+        }
+        tree.seal(Boundary { index: LogIndex(index), ..Boundary::default() });
+        tree.set_safe_point(Timestamp(index));
+        world.run();
+        assert!(index > 1 || read.clone().all(is_cached), "new rows are kept");
+    }
+    assert_eq!(tree.metrics().level_tables[0], 0);
+    assert!(read.clone().all(is_cached));
+    assert!(!read.map(|number| number + 300).any(is_cached));
 }

@@ -363,7 +363,7 @@ fn file_system(facts: &Facts) -> Option<Finding> {
         }
         "ext4" | "xfs" if has("discard") => warn(
             seen,
-            "writes wait while the disk is told of space that compactions gave back, 10 to 200 ms: mount it without discard, and \
+            "writes wait while the disk is told of space that compactions gave back, most of all when it is nearly full: mount it without discard, and \
              have fstrim.timer do it",
         ),
         "ext4" | "xfs" => ok(seen),

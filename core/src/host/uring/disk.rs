@@ -2,11 +2,13 @@
 //!
 //! Reads, writes, syncs, preallocation, opening, closing, renaming, linking, removing and making directories are
 //! submissions of the ring. What the ring has no operation for (listing a directory, asking for free space) or what never
-//! waits (the size of an open file, opening a directory) is an ordinary system call: the first two happen at the start
+//! waits (the size of a file, opening a directory or what is being removed) is an ordinary system call: the first two happen at the start
 //! of a server and at most once a second.
 //!
 //! A failed write or sync is never tried again. Files are opened for direct I/O where their file system knows it.
 #![expect(unsafe_code, reason = "disk operations point to buffers and paths that the kernel uses")]
+
+mod trash;
 
 use std::ffi::CString;
 use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
@@ -19,6 +21,7 @@ use rustix::fs::{self, Mode, OFlags};
 
 use super::Token;
 use super::ring::{Completion, Ring, take_descriptor};
+use trash::{Held, Trash};
 
 /// Waits for the data, and what is needed to read it back, to be on stable storage.
 const RWF_DSYNC: i32 = 2;
@@ -32,6 +35,7 @@ pub struct DiskOps {
     files: Vec<Option<OwnedFd>>,
     flying: Vec<Option<Flying>>,
     free: Vec<u32>,
+    trash: Option<Trash>,
 }
 
 /// An operation in the kernel, with all the memory it points to.
@@ -65,7 +69,7 @@ enum Work {
     Write { buf: AlignedBuf, len: usize },
     Sync,
     SyncDir { _dir: OwnedFd },
-    Remove { path: CString, is_dir: bool },
+    Remove { path: CString, is_dir: bool, held: Option<Held> },
     Paths { _from: CString, _to: CString },
     Path { _path: CString },
     Plain,
@@ -82,7 +86,12 @@ impl DiskOps {
     /// The disk of the directory `root`.
     pub fn new(root: OwnedFd) -> Self {
         let is_in_memory = fs::fstatfs(&root).is_ok_and(|stat| stat.f_type == libc::TMPFS_MAGIC);
-        Self { root, is_in_memory, files: Vec::new(), flying: Vec::new(), free: Vec::new() }
+        Self { root, is_in_memory, files: Vec::new(), flying: Vec::new(), free: Vec::new(), trash: None }
+    }
+
+    /// From now on the space of large files returns [in pieces](trash), by a thread on `cpus`, if there can be one.
+    pub fn start_trash(&mut self, cpus: Vec<usize>) {
+        self.trash = Trash::start(cpus).ok();
     }
 
     /// Operations in the kernel.
@@ -212,7 +221,11 @@ impl DiskOps {
                 let entry = opcode::LinkAt::new(root, from.as_ptr(), root, to.as_ptr()).build();
                 Prepared::Fly(Work::Paths { _from: from, _to: to }, Some(entry))
             }
-            DiskOp::Remove { path } => Prepared::step(Work::Remove { path: c_path(path)?, is_dir: false }),
+            DiskOp::Remove { path } => {
+                let path = c_path(path)?;
+                let held = self.trash.as_ref().and_then(|trash| trash.hold(&self.root, &path));
+                Prepared::step(Work::Remove { path, is_dir: false, held })
+            }
             DiskOp::MakeDir { path } => {
                 let path = c_path(path)?;
                 let entry = opcode::MkDirAt::new(root, path.as_ptr()).mode(0o755).build();
@@ -248,7 +261,7 @@ impl DiskOps {
                     None => opcode::Read::new(fd, at, rest).offset(offset).build(),
                 }
             }
-            Work::Remove { path, is_dir } => {
+            Work::Remove { path, is_dir, .. } => {
                 let flags = if *is_dir { libc::AT_REMOVEDIR } else { 0 };
                 opcode::UnlinkAt::new(root, path.as_ptr()).flags(flags).build()
             }
@@ -274,8 +287,8 @@ impl DiskOps {
             Work::Read { fd, buf, len, got } if result == -libc::EINTR || result == -libc::EAGAIN => {
                 Step::Again(Work::Read { fd, buf, len, got })
             }
-            Work::Remove { path, is_dir: false } if result == -libc::EISDIR => {
-                Step::Again(Work::Remove { path, is_dir: true })
+            Work::Remove { path, is_dir: false, held } if result == -libc::EISDIR => {
+                Step::Again(Work::Remove { path, is_dir: true, held })
             }
             _ if result < 0 => failed(),
             Work::Open { file, .. } => Step::Done(self.opened(disk, file, take_descriptor(result))),
@@ -299,6 +312,10 @@ impl DiskOps {
                 } else {
                     Err(Cause::Short { expected: len, got })
                 })
+            }
+            Work::Remove { held: Some(held), .. } => {
+                self.trash.as_ref().expect("it holds the file").put(held);
+                Step::Done(Ok(Done::Nothing))
             }
             _ => Step::Done(Ok(Done::Nothing)),
         }

@@ -150,6 +150,7 @@ pub struct Uring {
     bell: Box<[u8; 8]>,
     bell_armed: bool,
     stop_seen: bool,
+    worker_cpus: Vec<usize>,
     spins: Spins,
     courtesy: Courtesy,
     /// When this thread last let others have its CPU.
@@ -201,6 +202,7 @@ impl Uring {
             bell: Box::new([0; 8]),
             bell_armed: false,
             stop_seen: false,
+            worker_cpus: options.worker_cpus,
             spins: Spins::new(),
             courtesy: Courtesy::default(),
             rested: Mono::default(),
@@ -255,7 +257,12 @@ impl Uring {
             self.enter_ring(Wait::No);
             let (mut last, mut alone) = (from, true);
             while !self.ring.is_ready() && last < from.plus_micros(micros) {
-                std::thread::yield_now();
+                // Most reads end that soon, and would wait for the end of a system call.
+                if last < from.plus_micros(spin::INTERRUPTED_MICROS) {
+                    std::hint::spin_loop()
+                } else {
+                    std::thread::yield_now()
+                }
                 let now = self.moment();
                 alone &= now <= last.plus_micros(spin::INTERRUPTED_MICROS);
                 last = now;
@@ -278,6 +285,9 @@ impl Uring {
         let (of_clients, of_nodes) = sockets.into_iter().partition(|door| door.way.is_of_clients());
         self.closed = of_clients;
         self.start_listening(of_nodes);
+        if let Some(ops) = &mut self.disk_ops {
+            ops.start_trash(self.worker_cpus.clone());
+        }
         let mut ready = Some(ready);
         // What the opening took is nobody's stall.
         drop(self.inbox.away().take());

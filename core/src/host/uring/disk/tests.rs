@@ -12,17 +12,17 @@ use crate::mesh::Mesh;
 use crate::publish::Published;
 
 /// A directory that is removed at the end.
-struct Directory(PathBuf);
+pub struct Directory(pub PathBuf);
 
 impl Directory {
-    fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let at = std::env::temp_dir().join(format!("pinion-host-{}-{name}", std::process::id()));
         let _ = std::fs::remove_dir_all(&at);
         std::fs::create_dir_all(&at).expect("a directory can be made");
         Self(at)
     }
 
-    fn open(&self) -> OwnedFd {
+    pub fn open(&self) -> OwnedFd {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         fs::open(&self.0, flags, Mode::empty()).expect("it is there")
     }
