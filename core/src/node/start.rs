@@ -398,6 +398,8 @@ impl Node {
         let rows = rows(floors.memtables.bytes(), self.blob_bytes_min);
         let engine = Engine::new(disk.clone(), spawner.clone(), cache, rows);
         engine.warm(floors.memtables.bytes().min(WARM_BYTES_MAX));
+        let mut options = groups(floors.proposals.bytes(), self.log_buffer_bytes, self.memtable_bytes);
+        options.wal.is_patient = self.settings.neighbours.is_some();
         let setup = pinion_shard::Setup {
             core,
             layout: self.layout.clone(),
@@ -411,7 +413,7 @@ impl Node {
                 replay_bytes_max: self.row_bytes,
                 laggard_bytes_max: self.laggard_bytes,
                 snapshot_bytes_per_second: self.snapshot_bytes_per_second,
-                ..groups(floors.proposals.bytes(), self.log_buffer_bytes, self.memtable_bytes)
+                ..options
             },
         };
         let now = host.now();

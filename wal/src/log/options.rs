@@ -23,6 +23,9 @@ pub struct Options {
     pub wait_micros: u64,
     /// How long at most a flush leaves after the one before it when several turns append in the time of one, in microseconds.
     pub wait_behind_micros: u64,
+    /// Flushes wait as soon as more than one turn appends in the time of one, and the disk rests for that whole time. It suits a
+    /// replicated log, whose records come in bundles and wait for the network anyway.
+    pub is_patient: bool,
     /// A flush of so many bytes waits no longer, unless `flights_max` are under way.
     pub wait_bytes: usize,
     /// How long a log is idle before it writes its stable marker, in microseconds.
@@ -54,6 +57,7 @@ impl Default for Options {
             buffer_bytes: 4 << 20,
             wait_micros: 20,
             wait_behind_micros: 1_000,
+            is_patient: false,
             wait_bytes: 8 << 10,
             marker_micros: 2_000,
             quiet_millis: 200,

@@ -36,11 +36,9 @@ const COURTESY_MICROS: u64 = 200;
 const COURTESY_CLIENT_MICROS: u64 = 8;
 /// A core that worked for so many microseconds gives way as well: who waits for the end of its time slice waits for milliseconds.
 pub const UNRESTED_MICROS: u64 = 500;
-/// Who gave way and was back within so many times the shortest absence was alone. That is the kernel's own time, which differs
-/// between machines: 1.4 to 3.4 us on a virtual Xeon. A core that takes it for a client's lets its news wait for [`COURTESY_MICROS`] in every turn.
-const ALONE_TIMES: u64 = 3;
-/// Whatever the shortest absence was, the bound lies between these, in nanoseconds.
-const ALONE_NANOS: (u64, u64) = (1_500, 6_000);
+/// Who gave way and was back within so many nanoseconds was alone, or beside another server that gave way too. That is the kernel's own
+/// time, up to 3.4 us for each on a virtual Xeon. A core that takes it for a client's lets its news wait for [`COURTESY_MICROS`] in every turn.
+const ALONE_NANOS: u64 = 8_000;
 /// Who was away for longer, in nanoseconds, gave way to somebody who computes, and not to clients; or the whole machine stood still.
 const ABUSED_NANOS: u64 = 500_000;
 /// So much longer for each client of those that are answered together: to read and to send again takes one 8 to 25 us.
@@ -58,7 +56,7 @@ const OFFENDED_TURNS_MAX: u32 = 1_000;
 const LONELY_TURNS: u32 = 16;
 
 /// Whether a core gives way to others before it takes its news.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Courtesy {
     /// Turns without courtesy that are left.
     pause: u32,
@@ -66,17 +64,10 @@ pub struct Courtesy {
     grudge: u32,
     /// How often in a row nobody else ran.
     lonely: u32,
-    shortest_nanos: u64,
     /// Sends of the last turn.
     sends: u64,
     /// The most sends of a turn, less one for each turn that has sent since.
     clients: u64,
-}
-
-impl Default for Courtesy {
-    fn default() -> Self {
-        Self { pause: 0, grudge: 0, lonely: 0, shortest_nanos: ALONE_NANOS.1, sends: 0, clients: 0 }
-    }
 }
 
 impl Courtesy {
@@ -107,8 +98,7 @@ impl Courtesy {
 
     /// It gave way, and was back after so long. Answers whether there may be others who want to run.
     pub fn gave_way(&mut self, nanos: u64) -> bool {
-        self.shortest_nanos = self.shortest_nanos.min(nanos);
-        let was_alone = nanos <= (ALONE_TIMES * self.shortest_nanos).clamp(ALONE_NANOS.0, ALONE_NANOS.1);
+        let was_alone = nanos <= ALONE_NANOS;
         self.lonely = if was_alone { self.lonely.saturating_add(1) } else { 0 };
         if nanos > ABUSED_NANOS + self.clients * CLIENT_NANOS {
             self.pause = self.grudge;
@@ -271,8 +261,7 @@ mod tests {
             [2_000, 1_400, 3_400, 12_000].map(|nanos| slow.gave_way(nanos)),
             [false, false, false, true]
         );
-        let mut fast = Courtesy::default();
-        assert_eq!([300, 1_400, 3_400].map(|nanos| fast.gave_way(nanos)), [false, false, true]);
+        assert!(!slow.gave_way(6_800), "nor is a server that gives way in turn");
     }
 
     #[test]
