@@ -15,7 +15,6 @@ use std::ops::RangeInclusive;
 use pinion_wal::Mono;
 
 use crate::backlog::Backlog;
-use crate::tokens::{Clocks, IoClass, Slack};
 
 /// Bytes of a table that are written and synced at once.
 pub(crate) const PIECE_BYTES: usize = 64 << 10;
@@ -27,6 +26,8 @@ const HOLDS_MILLIS: u64 = 500;
 const LITTLE: RangeInclusive<u64> = 256 << 10..=16 << 20;
 /// A pause is so many times as long as a piece, less one for each step of the backlog.
 const PAUSE_TIMES: u8 = Backlog::FULL.0 - 1;
+/// No piece counts as longer: a stall shall not be followed by long pauses.
+const PIECE_NANOS_MAX: u64 = 2_000_000;
 
 /// That of a crew.
 #[derive(Debug, Default)]
@@ -36,7 +37,8 @@ pub(crate) struct Tact {
     until: Mono,
     /// What it usually takes to write and sync a piece.
     piece_nanos: u64,
-    clocks: Clocks,
+    /// When the next piece may begin. Writers take turns: by rank a long flush would starve the compactions.
+    next_at: Mono,
 }
 
 impl Tact {
@@ -51,14 +53,17 @@ impl Tact {
     }
 
     /// When a piece may be written; `None`: anything may, now.
-    pub fn take_turn(&mut self, class: IoClass, now: Mono, backlog: Backlog) -> Option<Mono> {
+    pub fn take_turn(&mut self, now: Mono, backlog: Backlog) -> Option<Mono> {
         let times = u64::from(PAUSE_TIMES.saturating_sub(backlog.0));
-        (now < self.until && times > 0)
-            .then(|| self.clocks.take(class, now, (1 + times) * self.piece_nanos, Slack::WHOLE))
+        (now < self.until && times > 0).then(|| {
+            let at = self.next_at.max(now);
+            self.next_at = Mono(at.0 + (1 + times) * self.piece_nanos);
+            at
+        })
     }
 
-    pub const fn note_piece(&mut self, nanos: u64) {
-        self.piece_nanos = self.piece_nanos - self.piece_nanos / 8 + nanos / 8;
+    pub fn note_piece(&mut self, nanos: u64) {
+        self.piece_nanos = self.piece_nanos - self.piece_nanos / 8 + nanos.min(PIECE_NANOS_MAX) / 8;
     }
 }
 
@@ -71,9 +76,8 @@ mod tests {
         let (mut tact, now) = (Tact::default(), Mono::default().plus_millis(1_000));
         tact.note_log(now, 1 << 20);
         (0..200).for_each(|_| tact.note_piece(1_000_000));
-        let mut millis = |now, step| {
-            tact.take_turn(IoClass::Flush, now, Backlog(step)).map(|at| at.nanos_since(now) / 1_000_000)
-        };
+        let mut millis =
+            |now, step| tact.take_turn(now, Backlog(step)).map(|at| at.nanos_since(now) / 1_000_000);
         assert_eq!([0, 1, 2, 3, 0].map(|step| millis(now, step)), [0, 5, 9, 12, 14].map(Some));
         assert_eq!([millis(now, 4), millis(now.plus_millis(HOLDS_MILLIS), 0)], [None; 2]);
     }

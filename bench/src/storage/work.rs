@@ -108,7 +108,7 @@ pub trait Store {
     fn delete(&mut self, key: &[u8]) -> Result<(), String>;
     /// Reads a row: the bytes of its value.
     fn get(&mut self, key: &[u8]) -> Result<Option<usize>, String>;
-    /// Reads several rows, as well as the engine can; the answers come in any order.
+    /// Reads several rows, by one call if the engine has one; the answers come in any order.
     fn get_many(&mut self, keys: &[[u8; KEY_BYTES]]) -> Result<Vec<Option<usize>>, String> {
         keys.iter().map(|key| self.get(key)).collect()
     }

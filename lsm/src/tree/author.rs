@@ -21,21 +21,18 @@ pub(super) struct Author<'a> {
 impl Author<'_> {
     /// Waits until so many bytes may be read or written.
     pub async fn take_tokens(self, bytes: usize) {
-        self.engine.take_tokens(self.class(), bytes as u64, || self.slack()).await;
+        let class = if self.is_flush { IoClass::Flush } else { IoClass::Compaction };
+        self.engine.take_tokens(class, bytes as u64, || self.slack()).await;
     }
 
     /// Whether [tact](crate::tact) is called for; then it has waited until a piece may be written.
     pub async fn take_tactful_turn(self) -> bool {
         let engine = self.engine;
-        let turn = engine.member().tact().take_turn(self.class(), engine.timer.now(), engine.backlog());
+        let turn = engine.member().tact().take_turn(engine.timer.now(), engine.backlog());
         if let Some(at) = turn {
             engine.timer.sleep_until(at).await;
         }
         turn.is_some()
-    }
-
-    const fn class(self) -> IoClass {
-        if self.is_flush { IoClass::Flush } else { IoClass::Compaction }
     }
 
     /// How much is left of the room that it may take its time for: memtables may grow to three quarters of their budget, of which half is

@@ -4,6 +4,8 @@
 //! disk, 0.15 ms for a piece. So a file is held open while it loses its name, and then shortened step by step, as by the delete scheduler
 //! of RocksDB. Nobody can read it any more by then; when the process ends, the kernel takes the rest. This needs a thread, since the
 //! ring truncates only from Linux 6.9 on.
+//!
+//! The kernel shortens a file that it removes in the same way, before the directory is synced: a cut of power finds nothing new.
 #![expect(clippy::disallowed_methods, reason = "a thread of the host, which no turn sees")]
 #![expect(unsafe_code, reason = "rustix has no call for leases")]
 
@@ -26,7 +28,7 @@ const FILE_BYTES_MIN: u64 = 4 * PIECE_BYTES;
 /// So do those beyond so many, each of which holds a descriptor.
 const FILES_MAX: usize = 128;
 /// And all of them when less is free: then somebody may wait for their space.
-const FREE_BYTES_MIN: u64 = 4 << 30;
+const FREE_BYTES_MIN: u64 = if cfg!(test) { 1 << 20 } else { 4 << 30 };
 /// The command of `fcntl` that chooses the signal for a lease.
 const F_SETSIG: libc::c_int = 10;
 
@@ -133,7 +135,7 @@ mod tests {
             fs::fstat(&held.file).unwrap().st_size.cast_unsigned()
         };
         assert!(held(FILE_BYTES_MIN - 1).is_none());
-        let Some(held) = held(FILE_BYTES_MIN) else { return assert!(!has_room(&root)) };
+        let held = held(FILE_BYTES_MIN).unwrap();
         std::fs::hard_link(&path, dir.0.join("checkpoint")).unwrap();
         std::fs::remove_file(&path).unwrap();
         assert_eq!(left(&held), FILE_BYTES_MIN, "it has another name");
