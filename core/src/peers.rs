@@ -10,10 +10,12 @@
 //! | `packet` | the bytes on a connection |
 //! | `card` | who a node says it is, and whether it belongs here |
 //! | `links` | connections: made, greeted, watched, made again |
+//! | `breaker` | when nothing is forwarded to a leader whose connections keep ending |
 //! | `leaders` | which node leads which group, as the cores of this one tell one another |
 //!
 //! [frames]: pinion_shard::peer::Frame
 
+pub mod breaker;
 pub mod card;
 pub mod leaders;
 pub mod links;

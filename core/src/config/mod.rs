@@ -519,6 +519,7 @@ impl Config {
             ("maxclients", self.clients.clients_max.to_string()),
             ("maxmemory", self.maxmemory.to_string()),
             ("memory", self.memory_bytes.to_string()),
+            ("cluster-name", self.nodes.as_ref().map(|nodes| nodes.cluster_name.clone()).unwrap_or_default()),
             ("node", self.nodes.as_ref().map(|nodes| nodes.own.to_string()).unwrap_or_default()),
             ("nodes", self.nodes.as_ref().map(|nodes| show_nodes(&nodes.all)).unwrap_or_default()),
             ("nodes-tls-ca-cert-file", show_path(self.nodes_tls.ca.as_ref())),

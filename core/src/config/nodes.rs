@@ -17,6 +17,8 @@ pub struct Nodes {
     pub all: Vec<SocketAddr>,
     /// This one.
     pub own: SocketAddr,
+    /// What the cluster is called; it may be empty.
+    pub cluster_name: String,
     /// Whether it joins a cluster that exists, if it is no member yet, and in whose place.
     pub join: Option<Change>,
     /// Voters of each data group, if that is said.
@@ -51,8 +53,22 @@ impl Given {
             return Err(ConfigError::NodesExposed { node });
         }
         let replication_factor = self.count("replication-factor")?;
-        Ok(Some(Nodes { all, own, replication_factor, join: self.value("join", parse_join)?.flatten() }))
+        let cluster_name = self.value("cluster-name", parse_name)?.unwrap_or_default();
+        Ok(Some(Nodes {
+            all,
+            own,
+            cluster_name,
+            replication_factor,
+            join: self.value("join", parse_join)?.flatten(),
+        }))
     }
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    let is_name = text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_graphic());
+    is_name
+        .then(|| text.to_owned())
+        .ok_or_else(|| "up to 64 characters of ASCII without blanks, like shop-eu".to_owned())
 }
 
 /// "yes", "no", or the id of a member.

@@ -313,6 +313,7 @@ pub const SETTINGS: &[Setting] = &[
          cores of each listen to the others at that port and those behind it",
     ),
     setting("node", Kind::Node, "ADDR:PORT", "none", "Which of the nodes this one is"),
+    setting("cluster-name", Kind::Text, "NAME", "none", "What the cluster is called: only nodes that say the same found it together, or join it"),
     setting("replication-factor", Kind::Count, "N", "3 at the first start", "On how many nodes of a cluster each key is; decided by those that found it with --nodes")
     .within(pinion_shard::limits::REPLICATION_FACTOR as i64, pinion_shard::limits::MEMBERS_MAX as i64),
     setting(

@@ -485,6 +485,7 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
 /// What this node says of itself to the others.
 fn card(config: &Config, nodes: &Nodes, layout: &Layout, port: u16) -> Card {
     Card {
+        cluster_name: nodes.cluster_name.clone(),
         client_host: config.announced,
         client_port: port,
         client_tls_port: config.tls_port,

@@ -35,6 +35,9 @@ pub struct Card {
     pub version: String,
     /// The cluster, in hexadecimal; `None`: it is being founded.
     pub cluster: Option<String>,
+    /// What its configuration calls the cluster, if anything.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cluster_name: String,
     /// The node.
     pub node: u64,
     /// The members of the cluster, as far as it knows; none while it is being founded.
@@ -87,6 +90,7 @@ impl Card {
             level_in_force: 0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster: Some(format!("{:032x}", layout.cluster.0)),
+            cluster_name: String::new(),
             node: layout.node.0,
             members: nodes_of(&layout.founders),
             members_version: 0,
@@ -115,6 +119,7 @@ impl Card {
             level_in_force: 0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster: None,
+            cluster_name: String::new(),
             node: 0,
             members: Vec::new(),
             members_version: 0,
@@ -206,6 +211,17 @@ impl Card {
         ))
     }
 
+    /// Why two nodes do not mean the same cluster, if so. It is asked at a first start: members know one another by the cluster's id.
+    #[must_use]
+    pub fn other_name(&self, other: &Self) -> Option<String> {
+        (self.cluster_name != other.cluster_name).then(|| {
+            format!(
+                "the nodes do not agree on the name of the cluster: {} has {:?}, {} has {:?}; check --nodes, and give all the same --cluster-name",
+                self.address, self.cluster_name, other.address, other.cluster_name
+            )
+        })
+    }
+
     /// Takes note of another list of members.
     pub fn follow(&mut self, members: &Members) {
         self.members_version = members.version;
@@ -218,6 +234,9 @@ impl Card {
     pub fn disagreement(&self, other: &Self) -> Option<String> {
         if self.protocol_with(other).is_none() {
             return self.objection(other);
+        }
+        if let Some(names) = self.other_name(other) {
+            return Some(names);
         }
         let lists = |nodes: &[SocketAddr]| {
             let mut nodes = nodes.to_vec();
@@ -289,6 +308,7 @@ pub(super) mod tests {
             level_in_force: 0,
             version: "1".to_owned(),
             cluster: Some("c".to_owned()),
+            cluster_name: String::new(),
             node,
             members: vec![1, 2, 3],
             members_version: 0,
@@ -359,6 +379,8 @@ pub(super) mod tests {
         let more =
             own.disagreement(&Card { replication_factor: Some(5), ..card(2) }).expect("the factors differ");
         assert!(more.contains("has 3") && more.contains("has 5"), "{more}");
+        let named = Card { cluster_name: "shop".to_owned(), ..card(2) };
+        assert!(own.disagreement(&named).expect("the names differ").contains(r#"has "shop""#));
         let fewer = own.disagreement(&Card { groups: 3, ..card(2) }).expect("the groups differ");
         assert!(fewer.contains("has 4") && fewer.contains("has 3"), "{fewer}");
     }

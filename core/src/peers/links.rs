@@ -619,13 +619,16 @@ impl Links {
         match (kind, guest.from) {
             (Kind::Hello, None) => {
                 let card = Card::read(&body)?;
-                if let Some(change) = card.change.filter(|_| own.protocol_with(&card).is_some()) {
+                let misnamed = own.other_name(&card).filter(|_| matches!(card.change, Some(Change::Join(_))));
+                if let Some(change) =
+                    card.change.filter(|_| misnamed.is_none() && own.protocol_with(&card).is_some())
+                {
                     news.push(News::Change(guest.name, card.node, Level(card.level), change));
                     return Ok(());
                 }
                 let objection = own.objection(&card);
                 // Who is being founded wants to know who we are, and nothing else.
-                if let Some(objection) = objection.filter(|_| card.cluster.is_some()) {
+                if let Some(objection) = misnamed.or(objection.filter(|_| card.cluster.is_some())) {
                     packet::put(&mut guest.stream.out, Kind::Refusal, |out| out.extend(objection.as_bytes()));
                     guest.stream.flush(outbox);
                     return Err(objection);

@@ -20,6 +20,7 @@ use super::Core;
 use super::owner::Owner;
 use crate::cluster::{Advertised, Topology};
 use crate::message::{self, Item, Items, Nonsense};
+use crate::peers::breaker::Breaker;
 use crate::peers::card::{Card, Change, PROTOCOL_OF_COPIES};
 use crate::peers::leaders::{Leaders, place_of};
 use crate::peers::links::{Links, News};
@@ -37,6 +38,8 @@ pub struct Abroad {
     led: Vec<Place>,
     /// Which groups the requests of this turn are for, by place.
     asked: Vec<Vec<GroupId>>,
+    /// By place.
+    breakers: Vec<Breaker>,
     news: Vec<News>,
     /// Bytes of values that guests are answered in a turn.
     reply_bytes_max: usize,
@@ -59,6 +62,7 @@ impl Abroad {
             version: None,
             led: Vec::new(),
             asked: vec![Vec::new(); PLACES_MAX],
+            breakers: vec![Breaker::default(); PLACES_MAX],
             news: Vec::new(),
             reply_bytes_max: neighbours.unsent_bytes_max / 4 / neighbours.addresses.len().max(2),
         }
@@ -197,7 +201,10 @@ impl<O: Owner> Core<O> {
     /// Where requests for a group depart to: a core of this node, or another node that leads it.
     pub(super) fn departure_of(&mut self, route: Route) -> usize {
         let Some(abroad) = &mut self.abroad else { return route.core.0.into() };
-        let away = place_of(route.group).and_then(|place| abroad.led.get(place)?.away);
+        let away = place_of(route.group).and_then(|place| {
+            let Place { led, away } = abroad.led.get(place)?;
+            away.filter(|&away| !abroad.breakers[away].is_open(route.group, led.term, self.now.mono))
+        });
         let Some(away) = away else { return route.core.0.into() };
         if !abroad.asked[away].contains(&route.group) {
             abroad.asked[away].push(route.group);
@@ -414,14 +421,20 @@ impl<O: Owner> Core<O> {
             }
         };
         self.desk.end_open();
-        if !sound && let Some(abroad) = &mut self.abroad {
-            abroad.links.give_up(place);
+        if let Some(abroad) = &mut self.abroad {
+            if sound { abroad.breakers[place].succeeded() } else { abroad.links.give_up(place) }
         }
     }
 
     /// The connection to a node has ended: it owes nothing any more.
     fn give_up_on(&mut self, place: usize) {
-        for flight in self.desk.flights.asked_of(place) {
+        let flights = self.desk.flights.asked_of(place);
+        if let Some(abroad) = self.abroad.as_mut().filter(|_| !flights.is_empty()) {
+            let there = (FIRST_DATA_GROUP.0..).zip(&abroad.led).filter(|(_, it)| it.away == Some(place));
+            let led = there.map(|(group, it)| (GroupId(group), it.led.term)).collect();
+            abroad.breakers[place].failed(led, self.now.mono);
+        }
+        for flight in flights {
             let writes = self.desk.flights.get(flight).writes.is_some();
             self.desk.give_up(flight, if writes { ReplyError::Unknown } else { ReplyError::TryAgain });
         }

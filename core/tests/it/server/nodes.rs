@@ -126,6 +126,9 @@ fn strangers_are_not_let_into_a_cluster() {
     let flags = ["--cores", &cpus, "--memory", "128MiB", "--nodes", &list, "--node", &other];
     let (code, said) = outcome(pinion(&scratch).args(flags));
     assert!(code == Some(1) && said.contains("founded before") && said.contains("--join"), "{said}");
+    let (code, said) =
+        outcome(pinion(&scratch).args(flags).args(["--join", "yes", "--cluster-name", "shop"]));
+    assert!(code == Some(1) && said.contains("name of the cluster") && said.contains("shop"), "{said}");
     servers[2].kill();
     let (code, said) = outcome(pinion(&nodes.scratches[2]).args(&flags[..4]));
     assert!(code == Some(1) && said.contains("--nodes"), "{said}");
