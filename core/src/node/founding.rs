@@ -23,6 +23,8 @@ use crate::peers::card::{Card, cluster_of};
 
 /// Where the id stands until the node is founded.
 const FILE: &str = "FOUNDING";
+/// An empty file that is there until a node that joins has been ready for the first time.
+const JOINING: &str = "JOINING";
 /// Who did not answer is asked again after this time.
 const PAUSE: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 /// People are told every so many rounds whom it waits for.
@@ -100,7 +102,7 @@ pub fn identity(directory: &Path, drawn: NodeId) -> Result<NodeId, FoundingError
         .and_then(|()| std::io::Seek::rewind(&mut file))
         .and_then(|()| file.write_all(format!("{:012x}\n", drawn.0).as_bytes()))
         .and_then(|()| file.sync_all())
-        .and_then(|()| OpenOptions::new().read(true).open(directory)?.sync_all());
+        .and_then(|()| sync(directory));
     written.map_err(system("the id of this node cannot be written down"))?;
     Ok(drawn)
 }
@@ -110,12 +112,41 @@ pub fn identity(directory: &Path, drawn: NodeId) -> Result<NodeId, FoundingError
 /// # Errors
 /// When the directory cannot be written.
 pub fn forget_identity(directory: &Path) -> Result<(), FoundingError> {
-    let gone = match rustix::fs::unlink(directory.join(FILE)) {
-        Err(rustix::io::Errno::NOENT) => return Ok(()),
-        gone => gone.map_err(std::io::Error::from),
-    };
-    let gone = gone.and_then(|()| OpenOptions::new().read(true).open(directory)?.sync_all());
-    gone.map_err(system("the id that this node was founded with cannot be removed"))
+    remove(directory, FILE).map_err(system("the id that this node was founded with cannot be removed"))
+}
+
+/// Whether the node joins a cluster and was never ready, by an earlier start or because this one `begins` to (M5).
+///
+/// # Errors
+/// When the directory cannot be read or written.
+pub fn is_joining(directory: &Path, begins: bool) -> Result<bool, FoundingError> {
+    let path = directory.join(JOINING);
+    if begins {
+        let made = OpenOptions::new().write(true).create(true).truncate(true).open(&path);
+        made.and_then(|file| file.sync_all())
+            .and_then(|()| sync(directory))
+            .map_err(system("that this node joins cannot be written down"))?;
+    }
+    path.try_exists().map_err(system("whether this node still joins cannot be read"))
+}
+
+/// The node is ready.
+///
+/// # Errors
+/// When the directory cannot be written.
+pub fn end_joining(directory: &Path) -> Result<(), FoundingError> {
+    remove(directory, JOINING).map_err(system("that this node has joined cannot be written down"))
+}
+
+fn remove(directory: &Path, name: &str) -> std::io::Result<()> {
+    match rustix::fs::unlink(directory.join(name)) {
+        Err(rustix::io::Errno::NOENT) => Ok(()),
+        gone => gone.map_err(std::io::Error::from).and_then(|()| sync(directory)),
+    }
+}
+
+fn sync(directory: &Path) -> std::io::Result<()> {
+    OpenOptions::new().read(true).open(directory)?.sync_all()
 }
 
 /// Asks the others until all have answered, and answers them at `door`. The caller has no cluster yet.

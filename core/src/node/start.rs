@@ -114,7 +114,8 @@ fn serve(
     say(&format!("memory: {} MiB ({ledger})", config.memory_bytes >> 20));
     let mut asked = || signals.next() == Some(Asked::Stop);
     let stored = stored_layout(&directory)?;
-    let is_new = stored.is_none();
+    let joins = stored.is_none() && config.nodes.as_ref().is_some_and(|nodes| nodes.join.is_some());
+    let is_new = founding::is_joining(directory.path(), joins)? || stored.is_none();
     let (founding, groups) = match stored {
         Some(layout) => (founding_of(&layout, config), config.groups),
         None => founding(config, &directory, &doors, port, &tls, &mut asked, say)?,
@@ -167,6 +168,9 @@ fn serve(
         let address = admin.address();
         admin.serve(board).map_err(|cause| unbound(address, cause))?;
         say(&format!("metrics on http://{address}/metrics, health on /livez and /readyz"));
+    }
+    if let Err(error) = founding::end_joining(directory.path()) {
+        warn!(target: NODE, "{error}; its next start lets clients in only when all groups have leaders");
     }
     warn_of_a_short_list(config, &register);
     if names.len() > 1 {
@@ -310,7 +314,7 @@ fn refuses(id: GroupId, why: &str) {
 /// What every core of a node is opened with.
 struct Node {
     layout: Layout,
-    /// Whether its directory was laid out by this start.
+    /// Whether its directory was laid out by this start, or it has not finished joining.
     is_new: bool,
     word: Arc<Word>,
     register: Arc<Register>,

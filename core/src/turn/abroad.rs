@@ -28,6 +28,10 @@ use crate::peers::{Neighbours, PLACES_MAX, host_of};
 use crate::route::Route;
 use crate::{ConnId, Event, Inbox, Outbox};
 
+/// What a node owed when it lost a leadership is waited for so many milliseconds, also if it is heard: the core that has the request may
+/// stand still beside the one that speaks. A leader that runs gives a write up sooner.
+const OWED_MILLIS: u64 = 6_000;
+
 /// What a core knows of the other nodes.
 pub struct Abroad {
     links: Links,
@@ -40,6 +44,8 @@ pub struct Abroad {
     asked: Vec<Vec<GroupId>>,
     /// By place.
     breakers: Vec<Breaker>,
+    /// Nothing that is owed is due before.
+    due: Option<Mono>,
     news: Vec<News>,
     /// Bytes of values that guests are answered in a turn.
     reply_bytes_max: usize,
@@ -63,6 +69,7 @@ impl Abroad {
             led: Vec::new(),
             asked: vec![Vec::new(); PLACES_MAX],
             breakers: vec![Breaker::default(); PLACES_MAX],
+            due: None,
             news: Vec::new(),
             reply_bytes_max: neighbours.unsent_bytes_max / 4 / neighbours.addresses.len().max(2),
         }
@@ -129,19 +136,31 @@ impl<O: Owner> Core<O> {
     /// Sees who leads which group: that holds until the next turn.
     pub(super) fn look_abroad(&mut self) {
         let Some(abroad) = &mut self.abroad else { return };
+        if abroad.due.is_some_and(|due| due <= self.now.mono) {
+            let first = self.desk.flights.first_due();
+            abroad.due = first.map(|(due, _)| due);
+            if let Some((_, place)) = first.filter(|(due, _)| *due <= self.now.mono) {
+                abroad.links.give_up(place);
+            }
+        }
         let version = abroad.leaders.version();
         if abroad.version == Some(version) {
             return;
         }
         abroad.version = Some(version);
-        let Abroad { links, leaders, led, .. } = &mut **abroad;
+        let Abroad { links, leaders, led, due, .. } = &mut **abroad;
         links.meet(&leaders.met(), self.now.mono);
         let all = leaders.all();
         let mut deposed = [false; PLACES_MAX];
         let changed = led.iter().zip(&all).filter(|(before, led)| before.led.by != led.by);
         changed.filter_map(|(before, _)| before.away).for_each(|place| deposed[place] = true);
-        let owes = |place: &usize| deposed[*place] && !self.desk.flights.asked_of(*place).is_empty();
-        (0..PLACES_MAX).filter(owes).for_each(|place| links.depose(place, self.now.mono));
+        let until = self.now.mono.plus_millis(OWED_MILLIS);
+        for place in
+            (0..PLACES_MAX).filter(|&place| deposed[place] && self.desk.flights.call_in(place, until))
+        {
+            links.depose(place, self.now.mono);
+            due.get_or_insert(until);
+        }
         led.clear();
         let away = |led: &Led| led.by.and_then(|node| links.place_of(node));
         led.extend(all.into_iter().map(|led| Place { led, away: away(&led) }));

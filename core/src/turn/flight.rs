@@ -8,7 +8,7 @@ use crate::ConnId;
 use crate::command::CommandId;
 use crate::conn::Place;
 use crate::stages::Trail;
-use pinion_wal::GroupId;
+use pinion_wal::{GroupId, Mono};
 
 /// Who gets a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,8 +51,17 @@ pub struct Flight {
     waiters: Vec<Waiter>,
     /// The place of the node that was asked, if it was another one.
     asked: Option<usize>,
+    /// Until when it is waited for, if that node has lost a leadership since.
+    due: Option<Mono>,
     /// Replies that have not left.
     held: u32,
+}
+
+impl Flight {
+    /// The place of the node that owes it a reply.
+    fn debtor(&self) -> Option<usize> {
+        self.asked.filter(|_| self.waiters.iter().any(|waiter| *waiter != Waiter::Answered))
+    }
 }
 
 /// All flights of a core.
@@ -93,7 +102,7 @@ impl Flights {
         assert!(flight.held == 0 && flight.waiters.is_empty(), "flight {slot} is in use");
         flight.trail = Trail::default();
         flight.writes = writes;
-        flight.asked = None;
+        (flight.asked, flight.due) = (None, None);
         slot
     }
 
@@ -147,8 +156,23 @@ impl Flights {
     /// The flights that the node in `place` has not answered whole.
     #[must_use]
     pub fn asked_of(&self, place: usize) -> Vec<u32> {
-        let slots = (0..).zip(&self.slots).filter(|(_, flight)| flight.asked == Some(place));
+        let slots = (0..).zip(&self.slots).filter(|(_, flight)| flight.debtor() == Some(place));
         slots.map(|(slot, _)| slot).collect()
+    }
+
+    /// What the node in `place` owes now is `due` then, at the latest. Answers whether it owes anything.
+    pub fn call_in(&mut self, place: usize, due: Mono) -> bool {
+        let owed = self.asked_of(place);
+        for &flight in &owed {
+            self.slots[flight as usize].due.get_or_insert(due);
+        }
+        !owed.is_empty()
+    }
+
+    /// When the first of that is due, and from whom.
+    #[must_use]
+    pub fn first_due(&self) -> Option<(Mono, usize)> {
+        self.slots.iter().filter_map(|flight| Some((flight.due?, flight.debtor()?))).min()
     }
 
     /// The replies of a flight that are awaited.

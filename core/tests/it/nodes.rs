@@ -4,6 +4,7 @@ mod admission;
 mod clocks;
 mod copies;
 mod disks;
+mod forwarding;
 mod laggards;
 mod leadership;
 mod levels;

@@ -125,6 +125,7 @@ fn no_file_is_over_its_limit() {
     assert!(too_long(&"x\n".repeat(FILE_LINES_MAX)).is_none());
     assert!(too_long(&"x\n".repeat(FILE_LINES_MAX + 1)).is_some());
     check_all("rs", |_, text| too_long(text).into_iter().collect());
+    check_all("md", |_, text| too_long(text).into_iter().collect());
 }
 
 #[test]

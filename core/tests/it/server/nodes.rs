@@ -129,6 +129,7 @@ fn strangers_are_not_let_into_a_cluster() {
     let (code, said) =
         outcome(pinion(&scratch).args(flags).args(["--join", "yes", "--cluster-name", "shop"]));
     assert!(code == Some(1) && said.contains("name of the cluster") && said.contains("shop"), "{said}");
+    assert!(scratch.path().join("data/JOINING").exists(), "a restart would take it for a member");
     servers[2].kill();
     let (code, said) = outcome(pinion(&nodes.scratches[2]).args(&flags[..4]));
     assert!(code == Some(1) && said.contains("--nodes"), "{said}");
@@ -160,6 +161,7 @@ fn a_cluster_grows_and_outlives_its_first_node() {
         }
         if count < 3 {
             servers.push(start(count, "yes"));
+            assert!(!nodes.scratches[count].path().join("data/JOINING").exists());
         }
     }
     servers.iter().for_each(follow);
