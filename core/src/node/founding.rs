@@ -201,7 +201,9 @@ fn ask_others(
                 return Ok(founding);
             }
             if card.cluster.is_some() {
-                return Err(late(caller, &card));
+                return Err(own
+                    .other_name(&card)
+                    .map_or_else(|| late(caller, &card), FoundingError::Disagreement));
             }
             if let Some(disagreement) = own.disagreement(&card) {
                 return Err(FoundingError::Disagreement(disagreement));

@@ -44,6 +44,8 @@ pub struct Abroad {
     asked: Vec<Vec<GroupId>>,
     /// By place.
     breakers: Vec<Breaker>,
+    /// Who has replied in this turn, or failed to. Breakers learn it in the next: a read must go where the write before it went.
+    outcomes: Vec<(usize, bool)>,
     /// Nothing that is owed is due before.
     due: Option<Mono>,
     news: Vec<News>,
@@ -69,6 +71,7 @@ impl Abroad {
             led: Vec::new(),
             asked: vec![Vec::new(); PLACES_MAX],
             breakers: vec![Breaker::default(); PLACES_MAX],
+            outcomes: Vec::new(),
             due: None,
             news: Vec::new(),
             reply_bytes_max: neighbours.unsent_bytes_max / 4 / neighbours.addresses.len().max(2),
@@ -125,6 +128,18 @@ impl Abroad {
         (FIRST_DATA_GROUP.0..).zip(&self.led).find(|(_, place)| needs(place)).map(|(group, _)| GroupId(group))
     }
 
+    fn tell_breakers(&mut self, now: Mono) {
+        for (place, has_replied) in self.outcomes.drain(..) {
+            if has_replied {
+                self.breakers[place].succeeded();
+            } else {
+                let there = (FIRST_DATA_GROUP.0..).zip(&self.led).filter(|(_, it)| it.away == Some(place));
+                self.breakers[place]
+                    .failed(there.map(|(group, it)| (GroupId(group), it.led.term)).collect(), now);
+            }
+        }
+    }
+
     /// Whether a group is led in `term` by `node`.
     fn is_led(&self, group: GroupId, node: NodeId, term: Term) -> bool {
         let place = place_of(group).and_then(|place| self.led.get(place));
@@ -136,6 +151,7 @@ impl<O: Owner> Core<O> {
     /// Sees who leads which group: that holds until the next turn.
     pub(super) fn look_abroad(&mut self) {
         let Some(abroad) = &mut self.abroad else { return };
+        abroad.tell_breakers(self.now.mono);
         if abroad.due.is_some_and(|due| due <= self.now.mono) {
             let first = self.desk.flights.first_due();
             abroad.due = first.map(|(due, _)| due);
@@ -441,7 +457,7 @@ impl<O: Owner> Core<O> {
         };
         self.desk.end_open();
         if let Some(abroad) = &mut self.abroad {
-            if sound { abroad.breakers[place].succeeded() } else { abroad.links.give_up(place) }
+            if sound { abroad.outcomes.push((place, true)) } else { abroad.links.give_up(place) }
         }
     }
 
@@ -449,9 +465,7 @@ impl<O: Owner> Core<O> {
     fn give_up_on(&mut self, place: usize) {
         let flights = self.desk.flights.asked_of(place);
         if let Some(abroad) = self.abroad.as_mut().filter(|_| !flights.is_empty()) {
-            let there = (FIRST_DATA_GROUP.0..).zip(&abroad.led).filter(|(_, it)| it.away == Some(place));
-            let led = there.map(|(group, it)| (GroupId(group), it.led.term)).collect();
-            abroad.breakers[place].failed(led, self.now.mono);
+            abroad.outcomes.push((place, false));
         }
         for flight in flights {
             let writes = self.desk.flights.get(flight).writes.is_some();
