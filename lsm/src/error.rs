@@ -148,7 +148,9 @@ pub enum ReadError {
     #[error(transparent)]
     Corruption(#[from] Corruption),
     /// A newer version wrote something that this version does not know.
-    #[error("{file} holds {what} {number}, which this version does not know")]
+    #[error(
+        "{file} holds {what} {number}, which this version does not know; read it with the version that wrote it"
+    )]
     Unsupported {
         /// The file, relative to the data directory.
         file: String,

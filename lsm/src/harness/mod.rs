@@ -89,11 +89,15 @@ pub fn crash_points(workload: Workload, seed: u64, stride: u64) -> Report {
 /// Recovers from what a crash leaves, crashing again within the recovery first.
 fn recover(crashed: &World, pattern: Pattern, seed: u64) -> Result<(), String> {
     let mut image = crashed.sim.crashed(pattern, seed);
+    // An opening writes at its end.
+    let mut whole = reopened(image.clone(), crashed, seed);
+    drop(whole.open_unread());
+    let halt = fastrand::Rng::with_seed(seed).u64(..=whole.sim.completed());
     let mut again = reopened(image.clone(), crashed, seed);
-    again.sim.halt_after(Some(seed % 12));
+    again.sim.halt_after(Some(halt));
     match again.open() {
-        Err(Stop::Wrong(what)) => return Err(format!("crashed again after {}: {what}", seed % 12)),
-        Ok(Err(error)) => return Err(format!("crashed again after {}: {error}", seed % 12)),
+        Err(Stop::Wrong(what)) => return Err(format!("crashed again after {halt}: {what}")),
+        Ok(Err(error)) => return Err(format!("crashed again after {halt}: {error}")),
         Ok(Ok(())) | Err(Stop::Halted) => image = again.sim.crashed(pattern, seed ^ 1),
     }
     check_recovered(image, crashed, seed)
@@ -209,7 +213,11 @@ fn find_damage(image: Image, path: &str, at: u64, before: &World, seed: u64) -> 
     if let Some((checkpoint, _)) = path.split_once("/tree-") {
         world.enter(checkpoint);
     }
-    let Ok(boundary) = world.open_unread()? else { return Ok(()) };
+    let boundary = match world.open_unread()? {
+        Ok(boundary) => boundary,
+        Err(crate::OpenError::Corruption(damage)) if path.ends_with(&damage.file) => return Ok(()),
+        Err(error) => return Err(Stop::Wrong(format!("refused for another reason: {error}"))),
+    };
     world.model = world.model.up_to(boundary.index);
     world.scrub()?;
     let damages = world.engine.take_damages();

@@ -52,7 +52,18 @@ fn read_all(bytes: &[u8], info: &TableInfo) -> bool {
             }
             Ok::<(), ReadError>(())
         };
-        sound & merged.await.is_ok()
+        let backward = async {
+            let mut walk = super::walk::RunWalk::new(vec![table.clone()], Timestamp::MAX);
+            walk.seek_before(None).await?;
+            for _ in 0..1_000 {
+                if walk.key().is_none() {
+                    return Ok::<(), ReadError>(());
+                }
+                walk.previous().await?;
+            }
+            panic!("a walk through twenty keys does not end")
+        };
+        sound & backward.await.is_ok() & merged.await.is_ok()
     });
     read && walked.is_ok()
 }

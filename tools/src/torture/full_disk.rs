@@ -1,11 +1,12 @@
 //! A real server on a small file system that is filled up under it.
 //!
-//! Each round has two lives under the load of the torture:
+//! Each round has three lives under the load of the torture:
 //!
 //! | life | what happens | what must hold |
 //! |---|---|---|
 //! | first | the disk is filled; the server is killed | writes are refused with NOSPACE, and none of those is ever seen; reads are served |
 //! | second | it starts on the full disk; then there is room again | everything acknowledged is there; writes are taken again, without a restart |
+//! | third | the disk is filled, and there is room again | the same of a server that has met the full disk in the midst of its work |
 #![expect(clippy::disallowed_methods, reason = "a tool beside the server: threads and clocks are its own")]
 
 use std::fmt;
@@ -90,7 +91,7 @@ pub fn run(options: &Options) -> Result<Report, String> {
         .map_err(|e| format!("no small file system can be made (it takes root and loop devices): {e}"))?;
     let mut run = Run::new(disk, &options.load, output.join("server.log"));
     for round in 1..=options.rounds {
-        let outcome = run.fill_up().and_then(|()| run.make_room());
+        let outcome = run.fill_up().and_then(|()| run.make_room(false)).and_then(|()| run.make_room(true));
         outcome.map_err(|what| format!("round {round}: {what}; log of the server: {}", run.log.display()))?;
         run.report.rounds = round;
     }
@@ -164,12 +165,16 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// The second life.
-    fn make_room(&mut self) -> Result<(), String> {
+    /// The second life, or the third, which `fills` the disk first.
+    fn make_room(&mut self, fills: bool) -> Result<(), String> {
         let running = self.start()?;
         let Self { disk, filling, writers, port, report, .. } = self;
         under_load(writers, *port, || {
             let recovered = (|| {
+                if fills {
+                    disk.fill(LEFT_BYTES).map_err(|e| format!("the disk cannot be filled: {e}"))?;
+                    filling.until_refused(&mut connect(*port)?)?;
+                }
                 std::thread::sleep(USED);
                 disk.make_room().map_err(|e| format!("no room can be made: {e}"))?;
                 let mut client = connect(*port)?;

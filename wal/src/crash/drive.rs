@@ -82,8 +82,9 @@ fn check_one(image: &Image, model: &Model, seed: u64, report: &mut Report) -> Re
     model.compare(&recovered)?;
     // Crash inside the recovery, once per point, at a place that moves.
     if seed.is_multiple_of(8) {
+        let halt = fastrand::Rng::with_seed(seed).u64(1..=sim.completed());
         let (disk, mut sim) = (Disk::new(), self::sim(image.clone(), seed));
-        sim.halt_after(Some(1 + seed / 8 % 24));
+        sim.halt_after(Some(halt));
         drop(run_until(&disk, &mut sim, None, Wal::open(&disk, LOG, Options::tiny())));
         report.crashes += 1;
         let pattern = crate::disk::sim::PATTERNS[usize::try_from(seed / 8 % 5).expect("below five")];

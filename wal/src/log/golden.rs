@@ -69,3 +69,19 @@ fn blocks_and_records_are_as_documented() {
     assert_eq!(&record[48..54], b"pinion");
     assert_eq!(crc32c::crc32c(&segment[..508]), u32::from_le_bytes(segment[508..512].try_into().unwrap()));
 }
+
+/// A restart, and an entry in three pieces: the heads of all their blocks and first records.
+#[test]
+fn pieces_of_a_record_are_as_documented() {
+    let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
+    block_on(&disk, &mut sim, None, async {
+        let (mut wal, _) = Wal::open(&disk, LogId(5), Options::tiny()).await.unwrap();
+        wal.append_restart(GroupId(16), LogIndex(8), Term(2));
+        let entry = EntryRef { index: LogIndex(8), term: Term(2), kind: 3, data: &[7; 36 << 10] };
+        wal.append_entries(GroupId(16), LogIndex(7), &[entry]);
+        wal.settle().await.unwrap();
+    });
+    let segment = sim.crashed(Pattern::Nothing, 0).contents("log-0005/segment-00000000").unwrap();
+    let heads: Vec<&[u8]> = segment.chunks(4096).take(10).map(|block| &block[..224]).collect();
+    golden("pieces.hex", &heads.concat());
+}

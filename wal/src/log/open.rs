@@ -195,7 +195,7 @@ pub(super) fn replay(
                     |unknown| OpenError::Version {
                         file: SegmentFile::path(dir, file.file.number),
                         found: u32::from(unknown.record),
-                        known: 12,
+                        known: super::format::RecordType::Restart as u32,
                     },
                 )?;
             }

@@ -224,10 +224,13 @@ fn many_groups_take_no_more_memory_than_one() {
         std::thread::scope(|scope| {
             for seed in 0..4 {
                 let server = &server;
-                scope.spawn(move || write_rows(server, seed, WRITTEN_BYTES / 4, 300..500, 100));
+                scope.spawn(move || write_rows(server, seed, WRITTEN_BYTES / 2, 300..500, 100));
             }
         });
         check_peak_of(&server, GROUPS_MEMORY_MIB, &format!("writes to {groups} groups"));
+        // It reads every row, and these are more than the cache holds.
+        assert!(server.connect().ask(&["DBSIZE"]).parse::<u64>().is_ok_and(|keys| keys > 600_000));
+        check_peak_of(&server, GROUPS_MEMORY_MIB, &format!("reads of {groups} groups"));
         assert_eq!(server.connect().ask(&["SET", "a", groups]), "OK");
         server.kill();
         let server = Server::start(&scratch, &options);
