@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use rustix::buffer::spare_capacity;
+use rustix::net::{RecvFlags, SendFlags, recv, send};
 use rustls::StreamOwned;
 
 use super::LoadError;
@@ -195,7 +196,7 @@ impl Connection {
             return secure.write(&mut self.out);
         }
         while self.written < self.out.len() {
-            match rustix::io::write(&self.socket, &self.out[self.written..]) {
+            match send(&self.socket, &self.out[self.written..], SendFlags::NOSIGNAL) {
                 Ok(bytes) => self.written += bytes,
                 Err(rustix::io::Errno::AGAIN) => return Ok(()),
                 Err(e) => return Err(e.into()),
@@ -302,8 +303,8 @@ fn read(socket: &OwnedFd, secure: Option<&mut Secure>, bytes: &mut Vec<u8>) -> R
         return secure.read(bytes).map_err(failed);
     }
     bytes.reserve(READ_BYTES);
-    match rustix::io::read(socket, spare_capacity(bytes)) {
-        Ok(0) => Err(failed(io::ErrorKind::UnexpectedEof.into())),
+    match recv(socket, spare_capacity(bytes), RecvFlags::empty()) {
+        Ok((0, _)) => Err(failed(io::ErrorKind::UnexpectedEof.into())),
         Ok(_) | Err(rustix::io::Errno::AGAIN) => Ok(()),
         Err(e) => Err(failed(e.into())),
     }

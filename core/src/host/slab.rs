@@ -6,6 +6,8 @@ use std::ptr::NonNull;
 
 /// The alignment of the block, in bytes.
 const ALIGN_BYTES: usize = 4096;
+/// Bytes between two buffers. Mostly their beginnings are used, which would all compete for the same few sets of the CPU's caches.
+const GAP_BYTES: usize = 64;
 
 /// Buffers of equal size. Each is either lent (the kernel may write it at any moment, nobody reads it) or held (nobody
 /// writes it, it may be read). All start held.
@@ -78,11 +80,12 @@ impl Slab {
 
     fn address(&self, buffer: u16) -> *mut u8 {
         // SAFETY: the index was checked against `held` by the caller, so the offset lies inside the block.
-        unsafe { self.at.as_ptr().add(usize::from(buffer) * self.buffer_bytes) }
+        unsafe { self.at.as_ptr().add(usize::from(buffer) * (self.buffer_bytes + GAP_BYTES)) }
     }
 
     fn layout(buffers: usize, buffer_bytes: usize) -> Layout {
-        let bytes = buffers.checked_mul(buffer_bytes).expect("a slab is smaller than the address space");
+        let bytes =
+            buffers.checked_mul(buffer_bytes + GAP_BYTES).expect("a slab is smaller than the address space");
         Layout::from_size_align(bytes, ALIGN_BYTES).expect("a slab fits a layout")
     }
 }

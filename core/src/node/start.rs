@@ -403,7 +403,9 @@ impl Node {
         let engine = Engine::new(disk.clone(), spawner.clone(), cache, rows);
         engine.warm(floors.memtables.bytes().min(WARM_BYTES_MAX));
         let mut options = groups(floors.proposals.bytes(), self.log_buffer_bytes, self.memtable_bytes);
-        options.wal.is_patient = self.settings.neighbours.is_some();
+        if self.settings.neighbours.is_some() {
+            options.wal = options.wal.patient();
+        }
         let setup = pinion_shard::Setup {
             core,
             layout: self.layout.clone(),

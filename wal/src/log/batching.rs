@@ -9,7 +9,8 @@
 //! fall into two parties that wait for each other's. Measured against flushes back to back: a fifth more writes for four clients, as
 //! many for fifty; at 19,000 a second two fifths fewer syncs, an eighth more on the median, and a quarter less on p99 and p99.9.
 //!
-//! A [patient](Options::is_patient) log gave 64 clients of three nodes two fifths fewer syncs, a twentieth more writes and a fifth less on p99.
+//! A [patient](Options::patient) log rests for two flights. Against one, and flushes from 8 KiB on, it gave 256 clients of three nodes
+//! half as many syncs, a twentieth more writes and a quarter less on p99. 64 clients got that p99 too, and paid with up to a seventh of their writes.
 
 use crate::Mono;
 
@@ -22,6 +23,8 @@ const TURNS_IN_A_FLIGHT: u64 = 2;
 const LATE_PERCENT: u64 = 200;
 /// The disk has rested so long after a submission, in percent of the usual flight.
 const RESTED_PERCENT: u64 = 150;
+/// Both for a patient log.
+const PATIENT_PERCENT: u64 = 300;
 
 /// Moving averages, in which the last of its times has an eighth.
 #[derive(Clone, Copy, Debug, Default)]
@@ -69,16 +72,15 @@ impl Batching {
 
     /// Before this no small flush leaves, though none is under way.
     pub fn rested_at(&self, options: &Options) -> Mono {
-        let percent = if options.is_patient { LATE_PERCENT } else { RESTED_PERCENT };
-        self.submitted.plus_micros(self.micros_behind(percent, options))
+        self.submitted.plus_micros(self.micros_behind(RESTED_PERCENT, options))
     }
 
     /// So many percent of the usual flight, if waiting pays.
     fn micros_behind(&self, percent: u64, options: &Options) -> u64 {
-        let pays = if options.is_patient {
-            self.gap_nanos < self.flight_nanos
+        let (pays, percent) = if options.is_patient {
+            (self.gap_nanos < self.flight_nanos, PATIENT_PERCENT)
         } else {
-            self.gap_nanos * TURNS_IN_A_FLIGHT <= self.flight_nanos
+            (self.gap_nanos * TURNS_IN_A_FLIGHT <= self.flight_nanos, percent)
         };
         let micros = if pays { self.flight_nanos * percent / 100_000 } else { 0 };
         micros.min(options.wait_behind_micros)

@@ -23,8 +23,7 @@ pub struct Options {
     pub wait_micros: u64,
     /// How long at most a flush leaves after the one before it when several turns append in the time of one, in microseconds.
     pub wait_behind_micros: u64,
-    /// Flushes wait as soon as more than one turn appends in the time of one, and the disk rests for that whole time. It suits a
-    /// replicated log, whose records come in bundles and wait for the network anyway.
+    /// Flushes wait as soon as more than one turn appends in the time of one, and the disk rests for twice that time.
     pub is_patient: bool,
     /// A flush of so many bytes waits no longer, unless `flights_max` are under way.
     pub wait_bytes: usize,
@@ -86,6 +85,12 @@ impl Options {
             give_back_millis: 1,
             ..Self::default()
         }
+    }
+
+    /// The same for a replicated log, whose records come in bundles and wait for the network anyway: fewer and larger flushes.
+    #[must_use]
+    pub fn patient(self) -> Self {
+        Self { is_patient: true, wait_behind_micros: 2_000, wait_bytes: 128 << 10, ..self }
     }
 
     /// The same with buffers of so many bytes altogether. Below [`Options::BUFFER_BYTES_MIN`] the flushes would be too

@@ -70,13 +70,13 @@ fn a_flush_waits_for_the_one_ahead_only_when_that_pays() {
 #[test]
 fn a_patient_log_waits_for_fewer_records_and_for_longer() {
     let options =
-        Options { is_patient: true, segment_bytes: 2 << 20, retained_bytes_max: 1 << 30, ..Options::tiny() };
+        Options { segment_bytes: 2 << 20, retained_bytes_max: 1 << 30, ..Options::tiny().patient() };
     let mut log = Timed::with(400, options);
     let flushes = [350, 500].map(|gap| {
         log.write(50, gap);
         log.write(100, gap)
     });
-    assert!(matches!(flushes, [40..=45, 100]), "{flushes:?}");
+    assert!(matches!(flushes, [27..=32, 100]), "{flushes:?}");
 }
 
 /// A client that waits for each answer never waits for a rest of the disk, also not soon after many others have left.
