@@ -105,6 +105,8 @@ struct Window {
     written: f64,
     /// Percent of the CPUs that the host took away.
     stolen: f64,
+    /// Bytes per second that disks were told to discard.
+    discarded: f64,
     gets: Tally,
     sets: Tally,
 }
@@ -114,7 +116,8 @@ impl Window {
         match self.written {
             _ if self.stolen > STOLEN_MAX => Beside::Nobody,
             BESIDE_MIN.. => Beside::Background,
-            ..QUIET_MAX => Beside::Nothing,
+            // Removed tables go in pieces, long after their compaction.
+            ..QUIET_MAX if self.discarded < QUIET_MAX => Beside::Nothing,
             _ => Beside::Little,
         }
     }
@@ -221,10 +224,29 @@ fn both(gets: &load::Options, sets: &load::Options) -> Result<(Report, Report), 
 
 fn measure(server: &Server, gets: &load::Options, sets: &load::Options) -> Result<Window, LoadError> {
     let (bytes, times) = (written(server)?, machine::cpu_times().map_err(LoadError::Options)?);
+    let discarded_before = discarded_bytes()?;
     let (gets, sets) = both(gets, sets)?;
+    let discarded = discarded_bytes()?.saturating_sub(discarded_before) as f64 / gets.took().as_secs_f64();
     let stolen = stolen_percent(&times, &machine::cpu_times().map_err(LoadError::Options)?);
     let written = (written(server)? - bytes) / gets.took().as_secs_f64();
-    Ok(Window { end: 0.0, written, stolen, gets: gets.tally().clone(), sets: sets.tally().clone() })
+    Ok(Window {
+        end: 0.0,
+        written,
+        stolen,
+        discarded,
+        gets: gets.tally().clone(),
+        sets: sets.tally().clone(),
+    })
+}
+
+/// Bytes that the disks of this machine were told to discard. Those of a partition count twice.
+#[expect(clippy::disallowed_methods, reason = "the kernel tells it")]
+fn discarded_bytes() -> Result<u64, LoadError> {
+    const FILE: &str = "/proc/diskstats";
+    let text =
+        std::fs::read_to_string(FILE).map_err(|error| LoadError::Options(format!("{FILE}: {error}")))?;
+    let sectors = |line: &str| line.split_whitespace().nth(16)?.parse::<u64>().ok();
+    Ok(text.lines().filter_map(sectors).sum::<u64>() * 512)
 }
 
 /// Percent of the time of all CPUs that the host of this machine took away between two looks at [`machine::cpu_times`].
@@ -256,7 +278,7 @@ const CSV: &str =
     "second,get_p50_us,get_p99_us,set_p50_us,set_p99_us,written_bytes_per_second,stolen_percent";
 
 fn csv(window: &Window) -> String {
-    let Window { end, written, stolen, gets, sets } = window;
+    let Window { end, written, stolen, gets, sets, .. } = window;
     let [a, b, c, d] = [gets.micros(0.5), gets.micros(0.99), sets.micros(0.5), sets.micros(0.99)];
     format!("{end:.1},{a:.1},{b:.1},{c:.1},{d:.1},{written:.0},{stolen:.1}")
 }
@@ -320,7 +342,7 @@ mod tests {
         let mut gets = Tally::default();
         (0..100).for_each(|_| gets.done(micros * 1_000, false));
         gets.settle();
-        Window { end, written, stolen, sets: gets.clone(), gets }
+        Window { end, written, stolen, discarded: 0.0, sets: gets.clone(), gets }
     }
 
     /// O4: requests belong to what ran beside them, and to nobody while the host had the CPUs.
@@ -332,6 +354,7 @@ mod tests {
             window(6.0, 5e6, 0.0, 50_000),
             window(8.0, 0.0, 0.0, 2_000),
             window(10.0, 0.0, 0.0, 70_000),
+            Window { discarded: 60e6, ..window(12.0, 0.0, 0.0, 9_000) },
         ];
         let line = figures("get", &windows, gets_of).expect("both were seen");
         assert!(line.contains("ratio=1.50 beside_windows=1 quiet_windows=2"), "{line}");

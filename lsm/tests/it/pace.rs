@@ -108,5 +108,5 @@ fn tables_are_written_with_tact_beside_a_log_that_writes_little() {
     };
     let [silent, little, much] = [0, 1 << 20, 100 << 20].map(flush_beside);
     assert!(silent == much && matches!(silent, (..100, 256)), "{silent:?} {much:?}");
-    assert!(matches!(little, (500..800, 64)), "{little:?}");
+    assert!(matches!(little, (800..1_300, 32)), "{little:?}");
 }

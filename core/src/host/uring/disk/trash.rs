@@ -12,10 +12,11 @@
 use std::ffi::CStr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Instant;
 
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags};
+use rustix::process::{Resource, getrlimit};
 
 /// Bytes that go at once, …
 const PIECE_BYTES: u64 = 128 << 10;
@@ -25,18 +26,20 @@ const DOUBLING_SECONDS: u64 = 10;
 const PAUSE_TIMES: u32 = 7;
 /// Smaller files go whole.
 const FILE_BYTES_MIN: u64 = 4 * PIECE_BYTES;
-/// So do those beyond so many, each of which holds a descriptor.
-const FILES_MAX: usize = 128;
+/// So do all while the trash of all cores holds this part of the descriptors that the process may have. One compaction may remove hundreds.
+const DESCRIPTORS_PART: u64 = 16;
 /// And all of them when less is free: then somebody may wait for their space.
 const FREE_BYTES_MIN: u64 = if cfg!(test) { 1 << 20 } else { 4 << 30 };
 /// The command of `fcntl` that chooses the signal for a lease.
 const F_SETSIG: libc::c_int = 10;
 
+/// Each file that is held points to it.
+static PLACES: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+
 /// The removed files of one core.
 pub struct Trash {
     queue: Sender<Held>,
-    /// Each file that is held points to it.
-    places: Arc<()>,
+    files_max: u64,
 }
 
 /// A file that keeps its space when it loses its name.
@@ -58,7 +61,10 @@ impl Trash {
                 let _ = held.shorten();
             }
         })?;
-        Ok(Self { queue, places: Arc::default() })
+        Ok(Self {
+            queue,
+            files_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / DESCRIPTORS_PART,
+        })
     }
 
     /// Holds a file that is about to be removed, unless it is to go whole.
@@ -66,12 +72,16 @@ impl Trash {
         let stat = fs::statat(root, path, AtFlags::SYMLINK_NOFOLLOW).ok()?;
         let is_large = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
             && stat.st_size.cast_unsigned() >= FILE_BYTES_MIN;
-        if !is_large || stat.st_nlink > 1 || Arc::weak_count(&self.places) >= FILES_MAX || !has_room(root) {
+        if !is_large
+            || stat.st_nlink > 1
+            || Arc::weak_count(&PLACES) as u64 >= self.files_max
+            || !has_room(root)
+        {
             return None;
         }
         let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let file = fs::openat(root, path, flags, Mode::empty()).ok()?;
-        Some(Held { file, since: Instant::now(), _place: Arc::downgrade(&self.places) })
+        Some(Held { file, since: Instant::now(), _place: Arc::downgrade(&PLACES) })
     }
 
     /// The file has lost its name.
