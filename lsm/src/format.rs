@@ -157,6 +157,10 @@ impl<'a> Take<'a> {
 
     #[inline]
     pub fn varint(&mut self) -> Option<u32> {
+        if let [byte @ ..0x80, rest @ ..] = self.rest {
+            self.rest = rest;
+            return Some(u32::from(*byte));
+        }
         let mut value = 0;
         for shift in (0..32).step_by(7) {
             let byte = self.u8()?;

@@ -38,6 +38,9 @@ pub struct Pinion<'a> {
     snapshots: Vec<Timestamp>,
     /// When background work is due, in ticks.
     slice_due: u64,
+    /// Of what is waited for.
+    woken: Arc<Woken>,
+    waker: Waker,
 }
 
 struct Woken(AtomicBool);
@@ -52,7 +55,7 @@ impl<'a> Pinion<'a> {
     /// No store yet.
     pub fn new(opening: Opening<'a>, memtable_bytes: usize) -> Self {
         let Opening { host, disk, .. } = opening;
-        let ticks = host.ticks();
+        let (ticks, woken) = (host.ticks(), Arc::new(Woken(AtomicBool::new(false))));
         Self {
             host,
             disk,
@@ -63,6 +66,8 @@ impl<'a> Pinion<'a> {
             last: Timestamp::ZERO,
             snapshots: Vec::new(),
             slice_due: 0,
+            waker: woken.clone().into(),
+            woken,
         }
     }
 
@@ -105,19 +110,15 @@ impl<'a> Pinion<'a> {
     /// Waits for `future`, with background work meanwhile.
     fn wait<T>(&mut self, future: impl Future<Output = T>) -> Result<T, String> {
         let mut future = pin!(future);
-        // Most have their answer in memory.
-        if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            return Ok(value);
-        }
-        let woken = Arc::new(Woken(AtomicBool::new(true)));
-        let waker = Waker::from(woken.clone());
         loop {
-            if woken.0.swap(false, Ordering::Relaxed)
-                && let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(&waker))
-            {
+            self.woken.0.store(false, Ordering::Relaxed);
+            if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(&self.waker)) {
                 return Ok(value);
             }
-            self.work(!woken.0.load(Ordering::Relaxed))?;
+            self.work(!self.woken.0.load(Ordering::Relaxed))?;
+            while !self.woken.0.load(Ordering::Relaxed) {
+                self.work(true)?;
+            }
         }
     }
 

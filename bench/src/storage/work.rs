@@ -26,7 +26,7 @@ const LARGE_BYTES: usize = 16 << 10;
 /// For cold reads, the cache has this part of the bytes of all rows.
 const COLD_CACHE_PART: u64 = 16;
 /// Rounds of cold reads. One alone takes no longer than a stall of a virtual machine.
-const COLD_ROUNDS: u64 = 50;
+const COLD_ROUNDS: u64 = 500;
 /// Keys that are asked for together.
 const MANY_KEYS: usize = 16;
 
@@ -449,7 +449,7 @@ impl<'a, S: Store> Work<'a, S> {
 
     /// A round has so few reads that the kernel's cache, which some engines cannot do without, has hardly any of them.
     fn read_cold(&mut self, rounds: u64, keys: u64) -> Result<u64, String> {
-        let reads = (self.rows / 1_000).clamp(1, 1_000).div_ceil(keys);
+        let reads = (self.rows / 10_000).clamp(1, 100).div_ceil(keys);
         for _ in 0..rounds {
             let begun = Instant::now();
             self.store.forget_pages()?;

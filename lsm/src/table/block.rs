@@ -216,7 +216,7 @@ impl Block {
         self.rows + usize::from(u16::from_le_bytes([self.piece[at], self.piece[at + 1]]))
     }
 
-    #[inline]
+    #[inline(always)]
     fn decode(&self, start: usize) -> Option<BlockRow<'_>> {
         let mut take = Take::new(self.piece.get(start..self.end)?);
         let at = Timestamp(take.u64()?);

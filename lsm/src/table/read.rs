@@ -7,7 +7,7 @@ use std::rc::Rc;
 use pinion_wal::disk::{BLOCK_BYTES, Disk, DiskOp, FileId};
 use pinion_wal::task::yield_now;
 
-use super::block::{Block, Found, RowSet};
+use super::block::{Block, Found, RowSet, compare};
 use super::damage::Quarantine;
 use super::envelope::{self, ENVELOPE_BYTES, Kind, Place};
 use super::filter::Filter;
@@ -290,8 +290,9 @@ impl Table {
         at: Timestamp,
         with: impl FnOnce(Timestamp, Cell<'_>) -> R,
     ) -> Result<Option<R>, ReadError> {
-        let partition = self.directory().await?.seek(key);
-        if self.is_between_partitions(key) {
+        let directory = self.directory().await?;
+        let partition = directory.seek(key);
+        if compare(key, &directory.partitions[partition].extent.min).is_lt() {
             return Ok(None);
         }
         let meta = self.meta(partition).await?;

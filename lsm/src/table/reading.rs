@@ -5,12 +5,12 @@
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 
-use pinion_wal::disk::{AlignedBuf, BLOCK_BYTES, Disk, DiskOp, Done, FileId, OpFuture};
+use pinion_wal::disk::{AlignedBuf, BLOCK_BYTES, Disk, DiskOp, Done, FileId, Fixed, OpFuture};
 
 use crate::error::ReadError;
 
-/// Bytes that a compaction reads at once.
-pub(super) const WINDOW_BYTES: usize = 128 << 10;
+/// Bytes that a compaction reads at once. The log may wait behind them: 0.1 ms on a virtual disk.
+pub(super) const WINDOW_BYTES: usize = 64 << 10;
 
 /// Buffers that are used again: for reads of how many bytes, and how many are kept. Those of data blocks, and those of windows.
 const KINDS: [(RangeInclusive<usize>, usize); 2] =
@@ -27,9 +27,11 @@ fn buffer(bytes: usize) -> AlignedBuf {
     let Some(kind) = KINDS.iter().position(|(reads, _)| reads.contains(&bytes)) else {
         return AlignedBuf::zeroed(bytes);
     };
-    SPARES
-        .with_borrow_mut(|spares| spares[kind].pop())
-        .unwrap_or_else(|| AlignedBuf::zeroed(*KINDS[kind].0.end()))
+    SPARES.with_borrow_mut(|spares| spares[kind].pop()).unwrap_or_else(|| {
+        let mut buf = AlignedBuf::zeroed(*KINDS[kind].0.end());
+        buf.set_fixed(if bytes < WINDOW_BYTES { Fixed::Wanted } else { Fixed::No });
+        buf
+    })
 }
 
 /// Keeps a buffer for the next read, if it is of use.
@@ -37,7 +39,8 @@ fn spare(buf: AlignedBuf) {
     if let Some(kind) = KINDS.iter().position(|(reads, _)| *reads.end() == buf.capacity()) {
         SPARES.with_borrow_mut(|spares| {
             let has_room = spares[kind].len() < KINDS[kind].1;
-            spares[kind].extend(has_room.then_some(buf));
+            // The kernel would keep the pages of a registered one.
+            spares[kind].extend((has_room || matches!(buf.fixed(), Fixed::At { .. })).then_some(buf));
         });
     }
 }

@@ -11,7 +11,23 @@ use super::BLOCK_BYTES;
 pub struct AlignedBuf {
     at: NonNull<u8>,
     capacity: usize,
-    fixed: Option<u16>,
+    fixed: Fixed,
+}
+
+/// Whether a buffer is registered with the kernel, which then need not look up its pages for each operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fixed {
+    /// It is not.
+    No,
+    /// It would pay: its owner reads into it again and again.
+    Wanted,
+    /// It is.
+    At {
+        /// Tells the rings of a process apart. Others know nothing of the buffer.
+        ring: u32,
+        /// Its number there.
+        index: u16,
+    },
 }
 
 impl AlignedBuf {
@@ -23,7 +39,7 @@ impl AlignedBuf {
         // SAFETY: the layout has a size above zero.
         let raw = unsafe { alloc_zeroed(layout) };
         let Some(at) = NonNull::new(raw) else { handle_alloc_error(layout) };
-        Self { at, capacity, fixed: None }
+        Self { at, capacity, fixed: Fixed::No }
     }
 
     /// Bytes this buffer holds.
@@ -32,15 +48,15 @@ impl AlignedBuf {
         self.capacity
     }
 
-    /// The index under which the host registered this buffer with the kernel, if it did.
+    /// Whether it is registered with the kernel.
     #[must_use]
-    pub const fn fixed(&self) -> Option<u16> {
+    pub const fn fixed(&self) -> Fixed {
         self.fixed
     }
 
-    /// Notes that the host registered this buffer under `index`.
-    pub const fn set_fixed(&mut self, index: u16) {
-        self.fixed = Some(index);
+    /// Notes what its owner wants, or what the host did.
+    pub const fn set_fixed(&mut self, fixed: Fixed) {
+        self.fixed = fixed;
     }
 
     fn layout(capacity: usize) -> Layout {

@@ -23,7 +23,7 @@ pub mod sim;
 mod syncs;
 pub mod twin;
 
-pub use buffer::AlignedBuf;
+pub use buffer::{AlignedBuf, Fixed};
 pub use driver::{Driver, Stalled, block_on, run_until};
 pub use error::{Cause, DiskError};
 pub(crate) use handle::MailboxId;

@@ -15,12 +15,13 @@ use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
 
 use io_uring::{opcode, squeue, types};
 use pinion_wal::disk::{
-    Access, AlignedBuf, Cause, Disk, DiskError, DiskOp, Done, FileId, OpId, OpKind, SECTOR_BYTES, Submission,
+    Access, AlignedBuf, Cause, Disk, DiskError, DiskOp, Done, FileId, Fixed, OpId, OpKind, SECTOR_BYTES,
+    Submission,
 };
 use rustix::fs::{self, Mode, OFlags};
 
 use super::Token;
-use super::ring::{Completion, Ring, take_descriptor};
+use super::ring::{Completion, Purpose, Ring, take_descriptor};
 use trash::{Held, Trash};
 
 /// Waits for the data, and what is needed to read it back, to be on stable storage.
@@ -91,7 +92,10 @@ impl DiskOps {
 
     /// From now on the space of large files returns [in pieces](trash), by a thread on `cpus`, if there can be one.
     pub fn start_trash(&mut self, cpus: Vec<usize>) {
-        self.trash = Trash::start(cpus).ok();
+        let tell = |error: &_| {
+            tracing::warn!("files will be removed whole, which may delay writes: no thread starts: {error}")
+        };
+        self.trash = Trash::start(cpus).inspect_err(tell).ok();
     }
 
     /// Operations in the kernel.
@@ -161,17 +165,20 @@ impl DiskOps {
             DiskOp::Open { file, path, access } => {
                 Prepared::step(Work::Open { file, path: c_path(path)?, access, direct: true })
             }
-            DiskOp::Read { file, buf, len, .. } => {
+            DiskOp::Read { file, mut buf, len, .. } => {
+                if buf.fixed() == Fixed::Wanted {
+                    ring.register_buffer(&mut buf, Purpose::Reads);
+                }
                 Prepared::step(Work::Read { fd: self.fd(file)?, buf, len, got: 0 })
             }
             DiskOp::Write { file, offset, mut buf, len, durable } => {
                 let fd = types::Fd(self.fd(file)?);
-                if durable && buf.fixed().is_none() {
-                    ring.register_buffer(&mut buf);
+                if durable && buf.fixed() == Fixed::No {
+                    ring.register_buffer(&mut buf, Purpose::Log);
                 }
                 let bytes = u32::try_from(len).map_err(|_| Cause::Os(libc::EINVAL))?;
                 let flags = if durable { RWF_DSYNC } else { 0 };
-                let entry = match buf.fixed() {
+                let entry = match ring.index_of(&buf) {
                     Some(index) => opcode::WriteFixed::new(fd, buf.as_ptr(), bytes, index)
                         .offset(offset)
                         .rw_flags(flags)
@@ -254,7 +261,7 @@ impl DiskOps {
             Work::Read { fd, buf, len, got } => {
                 let offset = flying.offset.expect("a read has an offset") + *got as u64;
                 let rest = u32::try_from(*len - *got).expect("reads are below 4 GiB");
-                let (fd, fixed) = (types::Fd(*fd), buf.fixed());
+                let (fd, fixed) = (types::Fd(*fd), ring.index_of(buf));
                 let at = buf[*got..].as_mut_ptr();
                 match fixed {
                     Some(index) => opcode::ReadFixed::new(fd, at, rest, index).offset(offset).build(),
@@ -323,6 +330,8 @@ impl DiskOps {
 
     fn opened(&mut self, disk: &Disk, file: FileId, fd: OwnedFd) -> Result<Done, Cause> {
         let stat = os(fs::fstat(&fd))?;
+        // Else each read looks whether to note its time. Only the owner of a file may say so.
+        let _ = fs::fcntl_getfl(&fd).and_then(|flags| fs::fcntl_setfl(&fd, flags | OFlags::NOATIME));
         if let Some(bytes) = sector_bytes(&fd) {
             disk.set_sector_bytes(file, bytes);
         }

@@ -4,14 +4,15 @@
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 
 use io_uring::types::BufRingEntry;
 use io_uring::{IoUring, cqueue, opcode, squeue};
 
-use pinion_wal::disk::AlignedBuf;
+use pinion_wal::disk::{AlignedBuf, Fixed};
 
 use super::{RingError, Token, TokenKind};
 use crate::host::Slab;
@@ -20,8 +21,8 @@ use crate::host::Slab;
 const SUBMISSIONS: u32 = 1024;
 /// Completions that the kernel keeps without overflowing into its slow list.
 const COMPLETIONS: u32 = 8192;
-/// Buffers registered with the kernel, at most: those of the log, which are used again and again, come first.
-const REGISTERED_MAX: u32 = 16;
+/// The numbers of registered buffers, by [`Purpose`]: reads leave the log its own.
+const REGISTERED: [Range<u16>; 2] = [0..16, 16..80];
 /// A submission that the kernel refuses is tried so often, with this pause in nanoseconds, before the core gives up.
 const REFUSALS_MAX: u32 = 10_000;
 /// See [`REFUSALS_MAX`].
@@ -61,6 +62,14 @@ impl Completion {
     }
 }
 
+/// What a buffer is registered for.
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    Log,
+    /// It spares a read of 4 KiB 0.7 of its 25 us.
+    Reads,
+}
+
 /// How an enter waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
@@ -86,8 +95,10 @@ struct EnterArgument {
 pub struct Ring {
     uring: IoUring,
     buffers: Option<BufferRing>,
-    /// Numbers given to registered buffers; the maximum when there are none left.
-    registered: u32,
+    /// No other ring of the process has it.
+    number: u32,
+    /// What is left of [`REGISTERED`].
+    unregistered: [Range<u16>; 2],
     /// Completions taken while a submission had to wait.
     stashed: VecDeque<Completion>,
 }
@@ -112,8 +123,12 @@ pub fn set_up() -> Result<IoUring, RingError> {
 impl Ring {
     /// A ring without receive buffers. It belongs to the calling thread.
     pub fn new() -> Result<Self, RingError> {
+        static RINGS: AtomicU32 = AtomicU32::new(0);
         let uring = set_up()?;
-        Ok(Self { uring, buffers: None, registered: 0, stashed: VecDeque::new() })
+        let has_table = uring.submitter().register_buffers_sparse(REGISTERED[1].end.into()).is_ok();
+        let unregistered = if has_table { REGISTERED } else { Default::default() };
+        let number = RINGS.fetch_add(1, Ordering::Relaxed);
+        Ok(Self { uring, buffers: None, number, unregistered, stashed: VecDeque::new() })
     }
 
     /// The descriptor of the ring, to which siblings send wake-ups.
@@ -152,26 +167,25 @@ impl Ring {
         Ok(())
     }
 
-    /// Registers the memory of `buf` with the kernel, which spares it the look-up of pages in every write, and tells the
-    /// buffer its number. A buffer that finds no room, or no memory that may be locked, is used as it is.
-    pub fn register_buffer(&mut self, buf: &mut AlignedBuf) {
-        if self.registered == 0 && self.uring.submitter().register_buffers_sparse(REGISTERED_MAX).is_err() {
-            self.registered = REGISTERED_MAX;
-        }
-        if self.registered >= REGISTERED_MAX {
-            return;
-        }
+    /// Registers the memory of `buf` with the kernel, for good, and tells the buffer its number. One that finds no room, or no
+    /// memory that may be locked, is used as it is.
+    pub fn register_buffer(&mut self, buf: &mut AlignedBuf, purpose: Purpose) {
+        let unregistered = &mut self.unregistered[purpose as usize];
+        let Some(index) = unregistered.next() else { return };
         let vector = libc::iovec { iov_base: buf.as_mut_ptr().cast(), iov_len: buf.capacity() };
         // SAFETY: the kernel pins the pages behind the address: they stay its own even if the buffer is freed, and
         // nothing but the buffer that carries the number ever uses them through the ring.
-        let updated =
-            unsafe { self.uring.submitter().register_buffers_update(self.registered, &[vector], None) };
-        match updated {
-            Ok(()) => {
-                buf.set_fixed(u16::try_from(self.registered).expect("a small number"));
-                self.registered += 1;
-            }
-            Err(_) => self.registered = REGISTERED_MAX,
+        match unsafe { self.uring.submitter().register_buffers_update(index.into(), &[vector], None) } {
+            Ok(()) => buf.set_fixed(Fixed::At { ring: self.number, index }),
+            Err(_) => *unregistered = Range::default(),
+        }
+    }
+
+    /// The number of a buffer, if it is registered here.
+    pub const fn index_of(&self, buf: &AlignedBuf) -> Option<u16> {
+        match buf.fixed() {
+            Fixed::At { ring, index } if ring == self.number => Some(index),
+            _ => None,
         }
     }
 
@@ -250,15 +264,13 @@ impl Ring {
         // The kernel adds its own clock: what would overflow with it would be over at once, again and again.
         let nanos = if let Wait::Nanos(nanos) = wait { nanos.min(WAIT_NANOS_MAX) } else { 0 };
         let time = [nanos / 1_000_000_000, nanos % 1_000_000_000];
-        let mut argument = EnterArgument::default();
-        if matches!(wait, Wait::Nanos(_)) {
-            argument.timespec = (&raw const time) as u64;
-        }
+        let argument = EnterArgument { timespec: (&raw const time) as u64, ..EnterArgument::default() };
+        let argument = matches!(wait, Wait::Nanos(_)).then_some(&argument);
         let want = u32::from(wait != Wait::No);
-        let flags = ENTER_GETEVENTS | ENTER_EXT_ARG;
+        let flags = ENTER_GETEVENTS | argument.map_or(0, |_| ENTER_EXT_ARG);
         // SAFETY: the argument and the time it points to live until the call returns; what submissions point to is
         // promised by the callers of `push`.
-        let entered = unsafe { self.uring.submitter().enter(submissions, want, flags, Some(&argument)) };
+        let entered = unsafe { self.uring.submitter().enter(submissions, want, flags, argument) };
         match entered {
             Ok(_) => Ok(()),
             Err(error) if error.raw_os_error() == Some(libc::ETIME) || is_transient(&error) => Ok(()),

@@ -198,3 +198,20 @@ fn many_operations_are_in_flight_together() {
     assert_eq!(bytes.expect("every operation completes"), (0..64).collect::<Vec<u8>>());
     assert_eq!(disk.in_flight(), 0);
 }
+
+#[test]
+fn a_registered_buffer_may_outlive_its_ring() {
+    let dir = Directory::new("registered");
+    let mut buf = AlignedBuf::zeroed(BLOCK_BYTES);
+    buf.set_fixed(Fixed::Wanted);
+    for byte in [1, 2] {
+        std::fs::write(dir.0.join("f"), [byte; BLOCK_BYTES]).unwrap();
+        let disk = Disk::new();
+        let read = async {
+            let (file, _) = disk.open("f", Access::Read).await?;
+            disk.start(DiskOp::Read { file, offset: 0, buf, len: BLOCK_BYTES }).await
+        };
+        buf = host(dir.open(), disk.clone()).complete(None, read).unwrap().unwrap().into_buffer();
+        assert!(matches!(buf.fixed(), Fixed::At { .. }) && *buf == [byte; BLOCK_BYTES]);
+    }
+}
