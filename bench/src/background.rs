@@ -85,12 +85,14 @@ A server on CPU 0, the load on CPU 1:
   pinion-bench background --server-cpus 0 --cpus 1 --svg background.svg \\
     'pinion --port {port} --data-dir {dir} --cores 0 --memory 1GiB'
 
-The last two lines have the figures: p99 beside flushes and compactions, in quiet, and their ratio.";
+The last two lines have the figures: p99 beside flushes and compactions, in quiet, and their ratio; also p99 while only removed files are discarded, which is not judged.";
 
 /// What runs beside the requests of a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Beside {
     Background,
+    /// Removed tables go in pieces, long after their compaction. Taken for quiet they would excuse it.
+    Removal,
     Nothing,
     /// Too little to be the one, too much to be the other.
     Little,
@@ -116,8 +118,8 @@ impl Window {
         match self.written {
             _ if self.stolen > STOLEN_MAX => Beside::Nobody,
             BESIDE_MIN.. => Beside::Background,
-            // Removed tables go in pieces, long after their compaction.
-            ..QUIET_MAX if self.discarded < QUIET_MAX => Beside::Nothing,
+            ..QUIET_MAX if self.discarded >= QUIET_MAX => Beside::Removal,
+            ..QUIET_MAX => Beside::Nothing,
             _ => Beside::Little,
         }
     }
@@ -240,7 +242,6 @@ fn measure(server: &Server, gets: &load::Options, sets: &load::Options) -> Resul
 }
 
 /// Bytes that the disks of this machine were told to discard. Those of a partition count twice.
-#[expect(clippy::disallowed_methods, reason = "the kernel tells it")]
 fn discarded_bytes() -> Result<u64, LoadError> {
     const FILE: &str = "/proc/diskstats";
     let text =
@@ -260,6 +261,7 @@ fn line(window: &Window) -> String {
     let what = match window.beside() {
         Beside::Background => "beside the background",
         Beside::Nothing => "in quiet",
+        Beside::Removal => "beside the removal of files",
         Beside::Little => "neither",
         Beside::Nobody => "left out: the host took the CPUs away",
     };
@@ -304,8 +306,9 @@ fn figures(name: &str, windows: &[Window], of: fn(&Window) -> &Tally) -> Result<
     let mut each: Vec<f64> = in_quiet.map(|window| of(window).micros(0.99)).collect();
     each.sort_by(f64::total_cmp);
     let quiet = quiet.min(each[(each.len() - 1) / 2]);
+    let removal = p99(Beside::Removal, "").map_or(0.0, |(micros, ..)| micros);
     Ok(format!(
-        "operation={name} beside_p99_us={beside:.0} quiet_p99_us={quiet:.0} ratio={:.2} beside_windows={beside_windows} quiet_windows={quiet_windows} \
+        "operation={name} beside_p99_us={beside:.0} removal_p99_us={removal:.0} quiet_p99_us={quiet:.0} ratio={:.2} beside_windows={beside_windows} quiet_windows={quiet_windows} \
          written_mb_per_s={written:.0} verdict={}",
         beside / quiet,
         if beside <= RATIO_MAX * quiet { "holds" } else { "MISSED" }
@@ -358,6 +361,7 @@ mod tests {
         ];
         let line = figures("get", &windows, gets_of).expect("both were seen");
         assert!(line.contains("ratio=1.50 beside_windows=1 quiet_windows=2"), "{line}");
+        assert!(line.contains("removal_p99_us=900"), "{line}");
         assert!(line.ends_with("written_mb_per_s=200 verdict=holds"), "{line}");
         let error = figures("get", &windows[..3], gets_of).expect_err("it was never quiet").to_string();
         assert!(error.contains("in quiet"), "{error}");

@@ -31,7 +31,7 @@ pub struct Options {
     svg: Option<PathBuf>,
     /// Does the work of `--rows` in RocksDB and fjall as well, in turn with ours, and that of the log in raft-engine and a bare
     /// ring; prints the ratios. Builds all of them first
-    #[arg(long, conflicts_with_all = ["value_bytes", "memtable_bytes", "cache_bytes", "workloads", "cpu", "svg"])]
+    #[arg(long, conflicts_with_all = ["value_bytes", "memtable_bytes", "cache_bytes", "cold_round", "workloads", "cpu", "svg"])]
     peers: bool,
     /// For the table of ratios, for instance `--pairs 7 --only rows`
     #[arg(last = true, requires = "peers")]

@@ -25,8 +25,8 @@ const HOT_READS_MAX: u64 = 2_000_000;
 const LARGE_BYTES: usize = 16 << 10;
 /// For cold reads, the cache has this part of the bytes of all rows.
 const COLD_CACHE_PART: u64 = 16;
-/// Rounds of cold reads. One alone takes no longer than a stall of a virtual machine.
-const COLD_ROUNDS: u64 = 500;
+/// Cold reads of a run, of a million rows or more: they outlast many stalls of a virtual machine.
+const COLD_READS: u64 = 50_000;
 /// Keys that are asked for together.
 const MANY_KEYS: usize = 16;
 
@@ -48,6 +48,9 @@ pub struct Load {
     /// Bytes of the block cache
     #[arg(long, default_value_t = 512 << 20)]
     pub cache_bytes: usize,
+    /// The kernel's cache is emptied after so many cold reads, for engines without direct I/O
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
+    pub cold_round: u64,
     /// What to do, in this order; by default everything
     #[arg(long = "workload", value_enum, value_delimiter = ',')]
     pub workloads: Vec<Workload>,
@@ -302,7 +305,7 @@ impl<'a, S: Store> Work<'a, S> {
                     Workload::ReadCold | Workload::ReadColdMany => {
                         self.store.open(false, (self.row_bytes() / COLD_CACHE_PART) as usize)?;
                         // The cache fills, and gets indexes and filters, also where each megabyte has its own.
-                        self.read_cold(COLD_ROUNDS / 10, 1).map(drop)
+                        self.read_cold(COLD_READS / 10, 1).map(drop)
                     }
                     Workload::SeekDeleted => self.delete().map(drop),
                     _ => Ok(()),
@@ -330,8 +333,8 @@ impl<'a, S: Store> Work<'a, S> {
                     work.read(if is_hot { number / 10 } else { number })
                 });
             }
-            Workload::ReadCold => return self.read_cold(COLD_ROUNDS, 1),
-            Workload::ReadColdMany => return self.read_cold(COLD_ROUNDS, MANY_KEYS as u64),
+            Workload::ReadCold => return self.read_cold(COLD_READS, 1),
+            Workload::ReadColdMany => return self.read_cold(COLD_READS, MANY_KEYS as u64),
             Workload::SeekNext | Workload::SeekDeleted => {
                 return self.repeat((rows / 20).max(1), |work, number| {
                     work.store.scan(&key(number), SEEK_ROWS + 1).map(drop)
@@ -448,8 +451,11 @@ impl<'a, S: Store> Work<'a, S> {
     }
 
     /// A round has so few reads that the kernel's cache, which some engines cannot do without, has hardly any of them.
-    fn read_cold(&mut self, rounds: u64, keys: u64) -> Result<u64, String> {
-        let reads = (self.rows / 10_000).clamp(1, 100).div_ceil(keys);
+    fn read_cold(&mut self, all: u64, keys: u64) -> Result<u64, String> {
+        let (reads, rounds) = (
+            self.load.cold_round.div_ceil(keys),
+            all.min(self.rows.div_ceil(20)).div_ceil(self.load.cold_round),
+        );
         for _ in 0..rounds {
             let begun = Instant::now();
             self.store.forget_pages()?;
