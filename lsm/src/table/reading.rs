@@ -3,6 +3,7 @@
 //! A compressed data block mostly lies across two blocks of the disk. In sectors of 512 bytes it is half as much to transfer, into one page of memory.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use pinion_wal::disk::{AlignedBuf, BLOCK_BYTES, Disk, DiskOp, Done, FileId, Fixed, OpFuture};
@@ -19,7 +20,7 @@ const KINDS: [(RangeInclusive<usize>, usize); 2] =
 thread_local! {
     /// Else each read allocates and zeroes one: the allocator and `memset` had a tenth of a core whose reads go to the disk. For a
     /// window the kernel would have to find fresh pages.
-    static SPARES: RefCell<[Vec<AlignedBuf>; KINDS.len()]> = RefCell::default();
+    static SPARES: RefCell<[VecDeque<AlignedBuf>; KINDS.len()]> = RefCell::default();
 }
 
 /// Room for so many bytes, with any contents.
@@ -27,7 +28,7 @@ fn buffer(bytes: usize) -> AlignedBuf {
     let Some(kind) = KINDS.iter().position(|(reads, _)| reads.contains(&bytes)) else {
         return AlignedBuf::zeroed(bytes);
     };
-    SPARES.with_borrow_mut(|spares| spares[kind].pop()).unwrap_or_else(|| {
+    SPARES.with_borrow_mut(|spares| spares[kind].pop_back()).unwrap_or_else(|| {
         let mut buf = AlignedBuf::zeroed(*KINDS[kind].0.end());
         buf.set_fixed(if bytes < WINDOW_BYTES { Fixed::Wanted } else { Fixed::No });
         buf
@@ -38,9 +39,12 @@ fn buffer(bytes: usize) -> AlignedBuf {
 fn spare(buf: AlignedBuf) {
     if let Some(kind) = KINDS.iter().position(|(reads, _)| *reads.end() == buf.capacity()) {
         SPARES.with_borrow_mut(|spares| {
-            let has_room = spares[kind].len() < KINDS[kind].1;
-            // The kernel would keep the pages of a registered one.
-            spares[kind].extend((has_room || matches!(buf.fixed(), Fixed::At { .. })).then_some(buf));
+            // Registered ones are used first, and all kept: the kernel would hold on to their pages.
+            if matches!(buf.fixed(), Fixed::At { .. }) {
+                spares[kind].push_back(buf);
+            } else if spares[kind].len() < KINDS[kind].1 {
+                spares[kind].push_front(buf);
+            }
         });
     }
 }

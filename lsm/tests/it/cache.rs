@@ -4,9 +4,9 @@ use pinion_lsm::{Boundary, Cell, Get, Options, Timestamp, Tree, TreeId};
 use pinion_wal::LogIndex;
 use pinion_wal::disk::sim::{Faults, SimDisk};
 
-use crate::disk::{World, expected, fill, key, sim};
+use crate::disk::{World, key};
 
-/// How many of the rows that [`fill`] wrote are read without the disk.
+/// How many of its rows are read without the disk.
 fn cached(tree: &Tree) -> usize {
     let is_cached = |number: &u64| {
         let key = key(*number);
@@ -15,48 +15,14 @@ fn cached(tree: &Tree) -> usize {
     (0..200).filter(is_cached).count()
 }
 
-fn read_all(world: &mut World<SimDisk>, tree: &Tree) {
-    for number in 0..200 {
-        assert_eq!(world.get(tree, &key(number), 9), Ok(expected(number, 1)));
-    }
-}
-
-/// Whoever reads much takes what lies idle, but nothing below the floor of another tree.
-#[test]
-fn a_hot_tree_pushes_no_other_below_its_floor() {
-    let mut world = sim(Faults::default());
-    let engine = world.engine.clone();
-    let mut open = |id: u32| {
-        let engine = engine.clone();
-        let tree = world.wait(async move { engine.open_tree(TreeId(id)).await }).unwrap().0;
-        fill(&tree, 1, 1);
-        tree
-    };
-    let (quiet, hot): (Tree, Vec<Tree>) = (open(16), (17..21).map(&mut open).collect());
-    world.run();
-    read_all(&mut world, &quiet);
-    assert_eq!(cached(&quiet), 200);
-    let bytes_of_all = world.engine.cache().metrics().used_bytes;
-
-    // One tree and a half of five fit, so a floor is less than a tenth of one tree's rows.
-    world.engine.cache().resize(bytes_of_all * 3 / 10);
-    for _ in 0..5 {
-        hot.iter().for_each(|tree| read_all(&mut world, tree));
-    }
-    let left = cached(&quiet);
-    assert!((5..100).contains(&left), "{left} of 200 rows");
-}
-
-/// Without the ceiling the second tree keeps its floor, an eighth of the cache.
-#[test]
-fn a_hot_tree_keeps_no_more_than_its_ceiling_of_what_another_needs() {
+/// Two trees with a block for each of 200 rows, which are too long for the row cache, and an empty cache that holds nearly one of them.
+fn two_trees() -> (World<SimDisk>, [Tree; 2]) {
     let options = Options { block_bytes: 2_000, blob_bytes_min: usize::MAX, ..Options::default() };
     let mut world = World::with(SimDisk::new(1, Faults::default()), "", options);
     let engine = world.engine.clone();
     engine.cache().resize(0);
-    let [hot, other] = [16, 17].map(|id| {
-        let tree = world.wait(engine.open_tree(TreeId(id))).unwrap().0;
-        // A block for each row, which is too long for the row cache.
+    let trees = [16, 17].map(|id| {
+        let tree = world.wait(engine.open_tree(TreeId(id))).expect("it is new").0;
         (0..200)
             .map(key)
             .for_each(|key| tree.put(&key, Tree::hash(&key), Timestamp(1), Cell::Inline(&[7; 3_900])));
@@ -65,6 +31,26 @@ fn a_hot_tree_keeps_no_more_than_its_ceiling_of_what_another_needs() {
     });
     world.run();
     engine.cache().resize(840 << 10);
+    (world, trees)
+}
+
+/// Whoever reads much takes what lies idle, but nothing below the floor of another tree: 105 KiB, which are its meta and 22 blocks.
+#[test]
+fn a_hot_tree_pushes_no_other_below_its_floor() {
+    let (mut world, [hot, quiet]) = two_trees();
+    assert!((0..200).all(|number| world.get(&quiet, &key(number), 9).is_ok()));
+    assert!(cached(&quiet) > 180);
+    for number in (0..200).cycle().take(2_000) {
+        assert!(world.get(&hot, &key(number), 9).is_ok());
+        cached(&hot);
+    }
+    assert_eq!(cached(&quiet), 22);
+}
+
+/// Without the ceiling the second tree keeps its floor, an eighth of the cache.
+#[test]
+fn a_hot_tree_keeps_no_more_than_its_ceiling_of_what_another_needs() {
+    let (mut world, [hot, other]) = two_trees();
     for number in (0..200).cycle().take(600) {
         assert!(world.get(&hot, &key(number), 9).is_ok());
         cached(&hot);

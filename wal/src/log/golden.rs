@@ -85,3 +85,19 @@ fn pieces_of_a_record_are_as_documented() {
     let heads: Vec<&[u8]> = segment.chunks(4096).take(10).map(|block| &block[..224]).collect();
     golden("pieces.hex", &heads.concat());
 }
+
+#[test]
+fn a_copy_and_an_accepted_loss_are_as_documented() {
+    let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
+    block_on(&disk, &mut sim, None, async {
+        let (mut wal, _) = Wal::open(&disk, LogId(5), Options::tiny()).await.unwrap();
+        let entry = EntryRef { index: LogIndex(1), term: Term(2), kind: 3, data: b"pinion" };
+        wal.append_entries(GroupId(16), LogIndex(0), &[entry]);
+        wal.append_again(GroupId(16), &entry);
+        wal.accept_loss(GroupId(16));
+        wal.settle().await.unwrap();
+    });
+    let segment = sim.crashed(Pattern::Nothing, 0).contents("log-0005/segment-00000000").unwrap();
+    golden("again.hex", &segment[..288]);
+    assert_eq!([112, 166, 220].map(|record| segment[record + 4]), [1, 8, 12]);
+}
