@@ -16,7 +16,7 @@ use crate::SLOT_COUNT;
 use crate::ids::{ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, ReplicaId, Slot};
 use crate::limits::{CORES_MAX, DATA_GROUPS_MAX, MEMBERS_MAX};
 use crate::members::Members;
-use crate::placement::Rule;
+use crate::placement::{Rule, VoterSet};
 
 pub use file::{FILE, LayoutError, load, open, store};
 pub use format::FormatError;
@@ -56,13 +56,15 @@ pub struct Founding {
     pub founders: Vec<NodeId>,
     /// Voters of each data group; `None`: one on every member.
     pub replication_factor: Option<u8>,
+    /// On which founders the data groups begin, in turn; without any they are spread evenly.
+    pub placement: Vec<VoterSet>,
 }
 
 impl Founding {
     /// Of a node that stands alone.
     #[must_use]
     pub fn alone(cluster: ClusterId, node: NodeId) -> Self {
-        Self { cluster, node, founders: vec![node], replication_factor: None }
+        Self { cluster, node, founders: vec![node], replication_factor: None, placement: Vec::new() }
     }
 }
 
@@ -99,6 +101,8 @@ pub struct Layout {
     pub founders: Vec<ReplicaId>,
     /// Voters of each data group; `None`: one on every member.
     pub replication_factor: Option<u8>,
+    /// On which founders the data groups begin, in turn; without any they are spread evenly.
+    pub placement: Vec<VoterSet>,
 }
 
 impl Layout {
@@ -119,7 +123,7 @@ impl Layout {
             slots: first_slot(position)..first_slot(position + 1),
             core: CoreId(0),
         });
-        let Founding { cluster, node, founders, replication_factor } = &wanted.founding;
+        let Founding { cluster, node, founders, replication_factor, placement } = &wanted.founding;
         let replica = |&node: &NodeId| ReplicaId::new(node, FIRST_INCARNATION);
         let mut founders: Vec<ReplicaId> = founders.iter().map(replica).collect();
         founders.sort_unstable();
@@ -137,6 +141,7 @@ impl Layout {
             groups: groups.collect(),
             founders,
             replication_factor: *replication_factor,
+            placement: placement.clone(),
         };
         layout.home_on(wanted.cores);
         layout.check();
@@ -192,7 +197,11 @@ impl Layout {
     /// The configuration of a group when it was founded.
     #[must_use]
     pub fn first_configuration(&self, group: GroupId) -> Configuration {
-        self.rule(group).found(&self.founders)
+        let position = group.0.checked_sub(FIRST_DATA_GROUP.0);
+        match position.and_then(|position| (position as usize).checked_rem(self.placement.len())) {
+            Some(turn) => self.placement[turn].found(&self.founders),
+            None => self.rule(group).found(&self.founders),
+        }
     }
 
     /// Whether this node was founded alone: it may have got company since.
@@ -230,6 +239,7 @@ impl Layout {
     pub fn check(&self) {
         assert!(self.node.0 > 0 && self.node.0 < 1 << 48 && self.incarnation > 0);
         assert!(!self.founders.is_empty() && self.founders.is_sorted_by(|a, b| a < b));
+        assert!(self.placement.iter().all(|set| set.fits(self.founders.len())));
         let mut next_slot = 0;
         let mut next_id = FIRST_DATA_GROUP;
         for group in &self.groups {

@@ -1,9 +1,9 @@
 //! On which members a group has its replicas, when that is not on all of them.
 //!
 //! The members stand in a ring, by their ids. A data group is founded on as many of them in a row as the replication factor says, beginning
-//! at its own number. Later a replica moves only to a member that is new, or from one that is gone, or on the word of an operator.
+//! at its own number; or where the founders were [told](VoterSet) to. Later a replica moves only to a member that is new, or from one that is gone, or on the word of an operator.
 
-use crate::limits::VOTERS_MIN;
+use crate::limits::{MEMBERS_MAX, VOTERS_MIN};
 use crate::{Configuration, GroupId, NodeId, ReplicaId};
 
 /// The replicas that a group shall have, each list rising.
@@ -15,6 +15,45 @@ pub struct Placement {
     pub learners: Vec<ReplicaId>,
     /// An operator chose them: a new member takes the place of none that is still there.
     pub is_pinned: bool,
+}
+
+/// Some nodes of a rising list: a bit for each, the first in the lowest.
+///
+/// A cluster may be founded with such sets of its founders. The data groups take them in turn, as if an operator had moved each there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VoterSet(pub u8);
+
+const _: () = assert!(MEMBERS_MAX <= u8::BITS as usize);
+
+impl VoterSet {
+    /// Those of `all` that are `chosen`. Neither list need rise; `all` has [`MEMBERS_MAX`] at most.
+    #[must_use]
+    pub fn of<T: Ord>(all: &[T], chosen: &[T]) -> Self {
+        let place = |node: &T| all.iter().filter(|other| *other < node).count();
+        Self(all.iter().filter(|node| chosen.contains(node)).fold(0, |bits, node| bits | 1 << place(node)))
+    }
+
+    /// Its nodes, rising. `all` need not rise.
+    #[must_use]
+    pub fn among<T: Ord + Copy>(self, all: &[T]) -> Vec<T> {
+        let mut all = all.to_vec();
+        all.sort_unstable();
+        (0..u8::BITS).zip(all).filter(|(place, _)| self.0 >> place & 1 == 1).map(|(_, node)| node).collect()
+    }
+
+    /// Whether it has enough voters, all of them among so many nodes.
+    #[must_use]
+    pub const fn fits(self, nodes: usize) -> bool {
+        self.0.count_ones() as usize >= VOTERS_MIN && (self.0.ilog2() as usize) < nodes
+    }
+
+    /// The configuration that a group is founded with.
+    #[must_use]
+    pub fn found(self, founders: &[ReplicaId]) -> Configuration {
+        let voters = self.among(founders);
+        let placement = Some(Placement { voters: voters.clone(), learners: Vec::new(), is_pinned: true });
+        Configuration { voters, placement, ..Configuration::founded(founders) }
+    }
 }
 
 /// How a group is placed unless an operator has said otherwise.

@@ -533,6 +533,13 @@ impl Config {
                     .map(|factor| factor.to_string())
                     .unwrap_or_default(),
             ),
+            (
+                "placement",
+                self.nodes
+                    .as_ref()
+                    .map(|nodes| crate::peers::card::show_placement(&nodes.placement, &nodes.all))
+                    .unwrap_or_default(),
+            ),
             ("port", self.port.to_string()),
             ("protected-mode", if self.protected { "yes" } else { "no" }.to_owned()),
             ("scrub-bytes-per-second", self.scrub_bytes_per_second.to_string()),

@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 
-use pinion_shard::limits::MEMBERS_MAX;
+use pinion_shard::limits::{MEMBERS_MAX, REPLICATION_FACTOR, VOTER_SETS_MAX};
+use pinion_shard::placement::VoterSet;
 
 use super::values::parse_bool;
 use super::{ConfigError, Given};
@@ -23,6 +24,8 @@ pub struct Nodes {
     pub join: Option<Change>,
     /// Voters of each data group, if that is said.
     pub replication_factor: Option<u8>,
+    /// The sets of `all` on which data groups are founded, if that is said.
+    pub placement: Vec<VoterSet>,
 }
 
 impl Given {
@@ -54,7 +57,11 @@ impl Given {
         }
         let replication_factor = self.count("replication-factor")?;
         let cluster_name = self.value("cluster-name", parse_name)?.unwrap_or_default();
+        let voters = usize::from(replication_factor.unwrap_or(REPLICATION_FACTOR));
+        let placement =
+            self.value("placement", |text| parse_placement(text, &all, voters))?.unwrap_or_default();
         Ok(Some(Nodes {
+            placement,
             all,
             own,
             cluster_name,
@@ -62,6 +69,25 @@ impl Given {
             join: self.value("join", parse_join)?.flatten(),
         }))
     }
+}
+
+/// Sets of so many `voters` among `all`: addresses with `+` between them, and blanks or commas between sets.
+fn parse_placement(text: &str, all: &[SocketAddr], voters: usize) -> Result<Vec<VoterSet>, String> {
+    let parse = |word: &str| {
+        let named: Vec<SocketAddr> = word.split('+').map(|node| node.parse().ok()).collect::<Option<_>>()?;
+        Some(VoterSet::of(all, &named)).filter(|set| named.len() == voters && set.among(all).len() == voters)
+    };
+    let sets: Option<Vec<_>> = words(text).map(parse).collect();
+    sets.filter(|sets| sets.len() <= VOTER_SETS_MAX).ok_or_else(|| {
+        format!(
+            "up to {VOTER_SETS_MAX} sets of {voters} of --nodes ({}), with + between nodes and blanks between sets; after the first start leave it out",
+            show_nodes(all)
+        )
+    })
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split([' ', ',', '\t', '\n']).filter(|word| !word.is_empty())
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
@@ -91,8 +117,7 @@ pub fn show_join(join: Option<Change>) -> String {
 
 /// Addresses with ports, each once, with blanks or commas between them.
 fn parse_nodes(text: &str) -> Result<Vec<SocketAddr>, String> {
-    let words = text.split([' ', ',', '\t']).filter(|word| !word.is_empty());
-    let nodes: Option<Vec<SocketAddr>> = words.map(|word| word.parse().ok()).collect();
+    let nodes: Option<Vec<SocketAddr>> = words(text).map(|word| word.parse().ok()).collect();
     let once = |nodes: &Vec<SocketAddr>| (1..nodes.len()).all(|at| !nodes[..at].contains(&nodes[at]));
     let possible = |nodes: &Vec<SocketAddr>| (1..=MEMBERS_MAX).contains(&nodes.len()) && once(nodes);
     nodes.filter(possible).ok_or_else(|| {
@@ -118,6 +143,24 @@ mod tests {
         assert_eq!(shown("127.0.0.1:1, [::1]:2"), Ok("127.0.0.1:1 [::1]:2".to_owned()));
         for text in ["", "127.0.0.1:1 127.0.0.1:1", "127.0.0.1 127.0.0.2", "a:1 b:2"] {
             assert!(parse_nodes(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_placement_names_sets_of_nodes() {
+        let all = parse_nodes("[::1]:4 [::1]:1 [::1]:3 [::1]:2").unwrap();
+        let parse = |text: &str| parse_placement(&text.replace(':', "[::1]:"), &all, 3);
+        assert_eq!(parse(":3+:2+:1, :1+:2+:4"), Ok(vec![VoterSet(0b0111), VoterSet(0b1011)]));
+        for text in [
+            ":1+:2",
+            ":1+:2+:2",
+            ":1+:2+:5",
+            ":1+:2+:3+:4",
+            ":1+:2+:3+:3",
+            ":1+:2+:3+",
+            &":1+:2+:3 ".repeat(65),
+        ] {
+            assert!(parse(text).is_err(), "{text}");
         }
     }
 

@@ -316,6 +316,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("cluster-name", Kind::Text, "NAME", "none", "What the cluster is called: only nodes that say the same found it together, or join it"),
     setting("replication-factor", Kind::Count, "N", "3 at the first start", "On how many nodes of a cluster each key is; decided by those that found it with --nodes")
     .within(pinion_shard::limits::REPLICATION_FACTOR as i64, pinion_shard::limits::MEMBERS_MAX as i64),
+    setting("placement", Kind::Text, "SETS", "spread evenly", "On which of --nodes the data groups are founded: sets like A+B+C A+D+E, which they take in turn; leave it out after the first start"),
     setting(
         "join",
         Kind::Text,

@@ -15,6 +15,7 @@ use std::sync::{Mutex, PoisonError};
 
 use pinion_shard::NodeId;
 use pinion_shard::layout::Founding;
+use pinion_shard::placement::VoterSet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::calls::Caller;
@@ -195,10 +196,13 @@ fn ask_others(
         // All anew: one that was asked before may have begun again, as another.
         cards.clear();
         for &address in &others {
-            let Some(Ok(card)) = caller.ask(address) else { continue };
+            let Some(answer) = caller.ask(address) else { continue };
+            let card = answer.map_err(|refusal| FoundingError::Refused { address, refusal })?;
             if let Some((founding, _)) = membership(own, &card) {
                 // It was founded with them, and interrupted.
-                return Ok(founding);
+                return own
+                    .other_groups(&card)
+                    .map_or(Ok(founding), |why| Err(FoundingError::Disagreement(why)));
             }
             if card.cluster.is_some() {
                 return Err(own
@@ -229,14 +233,24 @@ fn ask_others(
         }
         wait()?;
     }
-    let own = NodeId(own.node);
-    let founders: Vec<NodeId> = cards.iter().map(|card| NodeId(card.node)).chain([own]).collect();
-    Ok(Founding {
+    Ok(together(own, &cards))
+}
+
+/// What a node is founded with that all `others` agree with.
+fn together(own: &Card, others: &[Card]) -> Founding {
+    let ids_at = |addresses: &[SocketAddr]| -> Vec<NodeId> {
+        let there = others.iter().chain([own]).filter(|card| addresses.contains(&card.address));
+        there.map(|card| NodeId(card.node)).collect()
+    };
+    let founders = ids_at(&own.nodes);
+    let by_ids = |set: VoterSet| VoterSet::of(&founders, &ids_at(&set.among(&own.nodes)));
+    Founding {
         cluster: cluster_of(&founders),
-        node: own,
+        node: NodeId(own.node),
+        placement: own.voter_sets().into_iter().map(by_ids).collect(),
         founders,
-        replication_factor: caller.own.replication_factor,
-    })
+        replication_factor: own.replication_factor,
+    }
 }
 
 /// What a person is told whose new node finds a cluster that was founded without it: whose place it could take.

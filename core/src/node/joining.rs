@@ -168,6 +168,7 @@ pub(super) fn membership(own: &Card, card: &Card) -> Option<(Founding, u32)> {
         node: NodeId(own.node),
         founders,
         replication_factor: card.replication_factor,
+        placement: card.voter_sets(),
     };
     card.members.contains(&own.node).then_some((founding, card.groups))
 }

@@ -115,6 +115,9 @@ fn serve(
     let mut asked = || signals.next() == Some(Asked::Stop);
     let stored = stored_layout(&directory)?;
     let joins = stored.is_none() && config.nodes.as_ref().is_some_and(|nodes| nodes.join.is_some());
+    if (joins || stored.is_some()) && config.nodes.as_ref().is_some_and(|nodes| !nodes.placement.is_empty()) {
+        warn!(target: NODE, "--placement is not used, since the cluster was founded before: leave it out; `pinionctl cluster status` tells where the groups are");
+    }
     let is_new = founding::is_joining(directory.path(), joins)? || stored.is_none();
     let (founding, groups) = match stored {
         Some(layout) => (founding_of(&layout, config), config.groups),
@@ -513,6 +516,7 @@ fn founding_of(layout: &Layout, config: &Config) -> Founding {
         node: layout.node,
         founders,
         replication_factor: replication_factor(config),
+        placement: layout.placement.clone(),
     }
 }
 
@@ -555,7 +559,8 @@ fn founding(
     let layout = Layout::found(&Wanted { cores: count_of(config), groups: config.groups, founding: alone });
     let own =
         Card { cluster: None, members: Vec::new(), change: nodes.join, ..card(config, nodes, &layout, port) };
-    let caller = Caller::new(own, tls.node_identity.as_ref());
+    let placement = if nodes.join.is_none() { &nodes.placement[..] } else { &[] };
+    let caller = Caller::new(own.placing(placement), tls.node_identity.as_ref());
     if nodes.join.is_some() {
         let (founding, groups) = joining::join(&caller, stop, say)?;
         return Ok((founding, Some(groups)));

@@ -5,17 +5,21 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use pinion_shard::limits::VOTER_SETS_MAX;
 use pinion_shard::members::{Level, Members};
+use pinion_shard::placement::VoterSet;
 use pinion_shard::{ClusterId, Layout, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 /// The newest version of what nodes tell each other that this program speaks.
-pub const PROTOCOL: u32 = 4;
+pub const PROTOCOL: u32 = 5;
 /// The oldest.
 pub const PROTOCOL_MIN: u32 = 3;
 /// The first that has [`Read::Copies`](pinion_shard::Read::Copies).
 pub const PROTOCOL_OF_COPIES: u32 = 4;
+/// The first that has [`Card::placement`]. Who overlooked one would found its groups with other voters.
+const PROTOCOL_OF_PLACEMENT: u32 = 5;
 
 /// See the module page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +62,9 @@ pub struct Card {
     pub groups: u32,
     /// Voters of each of them; `None`: one on every member.
     pub replication_factor: Option<u8>,
+    /// The [sets](VoterSet) of `founders` on which they began; of `nodes` while there is no cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub placement: Vec<u8>,
     /// Cores of the node.
     pub cores: u16,
     /// The core that speaks.
@@ -101,12 +108,27 @@ impl Card {
             address,
             groups: u32::try_from(layout.groups.len()).expect("within its limit"),
             replication_factor: layout.replication_factor,
+            placement: Vec::new(),
             cores: layout.cores,
             core: 0,
             client_host: None,
             client_port: 0,
             client_tls_port: None,
         }
+        .placing(&layout.placement)
+    }
+
+    /// The same with this placement.
+    #[must_use]
+    pub fn placing(self, sets: &[VoterSet]) -> Self {
+        let protocol_min = if sets.is_empty() { self.protocol_min } else { PROTOCOL_OF_PLACEMENT };
+        Self { protocol_min, placement: sets.iter().map(|set| set.0).collect(), ..self }
+    }
+
+    /// Those of its placement.
+    #[must_use]
+    pub fn voter_sets(&self) -> Vec<VoterSet> {
+        self.placement.iter().copied().map(VoterSet).collect()
     }
 
     /// What somebody says who is no node, and asks these ones who belongs to their cluster, or wants that changed.
@@ -130,6 +152,7 @@ impl Card {
             address: SocketAddr::from(([0; 4], 0)),
             groups: 0,
             replication_factor: None,
+            placement: Vec::new(),
             cores: 0,
             core: 0,
             client_host: None,
@@ -143,8 +166,12 @@ impl Card {
     /// # Errors
     /// What is wrong with it.
     pub fn read(bytes: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(bytes)
-            .map_err(|error| format!("what it says of itself cannot be read: {error}"))
+        let card: Self = serde_json::from_slice(bytes)
+            .map_err(|error| format!("what it says of itself cannot be read: {error}"))?;
+        let nodes = if card.cluster.is_some() { card.founders.len() } else { card.nodes.len() };
+        let fits =
+            card.placement.len() <= VOTER_SETS_MAX && card.voter_sets().iter().all(|set| set.fits(nodes));
+        fits.then_some(card).ok_or_else(|| "it tells of a placement that is not possible".to_owned())
     }
 
     /// The bytes of this card.
@@ -197,6 +224,13 @@ impl Card {
         if other.node == *node {
             return Some(format!(
                 "{name} has the id of this node: its data directory is a copy of this one's; start it with its own"
+            ));
+        }
+        let [own, theirs] =
+            [self, other].map(|card| (card.groups, card.replication_factor.unwrap_or(0), &card.placement));
+        if own != theirs {
+            return Some(format!(
+                "{name} was founded with other groups, replication factor or placement {theirs:?} than node {node:012x} {own:?}: replace the one that differs from the rest"
             ));
         }
         if let Some(lack) = self.lack_of_level(other) {
@@ -256,6 +290,20 @@ impl Card {
                 "the nodes do not agree on the replication factor: {own}, {theirs}; give all the same --replication-factor"
             ));
         }
+        if self.placement != other.placement {
+            let [own, theirs] = [self, other].map(|card| {
+                format!("{} has {:?}", card.address, show_placement(&card.voter_sets(), &card.nodes))
+            });
+            return Some(format!(
+                "the nodes do not agree on the placement: {own}, {theirs}; give all the same --placement"
+            ));
+        }
+        self.other_groups(other)
+    }
+
+    /// The same of the number of data groups alone.
+    #[must_use]
+    pub fn other_groups(&self, other: &Self) -> Option<String> {
         (self.groups != other.groups).then(|| {
             format!(
                 "the nodes do not agree on the number of data groups: {} has {}, {} has {}; give all the same --groups",
@@ -271,6 +319,14 @@ impl Card {
             if over_tls { self.client_tls_port } else { Some(self.client_port).filter(|&port| port > 0) };
         port.map(|port| SocketAddr::new(self.client_host.unwrap_or(self.address.ip()), port))
     }
+}
+
+/// Sets of `nodes`, as a configuration names them.
+#[must_use]
+pub fn show_placement(sets: &[VoterSet], nodes: &[SocketAddr]) -> String {
+    let show =
+        |set: &VoterSet| set.among(nodes).iter().map(SocketAddr::to_string).collect::<Vec<_>>().join("+");
+    sets.iter().map(show).collect::<Vec<_>>().join(" ")
 }
 
 fn nodes_of(replicas: &[ReplicaId]) -> Vec<u64> {
@@ -319,6 +375,7 @@ pub(super) mod tests {
             nodes,
             groups: 4,
             replication_factor: Some(3),
+            placement: Vec::new(),
             cores: 1,
             core: 0,
             client_host: None,
@@ -390,5 +447,19 @@ pub(super) mod tests {
         let ids = [NodeId(3), NodeId(1), NodeId(2)];
         assert_eq!(cluster_of(&ids), cluster_of(&[NodeId(1), NodeId(2), NodeId(3)]));
         assert_ne!(cluster_of(&ids), cluster_of(&ids[1..]));
+    }
+
+    #[test]
+    fn a_placement_is_agreed_on_and_never_overlooked() {
+        let placed = card(1).placing(&[VoterSet(0b111)]);
+        let said = placed.disagreement(&card(2)).expect("one has none");
+        assert!(
+            said.contains(r#""10.0.0.1:7400+10.0.0.2:7400+10.0.0.3:7400", 10.0.0.2:7400 has """#),
+            "{said}"
+        );
+        assert!(placed.objection(&card(2)).is_some_and(|why| why.contains("was founded with other")));
+        let older = Card { protocol: PROTOCOL_OF_PLACEMENT - 1, ..card(2) };
+        assert!(placed.objection(&older).is_some() && card(1).objection(&older).is_none());
+        assert!(Card::read(&card(1).placing(&[VoterSet(0b1011)]).to_bytes()).is_err());
     }
 }

@@ -627,8 +627,9 @@ impl Links {
                     return Ok(());
                 }
                 let objection = own.objection(&card);
-                // Who is being founded wants to know who we are, and nothing else.
-                if let Some(objection) = misnamed.or(objection.filter(|_| card.cluster.is_some())) {
+                // Who is being founded wants to know who we are, and nothing else; but it must understand all of that.
+                let is_judged = card.cluster.is_some() || own.protocol_with(&card).is_none();
+                if let Some(objection) = misnamed.or(objection.filter(|_| is_judged)) {
                     packet::put(&mut guest.stream.out, Kind::Refusal, |out| out.extend(objection.as_bytes()));
                     guest.stream.flush(outbox);
                     return Err(objection);

@@ -127,6 +127,7 @@ impl SimNode {
                 node: options.node,
                 founders: options.founders.clone(),
                 replication_factor: options.replication_factor,
+                placement: Vec::new(),
             };
             let wanted = Wanted { cores: options.cores, groups: Some(options.groups), founding };
             let stored = layout::open(&disk, &wanted).await?;

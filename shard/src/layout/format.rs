@@ -5,7 +5,7 @@
 //! | 0 | 8 | `PINIONND` |
 //! | 8 | 4 | crc32c of everything from offset 12 to `length` |
 //! | 12 | 4 | `length`: bytes used, header included |
-//! | 16 | 2 | format version, 1 |
+//! | 16 | 2 | format version: 2 with a placement, else 1 |
 //! | 18 | 2 | incarnation of the replicas |
 //! | 20 | 4 | feature level |
 //! | 24 | 16 | cluster id |
@@ -13,8 +13,10 @@
 //! | 48 | 2 | cores that the groups are homed on |
 //! | 50 | 2 | cores to which a move of the groups has begun; 0: none is under way; as before: it is being founded |
 //! | 52 | 2 | number of data groups |
-//! | 54 | 2 | replication factor; 0: every member |
+//! | 54 | 1 | replication factor; 0: every member |
+//! | 55 | 1 | sets of voters in the placement |
 //! | 56 | 8 each | data groups: id (4), first slot (2), slot after the last (2) |
+//! | | 1 each | those sets: a bit for each founder, the lowest for the lowest id |
 //! | | 8 each | up to `length`: the replicas with which every group was founded, but for that of this node; feature levels 2 and 3 |
 //!
 //! The file is padded with zeros to whole blocks.
@@ -23,17 +25,19 @@ use pinion_wal::disk::BLOCK_BYTES;
 
 use super::{FEATURE_LEVEL, FEATURE_LEVEL_JOINED, GroupSpec, Layout};
 use crate::ids::{ClusterId, CoreId, GroupId, NodeId, ReplicaId};
-use crate::limits::{CORES_MAX, DATA_GROUPS_MAX, MEMBERS_MAX};
+use crate::limits::{CORES_MAX, DATA_GROUPS_MAX, MEMBERS_MAX, VOTER_SETS_MAX};
+use crate::placement::VoterSet;
 
 const MAGIC: [u8; 8] = *b"PINIONND";
-const VERSION: u16 = 1;
+/// The newest. A file that needs nothing of it has the first, which older programs read.
+const VERSION: u16 = 2;
 const HEADER_BYTES: usize = 56;
 const GROUP_BYTES: usize = 8;
 const FOUNDER_BYTES: usize = 8;
 
 /// Bytes of the largest file.
 pub(super) const BYTES_MAX: usize =
-    (HEADER_BYTES + GROUP_BYTES * DATA_GROUPS_MAX as usize + FOUNDER_BYTES * MEMBERS_MAX)
+    (HEADER_BYTES + GROUP_BYTES * DATA_GROUPS_MAX as usize + VOTER_SETS_MAX + FOUNDER_BYTES * MEMBERS_MAX)
         .next_multiple_of(BLOCK_BYTES);
 
 /// Why the bytes are no layout.
@@ -78,7 +82,7 @@ pub(super) fn encode(layout: &Layout) -> Vec<u8> {
     let mut out = Vec::with_capacity(BLOCK_BYTES);
     out.extend(MAGIC);
     out.extend([0; 8]);
-    out.extend(VERSION.to_le_bytes());
+    out.extend(if layout.placement.is_empty() { 1 } else { VERSION }.to_le_bytes());
     out.extend(layout.incarnation.to_le_bytes());
     out.extend(layout.feature_level.to_le_bytes());
     out.extend(layout.cluster.0.to_le_bytes());
@@ -86,12 +90,16 @@ pub(super) fn encode(layout: &Layout) -> Vec<u8> {
     out.extend(layout.cores.to_le_bytes());
     out.extend(layout.moving_to.unwrap_or(0).to_le_bytes());
     out.extend(u16::try_from(layout.groups.len()).expect("within its limit").to_le_bytes());
-    out.extend([layout.replication_factor.unwrap_or(0), 0]);
+    out.extend([
+        layout.replication_factor.unwrap_or(0),
+        u8::try_from(layout.placement.len()).expect("within its limit"),
+    ]);
     for group in &layout.groups {
         out.extend(group.id.0.to_le_bytes());
         out.extend(group.slots.start.to_le_bytes());
         out.extend(group.slots.end.to_le_bytes());
     }
+    out.extend(layout.placement.iter().map(|set| set.0));
     let others = layout.founders.iter().filter(|founder| **founder != layout.replica());
     out.extend(others.flat_map(|founder| founder.0.to_le_bytes()));
     let length = u32::try_from(out.len()).expect("a small file");
@@ -115,14 +123,16 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Layout, FormatError> {
     if expected != found {
         return Err(FormatError::Checksum { expected, found });
     }
-    if u16_at(bytes, 16) != VERSION {
+    if !(1..=VERSION).contains(&u16_at(bytes, 16)) {
         return Err(FormatError::Version { found: u16_at(bytes, 16), known: VERSION });
     }
     if u32_at(bytes, 20) > FEATURE_LEVEL {
         return Err(FormatError::FeatureLevel { found: u32_at(bytes, 20), known: FEATURE_LEVEL });
     }
     let (groups, end) = decode_groups(bytes, length)?;
-    let founders = decode_founders(&bytes[end..length])?;
+    let (sets, founders) =
+        bytes[end..length].split_at_checked(bytes[55].into()).ok_or(FormatError::Value("placement"))?;
+    let founders = decode_founders(founders)?;
     let mut layout = Layout {
         cluster: ClusterId(u128::from_le_bytes(array_at(bytes, 24))),
         node: NodeId(u64::from_le_bytes(array_at(bytes, 40))),
@@ -133,8 +143,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Layout, FormatError> {
         groups,
         founders,
         replication_factor: Some(bytes[54]).filter(|factor| *factor > 0),
+        placement: sets.iter().copied().map(VoterSet).collect(),
     };
-    if usize::from(u16_at(bytes, 54)) > MEMBERS_MAX {
+    if usize::from(bytes[54]) > MEMBERS_MAX {
         return Err(FormatError::Value("replication factor"));
     }
     let joined = layout.feature_level == FEATURE_LEVEL_JOINED;
@@ -144,6 +155,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Layout, FormatError> {
     if !joined {
         layout.founders.push(layout.replica());
         layout.founders.sort_unstable();
+    }
+    if !layout.placement.iter().all(|set| set.fits(layout.founders.len())) {
+        return Err(FormatError::Value("placement"));
     }
     if layout.node.0 == 0 || layout.node.0 >= 1 << 48 || layout.incarnation == 0 {
         return Err(FormatError::Value("node id"));
@@ -213,6 +227,19 @@ mod tests {
         let used: String = bytes[..80].iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(used, include_str!("../../testdata/node.hex").trim());
         assert_eq!(decode(&bytes), Ok(layout));
+    }
+
+    #[test]
+    fn a_placement_is_golden_and_comes_back() {
+        let mut wanted = wanted(2, Some(3));
+        wanted.founding.founders.extend((1..=3).map(|ahead| NodeId(wanted.founding.node.0 + ahead)));
+        wanted.founding.placement = vec![VoterSet(0b0111), VoterSet(0b1101)];
+        let layout = Layout::found(&wanted);
+        let bytes = encode(&layout);
+        assert_eq!([bytes[12], bytes[16], bytes[55], bytes[80], bytes[81]], [106, 2, 2, 7, 13]);
+        assert_eq!(decode(&bytes), Ok(layout.clone()));
+        let of_a_stranger = Layout { placement: vec![VoterSet(0b1_0011)], ..layout };
+        assert_eq!(decode(&encode(&of_a_stranger)), Err(FormatError::Value("placement")));
     }
 
     /// D3: no flipped bit goes unnoticed.

@@ -159,7 +159,7 @@ pub fn check_counter(history: &[Increment], last: i64) -> Result<(), String> {
 }
 
 /// Whether a history is linearizable to a checker that is not ours, and that searches for an order.
-#[cfg(test)]
+#[cfg(feature = "porcupine")]
 pub(super) fn second_opinion(history: &[Operation]) -> bool {
     #[derive(Clone)]
     struct Register;

@@ -9,6 +9,7 @@ use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_shard::Timestamp;
 use pinion_shard::cluster::{Disturber, Plan, Report, Size, agree, are_silent, replication_factor};
 use pinion_shard::limits::{CLOCK_DRIFT_PERCENT_MAX, MEMBERS_MAX};
+use pinion_shard::placement::VoterSet;
 use pinion_wal::Mono;
 
 use super::linear::{self, Act, Increment, Operation};
@@ -57,6 +58,8 @@ struct Run {
     registers: Vec<Vec<Operation>>,
     counters: Vec<Vec<Increment>>,
     next_value: u64,
+    /// Some values have up to so many bytes: more than a flush of the log, and than a row that stands in its table.
+    long_bytes: usize,
     next_ask: Mono,
     /// The highest timestamp of a SET that was answered.
     stamped: Timestamp,
@@ -85,6 +88,12 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
         options.shard.laggard_bytes_max = laggard_bytes_max;
         // About what the log takes, so that everything else waits for tokens.
         options.rows.disk_bytes_per_second = if plan.seed % 8 == 7 { 1 << 20 } else { 0 };
+        if plan.seed % 2 == 1 {
+            options.shard.wal = options.shard.wal.patient();
+        }
+        if plan.seed % 4 == 2 && plan.size.nodes > 3 {
+            options.placement = vec![VoterSet(0b0111), VoterSet(0b1101)];
+        }
         options
     };
     let mut cluster = Cluster::start((0..plan.size.nodes).map(options).collect());
@@ -112,6 +121,7 @@ pub fn run(plan: &Plan) -> Result<Report, String> {
         registers: vec![Vec::new(); KEYS],
         counters: vec![Vec::new(); KEYS],
         next_value: 1,
+        long_bytes: if plan.seed % 8 == 3 { 40_000 } else { 1 },
         next_ask: Mono(0),
         stamped: Timestamp::ZERO,
         report: Report::default(),
@@ -198,7 +208,7 @@ impl Run {
             0 => {
                 let value = self.next_value;
                 self.next_value += 1;
-                let [name, text] = [format!("shared:{key}"), value.to_string()];
+                let [name, text] = [format!("shared:{key}"), self.text_of(value)];
                 command(&mut request, &[b"SET", name.as_bytes(), text.as_bytes()]);
                 self.begin(key, Act::Write(value), now)
             }
@@ -215,6 +225,12 @@ impl Run {
         self.report.operations += 1;
         self.clients[at].asked = Some((asked, now, self.patient.paused_ms[self.clients[at].line.node]));
         self.patient.cluster.send(self.clients[at].line, &request);
+    }
+
+    /// Its digits, behind zeros if it is long.
+    fn text_of(&self, value: u64) -> String {
+        let bytes = if value.is_multiple_of(8) { value as usize * 7_919 % self.long_bytes } else { 0 };
+        format!("{value:0bytes$}")
     }
 
     fn begin(&mut self, key: usize, act: Act, now: Mono) -> Asked {
@@ -258,7 +274,7 @@ impl Run {
 
     /// A SET is answered that was sent when one with the timestamp `after` had been.
     fn judge_stamp(&mut self, value: u64, after: Timestamp) -> Result<(), String> {
-        let Some(stamp) = self.watch.judge.take_stamp(value.to_string().as_bytes()) else { return Ok(()) };
+        let Some(stamp) = self.watch.judge.take_stamp(self.text_of(value).as_bytes()) else { return Ok(()) };
         if stamp <= after {
             return Err(format!("SET {value} got timestamp {stamp:?} after {after:?} was told"));
         }
@@ -318,7 +334,7 @@ impl Run {
         }
         for (key, sums) in sums.into_iter().enumerate() {
             linear::check_register(&self.registers[key]).map_err(|what| format!("shared:{key}: {what}"))?;
-            #[cfg(test)]
+            #[cfg(feature = "porcupine")]
             assert!(linear::second_opinion(&self.registers[key]), "the checkers disagree about shared:{key}");
             let counted: Vec<Increment> =
                 self.counters[key].iter().copied().filter(|increment| increment.begun < u64::MAX).collect();

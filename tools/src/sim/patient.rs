@@ -1,5 +1,7 @@
 //! What the faults of a [`Plan`](pinion_shard::cluster::Plan) do to a cluster of whole nodes.
 
+use std::ops::Range;
+
 use pinion_core::host::sim::Cluster;
 use pinion_shard::cluster::{Change, Fault, KEEPER, Subject, Trouble};
 use pinion_shard::limits::MEMBERS_MAX;
@@ -27,6 +29,8 @@ pub(super) struct Patient {
     back: Vec<Option<(Mono, Option<u64>)>>,
     /// By node: when its disk is well again.
     ill: Vec<Option<(Trouble, Mono)>>,
+    /// By node: the milliseconds in which its wall clock is still to stand still.
+    frozen: [Range<u64>; MEMBERS_MAX],
 }
 
 /// How long bytes take when the network is well, in microseconds.
@@ -48,6 +52,7 @@ impl Patient {
             calm_at: Mono(u64::MAX),
             back: vec![None; MEMBERS_MAX],
             ill: vec![None; MEMBERS_MAX],
+            frozen: Default::default(),
         }
     }
 
@@ -61,8 +66,10 @@ impl Patient {
     pub fn end_due(&mut self, now: Mono) {
         if now >= self.calm_at {
             self.set_delay(DELAY_MICROS, Mono(u64::MAX));
+            self.cluster.narrow(0);
         }
         for node in 0..self.cluster.count() {
+            self.hold_clock(node, now);
             let has_ended = || self.cluster.node(node).is_some_and(|node| node.any_exit().is_some());
             if let Some((trouble, _)) = self.ill[node].take_if(|(_, until)| *until <= now || has_ended()) {
                 // Another trouble may have come between a failure and the end of its core.
@@ -80,6 +87,14 @@ impl Patient {
                 self.cluster.restart_on(node, self.rng.u16(1..=self.cores_max));
             }
         }
+    }
+
+    /// Takes back what a frozen wall clock has gone on by.
+    fn hold_clock(&mut self, node: usize, now: Mono) {
+        let frozen = &mut self.frozen[node];
+        let to = (now.0 / 1_000_000).min(frozen.end);
+        self.cluster
+            .set_clock(node, std::mem::replace(&mut frozen.start, to).cast_signed() - to.cast_signed());
     }
 
     fn cure(&mut self, node: usize) {
@@ -217,13 +232,22 @@ impl Subject for Patient {
                 let Some(leader) = self.hand_over(group) else { return false };
                 self.mute(leader, late_ms);
             }
-            Fault::Weather { weather, millis } => self.set_delay(weather.delay_micros_max, until(millis)),
+            Fault::Weather { weather, millis } => {
+                self.set_delay(weather.delay_micros_max, until(millis));
+                // What loses packets is slow for a connection: down to 100 kB a second.
+                self.cluster.narrow(u64::from(weather.lost_percent.saturating_sub(20)) * 1_000);
+            }
             Fault::Disk { node, trouble, millis } => {
                 let (Some(node), until) = (running(node), until(millis)) else { return false };
                 self.has_failed |= trouble == Trouble::Failing;
                 self.ill[node] = Some((trouble, until));
                 let disk = self.cluster.node_mut(node).and_then(|node| node.disk_mut());
                 disk.expect("it runs on one").set_faults(trouble.faults());
+            }
+            // Every other clock falls behind by standing still.
+            Fault::SetClock { node, millis } if millis % 2 == -1 => {
+                let now_ms = self.cluster.now().0 / 1_000_000;
+                self.frozen[self.named(node)] = now_ms..now_ms + millis.unsigned_abs();
             }
             Fault::SetClock { node, millis } => self.cluster.set_clock(self.named(node), millis),
             Fault::Drift { node, percent } => self.cluster.drift(self.named(node), percent),

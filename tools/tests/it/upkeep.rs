@@ -82,20 +82,53 @@ impl Nodes {
         above(above(0)? + 5).map(drop)
     }
 
+    /// One that asks again until it is done.
+    fn patient_client(&self, node: usize) -> impl FnMut(&[&str]) -> String {
+        let mut client = self.site.connect(node, START).expect("it serves");
+        move |words| {
+            let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+            let ask = || match client.call(&words).expect("it answers") {
+                pinion_tools::client::Value::Error(text) => Err(text),
+                reply => Ok(reply.text().unwrap_or_default()),
+            };
+            within(START.as_secs(), ask).expect("it is done in the end")
+        }
+    }
+
+    fn write_old_rows(&self) {
+        let mut client = self.patient_client(0);
+        old_rows().for_each(|(key, value)| drop(client(&["SET", &key, &value])));
+        client(&["PINION", "FLUSH"]);
+    }
+
     fn under_load(
         &self,
         mut running: Vec<Running>,
         left: Range<usize>,
         work: impl FnOnce(&mut Vec<Running>) -> Result<(), String>,
     ) {
-        let judged =
-            under_load(&self.site, 6, 1, left, || self.see_writes(0).and_then(|()| work(&mut running)));
+        self.write_old_rows();
+        let judged = under_load(&self.site, 6, 1, left.clone(), || {
+            self.see_writes(0).and_then(|()| work(&mut running))
+        });
         let ((), report) =
             judged.unwrap_or_else(|why| panic!("{why}; the logs are in {}", self.dir.display()));
         println!("{report}");
+        for node in left {
+            let mut client = self.patient_client(node);
+            assert!(
+                old_rows().all(|(key, value)| client(&["GET", &key]) == value),
+                "node {node} has lost an old row"
+            );
+        }
         drop(running);
         let _ = std::fs::remove_dir_all(&self.dir);
     }
+}
+
+/// Rows that stand in tables and blob files before the load begins, and that it does not write anew.
+fn old_rows() -> impl Iterator<Item = (String, String)> {
+    (1..=300).map(|number| (format!("old:{number}"), number.to_string().repeat(10 * number)))
 }
 
 /// M2, D1: one node becomes three, and the two new ones have everything.
@@ -158,6 +191,10 @@ fn a_node_is_drained_under_load() {
         nodes.ask(0, &transfer)?;
         nodes.ask(1, &["node", "drain"])?;
         nodes.see_writes(1)?;
+        within(START.as_secs(), || {
+            let leads = nodes.survey(0)?.members[1].replicas.values().any(|replica| replica.leads);
+            if leads { Err("it is drained, and leads".to_owned()) } else { Ok(()) }
+        })?;
         assert!(nodes.ask(0, &transfer).expect_err("it is drained").contains("drained"));
         nodes.ask(1, &["node", "resume"])?;
         within(START.as_secs(), || {

@@ -66,6 +66,8 @@ pub struct Cluster {
     cuts: [[Mono; MEMBERS_MAX]; MEMBERS_MAX],
     /// When the next of these ends.
     mends_at: Mono,
+    /// Behind bytes from one node to another nothing comes for so long, for each of them.
+    byte_nanos: u64,
     pub(super) now: Mono,
     pub(super) rng: fastrand::Rng,
     /// Changes of the members that were asked for.
@@ -97,6 +99,7 @@ impl Cluster {
             members: members.collect(),
             cuts: Default::default(),
             mends_at: NEVER,
+            byte_nanos: 0,
             now: Mono(1_000),
             rng: fastrand::Rng::with_seed(seed),
             changes: 0,
@@ -246,6 +249,11 @@ impl Cluster {
     pub fn cut(&mut self, from: usize, to: usize, millis: u64) {
         self.cuts[from][to] = self.now.plus_millis(millis);
         self.mends_at = self.mends_at.min(self.cuts[from][to]);
+    }
+
+    /// From now on a way between two nodes takes so long for each byte; 0: it has no limit.
+    pub const fn narrow(&mut self, byte_nanos: u64) {
+        self.byte_nanos = byte_nanos;
     }
 
     /// Lets everything come through from now on.
@@ -429,6 +437,7 @@ impl Cluster {
 
     /// Carries what a node has sent to others, and that connections have ended.
     fn carry(&mut self, from: usize) {
+        let mut busy_nanos = [0; MEMBERS_MAX];
         for at in (0..self.members[from].pipes.len()).rev() {
             let Member { node: Some(node), pipes, broken, .. } = &mut self.members[from] else { break };
             let (own, other) = pipes[at];
@@ -437,10 +446,14 @@ impl Cluster {
             }
             if !node.received(own).is_empty() {
                 let bytes = node.take_received(own);
+                busy_nanos[other.node] += bytes.len() as u64 * self.byte_nanos;
                 self.send(other, &bytes);
             } else if node.is_closed(own) {
                 broken.push(pipes.swap_remove(at).1);
             }
+        }
+        for (to, nanos) in busy_nanos.into_iter().enumerate().filter(|(_, nanos)| *nanos > 0) {
+            self.cut(from, to, nanos.div_ceil(1_000_000));
         }
         for at in (0..self.members[from].broken.len()).rev() {
             if self.comes_through(from, self.members[from].broken[at].node) {

@@ -135,6 +135,7 @@ impl Cluster {
         let nodes = self.belonging().map(address_of).collect();
         let card = Card {
             cluster: None,
+            placement: Vec::new(),
             level: options.level.0,
             change: Some(change),
             ..Card::of(&Layout::found(&wanted_of(options)), nodes, address_of(at))

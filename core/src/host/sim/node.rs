@@ -9,6 +9,7 @@ use pinion_shard::clock::Word;
 use pinion_shard::layout::{self, Founding, LayoutError, Wanted};
 use pinion_shard::limits::PEERS_MAX;
 use pinion_shard::members::{Level, Register};
+use pinion_shard::placement::VoterSet;
 use pinion_shard::rehome::{RehomeError, rehome};
 use pinion_shard::{ClusterId, CoreId, Digest, GroupId, Groups, Layout, NodeId, OpenError, Setup};
 use pinion_wal::Ticks;
@@ -34,6 +35,8 @@ pub struct NodeOptions {
     pub groups: u32,
     /// Voters of each of them; `None`: one on every member.
     pub replication_factor: Option<u8>,
+    /// On which founders they begin, if that is said.
+    pub placement: Vec<VoterSet>,
     /// Seeds everything random.
     pub seed: u64,
     /// The world around the cores.
@@ -83,6 +86,7 @@ impl NodeOptions {
             },
             cache_bytes: 1 << 20,
             replication_factor: None,
+            placement: Vec::new(),
             password: None,
             debug: DebugAccess::No,
             cluster: None,
@@ -243,6 +247,7 @@ pub(super) fn wanted_of(options: &NodeOptions) -> Wanted {
         node: options.id(),
         founders,
         replication_factor: options.replication_factor,
+        placement: options.placement.clone(),
     };
     Wanted { cores: options.cores, groups: Some(options.groups), founding }
 }

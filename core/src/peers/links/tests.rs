@@ -107,3 +107,16 @@ fn a_long_packet_on_a_slow_way_is_not_taken_for_silence() {
         assert!(now < told_at.plus_millis(SILENCE_MS_MAX));
     }
 }
+
+/// Else a founder that was interrupted, and goes on with an older program, would take the cluster without its placement.
+#[test]
+fn who_would_not_understand_a_card_is_not_shown_it() {
+    let own = card(1).placing(&[pinion_shard::placement::VoterSet(0b111)]);
+    let (mut links, mut outbox, mut hello) = (Links::new(own, &[], SHARE), Outbox::new(), Vec::new());
+    links.come(ConnId { slot: 9, generation: 0 }, Mono(0), &mut outbox);
+    packet::put(&mut hello, Kind::Hello, |out| {
+        out.extend(Card { cluster: None, protocol: 4, ..card(2) }.to_bytes())
+    });
+    links.received(Whose::Guest(0), &hello, Mono(0), &mut outbox, &mut Vec::new());
+    assert!(matches!(outbox.drain().next(), Some(Action::Send(_, bytes)) if bytes[8] == Kind::Refusal as u8));
+}

@@ -22,11 +22,13 @@ pub fn greet(cluster: &mut Cluster, node: usize, card: &Card) -> String {
 fn strangers_are_refused_at_the_handshake() {
     let mut cluster = start(98, 1, 2);
     let (name, address) = (format!("{:032x}", 1), ([10, 0, 0, 2], 7400).into());
-    let member = Card { cluster: Some(name), node: 2, address, ..Card::of_nobody(Vec::new(), None) };
+    let member =
+        Card { cluster: Some(name), node: 2, address, groups: 2, ..Card::of_nobody(Vec::new(), None) };
     let client = cluster.connect(0, 0);
     for (stranger, why) in [
         (Card { cluster: Some(format!("{:032x}", 2)), ..member.clone() }, "belongs to another cluster"),
         (Card { node: 99, ..member.clone() }, "is no member"),
+        (Card { groups: 3, ..member.clone() }, "was founded with other groups"),
         (Card { node: 1, ..member.clone() }, "has the id of this node"),
     ] {
         let told = greet(&mut cluster, 0, &stranger);

@@ -49,3 +49,25 @@ fn an_oracle_that_believes_its_own_clock_is_caught() {
     pinion_wal::planted::plant("own-clock-believed");
     assert!((0..3).any(|wrong| after_a_stop(wrong, DAY_MS).0 == -2));
 }
+
+/// T4: who keeps the clock and is cut off renews nothing, and has stopped issuing by the time that another begins above its ceiling.
+#[test]
+fn an_oracle_that_is_cut_off_stops_before_another_begins() {
+    let mut cluster = start(142, 1, 1);
+    let issued = |cluster: &mut Cluster, node: usize| {
+        let now = cluster.local(node, cluster.now());
+        groups(cluster, node).word().take(1, now).ok().map(|issued| issued.base)
+    };
+    let old = (0..3).find(|&node| issued(&mut cluster, node).is_some()).expect("one keeps the clock");
+    let (others, ceiling) =
+        ([(old + 1) % 3, (old + 2) % 3], groups(&mut cluster, old).word().grant().ceiling);
+    for other in others {
+        cluster.cut(old, other, MILLIS);
+        cluster.cut(other, old, MILLIS);
+    }
+    let first = (0..MILLIS / 10).find_map(|_| {
+        cluster.run_until(10, |_| false);
+        others.into_iter().find_map(|node| issued(&mut cluster, node))
+    });
+    assert!(first >= Some(ceiling) && issued(&mut cluster, old).is_none(), "{first:?} behind {ceiling:?}");
+}

@@ -48,7 +48,7 @@ fn a_level_is_in_force_only_when_all_have_it() {
     (0..3).for_each(|node| restart_with(&mut cluster, node, u16::from(node != last)));
     cluster.run_until(MILLIS, |_| false);
     assert_eq!(in_force(&cluster), [1; 3]);
-    let old = Card { level: 0, ..Card::of_nobody(Vec::new(), None) };
+    let old = Card { level: 0, groups: 1, ..Card::of_nobody(Vec::new(), None) };
     let member = Card { cluster: Some(format!("{:032x}", 1)), node: last as u64 + 1, ..old.clone() };
     for card in [member, Card { node: 99, change: Some(Change::Join(None)), ..old }] {
         let told = greet(&mut cluster, leader, &card);

@@ -195,6 +195,45 @@ fn a_cluster_grows_and_outlives_its_first_node() {
     }
 }
 
+#[test]
+fn groups_are_founded_where_the_configuration_places_them() {
+    let Some(cpus) = cpus(1) else { return };
+    let mut nodes = Nodes::new("placed", 4);
+    nodes.scratches.push(Scratch::new("placed-4"));
+    nodes.addresses.push(nodes.addresses[2].replace(".3:", ".4:"));
+    nodes.list = nodes.addresses.join(" ");
+    let sets = [[0, 1, 2], [0, 1, 3], [0, 1, 2], [0, 2, 3], [0, 1, 2], [0, 1, 3]];
+    let placement = sets.map(|set| set.map(|node| &nodes.addresses[node][..]).join("+")).join(" ");
+    let start = |node: usize, more: &[&str]| {
+        Server::start(
+            &nodes.scratches[node],
+            &[&nodes.flags(node, &cpus)[..], &["--groups", "6"], more].concat(),
+        )
+    };
+    let mut servers = std::thread::scope(|scope| {
+        let (start, flags) = (&start, ["--placement", &placement]);
+        [0, 1, 2, 3]
+            .map(|node| scope.spawn(move || start(node, &flags)))
+            .map(|thread| thread.join().expect("it starts"))
+    });
+    // Neither a restart nor who takes the place of a lost node needs to be told.
+    servers[1].kill();
+    servers[1] = start(1, &[]);
+    let lost = info(&mut servers[3].connect(), "node");
+    servers[3].kill();
+    std::fs::remove_dir_all(nodes.scratches[3].path().join("data")).expect("it was there");
+    servers[3] = start(3, &["--join", &lost]);
+    servers.iter().for_each(follow);
+    for (node, server) in servers.iter().enumerate() {
+        let mut client = server.connect();
+        client.send(&["PINION", "GROUPS", "16"]);
+        let [_count, _node, core] = [(); 3].map(|()| client.receive().expect("it answers"));
+        let core: serde_json::Value = serde_json::from_str(&core).expect("it is JSON");
+        let votes: [bool; 6] = std::array::from_fn(|group| core["replicas"][group]["votes"] == true);
+        assert_eq!(votes, sets.map(|set| set.contains(&node)), "node {node}");
+    }
+}
+
 /// A field of INFO about the cluster.
 fn info(client: &mut Client, field: &str) -> String {
     let text = client.ask(&["INFO", "cluster"]);

@@ -36,7 +36,7 @@ fn a_reload_changes_what_may_change_and_says_the_rest() {
     let config = file.display().to_string();
     scratch.write("pinion.toml", "# mine\nslowlog_max_len = 5 # few\ntcp_backlog = 100\n");
     let flags = ["--cores", &cpus, "--memory", "128MiB", "--config", &config];
-    let server = Server::start(&scratch, &flags);
+    let mut server = Server::start(&scratch, &flags);
     let mut client = server.connect();
     assert_eq!(get(&mut client, "slowlog-max-len"), "5");
     scratch.write("pinion.toml", "# mine\nslowlog_max_len = 6 # few\ntcp_backlog = 50\n");
@@ -45,10 +45,9 @@ fn a_reload_changes_what_may_change_and_says_the_rest() {
     assert_eq!(get(&mut client, "tcp-backlog"), "100");
     scratch.write("pinion.toml", "# mine\nslowlog_max_len = 7 # few\nmaxcleints = 50\n");
     hang_up(&server);
-    // One thread does both, a signal at the latest after the first: then it was seen before the file changes again.
-    for _ in 0..2 {
-        assert_eq!(client.ask(&["CONFIG", "REWRITE"]), "OK");
-    }
+    server.await_line("reloaded: slowlog-max-len changed; tcp-backlog will change with a restart");
+    let said = server.await_line("was not reloaded");
+    assert!(said.contains("maxcleints") && said.contains("maxclients?"), "{said}");
     assert_eq!(client.ask(&["CONFIG", "SET", "slowlog-max-len", "8"]), "OK");
     scratch.write("pinion.toml", "# mine\nslowlog_max_len = 6 # few\ntcp_backlog = 100\n");
     assert_eq!(client.ask(&["CONFIG", "SET", "latency-tracking", "no"]), "OK");
@@ -65,14 +64,6 @@ fn a_reload_changes_what_may_change_and_says_the_rest() {
     assert!(std::fs::read_to_string(&file).expect("it is there").contains("slowlog_max_len = 5"));
     let (code, said) = server.stop();
     assert_eq!(code, Some(0), "{said}");
-    assert!(
-        said.contains("reloaded: slowlog-max-len changed; tcp-backlog will change with a restart"),
-        "{said}"
-    );
-    assert!(
-        said.contains("not reloaded") && said.contains("maxcleints") && said.contains("maxclients?"),
-        "{said}"
-    );
 }
 
 #[test]

@@ -200,6 +200,7 @@ fn many_operations_are_in_flight_together() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "somebody else writes the file")]
 fn a_registered_buffer_may_outlive_its_ring() {
     let dir = Directory::new("registered");
     let mut buf = AlignedBuf::zeroed(BLOCK_BYTES);
