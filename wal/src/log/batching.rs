@@ -10,7 +10,7 @@
 //! many for fifty; at 19,000 a second two fifths fewer syncs, an eighth more on the median, and a quarter less on p99 and p99.9.
 //!
 //! A [patient](Options::patient) log rests for two flights. Against one, and flushes from 8 KiB on, it gave 256 clients of three nodes
-//! half as many syncs, a twentieth more writes and a quarter less on p99. 64 clients got that p99 too, and paid with up to a seventh of their writes.
+//! half as many syncs, a twentieth more writes and a quarter less on p99. 64 clients got that p99 too, and paid with up to a sixth of their writes.
 
 use crate::Mono;
 
