@@ -30,7 +30,7 @@ use crate::format::Origin;
 use crate::gate::Throttle;
 use crate::ids::TreeId;
 use crate::row_cache::{Balance, RowCache};
-use crate::slab::{Slab, prefetch};
+use crate::slab::{PIECE_BYTES_MIN, Slab, prefetch};
 use crate::table::block::Block;
 use crate::table::{Meta, Partition};
 
@@ -179,6 +179,8 @@ struct Inner {
     evicted: u64,
     spared_by_tib: u64,
     fetched_bytes: u64,
+    /// The tree and the name of a block that is being read, until there is room for it.
+    awaited: Option<(TreeId, u64)>,
     /// Bytes that were read since rows and blocks were balanced, and `evicted` then.
     read_bytes: usize,
     evicted_before: u64,
@@ -305,6 +307,22 @@ impl Cache {
         self.inner.borrow().fetched_bytes
     }
 
+    /// A block is being read, and will be [inserted](Self::insert_block).
+    pub(crate) fn await_block(&self, partition: &Partition, number: usize) {
+        self.inner.borrow_mut().awaited = Some((partition.tree, name_of_block(partition, number)));
+    }
+
+    /// Makes room for the block that was awaited last while the disk works, so that its reader need not wait for that too: 0.6 us.
+    pub(crate) fn make_room_ahead(&self) {
+        self.rows.leave_room();
+        let mut inner = self.inner.borrow_mut();
+        let Some((tree, name)) = inner.awaited.take() else { return };
+        inner.make_room(PIECE_BYTES_MIN + ENTRY_BYTES, Some(tree));
+        if let Some((place, _)) = inner.ghosts.find(name) {
+            prefetch(std::ptr::from_ref(place).cast());
+        }
+    }
+
     /// The row cache.
     #[inline]
     pub(crate) fn rows(&self) -> &RowCache {
@@ -413,8 +431,9 @@ impl Cache {
         let item = Item::Block { meta: Rc::downgrade(meta), number };
         // Counted before there is room for it, so that making room does not push out its meta.
         meta.cached_blocks.set(meta.cached_blocks.get() + 1);
-        let name = name_of(partition.origin, partition.extent.start + number as u64);
+        let name = name_of_block(partition, number);
         let mut inner = self.inner.borrow_mut();
+        inner.awaited = None;
         self.balance(&mut inner, bytes);
         match inner.insert(item, partition.tree, name, bytes, hot) {
             Some(entry) => meta.blocks[number].put(block.clone(), block.bytes_at(), entry, 0),
@@ -509,6 +528,10 @@ impl Cache {
 
 fn read_bytes_max(budget_bytes: usize) -> usize {
     (budget_bytes / READ_PART).max(READ_BYTES_MIN)
+}
+
+fn name_of_block(partition: &Partition, number: usize) -> u64 {
+    name_of(partition.origin, partition.extent.start + number as u64)
 }
 
 fn name_of(origin: Origin, place: u64) -> u64 {

@@ -212,11 +212,12 @@ impl Engine {
         Ok(())
     }
 
-    /// Tells the time, by which background work is paced, and gives back memory of tables that went away, some at a time. Call it
-    /// every turn.
+    /// Tells the time, by which background work is paced, gives back memory of tables that went away, some at a time, and makes
+    /// room in the cache for what is being read. Call it every turn.
     pub fn tick(&self, now: Mono) {
         self.shared.timer.tick(now);
         self.shared.cache.forget_some();
+        self.shared.cache.make_room_ahead();
         self.shared.follow_tokens(IoClass::Read, self.shared.cache.fetched_bytes());
         self.shared.scrub(now);
         if let Some(loan) = self.shared.member().take_news() {

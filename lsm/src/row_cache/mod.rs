@@ -73,6 +73,8 @@ pub(crate) struct RowCache {
     block_hits: StdCell<u64>,
     /// Rows without uses in pages that were looked at recently, and all rows there.
     looked: StdCell<(u64, u64)>,
+    /// Hash and bytes of the last row from the disk, until its page has room for one more.
+    crowded: StdCell<Option<(u64, usize)>>,
 }
 
 #[inline]
@@ -141,13 +143,15 @@ impl RowCache {
         if bytes > ROW_BYTES_MAX || row.key.len() > u8::MAX.into() {
             return;
         }
+        self.leave_room();
         let is_taken = self.change_page(hash, |page| {
             if page.find(row.owner, row.key, hash).is_some() {
                 return false;
             }
             if source == Source::Disk {
                 self.looked.update(|(unused, all)| (unused + page.unused() as u64, all + page.len() as u64));
-                page.make_room(2 * bytes);
+                page.make_room(bytes);
+                self.crowded.set(Some((hash, bytes)));
             }
             let fits = bytes <= page.free_bytes();
             if fits {
@@ -157,6 +161,13 @@ impl RowCache {
         });
         if is_taken.unwrap_or(source == Source::Disk) {
             self.came_bytes.update(|came| came.saturating_add(bytes));
+        }
+    }
+
+    /// Makes room for one more beside the last row from the disk. That moves all of a page, for which its reader shall not wait.
+    pub fn leave_room(&self) {
+        if let Some((hash, bytes)) = self.crowded.take() {
+            self.change_page(hash, |page| page.make_room(bytes));
         }
     }
 

@@ -15,6 +15,7 @@ use std::ops::Range;
 use super::block::shared;
 use super::partition::Extent;
 use crate::format::{Put, Take};
+use crate::slab::prefetch;
 
 /// Prefixes of a cache line.
 const SAMPLE: usize = 8;
@@ -122,6 +123,12 @@ impl Index {
         let sampled = block / SAMPLE;
         let before = self.sizes[sampled * SAMPLE..block].iter().map(|&bytes| u64::from(bytes));
         Handle { offset: self.offsets[sampled] + before.sum::<u64>(), bytes: self.sizes[block] }
+    }
+
+    /// Asks for what [`Index::handle`] reads.
+    pub fn prefetch_handle(&self, block: usize) {
+        prefetch(std::ptr::from_ref(&self.sizes[block]).cast());
+        prefetch(std::ptr::from_ref(&self.offsets[block / SAMPLE]).cast());
     }
 
     /// The block that begins at `offset`.

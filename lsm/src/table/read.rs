@@ -200,7 +200,12 @@ impl Table {
         self.file.reads.hit(Cached::Index);
         let Some(first) = meta.index.seek(key) else { return Look::Absent };
         for number in first..meta.index.len() {
-            let Some(block) = meta.blocks[number].used() else { return Look::Wait };
+            let Some(block) = meta.blocks[number].used() else {
+                // `get` needs both next: 0.25 us of a cold read.
+                meta.index.prefetch_handle(number);
+                prefetch(self.partition(&meta).extent.min.as_ptr());
+                return Look::Wait;
+            };
             self.file.note_hit();
             match block.find(key, hash, at) {
                 Found::Row(row) => {
@@ -378,6 +383,7 @@ impl Table {
             return Ok(block.clone());
         }
         self.file.cache.note_fetch(handle.bytes.into());
+        self.file.cache.await_block(self.partition(meta), number);
         self.take_block(meta, number, &self.read(handle.offset, handle.bytes.into()).await?)
     }
 
