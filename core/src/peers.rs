@@ -41,9 +41,13 @@ pub struct Neighbours {
     pub leaders: Arc<Leaders>,
     /// Bytes that all nodes together may leave untaken on the connections that a core makes to them.
     pub unsent_bytes_max: usize,
+    /// So many bytes of entries and requests stand before a heartbeat at most, beside those that the kernel has; 1 at least.
+    pub ahead_bytes_max: usize,
 }
 
-/// The same, unless the memory says otherwise.
+/// [`Neighbours::ahead_bytes_max`] of a server: 8 ms at 1 Gbit/s.
+const AHEAD_BYTES_MAX: usize = 1 << 20;
+/// [`Neighbours::unsent_bytes_max`], unless the memory says otherwise.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 /// Other nodes that a core may know at a time: those in its configuration, and those that came later.
 pub const PLACES_MAX: usize = 2 * PEERS_MAX;
@@ -54,7 +58,13 @@ impl Neighbours {
     pub fn new(card: Card) -> Self {
         let addresses = card.nodes.iter().copied().filter(|address| *address != card.address).collect();
         let leaders = Arc::new(Leaders::new(card.groups as usize));
-        Self { card, addresses, leaders, unsent_bytes_max: UNSENT_BYTES_MAX }
+        Self {
+            card,
+            addresses,
+            leaders,
+            unsent_bytes_max: UNSENT_BYTES_MAX,
+            ahead_bytes_max: AHEAD_BYTES_MAX,
+        }
     }
 }
 

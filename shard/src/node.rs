@@ -14,6 +14,7 @@
 
 mod checks;
 mod evicted;
+mod probes;
 mod tail;
 #[cfg(test)]
 mod tests;
@@ -441,7 +442,7 @@ impl Node {
         let gives_tail = self.abstains && message.get_msg_type() == MessageType::MsgRequestPreVote;
         let (asked_with, said) = (tail::point_of(&message), self.raw.raft.msgs.len());
         let given = Tail::take_from(&mut message);
-        let stepped = self.raw.step(message);
+        let stepped = self.step_probing(message);
         if gives_tail {
             self.give_tail(asked_with, said);
         }

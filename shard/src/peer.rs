@@ -34,9 +34,9 @@ pub struct Outgoing {
 /// How urgent a frame is: on its way none waits for one that is less so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// Heartbeats, votes and the time: who leads depends on when they arrive.
+    /// Heartbeats, votes, acknowledgements and the time, with the entries of the clock: who leads depends on when they arrive.
     Heartbeat,
-    /// Entries, and what is said of them.
+    /// Other entries, and what is said of snapshots.
     Append,
     /// Parts of snapshots. Those that are lost are asked for again.
     Bulk,
@@ -285,11 +285,10 @@ impl Said {
 
     fn urgency(&self) -> Urgency {
         match self {
-            Self::Raft { message, .. } => match message.get_msg_type() {
-                MessageType::MsgAppend | MessageType::MsgAppendResponse => Urgency::Append,
-                _ if !message.entries.is_empty() => Urgency::Append,
-                _ => Urgency::Heartbeat,
-            },
+            Self::Raft { group, message, .. } => {
+                let appends = message.get_msg_type() == MessageType::MsgAppend || !message.entries.is_empty();
+                if appends && *group != CLOCK_GROUP { Urgency::Append } else { Urgency::Heartbeat }
+            }
             Self::Heartbeats(_)
             | Self::Ask(_)
             | Self::Grant(_)

@@ -13,13 +13,15 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 /// The newest version of what nodes tell each other that this program speaks.
-pub const PROTOCOL: u32 = 5;
+pub const PROTOCOL: u32 = 6;
 /// The oldest.
 pub const PROTOCOL_MIN: u32 = 3;
 /// The first that has [`Read::Copies`](pinion_shard::Read::Copies).
 pub const PROTOCOL_OF_COPIES: u32 = 4;
 /// The first that has [`Card::placement`]. Who overlooked one would found its groups with other voters.
 const PROTOCOL_OF_PLACEMENT: u32 = 5;
+/// The first in which a [packet](super::packet) may come in parts.
+pub const PROTOCOL_OF_PARTS: u32 = 6;
 
 /// See the module page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,13 +10,13 @@
 //! | no frame names another sender than the node of its connection | else one broken node could vote and acknowledge for all |
 //! | a reply leaves on the connection of its request, or not at all | who asked learns with the end of the connection that no reply comes |
 //! | what a slow node has not taken is bounded, and delays nobody else | each connection has its own queue and limit |
-//! | a snapshot delays no heartbeat and no entry | its pieces leave one by one, when all that was sent before has been taken |
+//! | no heartbeat waits for a snapshot or a long entry | these leave in pieces (`stream`) |
 
 mod levels;
+mod stream;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
@@ -25,10 +25,11 @@ use pinion_shard::peer::{Frame, Urgency};
 use pinion_shard::{CoreId, NodeId};
 use pinion_wal::Mono;
 
-use super::card::{Card, Change};
-use super::packet::{self, BODY_BYTES_MAX, Broken, GREETING_BYTES_MAX, Kind, Packets};
-use super::{PLACES_MAX, guest};
+use super::card::{Card, Change, PROTOCOL_OF_PARTS};
+use super::packet::{self, BODY_BYTES_MAX, Broken, GREETING_BYTES_MAX, Kind};
+use super::{AHEAD_BYTES_MAX, PLACES_MAX, guest};
 use crate::{ConnId, Event, Inbox, Outbox};
+use stream::Stream;
 
 /// Connections are looked at so often, in milliseconds.
 const LOOK_MS: u64 = 100;
@@ -65,62 +66,6 @@ pub enum News {
     Met(Vec<SocketAddr>),
     /// A node that is no member wants them changed: [`Links::answer_change`] tells how that stands.
     Change(CoreId, u64, Level, Change),
-}
-
-/// One connection.
-#[derive(Debug)]
-struct Stream {
-    conn: ConnId,
-    packets: Packets,
-    /// What leaves at the end of the turn.
-    out: Vec<u8>,
-    /// Packets that leave one by one, behind others, when all that was sent before has been taken.
-    bulk: VecDeque<Vec<u8>>,
-    /// Their bytes.
-    bulk_bytes: usize,
-    /// Bytes that the kernel has not taken.
-    unsent_bytes: usize,
-    /// When something came last.
-    heard_at: Mono,
-    /// When it is taken for dead, unless more comes.
-    dead_at: Mono,
-    /// Whether it is to be ended at the next look: what came made no sense, something that it is owed was lost, or it has come anew.
-    is_over: bool,
-}
-
-impl Stream {
-    fn new(conn: ConnId, now: Mono) -> Self {
-        Self {
-            conn,
-            packets: Packets::default(),
-            out: Vec::new(),
-            bulk: VecDeque::new(),
-            bulk_bytes: 0,
-            unsent_bytes: 0,
-            heard_at: now,
-            dead_at: now.plus_millis(SILENCE_MS_MAX),
-            is_over: false,
-        }
-    }
-
-    /// Whether one more packet may be added: however large it is, it must come through at some time.
-    const fn has_room(&self, most: usize) -> bool {
-        self.unsent_bytes + self.out.len() <= most
-    }
-
-    fn flush(&mut self, outbox: &mut Outbox) {
-        if self.unsent_bytes == 0
-            && let Some(packet) = self.bulk.pop_front()
-        {
-            self.bulk_bytes -= packet.len();
-            self.out.extend(packet);
-        }
-        if !self.out.is_empty() {
-            self.unsent_bytes += self.out.len();
-            let full = std::mem::replace(&mut self.out, outbox.buffer());
-            outbox.send(self.conn, full);
-        }
-    }
 }
 
 #[derive(Debug)]
@@ -220,6 +165,7 @@ pub struct Links {
     next_look: Mono,
     /// Bytes that all nodes together have not taken, at most: beyond its part of them, frames for one are dropped and requests refused.
     unsent_bytes_max: usize,
+    ahead_bytes_max: usize,
     /// What people are to be told.
     told: Vec<String>,
     stopped: bool,
@@ -236,9 +182,16 @@ impl Links {
             last_number: 0,
             next_look: Mono(0),
             unsent_bytes_max,
+            ahead_bytes_max: AHEAD_BYTES_MAX,
             told: Vec::new(),
             stopped: false,
         }
+    }
+
+    /// The same with another [limit](super::Neighbours::ahead_bytes_max) of what stands before a heartbeat.
+    #[must_use]
+    pub fn holding_back_from(self, ahead_bytes_max: usize) -> Self {
+        Self { ahead_bytes_max, ..self }
     }
 
     /// The other members' cards, as far as they are known, by their places.
@@ -384,7 +337,7 @@ impl Links {
                 self.end(Whose::Peer(place), "it does not answer", now, outbox, news);
             }
         }
-        // On a slow way its pings are behind long entries: it would end the connection, and begin with these again, for ever.
+        // On a slow way its pings come late: it would end the connection, and begin with these again, for ever.
         let is_unanswered = |guest: &&mut Guest| {
             guest.from.is_some() && guest.stream.heard_at >= guest.answered_at.plus_millis(PING_MS + LOOK_MS)
         };
@@ -418,16 +371,13 @@ impl Links {
     pub fn frame(&mut self, to: NodeId, urgency: Urgency, frame: &[u8]) {
         let (Some(place), most) = (self.place_of(to), self.unsent_by_one()) else { return };
         let State::Up(stream, _) = &mut self.peers[place].state else { return };
-        if urgency != Urgency::Bulk {
-            // Entries must not crowd out what keeps their leader in office.
-            if stream.has_room(if urgency == Urgency::Heartbeat { most + most / 4 } else { most }) {
-                packet::put(&mut stream.out, Kind::Frame, |out| out.extend_from_slice(frame));
+        match urgency {
+            Urgency::Heartbeat => stream.put_urgent(frame, most),
+            Urgency::Append if stream.has_room(most) => {
+                stream.put_in_order(Kind::Frame, frame.len(), |out| out.extend_from_slice(frame));
             }
-        } else if stream.bulk_bytes <= most {
-            let mut packet = Vec::new();
-            packet::put(&mut packet, Kind::Frame, |out| out.extend_from_slice(frame));
-            stream.bulk_bytes += packet.len();
-            stream.bulk.push_back(packet);
+            Urgency::Append => {}
+            Urgency::Bulk => stream.put_bulk(frame, most),
         }
     }
 
@@ -437,7 +387,7 @@ impl Links {
         let State::Up(stream, _) = &mut self.peers[place].state else { return false };
         let fits = bytes <= BODY_BYTES_MAX && stream.has_room(most);
         if fits {
-            packet::put(&mut stream.out, Kind::Requests, write);
+            stream.put_in_order(Kind::Requests, bytes, write);
         }
         fits
     }
@@ -572,6 +522,7 @@ impl Links {
         now: Mono,
         news: &mut Vec<News>,
     ) -> Result<(), String> {
+        let ahead_bytes_max = self.ahead_bytes_max.min(self.unsent_by_one());
         let peer = &mut self.peers[place];
         match (kind, &peer.state) {
             (Kind::Welcome, State::Greeting(_)) => {
@@ -585,9 +536,12 @@ impl Links {
                 if let Some(objection) = self.own.objection(&card) {
                     return Err(objection);
                 }
-                let State::Greeting(stream) = std::mem::replace(&mut peer.state, State::Down(now)) else {
+                let State::Greeting(mut stream) = std::mem::replace(&mut peer.state, State::Down(now)) else {
                     unreachable!("it was looked at")
                 };
+                if self.own.protocol_with(&card) >= Some(PROTOCOL_OF_PARTS) {
+                    stream.ahead_bytes_max = ahead_bytes_max;
+                }
                 peer.state = State::Up(stream, now.plus_millis(PING_MS));
                 news.push(News::Met(card.known.clone()));
                 peer.card = Some(card);

@@ -17,6 +17,7 @@
 //! | 6 replies | items of [`crate::message`] |
 //! | 7 ping | none: who is there answers |
 //! | 8 pong | none |
+//! | 9 part | 0, or in the last part the kind of the whole, u8; the next bytes of a body. Whole packets may come between its parts |
 
 use bytes::Bytes;
 use pinion_shard::limits::BATCH_BYTES_MAX;
@@ -24,6 +25,8 @@ use pinion_shard::limits::BATCH_BYTES_MAX;
 const HEADER_BYTES: usize = 9;
 /// Where the part begins that the checksum covers.
 const CHECKED_FROM: usize = 8;
+/// The kind of a part, which nobody outside sees.
+const PART: u8 = 9;
 
 /// Bytes of the longest body: a batch of the longest, and all that may stand beside it.
 pub const BODY_BYTES_MAX: usize = BATCH_BYTES_MAX + (16 << 20);
@@ -76,9 +79,21 @@ pub enum Broken {
 
 /// Appends a packet whose body `write` appends.
 pub fn put(out: &mut Vec<u8>, kind: Kind, write: impl FnOnce(&mut Vec<u8>)) {
+    put_any(out, kind as u8, write);
+}
+
+/// Appends the next part of a body. The last one `ends` it, and tells its kind.
+pub fn put_part(out: &mut Vec<u8>, part: &[u8], ends: Option<Kind>) {
+    put_any(out, PART, |out| {
+        out.push(ends.map_or(0, |kind| kind as u8));
+        out.extend_from_slice(part);
+    });
+}
+
+fn put_any(out: &mut Vec<u8>, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
     let at = out.len();
     out.extend([0; HEADER_BYTES - 1]);
-    out.push(kind as u8);
+    out.push(kind);
     write(out);
     let length = u32::try_from(out.len() - at - HEADER_BYTES).expect("limits bound every packet");
     let crc = crc32c::crc32c(&out[at + CHECKED_FROM..]);
@@ -92,6 +107,8 @@ pub struct Packets {
     held: Vec<u8>,
     /// What stands before was handed out.
     at: usize,
+    /// The parts of a body so far.
+    parts: Vec<u8>,
 }
 
 impl Packets {
@@ -106,6 +123,26 @@ impl Packets {
     /// # Errors
     /// When this is no packet: nothing behind it can be read.
     pub fn next(&mut self, most: usize) -> Result<Option<(Kind, Bytes)>, Broken> {
+        while let Some((mut kind, mut body)) = self.next_as_it_came(most)? {
+            if kind == PART {
+                let (&ends, part) = body.split_first().ok_or(Broken::Length)?;
+                if self.parts.len() + part.len() > most {
+                    return Err(Broken::Length);
+                }
+                self.parts.extend_from_slice(part);
+                if ends == 0 {
+                    continue;
+                }
+                self.parts.shrink_to_fit();
+                (kind, body) = (ends, std::mem::take(&mut self.parts).into());
+            }
+            let known = KINDS.into_iter().find(|known| *known as u8 == kind).ok_or(Broken::Kind(kind))?;
+            return Ok(Some((known, body)));
+        }
+        Ok(None)
+    }
+
+    fn next_as_it_came(&mut self, most: usize) -> Result<Option<(u8, Bytes)>, Broken> {
         let rest = &self.held[self.at..];
         // An alert or a handshake: no greeting is as long as these bytes would say.
         if most <= GREETING_BYTES_MAX && matches!(rest, [21 | 22, 3, 1..=3, ..]) {
@@ -124,7 +161,6 @@ impl Packets {
         if u32::from_le_bytes([e, f, g, h]) != crc32c::crc32c(&rest[CHECKED_FROM..whole]) {
             return Err(Broken::Checksum);
         }
-        let known = KINDS.into_iter().find(|known| *known as u8 == kind).ok_or(Broken::Kind(kind))?;
         // Entries are kept where they stand: a packet has memory of its own.
         let body = if self.at == 0 && rest.len() == whole {
             Bytes::from(std::mem::take(&mut self.held)).slice(HEADER_BYTES..)
@@ -133,7 +169,7 @@ impl Packets {
             self.at += whole;
             body
         };
-        Ok(Some((known, body)))
+        Ok(Some((kind, body)))
     }
 }
 
@@ -144,8 +180,9 @@ mod tests {
     fn packets() -> Vec<u8> {
         let mut out = Vec::new();
         put(&mut out, Kind::Hello, |out| out.extend(b"card"));
+        put_part(&mut out, &[7; 100], None);
         put(&mut out, Kind::Ping, |_| ());
-        put(&mut out, Kind::Frame, |out| out.extend([7; 300]));
+        put_part(&mut out, &[7; 200], Some(Kind::Frame));
         out
     }
 
@@ -161,6 +198,14 @@ mod tests {
             }
             assert_eq!(seen, [(Kind::Hello, 4), (Kind::Ping, 0), (Kind::Frame, 300)]);
         }
+    }
+
+    #[test]
+    fn parts_have_the_limit_of_a_body_together() {
+        let mut packets = Packets::default();
+        packets.receive(&self::packets());
+        let kinds = [(); 3].map(|()| packets.next(299).map(|packet| packet.map(|(kind, _)| kind)));
+        assert_eq!(kinds, [Ok(Some(Kind::Hello)), Ok(Some(Kind::Ping)), Err(Broken::Length)]);
     }
 
     /// D3: what is damaged on its way is refused.

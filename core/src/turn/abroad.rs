@@ -65,7 +65,8 @@ impl Abroad {
     pub fn new(neighbours: &Neighbours, core: CoreId) -> Self {
         let own = Card { core: core.0, ..neighbours.card.clone() };
         Self {
-            links: Links::new(own, &neighbours.addresses, neighbours.unsent_bytes_max),
+            links: Links::new(own, &neighbours.addresses, neighbours.unsent_bytes_max)
+                .holding_back_from(neighbours.ahead_bytes_max),
             leaders: neighbours.leaders.clone(),
             version: None,
             led: Vec::new(),

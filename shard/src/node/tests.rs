@@ -105,6 +105,21 @@ fn acknowledges(from: u64, index: LogIndex) -> Message {
     message
 }
 
+#[test]
+fn a_long_probe_is_repeated_only_when_it_was_lost() {
+    let mut node = leader_of_three();
+    node.propose(vec![7; probes::REPEATED_BYTES_MAX + 1].into()).expect("it leads");
+    drain(&mut node);
+    let entries_behind_a_heartbeat = |node: &mut Node| {
+        let answer = Message { msg_type: MessageType::MsgHeartbeatResponse, ..acknowledges(3, LogIndex(0)) };
+        node.step(answer).expect("a voter");
+        node.ready().expect("it probes").messages[0].entries.len()
+    };
+    assert_eq!([(); 2].map(|()| entries_behind_a_heartbeat(&mut node)), [0, 0]);
+    node.step(acknowledges(3, LogIndex(0))).expect("a voter");
+    assert_eq!([(); 2].map(|()| entries_behind_a_heartbeat(&mut node)), [2, 0]);
+}
+
 /// M4: while a change of the configuration is under way there is no other one, whoever asks.
 #[test]
 fn one_change_is_under_way_at_a_time() {

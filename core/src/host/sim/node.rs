@@ -199,7 +199,9 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     settings.neighbours = (!options.listed.is_empty()).then(|| {
         let nodes: Vec<SocketAddr> = options.listed.iter().copied().map(address_of).collect();
         let card = Card::of(&layout, nodes, address_of(options.member.0));
-        Neighbours::new(Card { client_port: 6_379, level: options.level.0, ..card })
+        let neighbours = Neighbours::new(Card { client_port: 6_379, level: options.level.0, ..card });
+        // Values are shorter here, and shall travel in parts all the same.
+        Neighbours { ahead_bytes_max: 16 << 10, ..neighbours }
     });
     let register = Arc::new(Register::new(layout.first_members()));
     let mut cores = Vec::new();

@@ -1,6 +1,7 @@
 use super::*;
 use crate::outbox::Action;
 use crate::peers::card::tests::card;
+use crate::peers::packet::Packets;
 
 /// Bytes that each of the two other nodes may leave untaken.
 const SHARE: usize = 10_000;
@@ -39,6 +40,40 @@ fn a_heartbeat_is_not_behind_bulk() {
     assert_eq!(sent(&mut links), [(2, b'h'), (2, b'b')]);
     links.frame(NodeId(2), Urgency::Heartbeat, b"h");
     assert_eq!(sent(&mut links), [(2, b'h')]);
+}
+
+/// The bodies that a node with this version of the protocol receives, in their order, when a heartbeat follows a long entry, a request and a
+/// short entry by a turn.
+fn behind_a_long_entry(protocol: u32, long: &[u8]) -> Vec<Bytes> {
+    let (mut links, mut outbox) = (Links::new(card(1), &[card(2).address], 2 * long.len()), Outbox::new());
+    links.peers[0].state = State::Greeting(Stream::new(ConnId { slot: 2, generation: 0 }, Mono(0)));
+    let welcome = Card { protocol, ..card(2) }.to_bytes().into();
+    links.peer_says(0, Kind::Welcome, welcome, Mono(0), &mut Vec::new()).expect("it is a member");
+    links.frame(NodeId(2), Urgency::Append, long);
+    assert!(links.requests(0, 1, |out| out.push(b'r')));
+    links.frame(NodeId(2), Urgency::Append, b"a");
+    links.flush(&mut outbox);
+    links.frame(NodeId(2), Urgency::Heartbeat, b"h");
+    while std::mem::take(&mut links.stream(Whose::Peer(0)).unsent_bytes) > 0 {
+        links.flush(&mut outbox);
+    }
+    assert!(links.stream(Whose::Peer(0)).has_room(0), "nothing is left");
+    let mut packets = Packets::default();
+    for action in outbox.drain() {
+        let Action::Send(_, bytes) = action else { panic!("nothing else is done") };
+        packets.receive(&bytes);
+    }
+    std::iter::from_fn(|| packets.next(BODY_BYTES_MAX).expect("they are sound"))
+        .map(|(_, body)| body)
+        .collect()
+}
+
+/// O5: a heartbeat passes an entry that has begun to leave, and nothing else does. An older program is sent no parts.
+#[test]
+fn a_heartbeat_passes_a_long_entry() {
+    let long: Vec<u8> = (0..=250).cycle().take(5 * AHEAD_BYTES_MAX / 2).collect();
+    assert!(behind_a_long_entry(PROTOCOL_OF_PARTS, &long) == [b"h", &long[..], b"r", b"a"]);
+    assert!(behind_a_long_entry(PROTOCOL_OF_PARTS - 1, &long) == [&long[..], b"r", b"a", b"h"]);
 }
 
 /// O5: a node that takes nothing fills its own queue and no other; heartbeats still find room there.
