@@ -179,8 +179,8 @@ struct Inner {
     evicted: u64,
     spared_by_tib: u64,
     fetched_bytes: u64,
-    /// The tree and the name of a block that is being read, until there is room for it.
-    awaited: Option<(TreeId, u64)>,
+    /// Tree, meta and name of a block that is being read, until there is room for it.
+    awaited: Option<(TreeId, Weak<Meta>, u64)>,
     /// Bytes that were read since rows and blocks were balanced, and `evicted` then.
     read_bytes: usize,
     evicted_before: u64,
@@ -309,15 +309,22 @@ impl Cache {
 
     /// A block is being read, and will be [inserted](Self::insert_block).
     pub(crate) fn await_block(&self, partition: &Partition, number: usize) {
-        self.inner.borrow_mut().awaited = Some((partition.tree, name_of_block(partition, number)));
+        let awaited = |meta: Ref<'_, Rc<Meta>>| {
+            (partition.tree, Rc::downgrade(&meta), name_of_block(partition, number))
+        };
+        self.inner.borrow_mut().awaited = partition.meta.peek().map(awaited);
     }
 
     /// Makes room for the block that was awaited last while the disk works, so that its reader need not wait for that too: 0.6 us.
     pub(crate) fn make_room_ahead(&self) {
         self.rows.leave_room();
         let mut inner = self.inner.borrow_mut();
-        let Some((tree, name)) = inner.awaited.take() else { return };
+        let Some((tree, meta, name)) = inner.awaited.take() else { return };
+        let Some(meta) = meta.upgrade() else { return };
+        // The block counts meanwhile, so that its meta stays.
+        meta.cached_blocks.update(|blocks| blocks + 1);
         inner.make_room(PIECE_BYTES_MIN + ENTRY_BYTES, Some(tree));
+        meta.cached_blocks.update(|blocks| blocks - 1);
         if let Some((place, _)) = inner.ghosts.find(name) {
             prefetch(std::ptr::from_ref(place).cast());
         }

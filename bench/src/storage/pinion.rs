@@ -91,7 +91,7 @@ impl<'a> Pinion<'a> {
         if is_ready {
             self.tasks.run(Class::Background, SLICE_MICROS);
         }
-        // As on a core, the disk gets its work, and the engine has a turn before that is waited for.
+        // As on a core that waits awake, the disk gets its work, and the engine has a turn before that is waited for.
         let has_submissions = self.disk.submissions_waiting() > 0;
         let moved = self.host.drive_disk(wait && !is_ready && !has_submissions);
         let engine = self.open.as_ref().map(|(engine, _)| engine);

@@ -1,8 +1,10 @@
 //! What trees of one core leave to each other in the block cache.
 
+use std::task::{Context, Waker};
+
 use pinion_lsm::{Boundary, Cell, Get, Options, Timestamp, Tree, TreeId};
-use pinion_wal::LogIndex;
 use pinion_wal::disk::sim::{Faults, SimDisk};
+use pinion_wal::{LogIndex, Mono};
 
 use crate::disk::{World, key};
 
@@ -34,32 +36,51 @@ fn two_trees() -> (World<SimDisk>, [Tree; 2]) {
     (world, trees)
 }
 
+/// Reads a row. If the engine has a tick while the disk works, the reader has nothing left to push out.
+fn read(world: &mut World<SimDisk>, tree: &Tree, number: u64, ticks: bool) {
+    let key = key(number);
+    let Get::OnDisk(probe) = tree.get(&key, Tree::hash(&key), Timestamp(9), |_, _| ()) else { return };
+    let mut read = std::pin::pin!(tree.read(probe));
+    assert!(read.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    if ticks {
+        world.engine.tick(Mono(0).plus_millis(world.now));
+    }
+    let before = world.engine.cache().metrics();
+    assert!(world.wait(read).is_ok());
+    let after = world.engine.cache().metrics();
+    assert!(!ticks || after.meta_bytes > before.meta_bytes || after.evicted == before.evicted);
+}
+
 /// Whoever reads much takes what lies idle, but nothing below the floor of another tree: 105 KiB, which are its meta and 22 blocks.
 #[test]
 fn a_hot_tree_pushes_no_other_below_its_floor() {
-    let (mut world, [hot, quiet]) = two_trees();
-    assert!((0..200).all(|number| world.get(&quiet, &key(number), 9).is_ok()));
-    assert!(cached(&quiet) > 180);
-    for number in (0..200).cycle().take(2_000) {
-        assert!(world.get(&hot, &key(number), 9).is_ok());
-        cached(&hot);
+    for ticks in [false, true] {
+        let (mut world, [hot, quiet]) = two_trees();
+        (0..200).for_each(|number| read(&mut world, &quiet, number, ticks));
+        assert!(cached(&quiet) > 180);
+        for number in (0..200).cycle().take(2_000) {
+            read(&mut world, &hot, number, ticks);
+            cached(&hot);
+        }
+        assert_eq!(cached(&quiet), 22);
     }
-    assert_eq!(cached(&quiet), 22);
 }
 
 /// Without the ceiling the second tree keeps its floor, an eighth of the cache.
 #[test]
 fn a_hot_tree_keeps_no_more_than_its_ceiling_of_what_another_needs() {
-    let (mut world, [hot, other]) = two_trees();
-    for number in (0..200).cycle().take(600) {
-        assert!(world.get(&hot, &key(number), 9).is_ok());
-        cached(&hot);
+    for ticks in [false, true] {
+        let (mut world, [hot, other]) = two_trees();
+        for number in (0..200).cycle().take(600) {
+            read(&mut world, &hot, number, ticks);
+            cached(&hot);
+        }
+        assert!(cached(&hot) > 180, "what nobody else needs is not withheld");
+        for number in (0..100).cycle().take(1_000) {
+            read(&mut world, &other, number, ticks);
+            cached(&hot);
+        }
+        let held = [cached(&hot), cached(&other)];
+        assert!((130..=152).contains(&held[0]) && held[1] > 40, "{held:?} rows");
     }
-    assert!(cached(&hot) > 180, "what nobody else needs is not withheld");
-    for number in (0..100).cycle().take(1_000) {
-        assert!(world.get(&other, &key(number), 9).is_ok());
-        cached(&hot);
-    }
-    let held = [cached(&hot), cached(&other)];
-    assert!((130..=152).contains(&held[0]) && held[1] > 40, "{held:?} rows");
 }

@@ -34,7 +34,7 @@ pub(crate) struct World<D> {
     pub driver: D,
     pub tasks: Tasks,
     pub engine: Engine,
-    now: u64,
+    pub now: u64,
 }
 
 impl<D: Driver> World<D> {
