@@ -129,6 +129,8 @@ pub struct Groups {
     spawner: Spawner,
     /// By group id.
     members: Vec<Member>,
+    /// Their ids, side by side: a search among thousands of members would miss the cache at every step.
+    member_ids: Vec<GroupId>,
     /// Groups of this core whose rows cannot be opened, and why: they refuse to serve, and hold their part of the log.
     closed: BTreeMap<GroupId, Standing>,
     attention: Attention,
@@ -492,7 +494,7 @@ impl Groups {
     }
 
     fn position_of(&self, group: GroupId) -> Option<usize> {
-        self.members.binary_search_by_key(&group, |member| member.group.id).ok()
+        self.member_ids.binary_search(&group).ok()
     }
 
     fn member(&self, group: GroupId) -> Option<&Member> {

@@ -21,6 +21,11 @@ pub const ELECTION_TICKS: usize = 10;
 pub const HEARTBEAT_TICKS: usize = 2;
 /// A group of which nobody wanted anything for so many ticks sleeps.
 pub const REST_TICKS: usize = 5;
+/// A leader that has asked its followers to rest puts its next heartbeat off by so many ticks.
+pub const ASK_TICKS: usize = 4;
+
+// Who does not agree hears its leader again in good time.
+const _: () = assert!(ASK_TICKS + 2 * HEARTBEAT_TICKS < ELECTION_TICKS);
 /// A replica that has not applied so many bytes of committed entries takes no more.
 pub const UNAPPLIED_BYTES_MAX: usize = 64 << 20;
 /// Committed entries handed out at a time, in bytes.

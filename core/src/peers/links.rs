@@ -287,8 +287,7 @@ impl Links {
             }
             Event::Sent { conn, bytes } => {
                 let Some(whose) = self.whose(conn) else { return false };
-                let stream = self.stream(whose);
-                stream.unsent_bytes = stream.unsent_bytes.saturating_sub(bytes);
+                self.stream(whose).sent(bytes);
             }
             Event::ReceiveEnded { conn, .. } | Event::Broken { conn, .. } | Event::Closed { conn } => {
                 let Some(whose) = self.whose(conn) else { return false };
@@ -425,7 +424,7 @@ impl Links {
         };
         guest.stream.is_over = !guest.stream.has_room(most);
         if !guest.stream.is_over {
-            packet::put(&mut guest.stream.out, Kind::Replies, |out| out.extend_from_slice(items));
+            guest.stream.put_in_order(Kind::Replies, items.len(), |out| out.extend_from_slice(items));
         }
     }
 

@@ -4,7 +4,7 @@ use pinion_wal::Mono;
 
 use super::disturber::Subject;
 use super::plan::{Change, Fault, KEEPER, Trouble};
-use super::{Cluster, Place};
+use super::{Cluster, Nodes, Place};
 use crate::CLOCK_GROUP;
 use crate::limits::LEASE_MS;
 
@@ -19,6 +19,11 @@ impl Subject for Cluster {
 
     fn suffer(&mut self, fault: Fault) -> bool {
         let (now, count) = (self.now, self.places.len());
+        if let Some(timestamp) = self.places.timestamp(now) {
+            for node in self.places.iter_mut().filter_map(|place| place.node.as_mut()) {
+                node.cores_mut().iter_mut().for_each(|core| self.judge.read_at(core, timestamp));
+            }
+        }
         let until = |millis| now.plus_millis(millis);
         match fault {
             Fault::CutOneWay { from, to, millis } => {

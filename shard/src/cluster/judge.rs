@@ -9,6 +9,7 @@
 //! | a leader | it commits by count only entries of its own term, and changes the configuration only when the last change is committed |
 //! | a lease | it rests on what a quorum has promised (`rounds`), and ends before a later leader serves |
 //! | an oracle | it issues nothing below the ceiling of an earlier one |
+//! | a read at a timestamp | its leader stamps nothing at or below that any more (T13) |
 //!
 //! A replica is compared with others when something of it has changed.
 
@@ -23,10 +24,10 @@ use super::{Cluster, Place};
 use crate::clock::Word;
 use crate::crash::SimNode;
 use crate::group::Group;
-use crate::node::Node;
 use crate::storage::LogPoint;
 use crate::{
-    CLOCK_GROUP, Command, CoreId, Digest, GroupId, Groups, Kind, LogIndex, Term, Timestamp, batches,
+    CLOCK_GROUP, Command, CoreId, Digest, FIRST_DATA_GROUP, GroupId, Groups, Kind, LogIndex, Term, Timestamp,
+    batches,
 };
 
 /// The nodes of a simulated cluster, by their places.
@@ -37,6 +38,12 @@ pub trait Nodes {
     fn cores(&self, at: usize) -> impl Iterator<Item = &Groups>;
     /// What its clock shows when that of the cluster shows `now`.
     fn local(&self, at: usize, now: Mono) -> Mono;
+
+    /// A new timestamp, if an oracle issues any.
+    fn timestamp(&self, now: Mono) -> Option<Timestamp> {
+        let of = |at| self.cores(at).next()?.word().take(1, self.local(at, now)).ok();
+        (0..self.count()).find_map(of).map(|issued| issued.base)
+    }
 }
 
 /// What was seen of groups, on any node. Its errors are broken promises.
@@ -50,6 +57,8 @@ pub struct Judge {
     rounds: Rounds,
     /// Up to where the oracle of each term may have issued timestamps.
     ceilings: BTreeMap<Term, Timestamp>,
+    /// The last timestamp at which each leader was read, and its last entry then.
+    reads: BTreeMap<(GroupId, Term), (Timestamp, LogIndex)>,
     /// By group and index.
     committed: BTreeMap<GroupId, Vec<Committed>>,
     /// The timestamps of operations, by the numbers of their clients.
@@ -204,6 +213,14 @@ impl Judge {
         self.sets.remove(value)
     }
 
+    /// Has the data groups that a core leads count as [read at](Groups::read_at) a timestamp. Earlier ones may be on their way to it.
+    pub fn read_at(&mut self, core: &mut Groups, at: Timestamp) {
+        for group in core.all_mut().filter(|group| group.id >= FIRST_DATA_GROUP && group.leads_ready()) {
+            group.raise_served(at);
+            self.reads.insert((group.id, group.node.term()), (at, group.node.last().index));
+        }
+    }
+
     /// An urgent frame leaves a node whose clock shows `local`.
     pub fn overhear(&mut self, frame: &Bytes, now: Mono, local: Mono) {
         self.rounds.overhear(frame, now, local);
@@ -256,12 +273,12 @@ impl Judge {
         }
         if !before.leads || before.term != view.term {
             self.note_elected(at, group)?;
-            return self.note_logged(node, view.committed, view.last);
+            return self.note_logged(group, view.committed, view.last);
         }
         if view.committed > before.committed && node.term_of(view.committed) != Some(view.term) {
             return Err(format!("entry {} of an older term is committed by count", view.committed));
         }
-        self.note_logged(node, before.last, view.last)
+        self.note_logged(group, before.last, view.last)
     }
 
     fn check_rounds(
@@ -331,7 +348,8 @@ impl Judge {
     }
 
     /// Notes the timestamps of what a leader has logged behind `before`.
-    fn note_logged(&mut self, node: &Node, before: LogIndex, last: LogIndex) -> Result<(), String> {
+    fn note_logged(&mut self, group: &Group, before: LogIndex, last: LogIndex) -> Result<(), String> {
+        let node = &group.node;
         for index in (before.0 + 1..=last.0).map(LogIndex) {
             if node.is_change(index) {
                 let mut open = (node.committed().0 + 1..index.0).map(LogIndex);
@@ -341,6 +359,12 @@ impl Judge {
                 continue;
             }
             let entry = node.entry(index).map_or(&[][..], |entry| entry);
+            if let Some(&(read, last_then)) = self.reads.get(&(group.id, node.term()))
+                && index > last_then
+                && batches(entry).map_while(Result::ok).any(|batch| batch.header.stamp.base <= read)
+            {
+                return Err(format!("entry {index} is stamped below a read"));
+            }
             for batch in
                 batches(entry).map_while(Result::ok).filter(|batch| batch.header.kind == Kind::Commands)
             {

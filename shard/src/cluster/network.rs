@@ -21,6 +21,8 @@ pub(super) struct Network {
     pub deafens: Mono,
     /// A node whose word to take a leadership over arrives at the beginning of this time, and who hears nothing throughout it.
     pub detained: Option<(usize, Range<Mono>)>,
+    /// What a frame takes at least.
+    pub delay_micros_min: u64,
     /// Until when frames from one node to another are lost, each way by itself.
     cut: Vec<Vec<Mono>>,
     /// By receiver: frames by the time at which they arrive, and the order in which they were sent.
@@ -39,9 +41,6 @@ fn hands_over(frame: &Bytes) -> bool {
     group >= FIRST_DATA_GROUP && message.get_msg_type() == MessageType::MsgTimeoutNow
 }
 
-/// What a frame takes at least.
-const DELAY_MICROS_MIN: u64 = 20;
-
 impl Network {
     pub fn new(seed: u64, nodes: usize) -> Self {
         Self {
@@ -50,6 +49,7 @@ impl Network {
             calm_at: Mono(u64::MAX),
             deafens: Mono(0),
             detained: None,
+            delay_micros_min: 20,
             cut: vec![vec![Mono(0); nodes]; nodes],
             under_way: vec![VecDeque::new(); nodes],
             sent: 0,
@@ -80,8 +80,7 @@ impl Network {
             if now < self.cut[from][to] || self.rng.u8(..100) < lost_percent {
                 continue;
             }
-            let due =
-                leaves.plus_micros(self.rng.u64(DELAY_MICROS_MIN..=DELAY_MICROS_MIN + delay_micros_max));
+            let due = leaves.plus_micros(self.delay_micros_min + self.rng.u64(0..=delay_micros_max));
             self.sent += 1;
             let frames = &mut self.under_way[to];
             frames.insert(frames.partition_point(|(other, _)| *other <= due), (due, frame));

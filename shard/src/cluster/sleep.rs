@@ -46,6 +46,58 @@ fn unused_groups_sleep_and_wake() {
     }
 }
 
+/// Heartbeats of thousands of groups make answers late and turns long. If that kept groups awake, it would never end.
+#[test]
+fn groups_fall_asleep_although_their_nodes_are_slow() {
+    for (delay_micros, pause_ms) in [(120_000, 0), (20, 200)] {
+        let (mut cluster, mut history) = sleeping(0);
+        cluster.pass(&mut history, 2_000).expect("nothing is broken");
+        assert!(asleep(&cluster) < GROUPS as usize, "{}", cluster.describe());
+        cluster.network.delay_micros_min = delay_micros;
+        for _ in 0..50 {
+            cluster.places[0].paused = cluster.now.plus_millis(pause_ms);
+            rest(&mut cluster, 201).expect("nothing is broken");
+        }
+        assert_eq!(asleep(&cluster), 3 * GROUPS as usize, "{pause_ms} ms: {}", cluster.describe());
+    }
+}
+
+/// A leader that is heard and hears nobody keeps the others from electing. Attempts to sleep do not put the end of that off.
+#[test]
+fn a_deaf_leader_of_an_unused_group_steps_down_in_time() {
+    for seed in 0..8 {
+        let mut cluster = Cluster::found(seed, Size { groups: 1, ..SIZE }).expect("disks without faults");
+        let mut history = History::new(seed, cluster.groups.clone());
+        cluster.pass(&mut history, 10_000 + 100 * seed).expect("nothing is broken");
+        rest(&mut cluster, 100).expect("nothing is broken");
+        let deaf = cluster.leader_of(FIRST_DATA_GROUP).expect("somebody leads");
+        (0..3).for_each(|other| cluster.network.cut(other, deaf, Mono(u64::MAX)));
+        rest(&mut cluster, 2_100).expect("nothing is broken");
+        assert_ne!(cluster.leader_of(FIRST_DATA_GROUP), Some(deaf), "seed {seed}");
+    }
+}
+
+/// A node that is drained gives away also the group whose followers have just agreed to rest.
+#[test]
+fn a_drain_reaches_a_group_that_is_falling_asleep() {
+    for seed in 0..8 {
+        let mut cluster = Cluster::found(seed, Size { groups: 1, ..SIZE }).expect("disks without faults");
+        let mut history = History::new(seed, cluster.groups.clone());
+        cluster.pass(&mut history, 10_000).expect("nothing is broken");
+        cluster.network.delay_micros_min = 10_000;
+        let end = cluster.now.plus_millis(5_000);
+        while asleep(&cluster) < 2 && cluster.now < end {
+            cluster.step().expect("nothing is broken");
+        }
+        assert_eq!(asleep(&cluster), 2, "seed {seed}: the agreements are on their way");
+        let drained = cluster.leader_of(FIRST_DATA_GROUP).expect("somebody leads");
+        let node = cluster.places[drained].node.as_mut().expect("it runs");
+        node.cores_mut().iter_mut().for_each(|core| core.set_leading(true, true));
+        rest(&mut cluster, 2_000).expect("nothing is broken");
+        assert_ne!(cluster.leader_of(FIRST_DATA_GROUP), Some(drained), "seed {seed}");
+    }
+}
+
 /// A group that is asked again and again stays awake, though nothing is under way most of the time: its lease is renewed before it ends.
 #[test]
 fn used_groups_stay_awake() {

@@ -28,11 +28,13 @@ impl Group {
 
     /// The same for an operator, who asks once: Raft forgets with every election timeout who is there, and not while the group sleeps.
     pub fn is_well(&self, replica: ReplicaId, now: Mono) -> bool {
-        let is_heard = self
-            .conditions
-            .iter()
-            .any(|(known, (_, at))| *known == replica && now < at.plus_millis(LEASE_MS));
+        let is_heard = self.has_heard(replica, now);
         replica == self.node.replica() || (is_heard && self.has_rows(replica) && self.node.is_prompt(replica))
+    }
+
+    /// Whether a follower has answered within the time of a lease.
+    pub fn has_heard(&self, replica: ReplicaId, now: Mono) -> bool {
+        self.conditions.iter().any(|(known, (_, at))| *known == replica && now < at.plus_millis(LEASE_MS))
     }
 
     /// Whether a follower has said that its rows are sound.

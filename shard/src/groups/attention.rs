@@ -192,7 +192,7 @@ impl Groups {
 
 impl Member {
     /// Whether nothing changes here until somebody asks for something, another replica speaks, or a [duty](Member::next_duty) is due.
-    fn is_quiet(&self, now: Mono) -> bool {
+    pub(super) fn is_quiet(&self, now: Mono) -> bool {
         let Self { group, flights, duties, snapshots, .. } = self;
         let is_at_rest = *flights == 0
             && group.busy_bytes() == 0

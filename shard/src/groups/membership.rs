@@ -171,6 +171,7 @@ impl Groups {
         }
         // Only a group that is awake, and has led for a few ticks, knows who answers.
         if self.members[at].sleep.is_asleep()
+            || self.members[at].sleep.is_hushed()
             || !group.ready_before(Mono(self.now.mono.0.saturating_sub(3 * TICK_MS * 1_000_000)))
         {
             self.members[at].used.attended_ticks = ATTENDED_TICKS;

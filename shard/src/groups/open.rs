@@ -154,6 +154,7 @@ impl Groups {
             laggards: Laggards::default(),
             sleepers: Sleepers::default(),
             flights: std::collections::VecDeque::new(),
+            member_ids: members.iter().map(|member| member.group.id).collect(),
             members,
             closed,
             word,

@@ -17,7 +17,7 @@ use crate::clock::Walls;
 use crate::group::{Group, Standing};
 use crate::limits::{
     CONTRADICTION_TOLD_MS, ELECTIONS_PER_TICK_MAX, FRAME_BEATS_MAX, MEMBERS_MAX, RANK_PATIENCE_TICKS,
-    REST_TICKS, TICK_MS, UNAPPLIED_BYTES_MAX,
+    TICK_MS, UNAPPLIED_BYTES_MAX,
 };
 use crate::members::{Members, Register};
 use crate::node::{Misuse, Ready};
@@ -173,7 +173,7 @@ impl Groups {
             Said::Snapshot(transfer) => self.receive_transfer(transfer),
             Said::Notice(notice) => self.take_notice(notice, out),
             Said::Seek(group, by) => self.hear_seek(group, by),
-            Said::Rest(rest) => self.receive_rest(&rest),
+            Said::Rest(rest) => self.receive_rest(&rest, out),
             Said::Pulse(pulse) => self.peers.register.hear(pulse),
             Said::Grant(Grant { number, base, count, time_ms, .. }) => {
                 if self.fetched.granted(number, base, count, time_ms) {
@@ -221,7 +221,8 @@ impl Groups {
         }
         if self.members[at].group.node.leader() == Some(ReplicaId(message.from)) {
             self.rouse(at);
-        } else {
+        } else if self.members[at].sleep.is_asleep() {
+            // Answers to the last heartbeat end no attempt to sleep.
             self.wake(at);
         }
         let group = &mut self.members[at].group;
@@ -294,8 +295,8 @@ impl Groups {
             self.lull(at);
             self.look_for_leader(at);
             self.oversee_repair(at);
-            let Member { group, snapshots, .. } = &mut self.members[at];
-            if group.standing == Standing::Sound && !snapshots.rests() {
+            let Member { group, snapshots, sleep, .. } = &mut self.members[at];
+            if group.standing == Standing::Sound && !snapshots.rests() && !sleep.is_hushed() {
                 if group.outside.is_some() && !group.node.is_leader() {
                     group.node.put_off();
                     self.oversee_given(at);
@@ -361,7 +362,12 @@ impl Groups {
         self.members.iter().map(|member| &member.group)
     }
 
-    /// The same to any voter that keeps up, for simulations.
+    #[cfg(feature = "harness")]
+    pub(crate) fn all_mut(&mut self) -> impl Iterator<Item = &mut Group> {
+        self.members.iter_mut().map(|member| &mut member.group)
+    }
+
+    /// Hands a leadership over to any voter that keeps up, for simulations.
     #[cfg(feature = "harness")]
     pub fn hand_over(&mut self, group: GroupId) -> bool {
         let Some(at) = self.position_of(group) else { return false };
@@ -397,9 +403,9 @@ impl Groups {
         }
         let condition = self.condition(at, since);
         let Member { group, sleep, .. } = &mut self.members[at];
-        if let Sleep::Asking(_) = sleep {
-            // Who has agreed wakes with it. Before the next heartbeat there is time enough.
-            *sleep = Sleep::Awake(REST_TICKS - 1);
+        if let Sleep::Asking(..) = sleep {
+            // Who has agreed wakes with it.
+            *sleep = Sleep::Awake(0);
         }
         let (mut sent, common) = (None, group.node.common());
         for message in messages {

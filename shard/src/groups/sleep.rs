@@ -1,10 +1,11 @@
 //! Groups that sleep: nobody asks for anything in them, and all of their replicas are alike. No clock of theirs ticks, and no heartbeat is
 //! sent, so that ten thousand of them cost next to nothing.
 //!
-//! 1. A leader that was left alone for a while, and whose followers have everything, asks them to [rest](crate::peer::Rest).
+//! 1. A leader that was left alone for a while, and whose followers have everything, asks them to [rest](crate::peer::Rest). Its clock stands
+//!    for a few ticks, until they can have answered: a heartbeat would wake them again.
 //! 2. Who is like it agrees, and stops its election clock. From then on it trusts the *pulse* of the core that leads: one frame for each
 //!    node, however many groups sleep.
-//! 3. When all have agreed, the leader stops its clock, too.
+//! 3. When all have agreed, the leader sleeps, too.
 //!
 //! Whatever Raft has to say or to write wakes a replica, and so does a read that waits for a lease. A leader that wakes sends heartbeats, a
 //! follower that somebody else has woken tells its leader. Who misses the pulse for an election timeout wakes by itself.
@@ -15,17 +16,17 @@
 
 use super::{Groups, Member};
 use crate::group::Standing;
-use crate::limits::{ELECTION_TICKS, HEARTBEAT_TICKS, REST_TICKS};
+use crate::limits::{ASK_TICKS, ELECTION_TICKS, HEARTBEAT_TICKS, REST_TICKS};
 use crate::peer::{Pulse, Rest, Said};
-use crate::{FIRST_DATA_GROUP, ReplicaId};
+use crate::{FIRST_DATA_GROUP, ReplicaId, Replies};
 
 /// Whether a group sleeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Sleep {
     /// For so many ticks nothing was asked of it.
     Awake(usize),
-    /// It leads, and these have agreed.
-    Asking(Vec<ReplicaId>),
+    /// It leads, has asked so many ticks ago, and these have agreed.
+    Asking(usize, Vec<ReplicaId>),
     /// It leads, and all the others sleep.
     Leading,
     /// It follows whoever has this pulse.
@@ -35,6 +36,11 @@ pub(super) enum Sleep {
 impl Sleep {
     pub const fn is_asleep(&self) -> bool {
         matches!(self, Self::Leading | Self::Following(_))
+    }
+
+    /// Whether it sends no heartbeats for now, because it waits for agreement.
+    pub const fn is_hushed(&self) -> bool {
+        matches!(self, Self::Asking(..ASK_TICKS, _))
     }
 }
 
@@ -81,9 +87,13 @@ impl Groups {
         true
     }
 
-    /// Wakes a group if it sleeps: this replica, and through it the others.
+    /// Wakes a group if it sleeps, or is about to: this replica, and through it the others.
     pub(super) fn wake(&mut self, at: usize) {
-        if !self.rouse(at) {
+        let member = &mut self.members[at];
+        if matches!(member.sleep, Sleep::Asking(..)) && member.group.node.is_leader() {
+            member.sleep = Sleep::Awake(0);
+            self.mark(at);
+        } else if !self.rouse(at) {
             return;
         }
         let node = &mut self.members[at].group.node;
@@ -104,13 +114,17 @@ impl Groups {
     }
 
     /// Another replica has asked this one to rest, or agrees to it.
-    pub(super) fn receive_rest(&mut self, rest: &Rest) {
+    pub(super) fn receive_rest(&mut self, rest: &Rest, out: &mut impl Replies) {
         let Some(at) = self.position_of(rest.group).filter(|_| rest.to == self.layout.replica()) else {
             return;
         };
         if rest.agrees {
             self.agreed(at, rest);
             return;
+        }
+        if self.attention.dirty.has(at) {
+            // A busy core gets the last heartbeat in the same turn, and must have answered it.
+            self.advance(at, out);
         }
         let member = &mut self.members[at];
         let group = &mut member.group;
@@ -140,7 +154,7 @@ impl Groups {
 
     fn agreed(&mut self, at: usize, rest: &Rest) {
         let Member { group, sleep, .. } = &mut self.members[at];
-        let Sleep::Asking(agreed) = sleep else { return };
+        let Sleep::Asking(_, agreed) = sleep else { return };
         // Whatever was said or written meanwhile has ended the attempt, and so has a list of members that it must follow.
         // Who has stepped down for want of a quorum is still in its term: asleep it would keep all from electing.
         if !group.node.is_leader()
@@ -160,23 +174,30 @@ impl Groups {
 
     /// Sees to the sleep of a group that is awake, at a tick.
     pub(super) fn lull(&mut self, at: usize) {
-        let is_busy = self.attention.busy.has(at);
+        let is_busy = self.attention.busy.has(at) && !self.members[at].is_quiet(self.now.mono);
         let (may_sleep, pulse) = (!is_busy && self.may_sleep(at), self.pulse());
         let member = &mut self.members[at];
         // Most requests come and are answered between two ticks.
         let is_used = member.used.count(&member.group);
-        let Sleep::Awake(ticks) = &mut member.sleep else { return };
-        *ticks = if may_sleep && !is_used { *ticks + 1 } else { 0 };
-        if *ticks < REST_TICKS {
+        let (Sleep::Awake(ticks) | Sleep::Asking(ticks, _)) = &mut member.sleep else { return };
+        *ticks += 1;
+        if is_used || !may_sleep {
+            member.sleep = Sleep::Awake(0);
+        }
+        if !matches!(member.sleep, Sleep::Awake(REST_TICKS..)) {
             return;
         }
         let group = &member.group;
         let (from, last, term) = (self.layout.replica(), group.node.last().index, group.node.term());
+        // While a voter is away the clock must run: a leader that hears nobody steps down by it.
+        if !group.configuration.others(from).all(|voter| group.has_heard(voter, self.now.mono)) {
+            return;
+        }
         for to in group.configuration.other_members(from) {
             let rest = Rest { group: group.id, from, to, term, last, pulse, agrees: false };
             self.peers.outgoing.push(Said::Rest(rest).to(to.node()));
         }
-        self.members[at].sleep = Sleep::Asking(Vec::new());
+        self.members[at].sleep = Sleep::Asking(0, Vec::new());
     }
 
     fn may_sleep(&self, at: usize) -> bool {

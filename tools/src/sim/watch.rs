@@ -6,12 +6,16 @@ use pinion_shard::cluster::{Judge, Nodes};
 use pinion_shard::limits::MEMBERS_MAX;
 use pinion_wal::Mono;
 
+/// Behind one of so many turns the groups of its core are read at a new timestamp.
+const TURNS_PER_READ: u64 = 101;
+
 /// See the module page.
 #[derive(Default)]
 pub(super) struct Watch {
     pub judge: Judge,
     /// Of each node, as far as they were judged.
     starts: [u32; MEMBERS_MAX],
+    turns: u64,
 }
 
 struct Whole<'a>(&'a Cluster);
@@ -44,6 +48,14 @@ impl Watch {
         }
         let groups = nodes.cores(at).nth(core).expect("it has taken a turn");
         groups.check();
-        self.judge.turned(&nodes, at, groups, now)
+        self.judge.turned(&nodes, at, groups, now)?;
+        self.turns += 1;
+        if self.turns.is_multiple_of(TURNS_PER_READ)
+            && let Some(timestamp) = nodes.timestamp(now)
+        {
+            let node = cluster.node_mut(at).expect("it has taken a turn");
+            self.judge.read_at(node.machine_mut(core).owner_mut(), timestamp);
+        }
+        Ok(())
     }
 }

@@ -3,10 +3,13 @@
 //! | what | leaves |
 //! |---|---|
 //! | heartbeats, votes, acknowledgements, the clock, pings | at the end of the turn |
-//! | entries and requests | in their order, as long as the kernel has taken all but [a few](crate::peers::Neighbours::ahead_bytes_max) bytes; long ones in parts |
-//! | pieces of snapshots | one by one, when the kernel has taken everything |
+//! | entries and requests | in their order, as long as the kernel has taken all but [a few](crate::peers::Neighbours::ahead_bytes_max) bytes of them; long ones in parts |
+//! | pieces of snapshots | one by one, when the kernel has taken the one before |
+//!
+//! Entries and pieces wait for bytes of their own kind only, so nothing starves them.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 use pinion_wal::Mono;
@@ -15,6 +18,32 @@ use super::SILENCE_MS_MAX;
 use crate::peers::packet::{self, Kind, Packets};
 use crate::{ConnId, Outbox};
 
+/// Packets of one kind that have left, and that the kernel has not taken.
+#[derive(Debug, Default)]
+struct Untaken {
+    /// Where they stand among all bytes of the connection.
+    runs: VecDeque<Range<usize>>,
+    bytes: usize,
+}
+
+impl Untaken {
+    fn add(&mut self, run: Range<usize>) {
+        self.bytes += run.len();
+        match self.runs.back_mut() {
+            Some(last) if last.end == run.start => last.end = run.end,
+            _ => self.runs.push_back(run),
+        }
+    }
+
+    fn take_to(&mut self, taken: usize) {
+        while let Some(run) = self.runs.front_mut().filter(|run| run.start < taken) {
+            self.bytes -= taken.min(run.end) - run.start;
+            run.start = taken;
+            self.runs.pop_front_if(|run| run.end <= taken);
+        }
+    }
+}
+
 /// See the module page.
 #[derive(Debug)]
 pub(super) struct Stream {
@@ -22,7 +51,7 @@ pub(super) struct Stream {
     pub packets: Packets,
     /// What leaves at the end of the turn.
     pub out: Vec<u8>,
-    /// Beyond so many bytes entries and requests are held back. There is no limit unless the other end puts parts together.
+    /// Beyond so many bytes of them entries and requests are held back. There is no limit unless the other end puts parts together.
     pub ahead_bytes_max: usize,
     /// Bodies that are held back, of the first what has not left.
     held: VecDeque<(Kind, Bytes)>,
@@ -30,8 +59,12 @@ pub(super) struct Stream {
     /// Packets with pieces of snapshots.
     bulk: VecDeque<Vec<u8>>,
     bulk_bytes: usize,
-    /// Bytes that the kernel has not taken.
-    pub unsent_bytes: usize,
+    /// What was flushed and the kernel has not taken, among all bytes of the connection.
+    unsent: Range<usize>,
+    /// Entries, requests and replies.
+    ordered: Untaken,
+    /// Where the last piece of a snapshot ends.
+    piece_end: usize,
     /// When something came last.
     pub heard_at: Mono,
     /// When it is taken for dead, unless more comes.
@@ -51,34 +84,38 @@ impl Stream {
             held_bytes: 0,
             bulk: VecDeque::new(),
             bulk_bytes: 0,
-            unsent_bytes: 0,
+            unsent: 0..0,
+            ordered: Untaken::default(),
+            piece_end: 0,
             heard_at: now,
             dead_at: now.plus_millis(SILENCE_MS_MAX),
             is_over: false,
         }
     }
 
-    /// Bytes that nothing can pass any more.
-    const fn ahead_bytes(&self) -> usize {
-        self.unsent_bytes + self.out.len()
+    /// Where the next packet begins.
+    const fn end(&self) -> usize {
+        self.unsent.end + self.out.len()
     }
 
-    /// Whether one more packet may be added: however large it is, it must come through at some time.
+    /// Whether one more body may be [put in order](Self::put_in_order): however large it is, it must come through at some time.
     pub const fn has_room(&self, most: usize) -> bool {
-        self.ahead_bytes() + self.held_bytes <= most
+        self.ordered.bytes + self.held_bytes <= most
     }
 
-    /// Sends a frame before all that is held back. Entries must not crowd out what keeps their leader in office, so it has more room.
+    /// Sends a frame before all that is held back. Entries must not crowd out what keeps their leader in office, so they do not count.
     pub fn put_urgent(&mut self, frame: &[u8], most: usize) {
-        if self.ahead_bytes() <= most + most / 4 {
+        if self.end() - self.unsent.start - self.ordered.bytes <= most + most / 4 {
             packet::put(&mut self.out, Kind::Frame, |out| out.extend_from_slice(frame));
         }
     }
 
     /// Sends a body of about so many bytes behind all that were given here before.
     pub fn put_in_order(&mut self, kind: Kind, bytes: usize, write: impl FnOnce(&mut Vec<u8>)) {
-        if self.held.is_empty() && self.ahead_bytes() + bytes <= self.ahead_bytes_max {
-            return packet::put(&mut self.out, kind, write);
+        if self.held.is_empty() && self.ordered.bytes + bytes <= self.ahead_bytes_max {
+            let start = self.end();
+            packet::put(&mut self.out, kind, write);
+            return self.ordered.add(start..self.end());
         }
         let mut body = Vec::new();
         write(&mut body);
@@ -96,19 +133,23 @@ impl Stream {
         }
     }
 
+    /// The kernel has taken so many bytes.
+    pub fn sent(&mut self, bytes: usize) {
+        self.unsent.start += bytes.min(self.unsent.len());
+        self.ordered.take_to(self.unsent.start);
+    }
+
     pub fn flush(&mut self, outbox: &mut Outbox) {
-        // Else the kernel would never have taken everything while entries wait, and no snapshot would move.
-        if self.bulk.is_empty() || self.unsent_bytes == 0 {
-            self.release();
-        }
-        if self.unsent_bytes == 0
+        self.release();
+        if self.unsent.start >= self.piece_end
             && let Some(packet) = self.bulk.pop_front()
         {
             self.bulk_bytes -= packet.len();
             self.out.extend(packet);
+            self.piece_end = self.end();
         }
         if !self.out.is_empty() {
-            self.unsent_bytes += self.out.len();
+            self.unsent.end = self.end();
             let full = std::mem::replace(&mut self.out, outbox.buffer());
             outbox.send(self.conn, full);
         }
@@ -116,13 +157,15 @@ impl Stream {
 
     /// Lets as much leave of what was held back as there is room for.
     fn release(&mut self) {
-        while let room @ 1.. = self.ahead_bytes_max.saturating_sub(self.ahead_bytes())
+        while let room @ 1.. = self.ahead_bytes_max.saturating_sub(self.ordered.bytes)
+            && let start = self.end()
             && let Some((kind, body)) = self.held.front_mut()
         {
             let part = body.split_to(room.min(body.len()));
             self.held_bytes -= part.len();
             packet::put_part(&mut self.out, &part, body.is_empty().then_some(*kind));
             self.held.pop_front_if(|(_, body)| body.is_empty());
+            self.ordered.add(start..self.end());
         }
     }
 }

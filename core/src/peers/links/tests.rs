@@ -54,10 +54,16 @@ fn behind_a_long_entry(protocol: u32, long: &[u8]) -> Vec<Bytes> {
     links.frame(NodeId(2), Urgency::Append, b"a");
     links.flush(&mut outbox);
     links.frame(NodeId(2), Urgency::Heartbeat, b"h");
-    while std::mem::take(&mut links.stream(Whose::Peer(0)).unsent_bytes) > 0 {
+    for _ in 0..4 {
+        links.stream(Whose::Peer(0)).sent(usize::MAX);
         links.flush(&mut outbox);
     }
     assert!(links.stream(Whose::Peer(0)).has_room(0), "nothing is left");
+    bodies(&mut outbox)
+}
+
+/// What has left on the only connection.
+fn bodies(outbox: &mut Outbox) -> Vec<Bytes> {
     let mut packets = Packets::default();
     for action in outbox.drain() {
         let Action::Send(_, bytes) = action else { panic!("nothing else is done") };
@@ -74,6 +80,29 @@ fn a_heartbeat_passes_a_long_entry() {
     let long: Vec<u8> = (0..=250).cycle().take(5 * AHEAD_BYTES_MAX / 2).collect();
     assert!(behind_a_long_entry(PROTOCOL_OF_PARTS, &long) == [b"h", &long[..], b"r", b"a"]);
     assert!(behind_a_long_entry(PROTOCOL_OF_PARTS - 1, &long) == [&long[..], b"r", b"a", b"h"]);
+}
+
+/// O5: on a way that heartbeats keep full, entries and snapshots move, beside one another.
+#[test]
+fn no_kind_of_packets_starves_another() {
+    let (mut stream, mut outbox) = (Stream::new(ConnId { slot: 2, generation: 0 }, Mono(0)), Outbox::new());
+    stream.ahead_bytes_max = 1_000;
+    stream.put_urgent(&[b'h'; 2_000], SHARE);
+    stream.flush(&mut outbox);
+    assert!(stream.has_room(1_000));
+    for _ in 0..3 {
+        stream.put_in_order(Kind::Frame, 1_000, |out| out.extend([b'a'; 1_000]));
+        stream.put_bulk(&[b'b'; 1_000], SHARE);
+    }
+    for _ in 0..100 {
+        stream.put_urgent(&[b'h'; 500], SHARE);
+        stream.flush(&mut outbox);
+        stream.sent(500);
+    }
+    let firsts = bodies(&mut outbox).into_iter().map(|body| body[0]);
+    let firsts: Vec<u8> = firsts.filter(|first| *first != b'h').collect();
+    assert_eq!(firsts.len(), 6);
+    assert!(firsts.windows(3).all(|three| three != b"aaa" && three != b"bbb"), "{firsts:?}");
 }
 
 /// O5: a node that takes nothing fills its own queue and no other; heartbeats still find room there.
