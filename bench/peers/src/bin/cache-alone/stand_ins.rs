@@ -125,10 +125,14 @@ pub mod row_cache {
         }
 
         pub fn resize(&self, _bytes: usize, _slab: &crate::slab::Slab) {}
+
+        pub fn leave_room(&self) {}
     }
 }
 
 pub mod slab {
+    pub const PIECE_BYTES_MIN: usize = 4096;
+
     #[derive(Clone)]
     pub struct Slab;
 
