@@ -85,7 +85,7 @@ A server on CPU 0, the load on CPU 1:
   pinion-bench background --server-cpus 0 --cpus 1 --svg background.svg \\
     'pinion --port {port} --data-dir {dir} --cores 0 --memory 1GiB'
 
-The last two lines have the figures: p99 beside flushes and compactions, in quiet, and their ratio; also p99 while only removed files are discarded, which is not judged.";
+The last two lines have the figures: p99 beside flushes and compactions, in quiet, and their ratio; also p99 while only removed files are discarded, which has the same bound.";
 
 /// What runs beside the requests of a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -311,7 +311,7 @@ fn figures(name: &str, windows: &[Window], of: fn(&Window) -> &Tally) -> Result<
         "operation={name} beside_p99_us={beside:.0} removal_p99_us={removal:.0} quiet_p99_us={quiet:.0} ratio={:.2} beside_windows={beside_windows} quiet_windows={quiet_windows} \
          written_mb_per_s={written:.0} verdict={}",
         beside / quiet,
-        if beside <= RATIO_MAX * quiet { "holds" } else { "MISSED" }
+        if beside.max(removal) <= RATIO_MAX * quiet { "holds" } else { "MISSED" }
     ))
 }
 
@@ -362,7 +362,8 @@ mod tests {
         let line = figures("get", &windows, gets_of).expect("both were seen");
         assert!(line.contains("ratio=1.50 beside_windows=1 quiet_windows=2"), "{line}");
         assert!(line.contains("removal_p99_us=900"), "{line}");
-        assert!(line.ends_with("written_mb_per_s=200 verdict=holds"), "{line}");
+        assert!(line.ends_with("written_mb_per_s=200 verdict=MISSED"), "{line}");
+        assert!(figures("get", &windows[..5], gets_of).is_ok_and(|line| line.ends_with("holds")));
         let error = figures("get", &windows[..3], gets_of).expect_err("it was never quiet").to_string();
         assert!(error.contains("in quiet"), "{error}");
         let picture = picture(&windows).expect("it can be drawn");

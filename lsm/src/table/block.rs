@@ -25,6 +25,8 @@ const HEAD_BYTES: usize = 8;
 const SLOT_BYTES: usize = 3;
 /// Timestamp and cell tag of a row.
 const ROW_BYTES: usize = 9;
+/// Head, tags, starts and prefix of most blocks lie within so many bytes.
+const USUAL_FRONT_BYTES: usize = 160;
 /// Starts are 16 bits: only the last row of a block may end beyond.
 pub(crate) const BLOCK_BYTES_MAX: usize = 1 << 16;
 
@@ -181,6 +183,13 @@ pub(crate) enum Found {
 impl Block {
     /// Takes `len` bytes for a block; the error is the offset of the first byte that makes no sense.
     pub fn parse(piece: Piece, len: usize) -> Result<Self, usize> {
+        let block = Self::of_head(piece, len)?;
+        block.check(0..block.count)?;
+        Ok(block)
+    }
+
+    /// Reads nothing but the head.
+    fn of_head(piece: Piece, len: usize) -> Result<Self, usize> {
         let mut take = Take::new(&piece[..len]);
         let count = take.u32().ok_or(0usize)? as usize;
         let prefix_len = take.u32().ok_or(4usize)? as usize;
@@ -190,12 +199,42 @@ impl Block {
         if count == 0 || rows > len {
             return Err(0);
         }
-        let block = Self { piece, count, starts, prefix, rows, end: len, found: RowSet::NONE.into() };
-        for row in 0..count {
-            let start = block.start(row);
-            block.decode(start).ok_or(start)?;
+        Ok(Self { piece, count, starts, prefix, rows, end: len, found: RowSet::NONE.into() })
+    }
+
+    fn check(&self, rows: impl Iterator<Item = usize>) -> Result<(), usize> {
+        rows.map(|row| self.start(row)).try_for_each(|start| self.decode(start).map(drop).ok_or(start))
+    }
+
+    /// As much of a block of `len` bytes as it takes to [find](Self::find) keys with this `hash`, and good for nothing else: rows with other
+    /// tags are not verified, and those behind the last one that fits are not there. `unpack` fills its slice with the front of the block.
+    ///
+    /// `None`: something makes no sense, and [`Block::parse`] is to judge.
+    pub fn skim(
+        mut piece: Piece,
+        len: usize,
+        hash: u64,
+        unpack: impl Fn(&mut [u8]) -> Option<()>,
+    ) -> Option<Self> {
+        unpack(&mut piece[..len.min(USUAL_FRONT_BYTES)])?;
+        let mut block = Self::of_head(piece, len).ok()?;
+        if block.rows > USUAL_FRONT_BYTES {
+            unpack(&mut block.piece[..block.rows])?;
         }
-        Ok(block)
+        let behind = block.tagged(hash).next_back().map_or(0, |last| last + 1);
+        if behind < block.count {
+            block.end = block.start(behind).min(len);
+        }
+        unpack(&mut block.piece[..block.end])?;
+        block.check(block.tagged(hash)).ok()?;
+        Some(block)
+    }
+
+    /// The rows whose tags fit.
+    #[inline]
+    fn tagged(&self, hash: u64) -> impl DoubleEndedIterator<Item = usize> {
+        let tags = self.piece[HEAD_BYTES..self.starts].iter().enumerate();
+        tags.filter(move |&(_, &tag)| tag == hash as u8).map(|(row, _)| row)
     }
 
     pub const fn count(&self) -> usize {
@@ -230,7 +269,7 @@ impl Block {
 
     #[inline]
     pub fn row(&self, row: usize) -> BlockRow<'_> {
-        self.decode(self.start(row)).expect("every row was decoded when the block was parsed")
+        self.decode(self.start(row)).expect("the row was decoded when the block was parsed or skimmed")
     }
 
     /// A row that a point read has found.
@@ -294,8 +333,7 @@ impl Block {
     /// Asks for the first row whose tag fits.
     #[inline]
     pub fn prefetch_row(&self, hash: u64) {
-        let tags = &self.piece[HEAD_BYTES..self.starts];
-        if let Some(row) = tags.iter().position(|&found| found == hash as u8) {
+        if let Some(row) = self.tagged(hash).next() {
             let start = self.start(row);
             (0..3).for_each(|line| self.piece.prefetch(start + line * 64));
         }
@@ -305,21 +343,17 @@ impl Block {
     #[inline]
     pub fn find(&self, key: &[u8], hash: u64, at: Timestamp) -> Found {
         let Some(suffix) = key.strip_prefix(self.prefix()) else { return Found::Nothing };
-        let tag = hash as u8;
-        let tags = &self.piece[HEAD_BYTES..self.starts];
-        let first = tags.iter().enumerate().filter(|&(_, &found)| found == tag);
-        let Some(first) = first.map(|(row, _)| row).find(|&row| self.row(row).suffix == suffix) else {
-            return Found::Nothing;
-        };
-        for row in first..self.count {
+        for row in self.tagged(hash) {
             let found = self.row(row);
-            if found.suffix != suffix {
-                return Found::Nothing;
-            }
-            if found.at <= at {
-                return Found::Row(row);
+            if found.suffix == suffix {
+                if found.at <= at {
+                    return Found::Row(row);
+                }
+                if row + 1 == self.count {
+                    return Found::GoOn;
+                }
             }
         }
-        Found::GoOn
+        Found::Nothing
     }
 }

@@ -147,6 +147,58 @@ pub(crate) fn open(
     place: Place<'_>,
     slab: &Slab,
 ) -> Result<(Piece, usize, usize), ReadError> {
+    let packed = verify(bytes, kind, place)?;
+    let mut piece = slab.piece(packed.raw);
+    packed.unpack(&mut piece[..packed.raw])?;
+    Ok((piece, packed.raw, packed.total))
+}
+
+/// The payload of an envelope that was verified.
+pub(crate) struct Packed<'a> {
+    payload: &'a [u8],
+    compression: Compression,
+    /// Bytes of the raw block, and of the envelope.
+    pub raw: usize,
+    total: usize,
+    place: Place<'a>,
+}
+
+impl Packed<'_> {
+    /// Whether the front of the raw block can be had without the rest.
+    pub fn has_fronts(&self) -> bool {
+        self.compression != Compression::Zstd
+    }
+
+    /// Fills `into` with the raw block, or with [its front](Self::has_fronts).
+    ///
+    /// LZ4 is packed by one library and unpacked by another: each takes two thirds of the other's time, and only this one can stop early.
+    pub fn unpack(&self, into: &mut [u8]) -> Result<(), ReadError> {
+        let (payload, len) = (self.payload, into.len());
+        let done = match self.compression {
+            Compression::None => (payload.len() == self.raw).then(|| {
+                into.copy_from_slice(&payload[..len]);
+                len
+            }),
+            Compression::Lz4 if len < self.raw => {
+                // A match at distance zero, which no compressor writes, leaves what stood there.
+                into.fill(0);
+                lzzzz::lz4::decompress_partial(payload, into, len).ok()
+            }
+            Compression::Lz4 => lzzzz::lz4::decompress(payload, into).ok(),
+            Compression::Zstd => {
+                ZSTD_DECOMPRESSOR.with_borrow_mut(|zstd| zstd.decompress(into, payload).ok())
+            }
+        };
+        if done != Some(len) {
+            let Place { file, offset, .. } = self.place;
+            return Err(corruption(file, offset, Flaw::Length, len, done.unwrap_or(0)).into());
+        }
+        Ok(())
+    }
+}
+
+/// Verifies all of the envelope at the front of `bytes`.
+pub(crate) fn verify<'a>(bytes: &'a [u8], kind: Kind, place: Place<'a>) -> Result<Packed<'a>, ReadError> {
     let Place { file, origin, offset } = place;
     let short = || corruption(file, offset, Flaw::Length, ENVELOPE_BYTES, bytes.len());
     let mut take = Take::new(bytes);
@@ -171,27 +223,18 @@ pub(crate) fn open(
     if found_kind != kind as u8 {
         return Err(corruption(file, offset, Flaw::Kind, kind as u8, found_kind).into());
     }
-    if raw > RAW_BYTES_MAX {
-        return Err(corruption(file, offset, Flaw::Length, RAW_BYTES_MAX, raw).into());
+    if raw.max(stored) > RAW_BYTES_MAX {
+        return Err(corruption(file, offset, Flaw::Length, RAW_BYTES_MAX, raw.max(stored)).into());
     }
     let payload = &bytes[ENVELOPE_BYTES..ENVELOPE_BYTES + stored];
-    let mut piece = slab.piece(raw);
-    let into = &mut piece[..raw];
-    let done = match compression {
-        0 if stored == raw => {
-            into.copy_from_slice(payload);
-            Some(raw)
-        }
-        0 => None,
-        1 => lz4_flex::block::decompress_into(payload, into).ok(),
-        2 => ZSTD_DECOMPRESSOR.with_borrow_mut(|zstd| zstd.decompress(into, payload).ok()),
+    let compression = match compression {
+        0 => Compression::None,
+        1 => Compression::Lz4,
+        2 => Compression::Zstd,
         other => {
             let (file, number) = (file.to_owned(), other.into());
             return Err(ReadError::Unsupported { file, what: "compression", number });
         }
     };
-    if done != Some(raw) {
-        return Err(corruption(file, offset, Flaw::Length, raw, done.unwrap_or(0)).into());
-    }
-    Ok((piece, raw, total))
+    Ok(Packed { payload, compression, raw, total, place })
 }

@@ -45,6 +45,15 @@ fn read_all(bytes: &[u8], info: &TableInfo) -> bool {
                 sound &= table.get(&key, hash_of(&key), at, |_, _| ()).await.is_ok();
             }
         }
+        if let Ok(meta) = table.meta(0).await {
+            for offset in (0..meta.index.len()).map(|number| meta.index.handle(number).offset) {
+                for key in (0..20).map(|number| format!("key-{number:04}").into_bytes()) {
+                    let (stored, hash) = (bytes.get(offset as usize..).unwrap_or_default(), hash_of(&key));
+                    let skimmed = table.skim_block(stored, offset, hash);
+                    sound &= skimmed.map(|block| block.find(&key, hash, Timestamp(5))).is_some();
+                }
+            }
+        }
         let merged = async {
             let mut merge = Merge::new(std::iter::once(vec![table.clone()])).await?;
             while merge.row().is_some() {

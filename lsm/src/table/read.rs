@@ -306,7 +306,7 @@ impl Table {
         }
         let Some(first) = meta.index.seek(key) else { return Ok(None) };
         for number in first..meta.index.len() {
-            let block = self.block(&meta, number).await?;
+            let block = self.block_for(&meta, number, Some(hash)).await?;
             match block.find(key, hash, at) {
                 Found::Row(row) => {
                     let row = block.found_row(row);
@@ -371,6 +371,16 @@ impl Table {
 
     /// A data block.
     pub async fn block(self: &Rc<Self>, meta: &Rc<Meta>, number: usize) -> Result<Rc<Block>, ReadError> {
+        self.block_for(meta, number, None).await
+    }
+
+    /// For a `point` read with this hash, one that the cache does not want is only [skimmed](Block::skim).
+    async fn block_for(
+        &self,
+        meta: &Rc<Meta>,
+        number: usize,
+        point: Option<u64>,
+    ) -> Result<Rc<Block>, ReadError> {
         if let Some(block) = meta.blocks[number].used() {
             self.file.note_hit();
             return Ok(block.clone());
@@ -383,8 +393,26 @@ impl Table {
             return Ok(block.clone());
         }
         self.file.cache.note_fetch(handle.bytes.into());
-        self.file.cache.await_block(self.partition(meta), number);
-        self.take_block(meta, number, &self.read(handle.offset, handle.bytes.into()).await?)
+        let skimmed = point.filter(|_| self.file.cache.bypass(self.partition(meta), number));
+        if skimmed.is_none() {
+            self.file.cache.await_block(self.partition(meta), number);
+        }
+        let bytes = self.read(handle.offset, handle.bytes.into()).await?;
+        let Some(hash) = skimmed else { return self.take_block(meta, number, &bytes) };
+        self.file.reads.miss(Cached::Data);
+        let block = self.skim_block(&bytes, handle.offset, hash);
+        block.map_or_else(|| self.decode_block(&bytes, handle.offset), Ok).map(Rc::new)
+    }
+
+    /// `None`: something makes no sense, and [`Table::decode_block`] is to judge.
+    pub(super) fn skim_block(&self, bytes: &[u8], offset: u64, hash: u64) -> Option<Block> {
+        let packed = envelope::verify(bytes, Kind::Data, self.place(offset)).ok()?;
+        let mut piece = self.file.cache.slab().piece(packed.raw);
+        if packed.has_fronts() {
+            return Block::skim(piece, packed.raw, hash, |front| packed.unpack(front).ok());
+        }
+        packed.unpack(&mut piece[..packed.raw]).ok()?;
+        Block::skim(piece, packed.raw, hash, |_| Some(()))
     }
 
     /// Verifies and caches a data block that was read from the disk.
@@ -507,9 +535,12 @@ impl Table {
         cause
     }
 
+    fn place(&self, offset: u64) -> Place<'_> {
+        Place { file: &self.file.path, origin: self.info.origin, offset }
+    }
+
     fn open_envelope(&self, bytes: &[u8], offset: u64, kind: Kind) -> Result<(Piece, usize), ReadError> {
-        let place = Place { file: &self.file.path, origin: self.info.origin, offset };
-        let (piece, len, _) = envelope::open(bytes, kind, place, self.file.cache.slab())?;
+        let (piece, len, _) = envelope::open(bytes, kind, self.place(offset), self.file.cache.slab())?;
         Ok((piece, len))
     }
 

@@ -77,6 +77,51 @@ fn a_block_finds_keys_and_versions_and_their_order() {
     }
 }
 
+/// Tags collide among so many keys, and the head of the largest blocks is longer than what is unpacked first.
+#[test]
+fn a_skimmed_block_answers_as_the_whole_one_for_half_of_its_bytes() {
+    let keys: Vec<_> = (0..120).map(|number| format!("key-{number:03}").into_bytes()).collect();
+    for (count, compression) in
+        [(1, Compression::Lz4), (20, Compression::None), (20, Compression::Lz4), (100, Compression::Lz4)]
+    {
+        let values: Vec<_> = keys[..count].iter().map(|key| key.repeat(30)).collect();
+        let pairs = keys.iter().zip(&values);
+        let rows = pairs
+            .flat_map(|(key, value)| [(&key[..], 9, Cell::Inline(value)), (&key[..], 4, Cell::Tombstone)]);
+        let (whole, raw) = block(&rows.collect::<Vec<_>>());
+        let (mut sealed, slab, unpacked) = (Vec::new(), Slab::new(), std::cell::Cell::new(0));
+        envelope::seal(
+            &mut sealed,
+            &mut envelope::Scratch::default(),
+            &raw,
+            Kind::Data,
+            compression,
+            ORIGIN,
+            0,
+        );
+        assert_eq!(sealed[13], compression as u8);
+        let packed =
+            envelope::verify(&sealed, Kind::Data, Place { file: "f", origin: ORIGIN, offset: 0 }).unwrap();
+        let unpack = |front: &mut [u8]| {
+            unpacked.update(|bytes| bytes + front.len());
+            packed.unpack(front).ok()
+        };
+        for key in &keys[..=count] {
+            let (mut piece, hash) = (slab.piece(raw.len()), hash_of(key));
+            piece.fill(hash as u8);
+            let skimmed = Block::skim(piece, raw.len(), hash, unpack).expect("it is sound");
+            for at in [1, 4, 9].map(Timestamp) {
+                let found = whole.find(key, hash, at);
+                assert_eq!(skimmed.find(key, hash, at), found);
+                if let Found::Row(row) = found {
+                    assert_eq!(skimmed.row(row).cell, whole.row(row).cell);
+                }
+            }
+        }
+        assert!(count == 1 || unpacked.get() < count * raw.len() * 3 / 4, "{unpacked:?} of {count}");
+    }
+}
+
 #[test]
 fn a_cut_or_changed_block_never_panics() {
     let (_, bytes) = block(&[(b"aa", 1, Cell::Inline(b"1")), (b"ab", 2, Cell::Inline(&[5; 200]))]);

@@ -258,7 +258,7 @@ impl<'a> Writer<'a> {
             self.start(PIECE_BYTES, &mut take).await?;
             self.last_written().await?;
             engine.disk.sync(self.file).await?;
-            engine.member().tact().note_piece(engine.timer.now().nanos_since(begun));
+            engine.member().tact().note_piece(begun, engine.timer.now());
             len -= PIECE_BYTES;
         }
         if len > 0 { self.start(len, take).await } else { Ok(()) }

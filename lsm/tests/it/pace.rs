@@ -77,7 +77,7 @@ fn the_background_takes_its_time_while_there_is_room() {
     assert!(is_paced(flush) && compaction < whole / 20, "{flush} and {compaction} ms");
 }
 
-/// O4: beside a log that writes little a table is written in small pieces, with pauses; else at once.
+/// O4: beside a log that writes little a table is written in small pieces, without a pause; else at once.
 #[test]
 fn tables_are_written_with_tact_beside_a_log_that_writes_little() {
     // Every operation of the disk takes a millisecond. Answers those of a flush, and the most bytes in one.
@@ -106,7 +106,7 @@ fn tables_are_written_with_tact_beside_a_log_that_writes_little() {
         assert!((0..ROWS).all(|number| world.get(&tree, &key(number), 1).unwrap().is_some()));
         (millis - 1_000, most_bytes >> 10)
     };
-    let [silent, little, much] = [0, 1 << 20, 100 << 20].map(flush_beside);
+    let [silent, trickle, little, much] = [0, 80 << 10, 1 << 20, 100 << 20].map(flush_beside);
     assert!(silent == much && matches!(silent, (..100, 256)), "{silent:?} {much:?}");
-    assert!(matches!(little, (800..1_300, 32)), "{little:?}");
+    assert!(trickle == little && matches!(little, (200..350, 32)), "{trickle:?} {little:?}");
 }

@@ -218,3 +218,25 @@ fn rows_leave_floors_alone_and_follow_the_budget() {
     rows.missed(1, |rows| rows.skewed(KEYS));
     assert!(engine.cache().metrics().meta_bytes > 0, "indexes and filters went for the sake of rows");
 }
+
+#[test]
+fn blocks_bypass_the_cache_while_none_is_wanted_again() {
+    const KEYS: u64 = 300_000;
+    let mut rows = Rows::new(1, KEYS, 1_900 << 10);
+    let mut sorted: Vec<_> = (0..KEYS).map(key).collect();
+    sorted.sort_unstable();
+    // How many of 2,000 reads do, of which so many in a row are of neighbours.
+    let mut bypassed = |neighbours: usize| {
+        let before = rows.world.engine.cache().metrics().bypassed;
+        for _ in 0..2_000 / neighbours {
+            for &key in &sorted[rows.rng.usize(..sorted.len() - neighbours)..][..neighbours] {
+                if let Some(begun) = rows.ask(key, u64::MAX).unwrap() {
+                    rows.end(begun).unwrap();
+                }
+            }
+        }
+        rows.world.engine.cache().metrics().bypassed - before
+    };
+    let seen = [1, 1, 2, 2].map(&mut bypassed);
+    assert!(matches!(seen, [_, 1_500..2_000, 0..20, 0]), "{seen:?}");
+}

@@ -1,4 +1,4 @@
-//! What `lsm/src/cache.rs` names of its crate, with the fields that it uses and no files behind them.
+//! What `lsm/src/cache` names of its crate, with the fields that it uses and no files behind them.
 //!
 //! What a hit, an insertion or an eviction of a block works on has the type that it has there. The rest does nothing.
 

@@ -7,6 +7,9 @@
 //! passes through the small queue and pushes nothing out of the main one. Metas (index and filter of a partition of a table) enter the
 //! main queue at the highest count, and stay while a block of their partition is cached.
 //!
+//! While hardly any new block of a tree is wanted again, as when a set many times the cache is read without favourites, those of point reads
+//! [bypass](Cache::bypass) the small queue and become ghosts at once. Their readers then unpack no more of them than they need.
+//!
 //! Each tree has a floor: while it holds less, nothing of it goes for the sake of others, however hot they are. All floors
 //! together are a part of the budget ([`FLOORS_PART`]), so the rest goes where it is used most. And it has a ceiling
 //! ([`CEILING_PERCENT`]): what it holds above that is only lent, and gets no further round in the main queue, however hot, while room is made for another tree.
@@ -18,6 +21,8 @@
 //!
 //! Invariants: the bytes of all entries are at most the budget, save what a single insertion could not make room for
 //! (then it is not cached); something is held exactly as long as the cache has an entry for it.
+
+mod ghosts;
 
 use std::cell::{Cell as StdCell, Ref, RefCell};
 use std::collections::VecDeque;
@@ -33,6 +38,7 @@ use crate::row_cache::{Balance, RowCache};
 use crate::slab::{PIECE_BYTES_MIN, Slab, prefetch};
 use crate::table::block::Block;
 use crate::table::{Meta, Partition};
+use ghosts::{Ghosts, Waste};
 
 /// A place for something cached, where it is used.
 #[derive(Debug)]
@@ -95,6 +101,8 @@ impl<T> Held<T> {
 
 /// Bytes of an entry besides its contents: slot, queue, allocations.
 const ENTRY_BYTES: usize = 160;
+/// What a block is taken for before it is read.
+const USUAL_BYTES: usize = PIECE_BYTES_MIN + ENTRY_BYTES;
 /// Reads of the disk that are in flight hold at most this part of the budget, in bytes of their blocks …
 const READ_PART: usize = 16;
 /// … but always so many.
@@ -107,10 +115,8 @@ const RESERVED_PART: usize = 4;
 const USES_MAX: u8 = 3;
 /// Beyond this part of the budget new blocks leave the small queue.
 const SMALL_PART: usize = 32;
-/// Ghosts are this part of the entries …
+/// Ghosts are this part of the entries.
 const GHOSTS_PART: usize = 2;
-/// … and at least so many.
-const GHOSTS_MIN: usize = 64;
 /// The floors of all trees that have something in the cache share this part of the budget.
 const FLOORS_PART: usize = 4;
 /// The ceiling of a tree, in percent of the budget.
@@ -151,6 +157,8 @@ pub struct CacheMetrics {
     pub inserted: u64,
     /// Entries that were pushed out.
     pub evicted: u64,
+    /// Blocks that were read from the disk and not inserted, since hardly any new one was wanted again.
+    pub bypassed: u64,
     /// What more memory would have earned: reads of blocks that had left shortly before, for each TiB that keeping all such blocks would have
     /// taken. It wraps around.
     pub spared_by_tib: u64,
@@ -177,13 +185,14 @@ struct Inner {
     next_stamp: u64,
     inserted: u64,
     evicted: u64,
+    bypassed: u64,
     spared_by_tib: u64,
     fetched_bytes: u64,
     /// Tree, meta and name of a block that is being read, until there is room for it.
     awaited: Option<(TreeId, Weak<Meta>, u64)>,
-    /// Bytes that were read since rows and blocks were balanced, and `evicted` then.
+    /// Bytes that were read since rows and blocks were balanced, and how many entries had found no lasting room then.
     read_bytes: usize,
-    evicted_before: u64,
+    unplaced_before: u64,
 }
 
 /// Bytes held of a tree, and those of them that are metas.
@@ -191,43 +200,12 @@ struct Holding {
     tree: TreeId,
     bytes: StdCell<usize>,
     meta_bytes: StdCell<usize>,
+    waste: Waste,
 }
 
 impl Holding {
     fn new(tree: TreeId) -> Rc<Self> {
-        Rc::new(Self { tree, bytes: StdCell::new(0), meta_bytes: StdCell::new(0) })
-    }
-}
-
-/// Fingerprints of blocks that left unused, each in a place that its name decides. One is remembered until another takes its place,
-/// on average for as many as there are places: against an exact queue with a set the cache is a third faster, and holds as much.
-#[derive(Default)]
-struct Ghosts(Vec<u32>);
-
-impl Ghosts {
-    /// Place and fingerprint, which is never zero.
-    fn find(&mut self, name: u64) -> Option<(&mut u32, u32)> {
-        let place = ((name >> 32) * self.0.len() as u64) >> 32;
-        Some((self.0.get_mut(place as usize)?, name as u32 | 1 << 31))
-    }
-
-    /// There are to be about so many `places`; all is forgotten when that has changed by much.
-    fn remember(&mut self, name: u64, places: usize) {
-        let places = places.max(GHOSTS_MIN);
-        if self.0.len().abs_diff(places) > places / 2 {
-            self.0 = vec![0; places];
-        }
-        if let Some((place, fingerprint)) = self.find(name) {
-            *place = fingerprint;
-        }
-    }
-
-    /// Whether a name is remembered. Then it is no longer.
-    fn take(&mut self, name: u64) -> bool {
-        self.find(name)
-            .filter(|(place, fingerprint)| **place == *fingerprint)
-            .map(|(place, _)| *place = 0)
-            .is_some()
+        Rc::new(Self { tree, bytes: StdCell::new(0), meta_bytes: StdCell::new(0), waste: Waste::default() })
     }
 }
 
@@ -307,6 +285,23 @@ impl Cache {
         self.inner.borrow().fetched_bytes
     }
 
+    /// Whether a block that a point read is about to fetch is not to be cached. Then it is remembered as one that left unused.
+    pub(crate) fn bypass(&self, partition: &Partition, number: usize) -> bool {
+        let (inner, name) = (&mut *self.inner.borrow_mut(), name_of_block(partition, number));
+        let Some(of_tree) = inner.of_trees.get(&partition.tree) else { return false };
+        let bypasses = of_tree.waste.is_usual()
+            && inner.used + USUAL_BYTES > inner.budget
+            && of_tree.bytes.get() >= inner.floor()
+            && !inner.ghosts.has(name);
+        if bypasses {
+            of_tree.waste.note_unused();
+            inner.ghosts.remember(name, inner.live / GHOSTS_PART);
+            inner.bypassed += 1;
+            self.balance(inner, USUAL_BYTES);
+        }
+        bypasses
+    }
+
     /// A block is being read, and will be [inserted](Self::insert_block).
     pub(crate) fn await_block(&self, partition: &Partition, number: usize) {
         let awaited = |meta: Ref<'_, Rc<Meta>>| {
@@ -323,11 +318,9 @@ impl Cache {
         let Some(meta) = meta.upgrade() else { return };
         // The block counts meanwhile, so that its meta stays.
         meta.cached_blocks.update(|blocks| blocks + 1);
-        inner.make_room(PIECE_BYTES_MIN + ENTRY_BYTES, Some(tree));
+        inner.make_room(USUAL_BYTES, Some(tree));
         meta.cached_blocks.update(|blocks| blocks - 1);
-        if let Some((place, _)) = inner.ghosts.find(name) {
-            prefetch(std::ptr::from_ref(place).cast());
-        }
+        inner.ghosts.prefetch(name);
     }
 
     /// The row cache.
@@ -347,7 +340,8 @@ impl Cache {
             block_bytes: inner.used - inner.meta_used - inner.reserved - self.rows.bytes(),
             read_bytes: std::mem::take(&mut inner.read_bytes),
         });
-        if std::mem::replace(&mut inner.evicted_before, inner.evicted) != inner.evicted {
+        let unplaced = inner.evicted + inner.bypassed;
+        if std::mem::replace(&mut inner.unplaced_before, unplaced) != unplaced {
             self.resize_rows(inner, wanted, 0);
         }
     }
@@ -396,6 +390,7 @@ impl Cache {
             entries: inner.live,
             inserted: inner.inserted,
             evicted: inner.evicted,
+            bypassed: inner.bypassed,
             spared_by_tib: inner.spared_by_tib,
         }
     }
@@ -566,7 +561,8 @@ impl Inner {
         });
         let is_back = self.ghosts.take(name);
         if is_back {
-            let ghost_bytes = (self.ghosts.0.len() * bytes) as u64;
+            of_tree.waste.note_wanted();
+            let ghost_bytes = (self.ghosts.places() * bytes) as u64;
             self.spared_by_tib = self.spared_by_tib.wrapping_add((1 << 40) / ghost_bytes);
         }
         let in_small = !is_back && !main;
@@ -621,13 +617,18 @@ impl Inner {
     fn leave_small(&mut self) {
         let Some(ticket) = self.small.pop_front() else { return };
         let Some(entry) = self.current(ticket) else { return };
-        if entry.item.take_uses() > 0 || self.is_protected(entry) {
+        let was_used = entry.item.take_uses() > 0;
+        if was_used {
+            entry.of_tree.waste.note_wanted();
+        }
+        if was_used || self.is_protected(entry) {
             let entry = self.entries[ticket.slot as usize].as_mut().expect("seen above");
             entry.in_small = false;
             self.small_used -= entry.bytes;
             self.main.push_back(ticket);
         } else {
             let name = entry.name;
+            entry.of_tree.waste.note_unused();
             self.evict(ticket.slot);
             self.ghosts.remember(name, self.live / GHOSTS_PART);
         }
