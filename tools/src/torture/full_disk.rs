@@ -1,6 +1,6 @@
 //! A real server on a small file system that is filled up under it.
 //!
-//! Each round has three lives under the load of the torture:
+//! Each round takes the next choice of cores, and has three lives under the load of the torture:
 //!
 //! | life | what happens | what must hold |
 //! |---|---|---|
@@ -137,7 +137,8 @@ impl<'a> Run<'a> {
                 arguments.clone()
             },
         };
-        let cores = self.load.cores.first().map_or("0", String::as_str);
+        let cores =
+            self.load.cores.iter().cycle().nth(self.report.rounds as usize).map_or("0", String::as_str);
         let mut running = server.start_with_log(cores, self.log.clone()).map_err(|e| e.to_string())?;
         running.wait_until_ready(START_PATIENCE).map_err(|e| format!("the server did not start: {e}"))?;
         let mut client = connect(self.port)?;
