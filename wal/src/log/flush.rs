@@ -504,7 +504,7 @@ impl Wal {
         self.groups_in_oldest()
     }
 
-    /// The groups that have entries in the oldest segment.
+    /// The groups that have entries in the oldest segment, by their ids.
     #[must_use]
     pub fn groups_in_oldest(&self) -> Vec<GroupId> {
         let Some(oldest) = self.segments.front().map(|segment: &Segment| segment.epoch) else {
@@ -513,7 +513,9 @@ impl Wal {
         let holds = |(group, state): (&GroupId, &super::group::GroupState)| {
             state.runs.iter().any(|run| run.epoch == oldest).then_some(*group)
         };
-        self.groups.iter().filter_map(holds).collect()
+        let mut groups: Vec<GroupId> = self.groups.iter().filter_map(holds).collect();
+        groups.sort_unstable();
+        groups
     }
 
     /// The last entry of a group in the oldest segment, if it has one there.

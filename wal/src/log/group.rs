@@ -281,4 +281,6 @@ impl GroupState {
 }
 
 /// The groups of a log, by id.
-pub(super) type Groups = BTreeMap<GroupId, GroupState>;
+///
+/// In no order: who shows one sorts. Each record looks its group up, and with a thousand in a tree that was half of the work.
+pub(super) type Groups = rustc_hash::FxHashMap<GroupId, GroupState>;

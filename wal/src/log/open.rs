@@ -114,7 +114,7 @@ impl Wal {
             incarnation: head.incarnation(),
             head,
             accepting: None,
-            groups: outcome.states,
+            groups: outcome.states.into_iter().collect(),
             references: outcome.references,
             segments: chain.segments.into_iter().map(|(segment, _)| segment).collect(),
             current: false,

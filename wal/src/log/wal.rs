@@ -413,7 +413,8 @@ impl Wal {
         let room = self.options.segment_bytes / 2;
         let bytes = (self.groups.len() * (RECORD_HEADER_BYTES + super::group::SUMMARY_BYTES)) as u64;
         assert!(bytes <= room, "the states of {} groups do not fit half a segment", self.groups.len());
-        let groups: Vec<GroupId> = self.groups.keys().copied().collect();
+        let mut groups: Vec<GroupId> = self.groups.keys().copied().collect();
+        groups.sort_unstable();
         for &group in &groups {
             let state = &self.groups[&group];
             let mut header = RecordHeader::new(RecordType::Summary, group, state.sequence, state.home);
