@@ -115,10 +115,13 @@ pub use settings::Settings;
 
 /// Time for tasks of clients, groups and apply in one turn.
 const TASK_MICROS: u64 = 500;
-/// Time for background tasks in one slice: what comes meanwhile waits so long.
+/// Time for background tasks in one slice: what comes meanwhile waits so long. With 50 the median of a lone GET was a fifth longer, and
+/// compactions were no faster.
+const BACKGROUND_MICROS_MIN: u64 = 10;
+/// The first slice behind a turn is as long as that took, up to this …
 const BACKGROUND_MICROS: u64 = 50;
-/// Once background work is behind it gets as much as the turn before took, up to this; twice as much with each further step of its
-/// backlog. A turn of a thousand busy groups takes milliseconds.
+/// … or to this once background work is behind; twice as much with each further step of its backlog. A turn of a thousand busy groups
+/// takes milliseconds.
 const BEHIND_MICROS: u64 = 500;
 /// Time after which a stop no longer waits for clients.
 const STOP_MILLIS_MAX: u64 = 5_000;
@@ -636,9 +639,14 @@ impl<O: Owner> Machine for Core<O> {
 
     fn background(&mut self, outbox: &mut Outbox) {
         let begun = self.counter();
-        let most = self.owner.backlog().0.checked_sub(1).map_or(0, |further| BEHIND_MICROS << further);
+        let most = self
+            .owner
+            .backlog()
+            .0
+            .checked_sub(1)
+            .map_or(BACKGROUND_MICROS, |further| BEHIND_MICROS << further);
         let owed = std::mem::take(&mut self.turn_micros).min(most);
-        let left = self.tasks.run(Class::Background, owed.max(BACKGROUND_MICROS));
+        let left = self.tasks.run(Class::Background, owed.max(BACKGROUND_MICROS_MIN));
         while let Some(core) = self.owner.next_to_wake() {
             let mut message = outbox.buffer();
             message::put_nudge(&mut message);

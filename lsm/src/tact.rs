@@ -14,8 +14,9 @@ use pinion_wal::Mono;
 
 use crate::backlog::Backlog;
 
-/// Bytes of a table that are written and synced at once.
-pub(crate) const PIECE_BYTES: usize = 32 << 10;
+/// Bytes of a table that are written and synced at once. On ext4 each piece brings two writes of metadata and a flush: with half as much
+/// compactions were a fifth slower and durable writes no faster, with twice as much their p99 rose.
+pub(crate) const PIECE_BYTES: usize = 64 << 10;
 /// Logs are in use for so many milliseconds after they were heard of, which is once in 16 flushes of one block.
 const IN_USE_MILLIS: u64 = 1_000;
 /// They write much from 4,000 such flushes in a second on, …

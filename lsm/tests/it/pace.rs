@@ -108,5 +108,5 @@ fn tables_are_written_with_tact_beside_a_log_that_writes_little() {
     };
     let [silent, trickle, little, much] = [0, 80 << 10, 1 << 20, 100 << 20].map(flush_beside);
     assert!(silent == much && matches!(silent, (..100, 256)), "{silent:?} {much:?}");
-    assert!(trickle == little && matches!(little, (200..350, 32)), "{trickle:?} {little:?}");
+    assert!(trickle == little && matches!(little, (100..175, 64)), "{trickle:?} {little:?}");
 }

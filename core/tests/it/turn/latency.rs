@@ -299,22 +299,48 @@ fn clients_wait_for_what_stages_name() {
     assert!(node.machines().all(|core| core.stages().displaced_ticks() == 0));
 }
 
-/// What nobody waits for begins when the replies of the turn have left: no reply waits for it without a name.
-#[test]
-fn replies_leave_before_background_work_begins() {
+fn core_with(tasks: Tasks, ticks: Rc<SimTicks>) -> Core<MemoryGroups> {
     let layout = Layout::found(&Wanted {
         cores: 1,
         groups: Some(1),
         founding: Founding::alone(ClusterId(1), NodeId(1)),
     });
+    let groups = MemoryGroups::new(60, layout.groups_on(CoreId(0)));
+    let settings = Rc::new(Settings::new(CoreId(0), 1, NodeId(1)));
+    Core::new(settings, Routes::of(&layout), groups, tasks, ticks)
+}
+
+/// O4: a request that comes to an idle core waits little for the background, which still gets its time behind a long turn.
+#[test]
+fn background_slices_are_short_but_behind_a_long_turn() {
+    let ticks = Rc::new(SimTicks::new());
+    let tasks = Tasks::new(ticks.clone());
+    let (spawner, of_task) = (tasks.spawner(), ticks.clone());
+    spawner.spawn(Class::Raft, async move { of_task.set(Mono(of_task.peek()).plus_micros(300)) });
+    tasks.spawner().spawn(Class::Background, async move {
+        loop {
+            spawner.pace().await;
+        }
+    });
+    let (mut core, mut outbox) = (core_with(tasks, ticks.clone()), Outbox::new());
+    core.turn(Now { mono: Mono(1_000_000), wall_ms: 1 }, &mut Inbox::new(), &mut outbox);
+    let micros = [(); 2].map(|()| {
+        let from = ticks.peek();
+        core.background(&mut outbox);
+        (ticks.peek() - from) / 1_000
+    });
+    assert!(matches!(micros, [50..60, 10..20]), "{micros:?}");
+}
+
+/// What nobody waits for begins when the replies of the turn have left: no reply waits for it without a name.
+#[test]
+fn replies_leave_before_background_work_begins() {
     let ticks = Rc::new(SimTicks::new());
     let tasks = Tasks::new(ticks.clone());
     let begun = Rc::new(Cell::new(false));
     let of_task = begun.clone();
     tasks.spawner().spawn(Class::Background, async move { of_task.set(true) });
-    let groups = MemoryGroups::new(60, layout.groups_on(CoreId(0)));
-    let settings = Rc::new(Settings::new(CoreId(0), 1, NodeId(1)));
-    let mut core = Core::new(settings, Routes::of(&layout), groups, tasks, ticks);
+    let mut core = core_with(tasks, ticks);
     let (mut inbox, mut outbox) = (Inbox::new(), Outbox::new());
     let conn = ConnId { slot: 0, generation: 0 };
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], 6379)).into();
