@@ -40,6 +40,17 @@ fn a_log_on_a_real_disk_is_found_again() {
     std::fs::remove_dir_all(&root).unwrap();
 }
 
+#[test]
+fn the_groups_of_the_oldest_segment_are_named_in_order() {
+    let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
+    let (mut wal, _) = block_on(&disk, &mut sim, None, reopened(&disk));
+    let groups: Vec<GroupId> = (1..=20).map(GroupId).collect();
+    for &group in groups.iter().rev() {
+        wal.append_entries(group, LogIndex(0), &[entry(1, b"first")]);
+    }
+    assert_eq!(wal.groups_in_oldest(), groups);
+}
+
 /// The seed and the size of the random tests, and the command that replays one.
 fn plan(workload: Workload, seeds: u64, steps: usize) -> Plan {
     let first = std::env::var("PINION_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);

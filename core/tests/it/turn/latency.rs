@@ -323,13 +323,15 @@ fn background_slices_are_short_but_behind_a_long_turn() {
         }
     });
     let (mut core, mut outbox) = (core_with(tasks, ticks.clone()), Outbox::new());
-    core.turn(Now { mono: Mono(1_000_000), wall_ms: 1 }, &mut Inbox::new(), &mut outbox);
-    let micros = [(); 2].map(|()| {
+    let micros = [true, false, true].map(|is_behind_turn| {
+        if is_behind_turn {
+            core.turn(Now { mono: Mono(1_000_000), wall_ms: 1 }, &mut Inbox::new(), &mut outbox);
+        }
         let from = ticks.peek();
         core.background(&mut outbox);
         (ticks.peek() - from) / 1_000
     });
-    assert!(matches!(micros, [50..60, 10..20]), "{micros:?}");
+    assert!(matches!(micros, [50..60, 10..20, 10..20]), "{micros:?}");
 }
 
 /// What nobody waits for begins when the replies of the turn have left: no reply waits for it without a name.
