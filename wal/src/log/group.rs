@@ -282,5 +282,5 @@ impl GroupState {
 
 /// The groups of a log, by id.
 ///
-/// In no order: who shows one sorts. Each record looks its group up, and with a thousand in a tree that was half of the work.
+/// In no order: who shows one sorts. Each record looks its group up several times, which in a tree of a thousand stood out in the profile.
 pub(super) type Groups = rustc_hash::FxHashMap<GroupId, GroupState>;
