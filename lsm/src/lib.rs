@@ -106,6 +106,7 @@
 mod backlog;
 mod blob;
 mod boundary;
+mod buffers;
 mod cache;
 mod cell;
 mod compact;

@@ -9,12 +9,14 @@
 //! |---|---|
 //! | a region is handed out once until it is given back | `take` and `give` move addresses to and from the free ones |
 //! | regions are zero when they are taken | spans come zeroed, and what is given back loses its memory |
-#![expect(unsafe_code, reason = "mapping and advising memory has no safe form in std")]
+#![expect(unsafe_code, reason = "advising memory has no safe form in std")]
 
 use std::ptr::NonNull;
 
+use pinion_wal::mapping::{HUGE_PAGE_BYTES, Mapping};
+
 /// The size of a region, in bytes.
-pub const REGION_BYTES: usize = 2 << 20;
+pub const REGION_BYTES: usize = HUGE_PAGE_BYTES;
 /// Address space that is mapped at once, in bytes.
 const SPAN_BYTES: usize = 32 * REGION_BYTES;
 
@@ -32,7 +34,7 @@ impl Regions {
             let span = Mapping::new(SPAN_BYTES);
             let offsets = (0..SPAN_BYTES).step_by(REGION_BYTES).rev();
             // SAFETY: the offsets lie within the span.
-            self.free.extend(offsets.map(|offset| unsafe { span.at.add(offset) }));
+            self.free.extend(offsets.map(|offset| unsafe { span.at().add(offset) }));
             self.spans.push(span);
         }
         self.free.pop().expect("a span has regions")
@@ -52,66 +54,6 @@ impl Regions {
 pub(crate) fn populate(region: NonNull<u8>) {
     // SAFETY: populating changes no byte of the region.
     unsafe { libc::madvise(region.as_ptr().cast(), REGION_BYTES, libc::MADV_POPULATE_WRITE) };
-}
-
-/// An anonymous private mapping, aligned to a region, on huge pages.
-pub(crate) struct Mapping {
-    at: NonNull<u8>,
-    bytes: usize,
-}
-
-impl Mapping {
-    /// # Panics
-    /// When the kernel has no memory left: budgets are checked long before, so that this is the end of the process.
-    pub(crate) fn new(bytes: usize) -> Self {
-        let span = bytes + REGION_BYTES;
-        // SAFETY: an anonymous mapping at an address of the kernel's choice touches no existing memory.
-        let raw = unsafe {
-            let protection = libc::PROT_READ | libc::PROT_WRITE;
-            let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
-            libc::mmap(std::ptr::null_mut(), span, protection, flags, -1, 0)
-        };
-        assert!(
-            raw != libc::MAP_FAILED,
-            "the kernel refused to map {span} bytes: lower --memory, free memory, or raise vm.max_map_count"
-        );
-        let raw = raw.cast::<u8>();
-        let lead = raw.align_offset(REGION_BYTES);
-        assert!(lead <= REGION_BYTES);
-        // SAFETY: `lead + bytes + tail == span`; the edges are unmapped and never used, the middle stays mapped.
-        // The advice is only advice.
-        unsafe {
-            let at = raw.add(lead);
-            if lead > 0 {
-                libc::munmap(raw.cast(), lead);
-            }
-            let tail = span - lead - bytes;
-            if tail > 0 {
-                libc::munmap(at.add(bytes).cast(), tail);
-            }
-            libc::madvise(at.cast(), bytes, libc::MADV_HUGEPAGE);
-            Self { at: NonNull::new(at).expect("a mapping is not at address zero"), bytes }
-        }
-    }
-
-    fn holds(&self, at: NonNull<u8>) -> bool {
-        (at.as_ptr() as usize).wrapping_sub(self.at.as_ptr() as usize) < self.bytes
-    }
-
-    pub(crate) const fn at(&self) -> NonNull<u8> {
-        self.at
-    }
-
-    pub(crate) const fn bytes(&self) -> usize {
-        self.bytes
-    }
-}
-
-impl Drop for Mapping {
-    fn drop(&mut self) {
-        // SAFETY: the range was mapped in `new`, is unmapped once, and nobody refers to it any more.
-        unsafe { libc::munmap(self.at.as_ptr().cast(), self.bytes) };
-    }
 }
 
 #[cfg(test)]

@@ -17,7 +17,9 @@ use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 use std::rc::Rc;
 
-use crate::regions::{Mapping, Regions, populate};
+use pinion_wal::mapping::Mapping;
+
+use crate::regions::{Regions, populate};
 
 pub use crate::regions::REGION_BYTES;
 

@@ -62,6 +62,7 @@ pub mod disk;
 pub mod fuzz;
 mod ids;
 pub mod log;
+pub mod mapping;
 pub mod planted;
 pub mod task;
 mod time;

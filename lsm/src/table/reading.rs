@@ -2,52 +2,13 @@
 //!
 //! A compressed data block mostly lies across two blocks of the disk. In sectors of 512 bytes it is half as much to transfer, into one page of memory.
 
-use std::cell::RefCell;
-use std::collections::VecDeque;
-use std::ops::RangeInclusive;
+use pinion_wal::disk::{AlignedBuf, Disk, DiskOp, Done, FileId, OpFuture};
 
-use pinion_wal::disk::{AlignedBuf, BLOCK_BYTES, Disk, DiskOp, Done, FileId, Fixed, OpFuture};
-
+use crate::buffers;
 use crate::error::ReadError;
 
 /// Bytes that a compaction reads at once. The log may wait behind them: 0.1 ms on a virtual disk.
 pub(super) const WINDOW_BYTES: usize = 64 << 10;
-
-/// Buffers that are used again: for reads of how many bytes, and how many are kept. Those of data blocks, and those of windows.
-const KINDS: [(RangeInclusive<usize>, usize); 2] =
-    [(0..=2 * BLOCK_BYTES, 256), (WINDOW_BYTES..=WINDOW_BYTES + BLOCK_BYTES, 4)];
-
-thread_local! {
-    /// Else each read allocates and zeroes one: the allocator and `memset` had a tenth of a core whose reads go to the disk. For a
-    /// window the kernel would have to find fresh pages.
-    static SPARES: RefCell<[VecDeque<AlignedBuf>; KINDS.len()]> = RefCell::default();
-}
-
-/// Room for so many bytes, with any contents.
-fn buffer(bytes: usize) -> AlignedBuf {
-    let Some(kind) = KINDS.iter().position(|(reads, _)| reads.contains(&bytes)) else {
-        return AlignedBuf::zeroed(bytes);
-    };
-    SPARES.with_borrow_mut(|spares| spares[kind].pop_back()).unwrap_or_else(|| {
-        let mut buf = AlignedBuf::zeroed(*KINDS[kind].0.end());
-        buf.set_fixed(if bytes < WINDOW_BYTES { Fixed::Wanted } else { Fixed::No });
-        buf
-    })
-}
-
-/// Keeps a buffer for the next read, if it is of use.
-fn spare(buf: AlignedBuf) {
-    if let Some(kind) = KINDS.iter().position(|(reads, _)| *reads.end() == buf.capacity()) {
-        SPARES.with_borrow_mut(|spares| {
-            // Registered ones are used first, and all kept: the kernel would hold on to their pages.
-            if matches!(buf.fixed(), Fixed::At { .. }) {
-                spares[kind].push_back(buf);
-            } else if spares[kind].len() < KINDS[kind].1 {
-                spares[kind].push_front(buf);
-            }
-        });
-    }
-}
 
 /// Bytes of a file on their way.
 pub(crate) struct Reading {
@@ -63,7 +24,7 @@ impl Reading {
         let (start, end) = (offset / sector * sector, (offset + len).next_multiple_of(sector));
         let bytes = |len: u64| usize::try_from(len).expect("blocks fit memory");
         let span = bytes(end - start);
-        let op = disk.start(DiskOp::Read { file, offset: start, buf: buffer(span), len: span });
+        let op = disk.start(DiskOp::Read { file, offset: start, buf: buffers::for_read(span), len: span });
         Self { op, skip: bytes(offset - start), len: bytes(len) }
     }
 
@@ -92,7 +53,7 @@ impl std::ops::Deref for Bytes {
 
 impl Drop for Bytes {
     fn drop(&mut self) {
-        self.buf.take().into_iter().for_each(spare);
+        self.buf.take().into_iter().for_each(buffers::keep);
     }
 }
 

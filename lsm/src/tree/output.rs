@@ -8,6 +8,7 @@ use bytes::Bytes;
 use pinion_wal::disk::{Access, AlignedBuf, DiskError, DiskOp, Done, FileId, OpFuture};
 
 use crate::blob::{BlobBuilder, REF_BYTES};
+use crate::buffers;
 use crate::cell::{Cell, Stored};
 use crate::compact::Cuts;
 use crate::format::{Origin, blob_path, table_path};
@@ -267,7 +268,7 @@ impl<'a> Writer<'a> {
     /// Starts a write, once the one before has ended.
     async fn start(&mut self, len: usize, take: impl FnOnce(&mut [u8])) -> Result<(), DiskError> {
         let spare = self.last_written().await?.filter(|buf| buf.capacity() >= len);
-        let mut buf = spare.unwrap_or_else(|| AlignedBuf::zeroed(len));
+        let mut buf = spare.unwrap_or_else(|| buffers::long(len));
         take(&mut buf[..len]);
         self.author.progress.written_bytes.fetch_add(len as u64, Ordering::Relaxed);
         let (file, offset) = (self.file, self.written);

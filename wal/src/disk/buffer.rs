@@ -6,12 +6,15 @@ use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 
 use super::BLOCK_BYTES;
+use super::arena::Extent;
 
-/// A heap buffer whose address and capacity are multiples of [`BLOCK_BYTES`]. Its bytes are always initialized.
+/// A buffer whose address and capacity are multiples of [`BLOCK_BYTES`]. Its bytes are always initialized.
 pub struct AlignedBuf {
     at: NonNull<u8>,
     capacity: usize,
     fixed: Fixed,
+    /// Its memory, unless that is from the heap. Boxed, because buffers move through every queue of the disk.
+    extent: Option<Box<Extent>>,
 }
 
 /// Whether a buffer is registered with the kernel, which then need not look up its pages for each operation.
@@ -39,7 +42,17 @@ impl AlignedBuf {
         // SAFETY: the layout has a size above zero.
         let raw = unsafe { alloc_zeroed(layout) };
         let Some(at) = NonNull::new(raw) else { handle_alloc_error(layout) };
-        Self { at, capacity, fixed: Fixed::No }
+        Self { at, capacity, fixed: Fixed::No, extent: None }
+    }
+
+    pub(super) fn of_extent(extent: Extent) -> Self {
+        Self { at: extent.at(), capacity: extent.bytes(), fixed: Fixed::No, extent: Some(Box::new(extent)) }
+    }
+
+    /// Whether it lies in an [`Arena`](super::Arena), and not on the heap.
+    #[must_use]
+    pub const fn is_in_arena(&self) -> bool {
+        self.extent.is_some()
     }
 
     /// Bytes this buffer holds.
@@ -88,6 +101,9 @@ impl DerefMut for AlignedBuf {
 
 impl Drop for AlignedBuf {
     fn drop(&mut self) {
+        if self.is_in_arena() {
+            return;
+        }
         // SAFETY: allocated in `zeroed` with the same layout, and never freed before.
         unsafe { dealloc(self.at.as_ptr(), Self::layout(self.capacity)) }
     }

@@ -12,6 +12,7 @@
 //! | every submission completes exactly once | driver; asserted in [`Disk::complete`] |
 //! | paths are relative to the data directory, with `/` between parts and no `..` | asserted at submission |
 
+mod arena;
 mod buffer;
 pub mod direct;
 mod driver;
@@ -23,6 +24,7 @@ pub mod sim;
 mod syncs;
 pub mod twin;
 
+pub use arena::Arena;
 pub use buffer::{AlignedBuf, Fixed};
 pub use driver::{Driver, Stalled, block_on, run_until};
 pub use error::{Cause, DiskError};

@@ -36,9 +36,19 @@ impl FlushBuffer {
     }
 
     /// Copies `bytes` behind what is there.
-    pub fn put(&mut self, mut bytes: &[u8]) {
+    #[inline]
+    pub fn put(&mut self, bytes: &[u8]) {
         assert!(bytes.len() <= self.room());
         self.len += bytes.len();
+        if bytes.len() >= format::sector_room(self.at) {
+            return self.put_across_sectors(bytes);
+        }
+        // For a header, whose length is known, this is no call.
+        self.buf[self.at..][..bytes.len()].copy_from_slice(bytes);
+        self.at += bytes.len();
+    }
+
+    fn put_across_sectors(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let step = format::sector_room(self.at).min(bytes.len());
             let (now, later) = bytes.split_at(step);

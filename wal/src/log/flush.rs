@@ -178,8 +178,7 @@ impl Wal {
             Ok(Done::Buffer(buf)) => {
                 flight.done = true;
                 flight.bytes = 0;
-                self.spare_buffers.push(buf);
-                self.drop_spare_buffers();
+                self.keep_spare(buf);
             }
             Ok(_) => flight.done = true,
             Err(_) if planted::is("ignored-sync-error") => flight.done = true,
@@ -192,9 +191,15 @@ impl Wal {
         }
     }
 
-    /// Buffers that no longer fit the budget are given back; what was appended beyond it is never refused.
-    fn drop_spare_buffers(&mut self) {
-        while self.held_bytes() > self.options.buffer_bytes && self.spare_buffers.pop().is_some() {}
+    /// Buffers that no longer fit the budget are given back; what was appended beyond it is never refused. The arena always fits.
+    fn keep_spare(&mut self, buf: AlignedBuf) {
+        match buf.is_in_arena() {
+            true => self.spare_buffers.push_back(buf),
+            false => self.spare_buffers.push_front(buf),
+        }
+        while self.held_bytes() > self.options.buffer_bytes
+            && self.spare_buffers.pop_front_if(|buf| !buf.is_in_arena()).is_some()
+        {}
     }
 
     pub(super) fn poison(&mut self, error: DiskError) {
@@ -478,12 +483,14 @@ impl Wal {
     /// on its way there is always room.
     #[must_use]
     pub fn has_room(&self, bytes: usize) -> bool {
-        let held = self.held_bytes() - self.spare_bytes();
+        let all = self.held_bytes();
+        let held = all - self.spare_bytes();
         // A buffer is closed when it is half full.
         let half = self.options.flush_bytes_max / 2;
         let room = self.open.as_ref().map_or(0, |open| half.saturating_sub(open.buffer.len()));
         let more = bytes.saturating_sub(room).div_ceil(half) * self.options.flush_bytes_max;
-        held == 0 || held + more <= self.options.buffer_bytes
+        // Spare buffers of the arena cannot be given back for one that was taken beyond the budget.
+        held == 0 || all.max(held + more) <= self.options.buffer_bytes
     }
 
     fn waiting_buffers(&self) -> usize {

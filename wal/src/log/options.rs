@@ -1,9 +1,11 @@
 //! How a log is laid out and how it batches.
 
-use crate::disk::BLOCK_BYTES;
+use crate::disk::{Arena, BLOCK_BYTES};
 
 /// Buffers beside those in flight: the one that records are appended to, and one that is closed or kept for use.
 const SPARE_BUFFERS: usize = 2;
+/// Bytes of buffers on huge pages: eight of the usual size. More are needed only while the disk is behind.
+const ARENA_BYTES: usize = 4 << 20;
 
 /// Sizes and times of a log. All of them may differ between two opens of one log.
 #[derive(Clone, Debug)]
@@ -17,7 +19,7 @@ pub struct Options {
     /// Flushes in flight at the same time; at least one.
     pub flights_max: usize,
     /// Bytes of memory for records on their way to the disk ([`Wal::has_room`](crate::Wal::has_room)); at least
-    /// `flights_max + 2` of the largest flushes.
+    /// `flights_max + 2` of the largest flushes. Up to 4 MiB of it, in whole huge pages, are an [`Arena`].
     pub buffer_bytes: usize,
     /// How long a flush waits for more records when their rate makes that pay, in microseconds.
     pub wait_micros: u64,
@@ -120,6 +122,10 @@ impl Options {
         assert!(self.flights_max >= 1 && self.pool_segments >= 2);
         assert!(self.buffer_bytes >= (self.flights_max + SPARE_BUFFERS) * self.flush_bytes_max);
         assert!(self.retained_bytes_max >= 2 * self.segment_bytes);
+    }
+
+    pub(super) fn arena(&self) -> Arena {
+        Arena::new(self.buffer_bytes.min(ARENA_BYTES))
     }
 
     pub(super) const fn segment_blocks(&self) -> u64 {

@@ -601,6 +601,8 @@ fn buffers_stay_within_their_budget() {
         wal.append_entries(GroupId(1), LogIndex(0), &[entry(index + 1, &vec![1; 3 * budget.min(2 << 20)])]);
         block_on(&disk, &mut sim, None, wal.settle()).unwrap();
         assert!(wal.held_bytes() <= budget, "a burst is given back");
+        let used_first = wal.spare_buffers.iter().rev().take_while(|buf| buf.is_in_arena()).count();
+        assert_eq!(used_first, [0, 4, 8][(budget >> 21).min(2)], "but for the arena");
         assert!(wal.has_room(usize::MAX / 4), "an empty log takes whatever comes");
     }
 }

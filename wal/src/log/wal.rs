@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use crate::disk::{AlignedBuf, Disk, FileId, MailboxId, OpId};
+use crate::disk::{AlignedBuf, Arena, Disk, FileId, MailboxId, OpId};
 use crate::{GroupId, LogId, LogIndex, Mono, Term};
 
 use super::background::Background;
@@ -70,7 +70,9 @@ pub struct Wal {
     pub(super) open: Option<Open>,
     pub(super) closed: VecDeque<Closed>,
     pub(super) flights: VecDeque<Flight>,
-    pub(super) spare_buffers: Vec<AlignedBuf>,
+    pub(super) arena: Arena,
+    /// Those from the heap are in front: they are used last, and given back.
+    pub(super) spare_buffers: VecDeque<AlignedBuf>,
 
     /// Groups with records since the last marker.
     pub(super) touched: Vec<GroupId>,
@@ -167,14 +169,13 @@ impl Wal {
     /// When an index leaves a gap, or lies below the first index of the group: 1, unless [`Wal::append_first`] said otherwise.
     pub fn append_entries(&mut self, group: GroupId, commit: LogIndex, entries: &[EntryRef<'_>]) -> Position {
         for entry in entries {
-            let mut header = self.next_header(group, RecordType::Entry);
+            let state = self.groups.get(&group);
+            let mut header = header_behind(state, group, RecordType::Entry);
             header.kind = entry.kind;
             header.index = entry.index;
             header.term = entry.term;
-            let (known, first, last) = self
-                .groups
-                .get(&group)
-                .map_or((LogIndex(0), 1, 0), |state| (state.hard_state.commit, state.first, state.last));
+            let (known, first, last) =
+                state.map_or((LogIndex(0), 1, 0), |state| (state.hard_state.commit, state.first, state.last));
             header.commit = commit.max(known);
             assert!(
                 first <= entry.index.0 && entry.index.0 <= last + 1,
@@ -182,10 +183,9 @@ impl Wal {
                 entry.index,
             );
             let start = self.put(header, entry.data);
-            let (state, references) = self.state(group);
+            let (state, references) = self.finish(group, header.sequence);
             state.appended(entry.index.0, entry.term, start, references);
             state.hard_state.commit = header.commit;
-            self.finish(group, header.sequence);
         }
         self.appended
     }
@@ -198,8 +198,8 @@ impl Wal {
         header.term = hard_state.term;
         header.commit = commit;
         self.put(header, &hard_state.vote.to_le_bytes());
-        self.state(group).0.hard_state = HardState { commit, ..hard_state };
-        self.finish(group, header.sequence)
+        self.finish(group, header.sequence).0.hard_state = HardState { commit, ..hard_state };
+        self.appended
     }
 
     /// Tells that entries below `first` are not needed any more, and the term of the entry before it. When `first` lies
@@ -209,9 +209,9 @@ impl Wal {
         header.index = first;
         header.term = prev_term;
         self.put(header, &[]);
-        let (state, references) = self.state(group);
+        let (state, references) = self.finish(group, header.sequence);
         state.set_first(first.0, prev_term, references);
-        self.finish(group, header.sequence)
+        self.appended
     }
 
     /// Tells that no entry of a group is needed any more, whatever its index, and that the next one is `first`; `prev_term` is
@@ -224,10 +224,10 @@ impl Wal {
         header.index = first;
         header.term = prev_term;
         self.put(header, &[]);
-        let (state, references) = self.state(group);
+        let (state, references) = self.finish(group, header.sequence);
         assert!(first.0 >= state.first, "the log of group {group} went on to {}", state.first);
         state.restart(first.0, prev_term, references);
-        self.finish(group, header.sequence)
+        self.appended
     }
 
     /// Begins to bring a group to this log, at a home epoch above all it had. Its entries from `first` on follow by
@@ -266,15 +266,16 @@ impl Wal {
         if let Some(mut old) = self.groups.insert(group, state) {
             old.forget_runs(&mut self.references);
         }
-        self.finish(group, header.sequence)
+        self.finish(group, header.sequence);
+        self.appended
     }
 
     /// Ends what [`Wal::adopt`] began. When the answered position is stable the old home may [release](Wal::release) it.
     pub fn adopted(&mut self, group: GroupId) -> Position {
         let header = self.next_header(group, RecordType::Adopted);
         self.put(header, &[]);
-        self.state(group).0.adopting = false;
-        self.finish(group, header.sequence)
+        self.finish(group, header.sequence).0.adopting = false;
+        self.appended
     }
 
     /// Removes a group that lives elsewhere now, or nowhere.
@@ -292,11 +293,11 @@ impl Wal {
     pub fn accept_loss(&mut self, group: GroupId) -> Position {
         let header = self.next_header(group, RecordType::AcceptLoss);
         self.put(header, &[]);
-        self.state(group).0.loss = None;
+        self.finish(group, header.sequence).0.loss = None;
         if self.head.damage.is_none() && self.groups.values().all(|state| state.loss.is_none()) {
             self.pinned = None;
         }
-        self.finish(group, header.sequence)
+        self.appended
     }
 
     /// Appends a copy of an entry that stands in an older segment.
@@ -307,24 +308,17 @@ impl Wal {
         header.term = entry.term;
         header.commit = self.groups.get(&group).expect("a laggard is known").hard_state.commit;
         let start = self.put(header, entry.data);
-        let (state, references) = self.state(group);
+        let (state, references) = self.finish(group, header.sequence);
         state.moved(entry.index.0, start, references);
-        self.finish(group, header.sequence);
     }
 
-    fn next_header(&mut self, group: GroupId, record: RecordType) -> RecordHeader {
-        let (sequence, home) =
-            self.groups.get(&group).map_or((0, HomeEpoch(0)), |state| (state.sequence, state.home));
-        RecordHeader::new(record, group, sequence.wrapping_add(1), home)
+    fn next_header(&self, group: GroupId, record: RecordType) -> RecordHeader {
+        header_behind(self.groups.get(&group), group, record)
     }
 
-    /// The state of a group after its record was put, and not before: the record may have started a segment, and its
-    /// summaries tell what was before the record.
-    fn state(&mut self, group: GroupId) -> (&mut GroupState, &mut References) {
-        (self.groups.entry(group).or_default(), &mut self.references)
-    }
-
-    fn finish(&mut self, group: GroupId, sequence: u32) -> Position {
+    /// Counts a record that was put, and answers the state of its group. That changes now, and not before: the record may have
+    /// started a segment, and its summaries tell what was before the record.
+    fn finish(&mut self, group: GroupId, sequence: u32) -> (&mut GroupState, &mut References) {
         let state = self.groups.entry(group).or_default();
         state.sequence = sequence;
         if !state.touched {
@@ -332,7 +326,7 @@ impl Wal {
             self.touched.push(group);
         }
         self.marked = false;
-        self.appended
+        (state, &mut self.references)
     }
 
     /// Appends one record, in as many fragments as need be. Answers where it starts.
@@ -392,7 +386,7 @@ impl Wal {
         let epoch = self.segments.back().expect("a segment is current").epoch;
         let blocks = usize::try_from(self.blocks_left().min(flush_blocks)).expect("a flush fits memory");
         let buf =
-            self.spare_buffers.pop().unwrap_or_else(|| AlignedBuf::zeroed(self.options.flush_bytes_max));
+            self.spare_buffers.pop_back().unwrap_or_else(|| self.arena.take(self.options.flush_bytes_max));
         self.open = Some(Open { buffer: FlushBuffer::new(buf, blocks), epoch, since: None });
         if rotate {
             self.put_summaries();
@@ -460,4 +454,10 @@ impl Wal {
         self.next_block = start.plus(blocks);
         self.closed.push_back(Closed { buffer: open.buffer, epoch: open.epoch, start, last: self.appended });
     }
+}
+
+/// The header of the next record of a group, of which the log may know nothing yet.
+fn header_behind(state: Option<&GroupState>, group: GroupId, record: RecordType) -> RecordHeader {
+    let (sequence, home) = state.map_or((0, HomeEpoch(0)), |state| (state.sequence, state.home));
+    RecordHeader::new(record, group, sequence.wrapping_add(1), home)
 }

@@ -173,7 +173,9 @@ impl DiskOps {
             }
             DiskOp::Write { file, offset, mut buf, len, durable } => {
                 let fd = types::Fd(self.fd(file)?);
-                if durable && buf.fixed() == Fixed::No {
+                // To look one huge page up costs little. Registered, all of it would count as locked memory, whose limit the rings of a
+                // user share: four logs would use the usual 8 MiB up, and no other server could start.
+                if durable && buf.fixed() == Fixed::No && !buf.is_in_arena() {
                     ring.register_buffer(&mut buf, Purpose::Log);
                 }
                 let bytes = u32::try_from(len).map_err(|_| Cause::Os(libc::EINVAL))?;

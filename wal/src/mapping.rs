@@ -1,0 +1,82 @@
+//! Memory on huge pages, for the [buffers of the disk](crate::disk::Arena) and for rows.
+#![expect(unsafe_code, reason = "mapping and advising memory has no safe form in std")]
+
+use std::ptr::NonNull;
+
+/// The size of a huge page, in bytes.
+pub const HUGE_PAGE_BYTES: usize = 2 << 20;
+
+/// An anonymous private mapping, aligned to a huge page. It is advised to be on such pages; a kernel that has none gives small ones.
+pub struct Mapping {
+    at: NonNull<u8>,
+    bytes: usize,
+}
+
+impl Mapping {
+    /// So many zeros, a multiple of 4 KiB. They take memory when they are first used.
+    ///
+    /// # Panics
+    /// When the kernel has no memory left: budgets are checked long before, so that this is the end of the process.
+    #[must_use]
+    pub fn new(bytes: usize) -> Self {
+        assert!(bytes.is_multiple_of(4096), "a mapping is of whole pages");
+        let span = bytes.saturating_add(HUGE_PAGE_BYTES);
+        // SAFETY: an anonymous mapping at an address of the kernel's choice touches no existing memory.
+        let raw = unsafe {
+            let protection = libc::PROT_READ | libc::PROT_WRITE;
+            let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
+            libc::mmap(std::ptr::null_mut(), span, protection, flags, -1, 0)
+        };
+        assert!(
+            raw != libc::MAP_FAILED,
+            "the kernel refused to map {span} bytes: lower --memory, free memory, or raise vm.max_map_count"
+        );
+        let raw = raw.cast::<u8>();
+        let lead = raw.align_offset(HUGE_PAGE_BYTES);
+        assert!(lead <= HUGE_PAGE_BYTES);
+        // SAFETY: `lead + bytes + tail == span`; the edges are unmapped and never used, the middle stays mapped.
+        // The advice is only advice.
+        unsafe {
+            let at = raw.add(lead);
+            if lead > 0 {
+                libc::munmap(raw.cast(), lead);
+            }
+            let tail = span - lead - bytes;
+            if tail > 0 {
+                libc::munmap(at.add(bytes).cast(), tail);
+            }
+            libc::madvise(at.cast(), bytes, libc::MADV_HUGEPAGE);
+            Self { at: NonNull::new(at).expect("a mapping is not at address zero"), bytes }
+        }
+    }
+
+    /// Whether an address lies in it.
+    #[must_use]
+    pub fn holds(&self, at: NonNull<u8>) -> bool {
+        (at.as_ptr() as usize).wrapping_sub(self.at.as_ptr() as usize) < self.bytes
+    }
+
+    /// Its first byte.
+    #[must_use]
+    pub const fn at(&self) -> NonNull<u8> {
+        self.at
+    }
+
+    /// Its length.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // SAFETY: the range was mapped in `new`, is unmapped once, and nobody refers to it any more.
+        unsafe { libc::munmap(self.at.as_ptr().cast(), self.bytes) };
+    }
+}
+
+// SAFETY: any thread may unmap it.
+unsafe impl Send for Mapping {}
+// SAFETY: it tells its address and its length, which never change, and touches none of its bytes.
+unsafe impl Sync for Mapping {}
