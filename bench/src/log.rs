@@ -15,6 +15,8 @@ use pinion_core::host::{Machine, Now};
 use pinion_core::{Exit, Inbox, Outbox};
 use pinion_wal::{EntryRef, GroupId, LogId, LogIndex, Mono, Options as LogOptions, Position, Term, Wal};
 
+use crate::kept::kept_entries;
+
 /// The load, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
@@ -49,10 +51,6 @@ pub struct RecoveryOptions {
     pub cpu: usize,
 }
 
-/// Entries of a group that are kept before the log is told to drop the older ones, unless they are large.
-const KEPT_ENTRIES: u64 = 1_000;
-/// Bytes of entries that all groups together keep, at most.
-const KEPT_BYTES: u64 = 96 << 20;
 /// A log that still makes segments after this time of warm-up is measured as it is.
 const WARM_UP_NANOS_MAX: u64 = 60_000_000_000;
 
@@ -192,9 +190,7 @@ pub fn run(options: &Options) -> Result<(), String> {
             wal,
             groups: (0..chosen.groups).map(group).collect(),
             data: vec![b'x'; chosen.entry_bytes],
-            kept_entries: KEPT_ENTRIES
-                .min(KEPT_BYTES / (chosen.entry_bytes.max(1) as u64 * u64::from(chosen.groups.max(1))))
-                .max(1),
+            kept_entries: kept_entries(chosen.groups.into(), chosen.entry_bytes),
             begun: None,
             warm_up_nanos: (chosen.warm_up_seconds * 1e9) as u64,
             warm: false,

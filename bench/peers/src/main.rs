@@ -11,6 +11,9 @@ mod echo;
 mod figures;
 mod files;
 // One text for both workspaces.
+#[path = "../../src/kept.rs"]
+mod kept;
+// As above.
 #[path = "../../src/machine.rs"]
 mod machine;
 mod raft_log;

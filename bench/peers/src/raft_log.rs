@@ -1,16 +1,30 @@
 //! Appends to raft-engine: each group appends its next entry when the one before is synced.
+//!
+//! Like our log it is measured in files that it has used before. A new engine is far from that, even with `prefill_for_recycle`: its first
+//! file is only allocated, so a sync writes the inode too, and the zeros of the others wait in the page cache for the first sync in each.
+//! That option is off: in used files too it was up to a fifth slower with it.
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use hdrhistogram::Histogram;
 use raft::eraftpb::Entry;
-use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
+use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize};
 
-use crate::{Outcome, figures};
+use crate::kept::kept_entries;
+use crate::{Outcome, figures, machine};
+
+/// What both logs are given.
+pub const CONFIGURATION: &str = "Logs: files of 64 MiB that were used before, no compression, one entry of each group under way, \
+    the same truncation, all threads on one CPU. Ours writes directly from huge pages and waits awake, raft-engine writes through the kernel's cache and sleeps.";
+
+/// A log of more than this gives its old files up, to be used again.
+const PURGE_THRESHOLD: ReadableSize = ReadableSize::mb(256);
+/// Bytes of entries that are appended beforehand: all files are made by then.
+const AGEING_BYTES: u64 = 3 * PURGE_THRESHOLD.0;
+/// The measured load runs for so long before it counts.
+const WARM_UP: Duration = Duration::from_millis(500);
 
 /// The load, as flags.
 #[derive(Clone, Debug, Args)]
@@ -48,65 +62,92 @@ impl MessageExt for Entries {
 /// Appends until the time is over.
 pub fn run(options: &Options) -> Outcome<()> {
     affinity::set_thread_affinity([options.cpu]).map_err(|e| e.to_string())?;
-    let config = Config {
+    let engine = Engine::open(Config {
         dir: options.dir.to_string_lossy().into_owned(),
-        // As in Pinion: segments of 64 MiB, written before they are used and used again; no compression of entries.
+        // As in Pinion: segments of 64 MiB that are used again; no compression of entries.
         target_file_size: ReadableSize::mb(64),
         enable_log_recycle: true,
-        prefill_for_recycle: true,
         batch_compression_threshold: ReadableSize(0),
-        purge_threshold: ReadableSize::mb(512),
+        purge_threshold: PURGE_THRESHOLD,
         ..Config::default()
-    };
-    let engine = Arc::new(Engine::open(config).map_err(|e| e.to_string())?);
-    let over = Arc::new(AtomicBool::new(false));
-    let begun = Instant::now();
-    let threads: Vec<_> = (0..options.threads)
-        .map(|thread| {
-            let groups: Vec<u64> = (1..=options.groups).filter(|g| g % options.threads == thread).collect();
-            let (engine, over, bytes) = (engine.clone(), over.clone(), options.entry_bytes);
-            std::thread::spawn(move || append(&engine, &groups, bytes, &over))
-        })
+    })?;
+    let mut appenders: Vec<_> = (0..options.threads.min(options.groups))
+        .map(|thread| Appender::new(&engine, options, thread))
         .collect();
-    std::thread::sleep(Duration::from_secs_f64(options.seconds));
-    over.store(true, Ordering::Relaxed);
-    let mut latency = Histogram::<u64>::new_with_bounds(1, 60_000_000_000, 3)?;
-    let mut entries = 0;
-    for thread in threads {
-        let (count, seen) = thread.join().map_err(|_| "an appending thread panicked")??;
-        entries += count;
-        latency.add(seen)?;
+    for _ in 0..AGEING_BYTES / (options.groups * options.entry_bytes as u64).max(1) {
+        appenders.iter_mut().try_for_each(|appender| appender.append(false).map(drop))?;
     }
+    // `Engine::sync` writes an empty batch, which does nothing.
+    appenders.iter_mut().try_for_each(|appender| appender.append(true).map(drop))?;
+    machine::let_disks_settle();
+    append_together(&mut appenders, WARM_UP)?;
+    let begun = Instant::now();
+    let (entries, latency) = append_together(&mut appenders, Duration::from_secs_f64(options.seconds))?;
     let more = format!("groups={} threads={}", options.groups, options.threads);
     figures::print(entries, begun.elapsed().as_secs_f64(), &latency, &more);
     Ok(())
 }
 
-fn append(
-    engine: &Engine,
-    groups: &[u64],
-    bytes: usize,
-    over: &AtomicBool,
-) -> Result<(u64, Histogram<u64>), String> {
-    let mut latency = Histogram::<u64>::new_with_bounds(1, 60_000_000_000, 3).expect("the bounds are sound");
-    let mut entry = Entry { data: vec![b'x'; bytes].into(), term: 1, ..Entry::default() };
-    let mut count = 0;
-    let mut batch = LogBatch::default();
-    while !over.load(Ordering::Relaxed) && !groups.is_empty() {
-        entry.index += 1;
-        for &group in groups {
-            batch.add_entries::<Entries>(group, std::slice::from_ref(&entry)).map_err(|e| e.to_string())?;
+/// Each appends on a thread of its own. Answers how many entries were synced, and the nanoseconds of each write.
+fn append_together(appenders: &mut [Appender<'_>], time: Duration) -> Outcome<(u64, Histogram<u64>)> {
+    let end = Instant::now() + time;
+    let (mut entries, mut latency) = (0, Histogram::<u64>::new_with_bounds(1, 60_000_000_000, 3)?);
+    std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for appender in appenders {
+            let mut seen = latency.clone();
+            threads.push(scope.spawn(move || {
+                while Instant::now() < end {
+                    seen.saturating_record(appender.append(true)?.as_nanos() as u64);
+                }
+                raft_engine::Result::Ok((seen.len() * appender.groups.len() as u64, seen))
+            }));
         }
-        let begun = Instant::now();
-        engine.write(&mut batch, true).map_err(|e| e.to_string())?;
-        latency.saturating_record(begun.elapsed().as_nanos() as u64);
-        count += groups.len() as u64;
-        if entry.index.is_multiple_of(4096) {
-            for &group in groups {
-                engine.compact_to(group, entry.index);
-            }
-            engine.purge_expired_files().map_err(|e| e.to_string())?;
+        for thread in threads {
+            let (count, seen) = thread.join().map_err(|_| "an appending thread panicked")??;
+            entries += count;
+            latency.add(seen)?;
+        }
+        Ok((entries, latency))
+    })
+}
+
+/// One thread's share of the groups.
+struct Appender<'a> {
+    engine: &'a Engine,
+    groups: Vec<u64>,
+    kept_entries: u64,
+    entry: Entry,
+    batch: LogBatch,
+}
+
+impl<'a> Appender<'a> {
+    fn new(engine: &'a Engine, options: &Options, thread: u64) -> Self {
+        Self {
+            engine,
+            groups: (1..=options.groups).filter(|group| (group - 1) % options.threads == thread).collect(),
+            kept_entries: kept_entries(options.groups, options.entry_bytes),
+            entry: Entry { data: vec![b'x'; options.entry_bytes].into(), term: 1, ..Entry::default() },
+            batch: LogBatch::default(),
         }
     }
-    Ok((count, latency))
+
+    /// The next entry of each group, in one write. Answers how long that took.
+    fn append(&mut self, sync: bool) -> raft_engine::Result<Duration> {
+        self.entry.index += 1;
+        let truncates = self.entry.index.is_multiple_of(self.kept_entries);
+        for &group in &self.groups {
+            self.batch.add_entries::<Entries>(group, std::slice::from_ref(&self.entry))?;
+            if truncates {
+                self.batch.add_command(group, Command::Compact { index: self.entry.index });
+            }
+        }
+        let begun = Instant::now();
+        self.engine.write(&mut self.batch, sync)?;
+        let took = begun.elapsed();
+        if truncates {
+            self.engine.purge_expired_files()?;
+        }
+        Ok(took)
+    }
 }

@@ -1,6 +1,6 @@
 //! The bare disk through a bare ring: no framing, no checksum, no reader, and unless asked for, the same data in each write.
 
-use std::alloc::{Layout, alloc_zeroed, dealloc};
+use std::alloc::{Layout, alloc, dealloc};
 use std::fs::{File, OpenOptions};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -14,7 +14,9 @@ use io_uring::{IoUring, opcode, types};
 use crate::{Outcome, figures};
 
 /// Direct I/O asks for memory and offsets aligned to this.
-const ALIGN: usize = 4096;
+pub const ALIGN: usize = 4096;
+/// The disk is faster with memory that is in one piece, as that of our log is.
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// The load, as flags.
 #[derive(Clone, Debug, Args)]
@@ -37,6 +39,9 @@ pub struct Options {
     /// Copy new data into the buffer of each write
     #[arg(long)]
     copy: bool,
+    /// Wait for the disk without sleeping, as a core of ours does
+    #[arg(long)]
+    awake: bool,
     /// CPU to pin to
     #[arg(long, default_value_t = 0)]
     cpu: usize,
@@ -45,23 +50,30 @@ pub struct Options {
 /// Memory that direct I/O accepts.
 pub struct Block {
     at: *mut u8,
+    bytes: usize,
     layout: Layout,
 }
 
 impl Block {
-    /// `bytes` zeros, aligned.
+    /// `bytes` zeros, on huge pages.
     pub fn zeroed(bytes: usize) -> Self {
-        let layout = Layout::from_size_align(bytes.max(1), ALIGN).expect("a sound size");
+        let layout =
+            Layout::from_size_align(bytes.max(1), HUGE_PAGE_BYTES).expect("a sound size").pad_to_align();
         // SAFETY: the size is not zero.
-        let at = unsafe { alloc_zeroed(layout) };
+        let at = unsafe { alloc(layout) };
         assert!(!at.is_null(), "out of memory");
-        Self { at, layout }
+        // SAFETY: both stay within what was just allocated.
+        unsafe {
+            libc::madvise(at.cast(), layout.size(), libc::MADV_HUGEPAGE);
+            at.write_bytes(0, bytes);
+        }
+        Self { at, bytes, layout }
     }
 
     /// The memory.
     pub fn bytes_mut(&mut self) -> &mut [u8] {
-        // SAFETY: this value owns `layout.size()` initialized bytes at `at`.
-        unsafe { std::slice::from_raw_parts_mut(self.at, self.layout.size()) }
+        // SAFETY: this value owns `bytes` initialized bytes at `at`.
+        unsafe { std::slice::from_raw_parts_mut(self.at, self.bytes) }
     }
 }
 
@@ -77,15 +89,17 @@ pub fn run(options: &Options) -> Outcome<()> {
     affinity::set_thread_affinity([options.cpu]).map_err(|e| e.to_string())?;
     let path = options.dir.join("raw-ring");
     let file = prepare(&path, options)?;
-    let mut blocks: Vec<Block> = (0..options.depth).map(|_| Block::zeroed(options.batch_bytes)).collect();
+    let mut memory = Block::zeroed(options.depth * options.batch_bytes);
+    let mut blocks: Vec<&mut [u8]> = memory.bytes_mut().chunks_mut(options.batch_bytes).collect();
     let vectors: Vec<libc::iovec> = blocks
         .iter_mut()
         .map(|block| {
-            block.bytes_mut().fill(b'x');
-            libc::iovec { iov_base: block.at.cast(), iov_len: options.batch_bytes }
+            block.fill(b'x');
+            libc::iovec { iov_base: block.as_mut_ptr().cast(), iov_len: options.batch_bytes }
         })
         .collect();
-    let mut ring: IoUring = IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(64)?;
+    let mut ring: IoUring =
+        IoUring::builder().setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag().build(64)?;
     // SAFETY: the blocks outlive the ring's last write: every completion is awaited below.
     unsafe { ring.submitter().register_buffers(&vectors)? };
     ring.submitter().register_files(&[file.as_raw_fd()])?;
@@ -101,10 +115,10 @@ pub fn run(options: &Options) -> Outcome<()> {
             && let Some(slot) = free.pop()
         {
             if options.copy {
-                blocks[slot].bytes_mut().copy_from_slice(&data);
+                blocks[slot].copy_from_slice(&data);
             }
             let bytes = options.batch_bytes as u32;
-            let write = opcode::WriteFixed::new(types::Fixed(0), blocks[slot].at, bytes, slot as u16)
+            let write = opcode::WriteFixed::new(types::Fixed(0), blocks[slot].as_ptr(), bytes, slot as u16)
                 .offset(offset)
                 .rw_flags(libc::RWF_DSYNC)
                 .build()
@@ -117,6 +131,12 @@ pub fn run(options: &Options) -> Outcome<()> {
         }
         if flying == 0 {
             break;
+        }
+        if options.awake {
+            ring.submit()?;
+            while !ring.submission().taskrun() && ring.completion().is_empty() {
+                std::thread::yield_now();
+            }
         }
         ring.submit_and_wait(1)?;
         let completed: Vec<(usize, i32)> =

@@ -255,7 +255,7 @@ impl<'a, S: Store> Work<'a, S> {
         let (cpu_before, begun) = (cpu(), Instant::now());
         let operations = self.work(workload)?;
         let nanos = begun.elapsed().saturating_sub(self.untimed).as_nanos() as u64;
-        let outcome = Outcome {
+        let mut outcome = Outcome {
             workload,
             rows: self.rows,
             operations,
@@ -270,6 +270,11 @@ impl<'a, S: Store> Work<'a, S> {
         };
         if matches!(workload, Workload::ReadCold | Workload::ReadColdMany) {
             self.store.open(false, self.load.cache_bytes)?;
+        }
+        if matches!(workload, Workload::OverwriteFive) {
+            // fjall keeps the inputs of its last compactions until more is written, or it is opened again.
+            self.store.open(false, self.load.cache_bytes)?;
+            outcome.disk_bytes = disk_bytes(&self.load.dir)?;
         }
         // What this workload left to be done is not the next one's.
         self.store.settle()?;
@@ -291,7 +296,8 @@ impl<'a, S: Store> Work<'a, S> {
                     self.fill(self.rows / VERSIONS, self.load.value_bytes)?;
                     self.store.snapshot();
                 }
-                self.store.settle()
+                self.store.settle()?;
+                self.warm_by_scan()
             }
             _ => {
                 if self.holds != Holds::Rows {
@@ -307,11 +313,16 @@ impl<'a, S: Store> Work<'a, S> {
                         // The cache fills, and gets indexes and filters, also where each megabyte has its own.
                         self.read_cold(COLD_READS / 10, 1).map(drop)
                     }
-                    Workload::SeekDeleted => self.delete().map(drop),
+                    Workload::SeekDeleted => self.delete().and_then(|_| self.warm_by_scan()),
                     _ => Ok(()),
                 }
             }
         }
+    }
+
+    /// Not every engine has in its cache what it has just written.
+    fn warm_by_scan(&mut self) -> Result<(), String> {
+        self.store.scan(&[0; KEY_BYTES], self.rows as usize).map(drop)
     }
 
     /// What is measured; answers the operations.

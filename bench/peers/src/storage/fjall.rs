@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use lsm_tree::compaction::Leveled;
-use lsm_tree::config::{BlockSizePolicy, CompressionPolicy};
+use lsm_tree::config::{BlockSizePolicy, CompressionPolicy, HashRatioPolicy};
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, Config, Guard, SeqNo, SequenceNumberCounter};
 
 use super::work::{Load, Store};
@@ -141,6 +141,7 @@ impl Store for Fjall {
         let config = Config::new(&self.dir, next.clone(), visible.clone())
             .use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes as u64)))
             .data_block_size_policy(BlockSizePolicy::all(4096))
+            .data_block_hash_ratio_policy(HashRatioPolicy::all(1.33))
             .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4));
         let tree = config.open().map_err(|e| e.to_string())?;
         let last = tree.get_highest_seqno().map_or(0, |seqno| seqno + 1);

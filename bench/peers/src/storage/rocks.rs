@@ -1,11 +1,13 @@
 //! RocksDB under work: without its log, all files direct, one thread for flushes and one for compactions.
+//!
+//! Who knows better options gives them in the variable `ROCKSDB_OPTIONS`, for instance `max_bytes_for_level_base=32M;level0_file_num_compaction_trigger=8`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, LruCacheOptions, Options, ReadOptions,
-    SnapshotWithThreadMode, WriteOptions,
+    BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, LruCacheOptions, Options,
+    ReadOptions, SnapshotWithThreadMode, WriteOptions,
 };
 
 use super::work::{KEY_BYTES, Load, Store};
@@ -21,6 +23,7 @@ pub struct Rocks {
     memtable_bytes: usize,
     open: Option<Open>,
     writes: WriteOptions,
+    reads: ReadOptions,
 }
 
 /// An open store. It is leaked, so that its snapshots can be kept beside it, and freed when this is dropped.
@@ -41,14 +44,20 @@ impl Rocks {
     pub fn new(load: &Load) -> Self {
         let mut writes = WriteOptions::default();
         writes.disable_wal(true);
-        Self { dir: load.dir.join("rocksdb"), memtable_bytes: load.memtable_bytes, open: None, writes }
+        Self {
+            dir: load.dir.join("rocksdb"),
+            memtable_bytes: load.memtable_bytes,
+            open: None,
+            writes,
+            reads: ReadOptions::default(),
+        }
     }
 
     fn store(&self) -> &Open {
         self.open.as_ref().expect("a store is opened before it is used")
     }
 
-    fn options(&self, cache_bytes: usize) -> Options {
+    fn options(&self, cache_bytes: usize) -> Result<Options, String> {
         let mut blocks = BlockBasedOptions::default();
         blocks.set_block_size(4096);
         // One thread reads. In several shards none would have room for a filter when the cache is small.
@@ -61,6 +70,8 @@ impl Rocks {
         // The cache is the budget of everything that is read.
         blocks.set_cache_index_and_filter_blocks(true);
         blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
+        blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
+        blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
         let mut options = Options::default();
         options.set_block_based_table_factory(&blocks);
         options.create_if_missing(true);
@@ -77,7 +88,10 @@ impl Rocks {
         options.set_use_direct_io_for_flush_and_compaction(true);
         // One thread writes.
         options.set_allow_concurrent_memtable_write(false);
-        options
+        // What is flushed stays in the cache, as ours does.
+        let warm = "block_based_table_factory={prepopulate_block_cache=kFlushOnly};prepopulate_blob_cache=kFlushOnly";
+        let more = std::env::var("ROCKSDB_OPTIONS").unwrap_or_default();
+        options.get_options_from_string(format!("{warm};{more}")).map_err(text)
     }
 }
 
@@ -88,7 +102,7 @@ fn text(error: rocksdb::Error) -> String {
 impl Store for Rocks {
     fn open(&mut self, fresh: bool, cache_bytes: usize) -> Result<(), String> {
         self.open = None;
-        let options = self.options(cache_bytes);
+        let options = self.options(cache_bytes)?;
         if fresh {
             DB::destroy(&Options::default(), &self.dir).map_err(text)?;
         }
@@ -106,7 +120,7 @@ impl Store for Rocks {
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Option<usize>, String> {
-        let found = self.store().db.get_pinned(key).map_err(text)?;
+        let found = self.store().db.get_pinned_opt(key, &self.reads).map_err(text)?;
         Ok(found.map(|value| value.len()))
     }
 

@@ -13,10 +13,11 @@ use crate::storage::KEY_BYTES;
 
 /// What both sides are given, by `bench/src/storage/work.rs` and the stores under it.
 pub const CONFIGURATION: &str = "Rows, in all engines: no log, 32 MiB in four memtables, 512 MiB of cache (cold: a sixteenth of the rows), \
-    blocks of 4 KiB, LZ4, ten bits of filter for a key, all threads on one CPU, writers timed until nothing is left to compact. Direct I/O, \
+    blocks of 4 KiB with a hash index, LZ4, ten bits of filter for a key, all threads on one CPU, writers timed until nothing is left to compact. Direct I/O, \
     save in fjall, which has none and keeps its own filters: its files leave the kernel's cache before each hundred cold reads. Values from 4 KiB lie \
     in blob files, save in fjall, where that is another kind of tree. Of 16 keys at a time only our reads overlap: fjall has no such call, \
-    and RocksDB is built without io_uring.";
+    and RocksDB is built without io_uring. Only ours keeps its memory on huge pages, that of memtables touched beforehand, waits for the disk \
+    awake, and has what compactions write in its cache; RocksDB has what it flushes there. Alone, our cache finds a block by its number, quick_cache by hash.";
 
 /// What a row is called, the work it is about, and which figure of it.
 struct Shown {

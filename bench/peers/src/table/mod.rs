@@ -79,6 +79,7 @@ pub fn run(options: &Options) -> Outcome<()> {
     println!("{}", machine::stalls());
     std::fs::create_dir_all(&options.dir)?;
     println!("{} pairs of {} s per row, A B A B …; ratio = ours / theirs\n", options.pairs, options.seconds);
+    println!("{}\n", crate::raft_log::CONFIGURATION);
     println!("{}\n", engines::CONFIGURATION);
     println!("| row | unit | ours | theirs | ratio (spread) | must | goal | verdict |");
     println!("|---|---|---|---|---|---|---|---|");

@@ -290,18 +290,51 @@ impl Place<'_> {
                         format!("log --dir {} --groups {groups} --seconds {seconds} --cpu 0", dir.display());
                     figures(&bench, &words(&line))?.get("rate")
                 });
-                let theirs: Side<'_> = Box::new(|| {
-                    let dir = self.fresh_dir("log-theirs")?;
-                    let line = format!(
-                        "raft-log --dir {} --groups {groups} --threads {threads} --seconds {seconds}",
-                        dir.display()
-                    );
-                    figures(&self_program(), &words(&line))?.get("rate")
-                });
+                let theirs = self.raft_engine(groups, threads);
                 emit(Row { name, unit: "entries/s", promise: Promise::AtLeast(1.2, 3.0), ours, theirs });
             }
         }
+        self.ceiling_rows(emit);
         self.bandwidth_rows(emit);
+    }
+
+    fn raft_engine(&self, groups: usize, threads: usize) -> Side<'_> {
+        Box::new(move || {
+            let (dir, seconds) = (self.fresh_dir("log-theirs")?, self.options.seconds);
+            let line = format!(
+                "raft-log --dir {} --groups {groups} --threads {threads} --seconds {seconds}",
+                dir.display()
+            );
+            figures(&self_program(), &words(&line))?.get("rate")
+        })
+    }
+
+    /// What the disk allows a log that takes no time and writes nothing but the entries, one sync after the other.
+    fn ceiling_rows(&self, emit: &mut dyn FnMut(Row<'_>)) {
+        for groups in [1_usize, 48] {
+            let name =
+                format!("log append, {groups} groups: a bare ring in our place; raft-engine with 1 threads");
+            if !wanted(self.options, &name) {
+                continue;
+            }
+            let bytes = (groups * 256).next_multiple_of(crate::ring::ALIGN);
+            let ours: Side<'_> = Box::new(|| {
+                let line = format!(
+                    "raw-ring --dir {} --seconds {} --depth 1 --awake --batch-bytes {bytes} --file-bytes {}",
+                    self.fresh_dir("raw")?.display(),
+                    self.options.seconds,
+                    bytes << 14,
+                );
+                Ok(figures(&self_program(), &words(&line))?.get("rate")? * groups as f64)
+            });
+            emit(Row {
+                name,
+                unit: "entries/s",
+                promise: Promise::Shown,
+                ours,
+                theirs: self.raft_engine(groups, 1),
+            });
+        }
     }
 
     fn bandwidth_rows(&self, emit: &mut dyn FnMut(Row<'_>)) {
