@@ -9,7 +9,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use crate::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
+use crate::disk::{Access, Arena, BLOCK_BYTES, Cause, Disk, DiskError};
 use crate::{GroupId, Mono, planted};
 
 use super::error::ReadError;
@@ -136,7 +136,10 @@ async fn fill(disk: &Disk, path: &str, bytes: u64, pace: &Pace) -> Result<(), Di
     let (file, _) = disk.open(path, Access::CreateNew).await?;
     let filled = async {
         disk.preallocate(file, bytes).await?;
-        let mut buf = AlignedBuf::zeroed(Pace::longest(bytes));
+        // From a huge page, if they need half of it: a virtual disk stays slower where it was first written in scattered pages.
+        let longest = Pace::longest(bytes);
+        let mut buf = Arena::new(2 * longest).take(longest);
+        buf.fill(0);
         let mut offset = 0;
         while offset < bytes {
             let len = pace.next(offset, bytes).await;

@@ -2,21 +2,22 @@
 //!
 //! Of the blocks only their verdicts and the records of valid ones are kept, packed in the buffer that they were read
 //! into; entries are slices of it. So memory holds, at the height of an open, the bytes of the segments that were needed when
-//! `HEAD` was written last (`retained_bytes_max` and a few segments more); after it only the reads (of 1 MiB each) of
+//! `HEAD` was written last (`retained_bytes_max` and a few segments more); after it only the huge pages (of two reads each) of
 //! which some entry is still kept.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::disk::{Access, AlignedBuf, BLOCK_BYTES, Disk, DiskError, DiskOp, Done, FileId, OpFuture};
+use crate::disk::{Access, AlignedBuf, Arena, BLOCK_BYTES, Disk, DiskError, DiskOp, Done, FileId, OpFuture};
+use crate::mapping::HUGE_PAGE_BYTES;
 use crate::planted;
 
 use super::format::{self, BLOCK_PAYLOAD_BYTES, Block, BlockHeader};
 use super::head::Head;
 use super::wal::SegmentFile;
 
-const READ_BYTES: usize = 1 << 20;
+const READ_BYTES: usize = HUGE_PAGE_BYTES / 2;
 const READ_BLOCKS: usize = READ_BYTES / BLOCK_BYTES;
 const READS_IN_FLIGHT: usize = 8;
 /// How often a read that fails is tried, before its blocks are read one by one.
@@ -133,7 +134,7 @@ pub(super) async fn read_segments(
 struct Reader<'a> {
     disk: &'a Disk,
     in_flight: VecDeque<Read>,
-    /// Buffers of reads that held nothing.
+    /// Buffers of reads that held nothing, or not used yet.
     spare: Vec<AlignedBuf>,
 }
 
@@ -161,8 +162,7 @@ impl<'a> Reader<'a> {
             let bytes = blocks * BLOCK_BYTES as u64;
             for offset in (0..bytes).step_by(READ_BYTES) {
                 let len = READ_BYTES.min(usize::try_from(bytes - offset).unwrap_or(READ_BYTES));
-                let spare = self.spare.pop().filter(|buf| buf.capacity() >= len);
-                let buf = spare.unwrap_or_else(|| AlignedBuf::zeroed(len));
+                let buf = self.buffer(len);
                 let done = self.disk.start(DiskOp::Read { file, offset, buf, len });
                 self.in_flight.push_back(Read { index, file, offset, len, done });
                 if self.in_flight.len() >= READS_IN_FLIGHT {
@@ -174,6 +174,19 @@ impl<'a> Reader<'a> {
             self.take(files, &needs).await?;
         }
         Ok(())
+    }
+
+    /// Room for a read, with any contents. Each huge page is an arena of its own: an entry that is kept holds no more than that.
+    fn buffer(&mut self, len: usize) -> AlignedBuf {
+        if let Some(spare) = self.spare.pop().filter(|buf| buf.capacity() >= len) {
+            return spare;
+        }
+        if len < READ_BYTES {
+            return AlignedBuf::zeroed(len);
+        }
+        let page = Arena::new(HUGE_PAGE_BYTES);
+        self.spare.push(page.take(READ_BYTES));
+        page.take(READ_BYTES)
     }
 
     async fn take(
