@@ -348,7 +348,7 @@ impl Place<'_> {
             if !wanted(self.options, &name) {
                 continue;
             }
-            // The log has four writes under way at a time; of eight groups one has a batch ready whichever of them ends.
+            // The log has four writes under way at a time. It cuts these entries into writes of 272 and 512 KiB; the ring's are of 256.
             let ours: Side<'_> = Box::new(|| {
                 let dir = self.fresh_dir("log-ours")?;
                 let line = format!(
