@@ -13,6 +13,7 @@ use hdrhistogram::Histogram;
 use pinion_core::host::uring::{Cores, Opening, Plan, bind};
 use pinion_core::host::{Machine, Now};
 use pinion_core::{Exit, Inbox, Outbox};
+use pinion_wal::log::survey::segment_number;
 use pinion_wal::{EntryRef, GroupId, LogId, LogIndex, Mono, Options as LogOptions, Position, Term, Wal};
 
 use crate::kept::kept_entries;
@@ -35,6 +36,9 @@ pub struct Options {
     /// Seconds of the same load before it, at least: it goes on until every segment was used again since the last one was made
     #[arg(long, default_value_t = 0.5)]
     pub warm_up_seconds: f64,
+    /// Drops no entry, and has no warm-up: the log grows for as long as it runs
+    #[arg(long)]
+    pub keep_all: bool,
     /// CPU of the core
     #[arg(long, default_value_t = 0)]
     pub cpu: usize,
@@ -190,10 +194,14 @@ pub fn run(options: &Options) -> Result<(), String> {
             wal,
             groups: (0..chosen.groups).map(group).collect(),
             data: vec![b'x'; chosen.entry_bytes],
-            kept_entries: kept_entries(chosen.groups.into(), chosen.entry_bytes),
+            kept_entries: if chosen.keep_all {
+                u64::MAX
+            } else {
+                kept_entries(chosen.groups.into(), chosen.entry_bytes)
+            },
             begun: None,
             warm_up_nanos: (chosen.warm_up_seconds * 1e9) as u64,
-            warm: false,
+            warm: chosen.keep_all,
             made_before: 0,
             made: (0, 0),
             end_after_nanos: (chosen.seconds * 1e9) as u64,
@@ -217,7 +225,10 @@ pub fn run(options: &Options) -> Result<(), String> {
 pub fn recover(options: &RecoveryOptions) -> Result<(), String> {
     let log = options.dir.join("log-0000");
     let entries = std::fs::read_dir(&log).map_err(|e| format!("{}: {e}", log.display()))?;
-    let bytes: u64 = entries.flatten().filter_map(|entry| entry.metadata().ok()).map(|meta| meta.len()).sum();
+    // Files that rest in the pool are not read.
+    let segments =
+        entries.flatten().filter(|entry| segment_number(&entry.file_name().to_string_lossy()).is_some());
+    let bytes: u64 = segments.filter_map(|entry| entry.metadata().ok()).map(|meta| meta.len()).sum();
     let outcome = Arc::new(Mutex::new(Outcome::default()));
     let shared = outcome.clone();
     on_one_core(options.dir.clone(), options.cpu, move |opening| {

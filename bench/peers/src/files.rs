@@ -1,4 +1,4 @@
-//! The fastest a directory can be read: its files in order, direct, one large read after another.
+//! A sequential read of the segments of a log: direct, one large read after another, all into the same memory.
 
 use std::fs::OpenOptions;
 use std::os::fd::AsRawFd;
@@ -26,11 +26,12 @@ pub struct Options {
 pub fn run(options: &Options) -> Outcome<()> {
     let mut names: Vec<PathBuf> =
         std::fs::read_dir(&options.dir)?.map(|e| Ok(e?.path())).collect::<Outcome<_>>()?;
+    names.retain(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("segment-")));
     names.sort();
     let mut block = Block::zeroed(READ_BYTES);
     let begun = Instant::now();
     let mut total = 0u64;
-    for name in names.iter().filter(|name| name.is_file()) {
+    for name in &names {
         let file = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(name)?;
         let mut offset = 0;
         loop {

@@ -51,7 +51,7 @@ enum Command {
     Cache(trace::Trace),
     /// Puts, reads, seeks, overwrites and deletes rows in another engine, as `pinion-bench storage` does in ours
     Storage(storage::Options),
-    /// Reads a directory's files once, in order, with large direct reads
+    /// Reads the segments of a log once, in order, with large direct reads
     ReadFiles(files::Options),
     /// Reads random sectors through a bare ring, one read at a time
     ReadSectors(sectors::Options),

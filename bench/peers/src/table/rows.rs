@@ -364,13 +364,19 @@ impl Place<'_> {
             });
             emit(Row { name, unit: "MB/s", promise, ours, theirs });
         }
-        let name = String::from("recovery of the log; theirs = sequential direct read");
-        if wanted(self.options, &name) {
+        for (kept, flag, promise) in [
+            ("up to 96 MiB of entries", "", Promise::AtLeast(0.5, 0.9)),
+            ("never truncated", "--keep-all", Promise::Shown),
+        ] {
+            let name = format!("recovery of the log, {kept}; theirs = direct reads of 1 MiB, one at a time");
+            if !wanted(self.options, &name) {
+                continue;
+            }
             let dir = self.options.dir.join("log-ours");
             let ours: Side<'_> = Box::new(|| {
                 let filled = self.fresh_dir("log-ours")?;
                 let line = format!(
-                    "log --dir {} --groups 48 --entry-bytes 4000 --seconds {seconds} --cpu 0",
+                    "log --dir {} --groups 48 --entry-bytes 4000 --seconds {seconds} --cpu 0 {flag}",
                     filled.display()
                 );
                 figures(&bench, &words(&line))?;
@@ -381,7 +387,7 @@ impl Place<'_> {
                 let line = format!("read-files --dir {}", dir.join("log-0000").display());
                 figures(&self_program(), &words(&line))?.get("mb_per_s")
             });
-            emit(Row { name, unit: "MB/s", promise: Promise::AtLeast(0.5, 0.9), ours, theirs });
+            emit(Row { name, unit: "MB/s", promise, ours, theirs });
         }
     }
 
