@@ -1,10 +1,25 @@
-//! Memory on huge pages, for the [buffers of the disk](crate::disk::Arena) and for rows.
+//! Memory with advice to the kernel: mostly on huge pages, for the [buffers of the disk](crate::disk::Arena) and for rows.
 #![expect(unsafe_code, reason = "mapping and advising memory has no safe form in std")]
 
 use std::ptr::NonNull;
 
 /// The size of a huge page, in bytes.
 pub const HUGE_PAGE_BYTES: usize = 2 << 20;
+
+const PAGE_BYTES: usize = 4096;
+
+/// An empty vector that is about to get so many bytes. The kernel gives its pages in one call, which takes 0.6 of the time of a fault
+/// for each.
+pub(crate) fn populated(bytes: usize) -> Vec<u8> {
+    let mut room = Vec::<u8>::with_capacity(bytes);
+    if bytes > 16 * PAGE_BYTES {
+        let lead = room.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
+        let len = (bytes - lead) / PAGE_BYTES * PAGE_BYTES;
+        // SAFETY: the pages lie within the vector, and keep their contents. If it fails, they come one by one.
+        unsafe { libc::madvise(room.as_mut_ptr().add(lead).cast(), len, libc::MADV_POPULATE_WRITE) };
+    }
+    room
+}
 
 /// An anonymous private mapping, aligned to a huge page. It is advised to be on such pages; a kernel that has none gives small ones.
 pub struct Mapping {
@@ -19,7 +34,7 @@ impl Mapping {
     /// When the kernel has no memory left: budgets are checked long before, so that this is the end of the process.
     #[must_use]
     pub fn new(bytes: usize) -> Self {
-        assert!(bytes.is_multiple_of(4096), "a mapping is of whole pages");
+        assert!(bytes.is_multiple_of(PAGE_BYTES), "a mapping is of whole pages");
         let span = bytes.saturating_add(HUGE_PAGE_BYTES);
         // SAFETY: an anonymous mapping at an address of the kernel's choice touches no existing memory.
         let raw = unsafe {

@@ -14,6 +14,11 @@ pub trait Driver {
     /// Takes what was submitted, and waits until something completes. Answers how many operations did: 0 only if nothing was in
     /// flight or nothing will ever complete.
     fn drive(&mut self, disk: &Disk) -> usize;
+
+    /// Takes what was submitted, for a caller who has more to do meanwhile. A driver that works beside its caller does not wait.
+    fn hand_over(&mut self, disk: &Disk) {
+        self.drive(disk);
+    }
 }
 
 /// The future waits for something that will never happen: nothing is in flight, or the disk has halted.
@@ -52,8 +57,9 @@ pub fn run_until<T>(
         if let Some(tasks) = tasks.as_deref_mut() {
             tasks.run_all();
         }
-        let woken = flag.0.load(Ordering::Relaxed);
-        if driver.drive(disk) == 0 && !woken {
+        if flag.0.load(Ordering::Relaxed) {
+            driver.hand_over(disk);
+        } else if driver.drive(disk) == 0 {
             return Err(Stalled);
         }
     }

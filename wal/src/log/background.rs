@@ -9,7 +9,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use crate::disk::{Access, Arena, BLOCK_BYTES, Cause, Disk, DiskError};
+use crate::disk::{Access, AlignedBuf, Arena, BLOCK_BYTES, Cause, Disk, DiskError};
+use crate::mapping::HUGE_PAGE_BYTES;
 use crate::{GroupId, Mono, planted};
 
 use super::error::ReadError;
@@ -132,14 +133,25 @@ pub(super) async fn build_segment(
     Ok(SegmentFile { file, number, blocks: bytes / BLOCK_BYTES as u64 })
 }
 
+/// From a huge page, unless they are few: a virtual disk stays slower where it was first written in scattered pages.
+fn zeros(bytes: usize) -> AlignedBuf {
+    thread_local! {
+        /// It is kept, because a fresh one stops its core for up to 3 ms.
+        static ZEROS: Arena = Arena::new(HUGE_PAGE_BYTES);
+    }
+    if bytes < HUGE_PAGE_BYTES / 2 {
+        return AlignedBuf::zeroed(bytes);
+    }
+    let mut buf = ZEROS.with(|arena| arena.take(bytes));
+    buf.fill(0);
+    buf
+}
+
 async fn fill(disk: &Disk, path: &str, bytes: u64, pace: &Pace) -> Result<(), DiskError> {
     let (file, _) = disk.open(path, Access::CreateNew).await?;
     let filled = async {
         disk.preallocate(file, bytes).await?;
-        // From a huge page, if they need half of it: a virtual disk stays slower where it was first written in scattered pages.
-        let longest = Pace::longest(bytes);
-        let mut buf = Arena::new(2 * longest).take(longest);
-        buf.fill(0);
+        let mut buf = zeros(Pace::longest(bytes));
         let mut offset = 0;
         while offset < bytes {
             let len = pace.next(offset, bytes).await;

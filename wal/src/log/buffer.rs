@@ -82,7 +82,7 @@ impl FlushBuffer {
 
 #[cfg(test)]
 mod tests {
-    use super::super::format::{Block, inspect, pack_payload};
+    use super::super::format::{Block, copy_records, inspect};
     use super::super::ids::{BlockNumber, Epoch, Incarnation};
     use super::*;
     use crate::LogId;
@@ -119,17 +119,16 @@ mod tests {
         for len in [1, 439, 440, 441, BLOCK_PAYLOAD_BYTES, BLOCK_PAYLOAD_BYTES + 1, bytes.len()] {
             let (buf, written) = sealed(&bytes[..len]);
             assert_eq!(written, len.div_ceil(BLOCK_PAYLOAD_BYTES) * BLOCK_BYTES);
-            let mut back = buf[..written].to_vec();
+            let mut back = Vec::new();
             for index in 0..written / BLOCK_BYTES {
                 let at = index * BLOCK_BYTES;
-                let Block::Valid(found) = inspect(block_of(&back[at..])) else {
+                let Block::Valid(found) = inspect(block_of(&buf[at..])) else {
                     panic!("block {index} is not valid")
                 };
                 assert_eq!(found.number, BlockNumber(100 + index as u64));
                 assert_eq!((found.flush_index as usize, found.flush_bytes as usize), (index, len));
-                pack_payload(&mut back, at, index * BLOCK_PAYLOAD_BYTES);
+                copy_records(block_of(&buf[at..]), 0..BLOCK_PAYLOAD_BYTES, &mut back);
             }
-            back.truncate(written / BLOCK_BYTES * BLOCK_PAYLOAD_BYTES);
             assert_eq!(back[..len], bytes[..len]);
             assert!(back[len..].iter().all(|&byte| byte == 0), "the rest is zero");
         }

@@ -10,8 +10,8 @@ use crate::{GroupId, LogId, LogIndex};
 
 use super::error::{Damage, ReadError};
 use super::format::{
-    BLOCK_PAYLOAD_BYTES, Block, BlockHeader, Fragment, RECORD_HEADER_BYTES, RecordHeader, RecordType,
-    SECTOR_BYTES, inspect, pack_payload,
+    Block, BlockHeader, Fragment, RECORD_HEADER_BYTES, RecordHeader, RecordType, SECTOR_BYTES, copy_records,
+    inspect,
 };
 use super::group::{LossMark, NO_FILE};
 use super::ids::{Address, BlockNumber};
@@ -83,7 +83,7 @@ struct Fetch {
 /// The blocks that were read last.
 struct Window {
     first: BlockNumber,
-    /// Of each, once it is verified: its records are packed at its beginning then.
+    /// Of each, once it is verified.
     headers: Vec<Option<BlockHeader>>,
     buf: AlignedBuf,
 }
@@ -149,18 +149,22 @@ impl Fetch {
     /// Copies so many bytes of records, and moves `at` to the next one: behind the last of a flush comes the first of the next.
     async fn copy(&mut self, at: &mut Address, mut bytes: usize, to: &mut Vec<u8>) -> Result<(), ReadError> {
         while bytes > 0 {
-            let records = self.records(at.block(), at.plus(bytes).block()).await?;
-            let rest = records.get(at.offset()..).unwrap_or_default();
-            let step = rest.len().min(bytes);
-            to.extend_from_slice(&rest[..step]);
-            *at = if step == rest.len() { Address::of(at.block().plus(1)) } else { at.plus(step) };
+            let (header, block) = self.block(at.block(), at.plus(bytes).block()).await?;
+            let rest = header.record_bytes().saturating_sub(at.offset());
+            let step = rest.min(bytes);
+            copy_records(block, at.offset()..at.offset() + step, to);
+            *at = if step == rest { Address::of(at.block().plus(1)) } else { at.plus(step) };
             bytes -= step;
         }
         Ok(())
     }
 
-    /// The records in a block. Those up to `last` will be asked for, too.
-    async fn records(&mut self, number: BlockNumber, last: BlockNumber) -> Result<&[u8], ReadError> {
+    /// A block, verified. Those up to `last` will be asked for, too.
+    async fn block(
+        &mut self,
+        number: BlockNumber,
+        last: BlockNumber,
+    ) -> Result<(BlockHeader, &[u8; BLOCK_BYTES]), ReadError> {
         let has = |window: &Window| {
             (window.first..window.first.plus(window.headers.len() as u64)).contains(&number)
         };
@@ -169,19 +173,11 @@ impl Fetch {
             None => self.read(number, last).await?,
         };
         let place = (number.0 - window.first.0) as usize;
-        let at = place * BLOCK_BYTES;
         let header = match window.headers[place] {
             Some(header) => header,
-            None => {
-                let header =
-                    self.verify(number, window.buf[at..].first_chunk().expect("it was read whole"))?;
-                pack_payload(&mut window.buf, at, at);
-                *window.headers[place].insert(header)
-            }
+            None => *window.headers[place].insert(self.verify(number, &window.buf.as_chunks().0[place])?),
         };
-        let before = usize::from(header.flush_index) * BLOCK_PAYLOAD_BYTES;
-        let len = (header.flush_bytes as usize).saturating_sub(before).min(BLOCK_PAYLOAD_BYTES);
-        Ok(&self.window.insert(window).buf[at..at + len])
+        Ok((header, &self.window.insert(window).buf.as_chunks().0[place]))
     }
 
     /// Reads blocks, and those of the entries that follow closely, as far as one read of one segment goes.

@@ -4,6 +4,8 @@
 //! checksum of its own. So a sector is zero, consistent, or damaged, and a block is torn only if all of its sectors are
 //! zero or consistent but do not belong together.
 
+use std::ops::Range;
+
 use crate::disk::BLOCK_BYTES;
 use crate::{GroupId, LogId, LogIndex, Term};
 
@@ -59,6 +61,12 @@ impl BlockHeader {
         to[50..52].copy_from_slice(&self.flush_index.to_le_bytes());
         to[52..56].copy_from_slice(&self.flush_bytes.to_le_bytes());
         to[56..64].fill(0);
+    }
+
+    /// Bytes of records in the block; the rest is padding.
+    pub fn record_bytes(&self) -> usize {
+        let before = usize::from(self.flush_index) * BLOCK_PAYLOAD_BYTES;
+        (self.flush_bytes as usize).saturating_sub(before).min(BLOCK_PAYLOAD_BYTES)
     }
 
     /// What the sectors of the block end with.
@@ -151,15 +159,13 @@ pub(super) fn inspect(block: &[u8; BLOCK_BYTES]) -> Block {
     }
 }
 
-/// Moves the payload of the block at byte `block` of `buf`, without headers and sector ends, to byte `to`, at or before
-/// the block.
-pub(super) fn pack_payload(buf: &mut [u8], block: usize, mut to: usize) {
-    assert!(to <= block);
-    for sector in 0..SECTORS {
-        let start = if sector == 0 { BLOCK_HEADER_BYTES } else { 0 };
-        let at = block + sector * SECTOR_BYTES;
-        buf.copy_within(at + start..at + SECTOR_DATA_BYTES, to);
-        to += SECTOR_DATA_BYTES - start;
+/// Appends this part of the records of a block, without its header and the ends of its sectors.
+pub(super) fn copy_records(block: &[u8; BLOCK_BYTES], part: Range<usize>, to: &mut Vec<u8>) {
+    let (mut at, mut rest) = (place_of(part.start), part.len());
+    while rest > 0 {
+        let step = rest.min(sector_room(at));
+        to.extend_from_slice(&block[at..at + step]);
+        (at, rest) = (next_sector(at + step), rest - step);
     }
 }
 

@@ -1,7 +1,7 @@
 //! The file `HEAD`: which incarnations of the log count, where each was cut, and what else must be known of the log when
 //! its segments tell nothing: how far it was stable, and damage that nobody has accepted.
 //!
-//! It is replaced in place ([twin]) at every open, before the first append, and when a segment is begun. A block
+//! It is replaced in place ([twin]) at every open, before the first append, and when a segment is begun or dropped. A block
 //! counts only if `start <= number < end` of its incarnation; so nothing that was cut can come back.
 
 use crate::LogId;
@@ -168,12 +168,12 @@ impl Head {
 /// of the head when its replacement has ended.
 impl Wal {
     /// The head that must be written next, if the one on the disk is not good enough: a segment was begun and is stable
-    /// in part, or damage was accepted and the summaries that say what is left are stable.
+    /// in part, one is not needed any more (an open would keep it in memory), or damage was accepted and the summaries that say what is left are stable.
     pub(super) fn head_due(&self) -> Option<Head> {
         let newest = self.segments.back().filter(|_| self.current)?;
         let begun = self.stable_block > newest.base && self.head.stable <= newest.base;
         let accepted = self.accepting.filter(|(_, told)| self.stable >= *told);
-        if !begun && accepted.is_none() {
+        if !begun && self.oldest <= self.head.oldest && accepted.is_none() {
             return None;
         }
         let mut head = Head { stable: self.stable_block, oldest: self.oldest, ..self.head.clone() };

@@ -1,23 +1,23 @@
 //! Reading segment files: large reads, several in flight, and every block judged when it arrives.
 //!
-//! Of the blocks only their verdicts and the records of valid ones are kept, packed in the buffer that they were read
-//! into; entries are slices of it. So memory holds, at the height of an open, the bytes of the segments that were needed when
-//! `HEAD` was written last (`retained_bytes_max` and a few segments more); after it only the huge pages (of two reads each) of
-//! which some entry is still kept.
+//! Of the blocks only their verdicts and the records of needed ones are kept, without the padding of flushes; entries are slices
+//! of those. So memory holds, at the height of an open, the records of the segments that were needed when `HEAD` was written last
+//! (`retained_bytes_max` and a few segments more); after it only those of reads of which some entry is still kept.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 
 use crate::disk::{Access, AlignedBuf, Arena, BLOCK_BYTES, Disk, DiskError, DiskOp, Done, FileId, OpFuture};
-use crate::mapping::HUGE_PAGE_BYTES;
-use crate::planted;
+use crate::task::yield_now;
+use crate::{mapping, planted};
 
-use super::format::{self, BLOCK_PAYLOAD_BYTES, Block, BlockHeader};
+use super::format::{self, Block, BlockHeader};
 use super::head::Head;
 use super::wal::SegmentFile;
 
-const READ_BYTES: usize = HUGE_PAGE_BYTES / 2;
+const READ_BYTES: usize = 1 << 20;
 const READ_BLOCKS: usize = READ_BYTES / BLOCK_BYTES;
 const READS_IN_FLIGHT: usize = 8;
 /// How often a read that fails is tried, before its blocks are read one by one.
@@ -29,25 +29,28 @@ const UNREADABLE_MAX: usize = 16;
 pub(super) struct Scanned {
     pub file: SegmentFile,
     pub blocks: Vec<Block>,
-    /// The records of [`READ_BLOCKS`] blocks each; empty if none of them is needed.
+    /// The needed records of [`READ_BLOCKS`] blocks each.
     pieces: Vec<Bytes>,
+    /// Where those of each block are in their piece.
+    places: Vec<Range<u32>>,
 }
 
 impl Scanned {
-    const fn new(file: SegmentFile) -> Self {
-        Self { file, blocks: Vec::new(), pieces: Vec::new() }
+    fn new(file: SegmentFile) -> Self {
+        let blocks = file.blocks as usize;
+        Self {
+            file,
+            blocks: Vec::with_capacity(blocks),
+            pieces: Vec::new(),
+            places: Vec::with_capacity(blocks),
+        }
     }
 
     /// The bytes of a whole segment file, judged as if they had been read. Its file is not open.
     pub fn of_bytes(number: u32, bytes: &[u8], needs: impl Fn(&BlockHeader) -> bool) -> Self {
         let blocks = (bytes.len() / BLOCK_BYTES) as u64;
         let mut scanned = Self::new(SegmentFile { file: FileId(u32::MAX), number, blocks });
-        let mut spare = None;
-        for read in bytes[..bytes.len() / BLOCK_BYTES * BLOCK_BYTES].chunks(READ_BYTES) {
-            let mut buf = spare.take().unwrap_or_else(|| AlignedBuf::zeroed(READ_BYTES));
-            buf[..read.len()].copy_from_slice(read);
-            spare = scanned.take(buf, read.len(), &[], &needs);
-        }
+        bytes.chunks(READ_BYTES).for_each(|read| scanned.take(read, &[], &needs));
         scanned
     }
 
@@ -57,53 +60,57 @@ impl Scanned {
     }
 
     /// The records of the flush of `blocks` valid blocks at `slot`.
-    pub fn payload(&self, slot: usize, blocks: usize, bytes: usize) -> Bytes {
-        let (mut slot, end) = (slot, slot + blocks);
-        let mut joined = Vec::new();
-        while slot < end {
-            let (piece, first) = (slot / READ_BLOCKS, slot % READ_BLOCKS);
-            let here = (end - slot).min(READ_BLOCKS - first);
-            let part =
-                self.pieces[piece].slice(first * BLOCK_PAYLOAD_BYTES..(first + here) * BLOCK_PAYLOAD_BYTES);
-            if here == blocks {
-                return part.slice(..bytes.min(part.len()));
-            }
-            joined.extend_from_slice(&part);
-            slot += here;
-        }
-        joined.truncate(bytes);
-        Bytes::from(joined)
+    pub fn payload(&self, slot: usize, blocks: usize, bytes: usize) -> Payload<'_> {
+        let last = slot + blocks - 1;
+        let pieces = &self.pieces[slot / READ_BLOCKS..=last / READ_BLOCKS];
+        let before_last: usize = pieces.iter().rev().skip(1).map(Bytes::len).sum();
+        let (begin, end) = (self.places[slot].start as usize, before_last + self.places[last].end as usize);
+        Payload { pieces, begin, len: bytes.min(end - begin) }
     }
 
-    /// Judges the blocks of a read and keeps what they hold, if any of it is needed. Answers the buffer if not.
-    fn take(
-        &mut self,
-        mut buf: AlignedBuf,
-        len: usize,
-        unreadable: &[usize],
-        needs: impl Fn(&BlockHeader) -> bool,
-    ) -> Option<AlignedBuf> {
-        let mut holds = false;
-        for block in 0..len / BLOCK_BYTES {
-            let at = block * BLOCK_BYTES;
-            let found = if unreadable.contains(&block) {
-                Block::UNREADABLE
-            } else {
-                format::inspect(buf[at..].first_chunk().expect("a whole block"))
-            };
-            if valid(&found).is_some_and(&needs) {
-                holds = true;
-                format::pack_payload(&mut buf, at, block * BLOCK_PAYLOAD_BYTES);
-            }
+    /// Judges the blocks of a read and keeps the records that are needed.
+    fn take(&mut self, read: &[u8], unreadable: &[usize], needs: impl Fn(&BlockHeader) -> bool) {
+        let (blocks, _) = read.as_chunks::<BLOCK_BYTES>();
+        let (first, mut end) = (self.places.len(), 0);
+        for (number, block) in blocks.iter().enumerate() {
+            let found = if unreadable.contains(&number) { Block::UNREADABLE } else { format::inspect(block) };
+            let kept =
+                valid(&found).filter(|header| needs(header)).map_or(0, BlockHeader::record_bytes) as u32;
             self.blocks.push(found);
+            self.places.push(end..end + kept);
+            end += kept;
         }
-        // What is not needed is not kept: segments that wait for their use are the most of it.
-        if holds {
-            self.pieces.push(Bytes::from_owner(buf).slice(..len / BLOCK_BYTES * BLOCK_PAYLOAD_BYTES));
-            return None;
+        let mut piece = mapping::populated(end as usize);
+        for (block, place) in blocks.iter().zip(&self.places[first..]) {
+            format::copy_records(block, 0..place.len(), &mut piece);
         }
-        self.pieces.push(Bytes::new());
-        Some(buf)
+        self.pieces.push(piece.into());
+    }
+}
+
+/// The records of a flush, which may have come in several reads.
+pub(super) struct Payload<'a> {
+    pieces: &'a [Bytes],
+    /// In the first piece.
+    begin: usize,
+    pub len: usize,
+}
+
+impl Payload<'_> {
+    /// Copies only what lies across reads.
+    pub fn slice(&self, range: Range<usize>) -> Bytes {
+        assert!(range.end <= self.len, "a record ends within its flush");
+        let (mut from, mut to) = (self.begin + range.start, self.begin + range.end);
+        let mut joined = Vec::new();
+        for piece in self.pieces {
+            let here = from.min(piece.len())..to.min(piece.len());
+            if here.len() == range.len() {
+                return piece.slice(here);
+            }
+            (from, to) = (from - here.start, to - here.end);
+            joined.extend_from_slice(&piece[here]);
+        }
+        joined.into()
     }
 }
 
@@ -127,15 +134,14 @@ pub(super) async fn read_segments(
         files.push(Scanned::new(SegmentFile { file, number, blocks: bytes / BLOCK_BYTES as u64 }));
     }
     let all = planted::is("checksum-without-position");
-    Reader::new(disk).read(&mut files, |block| all || head.needs(block)).await?;
+    Reader::new(disk, &files).read(&mut files, |block| all || head.needs(block)).await?;
     Ok(files)
 }
 
 struct Reader<'a> {
     disk: &'a Disk,
     in_flight: VecDeque<Read>,
-    /// Buffers of reads that held nothing, or not used yet.
-    spare: Vec<AlignedBuf>,
+    arena: Arena,
 }
 
 struct Read {
@@ -148,8 +154,10 @@ struct Read {
 }
 
 impl<'a> Reader<'a> {
-    const fn new(disk: &'a Disk) -> Self {
-        Self { disk, in_flight: VecDeque::new(), spare: Vec::new() }
+    fn new(disk: &'a Disk, files: &[Scanned]) -> Self {
+        let blocks = files.iter().map(|file| file.file.blocks as usize).max().unwrap_or(0);
+        let arena = Arena::new(READS_IN_FLIGHT * blocks.min(READ_BLOCKS) * BLOCK_BYTES);
+        Self { disk, in_flight: VecDeque::new(), arena }
     }
 
     async fn read(
@@ -157,36 +165,28 @@ impl<'a> Reader<'a> {
         files: &mut [Scanned],
         needs: impl Fn(&BlockHeader) -> bool,
     ) -> Result<(), DiskError> {
-        for index in 0..files.len() {
+        // Side by side, so that both have work all the time: a segment that is kept takes the CPU longer, any other the disk.
+        let mut rest: VecDeque<(usize, u64)> = (0..files.len()).map(|index| (index, 0)).collect();
+        while let Some((index, offset)) = rest.pop_front() {
             let SegmentFile { file, blocks, .. } = files[index].file;
-            let bytes = blocks * BLOCK_BYTES as u64;
-            for offset in (0..bytes).step_by(READ_BYTES) {
-                let len = READ_BYTES.min(usize::try_from(bytes - offset).unwrap_or(READ_BYTES));
-                let buf = self.buffer(len);
-                let done = self.disk.start(DiskOp::Read { file, offset, buf, len });
-                self.in_flight.push_back(Read { index, file, offset, len, done });
-                if self.in_flight.len() >= READS_IN_FLIGHT {
-                    self.take(files, &needs).await?;
-                }
+            let len = (blocks * BLOCK_BYTES as u64 - offset).min(READ_BYTES as u64) as usize;
+            if len == 0 {
+                continue;
+            }
+            let buf = self.arena.take(len);
+            let done = self.disk.start(DiskOp::Read { file, offset, buf, len });
+            self.in_flight.push_back(Read { index, file, offset, len, done });
+            rest.push_back((index, offset + len as u64));
+            if self.in_flight.len() >= READS_IN_FLIGHT {
+                // The disk gets this one now. Reads that end together would else all be judged first, while it has nothing to do.
+                yield_now().await;
+                self.take(files, &needs).await?;
             }
         }
         while !self.in_flight.is_empty() {
             self.take(files, &needs).await?;
         }
         Ok(())
-    }
-
-    /// Room for a read, with any contents. Each huge page is an arena of its own: an entry that is kept holds no more than that.
-    fn buffer(&mut self, len: usize) -> AlignedBuf {
-        if let Some(spare) = self.spare.pop().filter(|buf| buf.capacity() >= len) {
-            return spare;
-        }
-        if len < READ_BYTES {
-            return AlignedBuf::zeroed(len);
-        }
-        let page = Arena::new(HUGE_PAGE_BYTES);
-        self.spare.push(page.take(READ_BYTES));
-        page.take(READ_BYTES)
     }
 
     async fn take(
@@ -203,7 +203,7 @@ impl<'a> Reader<'a> {
             }
             Err(error) => return Err(error),
         };
-        self.spare.extend(files[index].take(buf, len, &unreadable, needs));
+        files[index].take(&buf[..len], &unreadable, needs);
         Ok(())
     }
 

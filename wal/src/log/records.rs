@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::format::{Fragment, RECORD_HEADER_BYTES, RecordHeader};
 use super::ids::Start;
+use super::read::Payload;
 
 /// A record and where it starts.
 #[derive(Clone, Debug)]
@@ -36,19 +37,19 @@ impl Assembler {
     /// Calls `with` for every record that ends in this flush.
     pub fn feed(
         &mut self,
-        payload: &Bytes,
+        payload: &Payload<'_>,
         flush: Start,
         mut with: impl FnMut(Record),
     ) -> Result<(), Unknown> {
         let mut at = 0;
-        while at + RECORD_HEADER_BYTES <= payload.len() {
-            let bytes: &[u8; RECORD_HEADER_BYTES] =
-                payload[at..at + RECORD_HEADER_BYTES].try_into().expect("that many bytes");
+        while at + RECORD_HEADER_BYTES <= payload.len {
+            let bytes = payload.slice(at..at + RECORD_HEADER_BYTES);
+            let bytes = bytes.first_chunk().expect("that many bytes");
             let begin = at;
             let header = RecordHeader::decode(bytes).ok_or(Unknown { record: bytes[4] })?;
             at += RECORD_HEADER_BYTES;
             let end = at + header.bytes as usize;
-            if end > payload.len() {
+            if end > payload.len {
                 return Err(Unknown { record: header.record as u8 });
             }
             let piece = payload.slice(at..end);

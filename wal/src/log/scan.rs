@@ -241,7 +241,9 @@ impl<'a> Walk<'a> {
         let mut torn = false;
         for index in 1..blocks {
             match self.block_at(segment, file, slot + index, at.plus(index as u64)) {
-                Ok(other) if usize::from(other.flush_index) == index => {}
+                Ok(other)
+                    if usize::from(other.flush_index) == index && other.flush_bytes == header.flush_bytes => {
+                }
                 Ok(_) | Err(None) => torn = true,
                 Err(damage) => return Err(damage),
             }

@@ -1,6 +1,7 @@
 //! The checksums of the sectors of a block, all at once: CRC-32C of the first 508 bytes of each.
 //!
-//! One checksum after the other waits three cycles for every eight bytes; four side by side do not.
+//! One checksum after the other waits three cycles for every eight bytes; four side by side do not. The processor does not see that
+//! they go through memory in order, so the next block is asked for meanwhile: what a disk has just brought is in no cache.
 #![expect(unsafe_code, reason = "the instruction for CRC-32C is called after it was found to be there")]
 
 use crate::disk::BLOCK_BYTES;
@@ -27,7 +28,7 @@ fn one_by_one(block: &[u8; BLOCK_BYTES]) -> [u32; SECTORS] {
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "sse4.2")]
 fn with_instruction(block: &[u8; BLOCK_BYTES]) -> [u32; SECTORS] {
-    use std::arch::x86_64::{_mm_crc32_u32, _mm_crc32_u64};
+    use std::arch::x86_64::{_MM_HINT_T0, _mm_crc32_u32, _mm_crc32_u64, _mm_prefetch};
 
     const WORDS: usize = SUMMED_BYTES / 8;
     const SIDE_BY_SIDE: usize = 4;
@@ -37,7 +38,9 @@ fn with_instruction(block: &[u8; BLOCK_BYTES]) -> [u32; SECTORS] {
         let sectors: [&[u8]; SIDE_BY_SIDE] =
             std::array::from_fn(|at| &block[(first + at) * SECTOR_BYTES..][..SUMMED_BYTES]);
         let mut crc = [u64::from(u32::MAX); SIDE_BY_SIDE];
+        let next = sectors[0].as_ptr().wrapping_add(BLOCK_BYTES);
         for word in 0..WORDS {
+            _mm_prefetch::<_MM_HINT_T0>(next.wrapping_add(word * 8 * SIDE_BY_SIDE).cast());
             for (crc, sector) in crc.iter_mut().zip(&sectors) {
                 let bytes = sector[word * 8..word * 8 + 8].try_into().expect("eight bytes");
                 *crc = _mm_crc32_u64(*crc, u64::from_le_bytes(bytes));

@@ -8,6 +8,7 @@ use crate::{GroupId, LogId, LogIndex, Mono, Term};
 mod damage;
 mod fetch;
 mod pacing;
+mod recovery;
 mod space;
 
 fn entry(index: u64, data: &[u8]) -> EntryRef<'_> {

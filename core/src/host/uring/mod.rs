@@ -710,6 +710,10 @@ impl Driver for DiskDriver<'_> {
     fn drive(&mut self, _disk: &Disk) -> usize {
         self.host.drive_disk(true)
     }
+
+    fn hand_over(&mut self, _disk: &Disk) {
+        self.host.drive_disk(false);
+    }
 }
 
 impl Drop for Uring {

@@ -153,3 +153,20 @@ fn two_damaged_lists_are_not_taken_for_a_whole_one() {
         assert_eq!(found.lost(GroupId(1)), None, "it is named in the second list");
     }
 }
+
+/// Their records would else be joined with some left out.
+#[test]
+fn blocks_that_disagree_about_their_flush_are_damage() {
+    use crate::log::format::{BlockHeader, seal_block};
+
+    let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
+    block_on(&disk, &mut sim, None, two_groups(&disk));
+    let mut image = sim.crashed(Pattern::Nothing, 0);
+    let shorten = |block: &mut [u8]| {
+        let header = BlockHeader::decode(block).unwrap();
+        assert_eq!(header.flush_index, 1);
+        seal_block(block.try_into().unwrap(), &BlockHeader { flush_bytes: 4_000, ..header });
+    };
+    image.damage(&path_of(0), 3 * 4096, shorten, 4096);
+    assert_told(&image, "a second block with fewer bytes");
+}
