@@ -31,7 +31,8 @@ pub(super) enum Outcome {
         free_bytes: u64,
     },
     Read(Piece),
-    Told(Head),
+    /// The head is written in place, as a flush is: a failure stops the log, also a lack of space (under copy on write).
+    Told(Result<Head, DiskError>),
 }
 
 type Job = Pin<Box<dyn Future<Output = Result<Outcome, DiskError>>>>;

@@ -220,6 +220,7 @@ impl Wal {
                 }
                 Some(file) => {
                     self.background.ready.insert(0, file);
+                    self.background.pool.note_recycled();
                     self.metrics.segments_recycled += 1;
                 }
                 None => {}
@@ -278,12 +279,12 @@ impl Wal {
                     self.background.pool.rests(files, free_bytes);
                 }
                 Some(Ok(Outcome::Read(piece))) => self.append_piece(piece),
-                Some(Ok(Outcome::Told(head))) => self.head_told(head),
+                Some(Ok(Outcome::Told(Ok(head)))) => self.head_told(head),
                 Some(Err(error)) if error.is_full() && !planted::is("full-disk-poisons") => {
                     let millis = self.options.no_space_retry_millis;
                     self.background.retry = Some(self.now.plus_millis(millis));
                 }
-                Some(Err(error)) => return self.poison(error),
+                Some(Err(error) | Ok(Outcome::Told(Err(error)))) => return self.poison(error),
             }
         }
     }
@@ -306,10 +307,8 @@ impl Wal {
             && let Some(head) = self.head_due()
         {
             let (disk, dir, log) = (self.disk.clone(), self.dir.clone(), self.id);
-            self.background.tell(async move {
-                head.replace(&disk, log, &dir).await?;
-                Ok(Outcome::Told(head))
-            });
+            self.background
+                .tell(async move { Ok(Outcome::Told(head.replace(&disk, log, &dir).await.map(|()| head))) });
         }
     }
 

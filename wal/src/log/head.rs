@@ -168,7 +168,8 @@ impl Head {
 /// of the head when its replacement has ended.
 impl Wal {
     /// The head that must be written next, if the one on the disk is not good enough: a segment was begun and is stable
-    /// in part, one is not needed any more (an open would keep it in memory), or damage was accepted and the summaries that say what is left are stable.
+    /// in part, one is not needed any more (an open would keep it in memory), or damage was accepted and the
+    /// summaries that say what is left are stable.
     pub(super) fn head_due(&self) -> Option<Head> {
         let newest = self.segments.back().filter(|_| self.current)?;
         let begun = self.stable_block > newest.base && self.head.stable <= newest.base;

@@ -35,7 +35,7 @@ pub struct Options {
     pub quiet_millis: u64,
     /// Segments that are made ready for use in advance; at least two.
     pub pool_segments: usize,
-    /// When more segments than these were begun within so many milliseconds, as many are made ready, up to four times these.
+    /// When the log grew by more segments than these within so many milliseconds, as many are made ready, up to four times these.
     pub pool_millis: u64,
     /// For how long at least the log keeps as many files as it used at one time, in milliseconds; it is twice that at
     /// most. Then they are given back.

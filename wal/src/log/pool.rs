@@ -50,8 +50,9 @@ pub(super) struct Pool {
     free_bytes: u64,
     /// The most segments in use at one time: of late, and in the time before.
     most: [usize; 2],
-    /// Segments that were begun, and when those were that count for the rate.
+    /// Segments that were begun.
     started: u64,
+    /// When the latest were, less one for each file that came back: the rate at which the log grows.
     starts: VecDeque<Mono>,
     /// So many had been begun when a file was last given back.
     shrunk_at: u64,
@@ -102,11 +103,17 @@ impl Pool {
         while self.starts.pop_front_if(|at| at.plus_millis(options.pool_millis) <= now).is_some() {}
     }
 
+    /// The file of a segment is ready again. Were that not counted, each swing in the rate of a log that does not grow would have files
+    /// built and given back.
+    pub fn note_recycled(&mut self) {
+        self.starts.pop_front();
+    }
+
     const fn is_ample(&self, options: &Options) -> bool {
         self.free_bytes >= AMPLE_SEGMENTS * options.segment_bytes
     }
 
-    /// How many files are to be ready, by the rate at which they are used.
+    /// How many files are to be ready, by the rate at which they are used up.
     fn wanted(&self, options: &Options) -> usize {
         let times = if self.is_ample(options) { READY_TIMES_MAX } else { 1 };
         self.starts.len().clamp(options.pool_segments, times * options.pool_segments)

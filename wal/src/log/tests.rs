@@ -751,7 +751,7 @@ fn a_close_is_woken_by_what_it_waits_for() {
     });
     wal.background = Background::default();
     wal.background.start(job);
-    wal.background.tell(std::future::ready(Ok(Outcome::Told(wal.head.clone()))));
+    wal.background.tell(std::future::ready(Ok(Outcome::Told(Ok(wal.head.clone())))));
     let mut close = std::pin::pin!(wal.close());
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
     assert!(close.as_mut().poll(&mut cx).is_pending());

@@ -166,6 +166,37 @@ fn the_faster_a_log_is_written_the_more_segments_are_ready() {
 }
 
 #[test]
+fn a_log_that_does_not_grow_builds_no_segment_when_its_rate_swings() {
+    let mut log = Timed::with(10, Options { pool_millis: 20, keep_millis: 60_000, ..Options::tiny() });
+    let made = [1_000, 100, 1_000, 100].map(|gap| {
+        for _ in 0..50 {
+            log.write(10, gap);
+            log.wal.append_first(GroupId(1), LogIndex(log.index), Term(1));
+        }
+        log.wal.metrics().segments_created
+    });
+    assert_eq!(made, [made[0]; 4]);
+}
+
+#[test]
+fn a_head_that_finds_no_space_stops_the_log() {
+    let mut log = Timed::new(100);
+    log.write(1, 10);
+    while !log.wal.background.is_telling() {
+        log.pass(10);
+    }
+    log.sim.set_faults(Faults::default().with(OpKind::Write, 1, true, Fault::NoSpace));
+    // No flush is asked for: only the head is written.
+    let poison = (0..1_000).find_map(|_| {
+        log.now = log.now.plus_micros(100);
+        log.sim.drive(&log.disk, log.now);
+        log.wal.poll(log.now).err()
+    });
+    let said = poison.expect("the write is tried again and again").to_string();
+    assert!(said.contains("HEAD"), "{said}");
+}
+
+#[test]
 fn a_growing_log_writes_the_zeros_of_the_next_burst_in_a_pause() {
     for (capacity_bytes, stock) in [(None, 4), (Some(32 << 20), 2)] {
         let mut log = Timed::new(100);
