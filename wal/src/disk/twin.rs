@@ -1,7 +1,7 @@
 //! A small file that is replaced whole, in place: two copies of one content, written one after the other.
 //!
-//! Once it exists, replacing it needs no free space: its blocks are written over. One copy is always whole, so a crash
-//! leaves the content before or the one after, and one damaged copy is made good by the other.
+//! Once it exists, replacing it needs no free space: its blocks are written over, unless the file system copies on write.
+//! One copy is always whole, so a crash leaves the content before or the one after, and one damaged copy is made good by the other.
 //!
 //! | bytes of a half | what |
 //! |---|---|

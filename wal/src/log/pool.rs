@@ -106,7 +106,7 @@ impl Pool {
     /// The file of a segment is ready again. Were that not counted, each swing in the rate of a log that does not grow would have files
     /// built and given back.
     pub fn note_recycled(&mut self) {
-        self.starts.pop_front();
+        self.starts.pop_back();
     }
 
     const fn is_ample(&self, options: &Options) -> bool {

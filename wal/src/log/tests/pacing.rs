@@ -179,6 +179,20 @@ fn a_log_that_does_not_grow_builds_no_segment_when_its_rate_swings() {
 }
 
 #[test]
+fn a_log_that_stops_growing_keeps_few_segments_ready_at_the_same_rate() {
+    let mut log =
+        Timed::with(10, Options { pool_millis: 20, retained_bytes_max: 1 << 30, ..Options::tiny() });
+    log.write(500, 100);
+    let growing = log.wal.background.ready.len();
+    for _ in 0..500 {
+        log.write(1, 100);
+        log.wal.append_first(GroupId(1), LogIndex(log.index - 500), Term(1));
+    }
+    let steady = log.wal.background.ready.len();
+    assert!(growing > 4 && steady <= 4, "{growing}, {steady}");
+}
+
+#[test]
 fn a_head_that_finds_no_space_stops_the_log() {
     let mut log = Timed::new(100);
     log.write(1, 10);
