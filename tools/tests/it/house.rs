@@ -10,7 +10,7 @@ const FILE_LINES_MAX: usize = 800;
 const SAFETY_LINES_ABOVE_MAX: usize = 8;
 
 /// Everything that may lie at the top level, with its reason.
-const ROOMS: [(&str, &str); 17] = [
+const ROOMS: [(&str, &str); 18] = [
     (".ci", "what is run on every change"),
     (".gitignore", "what is not kept"),
     ("ARCHITECTURE.md", "where everything is, and why"),
@@ -22,6 +22,7 @@ const ROOMS: [(&str, &str); 17] = [
     ("bench", "load and measurement"),
     ("clippy.toml", "the determinism fence"),
     ("core", "a pinned core, the node, the protocols"),
+    ("docs", "the manual"),
     ("lsm", "rows on disk"),
     ("rustfmt.toml", "the layout of the text"),
     ("shard", "a group and its state machine"),

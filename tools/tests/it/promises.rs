@@ -1,8 +1,8 @@
-//! The table of promises in ARCHITECTURE.md against the tests that stand in the tree.
+//! Checks `docs/internals/promises.md` against the tests in the source tree.
 //!
-//! A row reads `| id | promise | tests | planted change |`. Tests are names of functions in backticks whose doc comment
-//! names the id. The last column names a planted bug (in backticks, then it must stand in the code) or tells in words
-//! which change makes the tests fail. A promise nobody kept yet says `later:` and why in the third column.
+//! A promise is a `### ID` heading followed by list items. `Tests:` names functions in backticks, and the doc comment of each
+//! must mention the id. `Fails with:` names a planted bug in backticks, which must exist in the code, or describes a change.
+//! `Not yet:` gives the reason why a promise has no tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,22 +33,23 @@ fn in_backticks(cell: &str) -> Vec<String> {
     cell.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-fn rows(architecture: &str) -> Vec<Row> {
-    let known: BTreeSet<String> = ids().into_iter().collect();
-    let row = |line: &str| {
-        let cells: Vec<&str> = line.trim().trim_matches('|').split('|').map(str::trim).collect();
-        let [id, _, tests, planted] = cells[..] else { return None };
-        let looks_like_an_id = id.len() <= 3
-            && id.starts_with(|c: char| c.is_ascii_uppercase())
-            && id[1..].parse::<u32>().is_ok();
-        if !looks_like_an_id {
-            return None;
+/// The promises on the page, in order.
+fn rows(page: &str) -> Vec<Row> {
+    let known = ids();
+    // An indented line continues a list item.
+    let page = page.replace("\n  ", " ");
+    let row = |section: &str| {
+        let id = section.lines().next().unwrap_or_default().to_owned();
+        assert!(known.contains(&id), "{id} is not a promise");
+        let item = |label: &str| section.lines().find_map(|line| line.strip_prefix(label)).map(str::trim);
+        Row {
+            id,
+            tests: in_backticks(item("- Tests:").unwrap_or_default()),
+            later: item("- Not yet:").map(str::to_owned),
+            planted: item("- Fails with:").unwrap_or_default().to_owned(),
         }
-        assert!(known.contains(id), "{id} is not a promise");
-        let later = tests.strip_prefix("later:").map(|reason| reason.trim().to_owned());
-        Some(Row { id: id.into(), tests: in_backticks(tests), later, planted: planted.into() })
     };
-    architecture.lines().filter(|line| line.starts_with('|')).filter_map(row).collect()
+    page.split("\n### ").skip(1).map(row).collect()
 }
 
 fn ids_in(doc: &str) -> BTreeSet<String> {
@@ -87,19 +88,19 @@ fn complaints(rows: &[Row], evidence: &Evidence) -> Vec<String> {
     for id in ids() {
         match rows.iter().filter(|row| row.id == id).count() {
             1 => {}
-            0 => found.push(format!("{id}: no row")),
-            n => found.push(format!("{id}: {n} rows")),
+            0 => found.push(format!("{id}: no section")),
+            n => found.push(format!("{id}: {n} sections")),
         }
     }
     for row in rows {
         let id = &row.id;
         let claimed = evidence.tests.iter().find(|(_, ids)| ids.contains(id));
         match (&row.later, claimed) {
-            (Some(reason), _) if reason.len() < 10 => found.push(format!("{id}: `later` without a reason")),
+            (Some(reason), _) if reason.len() < 10 => found.push(format!("{id}: `Not yet` without a reason")),
             (Some(_), Some((test, _))) => {
-                found.push(format!("{id}: marked `later`, but the test {test} covers it"));
+                found.push(format!("{id}: marked `Not yet`, but the test {test} covers it"));
             }
-            (None, _) if row.tests.is_empty() => found.push(format!("{id}: no test and no `later`")),
+            (None, _) if row.tests.is_empty() => found.push(format!("{id}: no test and no `Not yet`")),
             _ => {}
         }
         for test in &row.tests {
@@ -129,18 +130,19 @@ fn every_promise_has_its_tests_or_a_reason() {
     for (_, path) in files("rs") {
         read_evidence(&text(&path), &mut evidence);
     }
-    let rows = rows(&text(&root().join("ARCHITECTURE.md")));
+    let rows = rows(&text(&root().join("docs/internals/promises.md")));
     let found = complaints(&rows, &evidence);
-    assert!(found.is_empty(), "the table of promises is out of date:\n{}", found.join("\n"));
+    assert!(found.is_empty(), "docs/internals/promises.md is out of date:\n{}", found.join("\n"));
 }
 
-/// A table with one sound row for D1 and `later` elsewhere, for breaking on purpose.
-fn table(d1: &str) -> Vec<Row> {
-    let line = |id: &String| match id.as_str() {
-        "D1" => d1.to_owned(),
-        _ => format!("| {id} | x | later: has its own reason | |"),
+/// A page with the given section for D1, on which every other promise is postponed.
+fn page(d1: &str) -> Vec<Row> {
+    let section = |id: &String| match id.as_str() {
+        "D1" if d1.is_empty() => String::new(),
+        "D1" => format!("\n### D1\n\nA statement.\n\n{d1}\n"),
+        _ => format!("\n### {id}\n\n- Not yet: has its own reason\n"),
     };
-    rows(&ids().iter().map(line).collect::<Vec<_>>().join("\n"))
+    rows(&ids().iter().map(section).collect::<String>())
 }
 
 #[test]
@@ -148,17 +150,17 @@ fn a_false_table_is_found_out() {
     let mut evidence = Evidence::default();
     let source = "/// D1: kept.\n#[test]\nfn kept() {}\n#[test]\nfn idle() {}\nif planted::is(\"lost\") {}\n";
     read_evidence(source, &mut evidence);
-    let of = |d1: &str| complaints(&table(d1), &evidence);
-    assert!(of("| D1 | x | `kept` | `lost` |").is_empty());
-    assert!(of("| D1 | x | `kept` | drop the sync |").is_empty());
+    let of = |d1: &str| complaints(&page(d1), &evidence);
+    assert!(of("- Tests: `kept`\n- Fails with: `lost`").is_empty());
+    assert!(of("- Tests:\n  `kept`\n- Fails with: drop the sync").is_empty());
     for breach in [
-        "| D1 | x | `gone` | `lost` |",
-        "| D1 | x | `idle` | `lost` |",
-        "| D1 | x | `kept` | `never` |",
-        "| D1 | x | `kept` | |",
-        "| D1 | x | | `lost` |",
-        "| D1 | x | later: no | |",
-        "| D1 | x | later: it has not been reached | |",
+        "- Tests: `kept`,\n  `gone`\n- Fails with: `lost`",
+        "- Tests: `idle`\n- Fails with: `lost`",
+        "- Tests: `kept`\n- Fails with: `never`",
+        "- Tests: `kept`",
+        "- Fails with: `lost`",
+        "- Not yet: no",
+        "- Not yet: it has not been reached",
         "",
     ] {
         assert_eq!(of(breach).len(), 1, "{breach}: {:?}", of(breach));
