@@ -3,6 +3,7 @@
 
 mod built;
 mod cluster;
+mod compat;
 mod discard;
 mod doors;
 mod grafana;

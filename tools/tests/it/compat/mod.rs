@@ -1,0 +1,3 @@
+//! Compatibility with released commits.
+
+mod rust_paths;
