@@ -4,6 +4,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::seeds;
+
 /// The rounds of a fuzz target. Each gets a generator with a seed of its own, so that one can be replayed alone.
 #[derive(Debug)]
 pub struct Rounds {
@@ -25,13 +27,8 @@ impl Rounds {
         reason = "how long to look for faults is no part of what is looked at"
     )]
     pub fn new(of: &'static str, least: u64) -> Self {
-        let number = |name: &str, default| {
-            std::env::var(name).map_or(default, |text| {
-                text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text}"))
-            })
-        };
-        let end = Instant::now() + Duration::from_secs(number("PINION_FUZZ_SECONDS", 1));
-        Self { of, seed: number("PINION_SEED", 1), least, done: 0, end }
+        let end = Instant::now() + Duration::from_secs(seeds::size("PINION_FUZZ_SECONDS", 1));
+        Self { of, seed: seeds::replayed().unwrap_or(1), least, done: 0, end }
     }
 
     /// How many rounds began.

@@ -64,6 +64,8 @@ mod ids;
 pub mod log;
 pub mod mapping;
 pub mod planted;
+#[cfg(any(test, feature = "harness"))]
+pub mod seeds;
 pub mod task;
 mod time;
 

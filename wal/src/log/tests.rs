@@ -54,10 +54,8 @@ fn the_groups_of_the_oldest_segment_are_named_in_order() {
 
 /// The seed and the size of the random tests, and the command that replays one.
 fn plan(workload: Workload, seeds: u64, steps: usize) -> Plan {
-    let first = std::env::var("PINION_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let scale: u64 = std::env::var("PINION_SCALE").ok().and_then(|s| s.parse().ok()).unwrap_or(1);
-    println!("{workload:?}: PINION_SEED={first} PINION_SCALE={scale} cargo test -p pinion-wal");
-    Plan::new(workload, first, seeds * scale, steps)
+    println!("{workload:?}");
+    Plan::new(workload, crate::seeds::seed(1), seeds * crate::seeds::size("PINION_SCALE", 1), steps)
 }
 
 /// D1, D4, D5: whatever a crash leaves, the acknowledged records are found and what was cut stays cut.
@@ -527,8 +525,7 @@ fn no_deadline_stays_in_the_past() {
     let faults = Faults { capacity_bytes: Some(5 * options.segment_bytes), ..Faults::default() };
     let (disk, mut sim) = (Disk::new(), SimDisk::new(1, faults));
     let (mut wal, _) = block_on(&disk, &mut sim, None, reopened(&disk));
-    let seed = std::env::var("PINION_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    println!("PINION_SEED={seed} cargo test -p pinion-wal no_deadline_stays_in_the_past");
+    let seed = crate::seeds::seed(1);
     let mut rng = fastrand::Rng::with_seed(seed);
     let (mut now, mut index, mut full, mut recycled) = (Mono(0), 0, 0, 0);
     for step in 0..20_000 {
