@@ -231,8 +231,7 @@ fn transcript(seed: u64) -> String {
 #[test]
 fn elections_depend_on_the_seed_alone() {
     const CHILD: &str = "PINION_TRANSCRIPT_CHILD";
-    let seed = std::env::var("PINION_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(42);
-    println!("seed {seed}: PINION_SEED={seed} cargo test -p pinion-shard elections_depend_on_the_seed_alone");
+    let seed = pinion_wal::seeds::seed(42);
     let mine = transcript(seed);
     if std::env::var_os(CHILD).is_some() {
         println!("transcript {:016x}", xxhash_rust::xxh3::xxh3_64(mine.as_bytes()));
@@ -256,8 +255,7 @@ fn elections_depend_on_the_seed_alone() {
 /// Whatever a peer sends, `raft` does not panic: it is refused or ignored.
 #[test]
 fn random_messages_are_refused_or_harmless() {
-    let seed = std::env::var("PINION_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(7);
-    println!("seed {seed}: PINION_SEED={seed} cargo test -p pinion-shard random_messages_are_refused");
+    let seed = pinion_wal::seeds::seed(7);
     let mut rand = fastrand::Rng::with_seed(seed);
     let mut refused = 0;
     for round in 0..300 {

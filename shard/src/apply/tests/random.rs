@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use pinion_lsm::Options;
 use pinion_wal::disk::Disk;
 use pinion_wal::disk::sim::{Faults, SimDisk};
+use pinion_wal::seeds::Seeds;
 
 use super::model::Model;
 use super::replica::{Replica, committed};
@@ -14,28 +15,6 @@ use crate::{
     BatchBuilder, BitOp, Command, Committed, Control, Digest, Expire, ExpireWhen, FieldAct, FieldOperation,
     FieldOverflow, Key, Kind, List, LogIndex, ObjectField, Read, Reply, SetWhen, Term, TypeFilter,
 };
-
-/// The seeds to run: `PINION_SEED` alone, or a few fixed ones.
-fn seeds(count: u64) -> Vec<u64> {
-    match std::env::var("PINION_SEED").ok().and_then(|seed| seed.parse().ok()) {
-        Some(seed) => vec![seed],
-        None => {
-            let scale = std::env::var("PINION_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
-            (1..=scale.unwrap_or(count)).collect()
-        }
-    }
-}
-
-/// Says how to replay a failure.
-struct Replay(u64);
-
-impl Drop for Replay {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("replay: PINION_SEED={} cargo test -p pinion-shard apply::tests::random", self.0);
-        }
-    }
-}
 
 /// A log, and what a Redis would answer to it.
 struct Script {
@@ -386,7 +365,6 @@ fn compare_pages(script: &Script, replica: &mut Replica, rng: &mut fastrand::Rng
 
 /// Runs one seed with 1, 2, 4 and 8 lanes, in memory and with little of it, and compares what they come to.
 fn run_seed(seed: u64) -> Outcome {
-    let _replay = Replay(seed);
     let mut rng = fastrand::Rng::with_seed(seed);
     let script = Script::random(&mut rng, 120);
     let mut sum = Outcome::default();
@@ -394,8 +372,9 @@ fn run_seed(seed: u64) -> Outcome {
         for small in [false, true] {
             let (memtable_bytes_seal, cache_bytes) =
                 if small { (16 << 10, 16 << 10) } else { (64 << 20, 8 << 20) };
-            // So little that many an entry does not fit as a whole.
-            let memtable_bytes_max = if small && lanes > 1 { 32 << 10 } else { 1 << 30 };
+            // So little that many entries do not fit as a whole. Memtables grow in chunks, and one fixed budget
+            // can leave just enough room to finish every entry. So the budget varies.
+            let memtable_bytes_max = if small && lanes > 1 { rng.usize(16 << 10..32 << 10) } else { 1 << 30 };
             let (seed, restarts) = (rng.u64(..), small);
             let course =
                 Course { lanes, seed, memtable_bytes_seal, memtable_bytes_max, cache_bytes, restarts };
@@ -420,11 +399,15 @@ fn run_seed(seed: u64) -> Outcome {
 /// the replica restarts.
 #[test]
 fn any_lanes_give_the_replies_of_the_model_and_one_digest() {
-    let seeds = seeds(10);
-    let outcomes: Vec<_> = seeds.iter().map(|&seed| run_seed(seed)).collect();
+    let seeds = Seeds::new(10);
+    let outcomes: Vec<_> = seeds.iter().map(run_seed).collect();
     let sum = |of: fn(&Outcome) -> u64| outcomes.iter().map(of).sum::<u64>();
     let counts = [sum(|o| o.fetched), sum(|o| o.overtook), sum(|o| o.recovered), sum(|o| o.resumed)];
-    assert!(seeds.len() == 1 || counts.iter().all(|&count| count > 20), "rows were in memory: {counts:?}");
+    println!("fetches, overtakes, recoveries from tables, recoveries within an entry: {counts:?}");
+    assert!(
+        !seeds.is_full_run() || counts.iter().all(|&count| count > 20),
+        "too little coverage: {counts:?}"
+    );
 }
 
 /// The check above can fail: each of these bugs is caught within a few seeds.
