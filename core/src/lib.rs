@@ -7,48 +7,39 @@
 //! chunks, the clock's word and published snapshots.
 
 pub mod acl;
-mod address;
-pub mod admin;
-pub mod chore;
-pub mod clients;
+mod budget;
 pub mod cluster;
 pub mod command;
 pub mod config;
-pub mod conn;
-pub mod dump;
+mod connection;
+mod exchange;
 pub mod host;
-mod ids;
-mod inbox;
-pub mod info;
-pub mod ledger;
-pub mod logging;
-pub mod memory;
 pub mod mesh;
-pub mod message;
-pub mod metrics;
 pub mod node;
-mod outbox;
-pub mod peers;
-pub mod pin;
+mod observe;
 pub mod planted;
-pub mod publish;
-pub mod resp;
-pub mod route;
-pub mod series;
-pub mod signal;
-pub mod slow;
-pub mod spikes;
-pub mod spread;
-pub mod stages;
-pub mod stalls;
-pub mod storage;
-pub mod tally;
+mod protocol;
+mod settings;
 pub mod turn;
-pub mod usage;
-pub mod vitals;
 
-pub use address::Address;
-pub use ids::ConnId;
-pub use inbox::{Chunk, Event, Inbox, ReceiveEnd};
-pub use outbox::{Action, Exit, Outbox};
+pub use budget::{ledger, usage};
+pub use cluster::{peers, route};
+pub use command::admin::{info, memory};
+pub use connection::{clients, conn};
+pub use exchange::message;
+pub use host::address::Address;
+pub use host::ids::ConnId;
+pub use host::inbox::{Chunk, Event, Inbox, ReceiveEnd};
+pub use host::outbox::{Action, Exit, Outbox};
+pub use host::pin;
+pub use mesh::{chore, publish};
+pub use node::signal;
+pub use observe::{logging, metrics, series, slow, spikes, spread, stages, stalls, storage, tally, vitals};
 pub use pinion_shard::CoreId;
+pub use protocol::{dump, resp};
+
+/// The admin port: metrics, liveness and readiness over HTTP.
+pub mod admin {
+    pub use crate::observe::admin::*;
+    pub use crate::turn::reporter::Reporter;
+}

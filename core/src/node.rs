@@ -17,6 +17,8 @@ mod joining;
 mod limits;
 mod panics;
 mod reload;
+pub mod signal;
+pub(crate) mod sim;
 mod start;
 mod supervisor;
 mod troubles;

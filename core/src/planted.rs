@@ -52,7 +52,7 @@ mod tests {
             ("only-the-first-key-checked", &["acl::tests::every_key_of_a_request_is_checked"]),
             ("selectors-add-up", &["acl::tests::selectors_do_not_add_up"]),
             ("deleted-user-stays", &["acl::tests::an_identity_follows_its_user_alone"]),
-            ("secrets-in-sketches", &["slow::sketch::tests::secrets_are_not_in_a_sketch"]),
+            ("secrets-in-sketches", &["observe::slow::sketch::tests::secrets_are_not_in_a_sketch"]),
             (
                 "error-without-remedy",
                 &[

@@ -43,34 +43,14 @@
 //! there, and none of its later ones: reads that wait for nothing are carried out before the batches of their turn,
 //! the others stand behind the batch they wait for.
 
-mod abroad;
-mod clients;
-mod cluster;
-mod copies;
-mod debug;
-pub mod depart;
-pub mod desk;
-mod dispatch;
-mod execute;
+pub(crate) mod dispatch;
 mod figures;
-pub mod flight;
-pub mod gathering;
-mod halting;
-mod intake;
-mod listing;
-mod local;
-mod monitors;
-pub mod owner;
-mod patience;
-pub mod portion;
-pub mod replicas;
-mod report;
-mod settings;
-mod settle;
-pub mod slowness;
-mod spikes;
-mod users;
-mod watching;
+pub(crate) mod reporter;
+
+pub use crate::cluster::owner;
+pub use crate::command::admin::{replicas, slowness};
+pub use crate::connection::{gathering, portion, router as desk};
+pub use crate::exchange::{depart, flight};
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -80,38 +60,38 @@ use pinion_wal::task::{Class, Tasks};
 use pinion_wal::{Mono, Ticks};
 
 use crate::acl::{self, Passwords, Users};
-use crate::chore::Chore;
-use crate::clients::{Pause, Traffic};
+use crate::budget::ledger::{Claimant, Leases};
+use crate::budget::usage::Share;
+use crate::cluster::peers::PLACES_MAX;
+use crate::cluster::route::Routes;
 use crate::cluster::{Advertising, Topology};
+use crate::command::admin::listing::Listing;
+use crate::command::admin::watching::Syncs;
 use crate::config::Live;
-use crate::conn::Conns;
+use crate::connection::clients::{Pause, Traffic};
+use crate::connection::conn::Conns;
+use crate::connection::timeouts::Patience;
+use crate::exchange::forward::Abroad;
+use crate::exchange::message::{self, Subject};
 use crate::host::{Machine, Now};
-use crate::ledger::{Claimant, Leases};
-use crate::message::{self, Subject};
-use crate::metrics::{Counters, Pace};
-use crate::peers::PLACES_MAX;
+use crate::mesh::chore::Chore;
+use crate::mesh::publish::Seen;
+use crate::observe::metrics::{Counters, Pace};
+use crate::observe::slow::Slow;
+use crate::observe::spikes::Spikes;
+use crate::observe::spread::Spread;
+use crate::observe::stages::{Stage, Stages};
+use crate::observe::stalls::{Stall, Stalls};
 use crate::planted;
-use crate::publish::Seen;
-use crate::resp::Arguments;
-use crate::route::Routes;
-use crate::slow::Slow;
-use crate::spikes::Spikes;
-use crate::spread::Spread;
-use crate::stages::{Stage, Stages};
-use crate::stalls::{Stall, Stalls};
-use crate::usage::Share;
+use crate::protocol::resp::Arguments;
 use crate::{ConnId, Exit, Inbox, Outbox};
-use abroad::Abroad;
 use depart::{Departure, Spare};
 use desk::{Desk, Record};
-use listing::Listing;
 use owner::Owner;
-use patience::Patience;
 use portion::Portion;
-use watching::Syncs;
 
+pub use crate::settings::Settings;
 pub use figures::Draw;
-pub use settings::Settings;
 
 /// Time for tasks of clients, groups and apply in one turn.
 const TASK_MICROS: u64 = 500;
@@ -135,116 +115,116 @@ fn seed_of(run_id: &str, core: CoreId) -> u64 {
 
 /// A pinned core. See the module page.
 pub struct Core<O> {
-    settings: Rc<Settings>,
+    pub(crate) settings: Rc<Settings>,
     /// What may change while the server runs, as of this turn.
-    live: Seen<Live>,
+    pub(crate) live: Seen<Live>,
     /// Who may do what, as of this turn.
-    users: Seen<Users>,
+    pub(crate) users: Seen<Users>,
     /// What they were refused.
-    denied: acl::Log,
-    passwords: Passwords,
+    pub(crate) denied: acl::Log,
+    pub(crate) passwords: Passwords,
     /// What clients have decided for the commands of all, as of this turn.
-    traffic: Seen<Traffic>,
+    pub(crate) traffic: Seen<Traffic>,
     /// The pause that is not over.
-    pause: Option<Pause>,
+    pub(crate) pause: Option<Pause>,
     /// Lists of clients in the making.
-    listings: VecDeque<Listing>,
+    pub(crate) listings: VecDeque<Listing>,
     /// Whether a client watches what all send.
-    monitored: bool,
+    pub(crate) monitored: bool,
     /// Whether that or a pause makes commands go another way than usual.
-    directed: bool,
+    pub(crate) directed: bool,
     /// The monitors of this core.
-    monitors: Vec<ConnId>,
+    pub(crate) monitors: Vec<ConnId>,
     /// What monitors are shown of this turn.
-    shown: Vec<u8>,
+    pub(crate) shown: Vec<u8>,
     /// Connections in WAIT or DEBUG SLEEP, by when they are answered.
-    awaiting: BTreeSet<(Mono, ConnId)>,
-    census: copies::Census,
-    id: CoreId,
-    routes: Routes,
+    pub(crate) awaiting: BTreeSet<(Mono, ConnId)>,
+    pub(crate) census: crate::connection::wait::Census,
+    pub(crate) id: CoreId,
+    pub(crate) routes: Routes,
     /// What cluster clients are told, in cluster mode.
-    topology: Option<Topology>,
+    pub(crate) topology: Option<Topology>,
     /// What those are told that connect to this port, if they are told something else: they speak TLS, others do not.
-    topology_over_tls: Option<(u16, Topology)>,
+    pub(crate) topology_over_tls: Option<(u16, Topology)>,
     /// The other nodes, if there are any.
-    abroad: Option<Box<Abroad>>,
-    owner: O,
-    tasks: Tasks,
-    ticks: Rc<dyn Ticks>,
-    desk: Desk,
-    leases: Leases,
-    cache_claimant: Claimant,
-    stages: Stages,
-    slow: Slow,
-    stalls: Stalls,
+    pub(crate) abroad: Option<Box<Abroad>>,
+    pub(crate) owner: O,
+    pub(crate) tasks: Tasks,
+    pub(crate) ticks: Rc<dyn Ticks>,
+    pub(crate) desk: Desk,
+    pub(crate) leases: Leases,
+    pub(crate) cache_claimant: Claimant,
+    pub(crate) stages: Stages,
+    pub(crate) slow: Slow,
+    pub(crate) stalls: Stalls,
     /// What took longer than a person wants to hear of.
-    spikes: Spikes,
+    pub(crate) spikes: Spikes,
     /// What the disk takes.
-    syncs: Syncs,
+    pub(crate) syncs: Syncs,
     /// In which clients took nothing, in ticks.
-    unsent: Spread,
+    pub(crate) unsent: Spread,
     /// What the ways to followers and their disks took, in ticks.
-    followers: [Spread; 2],
+    pub(crate) followers: [Spread; 2],
     /// Of commands, bytes received and bytes sent.
-    pace: Pace<3>,
-    arguments: Arguments,
-    departures: Vec<Departure>,
-    spare: Spare,
+    pub(crate) pace: Pace<3>,
+    pub(crate) arguments: Arguments,
+    pub(crate) departures: Vec<Departure>,
+    pub(crate) spare: Spare,
     /// Connections with input that had to wait; some may have gone on since.
-    backlog: Vec<ConnId>,
+    pub(crate) backlog: Vec<ConnId>,
     /// Those that may go on, the longest waiting first: found where something happened to them, so that no turn looks at all
     /// who wait.
-    line: VecDeque<ConnId>,
+    pub(crate) line: VecDeque<ConnId>,
     /// As `line`, of those who ask for long values.
-    long_line: VecDeque<ConnId>,
+    pub(crate) long_line: VecDeque<ConnId>,
     /// Whether somebody of a line goes on at this moment.
-    resuming: bool,
+    pub(crate) resuming: bool,
     /// What this turn took in so far.
-    portion: Portion,
+    pub(crate) portion: Portion,
     /// How long this turn carried out reads of its own, if it did.
-    read_ticks: Option<u64>,
+    pub(crate) read_ticks: Option<u64>,
     /// Requests of sibling cores for which there was no room.
-    postponed: VecDeque<(CoreId, Vec<u8>)>,
+    pub(crate) postponed: VecDeque<(CoreId, Vec<u8>)>,
     /// Whether some may have waited because there were too many, since the whole backlog was looked at.
-    was_crowded: bool,
+    pub(crate) was_crowded: bool,
     /// Flights of other cores that came in this turn, and whether they are writes.
-    foreign: Vec<(CoreId, u32, bool)>,
+    pub(crate) foreign: Vec<(CoreId, u32, bool)>,
     /// Reads among them that may look at every byte of a value.
-    foreign_scans: usize,
+    pub(crate) foreign_scans: usize,
     /// The flight of commands that this core answers itself; new in every turn that needs it.
-    own_flight: Option<u32>,
+    pub(crate) own_flight: Option<u32>,
     /// Questions to sibling cores: to whom, for which gathering, about what, and what else.
-    questions: Vec<(u16, u32, Subject, Vec<u8>)>,
+    pub(crate) questions: Vec<(u16, u32, Subject, Vec<u8>)>,
     /// What this core holds of the memory that `maxmemory` judges.
-    share: Share,
+    pub(crate) share: Share,
     /// Whether commands that add to the memory are refused.
-    out_of_memory: bool,
+    pub(crate) out_of_memory: bool,
     /// What is to be carried out beside the cores, by the gathering that waits for it.
-    chores: Vec<(u32, Chore)>,
+    pub(crate) chores: Vec<(u32, Chore)>,
     /// Seeded by the run's own name, which the host draws.
-    random: fastrand::Rng,
+    pub(crate) random: fastrand::Rng,
     /// Replies of this core are written here first.
-    reply: Vec<u8>,
-    turn: u64,
+    pub(crate) reply: Vec<u8>,
+    pub(crate) turn: u64,
     /// How long the last turn took, until background work was given as much.
-    turn_micros: u64,
-    now: Now,
+    pub(crate) turn_micros: u64,
+    pub(crate) now: Now,
     /// The counter at the beginning of this turn.
-    begun_ticks: u64,
-    next_client: u64,
+    pub(crate) begun_ticks: u64,
+    pub(crate) next_client: u64,
     /// A client asked for the end of the server in this turn.
-    stop_asked: bool,
+    pub(crate) stop_asked: bool,
     /// Counters at the last CONFIG RESETSTAT.
-    counted_before: Counters,
-    stopping: Option<Mono>,
+    pub(crate) counted_before: Counters,
+    pub(crate) stopping: Option<Mono>,
     /// Whether this core was stopped and nothing of its own is in flight: it asks nothing of others any more.
-    quiet: bool,
+    pub(crate) quiet: bool,
     /// Cores that are quiet, this one included.
-    quiet_cores: u16,
+    pub(crate) quiet_cores: u16,
     /// No client is looked for to be cut off before.
-    cut_after: Mono,
+    pub(crate) cut_after: Mono,
     /// When silent clients are looked at.
-    patience: Patience,
+    pub(crate) patience: Patience,
 }
 
 impl Core<Groups> {
@@ -290,7 +270,7 @@ impl<O: Owner> Core<O> {
             monitors: Vec::new(),
             shown: Vec::new(),
             awaiting: BTreeSet::new(),
-            census: copies::Census::default(),
+            census: crate::connection::wait::Census::default(),
             id,
             users: settings.users.seen(),
             denied: acl::Log::default(),
@@ -402,7 +382,7 @@ impl<O: Owner> Core<O> {
     }
 
     /// The flight of commands that are answered here in this turn.
-    fn own_flight(&mut self) -> u32 {
+    pub(crate) fn own_flight(&mut self) -> u32 {
         let flights = &mut self.desk.flights;
         *self.own_flight.get_or_insert_with(|| {
             let flight = flights.start(None);
@@ -470,18 +450,18 @@ impl<O: Owner> Core<O> {
 
     /// The counter, for durations that are told to people; 0 while nobody wants them: then nothing is read or recorded.
     #[inline]
-    fn counter(&self) -> u64 {
+    pub(crate) fn counter(&self) -> u64 {
         if self.live.latency_tracking { self.ticks.now() } else { 0 }
     }
 
     /// Commands, bytes received and bytes sent, so far.
-    const fn paced(&self) -> [u64; 3] {
+    pub(crate) const fn paced(&self) -> [u64; 3] {
         let counters = &self.desk.counters;
         [counters.commands, counters.input_bytes, counters.output_bytes]
     }
 
     /// Takes over settings that changed.
-    fn look_at_live(&mut self) {
+    pub(crate) fn look_at_live(&mut self) {
         if self.live.look() {
             self.slow.set_log(self.live.slowlog_above_micros, self.live.slowlog_max);
             self.spikes.set_threshold(self.live.latency_monitor_millis);
@@ -532,7 +512,7 @@ impl<O: Owner> Core<O> {
             outbox.wake_at(at);
         }
         if self.desk.takes_from_siblings() {
-            outbox.wake_at(self.now.mono.plus_millis(settle::LOOK_MILLIS));
+            outbox.wake_at(self.now.mono.plus_millis(crate::connection::settle::LOOK_MILLIS));
         }
         if let Some(began) = self.stopping {
             outbox.wake_at(began.plus_millis(STOP_MILLIS_MAX));

@@ -8,7 +8,7 @@ use super::selector::{Denied, Selector};
 use super::user::User;
 use super::users::Users;
 use crate::command::{AclAsk, CommandError, acl_help, find, text};
-use crate::resp::{Encoder, Request, parse_i64};
+use crate::protocol::resp::{Encoder, Request, parse_i64};
 
 /// Longest part of a name that an error repeats.
 const QUOTED_BYTES_MAX: usize = 128;

@@ -218,7 +218,7 @@ pub(super) fn find(name: &[u8]) -> Option<Bit> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tally::Label;
+    use crate::command::Label;
 
     /// What is judged is the command that is counted, and has the categories that Redis gives it.
     #[test]

@@ -8,7 +8,7 @@ use super::commands::Commands;
 use super::rule::RuleError;
 use crate::command::{Spec, used_flags};
 use crate::planted;
-use crate::resp::Request;
+use crate::protocol::resp::Request;
 
 /// What a request may not do. The greater one says more, and is told when several selectors refuse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

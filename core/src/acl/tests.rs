@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::command::{CommandError, TABLE, find, resolve};
-use crate::resp::{Arguments, Limits, Next, Parser, Request};
+use crate::protocol::resp::{Arguments, Limits, Next, Parser, Request};
 
 /// The default user and one more, with these rules.
 fn users(rules: &str) -> Users {

@@ -6,10 +6,10 @@ use super::catalog::Bit;
 use super::hash::Hash;
 use super::rule::RuleError;
 use super::selector::{Denied, Selector};
+use crate::command::Label;
 use crate::command::{CommandId, Spec};
 use crate::planted;
-use crate::resp::Request;
-use crate::tally::Label;
+use crate::protocol::resp::Request;
 
 /// Whether payloads of RESTORE are looked through; kept and shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -103,9 +103,12 @@
 //! | CONFIG GET of a name given twice in another case | once | each as it was given | a client finds each name under which it asked |
 
 mod action;
+pub(crate) mod admin;
 mod crossing;
 mod encode;
 mod error;
+mod filter;
+mod label;
 mod later;
 mod local;
 mod lookup;
@@ -118,6 +121,8 @@ pub use action::{AclAsk, Action, ClientAsk, ClusterAsk, Keyed, KeyedKind, Latenc
 pub use crossing::{Crossing, crossing};
 pub use encode::encode;
 pub use error::{CommandError, text};
+pub use filter::Filter;
+pub use label::Label;
 pub use later::LATER;
 pub use local::{Client, Done, Replies, Server, acl_help, answer, cluster_help, debug_help};
 pub use lookup::{CommandId, lookup};

@@ -9,7 +9,7 @@ use super::{
     ACL_LOG_MAX, ClientRules, DISK_BYTES_PER_SECOND, SETTINGS, SLOWLOG_ABOVE_MICROS, SLOWLOG_MAX, Setting,
     TlsRules,
 };
-use crate::logging;
+use crate::observe::logging;
 
 /// What is in force. See the module page.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -157,7 +157,7 @@ impl Live {
                 self.slowlog_above_micros.to_string()
             }
             "slowlog-max-len" => {
-                let max = crate::slow::LOG_MAX as u64;
+                let max = crate::observe::slow::LOG_MAX as u64;
                 let entries = parse_count(value, 0, max).map_err(|_| between(value, 0, max as i64))?;
                 self.slowlog_max = usize::try_from(entries).expect("small");
                 entries.to_string()

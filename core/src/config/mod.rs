@@ -36,7 +36,7 @@ pub use print::{as_toml, print};
 pub use table::{Kind, OTHER_VARIABLES, SETTINGS, Setting};
 pub use tls::{TLS_FILES, TlsRules};
 
-use crate::host::tls::{Files, NodeFiles};
+use crate::protocol::tls::{Files, NodeFiles};
 use crate::{logging, planted};
 use binds::{LOOPBACK, parse_binds, show_binds};
 use nodes::{show_join, show_nodes};
@@ -537,7 +537,7 @@ impl Config {
                 "placement",
                 self.nodes
                     .as_ref()
-                    .map(|nodes| crate::peers::card::show_placement(&nodes.placement, &nodes.all))
+                    .map(|nodes| crate::protocol::card::show_placement(&nodes.placement, &nodes.all))
                     .unwrap_or_default(),
             ),
             ("port", self.port.to_string()),

@@ -7,9 +7,9 @@ use pinion_shard::placement::VoterSet;
 
 use super::values::parse_bool;
 use super::{ConfigError, Given};
-use crate::host::tls::NodeFiles;
-use crate::peers::card::{Change, member_id};
 use crate::planted;
+use crate::protocol::card::{Change, member_id};
+use crate::protocol::tls::NodeFiles;
 
 /// The nodes of a cluster, and which of them this is.
 #[derive(Clone, Debug, PartialEq, Eq)]

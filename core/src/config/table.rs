@@ -1,6 +1,6 @@
 //! The table of settings.
 
-use crate::slow::LOG_MAX;
+use crate::observe::slow::LOG_MAX;
 
 /// What a value is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

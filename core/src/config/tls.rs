@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::host::tls::{ClientAuth, Files, Identity, NodeFiles, NodeIdentity};
+use crate::protocol::tls::{ClientAuth, Files, Identity, NodeFiles, NodeIdentity};
 
 /// The settings that name files. A change of them reads the files again, also when the names stay: certificates are renewed
 /// in place.

@@ -3,12 +3,16 @@
 //! A [`Machine`] is what a host drives: the real core, or the [`Echo`] of tests and comparisons. It makes no system
 //! call and reads no clock; everything it knows comes from [`Inbox`], [`Now`] and its own state.
 
+pub(crate) mod address;
 mod clock;
 mod echo;
+pub(crate) mod ids;
+pub(crate) mod inbox;
+pub(crate) mod outbox;
+pub mod pin;
 pub mod sim;
 mod slab;
 mod ticks;
-pub mod tls;
 pub mod uring;
 
 pub use clock::Clock;
@@ -16,6 +20,8 @@ pub use echo::{ECHO_UNSENT_BYTES_MAX, Echo};
 pub use pinion_shard::Now;
 pub use slab::Slab;
 pub use ticks::Tsc;
+
+pub use crate::protocol::tls;
 
 use crate::{Inbox, Outbox};
 

@@ -7,7 +7,9 @@
 //! A full ring holds nobody up: what does not fit waits at the sender, in order, and is pushed at its next flush. Who
 //! has something waiting does not sleep. What may wait is bounded by the budgets of the requests behind it.
 
+pub mod chore;
 mod parking;
+pub mod publish;
 mod ring;
 mod sync;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::reload::replace;
 use crate::acl::Users;
 use crate::config::{Config, Secret};
-use crate::publish::Published;
+use crate::mesh::publish::Published;
 
 /// The text of the ACL file, if there is one.
 ///

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::host::tls::{HUNG_UP, NodeIdentity, Session, explain};
-use crate::peers::card::Card;
-use crate::peers::packet::{GREETING_BYTES_MAX, Kind, Packets, put};
+use crate::protocol::card::Card;
+use crate::protocol::packet::{GREETING_BYTES_MAX, Kind, Packets, put};
+use crate::protocol::tls::{HUNG_UP, NodeIdentity, Session, explain};
 
 /// Another node is given so long for each step of a call.
 const PATIENCE: Duration = Duration::from_millis(500);

@@ -8,8 +8,8 @@ use pinion_wal::disk::DiskError;
 use super::DirectoryError;
 use super::founding::FoundingError;
 use crate::config::ConfigError;
-use crate::host::tls::IdentityError;
 use crate::host::uring::{ListenError, SocketFileError};
+use crate::protocol::tls::IdentityError;
 
 /// Why a node does not start, or ended. Each is one sentence that says what to do.
 #[derive(Debug, thiserror::Error)]

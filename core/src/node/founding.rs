@@ -20,7 +20,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::calls::Caller;
 use super::joining::membership;
-use crate::peers::card::{Card, cluster_of};
+use crate::protocol::card::{Card, cluster_of};
 
 /// Where the id stands until the node is founded.
 const FILE: &str = "FOUNDING";

@@ -1,7 +1,7 @@
 //! What this process may use of the machine.
 
 use crate::config::Hardware;
-use crate::pin;
+use crate::host::pin;
 
 /// CPUs of the affinity mask, and memory of the machine or of the control group, whichever is less.
 #[must_use]

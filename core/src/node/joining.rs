@@ -11,8 +11,8 @@ use pinion_shard::{ClusterId, NodeId};
 
 use super::calls::Caller;
 use super::founding::{FoundingError, ROUNDS_TOLD, wait};
-use crate::host::tls::NodeIdentity;
-use crate::peers::card::{Card, Change};
+use crate::protocol::card::{Card, Change};
+use crate::protocol::tls::NodeIdentity;
 
 /// A member is taken out within so many rounds, or its cluster has no majority.
 const ROUNDS_MAX: usize = 300;

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::logging::Logs;
-use crate::logging::line::Rfc3339;
+use crate::observe::logging::Logs;
+use crate::observe::logging::line::Rfc3339;
 
 /// The commit that this was built from, where the build was told.
 const COMMIT: Option<&str> = option_env!("PINION_COMMIT");
@@ -53,7 +53,7 @@ pub fn report_panics(data_dir: &Path, logs: Logs) {
         // Nobody may be reading; that changes nothing.
         let _ = writeln!(std::io::stderr(), "pinion: {line}");
         if !logs.is_plain() {
-            tracing::error!(target: crate::logging::NODE, "{line}");
+            tracing::error!(target: crate::observe::logging::NODE, "{line}");
         }
         logs.flush();
         std::process::abort();
@@ -171,7 +171,7 @@ mod tests {
     use std::process::{Command, Stdio};
 
     use super::*;
-    use crate::logging::{Format, Options};
+    use crate::observe::logging::{Format, Options};
 
     /// O6: what a message quotes may be a key or a value.
     #[test]

@@ -13,13 +13,13 @@ use toml_edit::{DocumentMut, Item};
 
 use super::acl_file;
 use crate::acl::Users;
-use crate::chore::{Answer, Chore};
 use crate::config::{
     Config, ConfigError, Live, LiveError, SETTINGS, Secret, TlsRules, as_toml, at_line, reloadable,
 };
-use crate::host::tls::{Identity, IdentityError, NodeIdentity};
-use crate::logging::Logs;
-use crate::publish::Published;
+use crate::mesh::chore::{Answer, Chore};
+use crate::mesh::publish::Published;
+use crate::observe::logging::Logs;
+use crate::protocol::tls::{Identity, IdentityError, NodeIdentity};
 
 /// The longest file that is read while clients are served.
 const FILE_BYTES_MAX: u64 = 16 << 20;

@@ -5,9 +5,9 @@ use super::*;
 use crate::config::{Given, Hardware, Live};
 use crate::host::uring::{Cores, Plan, StartError, bind};
 use crate::host::{Machine, Now};
-use crate::publish::Published;
-use crate::signal::StopSignals;
-use crate::vitals::Vitals;
+use crate::mesh::publish::Published;
+use crate::node::signal::StopSignals;
+use crate::observe::vitals::Vitals;
 use crate::{CoreId, Event, Exit, Inbox, Outbox, pin};
 
 /// A core that ends when it is asked to, or at once with a poison.
@@ -40,7 +40,7 @@ fn watch_cores(poison: bool, signals: u32) -> Result<Vec<String>, NodeError> {
             Ok::<_, Infallible>(Ending { poison })
         });
         for _ in 0..signals {
-            crate::signal::raise_here(libc::SIGTERM);
+            crate::node::signal::raise_here(libc::SIGTERM);
         }
         let mut said = Vec::new();
         let (cores, vitals) = (cores.expect("cores start"), Vitals::default());

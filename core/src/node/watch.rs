@@ -6,11 +6,11 @@ use tracing::warn;
 
 use super::{NodeError, Reload, Supervisor};
 use crate::Exit;
-use crate::chore::Chore;
 use crate::host::uring::Cores;
-use crate::logging::NODE;
-use crate::signal::{Asked, StopSignals};
-use crate::vitals::{Figures, READ_MILLIS, Vitals};
+use crate::mesh::chore::Chore;
+use crate::node::signal::{Asked, StopSignals};
+use crate::observe::logging::NODE;
+use crate::observe::vitals::{Figures, READ_MILLIS, Vitals};
 
 /// The vitals are read this often, and whenever something else happens.
 const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: (READ_MILLIS * 1_000_000) as i64 };

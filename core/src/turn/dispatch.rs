@@ -2,27 +2,27 @@
 
 use pinion_shard::{Command, Key, List, Read};
 
-use super::Core;
-use super::flight::Waiter;
-use super::gathering::{Elements, Gathering, Random, Shape, random_page};
-use super::owner::Owner;
 use crate::ConnId;
 use crate::acl::Denied;
-use crate::chore::Chore;
+use crate::cluster::owner::Owner;
+use crate::cluster::route::{Route, argument_bytes, key_of_read, key_of_write};
+use crate::command::Label;
 use crate::command::{
     Action, ClientAsk, CommandError, CommandId, Crossing, Keyed, KeyedKind, Local, Restore, Verdict,
     crossing, lookup, resolve,
 };
 use crate::config::TLS_FILES;
-use crate::conn::Place;
+use crate::connection::conn::Place;
+use crate::connection::gathering::{Elements, Gathering, Random, Shape, random_page};
+use crate::exchange::flight::Waiter;
+use crate::mesh::chore::Chore;
 use crate::planted;
-use crate::resp::Request;
-use crate::route::{Route, argument_bytes, key_of_read, key_of_write};
-use crate::tally::Label;
+use crate::protocol::resp::Request;
+use crate::turn::Core;
 
 /// What the parser does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Flow {
+pub(crate) enum Flow {
     /// The next command.
     Next,
     /// This command again, when everything that the connection is owed has left.
@@ -30,7 +30,7 @@ pub(super) enum Flow {
 }
 
 /// Rows that one slice of DBSIZE or KEYS looks at.
-pub(super) const PAGE_ROWS: u32 = 4096;
+pub(crate) const PAGE_ROWS: u32 = 4096;
 /// Lists of up to so many items need no allocation.
 const INLINE_ITEMS: usize = 32;
 
@@ -101,7 +101,7 @@ fn pairs(request: &Request<'_>) -> Vec<(String, String)> {
 }
 
 impl<O: Owner> Core<O> {
-    pub(super) fn dispatch(&mut self, conn: ConnId, request: Request<'_>) -> Flow {
+    pub(crate) fn dispatch(&mut self, conn: ConnId, request: Request<'_>) -> Flow {
         let Some(connection) = self.desk.conns.get_mut(conn) else { return Flow::Next };
         let resolved = resolve(request, &connection.session.client.identity);
         match if self.out_of_memory { in_memory(resolved, &request) } else { resolved } {
@@ -261,7 +261,7 @@ impl<O: Owner> Core<O> {
     }
 
     /// Answers a command that is refused.
-    pub(super) fn refuse(&mut self, conn: ConnId, error: &CommandError<'_>) {
+    pub(crate) fn refuse(&mut self, conn: ConnId, error: &CommandError<'_>) {
         if matches!(error, CommandError::Http) {
             return self.drain(conn);
         }
@@ -270,43 +270,43 @@ impl<O: Owner> Core<O> {
     }
 
     /// Answers a command in its order, from this core.
-    pub(super) fn answer_here(
+    pub(crate) fn answer_here(
         &mut self,
         conn: ConnId,
         flight: u32,
-        encode: impl FnOnce(&mut crate::resp::Encoder<'_>),
+        encode: impl FnOnce(&mut crate::protocol::resp::Encoder<'_>),
     ) {
         let start = self.start_ticks(conn);
         self.desk.answer_here(conn, start, flight, encode);
     }
 
     /// When the last byte of the command in hand was read.
-    pub(super) fn start_ticks(&self, conn: ConnId) -> u64 {
+    pub(crate) fn start_ticks(&self, conn: ConnId) -> u64 {
         self.desk.conns.get(conn).map_or(0, |connection| connection.arrivals.ticks())
     }
 
     /// A place in the order of a connection's replies.
-    pub(super) fn place(&mut self, conn: ConnId) -> Place {
+    pub(crate) fn place(&mut self, conn: ConnId) -> Place {
         let connection = self.desk.conns.get_mut(conn).expect("a command comes from a connection");
         connection.ring.take_place(connection.arrivals.ticks())
     }
 
-    pub(super) fn take_place(&mut self, conn: ConnId, command: CommandId) -> Waiter {
+    pub(crate) fn take_place(&mut self, conn: ConnId, command: CommandId) -> Waiter {
         Waiter::Conn { conn, place: self.place(conn), command }
     }
 
-    pub(super) fn gather(&mut self, conn: ConnId, command: CommandId, shape: Shape, parts: usize) -> u32 {
+    pub(crate) fn gather(&mut self, conn: ConnId, command: CommandId, shape: Shape, parts: usize) -> u32 {
         let place = self.place(conn);
         let protocol = self.desk.conns.get(conn).map_or_else(Default::default, |conn| conn.protocol());
         let parts = u32::try_from(parts).expect("groups are few");
         self.desk.gatherings.insert(Gathering::new(conn, place, command, protocol, shape, parts))
     }
 
-    pub(super) fn gather_cores(
+    pub(crate) fn gather_cores(
         &mut self,
         conn: ConnId,
         command: CommandId,
-        report: super::gathering::Report,
+        report: crate::connection::gathering::Report,
     ) -> u32 {
         self.gather(conn, command, Shape::Cores(report), usize::from(self.settings.cores))
     }
@@ -327,11 +327,11 @@ impl<O: Owner> Core<O> {
         }
     }
 
-    pub(super) fn read(&mut self, conn: ConnId, route: Route, read: &Read<'_>, waiter: Waiter) {
+    pub(crate) fn read(&mut self, conn: ConnId, route: Route, read: &Read<'_>, waiter: Waiter) {
         self.desk.counters.reads += 1;
         let Some(connection) = self.desk.reader(conn) else { return };
         let after = match connection.read_after(route.group, self.turn) {
-            _ if planted::is("read-forgets-own-write") => crate::conn::After::Nothing,
+            _ if planted::is("read-forgets-own-write") => crate::connection::conn::After::Nothing,
             after => after,
         };
         let place = self.departure_of(route);
@@ -441,7 +441,7 @@ impl<O: Owner> Core<O> {
     }
 
     /// Asks for the pages that gatherings go on with.
-    pub(super) fn ask_next_pages(&mut self) {
+    pub(crate) fn ask_next_pages(&mut self) {
         for page in std::mem::take(&mut self.desk.next_pages) {
             let route = self.routes.groups()[page.part as usize];
             let conn = self.desk.gatherings.get_mut(page.gathering).conn;
@@ -449,7 +449,7 @@ impl<O: Owner> Core<O> {
             // A connection that is gone asks no more, but its gathering ends only with its last page.
             let after = match self.desk.conns.get(conn) {
                 Some(connection) => connection.read_after(route.group, self.turn),
-                None => crate::conn::After::Nothing,
+                None => crate::connection::conn::After::Nothing,
             };
             let place = self.departure_of(route);
             let departure = &mut self.departures[place];

@@ -2,11 +2,11 @@
 
 use pinion_shard::GroupId;
 
-use super::Core;
-use super::owner::Owner;
-use crate::admin::{CommandFigures, CoreFigures, Distribution};
-use crate::stages::STAGES;
-use crate::stalls::CLASSES;
+use crate::cluster::owner::Owner;
+use crate::observe::admin::{CommandFigures, CoreFigures, Distribution};
+use crate::observe::stages::STAGES;
+use crate::observe::stalls::CLASSES;
+use crate::turn::Core;
 
 /// Commands drawn in one turn.
 const COMMANDS_A_TURN: usize = 8;

@@ -1,7 +1,7 @@
 //! CLIENT, WAIT, REPLICAOF, FAILOVER.
 
 use super::is;
-use crate::clients::Filter;
+use crate::command::Filter;
 use crate::command::action::{Action, ClientAsk, Local};
 use crate::command::error::CommandError;
 use crate::resp::{Request, parse_i64};

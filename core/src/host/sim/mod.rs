@@ -7,9 +7,6 @@
 //!
 //! Read first: [`SimHost::connect`], [`SimHost::send`], [`SimHost::run_until`].
 
-mod cluster;
-mod joining;
-mod node;
 mod ticks;
 mod wire;
 
@@ -23,12 +20,13 @@ use pinion_wal::disk::sim::SimDisk;
 use rustc_hash::FxHasher;
 
 use super::{Machine, Now};
-use crate::chore;
-use crate::stalls::Stall;
+use crate::mesh::chore;
+use crate::observe::stalls::Stall;
 use crate::{Action, ConnId, CoreId, Event, Exit, Inbox, Outbox, ReceiveEnd};
 
-pub use cluster::{Cluster, ClusterClient};
-pub use node::{Node, NodeOptions, StartError};
+// Released paths of types that are built on top of this host.
+pub use crate::node::sim::{Cluster, ClusterClient, Node, NodeOptions, StartError};
+
 pub use ticks::SimTicks;
 pub use wire::ClientId;
 use wire::Wire;

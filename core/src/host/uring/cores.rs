@@ -15,12 +15,12 @@ use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{Mode, OFlags};
 
 use super::{Door, Doors, RingError, Setup, Siblings, Uring, UringOptions};
+use crate::budget::ledger::Budget;
 use crate::config::{self, Live};
 use crate::host::Machine;
-use crate::ledger::Budget;
+use crate::host::pin::{self, PinError};
 use crate::mesh::Mesh;
-use crate::pin::{self, PinError};
-use crate::publish::Published;
+use crate::mesh::publish::Published;
 use crate::{CoreId, Exit};
 
 /// While the cores start, they are asked this often whether to stop.

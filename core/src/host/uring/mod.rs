@@ -53,11 +53,11 @@ pub use socket_file::{SocketFile, SocketFileError, bind_file};
 use token::{Token, TokenKind};
 
 use super::{Clock, Machine, Slab, Tsc};
+use crate::budget::ledger::Lease;
 use crate::config::Live;
-use crate::ledger::Lease;
 use crate::mesh::Mesh;
-use crate::publish::{Published, Seen};
-use crate::stalls::Stall;
+use crate::mesh::publish::{Published, Seen};
+use crate::observe::stalls::Stall;
 use crate::{Action, CoreId, Event, Exit, Inbox, Outbox};
 
 /// Sent to a client that is one too many, before its connection is closed: as Redis says it.
@@ -68,7 +68,7 @@ const TOO_MANY_CONNECTIONS: &[u8] = b"-ERR max number of clients + cluster conne
 const FULL_MESH_NANOS: u64 = 20_000;
 /// A core wakes by itself so many milliseconds after its last events. Only by a deadline can one that sleeps tell that it was woken and
 /// given no CPU. Until then the time counts for a write that is under way, and must not make a stall of the disk of it.
-const WATCHED_MILLIS: u64 = crate::stalls::DISK_STALL_MICROS / 2 / 1_000;
+const WATCHED_MILLIS: u64 = crate::observe::stalls::DISK_STALL_MICROS / 2 / 1_000;
 /// So many slices of background work run at most between two turns: deadlines wait for them.
 const BACKGROUND_SLICES_MAX: usize = 10;
 /// Before so many sends the disk is started by a system call of its own. A send takes some 8 us on loopback, and a turn of 50 clients

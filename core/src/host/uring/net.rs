@@ -18,8 +18,8 @@ use secure::{Secure, Secured};
 
 use super::ring::{Completion, RECEIVE_GROUP, Ring};
 use super::{Arrival, Token, TokenKind, Way};
+use crate::budget::ledger::Lease;
 use crate::config::TlsRules;
-use crate::ledger::Lease;
 use crate::{Address, ConnId, Event, Inbox, Outbox, ReceiveEnd};
 
 /// A closed connection whose peer takes nothing of what is left for this time, in milliseconds, is dropped.

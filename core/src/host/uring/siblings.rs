@@ -10,9 +10,9 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use super::Arrival;
 use crate::CoreId;
-use crate::chore::{self, Chore};
 use crate::host::Clock;
 use crate::mesh::Parking;
+use crate::mesh::chore::{self, Chore};
 
 /// A core hands a connection away only if it has this many more than the core with the fewest.
 const SPREAD_SLACK: usize = 1;

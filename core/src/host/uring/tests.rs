@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::config::ClientRules;
-use crate::pin;
+use crate::host::pin;
 
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 

@@ -1,6 +1,6 @@
 //! How clients come to the real server, and how they go.
 
-#[path = "../../../src/host/tls/testing.rs"]
+#[path = "../../../src/protocol/tls/testing.rs"]
 pub mod testing;
 
 use std::io::{Read, Write};

@@ -5,11 +5,11 @@ use pinion_wal::disk::direct::DirectDisk;
 use pinion_wal::disk::{BLOCK_BYTES, Outcome, block_on};
 
 use super::*;
+use crate::budget::ledger::Budget;
 use crate::config::Live;
 use crate::host::uring::{Setup, Siblings, Uring, UringOptions};
-use crate::ledger::Budget;
 use crate::mesh::Mesh;
-use crate::publish::Published;
+use crate::mesh::publish::Published;
 
 /// A directory that is removed at the end.
 pub struct Directory(pub PathBuf);

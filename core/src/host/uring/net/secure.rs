@@ -17,9 +17,9 @@ use pinion_wal::Mono;
 use super::super::ring::Ring;
 use super::handshakes::{Handshakes, Step};
 use super::{Close, Conn, Net, SEND_BYTES_MAX, Sending, Slot, Way, arrived};
+use crate::budget::ledger::{Budget, Lease};
 use crate::config::TlsRules;
-use crate::host::tls::{Exhausted, HUNG_UP, SESSION_BYTES, Session, explain};
-use crate::ledger::{Budget, Lease};
+use crate::protocol::tls::{Exhausted, HUNG_UP, SESSION_BYTES, Session, explain};
 use crate::{Address, ConnId, Event, Inbox, Outbox, ReceiveEnd};
 
 /// Plain bytes that are sealed at once.

@@ -7,10 +7,10 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::*;
+use crate::budget::ledger::Budget;
 use crate::config::TlsRules;
-use crate::host::tls::testing::{Authority, Issued};
-use crate::host::tls::{ClientAuth, Files, Identity, SESSION_BYTES};
-use crate::ledger::Budget;
+use crate::protocol::tls::testing::{Authority, Issued};
+use crate::protocol::tls::{ClientAuth, Files, Identity, SESSION_BYTES};
 
 type Client = StreamOwned<ClientConnection, Torn>;
 

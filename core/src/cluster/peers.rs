@@ -1,0 +1,93 @@
+//! What the nodes of a cluster tell each other, and over which connections.
+//!
+//! Every core connects to each other node, to the core there that has the same groups: on that connection it sends [frames] of
+//! its groups, and requests of clients whose group is led there; replies come back on it. What the other core has to say by
+//! itself it says on the connection that it made. Connections are bytes for this module, as those of clients are for the core: it
+//! runs in the simulator like everything else.
+//!
+//! | file | what |
+//! |---|---|
+//! | `packet` | the bytes on a connection |
+//! | `card` | who a node says it is, and whether it belongs here |
+//! | `links` | connections: made, greeted, watched, made again |
+//! | `breaker` | when nothing is forwarded to a leader whose connections keep ending |
+//! | `leaders` | which node leads which group, as the cores of this one tell one another |
+//!
+//! [frames]: pinion_shard::peer::Frame
+
+pub mod breaker;
+pub mod leaders;
+pub mod links;
+
+pub use crate::protocol::{card, packet};
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use pinion_shard::CoreId;
+use pinion_shard::limits::{CORES_MAX, PEERS_MAX};
+
+use card::Card;
+use leaders::Leaders;
+
+/// What a core is told of the cluster that its node belongs to.
+#[derive(Clone, Debug)]
+pub struct Neighbours {
+    /// What this node says of itself.
+    pub card: Card,
+    /// Where others are: their cores listen at this port and those behind it. Those that join later say so themselves.
+    pub addresses: Vec<SocketAddr>,
+    /// Who leads which group; the same on all cores of a node.
+    pub leaders: Arc<Leaders>,
+    /// Bytes that all nodes together may leave untaken on the connections that a core makes to them.
+    pub unsent_bytes_max: usize,
+    /// So many bytes of entries and requests stand before a heartbeat at most, beside those that the kernel has; 1 at least.
+    pub ahead_bytes_max: usize,
+}
+
+/// [`Neighbours::ahead_bytes_max`] of a server: 8 ms at 1 Gbit/s.
+const AHEAD_BYTES_MAX: usize = 1 << 20;
+/// [`Neighbours::unsent_bytes_max`], unless the memory says otherwise.
+const UNSENT_BYTES_MAX: usize = 64 << 20;
+/// Other nodes that a core may know at a time: those in its configuration, and those that came later.
+pub const PLACES_MAX: usize = 2 * PEERS_MAX;
+
+impl Neighbours {
+    /// The neighbours of a node that says `card` of itself.
+    #[must_use]
+    pub fn new(card: Card) -> Self {
+        let addresses = card.nodes.iter().copied().filter(|address| *address != card.address).collect();
+        let leaders = Arc::new(Leaders::new(card.groups as usize));
+        Self {
+            card,
+            addresses,
+            leaders,
+            unsent_bytes_max: UNSENT_BYTES_MAX,
+            ahead_bytes_max: AHEAD_BYTES_MAX,
+        }
+    }
+}
+
+/// Bits of a [`CoreId`] that name a core of this node.
+const CORE_BITS: u32 = 8;
+
+const _: () = assert!(CORES_MAX as u32 == 1 << CORE_BITS);
+
+/// A core of another node that asks something of this one. It is named like a core of this node, and replies find it by that:
+/// the low bits are the core that it is connected to, the others its number there, from 1 on.
+#[must_use]
+pub const fn guest(core: CoreId, number: u8) -> CoreId {
+    CoreId(core.0 | (number as u16) << CORE_BITS)
+}
+
+/// Whether this is a guest, and no core of this node.
+#[must_use]
+pub const fn is_guest(core: CoreId) -> bool {
+    core.0 >> CORE_BITS > 0
+}
+
+/// The core that a guest is connected to.
+#[must_use]
+pub const fn host_of(guest: CoreId) -> CoreId {
+    CoreId(guest.0 & (CORES_MAX - 1))
+}

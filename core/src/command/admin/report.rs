@@ -1,0 +1,285 @@
+//! Answers about the server itself: stages and INFO of all cores.
+//!
+//! Each core is asked through the mesh and answers in its next turn; the core of the connection puts the answers
+//! together. `PINION STAGES` answers, per core, an array of `[stage, "count", n, "sum_ns", n, "p50_ns", n, "p99_ns", n,
+//! "p999_ns", n, "max_ns", n]`, the nine stages in their order and then `total`, which is their exact sum. `PINION FLUSH`
+//! answers when every core has been asked to flush its memtables; they are flushed when INFO shows none of their bytes.
+
+use crate::ConnId;
+use crate::cluster::owner::Owner;
+use crate::command::admin::info::{self, Seen};
+use crate::command::admin::memory::Memory;
+use crate::command::admin::replicas;
+use crate::command::admin::slowness::Slowness;
+use crate::command::{CommandId, Report};
+use crate::connection::gathering::{Report as Kind, Shape};
+use crate::exchange::message::{self, Subject};
+use crate::mesh::chore;
+use crate::observe::metrics::Counters;
+use crate::observe::slow;
+use crate::observe::stages::{STAGES, Stage, StageFigures};
+use crate::observe::stalls::{CLASSES, PHASE_COUNT};
+use crate::observe::storage;
+use crate::observe::tally::Tally;
+use crate::protocol::resp::{Encoder, Protocol, Request};
+use crate::turn::Core;
+
+/// Numbers of one stage in an answer.
+const FIGURES: [&str; 6] = ["count", "sum_ns", "p50_ns", "p99_ns", "p999_ns", "max_ns"];
+
+const fn numbers(figures: &StageFigures) -> [u64; FIGURES.len()] {
+    let StageFigures { count, sum_nanos, p50_nanos, p99_nanos, p999_nanos, max_nanos } = *figures;
+    [count, sum_nanos, p50_nanos, p99_nanos, p999_nanos, max_nanos]
+}
+
+impl<O: Owner> Core<O> {
+    pub(crate) fn report(&mut self, conn: ConnId, command: CommandId, report: Report, request: Request<'_>) {
+        let (kind, subject) = match report {
+            Report::Stages => (Kind::Stages, Subject::Stages),
+            Report::StagesReset => (Kind::Done, Subject::ResetStages),
+            Report::Flush => (Kind::Done, Subject::Flush),
+            Report::Save { says } => (Kind::Said(says), Subject::Flush),
+            Report::ResetStatistics => (Kind::Done, Subject::ResetStatistics),
+            Report::Info => {
+                let sections: Vec<Vec<u8>> = request.args(1).map(<[u8]>::to_ascii_lowercase).collect();
+                let subject =
+                    if info::needs_commands(&sections) { Subject::Tally } else { Subject::Counters };
+                (Kind::Info(sections), subject)
+            }
+            Report::SlowlogGet { count } => (Kind::Slowness(Slowness::Log { count }), Subject::SlowLog),
+            Report::SlowlogLen => (Kind::Slowness(Slowness::Len), Subject::SlowLog),
+            Report::Spikes(ask) => return self.ask_spikes(conn, command, ask, request),
+            Report::SlowlogReset => (Kind::Done, Subject::ResetSlowLog),
+            Report::Slowest { count } => (Kind::Slowness(Slowness::Slowest { count }), Subject::Slowest),
+            Report::SlowestReset => (Kind::Done, Subject::ResetSlowest),
+            Report::Latency => {
+                let families = request.args(2).map(<[u8]>::to_ascii_lowercase).collect();
+                (Kind::Latency(families), Subject::Latency)
+            }
+            Report::Storage => (Kind::Storage, Subject::Storage),
+            Report::Groups { first } => {
+                return self.ask_cores(
+                    conn,
+                    command,
+                    Kind::Groups(first),
+                    Subject::Groups,
+                    &first.to_le_bytes(),
+                );
+            }
+            Report::Group => {
+                // Longer words mean nothing, and neither do more.
+                let words: Vec<&[u8]> =
+                    request.args(2).take(6).map(|word| &word[..word.len().min(32)]).collect();
+                return self.ask_cores(conn, command, Kind::Group, Subject::Group, &words.join(&b' '));
+            }
+            Report::MemoryStats => (Kind::MemoryStats, Subject::Counters),
+            Report::MemoryDoctor => (Kind::MemoryDoctor, Subject::Counters),
+        };
+        self.ask_cores(conn, command, kind, subject, &[]);
+    }
+
+    /// Asks every core, this one at once, and has the reply made of their answers.
+    pub(crate) fn ask_cores(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        kind: Kind,
+        subject: Subject,
+        detail: &[u8],
+    ) {
+        self.portion.take_report();
+        let gathering = self.gather_cores(conn, command, kind);
+        let own = u32::from(self.id.0);
+        if subject == Subject::Clients {
+            self.begin_listing(self.id.0, gathering, own, detail);
+        } else {
+            let mut answer = self.spare.take();
+            self.describe(subject, detail, &mut answer);
+            self.desk.deliver_answer(gathering, own, &answer);
+            self.spare.give(answer);
+        }
+        for core in (0..self.settings.cores).filter(|&core| core != self.id.0) {
+            self.questions.push((core, gathering, subject, detail.to_vec()));
+        }
+    }
+
+    /// Has something carried out beside the cores.
+    pub(crate) fn chore(&mut self, conn: ConnId, command: CommandId, chore: chore::Chore) {
+        let gathering = self.gather(conn, command, Shape::Cores(Kind::Chore), 1);
+        self.chores.push((gathering, chore));
+    }
+
+    /// Sends the questions of this turn.
+    pub(crate) fn ask(&mut self, outbox: &mut crate::Outbox) {
+        for (ticket, chore) in self.chores.drain(..) {
+            outbox.chore(ticket, chore);
+        }
+        for (core, gathering, subject, detail) in self.questions.drain(..) {
+            let mut question = outbox.buffer();
+            message::put_question(&mut question, gathering, u32::from(core), subject, &detail);
+            outbox.message(crate::CoreId(core), question);
+        }
+    }
+
+    /// Appends what this core knows about a subject.
+    pub(crate) fn describe(&mut self, subject: Subject, detail: &[u8], out: &mut Vec<u8>) {
+        match subject {
+            Subject::Stages => {
+                let per_micro = self.ticks.per_micro();
+                let figures = STAGES.iter().map(|&stage| self.stages.figures(stage, per_micro));
+                for figures in figures.chain([self.stages.whole(per_micro)]) {
+                    numbers(&figures).iter().for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
+                }
+            }
+            Subject::ResetStages => self.forget_durations(),
+            Subject::Latency => self.sample().write(out),
+            Subject::Storage => self.owner.storage().write(out),
+            Subject::Groups => self.describe_groups(detail, out),
+            Subject::Group => self.change_group(detail, out),
+            Subject::Flush => self.owner.flush(),
+            Subject::Reap => self.owner.set_reaping(true),
+            Subject::ReapNothing => self.owner.set_reaping(false),
+            Subject::Kill => self.kill_clients(detail, out),
+            Subject::Unblock => self.unblock_client(detail, out),
+            Subject::Spikes => self.spikes.write(out),
+            Subject::ResetSpikes => self.reset_spikes(detail, out),
+            // A list takes several turns.
+            Subject::Clients => unreachable!("a list is begun elsewhere"),
+            Subject::ResetStatistics => {
+                self.counted_before = self.counters();
+                self.desk.tally.reset();
+            }
+            Subject::Denials => self.denied.write(out),
+            Subject::ResetDenials => self.denied.reset(),
+            Subject::Look => {}
+            Subject::SlowLog => slow::write(self.slow.log(), out),
+            Subject::ResetSlowLog => self.slow.reset_log(),
+            Subject::Slowest => slow::write(self.slow.slowest(), out),
+            Subject::ResetSlowest => self.slow.reset_slowest(),
+            Subject::Counters | Subject::Tally => {
+                self.counters().since(&self.counted_before).write(out);
+                self.desk.tally.write(subject == Subject::Tally, out);
+            }
+        }
+    }
+
+    /// What was counted at the desk since the start: cheap enough for every turn.
+    #[must_use]
+    pub fn counted(&self) -> &Counters {
+        &self.desk.counters
+    }
+
+    /// The counters, with what is held at this moment.
+    #[must_use]
+    pub fn counters(&self) -> Counters {
+        let owner = self.owner.report();
+        let [commands_per_second, input_bytes_per_second, output_bytes_per_second] =
+            self.pace.per_second(self.now.mono, self.paced());
+        Counters {
+            connections: self.desk.conns.len() as u64,
+            unsent_bytes: self.desk.unsent_bytes() as u64,
+            memtable_bytes: owner.memtable_bytes,
+            cache_bytes: owner.cache_bytes,
+            log_bytes: owner.log_bytes,
+            proposal_bytes: owner.proposal_bytes,
+            groups: owner.groups,
+            groups_damaged: owner.groups_damaged,
+            groups_halted: owner.groups_halted,
+            groups_changing: owner.groups_changing,
+            groups_asleep: owner.groups_asleep,
+            entries_read_back: owner.entries_read_back,
+            snapshots_taken: owner.snapshots_taken,
+            tables_damaged: owner.tables_damaged,
+            cores_without_space: u64::from(owner.no_space),
+            keyspace_hits: owner.lookups.0,
+            keyspace_misses: owner.lookups.1,
+            expired_keys: owner.expired_keys,
+            commands_per_second,
+            input_bytes_per_second,
+            output_bytes_per_second,
+            ..self.desk.counters
+        }
+    }
+
+    /// Encodes the reports whose last answer came.
+    pub(crate) fn finish_reports(&mut self) {
+        for gathering in std::mem::take(&mut self.desk.reports) {
+            let flight = self.desk.flights.start(None);
+            self.desk.flights.hold(flight);
+            let Some((kind, answers)) = self.desk.take_report(gathering) else {
+                self.desk.mark(self.id, flight, Stage::Apply, self.counter());
+                self.desk.refuse_report(gathering, flight);
+                continue;
+            };
+            let conn = self.desk.gatherings.get_mut(gathering).conn;
+            let protocol = self.desk.conns.get(conn).map_or(Protocol::Resp2, |conn| conn.protocol());
+            let mut encoded = Vec::new();
+            let mut encoder = Encoder::new(&mut encoded, protocol);
+            match kind {
+                Kind::Done => encoder.ok(),
+                Kind::Said(words) => encoder.simple(words),
+                Kind::Counted(count) => encoder.integer(count as i64),
+                Kind::Denials { count } => self.encode_denials(count, &answers, &mut encoder),
+                Kind::Chore => match chore::read_answer(&answers[0]) {
+                    Ok(()) => encoder.ok(),
+                    Err(why) => encoder.error(format!("ERR {why}").as_bytes()),
+                },
+                Kind::Spikes(ask, words) => self.encode_spikes(ask, &words, &answers, &mut encoder),
+                Kind::Monitor => {
+                    encoder.ok();
+                    self.begin_monitoring(conn);
+                }
+                Kind::Clients(told) => told.encode(&answers, &mut encoder),
+                Kind::Stages => encode_stages(&answers, &mut encoder),
+                Kind::Storage => storage::encode(&answers, &mut encoder),
+                Kind::Groups(first) => self.encode_groups(first, conn, &answers, &mut encoder),
+                Kind::Group => replicas::encode_change(&answers, &mut encoder),
+                Kind::MemoryStats => self.memory(&answers).stats(&mut encoder),
+                Kind::MemoryDoctor => encoder.verbatim(self.memory(&answers).doctor().as_bytes()),
+                Kind::Latency(families) => self.encode_samples(&families, &answers, &mut encoder),
+                Kind::Slowness(kind) => self.encode_slowness(kind, &answers, &mut encoder),
+                Kind::Info(sections) => encoder.verbatim(self.info(&answers, &sections).as_bytes()),
+            }
+            self.desk.mark(self.id, flight, Stage::Apply, self.counter());
+            self.desk.finish_report(gathering, flight, &encoded);
+        }
+    }
+
+    fn memory(&self, answers: &[Vec<u8>]) -> Memory {
+        let mut counters = Counters::default();
+        answers.iter().for_each(|answer| counters.add(&answer[..Counters::COUNT * 8]));
+        Memory::of(&counters, &self.settings)
+    }
+
+    fn info(&self, answers: &[Vec<u8>], sections: &[Vec<u8>]) -> String {
+        let (mut counters, mut tally) = (Counters::default(), Tally::default());
+        for answer in answers {
+            let (numbers, commands) = answer.split_at(Counters::COUNT * 8);
+            counters.add(numbers);
+            tally.add(commands);
+        }
+        let phases = CLASSES[..PHASE_COUNT].iter();
+        let stalls: Vec<String> =
+            phases.map(|&phase| format!("{}={}", phase.name(), self.stalls.of(phase).count())).collect();
+        let ticks_per_micro = self.ticks.per_micro();
+        let seen = Seen { counters: &counters, tally: &tally, ticks_per_micro, stalls: &stalls.join(",") };
+        info::render(&seen, &self.settings, self.now, sections)
+    }
+}
+
+fn encode_stages(answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
+    encoder.array(answers.len());
+    for answer in answers {
+        encoder.array(STAGES.len() + 1);
+        let names = STAGES.iter().map(|stage| stage.name()).chain(["total"]);
+        for (name, figures) in names.zip(answer.chunks_exact(FIGURES.len() * 8)) {
+            encoder.array(1 + 2 * FIGURES.len());
+            encoder.bulk(name.as_bytes());
+            for (label, number) in FIGURES.iter().zip(figures.chunks_exact(8)) {
+                encoder.bulk(label.as_bytes());
+                let number = u64::from_le_bytes(number.try_into().expect("chunks of eight"));
+                encoder.integer(i64::try_from(number).unwrap_or(i64::MAX));
+            }
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The line that CLIENT LIST and CLIENT INFO show of a connection, with the names of redis-server 7.0.15 and the library of 7.2.
+//!
+//! `fd` is the place among the connections of its core: the machine knows no descriptor. `qbuf` is what was received and not
+//! carried out, `omem` what the client has not taken. `events` is what the core waits for: that the client sends, or that it
+//! takes.
+
+use pinion_wal::Mono;
+
+use crate::Address;
+use crate::connection::conn::{Connection, Monitoring, Phase};
+
+/// Appends the line of a connection, without its end.
+pub fn write_line(connection: &Connection, now: Mono, out: &mut Vec<u8>) {
+    let session = &connection.session;
+    let client = &session.client;
+    let now_ms = now.0 / 1_000_000;
+    let seconds = |since_ms: u64| now_ms.saturating_sub(since_ms) / 1_000;
+    let (held, owed) = (connection.input.len(), connection.reply_bytes());
+    let mut put = |name: &str, value: &[u8]| {
+        out.extend_from_slice(name.as_bytes());
+        out.extend_from_slice(value);
+    };
+    let mut digits = itoa::Buffer::new();
+    put("id=", digits.format(client.id).as_bytes());
+    put(" addr=", session.peer.to_string().as_bytes());
+    put(" laddr=", session.local.to_string().as_bytes());
+    put(" fd=", digits.format(connection.id.slot).as_bytes());
+    put(" name=", &client.name);
+    put(" age=", digits.format(seconds(session.since_ms)).as_bytes());
+    put(" idle=", digits.format(seconds(session.active_ms)).as_bytes());
+    put(" flags=", flags(connection).as_bytes());
+    put(" db=0 sub=0 psub=0 ssub=0 multi=-1 qbuf=", digits.format(held).as_bytes());
+    put(" qbuf-free=", digits.format(connection.input.capacity() - held).as_bytes());
+    put(" argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=", digits.format(owed).as_bytes());
+    put(" tot-mem=", digits.format(connection.input.capacity() + owed).as_bytes());
+    put(" events=", if connection.paused { b"w" } else { b"r" });
+    put(" cmd=", session.last_command().as_bytes());
+    put(" user=", session.user());
+    put(" redir=-1 resp=", digits.format(client.protocol.number()).as_bytes());
+    put(" lib-name=", &client.library);
+    put(" lib-ver=", &client.library_version);
+}
+
+/// The letters that the oracle has for what is unusual, in its order; N: nothing is.
+fn flags(connection: &Connection) -> String {
+    let states = [
+        ('O', connection.monitoring != Monitoring::No),
+        ('b', connection.halt.is_some()),
+        ('c', connection.phase == Phase::Draining),
+        ('U', matches!(connection.session.peer, Address::Unix(_))),
+        ('e', connection.session.client.no_evict),
+    ];
+    let flags: String = states.iter().filter(|(_, holds)| *holds).map(|(letter, _)| letter).collect();
+    if flags.is_empty() { "N".to_owned() } else { flags }
+}

@@ -1,0 +1,51 @@
+//! Replies that are made of what every core answers. What the cores have answered is held within the budget of replies.
+
+use super::{Desk, refuse};
+use crate::connection::conn::UNSENT_BYTES_CROWDED;
+use crate::connection::gathering::{Report, Step};
+
+/// Reports up to this length are not refused to who takes what is sent: they tell why others are.
+const SHORT_REPORT_BYTES: usize = 16 << 10;
+
+impl Desk {
+    /// Takes the answer of a core to a question.
+    pub fn deliver_answer(&mut self, gathering: u32, part: u32, bytes: &[u8]) {
+        let used = self.unsent_bytes + self.gathered_bytes;
+        let has_room = bytes.len() <= SHORT_REPORT_BYTES || self.send_buffers.reach(used + bytes.len());
+        let whole = self.gatherings.get_mut(gathering);
+        let before = whole.held_bytes();
+        let step = whole.answer(part, has_room.then_some(bytes));
+        self.gathered_bytes = self.gathered_bytes + whole.held_bytes() - before;
+        if step == Step::Whole {
+            self.reports.push(gathering);
+        }
+    }
+
+    /// What the cores answered to a report whose last answer came. `None`: there was no room for it.
+    pub fn take_report(&mut self, gathering: u32) -> Option<(Report, Vec<Vec<u8>>)> {
+        let whole = self.gatherings.get_mut(gathering);
+        self.gathered_bytes -= whole.held_bytes();
+        whole.report()
+    }
+
+    /// Fills the place of a report that was put together elsewhere.
+    pub fn finish_report(&mut self, gathering: u32, flight: u32, encoded: &[u8]) {
+        let whole = self.gatherings.remove(gathering);
+        let taken = self
+            .conns
+            .get(whole.conn)
+            .is_some_and(|connection| connection.reply_bytes() <= UNSENT_BYTES_CROWDED);
+        let admitted = (taken && encoded.len() <= SHORT_REPORT_BYTES) || self.admits(encoded.len());
+        self.counters.replies_refused += u64::from(!admitted);
+        self.fill_counted(whole.conn, whole.place, flight, |encoder| {
+            if admitted { encoder.raw(encoded) } else { refuse(encoder) }
+        });
+    }
+
+    /// Refuses a report for whose answers there was no room.
+    pub fn refuse_report(&mut self, gathering: u32, flight: u32) {
+        let whole = self.gatherings.remove(gathering);
+        self.counters.replies_refused += 1;
+        self.fill_counted(whole.conn, whole.place, flight, refuse);
+    }
+}

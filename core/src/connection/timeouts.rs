@@ -1,0 +1,212 @@
+//! Clients that are closed for what they do not do: the silent ones, and those that do not take their replies.
+//!
+//! | setting | who is closed |
+//! |---|---|
+//! | `timeout` | who has sent and taken nothing for so long, and waits for nothing; monitors stay |
+//! | `client-output-buffer-limit`, hard | who leaves so many bytes untaken, at once |
+//! | `client-output-buffer-limit`, soft | who leaves so many untaken for longer than the time of the limit |
+//!
+//! Within these limits, one that goes on sending and takes nothing is [excused](crate::conn::Connection::excused_bytes).
+//!
+//! A connection is looked at again when its time may have come, and not in between: what it did meanwhile moves the look, it
+//! does not cost one.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use pinion_wal::Mono;
+
+use crate::ConnId;
+use crate::cluster::owner::Owner;
+use crate::connection::conn::{Connection, Monitoring, Phase, UNSENT_BYTES_MAX};
+use crate::connection::settle::is_long_ago;
+use crate::turn::Core;
+
+/// Looks at connections that are gone are dropped when there are so many more looks than connections.
+const STALE_LOOKS_MAX: usize = 1_024;
+
+/// A client that is not received from, and takes nothing for so many milliseconds, is taken to be still sending; for as many more
+/// with each doubling of what it has left. One that reads slowly seems to take nothing between two sends, and shall not get much by it.
+const DEADLOCK_MILLIS: u64 = 250;
+/// A core excuses one client in so many milliseconds: the replies that follow are there before the next one is judged.
+const EXCUSE_MILLIS: u64 = 5;
+
+/// What a look is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum For {
+    /// Silence.
+    Silence,
+    /// Replies above the soft limit.
+    Untaken,
+    /// A client that sends on and takes nothing.
+    Deadlock,
+}
+
+/// When which connection is looked at.
+#[derive(Default)]
+pub(crate) struct Patience {
+    looks: BinaryHeap<Reverse<(Mono, ConnId, For)>>,
+    /// The `timeout` that the looks follow, in seconds; 0: none.
+    timeout_secs: u32,
+    /// Nobody is excused before.
+    next_excuse: Mono,
+}
+
+impl Patience {
+    /// When a connection is looked at next.
+    pub fn next_look(&self) -> Option<Mono> {
+        self.looks.peek().map(|Reverse((due, ..))| *due)
+    }
+
+    /// Looks at what a connection leaves untaken, once, however often it comes above the soft limit until then.
+    fn suspect(&mut self, connection: &mut Connection, until: Mono) {
+        if !std::mem::replace(&mut connection.suspected, true) {
+            self.looks.push(Reverse((until, connection.id, For::Untaken)));
+        }
+    }
+
+    /// Looks whether a connection and its client wait for each other, when they may have done so for long enough.
+    pub fn watch(&mut self, connection: &mut Connection, earliest: Mono) {
+        if !std::mem::replace(&mut connection.watched, true) {
+            let due = self.excusable_at(connection).max(earliest);
+            self.looks.push(Reverse((due, connection.id, For::Deadlock)));
+        }
+    }
+
+    fn excusable_at(&self, connection: &Connection) -> Mono {
+        let doublings = (connection.unsent_bytes / UNSENT_BYTES_MAX).max(1).ilog2();
+        connection.taken_at.plus_millis(DEADLOCK_MILLIS * u64::from(1 + doublings)).max(self.next_excuse)
+    }
+}
+
+/// When a connection has been silent for too long.
+fn silent_until(connection: &Connection, timeout_secs: u32) -> Mono {
+    Mono(connection.session.active_ms * 1_000_000).plus_millis(u64::from(timeout_secs) * 1_000)
+}
+
+impl<O: Owner> Core<O> {
+    /// Follows a `timeout` that changed: every connection is looked at anew.
+    pub(crate) fn follow_timeout(&mut self) {
+        let timeout_secs = self.live.clients.timeout_secs;
+        if std::mem::replace(&mut self.patience.timeout_secs, timeout_secs) == timeout_secs {
+            return;
+        }
+        self.patience.looks.retain(|Reverse((_, _, why))| *why != For::Silence);
+        if timeout_secs > 0 {
+            let looks = self
+                .desk
+                .conns
+                .iter()
+                .map(|conn| Reverse((silent_until(conn, timeout_secs), conn.id, For::Silence)));
+            self.patience.looks.extend(looks);
+        }
+    }
+
+    /// Looks at a new connection when it may have been silent for too long.
+    pub(crate) fn begin_patience(&mut self, conn: ConnId) {
+        let Patience { looks, timeout_secs, .. } = &mut self.patience;
+        if *timeout_secs == 0 {
+            return;
+        }
+        if looks.len() >= 2 * self.desk.conns.len() + STALE_LOOKS_MAX {
+            looks.retain(|Reverse((_, conn, _))| self.desk.conns.get(*conn).is_some());
+        }
+        looks.push(Reverse((
+            self.now.mono.plus_millis(u64::from(*timeout_secs) * 1_000),
+            conn,
+            For::Silence,
+        )));
+    }
+
+    /// Looks at the connections whose time may have come.
+    pub(crate) fn lose_patience(&mut self) {
+        while let Some(&Reverse((due, conn, why))) = self.patience.looks.peek()
+            && due <= self.now.mono
+        {
+            self.patience.looks.pop();
+            match why {
+                For::Silence => self.look_for_silence(conn),
+                For::Untaken => self.look_for_untaken(conn),
+                For::Deadlock => self.look_for_deadlock(conn),
+            }
+        }
+    }
+
+    fn look_for_silence(&mut self, conn: ConnId) {
+        let timeout_secs = self.patience.timeout_secs;
+        let Some(connection) = self.desk.conns.get(conn).filter(|conn| conn.phase != Phase::Closing) else {
+            return;
+        };
+        let until = silent_until(connection, timeout_secs);
+        // Who waits for the server, or only watches, is not the one that is silent.
+        let is_silent = connection.ring.is_empty()
+            && connection.halt.is_none()
+            && connection.monitoring == Monitoring::No;
+        let again = if is_silent { until } else { self.now.mono.plus_millis(1_000).max(until) };
+        if again > self.now.mono {
+            return self.patience.looks.push(Reverse((again, conn, For::Silence)));
+        }
+        self.desk.counters.clients_timed_out += 1;
+        self.cut(conn);
+    }
+
+    fn look_for_untaken(&mut self, conn: ConnId) {
+        let limit = *self.live.clients.output.normal();
+        let Some(connection) = self.desk.conns.get_mut(conn).filter(|conn| !conn.cut) else { return };
+        connection.suspected = false;
+        let Some(since) = connection.above_soft_since else { return };
+        let until = since.plus_millis(u64::from(limit.soft_secs) * 1_000);
+        if limit.soft_bytes == 0 || (connection.reply_bytes() as u64) < limit.soft_bytes {
+            connection.above_soft_since = None;
+        } else if until > self.now.mono {
+            self.patience.suspect(connection, until);
+        } else {
+            self.cut_for_untaken(conn);
+        }
+    }
+
+    fn look_for_deadlock(&mut self, conn: ConnId) {
+        let (now, spare_bytes) = (self.now.mono, self.desk.spare_bytes());
+        let Some(connection) = self.desk.conns.get_mut(conn) else { return };
+        connection.watched = false;
+        if !connection.may_be_deadlocked() {
+            return;
+        }
+        if now < self.patience.excusable_at(connection) {
+            self.patience.watch(connection, now);
+        } else if spare_bytes < UNSENT_BYTES_MAX + connection.newest_bytes.unwrap_or(0) {
+            self.patience.watch(connection, now.plus_millis(DEADLOCK_MILLIS));
+            // Nobody waits for ever: who holds the most is closed in time, be it this one. One that reads does not wait.
+            if connection.arrears.is_none() || is_long_ago(connection.taken_at, now) {
+                self.desk.press();
+            }
+        } else {
+            connection.excuse();
+            self.patience.next_excuse = now.plus_millis(EXCUSE_MILLIS);
+            self.desk.list(conn);
+        }
+    }
+
+    pub(crate) fn cut_for_untaken(&mut self, conn: ConnId) {
+        self.desk.counters.clients_cut += 1;
+        self.cut(conn);
+    }
+
+    /// Holds a connection with this many untaken bytes, or with some above the soft limit before, against the limits.
+    #[cold]
+    pub(crate) fn limit_untaken(&mut self, conn: ConnId) {
+        let limit = *self.live.clients.output.normal();
+        let Some(connection) = self.desk.conns.get_mut(conn) else { return };
+        let bytes = connection.reply_bytes() as u64;
+        if limit.hard_bytes > 0 && bytes >= limit.hard_bytes {
+            return self.cut_for_untaken(conn);
+        }
+        if limit.soft_bytes == 0 || bytes < limit.soft_bytes {
+            connection.above_soft_since = None;
+        } else if connection.above_soft_since.is_none() {
+            connection.above_soft_since = Some(self.now.mono);
+            let until = self.now.mono.plus_millis(u64::from(limit.soft_secs) * 1_000);
+            self.patience.suspect(connection, until);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! WAIT for more replicas than every write has: the leaders are asked how far theirs are, in rounds, until it is enough.
+//!
+//! What a client was answered is committed, so it lies at or below what a leader names as committed in any later round. A group
+//! therefore keeps, for each number of copies, the last round whose committed entries have so many; a client keeps the first round
+//! behind its writes. Nothing is kept for a pair of the two, and one question to a group is under way at most, however many wait.
+//!
+//! A connection knows its groups by [`lane`] only: with more than 64 groups it waits for some that it did not write to.
+
+use std::collections::BTreeMap;
+
+use pinion_shard::limits::MEMBERS_MAX;
+use pinion_shard::{Copies, FIRST_DATA_GROUP, LogIndex, Read};
+use pinion_wal::Mono;
+
+use crate::ConnId;
+use crate::cluster::owner::Owner;
+use crate::connection::conn::{After, lane};
+use crate::exchange::flight::Waiter;
+use crate::turn::Core;
+
+/// The time between two rounds begins with the first, and doubles up to the second while nobody new waits, in microseconds.
+const PAUSE_MICROS: (u64, u64) = (100, 250_000);
+
+/// Counted from 1.
+type Round = u64;
+
+/// What is known of one number of copies of a group.
+#[derive(Clone, Copy, Debug, Default)]
+struct Reach {
+    /// What was committed when this round began has so many.
+    round: Round,
+    /// A later round, and what was committed then. It stays until it is reached: a replica that is always a little behind is counted too.
+    next: Option<(Round, LogIndex)>,
+}
+
+impl Reach {
+    fn hear(&mut self, round: Round, committed: LogIndex, held: LogIndex) {
+        if let Some((reached, _)) = self.next.take_if(|(_, index)| held >= *index) {
+            self.round = reached;
+        }
+        if held >= committed {
+            self.round = round;
+        } else {
+            self.next.get_or_insert((round, committed));
+        }
+    }
+}
+
+/// What is known of a group.
+#[derive(Clone, Copy, Debug, Default)]
+struct Counted {
+    /// The round of the question that is under way. Other groups do not wait for its answer.
+    asked: Option<Round>,
+    /// By copies beside the first.
+    reaches: [Reach; MEMBERS_MAX],
+}
+
+/// A client in WAIT.
+#[derive(Clone, Copy, Debug)]
+struct Wait {
+    wanted: i64,
+    /// The [lanes](lane) of its groups.
+    lanes: u64,
+    /// The first round that began when its writes were answered.
+    first: Option<Round>,
+}
+
+/// See the module page.
+#[derive(Default)]
+pub struct Census {
+    waits: BTreeMap<ConnId, Wait>,
+    round: Round,
+    /// When the next round begins, and the pause behind it.
+    due: Mono,
+    pause_micros: u64,
+    /// By data group.
+    groups: Vec<Counted>,
+    /// By lane: the least of its groups.
+    lanes: BTreeMap<u64, [Round; MEMBERS_MAX]>,
+}
+
+impl Census {
+    /// When the next round begins, if somebody waits.
+    pub fn next_round(&self) -> Option<Mono> {
+        (!self.waits.is_empty()).then_some(self.due)
+    }
+
+    /// A client waits no more. Answers how many copies beside the first were counted for it.
+    pub fn leave(&mut self, conn: ConnId) -> i64 {
+        self.waits.remove(&conn).map_or(0, |wait| self.count(wait))
+    }
+
+    fn count(&self, wait: Wait) -> i64 {
+        let Some(first) = wait.first else { return 0 };
+        let own = self.lanes.iter().filter(|(lane, _)| **lane & wait.lanes != 0);
+        let copies = own.map(|(_, rounds)| rounds.iter().rposition(|round| *round >= first).unwrap_or(0));
+        copies.min().unwrap_or(0) as i64
+    }
+}
+
+impl<O: Owner> Core<O> {
+    /// Has the copies of a client's writes counted, until there are so many or it leaves.
+    pub(crate) fn count_copies_for(&mut self, conn: ConnId, wanted: i64) {
+        let Some(connection) = self.desk.conns.get(conn).filter(|_| self.abroad.is_some()) else { return };
+        // Who wrote nothing hears of the replicas of some group.
+        let lanes = if connection.lanes == 0 { lane(FIRST_DATA_GROUP) } else { connection.lanes };
+        self.census.waits.insert(conn, Wait { wanted, lanes, first: None });
+        (self.census.due, self.census.pause_micros) = (self.now.mono, PAUSE_MICROS.0);
+    }
+
+    /// Takes the answers of leaders, lets those go on who have enough, and asks again when it is time. Once a turn.
+    pub(crate) fn count_copies(&mut self) {
+        if !self.desk.counted.is_empty() {
+            self.hear_copies();
+        }
+        if self.census.next_round().is_some_and(|due| due <= self.now.mono) {
+            self.ask_for_copies();
+        }
+    }
+
+    fn hear_copies(&mut self) {
+        let census = &mut self.census;
+        for (place, copies) in self.desk.counted.drain(..) {
+            let group = &mut census.groups[place as usize];
+            let round = group.asked.take().expect("a question is answered once");
+            let Some(Copies { committed, held }) = copies else { continue };
+            group.reaches.iter_mut().zip(held).for_each(|(reach, held)| reach.hear(round, committed, held));
+        }
+        census.lanes.clear();
+        for (route, Counted { reaches, .. }) in self.routes.groups().iter().zip(&census.groups) {
+            let least = census.lanes.entry(lane(route.group)).or_insert([Round::MAX; MEMBERS_MAX]);
+            least.iter_mut().zip(reaches).for_each(|(least, reach)| *least = reach.round.min(*least));
+        }
+        let served = census.waits.iter().filter(|(_, wait)| census.count(**wait) >= wait.wanted);
+        for conn in served.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+            self.stop_waiting(conn);
+        }
+    }
+
+    fn ask_for_copies(&mut self) {
+        let census = &mut self.census;
+        census.round += 1;
+        let mut lanes = 0;
+        for (conn, wait) in &mut census.waits {
+            if wait.first.is_none() && self.desk.conns.get(*conn).is_some_and(|conn| !conn.awaits_writes()) {
+                (wait.first, census.pause_micros) = (Some(census.round), PAUSE_MICROS.0);
+            }
+            lanes |= wait.first.map_or(0, |_| wait.lanes);
+        }
+        census.due = self.now.mono.plus_micros(census.pause_micros);
+        census.pause_micros = (2 * census.pause_micros).min(PAUSE_MICROS.1);
+        census.groups.resize(self.routes.groups().len(), Counted::default());
+        for place in 0..self.routes.groups().len() {
+            let route = self.routes.groups()[place];
+            let is_due = lane(route.group) & lanes != 0 && self.census.groups[place].asked.is_none();
+            if is_due && self.abroad.as_ref().is_some_and(|abroad| abroad.tells_copies(place)) {
+                self.census.groups[place].asked = Some(self.census.round);
+                let (departure, waiter) = (self.departure_of(route), Waiter::Census { place: place as u32 });
+                let flights = &mut self.desk.flights;
+                self.departures[departure].read(route.group, &Read::Copies, After::Nothing, waiter, flights);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_is_always_behind_is_counted_when_it_has_what_was_asked() {
+        let mut reach = Reach::default();
+        let mut hear = |round, committed, held| {
+            reach.hear(round, LogIndex(committed), LogIndex(held));
+            reach.round
+        };
+        assert_eq!([hear(1, 10, 5), hear(2, 20, 9), hear(3, 30, 25), hear(4, 40, 29)], [0, 0, 1, 1]);
+        assert_eq!([hear(5, 50, 30), hear(6, 50, 50), hear(7, 60, 0)], [3, 6, 6]);
+    }
+}

@@ -1,0 +1,262 @@
+//! Requests that travel together: the writes of one batch, or the reads that one turn sends to one owner.
+//!
+//! Owners answer by flight and number; the flight knows who waits for each. It also holds the [`Trail`] that all of its
+//! requests share. A flight ends, and its slot is used again, when each of its replies has left towards its client (or
+//! was dropped with its connection).
+
+use crate::ConnId;
+use crate::command::CommandId;
+use crate::connection::conn::Place;
+use crate::observe::stages::Trail;
+use pinion_wal::{GroupId, Mono};
+
+/// Who gets a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Waiter {
+    /// A place of a connection.
+    Conn {
+        /// The connection.
+        conn: ConnId,
+        /// The place in its order of replies.
+        place: Place,
+        /// The command, which decides how a reply looks.
+        command: CommandId,
+    },
+    /// One part of a reply that is put together from several.
+    Part {
+        /// The gathering.
+        gathering: u32,
+        /// Which part.
+        part: u32,
+    },
+    /// All clients in WAIT.
+    Census {
+        /// Which data group was asked for its copies.
+        place: u32,
+    },
+    /// Nobody any more: it was answered.
+    Answered,
+}
+
+/// See the module page.
+#[derive(Default)]
+pub struct Flight {
+    /// When its requests passed the stages.
+    pub trail: Trail,
+    /// The group that its writes go to; `None` for reads.
+    pub writes: Option<GroupId>,
+    /// Where its newest reply was counted among those that leave in this turn; of an earlier turn, or of an earlier flight,
+    /// it means nothing.
+    pub run: usize,
+    waiters: Vec<Waiter>,
+    /// The place of the node that was asked, if it was another one.
+    asked: Option<usize>,
+    /// Until when it is waited for, if that node has lost a leadership since.
+    due: Option<Mono>,
+    /// Replies that have not left.
+    held: u32,
+}
+
+impl Flight {
+    /// The place of the node that owes it a reply.
+    fn debtor(&self) -> Option<usize> {
+        self.asked.filter(|_| self.waiters.iter().any(|waiter| *waiter != Waiter::Answered))
+    }
+}
+
+/// All flights of a core.
+pub struct Flights {
+    slots: Vec<Flight>,
+    free: Vec<u32>,
+    /// Replies that have not left.
+    held: usize,
+    held_max: usize,
+}
+
+impl Default for Flights {
+    fn default() -> Self {
+        Self::new(usize::MAX)
+    }
+}
+
+impl Flights {
+    /// No flights. The core is crowded once `held_max` replies are awaited.
+    #[must_use]
+    pub const fn new(held_max: usize) -> Self {
+        Self { slots: Vec::new(), free: Vec::new(), held: 0, held_max }
+    }
+
+    /// Whether so many replies are awaited, with those that are put together elsewhere, that connections shall not add many.
+    #[must_use]
+    pub const fn is_crowded_with(&self, elsewhere: usize) -> bool {
+        self.held + elsewhere >= self.held_max
+    }
+
+    /// Starts a flight; it ends after as many [`Flights::release`] as it got waiters and holds.
+    pub fn start(&mut self, writes: Option<GroupId>) -> u32 {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(Flight::default());
+            (self.slots.len() - 1) as u32
+        });
+        let flight = &mut self.slots[slot as usize];
+        assert!(flight.held == 0 && flight.waiters.is_empty(), "flight {slot} is in use");
+        flight.trail = Trail::default();
+        flight.writes = writes;
+        (flight.asked, flight.due) = (None, None);
+        slot
+    }
+
+    /// Adds a waiter and answers its number.
+    pub fn join(&mut self, flight: u32, waiter: Waiter) -> u32 {
+        let flight = &mut self.slots[flight as usize];
+        flight.waiters.push(waiter);
+        flight.held += 1;
+        self.held += 1;
+        (flight.waiters.len() - 1) as u32
+    }
+
+    /// Who waits for reply `index`. It is answered with this, and never again.
+    ///
+    /// # Panics
+    /// When it was answered before: a reply came twice.
+    pub fn answer(&mut self, flight: u32, index: u32) -> Waiter {
+        let waiter = &mut self.slots[flight as usize].waiters[index as usize];
+        assert_ne!(*waiter, Waiter::Answered, "reply {index} of flight {flight} came twice");
+        std::mem::replace(waiter, Waiter::Answered)
+    }
+
+    /// Notes that a flight has left to the node in `place`.
+    pub fn ask(&mut self, flight: u32, place: usize) {
+        self.slots[flight as usize].asked = Some(place);
+    }
+
+    /// Whether reply `index` is to come from the node in `place`.
+    #[must_use]
+    pub fn is_owed_by(&self, place: usize, flight: u32, index: u32) -> bool {
+        self.slots.get(flight as usize).is_some_and(|flight| {
+            let waiter = flight.waiters.get(index as usize);
+            flight.asked == Some(place) && waiter.is_some_and(|waiter| *waiter != Waiter::Answered)
+        })
+    }
+
+    /// Takes over the marks that the node in `place` has set, if it was asked.
+    pub fn merge_from(&mut self, place: usize, flight: u32, trail: &Trail) {
+        if let Some(flight) = self.slots.get_mut(flight as usize).filter(|flight| flight.asked == Some(place))
+        {
+            flight.trail.merge(trail);
+        }
+    }
+
+    /// Who waits for reply `index`.
+    #[must_use]
+    pub fn waiter(&self, flight: u32, index: u32) -> Waiter {
+        self.slots[flight as usize].waiters[index as usize]
+    }
+
+    /// The flights that the node in `place` has not answered whole.
+    #[must_use]
+    pub fn asked_of(&self, place: usize) -> Vec<u32> {
+        let slots = (0..).zip(&self.slots).filter(|(_, flight)| flight.debtor() == Some(place));
+        slots.map(|(slot, _)| slot).collect()
+    }
+
+    /// What the node in `place` owes now is `due` then, at the latest. Answers whether it owes anything.
+    pub fn call_in(&mut self, place: usize, due: Mono) -> bool {
+        let owed = self.asked_of(place);
+        for &flight in &owed {
+            self.slots[flight as usize].due.get_or_insert(due);
+        }
+        !owed.is_empty()
+    }
+
+    /// When the first of that is due, and from whom.
+    #[must_use]
+    pub fn first_due(&self) -> Option<(Mono, usize)> {
+        self.slots.iter().filter_map(|flight| Some((flight.due?, flight.debtor()?))).min()
+    }
+
+    /// The replies of a flight that are awaited.
+    #[must_use]
+    pub fn awaited(&self, flight: u32) -> Vec<u32> {
+        let waiters = (0..).zip(&self.slots[flight as usize].waiters);
+        waiters.filter(|(_, waiter)| **waiter != Waiter::Answered).map(|(index, _)| index).collect()
+    }
+
+    /// Keeps a flight until one more [`Flights::release`].
+    pub fn hold(&mut self, flight: u32) {
+        self.slots[flight as usize].held += 1;
+        self.held += 1;
+    }
+
+    /// A reply has left, or was dropped. The last one ends the flight.
+    pub fn release(&mut self, slot: u32) {
+        self.release_many(slot, 1);
+    }
+
+    /// The same for several replies.
+    pub fn release_many(&mut self, slot: u32, count: u32) {
+        let flight = &mut self.slots[slot as usize];
+        flight.held = flight.held.checked_sub(count).expect("no more replies leave than were awaited");
+        self.held -= count as usize;
+        if flight.held == 0 {
+            flight.waiters.clear();
+            self.free.push(slot);
+        }
+    }
+
+    /// The flight in a slot.
+    #[must_use]
+    pub fn get(&self, slot: u32) -> &Flight {
+        &self.slots[slot as usize]
+    }
+
+    /// The flight in a slot.
+    pub fn get_mut(&mut self, slot: u32) -> &mut Flight {
+        &mut self.slots[slot as usize]
+    }
+
+    /// Replies that have not left.
+    #[must_use]
+    pub const fn held(&self) -> usize {
+        self.held
+    }
+
+    /// What must hold.
+    ///
+    /// # Panics
+    /// When it does not.
+    pub fn check(&self) {
+        assert_eq!(self.slots.iter().map(|flight| flight.held as usize).sum::<usize>(), self.held);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WAITER: Waiter = Waiter::Part { gathering: 1, part: 2 };
+
+    #[test]
+    fn a_slot_is_used_again_after_its_last_reply_left() {
+        let mut flights = Flights::default();
+        let first = flights.start(None);
+        assert_eq!((flights.join(first, WAITER), flights.join(first, WAITER)), (0, 1));
+        assert_eq!(flights.answer(first, 1), WAITER);
+        flights.release(first);
+        assert_ne!(flights.start(None), first);
+        flights.answer(first, 0);
+        flights.release(first);
+        assert_eq!(flights.start(Some(GroupId(16))), first);
+        assert_eq!(flights.held(), 0);
+    }
+
+    #[test]
+    #[should_panic(expected = "came twice")]
+    fn a_reply_that_comes_twice_is_noticed() {
+        let mut flights = Flights::default();
+        let flight = flights.start(None);
+        flights.join(flight, WAITER);
+        flights.answer(flight, 0);
+        flights.answer(flight, 0);
+    }
+}

@@ -1,0 +1,73 @@
+//! What the rows of all cores take and cost, as metrics.
+
+use std::fmt;
+
+use prometheus_client::encoding::DescriptorEncoder;
+
+use super::{Family, Scrape, metric_type};
+use crate::observe::admin::labels::{GROUPS_MAX, bounded};
+use crate::observe::metrics::Kind::{self, Now, Total};
+use crate::observe::storage::FIGURES;
+
+/// The numbers of a level: name and help.
+const LEVEL: [(&str, &str); 3] = [
+    ("level_tables", "Tables of a level"),
+    ("level_bytes", "Bytes of the tables of a level"),
+    ("level_rows", "Rows of a level, superseded ones included"),
+];
+
+/// The numbers of a group: how they are counted, name and help.
+const GROUP: [(Kind, &str, &str); 3] = [
+    (Now, "group_table_bytes", "Bytes of the tables and large values of a group"),
+    (
+        Total,
+        "group_cache_hits",
+        "Filters, indexes, blocks and large values of a group that were found in the block cache",
+    ),
+    (Total, "group_cache_misses", "Those that were read from the disk"),
+];
+
+impl Scrape {
+    pub(super) fn storage(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        for (place, &(_, kind, name, help)) in FIGURES.iter().enumerate() {
+            let mut family = Family::of(encoder, name, help, None, metric_type(kind))?;
+            for (core, number) in self.by_core(|of| of.storage.figures[place], |sum, more| *sum += more) {
+                family.number(&[("core", core)], kind, number)?;
+            }
+        }
+        self.levels(encoder)?;
+        self.groups(encoder)
+    }
+
+    fn levels(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let count = self.cores.iter().flatten().map(|core| core.storage.levels.len()).max().unwrap_or(0);
+        for (place, (name, help)) in LEVEL.into_iter().enumerate() {
+            let mut family = Family::of(encoder, name, help, None, metric_type(Now))?;
+            for level in 0..count {
+                let of = |core: &[[u64; 3]]| core.get(level).map_or(0, |numbers| numbers[place]);
+                for (core, number) in self.by_core(|core| of(&core.storage.levels), |sum, more| *sum += more)
+                {
+                    family.number(&[("core", &core[..]), ("level", &level.to_string()[..])], Now, number)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn groups(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let mut groups: Vec<[u64; 4]> =
+            self.cores.iter().flatten().flat_map(|core| core.storage.groups.iter().copied()).collect();
+        groups.sort_unstable();
+        let groups = groups.into_iter().map(|[group, numbers @ ..]| (group.to_string(), numbers));
+        let groups = bounded(groups, GROUPS_MAX, |sum, more| {
+            sum.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
+        });
+        for (place, (kind, name, help)) in GROUP.into_iter().enumerate() {
+            let mut family = Family::of(encoder, name, help, None, metric_type(kind))?;
+            for (group, numbers) in &groups {
+                family.number(&[("group", &group[..])], kind, numbers[place])?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,15 @@
+//! Wire formats. This part converts between bytes and values, and opens no socket.
+//!
+//! | module | format |
+//! |---|---|
+//! | `resp` | Redis requests and replies |
+//! | `dump` | payloads of DUMP and RESTORE |
+//! | `tls` | TLS records and certificates |
+//! | `packet` | framing of connections between nodes |
+//! | `card` | the handshake message between nodes |
+
+pub mod card;
+pub mod dump;
+pub mod packet;
+pub mod resp;
+pub mod tls;

@@ -1,0 +1,293 @@
+//! DUMP and RESTORE: a value as redis-server 7.0 serializes it, so that payloads travel both ways.
+//!
+//! | bytes | what |
+//! |---|---|
+//! | 1 | type: 0, a string |
+//! | … | the string |
+//! | 2 | version of the format: 10; any up to that is read |
+//! | 8 | CRC-64 of everything before ([`crc64`]) |
+//!
+//! A string is a length and its bytes, or something else that the first two bits of the length announce:
+//!
+//! | first byte | what follows |
+//! |---|---|
+//! | `00……` | 6 bits of length, then the bytes |
+//! | `01……` | 14 bits of length, the lower ones in the next byte |
+//! | `10000000`, `10000001` | 32 or 64 bits of length, big endian |
+//! | `11000000`, `11000001`, `11000010` | a whole number of 1, 2 or 4 bytes |
+//! | `11000011` | compressed ([`lzf`]): the length of what is there, the length of the string, what is there |
+//!
+//! All other numbers are little endian.
+
+mod crc64;
+mod lzf;
+
+use pinion_shard::limits::VALUE_BYTES_MAX;
+
+use crate::protocol::resp::parse_i64;
+use crc64::crc64;
+
+const STRING: u8 = 0;
+const VERSION: u16 = 10;
+const FOOTER_BYTES: usize = 10;
+const COMPRESSED: u8 = 0xc3;
+/// A shorter string is not worth compressing.
+const COMPRESS_BYTES_MIN: usize = 21;
+/// A longer one is not compressed: that would hold up the core.
+const COMPRESS_BYTES_MAX: usize = 256 << 10;
+/// The longest text of a number of 32 bits.
+const NUMBER_BYTES_MAX: usize = 11;
+
+/// Why a payload is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unreadable {
+    /// Its checksum is wrong, or a newer server wrote it.
+    Footer,
+    /// It is no value.
+    Malformed,
+    /// It is a value of another type.
+    Type,
+    /// The string exceeds the limit.
+    TooLong,
+}
+
+/// Serializes a string.
+#[must_use]
+pub fn dump(value: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(value.len() + 16);
+    out.push(STRING);
+    put_string(value, &mut out);
+    out.extend_from_slice(&VERSION.to_le_bytes());
+    let sum = crc64(&out);
+    out.extend_from_slice(&sum.to_le_bytes());
+    out
+}
+
+/// Bytes of a string as it is serialized, without what stands around it.
+#[must_use]
+pub fn string_bytes(value: &[u8]) -> usize {
+    let mut out = Vec::new();
+    put_string(value, &mut out);
+    out.len()
+}
+
+fn put_string(value: &[u8], out: &mut Vec<u8>) {
+    if value.len() <= NUMBER_BYTES_MAX
+        && let Some(number) = parse_i64(value)
+    {
+        if let Ok(number) = i8::try_from(number) {
+            return out.extend_from_slice(&[0xc0, number as u8]);
+        }
+        if let Ok(number) = i16::try_from(number) {
+            out.push(0xc1);
+            return out.extend_from_slice(&number.to_le_bytes());
+        }
+        if let Ok(number) = i32::try_from(number) {
+            out.push(0xc2);
+            return out.extend_from_slice(&number.to_le_bytes());
+        }
+    }
+    if (COMPRESS_BYTES_MIN..=COMPRESS_BYTES_MAX).contains(&value.len())
+        // Four bytes must be saved at least, as in Redis.
+        && let Some(compressed) = lzf::compress(value, value.len() - 4)
+    {
+        out.push(COMPRESSED);
+        put_length(compressed.len(), out);
+        put_length(value.len(), out);
+        return out.extend_from_slice(&compressed);
+    }
+    put_length(value.len(), out);
+    out.extend_from_slice(value);
+}
+
+fn put_length(len: usize, out: &mut Vec<u8>) {
+    match len {
+        0..0x40 => out.push(len as u8),
+        0x40..0x4000 => out.extend_from_slice(&[0x40 | (len >> 8) as u8, len as u8]),
+        _ => {
+            out.push(0x80);
+            out.extend_from_slice(&u32::try_from(len).expect("limits bound every value").to_be_bytes());
+        }
+    }
+}
+
+/// Checks version and checksum of a payload; answers what stands before them.
+pub fn check(payload: &[u8]) -> Result<&[u8], Unreadable> {
+    let content = payload.len().checked_sub(FOOTER_BYTES).ok_or(Unreadable::Footer)?;
+    let (version, sum) = payload[content..].split_first_chunk().expect("ten bytes");
+    let sound =
+        u16::from_le_bytes(*version) <= VERSION && crc64(&payload[..content + 2]).to_le_bytes() == *sum;
+    if sound { Ok(&payload[..content]) } else { Err(Unreadable::Footer) }
+}
+
+/// Appends the string that the content of a payload holds. What follows it is not looked at, as in Redis.
+pub fn restore(content: &[u8], out: &mut Vec<u8>) -> Result<(), Unreadable> {
+    let (&kind, mut rest) = content.split_first().ok_or(Unreadable::Malformed)?;
+    if kind != STRING {
+        // The other types of redis-server 7.0.
+        let known = matches!(kind, 1..=7 | 9..=19);
+        return Err(if known { Unreadable::Type } else { Unreadable::Malformed });
+    }
+    let value = take_string(&mut rest, out)?;
+    if value > VALUE_BYTES_MAX { Err(Unreadable::TooLong) } else { Ok(()) }
+}
+
+/// Takes the string at the front of `rest`; answers how long it is. One that is too long is not written.
+fn take_string(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<usize, Unreadable> {
+    let number = match rest.first() {
+        Some(0xc0) => i64::from(take::<2>(rest)?[1] as i8),
+        Some(0xc1) => {
+            let [_, low, high] = take(rest)?;
+            i64::from(i16::from_le_bytes([low, high]))
+        }
+        Some(0xc2) => {
+            let [_, bytes @ ..] = take::<5>(rest)?;
+            i64::from(i32::from_le_bytes(bytes))
+        }
+        Some(&COMPRESSED) => {
+            take::<1>(rest)?;
+            let (here, len) = (take_length(rest)?, take_length(rest)?);
+            let compressed = take_slice(rest, here)?;
+            if len <= VALUE_BYTES_MAX {
+                lzf::decompress(compressed, len, out).ok_or(Unreadable::Malformed)?;
+            }
+            return Ok(len);
+        }
+        _ => {
+            let len = take_length(rest)?;
+            let value = take_slice(rest, len)?;
+            if len <= VALUE_BYTES_MAX {
+                out.extend_from_slice(value);
+            }
+            return Ok(len);
+        }
+    };
+    let mut text = itoa::Buffer::new();
+    let text = text.format(number);
+    out.extend_from_slice(text.as_bytes());
+    Ok(text.len())
+}
+
+fn take_length(rest: &mut &[u8]) -> Result<usize, Unreadable> {
+    let [first] = take(rest)?;
+    let len = match first {
+        0..0x40 => return Ok(usize::from(first)),
+        0x40..0x80 => {
+            let [low] = take(rest)?;
+            return Ok(usize::from(first & 0x3f) << 8 | usize::from(low));
+        }
+        0x80 => u64::from(u32::from_be_bytes(take(rest)?)),
+        0x81 => u64::from_be_bytes(take(rest)?),
+        _ => return Err(Unreadable::Malformed),
+    };
+    usize::try_from(len).map_err(|_| Unreadable::Malformed)
+}
+
+fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Unreadable> {
+    let (taken, behind) = rest.split_first_chunk().ok_or(Unreadable::Malformed)?;
+    *rest = behind;
+    Ok(*taken)
+}
+
+fn take_slice<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], Unreadable> {
+    let (taken, behind) = rest.split_at_checked(len).ok_or(Unreadable::Malformed)?;
+    *rest = behind;
+    Ok(taken)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn restored(payload: &[u8]) -> Result<Vec<u8>, Unreadable> {
+        let mut value = Vec::new();
+        restore(check(payload)?, &mut value).map(|()| value)
+    }
+
+    /// What redis-server 7.0.15 answers to DUMP.
+    #[test]
+    fn golden_payloads() {
+        let golden: [(&[u8], &[u8]); 7] = [
+            (b"", b"\x00\x00\x0a\x00]\x9b\x5c@\x0f\x7f\xa2\xda"),
+            (b"7", b"\x00\xc0\x07\x0a\x00t\xcdH\xa2\x83\xab\xce\x92"),
+            (b"-129", b"\x00\xc1\x7f\xff\x0a\x00\x17`\x82(T\x80\x84\x80"),
+            (b"2147483647", b"\x00\xc2\xff\xff\xff\x7f\x0a\x00,t\xe5\x9e\xe0.\xad\xa1"),
+            (b"2147483648", b"\x00\x0a2147483648\x0a\x00\xe7\xb1)\xa3L\x1dv\xee"),
+            (b"hello", b"\x00\x05hello\x0a\x00cr\xdfve4 \x0a"),
+            (b"0123456789abcdefghijk", b"\x00\x150123456789abcdefghijk\x0a\x00,~\x0d\xe6W\xfe\x7f\xe6"),
+        ];
+        for (value, payload) in golden {
+            assert_eq!(dump(value), payload, "{}", value.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn strings_of_every_form_come_back() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let numbers = ["0", "-1", "127", "128", "-129", "32768", "2147483647", "2147483648", "-0", "01", ""];
+        let mut values: Vec<Vec<u8>> = numbers.iter().map(|text| text.as_bytes().to_vec()).collect();
+        for len in [1, 20, 21, 63, 64, 16_383, 16_384, 70_000, COMPRESS_BYTES_MAX + 1] {
+            values.push((0..len).map(|_| rng.u8(..)).collect());
+            values.push((0..len).map(|at| (at / 50) as u8).collect());
+            values.push((0..len).map(|_| rng.u8(..3)).collect());
+        }
+        for value in values {
+            assert_eq!(restored(&dump(&value)), Ok(value));
+        }
+        assert!(dump(&[b'a'; 1000]).len() < 50, "it is compressed");
+    }
+
+    fn sealed(mut content: Vec<u8>, version: u16) -> Vec<u8> {
+        content.extend_from_slice(&version.to_le_bytes());
+        let sum = crc64(&content);
+        content.extend_from_slice(&sum.to_le_bytes());
+        content
+    }
+
+    #[test]
+    fn what_is_no_string_is_refused() {
+        let cases: [(&[u8], Unreadable); 9] = [
+            (&[], Unreadable::Malformed),
+            (&[0], Unreadable::Malformed),
+            (&[0, 3, b'a'], Unreadable::Malformed),
+            (&[0, 0xc4, 1], Unreadable::Malformed),
+            (&[0, 0xc3, 2, 9, 0, b'a'], Unreadable::Malformed),
+            (&[0, 0x81, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff], Unreadable::Malformed),
+            (&[0, 0xc3, 2, 0x80, 0x7f, 0, 0, 0, 0, b'a'], Unreadable::TooLong),
+            (&[1, 0], Unreadable::Type),
+            (&[250, 0], Unreadable::Malformed),
+        ];
+        for (content, expected) in cases {
+            assert_eq!(restored(&sealed(content.to_vec(), VERSION)), Err(expected), "{content:?}");
+        }
+        assert_eq!(restored(&sealed(vec![0, 0], VERSION + 1)), Err(Unreadable::Footer));
+        assert_eq!(restored(&sealed(vec![0, 0x80, 0, 0, 0, 1, b'a'], 1)), Ok(b"a".to_vec()));
+        assert_eq!(restored(b"short"), Err(Unreadable::Footer));
+        let mut payload = dump(b"value");
+        for bit in 0..payload.len() * 8 {
+            payload[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(restored(&payload), Err(Unreadable::Footer), "bit {bit}");
+            payload[bit / 8] ^= 1 << (bit % 8);
+        }
+    }
+
+    /// Content with a right checksum and any bytes: an error or a string, never a panic.
+    #[test]
+    fn any_content_is_read_or_refused() {
+        let mut rng = fastrand::Rng::with_seed(2);
+        let (mut read, mut refused) = (0, 0);
+        for _ in 0..20_000 {
+            let mut content = vec![0];
+            put_string(&(0..rng.usize(..60)).map(|_| rng.u8(..3)).collect::<Vec<u8>>(), &mut content);
+            for _ in 0..rng.usize(1..4) {
+                let at = rng.usize(1..content.len());
+                content[at] = rng.u8(..);
+            }
+            match restore(&content, &mut Vec::new()) {
+                Ok(()) => read += 1,
+                Err(_) => refused += 1,
+            }
+        }
+        assert!(read > 1_000 && refused > 1_000, "{read} {refused}");
+    }
+}

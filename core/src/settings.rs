@@ -1,0 +1,97 @@
+//! What a core is told at its start.
+
+use std::sync::Arc;
+
+use pinion_lsm::Crew;
+use pinion_shard::{CoreId, NodeId};
+use pinion_wal::Mono;
+
+use crate::acl::{Seed, Users};
+use crate::budget::ledger::Budgets;
+use crate::budget::usage::Usage;
+use crate::cluster::Advertising;
+use crate::cluster::peers::Neighbours;
+use crate::config::{DebugAccess, Live};
+use crate::connection::clients::Traffic;
+use crate::mesh::publish::Published;
+use crate::observe::vitals::Vitals;
+
+/// What a core is told at its start. The same on all cores, but for `core`.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// This core.
+    pub core: CoreId,
+    /// Cores of the node.
+    pub cores: u16,
+    /// The node.
+    pub node: NodeId,
+    /// Who may connect, and do what; the settings of all cores of a node are clones of one.
+    pub users: Published<Users>,
+    /// Where generated passwords come from.
+    pub password_seed: Seed,
+    /// Whether other machines are refused while the default user needs no password.
+    pub protected: bool,
+    /// Bytes of the longest argument.
+    pub value_bytes_max: usize,
+    /// What the cores lease of the node's memory: the settings of all cores of a node are clones of one.
+    pub budgets: Budgets,
+    /// Bytes of memory that the whole server may use.
+    pub memory_bytes_max: u64,
+    /// Bytes of buffers that the whole server holds whatever clients do.
+    pub buffer_bytes: u64,
+    /// What the cores hold together; the settings of all cores of a node are clones of one.
+    pub usage: Usage,
+    /// Lets idle cores compact for the others.
+    pub crew: Crew,
+    /// Who may use DEBUG.
+    pub debug: DebugAccess,
+    /// The port that clients connect to.
+    pub port: u16,
+    /// What cluster clients are told; `None`: that this is no cluster.
+    pub cluster: Option<Advertising>,
+    /// The other nodes of the cluster; `None`: this one stands alone.
+    pub neighbours: Option<Neighbours>,
+    /// 40 hexadecimal digits that name this run of the server.
+    pub run_id: String,
+    /// When the server started.
+    pub started: Mono,
+    /// The process, for INFO.
+    pub process_id: u32,
+    /// What the system says about it.
+    pub vitals: Arc<Vitals>,
+    /// What may change while the server runs; the settings of all cores of a node are clones of one.
+    pub live: Published<Live>,
+    /// What clients have decided for the commands of all; shared likewise.
+    pub traffic: Published<Traffic>,
+}
+
+impl Settings {
+    /// Settings of one of `cores` cores, for anybody and with the default bounds.
+    #[must_use]
+    pub fn new(core: CoreId, cores: u16, node: NodeId) -> Self {
+        Self {
+            core,
+            cores,
+            node,
+            users: Published::default(),
+            password_seed: Seed::default(),
+            protected: true,
+            value_bytes_max: crate::protocol::resp::limits::BULK_BYTES_MAX,
+            budgets: Budgets::fixed(128 << 20),
+            memory_bytes_max: 0,
+            buffer_bytes: 1 << 20,
+            usage: Usage::default(),
+            crew: Crew::new(cores.into()),
+            debug: DebugAccess::No,
+            port: 6379,
+            cluster: None,
+            neighbours: None,
+            run_id: "0".repeat(40),
+            started: Mono(0),
+            process_id: 0,
+            vitals: Arc::default(),
+            live: Published::new(Live::default()),
+            traffic: Published::new(Traffic::default()),
+        }
+    }
+}
