@@ -11,7 +11,7 @@ use pinion_tools::{
 
 #[derive(Parser)]
 #[command(name = "pinionctl", version, about = "Operates, inspects and tortures a Pinion server")]
-struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Command,
 }

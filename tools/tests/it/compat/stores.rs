@@ -1,0 +1,139 @@
+//! Data directories that a released server wrote and was killed on.
+//!
+//! `tools/compat/make-stores` writes the archives. Each has rows in tables, in blob files and only in
+//! the log, and the log tail holds every write command of its release.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+use pinion_tools::client::Value;
+use pinion_tools::cluster::site::Site;
+use pinion_tools::cluster::survey::within;
+
+use super::nodes::{self, Connection, WAIT_SECONDS};
+use crate::{built, oracle, tree};
+
+/// The releases that have archives.
+const RELEASES: [&str; 1] = ["0f5adf6"];
+
+/// A value and the reply to PEXPIRETIME, by key.
+type Contents = BTreeMap<String, (Vec<u8>, i64)>;
+
+/// Unpacks an archive and returns what the released server held before the kill.
+pub fn unpack(name: &str, dir: &Path) -> Contents {
+    let archive = super::testdata(&format!("stores/{name}.tar.gz"));
+    let tar = Command::new("tar").args(["--no-same-owner", "-xzf"]).arg(archive).arg("-C").arg(dir).status();
+    assert!(tar.expect("tar is installed").success(), "cannot unpack {name}");
+    let entry = |line: &str| {
+        let [key, expiry, hex] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("bad line: {line}") };
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("the value is hexadecimal");
+        let value = (0..hex.len()).step_by(2).map(byte).collect();
+        (key.to_owned(), (value, expiry.parse().expect("the expiry is a number")))
+    };
+    let contents: Contents = tree::text(&dir.join("expected.txt")).lines().map(entry).collect();
+    assert!(contents.len() > 200, "{name} lists only {} keys", contents.len());
+    contents
+}
+
+/// Compares every replica with `expected`.
+fn assert_contents(site: &Site, expected: &Contents, when: &str) {
+    for node in 0..site.servers.len() {
+        if site.servers.len() > 1 {
+            // Reads see only the leader's replica.
+            nodes::lead_from(site, node);
+        }
+        let mut connection = Connection::to(site, node);
+        for (key, (value, expiry)) in expected {
+            let found = (connection.call(&["GET", key]), connection.call(&["PEXPIRETIME", key]));
+            assert_eq!(
+                found,
+                (Value::Bulk(Some(value.clone())), Value::Int(*expiry)),
+                "{key} on node {node} {when}"
+            );
+        }
+        let mut extra = connection.strings(&["KEYS", "*"]);
+        extra.retain(|key| !expected.contains_key(key));
+        assert!(extra.is_empty(), "extra keys on node {node} {when}: {extra:?}");
+        assert_eq!(connection.call(&["DBSIZE"]), Value::Int(expected.len() as i64), "node {node} {when}");
+    }
+}
+
+/// Patches and deletes some of the old keys, and adds new ones.
+fn modify(site: &Site, contents: &mut Contents, round: usize) {
+    let mut connection = Connection::to(site, 0);
+    let keys: Vec<String> = contents.keys().skip(round).step_by(7).cloned().collect();
+    for (number, key) in keys.into_iter().enumerate() {
+        match number % 3 {
+            0 => {
+                connection.call(&["DEL", &key]);
+                contents.remove(&key);
+            }
+            1 => {
+                connection.call(&["SETRANGE", &key, "0", "#"]);
+                let (value, _) = contents.get_mut(&key).expect("the key is listed");
+                value.splice(..value.len().min(1), *b"#");
+            }
+            _ => {
+                let added = format!("added:{round}:{number}");
+                connection.call(&["SET", &added, &key]);
+                contents.insert(added, (key.into_bytes(), -1));
+            }
+        }
+    }
+}
+
+fn flush(site: &Site) {
+    for node in 0..site.servers.len() {
+        let mut connection = Connection::to(site, node);
+        let flushed = || {
+            connection.call(&["PINION", "FLUSH"]);
+            let info = connection.call(&["INFO"]).text().unwrap_or_default();
+            if info.contains("\nmemtable_bytes:0\r") { Ok(()) } else { Err(info) }
+        };
+        within(WAIT_SECONDS, flushed).expect("the memtables are flushed");
+    }
+}
+
+/// Opens a store three times, with SIGKILL in between. The second start replays old and new log
+/// entries together. The third reads old and new tables together.
+fn check_store(name: &str, node_count: usize, cores: usize) {
+    let Some(program) = built::program("pinion") else { return };
+    let dir = oracle::fresh_dir(&format!("store-{name}"));
+    let mut contents = unpack(name, &dir);
+    let mut site = nodes::site(&program, &dir, node_count);
+    let cpus: Vec<String> = pinion_core::pin::available().iter().take(cores).map(usize::to_string).collect();
+    site.servers[0].1 = cpus.join(",");
+
+    let running = nodes::start_all(&site);
+    assert_contents(&site, &contents, "after the upgrade");
+    modify(&site, &mut contents, 0);
+    drop(running);
+
+    let running = nodes::start_all(&site);
+    assert_contents(&site, &contents, "after a restart");
+    modify(&site, &mut contents, 1);
+    flush(&site);
+    drop(running);
+
+    let running = nodes::start_all(&site);
+    assert_contents(&site, &contents, "after a flush and a restart");
+    drop(running);
+    let _ = std::fs::remove_dir_all(&dir);
+}
+
+/// B2: a single node opens a released store with every key, value and expiry, and no other key.
+#[test]
+fn released_single_node_stores_open_whole() {
+    for release in RELEASES {
+        check_store(&format!("{release}-single"), 1, 2);
+    }
+}
+
+/// B2: so does each replica of a three-node cluster.
+#[test]
+fn released_cluster_stores_open_whole() {
+    for release in RELEASES {
+        check_store(&format!("{release}-cluster"), 3, 1);
+    }
+}

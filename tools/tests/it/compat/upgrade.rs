@@ -1,0 +1,177 @@
+//! A rolling upgrade from the last release to this build, under load.
+//!
+//! The test needs the released server, so it runs only when `RELEASED_SERVER` names that program.
+//! `tools/compat/upgrade` builds it and runs the test.
+
+use std::path::Path;
+
+use pinion_tools::client::Value;
+use pinion_tools::cluster::chaos::under_load;
+use pinion_tools::cluster::site::{START, Site};
+use pinion_tools::cluster::survey::within;
+use pinion_tools::process::Running;
+
+use super::nodes::{self, Connection, WAIT_SECONDS};
+use crate::{built, oracle};
+
+const NODES: usize = 3;
+const CLIENTS: usize = 6;
+/// Keys written at each step of the upgrade, beside the load.
+const KEYS_PER_STEP: usize = 200;
+/// Increments of one counter of the load that each step waits for.
+const INCREMENTS_PER_STEP: u64 = 50;
+/// Seconds after the last upgrade within which every node must serve the new commands.
+const ENABLE_SECONDS: u64 = 30;
+
+/// A command that a cluster may serve only when all members support it.
+struct Feature {
+    command: &'static str,
+    /// Writes `key` with the command. Returns the error reply, if any.
+    write: fn(&mut Connection, key: &str) -> Result<(), String>,
+}
+
+const FEATURES: [Feature; 2] = [
+    Feature {
+        command: "HSET",
+        write: |connection, key| accepted(connection.call_once(&["HSET", key, "f", "v"])),
+    },
+    Feature {
+        command: "MULTI",
+        // Pipelining clients send the whole transaction, even if MULTI is refused.
+        write: |connection, key| {
+            let commands: [&[&str]; 4] = [&["MULTI"], &["SET", key, "1"], &["INCR", key], &["EXEC"]];
+            commands.map(|command| connection.call_once(command)).into_iter().try_for_each(accepted)
+        },
+    },
+];
+
+fn accepted(reply: Value) -> Result<(), String> {
+    if let Value::Error(text) = reply { Err(text) } else { Ok(()) }
+}
+
+fn knows(site: &Site, node: usize, feature: &Feature) -> bool {
+    let commands = Connection::to(site, node).strings(&["COMMAND", "LIST"]);
+    commands.iter().any(|name| name.eq_ignore_ascii_case(feature.command))
+}
+
+/// Checks that an upgraded node of a mixed cluster refuses a feature and executes nothing.
+fn assert_refused(site: &Site, node: usize, feature: &Feature) {
+    let (mut connection, command) = (Connection::to(site, node), feature.command);
+    // Several keys, to reach groups with old leaders and with new ones.
+    for number in 0..20 {
+        let key = format!("refused:{command}:{number}");
+        let reply = (feature.write)(&mut connection, &key);
+        let error = reply.expect_err(&format!("node {node} must refuse {command} in a mixed cluster"));
+        assert!(!error.starts_with("UNKNOWN"), "node {node} may have executed {command}: {error}");
+        assert_eq!(connection.call(&["EXISTS", &key]), Value::Int(0), "the refused {command} wrote {key}");
+    }
+}
+
+fn assert_enabled(site: &Site, node: usize, feature: &Feature) {
+    let (mut connection, command) = (Connection::to(site, node), feature.command);
+    for number in 0..20 {
+        let key = format!("enabled:{command}:{node}:{number}");
+        within(ENABLE_SECONDS, || (feature.write)(&mut connection, &key))
+            .unwrap_or_else(|error| panic!("node {node} refuses {command} after the upgrade: {error}"));
+        assert_eq!(connection.call(&["EXISTS", &key]), Value::Int(1), "{command} did not write {key}");
+    }
+}
+
+/// The keys and values of one step. The longer values go to blob files.
+fn rows(step: usize) -> impl Iterator<Item = (String, String)> {
+    (0..KEYS_PER_STEP).map(move |n| (format!("step:{step}:{n}"), format!("{step}-{n};").repeat(1 + 5 * n)))
+}
+
+/// Writes the rows of a step through `node`, flushes most of them, and waits for the load to progress.
+fn write_step(site: &Site, node: usize, step: usize) {
+    let mut connection = Connection::to(site, node);
+    for (number, (key, value)) in rows(step).enumerate() {
+        connection.call(&["SET", &key, &value]);
+        if number == KEYS_PER_STEP * 9 / 10 {
+            connection.call(&["PINION", "FLUSH"]);
+        }
+    }
+    let mut count = || connection.call(&["GET", "counter:0"]).text().and_then(|text| text.parse().ok());
+    let goal = count().unwrap_or(0) + INCREMENTS_PER_STEP;
+    within(WAIT_SECONDS, || count().filter(|count| *count >= goal).ok_or("no progress".to_owned()))
+        .expect("the load keeps writing");
+}
+
+/// Replaces the nodes of `old` by those of `new`, one at a time. Returns the number of steps written.
+fn upgrade(old: &Site, new: &Site, running: &mut Vec<Running>) -> usize {
+    let missing: Vec<&Feature> = FEATURES.iter().filter(|feature| !knows(old, 0, feature)).collect();
+    let added = || missing.iter().copied().filter(|feature| knows(new, 0, feature));
+    let mut step = 0;
+    let mut write = |node| {
+        write_step(new, node, step);
+        step += 1;
+    };
+    for node in 0..NODES {
+        write(node);
+        let process = running.remove(node);
+        // One node crashes, so that the new server also recovers a log that was in use.
+        if node == 1 {
+            process.kill().expect("the node was running");
+        } else {
+            assert!(process.stop(START).expect("the node stops").success(), "node {node} failed to stop");
+        }
+        write((node + 1) % NODES);
+        new.tell(&format!("node {} is upgraded", node + 1)).expect("the logs are writable");
+        running.insert(node, new.start(node, &[]).expect("the new server starts"));
+        new.wait_for(node, &mut running[node]).expect("the new server becomes ready");
+        nodes::wait_until_healthy(new);
+        write(node);
+        println!("node {} runs the new server", node + 1);
+        for feature in added() {
+            if node + 1 < NODES {
+                (0..=node).for_each(|upgraded| assert_refused(new, upgraded, feature));
+                println!("{} is refused in the mixed cluster", feature.command);
+            } else {
+                (0..NODES).for_each(|upgraded| assert_enabled(new, upgraded, feature));
+                println!("{} works on all nodes", feature.command);
+            }
+        }
+    }
+    step
+}
+
+fn assert_rows(site: &Site, steps: usize) {
+    for node in 0..NODES {
+        let mut connection = Connection::to(site, node);
+        for (key, value) in (0..steps).flat_map(rows) {
+            assert_eq!(
+                connection.call(&["GET", &key]),
+                Value::Bulk(Some(value.into())),
+                "{key} on node {node}"
+            );
+        }
+    }
+}
+
+/// B3: the history of the load is linearizable, no acknowledged write is lost, and new commands wait for
+/// the last node.
+#[test]
+fn a_released_cluster_upgrades_one_node_at_a_time() {
+    let Some(released) = std::env::var_os("RELEASED_SERVER") else {
+        eprintln!("NOT RUN: the rolling upgrade needs the released server; run tools/compat/upgrade");
+        return;
+    };
+    let current = built::program("pinion").expect("the server is built");
+    let dir = oracle::fresh_dir("upgrade");
+    println!("data and logs stay in {} if the test fails", dir.display());
+    let old = nodes::site(Path::new(&released), &dir, NODES);
+    let mut new = Site { servers: old.servers.clone(), network: None, disk: None };
+    new.servers.iter_mut().for_each(|(server, ..)| server.program.clone_from(&current));
+
+    let mut running = nodes::start_all(&old);
+    let (steps, report) = under_load(&new, CLIENTS, 1, 0..NODES, || Ok(upgrade(&old, &new, &mut running)))
+        .expect("the history is linearizable");
+    println!("{report}");
+    assert_rows(&new, steps);
+
+    drop(running);
+    let running = nodes::start_all(&new);
+    assert_rows(&new, steps);
+    drop(running);
+    let _ = std::fs::remove_dir_all(&dir);
+}
