@@ -154,7 +154,7 @@ fn certificates_are_renewed_without_a_restart() {
     let (code, text) = super::outcome(super::pinion(&scratch).args(flags).args(["--tls-cert-file", &cert]));
     assert!(code == Some(2) && text.contains("tls-key-file is not given"), "{text}");
     let files = ["--tls-cert-file", &cert, "--tls-key-file", &key, "--tls-auth-clients", "no"];
-    let server = Server::start(&scratch, &[&flags[..], &files[..]].concat());
+    let mut server = Server::start(&scratch, &[&flags[..], &files[..]].concat());
     let (trusts_first, trusts_second) =
         [&first, &second].map(|authority| authority.client(&rustls::version::TLS13, None)).into();
     let mut there = greet(&tls_port, &trusts_first);
@@ -180,6 +180,8 @@ fn certificates_are_renewed_without_a_restart() {
     let refused = client.ask(&["CONFIG", "SET", "tls-key-file", &key]);
     assert!(refused.contains(&key) && refused.contains("not that of the certificate"), "{refused}");
     super::reload::hang_up(&server);
+    let refusal = server.await_line("not reloaded, the old one stays in force");
+    assert!(refusal.contains("tls-key-file"), "{refusal}");
     assert_eq!(client.ask(&["CONFIG", "SET", "tls-cert-file", &file("absent")]).matches("absent").count(), 1);
     ask(&mut greet(&tls_port, &trusts_second), "GET k", "$1\r\nv\r\n").expect("it is still shown");
     put(first.issue("localhost"));
@@ -197,10 +199,6 @@ fn certificates_are_renewed_without_a_restart() {
     assert!(refused.contains("'requirepass'") && refused.contains("by itself"), "{refused}");
     let (code, said) = server.stop();
     assert_eq!(code, Some(0), "{said}");
-    assert!(
-        said.contains("not reloaded, the old one stays in force") && said.contains("tls-key-file"),
-        "{said}"
-    );
 }
 
 /// Sends these lines and answers everything that comes until the end.

@@ -163,7 +163,7 @@ fn a_reload_takes_over_users_or_says_why_not() {
     let (bob, eve) = ("user bob on >pw +@all ~*\n", "user eve on >pw +@all ~*\n");
     scratch.write("users.acl", &format!("{bob}{eve}"));
     let file = scratch.path().join("users.acl").display().to_string();
-    let server = Server::start(&scratch, &["--cores", &cpus, "--memory", "128MiB", "--aclfile", &file]);
+    let mut server = Server::start(&scratch, &["--cores", &cpus, "--memory", "128MiB", "--aclfile", &file]);
     let clients = ["bob", "eve"].map(|name| {
         let mut client = server.connect();
         assert_eq!(client.ask(&["AUTH", name, "pw"]), "OK");
@@ -176,17 +176,14 @@ fn a_reload_takes_over_users_or_says_why_not() {
     assert_eq!(bob_client.ask(&["PING"]), "PONG");
     scratch.write("users.acl", "user bob on >hidden +nonsense\n");
     hang_up(&server);
-    // One thread does both, the signal at the latest after the first.
-    for _ in 0..2 {
-        assert!(bob_client.ask(&["ACL", "LOAD"]).contains("'+nonsense'"));
-    }
+    let refusal = server.await_line("not reloaded");
+    assert!(refusal.contains("users.acl: line 1"), "{refusal}");
+    assert!(bob_client.ask(&["ACL", "LOAD"]).contains("'+nonsense'"));
     assert_eq!(bob_client.ask(&["ACL", "WHOAMI"]), "bob");
+    let before = server.said.clone();
     let (code, said) = server.stop();
     assert_eq!(code, Some(0), "{said}");
-    assert!(
-        said.contains("not reloaded") && said.contains("users.acl: line 1") && !said.contains("hidden"),
-        "{said}"
-    );
+    assert!(!before.contains("hidden") && !said.contains("hidden"), "{before}{said}");
 }
 
 /// O6: a password file with another password is taken over by SIGHUP; who is connected stays.
@@ -196,16 +193,13 @@ fn a_reload_takes_over_a_new_password() {
     let Some(cpus) = super::cpus(1) else { return };
     scratch.write("secret", "first\n");
     let file = scratch.path().join("secret").display().to_string();
-    let server =
+    let mut server =
         Server::start(&scratch, &["--cores", &cpus, "--memory", "128MiB", "--requirepass-file", &file]);
     let mut client = server.connect();
     assert_eq!(client.ask(&["AUTH", "first"]), "OK");
     scratch.write("secret", "second\n");
     hang_up(&server);
-    // It has no ACL file; the answer comes from the thread that reloads, the second one after it has.
-    for _ in 0..2 {
-        assert!(client.ask(&["ACL", "SAVE"]).starts_with("ERR"));
-    }
+    server.await_line("reloaded: requirepass changed");
     let mut newcomer = server.connect();
     assert!(newcomer.ask(&["AUTH", "first"]).starts_with("WRONGPASS"));
     assert_eq!(newcomer.ask(&["AUTH", "second"]), "OK");

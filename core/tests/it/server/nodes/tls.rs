@@ -97,7 +97,7 @@ fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
     let (port, tls_port) = (free_port(), free_port());
     let files = ["--tls-cert-file", &cert, "--tls-key-file", &key, "--tls-ca-cert-file", &ca];
     let for_clients = [&["--port", &port, "--tls-port", &tls_port], &files[..]].concat();
-    let (first, second) = std::thread::scope(|scope| {
+    let (first, mut second) = std::thread::scope(|scope| {
         let second = scope.spawn(|| nodes.start_secure(1, &cpus, &[]));
         (nodes.start_secure(0, &cpus, &for_clients), second.join().expect("it starts"))
     });
@@ -117,6 +117,7 @@ fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
     (0..2).for_each(|node| nodes.certify(node, &new));
     assert_eq!(client.ask(&["CONFIG", "SET", "nodes-tls-cert-file", &cert]), "OK");
     super::super::reload::hang_up(&second);
+    second.await_line("the configuration was reloaded");
     assert!(!answers(door, &new, Some(&old.issue("tool"))));
     let connect = |_| TcpStream::connect(format!("127.0.0.1:{tls_port}")).expect("it listens");
     let mut silent: Vec<TcpStream> = (0..SILENT_CLIENTS).map(connect).collect();
