@@ -16,9 +16,3 @@ mod session;
 mod simulated;
 mod users;
 mod wire;
-
-/// A number from the environment.
-pub(crate) fn env_number(name: &str, default: u64) -> u64 {
-    std::env::var(name)
-        .map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text}")))
-}

@@ -1,17 +1,13 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use pinion_wal::seeds::seed;
+
 use super::*;
 use crate::cell::OwnedCell;
 use crate::hash::hash_of;
 
 type Model = BTreeMap<Vec<u8>, BTreeMap<u64, OwnedCell>>;
-
-fn seed() -> u64 {
-    let seed = std::env::var("PINION_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
-    println!("replay with: PINION_SEED={seed} cargo test -p pinion-lsm memtable");
-    seed
-}
 
 /// Keys of several shapes: short ones, long shared prefixes (equal first eight bytes), prefixes of one another.
 fn random_key(rng: &mut fastrand::Rng, spread: u32) -> Vec<u8> {
@@ -36,7 +32,7 @@ fn check_point(table: &Memtable, model: &Model, key: &[u8], at: u64) {
 
 #[test]
 fn equals_a_map_of_versions_under_random_puts_reads_and_walks() {
-    let mut rng = fastrand::Rng::with_seed(seed());
+    let mut rng = fastrand::Rng::with_seed(seed(1));
     for (keys, rows) in [(3, 200), (300, 3_000), (100_000, 20_000)] {
         let slab = Slab::new();
         let table = Rc::new(Memtable::new(&slab, &Rc::default()));
@@ -91,7 +87,7 @@ fn walk(table: &Rc<Memtable>, model: &Model) {
 
 #[test]
 fn a_cursor_finds_its_place_again_when_keys_arrive_around_it() {
-    let mut rng = fastrand::Rng::with_seed(seed());
+    let mut rng = fastrand::Rng::with_seed(seed(1));
     let table = Rc::new(Memtable::new(&Slab::new(), &Rc::default()));
     let mut model = Model::new();
     let mut cursor = MemtableCursor::new(table.clone());

@@ -3,21 +3,17 @@
 //! Sizes come from `PINION_STRIDE` (every how manieth case is tried; 1 tries all) and `PINION_SEEDS`.
 
 use pinion_lsm::harness::{Report, WORKLOADS, Workload, crash_points, failing_operations, flipped_bytes};
-
-use crate::number;
+use pinion_wal::seeds::{Seeds, size};
 
 fn check(name: &str, stride: u64, seeds: u64, run: impl Fn(Workload, u64, u64) -> Report) {
-    let (first, stride) = (number("PINION_SEED", 1), number("PINION_STRIDE", stride));
+    let stride = size("PINION_STRIDE", stride);
     let mut cases = 0;
     for workload in WORKLOADS {
-        for seed in first..first + number("PINION_SEEDS", seeds) {
+        for seed in Seeds::new(seeds).iter() {
             let report = run(workload, seed, stride);
             cases += report.cases;
             if let Some(what) = report.failure {
-                panic!(
-                    "{what}\nreplay with: PINION_SEED={seed} PINION_SEEDS=1 PINION_STRIDE={stride} \
-                     cargo test -p pinion-lsm {name}"
-                );
+                panic!("{what}\nwith PINION_STRIDE={stride}");
             }
         }
     }

@@ -19,8 +19,3 @@ mod row_cache;
 mod rows;
 mod scrub;
 mod warmth;
-
-/// A size or seed from the environment.
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}

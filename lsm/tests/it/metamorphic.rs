@@ -2,8 +2,7 @@
 
 use pinion_lsm::harness::{Reopens, Setting, operations_under};
 use pinion_lsm::{Compression, Options};
-
-use crate::number;
+use pinion_wal::seeds::{Seeds, size};
 
 /// From a flush after every entry to memtables that hold everything, from a table for every key to one for all.
 pub fn settings() -> Vec<(&'static str, Setting)> {
@@ -122,13 +121,10 @@ pub fn failure(seed: u64, steps: u64) -> Option<String> {
 #[test]
 fn every_setting_gives_the_same_history() {
     assert!(settings().len() >= 16);
-    let (first, steps) = (number("PINION_SEED", 1), number("PINION_STEPS", 300));
-    for seed in first..first + number("PINION_SEEDS", 6) {
+    let steps = size("PINION_STEPS", 300);
+    for seed in Seeds::new(6).iter() {
         if let Some(what) = failure(seed, steps) {
-            panic!(
-                "{what}\nreplay with: PINION_SEED={seed} PINION_SEEDS=1 PINION_STEPS={steps} \
-                 cargo test -p pinion-lsm every_setting_gives"
-            );
+            panic!("{what}\nwith PINION_STEPS={steps}");
         }
     }
 }

@@ -1,21 +1,14 @@
 //! Groups with replicas on several nodes, under faults.
 
 use pinion_shard::cluster::{Plan, Report, run};
-
-/// Seeds of a run, from `PINION_SEED` on if it is set.
-const SEEDS: u64 = 12;
-
-fn variable(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
+use pinion_wal::seeds::Seeds;
 
 /// T3, T12, D1: whatever happens to nodes, disks and network, counters answer as one that is counted in one place.
 #[test]
 fn replicas_agree_and_lose_nothing_under_faults() {
-    let first = variable("PINION_SEED").unwrap_or(1);
-    let seeds = variable("PINION_SEEDS").unwrap_or(SEEDS);
+    let seeds = Seeds::new(12);
     let mut sum = Report::default();
-    for seed in first..first + seeds {
+    for seed in seeds.iter() {
         match run(&Plan::draw(seed)) {
             Ok(report) => {
                 println!("seed {seed}: {report}");
@@ -25,8 +18,8 @@ fn replicas_agree_and_lose_nothing_under_faults() {
         }
     }
     println!("{sum}");
-    assert!(sum.faults > seeds && sum.done > 100 * seeds, "little was tried");
-    assert!(sum.snapshots > 0 || seeds < SEEDS, "no replica was so far behind");
+    assert!(sum.faults > seeds.count() && sum.done > 100 * seeds.count(), "little was tried");
+    assert!(sum.snapshots > 0 || !seeds.is_full_run(), "no replica was so far behind");
 }
 
 /// T12: one seed decides everything that happens.

@@ -2,16 +2,11 @@
 
 use pinion_shard::crash::{MemtableBytes, Report, Workload, crash_moves, fail_each, run};
 use pinion_wal::disk::sim::{PATTERNS, Pattern};
+use pinion_wal::seeds::{seed, size};
 
 /// Every `PINION_CRASH_STEP`-th operation is a crash point; 1 tries them all.
 fn step(default: u64) -> u64 {
-    std::env::var("PINION_CRASH_STEP").ok().and_then(|step| step.parse().ok()).unwrap_or(default)
-}
-
-fn seed() -> u64 {
-    let seed = std::env::var("PINION_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    println!("seed {seed}: PINION_SEED={seed} cargo test -p pinion-shard --test it crash");
-    seed
+    size("PINION_CRASH_STEP", default)
 }
 
 fn workload(name: &'static str, cores: &[u16], crash_in_recovery: bool) -> Workload {
@@ -19,7 +14,7 @@ fn workload(name: &'static str, cores: &[u16], crash_in_recovery: bool) -> Workl
 }
 
 fn crash(workload: &Workload, patterns: &[Pattern], every: u64) -> Report {
-    let report = run(workload, seed(), patterns, step(every)).unwrap_or_else(|broken| panic!("{broken}"));
+    let report = run(workload, seed(1), patterns, step(every)).unwrap_or_else(|broken| panic!("{broken}"));
     println!("{}: {report:?}", workload.name);
     report
 }
@@ -54,7 +49,7 @@ fn an_interrupted_move_loses_nothing() {
         let workload = workload(name, &cores, true);
         let memtable = MemtableBytes(memtable_bytes);
         let report =
-            crash_moves(&workload, memtable, seed(), &[Pattern::Nothing, Pattern::RandomHalf], step(5))
+            crash_moves(&workload, memtable, seed(1), &[Pattern::Nothing, Pattern::RandomHalf], step(5))
                 .unwrap_or_else(|broken| panic!("{broken}"));
         println!("move {name}: {report:?}");
         assert!(report.points > 20, "{report:?}");
@@ -65,7 +60,7 @@ fn an_interrupted_move_loses_nothing() {
 #[test]
 fn a_failed_operation_loses_nothing() {
     for for_ever in [false, true] {
-        let report = fail_each(&workload("failure", &[1], false), seed(), for_ever, step(3))
+        let report = fail_each(&workload("failure", &[1], false), seed(1), for_ever, step(3))
             .unwrap_or_else(|broken| panic!("{broken}"));
         println!("{report:?}");
         assert!(report.failures > 5, "{report:?}");

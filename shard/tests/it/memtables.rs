@@ -230,7 +230,7 @@ fn start_or_refuse(image: &Image, faults: Faults, budget_bytes: usize) -> Result
 fn a_replay_ends_whatever_operation_fails() {
     let image = rows_to_replay();
     let budget_bytes = BUDGET_BYTES / 4;
-    let every: usize = std::env::var("PINION_EVERY").ok().and_then(|every| every.parse().ok()).unwrap_or(23);
+    let every = pinion_wal::seeds::size("PINION_EVERY", 23) as usize;
     let (mut served, mut refused) = (0, 0);
     for nth in (1..1_500).step_by(every) {
         for for_ever in [false, true] {

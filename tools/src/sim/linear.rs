@@ -245,8 +245,7 @@ mod tests {
 
     #[test]
     fn zones_agree_with_trying_every_order() {
-        let seed = std::env::var("PINION_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
-        println!("replay: PINION_SEED={seed} cargo test -p pinion-tools zones_agree");
+        let seed = pinion_wal::seeds::seed(1);
         let mut rng = fastrand::Rng::with_seed(seed);
         let (mut sound, mut unsound) = (0, 0);
         for round in 0..20_000 {

@@ -1,22 +1,14 @@
+use pinion_wal::seeds::{Seeds, seed};
+
 use super::campaign::Clusters;
 use super::*;
-
-/// Seeds of a test run: a few by default, more when asked for.
-fn seeds() -> std::ops::Range<u64> {
-    let of =
-        |name: &str, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
-    let first = of("PINION_SEED", 1);
-    let count = of("PINION_SIM_SEEDS", 6);
-    println!("replay: PINION_SEED={first} PINION_SIM_SEEDS={count} cargo test -p pinion-tools sim");
-    first..first + count
-}
 
 /// D1: what was acknowledged is there after every crash, what was not is there whole or not at all, and reads are
 /// linearizable over all lives, with disk faults and other numbers of cores in between.
 #[test]
 fn acknowledged_writes_survive_whatever_a_seed_draws() {
     let mut total = Report::default();
-    for seed in seeds() {
+    for seed in Seeds::new(6).iter() {
         match run(&mut RealNode, &Plan::draw(seed)) {
             Ok(report) => total.add(&report),
             Err(broken) => panic!("{broken}"),
@@ -45,7 +37,7 @@ fn seeds_that_broke_a_promise_keep_it() {
 /// T12: one seed decides everything: two runs of it do the same to the last byte.
 #[test]
 fn a_seed_replays_to_the_same_hash() {
-    let seed = seeds().start;
+    let seed = seed(1);
     let first = run(&mut RealNode, &Plan::draw(seed)).unwrap_or_else(|broken| panic!("{broken}"));
     let second = run(&mut RealNode, &Plan::draw(seed)).unwrap_or_else(|broken| panic!("{broken}"));
     assert_eq!(first.event_hash, second.event_hash);
@@ -96,7 +88,7 @@ fn whole_nodes_catch_bugs_between_them() {
 
 #[test]
 fn two_checkers_accept_the_histories_of_clusters() {
-    for seed in (seeds().start..).take(2 * seeds().count()) {
+    for seed in Seeds::new(12).iter() {
         nodes::run(&nodes::draw(seed)).unwrap_or_else(|broken| panic!("--cluster, seed {seed}: {broken}"));
     }
 }

@@ -13,13 +13,6 @@ pub fn installed() -> bool {
     false
 }
 
-/// The seed of this run, printed with the command that replays it.
-pub fn seed() -> u64 {
-    let seed = std::env::var("PINION_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
-    eprintln!("replay: PINION_SEED={seed} cargo test -p pinion-tools --test it");
-    seed
-}
-
 /// An empty directory that no other test of this process or another uses.
 pub fn fresh_dir(name: &str) -> PathBuf {
     let dir = std::env::temp_dir().join(format!("pinion-tools-{}-{name}", std::process::id()));

@@ -27,7 +27,7 @@ fn torture_oracle(name: &str, settings: &str) -> Option<Result<String, String>> 
     let dir = oracle::fresh_dir(name);
     let load = Load {
         server: Some(disguised_oracle(&dir, settings)),
-        seed: oracle::seed(),
+        seed: pinion_wal::seeds::seed(1),
         cores: vec!["0".into()],
         writers: 2,
         life_ms_max: 150,

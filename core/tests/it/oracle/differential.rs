@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use pinion_wal::seeds;
+
 use super::compare::{comparable, differs_by_design, shown, word};
-use super::env_number;
 use super::generate::{Generator, Request};
 use super::process::Server;
 use super::wire::{Connection, Peer, Value, request};
@@ -191,7 +192,7 @@ fn lapse(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) {
 fn the_comparison_finds_what_differs() {
     let (Some(a), Some(b)) = (Server::redis(&[]), Server::redis(&[])) else { return };
     let (mut a, mut b) = (Connection::open(a.address).expect("up"), Connection::open(b.address).expect("up"));
-    let seed = env_number("PINION_SEED", 1);
+    let seed = seeds::seed(1);
     differential([&mut a, &mut b], seed, 3_000).expect("the oracle agrees with itself");
     // Commands that forget all keys may come before the first look at them: one of several attempts must find it.
     let found = (seed..seed + 8).find_map(|seed| {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use pinion_shard::glob_matches;
+use pinion_wal::seeds;
 
-use super::env_number;
 use super::process::Server;
 use super::wire::{Connection, Peer, Value};
 
@@ -15,10 +15,7 @@ const SPECIAL: &[u8] = b"ab-]^[c\\*?";
 #[test]
 fn patterns_match_as_at_the_oracle() {
     let Some(redis) = Server::redis(&[]) else { return };
-    let (seed, count) = (env_number("PINION_SEED", 1), env_number("PINION_ORACLE_PATTERNS", 3_000));
-    println!(
-        "PINION_SEED={seed} PINION_ORACLE_PATTERNS={count} cargo test -p pinion-core --test it oracle::patterns"
-    );
+    let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_PATTERNS", 3_000));
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut word = |letters: &[u8], len_max: usize| -> Vec<u8> {
         (0..rng.usize(0..=len_max)).map(|_| letters[rng.usize(..letters.len())]).collect()

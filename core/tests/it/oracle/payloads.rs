@@ -1,18 +1,15 @@
 //! Payloads of DUMP travel both ways.
 
 use pinion_core::dump::{check, dump, restore};
+use pinion_wal::seeds;
 
-use super::env_number;
 use super::process::Server;
 use super::wire::{Connection, Peer, Value};
 
 #[test]
 fn payloads_travel_both_ways() {
     let Some(redis) = Server::redis(&[]) else { return };
-    let (seed, count) = (env_number("PINION_SEED", 1), env_number("PINION_ORACLE_PAYLOADS", 1_500));
-    println!(
-        "PINION_SEED={seed} PINION_ORACLE_PAYLOADS={count} cargo test -p pinion-core --test it oracle::payloads"
-    );
+    let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_PAYLOADS", 1_500));
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut oracle = Connection::open(redis.address).expect("it answers");
     let (mut compressed, mut numbers) = (0, 0);

@@ -2,18 +2,16 @@
 
 use std::process::Command;
 
+use pinion_wal::seeds;
+
 use super::differential::differential;
-use super::env_number;
 use super::process::{Scratch, Server};
 use super::wire::{Connection, Peer, Value};
 
 #[test]
 fn the_server_answers_as_the_oracle() {
     let Some(redis) = Server::redis(&[]) else { return };
-    let (seed, count) = (env_number("PINION_SEED", 1), env_number("PINION_ORACLE_COMMANDS", 4_000));
-    println!(
-        "PINION_SEED={seed} PINION_ORACLE_COMMANDS={count} cargo test -p pinion-core --test it oracle::served"
-    );
+    let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_COMMANDS", 4_000));
     let scratch = Scratch::new("served");
     let pinion = Server::start(|address| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_pinion"));

@@ -4,9 +4,9 @@ use pinion_core::acl::Users;
 use pinion_core::command::{Action, Client, CommandId, Server, Verdict, answer, resolve};
 use pinion_core::resp::{Arguments, Encoder, Limits, Next, Parser, Protocol};
 use pinion_wal::fuzz::Rounds;
+use pinion_wal::seeds;
 
 use super::compare::{comparable, differs_by_design, shown};
-use super::env_number;
 use super::generate::Generator;
 use super::process;
 use super::wire::{Connection, Peer, Value, request};
@@ -123,10 +123,7 @@ fn is_row_error(value: &Value) -> bool {
 #[test]
 fn local_replies_and_errors_are_those_of_the_oracle() {
     let Some(redis) = process::Server::redis(&[]) else { return };
-    let (seed, count) = (env_number("PINION_SEED", 1), env_number("PINION_ORACLE_COMMANDS", 20_000));
-    println!(
-        "PINION_SEED={seed} PINION_ORACLE_COMMANDS={count} cargo test -p pinion-core --test it oracle::session"
-    );
+    let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_COMMANDS", 20_000));
     let mut generator = Generator::new(seed);
     let (mut oracle, mut session) =
         (Connection::open(redis.address).expect("it answers"), Session::new(None));
@@ -238,7 +235,7 @@ fn fuzzed_streams_end_as_they_do_at_the_oracle() {
     let Some(open) = process::Server::redis(&[]) else { return };
     let Some(locked) = process::Server::redis(&["--requirepass", "secret"]) else { return };
     let (mut number, mut errors, mut skipped) = (0, 0, 0);
-    for mut rng in &mut Rounds::new("fuzzed_streams", env_number("PINION_ORACLE_STREAMS", 2_000)) {
+    for mut rng in &mut Rounds::new("fuzzed_streams", seeds::size("PINION_ORACLE_STREAMS", 2_000)) {
         number += 1;
         let bytes = stream(&mut Generator::new(rng.u64(..)));
         let (server, password) = if rng.bool() { (&open, None) } else { (&locked, Some("secret")) };

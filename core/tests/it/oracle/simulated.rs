@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 
 use pinion_core::host::sim::{ClientId, Node, NodeOptions};
 use pinion_wal::disk::sim::{Faults, SimDisk};
+use pinion_wal::seeds;
 
 use super::differential::differential;
-use super::env_number;
 use super::process::Server;
 use super::wire::{Connection, Peer, Value};
 
@@ -66,10 +66,7 @@ fn wall_ms() -> u64 {
 
 fn compare(cores: u16, groups: u32) {
     let Some(redis) = Server::redis(&[]) else { return };
-    let (seed, count) = (env_number("PINION_SEED", 1), env_number("PINION_ORACLE_COMMANDS", 4_000));
-    println!(
-        "PINION_SEED={seed} PINION_ORACLE_COMMANDS={count} cargo test -p pinion-core --test it oracle::simulated"
-    );
+    let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_COMMANDS", 4_000));
     let mut options = NodeOptions::small(cores, groups, seed);
     options.world.wall_ms = wall_ms();
     let mut oracle = Connection::open(redis.address).expect("it answers");

@@ -2,9 +2,9 @@
 
 use pinion_core::command::{TABLE, lookup};
 use pinion_core::host::sim::NodeOptions;
+use pinion_wal::seeds;
 
 use super::compare::shown;
-use super::env_number;
 use super::generate::{Generator, Request};
 use super::process::Server;
 use super::simulated::Simulated;
@@ -159,10 +159,7 @@ fn is_served(request: &Request) -> bool {
 fn random_users_may_do_what_they_may_at_the_oracle() {
     // Otherwise it refuses DEBUG before it looks at the user.
     let Some(redis) = Server::redis(&["--enable-debug-command", "yes"]) else { return };
-    let (seed, count) = (env_number("PINION_SEED", 1), env_number("PINION_ORACLE_COMMANDS", 4_000));
-    println!(
-        "PINION_SEED={seed} PINION_ORACLE_COMMANDS={count} cargo test -p pinion-core --test it oracle::users"
-    );
+    let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_COMMANDS", 4_000));
     let rounds = (count / 40).clamp(10, 2_000);
     let mut generator = Generator::new(seed);
     let mut node = Simulated::start(&NodeOptions::small(2, 4, seed));

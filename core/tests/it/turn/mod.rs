@@ -32,6 +32,7 @@ use pinion_core::turn::owner::Owner;
 use pinion_core::turn::{Core, Settings};
 use pinion_shard::layout::{Founding, Layout, Wanted};
 use pinion_shard::{ClusterId, NodeId};
+pub use pinion_wal::seeds::seed;
 use pinion_wal::task::Tasks;
 
 use memory::MemoryGroups;
@@ -40,12 +41,6 @@ pub type Host = SimHost<Core<MemoryGroups>>;
 
 /// Virtual time within which everything must be answered.
 const MILLIS: u64 = 10_000;
-
-pub fn seed(default: u64) -> u64 {
-    let seed = std::env::var("PINION_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(default);
-    println!("seed {seed}: PINION_SEED={seed} cargo test -p pinion-core --test it turn::");
-    seed
-}
 
 /// A node over groups in memory.
 pub fn memory_node(seed: u64, cores: u16, groups: u32, world: World, adjust: impl Fn(&mut Settings)) -> Host {

@@ -64,8 +64,7 @@ fn random_pipelines_survive_crashes_and_other_numbers_of_cores() {
 
 /// How many rounds a long test runs; `PINION_ROUNDS` multiplies it.
 fn rounds(default: u64) -> u64 {
-    let factor = std::env::var("PINION_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
-    default * factor
+    default * pinion_wal::seeds::size("PINION_ROUNDS", 1)
 }
 
 /// D1: whatever was answered before a crash at any moment is there after it.

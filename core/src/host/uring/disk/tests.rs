@@ -126,12 +126,7 @@ async fn script(disk: Disk, seed: u64) -> Vec<String> {
 /// Every operation of the seam does on the ring what the blocking driver does, errors included.
 #[test]
 fn the_ring_and_the_blocking_driver_agree() {
-    let given = std::env::var("PINION_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seeds = given.map_or(1..6, |seed: u64| seed..seed + 1);
-    for seed in seeds {
-        println!(
-            "seed {seed}: PINION_SEED={seed} cargo test -p pinion-core the_ring_and_the_blocking_driver_agree"
-        );
+    for seed in pinion_wal::seeds::Seeds::new(5).iter() {
         let (blocking, ringed) = (Directory::new("blocking"), Directory::new("ring"));
         let disk = Disk::new();
         let mut driver = DirectDisk::new(&blocking.0).expect("the directory is there");

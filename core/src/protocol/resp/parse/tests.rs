@@ -325,8 +325,7 @@ fn random_stream(rng: &mut fastrand::Rng) -> Vec<u8> {
 
 #[test]
 fn random_streams_cut_anywhere_say_the_same() {
-    let seed = std::env::var("PINION_SEED").map_or(1, |seed| seed.parse().expect("PINION_SEED is a number"));
-    println!("PINION_SEED={seed} cargo test -p pinion-core random_streams_cut_anywhere");
+    let seed = pinion_wal::seeds::seed(1);
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut broken = 0;
     for round in 0..20_000 {
