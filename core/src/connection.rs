@@ -1,13 +1,149 @@
 //! Client connections: input, the order of replies, backpressure and timeouts.
+//!
+//! [`Connections`] holds the state of all clients of one core. It calls a [`intake::Server`] for each
+//! parsed command, and borrows the exchange only through a [`Sender`].
+//!
+//! | module | job |
+//! |---|---|
+//! | `conn` | one connection, its limits and its reply ring |
+//! | `lifecycle` | opens and closes connections |
+//! | `intake`, `portion` | parse input, within a per-turn budget |
+//! | `sender`, `scatter` | pass operations to the exchange |
+//! | `answer` | reserves reply positions, and answers without a group |
+//! | `router`, `waiter` | turn typed replies into RESP, in order |
+//! | `gathering`, `report` | combine the replies of several groups or cores |
+//! | `settle`, `timeouts` | send output, apply backpressure, disconnect clients |
+//! | `blocking`, `wait` | CLIENT PAUSE, WAIT and DEBUG SLEEP |
+//! | `clients`, `monitors` | CLIENT LIST lines and MONITOR |
 
-pub(crate) mod blocking;
+mod answer;
+mod blocking;
 pub mod clients;
 pub mod conn;
 pub mod gathering;
-pub(crate) mod intake;
-pub(crate) mod monitors;
+pub mod intake;
+mod lifecycle;
+mod monitors;
 pub mod portion;
+pub mod report;
 pub mod router;
-pub(crate) mod settle;
-pub(crate) mod timeouts;
-pub(crate) mod wait;
+mod scatter;
+mod sender;
+mod settle;
+mod timeouts;
+mod wait;
+pub mod waiter;
+
+use pinion_shard::{CoreId, Now};
+use pinion_wal::Mono;
+
+use crate::budget::ledger::Budgets;
+use crate::mesh::publish::Seen;
+use crate::observe::TurnClock;
+use blocking::Blocked;
+use clients::Traffic;
+use intake::Intake;
+use monitors::Monitors;
+use portion::Portion;
+use router::ReplyRouter;
+use timeouts::Timeouts;
+
+pub use intake::Flow;
+pub use scatter::PAGE_ROWS;
+pub use sender::Sender;
+
+/// The clients of one core.
+pub struct Connections {
+    /// The connection table, and the replies that each connection awaits.
+    pub router: ReplyRouter,
+    intake: Intake,
+    timeouts: Timeouts,
+    blocked: Blocked,
+    monitors: Monitors,
+    core: CoreId,
+    /// The flight of the commands that this core answers itself in this turn.
+    own_flight: Option<u32>,
+    /// The number of clients accepted so far.
+    next_client: u64,
+    // Copied from the clock at the start of each turn, because nearly every method needs them.
+    now: Now,
+    begun_ticks: u64,
+    turn: u64,
+}
+
+impl Connections {
+    pub fn new(
+        core: CoreId,
+        cores: u16,
+        budgets: &Budgets,
+        value_bytes_max: usize,
+        traffic: Seen<Traffic>,
+    ) -> Self {
+        Self {
+            router: ReplyRouter::new(core, cores, budgets),
+            intake: Intake::new(budgets.partial_commands.lease(), value_bytes_max),
+            timeouts: Timeouts::new(budgets.pressure.clone()),
+            blocked: Blocked::default(),
+            monitors: Monitors::new(traffic),
+            core,
+            own_flight: None,
+            next_client: 0,
+            now: Now::default(),
+            begun_ticks: 0,
+            turn: 0,
+        }
+    }
+
+    /// Takes over the time of a new turn, and any change to pauses or monitors.
+    pub fn begin_turn(&mut self, clock: &TurnClock) {
+        (self.now, self.begun_ticks, self.turn) = (clock.now, clock.begun_ticks, clock.turn);
+        self.refresh_traffic();
+    }
+
+    /// What this turn has used of its budget for commands.
+    pub const fn portion(&mut self) -> &mut Portion {
+        &mut self.intake.portion
+    }
+
+    /// Whether any core has a monitor.
+    pub const fn is_monitored(&self) -> bool {
+        self.monitors.monitored
+    }
+
+    /// Whether a pause or a monitor may [hold a command back](Self::hold_back).
+    pub const fn may_hold_back(&self) -> bool {
+        self.monitors.directed
+    }
+
+    /// Adjusts the memory reservations for input and output. Returns the bytes in use.
+    pub fn follow_reservations(&mut self) -> usize {
+        let input_bytes = self.router.counters.input_held_bytes as usize;
+        self.router.follow_lease();
+        self.intake.partial_commands.follow(input_bytes);
+        input_bytes + self.router.unsent_bytes()
+    }
+
+    /// Whether replies arrived that the next turn must follow up.
+    pub const fn has_follow_ups(&self) -> bool {
+        !self.router.next_pages.is_empty() || !self.router.counted.is_empty()
+    }
+
+    /// When the next timeout or check is due.
+    pub fn next_deadline(&self) -> Option<Mono> {
+        let pressure =
+            self.router.takes_from_siblings().then(|| self.now.mono.plus_millis(settle::LOOK_MILLIS));
+        [self.timeouts.next_look(), self.next_halt_end(), pressure].into_iter().flatten().min()
+    }
+
+    /// Asserts the invariants that hold between turns.
+    pub fn check(&self) {
+        let Self { router, intake, .. } = self;
+        router.check();
+        assert!(self.own_flight.is_none());
+        let blocked = router.conns.iter().filter(|conn| conn.halt.is_some()).count() as u64;
+        assert_eq!(blocked, router.counters.clients_blocked, "clients that wait are counted wrongly");
+        assert!(self.monitors.shown.is_empty(), "monitors were not shown everything");
+        let queued = router.conns.iter().filter(|conn| conn.queued).count();
+        assert!(queued <= intake.line.len() + intake.long_line.len(), "a client that may go on is forgotten");
+    }
+}

@@ -1,10 +1,28 @@
-//! A pinned core, the node made of cores, client and peer protocols.
+//! The Pinion server: one event loop per pinned core, the node that runs them, and their protocols.
 //!
-//! Read first: [`host::Machine`] (a core is a state machine with a turn), [`Inbox`] and [`Outbox`] (all it sees and all it
-//! wants done), and the hosts that drive it.
+//! Read first: [`turn::Core`] (the parts of a core), [`host::Machine`] (how a host drives it), and
+//! [`Inbox`] and [`Outbox`] (its only input and output).
 //!
-//! Everything of a core stays on its thread. What cores share, and nothing else: the [`mesh`], budgets that are leased in
-//! chunks, the clock's word and published snapshots.
+//! A part imports only the parts listed above it. `tests/it/layers.rs` enforces this order.
+//!
+//! | part | job |
+//! |---|---|
+//! | `protocol` | wire formats: RESP, DUMP payloads, TLS, packets between nodes |
+//! | `budget` | memory budgets and reservations |
+//! | [`mesh`] | queues and published snapshots between threads |
+//! | [`command`], [`acl`] | the command table and its parsers; users and permissions |
+//! | `observe` | metrics, latency, the slow log, logging, the admin port |
+//! | [`config`] | settings from flags, the environment and the file |
+//! | [`host`] | sockets, disks and clocks: io_uring and the simulator |
+//! | [`cluster`] | peers, membership, the slot map |
+//! | `exchange` | sends operations to group leaders and collects typed replies |
+//! | `connection` | client input, reply order, backpressure, timeouts |
+//! | `command::admin` | handlers of INFO, CLIENT, ACL, CLUSTER and the like |
+//! | [`turn`] | the phases of the event loop |
+//! | [`node`] | starts, reloads and stops a server |
+//!
+//! The state of a core stays on its thread. Cores share only the mesh, the memory budgets, the
+//! timestamp allocator and published snapshots.
 
 pub mod acl;
 mod budget;

@@ -1,8 +1,22 @@
 //! Metrics, latency measurements, the slow log, logging and the admin port.
+//!
+//! [`Observer`] holds the measurements of one core, and [`TurnClock`] supplies their timestamps.
+//!
+//! | module | job |
+//! |---|---|
+//! | `metrics`, `tally` | counters, and statistics per command |
+//! | `stages` | the stages of a request and their timestamps |
+//! | `spread`, `series` | histograms, and their encoding between cores |
+//! | `slow`, `spikes`, `stalls` | the slow log, LATENCY events and event-loop stalls |
+//! | `storage`, `vitals` | figures of the storage engine and of the process |
+//! | `logging` | the server log |
+//! | `admin` | metrics, liveness and readiness over HTTP |
 
 pub mod admin;
+mod clock;
 pub mod logging;
 pub mod metrics;
+mod observer;
 pub mod series;
 pub mod slow;
 pub mod spikes;
@@ -12,3 +26,6 @@ pub mod stalls;
 pub mod storage;
 pub mod tally;
 pub mod vitals;
+
+pub use clock::{TurnClock, nanos};
+pub use observer::Observer;

@@ -1,4 +1,4 @@
-//! What a core is told at its start.
+//! The start-up settings of one core, and its handles to state that the cores share.
 
 use std::sync::Arc;
 

@@ -15,6 +15,7 @@
 //!
 //! Everything here is pure; files are read and written by [`crate::node`].
 
+mod access;
 mod answer;
 mod catalog;
 mod commands;
@@ -29,6 +30,7 @@ mod selector;
 mod user;
 mod users;
 
+pub(crate) use access::Access;
 pub use answer::{answer, encode_denials};
 pub use catalog::{CATEGORIES, Category};
 pub use file::FileError;

@@ -1,4 +1,4 @@
-//! What the turn asks of the groups of its core.
+//! The interface to the Raft groups that one core hosts.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,9 +12,19 @@ use pinion_shard::{
 };
 use pinion_wal::Mono;
 
-use crate::exchange::message::ReadAfter;
 use crate::host::Now;
 use crate::observe::storage::Storage;
+
+/// Which of the connection's earlier writes a read must see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadAfter {
+    /// None is in flight.
+    Nothing,
+    /// All that the owner has taken in so far.
+    Proposed,
+    /// The first so many commands of the batch before it in the message.
+    Batch(u32),
+}
 
 /// The groups of one core. Everything asynchronous in it answers through `out` in a later turn.
 pub trait Owner {

@@ -1,15 +1,110 @@
 //! Handlers of the commands that address the server instead of keys.
+//!
+//! The rest of `command` declares and parses commands, and most other parts depend on it. These
+//! handlers are a layer above those parts: they inspect and change them through a [`Context`].
+//!
+//! | module | commands |
+//! |---|---|
+//! | `local` | PING, HELLO, CONFIG and others that need only the connection and the settings |
+//! | `report` | INFO, PINION STAGES and others that query every core |
+//! | `info`, `memory` | the text of INFO and MEMORY |
+//! | `clients`, `listing` | CLIENT, WAIT, MONITOR |
+//! | `users` | ACL |
+//! | `cluster`, `replicas` | CLUSTER, PINION GROUPS, PINION GROUP |
+//! | `slowness`, `spikes`, `watching` | SLOWLOG, LATENCY, PINION LATENCY |
+//! | `debug` | DEBUG |
 
-pub(crate) mod clients;
-pub(crate) mod cluster;
-pub(crate) mod debug;
+mod clients;
+mod cluster;
+mod debug;
 pub mod info;
-pub(crate) mod listing;
-pub(crate) mod local;
+mod listing;
+mod local;
 pub mod memory;
 pub mod replicas;
-pub(crate) mod report;
+mod report;
 pub mod slowness;
-pub(crate) mod spikes;
-pub(crate) mod users;
-pub(crate) mod watching;
+mod spikes;
+mod users;
+mod watching;
+
+use std::collections::VecDeque;
+
+use crate::acl::Access;
+use crate::budget::Account;
+use crate::cluster::Cluster;
+use crate::cluster::owner::Owner;
+use crate::config::Live;
+use crate::connection::{Connections, Sender};
+use crate::exchange::Exchange;
+use crate::exchange::message::Subject;
+use crate::mesh::chore::Chore;
+use crate::mesh::publish::Seen;
+use crate::observe::{Observer, TurnClock};
+use crate::settings::Settings;
+use listing::Listing;
+
+pub use report::counters;
+pub use watching::sample;
+
+/// The admin commands that one core has in progress.
+#[derive(Default)]
+pub struct Admin {
+    /// Unfinished CLIENT LIST requests, oldest first.
+    listings: VecDeque<Listing>,
+    /// This turn's questions to sibling cores: the core, the gathering, the subject and its details.
+    questions: Vec<(u16, u32, Subject, Vec<u8>)>,
+    /// This turn's blocking jobs, each with the gathering that awaits it.
+    chores: Vec<(u32, Chore)>,
+    /// A reusable buffer for encoding a reply.
+    reply: Vec<u8>,
+    /// Whether a client sent SHUTDOWN in this turn.
+    pub stop_asked: bool,
+}
+
+/// The admin state together with the parts that the handlers inspect and change.
+pub struct Context<'a, O> {
+    pub state: &'a mut Admin,
+    pub settings: &'a Settings,
+    pub live: &'a mut Seen<Live>,
+    pub clock: &'a mut TurnClock,
+    pub access: &'a mut Access,
+    pub account: &'a mut Account,
+    pub observer: &'a mut Observer,
+    pub owner: &'a mut O,
+    pub cluster: &'a mut Cluster,
+    pub exchange: &'a mut Exchange,
+    pub connections: &'a mut Connections,
+}
+
+impl<O: Owner> Context<'_, O> {
+    /// Applies changed settings to every part. Runs at the start of a turn and after CONFIG SET.
+    pub fn refresh_settings(&mut self) {
+        if self.live.look() {
+            self.clock.tracking = self.live.latency_tracking;
+            self.observer.slow.set_log(self.live.slowlog_above_micros, self.live.slowlog_max);
+            self.observer.spikes.set_threshold(self.live.latency_monitor_millis);
+            configure_groups(self.owner, self.live, self.settings.cores);
+        }
+        self.account.check_maxmemory(self.live.maxmemory, self.settings.buffer_bytes);
+        self.connections.follow_timeout(&self.live.clients);
+    }
+
+    /// Applies changed users to the connections. Runs at the start of a turn and after a change.
+    pub fn refresh_users(&mut self) {
+        if self.access.users.look() {
+            self.connections.follow_users(self.access);
+        }
+    }
+
+    const fn sender(&mut self) -> Sender<'_> {
+        Sender { connections: self.connections, exchange: self.exchange, cluster: self.cluster }
+    }
+}
+
+/// Passes the run-time settings to the groups of one of `cores` cores.
+pub fn configure_groups(owner: &mut impl Owner, live: &Live, cores: u16) {
+    owner.set_leading(live.is_drained, live.spreads_leaderships);
+    owner.set_disk_bytes_per_second(live.disk_bytes_per_second);
+    owner.set_scrub_bytes_per_second(live.scrub_bytes_per_second.div_ceil(cores.into()));
+}

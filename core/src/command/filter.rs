@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 
 use crate::command::CommandError;
-use crate::connection::conn::Connection;
 use crate::protocol::resp::{Request, parse_i64};
 
 const ID: u8 = 0;
@@ -20,19 +19,19 @@ const NOBODY: u8 = 6;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     /// One of these numbers; none: any.
-    ids: BTreeSet<u64>,
+    pub(crate) ids: BTreeSet<u64>,
     /// This address.
-    peer: Option<Vec<u8>>,
+    pub(crate) peer: Option<Vec<u8>>,
     /// Connected to this address.
-    local: Option<Vec<u8>>,
+    pub(crate) local: Option<Vec<u8>>,
     /// Logged in as this user.
-    user: Option<Vec<u8>>,
+    pub(crate) user: Option<Vec<u8>>,
     /// Any but this one.
-    spared: Option<u64>,
+    pub(crate) spared: Option<u64>,
     /// Who asks. It may be meant, too.
-    asking: Option<u64>,
+    pub(crate) asking: Option<u64>,
     /// A type that no client here has.
-    nobody: bool,
+    pub(crate) nobody: bool,
 }
 
 /// Takes a type of clients: here all are normal ones.
@@ -105,28 +104,6 @@ impl Filter {
     #[must_use]
     pub fn user(&self) -> Option<&[u8]> {
         self.user.as_deref()
-    }
-
-    /// Whether this is who asks.
-    #[must_use]
-    pub fn is_asking(&self, connection: &Connection) -> bool {
-        self.asking == Some(connection.session.client.id)
-    }
-
-    /// Whether a client is meant. One that is being closed is not there any more.
-    #[must_use]
-    pub fn means(&self, connection: &Connection) -> bool {
-        let session = &connection.session;
-        let is = |wanted: &Option<Vec<u8>>, address: &dyn std::fmt::Display| {
-            wanted.as_ref().is_none_or(|wanted| address.to_string().as_bytes() == wanted)
-        };
-        !self.nobody
-            && !connection.is_gone()
-            && (self.ids.is_empty() || self.ids.contains(&session.client.id))
-            && self.spared != Some(session.client.id)
-            && self.user.as_ref().is_none_or(|user| session.user() == user)
-            && is(&self.peer, &session.peer)
-            && is(&self.local, &session.local)
     }
 
     /// Appends it, for a sibling core.

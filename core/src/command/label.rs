@@ -1,7 +1,10 @@
-//! Which command a reply is counted for.
+//! Labels for statistics: the command or subcommand under which a reply is counted.
 
 use crate::command::{COUNT, CommandId, Spec, TABLE};
 use crate::protocol::resp::Request;
+
+/// The prefixes of the names of latency series. PINION LATENCY takes them as arguments.
+pub const FAMILIES: [&str; 6] = ["stage", "command", "stall", "sync", "follower", "client"];
 
 /// Where the labels of a command begin: its own, then those of its subcommands.
 static FIRST: [u16; COUNT] = {

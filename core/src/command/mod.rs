@@ -122,7 +122,7 @@ pub use crossing::{Crossing, crossing};
 pub use encode::encode;
 pub use error::{CommandError, text};
 pub use filter::Filter;
-pub use label::Label;
+pub use label::{FAMILIES, Label};
 pub use later::LATER;
 pub use local::{Client, Done, Replies, Server, acl_help, answer, cluster_help, debug_help};
 pub use lookup::{CommandId, lookup};

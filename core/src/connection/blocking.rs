@@ -1,22 +1,22 @@
-//! Clients whose commands wait: for the end of CLIENT PAUSE, in WAIT, or in DEBUG SLEEP.
+//! Clients that are blocked by CLIENT PAUSE, WAIT or DEBUG SLEEP.
 //!
-//! Nothing more of such a connection is parsed; it is received from as long as little has come, so that its end is noticed.
-//! What it has sent already is taken up again when it goes on. WAIT ends when enough replicas [were counted](crate::turn::copies), by its time, by
-//! CLIENT UNBLOCK, or when the client sends no more.
+//! The core parses no further input of a blocked connection. It keeps receiving a small amount, so
+//! that it notices a disconnect. Parsing resumes where it stopped.
 //!
-//! A connection in WAIT or DEBUG SLEEP stands in `awaiting` if that has an end. Those that a pause holds back are looked for
-//! when it changes.
+//! WAIT ends when [enough replicas](super::wait) store the client's writes, at its timeout, on CLIENT
+//! UNBLOCK, or when the client closes its sending side.
+
+use std::collections::BTreeSet;
 
 use pinion_wal::Mono;
 
+use super::clients::Pause;
+use super::conn::{Halt, Place};
+use super::wait::Census;
+use super::{Connections, Flow};
 use crate::ConnId;
-use crate::cluster::owner::Owner;
-use crate::command::Label;
-use crate::command::{Action, ClientAsk, CommandError, CommandId, Kind};
-use crate::connection::conn::{Halt, Place};
+use crate::command::{Action, ClientAsk, CommandError, CommandId, Kind, Label};
 use crate::protocol::resp::Encoder;
-use crate::turn::Core;
-use crate::turn::dispatch::Flow;
 
 /// The answer to WAIT when so many replicas have a write, or to DEBUG SLEEP.
 fn waited(copies: Option<i64>, encoder: &mut Encoder<'_>) {
@@ -26,19 +26,37 @@ fn waited(copies: Option<i64>, encoder: &mut Encoder<'_>) {
     }
 }
 
-impl<O: Owner> Core<O> {
+/// The blocked clients of one core.
+#[derive(Default)]
+pub struct Blocked {
+    /// The CLIENT PAUSE in force.
+    pause: Option<Pause>,
+    /// The connections in WAIT or DEBUG SLEEP, ordered by deadline.
+    awaiting: BTreeSet<(Mono, ConnId)>,
+    /// The replica counts for WAIT.
+    pub census: Census,
+    /// The least number of other nodes that store every acknowledged write.
+    quorum_copies: i64,
+}
+
+impl Connections {
+    /// Sets the number of replicas for which WAIT need not ask the leaders.
+    pub fn set_quorum_copies(&mut self, copies: usize) {
+        self.blocked.quorum_copies = i64::try_from(copies).expect("a cluster has few nodes");
+    }
+
     /// Takes over a pause that began, changed or ended. Once a turn, and when this core changes it itself.
-    pub(crate) fn look_at_traffic(&mut self) {
-        let changed = self.traffic.look();
-        let pause = self.traffic.pause.filter(|pause| self.now.mono < pause.until);
-        if !changed && pause == self.pause {
+    pub fn refresh_traffic(&mut self) {
+        let changed = self.monitors.traffic.look();
+        let pause = self.monitors.traffic.pause.filter(|pause| self.now.mono < pause.until);
+        if !changed && pause == self.blocked.pause {
             return;
         }
-        self.pause = pause;
-        self.monitored = !self.traffic.monitors.is_empty();
-        self.directed = self.monitored || pause.is_some();
+        self.blocked.pause = pause;
+        self.monitors.monitored = !self.monitors.traffic.monitors.is_empty();
+        self.monitors.directed = self.monitors.monitored || pause.is_some();
         // Those whom the new one concerns, too, are held back again.
-        let held = self.desk.conns.iter().filter(|conn| conn.halt == Some(Halt::Paused));
+        let held = self.router.conns.iter().filter(|conn| conn.halt == Some(Halt::Paused));
         for conn in held.map(|conn| conn.id).collect::<Vec<_>>() {
             self.go_on(conn);
         }
@@ -47,23 +65,18 @@ impl<O: Owner> Core<O> {
     /// What becomes of a command that is not carried out now: it waits for the end of a pause and is resolved again then,
     /// or a monitor has sent it. A pause does not concern monitors.
     #[cold]
-    pub(crate) fn hold_back(
-        &mut self,
-        conn: ConnId,
-        command: CommandId,
-        action: &Action<'_>,
-    ) -> Option<Flow> {
+    pub fn hold_back(&mut self, conn: ConnId, command: CommandId, action: &Action<'_>) -> Option<Flow> {
         if self.is_monitor(conn) {
             if command.spec().kind() == Kind::Local {
                 return None;
             }
-            if let Some(connection) = self.desk.conns.get_mut(conn) {
+            if let Some(connection) = self.router.conns.get_mut(conn) {
                 connection.begin(Label::of_command(command).rejected());
             }
             self.refuse(conn, &CommandError::Text("ERR Replica can't interact with the keyspace"));
             return Some(Flow::Next);
         }
-        let pause = self.pause?;
+        let pause = self.blocked.pause?;
         // Who has to log in first may end it, too.
         let may_end_it =
             matches!(action, Action::Clients(ClientAsk::Unpause)) || command.spec().has_flag("no_auth");
@@ -74,19 +87,12 @@ impl<O: Owner> Core<O> {
         Some(Flow::Wait)
     }
 
-    /// How many other nodes have every write that was answered, at least.
-    fn copies(&self) -> i64 {
-        let copies = self.abroad.as_ref().map_or(0, |abroad| abroad.copies());
-        i64::try_from(copies).expect("a cluster has few nodes")
-    }
-
     /// WAIT: what was written before is answered before, and then has the copies of a majority; for more the leaders are asked.
-    pub(crate) fn wait_for_replicas(&mut self, conn: ConnId, replicas: i64, millis: u64) {
-        let copies = self.copies();
-        let Some(connection) = self.desk.conns.get_mut(conn) else { return };
+    pub fn wait_for_replicas(&mut self, conn: ConnId, replicas: i64, millis: u64, has_peers: bool) {
+        let copies = self.blocked.quorum_copies;
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
         if replicas <= copies || connection.ended {
-            let flight = self.own_flight();
-            return self.answer_here(conn, flight, |encoder| encoder.integer(copies));
+            return self.answer(conn, |encoder| encoder.integer(copies));
         }
         // A time that the client chose is no latency: it is counted, not measured.
         let place = connection.ring.take_place(0);
@@ -94,24 +100,26 @@ impl<O: Owner> Core<O> {
         let nanos = millis.checked_mul(1_000_000).filter(|&nanos| nanos > 0);
         let until = nanos.and_then(|nanos| self.now.mono.0.checked_add(nanos)).map(Mono);
         self.await_end(conn, place, until, false);
-        self.count_copies_for(conn, replicas);
+        if has_peers {
+            self.count_copies_for(conn, replicas);
+        }
     }
 
     /// DEBUG SLEEP: only this connection waits.
-    pub(crate) fn sleep(&mut self, conn: ConnId, millis: u64) {
+    pub fn sleep(&mut self, conn: ConnId, millis: u64) {
         let (place, until) = (self.place(conn), self.now.mono.plus_millis(millis));
         self.await_end(conn, place, Some(until), true);
     }
 
     fn await_end(&mut self, conn: ConnId, place: Place, until: Option<Mono>, asleep: bool) {
         self.halt(conn, Halt::Awaits { place, until, asleep });
-        self.awaiting.extend(until.map(|until| (until, conn)));
+        self.blocked.awaiting.extend(until.map(|until| (until, conn)));
     }
 
     /// Answers those whose time is over.
-    pub(crate) fn end_waits(&mut self) {
-        while self.awaiting.first().is_some_and(|(until, _)| *until <= self.now.mono) {
-            if let Some((_, conn)) = self.awaiting.pop_first() {
+    pub fn end_waits(&mut self) {
+        while self.blocked.awaiting.first().is_some_and(|(until, _)| *until <= self.now.mono) {
+            if let Some((_, conn)) = self.blocked.awaiting.pop_first() {
                 self.stop_waiting(conn);
             }
         }
@@ -119,28 +127,28 @@ impl<O: Owner> Core<O> {
 
     /// Answers a client that is in WAIT or DEBUG SLEEP, and lets it go on. Answers whether it was.
     fn end_wait(&mut self, conn: ConnId, reply: impl FnOnce(Option<i64>, &mut Encoder<'_>)) -> bool {
-        let copies = self.census.leave(conn).max(self.copies());
-        let halt = self.desk.conns.get(conn).and_then(|connection| connection.halt);
+        let copies = self.blocked.census.leave(conn).max(self.blocked.quorum_copies);
+        let halt = self.router.conns.get(conn).and_then(|connection| connection.halt);
         let Some(Halt::Awaits { place, until, asleep }) = halt else { return false };
         if let Some(until) = until {
-            self.awaiting.remove(&(until, conn));
+            self.blocked.awaiting.remove(&(until, conn));
         }
         let flight = self.own_flight();
-        self.desk.answer_place(conn, place, flight, |encoder| reply((!asleep).then_some(copies), encoder));
+        self.router.answer_place(conn, place, flight, |encoder| reply((!asleep).then_some(copies), encoder));
         self.go_on(conn);
         true
     }
 
-    /// As [`Core::end_wait`], with the answer that is true now.
-    pub(crate) fn stop_waiting(&mut self, conn: ConnId) {
+    /// As [`Connections::end_wait`], with the answer that is true now.
+    pub fn stop_waiting(&mut self, conn: ConnId) {
         self.end_wait(conn, waited);
     }
 
     /// CLIENT UNBLOCK: the number of the client, and whether it is to get an error.
-    pub(crate) fn unblock_client(&mut self, detail: &[u8], out: &mut Vec<u8>) {
+    pub fn unblock_client(&mut self, detail: &[u8], out: &mut Vec<u8>) {
         let (id, failing) = detail.split_first_chunk().expect("a number and a byte");
         let id = u64::from_le_bytes(*id);
-        let conn = self.desk.conns.iter().find(|conn| conn.session.client.id == id).map(|conn| conn.id);
+        let conn = self.router.conns.iter().find(|conn| conn.session.client.id == id).map(|conn| conn.id);
         let ended = conn.is_some_and(|conn| match failing {
             [0] => self.end_wait(conn, waited),
             _ => self.end_wait(conn, |_, encoder| {
@@ -151,36 +159,37 @@ impl<O: Owner> Core<O> {
     }
 
     /// When something here is over, if something is waited for.
-    pub(crate) fn next_halt_end(&self) -> Option<Mono> {
-        let pause = self.pause.filter(|_| self.desk.counters.clients_blocked > 0).map(|pause| pause.until);
-        let wait = self.awaiting.first().map(|(until, _)| *until);
-        pause.into_iter().chain(wait).chain(self.census.next_round()).min()
+    pub fn next_halt_end(&self) -> Option<Mono> {
+        let pause =
+            self.blocked.pause.filter(|_| self.router.counters.clients_blocked > 0).map(|pause| pause.until);
+        let wait = self.blocked.awaiting.first().map(|(until, _)| *until);
+        pause.into_iter().chain(wait).chain(self.blocked.census.next_round()).min()
     }
 
     fn halt(&mut self, conn: ConnId, halt: Halt) {
-        if let Some(connection) = self.desk.conns.get_mut(conn) {
+        if let Some(connection) = self.router.conns.get_mut(conn) {
             assert_eq!(connection.halt, None, "a client that waits has sent another command");
             connection.halt = Some(halt);
-            self.desk.counters.clients_blocked += 1;
+            self.router.counters.clients_blocked += 1;
         }
     }
 
     fn go_on(&mut self, conn: ConnId) {
-        let Some(connection) = self.desk.conns.get_mut(conn) else { return };
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
         if connection.halt.take().is_none() {
             return;
         }
-        self.desk.counters.clients_blocked -= 1;
+        self.router.counters.clients_blocked -= 1;
         // What was held back by somebody's wish was not slow.
         connection.arrivals.begin(self.begun_ticks);
         if connection.stalled {
             self.queue(conn);
         }
-        self.desk.list(conn);
+        self.router.list(conn);
     }
 
     /// Nothing of a connection waits any more: it ends.
-    pub(crate) fn end_halt(&mut self, conn: ConnId) {
+    pub fn end_halt(&mut self, conn: ConnId) {
         self.stop_waiting(conn);
         self.go_on(conn);
     }

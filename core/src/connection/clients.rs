@@ -1,9 +1,10 @@
 //! What clients see of each other, and do to each other: CLIENT LIST, KILL, PAUSE, MONITOR.
 //!
 //! Each core knows its own connections. What concerns all of them is asked of every core through the mesh
-//! (`turn/clients.rs`); what holds for all of them until it is changed is one published value ([`Traffic`]).
+//! (`command/admin/clients.rs`); what holds for all of them until it is changed is one published value ([`Traffic`]).
 
 mod line;
+mod matching;
 mod monitor;
 mod traffic;
 

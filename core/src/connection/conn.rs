@@ -32,6 +32,8 @@ pub use ring::{Passed, Place, ReplyRing, Sketch};
 pub use session::Session;
 pub use table::Conns;
 
+pub use crate::exchange::depart::After;
+
 use pinion_shard::GroupId;
 use pinion_wal::Mono;
 
@@ -190,22 +192,6 @@ pub struct Connection {
 #[must_use]
 pub const fn lane(group: GroupId) -> u64 {
     1 << (group.0 % u64::BITS)
-}
-
-/// What a read of a connection must wait for. See [`Connection::read_after`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum After {
-    /// Nothing.
-    Nothing,
-    /// A write of an earlier turn is not answered.
-    Earlier,
-    /// The first `position` commands of the batch that flies as `flight`, written in this turn.
-    Batch {
-        /// The flight of the batch.
-        flight: u32,
-        /// How many of its commands.
-        position: u32,
-    },
 }
 
 impl Connection {

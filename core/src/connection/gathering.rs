@@ -1,11 +1,10 @@
-//! Replies that are put together from the replies of several groups or cores.
+//! Scatter-gather requests: replies that combine the replies of several groups or cores.
 
 use pinion_shard::{Read, Reply, ReplyError, Slot, TypeFilter};
 
+pub use super::report::Report;
 use crate::ConnId;
-use crate::command::admin::clients::Told;
-use crate::command::admin::slowness::Slowness;
-use crate::command::{CommandId, LatencyAsk, Verdict, encode};
+use crate::command::{CommandId, Verdict, encode};
 use crate::connection::conn::Place;
 use crate::protocol::resp::{Encoder, Protocol};
 
@@ -92,48 +91,6 @@ impl Random {
         let index = self.pick.checked_rem(count)?;
         spans().nth(index as usize).copied()
     }
-}
-
-/// What is made of the answers of all cores.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Report {
-    /// PINION STAGES.
-    Stages,
-    /// Something that every core has done: PINION STAGES RESET, PINION FLUSH.
-    Done,
-    /// INFO, with the sections that were asked for.
-    Info(Vec<Vec<u8>>),
-    /// SLOWLOG, PINION SLOWEST.
-    Slowness(Slowness),
-    /// PINION LATENCY, of these families; none: of all.
-    Latency(Vec<Vec<u8>>),
-    /// PINION STORAGE.
-    Storage,
-    /// PINION GROUPS, from this one on.
-    Groups(u32),
-    /// PINION GROUP.
-    Group,
-    /// LATENCY, with its words.
-    Spikes(LatencyAsk, Vec<Vec<u8>>),
-    /// MONITOR: every core knows of the monitor.
-    Monitor,
-    /// CLIENT LIST, KILL, UNBLOCK.
-    Clients(Told),
-    /// Something that every core has done, which is answered with these words.
-    Said(&'static str),
-    /// The same, with this number.
-    Counted(usize),
-    /// ACL LOG.
-    Denials {
-        /// Entries, at most.
-        count: usize,
-    },
-    /// Something that was carried out beside the cores.
-    Chore,
-    /// MEMORY STATS.
-    MemoryStats,
-    /// MEMORY DOCTOR.
-    MemoryDoctor,
 }
 
 /// The elements of an array as they arrive: encoded, with their places.

@@ -1,24 +1,26 @@
-//! How much one turn takes in, so that nobody's long pipeline holds up the others of a core.
+//! The per-turn budget for client commands. It keeps one long pipeline from delaying other clients.
 //!
-//! A turn takes in two portions: one of what has just arrived, one of what earlier turns left over, the oldest first. Neither
-//! can keep the other from its part. Who finds no room joins the end of the line. Those whose replies are long, from
-//! [`LONG_BYTES`](crate::conn::LONG_BYTES) on, or were never seen, have a line and bounds of their own: they wait for one another, and
-//! nobody waits for them.
+//! A turn has two budgets (portions): one for new input, and one for input left over from earlier
+//! turns. A connection that exceeds the budget joins a first-in, first-out queue. Connections whose
+//! replies are [long](crate::conn::LONG_BYTES) or of unknown size have a separate queue and separate
+//! limits, so they delay only each other.
 //!
-//! | bound | who goes on later |
+//! | limit | deferred beyond it |
 //! |---|---|
-//! | commands of a portion ([`COMMANDS_MAX`]), bytes of the replies to them ([`REPLY_BYTES_MAX`]) | everybody who comes behind |
-//! | bytes of long replies, made or awaited from siblings ([`LONG_REPLY_BYTES_MAX`]) | who asks for long ones |
-//! | bytes that RESTORE unpacks, as many as of replies | the same |
-//! | BITCOUNT and BITPOS, whose replies are short however much they look at ([`SCANS_MAX`]) | the same, and the requests of siblings |
-//! | bytes of the replies to a sibling core's requests ([`REPLY_BYTES_MAX`]) | the requests behind, of all siblings |
+//! | commands ([`COMMANDS_MAX`]) and reply bytes ([`REPLY_BYTES_MAX`]) | all later commands |
+//! | bytes of long replies, made or awaited ([`LONG_REPLY_BYTES_MAX`]) | commands with long replies |
+//! | bytes that RESTORE unpacks, charged like reply bytes | all later commands |
+//! | BITCOUNT and BITPOS ([`SCANS_MAX`]) | later commands, and requests of sibling cores |
+//! | reply bytes for sibling cores ([`REPLY_BYTES_MAX`]) | later requests of all siblings |
 //!
-//! How long a reply is shows when it is made. So the core carries out its own reads in between: after [`UNSEEN_COMMANDS_MAX`]
-//! commands, or sooner, when the replies may have [`UNSEEN_BYTES_MAX`] bytes, each as many as the newest one of its connection.
+//! The size of a reply is known only after the read. So the core executes its own reads every
+//! [`UNSEEN_COMMANDS_MAX`] commands, or sooner if it expects [`UNSEEN_BYTES_MAX`] bytes. It expects
+//! each reply to be as long as the connection's last one.
 
 use pinion_shard::Read;
 
 use crate::connection::conn::Connection;
+pub use crate::exchange::execute::{REPLY_BYTES_MAX, SCANS_MAX, is_scan};
 use crate::planted;
 
 /// Commands of a portion.
@@ -27,18 +29,9 @@ pub const COMMANDS_MAX: usize = 2_048;
 pub const LONG_COMMANDS_MIN: usize = 128;
 /// Commands that one counts for which every core is asked about: INFO takes a tenth of a millisecond.
 const REPORT_COMMANDS: usize = 256;
-/// Reads of a portion, or of siblings in a turn, that may look at every byte of the longest value.
-pub const SCANS_MAX: usize = 8;
-/// Bytes of replies after which a portion is full.
-pub const REPLY_BYTES_MAX: usize = 512 << 10;
 /// Bytes of long replies, made or awaited from siblings, after which no more are asked for: everybody waits while they are copied
 /// and sent. Beside 50 clients that asked for 16 MiB each, the p99 of short requests was 11 ms with 512 KiB, 3 to 4 ms with this.
 pub const LONG_REPLY_BYTES_MAX: usize = 128 << 10;
-
-/// Whether a read may look at every byte of a value.
-pub const fn is_scan(read: &Read<'_>) -> bool {
-    matches!(read, Read::BitCount { .. } | Read::BitPos { .. })
-}
 
 /// Bytes of replies that were made while a portion was taken in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,7 +52,7 @@ const UNSEEN_BYTES_MAX: usize = 512 << 10;
 /// Commands after which replies are made in any case: so many long ones may come as a surprise.
 pub const UNSEEN_COMMANDS_MAX: usize = 16;
 
-/// What was taken in of a portion. See the module page.
+/// The used part of a per-turn budget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Portion {
     commands: usize,

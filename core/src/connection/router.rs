@@ -1,35 +1,35 @@
-//! Where replies arrive: it knows who waits for each, and keeps their order.
-//!
-//! Groups of this core answer here through [`Replies`]; replies for connections of other cores are put into one
-//! message per core, replies of other cores are delivered from theirs.
+//! The reply router: turns the typed replies of groups into RESP, in the order of each connection.
 //!
 //! ```text
-//! group -> reply(to) -> other core: message
-//!                    -> flight -> waiter -> gathering -> connection's ring -> out
+//! group -> reply -> other core or node: the exchange's responder
+//!                -> flight -> waiter -> scatter-gather request -> reply ring -> send buffer
 //! ```
+//!
+//! The router is the exchange's `Collector`. It also limits reply memory. A reply with a value
+//! becomes a retryable error when the core cannot reserve memory for it.
 
-mod guests;
+mod collect;
+mod record;
+mod remote;
 mod reports;
-mod trails;
 
 use pinion_shard::{Copies, CoreId, Milestone, Replies, Reply, ReplyError, ReplyTo};
 
+use super::conn::{Connection, Conns, LONG_BYTES, Passed, Place, Sketch};
+use super::gathering::{Gatherings, Step};
+use super::portion::Made;
+use super::waiter::Waiter;
 use crate::budget::ledger::{Budgets, Lease, Transit};
-use crate::cluster::peers::is_guest;
 use crate::command::{CommandId, encode};
-use crate::connection::conn::{Connection, Conns, LONG_BYTES, Passed, Place, Sketch};
-use crate::connection::gathering::{Gatherings, Step};
-use crate::connection::portion::Made;
-use crate::exchange::flight::{Flights, Waiter};
-use crate::exchange::message;
+use crate::exchange::Responder;
+use crate::exchange::flight::Flights;
 use crate::observe::metrics::Counters;
-use crate::observe::slow::{self, Slow};
-use crate::observe::spikes::Spikes;
-use crate::observe::stages::{STAGE_COUNT, Stages, Trail};
 use crate::observe::tally::Tally;
 use crate::protocol::resp::Encoder;
 use crate::{ConnId, Outbox};
-use guests::Guests;
+use record::{Measured, Run};
+
+pub use record::Record;
 
 /// Memory that an awaited reply may take: its place, its flight, the read of the disk behind it.
 const AWAITED_BYTES: usize = 2 << 10;
@@ -85,18 +85,6 @@ enum HeadKind {
     Page { cursor: u64 },
 }
 
-/// Replies to one sibling core.
-#[derive(Default)]
-struct Outgoing {
-    message: Vec<u8>,
-    /// The trails of its flights that passed here, by flight.
-    trails: Vec<Trail>,
-    /// Flights that were answered in this turn.
-    answered: Vec<u32>,
-    /// How many of them are marked.
-    marked: usize,
-}
-
 /// A reply that has left towards its client in this turn.
 struct Left {
     conn: ConnId,
@@ -104,41 +92,14 @@ struct Left {
     sketch: Sketch,
 }
 
-/// Replies of a turn that are alike but for their connections.
-struct Run {
-    passed: Passed,
-    /// Where the first of them stands among all.
-    first: usize,
-    count: usize,
-}
-
-/// A run that has left, on its way into the histograms.
-struct Measured {
-    passed: Passed,
-    trail: Trail,
-    end_ticks: u64,
-    count: u64,
-}
-
-/// Where replies that took long are recorded.
-pub struct Record<'a> {
-    /// The slowest of them.
-    pub slow: &'a mut Slow,
-    /// What took longer than a person wants to hear of.
-    pub spikes: &'a mut Spikes,
-    /// Ticks of a microsecond.
-    pub ticks_per_micro: u64,
-    /// Wall time, in milliseconds since 1970.
-    pub wall_ms: u64,
-}
-
-/// See the module page.
-pub struct Desk {
+/// Routes replies to their recipients, and accounts for the memory that they use.
+pub struct ReplyRouter {
     core: CoreId,
+    cores: u16,
     /// The connections of this core.
     pub conns: Conns,
     /// The flights of this core.
-    pub flights: Flights,
+    pub flights: Flights<Waiter>,
     /// Replies in the making.
     pub gatherings: Gatherings,
     /// Gatherings whose last part came and that somebody else must encode.
@@ -158,23 +119,16 @@ pub struct Desk {
     runs: Vec<Run>,
     /// Those of the last turn.
     measured: Vec<Measured>,
-    /// Flights of this core that were answered and not marked yet.
-    answered: Vec<u32>,
-    /// Flights whose writes have come further since then, and are not answered.
-    reached: Vec<(CoreId, u32, Milestone)>,
     /// What the ways to followers and their disks took in this turn, in nanoseconds.
     pub replicated: Vec<[u64; 2]>,
     /// Connections to which something happened in this turn.
     listed: Vec<ConnId>,
-    outgoing: Vec<Outgoing>,
     /// Reply bytes that clients have not taken, over all connections.
     unsent_bytes: usize,
     /// Reply bytes that were made since the intake began with a portion.
     pub made: Made,
     /// Bytes of long replies that are expected, over all connections.
     awaited_bytes: usize,
-    /// Reply bytes that were made for siblings in this turn.
-    outgoing_bytes: usize,
     /// Bytes of elements in gatherings.
     gathered_bytes: usize,
     send_buffers: Lease,
@@ -186,16 +140,18 @@ pub struct Desk {
     pressed: bool,
     /// Replies to and from sibling cores that were not read yet.
     pub transit: Transit,
-    guests: Guests,
+    /// Replies to other cores and nodes.
+    responder: Responder,
 }
 
-impl Desk {
-    /// The desk of `core`, one of `cores`. Above what can be leased for send buffers, replies with values become errors.
+impl ReplyRouter {
+    /// The router of `core`, one of `cores`. Above what can be leased for send buffers, replies with values become errors.
     #[must_use]
     pub fn new(core: CoreId, cores: u16, budgets: &Budgets) -> Self {
         let awaited_max = (budgets.proposals.lease().bytes() / AWAITED_BYTES).max(AWAITED_MIN);
         Self {
             core,
+            cores,
             conns: Conns::default(),
             flights: Flights::new(awaited_max),
             gatherings: Gatherings::default(),
@@ -209,22 +165,18 @@ impl Desk {
             passed: Vec::new(),
             runs: Vec::new(),
             measured: Vec::new(),
-            answered: Vec::new(),
-            reached: Vec::new(),
             replicated: Vec::new(),
             listed: Vec::new(),
-            outgoing: (0..cores).map(|_| Outgoing::default()).collect(),
             unsent_bytes: 0,
             made: Made::default(),
             awaited_bytes: 0,
-            outgoing_bytes: 0,
             gathered_bytes: 0,
             send_buffers: budgets.send_buffers.lease(),
             buffers: Vec::new(),
             full: false,
             pressed: false,
             transit: budgets.transit.clone(),
-            guests: Guests::default(),
+            responder: Responder::new(core, cores),
         }
     }
 
@@ -237,7 +189,7 @@ impl Desk {
         }
     }
 
-    /// The connections listed in this turn; the list is given back with [`Desk::listed_done`].
+    /// The connections listed in this turn; the list is given back with [`ReplyRouter::listed_done`].
     pub fn take_listed(&mut self) -> Vec<ConnId> {
         std::mem::take(&mut self.listed)
     }
@@ -259,7 +211,7 @@ impl Desk {
     /// Reply bytes that were made for siblings in this turn.
     #[must_use]
     pub const fn outgoing_bytes(&self) -> usize {
-        self.outgoing_bytes
+        self.responder.outgoing_bytes()
     }
 
     /// The connection of a command that reads, with the reply noted that it awaits.
@@ -337,9 +289,7 @@ impl Desk {
             return self.element(open, flight, index, reply);
         }
         let waiter = self.flights.answer(flight, index);
-        if self.answered.last() != Some(&flight) {
-            self.answered.push(flight);
-        }
+        self.responder.note_answered(flight);
         let (head, len) = match (reply, waiter) {
             (Reply::Array(len), _) => (HeadKind::Array, len),
             (Reply::Page { cursor, count }, Waiter::Part { gathering, .. })
@@ -537,7 +487,7 @@ impl Desk {
         }
     }
 
-    /// As [`Desk::answer_here`], with a reply that was encoded elsewhere and may be large.
+    /// As [`ReplyRouter::answer_here`], with a reply that was encoded elsewhere and may be large.
     pub fn answer_encoded(&mut self, conn: ConnId, start_ticks: u64, flight: u32, encoded: &[u8]) {
         if encoded.len() <= SHORT_REPLY_BYTES || self.admits(encoded.len()) {
             return self.answer_here(conn, start_ticks, flight, |encoder| encoder.raw(encoded));
@@ -597,109 +547,6 @@ impl Desk {
         self.sent(bytes);
     }
 
-    /// Sends the replies to sibling cores.
-    pub fn send_replies(&mut self, outbox: &mut Outbox) {
-        self.outgoing_bytes = 0;
-        for (core, outgoing) in self.outgoing.iter_mut().enumerate() {
-            if outgoing.message.is_empty() {
-                continue;
-            }
-            let mut message = std::mem::take(&mut outgoing.message);
-            outgoing.marked = 0;
-            outgoing.answered.sort_unstable();
-            outgoing.answered.dedup();
-            for flight in outgoing.answered.drain(..) {
-                if let Some(trail) = outgoing.trails.get(flight as usize) {
-                    message::put_trail(&mut message, flight, trail);
-                }
-            }
-            self.transit.depart(message.len());
-            outbox.message(crate::CoreId(core as u16), message);
-        }
-    }
-
-    /// Records every reply that left in this turn, whose send was submitted at `end`; without `record` counts it only.
-    pub fn record(&mut self, mut record: Option<Record<'_>>, end: u64) {
-        let mut passed = std::mem::take(&mut self.passed);
-        // Replies of several flights alternate: what is alike is recorded once.
-        let mut runs = std::mem::take(&mut self.runs);
-        for (first, &Left { passed, .. }) in passed.iter().enumerate() {
-            let run = &mut self.flights.get_mut(passed.flight).run;
-            match runs.get_mut(*run) {
-                Some(run) if run.passed == passed => run.count += 1,
-                _ => {
-                    *run = runs.len();
-                    runs.push(Run { passed, first, count: 1 });
-                }
-            }
-        }
-        for Run { passed: run, first, count } in runs.drain(..) {
-            // What came while nothing was recorded has no beginning.
-            if let Some(record) = record.as_mut().filter(|_| run.start_ticks > 0) {
-                let trail = self.flights.get(run.flight).trail;
-                self.measured.push(Measured { passed: run, trail, end_ticks: end, count: count as u64 });
-                let whole = nanos(end.saturating_sub(run.start_ticks), record.ticks_per_micro);
-                record.spikes.note_command(run.label, whole, record.wall_ms);
-                if record.slow.wants(whole) && !run.label.is_rejected() {
-                    let alike = passed[first..].iter().filter(|left| left.passed == run).take(count);
-                    self.keep(alike, &trail.durations(run.start_ticks, end), record);
-                }
-            } else {
-                self.tally.count(run.label, run.failed, count as u64);
-            }
-            self.flights.release_many(run.flight, count as u32);
-        }
-        self.runs = runs;
-        self.counters.commands += passed.len() as u64;
-        let mut before = None;
-        for left in passed.drain(..).filter(|left| !left.sketch.is_empty()) {
-            if before.replace(left.conn) != Some(left.conn)
-                && let Some(connection) = self.conns.get_mut(left.conn)
-            {
-                connection.ring.forget_sketches();
-            }
-        }
-        self.passed = passed;
-    }
-
-    /// Adds what the last turn measured to the histograms, before this turn's requests can ask for them; between turns they are one
-    /// behind. On a core with little to do their counters are in no cache, 3 us that a reply need not wait for: the end of its send
-    /// brings the next turn.
-    pub fn fill_histograms(&mut self, stages: &mut Stages) {
-        for Measured { passed, trail, end_ticks, count } in self.measured.drain(..) {
-            let durations = stages.record(&trail, passed.start_ticks, end_ticks, count);
-            self.tally.record(passed.label, passed.failed, &durations, count);
-        }
-    }
-
-    /// Keeps requests that passed together and took long.
-    #[cold]
-    fn keep<'a>(
-        &self,
-        run: impl Iterator<Item = &'a Left>,
-        durations: &[u64; STAGE_COUNT],
-        record: &mut Record<'_>,
-    ) {
-        let stage_nanos = stage_nanos(durations, record.ticks_per_micro);
-        let cores = self.outgoing.len() as u16;
-        for left in run {
-            let connection = self.conns.get(left.conn);
-            let session = connection.map(|connection| &connection.session);
-            let sketch = connection.map_or(&[][..], |connection| connection.ring.sketched(left.sketch));
-            let id = record.slow.next_id(self.core.0, cores);
-            record.slow.keep(slow::Record {
-                id,
-                core: self.core.0,
-                wall_ms: record.wall_ms,
-                label: left.passed.label,
-                stage_nanos,
-                sketch: slow::sketch::finish(sketch),
-                peer: session.map(|session| session.peer.to_string()).unwrap_or_default(),
-                name: session.map(|session| session.client.name.clone()).unwrap_or_default(),
-            });
-        }
-    }
-
     /// What must hold.
     ///
     /// # Panics
@@ -718,52 +565,16 @@ impl Desk {
     }
 }
 
-pub(crate) fn nanos(ticks: u64, ticks_per_micro: u64) -> u64 {
-    ticks.saturating_mul(1_000) / ticks_per_micro.max(1)
-}
-
-/// Durations in nanoseconds, rounded so that their sum is that of the whole, rounded.
-fn stage_nanos(durations: &[u64; STAGE_COUNT], ticks_per_micro: u64) -> [u64; STAGE_COUNT] {
-    let (mut until, mut before) = (0, 0);
-    durations.map(|ticks| {
-        until += ticks;
-        let now = nanos(until, ticks_per_micro);
-        now - std::mem::replace(&mut before, now)
-    })
-}
-
-impl Replies for Desk {
+impl Replies for ReplyRouter {
     fn reply(&mut self, to: ReplyTo, reply: Reply<'_>) {
         if to.core == self.core {
             return self.deliver(to.slot, to.index, reply);
         }
-        if is_guest(to.core) {
-            self.outgoing_bytes += self.guests.reply(to, reply);
-            return;
-        }
-        let outgoing = &mut self.outgoing[to.core.0 as usize];
-        if outgoing.message.is_empty() {
-            message::begin_replies(&mut outgoing.message);
-        }
-        if outgoing.answered.last() != Some(&to.slot) {
-            outgoing.answered.push(to.slot);
-        }
-        // Values under way between cores are bounded; the rest becomes an error, which refuses a whole array.
-        let reply = match reply {
-            Reply::Bulk(bytes) | Reply::Nested(bytes)
-                if !self.transit.has_room(outgoing.message.len(), bytes.len()) =>
-            {
-                Reply::Error(ReplyError::Overloaded)
-            }
-            reply => reply,
-        };
-        let before = outgoing.message.len();
-        message::put_reply(&mut outgoing.message, to.slot, to.index, reply);
-        self.outgoing_bytes += outgoing.message.len() - before;
+        self.responder.reply(to, reply, &self.transit);
     }
 
     fn reached(&mut self, core: CoreId, slot: u32, milestone: Milestone) {
-        self.reached.push((core, slot, milestone));
+        self.responder.note_reached(core, slot, milestone);
     }
 
     fn replicated(&mut self, network_nanos: u64, disk_nanos: u64) {

@@ -1,26 +1,28 @@
-//! Clients that are closed for what they do not do: the silent ones, and those that do not take their replies.
+//! Disconnects idle clients and clients that do not read their replies.
 //!
-//! | setting | who is closed |
+//! | setting | disconnects a client that |
 //! |---|---|
-//! | `timeout` | who has sent and taken nothing for so long, and waits for nothing; monitors stay |
-//! | `client-output-buffer-limit`, hard | who leaves so many bytes untaken, at once |
-//! | `client-output-buffer-limit`, soft | who leaves so many untaken for longer than the time of the limit |
+//! | `timeout` | neither sent nor read for this long, awaits no reply and is not a monitor |
+//! | `client-output-buffer-limit`, hard | has this many unread bytes |
+//! | `client-output-buffer-limit`, soft | has this many unread bytes for longer than the limit's time |
 //!
-//! Within these limits, one that goes on sending and takes nothing is [excused](crate::conn::Connection::excused_bytes).
+//! Within these limits, a client that keeps sending without reading gets
+//! [more room](super::conn::Connection::excused_bytes).
 //!
-//! A connection is looked at again when its time may have come, and not in between: what it did meanwhile moves the look, it
-//! does not cost one.
+//! A heap holds the earliest time at which each check can fail. Client activity does not touch the
+//! heap. A check that comes too early schedules itself again.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use pinion_wal::Mono;
 
+use super::Connections;
+use super::conn::{Connection, Monitoring, Phase, UNSENT_BYTES_MAX};
+use super::settle::is_long_ago;
 use crate::ConnId;
-use crate::cluster::owner::Owner;
-use crate::connection::conn::{Connection, Monitoring, Phase, UNSENT_BYTES_MAX};
-use crate::connection::settle::is_long_ago;
-use crate::turn::Core;
+use crate::budget::ledger::Pressure;
+use crate::config::ClientRules;
 
 /// Looks at connections that are gone are dropped when there are so many more looks than connections.
 const STALE_LOOKS_MAX: usize = 1_024;
@@ -43,16 +45,24 @@ enum For {
 }
 
 /// When which connection is looked at.
-#[derive(Default)]
-pub(crate) struct Patience {
+pub struct Timeouts {
     looks: BinaryHeap<Reverse<(Mono, ConnId, For)>>,
     /// The `timeout` that the looks follow, in seconds; 0: none.
     timeout_secs: u32,
     /// Nobody is excused before.
     next_excuse: Mono,
+    /// Tells the cores of the node that reply memory is short.
+    pub pressure: Pressure,
+    /// No client is disconnected for memory pressure before this time.
+    pub cut_after: Mono,
 }
 
-impl Patience {
+impl Timeouts {
+    pub fn new(pressure: Pressure) -> Self {
+        let never = Mono::default();
+        Self { looks: BinaryHeap::new(), timeout_secs: 0, next_excuse: never, pressure, cut_after: never }
+    }
+
     /// When a connection is looked at next.
     pub fn next_look(&self) -> Option<Mono> {
         self.looks.peek().map(|Reverse((due, ..))| *due)
@@ -84,32 +94,32 @@ fn silent_until(connection: &Connection, timeout_secs: u32) -> Mono {
     Mono(connection.session.active_ms * 1_000_000).plus_millis(u64::from(timeout_secs) * 1_000)
 }
 
-impl<O: Owner> Core<O> {
+impl Connections {
     /// Follows a `timeout` that changed: every connection is looked at anew.
-    pub(crate) fn follow_timeout(&mut self) {
-        let timeout_secs = self.live.clients.timeout_secs;
-        if std::mem::replace(&mut self.patience.timeout_secs, timeout_secs) == timeout_secs {
+    pub fn follow_timeout(&mut self, rules: &ClientRules) {
+        let timeout_secs = rules.timeout_secs;
+        if std::mem::replace(&mut self.timeouts.timeout_secs, timeout_secs) == timeout_secs {
             return;
         }
-        self.patience.looks.retain(|Reverse((_, _, why))| *why != For::Silence);
+        self.timeouts.looks.retain(|Reverse((_, _, why))| *why != For::Silence);
         if timeout_secs > 0 {
             let looks = self
-                .desk
+                .router
                 .conns
                 .iter()
                 .map(|conn| Reverse((silent_until(conn, timeout_secs), conn.id, For::Silence)));
-            self.patience.looks.extend(looks);
+            self.timeouts.looks.extend(looks);
         }
     }
 
     /// Looks at a new connection when it may have been silent for too long.
-    pub(crate) fn begin_patience(&mut self, conn: ConnId) {
-        let Patience { looks, timeout_secs, .. } = &mut self.patience;
+    pub fn start_idle_timeout(&mut self, conn: ConnId) {
+        let Timeouts { looks, timeout_secs, .. } = &mut self.timeouts;
         if *timeout_secs == 0 {
             return;
         }
-        if looks.len() >= 2 * self.desk.conns.len() + STALE_LOOKS_MAX {
-            looks.retain(|Reverse((_, conn, _))| self.desk.conns.get(*conn).is_some());
+        if looks.len() >= 2 * self.router.conns.len() + STALE_LOOKS_MAX {
+            looks.retain(|Reverse((_, conn, _))| self.router.conns.get(*conn).is_some());
         }
         looks.push(Reverse((
             self.now.mono.plus_millis(u64::from(*timeout_secs) * 1_000),
@@ -119,22 +129,22 @@ impl<O: Owner> Core<O> {
     }
 
     /// Looks at the connections whose time may have come.
-    pub(crate) fn lose_patience(&mut self) {
-        while let Some(&Reverse((due, conn, why))) = self.patience.looks.peek()
+    pub fn check_timeouts(&mut self, rules: &ClientRules) {
+        while let Some(&Reverse((due, conn, why))) = self.timeouts.looks.peek()
             && due <= self.now.mono
         {
-            self.patience.looks.pop();
+            self.timeouts.looks.pop();
             match why {
                 For::Silence => self.look_for_silence(conn),
-                For::Untaken => self.look_for_untaken(conn),
+                For::Untaken => self.look_for_untaken(conn, rules),
                 For::Deadlock => self.look_for_deadlock(conn),
             }
         }
     }
 
     fn look_for_silence(&mut self, conn: ConnId) {
-        let timeout_secs = self.patience.timeout_secs;
-        let Some(connection) = self.desk.conns.get(conn).filter(|conn| conn.phase != Phase::Closing) else {
+        let timeout_secs = self.timeouts.timeout_secs;
+        let Some(connection) = self.router.conns.get(conn).filter(|conn| conn.phase != Phase::Closing) else {
             return;
         };
         let until = silent_until(connection, timeout_secs);
@@ -144,59 +154,59 @@ impl<O: Owner> Core<O> {
             && connection.monitoring == Monitoring::No;
         let again = if is_silent { until } else { self.now.mono.plus_millis(1_000).max(until) };
         if again > self.now.mono {
-            return self.patience.looks.push(Reverse((again, conn, For::Silence)));
+            return self.timeouts.looks.push(Reverse((again, conn, For::Silence)));
         }
-        self.desk.counters.clients_timed_out += 1;
+        self.router.counters.clients_timed_out += 1;
         self.cut(conn);
     }
 
-    fn look_for_untaken(&mut self, conn: ConnId) {
-        let limit = *self.live.clients.output.normal();
-        let Some(connection) = self.desk.conns.get_mut(conn).filter(|conn| !conn.cut) else { return };
+    fn look_for_untaken(&mut self, conn: ConnId, rules: &ClientRules) {
+        let limit = *rules.output.normal();
+        let Some(connection) = self.router.conns.get_mut(conn).filter(|conn| !conn.cut) else { return };
         connection.suspected = false;
         let Some(since) = connection.above_soft_since else { return };
         let until = since.plus_millis(u64::from(limit.soft_secs) * 1_000);
         if limit.soft_bytes == 0 || (connection.reply_bytes() as u64) < limit.soft_bytes {
             connection.above_soft_since = None;
         } else if until > self.now.mono {
-            self.patience.suspect(connection, until);
+            self.timeouts.suspect(connection, until);
         } else {
             self.cut_for_untaken(conn);
         }
     }
 
     fn look_for_deadlock(&mut self, conn: ConnId) {
-        let (now, spare_bytes) = (self.now.mono, self.desk.spare_bytes());
-        let Some(connection) = self.desk.conns.get_mut(conn) else { return };
+        let (now, spare_bytes) = (self.now.mono, self.router.spare_bytes());
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
         connection.watched = false;
         if !connection.may_be_deadlocked() {
             return;
         }
-        if now < self.patience.excusable_at(connection) {
-            self.patience.watch(connection, now);
+        if now < self.timeouts.excusable_at(connection) {
+            self.timeouts.watch(connection, now);
         } else if spare_bytes < UNSENT_BYTES_MAX + connection.newest_bytes.unwrap_or(0) {
-            self.patience.watch(connection, now.plus_millis(DEADLOCK_MILLIS));
+            self.timeouts.watch(connection, now.plus_millis(DEADLOCK_MILLIS));
             // Nobody waits for ever: who holds the most is closed in time, be it this one. One that reads does not wait.
             if connection.arrears.is_none() || is_long_ago(connection.taken_at, now) {
-                self.desk.press();
+                self.router.press();
             }
         } else {
             connection.excuse();
-            self.patience.next_excuse = now.plus_millis(EXCUSE_MILLIS);
-            self.desk.list(conn);
+            self.timeouts.next_excuse = now.plus_millis(EXCUSE_MILLIS);
+            self.router.list(conn);
         }
     }
 
-    pub(crate) fn cut_for_untaken(&mut self, conn: ConnId) {
-        self.desk.counters.clients_cut += 1;
+    pub fn cut_for_untaken(&mut self, conn: ConnId) {
+        self.router.counters.clients_cut += 1;
         self.cut(conn);
     }
 
     /// Holds a connection with this many untaken bytes, or with some above the soft limit before, against the limits.
     #[cold]
-    pub(crate) fn limit_untaken(&mut self, conn: ConnId) {
-        let limit = *self.live.clients.output.normal();
-        let Some(connection) = self.desk.conns.get_mut(conn) else { return };
+    pub fn limit_untaken(&mut self, conn: ConnId, rules: &ClientRules) {
+        let limit = *rules.output.normal();
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
         let bytes = connection.reply_bytes() as u64;
         if limit.hard_bytes > 0 && bytes >= limit.hard_bytes {
             return self.cut_for_untaken(conn);
@@ -206,7 +216,7 @@ impl<O: Owner> Core<O> {
         } else if connection.above_soft_since.is_none() {
             connection.above_soft_since = Some(self.now.mono);
             let until = self.now.mono.plus_millis(u64::from(limit.soft_secs) * 1_000);
-            self.patience.suspect(connection, until);
+            self.timeouts.suspect(connection, until);
         }
     }
 }

@@ -1,10 +1,12 @@
-//! WAIT for more replicas than every write has: the leaders are asked how far theirs are, in rounds, until it is enough.
+//! WAIT for more replicas than a quorum. The core polls the group leaders in rounds.
 //!
-//! What a client was answered is committed, so it lies at or below what a leader names as committed in any later round. A group
-//! therefore keeps, for each number of copies, the last round whose committed entries have so many; a client keeps the first round
-//! behind its writes. Nothing is kept for a pair of the two, and one question to a group is under way at most, however many wait.
+//! An acknowledged write is committed, so its index is at most the commit index that the leader
+//! reports in any later round. For each group and replica count, the core stores the last round whose
+//! commit index reached that many replicas. For each client, it stores the first round after the
+//! client's writes. Each group has at most one poll in flight, however many clients wait.
 //!
-//! A connection knows its groups by [`lane`] only: with more than 64 groups it waits for some that it did not write to.
+//! A connection remembers its groups in 64 bits ([`lane`]). With more than 64 groups, it also waits
+//! for some groups that it did not write to.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +14,10 @@ use pinion_shard::limits::MEMBERS_MAX;
 use pinion_shard::{Copies, FIRST_DATA_GROUP, LogIndex, Read};
 use pinion_wal::Mono;
 
+use super::conn::{After, lane};
+use super::waiter::Waiter;
+use super::{Connections, Sender};
 use crate::ConnId;
-use crate::cluster::owner::Owner;
-use crate::connection::conn::{After, lane};
-use crate::exchange::flight::Waiter;
-use crate::turn::Core;
 
 /// The time between two rounds begins with the first, and doubles up to the second while nobody new waits, in microseconds.
 const PAUSE_MICROS: (u64, u64) = (100, 250_000);
@@ -65,7 +66,7 @@ struct Wait {
     first: Option<Round>,
 }
 
-/// See the module page.
+/// The clients in WAIT, and the replica counts of their groups.
 #[derive(Default)]
 pub struct Census {
     waits: BTreeMap<ConnId, Wait>,
@@ -98,66 +99,72 @@ impl Census {
     }
 }
 
-impl<O: Owner> Core<O> {
+impl Connections {
     /// Has the copies of a client's writes counted, until there are so many or it leaves.
-    pub(crate) fn count_copies_for(&mut self, conn: ConnId, wanted: i64) {
-        let Some(connection) = self.desk.conns.get(conn).filter(|_| self.abroad.is_some()) else { return };
+    pub fn count_copies_for(&mut self, conn: ConnId, wanted: i64) {
+        let Some(connection) = self.router.conns.get(conn) else { return };
         // Who wrote nothing hears of the replicas of some group.
         let lanes = if connection.lanes == 0 { lane(FIRST_DATA_GROUP) } else { connection.lanes };
-        self.census.waits.insert(conn, Wait { wanted, lanes, first: None });
-        (self.census.due, self.census.pause_micros) = (self.now.mono, PAUSE_MICROS.0);
+        self.blocked.census.waits.insert(conn, Wait { wanted, lanes, first: None });
+        (self.blocked.census.due, self.blocked.census.pause_micros) = (self.now.mono, PAUSE_MICROS.0);
     }
+}
 
+impl Sender<'_> {
     /// Takes the answers of leaders, lets those go on who have enough, and asks again when it is time. Once a turn.
-    pub(crate) fn count_copies(&mut self) {
-        if !self.desk.counted.is_empty() {
+    pub fn count_copies(&mut self) {
+        if !self.connections.router.counted.is_empty() {
             self.hear_copies();
         }
-        if self.census.next_round().is_some_and(|due| due <= self.now.mono) {
+        if self.connections.blocked.census.next_round().is_some_and(|due| due <= self.connections.now.mono) {
             self.ask_for_copies();
         }
     }
 
     fn hear_copies(&mut self) {
-        let census = &mut self.census;
-        for (place, copies) in self.desk.counted.drain(..) {
+        let census = &mut self.connections.blocked.census;
+        for (place, copies) in self.connections.router.counted.drain(..) {
             let group = &mut census.groups[place as usize];
             let round = group.asked.take().expect("a question is answered once");
             let Some(Copies { committed, held }) = copies else { continue };
             group.reaches.iter_mut().zip(held).for_each(|(reach, held)| reach.hear(round, committed, held));
         }
         census.lanes.clear();
-        for (route, Counted { reaches, .. }) in self.routes.groups().iter().zip(&census.groups) {
+        for (route, Counted { reaches, .. }) in self.cluster.routes.groups().iter().zip(&census.groups) {
             let least = census.lanes.entry(lane(route.group)).or_insert([Round::MAX; MEMBERS_MAX]);
             least.iter_mut().zip(reaches).for_each(|(least, reach)| *least = reach.round.min(*least));
         }
         let served = census.waits.iter().filter(|(_, wait)| census.count(**wait) >= wait.wanted);
         for conn in served.map(|(conn, _)| *conn).collect::<Vec<_>>() {
-            self.stop_waiting(conn);
+            self.connections.stop_waiting(conn);
         }
     }
 
     fn ask_for_copies(&mut self) {
-        let census = &mut self.census;
+        let census = &mut self.connections.blocked.census;
         census.round += 1;
         let mut lanes = 0;
         for (conn, wait) in &mut census.waits {
-            if wait.first.is_none() && self.desk.conns.get(*conn).is_some_and(|conn| !conn.awaits_writes()) {
+            if wait.first.is_none()
+                && self.connections.router.conns.get(*conn).is_some_and(|conn| !conn.awaits_writes())
+            {
                 (wait.first, census.pause_micros) = (Some(census.round), PAUSE_MICROS.0);
             }
             lanes |= wait.first.map_or(0, |_| wait.lanes);
         }
-        census.due = self.now.mono.plus_micros(census.pause_micros);
+        census.due = self.connections.now.mono.plus_micros(census.pause_micros);
         census.pause_micros = (2 * census.pause_micros).min(PAUSE_MICROS.1);
-        census.groups.resize(self.routes.groups().len(), Counted::default());
-        for place in 0..self.routes.groups().len() {
-            let route = self.routes.groups()[place];
-            let is_due = lane(route.group) & lanes != 0 && self.census.groups[place].asked.is_none();
-            if is_due && self.abroad.as_ref().is_some_and(|abroad| abroad.tells_copies(place)) {
-                self.census.groups[place].asked = Some(self.census.round);
-                let (departure, waiter) = (self.departure_of(route), Waiter::Census { place: place as u32 });
-                let flights = &mut self.desk.flights;
-                self.departures[departure].read(route.group, &Read::Copies, After::Nothing, waiter, flights);
+        census.groups.resize(self.cluster.routes.groups().len(), Counted::default());
+        for place in 0..self.cluster.routes.groups().len() {
+            let route = self.cluster.routes.groups()[place];
+            let is_due = lane(route.group) & lanes != 0
+                && self.connections.blocked.census.groups[place].asked.is_none();
+            if is_due && self.cluster.peering.as_ref().is_some_and(|peering| peering.tells_copies(place)) {
+                self.connections.blocked.census.groups[place].asked =
+                    Some(self.connections.blocked.census.round);
+                let waiter = Waiter::Census { place: place as u32 };
+                let flights = &mut self.connections.router.flights;
+                self.exchange.read(self.cluster, route, &Read::Copies, After::Nothing, waiter, flights);
             }
         }
     }

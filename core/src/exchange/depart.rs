@@ -1,13 +1,31 @@
-//! What a turn sends to each owner: reads at once, batches of writes, and reads that wait for a batch.
+//! Collects the requests that one turn sends to one core or node.
+//!
+//! A departure holds independent reads first, then the write batches. A read that must observe a
+//! write of the same turn is stored after the batch of that write.
 
 use pinion_shard::{BatchBuilder, Command, CoreId, GroupId, Kind, NodeId, Origin, Read};
 
-use crate::connection::conn::After;
-use crate::exchange::flight::{Flights, Waiter};
-use crate::exchange::message::{self, ReadAfter};
+use super::flight::{Flights, Recipient};
+use super::message::{self, ReadAfter};
 
 /// A batch is closed, and another one begun, when it has grown to so many bytes.
 pub const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
+
+/// The caller's earlier writes that a read must observe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum After {
+    /// Nothing.
+    Nothing,
+    /// A write of an earlier turn is not answered.
+    Earlier,
+    /// The first `position` commands of the batch that flies as `flight`, written in this turn.
+    Batch {
+        /// The flight of the batch.
+        flight: u32,
+        /// How many of its commands.
+        position: u32,
+    },
+}
 
 /// A batch in the making.
 pub struct OpenBatch {
@@ -76,13 +94,13 @@ impl Departure {
     }
 
     /// Adds a write for `waiter`.
-    pub fn write(
+    pub fn push_write<W: Recipient>(
         &mut self,
         group: GroupId,
         command: &Command<'_>,
         argument_bytes: usize,
-        waiter: Waiter,
-        flights: &mut Flights,
+        waiter: W,
+        flights: &mut Flights<W>,
         spare: &mut Spare,
     ) -> Written {
         let open = self.batches.iter().rposition(|batch| batch.group == group);
@@ -103,13 +121,13 @@ impl Departure {
     }
 
     /// Adds a read for `waiter`.
-    pub fn read(
+    pub fn push_read<W: Recipient>(
         &mut self,
         group: GroupId,
         read: &Read<'_>,
         after: After,
-        waiter: Waiter,
-        flights: &mut Flights,
+        waiter: W,
+        flights: &mut Flights<W>,
     ) {
         let flight = *self.read_flight.get_or_insert_with(|| flights.start(None));
         let index = flights.join(flight, waiter);
@@ -157,15 +175,7 @@ mod tests {
     use pinion_shard::{Batch, Expire, Key, SetWhen};
 
     use super::*;
-    use crate::ConnId;
-    use crate::command::lookup;
-    use crate::connection::conn::Place;
     use crate::exchange::message::{Item, Message};
-
-    fn waiter(place: u32) -> Waiter {
-        let command = lookup(b"get").expect("it is in the table");
-        Waiter::Conn { conn: ConnId { slot: 0, generation: 0 }, place: Place(place), command }
-    }
 
     #[test]
     fn a_read_stands_behind_the_batch_it_waits_for() {
@@ -175,12 +185,12 @@ mod tests {
         let set =
             |value| Command::Set { key, value, when: SetWhen::Always, expire: Expire::Clear, get: false };
         let get = Read::Get { key };
-        let first = departure.write(group, &set(b"1"), 2, waiter(0), &mut flights, &mut spare);
+        let first = departure.push_write(group, &set(b"1"), 2, 0_u32, &mut flights, &mut spare);
         let after = After::Batch { flight: first.flight, position: first.position };
-        departure.read(group, &get, after, waiter(1), &mut flights);
-        let second = departure.write(group, &set(b"2"), 2, waiter(2), &mut flights, &mut spare);
+        departure.push_read(group, &get, after, 1_u32, &mut flights);
+        let second = departure.push_write(group, &set(b"2"), 2, 2_u32, &mut flights, &mut spare);
         assert_eq!((second.flight, second.position), (first.flight, 2));
-        departure.read(group, &get, After::Earlier, waiter(3), &mut flights);
+        departure.push_read(group, &get, After::Earlier, 3_u32, &mut flights);
         assert_eq!(departure.flights().count(), 2);
 
         let mut bytes = Vec::new();

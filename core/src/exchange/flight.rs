@@ -1,46 +1,23 @@
-//! Requests that travel together: the writes of one batch, or the reads that one turn sends to one owner.
+//! Requests in flight. A flight is one write batch, or the reads that one turn sends to one core.
 //!
-//! Owners answer by flight and number; the flight knows who waits for each. It also holds the [`Trail`] that all of its
-//! requests share. A flight ends, and its slot is used again, when each of its replies has left towards its client (or
-//! was dropped with its connection).
+//! A reply names its flight and its index there. The flight stores the recipient of each reply, and
+//! the stage timestamps ([`Trail`]) that its requests share. Its slot is reused after every reply
+//! was sent or dropped.
 
-use crate::ConnId;
-use crate::command::CommandId;
-use crate::connection::conn::Place;
-use crate::observe::stages::Trail;
+use std::fmt::Debug;
+
 use pinion_wal::{GroupId, Mono};
 
-/// Who gets a reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waiter {
-    /// A place of a connection.
-    Conn {
-        /// The connection.
-        conn: ConnId,
-        /// The place in its order of replies.
-        place: Place,
-        /// The command, which decides how a reply looks.
-        command: CommandId,
-    },
-    /// One part of a reply that is put together from several.
-    Part {
-        /// The gathering.
-        gathering: u32,
-        /// Which part.
-        part: u32,
-    },
-    /// All clients in WAIT.
-    Census {
-        /// Which data group was asked for its copies.
-        place: u32,
-    },
-    /// Nobody any more: it was answered.
-    Answered,
+use crate::observe::stages::Trail;
+
+/// Identifies the recipient of one reply. The caller of the exchange defines its meaning.
+pub trait Recipient: Copy + PartialEq + Debug {
+    /// Takes the place of a recipient whose reply has arrived.
+    const ANSWERED: Self;
 }
 
-/// See the module page.
-#[derive(Default)]
-pub struct Flight {
+/// Requests that travel together, and their recipients.
+pub struct Flight<W> {
     /// When its requests passed the stages.
     pub trail: Trail,
     /// The group that its writes go to; `None` for reads.
@@ -48,7 +25,7 @@ pub struct Flight {
     /// Where its newest reply was counted among those that leave in this turn; of an earlier turn, or of an earlier flight,
     /// it means nothing.
     pub run: usize,
-    waiters: Vec<Waiter>,
+    waiters: Vec<W>,
     /// The place of the node that was asked, if it was another one.
     asked: Option<usize>,
     /// Until when it is waited for, if that node has lost a leadership since.
@@ -57,29 +34,43 @@ pub struct Flight {
     held: u32,
 }
 
-impl Flight {
+impl<W> Default for Flight<W> {
+    fn default() -> Self {
+        Self {
+            trail: Trail::default(),
+            writes: None,
+            run: 0,
+            waiters: Vec::new(),
+            asked: None,
+            due: None,
+            held: 0,
+        }
+    }
+}
+
+impl<W: Recipient> Flight<W> {
     /// The place of the node that owes it a reply.
     fn debtor(&self) -> Option<usize> {
-        self.asked.filter(|_| self.waiters.iter().any(|waiter| *waiter != Waiter::Answered))
+        self.asked.filter(|_| self.waiters.iter().any(|waiter| *waiter != W::ANSWERED))
     }
 }
 
 /// All flights of a core.
-pub struct Flights {
-    slots: Vec<Flight>,
+pub struct Flights<W> {
+    slots: Vec<Flight<W>>,
     free: Vec<u32>,
     /// Replies that have not left.
     held: usize,
     held_max: usize,
 }
 
-impl Default for Flights {
+impl<W: Recipient> Default for Flights<W> {
     fn default() -> Self {
         Self::new(usize::MAX)
     }
 }
 
-impl Flights {
+impl<W: Recipient> Flights<W> {
     /// No flights. The core is crowded once `held_max` replies are awaited.
     #[must_use]
     pub const fn new(held_max: usize) -> Self {
@@ -107,7 +98,7 @@ impl Flights {
     }
 
     /// Adds a waiter and answers its number.
-    pub fn join(&mut self, flight: u32, waiter: Waiter) -> u32 {
+    pub fn join(&mut self, flight: u32, waiter: W) -> u32 {
         let flight = &mut self.slots[flight as usize];
         flight.waiters.push(waiter);
         flight.held += 1;
@@ -119,10 +110,10 @@ impl Flights {
     ///
     /// # Panics
     /// When it was answered before: a reply came twice.
-    pub fn answer(&mut self, flight: u32, index: u32) -> Waiter {
+    pub fn answer(&mut self, flight: u32, index: u32) -> W {
         let waiter = &mut self.slots[flight as usize].waiters[index as usize];
-        assert_ne!(*waiter, Waiter::Answered, "reply {index} of flight {flight} came twice");
-        std::mem::replace(waiter, Waiter::Answered)
+        assert_ne!(*waiter, W::ANSWERED, "reply {index} of flight {flight} came twice");
+        std::mem::replace(waiter, W::ANSWERED)
     }
 
     /// Notes that a flight has left to the node in `place`.
@@ -135,7 +126,7 @@ impl Flights {
     pub fn is_owed_by(&self, place: usize, flight: u32, index: u32) -> bool {
         self.slots.get(flight as usize).is_some_and(|flight| {
             let waiter = flight.waiters.get(index as usize);
-            flight.asked == Some(place) && waiter.is_some_and(|waiter| *waiter != Waiter::Answered)
+            flight.asked == Some(place) && waiter.is_some_and(|waiter| *waiter != W::ANSWERED)
         })
     }
 
@@ -149,7 +140,7 @@ impl Flights {
 
     /// Who waits for reply `index`.
     #[must_use]
-    pub fn waiter(&self, flight: u32, index: u32) -> Waiter {
+    pub fn waiter(&self, flight: u32, index: u32) -> W {
         self.slots[flight as usize].waiters[index as usize]
     }
 
@@ -179,7 +170,7 @@ impl Flights {
     #[must_use]
     pub fn awaited(&self, flight: u32) -> Vec<u32> {
         let waiters = (0..).zip(&self.slots[flight as usize].waiters);
-        waiters.filter(|(_, waiter)| **waiter != Waiter::Answered).map(|(index, _)| index).collect()
+        waiters.filter(|(_, waiter)| **waiter != W::ANSWERED).map(|(index, _)| index).collect()
     }
 
     /// Keeps a flight until one more [`Flights::release`].
@@ -206,12 +197,12 @@ impl Flights {
 
     /// The flight in a slot.
     #[must_use]
-    pub fn get(&self, slot: u32) -> &Flight {
+    pub fn get(&self, slot: u32) -> &Flight<W> {
         &self.slots[slot as usize]
     }
 
     /// The flight in a slot.
-    pub fn get_mut(&mut self, slot: u32) -> &mut Flight {
+    pub fn get_mut(&mut self, slot: u32) -> &mut Flight<W> {
         &mut self.slots[slot as usize]
     }
 
@@ -234,7 +225,11 @@ impl Flights {
 mod tests {
     use super::*;
 
-    const WAITER: Waiter = Waiter::Part { gathering: 1, part: 2 };
+    impl Recipient for u32 {
+        const ANSWERED: Self = Self::MAX;
+    }
+
+    const WAITER: u32 = 2;
 
     #[test]
     fn a_slot_is_used_again_after_its_last_reply_left() {

@@ -24,6 +24,7 @@
 
 use pinion_shard::{CoreId, GroupId, Read, Reply, ReplyError};
 
+pub use crate::cluster::owner::ReadAfter;
 use crate::observe::stages::{MARK_COUNT, Trail};
 
 const REQUESTS: u8 = 1;
@@ -41,17 +42,6 @@ const READ: u8 = 1;
 const BATCH: u8 = 2;
 const TRAIL: u8 = 3;
 const REPLY: u8 = 4;
-
-/// Which of the connection's earlier writes a read must see.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadAfter {
-    /// None is in flight.
-    Nothing,
-    /// All that the owner has taken in so far.
-    Proposed,
-    /// The first so many commands of the batch before it in the message.
-    Batch(u32),
-}
 
 impl ReadAfter {
     const fn encode(self) -> u32 {

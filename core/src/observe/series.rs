@@ -15,6 +15,7 @@ use std::fmt;
 
 use pinion_wal::disk::SyncKind;
 
+pub use crate::command::FAMILIES;
 use crate::command::Label;
 use crate::observe::spread::Spread;
 use crate::observe::stages::{STAGE_COUNT, STAGES};
@@ -53,9 +54,6 @@ impl fmt::Display for Name {
         }
     }
 }
-
-/// What names begin with.
-pub const FAMILIES: [&str; 6] = ["stage", "command", "stall", "sync", "follower", "client"];
 
 /// What the time consists of in which a follower confirms an entry.
 pub const FOLLOWER_PARTS: [&str; 2] = ["network", "disk"];

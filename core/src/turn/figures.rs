@@ -1,12 +1,13 @@
-//! What a core tells a board about itself, one part in a turn: a histogram takes some microseconds to sum up.
+//! Collects this core's metrics for the admin port over several turns, because summarizing one
+//! histogram takes several microseconds.
 
 use pinion_shard::GroupId;
 
+use super::Core;
 use crate::cluster::owner::Owner;
 use crate::observe::admin::{CommandFigures, CoreFigures, Distribution};
 use crate::observe::stages::STAGES;
 use crate::observe::stalls::CLASSES;
-use crate::turn::Core;
 
 /// Commands drawn in one turn.
 const COMMANDS_A_TURN: usize = 8;
@@ -24,20 +25,24 @@ pub enum Draw {
 impl<O: Owner> Core<O> {
     /// Puts the next part into `figures`; answers whether that was the last one.
     pub fn draw(&self, draw: &mut Draw, figures: &mut CoreFigures) -> bool {
-        let per_micro = self.ticks.per_micro();
+        let per_micro = self.clock.ticks.per_micro();
         let from = match *draw {
             Draw::Stages => {
                 for (place, &stage) in STAGES.iter().enumerate() {
-                    figures.stages[place] = self.stages.distribution(stage, per_micro);
+                    figures.stages[place] = self.observer.stages.distribution(stage, per_micro);
                 }
-                figures.whole = self.stages.whole_distribution(per_micro);
+                figures.whole = self.observer.stages.whole_distribution(per_micro);
                 *draw = Draw::Commands(0);
                 return false;
             }
             Draw::Commands(from) => from,
         };
-        let mut rows =
-            self.desk.tally.rows().filter(|(label, _)| label.place().is_some_and(|place| place >= from));
+        let mut rows = self
+            .connections
+            .router
+            .tally
+            .rows()
+            .filter(|(label, _)| label.place().is_some_and(|place| place >= from));
         figures.commands.extend(rows.by_ref().take(COMMANDS_A_TURN).map(|(label, row)| CommandFigures {
             name: label.name(),
             calls: row.calls,
@@ -49,13 +54,14 @@ impl<O: Owner> Core<O> {
             *draw = Draw::Commands(place);
             return false;
         }
-        figures.stopping = self.stopping.is_some();
+        figures.stopping = self.shutdown.has_begun();
         figures.counters = self.counters();
-        figures.codes = self.desk.tally.codes().map(|(code, count)| (code.to_owned(), count)).collect();
+        figures.codes =
+            self.connections.router.tally.codes().map(|(code, count)| (code.to_owned(), count)).collect();
         figures.ranges = self.owner.loads();
         figures.replicas = self.owner.statuses(GroupId(0)..GroupId(u32::MAX));
         figures.storage = self.owner.storage();
-        figures.stalls = CLASSES.map(|class| self.stalls.of(class).count());
+        figures.stalls = CLASSES.map(|class| self.observer.stalls.of(class).count());
         true
     }
 }

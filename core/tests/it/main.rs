@@ -2,6 +2,7 @@
 
 mod fuzz_config;
 mod fuzz_resp;
+mod layers;
 mod nodes;
 mod oracle;
 mod server;

@@ -1,18 +1,18 @@
-//! CLUSTER and its kin: from the topology, or from the group that owns a slot.
+//! CLUSTER subcommands. They answer from the slot map, or read from the group that owns a slot.
 
 use std::net::Ipv4Addr;
 
 use pinion_shard::{Key, Read, SLOT_COUNT, Slot};
 
+use super::Context;
 use crate::ConnId;
 use crate::cluster::Topology;
 use crate::cluster::owner::Owner;
 use crate::command::{ClusterAsk, CommandError, CommandId, cluster_help};
+use crate::connection::PAGE_ROWS;
 use crate::connection::gathering::Shape;
-use crate::exchange::flight::Waiter;
+use crate::connection::waiter::Waiter;
 use crate::protocol::resp::{Encoder, Request, parse_i64};
-use crate::turn::Core;
-use crate::turn::dispatch::PAGE_ROWS;
 
 const DISABLED: CommandError<'static> = CommandError::Text("ERR This instance has cluster support disabled");
 const REFUSED: CommandError<'static> = CommandError::Text(
@@ -21,16 +21,10 @@ const REFUSED: CommandError<'static> = CommandError::Text(
 const NO_SLOT: CommandError<'static> = CommandError::Text("ERR Invalid slot");
 const NO_SLOT_OR_COUNT: CommandError<'static> = CommandError::Text("ERR Invalid slot or number of keys");
 
-impl<O: Owner> Core<O> {
-    pub(crate) fn cluster(
-        &mut self,
-        conn: ConnId,
-        command: CommandId,
-        ask: ClusterAsk,
-        request: Request<'_>,
-    ) {
-        if self.topology.is_none() {
-            return self.refuse(conn, &DISABLED);
+impl<O: Owner> Context<'_, O> {
+    pub fn cluster(&mut self, conn: ConnId, command: CommandId, ask: ClusterAsk, request: Request<'_>) {
+        if !self.cluster.is_advertised() {
+            return self.connections.refuse(conn, &DISABLED);
         }
         let slot = match ask {
             ClusterAsk::CountKeysInSlot => count_of(&request),
@@ -40,45 +34,41 @@ impl<O: Owner> Core<O> {
         match slot {
             // Redis answers without a look, too.
             Ok((_, Some(0))) => {
-                let flight = self.own_flight();
-                self.answer_here(conn, flight, |encoder| encoder.array(0));
+                self.connections.answer(conn, |encoder| encoder.array(0));
             }
             Ok((slot, keys)) => self.slot_pages(conn, command, slot, keys),
-            Err(error) => self.refuse(conn, &error),
+            Err(error) => self.connections.refuse(conn, &error),
         }
     }
 
     /// Asks the owner of a slot for its first page.
     fn slot_pages(&mut self, conn: ConnId, command: CommandId, slot: Slot, keys: Option<usize>) {
-        let part = self.routes.place_of(slot);
-        let route = self.routes.of_slot(slot);
-        let gathering = self.gather(conn, command, Shape::Slot { slot, keys }, 1);
+        let part = self.cluster.routes.place_of(slot);
+        let route = self.cluster.routes.of_slot(slot);
+        let gathering = self.connections.gather(conn, command, Shape::Slot { slot, keys }, 1);
         let count = PAGE_ROWS.min(keys.map_or(PAGE_ROWS, |keys| u32::try_from(keys).unwrap_or(PAGE_ROWS)));
         let read =
             Read::InSlot { slot: slot.0, cursor: u64::from(slot.0) << 48, count, keys: keys.is_some() };
-        self.read(conn, route, &read, Waiter::Part { gathering, part });
+        self.sender().read(conn, route, &read, Waiter::Part { gathering, part });
     }
 
     fn tell(&mut self, conn: ConnId, ask: ClusterAsk, request: &Request<'_>) {
-        let Some(connection) = self.desk.conns.get(conn) else { return };
+        let Some(connection) = self.connections.router.conns.get(conn) else { return };
         // Who came through a socket file is on this machine.
         let local = connection.session.local.ip().unwrap_or(Ipv4Addr::LOCALHOST.into());
         let protocol = connection.protocol();
-        let mut reply = std::mem::take(&mut self.reply);
+        let mut reply = std::mem::take(&mut self.state.reply);
         reply.clear();
-        let over_tls = self.topology_over_tls.as_mut();
-        let over_tls = over_tls.filter(|(port, _)| connection.session.local.port() == Some(*port));
-        let topology = over_tls.map(|(_, topology)| topology).or(self.topology.as_mut());
-        let topology = topology.expect("it was looked at");
+        let topology =
+            self.cluster.topology_for(connection.session.local.port()).expect("cluster mode is on");
         match ask {
             ClusterAsk::Slots => reply.extend_from_slice(&topology.told(local, protocol).slots),
             ClusterAsk::Shards => reply.extend_from_slice(&topology.told(local, protocol).shards),
             ClusterAsk::Nodes => reply.extend_from_slice(&topology.told(local, protocol).nodes),
             _ => write_short(ask, request, topology, &mut Encoder::new(&mut reply, protocol)),
         }
-        let (flight, start) = (self.own_flight(), self.start_ticks(conn));
-        self.desk.answer_encoded(conn, start, flight, &reply);
-        self.reply = reply;
+        self.connections.answer_encoded(conn, &reply);
+        self.state.reply = reply;
     }
 }
 

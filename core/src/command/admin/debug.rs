@@ -11,6 +11,7 @@
 use pinion_shard::limits::KEY_BYTES_MAX;
 use pinion_shard::{Key, Read};
 
+use super::Context;
 use crate::ConnId;
 use crate::cluster::owner::Owner;
 use crate::command::{CommandError, CommandId, Report, debug_help};
@@ -18,7 +19,6 @@ use crate::config::DebugAccess;
 use crate::connection::gathering::Report as Kind;
 use crate::exchange::message::Subject;
 use crate::protocol::resp::{Encoder, Protocol, Request, parse_i64};
-use crate::turn::Core;
 
 const REFUSED: CommandError<'static> = CommandError::Text(
     "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it from a local \
@@ -31,18 +31,17 @@ const NO_SUCH_TYPE: CommandError<'static> = CommandError::Text(
 /// The longest sleep, in milliseconds.
 const SLEEP_MILLIS_MAX: f64 = 86_400_000.0;
 
-impl<O: Owner> Core<O> {
-    pub(crate) fn debug(&mut self, conn: ConnId, command: CommandId, request: Request<'_>) {
+impl<O: Owner> Context<'_, O> {
+    pub fn debug(&mut self, conn: ConnId, command: CommandId, request: Request<'_>) {
         if !self.may_debug(conn) {
-            return self.refuse(conn, &REFUSED);
+            return self.connections.refuse(conn, &REFUSED);
         }
         let name = request.arg(1).to_ascii_lowercase();
         match (&name[..], request.len()) {
             (b"help", 2) => {
-                let flight = self.own_flight();
-                self.answer_here(conn, flight, debug_help);
+                self.connections.answer(conn, debug_help);
             }
-            (b"sleep", 3) => self.sleep(conn, sleep_millis(request.arg(2))),
+            (b"sleep", 3) => self.connections.sleep(conn, sleep_millis(request.arg(2))),
             (b"set-active-expire", 3) => {
                 let on = parse_i64(request.arg(2)).is_some_and(|on| on != 0);
                 self.ask_cores(
@@ -57,28 +56,28 @@ impl<O: Owner> Core<O> {
                 self.report(conn, command, Report::Save { says: "OK" }, request);
             }
             (b"object", 3) if request.arg(2).len() > KEY_BYTES_MAX => {
-                self.refuse(conn, &CommandError::KeyTooLong);
+                self.connections.refuse(conn, &CommandError::KeyTooLong);
             }
             (b"object", 3) => {
                 let key = Key::new(request.arg(2));
-                let waiter = self.take_place(conn, command);
-                self.read(conn, self.routes.of_key(&key), &Read::Get { key }, waiter);
+                let waiter = self.connections.take_place(conn, command);
+                let route = self.cluster.routes.of_key(&key);
+                self.sender().read(conn, route, &Read::Get { key }, waiter);
             }
             (b"error", 3) => {
-                let flight = self.own_flight();
-                self.answer_here(conn, flight, |encoder| encoder.error(request.arg(2)));
+                self.connections.answer(conn, |encoder| encoder.error(request.arg(2)));
             }
             (b"protocol", 3) => {
                 let kind = request.arg(2).to_ascii_lowercase();
-                let flight = self.own_flight();
-                self.answer_here(conn, flight, |encoder| sample(&kind, encoder));
+                self.connections.answer(conn, |encoder| sample(&kind, encoder));
             }
-            _ => self.refuse(conn, &CommandError::SubcommandSyntax(request)),
+            _ => self.connections.refuse(conn, &CommandError::SubcommandSyntax(request)),
         }
     }
 
     fn may_debug(&self, conn: ConnId) -> bool {
-        let is_local = || self.desk.conns.get(conn).is_some_and(|conn| conn.session.peer.is_local());
+        let is_local =
+            || self.connections.router.conns.get(conn).is_some_and(|conn| conn.session.peer.is_local());
         match self.settings.debug {
             DebugAccess::No => false,
             DebugAccess::Local => is_local(),

@@ -1,21 +1,23 @@
-//! Commands that this core answers from the connection and its settings alone.
+//! Commands that a core answers from the connection and the settings alone.
 
 use std::cell::RefCell;
 
+use super::Context;
 use crate::ConnId;
 use crate::acl::{Reason, Users};
 use crate::cluster::owner::Owner;
-use crate::command::{CommandId, Done, Local, Replies, Server, answer};
-use crate::config::{Live, LiveError};
+use crate::command::{CommandError, CommandId, Done, Local, Replies, Server, answer};
+use crate::config::{Live, LiveError, TLS_FILES};
+use crate::connection::Flow;
 use crate::connection::gathering::Report;
 use crate::exchange::message::Subject;
+use crate::mesh::chore::Chore;
 use crate::mesh::publish::Seen;
 use crate::protocol::resp::Request;
-use crate::turn::dispatch::Flow;
-use crate::turn::{Core, Settings};
+use crate::settings::Settings;
 
 /// What such answers see of the server.
-pub(crate) struct Face<'a> {
+pub struct Face<'a> {
     pub settings: &'a Settings,
     pub live: &'a Seen<Live>,
     pub users: &'a Seen<Users>,
@@ -60,26 +62,47 @@ impl Server for Face<'_> {
     }
 }
 
-impl<O: Owner> Core<O> {
-    pub(crate) fn local(
-        &mut self,
-        conn: ConnId,
-        command: CommandId,
-        local: Local,
-        request: Request<'_>,
-    ) -> Flow {
+const ALONE: CommandError<'static> = CommandError::Text(
+    "ERR CONFIG SET failed (possibly related to argument 'requirepass') - files are read for the other settings: \
+     set the password by itself",
+);
+
+/// Whether CONFIG SET changes one of these.
+fn sets(request: &Request<'_>, settings: &[&str]) -> bool {
+    let mut names = request.args(2).step_by(2);
+    names.any(|name| settings.iter().any(|setting| name.eq_ignore_ascii_case(setting.as_bytes())))
+}
+
+/// The names and values of CONFIG SET.
+fn pairs(request: &Request<'_>) -> Vec<(String, String)> {
+    let text = |argument: &[u8]| String::from_utf8_lossy(argument).into_owned();
+    let (names, values) = (request.args(2).step_by(2), request.args(3).step_by(2));
+    names.zip(values).map(|(name, value)| (text(name), text(value))).collect()
+}
+
+impl<O: Owner> Context<'_, O> {
+    pub fn local(&mut self, conn: ConnId, command: CommandId, local: Local, request: Request<'_>) -> Flow {
+        if local == Local::ConfigSet && sets(&request, &TLS_FILES) {
+            if sets(&request, &["requirepass"]) {
+                // Only the hash of a password may pass between threads.
+                self.connections.refuse(conn, &ALONE);
+            } else {
+                self.chore(conn, command, Chore::SetConfig(pairs(&request)));
+            }
+            return Flow::Next;
+        }
         if self.must_wait(conn, local) {
             return Flow::Wait;
         }
-        let Some(connection) = self.desk.conns.get_mut(conn) else { return Flow::Next };
+        let Some(connection) = self.connections.router.conns.get_mut(conn) else { return Flow::Next };
         let face = Face {
-            settings: &self.settings,
-            live: &self.live,
-            users: &self.users,
-            wall_ms: self.now.wall_ms,
+            settings: self.settings,
+            live: self.live,
+            users: &self.access.users,
+            wall_ms: self.clock.now.wall_ms,
             refused: RefCell::default(),
         };
-        let mut reply = std::mem::take(&mut self.reply);
+        let mut reply = std::mem::take(&mut self.state.reply);
         reply.clear();
         let was_off = connection.session.client.replies == Replies::Off;
         let done = answer(local, &request, &mut connection.session.client, &face, &mut reply);
@@ -94,33 +117,26 @@ impl<O: Owner> Core<O> {
         }
         if local == Local::ConfigSet && reply.starts_with(b"+") {
             // What follows in the same turn sees it, and every core has when it is answered, those that sleep included.
-            self.look_at_live();
-            self.look_at_users();
+            self.refresh_settings();
+            self.refresh_users();
             self.ask_cores(conn, command, Report::Done, Subject::Look, &[]);
         } else {
-            let flight = self.own_flight();
-            let start = self.start_ticks(conn);
-            self.desk.answer_encoded(conn, start, flight, &reply);
+            self.connections.answer_encoded(conn, &reply);
         }
-        self.reply = reply;
+        self.state.reply = reply;
         match local {
-            Local::Shutdown => self.stop_asked = true,
-            Local::Reset => self.end_monitoring(conn),
+            Local::Shutdown => self.state.stop_asked = true,
+            Local::Reset => self.connections.end_monitoring(conn),
             _ => {}
         }
         if done == Done::Close {
-            self.drain(conn);
+            self.connections.drain(conn);
         }
         Flow::Next
     }
 
-    /// Whether a client is owed a reply.
-    pub(crate) fn is_owed(&self, conn: ConnId) -> bool {
-        self.desk.conns.get(conn).is_some_and(|connection| !connection.ring.is_empty())
-    }
-
     /// What changes how replies look waits until every earlier reply has left.
     fn must_wait(&self, conn: ConnId, local: Local) -> bool {
-        matches!(local, Local::Hello | Local::Reset) && self.is_owed(conn)
+        matches!(local, Local::Hello | Local::Reset) && self.connections.is_owed(conn)
     }
 }

@@ -11,11 +11,11 @@ use pinion_shard::placement::{Order, Refusal};
 use pinion_shard::{GroupId, LogIndex, NodeId, ReplicaStatus};
 use serde::{Deserialize, Serialize};
 
+use super::Context;
 use crate::ConnId;
 use crate::cluster::owner::Owner;
 use crate::protocol::card::member_id;
 use crate::protocol::resp::Encoder;
-use crate::turn::Core;
 
 /// How a group is changed.
 pub const USAGE: &str = "PINION GROUP takes a group that PINION GROUPS tells, and then TRANSFER node|ANY, ADD-LEARNER node index, PROMOTE node index, \
@@ -50,8 +50,8 @@ pub struct CoreStatus {
     pub replicas: Vec<ReplicaStatus>,
 }
 
-impl<O: Owner> Core<O> {
-    pub(crate) fn describe_groups(&self, detail: &[u8], out: &mut Vec<u8>) {
+impl<O: Owner> Context<'_, O> {
+    pub fn describe_groups(&self, detail: &[u8], out: &mut Vec<u8>) {
         let first = u32::from_le_bytes(detail.try_into().expect("a group"));
         let replicas = self.owner.statuses(GroupId(first)..GroupId(first.saturating_add(PAGE_GROUPS)));
         let declines = self.owner.declines().map(str::to_owned);
@@ -59,20 +59,16 @@ impl<O: Owner> Core<O> {
         serde_json::to_writer(out, &status).expect("a status is numbers and text");
     }
 
-    pub(crate) fn encode_groups(
-        &self,
-        first: u32,
-        conn: ConnId,
-        answers: &[Vec<u8>],
-        encoder: &mut Encoder<'_>,
-    ) {
-        let port = self.desk.conns.get(conn).and_then(|connection| connection.session.local.port());
+    pub fn encode_groups(&self, first: u32, conn: ConnId, answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
+        let port =
+            self.connections.router.conns.get(conn).and_then(|connection| connection.session.local.port());
         let tls_port = self.settings.neighbours.as_ref().and_then(|it| it.card.client_tls_port);
         let over_tls = port.is_some() && port == tls_port;
-        let address =
-            |node| self.abroad.as_ref()?.cards().find(|card| card.node == node)?.client_address(over_tls);
+        let address = |node| {
+            self.cluster.peering.as_ref()?.cards().find(|card| card.node == node)?.client_address(over_tls)
+        };
         let members = self.owner.members().into_iter().flat_map(|members| &members.replicas);
-        let last = self.routes.groups().last().map_or(0, |route| route.group.0);
+        let last = self.cluster.routes.groups().last().map_or(0, |route| route.group.0);
         let status = NodeStatus {
             node: self.settings.node.0,
             run: self.settings.run_id.clone(),
@@ -86,7 +82,7 @@ impl<O: Owner> Core<O> {
     }
 
     /// The core that has the group answers with the words of the reply, the others with nothing.
-    pub(crate) fn change_group(&mut self, detail: &[u8], out: &mut Vec<u8>) {
+    pub fn change_group(&mut self, detail: &[u8], out: &mut Vec<u8>) {
         let words = match self.obey(&String::from_utf8_lossy(detail).to_ascii_lowercase()) {
             None => return,
             Some(Ok(())) => "OK".to_owned(),
@@ -112,7 +108,7 @@ impl<O: Owner> Core<O> {
     }
 }
 
-pub(crate) fn encode_change(answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
+pub(super) fn encode_change(answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
     match &answers.concat()[..] {
         b"" => encoder.error(format!("ERR no such group or change: {USAGE}").as_bytes()),
         b"OK" => encoder.ok(),

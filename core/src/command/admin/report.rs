@@ -1,11 +1,14 @@
-//! Answers about the server itself: stages and INFO of all cores.
+//! Commands that query every core, such as INFO and PINION STAGES.
 //!
 //! Each core is asked through the mesh and answers in its next turn; the core of the connection puts the answers
 //! together. `PINION STAGES` answers, per core, an array of `[stage, "count", n, "sum_ns", n, "p50_ns", n, "p99_ns", n,
 //! "p999_ns", n, "max_ns", n]`, the nine stages in their order and then `total`, which is their exact sum. `PINION FLUSH`
 //! answers when every core has been asked to flush its memtables; they are flushed when INFO shows none of their bytes.
 
+use super::Context;
+use super::sample;
 use crate::ConnId;
+use crate::CoreId;
 use crate::cluster::owner::Owner;
 use crate::command::admin::info::{self, Seen};
 use crate::command::admin::memory::Memory;
@@ -13,6 +16,7 @@ use crate::command::admin::replicas;
 use crate::command::admin::slowness::Slowness;
 use crate::command::{CommandId, Report};
 use crate::connection::gathering::{Report as Kind, Shape};
+use crate::connection::router::ReplyRouter;
 use crate::exchange::message::{self, Subject};
 use crate::mesh::chore;
 use crate::observe::metrics::Counters;
@@ -21,8 +25,8 @@ use crate::observe::stages::{STAGES, Stage, StageFigures};
 use crate::observe::stalls::{CLASSES, PHASE_COUNT};
 use crate::observe::storage;
 use crate::observe::tally::Tally;
+use crate::observe::{Observer, TurnClock};
 use crate::protocol::resp::{Encoder, Protocol, Request};
-use crate::turn::Core;
 
 /// Numbers of one stage in an answer.
 const FIGURES: [&str; 6] = ["count", "sum_ns", "p50_ns", "p99_ns", "p999_ns", "max_ns"];
@@ -32,8 +36,8 @@ const fn numbers(figures: &StageFigures) -> [u64; FIGURES.len()] {
     [count, sum_nanos, p50_nanos, p99_nanos, p999_nanos, max_nanos]
 }
 
-impl<O: Owner> Core<O> {
-    pub(crate) fn report(&mut self, conn: ConnId, command: CommandId, report: Report, request: Request<'_>) {
+impl<O: Owner> Context<'_, O> {
+    pub fn report(&mut self, conn: ConnId, command: CommandId, report: Report, request: Request<'_>) {
         let (kind, subject) = match report {
             Report::Stages => (Kind::Stages, Subject::Stages),
             Report::StagesReset => (Kind::Done, Subject::ResetStages),
@@ -79,7 +83,7 @@ impl<O: Owner> Core<O> {
     }
 
     /// Asks every core, this one at once, and has the reply made of their answers.
-    pub(crate) fn ask_cores(
+    pub fn ask_cores(
         &mut self,
         conn: ConnId,
         command: CommandId,
@@ -87,52 +91,78 @@ impl<O: Owner> Core<O> {
         subject: Subject,
         detail: &[u8],
     ) {
-        self.portion.take_report();
-        let gathering = self.gather_cores(conn, command, kind);
-        let own = u32::from(self.id.0);
+        self.connections.portion().take_report();
+        let gathering =
+            self.connections.gather(conn, command, Shape::Cores(kind), self.settings.cores.into());
+        let own = u32::from(self.settings.core.0);
         if subject == Subject::Clients {
-            self.begin_listing(self.id.0, gathering, own, detail);
+            self.begin_listing(self.settings.core.0, gathering, own, detail);
         } else {
-            let mut answer = self.spare.take();
+            let mut answer = Vec::new();
             self.describe(subject, detail, &mut answer);
-            self.desk.deliver_answer(gathering, own, &answer);
-            self.spare.give(answer);
+            self.connections.router.deliver_answer(gathering, own, &answer);
         }
-        for core in (0..self.settings.cores).filter(|&core| core != self.id.0) {
-            self.questions.push((core, gathering, subject, detail.to_vec()));
+        for core in (0..self.settings.cores).filter(|&core| core != self.settings.core.0) {
+            self.state.questions.push((core, gathering, subject, detail.to_vec()));
         }
     }
 
     /// Has something carried out beside the cores.
-    pub(crate) fn chore(&mut self, conn: ConnId, command: CommandId, chore: chore::Chore) {
-        let gathering = self.gather(conn, command, Shape::Cores(Kind::Chore), 1);
-        self.chores.push((gathering, chore));
+    pub fn chore(&mut self, conn: ConnId, command: CommandId, chore: chore::Chore) {
+        let gathering = self.connections.gather(conn, command, Shape::Cores(Kind::Chore), 1);
+        self.state.chores.push((gathering, chore));
     }
 
     /// Sends the questions of this turn.
-    pub(crate) fn ask(&mut self, outbox: &mut crate::Outbox) {
-        for (ticket, chore) in self.chores.drain(..) {
+    pub fn ask(&mut self, outbox: &mut crate::Outbox) {
+        for (ticket, chore) in self.state.chores.drain(..) {
             outbox.chore(ticket, chore);
         }
-        for (core, gathering, subject, detail) in self.questions.drain(..) {
+        for (core, gathering, subject, detail) in self.state.questions.drain(..) {
             let mut question = outbox.buffer();
             message::put_question(&mut question, gathering, u32::from(core), subject, &detail);
             outbox.message(crate::CoreId(core), question);
         }
     }
 
+    /// Answers the question of a sibling core.
+    pub fn answer_core(
+        &mut self,
+        from: CoreId,
+        gathering: u32,
+        part: u32,
+        subject: Subject,
+        detail: &[u8],
+        outbox: &mut crate::Outbox,
+    ) {
+        if subject == Subject::Clients {
+            return self.begin_listing(from.0, gathering, part, detail);
+        }
+        let mut answer = outbox.buffer();
+        message::begin_answer(&mut answer, gathering, part);
+        self.describe(subject, detail, &mut answer);
+        outbox.message(from, answer);
+    }
+
+    fn counters(&self) -> Counters {
+        counters(&self.connections.router, self.owner, self.observer, self.clock)
+    }
+
     /// Appends what this core knows about a subject.
-    pub(crate) fn describe(&mut self, subject: Subject, detail: &[u8], out: &mut Vec<u8>) {
+    pub fn describe(&mut self, subject: Subject, detail: &[u8], out: &mut Vec<u8>) {
         match subject {
             Subject::Stages => {
-                let per_micro = self.ticks.per_micro();
-                let figures = STAGES.iter().map(|&stage| self.stages.figures(stage, per_micro));
-                for figures in figures.chain([self.stages.whole(per_micro)]) {
+                let per_micro = self.clock.ticks.per_micro();
+                let figures = STAGES.iter().map(|&stage| self.observer.stages.figures(stage, per_micro));
+                for figures in figures.chain([self.observer.stages.whole(per_micro)]) {
                     numbers(&figures).iter().for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
                 }
             }
-            Subject::ResetStages => self.forget_durations(),
-            Subject::Latency => self.sample().write(out),
+            Subject::ResetStages => self.observer.reset_durations(&mut self.connections.router.tally),
+            Subject::Latency => {
+                sample(self.settings.core, &self.connections.router, self.observer, self.clock.now.mono)
+                    .write(out)
+            }
             Subject::Storage => self.owner.storage().write(out),
             Subject::Groups => self.describe_groups(detail, out),
             Subject::Group => self.change_group(detail, out),
@@ -140,79 +170,42 @@ impl<O: Owner> Core<O> {
             Subject::Reap => self.owner.set_reaping(true),
             Subject::ReapNothing => self.owner.set_reaping(false),
             Subject::Kill => self.kill_clients(detail, out),
-            Subject::Unblock => self.unblock_client(detail, out),
-            Subject::Spikes => self.spikes.write(out),
+            Subject::Unblock => self.connections.unblock_client(detail, out),
+            Subject::Spikes => self.observer.spikes.write(out),
             Subject::ResetSpikes => self.reset_spikes(detail, out),
             // A list takes several turns.
             Subject::Clients => unreachable!("a list is begun elsewhere"),
             Subject::ResetStatistics => {
-                self.counted_before = self.counters();
-                self.desk.tally.reset();
+                self.observer.counted_before = self.counters();
+                self.connections.router.tally.reset();
             }
-            Subject::Denials => self.denied.write(out),
-            Subject::ResetDenials => self.denied.reset(),
+            Subject::Denials => self.access.denied.write(out),
+            Subject::ResetDenials => self.access.denied.reset(),
             Subject::Look => {}
-            Subject::SlowLog => slow::write(self.slow.log(), out),
-            Subject::ResetSlowLog => self.slow.reset_log(),
-            Subject::Slowest => slow::write(self.slow.slowest(), out),
-            Subject::ResetSlowest => self.slow.reset_slowest(),
+            Subject::SlowLog => slow::write(self.observer.slow.log(), out),
+            Subject::ResetSlowLog => self.observer.slow.reset_log(),
+            Subject::Slowest => slow::write(self.observer.slow.slowest(), out),
+            Subject::ResetSlowest => self.observer.slow.reset_slowest(),
             Subject::Counters | Subject::Tally => {
-                self.counters().since(&self.counted_before).write(out);
-                self.desk.tally.write(subject == Subject::Tally, out);
+                self.counters().since(&self.observer.counted_before).write(out);
+                self.connections.router.tally.write(subject == Subject::Tally, out);
             }
-        }
-    }
-
-    /// What was counted at the desk since the start: cheap enough for every turn.
-    #[must_use]
-    pub fn counted(&self) -> &Counters {
-        &self.desk.counters
-    }
-
-    /// The counters, with what is held at this moment.
-    #[must_use]
-    pub fn counters(&self) -> Counters {
-        let owner = self.owner.report();
-        let [commands_per_second, input_bytes_per_second, output_bytes_per_second] =
-            self.pace.per_second(self.now.mono, self.paced());
-        Counters {
-            connections: self.desk.conns.len() as u64,
-            unsent_bytes: self.desk.unsent_bytes() as u64,
-            memtable_bytes: owner.memtable_bytes,
-            cache_bytes: owner.cache_bytes,
-            log_bytes: owner.log_bytes,
-            proposal_bytes: owner.proposal_bytes,
-            groups: owner.groups,
-            groups_damaged: owner.groups_damaged,
-            groups_halted: owner.groups_halted,
-            groups_changing: owner.groups_changing,
-            groups_asleep: owner.groups_asleep,
-            entries_read_back: owner.entries_read_back,
-            snapshots_taken: owner.snapshots_taken,
-            tables_damaged: owner.tables_damaged,
-            cores_without_space: u64::from(owner.no_space),
-            keyspace_hits: owner.lookups.0,
-            keyspace_misses: owner.lookups.1,
-            expired_keys: owner.expired_keys,
-            commands_per_second,
-            input_bytes_per_second,
-            output_bytes_per_second,
-            ..self.desk.counters
         }
     }
 
     /// Encodes the reports whose last answer came.
-    pub(crate) fn finish_reports(&mut self) {
-        for gathering in std::mem::take(&mut self.desk.reports) {
-            let flight = self.desk.flights.start(None);
-            self.desk.flights.hold(flight);
-            let Some((kind, answers)) = self.desk.take_report(gathering) else {
-                self.desk.mark(self.id, flight, Stage::Apply, self.counter());
-                self.desk.refuse_report(gathering, flight);
+    pub fn finish_reports(&mut self) {
+        for gathering in std::mem::take(&mut self.connections.router.reports) {
+            let flight = self.connections.router.flights.start(None);
+            self.connections.router.flights.hold(flight);
+            let Some((kind, answers)) = self.connections.router.take_report(gathering) else {
+                self.connections.router.mark(self.settings.core, flight, Stage::Apply, self.clock.counter());
+                self.connections.router.refuse_report(gathering, flight);
                 continue;
             };
-            let conn = self.desk.gatherings.get_mut(gathering).conn;
-            let protocol = self.desk.conns.get(conn).map_or(Protocol::Resp2, |conn| conn.protocol());
+            let conn = self.connections.router.gatherings.get_mut(gathering).conn;
+            let protocol =
+                self.connections.router.conns.get(conn).map_or(Protocol::Resp2, |conn| conn.protocol());
             let mut encoded = Vec::new();
             let mut encoder = Encoder::new(&mut encoded, protocol);
             match kind {
@@ -227,7 +220,7 @@ impl<O: Owner> Core<O> {
                 Kind::Spikes(ask, words) => self.encode_spikes(ask, &words, &answers, &mut encoder),
                 Kind::Monitor => {
                     encoder.ok();
-                    self.begin_monitoring(conn);
+                    self.connections.begin_monitoring(conn);
                 }
                 Kind::Clients(told) => told.encode(&answers, &mut encoder),
                 Kind::Stages => encode_stages(&answers, &mut encoder),
@@ -240,15 +233,15 @@ impl<O: Owner> Core<O> {
                 Kind::Slowness(kind) => self.encode_slowness(kind, &answers, &mut encoder),
                 Kind::Info(sections) => encoder.verbatim(self.info(&answers, &sections).as_bytes()),
             }
-            self.desk.mark(self.id, flight, Stage::Apply, self.counter());
-            self.desk.finish_report(gathering, flight, &encoded);
+            self.connections.router.mark(self.settings.core, flight, Stage::Apply, self.clock.counter());
+            self.connections.router.finish_report(gathering, flight, &encoded);
         }
     }
 
     fn memory(&self, answers: &[Vec<u8>]) -> Memory {
         let mut counters = Counters::default();
         answers.iter().for_each(|answer| counters.add(&answer[..Counters::COUNT * 8]));
-        Memory::of(&counters, &self.settings)
+        Memory::of(&counters, self.settings)
     }
 
     fn info(&self, answers: &[Vec<u8>], sections: &[Vec<u8>]) -> String {
@@ -259,11 +252,48 @@ impl<O: Owner> Core<O> {
             tally.add(commands);
         }
         let phases = CLASSES[..PHASE_COUNT].iter();
-        let stalls: Vec<String> =
-            phases.map(|&phase| format!("{}={}", phase.name(), self.stalls.of(phase).count())).collect();
-        let ticks_per_micro = self.ticks.per_micro();
+        let stalls: Vec<String> = phases
+            .map(|&phase| format!("{}={}", phase.name(), self.observer.stalls.of(phase).count()))
+            .collect();
+        let ticks_per_micro = self.clock.ticks.per_micro();
         let seen = Seen { counters: &counters, tally: &tally, ticks_per_micro, stalls: &stalls.join(",") };
-        info::render(&seen, &self.settings, self.now, sections)
+        info::render(&seen, self.settings, self.clock.now, sections)
+    }
+}
+
+/// The counters, with what is held at this moment.
+pub fn counters(
+    router: &ReplyRouter,
+    owner: &impl Owner,
+    observer: &Observer,
+    clock: &TurnClock,
+) -> Counters {
+    let owner = owner.report();
+    let [commands_per_second, input_bytes_per_second, output_bytes_per_second] =
+        observer.rates(&router.counters, clock);
+    Counters {
+        connections: router.conns.len() as u64,
+        unsent_bytes: router.unsent_bytes() as u64,
+        memtable_bytes: owner.memtable_bytes,
+        cache_bytes: owner.cache_bytes,
+        log_bytes: owner.log_bytes,
+        proposal_bytes: owner.proposal_bytes,
+        groups: owner.groups,
+        groups_damaged: owner.groups_damaged,
+        groups_halted: owner.groups_halted,
+        groups_changing: owner.groups_changing,
+        groups_asleep: owner.groups_asleep,
+        entries_read_back: owner.entries_read_back,
+        snapshots_taken: owner.snapshots_taken,
+        tables_damaged: owner.tables_damaged,
+        cores_without_space: u64::from(owner.no_space),
+        keyspace_hits: owner.lookups.0,
+        keyspace_misses: owner.lookups.1,
+        expired_keys: owner.expired_keys,
+        commands_per_second,
+        input_bytes_per_second,
+        output_bytes_per_second,
+        ..router.counters
     }
 }
 

@@ -4,31 +4,15 @@
 //! name, "client", address, "name", name, "arguments", [argument, …], "stages_ns", [stage, n, …, "total", n]]`, the nine
 //! stages in their order and then `total`, which is their exact sum.
 
+use super::Context;
 use crate::cluster::owner::Owner;
+pub use crate::connection::report::Slowness;
 use crate::observe::slow::{self, Record, sketch};
 use crate::observe::stages::STAGES;
 use crate::protocol::resp::Encoder;
-use crate::turn::Core;
 
-/// What is made of the slow requests of all cores.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Slowness {
-    /// SLOWLOG GET.
-    Log {
-        /// Entries, at most.
-        count: usize,
-    },
-    /// SLOWLOG LEN.
-    Len,
-    /// PINION SLOWEST.
-    Slowest {
-        /// Requests, at most.
-        count: usize,
-    },
-}
-
-impl<O: Owner> Core<O> {
-    pub(crate) fn encode_slowness(&self, kind: Slowness, answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
+impl<O: Owner> Context<'_, O> {
+    pub fn encode_slowness(&self, kind: Slowness, answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
         let records = slow::read(answers);
         let log_max = self.live.slowlog_max;
         match kind {

@@ -1,5 +1,6 @@
-//! LATENCY: what took long on any core, and how long commands take.
+//! LATENCY: slow events on any core, and latency histograms per command.
 
+use super::Context;
 use crate::ConnId;
 use crate::cluster::owner::Owner;
 use crate::command::{CommandId, LatencyAsk};
@@ -9,7 +10,6 @@ use crate::observe::metrics::Counters;
 use crate::observe::spikes::{self, Event, History};
 use crate::observe::tally::{Row, Tally};
 use crate::protocol::resp::{Encoder, Request};
-use crate::turn::Core;
 
 /// Words, each behind its length, as a question carries them.
 fn write_words(words: &[Vec<u8>]) -> Vec<u8> {
@@ -26,14 +26,8 @@ fn read_words(mut bytes: &[u8]) -> Vec<Vec<u8>> {
     words
 }
 
-impl<O: Owner> Core<O> {
-    pub(crate) fn ask_spikes(
-        &mut self,
-        conn: ConnId,
-        command: CommandId,
-        ask: LatencyAsk,
-        request: Request<'_>,
-    ) {
+impl<O: Owner> Context<'_, O> {
+    pub fn ask_spikes(&mut self, conn: ConnId, command: CommandId, ask: LatencyAsk, request: Request<'_>) {
         let words: Vec<Vec<u8>> = request.args(2).map(<[u8]>::to_vec).collect();
         let (subject, detail) = match ask {
             LatencyAsk::Reset => (Subject::ResetSpikes, write_words(&words)),
@@ -43,11 +37,11 @@ impl<O: Owner> Core<O> {
         self.ask_cores(conn, command, Kind::Spikes(ask, words), subject, &detail);
     }
 
-    pub(crate) fn reset_spikes(&mut self, detail: &[u8], out: &mut Vec<u8>) {
-        self.spikes.reset(&read_words(detail), out);
+    pub fn reset_spikes(&mut self, detail: &[u8], out: &mut Vec<u8>) {
+        self.observer.spikes.reset(&read_words(detail), out);
     }
 
-    pub(crate) fn encode_spikes(
+    pub fn encode_spikes(
         &self,
         ask: LatencyAsk,
         words: &[Vec<u8>],
@@ -57,7 +51,7 @@ impl<O: Owner> Core<O> {
         match ask {
             LatencyAsk::Reset => return encoder.integer(i64::from(spikes::count_forgotten(answers))),
             LatencyAsk::Histogram => {
-                return encode_histograms(words, answers, self.ticks.per_micro(), encoder);
+                return encode_histograms(words, answers, self.clock.ticks.per_micro(), encoder);
             }
             _ => {}
         }
@@ -69,7 +63,7 @@ impl<O: Owner> Core<O> {
                 encoder.verbatim(spikes::doctor(&events, self.live.latency_monitor_millis).as_bytes());
             }
             (LatencyAsk::Graph, Some((event, history))) => {
-                encoder.verbatim(spikes::graph(event, &history, self.now.wall_ms / 1_000).as_bytes());
+                encoder.verbatim(spikes::graph(event, &history, self.clock.now.wall_ms / 1_000).as_bytes());
             }
             (LatencyAsk::Graph, None) => {
                 let name = words.first().map_or(&b""[..], |name| name);

@@ -1,5 +1,6 @@
-//! ACL, and how connections follow their users.
+//! ACL subcommands, and the log of denied requests.
 
+use super::Context;
 use crate::ConnId;
 use crate::acl::{self, Denial, Reason, answer, encode_denials, merged, read_denials};
 use crate::cluster::owner::Owner;
@@ -7,15 +8,13 @@ use crate::command::{AclAsk, CommandError, CommandId};
 use crate::connection::gathering::Report as Kind;
 use crate::exchange::message::Subject;
 use crate::mesh::chore::Chore;
-use crate::planted;
 use crate::protocol::resp::{Encoder, Request, parse_i64};
-use crate::turn::Core;
 
 /// Entries that ACL LOG shows unless it is told.
 const LOG_SHOWN: i64 = 10;
 
-impl<O: Owner> Core<O> {
-    pub(crate) fn acl(&mut self, conn: ConnId, command: CommandId, ask: AclAsk, request: Request<'_>) {
+impl<O: Owner> Context<'_, O> {
+    pub fn acl(&mut self, conn: ConnId, command: CommandId, ask: AclAsk, request: Request<'_>) {
         let done = match ask {
             AclAsk::SetUser => self.set_user(conn, &request),
             AclAsk::DelUser => self.delete_users(conn, command, &request),
@@ -31,7 +30,7 @@ impl<O: Owner> Core<O> {
             _ => self.tell_users(conn, ask, &request),
         };
         if let Err(error) = done {
-            self.refuse(conn, &error);
+            self.connections.refuse(conn, &error);
         }
     }
 
@@ -41,17 +40,23 @@ impl<O: Owner> Core<O> {
         ask: AclAsk,
         request: &Request<'a>,
     ) -> Result<(), CommandError<'a>> {
-        let Some(connection) = self.desk.conns.get(conn) else { return Ok(()) };
+        let Some(connection) = self.connections.router.conns.get(conn) else { return Ok(()) };
         let client = &connection.session.client;
-        let mut reply = std::mem::take(&mut self.reply);
+        let mut reply = std::mem::take(&mut self.state.reply);
         reply.clear();
         let mut encoder = Encoder::new(&mut reply, client.protocol);
-        let told = answer(ask, request, &client.identity, &self.users, &mut self.passwords, &mut encoder);
+        let told = answer(
+            ask,
+            request,
+            &client.identity,
+            &self.access.users,
+            &mut self.access.passwords,
+            &mut encoder,
+        );
         if told.is_ok() {
-            let (flight, start) = (self.own_flight(), self.start_ticks(conn));
-            self.desk.answer_encoded(conn, start, flight, &reply);
+            self.connections.answer_encoded(conn, &reply);
         }
-        self.reply = reply;
+        self.state.reply = reply;
         told
     }
 
@@ -60,10 +65,9 @@ impl<O: Owner> Core<O> {
         if acl::has_blanks(name) {
             return Err(CommandError::Text("ERR Usernames can't contain spaces or null characters"));
         }
-        let changed = self.users.published().update(|users| users.with(name, request.args(3)));
-        self.look_at_users();
-        let flight = self.own_flight();
-        self.answer_here(conn, flight, |encoder| match changed {
+        let changed = self.access.users.published().update(|users| users.with(name, request.args(3)));
+        self.refresh_users();
+        self.connections.answer(conn, |encoder| match changed {
             Ok(()) => encoder.ok(),
             Err(error) => encoder.error(&error.text()),
         });
@@ -86,9 +90,9 @@ impl<O: Owner> Core<O> {
             deleted = gone;
             Ok::<_, CommandError<'a>>(users)
         };
-        self.users.published().update(without)?;
+        self.access.users.published().update(without)?;
         self.ask_cores(conn, command, Kind::Counted(deleted), Subject::Look, &[]);
-        self.look_at_users();
+        self.refresh_users();
         Ok(())
     }
 
@@ -112,52 +116,24 @@ impl<O: Owner> Core<O> {
         Ok(())
     }
 
-    pub(crate) fn encode_denials(&self, count: usize, answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
+    pub fn encode_denials(&self, count: usize, answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
         let denials = merged(read_denials(answers), self.live.acl_log_max);
-        encode_denials(&denials[..count.min(denials.len())], self.now.wall_ms, encoder);
+        encode_denials(&denials[..count.min(denials.len())], self.clock.now.wall_ms, encoder);
     }
 
     /// Notes that a connection was refused something; `username` if it tried to act for another user than its own.
-    pub(crate) fn note_denial(
-        &mut self,
-        conn: ConnId,
-        reason: Reason,
-        object: &[u8],
-        username: Option<&[u8]>,
-    ) {
-        let counters = &mut self.desk.counters;
+    pub fn note_denial(&mut self, conn: ConnId, reason: Reason, object: &[u8], username: Option<&[u8]>) {
+        let counters = &mut self.connections.router.counters;
         match reason {
             Reason::Command => counters.denied_commands += 1,
             Reason::Key => counters.denied_keys += 1,
             Reason::Auth => counters.denied_logins += 1,
         }
-        let Some(connection) = self.desk.conns.get(conn) else { return };
+        let Some(connection) = self.connections.router.conns.get(conn) else { return };
         let own = connection.session.client.identity.user();
         let client = self.client_line(connection);
-        let denial = Denial::new(reason, object, username.unwrap_or(own.name()), self.now.wall_ms, client);
-        self.denied.note(denial, self.live.acl_log_max);
-    }
-
-    /// Whether protected mode is in force: anybody who came would be let in.
-    pub(crate) fn keeps_strangers_out(&self) -> bool {
-        self.settings.protected && self.users.default_user().is_open() && !planted::is("strangers-let-in")
-    }
-
-    /// Takes over users that changed. A connection whose user is gone is answered what it is owed, and ends. So does one from another
-    /// machine that has not logged in by the time when protected mode comes into force.
-    pub(crate) fn look_at_users(&mut self) {
-        if !self.users.look() {
-            return;
-        }
-        let keeps_strangers_out = self.keeps_strangers_out();
-        let Self { users, desk, .. } = self;
-        let left = |connection: &mut crate::connection::conn::Connection| {
-            let identity = &mut connection.session.client.identity;
-            let is_stranger = !connection.session.peer.is_local() && !identity.is_proven();
-            let stays = identity.follow(users) && !(is_stranger && keeps_strangers_out);
-            (!stays).then_some(connection.id)
-        };
-        let left: Vec<ConnId> = desk.conns.iter_mut().filter_map(left).collect();
-        left.into_iter().for_each(|conn| self.drain(conn));
+        let denial =
+            Denial::new(reason, object, username.unwrap_or(own.name()), self.clock.now.wall_ms, client);
+        self.access.denied.note(denial, self.live.acl_log_max);
     }
 }

@@ -1,13 +1,13 @@
-//! Replies that are made of what every core answers. What the cores have answered is held within the budget of replies.
+//! Collects the answers of all cores to an admin command, within the reply memory budget.
 
-use super::{Desk, refuse};
+use super::{ReplyRouter, refuse};
 use crate::connection::conn::UNSENT_BYTES_CROWDED;
 use crate::connection::gathering::{Report, Step};
 
 /// Reports up to this length are not refused to who takes what is sent: they tell why others are.
 const SHORT_REPORT_BYTES: usize = 16 << 10;
 
-impl Desk {
+impl ReplyRouter {
     /// Takes the answer of a core to a question.
     pub fn deliver_answer(&mut self, gathering: u32, part: u32, bytes: &[u8]) {
         let used = self.unsent_bytes + self.gathered_bytes;

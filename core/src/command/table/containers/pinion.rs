@@ -1,11 +1,11 @@
 //! PINION.
 
 use super::super::{EMPTY, Spec};
+use crate::command::FAMILIES;
 use crate::command::action::{Action, Report};
 use crate::command::error::CommandError;
 use crate::command::parse::few_names;
 use crate::resp::{Request, parse_i64};
-use crate::series::FAMILIES;
 
 pub(in crate::command::table) const PINION: &[Spec] = &[
     Spec {

@@ -1,16 +1,22 @@
-//! When flights pass their stages: those of this core, of its siblings, and of other nodes.
+//! Records the stage timestamps of flights from this core, its siblings and other nodes.
 
 use pinion_shard::{CoreId, Milestone};
 
-use super::Desk;
+use super::Responder;
 use crate::cluster::peers::is_guest;
+use crate::exchange::flight::{Flights, Recipient};
 use crate::observe::stages::{Stage, Trail};
 use crate::planted;
 
-impl Desk {
-    fn trail_of(&mut self, core: CoreId, flight: u32) -> Option<&mut Trail> {
+impl Responder {
+    fn trail_of<'a>(
+        &'a mut self,
+        flights: &'a mut Flights<impl Recipient>,
+        core: CoreId,
+        flight: u32,
+    ) -> Option<&'a mut Trail> {
         if core == self.core {
-            Some(&mut self.flights.get_mut(flight).trail)
+            Some(&mut flights.get_mut(flight).trail)
         } else if is_guest(core) {
             self.guests.trails.get_mut(&(core, flight))
         } else {
@@ -19,8 +25,15 @@ impl Desk {
     }
 
     /// Notes that a flight of any core passed a stage here.
-    pub fn mark(&mut self, core: CoreId, flight: u32, stage: Stage, ticks: u64) {
-        if let Some(trail) = self.trail_of(core, flight) {
+    pub fn mark(
+        &mut self,
+        flights: &mut Flights<impl Recipient>,
+        core: CoreId,
+        flight: u32,
+        stage: Stage,
+        ticks: u64,
+    ) {
+        if let Some(trail) = self.trail_of(flights, core, flight) {
             trail.mark(stage, ticks);
         }
     }
@@ -40,9 +53,9 @@ impl Desk {
     }
 
     /// Notes what the groups did since the last call, from `begun` to `now`. What disks and followers confirmed was there when they began.
-    pub fn mark_answered(&mut self, begun: u64, now: u64) {
+    pub fn mark_answered(&mut self, flights: &mut Flights<impl Recipient>, begun: u64, now: u64) {
         while let Some((core, flight, milestone)) = self.reached.pop() {
-            let Some(trail) = self.trail_of(core, flight) else { continue };
+            let Some(trail) = self.trail_of(flights, core, flight) else { continue };
             match milestone {
                 Milestone::Proposed => trail.mark(Stage::Propose, now),
                 Milestone::Stable => trail.mark(Stage::Persist, begun),
@@ -50,7 +63,7 @@ impl Desk {
             }
         }
         for flight in self.answered.drain(..) {
-            mark_applied(&mut self.flights.get_mut(flight).trail, begun, now);
+            mark_applied(&mut flights.get_mut(flight).trail, begun, now);
         }
         for outgoing in &mut self.outgoing {
             for &flight in &outgoing.answered[outgoing.marked..] {

@@ -1,0 +1,81 @@
+//! Requests to add, replace or remove a node.
+//!
+//! The requester repeats its request until the member list shows the change. A node is not removed
+//! if a group could lose its quorum without it.
+
+use pinion_shard::members::Level;
+use pinion_shard::{CATALOG_GROUP, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, Unchanged};
+
+use super::Cluster;
+use super::owner::Owner;
+use super::peering::{Peering, Place};
+use crate::protocol::card::Change;
+
+impl Cluster {
+    /// Starts a membership change that `guest` requested, or sends it the reason for a refusal.
+    pub fn change_members(
+        &mut self,
+        owner: &mut impl Owner,
+        guest: CoreId,
+        node: NodeId,
+        level: Level,
+        change: Change,
+    ) {
+        let Some(peering) = &mut self.peering else { return };
+        let is_there = |gone: &NodeId| *gone == self.node || peering.links.place_of(*gone).is_some();
+        let needs = |gone: u64| peering.group_that_needs(NodeId(gone), owner, &is_there);
+        let needed_by =
+            if let Change::Join(Some(gone)) | Change::Remove(gone) = change { needs(gone) } else { None };
+        let changed = match change {
+            Change::Join(Some(gone)) if is_there(&NodeId(gone)) => {
+                Err(format!("node {gone:012x} is there: another one takes its place only when it is lost"))
+            }
+            // It asks again.
+            Change::Join(_) if needed_by.is_some() => Ok(()),
+            Change::Remove(gone) if let Some(group) = needed_by => Err(format!(
+                "group {group} may have no majority without node {gone:012x}: try again when `pinionctl cluster status` shows its other voters up; \
+                 where only two vote, add a third first"
+            )),
+            Change::Join(gone) => owner.admit(node, level, gone.map(NodeId)).or_else(refusal),
+            Change::Remove(gone) => owner.dismiss(NodeId(gone)).or_else(refusal),
+        };
+        peering.links.answer_change(guest, changed.err().as_deref());
+    }
+}
+
+impl Peering {
+    /// A group that may be left without a majority of members that are there, if `gone` were none any more: who is no member is not let in
+    /// again.
+    fn group_that_needs(
+        &self,
+        gone: NodeId,
+        owner: &impl Owner,
+        is_there: &dyn Fn(&NodeId) -> bool,
+    ) -> Option<GroupId> {
+        let members = owner.members().filter(|members| members.has(gone))?;
+        let all: Vec<u64> = members.replicas.iter().map(|member| member.node().0).collect();
+        let depend = |voters: &[u64]| {
+            let known = || voters.iter().copied().filter(|voter| *voter > 0).map(NodeId);
+            let left = known().filter(|voter| *voter != gone && members.has(*voter) && is_there(voter));
+            voters.contains(&gone.0) && left.count() <= known().count() / 2
+        };
+        let is_lost = !is_there(&gone);
+        // Who seems lost may come back, and commit its own removal: the others must be a majority before that is logged.
+        if (!is_lost && depend(&all)) || owner.catalog_voters().is_some_and(|voters| depend(&voters)) {
+            return Some(CATALOG_GROUP);
+        }
+        let needs = |Place { led, .. }: &Place| {
+            // The catalog has a majority of all members without who is lost; that says nothing of a group that only some have.
+            let is_shown = is_lost && all.iter().all(|member| led.voters.contains(member));
+            // Who hears no leader does not know who votes.
+            let is_known = led.by.is_some() && led.is_settled;
+            !is_shown && (!is_known || depend(&led.voters))
+        };
+        (FIRST_DATA_GROUP.0..).zip(&self.led).find(|(_, place)| needs(place)).map(|(group, _)| GroupId(group))
+    }
+}
+
+/// Who is to ask again is told nothing else.
+fn refusal(unchanged: Unchanged) -> Result<(), String> {
+    if unchanged == Unchanged::Later { Ok(()) } else { Err(unchanged.to_string()) }
+}

@@ -1,0 +1,116 @@
+//! One core's connections to the other nodes, and its view of which node leads each data group.
+//!
+//! The view changes only in [`Peering::refresh`], at the start of a turn. So all requests of a turn
+//! for one group go to the same node.
+
+use std::sync::Arc;
+
+use pinion_shard::{CoreId, GroupId, Led, NodeId, Term};
+use pinion_wal::Mono;
+
+use super::owner::Owner;
+use super::peers::leaders::{Leaders, place_of};
+use super::peers::links::Links;
+use super::peers::{Neighbours, PLACES_MAX};
+use crate::protocol::card::{Card, PROTOCOL_OF_COPIES};
+
+/// The leader of a data group.
+#[derive(Clone, Copy)]
+pub struct Place {
+    pub led: Led,
+    /// The index of the leader's link, if the leader is another node and is reachable.
+    pub away: Option<usize>,
+}
+
+/// The links and the leader view of one core.
+pub struct Peering {
+    pub links: Links,
+    /// The leader of each data group, as of this turn.
+    pub led: Vec<Place>,
+    /// The leaders as all cores of this node report them.
+    pub leaders: Arc<Leaders>,
+    /// The version of `leaders` that `led` reflects. `None` forces a refresh.
+    version: Option<u64>,
+}
+
+impl Peering {
+    pub fn new(neighbours: &Neighbours, core: CoreId) -> Self {
+        let own = Card { core: core.0, ..neighbours.card.clone() };
+        Self {
+            links: Links::new(own, &neighbours.addresses, neighbours.unsent_bytes_max)
+                .holding_back_from(neighbours.ahead_bytes_max),
+            led: Vec::new(),
+            leaders: neighbours.leaders.clone(),
+            version: None,
+        }
+    }
+
+    /// Updates the view if a leader or a link changed, and returns whether it did.
+    ///
+    /// `owes_replies` is called with the link of each node that lost a leadership. If it returns
+    /// true, the link is closed early when that node is unresponsive.
+    pub(super) fn refresh(&mut self, now: Mono, mut owes_replies: impl FnMut(usize) -> bool) -> bool {
+        let version = self.leaders.version();
+        if self.version.replace(version) == Some(version) {
+            return false;
+        }
+        let Self { links, leaders, led, .. } = self;
+        links.meet(&leaders.met(), now);
+        let all = leaders.all();
+        let mut deposed = [false; PLACES_MAX];
+        let changed = led.iter().zip(&all).filter(|(before, led)| before.led.by != led.by);
+        changed.filter_map(|(before, _)| before.away).for_each(|place| deposed[place] = true);
+        for place in (0..PLACES_MAX).filter(|&place| deposed[place] && owes_replies(place)) {
+            links.depose(place, now);
+        }
+        led.clear();
+        let away = |led: &Led| led.by.and_then(|node| links.place_of(node));
+        led.extend(all.into_iter().map(|led| Place { led, away: away(&led) }));
+        true
+    }
+
+    /// Makes the next turn refresh the view.
+    pub const fn invalidate(&mut self) {
+        self.version = None;
+    }
+
+    /// Queues the Raft frames of this core's groups, and takes over their members and leaders.
+    pub fn follow_groups(&mut self, owner: &mut impl Owner, now: Mono) {
+        let Self { links, leaders, version, .. } = self;
+        if let Some(members) = owner.members().filter(|members| members.version > links.members_version()) {
+            links.follow(members);
+            *version = None;
+        }
+        if links.is_ahead() {
+            owner.raise_level(&|node| links.level_of(node, now));
+        }
+        for outgoing in owner.take_outgoing() {
+            links.frame(outgoing.to, outgoing.urgency, &outgoing.frame);
+        }
+        for (group, led) in owner.take_leaders() {
+            leaders.note(group, led);
+        }
+    }
+
+    /// How many other nodes have every write that was answered, at least.
+    pub fn copies(&self) -> usize {
+        self.led.iter().map(|place| place.led.copies).min().unwrap_or(0)
+    }
+
+    /// Whether the leader of the data group in `place` knows what WAIT asks.
+    pub fn tells_copies(&self, place: usize) -> bool {
+        let Some(away) = self.led.get(place).and_then(|place| place.away) else { return true };
+        self.links.cards().nth(away).flatten().is_some_and(|card| card.protocol >= PROTOCOL_OF_COPIES)
+    }
+
+    /// What the other members said of themselves, as far as they were ever reached.
+    pub fn cards(&self) -> impl Iterator<Item = &Card> {
+        self.links.cards().flatten()
+    }
+
+    /// Whether a group is led in `term` by `node`.
+    pub fn is_led(&self, group: GroupId, node: NodeId, term: Term) -> bool {
+        let place = place_of(group).and_then(|place| self.led.get(place));
+        place.is_some_and(|place| (place.led.by, place.led.term) == (Some(node), term))
+    }
+}

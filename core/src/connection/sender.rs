@@ -1,0 +1,48 @@
+//! Passes the reads and writes of a connection to the exchange.
+//!
+//! A read observes the connection's earlier writes to the same group, and none of its later ones.
+//! A read without outstanding writes executes before the batches of its turn. Any other read waits
+//! for the batch that holds the connection's last write.
+
+use pinion_shard::{Command, Read};
+
+use super::Connections;
+use super::conn::After;
+use super::waiter::Waiter;
+use crate::cluster::Cluster;
+use crate::cluster::route::Route;
+use crate::exchange::Exchange;
+use crate::{ConnId, planted};
+
+/// The connections together with the parts that send their operations.
+pub struct Sender<'a> {
+    pub connections: &'a mut Connections,
+    pub exchange: &'a mut Exchange,
+    pub cluster: &'a Cluster,
+}
+
+impl Sender<'_> {
+    /// Queues a write, and remembers it for the connection's later reads.
+    #[inline]
+    pub fn write(&mut self, conn: ConnId, route: Route, command: &Command<'_>, waiter: Waiter) {
+        let Connections { router, turn, .. } = self.connections;
+        router.counters.writes += 1;
+        let written = self.exchange.write(self.cluster, route, command, waiter, &mut router.flights);
+        if let Some(connection) = router.conns.get_mut(conn) {
+            connection.wrote(route.group, *turn, written.flight, written.position);
+        }
+    }
+
+    /// Queues a read that observes the connection's earlier writes.
+    #[inline]
+    pub fn read(&mut self, conn: ConnId, route: Route, read: &Read<'_>, waiter: Waiter) {
+        let Connections { router, turn, .. } = self.connections;
+        router.counters.reads += 1;
+        let Some(connection) = router.reader(conn) else { return };
+        let after = match connection.read_after(route.group, *turn) {
+            _ if planted::is("read-forgets-own-write") => After::Nothing,
+            after => after,
+        };
+        self.exchange.read(self.cluster, route, read, after, waiter, &mut router.flights);
+    }
+}

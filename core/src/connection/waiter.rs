@@ -1,0 +1,38 @@
+//! The recipients of the replies that the exchange collects.
+
+use super::conn::Place;
+use crate::ConnId;
+use crate::command::CommandId;
+use crate::exchange::flight::Recipient;
+
+/// Who gets a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Waiter {
+    /// A place of a connection.
+    Conn {
+        /// The connection.
+        conn: ConnId,
+        /// The place in its order of replies.
+        place: Place,
+        /// The command, which decides how a reply looks.
+        command: CommandId,
+    },
+    /// One part of a reply that is put together from several.
+    Part {
+        /// The gathering.
+        gathering: u32,
+        /// Which part.
+        part: u32,
+    },
+    /// All clients in WAIT.
+    Census {
+        /// Which data group was asked for its copies.
+        place: u32,
+    },
+    /// Nobody any more: it was answered.
+    Answered,
+}
+
+impl Recipient for Waiter {
+    const ANSWERED: Self = Self::Answered;
+}

@@ -1,0 +1,71 @@
+//! Buffers one turn's replies to requesters on other nodes.
+
+use std::collections::BTreeMap;
+
+use pinion_shard::{CoreId, Reply, ReplyError, ReplyTo};
+
+use super::Responder;
+use crate::exchange::message;
+use crate::observe::stages::Trail;
+
+/// What guests are answered in a turn.
+#[derive(Default)]
+pub struct Guests {
+    /// Items, by guest.
+    outgoing: Vec<(CoreId, Vec<u8>)>,
+    /// Bytes of values that may still be answered.
+    room: usize,
+    /// Of their flights that have no answer yet, by guest and flight.
+    pub trails: BTreeMap<(CoreId, u32), Trail>,
+    /// Flights that were answered and not marked yet.
+    pub answered: Vec<(CoreId, u32)>,
+    /// Trails that leave with the replies of this turn.
+    pub ended: Vec<((CoreId, u32), Trail)>,
+}
+
+impl Guests {
+    /// Keeps a reply until the end of the turn. Answers how many bytes it takes.
+    pub fn reply(&mut self, to: ReplyTo, reply: Reply<'_>) -> usize {
+        let reply = match reply {
+            // One alone may be large.
+            Reply::Bulk(bytes) | Reply::Nested(bytes)
+                if bytes.len() > self.room && !self.outgoing.is_empty() =>
+            {
+                Reply::Error(ReplyError::Overloaded)
+            }
+            reply => reply,
+        };
+        if self.answered.last() != Some(&(to.core, to.slot)) {
+            self.answered.push((to.core, to.slot));
+        }
+        let known = self.outgoing.iter().position(|(guest, _)| *guest == to.core);
+        let at = known.unwrap_or_else(|| {
+            self.outgoing.push((to.core, Vec::new()));
+            self.outgoing.len() - 1
+        });
+        let items = &mut self.outgoing[at].1;
+        let before = items.len();
+        message::put_reply(items, to.slot, to.index, reply);
+        let bytes = items.len() - before;
+        self.room = self.room.saturating_sub(bytes);
+        bytes
+    }
+}
+
+impl Responder {
+    /// Takes the replies to other nodes, and converts their timestamps with `convert`. Replies until
+    /// the next call may hold `room` bytes of values.
+    pub fn take_guest_replies(
+        &mut self,
+        room: usize,
+        convert: impl Fn(&Trail) -> Trail,
+    ) -> Vec<(CoreId, Vec<u8>)> {
+        for ((to, flight), trail) in self.guests.ended.drain(..) {
+            if let Some((_, items)) = self.guests.outgoing.iter_mut().find(|(guest, _)| *guest == to) {
+                message::put_trail(items, flight, &convert(&trail));
+            }
+        }
+        self.guests.room = room;
+        std::mem::take(&mut self.guests.outgoing)
+    }
+}
