@@ -1,6 +1,7 @@
 //! Other engines under the work that `pinion-bench storage` does with ours: one text of the work for both.
 
 mod fjall;
+#[cfg(feature = "rocksdb")]
 mod rocks;
 #[path = "../../../src/storage/work.rs"]
 mod work;
@@ -9,7 +10,6 @@ use clap::{Args, ValueEnum};
 
 use crate::Outcome;
 use fjall::Fjall;
-use rocks::Rocks;
 pub use work::KEY_BYTES;
 use work::Load;
 
@@ -26,6 +26,7 @@ pub struct Options {
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Engine {
     /// The crate `rocksdb`
+    #[cfg(feature = "rocksdb")]
     Rocksdb,
     /// The tree of the crate `fjall`, without its journal
     Fjall,
@@ -39,7 +40,8 @@ pub fn run(options: &Options) -> Outcome<()> {
     affinity::set_thread_affinity([load.cpu]).map_err(|e| e.to_string())?;
     let mut each = |outcome: work::Outcome| println!("{outcome}");
     match engine {
-        Engine::Rocksdb => work::run(&mut Rocks::new(load), load, &mut each)?,
+        #[cfg(feature = "rocksdb")]
+        Engine::Rocksdb => work::run(&mut rocks::Rocks::new(load), load, &mut each)?,
         Engine::Fjall => work::run(&mut Fjall::new(load), load, &mut each)?,
     }
     Ok(())
