@@ -7,7 +7,12 @@ use crate::{background, compare, cost, echo, load, log, storage, sweep, trace};
 
 /// What `pinion-bench` is told.
 #[derive(Parser)]
-#[command(name = "pinion-bench", version, about = "Loads a server and measures", args_override_self = true)]
+#[command(
+    name = "pinion-bench",
+    version,
+    about = "Load generator and benchmarks for Pinion and other Redis servers",
+    args_override_self = true
+)]
 pub struct Arguments {
     /// What to do.
     #[command(subcommand)]
@@ -17,42 +22,88 @@ pub struct Arguments {
 /// What `pinion-bench` does.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Sends GETs, SETs or any mix of commands over many connections; prints one line of `name=value` figures
+    /// Generate load with GET, SET or any mix of commands
     Load(Box<Load>),
-    /// Finds the highest rate at which 99 of 100 requests keep a latency, by bisection below what a closed loop reaches
+    /// Find the highest request rate that keeps p99 latency below a limit
     Sweep(Box<sweep::Options>),
-    /// Loads two servers in turn, A B A B, and prints the ratios of the pairs
+    /// Run two servers alternately under the same load and print their ratios
     Compare(Box<compare::Options>),
-    /// Tells what requests wait for beside flushes and compactions, and in quiet, in one open loop
+    /// Measure request latency with and without flushes and compactions
     Background(Box<background::Options>),
-    /// Compares what a request costs this load generator with what it costs another one, in CPU
+    /// Compare the CPU cost of this load generator with that of another one
     Cost(cost::Options),
-    /// Serves an echo on the host of production, until killed
+    /// Run an echo server on Pinion's io_uring host until it is killed
     Echo(echo::Options),
-    /// Appends to a log: each group its next entry when the one before is stable
+    /// Measure synced appends to the write-ahead log
     Log(log::Options),
-    /// Opens the log of an earlier run and tells how fast it was read
+    /// Measure recovery of the log that an earlier `log` run left
     LogRecovery(log::RecoveryOptions),
-    /// Puts, reads, seeks, overwrites and deletes rows in a tree, without a server
+    /// Measure the LSM tree with puts, reads, seeks, overwrites and deletes
     Storage(storage::Options),
-    /// Reads blocks through the block cache, some more often than others; tells which part of the reads it held
+    /// Measure the hit rate of the block cache under skewed reads
     Cache(trace::Trace),
 }
 
+impl Arguments {
+    /// Parses the command line of the process. Prints the help or the error and exits if asked to, or if it is invalid.
+    #[must_use]
+    pub fn from_command_line() -> Self {
+        let headings: Headings<'_> = &[
+            ("Load a server", &["load", "sweep", "compare", "background", "cost"]),
+            ("Measure one component, without a server", &["storage", "log", "log-recovery", "cache", "echo"]),
+        ];
+        parse_with_headings(headings)
+    }
+}
+
+/// Headings for `--help`, each with the names of its subcommands.
+pub type Headings<'a> = &'a [(&'a str, &'a [&'a str])];
+
+/// Like [`Parser::parse`], but `--help` lists the subcommands under `headings`.
+#[must_use]
+pub fn parse_with_headings<P: Parser>(headings: Headings<'_>) -> P {
+    let command = P::command();
+    let list = list_subcommands(&command, headings);
+    let template = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}Options:\n{{options}}");
+    P::from_arg_matches(&command.help_template(template).get_matches()).unwrap_or_else(|error| error.exit())
+}
+
+/// Lists every subcommand once. Those that no heading names come last, under "Other".
+fn list_subcommands(command: &clap::Command, headings: Headings<'_>) -> String {
+    let names = || command.get_subcommands().map(clap::Command::get_name);
+    let width = names().map(str::len).max().unwrap_or(0);
+    let others: Vec<&str> =
+        names().filter(|name| headings.iter().all(|(_, listed)| !listed.contains(name))).collect();
+    let mut lines = Vec::new();
+    for &(heading, listed) in headings.iter().chain(&[("Other", &others[..])]) {
+        if listed.is_empty() {
+            continue;
+        }
+        lines.push(format!("{heading}:\n"));
+        for name in listed {
+            let subcommand = command.find_subcommand(name).expect("headings name subcommands");
+            lines
+                .push(format!("  {name:<width$}  {}\n", subcommand.get_about().cloned().unwrap_or_default()));
+        }
+        lines.push("\n".to_owned());
+    }
+    lines.concat()
+}
+
 const LOAD_EXAMPLES: &str = "\
-As fast as the server answers, 16 GETs under way on each of 50 connections:
+Closed loop with 50 connections and 16 pipelined GETs on each:
 
   pinion-bench load --preload --pipeline 16
 
-50,000 operations a second, mostly reads of few keys, with pictures:
+Open loop of YCSB B at 50,000 operations per second, with a plot:
 
   pinion-bench load --preset b --preload --rate 50000 --pace poisson --seconds 60 --svg load.svg
 
-A cluster, by two threads on CPUs of their own:
+Load a cluster from two pinned threads:
 
   pinion-bench load --address 10.0.0.1:6379 --cluster --cpus 2,3 --mix get=90,set=10
 
-The last line of the output has the figures. The exit code is 1 when an operation failed, too.";
+The last line of the output holds the results. The exit code is 1 if any operation failed.";
 
 /// A load, and where its figures go.
 #[derive(Args)]

@@ -33,44 +33,44 @@ const PIPELINE: u32 = 32;
 #[group(skip)]
 #[command(after_long_help = EXAMPLES)]
 pub struct Options {
-    /// The server: HOST:PORT, or a command line that is started and ended here, with {port} where its port belongs and {dir}
-    /// for an empty directory
+    /// HOST:PORT of a running server, or a command that starts one. {port} and {dir} in it become a free port
+    /// and an empty directory
     server: String,
-    /// CPUs that a server started here is pinned to
+    /// CPUs to pin the started server to
     #[arg(long)]
     server_cpus: Option<Cpus>,
-    /// CPUs for the load, a thread on each; the open loop takes the first
+    /// CPUs for the load, one thread each. The open loop uses the first
     #[arg(long)]
     cpus: Option<Cpus>,
-    /// Rows, of which the first 10,000 are read and written in the open loop
+    /// Number of keys. The open loop reads and writes the first 10,000
     #[arg(long, default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(HOT_ROWS..))]
     keys: u64,
-    /// Bytes of a value
+    /// Value size in bytes
     #[arg(long, default_value_t = 400)]
     value_bytes: usize,
-    /// Seconds of SETs at full speed
+    /// Duration of the fill phase, which sends SETs at full speed, in seconds
     #[arg(long, default_value_t = 30.0)]
     fill_seconds: f64,
-    /// GETs per second of the open loop
+    /// GETs per second in the open loop
     #[arg(long, default_value_t = 1_800.0)]
     gets: f64,
-    /// SETs per second of the open loop
+    /// SETs per second in the open loop
     #[arg(long, default_value_t = 400.0)]
     sets: f64,
-    /// Seconds of a window
+    /// Length of a measurement window in seconds
     #[arg(long, default_value_t = 2.0)]
     window: f64,
-    /// The open loop ends after so many windows in quiet
+    /// Stop after this many windows without background work
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     quiet: u32,
-    /// It ends in any case after so many windows
+    /// Stop after this many windows in any case
     #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u32).range(1..))]
     windows: u32,
-    /// File for the windows as CSV
-    #[arg(long)]
+    /// Write the windows to this CSV file
+    #[arg(long, help_heading = "Output")]
     csv: Option<PathBuf>,
-    /// File for a picture of the windows
-    #[arg(long)]
+    /// Plot the windows to this SVG file
+    #[arg(long, help_heading = "Output")]
     svg: Option<PathBuf>,
 }
 
@@ -85,7 +85,8 @@ A server on CPU 0, the load on CPU 1:
   pinion-bench background --server-cpus 0 --cpus 1 --svg background.svg \\
     'pinion --port {port} --data-dir {dir} --cores 0 --memory 1GiB'
 
-The last two lines have the figures: p99 beside flushes and compactions, in quiet, and their ratio; also p99 while only removed files are discarded, which has the same bound.";
+The last two lines hold the results: p99 during flushes and compactions, p99 without them, and the
+ratio. They also show p99 while the file system discards removed files.";
 
 /// What runs beside the requests of a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -42,43 +42,44 @@ Against memtier_benchmark, on the same server:
 #[group(skip)]
 #[command(after_long_help = EXAMPLES)]
 pub struct Options {
-    /// The server: HOST:PORT, or a command line that is started and ended here, with {port} where its port belongs and {dir}
-    /// for an empty directory
+    /// HOST:PORT of a running server, or a command that starts one. {port} and {dir} in it become a free port
+    /// and an empty directory
     #[arg(default_value = SERVER)]
     server: String,
-    /// The other client: a command line in which {host}, {port}, {connections}, {requests}, {requests_each} (on a
-    /// connection), {pipeline}, {keys}, {value_bytes}, {operation} (get or set), {sets} and {gets} (0 or 1) are replaced
+    /// Command line of the other client. Placeholders: {host}, {port}, {connections}, {requests},
+    /// {requests_each} (per connection), {pipeline}, {keys}, {value_bytes}, {operation} (get or set), {sets}
+    /// and {gets} (0 or 1)
     #[arg(long, default_value = REDIS_BENCHMARK)]
     against: String,
-    /// Requests under way on a connection: a row for each
+    /// Pipeline depths to measure, one result row each
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64])]
     pipelines: Vec<u32>,
-    /// Pairs of runs of each row
+    /// Number of pairs to run for each row
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(5..))]
     pairs: u32,
-    /// How long one run takes, about
+    /// Approximate duration of one run in seconds
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// Connections of both clients
+    /// Number of connections of each client
     #[arg(long, default_value_t = 50)]
     connections: u32,
-    /// Keys that are written beforehand, and chosen from
+    /// Number of keys to preload and choose from
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
-    /// Bytes of a value
+    /// Value size in bytes
     #[arg(long, default_value_t = 128)]
     value_bytes: usize,
-    /// CPUs that a server started here is pinned to
+    /// CPUs to pin the started server to
     #[arg(long)]
     server_cpus: Option<Cpus>,
-    /// CPUs that both clients are pinned to
+    /// CPUs to pin both clients to
     #[arg(long)]
     client_cpus: Option<Cpus>,
-    /// Measure although the machine is not idle
+    /// Measure even if the machine is not idle
     #[arg(long)]
     busy: bool,
-    /// File for the runs and their ratios as JSON
-    #[arg(long)]
+    /// Write the runs and their ratios to this JSON file
+    #[arg(long, help_heading = "Output")]
     json: Option<PathBuf>,
 }
 

@@ -8,10 +8,10 @@ use pinion_core::host::uring::with_echo;
 /// The server, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Port on loopback
+    /// Port to listen on, on loopback
     #[arg(long, default_value_t = 17_600)]
     pub port: u16,
-    /// CPU of the core; repeated for more cores
+    /// CPU to run on. Repeat it for more cores
     #[arg(long, default_values_t = [0])]
     pub cpu: Vec<usize>,
 }

@@ -24,22 +24,22 @@ pub struct Options {
     /// An empty directory on the disk to be measured
     #[arg(long)]
     pub dir: PathBuf,
-    /// Groups that append
+    /// Number of groups that append, each with one entry in flight
     #[arg(long, default_value_t = 1)]
     pub groups: u32,
-    /// Bytes of an entry
+    /// Entry size in bytes
     #[arg(long, default_value_t = 256)]
     pub entry_bytes: usize,
-    /// Seconds of measurement
+    /// Duration of the measurement in seconds
     #[arg(long, default_value_t = 3.0)]
     pub seconds: f64,
-    /// Seconds of the same load before it, at least: it goes on until every segment was used again since the last one was made
+    /// Minimum warm-up in seconds. It continues until every segment file has been reused
     #[arg(long, default_value_t = 0.5)]
     pub warm_up_seconds: f64,
-    /// Drops no entry, and has no warm-up: the log grows for as long as it runs
+    /// Never truncate the log, and skip the warm-up
     #[arg(long)]
     pub keep_all: bool,
-    /// CPU of the core
+    /// CPU to run on
     #[arg(long, default_value_t = 0)]
     pub cpu: usize,
 }
@@ -50,7 +50,7 @@ pub struct RecoveryOptions {
     /// The directory of an earlier run
     #[arg(long)]
     pub dir: PathBuf,
-    /// CPU of the core
+    /// CPU to run on
     #[arg(long, default_value_t = 0)]
     pub cpu: usize,
 }

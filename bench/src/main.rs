@@ -1,12 +1,11 @@
 //! `pinion-bench`: loads a server and measures.
 
-use clap::Parser as _;
 use pinion_bench::arguments::{Arguments, Command};
 use pinion_bench::text::say;
 use pinion_bench::{background, cached, compare, cost, echo, log, storage, sweep};
 
 fn main() -> std::process::ExitCode {
-    let outcome = match Arguments::parse().command {
+    let outcome = match Arguments::from_command_line().command {
         Command::Load(options) => options.run(),
         Command::Sweep(options) => sweep::run(&options).map(say).map_err(|e| e.to_string()),
         Command::Compare(options) => compare::run(&options).map(say).map_err(|e| e.to_string()),

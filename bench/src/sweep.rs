@@ -21,17 +21,17 @@ const GROWTH: f64 = 1.25;
 pub struct Options {
     #[command(flatten)]
     load: load::Options,
-    /// The latency that 99 of 100 requests must keep, for instance 1ms or 500us
+    /// The p99 latency limit, such as 1ms or 500us
     #[arg(long, value_parser = micros)]
     p99: f64,
-    /// The search ends when the highest rate is known to this part of itself
+    /// Stop when the highest rate is known to within this fraction
     #[arg(long, default_value_t = 0.05)]
     precision: f64,
-    /// File for the rates tried and their latencies, as CSV
-    #[arg(long)]
+    /// Write the rates and their latencies to this CSV file
+    #[arg(long, help_heading = "Output")]
     csv: Option<PathBuf>,
-    /// File for a picture of latency against rate, as SVG
-    #[arg(long)]
+    /// Plot latency against rate to this SVG file
+    #[arg(long, help_heading = "Output")]
     svg: Option<PathBuf>,
 }
 

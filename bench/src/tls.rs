@@ -13,20 +13,20 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore};
 /// How a server is spoken to, as flags with the names of `redis-cli`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Tls {
-    /// Speak TLS with the server; needs --cacert
-    #[arg(long, global = true)]
+    /// Connect with TLS. Needs --cacert
+    #[arg(long, global = true, help_heading = "Connection")]
     pub tls: bool,
-    /// Certificates of those who may sign for the server, in PEM
-    #[arg(long, value_name = "FILE", global = true)]
+    /// CA certificates that verify the server, in PEM
+    #[arg(long, value_name = "FILE", global = true, help_heading = "Connection")]
     pub cacert: Option<PathBuf>,
-    /// Certificate to show to the server, in PEM
-    #[arg(long, value_name = "FILE", global = true)]
+    /// Client certificate, in PEM
+    #[arg(long, value_name = "FILE", global = true, help_heading = "Connection")]
     pub cert: Option<PathBuf>,
-    /// Private key of that certificate, in PEM
-    #[arg(long, value_name = "FILE", global = true)]
+    /// Private key of the client certificate, in PEM
+    #[arg(long, value_name = "FILE", global = true, help_heading = "Connection")]
     pub key: Option<PathBuf>,
-    /// Name in the certificate of the server, if it is not the host of its address
-    #[arg(long, value_name = "NAME", global = true)]
+    /// Server name to verify, if it differs from the host in the address
+    #[arg(long, value_name = "NAME", global = true, help_heading = "Connection")]
     pub sni: Option<String>,
 }
 

@@ -11,13 +11,13 @@ pub const BLOCK_BYTES: usize = 4096;
 /// The reads, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Trace {
-    /// Blocks there are
+    /// Number of distinct blocks
     #[arg(long, default_value_t = 20_000)]
     pub blocks: u32,
-    /// The cache has the bytes of this part of them, in percent
+    /// Cache size as a percentage of all blocks
     #[arg(long, default_value_t = 10)]
     pub cache_percent: u32,
-    /// Blocks that are read
+    /// Number of reads
     #[arg(long, default_value_t = 1_000_000)]
     pub reads: usize,
     /// Exponent of the Zipfian distribution

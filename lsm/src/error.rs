@@ -79,7 +79,7 @@ impl fmt::Display for Flaw {
             Self::Span => "span of keys or timestamps of a table",
             Self::Overlap => "number of a table that overlaps another one of its level",
             Self::Table => "number of a table that is added twice or removed without being there",
-            Self::Boundary => "boundary in the log",
+            Self::Boundary => "flushed log position",
             Self::Order => "order of rows",
             Self::Blob => "number of a blob file",
         })
@@ -108,7 +108,9 @@ pub enum OpenError {
     /// The log begins behind the rows: the end of the manifest is lost, or the log is not that of the tree. Nothing was
     /// removed.
     #[error(
-        "the manifest of tree {tree} ends at entry {rows}, but the log begins at {first}: the end of the manifest is lost, or the files do not belong together; rebuild a replica from its peers; only without peers restore the whole data directory"
+        "the manifest of tree {tree} ends at entry {rows}, but the log begins at {first}: the end of the \
+         manifest is lost, or the files do not belong together. In a cluster, rebuild a replica from its \
+         peers. On a single node, restore the whole data directory"
     )]
     Behind {
         /// The tree.
@@ -174,7 +176,10 @@ impl From<ReadError> for OpenError {
 /// A write or sync of a manifest or directory failed: what is durable is unknown. Nothing more is written; the process
 /// must stop, and recover by opening again.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("tree {tree} stopped: {cause}; what is durable is unknown, so restart once the disk works")]
+#[error(
+    "tree {tree} stopped: {cause}; it is unknown which writes reached the disk, so restart once the disk \
+ works"
+)]
 pub struct Poison {
     /// The tree.
     pub tree: TreeId,
@@ -189,9 +194,7 @@ pub enum CheckpointError {
     #[error("{0} exists already; remove it, or name another directory")]
     Exists(String),
     /// There is nothing to remove.
-    #[error(
-        "{dir} holds no checkpoint of tree {tree}; look whether it was removed before, or has another name"
-    )]
+    #[error("{dir} holds no checkpoint of tree {tree}; check whether it was removed or renamed")]
     Missing {
         /// The directory.
         dir: String,

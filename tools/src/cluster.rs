@@ -16,24 +16,24 @@ use clap::Subcommand;
 /// What is done with a cluster.
 #[derive(Debug, Subcommand)]
 pub enum Job {
-    /// Starts a cluster on this machine, to be tried out and broken; Ctrl-C ends it
+    /// Start a local cluster to try out. Ctrl-C stops it
     Demo(nodes::Options),
-    /// Shows nodes and groups with their roles, lag, leases and bytes; fails when a node or a replica is missing
+    /// Show nodes and groups with roles, lag, leases and sizes. Fails if a node or replica is missing
     Status(status::Options),
-    /// Drains and restarts one node after the other, each when the cluster is whole
+    /// Drain and restart one node at a time, waiting for a healthy cluster in between
     Restart {
-        /// The command of the shell that restarts a node; {host}, {port} and {node} in it are replaced
+        /// Shell command that restarts a node. {host}, {port} and {node} in it are replaced
         #[arg(long)]
         with: String,
         /// Whom to ask
         #[command(flatten)]
         options: upkeep::Options,
     },
-    /// Shows who belongs to a cluster
+    /// List the members of a cluster
     Members(members::Options),
-    /// Takes a member out of a cluster: others take over what it leads
+    /// Remove a member. Its replicas and leaderships move to other nodes
     Remove {
-        /// Its id, as `members` tells
+        /// The member's id, as shown by `pinionctl cluster members`
         member: String,
         /// Whom to ask
         #[command(flatten)]

@@ -13,13 +13,13 @@ use pinion_wal::disk::sim::PATTERNS;
 /// How much to break, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Crashes to recover from, each under one pattern of what survived, in all layers together
+    /// Total number of crashes. Each is one crash point with one pattern of surviving writes
     #[arg(long, default_value_t = 20_000)]
     pub points: u64,
-    /// Operations that fail, once or for ever
+    /// Number of disk operations to fail, once or permanently
     #[arg(long, default_value_t = 10_000)]
     pub failures: u64,
-    /// Bytes that are flipped
+    /// Number of bytes to corrupt
     #[arg(long, default_value_t = 100_000)]
     pub flips: u64,
     /// Seed of the first round

@@ -33,15 +33,15 @@ pub const FILE: &str = "discarded.log";
 /// What to give up, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// The data directory of a server that is not running
+    /// The data directory of a stopped server
     pub dir: PathBuf,
-    /// Only these groups, like 16,17; all that lost something when not given
+    /// Groups to discard from, such as 16,17. The default is every group that lost records
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub groups: Vec<u32>,
-    /// Give it up; without this word nothing changes
+    /// Discard the records. Without this flag, nothing changes
     #[arg(long, requires = "groups")]
     pub yes: bool,
-    /// Answer one JSON object
+    /// Print one JSON object
     #[arg(long)]
     pub json: bool,
 }
@@ -165,7 +165,8 @@ fn as_text(losses: &[Loss], options: &Options) -> String {
         if let Some((count, first, last)) = readable {
             let _ = writeln!(
                 text,
-                "  {count} entries behind the damage, from {first} to {last}, can still be read and are lost with it"
+                "  {count} entries after the damage, from {first} to {last}, are readable but are \
+                 discarded too"
             );
             if !options.yes {
                 let _ = writeln!(
@@ -180,11 +181,13 @@ fn as_text(losses: &[Loss], options: &Options) -> String {
     let groups = groups.join(",");
     let end = if options.yes {
         format!(
-            "given up, and written down in {dir}/{FILE}: a server that starts now serves these groups with what is left"
+            "discarded, and recorded in {dir}/{FILE}: the next start serves these groups with the \
+             remaining data"
         )
     } else {
         format!(
-            "nothing has changed. Restore the directory from a copy if there is one; to give this up:\n  pinionctl discard {dir} --groups {groups} --yes"
+            "nothing has changed. Restore the directory from a backup if you have one. To discard these \
+             records:\n  pinionctl discard {dir} --groups {groups} --yes"
         )
     };
     text + &end

@@ -19,11 +19,11 @@ const FILE_PREFIX: &str = "unix:";
 /// A user and its password, and whether TLS is spoken, as flags.
 #[derive(Clone, Default, Args)]
 pub struct Login {
-    /// User to log in as, if it is not the default one
-    #[arg(long, env = "PINION_USER", global = true)]
+    /// User to log in as, instead of the default user
+    #[arg(long, env = "PINION_USER", global = true, help_heading = "Connection")]
     pub user: Option<String>,
-    /// Password, if the server asks for one
-    #[arg(long, env = "PINION_PASSWORD", hide_env_values = true, global = true)]
+    /// Password, if the server requires one
+    #[arg(long, env = "PINION_PASSWORD", hide_env_values = true, global = true, help_heading = "Connection")]
     pub password: Option<String>,
     /// How the server is spoken to
     #[command(flatten)]
@@ -44,8 +44,8 @@ impl Login {
     pub fn connect(&self, address: &str) -> Result<Client, String> {
         let unreachable = |e: io::Error| {
             let ask = match e.kind() {
-                io::ErrorKind::UnexpectedEof => "does it expect TLS there? --tls speaks it",
-                _ => "is the server running there? --address names another place",
+                io::ErrorKind::UnexpectedEof => "if the server expects TLS there, pass --tls",
+                _ => "check that the server is running there, or pass another --address",
             };
             format!("{address}: {e}: {ask}")
         };

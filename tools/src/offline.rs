@@ -26,7 +26,7 @@ impl Held {
     pub fn new(path: &Path) -> Result<Self, String> {
         let shown = path.display();
         if !path.is_dir() {
-            return Err(format!("{shown} is no directory: name the data directory of a server"));
+            return Err(format!("{shown} is not a directory: name the data directory of a server"));
         }
         let lock = match File::open(path.join(LOCK_FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,

@@ -4,13 +4,14 @@ use std::io::{BufWriter, Write};
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
+use pinion_bench::arguments::{Headings, parse_with_headings};
 use pinion_tools::cluster::{chaos, upkeep};
 use pinion_tools::{
     cluster, discard, doctor, latency, log, power, profile, programs, status, storage, storm, table, torture,
 };
 
 #[derive(Parser)]
-#[command(name = "pinionctl", version, about = "Operates, inspects and tortures a Pinion server")]
+#[command(name = "pinionctl", version, about = "Operate, inspect and test Pinion servers")]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -18,51 +19,59 @@ pub(crate) struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Kills a server under load again and again and checks that no acknowledged write is lost
+    /// Kill a server under load repeatedly and check that no acknowledged write is lost
     Torture(torture::Options),
-    /// Cuts the power of a server under load again and again, so that its disk loses what was not synced, and checks the same
+    /// Simulate power loss under load repeatedly and check the same. Needs root
     PowerCut(power::Options),
-    /// Fills the disk of a server under load and makes room again: it must refuse writes, serve reads, recover and lose nothing
+    /// Fill a server's disk under load and check that it recovers. Needs root
     FullDisk(torture::full_disk::Options),
-    /// Shows where the time of requests goes, live: stages, commands, stalls, syncs of the disk, clients that do not read
+    /// Show request latency by stage, command and core, with stalls and disk syncs
     Latency(latency::Options),
-    /// Takes a CPU profile of a running server and draws it as a flame graph
+    /// Draw a CPU profile of a running server as a flame graph
     Profile(profile::Options),
-    /// Raises a storm of connections on a running server; fails when its memory, its answers or its latency suffer
+    /// Open thousands of connections and check memory, replies and latency
     Storm(storm::Options),
-    /// Shows what rows take and cost: tables by level, amplification, hits of the block cache, scrubbing, damage
+    /// Show LSM levels, amplification, cache hit rates, scrubbing and damage
     Storage(storage::Options),
-    /// Shows, changes and restarts a cluster, or runs one on this machine
+    /// Inspect, change or restart a cluster, or start a local one
     #[command(subcommand)]
     Cluster(cluster::Job),
-    /// Changes a group of a cluster
+    /// Move the leadership or the replicas of one Raft group
     #[command(subcommand)]
     Group(upkeep::GroupJob),
-    /// Drains a node of a cluster, and lets it lead again
+    /// Drain a node, or let it lead again
     #[command(subcommand)]
     Node(upkeep::NodeJob),
-    /// Breaks the processes, the network and the disks of a cluster under load, and checks that clients were answered nothing wrong
+    /// Inject faults into a local cluster and check linearizability
     Chaos(chaos::Options),
-    /// Says how a running server fares; fails when it is damaged, halted or out of space
+    /// Show a server's health. Fails if it is damaged, halted or out of space
     Status(status::Options),
-    /// Says whether this machine is fit for a server, and what to change; fails when something is bad
+    /// Check that this machine suits a server, and say what to change
     Doctor(doctor::Options),
-    /// Dumps or verifies the log of a server that is not running
+    /// Dump or verify the write-ahead log
     #[command(subcommand)]
     Log(log::Job),
-    /// Dumps or verifies the rows of a server that is not running
+    /// Dump or verify the LSM tables
     #[command(subcommand)]
     Table(table::Job),
-    /// Gives up the damaged records of groups of a server that is not running, so that they serve again with what is left
+    /// Accept the loss of damaged log records, so that their groups serve again
     Discard(discard::Options),
-    /// Prints what a shell needs to complete the arguments of pinionctl, or writes it for all programs
+    /// Generate shell completions
     Completions(programs::Completions),
-    /// Writes the man pages of all programs
+    /// Write the man pages of all programs
     Man(programs::Man),
 }
 
+const HEADINGS: Headings<'_> = &[
+    ("Inspect a running server", &["status", "latency", "storage", "profile"]),
+    ("Manage a cluster", &["cluster", "node", "group"]),
+    ("Inspect or repair a stopped server", &["log", "table", "discard"]),
+    ("Test under faults", &["torture", "power-cut", "full-disk", "chaos", "storm"]),
+    ("Set up a machine", &["doctor", "completions", "man"]),
+];
+
 fn main() -> ExitCode {
-    let outcome = match Arguments::parse().command {
+    let outcome = match parse_with_headings::<Arguments>(HEADINGS).command {
         Command::Torture(options) => torture::run(&options).map(|report| (report.to_string(), true)),
         Command::PowerCut(options) => power::run(&options).map(|report| (report.to_string(), true)),
         Command::FullDisk(options) => {

@@ -21,34 +21,34 @@ const STACK_BYTES: u32 = 16_384;
 /// How stacks are found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Unwind {
-    /// From the tables of the program: works with every build, costs 16 KiB a sample
+    /// Use DWARF unwind tables. Works with every build and costs 16 KiB per sample
     Dwarf,
-    /// By frame pointers: cheaper, for a server built with `-C force-frame-pointers=yes`
+    /// Use frame pointers. Cheaper, but needs a server built with `-C force-frame-pointers=yes`
     Fp,
 }
 
 /// What to profile for how long, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Address of the server, on this machine
-    #[arg(long, default_value = "127.0.0.1:6379")]
+    /// Address of the server, which must run on this machine
+    #[arg(long, default_value = "127.0.0.1:6379", help_heading = "Connection")]
     pub address: String,
     /// Who to log in as
     #[command(flatten)]
     pub login: Login,
-    /// The process to look at, instead of asking the server which it is
+    /// Profile this process instead of asking the server for its process id
     #[arg(long, value_name = "PID", conflicts_with = "address")]
     pub pid: Option<u32>,
-    /// Seconds to look
+    /// Duration in seconds
     #[arg(long, default_value_t = 10, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=600))]
     pub seconds: u32,
-    /// Samples of each busy CPU in a second
+    /// Samples per second on each busy CPU
     #[arg(long, default_value_t = 199, value_name = "HERTZ", value_parser = clap::value_parser!(u32).range(1..=9_999))]
     pub rate: u32,
-    /// How stacks are found
+    /// Stack unwinding method
     #[arg(long, value_enum, default_value_t = Unwind::Dwarf)]
     pub unwind: Unwind,
-    /// The picture: an SVG that a browser shows, and lets one look into
+    /// Write the flame graph to this SVG file
     #[arg(long, value_name = "FILE")]
     pub output: PathBuf,
 }
@@ -82,7 +82,7 @@ pub fn run(options: &Options) -> Result<String, String> {
     let samples = samples(&folded);
     if samples == 0 {
         return Err(format!(
-            "process {pid} used no CPU in {} seconds: load it, or look for longer with --seconds",
+            "process {pid} used no CPU in {} seconds: put it under load, or raise --seconds",
             options.seconds
         ));
     }
@@ -157,9 +157,7 @@ fn explain(stderr: &str) -> String {
         );
     }
     if stderr.contains("not supported") || stderr.contains("ENOSYS") {
-        return format!(
-            "perf finds nothing here that takes samples ({said}): a kernel with CONFIG_PERF_EVENTS has it"
-        );
+        return format!("perf cannot sample on this kernel ({said}): it needs CONFIG_PERF_EVENTS");
     }
     format!("perf failed: {said}")
 }
@@ -170,7 +168,7 @@ fn fold(script: &[u8]) -> Result<String, String> {
     let mut folded = Vec::new();
     folder
         .collapse(script, &mut folded)
-        .map_err(|error| format!("perf wrote what cannot be folded: {error}"))?;
+        .map_err(|error| format!("cannot fold the output of perf: {error}"))?;
     let text = String::from_utf8_lossy(&folded);
     Ok(text.lines().map(|line| without_hashes(line) + "\n").collect())
 }

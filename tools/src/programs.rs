@@ -12,7 +12,7 @@ use crate::sim;
 pub struct Completions {
     /// The shell
     pub shell: Shell,
-    /// Write those of all programs into this directory, under the names that the shell looks for
+    /// Write completions for all four programs to this directory, instead of printing those of pinionctl
     #[arg(long, value_name = "DIR")]
     pub output: Option<PathBuf>,
 }
@@ -20,7 +20,7 @@ pub struct Completions {
 /// Where to, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Man {
-    /// The directory, like /usr/local/share/man/man1; made when it is not there
+    /// The directory, such as /usr/local/share/man/man1. It is created if needed
     pub dir: PathBuf,
 }
 

@@ -16,13 +16,13 @@ const MIB: u64 = 1 << 20;
 /// Whom to ask, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Address of the server, or unix:PATH of its socket file
-    #[arg(long, default_value = "127.0.0.1:6379")]
+    /// Address of the server, or unix:PATH for a Unix socket
+    #[arg(long, default_value = "127.0.0.1:6379", help_heading = "Connection")]
     pub address: String,
     /// Who to log in as
     #[command(flatten)]
     pub login: Login,
-    /// Answer one JSON object
+    /// Print one JSON object
     #[arg(long)]
     pub json: bool,
 }
@@ -103,7 +103,7 @@ impl Status {
         let fields: BTreeMap<&str, &str> =
             info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
         let text = |name: &str| {
-            let missing = || format!("INFO has no field {name}: this is no Pinion server of this version");
+            let missing = || format!("INFO has no field {name}: this is not a Pinion server of this version");
             fields.get(name).copied().ok_or_else(missing)
         };
         let number = |name: &str| {
@@ -138,23 +138,26 @@ impl Status {
         };
         complain(
             self.groups_damaged > 0,
-            format!("{} of {} groups are damaged and refuse", self.groups_damaged, self.groups),
-            "the server named them at its start: a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the data directory, or give up what is lost with --accept-loss",
+            format!("{} of {} groups are damaged and refuse requests", self.groups_damaged, self.groups),
+            "the server logged them at start. In a cluster, rejoin with an empty directory and --join \
+             ID. On a single node, restore the data directory, or accept the loss with --accept-loss",
         );
         complain(
             self.groups_halted > 0,
             format!("{} of {} groups cannot execute their log", self.groups_halted, self.groups),
-            "the server named the entry: start the version that wrote it; else a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the data directory",
+            "the server logged the entry: start the version that wrote it. Otherwise, in a cluster, \
+             rejoin with an empty directory and --join ID. On a single node, restore the data directory",
         );
         complain(
             self.tables_damaged > 0,
             format!("{} tables are damaged", self.tables_damaged),
-            "pinionctl storage names them, with what is lost: a cluster repairs them; only on a lone node put these files back from a copy, or restore the data directory",
+            "pinionctl storage lists them and the affected keys. A cluster repairs them. On a single \
+             node, restore these files or the data directory from a backup",
         );
         complain(
             self.disk_full,
             "the disk is full: writes are refused, reads are served".into(),
-            "free space on the file system of the data directory; writes go on by themselves",
+            "free space on the file system of the data directory; writes resume automatically",
         );
         complaints
     }

@@ -26,53 +26,53 @@ use server::Server;
 #[group(skip)]
 #[command(after_long_help = EXAMPLES)]
 pub struct Options {
-    /// Server A: HOST:PORT, or a command line that is started and ended here, with {port} where its port belongs and {dir}
-    /// for an empty directory
+    /// Server A: HOST:PORT, or a command that starts it. {port} and {dir} in it become a free port and an
+    /// empty directory
     a: String,
-    /// Server B, likewise
+    /// Server B, in the same form
     b: String,
-    /// Pairs of runs
+    /// Number of A/B pairs to run
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(5..))]
     pairs: u32,
-    /// Process of server A when it was not started here, for its CPU
-    #[arg(long)]
+    /// Process id of an already running server A, to measure its CPU time
+    #[arg(long, help_heading = "Servers")]
     a_pid: Option<u32>,
-    /// Process of server B, likewise
-    #[arg(long)]
+    /// Process id of an already running server B
+    #[arg(long, help_heading = "Servers")]
     b_pid: Option<u32>,
-    /// CPUs that servers started here are pinned to, for instance 0 or 0,1
-    #[arg(long)]
+    /// CPUs to pin the started servers to, such as 0 or 0,1
+    #[arg(long, help_heading = "Servers")]
     server_cpus: Option<Cpus>,
-    /// CPUs that server A and the load on it share, a thread of the load on each; instead of `--server-cpus` and `--cpus`
-    #[arg(long, requires = "b_cpus", conflicts_with_all = ["server_cpus", "cpus", "threads"])]
+    /// CPUs that server A shares with its load, one load thread each. Replaces `--server-cpus` and `--cpus`
+    #[arg(long, requires = "b_cpus", conflicts_with_all = ["server_cpus", "cpus", "threads"], help_heading = "Servers")]
     a_cpus: Option<Cpus>,
     /// The same for server B
-    #[arg(long, requires = "a_cpus")]
+    #[arg(long, requires = "a_cpus", help_heading = "Servers")]
     b_cpus: Option<Cpus>,
-    /// A command for server A behind the preload, for instance "PINION FLUSH"
-    #[arg(long)]
+    /// Command to send to server A after the preload, such as "PINION FLUSH"
+    #[arg(long, help_heading = "Servers")]
     a_say: Option<String>,
-    /// A command for server B, likewise
-    #[arg(long)]
+    /// Command to send to server B after the preload
+    #[arg(long, help_heading = "Servers")]
     b_say: Option<String>,
-    /// Open loop at this part of what the slower side reaches in a closed loop, the same rate for both
+    /// Run an open loop at this fraction of the slower server's closed-loop rate
     #[arg(long, conflicts_with_all = ["rate", "requests"])]
     rate_part: Option<f64>,
-    /// Measure although the machine is not idle
+    /// Measure even if the machine is not idle
     #[arg(long)]
     busy: bool,
-    /// File for the runs and their ratios as JSON
-    #[arg(long)]
+    /// Write the runs and their ratios to this JSON file
+    #[arg(long, help_heading = "Output")]
     json: Option<PathBuf>,
-    /// File for a picture of both servers: latency by percentile, and each pair's throughput
-    #[arg(long)]
+    /// Plot latency percentiles and the throughput of each pair to this SVG file
+    #[arg(long, help_heading = "Output")]
     svg: Option<PathBuf>,
     #[command(flatten)]
     load: load::Options,
 }
 
 const EXAMPLES: &str = "\
-Servers on CPU 0, the load on CPU 1, GET with 16 requests under way:
+Servers on CPU 0, the load on CPU 1, 16 pipelined GETs per connection:
 
   pinion-bench compare --server-cpus 0 --cpus 1 --preload --pipeline 16 --warm-up-seconds 0.3 --seconds 3 \\
     'pinion --port {port} --data-dir {dir} --cores 0 --memory 4GiB' \\
@@ -84,7 +84,7 @@ Durable SETs at half of what the slower server can do:
     'pinion --port {port} --data-dir {dir} --cores 0 --memory 4GiB' \\
     'redis-server --port {port} --dir {dir} --save \"\" --appendonly yes --appendfsync always'
 
-What a second core brings: a server and the load on it on CPUs 0 and 1, or all on CPU 0; each core has 50 clients of its own:
+Two cores against one, with 50 clients on the CPU of each core:
 
   pinion-bench compare --a-cpus 0,1 --b-cpus 0 --nice 1 --cluster --near --preload --pipeline 16 \\
     'pinion --port {port} --data-dir {dir} --cores 0,1 --memory 4GiB --cluster-enabled yes --core-ports 0' \\

@@ -8,15 +8,15 @@ use clap::ValueEnum;
 /// How keys are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Distribution {
-    /// Every key as often
+    /// All keys are equally likely
     Uniform,
-    /// Few keys often, spread over the whole range (YCSB's scrambled Zipfian)
+    /// A few popular keys, spread over the key range (YCSB's scrambled Zipfian)
     Zipfian,
-    /// In order, from the first again after the last
+    /// Keys in order, wrapping around at the end
     Sequential,
-    /// Zipfian by age: the newest key most often
+    /// Zipfian by age: the newest key is the most popular
     Latest,
-    /// `--hot-traffic` of the requests go to the first `--hot-keys` of the keys
+    /// The fraction `--hot-traffic` of requests goes to the fraction `--hot-keys` of keys
     HotSet,
 }
 

@@ -26,7 +26,7 @@ pub enum Operation {
     Fill,
     /// PING
     Ping,
-    /// A line of `value_bytes` that an echo server sends back
+    /// A line of `--value-bytes` bytes, for an echo server
     Echo,
 }
 
@@ -41,9 +41,9 @@ pub enum Preset {
     C,
     /// 95 % reads of the latest keys, 5 % inserts
     D,
-    /// 95 % scans (an MGET of 1 to 100 keys in a row), 5 % inserts, Zipfian
+    /// 95 % scans (an MGET of 1 to 100 consecutive keys), 5 % inserts, Zipfian
     E,
-    /// Half reads, half read-modify-writes (a GET with the SET right behind it, one operation), Zipfian
+    /// Half reads, half read-modify-writes (a GET and a SET, counted as one operation), Zipfian
     F,
 }
 
@@ -54,108 +54,109 @@ pub const ADDRESS: &str = "127.0.0.1:6379";
 #[derive(Clone, Debug, Args)]
 pub struct Options {
     /// Address of the server
-    #[arg(long, default_value = ADDRESS)]
+    #[arg(long, default_value = ADDRESS, help_heading = "Connection")]
     pub address: String,
-    /// UNIX socket of the server, instead of the address
-    #[arg(long, conflicts_with = "address")]
+    /// Connect to this Unix socket instead of the address
+    #[arg(long, conflicts_with = "address", help_heading = "Connection")]
     pub socket: Option<PathBuf>,
-    /// Loads the cluster that the server belongs to: each client has a connection to each owner of slots, sends requests to
-    /// the owner of their key and goes where it is sent (MOVED, ASK)
-    #[arg(long, conflicts_with = "socket")]
+    /// Act as a Redis Cluster client: send each request to the owner of its slot and follow MOVED and ASK
+    #[arg(long, conflicts_with = "socket", help_heading = "Connection")]
     pub cluster: bool,
-    /// Each thread loads one owner of slots, the one at its own place in their order, with `--connections` of its own: where
-    /// threads and owners share CPUs, nothing crosses from one CPU to another. Needs a thread for each owner, and a closed loop
-    #[arg(long, requires = "cluster", conflicts_with_all = ["rate", "requests", "mix", "command", "preset"])]
+    /// Give each thread one slot owner and its own `--connections`, so that no request crosses CPUs. Needs
+    /// one thread per owner and a closed loop
+    #[arg(long, requires = "cluster", conflicts_with_all = ["rate", "requests", "mix", "command", "preset"], help_heading = "Connection")]
     pub near: bool,
     /// User to log in as; needs a password
-    #[arg(long, requires = "password")]
+    #[arg(long, requires = "password", help_heading = "Connection")]
     pub user: Option<String>,
     /// Password to log in with
-    #[arg(long, env = "PINION_PASSWORD", hide_env_values = true)]
+    #[arg(long, env = "PINION_PASSWORD", hide_env_values = true, help_heading = "Connection")]
     pub password: Option<String>,
     /// How the server is spoken to
     #[command(flatten)]
     pub tls: Tls,
-    /// Version of the protocol: 2 or 3
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(2..=3))]
+    /// Protocol version: 2 or 3
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(2..=3), help_heading = "Connection")]
     pub resp: u8,
-    /// What is sent, unless a mix, commands or a preset say more
-    #[arg(long, value_enum, default_value = "get", conflicts_with_all = ["mix", "command", "preset"])]
+    /// Operation to send, unless `--mix`, `--command` or `--preset` is given
+    #[arg(long, value_enum, default_value = "get", conflicts_with_all = ["mix", "command", "preset"], help_heading = "Workload")]
     pub operation: Operation,
-    /// Weighted requests, for instance get=90,set=10; of get, set, del, incr, ping, insert, scan, rmw
-    #[arg(long)]
+    /// Weighted operations, such as get=90,set=10. Choose from get, set, del, incr, ping, insert, scan, rmw
+    #[arg(long, help_heading = "Workload")]
     pub mix: Option<String>,
-    /// Any command, for instance "SETRANGE __key__ 10 __value__=5%"; repeated for more, weights after the last `=`
-    #[arg(long)]
+    /// Any command, such as "SETRANGE __key__ 10 __value__=5%". The weight follows the last `=`. Repeat it
+    /// for a mix
+    #[arg(long, help_heading = "Workload")]
     pub command: Vec<String>,
-    /// A core workload of YCSB, with its mix and its distribution of keys
-    #[arg(long, value_enum, conflicts_with_all = ["mix", "command", "distribution"])]
+    /// YCSB core workload, which sets the mix and the key distribution
+    #[arg(long, value_enum, conflicts_with_all = ["mix", "command", "distribution"], help_heading = "Workload")]
     pub preset: Option<Preset>,
-    /// How keys are chosen; uniform without it
-    #[arg(long, value_enum)]
+    /// Key distribution. The default is uniform
+    #[arg(long, value_enum, help_heading = "Workload")]
     pub distribution: Option<Distribution>,
     /// Exponent of the Zipfian distributions
-    #[arg(long, default_value_t = 0.99)]
+    #[arg(long, default_value_t = 0.99, help_heading = "Workload")]
     pub theta: f64,
-    /// Part of the keys that is hot
-    #[arg(long, default_value_t = 0.2)]
+    /// Fraction of the keys that is hot
+    #[arg(long, default_value_t = 0.2, help_heading = "Workload")]
     pub hot_keys: f64,
-    /// Part of the requests that goes to the hot keys
-    #[arg(long, default_value_t = 0.8)]
+    /// Fraction of the requests that goes to hot keys
+    #[arg(long, default_value_t = 0.8, help_heading = "Workload")]
     pub hot_traffic: f64,
-    /// Connections, dealt out among the threads; with `--cluster` clients, each with a connection to each owner
-    #[arg(long, default_value_t = 50)]
+    /// Total number of connections. With `--cluster`, the number of clients, each connected to every slot
+    /// owner
+    #[arg(long, default_value_t = 50, help_heading = "Load")]
     pub connections: u32,
-    /// Threads; 1, or one for each of `--cpus`
-    #[arg(long, conflicts_with = "cpus")]
+    /// Number of threads. The default is 1, or one for each of `--cpus`
+    #[arg(long, conflicts_with = "cpus", help_heading = "Load")]
     pub threads: Option<u32>,
-    /// CPUs for the load, for instance 1 or 0,2-5: a thread is pinned to each
-    #[arg(long, alias = "cpu")]
+    /// CPUs for the load, such as 1 or 0,2-5. One thread is pinned to each
+    #[arg(long, alias = "cpu", help_heading = "Load")]
     pub cpus: Option<Cpus>,
-    /// Operations a connection sends before it waits (closed loop only); a read-modify-write is one of two requests
-    #[arg(long, default_value_t = 1, conflicts_with = "rate")]
+    /// Operations in flight per connection (closed loop only)
+    #[arg(long, default_value_t = 1, conflicts_with = "rate", help_heading = "Load")]
     pub pipeline: u32,
-    /// Operations per second in all; without it the loop is closed
-    #[arg(long)]
+    /// Total operations per second, as an open loop. Without it, the load is a closed loop
+    #[arg(long, help_heading = "Load")]
     pub rate: Option<f64>,
-    /// How the requests of an open loop are spread over time
-    #[arg(long, value_enum, default_value = "fixed")]
+    /// Arrival pattern of the open loop
+    #[arg(long, value_enum, default_value = "fixed", help_heading = "Load")]
     pub pace: Pace,
-    /// Requests per second at the end of a ramp or of steps
-    #[arg(long, requires = "rate")]
+    /// Final rate of a ramp or of steps, in operations per second
+    #[arg(long, requires = "rate", help_heading = "Load")]
     pub rate_end: Option<f64>,
-    /// Steps from `--rate` to `--rate-end`
-    #[arg(long, default_value_t = 5)]
+    /// Number of steps from `--rate` to `--rate-end`
+    #[arg(long, default_value_t = 5, help_heading = "Load")]
     pub steps: u32,
-    /// Seconds of measurement; a fill ends when every key was written
-    #[arg(long, default_value_t = 5.0)]
+    /// Duration of the measurement in seconds. A fill ends when every key is written
+    #[arg(long, default_value_t = 5.0, help_heading = "Load")]
     pub seconds: f64,
-    /// Operations of the measurement, instead of seconds (closed loop only)
-    #[arg(long, conflicts_with_all = ["rate", "seconds"])]
+    /// Stop after this many operations instead of after `--seconds` (closed loop only)
+    #[arg(long, conflicts_with_all = ["rate", "seconds"], help_heading = "Load")]
     pub requests: Option<u64>,
-    /// Seconds of the same load before the measurement
-    #[arg(long, default_value_t = 0.0)]
+    /// Run the load for this many seconds before measuring
+    #[arg(long, default_value_t = 0.0, help_heading = "Load")]
     pub warm_up_seconds: f64,
-    /// SETs every key once before anything else
-    #[arg(long)]
+    /// SET every key once before the run
+    #[arg(long, help_heading = "Workload")]
     pub preload: bool,
-    /// Keys are `key:` and twelve digits below this number
-    #[arg(long, default_value_t = 1_000_000)]
+    /// Number of keys. A key is `key:` followed by 12 digits
+    #[arg(long, default_value_t = 1_000_000, help_heading = "Workload")]
     pub keys: u64,
-    /// Bytes of a value
-    #[arg(long, default_value_t = 128)]
+    /// Value size in bytes
+    #[arg(long, default_value_t = 128, help_heading = "Workload")]
     pub value_bytes: usize,
-    /// Lengths of values: BYTES, uniform:MIN-MAX, list:BYTES=WEIGHT,... or lognormal:MEDIAN,SIGMA
-    #[arg(long, conflicts_with = "value_bytes")]
+    /// Value size distribution: BYTES, uniform:MIN-MAX, list:BYTES=WEIGHT,... or lognormal:MEDIAN,SIGMA
+    #[arg(long, conflicts_with = "value_bytes", help_heading = "Workload")]
     pub value_sizes: Option<ValueSizes>,
-    /// Seed of everything that is random
-    #[arg(long, env = "PINION_SEED", default_value_t = 1)]
+    /// Random seed
+    #[arg(long, env = "PINION_SEED", default_value_t = 1, help_heading = "Workload")]
     pub seed: u64,
-    /// Niceness of the threads, from 0 to 19, for a load on the CPUs of its server
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(i32).range(0..=19))]
+    /// Nice value of the load threads, 0 to 19, for when they share CPUs with the server
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(i32).range(0..=19), help_heading = "Load")]
     pub nice: i32,
-    /// Tells of each second on the error output
-    #[arg(long, value_enum, default_value = "auto", default_missing_value = "always", num_args = 0..=1, require_equals = true)]
+    /// Print progress to standard error every second
+    #[arg(long, value_enum, default_value = "auto", default_missing_value = "always", num_args = 0..=1, require_equals = true, help_heading = "Output")]
     pub progress: Progress,
 }
 

@@ -10,17 +10,17 @@ use crate::plot::{self, Chart, Line, Scale};
 /// The files, as flags.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Outputs {
-    /// File for the figures as JSON
-    #[arg(long)]
+    /// Write the results to this JSON file
+    #[arg(long, help_heading = "Output")]
     pub json: Option<PathBuf>,
-    /// File for the percentiles as HdrHistogram prints them, in microseconds
-    #[arg(long)]
+    /// Write the percentiles to this file in HdrHistogram format, in microseconds
+    #[arg(long, help_heading = "Output")]
     pub hgrm: Option<PathBuf>,
-    /// File for the time line, second by second, as CSV
-    #[arg(long)]
+    /// Write the per-second timeline to this CSV file
+    #[arg(long, help_heading = "Output")]
     pub csv: Option<PathBuf>,
-    /// File for a picture of the percentiles and the time line, as SVG
-    #[arg(long)]
+    /// Plot the percentiles and the timeline to this SVG file
+    #[arg(long, help_heading = "Output")]
     pub svg: Option<PathBuf>,
 }
 

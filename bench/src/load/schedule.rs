@@ -7,11 +7,11 @@ use clap::ValueEnum;
 /// How requests are spread over time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Pace {
-    /// At equal distances
+    /// Equal intervals
     Fixed,
-    /// Independently of each other, with exponential distances
+    /// Independent arrivals with exponential intervals
     Poisson,
-    /// From `--rate` to `--rate-end`, a little faster or slower each time
+    /// A rate that changes gradually from `--rate` to `--rate-end`
     Ramp,
     /// From `--rate` to `--rate-end` in `--steps` equal steps
     Step,

@@ -14,11 +14,11 @@ use super::tally::Tally;
 /// Whether each second is told while the load runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Progress {
-    /// When the error output is a terminal
+    /// Only when standard error is a terminal
     Auto,
-    /// Also into a file or a pipe
+    /// Also when standard error is a file or a pipe
     Always,
-    /// Not at all
+    /// Print no progress
     Never,
 }
 

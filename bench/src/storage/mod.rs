@@ -26,14 +26,13 @@ use work::{Load, Outcome, Workload};
 pub struct Options {
     #[command(flatten)]
     load: Load,
-    /// File for a picture of the rates by the number of rows, as SVG
-    #[arg(long)]
+    /// Plot the rates against the number of rows to this SVG file
+    #[arg(long, help_heading = "Output")]
     svg: Option<PathBuf>,
-    /// Does the work of `--rows` in RocksDB and fjall as well, in turn with ours, and that of the log in raft-engine and a bare
-    /// ring; prints the ratios. Builds all of them first
+    /// Build and run RocksDB, fjall, raft-engine and a bare io_uring loop too, and print the ratios
     #[arg(long, conflicts_with_all = ["value_bytes", "memtable_bytes", "cache_bytes", "cold_round", "workloads", "cpu", "svg"])]
     peers: bool,
-    /// For the table of ratios, for instance `--pairs 7 --only rows`
+    /// Arguments for the comparison, such as `--pairs 7 --only rows`
     #[arg(last = true, requires = "peers")]
     table: Vec<String>,
 }

@@ -33,28 +33,28 @@ const MANY_KEYS: usize = 16;
 /// The work, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Load {
-    /// A directory on the disk to be measured; what the store of an earlier run left there goes
+    /// A directory on the disk to measure. The store of an earlier run in it is deleted
     #[arg(long)]
     pub dir: PathBuf,
-    /// Rows of the store; several numbers make a series
+    /// Number of rows. Give several numbers for a series
     #[arg(long, value_delimiter = ',', default_value = "1000000")]
     pub rows: Vec<u64>,
-    /// Bytes of a value
+    /// Value size in bytes
     #[arg(long, default_value_t = 100)]
     pub value_bytes: usize,
-    /// Bytes of all memtables
+    /// Total memtable size in bytes
     #[arg(long, default_value_t = 32 << 20)]
     pub memtable_bytes: usize,
-    /// Bytes of the block cache
+    /// Block cache size in bytes
     #[arg(long, default_value_t = 512 << 20)]
     pub cache_bytes: usize,
-    /// The kernel's cache is emptied after so many cold reads, for engines without direct I/O
+    /// For engines without direct I/O, drop the page cache after this many cold reads
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     pub cold_round: u64,
-    /// What to do, in this order; by default everything
+    /// Workloads to run, in order. The default is all
     #[arg(long = "workload", value_enum, value_delimiter = ',')]
     pub workloads: Vec<Workload>,
-    /// The CPU for everything, background work included
+    /// CPU to run on, background work included
     #[arg(long, default_value_t = 0)]
     pub cpu: usize,
 }
@@ -62,35 +62,35 @@ pub struct Load {
 /// What is done and measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Workload {
-    /// Puts all rows into an empty store in the order of their keys
+    /// Put all rows into an empty store in key order
     FillSequential,
-    /// Puts all rows into an empty store in random order
+    /// Put all rows into an empty store in random order
     FillRandom,
-    /// Reads random rows; the cache has seen all of them
+    /// Read random rows from a warm cache
     ReadCached,
-    /// Reads rows, nine of ten times from a tenth of the keys
+    /// Read rows, sending 90 % of the reads to 10 % of the keys
     ReadHot,
-    /// Seeks a random row and reads the next 50; the cache has seen all of them
+    /// Seek to a random row and read the next 50, from a warm cache
     SeekNext,
-    /// Reads random rows, with a put of another one after each; the latencies are those of the reads
+    /// Alternate random reads and puts, and report the latency of the reads
     ReadWhileWriting,
-    /// Puts random rows over old ones, as many as there are
+    /// Overwrite random rows, once per row on average
     Overwrite,
-    /// The same five times: look at the amplification
+    /// Overwrite five times, to measure amplification
     OverwriteFive,
-    /// Reads random rows from the disk: the cache has room for a sixteenth of them
+    /// Read random rows from disk, with a cache that holds 1/16 of them
     ReadCold,
-    /// The same with 16 keys at a time, as a pipeline or MGET brings them
+    /// Like read-cold, with 16 keys at a time, as in a pipeline or MGET
     ReadColdMany,
-    /// Reads random rows at random snapshots, of which each saw another version
+    /// Read random rows at random snapshots, each of which sees a different version
     ReadVersions,
-    /// Deletes nine of ten rows in random order
+    /// Delete 90 % of the rows in random order
     Delete,
-    /// As seek-next, while those nine of ten rows are still being deleted
+    /// Like seek-next, while 90 % of the rows are being deleted
     SeekDeleted,
-    /// Puts values of 16 KiB in random order, then all of them again, with as many bytes as the rows have
+    /// Put 16 KiB values in random order, twice
     FillLarge,
-    /// Reads random values of 16 KiB
+    /// Read random 16 KiB values
     ReadLarge,
 }
 

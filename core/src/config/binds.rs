@@ -24,7 +24,7 @@ impl fmt::Display for Bind {
 /// Addresses, each once, with blanks or commas between them. As in redis-server, `*` and `::*` are all of IPv4 and of IPv6,
 /// and an address behind `-` is one that the machine may lack.
 pub fn parse_binds(text: &str) -> Result<Vec<Bind>, String> {
-    let expected = || "IP addresses, each once, like 127.0.0.1 or \"127.0.0.1 ::1\"".to_owned();
+    let expected = || "a list of distinct IP addresses, like 127.0.0.1 or \"127.0.0.1 ::1\"".to_owned();
     let mut binds: Vec<Bind> = Vec::new();
     for word in text.split([' ', ',', '\t']).filter(|word| !word.is_empty()) {
         let (optional, word) = word.strip_prefix('-').map_or((false, word), |rest| (true, rest));

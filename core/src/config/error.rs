@@ -44,7 +44,7 @@ pub enum ConfigError {
         expected: String,
     },
     /// The file has a key that is no setting.
-    #[error("{path} has the key {key:?}, which is no setting: did you mean {nearest}?", path = .path.display())]
+    #[error("unknown setting {key:?} in {path}: did you mean {nearest}?", path = .path.display())]
     Unknown {
         /// The file.
         path: PathBuf,
@@ -54,7 +54,7 @@ pub enum ConfigError {
         nearest: String,
     },
     /// A setting stands twice in the file, with a dash and with an underscore.
-    #[error("{path} has the setting {name} twice: keep one", path = .path.display())]
+    #[error("{path} sets {name} twice: keep one", path = .path.display())]
     Twice {
         /// The file.
         path: PathBuf,
@@ -63,7 +63,8 @@ pub enum ConfigError {
     },
     /// The environment has a variable that is no setting.
     #[error(
-        "the environment variable {variable} is no setting: did you mean {nearest}? Unset it if it is not for this server"
+        "unknown setting in the environment variable {variable}: did you mean {nearest}? Unset it if it \
+         is not meant for this server"
     )]
     UnknownVariable {
         /// The variable.
@@ -73,7 +74,8 @@ pub enum ConfigError {
     },
     /// The file is not TOML.
     #[error(
-        "{path} is not TOML: {reason}; a setting stands as port = 6379 or bind = \"127.0.0.1\": text in quotes, numbers without",
+        "{path} is not TOML: {reason}. Write settings as port = 6379 or bind = \"127.0.0.1\", with text \
+         in quotes",
         path = .path.display()
     )]
     Syntax {
@@ -83,7 +85,7 @@ pub enum ConfigError {
         reason: String,
     },
     /// A file cannot be read.
-    #[error("{path} cannot be read: {reason}", path = .path.display())]
+    #[error("cannot read {path}: {reason}", path = .path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
@@ -91,30 +93,31 @@ pub enum ConfigError {
         reason: String,
     },
     /// The file that shall hold the password has none.
-    #[error("the first line of {} is empty: write the password there, or leave requirepass-file out", path.display())]
+    #[error("the first line of {} is empty: write the password there, or remove requirepass-file", path.display())]
     EmptyPassword {
         /// The file.
         path: PathBuf,
     },
     /// Both ways to set a password were used.
-    #[error("both requirepass and requirepass-file are given: keep one")]
+    #[error("both requirepass and requirepass-file are set: keep one")]
     TwoPasswords,
     /// Anybody could connect.
     #[error(
-        "listening on {bind} without a password would let anybody on the network in: give one with --requirepass-file, \
-         listen on 127.0.0.1, or say --protected-mode no"
+        "refusing to listen on {bind} without a password. Set --requirepass-file, listen on 127.0.0.1, \
+         or pass --protected-mode no"
     )]
     Exposed {
         /// The address.
         bind: IpAddr,
     },
     /// There are several nodes, and this one is none of them.
-    #[error("--nodes names a cluster: say which of them this one is with --node")]
+    #[error("--nodes is set but --node is not: pass this node's own address with --node")]
     WhichNode,
     /// Anybody could change everything.
     #[error(
-        "--nodes has {node}: without TLS nodes trust whoever reaches their ports, so anybody on that network could read and change everything; \
-         give --nodes-tls-cert-file, --nodes-tls-key-file and --nodes-tls-ca-cert-file, or keep others from it and say --nodes-exposed yes"
+        "--nodes contains {node}, which is not a loopback address. Without TLS, anyone who reaches the \
+         peer ports can read and change all data. Set --nodes-tls-cert-file, --nodes-tls-key-file and \
+         --nodes-tls-ca-cert-file, or isolate the network and pass --nodes-exposed yes"
     )]
     NodesExposed {
         /// The address.
@@ -122,7 +125,8 @@ pub enum ConfigError {
     },
     /// Anybody could see the figures.
     #[error(
-        "metrics on {bind} would be seen by anybody on the network: let --admin-bind be 127.0.0.1, or say --admin-exposed yes"
+        "refusing to serve metrics on {bind}, where anyone on the network can read them. Set \
+         --admin-bind 127.0.0.1, or pass --admin-exposed yes"
     )]
     AdminExposed {
         /// The address.

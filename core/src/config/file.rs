@@ -58,12 +58,12 @@ fn as_text(path: &Path, setting: &Setting, value: &toml::Value) -> Result<String
             value: if setting.kind == Kind::Secret { "(not shown)".to_owned() } else { value.to_string() },
             expected: match setting.kind {
                 Kind::Path | Kind::Address | Kind::Node | Kind::Text | Kind::Secret => {
-                    "a text in quotes".to_owned()
+                    "a quoted string".to_owned()
                 }
-                Kind::Addresses | Kind::Nodes => "a text in quotes, or a list of them".to_owned(),
-                Kind::Choice(_) => format!("a text in quotes: {}", setting.expected()),
+                Kind::Addresses | Kind::Nodes => "a quoted string, or a list of them".to_owned(),
+                Kind::Choice(_) => format!("a quoted string: {}", setting.expected()),
                 Kind::Count => setting.expected(),
-                Kind::Bytes => "a number of bytes, or a text like \"4GiB\"".to_owned(),
+                Kind::Bytes => "a number of bytes, or a string like \"4GiB\"".to_owned(),
                 Kind::Cpus => "a list of CPUs like [0, 1]".to_owned(),
                 Kind::Groups => "a list of groups like [16, 17]".to_owned(),
                 Kind::Bool => "true or false".to_owned(),

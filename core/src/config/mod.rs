@@ -415,9 +415,9 @@ impl Given {
     fn tls_port(&self) -> Result<Option<u16>, ConfigError> {
         let plain: u64 = self.count("port")?.unwrap_or(PORT.into());
         let port = self.value("tls-port", |text| match parse_count(text, 0, u16::MAX.into())? {
-            port if port > 0 && port == plain => {
-                Err(format!("another port than {plain}, which takes plain bytes; with port 0 none does"))
-            }
+            port if port > 0 && port == plain => Err(format!(
+                "a port other than {plain}, which is the plaintext port; --port 0 turns that one off"
+            )),
             port => Ok(u16::try_from(port).expect("within its range")),
         })?;
         Ok(port.filter(|&port| port > 0))
@@ -432,17 +432,20 @@ impl Given {
             let first = parse_count(text, 0, 65_536 - cores)?;
             if self.values.contains_key("nodes") {
                 return Err(
-                    "nothing beside --nodes: clients of a cluster are told of nodes, not of cores".to_owned()
+                    "no value together with --nodes: a cluster directs clients to nodes, not to cores"
+                        .to_owned(),
                 );
             }
             if !cluster {
                 return Err(
-                    "cluster-enabled yes beside it: only cluster clients are told of these ports".to_owned()
+                    "cluster-enabled yes as well: only Redis Cluster clients use these ports".to_owned()
                 );
             }
             let taken = shared.into_iter().find(|port| first != 0 && (first..first + cores).contains(port));
             if let Some(port) = taken {
-                return Err(format!("{cores} ports in a row that leave out {port}, a port of all cores"));
+                return Err(format!(
+                    "{cores} consecutive ports that do not include {port}, which all cores share"
+                ));
             }
             Ok(u16::try_from(first).expect("within its range"))
         })
@@ -568,11 +571,15 @@ pub const PRINT_CONFIG: &str = "print-config";
 pub fn command() -> Command {
     let mut command = Command::new("pinion")
         .version(env!("CARGO_PKG_VERSION"))
-        .about("A distributed, transactional key-value server that speaks the Redis protocol")
-        .after_help("Flags win over environment variables, those over the file, the file over defaults.")
-        .arg(Arg::new(PRINT_CONFIG).long(PRINT_CONFIG).action(ArgAction::SetTrue).help(
-            "Print the configuration as it would be in force, as a commented file, and end; fails when it is wrong",
-        ));
+        .next_line_help(true)
+        .about("A distributed, durable key-value server that speaks the Redis protocol")
+        .after_help("A flag overrides the environment variable, which overrides the configuration file.")
+        .arg(
+            Arg::new(PRINT_CONFIG)
+                .long(PRINT_CONFIG)
+                .action(ArgAction::SetTrue)
+                .help("Check the configuration, print it as a commented TOML file, and exit"),
+        );
     for setting in SETTINGS {
         let (variable, default) = (setting.variable(), setting.default);
         let range = setting.range.map(|(min, max)| match max {
@@ -580,9 +587,9 @@ pub fn command() -> Command {
             max => format!(" [range: {min} to {max}]"),
         });
         let range = range.unwrap_or_default();
-        let help = format!("{} [env: {variable}] [default: {default}]{range}", setting.docs);
+        let help = format!("{}\n[env: {variable}] [default: {default}]{range}", setting.docs);
         let arg = Arg::new(setting.name).long(setting.name).value_name(setting.value_name).help(help);
-        command = command.arg(arg.action(ArgAction::Set));
+        command = command.arg(arg.help_heading(setting.heading()).action(ArgAction::Set));
     }
     command
 }
@@ -591,7 +598,7 @@ pub fn command() -> Command {
 #[must_use]
 pub fn parser() -> Command {
     let (former, present) = file::RENAMED;
-    let refuse = move |_: &str| Err::<String, _>(format!("this setting is --{present} now"));
+    let refuse = move |_: &str| Err::<String, _>(format!("this setting was renamed to --{present}"));
     command().arg(Arg::new(former).long(former).hide(true).value_parser(refuse))
 }
 

@@ -42,8 +42,10 @@ impl Given {
     pub(super) fn nodes(&self, cores: usize) -> Result<Option<Nodes>, ConfigError> {
         let Some(all) = self.value("nodes", parse_nodes)? else { return Ok(None) };
         let exposed = self.value("nodes-exposed", parse_bool)?.unwrap_or(false);
-        let expected =
-            format!("one of --nodes ({}), with a port that leaves room for {cores} cores", show_nodes(&all));
+        let expected = format!(
+            "one of --nodes ({}), with a port followed by enough ports for {cores} cores",
+            show_nodes(&all)
+        );
         let own = self.value("node", |text| {
             let own = text.trim().parse().ok().filter(|own| all.contains(own));
             let fits = |own: &SocketAddr| usize::from(own.port()) + cores <= usize::from(u16::MAX) + 1;
@@ -80,7 +82,8 @@ fn parse_placement(text: &str, all: &[SocketAddr], voters: usize) -> Result<Vec<
     let sets: Option<Vec<_>> = words(text).map(parse).collect();
     sets.filter(|sets| sets.len() <= VOTER_SETS_MAX).ok_or_else(|| {
         format!(
-            "up to {VOTER_SETS_MAX} sets of {voters} of --nodes ({}), with + between nodes and blanks between sets; after the first start leave it out",
+            "up to {VOTER_SETS_MAX} sets of {voters} addresses from --nodes ({}), with + between \
+             addresses and spaces between sets; remove it after the first start",
             show_nodes(all)
         )
     })
@@ -94,7 +97,7 @@ fn parse_name(text: &str) -> Result<String, String> {
     let is_name = text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_graphic());
     is_name
         .then(|| text.to_owned())
-        .ok_or_else(|| "up to 64 characters of ASCII without blanks, like shop-eu".to_owned())
+        .ok_or_else(|| "up to 64 ASCII characters without spaces, like shop-eu".to_owned())
 }
 
 /// "yes", "no", or the id of a member.
@@ -122,7 +125,8 @@ fn parse_nodes(text: &str) -> Result<Vec<SocketAddr>, String> {
     let possible = |nodes: &Vec<SocketAddr>| (1..=MEMBERS_MAX).contains(&nodes.len()) && once(nodes);
     nodes.filter(possible).ok_or_else(|| {
         format!(
-            "1 to {MEMBERS_MAX} addresses with ports, each once, like \"10.0.0.1:7400 10.0.0.2:7400 10.0.0.3:7400\""
+            "1 to {MEMBERS_MAX} distinct addresses with ports, like \"10.0.0.1:7400 10.0.0.2:7400 \
+             10.0.0.3:7400\""
         )
     })
 }

@@ -6,9 +6,9 @@ use super::values::parse_bool;
 use super::{Config, Given, Kind, SETTINGS, Setting, Source};
 
 const HEAD: &str = "\
-# The configuration of a Pinion server. Lines that begin with # say what holds without them.
-# Flags win over environment variables, those over this file, the file over defaults.
-# \"Live\" settings change while the server runs: with CONFIG SET, or here and SIGHUP.
+# The configuration of a Pinion server. Commented-out settings show their defaults.
+# A flag overrides the environment variable, which overrides this file.
+# \"Live\" settings change without a restart: use CONFIG SET, or edit this file and send SIGHUP.
 ";
 
 /// Every setting with its documentation and what is in force. What was given stands as a line of its own, what was not as a
@@ -17,9 +17,7 @@ const HEAD: &str = "\
 pub fn print(given: &Given, config: &Config) -> String {
     let mut text = HEAD.to_owned();
     for setting in SETTINGS.iter().filter(|setting| setting.name != "config") {
-        // The password is a user's, and changes with the users.
-        let is_live = setting.reloads || setting.name.starts_with("requirepass");
-        let when = if is_live { "live" } else { "changes with a restart" };
+        let when = if setting.is_live() { "live" } else { "changes with a restart" };
         let docs = setting.docs;
         let _ = write!(text, "\n# {docs}.\n# {}; default: {}; {when}", setting.expected(), setting.default);
         let shown = config.shown.iter().find(|(name, _)| *name == setting.name);
@@ -75,7 +73,7 @@ mod tests {
         let given = Given::collect(&flags, &BTreeMap::new(), &read).expect("they are settings");
         let hardware = Hardware { cpus: vec![0, 1], memory_bytes: 8 << 30 };
         let text = print(&given, &given.resolve(&hardware, &read).expect("they make sense"));
-        let port = "\n# The port that clients connect to; 0 picks a free one, or none when there is a tls-port or a unixsocket.\n\
+        let port = "\n# Client port. 0 picks a free port, or opens none if tls-port or unixsocket is set.\n\
                     # a whole number from 0 to 65535; default: 6379; changes with a restart; given by --port\nport = 7000\n";
         for part in [
             port,

@@ -98,23 +98,38 @@ impl Setting {
             Kind::Path => "a path".to_owned(),
             Kind::Address => "an IP address, like 127.0.0.1 or ::1".to_owned(),
             Kind::Addresses => "IP addresses, like 127.0.0.1 or \"127.0.0.1 ::1\"".to_owned(),
-            Kind::Text => "a text".to_owned(),
+            Kind::Text => "a string".to_owned(),
             Kind::Count => match self.range {
-                Some((min, i64::MAX)) => format!("a whole number{unit} from {min} on"),
+                Some((min, i64::MAX)) => format!("a whole number{unit} from {min} up"),
                 Some((min, max)) => format!("a whole number{unit} from {min} to {max}"),
                 None => format!("a whole number{unit}"),
             },
             Kind::Bytes => "bytes, like 512MiB or 4GiB".to_owned(),
             Kind::Cpus => "CPUs, like 0,1 or 0-3".to_owned(),
-            Kind::Groups => "groups, each once, like 16 or 16,17".to_owned(),
+            Kind::Groups => "distinct group ids, like 16 or 16,17".to_owned(),
             Kind::Nodes => {
                 "addresses with ports, like \"10.0.0.1:7400 10.0.0.2:7400 10.0.0.3:7400\"".to_owned()
             }
             Kind::Node => "an address with a port, like 10.0.0.1:7400".to_owned(),
             Kind::Bool => "yes or no".to_owned(),
             Kind::Choice(words) => format!("one of {}", words.join(", ")),
-            Kind::Secret => "a text, never shown".to_owned(),
+            Kind::Secret => "a string, never shown".to_owned(),
         }
+    }
+
+    /// The heading under which the help and the manual list the setting.
+    #[must_use]
+    pub fn heading(&self) -> &'static str {
+        let backwards = SETTINGS.iter().rev().skip_while(|setting| setting.name != self.name);
+        let mut starts =
+            backwards.filter_map(|setting| SECTIONS.iter().find(|(first, _)| *first == setting.name));
+        starts.next().map_or("Other", |(_, heading)| heading)
+    }
+
+    /// Whether a running server can change the setting. The password is not reloaded as a setting, but with the users.
+    #[must_use]
+    pub fn is_live(&self) -> bool {
+        self.reloads || self.name.starts_with("requirepass")
     }
 
     /// Its environment variable.
@@ -154,98 +169,77 @@ impl Setting {
     }
 }
 
-/// Every setting.
+/// The sections of [`SETTINGS`]: the first setting of each, and its heading.
+const SECTIONS: &[(&str, &str)] = &[
+    ("config", "General"),
+    ("bind", "Clients"),
+    ("requirepass", "Authentication"),
+    ("tls-port", "TLS for clients"),
+    ("nodes", "Replication"),
+    ("nodes-tls-cert-file", "TLS between nodes"),
+    ("cluster-enabled", "Redis Cluster clients"),
+    ("maxmemory", "Storage"),
+    ("admin-port", "Monitoring"),
+];
+
+/// Every setting, grouped by [heading](Setting::heading).
 pub const SETTINGS: &[Setting] = &[
-    setting("config", Kind::Path, "FILE", "none", "A TOML file with settings"),
+    setting("config", Kind::Path, "FILE", "none", "Read settings from this TOML file"),
     setting(
         "data-dir",
         Kind::Path,
         "DIR",
         "./pinion-data",
-        "Where the data lives; made when it is not there",
+        "Data directory. It is created if it does not exist",
     ),
     setting(
-        "bind",
-        Kind::Addresses,
+        "cores",
+        Kind::Cpus,
         "LIST",
-        "127.0.0.1",
-        "The addresses that clients connect to, like '127.0.0.1 ::1'; * is all of IPv4, ::* all of IPv6; one behind - may be missing",
+        "all",
+        "CPUs to run on, such as 0,1 or 0-3. One thread is pinned to each",
     ),
-    setting("port", Kind::Count, "N", "6379", "The port that clients connect to; 0 picks a free one, or none when there is a tls-port or a unixsocket").within(0, 65_535),
-    setting("tls-port", Kind::Count, "N", "none", "The port for clients that speak TLS; 0: none").within(0, 65_535),
-    setting(
-        "tls-cert-file",
-        Kind::Path,
-        "FILE",
-        "none",
-        "The certificate of the server in PEM, followed by those between it and a root",
-    )
-    .reloads(),
-    setting("tls-key-file", Kind::Path, "FILE", "none", "The private key of that certificate in PEM").reloads(),
-    setting(
-        "tls-ca-cert-file",
-        Kind::Path,
-        "FILE",
-        "none",
-        "The roots of clients' certificates in PEM",
-    )
-    .reloads(),
-    setting(
-        "tls-auth-clients",
-        Kind::Choice(&["no", "optional", "yes"]),
-        "no|optional|yes",
-        "yes",
-        "Whether clients that speak TLS must show a certificate",
-    )
-    .reloads(),
-    setting("unixsocket", Kind::Path, "FILE", "none", "A socket file for clients on this machine"),
-    setting(
-        "unixsocketperm",
-        Kind::Count,
-        "MODE",
-        "as the mask of the process says",
-        "Who may use that file, as octal digits like 700",
-    )
-    .within(0, 777),
-    setting("cores", Kind::Cpus, "LIST", "all", "The CPUs to run on, one core each, like 0,1 or 0-3"),
     setting(
         "memory",
         Kind::Bytes,
         "BYTES",
-        "two fifths of the machine's",
-        "Memory for everything, like 4GiB",
+        "40% of the machine's memory",
+        "Memory budget of the whole process, such as 4GiB. The data may be larger",
     ),
     setting(
         "groups",
         Kind::Count,
         "N",
-        "four per core",
-        "Data groups, decided at the first start for ever",
+        "4 per core",
+        "Number of Raft groups that hold data. Fixed at the first start",
     )
     .within(1, 16_384),
     setting(
-        "requirepass",
-        Kind::Secret,
-        "PASSWORD",
-        "none",
-        "What clients must send with AUTH; others can see flags",
-    ),
-    setting("requirepass-file", Kind::Path, "FILE", "none", "A file whose first line is that password"),
-    setting(
-        "aclfile",
-        Kind::Path,
-        "FILE",
-        "none",
-        "Users and what they may do, as ACL SAVE writes them; read at the start, by ACL LOAD and by SIGHUP",
+        "bind",
+        Kind::Addresses,
+        "LIST",
+        "127.0.0.1",
+        "Addresses to listen on, such as '127.0.0.1 ::1'. * is every IPv4 address, ::* every IPv6 address. \
+         Prefix an address with '-' to skip it when it is unavailable",
     ),
     setting(
-        "protected-mode",
-        Kind::Bool,
-        "yes|no",
-        "yes",
-        "Refuse to listen beyond loopback without a password",
-    ),
-    setting("maxclients", Kind::Count, "N", "10000", "Client connections, at most")
+        "port",
+        Kind::Count,
+        "N",
+        "6379",
+        "Client port. 0 picks a free port, or opens none if tls-port or unixsocket is set",
+    )
+    .within(0, 65_535),
+    setting("unixsocket", Kind::Path, "FILE", "none", "Also listen on this Unix socket"),
+    setting(
+        "unixsocketperm",
+        Kind::Count,
+        "MODE",
+        "from the umask",
+        "Permissions of the Unix socket, in octal, such as 700",
+    )
+    .within(0, 777),
+    setting("maxclients", Kind::Count, "N", "10000", "Maximum number of client connections")
         .within(1, 1_000_000)
         .reloads(),
     setting(
@@ -253,7 +247,7 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Count,
         "SECONDS",
         "0",
-        "Close clients that are silent for so long; 0: none",
+        "Close a client that is idle for this many seconds. 0 disables the timeout",
     )
     .within(0, i32::MAX as i64)
     .reloads(),
@@ -262,7 +256,7 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Count,
         "SECONDS",
         "300",
-        "Ask clients that are silent for so long whether they are still there, so that dead ones are closed; 0: never",
+        "Send TCP keepalive probes after this many idle seconds. 0 disables them",
     )
     .within(0, i32::MAX as i64)
     .reloads(),
@@ -271,7 +265,7 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Count,
         "N",
         "1024",
-        "Connections that wait to be accepted on each core, at most; the kernel allows net.core.somaxconn",
+        "Accept queue length of each core. The kernel caps it at net.core.somaxconn",
     )
     .within(1, i32::MAX as i64),
     setting(
@@ -279,179 +273,129 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Text,
         "CLASS HARD SOFT SECONDS",
         "normal 0 0 0",
-        "Close clients that leave HARD bytes of replies untaken, or SOFT bytes for SECONDS; 0: no limit",
+        "Close a client with HARD bytes of unread replies, or with SOFT bytes for SECONDS. 0 means no \
+         limit",
     )
     .reloads(),
     setting(
-        "cluster-enabled",
+        "requirepass",
+        Kind::Secret,
+        "PASSWORD",
+        "none",
+        "Password of the default user. Prefer requirepass-file: other local users can see flags",
+    ),
+    setting(
+        "requirepass-file",
+        Kind::Path,
+        "FILE",
+        "none",
+        "Read the password of the default user from the first line of this file",
+    ),
+    setting(
+        "aclfile",
+        Kind::Path,
+        "FILE",
+        "none",
+        "File of ACL users. ACL SAVE writes it. A start, ACL LOAD and SIGHUP read it",
+    ),
+    setting(
+        "protected-mode",
         Kind::Bool,
         "yes|no",
+        "yes",
+        "Refuse to listen beyond loopback without a password",
+    ),
+    setting("acllog-max-len", Kind::Count, "N", "128", "Maximum number of entries in ACL LOG")
+        .within(0, crate::acl::LOG_MAX as i64)
+        .reloads(),
+    setting(
+        "enable-debug-command",
+        Kind::Choice(&["yes", "no", "local"]),
+        "yes|no|local",
         "no",
-        "Answer CLUSTER, so that cluster clients may be used; any core still answers whatever it is asked",
+        "Allow the DEBUG command: for all clients, for none, or for local ones",
     ),
+    setting("tls-port", Kind::Count, "N", "none", "Client port for TLS. 0 opens none").within(0, 65_535),
     setting(
-        "cluster-announce-ip",
-        Kind::Address,
-        "ADDR",
-        "the one that the client connected to",
-        "The address that cluster clients are told",
-    ),
-    setting(
-        "core-ports",
-        Kind::Count,
-        "N",
+        "tls-cert-file",
+        Kind::Path,
+        "FILE",
         "none",
-        "In cluster mode, the first of as many ports as there are cores: each leads to its core; 0 picks free ones",
+        "Server certificate in PEM, followed by any intermediate certificates",
     )
-    .within(0, 65_535),
+    .reloads(),
+    setting("tls-key-file", Kind::Path, "FILE", "none", "Private key of the server certificate, in PEM")
+        .reloads(),
+    setting(
+        "tls-ca-cert-file",
+        Kind::Path,
+        "FILE",
+        "none",
+        "CA certificates that verify client certificates, in PEM",
+    )
+    .reloads(),
+    setting(
+        "tls-auth-clients",
+        Kind::Choice(&["no", "optional", "yes"]),
+        "no|optional|yes",
+        "yes",
+        "Require TLS clients to present a certificate",
+    )
+    .reloads(),
     setting(
         "nodes",
         Kind::Nodes,
         "LIST",
-        "none: this one stands alone",
-        "The nodes of the cluster, this one included, like '10.0.0.1:7400 10.0.0.2:7400 10.0.0.3:7400'; the same on all of them at their first start. The \
-         cores of each listen to the others at that port and those behind it",
+        "none, a single node",
+        "Peer addresses of all nodes, this one included. It must be the same on every node at the first \
+         start. A node uses one port per core, starting at its own",
     ),
-    setting("node", Kind::Node, "ADDR:PORT", "none", "Which of the nodes this one is"),
-    setting("cluster-name", Kind::Text, "NAME", "none", "What the cluster is called: only nodes that say the same found it together, or join it"),
-    setting("replication-factor", Kind::Count, "N", "3 at the first start", "On how many nodes of a cluster each key is; decided by those that found it with --nodes")
+    setting("node", Kind::Node, "ADDR:PORT", "none", "This node's own address in the list of nodes"),
+    setting(
+        "cluster-name",
+        Kind::Text,
+        "NAME",
+        "none",
+        "Cluster name. Only nodes with the same name can form or join a cluster",
+    ),
+    setting(
+        "replication-factor",
+        Kind::Count,
+        "N",
+        "3",
+        "Number of replicas of each key. Fixed when the cluster is created",
+    )
     .within(pinion_shard::limits::REPLICATION_FACTOR as i64, pinion_shard::limits::MEMBERS_MAX as i64),
-    setting("placement", Kind::Text, "SETS", "spread evenly", "On which of --nodes the data groups are founded: sets like A+B+C A+D+E, which they take in turn; leave it out after the first start"),
+    setting(
+        "placement",
+        Kind::Text,
+        "SETS",
+        "spread evenly",
+        "Replica sets for the data groups of a new cluster, such as 'A+B+C A+D+E' with peer addresses for \
+         the letters. Groups take the sets in turn. Remove it after the first start",
+    ),
     setting(
         "join",
         Kind::Text,
         "yes|no|ID",
         "no",
-        "Let a node with a new directory join the cluster of the others: as one more, or in the place of the member with this id, which is \
-         lost; without effect as soon as it is a member",
+        "Join an existing cluster with an empty data directory: yes adds this node, and a member's id \
+         replaces that lost member. Ignored once the node is a member",
     ),
     setting(
-        "nodes-tls-cert-file",
-        Kind::Path,
-        "FILE",
-        "none",
-        "The certificate that other nodes are shown, in PEM, for the IP address of this one; with it nodes speak only TLS to each other",
-    )
-    .reloads(),
-    setting(
-        "nodes-tls-key-file",
-        Kind::Path,
-        "FILE",
-        "none",
-        "The private key of that certificate in PEM",
-    )
-    .reloads(),
-    setting(
-        "nodes-tls-ca-cert-file",
-        Kind::Path,
-        "FILE",
-        "none",
-        "The roots of nodes' certificates in PEM, none of those of clients: whom they sign for can read and change everything",
-    )
-    .reloads(),
-    setting(
-        "nodes-exposed",
+        "drained",
         Kind::Bool,
         "yes|no",
         "no",
-        "Let those addresses be beyond loopback without TLS: whoever reaches them can read and change everything",
-    ),
-    setting(
-        "admin-port",
-        Kind::Count,
-        "N",
-        "none",
-        "The port of metrics and health over HTTP; 0 picks a free one",
-    )
-    .within(0, 65_535),
-    setting("admin-bind", Kind::Address, "ADDR", "127.0.0.1", "The address of that port"),
-    setting(
-        "admin-exposed",
-        Kind::Bool,
-        "yes|no",
-        "no",
-        "Let that address be one beyond loopback: whoever reaches it sees the figures, no keys and no values",
-    ),
-    setting(
-        "logfile",
-        Kind::Path,
-        "FILE",
-        "standard output",
-        "Where logs go; SIGHUP opens the file anew, so that it can be moved away",
-    ),
-    setting("log-format", Kind::Choice(&["text", "json"]), "WORD", "text", "How lines of the log look"),
-    setting(
-        "log-level",
-        Kind::Choice(&["error", "warn", "info", "debug", "trace"]),
-        "WORD",
-        "info",
-        "What is less grave is not logged",
+        "Hand all leaderships to other nodes. This node still votes and serves clients",
     )
     .reloads(),
     setting(
-        "latency-monitor-threshold",
-        Kind::Count,
-        "MILLIS",
-        "0",
-        "What takes so many milliseconds is kept for LATENCY; 0: nothing is",
-    )
-    .reloads(),
-    setting("drained", Kind::Bool, "yes|no", "no", "Lead no group that another node can lead; this one still votes, and answers for every key")
-    .reloads(),
-    setting("spread-leaderships", Kind::Bool, "yes|no", "yes", "Hand leaderships over to other nodes until they are spread by count and by load")
-    .reloads(),
-    setting(
-        "latency-tracking",
+        "spread-leaderships",
         Kind::Bool,
         "yes|no",
         "yes",
-        "Record how long requests and turns take; without, they are only counted",
-    )
-    .reloads(),
-    setting(
-        "slowlog-log-slower-than",
-        Kind::Count,
-        "MICROS",
-        "10000",
-        "Requests that take so many microseconds stand in the slow log; -1: none do",
-    )
-    .within(-1, i64::MAX)
-    .counting("microseconds")
-    .reloads(),
-    setting(
-        "slowlog-max-len",
-        Kind::Count,
-        "N",
-        "128",
-        "Requests that the slow log keeps, at most",
-    )
-    .within(0, LOG_MAX as i64)
-    .reloads(),
-    setting("acllog-max-len", Kind::Count, "N", "128", "Refusals that ACL LOG keeps, at most")
-        .within(0, crate::acl::LOG_MAX as i64)
-        .reloads(),
-    setting(
-        "maxmemory",
-        Kind::Bytes,
-        "BYTES",
-        "0",
-        "Refuse commands that need memory when more is used, like 512mb; 0: no limit beside that of `memory`",
-    )
-    .reloads(),
-    setting(
-        "disk-bytes-per-second",
-        Kind::Bytes,
-        "BYTES",
-        "0",
-        "What the disk is to read and write in a second: flushes, compactions, snapshots and scrubbing get what log and reads leave, and more when they are behind; 0: no limit",
-    )
-    .reloads(),
-    setting(
-        "scrub-bytes-per-second",
-        Kind::Bytes,
-        "BYTES",
-        "8MiB",
-        "Read so much of the tables again in a second, to find damage while there still are copies; 0: none",
+        "Balance leaderships across nodes, by count and by load",
     )
     .reloads(),
     setting(
@@ -459,27 +403,159 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Bytes,
         "BYTES",
         "0",
-        "Copy so much from other nodes in a second, to catch up or to be repaired, and at least 64KiB a core; 0: as fast as it can",
+        "Rate limit for copying snapshots from other nodes, at least 64KiB per core. 0 means no limit",
     ),
+    setting(
+        "nodes-tls-cert-file",
+        Kind::Path,
+        "FILE",
+        "none",
+        "Certificate for this node's IP address, in PEM. When set, all peer traffic uses TLS",
+    )
+    .reloads(),
+    setting("nodes-tls-key-file", Kind::Path, "FILE", "none", "Private key of the node certificate, in PEM")
+        .reloads(),
+    setting(
+        "nodes-tls-ca-cert-file",
+        Kind::Path,
+        "FILE",
+        "none",
+        "CA certificates that verify nodes, in PEM. Never use the clients' CA: any certificate that it \
+         signs grants access to all data",
+    )
+    .reloads(),
+    setting(
+        "nodes-exposed",
+        Kind::Bool,
+        "yes|no",
+        "no",
+        "Allow peer addresses beyond loopback without TLS. Anyone who reaches them can read and change all \
+         data",
+    ),
+    setting(
+        "cluster-enabled",
+        Kind::Bool,
+        "yes|no",
+        "no",
+        "Serve the CLUSTER command, and redirect clients to the leader of a slot with MOVED",
+    ),
+    setting(
+        "cluster-announce-ip",
+        Kind::Address,
+        "ADDR",
+        "the address that the client connected to",
+        "Address to announce to Redis Cluster clients",
+    ),
+    setting(
+        "core-ports",
+        Kind::Count,
+        "N",
+        "none",
+        "Give each core its own port, starting at this one. Needs cluster-enabled and a single node. 0 \
+         picks free ports",
+    )
+    .within(0, 65_535),
+    setting(
+        "maxmemory",
+        Kind::Bytes,
+        "BYTES",
+        "0",
+        "Refuse commands that add data while memory use exceeds this, such as 512mb. Nothing is evicted. 0 \
+         means no limit",
+    )
+    .reloads(),
+    setting(
+        "disk-bytes-per-second",
+        Kind::Bytes,
+        "BYTES",
+        "0",
+        "Disk bandwidth to plan for. Background work gets what the log and reads leave, and more when it \
+         falls behind. 0 means no limit",
+    )
+    .reloads(),
+    setting(
+        "scrub-bytes-per-second",
+        Kind::Bytes,
+        "BYTES",
+        "8MiB",
+        "Rate at which tables are re-read to detect damage early. 0 disables scrubbing",
+    )
+    .reloads(),
     setting(
         "blob-bytes-min",
         Kind::Bytes,
         "BYTES",
         "4KiB",
-        "Values from this size on stand in files of their own, which compactions seldom copy; 0: none. What is written stays readable",
-    ),
-    setting(
-        "enable-debug-command",
-        Kind::Choice(&["yes", "no", "local"]),
-        "yes|no|local",
-        "no",
-        "Who may use DEBUG: everybody, nobody, or who connects from this machine",
+        "Store values of at least this size in blob files, which compactions rarely rewrite. 0 keeps new \
+         values in tables",
     ),
     setting(
         "accept-loss",
         Kind::Groups,
         "LIST",
         "none",
-        "Groups like 16,17 whose damaged records are given up, for one start: they serve again with what is left",
+        "Discard the damaged log records of these groups, such as 16,17, so that they serve again. Use it \
+         for one start, on a single node",
     ),
+    setting(
+        "admin-port",
+        Kind::Count,
+        "N",
+        "none",
+        "HTTP port for /metrics, /livez and /readyz. 0 picks a free port",
+    )
+    .within(0, 65_535),
+    setting("admin-bind", Kind::Address, "ADDR", "127.0.0.1", "Address of the admin port"),
+    setting(
+        "admin-exposed",
+        Kind::Bool,
+        "yes|no",
+        "no",
+        "Allow an admin address beyond loopback. It has no authentication, and shows no keys or values",
+    ),
+    setting(
+        "logfile",
+        Kind::Path,
+        "FILE",
+        "standard output",
+        "Write logs to this file. SIGHUP reopens it, for log rotation",
+    ),
+    setting("log-format", Kind::Choice(&["text", "json"]), "WORD", "text", "Log format: text or json"),
+    setting(
+        "log-level",
+        Kind::Choice(&["error", "warn", "info", "debug", "trace"]),
+        "WORD",
+        "info",
+        "Lowest severity to log: error, warn, info, debug or trace",
+    )
+    .reloads(),
+    setting(
+        "latency-tracking",
+        Kind::Bool,
+        "yes|no",
+        "yes",
+        "Time every request. Without it, requests are only counted",
+    )
+    .reloads(),
+    setting(
+        "latency-monitor-threshold",
+        Kind::Count,
+        "MILLIS",
+        "0",
+        "Record events of at least this many milliseconds for the LATENCY command. 0 records none",
+    )
+    .reloads(),
+    setting(
+        "slowlog-log-slower-than",
+        Kind::Count,
+        "MICROS",
+        "10000",
+        "Add requests that take at least this many microseconds to the slow log. -1 disables it",
+    )
+    .within(-1, i64::MAX)
+    .counting("microseconds")
+    .reloads(),
+    setting("slowlog-max-len", Kind::Count, "N", "128", "Maximum number of entries in the slow log")
+        .within(0, LOG_MAX as i64)
+        .reloads(),
 ];

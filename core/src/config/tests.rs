@@ -58,14 +58,14 @@ fn errors_say_which_setting_from_where_and_what_was_expected() {
         (error(&[("core-ports", "7000")], &[], ""), ["--core-ports", "7000", "cluster-enabled yes"]),
         (
             error(&[("core-ports", "6376"), ("cluster-enabled", "yes")], &[], ""),
-            ["--core-ports", "6376", "leave out 6379"],
+            ["--core-ports", "6376", "do not include 6379"],
         ),
         (
             error(&[("core-ports", "7000"), ("cluster-enabled", "yes"), ("tls-port", "7001")], &[], ""),
-            ["--core-ports", "7000", "leave out 7001"],
+            ["--core-ports", "7000", "do not include 7001"],
         ),
         (error(&[("core-ports", "65533")], &[], ""), ["--core-ports", "65533", "0 to 65532"]),
-        (error(&[("tls-port", "6379")], &[], ""), ["--tls-port", "6379", "another port than 6379"]),
+        (error(&[("tls-port", "6379")], &[], ""), ["--tls-port", "6379", "a port other than 6379"]),
         (error(&[], &[("PINION_PORT", "x")], ""), ["PINION_PORT", "\"x\"", "whole number"]),
         (error(&[FILE], &[], "port = 'abc'"), ["port in f.toml", "abc", "65535"]),
         (error(&[FILE], &[], "port = true"), ["port in f.toml", "true", "whole number"]),
@@ -76,19 +76,19 @@ fn errors_say_which_setting_from_where_and_what_was_expected() {
         (error(&[], &[("PINION_PROT", "1")], ""), ["PINION_PROT", "did you mean PINION_PORT", "Unset it"]),
         (
             error(&[], &[("PINION_CONFIGS", "1")], ""),
-            ["PINION_CONFIGS", "did you mean PINION_CONFIG?", "no setting"],
+            ["PINION_CONFIGS", "did you mean PINION_CONFIG?", "unknown setting"],
         ),
         (error(&[("data-dir", "")], &[], ""), ["--data-dir", "\"\"", "a path"]),
         (error(&[FILE], &[], "port = = 1"), ["f.toml", "not TOML", "line 1, column 8"]),
-        (error(&[("config", "absent")], &[], ""), ["absent", "cannot be read", "not found"]),
+        (error(&[("config", "absent")], &[], ""), ["absent", "cannot read", "not found"]),
         (error(&[("cores", "0,9")], &[], ""), ["--cores", "0,9", "0,1,2,3"]),
-        (error(&[("cores", "1,1")], &[], ""), ["--cores", "1,1", "each once"]),
+        (error(&[("cores", "1,1")], &[], ""), ["--cores", "1,1", "distinct"]),
         (error(&[("memory", "1MiB")], &[], ""), ["--memory", "1MiB", "384MiB to 16GiB"]),
         (error(&[("memory", "64 GiB")], &[], ""), ["--memory", "64 GiB", "16GiB"]),
         (error(&[("bind", "localhost")], &[], ""), ["--bind", "localhost", "127.0.0.1"]),
         (error(&[("groups", "0")], &[], ""), ["--groups", "0", "1 to 16384"]),
         (error(&[("accept-loss", "16,x")], &[], ""), ["--accept-loss", "16,x", "like 16 or 16,17"]),
-        (error(&[("accept-loss", "16,16")], &[], ""), ["--accept-loss", "16,16", "each once"]),
+        (error(&[("accept-loss", "16,16")], &[], ""), ["--accept-loss", "16,16", "distinct"]),
         (error(&[FILE], &[], "accept_loss = true"), ["accept_loss in f.toml", "true", "list of groups"]),
         (error(&[("protected-mode", "maybe")], &[], ""), ["--protected-mode", "maybe", "yes or no"]),
     ] {
@@ -105,7 +105,10 @@ fn listening_beyond_loopback_needs_a_password_or_the_word() {
     assert!(text.contains("--requirepass-file") && text.contains("--protected-mode no"), "{text}");
     for binds in ["127.0.0.1 10.0.0.1", "::1 -::", "-10.0.0.1 127.0.0.1", "*"] {
         let text = error(&[("bind", binds)], &[], "");
-        assert!(text.contains("listening on") && !text.contains("on 127.0.0.1 without"), "{binds}: {text}");
+        assert!(
+            text.contains("refusing to listen on") && !text.contains("on 127.0.0.1 without"),
+            "{binds}: {text}"
+        );
     }
     for extra in [("requirepass", "x"), ("requirepass-file", "secret"), ("protected-mode", "no")] {
         assert!(resolve(&[("bind", "0.0.0.0"), extra], &[], "").is_ok(), "{extra:?}");

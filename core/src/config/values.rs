@@ -10,7 +10,7 @@ pub fn parse_count(text: &str, min: u64, max: u64) -> Result<u64, String> {
 
 /// Who may use a file, as redis-server writes it.
 pub fn parse_mode(text: &str) -> Result<u32, String> {
-    let expected = || "an octal mode, like 700 or 770; 0 leaves it to the mask of the process".to_owned();
+    let expected = || "an octal mode, like 700 or 770; 0 uses the umask".to_owned();
     u32::from_str_radix(text.trim(), 8).ok().filter(|mode| *mode <= 0o777).ok_or_else(expected)
 }
 
@@ -77,7 +77,7 @@ pub fn show_bytes(bytes: u64) -> String {
 
 /// A list of groups like `16,17`, each once.
 pub fn parse_groups(text: &str) -> Result<Vec<u32>, String> {
-    let expected = || "groups, each once, like 16 or 16,17".to_owned();
+    let expected = || "distinct group ids, like 16 or 16,17".to_owned();
     let numbers = text.split(',').map(|part| part.trim().parse::<u32>().map_err(|_| expected()));
     let groups = numbers.collect::<Result<Vec<u32>, String>>()?;
     let twice = groups.iter().enumerate().any(|(at, group)| groups[..at].contains(group));
@@ -88,7 +88,7 @@ pub fn parse_groups(text: &str) -> Result<Vec<u32>, String> {
 pub fn parse_cpus(text: &str, available: &[usize]) -> Result<Vec<usize>, String> {
     let expected = || {
         let names: Vec<String> = available.iter().map(usize::to_string).collect();
-        format!("CPUs, each once, from {} (like 0,1 or 0-3)", names.join(","))
+        format!("distinct CPUs from {} (like 0,1 or 0-3)", names.join(","))
     };
     let mut cpus = Vec::new();
     for part in text.split(',') {

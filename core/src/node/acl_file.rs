@@ -42,7 +42,8 @@ pub fn overridden(config: &Config, users: &Users) -> Option<String> {
     let path = config.acl_file.as_deref()?.display();
     (!users.require(config.password.as_ref()?.bytes())).then(|| {
         format!(
-            "{path}: its line for the user default overrides requirepass: take out that line, or requirepass"
+            "{path}: its line for the default user overrides requirepass. Remove that line, or remove \
+             requirepass"
         )
     })
 }
@@ -52,12 +53,14 @@ pub fn overridden(config: &Config, users: &Users) -> Option<String> {
 /// # Errors
 /// When it cannot be written, or the next start could not read it: in a sentence for people.
 pub fn save(path: &Path, users: &Published<Users>) -> Result<(), String> {
-    let failed =
-        |cause| format!("the ACL file {} cannot be written, it is as it was: {cause}", path.display());
+    let failed = |cause| format!("cannot write the ACL file {}, so it is unchanged: {cause}", path.display());
     let users = users.newest();
     let text = users.text();
     users.loaded(&text, None).map_err(|error| {
-        format!("nothing was saved: what ACL LIST shows could not be loaded: {error}. Give that user its rules anew, after 'reset'")
+        format!(
+            "nothing was saved: the rules that ACL LIST shows could not be loaded again: {error}. Reset that \
+         user and set its rules again"
+        )
     })?;
     replace(path, &text).map_err(failed)
 }

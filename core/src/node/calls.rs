@@ -92,7 +92,7 @@ impl<'a> Caller<'a> {
     pub fn answer(&self, stream: TcpStream, from: SocketAddr) -> Option<Card> {
         let card = self.take_call(stream);
         if let Err(Failure::Misfit(why)) = &card {
-            tracing::warn!("{from} was refused at the port for nodes: {why}");
+            tracing::warn!("rejected {from} on the peer port: {why}");
         }
         card.ok()
     }

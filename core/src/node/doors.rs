@@ -100,7 +100,8 @@ pub fn shortened(backlog: u32, allowed: &str) -> Option<String> {
     let allowed: u32 = allowed.trim().parse().ok()?;
     (backlog > allowed).then(|| {
         format!(
-            "tcp-backlog {backlog}: this kernel allows {allowed}; raise the sysctl net.core.somaxconn for more"
+            "tcp-backlog is {backlog}, but the kernel allows only {allowed}. Raise the sysctl \
+             net.core.somaxconn"
         )
     })
 }
@@ -110,7 +111,8 @@ pub fn out_of_reach(config: &Config) -> Option<String> {
     let told = config.announced.unwrap_or(config.nodes.as_ref()?.own.ip());
     (!told.is_loopback() && config.binds.iter().all(|bind| bind.address.is_loopback())).then(|| {
         format!(
-            "clients and pinionctl are sent to {told} for this node, and it listens for them on loopback only: give it --bind and a password"
+            "other nodes send clients and pinionctl to {told} for this node, but it listens on loopback \
+             only. Set --bind and a password"
         )
     })
 }

@@ -15,7 +15,7 @@ use crate::protocol::tls::IdentityError;
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The ACL file makes no sense, or cannot be read.
-    #[error("{0}; mend it, or start without --aclfile")]
+    #[error("{0}. Fix the file, or start without --aclfile")]
     Users(String),
     /// The ACL file lets anybody in, and anybody could come.
     #[error(transparent)]
@@ -52,16 +52,17 @@ pub enum NodeError {
     Start(String),
     /// A core must not go on.
     #[error(
-        "the server has stopped, and acknowledged nothing since: {0}; find the cause, then start it again"
+        "the server has stopped after a failure: {0}. It acknowledged nothing after the failure. Fix the \
+         cause, then start it again"
     )]
     Poisoned(String),
     /// A second signal came before the cores had stopped.
-    #[error("stopped at once by a second signal; nothing acknowledged is lost")]
+    #[error("stopped immediately by a second signal; no acknowledged write is lost")]
     Hurried,
     /// Fewer files may be open than the configuration needs.
     #[error(
-        "{limit} files may be open, but maxclients {clients} needs {needed}: raise the limit with `ulimit -n {needed}` (or \
-         LimitNOFILE in a systemd unit), or lower --maxclients"
+        "the open file limit is {limit}, but maxclients {clients} needs {needed}: raise the limit with \
+         `ulimit -n {needed}` (or LimitNOFILE in a systemd unit), or lower --maxclients"
     )]
     Descriptors {
         /// The limit.
@@ -72,7 +73,10 @@ pub enum NodeError {
         needed: u64,
     },
     /// The port of metrics and health cannot be listened on.
-    #[error("--admin-port: {address} cannot be listened on ({cause}): give another one, or end who has it")]
+    #[error(
+        "--admin-port: cannot listen on {address}: {cause}. Choose another port or stop the process that \
+     uses it"
+    )]
     Admin {
         /// The address.
         address: std::net::SocketAddr,

@@ -41,9 +41,9 @@ pub enum FoundingError {
     Disagreement(String),
     /// The others have been founded, with somebody else.
     #[error(
-        "the cluster was founded before, and this directory is new: node {address} says that its members are {members}, of which {silent} \
-         cannot be reached; say --join with the id of a lost member to take its place, or --join yes to make this node one more; \
-         never restore an older copy of a member's directory"
+        "this data directory is new, but the cluster already exists: node {address} lists the members \
+         {members}, of which {silent} cannot be reached. Pass --join with the id of a lost member to \
+         replace it, or --join yes to add this node. Never restore an older copy of a member's directory"
     )]
     Late {
         /// Who says so.
@@ -54,7 +54,7 @@ pub enum FoundingError {
         silent: String,
     },
     /// It will not become a member.
-    #[error("this node cannot join the cluster: {address} says that {refusal}")]
+    #[error("this node cannot join the cluster: {address} answered that {refusal}")]
     Refused {
         /// Who says so.
         address: SocketAddr,
@@ -62,7 +62,7 @@ pub enum FoundingError {
         refusal: String,
     },
     /// Somebody wanted it to stop.
-    #[error("it was asked to stop while it waited for the other nodes")]
+    #[error("shutdown was requested while waiting for the other nodes")]
     Stopped,
     /// Its id cannot be written down, or the port fails.
     #[error("{what}: {cause}")]
@@ -90,9 +90,9 @@ pub fn identity(directory: &Path, drawn: NodeId) -> Result<NodeId, FoundingError
         .create(true)
         .truncate(false)
         .open(path)
-        .map_err(system("the id of this node cannot be written down"))?;
+        .map_err(system("cannot store the id of this node"))?;
     let mut text = String::new();
-    file.read_to_string(&mut text).map_err(system("the id of this node cannot be read"))?;
+    file.read_to_string(&mut text).map_err(system("cannot read the id of this node"))?;
     // A crash may have left a part of it, which nobody has heard.
     let known = text.strip_suffix('\n').and_then(|text| u64::from_str_radix(text, 16).ok());
     if let Some(known) = known {
@@ -104,7 +104,7 @@ pub fn identity(directory: &Path, drawn: NodeId) -> Result<NodeId, FoundingError
         .and_then(|()| file.write_all(format!("{:012x}\n", drawn.0).as_bytes()))
         .and_then(|()| file.sync_all())
         .and_then(|()| sync(directory));
-    written.map_err(system("the id of this node cannot be written down"))?;
+    written.map_err(system("cannot store the id of this node"))?;
     Ok(drawn)
 }
 
@@ -113,7 +113,7 @@ pub fn identity(directory: &Path, drawn: NodeId) -> Result<NodeId, FoundingError
 /// # Errors
 /// When the directory cannot be written.
 pub fn forget_identity(directory: &Path) -> Result<(), FoundingError> {
-    remove(directory, FILE).map_err(system("the id that this node was founded with cannot be removed"))
+    remove(directory, FILE).map_err(system("cannot remove the bootstrap id of this node"))
 }
 
 /// Whether the node joins a cluster and was never ready, by an earlier start or because this one `begins` to (M5).
@@ -126,9 +126,9 @@ pub fn is_joining(directory: &Path, begins: bool) -> Result<bool, FoundingError>
         let made = OpenOptions::new().write(true).create(true).truncate(true).open(&path);
         made.and_then(|file| file.sync_all())
             .and_then(|()| sync(directory))
-            .map_err(system("that this node joins cannot be written down"))?;
+            .map_err(system("cannot record that this node is joining"))?;
     }
-    path.try_exists().map_err(system("whether this node still joins cannot be read"))
+    path.try_exists().map_err(system("cannot read whether this node is still joining"))
 }
 
 /// The node is ready.
@@ -136,7 +136,7 @@ pub fn is_joining(directory: &Path, begins: bool) -> Result<bool, FoundingError>
 /// # Errors
 /// When the directory cannot be written.
 pub fn end_joining(directory: &Path) -> Result<(), FoundingError> {
-    remove(directory, JOINING).map_err(system("that this node has joined cannot be written down"))
+    remove(directory, JOINING).map_err(system("cannot record that this node has joined"))
 }
 
 fn remove(directory: &Path, name: &str) -> std::io::Result<()> {
@@ -161,7 +161,7 @@ pub fn found(
     say: &mut dyn FnMut(&str),
 ) -> Result<Founding, FoundingError> {
     let own = &caller.own;
-    let listener = TcpListener::from(door.try_clone().map_err(system("the port for nodes cannot be used"))?);
+    let listener = TcpListener::from(door.try_clone().map_err(system("cannot use the peer port"))?);
     let (is_over, greeted) = (AtomicBool::new(false), Mutex::new(None));
     let founding = std::thread::scope(|scope| {
         scope.spawn(|| answer_others(caller, &listener, &is_over, &greeted));
@@ -214,7 +214,8 @@ fn ask_others(
             }
             if card.node == own.node || cards.iter().any(|other| other.node == card.node) {
                 return Err(FoundingError::Disagreement(format!(
-                    "the node at {address} has the id of another one ({:012x}): their directories are copies; give each its own",
+                    "the node at {address} has the same id as another node ({:012x}), so one data \
+                     directory is a copy. Give each node its own",
                     card.node
                 )));
             }
@@ -229,7 +230,7 @@ fn ask_others(
         if round % ROUNDS_TOLD == 0 {
             let missing = others.iter().filter(|address| !cards.iter().any(|card| card.address == **address));
             let missing: Vec<String> = missing.map(SocketAddr::to_string).collect();
-            say(&format!("a cluster is founded: waiting for {}", missing.join(", ")));
+            say(&format!("bootstrapping the cluster: waiting for {}", missing.join(", ")));
         }
         wait()?;
     }

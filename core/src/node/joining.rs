@@ -37,9 +37,8 @@ pub fn join(
             return Err(FoundingError::Stopped);
         }
         if round % ROUNDS_TOLD == 0 {
-            say(
-                "this node joins a cluster: waiting until a majority of its members has agreed; in the place of a lost one, until every group has a leader without that",
-            );
+            say("joining the cluster: waiting for a majority of its members to agree. A replacement also \
+                 waits until every group has a leader without the lost member");
         }
         wait()?;
     }
@@ -55,7 +54,8 @@ pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> 
     let cards = cards(nodes, tls)?;
     if !cards[0].members.contains(&member) {
         return Err(FoundingError::Disagreement(format!(
-            "{member:012x} is no member, and nothing was changed: `pinionctl cluster members` tells who is one"
+            "{member:012x} is not a member, so nothing was changed. `pinionctl cluster members` lists \
+             the members"
         )));
     }
     // A node that has missed its coming does not list it either.
@@ -67,7 +67,7 @@ pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> 
             Err(FoundingError::Refused { .. }) if round < ROUNDS_REFUSED => {}
             Err(FoundingError::Refused { address, refusal }) => {
                 return Err(FoundingError::Disagreement(format!(
-                    "the member stays: {address} says that {refusal}"
+                    "the member was not removed: {address} answered that {refusal}"
                 )));
             }
             asked => {
@@ -80,7 +80,8 @@ pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> 
     }
     Err(unreached(
         &caller,
-        "no majority of the cluster can be reached; when one is back, `pinionctl cluster status` shows whether the member is still one",
+        "cannot reach a majority of the cluster. When it is back, `pinionctl cluster status` shows \
+         whether the member was removed",
     ))
 }
 

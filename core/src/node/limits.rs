@@ -28,7 +28,7 @@ pub fn make_room_for(clients: usize) -> Result<usize, NodeError> {
         // What is there will do for the connections.
         Err(_) if limit.current.is_none_or(|current| current >= needed) => Ok(clients),
         raised => raised.map(|()| possible).map_err(|errno| NodeError::System {
-            what: "the limit of open files cannot be raised",
+            what: "cannot raise the open file limit",
             cause: errno.into(),
         }),
     }

@@ -47,7 +47,7 @@ pub fn report_panics(data_dir: &Path, logs: Logs) {
         let line = match leave(&data_dir, now, &report) {
             Ok(path) => format!("{first}; the report is in {}", path.display()),
             Err(cause) => {
-                format!("{first}; no report could be left in {} ({cause}):\n{report}", data_dir.display())
+                format!("{first}; cannot write the report to {} ({cause}):\n{report}", data_dir.display())
             }
         };
         // Nobody may be reading; that changes nothing.
@@ -94,7 +94,7 @@ fn report(info: &PanicHookInfo<'_>, now: SystemTime, backtrace: &Backtrace) -> S
     let place = info.location().map_or_else(|| "an unknown place".to_owned(), ToString::to_string);
     let thread = std::thread::current().name().unwrap_or("without a name").to_owned();
     let core = thread.strip_prefix("pinion-").unwrap_or("none");
-    let mut text = format!("a bug of Pinion has ended it: {} at {place}\n\n", message.replace('\n', " "));
+    let mut text = format!("internal error in Pinion: {} at {place}\n\n", message.replace('\n', " "));
     let version = env!("CARGO_PKG_VERSION");
     let commit = COMMIT.unwrap_or("unknown");
     let lines = [
@@ -111,8 +111,8 @@ fn report(info: &PanicHookInfo<'_>, now: SystemTime, backtrace: &Backtrace) -> S
     }
     let _ = write!(
         text,
-        "\nWhat was acknowledged is on disk: the server can be started again. This file holds no keys and no values; please \
-         report the bug with it.\n\nbacktrace:\n{backtrace}"
+        "\nAll acknowledged writes are on disk, and the server can be started again. This file contains \
+         no keys or values. Please attach it to a bug report.\n\nbacktrace:\n{backtrace}"
     );
     text
 }

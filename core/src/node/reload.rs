@@ -33,13 +33,13 @@ pub fn read(path: &Path) -> std::io::Result<String> {
 /// keep this thread from everything else.
 fn read_regular(path: &Path) -> std::io::Result<String> {
     if !std::fs::metadata(path)?.is_file() {
-        return Err(std::io::Error::other("it is no regular file"));
+        return Err(std::io::Error::other("it is not a regular file"));
     }
     // Some files of the kernel are regular, and as long as the memory.
     let mut text = String::new();
     std::fs::OpenOptions::new().read(true).open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
     if text.len() as u64 > FILE_BYTES_MAX {
-        return Err(std::io::Error::other("it has more than 16 MiB"));
+        return Err(std::io::Error::other("it is larger than 16 MiB"));
     }
     Ok(text)
 }
@@ -135,7 +135,7 @@ impl<'a> Reload<'a> {
         };
         let waiting: Vec<&str> = config.shown.iter().filter(differs).map(|(name, _)| *name).collect();
         let mut line = match &changed[..] {
-            [] => "the configuration was reloaded: no setting that may change has changed".to_owned(),
+            [] => "the configuration was reloaded: no live setting changed".to_owned(),
             names => format!("the configuration was reloaded: {} changed", names.join(", ")),
         };
         if self.users.newest().text() != users_before {
@@ -183,8 +183,11 @@ impl<'a> Reload<'a> {
             Chore::SaveUsers => {
                 let (path, users) = (self.acl_file()?, self.users.newest());
                 if self.loaded.password.is_some() && users.default_user().is_open() {
-                    return Err("nothing was saved: the user default needs no password, and with requirepass set the next start would refuse that"
-                        .to_owned());
+                    return Err(
+                        "nothing was saved: the default user has no password, and the next start would \
+                     refuse that while requirepass is set"
+                            .to_owned(),
+                    );
                 }
                 acl_file::save(path, &self.users)
             }
@@ -211,7 +214,7 @@ impl<'a> Reload<'a> {
         let failed = |cause: std::io::Error| {
             let hint = match cause.kind() {
                 std::io::ErrorKind::PermissionDenied | std::io::ErrorKind::ReadOnlyFilesystem => {
-                    "; its owner can write it by hand: the values in force stay until then"
+                    "; edit the file by hand to keep the current values across a restart"
                 }
                 _ => "",
             };
@@ -235,11 +238,11 @@ impl<'a> Reload<'a> {
         let now = self.users.newest();
         let what = match text {
             Some(_) if now.default_user().line() != next.default_user().line() => {
-                "the user default, requirepass included: it is kept in the ACL file, which ACL SAVE writes"
+                "the default user, including requirepass: ACL SAVE stores it in the ACL file"
             }
             None if !now.default_user().has_passwords_of(next.default_user()) => {
-                "requirepass: the server keeps hashes of passwords only. Write the new one to the file yourself, or keep users in \
-                 an ACL file (--aclfile)"
+                "requirepass: the server keeps only password hashes. Write the new password to the file \
+                 yourself, or keep users in an ACL file (--aclfile)"
             }
             None if now.text() != next.text() => "users: keep them in an ACL file (--aclfile)",
             _ => return Ok(()),
@@ -251,8 +254,9 @@ impl<'a> Reload<'a> {
     fn warn_of_unkept_default(&self) {
         if self.loaded.acl_file.is_some() && self.check_users_kept().is_err() {
             tracing::warn!(
-                "the ACL file has no line for the user default: it stays as it was, and a restart opens it to all. ACL SAVE keeps it, \
-                 the line 'user default off' closes it"
+                "the ACL file has no line for the default user. The user is unchanged now, but after a \
+                 restart it will need no password. Run ACL SAVE to keep it, or add the line 'user \
+                 default off' to disable it"
             );
         }
     }

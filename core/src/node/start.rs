@@ -61,11 +61,9 @@ pub fn run(config: &Config, load: Load<'_>) -> Result<(), NodeError> {
     allocator::give_back_what_is_freed();
     super::code::put_on_huge_pages();
     let signals = StopSignals::take_over()
-        .map_err(|cause| NodeError::System { what: "signals cannot be taken over", cause })?;
-    let logs = Logs::start(&config.logs).map_err(|cause| NodeError::System {
-        what: "the thread that writes logs cannot be started",
-        cause,
-    })?;
+        .map_err(|cause| NodeError::System { what: "cannot install the signal handlers", cause })?;
+    let logs = Logs::start(&config.logs)
+        .map_err(|cause| NodeError::System { what: "cannot start the logging thread", cause })?;
     logs.install();
     report_panics(&config.data_dir, logs.clone());
     for (name, value) in &config.shown {
@@ -117,7 +115,8 @@ fn serve(
     let stored = stored_layout(&directory)?;
     let joins = stored.is_none() && config.nodes.as_ref().is_some_and(|nodes| nodes.join.is_some());
     if (joins || stored.is_some()) && config.nodes.as_ref().is_some_and(|nodes| !nodes.placement.is_empty()) {
-        warn!(target: NODE, "--placement is not used, since the cluster was founded before: leave it out; `pinionctl cluster status` tells where the groups are");
+        warn!(target: NODE, "--placement is ignored because the cluster already exists: remove it. `pinionctl cluster \
+         status` shows where the groups are");
     }
     let is_new = founding::is_joining(directory.path(), joins)? || stored.is_none();
     let (founding, groups) = match stored {
@@ -174,7 +173,7 @@ fn serve(
         say(&format!("metrics on http://{address}/metrics, health on /livez and /readyz"));
     }
     if let Err(error) = founding::end_joining(directory.path()) {
-        warn!(target: NODE, "{error}; its next start lets clients in only when all groups have leaders");
+        warn!(target: NODE, "{error}; the next start will accept clients only when all groups have leaders");
     }
     warn_of_a_short_list(config, &register);
     if names.len() > 1 {
@@ -205,10 +204,11 @@ enum CoreError {
     #[error("the data directory belongs to a node of a cluster: start it with --nodes and --node, as before")]
     Company,
     /// It may hold what this program cannot execute.
-    #[error("level {} is in force in the cluster of this data directory, and this program lacks it: start a newer one", .0.0)]
+    #[error("the cluster of this data directory uses feature level {}, which this version does not support: \
+     start a newer version", .0.0)]
     Level(Level),
     /// It waits for something that never comes.
-    #[error("the data directory cannot be opened: its recovery has stalled; this is a bug of Pinion")]
+    #[error("the data directory cannot be opened: recovery has stalled. This is a bug in Pinion")]
     Stalled,
 }
 
@@ -248,8 +248,9 @@ impl Served {
         if self.is_open {
             warn!(
                 target: NODE,
-                "no leader is heard for {count} groups, such as {first}: they answer TRYAGAIN until a majority of their nodes is back; \
-                 `pinionctl cluster status` shows who is missing"
+                "{count} groups have no known leader, such as {first}. They answer TRYAGAIN until a \
+                 majority of their nodes is back. `pinionctl cluster status` shows which nodes are \
+                 missing"
             );
         }
     }
@@ -532,8 +533,8 @@ fn warn_of_a_short_list(config: &Config, register: &Register) {
     if members > 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.all.len() == 1) {
         warn!(
             target: NODE,
-            "--nodes names only this node, and its cluster has {members}: name all of them, or a start with an empty directory founds a \
-             second cluster while the others are away"
+            "--nodes names only this node, but its cluster has {members}. List all members: otherwise a \
+             start with an empty directory creates a second cluster while the others are down"
         );
     }
 }
@@ -635,7 +636,7 @@ fn random_number() -> Result<u64, NodeError> {
 fn random<const N: usize>() -> Result<[u8; N], NodeError> {
     let mut bytes = [0; N];
     let filled = getrandom(&mut bytes, GetRandomFlags::empty()).map_err(|errno| NodeError::System {
-        what: "the kernel gives no random bytes",
+        what: "cannot get random bytes from the kernel",
         cause: errno.into(),
     })?;
     assert_eq!(filled, bytes.len(), "short requests are filled whole");

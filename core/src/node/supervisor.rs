@@ -34,7 +34,7 @@ impl Supervisor {
         if let Some(name) = &self.0
             && let Err(cause) = send(name.as_bytes(), message.replace('\0', "").as_bytes())
         {
-            tracing::warn!("the supervisor at {} cannot be told: {cause}", name.display());
+            tracing::warn!("cannot notify the supervisor at {}: {cause}", name.display());
         }
     }
 }

@@ -62,7 +62,7 @@ fn watch_cores(poison: bool, signals: u32) -> Result<Vec<String>, NodeError> {
 #[test]
 fn a_signal_stops_all_cores() {
     let said = watch_cores(false, 1).expect("nothing is poisoned");
-    assert_eq!(said, ["stopping: what is in flight is answered first"]);
+    assert_eq!(said, ["stopping: finishing the requests in flight first"]);
 }
 
 /// D2: a core that must not go on ends the node, with its reason.

@@ -35,21 +35,21 @@ impl Troubles {
         let told = &self.0;
         let clients = seen.clients_cut - told.clients_cut;
         if clients > 0 {
-            warn!(clients, "connections were ended: they left too much of their replies untaken");
+            warn!(clients, "connections closed: the clients left too many replies unread");
         }
         let clients = seen.inputs_refused - told.inputs_refused;
         if clients > 0 {
-            warn!(clients, "connections were ended: too much of what they sent was incomplete");
+            warn!(clients, "connections closed: the memory for incomplete requests is full");
         }
         let replies = seen.replies_refused - told.replies_refused;
         if replies > 0 {
-            warn!(replies, "replies were refused: clients had not taken too many others");
+            warn!(replies, "replies rejected: reply memory is full because clients are not reading");
         }
         match (told.no_space, seen.no_space) {
             (false, true) => {
-                error!("the disk is full: writes are refused until there is space again, reads are served")
+                error!("the disk is full: writes are refused until space is freed; reads are still served")
             }
-            (true, false) => info!("the disk has space again: writes are taken"),
+            (true, false) => info!("the disk has space again: writes are accepted"),
             _ => {}
         }
     }

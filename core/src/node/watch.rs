@@ -45,7 +45,7 @@ pub fn watch(
         match poll(&mut polled, Some(&LOOK)) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(errno) => {
-                return Err(NodeError::System { what: "signals cannot be waited for", cause: errno.into() });
+                return Err(NodeError::System { what: "cannot wait for signals", cause: errno.into() });
             }
         }
         look_at(vitals);
@@ -70,7 +70,7 @@ pub fn watch(
                 return Err(NodeError::Hurried);
             }
             asked = true;
-            say("stopping: what is in flight is answered first");
+            say("stopping: finishing the requests in flight first");
             Supervisor::of_environment().stopping();
             cores.stop();
         }

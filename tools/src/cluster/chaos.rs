@@ -39,16 +39,16 @@ const WATCH: Duration = Duration::from_millis(1);
 /// How it is done.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// For how long nodes are broken, in seconds
+    /// Duration of fault injection in seconds
     #[arg(long, default_value_t = 60)]
     pub seconds: u64,
-    /// What is broken; by default all that this machine allows
+    /// Kinds of faults to inject. The default is all that this machine allows
     #[arg(long, value_enum, value_delimiter = ',')]
     pub faults: Vec<Realm>,
-    /// Clients
+    /// Number of clients
     #[arg(long, default_value_t = 16)]
     pub clients: usize,
-    /// Decides what is broken when
+    /// Random seed for the fault schedule
     #[arg(long, env = "PINION_SEED", default_value_t = 1)]
     pub seed: u64,
     /// The cluster; its directory should be empty

@@ -41,11 +41,11 @@ const TROUBLE_MS: std::ops::Range<u64> = 300..10_000;
 /// What can be broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Realm {
-    /// Nodes are killed, stopped, restarted and replaced
+    /// Kill, pause, restart and replace nodes
     Processes,
-    /// Nodes are cut off from each other, and packets are lost, repeated and late; takes root
+    /// Partition the network, and drop, duplicate and delay packets. Needs root
     Network,
-    /// The disk of one node is slow or full; takes root
+    /// Slow down or fill the disk of one node. Needs root
     Disks,
 }
 

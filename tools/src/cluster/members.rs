@@ -13,17 +13,17 @@ use pinion_core::peers::card::member_id;
 #[derive(Clone, Debug, Args)]
 #[group(id = "members")]
 pub struct Options {
-    /// Where nodes of the cluster speak to each other, as in their --nodes; one that can be reached is enough
-    #[arg(long, required = true, num_args = 1.., value_delimiter = ' ')]
+    /// Peer addresses of cluster nodes, as in their --nodes. One reachable node is enough
+    #[arg(long, required = true, num_args = 1.., value_delimiter = ' ', help_heading = "Connection")]
     pub nodes: Vec<SocketAddr>,
-    /// Where nodes speak TLS: a certificate of their authority, in PEM; that of any node will do
-    #[arg(long, value_name = "FILE")]
+    /// If nodes use TLS: a certificate signed by the node CA, in PEM. Any node's certificate works
+    #[arg(long, value_name = "FILE", help_heading = "Connection")]
     pub nodes_tls_cert_file: Option<PathBuf>,
     /// The private key of that certificate
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Connection")]
     pub nodes_tls_key_file: Option<PathBuf>,
-    /// The roots of nodes' certificates
-    #[arg(long, value_name = "FILE")]
+    /// The CA certificates of the nodes
+    #[arg(long, value_name = "FILE", help_heading = "Connection")]
     pub nodes_tls_ca_cert_file: Option<PathBuf>,
 }
 
@@ -71,8 +71,9 @@ pub fn show(options: &Options) -> Result<String, String> {
 /// # Errors
 /// Why it stays.
 pub fn remove(options: &Options, member: &str) -> Result<String, String> {
-    let id = member_id(member)
-        .ok_or_else(|| format!("{member} is no id of a member: `pinionctl cluster members` tells them"))?;
+    let id = member_id(member).ok_or_else(|| {
+        format!("{member} is not a valid member id: `pinionctl cluster members` lists them")
+    })?;
     remove_member(&options.nodes, options.identity()?.as_ref(), id).map_err(|error| error.to_string())?;
-    Ok(format!("{member} is no member any more; stop it when `pinionctl cluster status` succeeds"))
+    Ok(format!("{member} was removed from the cluster; stop it when `pinionctl cluster status` succeeds"))
 }

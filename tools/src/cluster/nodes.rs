@@ -15,20 +15,20 @@ const NODE_PORTS: u16 = 100;
 #[derive(Clone, Debug, Args)]
 #[group(id = "servers")]
 pub struct Options {
-    /// Nodes
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(2..=7))]
+    /// Number of nodes
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(2..=7), help_heading = "Cluster")]
     pub nodes: u16,
-    /// Port of the first node for clients; the others have those behind it, and nodes speak to each other 100 ports further on
-    #[arg(long, default_value_t = 7000, value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    /// Client port of the first node. The other nodes use the following ports. Peer ports start 100 higher
+    #[arg(long, default_value_t = 7000, value_parser = clap::value_parser!(u16).range(1..=65_000), help_heading = "Cluster")]
     pub port: u16,
-    /// Where the data lives; a later start finds it there again
-    #[arg(long, default_value = "./pinion-demo")]
+    /// Directory for the data of all nodes. A later start reuses it
+    #[arg(long, default_value = "./pinion-demo", help_heading = "Cluster")]
     pub dir: PathBuf,
     /// Memory of each node
-    #[arg(long, default_value = "256MiB")]
+    #[arg(long, default_value = "256MiB", help_heading = "Cluster")]
     pub memory: String,
-    /// The server program; by default the one beside this program
-    #[arg(long)]
+    /// The server program. The default is `pinion` in the directory of this program
+    #[arg(long, help_heading = "Cluster")]
     pub server: Option<PathBuf>,
 }
 

@@ -17,10 +17,10 @@ pub struct Options {
     /// Whom to ask
     #[command(flatten)]
     pub contact: Contact,
-    /// Groups that get a line at most: those in trouble, then the largest
+    /// Maximum number of groups to list. Unhealthy groups come first, then the largest
     #[arg(long, default_value_t = 24)]
     pub groups: usize,
-    /// Answer one JSON object, with every replica
+    /// Print one JSON object that includes every replica
     #[arg(long)]
     pub json: bool,
 }
@@ -38,11 +38,14 @@ pub fn run(options: &Options) -> Result<(String, bool), String> {
         format!("{:#}", json!({ "trouble": trouble, "members": members }))
     } else {
         let verdict = trouble.as_deref().unwrap_or(match survey.members.len() {
-            2 => "both nodes answer, and all groups are whole; neither can be spared: add a third",
-            _ => "all nodes answer, and all groups are whole",
+            2 => {
+                "both nodes answer, and all groups are healthy; losing either node stops the cluster, so add \
+             a third"
+            }
+            _ => "all nodes answer, and all groups are healthy",
         });
         format!(
-            "{}\n{}(on the nodes above: L leads, v votes, l learns)\n\n{verdict}",
+            "{}\n{}(column `on`, one letter per node above: L leader, v voter, l learner)\n\n{verdict}",
             nodes(&survey),
             groups(&survey, options.groups)
         )
@@ -84,7 +87,7 @@ fn groups(survey: &Survey, most: usize) -> String {
         let troubled = left_out.iter().filter(|group| survey.trouble(**group).is_some()).count();
         let _ = writeln!(
             text,
-            "{} more groups, {troubled} of them in trouble; --groups shows more",
+            "{} more groups, {troubled} of them unhealthy; --groups shows more",
             left_out.len()
         );
     }
@@ -152,7 +155,7 @@ mod tests {
         let lines: Vec<&str> = text.lines().skip(1).map(str::trim).collect();
         assert!(lines[0].starts_with("77 ") && lines[0].ends_with("000000000002 is behind"), "{text}");
         assert!(lines[1] == "5000  no leader" && lines[2].starts_with("9999 "), "{text}");
-        assert_eq!(lines[3..], ["9997 more groups, 0 of them in trouble; --groups shows more"]);
+        assert_eq!(lines[3..], ["9997 more groups, 0 of them unhealthy; --groups shows more"]);
         assert_eq!(survey.check_whole(), Err("group 77: 000000000002 is behind".to_owned()));
     }
 }

@@ -20,8 +20,8 @@ const LOOK: Duration = Duration::from_millis(100);
 /// Whom to ask, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Contact {
-    /// Address of a node, as for clients
-    #[arg(long, default_value = "127.0.0.1:6379")]
+    /// Client address of any node
+    #[arg(long, default_value = "127.0.0.1:6379", help_heading = "Connection")]
     pub address: String,
     /// Who to log in as, on all nodes
     #[command(flatten)]
@@ -112,7 +112,7 @@ impl Contact {
                 Some(Ok((member, _))) if member.id == id => return member,
                 Some(Ok((other, _))) => format!("node {:012x} answers at its address", other.id),
                 Some(Err(why)) => why,
-                None => format!("{} has not heard where clients find it", self.address),
+                None => format!("{} does not know its client address yet", self.address),
             };
             Member { id, address: address.unwrap_or_default(), silence: Some(why), ..Member::default() }
         };
@@ -163,7 +163,7 @@ impl Survey {
         let named =
             self.members.iter().find(|member| member.address == name || member_id(name) == Some(member.id));
         named.ok_or_else(|| {
-            format!("{name} is neither id nor address of a member: `pinionctl cluster status` tells them")
+            format!("{name} is not the id or address of a member: `pinionctl cluster status` lists them")
         })
     }
 
@@ -175,7 +175,7 @@ impl Survey {
             let why = replica
                 .refuses
                 .as_deref()
-                .or(replica.lacks_rows.then_some("it waits for the rows of another node"))?;
+                .or(replica.lacks_rows.then_some("it is waiting for a snapshot from another node"))?;
             Some(format!("{:012x} refuses: {why}", member.id))
         };
         let behind = leader.followers.iter().find(|follower| follower.lag > 0 && !follower.is_prompt);

@@ -13,7 +13,7 @@ pub struct Options {
     /// Whom to ask
     #[command(flatten)]
     pub contact: Contact,
-    /// Give up when a step has taken so many seconds
+    /// Timeout of each step in seconds
     #[arg(long, default_value_t = 120)]
     pub seconds: u64,
 }
@@ -21,28 +21,28 @@ pub struct Options {
 /// What is done with a group.
 #[derive(Debug, Subcommand)]
 pub enum GroupJob {
-    /// Has a group led by a node from now on, whenever that one can
+    /// Make a node the preferred leader of a group
     Transfer {
-        /// The group, as `cluster status` tells
+        /// The group id, as shown by `pinionctl cluster status`
         group: u32,
-        /// Id or address of the node; `any` leaves it to the cluster again
+        /// Id or address of the node, or `any` to restore automatic balancing
         node: String,
         /// Whom to ask
         #[command(flatten)]
         options: Options,
     },
-    /// Gives a node a replica of a group, without a vote, and waits until it has caught up
+    /// Add a non-voting replica on a node and wait until it has caught up
     AddLearner(Replica),
-    /// Gives a learner a vote; refused while it lags
+    /// Make a learner a voter. Refused while the learner lags
     Promote(Replica),
-    /// Takes the replica of a group from a node; of a move that is under way to it, ends that
+    /// Remove a group's replica from a node, or cancel a move to that node
     Remove(Replica),
-    /// Moves a voter of a group to another node, which catches up first
+    /// Move a voting replica to another node, which catches up before it votes
     Move {
         /// From where
         #[command(flatten)]
         replica: Replica,
-        /// Id or address of the node that gets it
+        /// Id or address of the destination node
         to: String,
     },
 }
@@ -50,7 +50,7 @@ pub enum GroupJob {
 /// A replica, as arguments.
 #[derive(Debug, Args)]
 pub struct Replica {
-    /// The group, as `cluster status` tells
+    /// The group id, as shown by `pinionctl cluster status`
     pub group: u32,
     /// Id or address of the node
     pub node: String,
@@ -62,9 +62,10 @@ pub struct Replica {
 /// What is done with the node at --address.
 #[derive(Debug, Subcommand)]
 pub enum NodeJob {
-    /// Has other nodes lead all that this one does, until `resume`, a reload or a restart; it still votes and answers
+    /// Move all leaderships off a node until `resume`, a reload or a restart. It still votes and serves
+    /// clients
     Drain(Options),
-    /// Lets a drained node lead again
+    /// Let a drained node lead groups again
     Resume(Options),
 }
 
@@ -84,7 +85,7 @@ pub fn with_group(job: &GroupJob) -> Result<String, String> {
 
 fn survey_with(contact: &Contact, group: u32) -> Result<Survey, String> {
     let survey = Some(contact.survey()?).filter(|survey| survey.groups().contains(&group));
-    survey.ok_or_else(|| format!("there is no group {group}: `pinionctl cluster status` tells them"))
+    survey.ok_or_else(|| format!("there is no group {group}: `pinionctl cluster status` lists the groups"))
 }
 
 /// Gives an order, and waits until the node `votes` so; `None`: until it has no replica.
@@ -118,8 +119,7 @@ fn place(order: &str, replica: &Replica, to: Option<&String>, votes: Option<bool
                 .map(|it| format!(", {:012x} {}", it.node, if it.votes { "votes" } else { "learns" }));
             return Ok(format!("group {group}: {leader:012x} leads{}", others.collect::<String>()));
         }
-        Err("the change goes on, unless it was lost with its leader: `pinionctl cluster status` tells"
-            .to_owned())
+        Err("the change continues unless its leader failed: check `pinionctl cluster status`".to_owned())
     })
 }
 
@@ -130,7 +130,7 @@ fn transfer(group: u32, node: &str, Options { contact, seconds }: &Options) -> R
         return Err(format!("{node} cannot lead ({why}): name another node"));
     }
     if heir.is_some_and(|heir| !heir.replicas.get(&group).is_some_and(|replica| replica.votes)) {
-        return Err(format!("{node} has no vote in group {group}: `pinionctl group move` gives it one"));
+        return Err(format!("{node} is not a voter of group {group}: `pinionctl group move` makes it one"));
     }
     let wanted = heir.map(|heir| heir.id);
     let name = wanted.map_or("any".to_owned(), |id| format!("{id:012x}"));
@@ -143,7 +143,7 @@ fn transfer(group: u32, node: &str, Options { contact, seconds }: &Options) -> R
         if is_noted && wanted.is_none_or(|id| id == leader.id) {
             Ok(text)
         } else {
-            Err(format!("{text}; it is handed over when {node} has caught up and is fit to lead"))
+            Err(format!("{text}; leadership moves when {node} has caught up and is healthy"))
         }
     })
 }
@@ -157,7 +157,7 @@ pub fn with_node(job: &NodeJob) -> Result<String, String> {
         NodeJob::Drain(options) => {
             let address = &options.contact.address;
             if options.contact.member(address)?.1.members.len() == 1 {
-                return Err(format!("{address} stands alone: nobody else could lead"));
+                return Err(format!("{address} is a single node: no other node can lead"));
             }
             drain(options, address)?;
             Ok(format!("{address} leads nothing; `pinionctl node resume` undoes it"))
@@ -174,7 +174,8 @@ fn drain(Options { contact, seconds }: &Options, address: &str) -> Result<(), St
     within(*seconds, || match contact.member(address)?.0.leaderships() {
         0 => Ok(()),
         count => Err(format!(
-            "{address} is drained and still leads {count} groups: `pinionctl cluster status` tells why no other takes them"
+            "{address} is drained but still leads {count} groups: `pinionctl cluster status` shows why \
+             no other node takes them"
         )),
     })
 }
@@ -188,7 +189,8 @@ pub fn restart(options: &Options, command: &str) -> Result<String, String> {
     let mut leaders =
         members.iter().flat_map(|member| member.replicas.values()).filter(|replica| replica.leads);
     if leaders.any(|leader| leader.followers.iter().filter(|follower| follower.votes).count() < 2) {
-        return Err("a group with fewer than three voters serves nothing while one is away: add one, or restart the nodes by hand"
+        return Err("a group with fewer than three voters is unavailable while one restarts: add a voter, or restart \
+         the nodes by hand"
             .to_owned());
     }
     for member in &members {
@@ -196,7 +198,7 @@ pub fn restart(options: &Options, command: &str) -> Result<String, String> {
             .map_err(|why| format!("stopped at node {:012x}: {why}", member.id))?;
     }
     within(options.seconds, || options.contact.survey()?.check_whole())?;
-    Ok(format!("all {} nodes were restarted, and the cluster is whole", members.len()))
+    Ok(format!("all {} nodes were restarted, and the cluster is healthy", members.len()))
 }
 
 fn restart_one(options: &Options, id: u64, command: &str) -> Result<(), String> {

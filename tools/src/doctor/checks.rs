@@ -33,7 +33,7 @@ const SYNC_P50_MAX: u64 = 30_000;
 const SYNC_P50_CREDIBLE: u64 = 15;
 
 /// What to do about what cannot be read.
-const UNREAD: &str = "this machine is virtual, or this is a container: look at its host";
+const UNREAD: &str = "this is a virtual machine or a container: check its host";
 
 /// How a check ended, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,70 +101,61 @@ type Judge = fn(&Facts) -> Option<Finding>;
 
 /// Every check: its name, why it matters, how it judges.
 const CHECKS: &[(&str, &str, Judge)] = &[
-    ("kernel", "the ring's features that the host uses came with Linux 6.1", kernel),
-    ("io_uring", "sockets and disk of a core go through one ring; there is no other way", ring),
+    ("kernel", "Pinion uses io_uring features that were added in Linux 6.1", kernel),
+    ("io_uring", "all network and disk I/O goes through io_uring; there is no fallback", ring),
     (
         "seccomp",
-        "a filter of system calls, as containers and units have one, may forbid io_uring although the kernel has it",
+        "a seccomp filter in a container or systemd unit can block io_uring even if the kernel has it",
         seccomp,
     ),
     (
         "locked memory",
-        "buffers that are registered with the ring spare each write the look-up of their pages",
+        "io_uring locks registered buffers in memory, which saves a page lookup per write",
         locked,
     ),
     (
         "open files",
-        "each connection, log and table keeps a file open; a server without one more refuses or stops",
+        "each connection, log and table keeps a file open; at the limit, the server refuses clients or \
+         stops",
         files,
     ),
+    ("huge pages", "huge pages halve the TLB misses of a lookup", huge_pages),
     (
-        "huge pages",
-        "a look-up misses the address cache of the CPU half as often when rows lie on huge pages",
-        huge_pages,
+        "governor",
+        "a CPU that lowers its frequency between requests answers the next one more slowly",
+        governor,
     ),
-    ("governor", "a clock that falls between requests answers the next one slower", governor),
-    ("isolation", "whatever else runs on a core's CPU stops its clients meanwhile", isolation),
+    ("isolation", "any other process on a core's CPU delays that core's clients", isolation),
     (
         "cpu quota",
-        "a control group that has used its time stops all its threads until the next period, 100 ms as a rule",
+        "a cgroup that exhausts its CPU quota is paused until the next period, usually 100 ms",
         quota,
     ),
-    ("interrupts", "a device that interrupts a core's CPU takes its time and empties its caches", interrupts),
+    ("interrupts", "device interrupts on a core's CPU take its time and evict its caches", interrupts),
     (
         "backlog",
-        "connections beyond it are dropped while many clients connect at once, and try again after a second",
+        "when many clients connect at once, connections beyond the backlog are dropped and retry after a \
+         second",
         backlog,
     ),
-    (
-        "file system",
-        "the log is written in place, past the cache, into segments that were written whole before",
-        file_system,
-    ),
+    ("file system", "the log overwrites preallocated segments in place, with direct I/O", file_system),
     (
         "direct I/O",
-        "what goes through the page cache is in memory twice and is written when the kernel likes",
+        "without direct I/O, data is cached twice and the kernel decides when to write it",
         direct,
     ),
     ("free space", "a full disk refuses writes until space is free again", free_space),
-    (
-        "write cache",
-        "a disk with a cache of its own must empty it at every durable write, and be honest about it",
-        write_cache,
-    ),
-    (
-        "sync latency",
-        "no write is answered before it is durable: this is the least time that a write takes",
-        syncs,
-    ),
+    ("write cache", "a disk with a volatile write cache must flush it for every durable write", write_cache),
+    ("sync latency", "every write waits for a sync, so this is the minimum write latency", syncs),
     (
         "clock source",
-        "every turn reads the clock; one that is read through a device costs microseconds",
+        "the event loop reads the clock in every iteration; a device-based clock costs microseconds per \
+         read",
         clock_source,
     ),
-    ("swap", "a row that was swapped out stops its core until the disk has read it", swap),
-    ("numa", "memory of another node takes twice as long", numa),
-    ("overcommit", "room for rows and cache is reserved at the start and filled later", overcommit),
+    ("swap", "touching swapped-out memory blocks the whole core until the disk has read it", swap),
+    ("numa", "memory on another NUMA node takes twice as long to access", numa),
+    ("overcommit", "memory for memtables and the cache is reserved at start and filled later", overcommit),
 ];
 
 /// Judges everything, in the order of the table.
@@ -191,17 +182,17 @@ fn ring(facts: &Facts) -> Option<Finding> {
     Some(match facts.ring.as_ref()? {
         Ring::Refused(error) => bad(
             format!("refused ({around}): {error}"),
-            "sysctl -w kernel.io_uring_disabled=0, and see what is said of seccomp",
+            "sysctl -w kernel.io_uring_disabled=0, and see the seccomp check",
         ),
         Ring::Missing(missing) if !missing.is_empty() => bad(
-            format!("this kernel's ring does not know: {} ({around})", missing.join(", ")),
+            format!("this kernel's io_uring lacks: {} ({around})", missing.join(", ")),
             "boot Linux 6.1 or later",
         ),
         Ring::Missing(_) if facts.ring_disabled == Some(1) => warn(
             format!("works for this user ({around})"),
             "other users are refused: sysctl -w kernel.io_uring_disabled=0, or put the user of the server into the group of kernel.io_uring_group",
         ),
-        Ring::Missing(_) => ok(format!("works, every operation is there ({around})")),
+        Ring::Missing(_) => ok(format!("works, with all required operations ({around})")),
     })
 }
 
@@ -210,10 +201,12 @@ fn seccomp(facts: &Facts) -> Option<Finding> {
     Some(match facts.seccomp? {
         0 => ok("no filter"),
         _ if refused => bad(
-            "a filter, and io_uring is refused",
-            "let it pass io_uring_setup, io_uring_enter and io_uring_register: SystemCallFilter=@system-service in a unit, a profile with them in a container (Docker: --security-opt seccomp=FILE)",
+            "a filter is active, and io_uring is refused",
+            "allow io_uring_setup, io_uring_enter and io_uring_register: \
+             SystemCallFilter=@system-service in a unit, or a seccomp profile that lists them in a \
+             container (Docker: --security-opt seccomp=FILE)",
         ),
-        _ => ok("a filter that lets io_uring pass"),
+        _ => ok("a filter is active and allows io_uring"),
     })
 }
 
@@ -229,14 +222,14 @@ fn locked(facts: &Facts) -> Option<Finding> {
     } else {
         warn(
             format!("{seen} in this shell"),
-            "ulimit -l unlimited, or LimitMEMLOCK=infinity in the unit; that of the package has it",
+            "ulimit -l unlimited, or LimitMEMLOCK=infinity in the unit; the packaged unit sets it",
         )
     })
 }
 
 fn files(facts: &Facts) -> Option<Finding> {
     let limit = facts.open_files?;
-    let remedy = "ulimit -Hn 1048576, or LimitNOFILE=1048576 in the unit; that of the package has it";
+    let remedy = "ulimit -Hn 1048576, or LimitNOFILE=1048576 in the unit; the packaged unit sets it";
     let seen = match limit {
         Limit::Unlimited => "unlimited".into(),
         Limit::AtMost(files) => format!("{files}, at most"),
@@ -289,11 +282,12 @@ fn isolation(facts: &Facts) -> Option<Finding> {
         () if inside(isolated) => warn(seen, "boot with nohz_full= and rcu_nocbs= for the same CPUs"),
         () if !isolated.is_empty() => warn(
             seen,
-            "run the server on the isolated CPUs: --cores, and --cores of this command to look at those",
+            "run the server on the isolated CPUs with --cores, and pass the same --cores to this command",
         ),
         () => warn(
             seen,
-            "on a machine of its own, leave one CPU to the system: boot with isolcpus= nohz_full= rcu_nocbs= for the others, and give those to --cores",
+            "on a dedicated machine, leave one CPU to the system: boot with isolcpus= nohz_full= \
+             rcu_nocbs= for the others, and pass those to --cores",
         ),
     })
 }
@@ -304,7 +298,8 @@ fn quota(facts: &Facts) -> Option<Finding> {
         #[expect(clippy::cast_precision_loss, reason = "a handful of CPUs")]
         Quota::Cpus(cpus) if cpus < facts.cpus.len() as f64 => warn(
             format!("{cpus:.2} CPUs for {} cores", facts.cpus.len()),
-            "give the control group as much as there are cores (CPUQuota= of the unit, --cpus of the container), or bind the server to fewer with --cores",
+            "raise the quota to one CPU per core (CPUQuota= in the unit, --cpus for the container), or \
+             use fewer cores with --cores",
         ),
         Quota::Cpus(cpus) => ok(format!("{cpus:.2} CPUs")),
     })
@@ -359,22 +354,22 @@ fn file_system(facts: &Facts) -> Option<Finding> {
             bad(seen, "syncs do not reach the disk: mount it without nobarrier")
         }
         _ if has("data=journal") => {
-            warn(seen, "data is written twice and past no cache: mount it with data=ordered")
+            warn(seen, "data is written twice, and direct I/O is disabled: mount it with data=ordered")
         }
         "ext4" | "xfs" if has("discard") => warn(
             seen,
-            "writes wait while the disk is told of space that compactions gave back, most of all when it is nearly full: mount it without discard, and \
-             have fstrim.timer do it",
+            "discards of compacted files delay writes, most of all on a nearly full disk: mount it \
+             without discard, and enable fstrim.timer",
         ),
         "ext4" | "xfs" => ok(seen),
-        "btrfs" | "zfs" | "bcachefs" => warn(
-            seen,
-            "it copies on each write, so that segments written before are of no use: take ext4 or XFS",
-        ),
-        "overlay" | "aufs" => {
-            warn(seen, "this is a layer of a container: mount a volume with ext4 or XFS for --data-dir")
+        "btrfs" | "zfs" | "bcachefs" => {
+            warn(seen, "it is copy-on-write, which defeats preallocated log segments: use ext4 or XFS")
         }
-        _ => warn(seen, "Pinion is tried on ext4: take ext4 or XFS on a local disk"),
+        "overlay" | "aufs" => warn(
+            seen,
+            "this is a container's overlay file system: mount a volume with ext4 or XFS for --data-dir",
+        ),
+        _ => warn(seen, "Pinion is tested on ext4: use ext4 or XFS on a local disk"),
     })
 }
 
@@ -392,7 +387,8 @@ fn free_space(facts: &Facts) -> Option<Finding> {
     let free = facts.free_bytes?;
     let cores = facts.cpus.len().max(1) as u64;
     let seen = format!("{:.1} GiB", free as f64 / GIB as f64);
-    let remedy = "free space, or put --data-dir on a larger disk: 2 GiB for each core beside the data";
+    let remedy =
+        "free space, or put --data-dir on a larger disk: allow 2 GiB per core in addition to the data";
     Some(if free < FREE_BYTES_PER_CORE_MIN * cores {
         bad(seen, remedy)
     } else if free < FREE_BYTES_PER_CORE_GOOD * cores {
@@ -408,8 +404,9 @@ fn write_cache(facts: &Facts) -> Option<Finding> {
         ok(kind)
     } else {
         warn(
-            format!("{kind}: it is emptied at every durable write"),
-            "a disk with protection against power loss has none to empty; with another one, see that the disk, or whoever provides it, carries out flushes",
+            format!("{kind}: it is flushed for every durable write"),
+            "prefer a disk with power-loss protection; otherwise confirm that the disk or its provider \
+             honors flushes",
         )
     })
 }
@@ -418,11 +415,12 @@ fn syncs(facts: &Facts) -> Option<Finding> {
     let syncs = match facts.syncs.as_ref() {
         Some(Ok(syncs)) if syncs.count > 0 => syncs,
         None | Some(Ok(_)) => {
-            let remedy = "leave --sync-seconds 0 out";
+            let remedy = "run without --sync-seconds 0";
             return Some(Finding(Verdict::Unknown, "it was not measured".into(), remedy));
         }
         Some(Err(error)) => {
-            let remedy = "run this as root or as the user of the server; if it was, see `dmesg` for errors of the disk";
+            let remedy =
+                "run this as root or as the user of the server; if you did, check `dmesg` for disk errors";
             return Some(bad(format!("a durable write failed: {error}"), remedy));
         }
     };
@@ -431,9 +429,9 @@ fn syncs(facts: &Facts) -> Option<Finding> {
         syncs.count, syncs.p50, syncs.p90, syncs.p99, syncs.p999, syncs.max
     );
     Some(if syncs.p50 > SYNC_P50_MAX {
-        bad(seen, "this disk is too slow for durable writes: take one without turning parts")
+        bad(seen, "this disk is too slow for durable writes: use an SSD")
     } else if syncs.p50 < SYNC_P50_CREDIBLE {
-        warn(seen, "no disk is as fast: find out whether it, or the host below it, drops flushes")
+        warn(seen, "this is faster than any disk: check whether the disk or the hypervisor ignores flushes")
     } else if syncs.p50 > SYNC_P50_GOOD || syncs.p99 > SYNC_P99_GOOD {
         warn(seen, "see what else uses this disk (`iostat -x 1`); a local NVMe disk takes 20 to 300 us")
     } else {
@@ -447,7 +445,8 @@ fn clock_source(facts: &Facts) -> Option<Finding> {
         "tsc" | "kvm-clock" | "arch_sys_counter" | "hyperv_clocksource_tsc_page" => ok(source),
         _ => warn(
             source,
-            "echo tsc > /sys/devices/system/clocksource/clocksource0/current_clocksource, and see `dmesg` for why the kernel gave it up",
+            "echo tsc > /sys/devices/system/clocksource/clocksource0/current_clocksource, and check \
+             `dmesg` for why the kernel rejected it",
         ),
     })
 }

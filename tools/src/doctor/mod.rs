@@ -24,16 +24,16 @@ const BAR_WIDTH: u64 = 40;
 /// What to look at, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// The data directory; when it is not there, the place where it would be made
+    /// The data directory. It need not exist yet
     #[arg(long, default_value = "./pinion-data")]
     pub data_dir: PathBuf,
-    /// The CPUs that the server would run on, like 0,1 or 0-3; all that this process may use when not given
+    /// CPUs that the server will run on, such as 0,1 or 0-3. The default is all available CPUs
     #[arg(long, value_name = "LIST")]
     pub cores: Option<String>,
-    /// Seconds of durable writes to time; 0 makes none
+    /// Time synced writes for this many seconds. 0 skips the measurement
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub sync_seconds: u32,
-    /// Answer one JSON object
+    /// Print one JSON object
     #[arg(long)]
     pub json: bool,
 }
@@ -55,9 +55,8 @@ pub fn run(options: &Options) -> Result<(String, bool), String> {
     let checks = judge(&facts);
     let text = if options.json { as_json(&facts, &checks) } else { as_text(&facts, &checks) };
     let dir = &options.data_dir;
-    let missing = (!options.json && !dir.exists()).then(|| {
-        format!("{} is not there yet: the nearest directory above it was looked at\n\n", dir.display())
-    });
+    let missing = (!options.json && !dir.exists())
+        .then(|| format!("{} does not exist yet: checking its nearest existing parent\n\n", dir.display()));
     let text = missing.unwrap_or_default() + &text;
     Ok((text, worst(&checks) != Verdict::Bad))
 }

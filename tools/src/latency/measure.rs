@@ -60,7 +60,8 @@ fn table(interval: &Interval, seen: &Durations) -> String {
     let inside = interval.all("command/set/total").mean();
     out += &line("client", columns(seen));
     let outside = duration(seen.mean().saturating_sub(inside));
-    out + &line("outside", vec![outside]) + "\noutside: seen by the client, and in no stage of the server\n"
+    out + &line("outside", vec![outside])
+        + "\noutside: latency that the client saw beyond all server stages\n"
 }
 
 #[cfg(test)]

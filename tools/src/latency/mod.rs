@@ -32,7 +32,7 @@ use sample::Sample;
 /// What else to do with what the server measures.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// Records for a while: an HDR log of each core, and an HTML report with plots
+    /// Record latency for a while, as one HDR log per core and an HTML report
     Record(record::Options),
 }
 
@@ -42,25 +42,25 @@ pub struct Options {
     /// What else to do
     #[command(subcommand)]
     pub command: Option<Command>,
-    /// Address of the server, or unix:PATH of its socket file
-    #[arg(long, default_value = "127.0.0.1:6379", global = true)]
+    /// Address of the server, or unix:PATH for a Unix socket
+    #[arg(long, default_value = "127.0.0.1:6379", global = true, help_heading = "Connection")]
     pub address: String,
-    /// Seconds between two looks at the server
+    /// Sampling interval in seconds
     #[arg(long, default_value_t = 1.0, value_name = "SECONDS", global = true)]
     pub interval: f64,
-    /// Print one table and leave; so it is also when the output is no terminal
+    /// Print one table and exit. This is the default when the output is not a terminal
     #[arg(long)]
     pub once: bool,
-    /// Print one JSON object and leave
+    /// Print one JSON object and exit
     #[arg(long)]
     pub json: bool,
-    /// With --once or --json: all since the start of the server, and not what comes within the interval
+    /// With --once or --json, report everything since the server started instead of one interval
     #[arg(long)]
     pub since_start: bool,
-    /// Send so many writes, one at a time, and show where their time goes, also outside of the server
+    /// Send this many writes, one at a time, and break down their latency, including time outside the server
     #[arg(long, value_name = "N", conflicts_with_all = ["once", "json", "since_start", "slowest"])]
     pub requests: Option<u32>,
-    /// Show so many of the slowest requests that the server keeps, or ten, each with its stages
+    /// Show the N slowest requests (10 if N is omitted) with their stages
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "10")]
     #[arg(conflicts_with_all = ["once", "json", "since_start"])]
     pub slowest: Option<u32>,

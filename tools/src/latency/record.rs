@@ -21,7 +21,7 @@ pub struct Options {
     /// Seconds to record
     #[arg(long, default_value_t = 60, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=86_400))]
     pub seconds: u32,
-    /// Directory for the logs and the report; made if it is not there
+    /// Directory for the logs and the report. It is created if needed
     #[arg(long, value_name = "DIR")]
     pub output: PathBuf,
 }

@@ -17,7 +17,7 @@ pub fn run(client: &mut Client, count: u32) -> Result<String, String> {
         out += &slow_request(record).ok_or_else(|| format!("PINION SLOWEST: no request: {record:?}"))?;
     }
     if out.is_empty() {
-        out.push_str("The server keeps no request: none was served, or latency-tracking is off.\n");
+        out.push_str("No slow requests are recorded: none was served, or latency-tracking is off.\n");
     }
     Ok(out)
 }

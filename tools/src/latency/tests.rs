@@ -142,7 +142,7 @@ fn the_table_has_everything() {
     assert_eq!(line("disk "), "disk 20.0 ms 0 2");
     assert_eq!(line("preempted "), "preempted - 0 0");
     assert_eq!(line("core 1: "), "core 1: a sync is under way for 12.0 ms");
-    let idler = "client 7 127.0.0.1:4000 idler (core 1) has taken nothing for 3.50 s: 4096 bytes wait";
+    let idler = "client 7 127.0.0.1:4000 idler (core 1) has read nothing for 3.50 s: 4096 bytes are waiting";
     assert_eq!(line("client 7"), idler);
 }
 

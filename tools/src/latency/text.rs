@@ -113,7 +113,7 @@ pub fn table(interval: &Interval) -> String {
     }
     let unsent = interval.all("client/unsent");
     if unsent.count > 0 {
-        let _ = writeln!(out, "\nclients took nothing for {} at most", duration(unsent.longest()));
+        let _ = writeln!(out, "\nlongest time that a client read nothing: {}", duration(unsent.longest()));
     }
     for core in interval.cores.iter().filter(|core| core.syncing > 0) {
         let _ = writeln!(out, "\ncore {}: a sync is under way for {}", core.core, duration(core.syncing));
@@ -121,7 +121,7 @@ pub fn table(interval: &Interval) -> String {
     for client in &interval.untaken {
         let _ = writeln!(
             out,
-            "\nclient {} {} {} (core {}) has taken nothing for {}: {} bytes wait",
+            "\nclient {} {} {} (core {}) has read nothing for {}: {} bytes are waiting",
             client.id,
             client.address,
             client.name,

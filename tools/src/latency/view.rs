@@ -88,14 +88,14 @@ fn clients(frame: &mut Frame<'_>, area: Rect, interval: &Interval) {
         TextLine::from(vec![
             Span::from(format!("{} {} {}", client.id, client.address, client.name)).fg(Color::Red),
             Span::from(format!(
-                "  core {}  {} bytes, nothing taken for {}",
+                "  core {}  {} bytes, nothing read for {}",
                 client.core,
                 client.bytes,
                 duration(client.nanos)
             )),
         ])
     });
-    let block = Block::bordered().title(" clients that do not take their replies ");
+    let block = Block::bordered().title(" clients that do not read their replies ");
     frame.render_widget(Paragraph::new(lines.collect::<Vec<_>>()).block(block), area);
 }
 
@@ -133,8 +133,8 @@ pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, standing:
     if untaken > 0 {
         clients(frame, client_area, interval);
     }
-    durations(frame, command_area, " commands, by the time that they took together ", 18, &commands);
-    let keys = if standing { " q quit  space go on " } else { " q quit  space stand still " };
+    durations(frame, command_area, " commands, by total time ", 18, &commands);
+    let keys = if standing { " q quit  space resume " } else { " q quit  space pause " };
     frame.render_widget(Paragraph::new(keys).dim(), bottom);
 }
 

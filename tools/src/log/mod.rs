@@ -25,33 +25,33 @@ const LISTED_MAX: usize = 100;
 /// What to do with a log.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Job {
-    /// Prints segments, flushes and records, in the order of the log
+    /// Print segments, flushes and records in log order
     Dump(Dump),
-    /// Checks everything; fails when something that counts is damaged
+    /// Verify every checksum. Fails if needed data is damaged
     Verify(Verify),
 }
 
 /// What to print, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Dump {
-    /// The data directory of a server that is not running
+    /// The data directory of a stopped server
     pub dir: PathBuf,
-    /// Only this log; every core has one
+    /// Only this log. Each core has one
     #[arg(long, value_name = "N")]
     pub log: Option<u32>,
     /// Only records of this group
     #[arg(long, value_name = "N")]
     pub group: Option<u32>,
-    /// Only entries from this index on
+    /// Only entries from this index onward
     #[arg(long, value_name = "INDEX", default_value_t = 0)]
     pub from: u64,
-    /// So many records of each log, at most
+    /// Maximum number of records per log
     #[arg(long, value_name = "N", default_value_t = u64::MAX, hide_default_value = true)]
     pub limit: u64,
-    /// Print values whole instead of their beginning
+    /// Print whole values instead of their first bytes
     #[arg(long)]
     pub values: bool,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
 }
@@ -59,9 +59,9 @@ pub struct Dump {
 /// What to check, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Verify {
-    /// The data directory of a server that is not running
+    /// The data directory of a stopped server
     pub dir: PathBuf,
-    /// Answer one JSON object
+    /// Print one JSON object
     #[arg(long)]
     pub json: bool,
 }
@@ -368,11 +368,13 @@ impl Verdict {
         if !self.is_good() {
             let _ = writeln!(
                 text,
-                "remedy: a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the data directory from a copy, or give up what groups lost: `pinionctl discard` shows what that would be"
+                "remedy: in a cluster, rejoin with an empty directory and --join ID. On a single node, \
+                 restore the data directory from a backup, or accept the loss: `pinionctl discard` shows \
+                 what would be lost"
             );
         }
         for damage in self.dead.iter().take(LISTED_MAX) {
-            let _ = writeln!(text, "unused  {damage}: nothing that counts stands there");
+            let _ = writeln!(text, "unused  {damage}: no needed data is stored there");
         }
         let Self { segments, groups, records, entries, .. } = self;
         let verdict = if self.is_good() { "ok" } else { "BAD" };

@@ -28,11 +28,11 @@ const MEMORY: [&str; 2] = ["--memory", "512MiB"];
 /// The run, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// How often the power is cut
+    /// Number of power cuts
     #[arg(long, default_value_t = 100)]
     pub cuts: u32,
-    /// Where the server's log is written and, when a promise was broken, what was left on the disk; must be absent or
-    /// empty, and is removed when nothing was broken. By default a directory for temporary files
+    /// Directory for the server's log and, after a failure, the disk's contents. It must be empty or absent,
+    /// and is removed on success. The default is a temporary directory
     #[arg(long)]
     pub output: Option<PathBuf>,
     /// The server and its load.

@@ -9,7 +9,7 @@ use crate::crash_points;
 #[command(
     name = "pinion-sim",
     version,
-    about = "Simulates nodes on virtual time, with faults; one seed decides everything"
+    about = "Deterministic simulator for Pinion: a seed determines the workload and every fault"
 )]
 pub struct Arguments {
     /// Something else than running seeds.
@@ -23,44 +23,45 @@ pub struct Arguments {
 /// Which seeds are run, and how.
 #[derive(Args)]
 pub struct Seeds {
-    /// Seeds to run
-    #[arg(long, default_value_t = 100)]
+    /// Number of seeds to run
+    #[arg(long, default_value_t = 100, help_heading = "Seeds")]
     pub seeds: u64,
-    /// The first of them
-    #[arg(long, env = "PINION_SEED", default_value_t = 1)]
+    /// The first seed
+    #[arg(long, env = "PINION_SEED", default_value_t = 1, help_heading = "Seeds")]
     pub first_seed: u64,
-    /// Runs clusters of whole nodes, with their clients and connections, under faults of nodes, disks, clocks and network
-    #[arg(long)]
+    /// Simulate clusters of complete nodes with clients, under process, disk, clock and network faults
+    #[arg(long, help_heading = "Simulation")]
     pub cluster: bool,
-    /// The same with groups alone: faster, and each frame may be lost, repeated or overtaken
-    #[arg(long, conflicts_with = "cluster")]
+    /// Simulate clusters of Raft groups without clients. Faster, and single frames can be lost, duplicated or
+    /// reordered
+    #[arg(long, conflicts_with = "cluster", help_heading = "Simulation")]
     pub groups: bool,
-    /// Runs the seeds that once broke a promise before the others
-    #[arg(long)]
+    /// First run the seeds that failed in the past
+    #[arg(long, help_heading = "Seeds")]
     pub broken_first: bool,
-    /// Goes on when a seed has broken a promise, and tells of all of them in the end
-    #[arg(long)]
+    /// Continue after a seed fails, and report all failures
+    #[arg(long, help_heading = "Seeds")]
     pub keep_going: bool,
-    /// Leaves out of the plan of the first seed, a cluster, what its failure does not need
-    #[arg(long, conflicts_with = "steps")]
+    /// Minimize the fault plan of the first seed (clusters only)
+    #[arg(long, conflicts_with = "steps", help_heading = "Debugging a failed seed")]
     pub shrink: bool,
-    /// Only these steps of the plan of the first seed, a cluster, happen, by their numbers
-    #[arg(long, value_delimiter = ',', num_args = 0..)]
+    /// Run only these steps of the first seed's fault plan (clusters only)
+    #[arg(long, value_delimiter = ',', num_args = 0.., help_heading = "Debugging a failed seed")]
     pub steps: Option<Vec<usize>>,
-    /// So many operations of clients at most, with --steps
-    #[arg(long, requires = "steps", default_value_t = u64::MAX, hide_default_value = true)]
+    /// Maximum number of client operations, with --steps
+    #[arg(long, requires = "steps", default_value_t = u64::MAX, hide_default_value = true, help_heading = "Debugging a failed seed")]
     pub operations: u64,
-    /// Prints a line for every seed
-    #[arg(long)]
+    /// Print a line for every seed
+    #[arg(long, help_heading = "Seeds")]
     pub verbose: bool,
-    /// Plants this bug; only in builds with debug assertions
-    #[arg(long)]
+    /// Enable this planted bug. Needs a build with debug assertions
+    #[arg(long, help_heading = "Simulation")]
     pub plant: Option<String>,
 }
 
 /// What else `pinion-sim` does.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Crashes scripted workloads of every layer at their disk operations
+    /// Crash scripted workloads of each storage layer at every disk operation
     CrashPoints(crash_points::Options),
 }

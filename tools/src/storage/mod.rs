@@ -16,13 +16,13 @@ use sample::Sample;
 /// Whom to ask, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Address of the server, or unix:PATH of its socket file
-    #[arg(long, default_value = "127.0.0.1:6379")]
+    /// Address of the server, or unix:PATH for a Unix socket
+    #[arg(long, default_value = "127.0.0.1:6379", help_heading = "Connection")]
     pub address: String,
     /// Who to log in as
     #[command(flatten)]
     pub login: Login,
-    /// Answer one JSON object
+    /// Print one JSON object
     #[arg(long)]
     pub json: bool,
 }

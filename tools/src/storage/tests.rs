@@ -64,7 +64,7 @@ fn a_table_shows_sizes_amplification_and_damage() {
         &format!("level 1           5       1,234,567    80.00M  {}\n", "#".repeat(40)),
         &format!("level 0           2           1,000    20.00M  {}\n", "#".repeat(10)),
         "values            4                     8.00M  75.0 % in use\n",
-        "3.50 times written, 1.26 times stored, 1.20 blocks for a key",
+        "write 3.50, space 1.26, read 1.20 blocks per key",
         "data 75.0 %, index -, filter -",
         "read 1.00M, flush 5.00M (waited 2.0 s), compaction ",
         "held for 1.5 s, slowed down for 0.3 s",

@@ -53,16 +53,16 @@ fn put_core(core: &CoreStorage, largest: u64, out: &mut String) -> std::fmt::Res
     }
     let [write, space, read] =
         [core.write_amplification(), core.space_amplification(), core.read_amplification()].map(times);
-    writeln!(out, "amplified  {write} times written, {space} times stored, {read} blocks for a key")?;
+    writeln!(out, "amplified  write {write}, space {space}, read {read} blocks per key")?;
     let found: Vec<String> =
         CLASSES.iter().map(|class| format!("{class} {}", percent(core.hit_ratio(class)))).collect();
     let (used, most) = (bytes("cache_bytes"), bytes("cache_budget_bytes"));
-    writeln!(out, "cache      {used} of {most}; found in it: {}", found.join(", "))?;
+    writeln!(out, "cache      {used} of {most}; hit rates: {}", found.join(", "))?;
     if core.figure("cache_row_bytes") > 0 {
         let (hits, reads) = (number("row_hits"), number("table_reads"));
         writeln!(
             out,
-            "           {} of it are single rows, which answered {hits} of {reads} reads",
+            "           {} of it is the row cache, which answered {hits} of {reads} reads",
             bytes("cache_row_bytes")
         )?;
     }

@@ -40,33 +40,33 @@ const OTHER_DESCRIPTORS: u64 = 64;
 #[derive(Clone, Debug, Args)]
 pub struct Options {
     /// Address of the server
-    #[arg(long, default_value = "127.0.0.1:6379")]
+    #[arg(long, default_value = "127.0.0.1:6379", help_heading = "Connection")]
     pub address: String,
     /// Who to log in as
     #[command(flatten)]
     pub login: Login,
-    /// Clients that connect and do nothing
-    #[arg(long, default_value_t = 10_000, value_name = "N")]
+    /// Number of idle clients
+    #[arg(long, default_value_t = 10_000, value_name = "N", help_heading = "Clients")]
     pub idle: usize,
-    /// Good clients: they ask all the time
-    #[arg(long, default_value_t = 1_000, value_name = "N")]
+    /// Number of well-behaved clients that send requests throughout
+    #[arg(long, default_value_t = 1_000, value_name = "N", help_heading = "Clients")]
     pub active: usize,
-    /// Clients that ask for 16 MiB each and never read
-    #[arg(long, default_value_t = 50, value_name = "N")]
+    /// Number of clients that request 16 MiB each and never read
+    #[arg(long, default_value_t = 50, value_name = "N", help_heading = "Clients")]
     pub silent: usize,
-    /// Clients that send one byte at a time
-    #[arg(long, default_value_t = 50, value_name = "N")]
+    /// Number of clients that send one byte at a time
+    #[arg(long, default_value_t = 50, value_name = "N", help_heading = "Clients")]
     pub slow: usize,
-    /// Time between two bytes of a slow client, in milliseconds
-    #[arg(long, default_value_t = 1_000, value_name = "MILLISECONDS")]
+    /// Delay between two bytes of a slow client
+    #[arg(long, default_value_t = 1_000, value_name = "MILLISECONDS", help_heading = "Clients")]
     pub byte_every: u64,
-    /// Requests of all good clients together, in a second
-    #[arg(long, default_value_t = 5_000, value_name = "N")]
+    /// Total requests per second of the well-behaved clients
+    #[arg(long, default_value_t = 5_000, value_name = "N", help_heading = "Clients")]
     pub rate: u64,
-    /// Seconds of each phase: quiet, storm, quiet again
+    /// Duration of each phase: quiet, storm, quiet again
     #[arg(long, default_value_t = 10, value_name = "SECONDS")]
     pub seconds: u64,
-    /// Judge answers and memory only: on a machine that is busy with others, latency says nothing
+    /// Check only replies and memory. Use it on a busy machine, where latency is meaningless
     #[arg(long)]
     pub untimed: bool,
     /// Print one JSON object

@@ -23,23 +23,23 @@ const VALUE_BYTES_SHOWN: usize = 32;
 /// What to do with tables.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Job {
-    /// Prints the rows of tables, in order
+    /// Print the rows of tables in key order
     Dump(Dump),
-    /// Checks manifests and tables; fails when something is damaged
+    /// Verify manifests and tables. Fails if any is damaged
     Verify(Look),
-    /// Prints what manifests say: how far the rows reach in the log, and the tables
+    /// Print each manifest: the flushed log position and the tables
     Manifest(Look),
 }
 
 /// What to look at, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Look {
-    /// The data directory of a server that is not running, the directory of a tree in it, or a table
+    /// The data directory of a stopped server, a tree directory in it, or a table file
     pub path: PathBuf,
-    /// Only this group; every group has a tree
+    /// Only this group. Each group has one tree
     #[arg(long, value_name = "N")]
     pub group: Option<u32>,
-    /// Answer JSON
+    /// Print JSON
     #[arg(long)]
     pub json: bool,
 }
@@ -50,13 +50,13 @@ pub struct Dump {
     /// What to look at
     #[command(flatten)]
     pub look: Look,
-    /// Only rows whose key begins so
+    /// Only rows whose key starts with this text
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub prefix: String,
-    /// So many rows of each table, at most
+    /// Maximum number of rows per table
     #[arg(long, value_name = "N", default_value_t = u64::MAX, hide_default_value = true)]
     pub limit: u64,
-    /// Print values whole instead of their beginning
+    /// Print whole values instead of their first bytes
     #[arg(long)]
     pub values: bool,
 }
@@ -104,7 +104,7 @@ pub fn run(job: &Job, out: &mut dyn Write) -> Result<bool, String> {
     }
     good &= verdict.damage.is_empty();
     if matches!(job, Job::Dump(_)) && dumped == 0 && good && !look.json {
-        say("there is no table yet: rows stand in the log until there are many (pinionctl log dump)");
+        say("there is no table yet: rows stay in the log until the first flush (pinionctl log dump)");
     }
     match job {
         Job::Verify(look) => {
@@ -144,7 +144,7 @@ impl Target {
         let above = |path: &Path| path.parent().map_or_else(|| path.to_owned(), Path::to_owned);
         let (table, dir) = if path.is_file() {
             let strange =
-                || format!("{} is no table: expected a file like 000000000007.table", path.display());
+                || format!("{} is not a table: expected a file like 000000000007.table", path.display());
             (Some(survey::table_named(&name(&path)).ok_or_else(strange)?), above(&path))
         } else {
             (None, path)
@@ -152,7 +152,7 @@ impl Target {
         let tree = survey::tree_named(&name(&dir));
         if table.is_some() && tree.is_none() {
             return Err(format!(
-                "{} is no directory of a tree: a table is bound to its place there",
+                "{} is not a tree directory: a table can be verified only inside its own",
                 dir.display()
             ));
         }
@@ -217,7 +217,8 @@ impl Blobs<'_> {
 
 fn missing(file: &str) -> String {
     format!(
-        "{file} is missing; a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the whole data directory"
+        "{file} is missing. In a cluster, rejoin with an empty directory and --join ID. On a single \
+         node, restore the whole data directory"
     )
 }
 
@@ -410,7 +411,7 @@ impl Verdict {
             let _ = writeln!(text, "BAD     {sentence}");
         }
         for file in unused {
-            let _ = writeln!(text, "unused  {file}: no manifest names it, the next start removes it");
+            let _ = writeln!(text, "unused  {file}: no manifest lists it, and the next start removes it");
         }
         let verdict = if damage.is_empty() { "ok" } else { "BAD" };
         let _ = writeln!(

@@ -39,13 +39,13 @@ const MEMORY: [&str; 2] = ["--memory", "256MiB"];
 /// The run, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// How often the disk is filled
+    /// Number of times to fill the disk
     #[arg(long, default_value_t = 3)]
     pub rounds: u32,
     /// Size of the file system, in MiB
     #[arg(long, default_value_t = 1024)]
     pub disk_mib: u64,
-    /// Where the file system lies, without a name, and the server's log; by default a directory for temporary files
+    /// Directory for the file system image and the server's log. The default is a temporary directory
     #[arg(long)]
     pub output: Option<PathBuf>,
     /// The server and its load.

@@ -32,10 +32,10 @@ const START_PATIENCE: Duration = Duration::from_secs(60);
 /// The torture, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// How often the server is killed
+    /// Number of kills
     #[arg(long, default_value_t = 200)]
     pub kills: u32,
-    /// Where the server keeps its data; must be absent or empty, and is left as it is at the end
+    /// The server's data directory. It must be empty or absent, and is kept afterwards
     #[arg(long)]
     pub data_dir: PathBuf,
     /// The server and its load.
@@ -46,23 +46,23 @@ pub struct Options {
 /// A server and its load, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Load {
-    /// The server program; by default `pinion` beside this program
-    #[arg(long)]
+    /// The server program. The default is `pinion` in the directory of this program
+    #[arg(long, help_heading = "Server and load")]
     pub server: Option<PathBuf>,
-    /// Seed of every choice; which moment a kill hits is left to the machine
-    #[arg(long, env = "PINION_SEED", default_value_t = 1)]
+    /// Random seed. The exact moment of each kill still depends on timing
+    #[arg(long, env = "PINION_SEED", default_value_t = 1, help_heading = "Server and load")]
     pub seed: u64,
-    /// Cores a life may run on; repeated, one is chosen for each life
-    #[arg(long, default_values = ["0", "0,1"])]
+    /// CPU list for the server. Repeat it to choose one at random for each start
+    #[arg(long, default_values = ["0", "0,1"], help_heading = "Server and load")]
     pub cores: Vec<String>,
-    /// Threads that write
-    #[arg(long, default_value_t = 3)]
+    /// Number of writer threads
+    #[arg(long, default_value_t = 3, help_heading = "Server and load")]
     pub writers: usize,
-    /// Longest life under load, in milliseconds
-    #[arg(long, default_value_t = 400)]
+    /// Maximum time under load between two kills, in milliseconds
+    #[arg(long, default_value_t = 400, help_heading = "Server and load")]
     pub life_ms_max: u64,
-    /// Further arguments for the server; repeated
-    #[arg(long = "server-argument", allow_hyphen_values = true)]
+    /// Extra argument for the server. Repeat it for more
+    #[arg(long = "server-argument", allow_hyphen_values = true, help_heading = "Server and load")]
     pub server_arguments: Vec<String>,
 }
 

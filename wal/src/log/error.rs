@@ -29,7 +29,8 @@ pub enum OpenError {
     /// The small file that tells which incarnations count is damaged or missing: restore it or the whole directory,
     /// unless this is a replica, which would forget what it has promised.
     #[error(
-        "the log cannot be opened: {0}; rebuild a replica from its peers, with an empty directory; only without peers restore the file from a copy of the data directory"
+        "the log cannot be opened: {0}. In a cluster, rebuild a replica from its peers, with an empty \
+         directory. On a single node, restore the file from a copy of the data directory"
     )]
     Head(Damage),
     /// The log was written by another version of this program: use that version.
@@ -56,7 +57,8 @@ pub enum OpenError {
     },
     /// A block with right checksums has a number that no log comes to.
     #[error(
-        "a block in {dir} counts to {number}, which no log does: something else has written to it; treat the log as lost"
+        "a block in {dir} has the impossible counter {number}: another program has written to it; treat \
+         the log as lost"
     )]
     Absurd {
         /// The directory of the log.

@@ -76,7 +76,7 @@ pub enum StartError<E> {
     #[error(transparent)]
     Machine(E),
     /// Somebody wanted it to stop before it was ready.
-    #[error("it was asked to stop before it was ready")]
+    #[error("shutdown was requested before the server was ready")]
     Stopped,
     /// Something of the system.
     #[error("{what}: {cause}")]
@@ -141,14 +141,14 @@ impl Cores {
         options.worker_cpus = pin::left_over(&cpus);
         let meshes = Mesh::of(cpus.len());
         let parking = meshes.first().map(Mesh::parking).expect("a node has at least one core");
-        let siblings = Siblings::new(parking).map_err(system("an event descriptor cannot be made"))?;
+        let siblings = Siblings::new(parking).map_err(system("cannot create an eventfd"))?;
         let ended = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(std::io::Error::from);
-        let ended = Arc::new(ended.map_err(system("an event descriptor cannot be made"))?);
+        let ended = Arc::new(ended.map_err(system("cannot create an eventfd"))?);
         let (report, reports) = channel();
         let mut cores = Self { threads: Vec::new(), siblings: siblings.clone(), ended: ended.clone() };
         let mut gates = Vec::new();
         let handles = doors.iter().flatten().map(Door::try_clone).collect::<Result<Vec<_>, _>>();
-        let handles = handles.map_err(system("a socket cannot be duplicated"))?;
+        let handles = handles.map_err(system("cannot duplicate a socket"))?;
         let open = Arc::new(open);
         for ((mesh, cpu), sockets) in meshes.into_iter().zip(cpus).zip(doors) {
             let (go, gate) = channel();
@@ -170,14 +170,14 @@ impl Cores {
             };
             let name = format!("pinion-{}", gates.len());
             let thread = std::thread::Builder::new().name(name).spawn(body);
-            cores.threads.push(thread.map_err(system("a thread cannot be started"))?);
+            cores.threads.push(thread.map_err(system("cannot start a thread"))?);
             gates.push(go);
         }
         drop(report);
         cores.await_ready(&reports, &gates, stop)?;
         if let Err(error) = super::listener::listen(&handles, backlog, keepalive_secs) {
             siblings.stop();
-            return Err(system("a socket cannot be listened on")(error));
+            return Err(system("cannot listen on a socket")(error));
         }
         siblings.open();
         Ok(cores)

@@ -93,7 +93,10 @@ impl DiskOps {
     /// From now on the space of large files returns [in pieces](trash), by a thread on `cpus`, if there can be one.
     pub fn start_trash(&mut self, cpus: Vec<usize>) {
         let tell = |error: &_| {
-            tracing::warn!("files will be removed whole, which may delay writes: no thread starts: {error}")
+            tracing::warn!(
+                "cannot start the file removal thread: {error}. Files will be removed in one step, which may \
+             delay writes"
+            )
         };
         self.trash = Trash::start(cpus).inspect_err(tell).ok();
     }

@@ -50,7 +50,7 @@ pub enum ListenError {
         address: SocketAddr,
     },
     /// Anything else.
-    #[error("{address} cannot be listened on: {cause}")]
+    #[error("cannot listen on {address}: {cause}")]
     Other {
         /// The address.
         address: SocketAddr,
@@ -285,9 +285,7 @@ impl Listener {
                 // An accept that was cancelled for a stop has not failed.
                 if !peer_left && !self.stopped {
                     let cause = std::io::Error::from_raw_os_error(-error);
-                    tracing::warn!(
-                        "a connection cannot be accepted: {cause}; it is tried again in {BACK_OFF_MS} ms"
-                    );
+                    tracing::warn!("cannot accept a connection: {cause}. Retrying in {BACK_OFF_MS} ms");
                     self.retry_at = Some(now.plus_millis(BACK_OFF_MS));
                 }
                 Accepted::Nothing

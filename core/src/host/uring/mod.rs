@@ -425,7 +425,7 @@ impl Uring {
         }
         self.live.look();
         if !self.siblings.admit(self.live.clients.clients_max) {
-            tracing::warn!("a client was refused: there are as many as maxclients allows");
+            tracing::warn!("client rejected: maxclients is reached");
             let is_cluster = self.live.shown.get("cluster-enabled").is_some_and(|shown| shown == "yes");
             let refusal = if is_cluster { TOO_MANY_CONNECTIONS } else { TOO_MANY_CLIENTS };
             // Best effort: the client learns why, unless its window is closed already, or it expects TLS.

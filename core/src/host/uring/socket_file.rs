@@ -17,13 +17,13 @@ const BUSY_PAUSE: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
 #[derive(Debug, thiserror::Error)]
 pub enum SocketFileError {
     /// Another server answers there.
-    #[error("{path} is the socket of a server that runs: stop it, or give another --unixsocket", path = .0.display())]
+    #[error("{path} is the socket of a running server: stop it, or choose another --unixsocket", path = .0.display())]
     Busy(PathBuf),
     /// Something else has the name.
-    #[error("{path} is there and no socket: remove it, or give another --unixsocket", path = .0.display())]
+    #[error("{path} exists and is not a socket: remove it, or choose another --unixsocket", path = .0.display())]
     NoSocket(PathBuf),
     /// Anything else.
-    #[error("--unixsocket: {path} cannot be listened on: {cause}", path = .path.display())]
+    #[error("--unixsocket: cannot listen on {path}: {cause}", path = .path.display())]
     Other {
         /// The file.
         path: PathBuf,
@@ -132,7 +132,7 @@ mod tests {
         let (socket, file) = bind_file(&path, Some(0o600)).expect("it is free");
         assert_eq!(rustix::fs::stat(&path).expect("it is there").st_mode & 0o777, 0o600);
         let error = bind_file(&path, None).expect_err("somebody listens").to_string();
-        assert!(error.contains("that runs") && error.contains("--unixsocket"), "{error}");
+        assert!(error.contains("running server") && error.contains("--unixsocket"), "{error}");
         // As after a kill: the file stays, and nobody is behind it.
         drop(socket);
         let (second, second_file) = bind_file(&path, None).expect("nobody listens any more");
@@ -142,7 +142,7 @@ mod tests {
         assert!(!path.exists(), "a server that ends takes its file with it");
         std::fs::write(&path, "text").expect("it can be written");
         let error = bind_file(&path, None).expect_err("it is no socket").to_string();
-        assert!(error.contains("no socket") && path.exists(), "{error}");
+        assert!(error.contains("not a socket") && path.exists(), "{error}");
         std::fs::remove_dir_all(&directory).expect("it is ours");
     }
 }

@@ -79,21 +79,16 @@ impl Collector for Process {
             metric.put(&mut encoder, name, help, unit)
         };
         let micros = self.figures.user_micros + self.figures.system_micros;
-        let help = "CPU time of all threads, in the process and in the kernel for it";
+        let help = "CPU time of all threads, user and system";
         put("process_cpu", help, Some(&Unit::Seconds), &ConstCounter::new(micros as f64 / 1e6))?;
         let gauges = [
-            (
-                "process_resident_memory",
-                "Memory that the process occupies",
-                Some(&Unit::Bytes),
-                self.figures.resident_bytes,
-            ),
+            ("process_resident_memory", "Resident memory", Some(&Unit::Bytes), self.figures.resident_bytes),
             ("process_threads", "Threads", None, self.threads),
-            ("process_open_fds", "Files and sockets that are open", None, self.files),
-            ("process_max_fds", "Files and sockets that may be open", None, self.files_max),
+            ("process_open_fds", "Open file descriptors", None, self.files),
+            ("process_max_fds", "Limit of open file descriptors", None, self.files_max),
             (
                 "process_start_time",
-                "When the process started, since 1970",
+                "Start time of the process, since the Unix epoch",
                 Some(&Unit::Seconds),
                 self.started_seconds,
             ),

@@ -33,88 +33,93 @@ type ShownReplica = (&'static str, &'static str, fn(&ReplicaStatus) -> u64);
 
 /// What is told of each group; sums of all of these make sense.
 const REPLICAS: [ShownReplica; 6] = [
-    ("group_leads", "Whether this node leads a group", |of| of.leads.into()),
-    ("group_leaderless", "Whether it knows of no leader", |of| of.leader.is_none().into()),
-    ("group_term", "The term of a group: it rises with every election", |of| of.term),
-    ("group_lag_entries", "Committed entries that the last follower lacks, told by the leader", |of| {
+    ("group_leads", "1 if this node leads the group", |of| of.leads.into()),
+    ("group_leaderless", "1 if this node knows no leader of the group", |of| of.leader.is_none().into()),
+    ("group_term", "Raft term of the group", |of| of.term),
+    ("group_lag_entries", "Committed entries that the slowest follower lacks, on the leader", |of| {
         of.followers.iter().map(|follower| follower.lag).max().unwrap_or(0)
     }),
-    ("group_unapplied_entries", "Committed entries that are not applied here", |of| {
+    ("group_unapplied_entries", "Committed entries not yet applied on this node", |of| {
         of.committed.saturating_sub(of.applied)
     }),
-    ("group_bytes", "Bytes of the rows of a group, in memory and in tables", |of| of.bytes),
+    ("group_bytes", "Size of the group's data in memtables and tables", |of| of.bytes),
 ];
 
 /// Every counter.
 const COUNTERS: &[Shown] = &[
-    (|of| of.commands, Total, "replies", "Replies that left towards their clients"),
-    (|of| of.errors, Total, "error_replies", "Replies that were errors"),
-    (|of| of.writes, Total, "write_commands", "Commands that changed rows"),
-    (|of| of.reads, Total, "read_commands", "Commands that looked at rows"),
-    (|of| of.batches, Total, "batches", "Batches given to groups"),
+    (|of| of.commands, Total, "replies", "Replies sent to clients"),
+    (|of| of.errors, Total, "error_replies", "Error replies"),
+    (|of| of.writes, Total, "write_commands", "Write commands executed"),
+    (|of| of.reads, Total, "read_commands", "Read commands executed"),
+    (|of| of.batches, Total, "batches", "Write batches submitted to groups"),
     (|of| of.connections_received, Total, "connections_received", "Connections accepted"),
-    (|of| of.connections_refused, Total, "connections_refused", "Connections refused: there were too many"),
     (
-        |of| of.handshakes_failed,
+        |of| of.connections_refused,
         Total,
-        "tls_handshakes_failed",
-        "Clients that did not come in because of TLS",
+        "connections_refused",
+        "Connections rejected at the connection limit",
     ),
-    (|of| of.clients_timed_out, Total, "clients_timed_out", "Connections ended for their silence"),
+    (|of| of.handshakes_failed, Total, "tls_handshakes_failed", "Failed TLS handshakes of clients"),
+    (|of| of.clients_timed_out, Total, "clients_timed_out", "Connections closed by the idle timeout"),
     (|of| of.connections, Now, "connections", "Connections"),
     (|of| of.input_bytes, Total, "input_bytes", "Bytes received from clients"),
     (|of| of.output_bytes, Total, "output_bytes", "Bytes sent to clients"),
-    (
-        |of| of.replies_refused,
-        Total,
-        "replies_refused",
-        "Replies refused because clients had not taken others",
-    ),
+    (|of| of.replies_refused, Total, "replies_refused", "Replies rejected because reply memory was full"),
     (
         |of| of.inputs_refused,
         Total,
         "inputs_refused",
-        "Connections ended because too much input was incomplete",
+        "Connections closed because memory for incomplete requests was full",
     ),
-    (
-        |of| of.clients_cut,
-        Total,
-        "clients_cut",
-        "Connections ended because they left too many replies untaken",
-    ),
+    (|of| of.clients_cut, Total, "clients_cut", "Connections closed for leaving too many replies unread"),
     (|of| of.clients_blocked, Now, "clients_blocked", "Clients in WAIT, or held back by CLIENT PAUSE"),
-    (|of| of.turns_stalled, Total, "turns_stalled", "Turns longer than a millisecond"),
+    (|of| of.turns_stalled, Total, "turns_stalled", "Event loop turns longer than 1 ms"),
     (|of| of.turns, Total, "turns", "Turns"),
     (|of| of.input_held_bytes, Now, "input_held_bytes", "Bytes of incomplete commands"),
-    (|of| of.unsent_bytes, Now, "unsent_bytes", "Bytes of replies that clients have not taken"),
-    (|of| of.requests_forwarded, Total, "requests_forwarded", "Requests to sibling cores"),
-    (|of| of.memtable_bytes, Now, "memtable_bytes", "Bytes of rows that are not flushed"),
+    (|of| of.unsent_bytes, Now, "unsent_bytes", "Bytes of replies that clients have not read"),
+    (
+        |of| of.requests_forwarded,
+        Total,
+        "requests_forwarded",
+        "Requests forwarded to other cores of this node",
+    ),
+    (|of| of.memtable_bytes, Now, "memtable_bytes", "Bytes in memtables"),
     (|of| of.cache_bytes, Now, "cache_bytes", "Bytes of cached blocks"),
     (|of| of.log_bytes, Now, "log_bytes", "Bytes of the log that are still needed"),
     (|of| of.proposal_bytes, Now, "proposal_bytes", "Bytes of proposals that are not applied"),
     (|of| of.groups, Now, "groups", "Groups"),
-    (|of| of.groups_damaged, Now, "groups_damaged", "Groups that lost records or rows and refuse to serve"),
-    (|of| of.groups_halted, Now, "groups_halted", "Groups that cannot execute an entry and refuse to serve"),
-    (|of| of.groups_changing, Now, "groups_changing", "Groups that are getting other replicas"),
+    (|of| of.groups_damaged, Now, "groups_damaged", "Groups that refuse requests because of damage"),
     (
-        |of| of.groups_asleep,
+        |of| of.groups_halted,
         Now,
-        "groups_asleep",
-        "Groups that nobody wants anything of, and that cost nothing meanwhile",
+        "groups_halted",
+        "Groups that refuse requests because they cannot apply an entry",
     ),
-    (|of| of.entries_read_back, Total, "entries_read_back", "Entries read from the log for other replicas"),
-    (|of| of.snapshots_taken, Total, "snapshots_taken", "Snapshots that replicas took in"),
+    (|of| of.groups_changing, Now, "groups_changing", "Groups with a membership change in progress"),
+    (|of| of.groups_asleep, Now, "groups_asleep", "Quiescent groups"),
+    (
+        |of| of.entries_read_back,
+        Total,
+        "entries_read_back",
+        "Entries read back from the log for lagging replicas",
+    ),
+    (|of| of.snapshots_taken, Total, "snapshots_taken", "Snapshots installed"),
     (|of| of.tables_damaged, Now, "tables_damaged", "Tables in which damage was found"),
-    (|of| of.cores_without_space, Now, "cores_without_space", "Cores that refuse writes: the disk is full"),
-    (|of| of.keyspace_hits, Total, "keyspace_hits", "Keys that reads looked for and found"),
-    (|of| of.keyspace_misses, Total, "keyspace_misses", "Keys that reads looked for and did not find"),
-    (|of| of.expired_keys, Total, "expired_keys", "Keys that were reclaimed after their time"),
-    (|of| of.denied_logins, Total, "denied_logins", "Attempts to log in that failed"),
-    (|of| of.denied_commands, Total, "denied_commands", "Commands refused to users that may not run them"),
-    (|of| of.denied_keys, Total, "denied_keys", "Commands refused to users that may not use their keys"),
-    (|of| of.commands_per_second, Now, "replies_per_second", "Replies in a second, of late"),
-    (|of| of.input_bytes_per_second, Now, "input_bytes_per_second", "Bytes received in a second, of late"),
-    (|of| of.output_bytes_per_second, Now, "output_bytes_per_second", "Bytes sent in a second, of late"),
+    (
+        |of| of.cores_without_space,
+        Now,
+        "cores_without_space",
+        "1 if the core refuses writes because the disk is full",
+    ),
+    (|of| of.keyspace_hits, Total, "keyspace_hits", "Key lookups that found the key"),
+    (|of| of.keyspace_misses, Total, "keyspace_misses", "Key lookups that did not find the key"),
+    (|of| of.expired_keys, Total, "expired_keys", "Expired keys reclaimed"),
+    (|of| of.denied_logins, Total, "denied_logins", "Failed logins"),
+    (|of| of.denied_commands, Total, "denied_commands", "Commands denied by ACL command rules"),
+    (|of| of.denied_keys, Total, "denied_keys", "Commands denied by ACL key rules"),
+    (|of| of.commands_per_second, Now, "replies_per_second", "Recent replies per second"),
+    (|of| of.input_bytes_per_second, Now, "input_bytes_per_second", "Recent bytes received per second"),
+    (|of| of.output_bytes_per_second, Now, "output_bytes_per_second", "Recent bytes sent per second"),
 ];
 
 /// How many counters are shown.
@@ -186,7 +191,7 @@ impl Scrape {
     }
 
     fn cores_up(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Whether the core answered in time";
+        let help = "1 if the core answered the scrape in time";
         let mut family = Family::of(encoder, "core_up", help, None, MetricType::Gauge)?;
         let up = self
             .cores
@@ -200,7 +205,7 @@ impl Scrape {
     }
 
     fn build(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Always 1; the label says which version runs";
+        let help = "Always 1; the label is the server version";
         let mut family = Family::of(encoder, "build_info", help, None, MetricType::Gauge)?;
         family.number(&[("version", self.version)], Now, 1)
     }
@@ -216,14 +221,14 @@ impl Scrape {
     }
 
     fn stages(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "How long requests spent in each stage; the stages of a request sum to its whole";
+        let help = "Request latency by stage; the stages sum to the request latency";
         let mut family = Family::of(encoder, "stage", help, Some(&Unit::Seconds), MetricType::Histogram)?;
         for (place, stage) in STAGES.iter().enumerate() {
             for (core, durations) in self.by_core(|of| of.stages[place], |sum, more| sum.add(&more)) {
                 family.distribution(&[("core", &core[..]), ("stage", stage.name())], &durations)?;
             }
         }
-        let help = "How long requests took, from the last byte read to the send submitted";
+        let help = "Request latency, from the last byte read to the send";
         let mut family = Family::of(encoder, "request", help, Some(&Unit::Seconds), MetricType::Histogram)?;
         for (core, durations) in self.by_core(|of| of.whole, |sum, more| sum.add(&more)) {
             family.distribution(&[("core", core)], &durations)?;
@@ -232,7 +237,7 @@ impl Scrape {
     }
 
     fn stalls(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "What held a core up for a millisecond or more (the disk: ten), by class";
+        let help = "Stalls of 1 ms or more (10 ms for the disk), by class";
         let mut family = Family::of(encoder, "stalls", help, None, MetricType::Counter)?;
         for (place, class) in CLASSES.iter().enumerate() {
             for (core, stalls) in self.by_core(|of| of.stalls[place], |sum, more| *sum += more) {
@@ -258,9 +263,9 @@ impl Scrape {
             sum.1.add(&more.1);
         });
         let counts = [
-            ("command_calls", "Commands carried out, those that failed included"),
+            ("command_calls", "Commands executed, failed ones included"),
             ("command_failures", "Commands that failed"),
-            ("command_rejections", "Commands refused before anything was done"),
+            ("command_rejections", "Commands rejected before execution"),
         ];
         for (place, (name, help)) in counts.into_iter().enumerate() {
             let mut family = Family::of(encoder, name, help, None, MetricType::Counter)?;
@@ -268,7 +273,7 @@ impl Scrape {
                 family.number(&[("command", &command[..])], Total, counts[place])?;
             }
         }
-        let help = "How long commands took, the wait for the log included";
+        let help = "Command latency, including the wait for the log";
         let mut family = Family::of(encoder, "command", help, Some(&Unit::Seconds), MetricType::Histogram)?;
         for (command, (_, durations)) in &sums {
             family.distribution(&[("command", &command[..])], durations)?;
@@ -281,7 +286,7 @@ impl Scrape {
         for (code, count) in self.cores.iter().flatten().flat_map(|core| &core.codes) {
             *sums.entry(code).or_default() += count;
         }
-        let mut family = Family::of(encoder, "errors", "Errors by their code", None, MetricType::Counter)?;
+        let mut family = Family::of(encoder, "errors", "Error replies by code", None, MetricType::Counter)?;
         let sums = sums.into_iter().map(|(code, count)| (code.to_owned(), count));
         for (code, count) in bounded(sums, CODES_MAX, |sum, more| *sum += more) {
             family.number(&[("code", code)], Total, count)?;
@@ -313,9 +318,9 @@ impl Scrape {
             sum.written_bytes += more.written_bytes;
         });
         let shown: [ShownLoad; 3] = [
-            ("range_reads", "Reads of the range of a group, counted at its owner", |load| load.reads),
-            ("range_writes", "Writes to the range of a group, counted at its owner", |load| load.writes),
-            ("range_written_bytes", "Bytes of those writes", |load| load.written_bytes),
+            ("range_reads", "Reads of the group's range, counted on its leader", |load| load.reads),
+            ("range_writes", "Writes to the group's range, counted on its leader", |load| load.writes),
+            ("range_written_bytes", "Bytes written to the group's range", |load| load.written_bytes),
         ];
         for (name, help, number) in shown {
             let mut family = Family::of(encoder, name, help, None, MetricType::Counter)?;

@@ -43,7 +43,7 @@ pub struct Files {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     /// A file is not named.
-    #[error("{setting} is not given: TLS needs {needs}")]
+    #[error("{setting} is not set: TLS needs {needs}")]
     Missing {
         /// The setting.
         setting: &'static str,
@@ -51,7 +51,7 @@ pub enum IdentityError {
         needs: &'static str,
     },
     /// Files are named for nodes that speak plain bytes.
-    #[error("this node was started without TLS between nodes: it begins with a restart of all of them")]
+    #[error("this node was started without TLS between nodes: turning it on needs a restart of all nodes")]
     Plain,
     /// A file cannot be used.
     #[error("{setting}: {path}: {reason}", path = .path.display())]
@@ -147,11 +147,11 @@ pub(super) fn certified(
     let (key_path, text) = content(key_setting, key, read)?;
     let refuse_key = |reason: String| refuse(key_setting, key_path, reason);
     let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
-        .map_err(|_| refuse_key("it has no private key in PEM that is not encrypted".to_owned()))?;
+        .map_err(|_| refuse_key("it contains no unencrypted private key in PEM format".to_owned()))?;
     // A key that no suite can use is the key's fault; one that does not fit is told with both files.
     CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
-            refuse_key(format!("the key is not that of the certificate in {}", cert_path.display()))
+            refuse_key(format!("the key does not match the certificate in {}", cert_path.display()))
         }
         error @ rustls::Error::InvalidCertificate(_) => refuse(cert_setting, cert_path, error.to_string()),
         error => refuse_key(error.to_string()),
@@ -182,9 +182,9 @@ fn content<'a>(
     read: Read<'_>,
 ) -> Result<(&'a Path, String), IdentityError> {
     let needs = match setting {
-        "tls-ca-cert-file" => "the roots of clients' certificates, or tls-auth-clients no",
-        "nodes-tls-ca-cert-file" => "the roots of nodes' certificates",
-        "nodes-tls-cert-file" => "the certificate that nodes are shown",
+        "tls-ca-cert-file" => "the CA certificates for clients, or tls-auth-clients no",
+        "nodes-tls-ca-cert-file" => "the CA certificates for nodes",
+        "nodes-tls-cert-file" => "the certificate of this node",
         "tls-key-file" | "nodes-tls-key-file" => "the private key of the certificate",
         _ => "the certificate of the server",
     };
@@ -204,7 +204,7 @@ fn certificates<'a>(
     let found: Result<Certificates, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok((path, found)),
-        Ok(_) => Err(refuse(setting, path, "it has no certificate in PEM".to_owned())),
+        Ok(_) => Err(refuse(setting, path, "it contains no certificate in PEM format".to_owned())),
         Err(error) => Err(refuse(setting, path, format!("it is not PEM: {error}"))),
     }
 }
@@ -235,13 +235,13 @@ mod tests {
         assert!(load("cert", "key", "ca", ClientAuth::Yes).is_ok());
         assert!(load("cert", "key", "", ClientAuth::No).is_ok());
         for (cert, key, ca, parts) in [
-            ("", "key", "ca", ["tls-cert-file", "not given"]),
-            ("cert", "", "ca", ["tls-key-file", "not given"]),
+            ("", "key", "ca", ["tls-cert-file", "not set"]),
+            ("cert", "", "ca", ["tls-key-file", "not set"]),
             ("cert", "key", "", ["tls-ca-cert-file", "tls-auth-clients no"]),
             ("absent", "key", "ca", ["tls-cert-file: absent", "not found"]),
             ("text", "key", "ca", ["tls-cert-file: text", "no certificate in PEM"]),
             ("torn", "key", "ca", ["tls-cert-file: torn", "PEM"]),
-            ("cert", "cert", "ca", ["tls-key-file: cert", "no private key"]),
+            ("cert", "cert", "ca", ["tls-key-file: cert", "no unencrypted private key"]),
             ("cert", "foreign", "ca", ["tls-key-file: foreign", "not that of the certificate in cert"]),
             ("cert", "key", "key", ["tls-ca-cert-file: key", "no certificate"]),
         ] {

@@ -24,7 +24,8 @@ const KEY: &str = "nodes-tls-key-file";
 const CA: &str = "nodes-tls-ca-cert-file";
 
 /// What people are told of a node that ends a connection in the handshake without a word.
-pub const HUNG_UP: &str = "it hung up in the handshake, as a node without TLS does: give --nodes-tls-cert-file to all nodes or to none";
+pub const HUNG_UP: &str = "the peer closed the connection during the handshake, as a node without TLS does: set \
+ --nodes-tls-cert-file on all nodes or on none";
 
 /// Where certificates and keys for other nodes are, all in PEM.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -103,7 +104,7 @@ impl NodeIdentity {
         });
         if let Err(error) = judged {
             let path = files.cert.as_ref().expect("it was read");
-            return Err(refuse(CERT, path, format!("nodes would refuse it: {}", explain(&error))));
+            return Err(refuse(CERT, path, format!("other nodes would reject it: {}", explain(&error))));
         }
 
         let own = Arc::new(SingleCertAndKey::from(own));
@@ -134,20 +135,21 @@ impl NodeIdentity {
 pub fn explain(error: &Error) -> String {
     match error {
         Error::InvalidMessage(_) => {
-            format!("it speaks no TLS: give --{CERT} to all nodes and tools, or to none")
+            format!("the peer does not use TLS: set --{CERT} on all nodes and tools, or on none")
         }
         Error::NoCertificatesPresented => {
-            format!("it shows no certificate: give it one of the authority in {CA}")
+            format!("the peer sent no certificate: give it one signed by a CA in {CA}")
         }
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            format!("the certificate is of no authority in {CA}: have it signed by that of the nodes")
+            format!("the certificate is not signed by a CA in {CA}: have the node CA sign it")
         }
         Error::InvalidCertificate(why) => format!(
             "{why}: a node needs a certificate that is valid now, for its IP address, for serverAuth and clientAuth"
         ),
         Error::AlertReceived(alert) => {
             format!(
-                "it refuses this end ({alert:?}): see that its {CA} has the authority of the certificate that it was shown"
+                "the peer rejected our certificate ({alert:?}): check that its {CA} contains the CA that \
+                 signed it"
             )
         }
         other => other.to_string(),

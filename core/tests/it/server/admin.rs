@@ -109,5 +109,5 @@ fn the_admin_port_beyond_loopback_needs_the_word() {
     let (code, text) =
         outcome(pinion(&other).args(["--cores", &cpus, "--memory", "128MiB", "--admin-port", &taken]));
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("--admin-port") && text.contains("give another one"), "{text}");
+    assert!(text.contains("--admin-port") && text.contains("Choose another port"), "{text}");
 }

@@ -110,7 +110,7 @@ fn clients_come_through_a_socket_file() {
     );
     let other = Scratch::new("socket-file-other");
     let (code, text) = super::outcome(super::pinion(&other).args(&flags[..4]).args(["--unixsocket", path]));
-    assert!(code == Some(1) && text.contains("the socket of a server that runs"), "{text}");
+    assert!(code == Some(1) && text.contains("the socket of a running server"), "{text}");
     server.kill();
     let server = Server::start(&scratch, &flags);
     assert_eq!(ask("GET k\r\n"), "$1\r\nv\r\n");
@@ -178,7 +178,7 @@ fn certificates_are_renewed_without_a_restart() {
     // A key that is somebody else's: the pair in force stays.
     scratch.write("key.pem", &first.issue("localhost").key);
     let refused = client.ask(&["CONFIG", "SET", "tls-key-file", &key]);
-    assert!(refused.contains(&key) && refused.contains("not that of the certificate"), "{refused}");
+    assert!(refused.contains(&key) && refused.contains("does not match the certificate"), "{refused}");
     super::reload::hang_up(&server);
     let refusal = server.await_line("not reloaded, the old one stays in force");
     assert!(refusal.contains("tls-key-file"), "{refusal}");

@@ -74,7 +74,7 @@ fn logs_hold_no_secrets_and_no_floods() {
     drop((client, second));
     assert!(server.0.wait().expect("it ends").success());
     let text = read(&moved) + &read(&file);
-    let lines: Vec<&str> = text.lines().filter(|line| line.contains("a client was refused")).collect();
+    let lines: Vec<&str> = text.lines().filter(|line| line.contains("client rejected")).collect();
     let told = lines.iter().filter(|line| !line.contains("\"suppressed\":")).count() as u64;
     let suppressed = lines
         .iter()

@@ -104,7 +104,7 @@ fn a_member_without_a_majority_says_so() {
     servers.iter_mut().for_each(Server::kill);
     servers[0] =
         Server::start(&nodes.scratches[0], &[&nodes.flags(0, &cpus)[..], &["--admin-port", "0"]].concat());
-    servers[0].await_line("no leader is heard");
+    servers[0].await_line("have no known leader");
     let port = admin::admin_of(&servers[0]);
     eventually(|| admin::path(port, "/readyz").1.contains("have not served since the start"));
     let mut client = servers[0].connect();
@@ -125,7 +125,7 @@ fn strangers_are_not_let_into_a_cluster() {
     let scratch = Scratch::new("other-list");
     let flags = ["--cores", &cpus, "--memory", "128MiB", "--nodes", &list, "--node", &other];
     let (code, said) = outcome(pinion(&scratch).args(flags));
-    assert!(code == Some(1) && said.contains("founded before") && said.contains("--join"), "{said}");
+    assert!(code == Some(1) && said.contains("already exists") && said.contains("--join"), "{said}");
     let (code, said) =
         outcome(pinion(&scratch).args(flags).args(["--join", "yes", "--cluster-name", "shop"]));
     assert!(code == Some(1) && said.contains("name of the cluster") && said.contains("shop"), "{said}");
@@ -135,7 +135,7 @@ fn strangers_are_not_let_into_a_cluster() {
     assert!(code == Some(1) && said.contains("--nodes"), "{said}");
     std::fs::remove_dir_all(nodes.scratches[2].path().join("data")).expect("it was there");
     let (code, said) = outcome(pinion(&nodes.scratches[2]).args(nodes.flags(2, &cpus)));
-    assert!(code == Some(1) && said.contains("founded before") && said.contains("never restore"), "{said}");
+    assert!(code == Some(1) && said.contains("already exists") && said.contains("Never restore"), "{said}");
     assert_eq!(settled(&mut servers[0].connect(), &["SET", "key", "value"]), "OK");
 }
 
@@ -182,7 +182,7 @@ fn a_cluster_grows_and_outlives_its_first_node() {
         &nodes.addresses[0],
     ];
     let (code, said) = outcome(pinion(&nodes.scratches[0]).args(alone));
-    assert!(code == Some(1) && said.contains("founded before") && said.contains(&lost), "{said}");
+    assert!(code == Some(1) && said.contains("already exists") && said.contains(&lost), "{said}");
     let flags =
         [&alone[..4], &["--nodes", &nodes.list, "--node", &nodes.addresses[0], "--join", &lost]].concat();
     servers[0] = Server::start(&nodes.scratches[0], &flags);

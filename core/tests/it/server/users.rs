@@ -125,7 +125,7 @@ fn what_an_acl_file_does_not_keep_is_told() {
     scratch.write("users.acl", "nonsense");
     assert!(client.ask(&["CONFIG", "REWRITE"]).contains("users.acl"));
     let (_, said) = server.stop();
-    assert!(said.contains("no line for the user default"), "{said}");
+    assert!(said.contains("no line for the default user"), "{said}");
 }
 
 /// A server without an ACL file says so, and CONFIG REWRITE tells what it cannot write.

@@ -53,7 +53,7 @@ fn storage_is_told_with_what_is_damaged() {
     };
     let told = call(&mut node, client, "PINION STORAGE", whole);
     assert!(told.contains(&format!("group 16: {path} is damaged at byte 0")), "{told}");
-    assert!(told.contains("scrub_bytes\r\n:") && told.contains("keys of the slots "), "{told}");
+    assert!(told.contains("scrub_bytes\r\n:") && told.contains("keys in the slots "), "{told}");
 }
 
 #[test]

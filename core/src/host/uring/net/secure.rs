@@ -85,7 +85,7 @@ impl Secured {
     fn complain(&self, why: &dyn Display) {
         match self.way {
             Way::Dialed(_) => tracing::warn!("no TLS connection to node {}: {why}", self.peer),
-            Way::Guest => tracing::warn!("{} was refused at the port for nodes: {why}", self.peer),
+            Way::Guest => tracing::warn!("rejected {} on the peer port: {why}", self.peer),
             _ => tracing::info!("no TLS connection with {}: {why}", self.peer),
         }
     }
@@ -160,15 +160,14 @@ impl Secure {
             Way::Dialed(_) => (Circle::Nodes, Session::dial(rules.node_identity.as_ref()?, peer.ip()?)),
             Way::Guest if !self.has_room_for(Circle::Strangers, SESSION_BYTES) => {
                 tracing::warn!(
-                    "{peer} was refused: too many shake hands at the port for nodes; keep others from it"
+                    "rejected {peer}: too many TLS handshakes are in progress on the peer port. Restrict \
+                     access to it"
                 );
                 return None;
             }
             Way::Guest => (Circle::Strangers, Session::new(rules.node_identity.as_ref()?.accepting())),
             _ if !self.has_room_for(Circle::Clients, SESSION_BYTES) => {
-                tracing::warn!(
-                    "a client was refused: the memory for TLS is used up; a larger --memory has more"
-                );
+                tracing::warn!("client rejected: the memory for TLS is used up. Raise --memory");
                 return None;
             }
             _ => (Circle::Clients, Session::new(rules.identity.as_ref()?)),
@@ -302,7 +301,7 @@ impl Net {
         loop {
             let Self { slots, secure, now, .. } = self;
             match secure.of(circle).handshakes.late(*now, |conn| step_of(slots, conn)) {
-                Ok(conn) => self.turn_away(conn, &"it took too long", ring, inbox),
+                Ok(conn) => self.turn_away(conn, &"the handshake timed out", ring, inbox),
                 Err(due) => return due,
             }
         }

@@ -11,20 +11,16 @@ use crate::observe::storage::FIGURES;
 
 /// The numbers of a level: name and help.
 const LEVEL: [(&str, &str); 3] = [
-    ("level_tables", "Tables of a level"),
-    ("level_bytes", "Bytes of the tables of a level"),
-    ("level_rows", "Rows of a level, superseded ones included"),
+    ("level_tables", "Tables in the level"),
+    ("level_bytes", "Bytes of tables in the level"),
+    ("level_rows", "Rows in the level, old versions included"),
 ];
 
 /// The numbers of a group: how they are counted, name and help.
 const GROUP: [(Kind, &str, &str); 3] = [
-    (Now, "group_table_bytes", "Bytes of the tables and large values of a group"),
-    (
-        Total,
-        "group_cache_hits",
-        "Filters, indexes, blocks and large values of a group that were found in the block cache",
-    ),
-    (Total, "group_cache_misses", "Those that were read from the disk"),
+    (Now, "group_table_bytes", "Bytes of the group's tables and blob files"),
+    (Total, "group_cache_hits", "Block cache hits of the group"),
+    (Total, "group_cache_misses", "Block cache misses of the group"),
 ];
 
 impl Scrape {

@@ -76,7 +76,7 @@ fn wrong_files_are_not_taken(nodes: &Nodes, client: &mut Client) {
     for (change, why) in [
         (&["tls-ca-cert-file", &nodes.file(0, "ca")][..], "an authority of their own"),
         (&["nodes-tls-cert-file", &cert, "nodes-tls-key-file", &key], "for its IP address"),
-        (&["nodes-tls-cert-file", "", "nodes-tls-key-file", "", "nodes-tls-ca-cert-file", ""], "not given"),
+        (&["nodes-tls-cert-file", "", "nodes-tls-key-file", "", "nodes-tls-ca-cert-file", ""], "not set"),
     ] {
         let refusal = client.ask(&[&["CONFIG", "SET"], change].concat());
         assert!(refusal.contains(why), "{refusal}");
@@ -110,7 +110,7 @@ fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
         assert!(!answers(door, &old, own.as_ref()));
     }
     is_refused(door, None, "it speaks TLS and this end does not");
-    is_refused(door, Some(&tool), "of no authority");
+    is_refused(door, Some(&tool), "not signed by a CA");
     let long = "v".repeat(600_000);
     assert_eq!(settled(&mut client, &["SET", "key", &long]), "OK");
 
@@ -132,5 +132,5 @@ fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
     assert!(mistyped.to_string().contains("nothing was changed"), "{mistyped}");
     remove_member(&all, Some(&tool), id).expect("the tool is heard");
     assert!((0..100).any(|_| members(&all, Some(&tool)).is_ok_and(|members| members.len() == 2)));
-    first.stop_having_said(&["it speaks no TLS", "it shows no certificate", "of no authority", "expired"]);
+    first.stop_having_said(&["does not use TLS", "sent no certificate", "not signed by a CA", "expired"]);
 }
