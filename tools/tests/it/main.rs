@@ -9,6 +9,7 @@ mod doors;
 mod grafana;
 mod house;
 mod latency;
+mod manual;
 mod oracle;
 mod packaging;
 mod promises;
