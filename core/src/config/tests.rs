@@ -180,5 +180,5 @@ fn the_command_line_takes_every_setting_of_the_table() {
     assert_eq!(config.expect("sound").cpus, [0, 1, 2]);
     assert!(command().try_get_matches_from(["pinion", "--prot", "7"]).is_err());
     let former = parser().try_get_matches_from(["pinion", "--background-bytes-per-second", "7"]);
-    assert!(former.unwrap_err().to_string().contains("is --disk-bytes-per-second now"));
+    assert!(former.unwrap_err().to_string().contains("renamed to --disk-bytes-per-second"));
 }

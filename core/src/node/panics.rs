@@ -249,7 +249,7 @@ mod tests {
             assert!(report.contains(part), "{part:?} is missing in: {report}");
         }
         let logged =
-            String::from_utf8_lossy(&output.stdout).contains("\"message\":\"a bug of Pinion has ended it");
+            String::from_utf8_lossy(&output.stdout).contains("\"message\":\"internal error in Pinion");
         assert!(logged, "{}", String::from_utf8_lossy(&output.stdout));
         for secret in ["the key", "the value", "the row", "116, 104, 101"] {
             assert!(!report.contains(secret) && !said.contains(secret), "{secret} is in: {report}\n{said}");

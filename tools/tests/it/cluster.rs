@@ -88,7 +88,7 @@ fn until_it_says(line: &str, part: &str) {
     within(120, attempt).unwrap_or_else(|why| panic!("{line}: {why}"));
 }
 
-/// What the README has a newcomer do.
+/// What docs/getting-started.md has a newcomer do.
 #[test]
 fn the_demo_serves_the_tools_of_redis_and_outlives_a_node() {
     let Some(program) = built::program("pinion").filter(|_| oracle::installed()) else { return };

@@ -135,7 +135,7 @@ fn readme_is_short() {
 fn has_anchor(page: &str, anchor: &str) -> bool {
     page.lines().filter(|line| line.starts_with('#')).any(|heading| {
         let title = heading.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-");
-        title.replace(|c: char| !c.is_alphanumeric() && c != '-', "") == anchor
+        title.replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "") == anchor
     })
 }
 

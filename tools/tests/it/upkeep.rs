@@ -1,4 +1,4 @@
-//! The runbooks of a cluster, with real processes and the commands of the README. Clients write all the while, and every answer is judged.
+//! The runbooks of a cluster, with real processes and the commands of the manual. Clients write all the while, and every answer is judged.
 
 use std::ops::Range;
 use std::path::PathBuf;

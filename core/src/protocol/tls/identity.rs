@@ -242,7 +242,7 @@ mod tests {
             ("text", "key", "ca", ["tls-cert-file: text", "no certificate in PEM"]),
             ("torn", "key", "ca", ["tls-cert-file: torn", "PEM"]),
             ("cert", "cert", "ca", ["tls-key-file: cert", "no unencrypted private key"]),
-            ("cert", "foreign", "ca", ["tls-key-file: foreign", "not that of the certificate in cert"]),
+            ("cert", "foreign", "ca", ["tls-key-file: foreign", "does not match the certificate in cert"]),
             ("cert", "key", "key", ["tls-ca-cert-file: key", "no certificate"]),
         ] {
             let error = load(cert, key, ca, ClientAuth::Optional).expect_err("it is wrong").to_string();

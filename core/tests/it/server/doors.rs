@@ -152,7 +152,7 @@ fn certificates_are_renewed_without_a_restart() {
     let (cert, key, port, tls_port) = (file("cert.pem"), file("key.pem"), free_port(), free_port());
     let flags = ["--cores", &cpus, "--memory", "128MiB", "--port", &port, "--tls-port", &tls_port];
     let (code, text) = super::outcome(super::pinion(&scratch).args(flags).args(["--tls-cert-file", &cert]));
-    assert!(code == Some(2) && text.contains("tls-key-file is not given"), "{text}");
+    assert!(code == Some(2) && text.contains("tls-key-file is not set"), "{text}");
     let files = ["--tls-cert-file", &cert, "--tls-key-file", &key, "--tls-auth-clients", "no"];
     let mut server = Server::start(&scratch, &[&flags[..], &files[..]].concat());
     let (trusts_first, trusts_second) =
