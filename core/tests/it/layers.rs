@@ -88,9 +88,9 @@ fn violations(module: &str, source: &str, lib: &str) -> Vec<String> {
 
 /// Collects the source of each module below `directory`, without test modules and crate roots.
 fn read_modules(directory: &Path, prefix: &str, modules: &mut Vec<(String, String)>) {
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        let name = path.file_stem().unwrap().to_str().unwrap();
+    for entry in std::fs::read_dir(directory).expect("the directory is readable") {
+        let path = entry.expect("the entry is readable").path();
+        let name = path.file_stem().and_then(|stem| stem.to_str()).expect("the name is text");
         if ["tests", "lib", "main"].contains(&name) {
             continue;
         }
@@ -98,7 +98,7 @@ fn read_modules(directory: &Path, prefix: &str, modules: &mut Vec<(String, Strin
             read_modules(&path, &format!("{prefix}{name}::"), modules);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let module = format!("{prefix}{name}").trim_end_matches("::mod").to_owned();
-            modules.push((module, std::fs::read_to_string(&path).unwrap()));
+            modules.push((module, std::fs::read_to_string(&path).expect("the source is readable")));
         }
     }
 }
