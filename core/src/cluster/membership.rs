@@ -28,7 +28,7 @@ impl Cluster {
             if let Change::Join(Some(gone)) | Change::Remove(gone) = change { needs(gone) } else { None };
         let changed = match change {
             Change::Join(Some(gone)) if is_there(&NodeId(gone)) => {
-                Err(format!("node {gone:012x} is there: another one takes its place only when it is lost"))
+                Err(format!("node {gone:012x} is still running: only a lost node can be replaced"))
             }
             // It asks again.
             Change::Join(_) if needed_by.is_some() => Ok(()),

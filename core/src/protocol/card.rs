@@ -169,11 +169,11 @@ impl Card {
     /// What is wrong with it.
     pub fn read(bytes: &[u8]) -> Result<Self, String> {
         let card: Self = serde_json::from_slice(bytes)
-            .map_err(|error| format!("what it says of itself cannot be read: {error}"))?;
+            .map_err(|error| format!("its handshake message is malformed: {error}"))?;
         let nodes = if card.cluster.is_some() { card.founders.len() } else { card.nodes.len() };
         let fits =
             card.placement.len() <= VOTER_SETS_MAX && card.voter_sets().iter().all(|set| set.fits(nodes));
-        fits.then_some(card).ok_or_else(|| "it tells of a placement that is not possible".to_owned())
+        fits.then_some(card).ok_or_else(|| "its handshake message has an invalid placement".to_owned())
     }
 
     /// The bytes of this card.
@@ -210,8 +210,8 @@ impl Card {
         let name = format!("node {:012x} at {}", other.node, other.address);
         if self.protocol_with(other).is_none() {
             return Some(format!(
-                "{name} has version {} of the protocol between nodes, node {node:012x} has {protocol}, and they speak none in common: bring all nodes to one \
-                 version of the program",
+                "{name} speaks peer protocol version {} and node {node:012x} speaks {protocol}, with no \
+                 version in common: run the same version of Pinion on all nodes",
                 other.protocol
             ));
         }
@@ -232,7 +232,8 @@ impl Card {
             [self, other].map(|card| (card.groups, card.replication_factor.unwrap_or(0), &card.placement));
         if own != theirs {
             return Some(format!(
-                "{name} was founded with other groups, replication factor or placement {theirs:?} than node {node:012x} {own:?}: replace the one that differs from the rest"
+                "{name} was created with different groups, replication factor or placement {theirs:?} \
+                 than node {node:012x} {own:?}: replace the node that differs from the rest"
             ));
         }
         if let Some(lack) = self.lack_of_level(other) {
@@ -459,7 +460,7 @@ pub(crate) mod tests {
             said.contains(r#""10.0.0.1:7400+10.0.0.2:7400+10.0.0.3:7400", 10.0.0.2:7400 has """#),
             "{said}"
         );
-        assert!(placed.objection(&card(2)).is_some_and(|why| why.contains("was founded with other")));
+        assert!(placed.objection(&card(2)).is_some_and(|why| why.contains("was created with different")));
         let older = Card { protocol: PROTOCOL_OF_PLACEMENT - 1, ..card(2) };
         assert!(placed.objection(&older).is_some() && card(1).objection(&older).is_none());
         assert!(Card::read(&card(1).placing(&[VoterSet(0b1011)]).to_bytes()).is_err());

@@ -527,7 +527,7 @@ impl Links {
             (Kind::Welcome, State::Greeting(_)) => {
                 let card = Card::read(&body)?;
                 if card.cluster.is_none() {
-                    return Err("it is still being founded".to_owned());
+                    return Err("it is still bootstrapping".to_owned());
                 }
                 if card.address != peer.address {
                     return Err(format!("node {} answers there", card.address));
@@ -604,7 +604,8 @@ impl Links {
                 Ok(frame) => news.push(News::Frame(frame, body)),
                 Err(why) => {
                     self.told.push(format!(
-                        "node {node:012x} has sent a frame that is refused, and its connection is ended: {why}; if this goes on, replace that node"
+                        "node {node:012x} sent an invalid frame, so its connection was closed: \
+                         {why}; if this continues, replace that node"
                     ));
                     return Err(why);
                 }
@@ -646,7 +647,7 @@ impl Links {
             let address = peer.address;
             self.told.push(match why {
                 "" => format!("node {address} can be reached again"),
-                why => format!("no connection to node {address}: {why}; it is tried again and again"),
+                why => format!("no connection to node {address}: {why}; retrying"),
             });
         }
     }

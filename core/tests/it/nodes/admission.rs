@@ -28,7 +28,7 @@ fn strangers_are_refused_at_the_handshake() {
     for (stranger, why) in [
         (Card { cluster: Some(format!("{:032x}", 2)), ..member.clone() }, "belongs to another cluster"),
         (Card { node: 99, ..member.clone() }, "is no member"),
-        (Card { groups: 3, ..member.clone() }, "was founded with other groups"),
+        (Card { groups: 3, ..member.clone() }, "was created with different groups"),
         (Card { node: 1, ..member.clone() }, "has the id of this node"),
     ] {
         let told = greet(&mut cluster, 0, &stranger);
