@@ -240,10 +240,10 @@ impl<'s> Merging<'s> {
         let (bytes_below, rows_below) =
             (sum(self.below, |table| table.bytes), sum(self.below, |table| table.rows));
         let tombstones = sum(&self.inputs, |table| table.tombstones);
+        let dropped = sum(&self.inputs, |table| if table.keeps_tombstones { 0 } else { table.tombstones });
         let share =
             |bytes: u64, part: u64, of: u64| u128::from(bytes) * u128::from(part) / u128::from(of.max(1));
-        let gone =
-            share(bytes, tombstones, rows) + share(bytes_below, tombstones.min(rows_below), rows_below);
+        let gone = share(bytes, dropped, rows) + share(bytes_below, tombstones.min(rows_below), rows_below);
         u64::try_from(gone * 100 / u128::from((bytes + bytes_below).max(1))).expect("a part of a whole")
     }
 
@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     /// A table as text: `number:first-last`, 10 rows of a byte; `!` marks damage, `~` death, `^` tombstones throughout, `*` values
-    /// that are worth writing anew, `%` old versions by half.
+    /// that are worth writing anew, `%` old versions by half, `^^` tombstones that must stay.
     fn table(word: &str) -> TableShape<'_> {
         let (number, keys) = word.trim_end_matches(['!', '~', '^', '*', '%']).split_once(':').unwrap();
         let (min, max) = keys.split_once('-').unwrap();
@@ -284,7 +284,8 @@ mod tests {
             bytes: 10,
             blob_bytes: 0,
             rows: 10,
-            tombstones: if word.ends_with('^') { 10 } else { 0 },
+            tombstones: if word.contains('^') { 10 } else { 0 },
+            keeps_tombstones: word.ends_with("^^"),
             shadowed: if word.ends_with('%') { 5 } else { 4 },
             min: min.as_bytes(),
             max: max.as_bytes(),
@@ -427,6 +428,9 @@ mod tests {
             ("1:a-b^| |8:a-b 9:c-d", "0>2: 1 + 8"),
             ("|1:a-z^|2:a-a 3:b-b 4:c-c 5:d-d 6:e-e 7:f-f 8:g-g 9:h-h", ""),
             ("| |8:a-b^ 9:c-d", "2>2: 8 + "),
+            // Tombstones that must stay still remove what they hide.
+            ("1:a-b^^| |8:a-b 9:c-d", "0>2: 1 + 8"),
+            ("| |8:a-b^^ 9:c-d", ""),
             // Old versions go where they are, but not in level 0.
             ("1:a-b%| |8:a-b!% 9:c-d%", "2>2: 9 + "),
             // Values leave full blob files last; their table stays where it is.

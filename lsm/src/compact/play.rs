@@ -51,6 +51,7 @@ impl Played {
             blob_bytes: 0,
             rows: self.rows.len() as u64,
             tombstones: self.tombstones,
+            keeps_tombstones: false,
             shadowed: 0,
             min: self.rows.first_key_value().expect("no table is empty").0,
             max: self.rows.last_key_value().expect("no table is empty").0,

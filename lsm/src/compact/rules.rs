@@ -1,7 +1,7 @@
-//! Which versions may go. Only the applied safe point and what the owner declared dead decide; nothing else may.
+//! Which versions may go. Only the safe point, the tombstone horizon and what the owner declared dead decide.
 //!
 //! A read never comes below the safe point. So of the versions of a key at or below it only the newest can be seen; if
-//! that is a tombstone, and no older version lies in deeper levels, it may go too.
+//! that is a tombstone, and no older version lies in deeper levels, it may go too, unless it is above the horizon.
 //!
 //! A replay begins where the tables end, and reads the newest version: the safe point never takes that away. What is
 //! declared dead is gone for a replay as well, so the owner declares only what the tables, as far as they reach, have dead.
@@ -19,6 +19,8 @@ use crate::table::TableInfo;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DropRules {
     pub safe_point: Timestamp,
+    /// The newest tombstone of a key stays if it is newer than this. Never above the safe point.
+    pub tombstone_horizon: Timestamp,
     pub drop_below: DropBelow,
 }
 
@@ -85,7 +87,7 @@ impl Judge<'_> {
             return false;
         }
         self.covered = true;
-        !(tombstone && bottom())
+        !(tombstone && at <= self.rules.tombstone_horizon && bottom())
     }
 }
 
@@ -96,7 +98,8 @@ mod tests {
     /// The versions that stay of tombstones (`-`) and values (`+`) at rising timestamps from 1.
     fn kept(versions: &str, safe_point: u64, dead: u64, bottom: bool) -> Vec<u64> {
         let drop_below = Arc::new([(Bytes::from_static(b"k"), Timestamp(dead))].into());
-        let rules = DropRules { safe_point: Timestamp(safe_point), drop_below };
+        let safe_point = Timestamp(safe_point);
+        let rules = DropRules { safe_point, tombstone_horizon: safe_point, drop_below };
         let mut judge = rules.judge(b"key");
         let versions = versions.bytes().enumerate().map(|(index, kind)| (index as u64 + 1, kind == b'-'));
         let mut kept: Vec<u64> = versions
@@ -121,6 +124,14 @@ mod tests {
     }
 
     #[test]
+    fn a_tombstone_above_the_horizon_stays_at_the_bottom_level() {
+        let rules =
+            DropRules { safe_point: Timestamp(9), tombstone_horizon: Timestamp(4), ..DropRules::default() };
+        let keeps = |at| rules.judge(b"key").keeps(Timestamp(at), true, || true);
+        assert_eq!([keeps(4), keeps(5)], [false, true]);
+    }
+
+    #[test]
     fn what_is_declared_dead_goes_once_the_safe_point_has_passed() {
         assert_eq!(kept("+++", 9, 3, false), Vec::<u64>::new());
         assert_eq!(kept("+++", 9, 2, false), [3]);
@@ -133,7 +144,8 @@ mod tests {
         let mut word = || (0..rng.usize(..5)).map(|_| rng.u8(..3)).collect::<Bytes>();
         for _ in 0..2_000 {
             let drop_below = Arc::new((1..12).map(|at| (word(), Timestamp(at))).collect());
-            let (rules, key) = (DropRules { safe_point: Timestamp(9), drop_below }, word());
+            let (rules, key) =
+                (DropRules { safe_point: Timestamp(9), drop_below, ..DropRules::default() }, word());
             let passed = rules.drop_below.iter().filter(|(prefix, at)| key.starts_with(prefix) && at.0 <= 9);
             assert_eq!(rules.dead_below(&key), passed.map(|(_, at)| *at).max().unwrap_or_default());
         }

@@ -14,6 +14,8 @@ pub(crate) struct TableShape<'a> {
     pub rows: u64,
     /// Tombstones that nobody needs once they have reached the rows that they hide.
     pub tombstones: u64,
+    /// Whether its tombstones outlive a compaction, because they are above the tombstone horizon.
+    pub keeps_tombstones: bool,
     /// Versions that nobody sees any more, for a newer one in the same table.
     pub shadowed: u64,
     pub min: &'a [u8],
@@ -203,6 +205,7 @@ mod tests {
                     blob_bytes: 0,
                     rows: 1,
                     tombstones: 0,
+                    keeps_tombstones: false,
                     shadowed: 0,
                     min: b"a",
                     max: b"b",

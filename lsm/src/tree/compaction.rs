@@ -157,11 +157,13 @@ impl TreeShared {
     }
 
     /// Starts what the safe point allows now, and did not at `before`: the removal of dead tables, and of what tombstones and newer versions hide.
-    pub(super) fn follow_safe_point(self: &Rc<Self>, before: Timestamp) {
+    pub(super) fn follow_drop_rules(self: &Rc<Self>, before: &DropRules) {
         let rules = self.drop_rules();
         let is_due = |info: &TableInfo| {
-            let is_passed = before < info.at_max && info.at_max <= rules.safe_point;
-            rules.is_dead(info) || is_passed && (info.tombstones > 0 || info.shadowed > 0)
+            let is_passed = |from: Timestamp, to: Timestamp| from < info.at_max && info.at_max <= to;
+            rules.is_dead(info)
+                || info.shadowed + info.tombstones > 0 && is_passed(before.safe_point, rules.safe_point)
+                || info.tombstones > 0 && is_passed(before.tombstone_horizon, rules.tombstone_horizon)
         };
         if self.version.borrow().tables().any(|(_, table)| is_due(&table.info)) {
             self.start_compaction();
@@ -169,7 +171,9 @@ impl TreeShared {
     }
 
     pub(super) fn drop_rules(&self) -> DropRules {
-        DropRules { safe_point: self.safe_point.get(), drop_below: self.drop_below.borrow().clone() }
+        let safe_point = self.safe_point.get();
+        let tombstone_horizon = self.tombstone_horizon.get().min(safe_point);
+        DropRules { safe_point, tombstone_horizon, drop_below: self.drop_below.borrow().clone() }
     }
 
     /// Whether there is something to compact, be there room for it or not.
@@ -188,6 +192,7 @@ impl TreeShared {
                 blob_bytes: info.blob_bytes(),
                 rows: info.rows,
                 tombstones: if info.at_max <= rules.safe_point { info.tombstones } else { 0 },
+                keeps_tombstones: info.at_max > rules.tombstone_horizon,
                 shadowed: if info.at_max <= rules.safe_point { info.shadowed } else { 0 },
                 min: &info.min,
                 max: &info.max,

@@ -15,6 +15,7 @@ mod lending;
 mod open;
 mod output;
 mod subcompaction;
+mod view;
 mod written;
 
 use std::cell::{Cell as StdCell, RefCell};
@@ -30,11 +31,11 @@ use pinion_wal::disk::DiskError;
 use author::Progress;
 use brake::Brake;
 use cached::Asked;
-use cursor::Source;
 pub use cursor::{Cursor, KeyRange, Row};
 pub use ingest::Ingestion;
 pub(crate) use open::Opening;
 pub(crate) use subcompaction::Job;
+pub use view::View;
 pub(crate) use written::Files;
 
 use crate::blob::garbage;
@@ -74,6 +75,8 @@ pub(crate) struct TreeShared {
     owner: StdCell<Owner>,
     flushed: RefCell<Boundary>,
     safe_point: StdCell<Timestamp>,
+    /// Compactions keep tombstones above this timestamp, even below the safe point.
+    tombstone_horizon: StdCell<Timestamp>,
     /// How large its flushes are.
     flushed_bytes: StdCell<Flushed>,
     /// Versions at or below the timestamp are dead under the prefix, once the safe point has passed it.
@@ -208,6 +211,7 @@ impl Tree {
             version: RefCell::new(Rc::new(opened.version)),
             flushed: RefCell::new(opened.state.boundary.clone()),
             safe_point: StdCell::new(Timestamp::ZERO),
+            tombstone_horizon: StdCell::new(Timestamp::MAX),
             flushed_bytes: StdCell::default(),
             drop_below: RefCell::default(),
             guards: RefCell::default(),
@@ -357,19 +361,10 @@ impl Tree {
         let mut once =
             |at: Timestamp, cell: Cell<'_>| with.take().expect("one version is found once")(at, cell);
         let memtables = self.shared.memtables.borrow();
-        if let Some(found) = memtables.active.get(key, hash, at, &mut once) {
-            return Get::Found(found);
-        }
-        let mut instead = None;
-        for sealed in &memtables.sealed {
-            if sealed.excised.as_ref().is_some_and(|excision| excision.span.covers(key)) {
-                instead = sealed.excised.as_ref().map(|excision| &excision.instead);
-                break;
-            }
-            if let Some(found) = sealed.memtable.get(key, hash, at, &mut once) {
-                return Get::Found(found);
-            }
-        }
+        let instead = match memtables.get(key, hash, at, &mut once) {
+            Ok(found) => return Get::Found(found),
+            Err(instead) => instead,
+        };
         self.shared.reads.point();
         let version = self.shared.version.borrow();
         let asked = Asked { key, hash, at, version: instead.unwrap_or(&version) };
@@ -387,12 +382,7 @@ impl Tree {
             match table.look(key, hash, at, &mut once) {
                 Look::Found(found) => return Get::Found(found),
                 Look::Absent => {}
-                Look::Wait => {
-                    let (key, version) = (Bytes::copy_from_slice(key), version.clone());
-                    let excised =
-                        memtables.sealed.iter().filter_map(|sealed| sealed.excised.clone()).collect();
-                    return Get::OnDisk(Probe { key, hash, at, version, excised });
-                }
+                Look::Wait => return Get::OnDisk(memtables.probe(key, hash, at, &version)),
             }
         }
         Get::Absent
@@ -441,18 +431,7 @@ impl Tree {
     /// put later at or before `at`, which there are none of if `at` was published.
     #[must_use]
     pub fn cursor(&self, range: KeyRange<'_>, at: Timestamp) -> Cursor {
-        let memtables = self.shared.memtables.borrow();
-        let mut sources = vec![Source::memtable(memtables.active.clone(), &[])];
-        // What is older than an excision is seen without its keys.
-        let mut excised = Vec::new();
-        for sealed in &memtables.sealed {
-            if let Some(excision) = &sealed.excised {
-                sources.extend(excision.instead.runs().map(|run| Source::tables(run, at, &excised)));
-                excised.push(excision.clone());
-            }
-            sources.push(Source::memtable(sealed.memtable.clone(), &excised));
-        }
-        sources.extend(self.shared.version.borrow().runs().map(|run| Source::tables(run, at, &excised)));
+        let sources = self.shared.memtables.borrow().sources(&self.shared.version.borrow(), at);
         Cursor::new(sources, range, at, self.shared.engine.spawner.clone())
     }
 
@@ -594,8 +573,28 @@ impl Tree {
     /// Moves the safe point up: no read below it will come, so versions that only such reads could see may go. It never moves
     /// down, and is not stored: after an opening it is [`Timestamp::ZERO`], and everything stays.
     pub fn set_safe_point(&self, at: Timestamp) {
-        let before = self.shared.safe_point.replace(self.shared.safe_point.get().max(at));
-        self.shared.follow_safe_point(before);
+        let before = self.shared.drop_rules();
+        self.shared.safe_point.set(before.safe_point.max(at));
+        self.shared.follow_drop_rules(&before);
+    }
+
+    /// Makes compactions keep every key's newest tombstone if it is newer than `at`, even when the
+    /// safe point has passed it. An owner needs this if a replay of its log distinguishes a
+    /// tombstone from a key that never existed. The value is not stored, and starts at
+    /// [`Timestamp::MAX`]: set it before the first safe point.
+    pub fn set_tombstone_horizon(&self, at: Timestamp) {
+        let before = self.shared.drop_rules();
+        self.shared.tombstone_horizon.set(at);
+        self.shared.follow_drop_rules(&before);
+    }
+
+    /// Counts the tombstones in tables that only the [horizon](Tree::set_tombstone_horizon) keeps.
+    #[must_use]
+    pub fn tombstones_above_horizon(&self) -> u64 {
+        let (rules, version) = (self.shared.drop_rules(), self.shared.version.borrow());
+        let is_kept = |at: Timestamp| rules.tombstone_horizon < at && at <= rules.safe_point;
+        let kept = version.tables().filter(|(_, table)| is_kept(table.info.at_max));
+        kept.map(|(_, table)| table.info.tombstones).sum()
     }
 
     /// Names the keys at which ranges begin or end that may leave the tree one day, in place of those named before: flushes and compactions
@@ -619,7 +618,7 @@ impl Tree {
             _ => Arc::make_mut(&mut declared).insert(Bytes::copy_from_slice(prefix), at),
         };
         self.shared.drop_below.replace(declared);
-        self.shared.follow_safe_point(self.shared.safe_point.get());
+        self.shared.follow_drop_rules(&self.shared.drop_rules());
     }
 }
 

@@ -1,0 +1,110 @@
+//! A view pins a tree at a timestamp, for readers whose later reads depend on earlier ones.
+//!
+//! It holds the memtables and tables that the tree had when the view was created. Flushes,
+//! compactions and the safe point therefore do not change what it returns.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::cursor::Source;
+use super::{Cursor, Get, KeyRange, Memtables, Probe, Tree};
+use crate::cell::Cell;
+use crate::ids::Timestamp;
+use crate::table::Look;
+use crate::version::Version;
+
+/// The rows of a tree that are visible at one timestamp. It also sees rows that are put later at
+/// or before that timestamp, until the active memtable is sealed.
+pub struct View {
+    tree: Tree,
+    memtables: Memtables,
+    version: Rc<Version>,
+    at: Timestamp,
+}
+
+impl Tree {
+    /// Pins the tree as it is now, for reads at `at`. Pinned memtables count against the memory
+    /// budget until the view is dropped.
+    #[must_use]
+    pub fn view(&self, at: Timestamp) -> View {
+        let memtables = self.shared.memtables.borrow().clone();
+        View { tree: self.clone(), memtables, version: self.shared.version(), at }
+    }
+}
+
+impl View {
+    /// Like [`Tree::get`]. Pass a returned probe to [`Tree::read`].
+    pub fn get<R>(&self, key: &[u8], hash: u64, with: impl FnOnce(Timestamp, Cell<'_>) -> R) -> Get<R> {
+        let mut with = Some(with);
+        let mut once =
+            |at: Timestamp, cell: Cell<'_>| with.take().expect("one version is found once")(at, cell);
+        let replacement = match self.memtables.get(key, hash, self.at, &mut once) {
+            Ok(found) => return Get::Found(found),
+            Err(replacement) => replacement,
+        };
+        for table in replacement.unwrap_or(&self.version).candidates(key, self.at) {
+            match table.look(key, hash, self.at, &mut once) {
+                Look::Found(found) => return Get::Found(found),
+                Look::Absent => {}
+                Look::Wait => return Get::OnDisk(self.memtables.probe(key, hash, self.at, &self.version)),
+            }
+        }
+        Get::Absent
+    }
+
+    /// Like [`Tree::cursor`].
+    #[must_use]
+    pub fn cursor(&self, range: KeyRange<'_>) -> Cursor {
+        let sources = self.memtables.sources(&self.version, self.at);
+        Cursor::new(sources, range, self.at, self.tree.shared.engine.spawner.clone())
+    }
+}
+
+impl Memtables {
+    /// Looks a key up in the memtables. On a miss, returns the tables that replace the key's range
+    /// if an excision covers it.
+    #[inline]
+    pub(super) fn get<R>(
+        &self,
+        key: &[u8],
+        hash: u64,
+        at: Timestamp,
+        mut with: impl FnMut(Timestamp, Cell<'_>) -> R,
+    ) -> Result<R, Option<&Rc<Version>>> {
+        if let Some(found) = self.active.get(key, hash, at, &mut with) {
+            return Ok(found);
+        }
+        for sealed in &self.sealed {
+            if let Some(excision) = sealed.excised.as_ref().filter(|excision| excision.span.covers(key)) {
+                return Err(Some(&excision.instead));
+            }
+            if let Some(found) = sealed.memtable.get(key, hash, at, &mut with) {
+                return Ok(found);
+            }
+        }
+        Err(None)
+    }
+
+    /// The disk read of a key that these memtables lack.
+    pub(super) fn probe(&self, key: &[u8], hash: u64, at: Timestamp, version: &Rc<Version>) -> Probe {
+        let excised = self.sealed.iter().filter_map(|sealed| sealed.excised.clone()).collect();
+        Probe { key: Bytes::copy_from_slice(key), hash, at, version: version.clone(), excised }
+    }
+
+    /// The inputs of a cursor over these memtables and `version`, newest first.
+    pub(super) fn sources(&self, version: &Version, at: Timestamp) -> Vec<Source> {
+        let mut sources = vec![Source::memtable(self.active.clone(), &[])];
+        // What is older than an excision is seen without its keys.
+        let mut excised = Vec::new();
+        for sealed in &self.sealed {
+            if let Some(excision) = &sealed.excised {
+                sources.extend(excision.instead.runs().map(|run| Source::tables(run, at, &excised)));
+                excised.push(excision.clone());
+            }
+            sources.push(Source::memtable(sealed.memtable.clone(), &excised));
+        }
+        sources.extend(version.runs().map(|run| Source::tables(run, at, &excised)));
+        sources
+    }
+}
