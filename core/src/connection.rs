@@ -14,6 +14,7 @@
 //! | `gathering`, `report` | combine the replies of several groups or cores |
 //! | `settle`, `timeouts` | send output, apply backpressure, disconnect clients |
 //! | `blocking`, `wait` | CLIENT PAUSE, WAIT and DEBUG SLEEP |
+//! | `transaction` | stores the commands that MULTI queues |
 //! | `clients`, `monitors` | CLIENT LIST lines and MONITOR |
 
 mod answer;
@@ -31,6 +32,7 @@ mod scatter;
 mod sender;
 mod settle;
 mod timeouts;
+mod transaction;
 mod wait;
 pub mod waiter;
 

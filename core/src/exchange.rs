@@ -3,7 +3,8 @@
 //! The leader of a group is this core, a sibling core or another node. The caller need not know
 //! which. The exchange knows neither RESP nor connections. A caller has three duties:
 //!
-//! 1. Queue operations with [`Exchange::write`] and [`Exchange::read`]. Each names a [`Recipient`].
+//! 1. Queue operations with [`Exchange::write`], [`Exchange::operate`] and [`Exchange::read`]. Each
+//!    names a [`Recipient`].
 //! 2. Call [`Context::send`] and [`Context::execute_own`] once per turn, and pass incoming messages
 //!    to the [`Context`].
 //! 3. Implement [`Collector`], which receives exactly one reply per operation.
@@ -24,6 +25,7 @@ mod forward;
 pub mod message;
 mod responder;
 
+use pinion_shard::operation::Operation;
 use pinion_shard::{Command, CoreId, NodeId, Read, Replies, Reply, ReplyError};
 
 use crate::cluster::Cluster;
@@ -142,6 +144,25 @@ impl Exchange {
             route.group,
             command,
             bytes,
+            recipient,
+            flights,
+            &mut self.spare,
+        )
+    }
+
+    /// Like [`Exchange::write`], for an operation that writes. Send any other operation as a read.
+    pub fn operate<W: Recipient>(
+        &mut self,
+        cluster: &Cluster,
+        route: Route,
+        operation: Operation<'_>,
+        recipient: W,
+        flights: &mut Flights<W>,
+    ) -> Written {
+        let destination = self.destination(cluster, route);
+        self.departures[destination].push_operation(
+            route.group,
+            operation,
             recipient,
             flights,
             &mut self.spare,

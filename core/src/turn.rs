@@ -20,6 +20,7 @@
 //! |---|---|
 //! | `events` | passes events and messages to the parts |
 //! | `dispatch` | routes one command to the exchange or to an admin handler |
+//! | `transaction` | MULTI, EXEC and WATCH |
 //! | `shutdown` | stops the core gracefully |
 //! | `figures`, `reporter` | supply the admin port with this core's metrics |
 
@@ -29,9 +30,11 @@ mod figures;
 mod released;
 pub(crate) mod reporter;
 mod shutdown;
+mod transaction;
 
 use std::rc::Rc;
 
+use pinion_shard::members::Level;
 use pinion_shard::{CoreId, Groups};
 use pinion_wal::Ticks;
 use pinion_wal::disk::SyncTimes;
@@ -310,6 +313,12 @@ impl<O: Owner> Core<O> {
 
     /// Phase 5. Returns whether tasks are still ready to run.
     fn run_groups(&mut self, outbox: &mut Outbox) -> bool {
+        // With peers, the level waits until all of them have it.
+        if self.cluster.peering.is_none()
+            && self.owner.members().is_some_and(|members| members.level < Level::OWN)
+        {
+            self.owner.raise_level(&|node| (node == self.settings.node).then_some(Level::OWN));
+        }
         let begun = self.clock.counter();
         self.owner.turn(self.clock.now, &mut self.connections.router);
         let ended = self.clock.counter();

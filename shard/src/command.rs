@@ -2,7 +2,10 @@
 //! itself.
 //!
 //! Everything borrows from the bytes it was parsed from. In a batch, or between cores, each one stands as an rkyv archive;
-//! keys and lists are written there as plain bytes. Variants are append-only: their numbers stand in logs.
+//! keys and lists are written there as plain bytes.
+//!
+//! These types are frozen. rkyv finds the root of an archive by the size of its type, so a larger
+//! variant would make existing logs undecodable. New commands are [operations](crate::operation).
 //!
 //! Amounts of time are milliseconds. Semantics are those of redis-server 7.0.15; the parser has already refused what can
 //! be refused without looking at a row.
@@ -11,7 +14,12 @@ use rkyv::{Archive, Serialize};
 
 use crate::archive::{Raw, append, root};
 use crate::execute::fields;
+use crate::operation::Operation;
 use crate::{Key, List};
+
+const _: () = assert!(size_of::<ArchivedCommand<'_>>() == 28);
+const _: () = assert!(size_of::<ArchivedControl<'_>>() == 21);
+const _: () = assert!(size_of::<ArchivedRead<'_>>() == 28);
 
 /// Changes rows of one group. Logged as it stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize)]
@@ -273,6 +281,11 @@ pub enum Read<'a> {
     },
     /// WAIT: Bulk, the bytes of [`Copies`](crate::Copies). It looks at no row: the group answers it, not its state machine.
     Copies,
+    /// An operation that writes nothing. Only nodes at feature level 1 or higher can open it.
+    Operation {
+        /// The operation.
+        operation: Operation<'a>,
+    },
 }
 
 /// What the system itself writes to the log of a group.
@@ -410,6 +423,8 @@ pub enum TypeFilter {
     String,
     /// A type that no key has.
     Other,
+    /// Hashes. Only nodes at feature level 1 or higher can open it.
+    Hash,
 }
 
 /// The bytes are no archive of the expected kind.
@@ -491,6 +506,45 @@ impl<'a> Command<'a> {
 }
 
 impl<'a> Read<'a> {
+    /// Opens a read that may be a step of a MULTI block: one that names its keys.
+    pub(crate) fn open_keyed(archive: &'a [u8]) -> Result<Self, Malformed> {
+        use ArchivedRead::{Copies, DbSize, InSlot, Operation, Scan};
+        match root::<ArchivedRead<'a>>(archive)? {
+            Scan { .. } | DbSize { .. } | InSlot { .. } | Copies | Operation { .. } => Err(Malformed),
+            _ => Self::open(archive),
+        }
+    }
+
+    /// The key of a read that looks at exactly one metadata row.
+    #[must_use]
+    #[inline]
+    pub const fn single_key(&self) -> Option<Key<'a>> {
+        match *self {
+            Self::Get { key }
+            | Self::StrLen { key }
+            | Self::GetRange { key, .. }
+            | Self::Type { key }
+            | Self::Ttl { key, .. }
+            | Self::GetBit { key, .. }
+            | Self::Object { key, .. }
+            | Self::BitField { key, .. }
+            | Self::BitCount { key, .. }
+            | Self::BitPos { key, .. } => Some(key),
+            _ => None,
+        }
+    }
+
+    /// Passes each key that the read names to `each`, including repetitions.
+    pub fn for_each_key(&self, each: impl FnMut(Key<'a>)) {
+        match self {
+            Self::MGet { keys } | Self::Exists { keys } | Self::Lcs { keys, .. } => {
+                keys.keys().for_each(each)
+            }
+            Self::Operation { operation } => operation.for_each_key(each),
+            _ => self.single_key().into_iter().for_each(each),
+        }
+    }
+
     /// Appends the archive of this read to `out`.
     pub fn archive(&self, out: &mut Vec<u8>) {
         append(self, out);
@@ -518,6 +572,7 @@ impl<'a> Read<'a> {
                     ArchivedTypeFilter::Any => TypeFilter::Any,
                     ArchivedTypeFilter::String => TypeFilter::String,
                     ArchivedTypeFilter::Other => TypeFilter::Other,
+                    ArchivedTypeFilter::Hash => TypeFilter::Hash,
                 },
             },
             ArchivedRead::DbSize { cursor, count } => {
@@ -560,6 +615,13 @@ impl<'a> Read<'a> {
                 Self::BitField { key: key.key(archive)?, fields }
             }
             ArchivedRead::Copies => Self::Copies,
+            ArchivedRead::Operation { operation } => {
+                let operation = Operation::open(operation.bytes(archive)?)?;
+                if operation.writes() {
+                    return Err(Malformed);
+                }
+                Self::Operation { operation }
+            }
             ArchivedRead::Lcs { keys, answer } => Self::Lcs {
                 keys: keys.list(archive)?,
                 answer: match answer {

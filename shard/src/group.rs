@@ -30,7 +30,7 @@ use crate::node::{Node, NotLeader, Unreachable};
 use crate::peer::{Condition, Notice};
 use crate::read::Prepared;
 use crate::{
-    BatchBuf, Control, FIRST_DATA_GROUP, Header, Kind, Origin, RangeId, Read, ReplicaId, Replies, Reply,
+    BatchBuf, Control, FIRST_DATA_GROUP, Header, Origin, RangeId, Read, ReplicaId, Replies, Reply,
     ReplyError, ReplyTo, Stamp, Timestamp, batches, planted,
 };
 
@@ -200,7 +200,17 @@ impl Group {
 
     /// Whether it knows which slots are its own. A new group does not: requests wait for the entry that tells.
     pub fn knows_slots(&self) -> bool {
-        self.id < FIRST_DATA_GROUP || !self.machine.apply.state().owned().is_empty()
+        self.id < FIRST_DATA_GROUP || self.machine.apply.state().is_founded()
+    }
+
+    /// Whether the group's feature level allows a batch (M1).
+    fn allows(&self, pending: &Pending) -> bool {
+        pending.batch.kind().level() <= self.configuration.members.level
+    }
+
+    /// Whether the oldest pending batch waits for a higher feature level.
+    pub fn waits_for_level(&self) -> bool {
+        self.pending.front().is_some_and(|pending| !self.allows(pending))
     }
 
     /// Whether something was proposed here and is not applied.
@@ -397,7 +407,29 @@ impl Group {
         let time_ms = self.read_time(time_ms);
         let published = self.machine.apply.published();
         let placed = self.pending.is_empty().then(|| self.last_place.not_before(published, time_ms));
-        self.waiting.push(read.read(), to, Wait { batch, position, placed }, now);
+        self.waiting.push(read.read(), to, Wait { batch, position, placed, at: None }, now);
+    }
+
+    /// Answers a read at a timestamp that the oracle issued, once everything proposed is applied.
+    pub fn read_snapshot(
+        &mut self,
+        read: &Read<'_>,
+        to: ReplyTo,
+        at: Timestamp,
+        moment: &Moment<'_>,
+        time_ms: u64,
+        out: &mut impl Replies,
+    ) {
+        self.load.reads += 1;
+        if let Some(error) = self.standing_error().or_else(|| self.elsewhere()) {
+            return out.reply(to, Reply::Error(error));
+        }
+        self.raise_served(at);
+        let (batch, published) = (BatchNumber(self.next_batch.0 - 1), self.machine.apply.published());
+        let placed =
+            self.pending.is_empty().then(|| self.last_place.not_before(published, self.served_time_ms));
+        self.waiting.push(read, to, Wait { batch, position: None, placed, at: Some(at) }, moment.mono);
+        self.publish(moment, time_ms, out);
     }
 
     /// Stamps and proposes what waits, as few entries as the limit allows. Refuses what has waited too long.
@@ -425,7 +457,7 @@ impl Group {
     /// Stamps what waits, up to the limit of an entry, and proposes it.
     fn propose_one(&mut self, moment: &Moment<'_>) -> Result<(), Unready> {
         // What is stamped is taken out of the queue: it must not be refused after that.
-        if !self.node.takes_proposals() {
+        if !self.node.takes_proposals() || self.waits_for_level() {
             return Err(Unready);
         }
         let mut bytes = 0;
@@ -441,7 +473,7 @@ impl Group {
             let (more, count) = (pending.batch.as_bytes().len(), u64::from(pending.batch.count()));
             // If not even the first goes out, all are counted: as many timestamps are asked for.
             let is_last = goes_out && !fits(commands + count, pending.since);
-            if batches > 0 && (bytes + more > moment.entry_bytes_max || is_last) {
+            if batches > 0 && (bytes + more > moment.entry_bytes_max || is_last || !self.allows(pending)) {
                 break;
             }
             since = since.max(pending.since);
@@ -555,6 +587,19 @@ impl Group {
         self.propose_entry(entry.into(), base.plus(1), time_ms).is_ok()
     }
 
+    /// Proposes a batch of the leader's own operations. Returns its last timestamp if it was proposed.
+    pub fn propose_maintenance(&mut self, mut batch: BatchBuf, moment: &Moment<'_>) -> Option<Timestamp> {
+        if !self.leads_ready() || batch.kind().level() > self.configuration.members.level {
+            return None;
+        }
+        let count = u64::from(batch.count());
+        let (base, time_ms) = self.take_stamps(moment, count, Mono(0)).ok()?;
+        batch.stamp(&Stamp { base, time_ms, range: RangeId(u64::from(self.id.0)), range_version: 1 });
+        self.propose_entry(batch.into_bytes().into(), base.plus(count), time_ms).ok()?;
+        self.written = true;
+        Some(self.last_stamp)
+    }
+
     /// Whether clients have written since the last call.
     pub const fn take_written(&mut self) -> bool {
         std::mem::replace(&mut self.written, false)
@@ -623,6 +668,7 @@ impl Group {
                 }
                 let now = (self.machine.apply.published(), time_ms);
                 let (at, time_ms) = due.point.map_or(now, |point| (point.at, point.time_ms));
+                let at = due.at.map_or(at, |wanted| wanted.min(now.0));
                 if at < self.machine.apply.state().safe_point {
                     // It has waited so long that its versions may be gone.
                     out.reply(due.to, Reply::Error(ReplyError::TryAgain));
@@ -695,7 +741,7 @@ impl From<NotLeader> for Unready {
 fn headers_of(node: &Node, index: LogIndex) -> impl Iterator<Item = Header> {
     let entry = node.entry(index).map_or(&[][..], |entry| entry);
     let headers = batches(entry).map_while(Result::ok).map(|batch| batch.header);
-    headers.filter(|header| header.kind == Kind::Commands)
+    headers.filter(|header| header.kind.is_answered())
 }
 
 /// Answers every command of a batch with an error.

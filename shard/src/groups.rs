@@ -11,6 +11,7 @@
 //! | the log of a group is dropped only below what its tables hold durably | D1 |
 
 mod attention;
+mod collect;
 mod duties;
 mod error;
 mod laggards;
@@ -83,6 +84,7 @@ struct Member {
     voted: Position,
     duties: Duties,
     sweep: reap::Sweep,
+    collector: collect::Collector,
     snapshots: snapshots::Snapshots,
     /// Who leads it, as others were told.
     led: Led,
@@ -110,7 +112,8 @@ impl Member {
         let sweeps = self.group.id >= FIRST_DATA_GROUP;
         let sweep =
             sweeps.then(|| self.sweep.next_deadline(&self.group.machine.apply, now, time_ms)).flatten();
-        [self.duties.next_deadline(), sweep].into_iter().flatten().min()
+        let collect = sweeps.then(|| self.collector.next_deadline(&self.group)).flatten();
+        [self.duties.next_deadline(), sweep, collect].into_iter().flatten().min()
     }
 
     /// Whether it leads, and has not written yet what it must have in its log before it serves.
@@ -276,10 +279,15 @@ impl Groups {
         to: ReplyTo,
         out: &mut impl Replies,
     ) {
-        if let Some(position) = self.position_of(group) {
-            self.members[position].group.raise_served(at);
+        let Some(position) = self.position_of(group) else {
+            return out.reply(to, Reply::Error(self.absence(group)));
+        };
+        if self.stopped.is_some() {
+            return out.reply(to, Reply::Error(ReplyError::Poisoned));
         }
-        self.read_prepared(group, read, to, After::Proposed, out);
+        let moment = moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
+        self.members[position].group.read_snapshot(read.read(), to, at, &moment, self.time_ms, out);
+        self.mark(position);
     }
 
     /// Ends a turn: proposes what was submitted, appends the records of all groups to the log, and sends them to the
@@ -381,7 +389,9 @@ impl Groups {
         let issues = self.word.issues(self.now.mono);
         let waits = |member: &Member| {
             member.group.leads_ready()
-                && (!member.duties.is_set_up() || (member.group.is_waiting() && !issues))
+                && (!member.duties.is_set_up()
+                    || (member.group.is_waiting() && !issues)
+                    || member.group.waits_for_level())
         };
         !self.word.is_forsaken() && self.wal.writable().is_ok() && self.busy().any(waits)
     }

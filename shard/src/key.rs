@@ -12,13 +12,17 @@
 //!
 //! All rows of one key stand together; no encoded key is the prefix of another. Slot and hash tell nearly all keys apart
 //! in one integer comparison, and together they are the position of a scan.
+//!
+//! The element rows of large collections have a keyspace of their own, so that scans over keys never
+//! meet them. Its kind is that of the key plus 128. In their row keys, the generation (8 bytes, big
+//! endian) and the element's name take the place of the row kind.
 
 use std::ops::Deref;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::Slot;
 use crate::limits::KEY_BYTES_MAX;
+use crate::{Slot, Timestamp};
 
 /// The keyspace of Redis keys: kind 1, id 0.
 pub const REDIS_KEYSPACE: Keyspace = Keyspace { kind: 1, id: 0 };
@@ -37,6 +41,60 @@ pub struct Keyspace {
     pub kind: u8,
     /// Which one of its kind.
     pub id: u8,
+}
+
+/// Set in the kind of a keyspace that holds element rows.
+const ELEMENTS: u8 = 0x80;
+
+impl Keyspace {
+    /// The keyspace that holds the element rows of this one's collections.
+    pub(crate) const fn elements(self) -> Self {
+        Self { kind: self.kind | ELEMENTS, id: self.id }
+    }
+
+    /// The first bytes of all its row keys.
+    pub(crate) const fn prefix(self) -> [u8; 2] {
+        [self.kind, self.id]
+    }
+}
+
+/// Whether an encoded key belongs to an element row.
+pub(crate) fn is_element(encoded: &[u8]) -> bool {
+    encoded.first().is_some_and(|kind| kind & ELEMENTS != 0)
+}
+
+/// The common prefix of the element rows of one generation of a key.
+pub(crate) fn element_prefix(keyspace: Keyspace, key: &Key<'_>, generation: Timestamp) -> Vec<u8> {
+    let row = key.row(keyspace.elements(), RowKind::Metadata);
+    [&row[..row.len() - 1], &generation.0.to_be_bytes()].concat()
+}
+
+/// The smallest byte string that is greater than all that begin with `prefix`.
+pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    let last = prefix.iter().rposition(|&byte| byte < u8::MAX).expect("no keyspace has the kind 255");
+    [&prefix[..last], &[prefix[last] + 1]].concat()
+}
+
+/// Decodes the key of an element row. Appends the client's key to `raw`, and returns the
+/// generation and the element's name. Returns `None` for any other row.
+#[must_use]
+pub fn decode_element<'e>(encoded: &'e [u8], raw: &mut Vec<u8>) -> Option<(Timestamp, &'e [u8])> {
+    let escaped = encoded.get(PREFIX_BYTES..).filter(|_| is_element(encoded))?;
+    let (generation, name) = unescape(escaped, raw)?.split_first_chunk()?;
+    Some((Timestamp(u64::from_be_bytes(*generation)), name))
+}
+
+/// Appends the escaped key at the front of `bytes` to `raw`, and returns what follows its terminator.
+fn unescape<'e>(mut bytes: &'e [u8], raw: &mut Vec<u8>) -> Option<&'e [u8]> {
+    loop {
+        let zero = bytes.iter().position(|&byte| byte == 0)?;
+        raw.extend_from_slice(bytes.split_off(..zero)?);
+        match bytes.split_off(..2)? {
+            [0, 1] => return Some(bytes),
+            [0, 255] => raw.push(0),
+            _ => return None,
+        }
+    }
 }
 
 /// What a row of a key holds.
@@ -203,15 +261,7 @@ pub struct RowParts {
 #[must_use]
 pub fn decode_row(encoded: &[u8], raw: &mut Vec<u8>) -> Option<RowParts> {
     let (prefix, rest) = encoded.split_at_checked(PREFIX_BYTES)?;
-    let (&kind, escaped) = rest.split_last()?;
-    let escaped = escaped.strip_suffix(&[0, 1])?;
-    let mut bytes = escaped.iter();
-    while let Some(&byte) = bytes.next() {
-        raw.push(byte);
-        if byte == 0 && bytes.next() != Some(&255) {
-            return None;
-        }
-    }
+    let &[kind] = unescape(rest, raw)? else { return None };
     let position = u64::from_be_bytes(prefix[2..].try_into().expect("ten bytes less two"));
     let keyspace = Keyspace { kind: prefix[0], id: prefix[1] };
     Some(RowParts { keyspace, position: ScanPosition(position), kind })
@@ -271,6 +321,19 @@ mod tests {
         for pair in rows.windows(2) {
             assert!(!pair[1].starts_with(&pair[0]) || pair[0] == pair[1]);
         }
+    }
+
+    #[test]
+    fn an_element_row_names_its_key_and_generation() {
+        let key = Key::new(b"a\0b");
+        let prefix = element_prefix(REDIS_KEYSPACE, &key, Timestamp(0x01ff));
+        assert_eq!(prefix[..2], [0x81, 0]);
+        assert_eq!(prefix[PREFIX_BYTES..], [b'a', 0, 255, b'b', 0, 1, 0, 0, 0, 0, 0, 0, 1, 255]);
+        assert_eq!(prefix_end(&prefix), [&prefix[..prefix.len() - 2], &[2]].concat());
+        let (row, mut raw) = ([&prefix[..], b"\0\x01name"].concat(), Vec::new());
+        assert_eq!(decode_element(&row, &mut raw), Some((Timestamp(0x01ff), &b"\0\x01name"[..])));
+        assert_eq!(raw, key.bytes());
+        assert_eq!(decode_element(&key.row(REDIS_KEYSPACE, RowKind::Metadata), &mut raw), None);
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub mod loss;
 pub mod members;
 pub mod node;
 mod now;
+pub mod operation;
 pub mod part;
 pub mod peer;
 pub mod placement;
@@ -39,6 +40,7 @@ mod reply;
 mod row;
 mod slot;
 pub mod storage;
+mod tx;
 
 pub use apply::{Apply, Committed, Halt, HaltCause, Lanes, Owned, State, StateError};
 pub use archive::{List, ListIter};
@@ -52,7 +54,7 @@ pub use configuration::{Configuration, Preference};
 pub use copies::Copies;
 pub use digest::Digest;
 pub use execute::fields::{FieldAct, FieldOperation, FieldOverflow, field_operations};
-pub use execute::float::is_float;
+pub use execute::float::{is_finite_float, is_float};
 pub use group::{After, Standing};
 pub use groups::{FollowerStatus, Groups, Led, OpenError, Options, ReplicaStatus, Setup, Stopped, Unchanged};
 pub use ids::{
@@ -60,8 +62,8 @@ pub use ids::{
     ReplicaId, Slot, Term, Timestamp,
 };
 pub use key::{
-    Key, Keyspace, REDIS_KEYSPACE, RowKey, RowKind, RowParts, SYSTEM_KEYSPACE, ScanPosition, decode_row,
-    position_of,
+    Key, Keyspace, REDIS_KEYSPACE, RowKey, RowKind, RowParts, SYSTEM_KEYSPACE, ScanPosition, decode_element,
+    decode_row, position_of,
 };
 pub use layout::Layout;
 pub use load::{Load, RangeLoad};

@@ -65,13 +65,17 @@ pub const DATA_GROUPS_MAX: u32 = 16_384;
 const _: () = assert!(DATA_GROUPS_MAX <= crate::SLOT_COUNT as u32);
 /// Commands of a group that may be in flight between admission and publication.
 pub const APPLY_STEPS_MAX: usize = 1024;
-/// Bytes of rows read from the disk that the commands in flight of a group hold: beyond, no more are admitted. What is
-/// still being read counts as much as the largest of the last rows, and as [`APPLY_ROW_BYTES`] at first.
+/// The commands in flight of a group may hold this many bytes of rows and replies. They may also
+/// span this many bytes of log entries. The oldest command always runs, whatever it holds.
 pub const APPLY_FETCHED_BYTES_MAX: usize = 16 << 20;
-/// Bytes of a row before any was read.
+/// The assumed size of a row before any was read.
 pub const APPLY_ROW_BYTES: usize = VALUE_BYTES_MAX;
-/// Rows that one command asks the disk for at the same time.
-pub const APPLY_ROWS_IN_FLIGHT: usize = 64;
+/// The most rows that one command reads from the disk at the same time.
+pub const APPLY_ROWS_IN_FLIGHT: usize = READ_ROWS_IN_FLIGHT;
+/// A command with more keys than this is a barrier in the apply pipeline.
+pub(crate) const APPLY_TRACKED_KEYS_MAX: usize = 256;
+/// A group flushes early when this many tombstones can be dropped only after its next flush.
+pub(crate) const WITHHELD_TOMBSTONES_MAX: u64 = 1 << 16;
 /// The strings of a BITOP, each counted as long as the longest: it is executed at a stretch, on every replica and in every replay.
 pub const BITOP_BYTES_MAX: usize = 8 * VALUE_BYTES_MAX;
 /// Failed reads of rows that one command tries again before its replica halts.
@@ -156,6 +160,53 @@ pub const PAGE_BYTES_MAX: usize = 1 << 20;
 pub const PAGE_DEAD_ROWS: u32 = 1_024;
 /// Bytes of a pattern: what it costs to match one grows with its length times that of the name.
 pub const PATTERN_BYTES_MAX: usize = 1 << 10;
+
+/// Bytes of the name of a hash field. Like a key, it is part of a row key.
+pub const FIELD_BYTES_MAX: usize = KEY_BYTES_MAX;
+/// A transaction on the stack moves to a task after this many rows.
+pub(crate) const TX_STACK_ROWS_MAX: usize = 256;
+/// A transaction in a task offers to yield after this many rows.
+pub(crate) const TX_PACE_ROWS: usize = 16;
+/// WATCH of an absent key holds the group's safe point back for this many milliseconds.
+pub const WATCH_HOLD_MS: u64 = 30_000;
+
+/// The limits that decide what a logged command does. Every replica must reach the same verdict,
+/// also in a replay, so changing one of them needs a new exec level.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ExecLimits {
+    /// Bytes that one command or MULTI block writes: row keys, cells and `row_overhead_bytes` each.
+    pub written_bytes_max: usize,
+    pub row_overhead_bytes: usize,
+    /// Bytes of the values in one reply.
+    pub reply_value_bytes_max: usize,
+    /// Bytes of one encoded reply.
+    pub reply_bytes_max: usize,
+    /// A collection is stored in its metadata row while it takes at most this many bytes there.
+    pub inline_bytes_max: u16,
+}
+
+impl ExecLimits {
+    /// The limits of an exec level that a batch header has accepted.
+    pub fn at(level: u16) -> Self {
+        const LEVELS: [ExecLimits; crate::batch::EXEC_LEVEL as usize] = [ExecLimits {
+            // A request has at most 32 MiB and 2^20 keys, and escaping at most doubles a key. So
+            // every MSET and DEL fits.
+            written_bytes_max: 128 << 20,
+            row_overhead_bytes: 32,
+            reply_value_bytes_max: 64 << 20,
+            reply_bytes_max: 72 << 20,
+            inline_bytes_max: 1024,
+        }];
+        LEVELS[usize::from(level) - 1]
+    }
+}
+
+/// One pass of the garbage collector examines at most this many collections.
+pub(crate) const COLLECT_GENERATIONS: usize = 128;
+/// One pass deletes at most this many element rows.
+pub(crate) const COLLECT_ROWS: usize = 2_048;
+/// After a sweep, the garbage collector rests for this many times the duration of its idle passes.
+pub(crate) const COLLECT_REST_FACTOR: u64 = 10;
 
 /// Rows of a group that a sweep for expired keys looks at in one page.
 pub const REAP_ROWS: u32 = 512;

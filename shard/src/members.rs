@@ -16,8 +16,10 @@ use crate::{NodeId, ReplicaId};
 pub struct Level(pub u16);
 
 impl Level {
+    /// Adds [operations](crate::operation): hashes and MULTI blocks.
+    pub const OPERATIONS: Self = Self(1);
     /// The highest that this program has.
-    pub const OWN: Self = Self(0);
+    pub const OWN: Self = Self::OPERATIONS;
 }
 
 /// The nodes of a cluster.
@@ -36,6 +38,11 @@ impl Members {
     #[must_use]
     pub fn has(&self, node: NodeId) -> bool {
         self.replicas.iter().any(|replica| replica.node() == node)
+    }
+
+    /// Whether the list has changed since the cluster was founded, and is not just this replica.
+    pub(crate) fn has_others_than(&self, replica: ReplicaId) -> bool {
+        self.version > 0 && self.replicas != [replica]
     }
 }
 

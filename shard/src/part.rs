@@ -1,14 +1,23 @@
-//! Answers with an inner structure: written part by part by whoever executes, read once by whoever encodes them.
+//! Structured replies. The executor writes them part by part, and the client's core encodes them.
 //!
 //! | bytes | part |
 //! |---|---|
 //! | 0 | no value |
 //! | 1, `i64` | a number |
 //! | 2, `u32`, that many bytes | a value |
-//! | 3, `u32` | an array: that many parts follow, with what they contain |
+//! | 3, `u32` | an array: that many values follow |
 //! | 4, `u32` | a map: that many keys and values follow in turn |
+//! | 5 | OK |
+//! | 6, `u32`, that many bytes | a status word |
+//! | 7, `u32` | an error, by its [code](ReplyError::code) |
+//! | 8 | a null array |
+//! | 9, `u32` | an array of that many pairs |
+//! | 10 | a pair: two values follow |
 //!
-//! They live as long as a reply is on its way, little endian, and stand in no file.
+//! Numbers are little endian. Parts travel between nodes, but are never stored. Tags above 4 occur
+//! only in replies to operations.
+
+use crate::{Reply, ReplyError};
 
 /// One part of a [`Reply::Nested`](crate::Reply::Nested).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,45 +32,162 @@ pub enum Part<'a> {
     Array(u32),
     /// That many keys and values follow in turn.
     Map(u32),
+    /// The status OK.
+    Ok,
+    /// A status word.
+    Simple(&'a [u8]),
+    /// An error.
+    Error(ReplyError),
+    /// A null array.
+    NilArray,
+    /// An array of that many [pairs](Part::Pair). RESP2 flattens them.
+    Pairs(u32),
+    /// Two values follow.
+    Pair,
 }
 
-impl Part<'_> {
+impl<'a> Part<'a> {
+    /// The header of an array of `len` values.
+    pub(crate) fn array(len: usize) -> Self {
+        Self::Array(u32::try_from(len).expect("limits bound every reply"))
+    }
+
     /// Appends it to an answer.
     pub fn put(self, out: &mut Vec<u8>) {
-        let (tag, count) = match self {
-            Self::Nil => return out.push(0),
-            Self::Int(number) => {
-                out.push(1);
-                return out.extend_from_slice(&number.to_le_bytes());
-            }
-            Self::Bulk(bytes) => (2, u32::try_from(bytes.len()).expect("limits bound every value")),
-            Self::Array(count) => (3, count),
-            Self::Map(count) => (4, count),
-        };
-        out.push(tag);
-        out.extend_from_slice(&count.to_le_bytes());
-        if let Self::Bulk(bytes) = self {
+        let mut counted = |tag, count: u32, bytes: &[u8]| {
+            out.reserve(5 + bytes.len());
+            out.push(tag);
+            out.extend_from_slice(&count.to_le_bytes());
             out.extend_from_slice(bytes);
+        };
+        let len = |bytes: &[u8]| u32::try_from(bytes.len()).expect("limits bound every value");
+        match self {
+            Self::Nil => out.push(0),
+            Self::Int(number) => {
+                out.reserve(9);
+                out.push(1);
+                out.extend_from_slice(&number.to_le_bytes());
+            }
+            Self::Bulk(bytes) => counted(2, len(bytes), bytes),
+            Self::Array(count) => counted(3, count, b""),
+            Self::Map(count) => counted(4, count, b""),
+            Self::Ok => out.push(5),
+            Self::Simple(bytes) => counted(6, len(bytes), bytes),
+            Self::Error(error) => counted(7, error.code(), b""),
+            Self::NilArray => out.push(8),
+            Self::Pairs(count) => counted(9, count, b""),
+            Self::Pair => out.push(10),
         }
     }
+
+    /// Decodes the first part of `bytes`, and advances them.
+    fn take(bytes: &mut &'a [u8]) -> Option<Self> {
+        fn array<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+            bytes.split_off(..N)?.try_into().ok()
+        }
+        let count = |bytes: &mut &[u8]| array(bytes).map(u32::from_le_bytes);
+        let counted = |bytes: &mut &'a [u8]| count(bytes).and_then(|len| bytes.split_off(..len as usize));
+        Some(match bytes.split_off_first()? {
+            0 => Self::Nil,
+            1 => Self::Int(i64::from_le_bytes(array(bytes)?)),
+            2 => Self::Bulk(counted(bytes)?),
+            3 => Self::Array(count(bytes)?),
+            4 => Self::Map(count(bytes)?),
+            5 => Self::Ok,
+            6 => Self::Simple(counted(bytes)?),
+            7 => Self::Error(ReplyError::from_code(count(bytes)?)?),
+            8 => Self::NilArray,
+            9 => Self::Pairs(count(bytes)?),
+            10 => Self::Pair,
+            _ => return None,
+        })
+    }
+
+    /// The number of values that belong to this part.
+    const fn children(self) -> u64 {
+        match self {
+            Self::Array(count) | Self::Pairs(count) => count as u64,
+            Self::Map(count) => 2 * count as u64,
+            Self::Pair => 2,
+            _ => 0,
+        }
+    }
+}
+
+impl From<i64> for Part<'_> {
+    fn from(number: i64) -> Self {
+        Self::Int(number)
+    }
+}
+
+impl From<usize> for Part<'_> {
+    fn from(count: usize) -> Self {
+        Self::Int(count as i64)
+    }
+}
+
+impl From<bool> for Part<'_> {
+    fn from(flag: bool) -> Self {
+        Self::Int(flag.into())
+    }
+}
+
+impl<'a> From<Option<&'a [u8]>> for Part<'a> {
+    fn from(value: Option<&'a [u8]>) -> Self {
+        value.map_or(Self::Nil, Self::Bulk)
+    }
+}
+
+/// Appends a reply that is complete in itself.
+pub(crate) fn put_reply(reply: Reply<'_>, out: &mut Vec<u8>) {
+    let part = match reply {
+        Reply::Ok => Part::Ok,
+        Reply::Nil => Part::Nil,
+        Reply::Int(number) => Part::Int(number),
+        Reply::Bulk(bytes) => Part::Bulk(bytes),
+        Reply::Simple(word) => Part::Simple(word),
+        Reply::Error(error) => Part::Error(error),
+        Reply::Nested(parts) => return out.extend_from_slice(parts),
+        Reply::Array(_) | Reply::Page { .. } => unreachable!("{reply:?} is only the head of a reply"),
+    };
+    part.put(out);
+}
+
+/// Converts one encoded value to a reply. A value with an inner structure becomes [`Reply::Nested`].
+#[must_use]
+pub fn reply_of(value: &[u8]) -> Reply<'_> {
+    match Part::take(&mut { value }) {
+        Some(Part::Ok) => Reply::Ok,
+        Some(Part::Nil) => Reply::Nil,
+        Some(Part::Int(number)) => Reply::Int(number),
+        Some(Part::Bulk(bytes)) => Reply::Bulk(bytes),
+        Some(Part::Simple(word)) => Reply::Simple(word),
+        Some(Part::Error(error)) => Reply::Error(error),
+        _ => Reply::Nested(value),
+    }
+}
+
+/// Splits an encoded array into its values. Returns `None` if `value` is not an array. The
+/// iteration ends early at a value that is incomplete.
+#[must_use]
+pub fn array_items(mut value: &[u8]) -> Option<impl Iterator<Item = Reply<'_>>> {
+    let Part::Array(count) = Part::take(&mut value)? else { return None };
+    Some((0..count).map_while(move |_| {
+        let (start, mut missing) = (value, 1);
+        while missing > 0 {
+            missing = missing - 1 + Part::take(&mut value)?.children();
+        }
+        Some(reply_of(&start[..start.len() - value.len()]))
+    }))
 }
 
 /// Whether bytes that came from elsewhere are parts.
 #[must_use]
 pub fn is_sound(mut bytes: &[u8]) -> bool {
-    while let Some((&tag, rest)) = bytes.split_first() {
-        let after = match tag {
-            0 => Some(rest),
-            1 => rest.get(8..),
-            2 => {
-                let value = rest.split_first_chunk().map(|(count, rest)| (u32::from_le_bytes(*count), rest));
-                value.and_then(|(count, rest)| rest.get(count as usize..))
-            }
-            3 | 4 => rest.get(4..),
-            _ => None,
-        };
-        let Some(after) = after else { return false };
-        bytes = after;
+    while !bytes.is_empty() {
+        if Part::take(&mut bytes).is_none() {
+            return false;
+        }
     }
     true
 }
@@ -71,31 +197,7 @@ pub fn is_sound(mut bytes: &[u8]) -> bool {
 /// # Panics
 /// When the bytes were not written by [`Part::put`].
 pub fn parts(mut bytes: &[u8]) -> impl Iterator<Item = Part<'_>> {
-    std::iter::from_fn(move || {
-        let (&tag, rest) = bytes.split_first()?;
-        let (part, rest) = match tag {
-            0 => (Part::Nil, rest),
-            1 => {
-                let (number, rest) = rest.split_first_chunk().expect("numbers are whole");
-                (Part::Int(i64::from_le_bytes(*number)), rest)
-            }
-            _ => {
-                let (count, rest) = rest.split_first_chunk().expect("counts are whole");
-                let count = u32::from_le_bytes(*count);
-                match tag {
-                    2 => {
-                        let (value, rest) = rest.split_at(count as usize);
-                        (Part::Bulk(value), rest)
-                    }
-                    3 => (Part::Array(count), rest),
-                    4 => (Part::Map(count), rest),
-                    _ => panic!("an answer has the unknown part {tag}"),
-                }
-            }
-        };
-        bytes = rest;
-        Some(part)
-    })
+    std::iter::from_fn(move || (!bytes.is_empty()).then(|| Part::take(&mut bytes).expect("parts are whole")))
 }
 
 #[cfg(test)]
@@ -112,9 +214,30 @@ mod tests {
             Part::Int(-7),
             Part::Bulk(b""),
             Part::Int(i64::MAX),
+            Part::Ok,
+            Part::Simple(b"hash"),
+            Part::Error(ReplyError::Moved { slot: 7 }),
+            Part::NilArray,
+            Part::Pairs(1),
+            Part::Pair,
         ];
         let mut bytes = Vec::new();
         all.iter().for_each(|part| part.put(&mut bytes));
         assert_eq!(parts(&bytes).collect::<Vec<_>>(), all);
+    }
+
+    #[test]
+    fn an_array_splits_into_whole_values() {
+        let encode = |parts: &[Part<'_>]| {
+            let mut bytes = Vec::new();
+            parts.iter().for_each(|part| part.put(&mut bytes));
+            bytes
+        };
+        let map = encode(&[Part::Map(1), Part::Bulk(b"f"), Part::Pairs(1), Part::Pair, Part::Nil, Part::Ok]);
+        let array = [encode(&[Part::Array(3), Part::Ok]), map.clone(), encode(&[Part::Int(4)])].concat();
+        let items: Vec<_> = array_items(&array).expect("it is an array").collect();
+        assert_eq!(items, [Reply::Ok, Reply::Nested(&map), Reply::Int(4)]);
+        assert_eq!(array_items(&array[..array.len() - 1]).expect("it is an array").count(), 2);
+        assert!(array_items(&map).is_none());
     }
 }

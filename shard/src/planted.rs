@@ -13,7 +13,7 @@
 //! | `ceiling-ignored` | timestamps at and above the ceiling are issued |
 //! | `ceiling-renewed-by-time-only` | a ceiling that is nearly used up is not renewed early |
 //! | `range-one-too-short` | a range of timestamps takes one less than was asked for |
-//! | `key-written-twice` | a key named twice in one command is written twice, the first value last |
+//! | `key-written-twice` | MSET writes its first key again at the end, so the first value wins |
 //! | `expiry-ignores-the-given-time` | a row with an expiry counts as expired at any time |
 //! | `older-term-committed` | a leader counts who has entries of older terms, and takes them for committed |
 //! | `lease-across-a-pause` | a confirmation extends the lease by the newest round sent, not by the confirmed one |
@@ -25,8 +25,10 @@
 //! | `read-before-own-entry` | reads are answered as soon as the lease holds |
 //! | `ownership-unchecked` | a group owns every slot |
 //! | `groups-from-the-flags` | the layout follows the flags of every start |
-//! | `lanes-do-not-hold` | commands of one lane overtake one another |
-//! | `stale-fetch` | a row that was fetched from the disk counts also where memory holds a newer one |
+//! | `key-order-ignored` | a command starts before an earlier one with the same key has retired |
+//! | `barrier-ignored` | commands start before an earlier FLUSHALL has retired |
+//! | `watch-ignored` | EXEC runs although a watched key has changed |
+//! | `garbage-released-before-flush` | compactions drop tombstones that a replayed EXEC still looks at |
 //! | `missed-wake-of-a-fetch` | a row that was read asks for no run of what waits for it |
 //! | `snapshot-installed-before-sync` | the log goes on behind a snapshot before its rows are durable |
 //! | `tail-kept-behind-a-snapshot` | entries that contradict a snapshot stay in the log behind it |
@@ -69,6 +71,14 @@ mod tests {
                 ],
             ),
             ("missed-wake-of-a-fetch", &["apply::tests::a_row_that_was_read_asks_for_a_run"]),
+            (
+                "watch-ignored",
+                &["apply::tests::operations::exec_fails_exactly_when_a_watched_key_has_changed"],
+            ),
+            (
+                "garbage-released-before-flush",
+                &["apply::tests::operations::a_replayed_exec_sees_the_tombstone_that_the_first_run_saw"],
+            ),
             ("key-written-twice", &["apply::tests::one_command_writes_a_key_once"]),
             (
                 "expiry-ignores-the-given-time",

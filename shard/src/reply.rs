@@ -52,7 +52,7 @@ pub enum ReplyError {
     #[error("the string exceeds the maximum allowed size")]
     StringTooLong,
     /// The answer would have more than [`READ_BYTES_MAX`](crate::limits::READ_BYTES_MAX).
-    #[error("the values of these keys have more than 64 MiB in one group: ask for fewer keys")]
+    #[error("the reply would exceed 64 MiB: ask for fewer keys or fields, or use HSCAN")]
     AnswerTooLong,
     /// The strings of a BITOP have more than [`BITOP_BYTES_MAX`](crate::limits::BITOP_BYTES_MAX).
     #[error("the number of strings times the longest is more than 128 MiB: combine them in several steps")]
@@ -115,9 +115,73 @@ pub enum ReplyError {
     /// The leader changed: the command may or may not have been carried out.
     #[error("the outcome is not known")]
     Unknown,
+    /// The value of a hash field is not a 64-bit integer.
+    #[error("hash value is not an integer")]
+    FieldNotAnInteger,
+    /// The value of a hash field is not a floating-point number.
+    #[error("hash value is not a float")]
+    FieldNotAFloat,
+    /// A key of an LCS holds another type than a string.
+    #[error("The specified keys must contain string values")]
+    NotStrings,
+    /// A command or a MULTI block would write more than the limit. It wrote nothing.
+    #[error("the command or transaction would write more than 128 MiB: split it into smaller ones")]
+    TooMuchWritten,
 }
 
+/// The errors without a field, in the order of their codes. Codes travel between nodes, so new
+/// errors are appended.
+const BY_CODE: [ReplyError; 27] = [
+    ReplyError::WrongType,
+    ReplyError::NotAnInteger,
+    ReplyError::NotAFloat,
+    ReplyError::NotFinite,
+    ReplyError::Overflow,
+    ReplyError::StringTooLong,
+    ReplyError::AnswerTooLong,
+    ReplyError::InvalidExpire,
+    ReplyError::NoSuchKey,
+    ReplyError::TooLongToCompare,
+    ReplyError::CrossSlot,
+    ReplyError::TryAgain,
+    ReplyError::Overloaded,
+    ReplyError::NoSpace,
+    ReplyError::ReadOnly,
+    ReplyError::Poisoned,
+    ReplyError::Damaged,
+    ReplyError::NoClock,
+    ReplyError::Corrupt,
+    ReplyError::TablesDamaged,
+    ReplyError::DeadlinePassed,
+    ReplyError::Unknown,
+    ReplyError::TooLongToCombine,
+    ReplyError::FieldNotAnInteger,
+    ReplyError::FieldNotAFloat,
+    ReplyError::NotStrings,
+    ReplyError::TooMuchWritten,
+];
+/// The code of `Moved` is this plus the slot.
+const MOVED_CODE: u32 = 1 << 16;
+
 impl ReplyError {
+    /// The number that represents the error between cores and nodes.
+    #[must_use]
+    pub fn code(self) -> u32 {
+        if let Self::Moved { slot } = self {
+            return MOVED_CODE + u32::from(slot);
+        }
+        BY_CODE.iter().position(|&known| known == self).expect("every error without a field is listed") as u32
+    }
+
+    /// The error with this code, if there is one.
+    #[must_use]
+    pub fn from_code(code: u32) -> Option<Self> {
+        match code.checked_sub(MOVED_CODE) {
+            Some(slot) => Some(Self::Moved { slot: u16::try_from(slot).ok()? }),
+            None => BY_CODE.get(code as usize).copied(),
+        }
+    }
+
     /// Whether the same request may succeed later, unchanged.
     #[must_use]
     pub const fn retryable(self) -> bool {

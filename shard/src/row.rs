@@ -3,11 +3,11 @@
 //! | bytes | field |
 //! |---|---|
 //! | 1 | version: 1 |
-//! | 1 | type: 1 string |
+//! | 1 | type: 1 string, 2 hash |
 //! | 1 | flags: 1 has an expiry, 2 has a generation |
 //! | 0 or 8 | expiry, in milliseconds of the oracle's wall time |
 //! | 0 or 8 | generation (a timestamp): of collections |
-//! | n | the value of a string |
+//! | n | the value of a string; for a collection, what its type defines |
 
 use crate::{Timestamp, planted};
 
@@ -23,6 +23,8 @@ pub(crate) const HEAD_BYTES_MAX: usize = 3 + 8 + 8;
 pub enum ValueType {
     /// A string of bytes, in the row itself.
     String = 1,
+    /// Fields with values.
+    Hash = 2,
 }
 
 impl ValueType {
@@ -31,6 +33,7 @@ impl ValueType {
     pub const fn name(self) -> &'static str {
         match self {
             Self::String => "string",
+            Self::Hash => "hash",
         }
     }
 }
@@ -50,12 +53,22 @@ pub struct Row<'a> {
 
 /// A cell that is no metadata row: damage, or a newer version wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the cell of a metadata row is malformed: it starts with {head:02x?} and has {bytes} bytes")]
+#[error("the cell of a row is malformed: it starts with {head:02x?} and has {bytes} bytes")]
 pub struct RowError {
     /// Its first bytes.
     pub head: [u8; 3],
     /// Its length.
     pub bytes: usize,
+}
+
+impl RowError {
+    /// The error for a malformed cell.
+    pub(crate) fn of(cell: &[u8]) -> Self {
+        let mut head = [0; 3];
+        let known = cell.len().min(3);
+        head[..known].copy_from_slice(&cell[..known]);
+        Self { head, bytes: cell.len() }
+    }
 }
 
 impl<'a> Row<'a> {
@@ -73,21 +86,18 @@ impl<'a> Row<'a> {
 
     /// Reads a cell.
     pub fn decode(cell: &'a [u8]) -> Result<Self, RowError> {
-        Self::parse(cell).ok_or_else(|| {
-            let mut head = [0; 3];
-            let known = cell.len().min(3);
-            head[..known].copy_from_slice(&cell[..known]);
-            RowError { head, bytes: cell.len() }
-        })
+        Self::parse(cell).ok_or_else(|| RowError::of(cell))
     }
 
     #[inline]
     fn parse(cell: &'a [u8]) -> Option<Self> {
         let (&[version, kind, flags], mut rest) = cell.split_first_chunk()?;
-        if version != VERSION
-            || kind != ValueType::String as u8
-            || flags & !(FLAG_EXPIRY | FLAG_GENERATION) != 0
-        {
+        let kind = match kind {
+            1 => ValueType::String,
+            2 => ValueType::Hash,
+            _ => return None,
+        };
+        if version != VERSION || flags & !(FLAG_EXPIRY | FLAG_GENERATION) != 0 {
             return None;
         }
         let mut word = |flag| {
@@ -99,7 +109,7 @@ impl<'a> Row<'a> {
             Some(Some(u64::from_le_bytes(*word)))
         };
         let (expiry_ms, generation) = (word(FLAG_EXPIRY)?, word(FLAG_GENERATION)?);
-        Some(Self { kind: ValueType::String, expiry_ms, generation: generation.map(Timestamp), value: rest })
+        Some(Self { kind, expiry_ms, generation: generation.map(Timestamp), value: rest })
     }
 
     /// Replaces the content of `cell` by this row, without its value.

@@ -109,25 +109,7 @@ pub const fn key_of_write<'a>(command: &Command<'a>) -> Option<Key<'a>> {
 /// The key of a read that has one; `None` for those over lists, or over everything.
 #[must_use]
 pub const fn key_of_read<'a>(read: &Read<'a>) -> Option<Key<'a>> {
-    match *read {
-        Read::Get { key }
-        | Read::StrLen { key }
-        | Read::GetRange { key, .. }
-        | Read::Type { key }
-        | Read::Ttl { key, .. }
-        | Read::GetBit { key, .. }
-        | Read::Object { key, .. }
-        | Read::BitField { key, .. }
-        | Read::BitCount { key, .. }
-        | Read::BitPos { key, .. } => Some(key),
-        Read::MGet { .. }
-        | Read::Exists { .. }
-        | Read::Lcs { .. }
-        | Read::Scan { .. }
-        | Read::DbSize { .. }
-        | Read::InSlot { .. }
-        | Read::Copies => None,
-    }
+    read.single_key()
 }
 
 /// Bytes of the arguments of a write, and of what stands between them in a batch.

@@ -1,8 +1,9 @@
 //! What a request asks for.
 
+use pinion_shard::operation::{Encode, OperationBuf};
 use pinion_shard::{BitOp, Command, Key, LcsAnswer, List, Read, TypeFilter};
 
-use super::parse::{BitField, Restore};
+use super::family::{BitField, Restore};
 use super::verdict::Verdict;
 use crate::chore::Chore;
 use crate::resp::Request;
@@ -65,6 +66,32 @@ pub enum Action<'a> {
     Report(Report),
     /// Carried out beside the cores, and answered when it is done.
     Chore(Chore),
+    /// A read or a write with an opcode of its own.
+    Operation(OperationBuf),
+    /// Changes or ends the connection's transaction.
+    Transaction(TransactionAsk),
+}
+
+impl Action<'_> {
+    /// Encodes an operation.
+    pub(super) fn operation(operation: &impl Encode) -> Self {
+        Self::Operation(operation.encode())
+    }
+}
+
+/// A command that controls a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionAsk {
+    /// MULTI.
+    Multi,
+    /// EXEC.
+    Exec,
+    /// DISCARD.
+    Discard,
+    /// WATCH. The keys are the arguments from 1 on.
+    Watch,
+    /// UNWATCH.
+    Unwatch,
 }
 
 /// A request with any number of keys. Its keys may lie in several groups: then it is split, and the replies are merged.

@@ -5,7 +5,7 @@ use pinion_shard::{Reply, ReplyError, encoding};
 
 use super::error::{BUSY_KEY, invalid_expire};
 use super::lookup::CommandId;
-use crate::resp::Encoder;
+use crate::resp::{Encoder, Protocol};
 use crate::{dump, planted};
 
 const DUMP: CommandId = CommandId::named("dump").expect("it is in the table");
@@ -34,7 +34,7 @@ pub fn encode(command: CommandId, reply: Reply<'_>, encoder: &mut Encoder<'_>) {
         Reply::Simple(text) => encoder.simple_bytes(text),
         Reply::Array(count) => encoder.array(count as usize),
         Reply::Error(error) => encode_error(command, error, encoder),
-        Reply::Nested(bytes) => parts(bytes).for_each(|part| encode_part(part, encoder)),
+        Reply::Nested(bytes) => parts(bytes).for_each(|part| encode_part(command, part, encoder)),
         Reply::Page { count, .. } if command.is("dbsize") => encoder.integer(i64::from(count)),
         Reply::Page { cursor, count } => {
             encoder.array(2);
@@ -53,13 +53,21 @@ fn describe(value: &[u8], encoder: &mut Encoder<'_>) {
     ));
 }
 
-fn encode_part(part: Part<'_>, encoder: &mut Encoder<'_>) {
+fn encode_part(command: CommandId, part: Part<'_>, encoder: &mut Encoder<'_>) {
     match part {
         Part::Nil => encoder.null(),
         Part::Int(number) => encoder.integer(number),
         Part::Bulk(bytes) => encoder.bulk(bytes),
         Part::Array(count) => encoder.array(count as usize),
         Part::Map(count) => encoder.map(count as usize),
+        Part::Ok => encoder.ok(),
+        Part::Simple(word) => encoder.simple_bytes(word),
+        Part::Error(error) => encode_error(command, error, encoder),
+        Part::NilArray => encoder.null_array(),
+        Part::Pairs(count) if encoder.protocol() == Protocol::Resp2 => encoder.array(2 * count as usize),
+        Part::Pairs(count) => encoder.array(count as usize),
+        Part::Pair if encoder.protocol() == Protocol::Resp2 => {}
+        Part::Pair => encoder.array(2),
     }
 }
 
@@ -67,6 +75,10 @@ fn encode_part(part: Part<'_>, encoder: &mut Encoder<'_>) {
 #[cold]
 fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>) {
     let code = match error {
+        ReplyError::WrongType if command == DUMP || command == DEBUG => {
+            return encoder
+                .error(b"ERR this command supports only strings so far: read a hash with HGETALL or HSCAN");
+        }
         ReplyError::WrongType => {
             return encoder.error(b"WRONGTYPE Operation against a key holding the wrong kind of value");
         }
@@ -86,7 +98,8 @@ fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>
         ReplyError::CrossSlot => {
             return encoder.error(b"CROSSSLOT Keys in request don't hash to the same slot");
         }
-        ReplyError::AnswerTooLong | ReplyError::TooLongToCombine => "TOOLONG",
+        ReplyError::FieldNotAnInteger | ReplyError::FieldNotAFloat | ReplyError::NotStrings => "ERR",
+        ReplyError::AnswerTooLong | ReplyError::TooLongToCombine | ReplyError::TooMuchWritten => "TOOLONG",
         ReplyError::ReadOnly => "READONLY",
         // Clients of Redis Cluster try again at this code; the request may succeed unchanged.
         ReplyError::Overloaded if planted::is("overload-is-final") => "ERR",
@@ -107,7 +120,6 @@ fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>
 mod tests {
     use super::*;
     use crate::command::lookup;
-    use crate::resp::Protocol;
 
     fn encoded(name: &str, reply: Reply<'_>) -> String {
         let mut out = Vec::new();

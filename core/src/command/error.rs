@@ -113,7 +113,8 @@ impl CommandError<'_> {
                 encoder.error(format!("ERR {name} is not allowed in cluster mode").as_bytes());
             }
             CommandError::Later(name) => {
-                let why = "strings and keys are, other types, transactions, scripts and messages are not";
+                let why =
+                    "Pinion has strings, hashes and transactions, but no other types, scripts or pub/sub";
                 encoder.error(format!("ERR '{name}' is not served yet: {why}").as_bytes());
             }
             CommandError::UnknownCommand(request) => encoder.error(&unknown_command(request)),

@@ -1,8 +1,30 @@
 //! Commands of redis-server 7.0.15 that are not served yet: they are told from those that nobody knows.
 
+use super::CommandId;
+
 /// Their names, in order.
+pub const LATER: &[&str] = UNSERVED.0.split_at(UNSERVED.1).0;
+
+/// The names in `CANDIDATES` that the table lacks, and their number.
+const UNSERVED: (&[&str; CANDIDATES.len()], usize) = {
+    const SORTED_OUT: ([&str; CANDIDATES.len()], usize) = {
+        let (mut names, mut count, mut at) = ([""; CANDIDATES.len()], 0, 0);
+        while at < CANDIDATES.len() {
+            if CommandId::named(CANDIDATES[at]).is_none() {
+                names[count] = CANDIDATES[at];
+                count += 1;
+            }
+            at += 1;
+        }
+        (names, count)
+    };
+    (&SORTED_OUT.0, SORTED_OUT.1)
+};
+
+/// The commands of Redis besides those on strings, keys and the server. Serving one of them needs
+/// no change here.
 #[rustfmt::skip]
-pub const LATER: &[&str] = &[
+const CANDIDATES: &[&str] = &[
     "blmove", "blmpop", "blpop", "brpop", "brpoplpush", "bzmpop",
     "bzpopmax", "bzpopmin", "discard", "eval", "eval_ro", "evalsha", "evalsha_ro", "exec",
     "fcall", "fcall_ro", "function", "geoadd", "geodist", "geohash", "geopos", "georadius",
@@ -43,10 +65,10 @@ mod tests {
     fn a_command_is_served_or_comes_later_and_never_both() {
         assert!(LATER.is_sorted());
         for name in LATER {
-            assert!(lookup(name.as_bytes()).is_none(), "{name} is served: take it off the list");
+            assert!(lookup(name.as_bytes()).is_none(), "{name} is served");
             assert_eq!(later(name.to_ascii_uppercase().as_bytes()), Some(*name));
         }
-        for name in ["get", "lpushy", "", "a", "zunionstor\u{0}", "nonsense"] {
+        for name in ["get", "hset", "lpushy", "", "a", "zunionstor\u{0}", "nonsense"] {
             assert_eq!(later(name.as_bytes()), None);
         }
     }

@@ -1,16 +1,22 @@
-//! From a name to its row in the table, without allocation: the name is folded into one integer, whose hash is perfect.
+//! Finds a command by its name, without allocation.
+//!
+//! The first bytes and the length of a name are folded into one integer, which is looked up in an
+//! open-addressed table that is built at compile time.
 
 use super::table::{COUNT, Spec, TABLE};
 
-/// Longest name of a command.
-const NAME_BYTES_MAX: usize = 15;
-/// Places of the hash table. A place holds at most one command.
-const PLACES: usize = 1024;
-const FREE: u8 = u8::MAX;
+/// The bytes of a name that its folded form holds.
+const FOLDED_BYTES: usize = 15;
+/// The length of the longest possible name.
+const NAME_BYTES_MAX: usize = 31;
+/// Places of the hash table. It is at most a quarter full, so probe sequences are short.
+const PLACES: usize = 2048;
+const FREE: u16 = u16::MAX;
+const _: () = assert!(4 * COUNT <= PLACES);
 
 /// A command: its row in the [`TABLE`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct CommandId(u8);
+pub struct CommandId(u16);
 
 impl CommandId {
     /// The command of this name, in small letters, if there is one; for constants.
@@ -18,8 +24,8 @@ impl CommandId {
         let folded = fold_const(name.as_bytes());
         let mut id = 0;
         while id < COUNT {
-            if NAMES[id] == folded {
-                return Some(CommandId(id as u8));
+            if NAMES[id] == folded && TABLE[id].name.eq_ignore_ascii_case(name) {
+                return Some(CommandId(id as u16));
             }
             id += 1;
         }
@@ -32,13 +38,14 @@ impl CommandId {
         &TABLE[self.0 as usize]
     }
 
-    /// Whether there is more than letters in its name.
+    /// Whether other names fold to the same integer: its name is long, or has more than letters.
     #[inline]
-    fn has_sign(self) -> bool {
+    fn is_ambiguous(self) -> bool {
         static SIGNED: [bool; COUNT] = {
             let (mut signed, mut id) = ([false; COUNT], 0);
             while id < COUNT {
                 let (name, mut at) = (TABLE[id].name.as_bytes(), 0);
+                signed[id] = name.len() > FOLDED_BYTES;
                 while at < name.len() {
                     signed[id] |= is_sign(name[at]);
                     at += 1;
@@ -72,23 +79,23 @@ impl CommandId {
 #[inline]
 pub fn lookup(name: &[u8]) -> Option<CommandId> {
     let folded = fold(name)?;
-    let id = INDEX[place(folded, MULTIPLIER)];
-    if id == FREE || NAMES[id as usize] != folded {
-        return None;
+    let mut place = place(folded);
+    while INDEX[place] != FREE {
+        let id = CommandId(INDEX[place]);
+        if NAMES[id.index()] == folded
+            && (!id.is_ambiguous() || id.spec().name.as_bytes().eq_ignore_ascii_case(name))
+        {
+            return Some(id);
+        }
+        place = (place + 1) % PLACES;
     }
-    let id = CommandId(id);
-    // More than `-` and `_` becomes these two.
-    (!id.has_sign() || id.spec().name.as_bytes().eq_ignore_ascii_case(name)).then_some(id)
+    None
 }
 
-/// A name as an integer. Names in the table are letters, and letters are all that becomes these letters; the few with another
-/// sign are looked at again.
+/// Folds a name into an integer, ignoring the case of letters.
 #[inline]
 fn fold(name: &[u8]) -> Option<u128> {
-    if name.len() > NAME_BYTES_MAX {
-        return None;
-    }
-    Some(folded(packed(name), name.len()))
+    (name.len() <= NAME_BYTES_MAX).then(|| folded(packed(&name[..name.len().min(FOLDED_BYTES)]), name.len()))
 }
 
 /// The bytes as a little-endian integer. Loads that overlap: a copy of any length would be a call.
@@ -119,20 +126,22 @@ fn packed(name: &[u8]) -> u128 {
 }
 
 const fn folded(packed: u128, len: usize) -> u128 {
-    const SMALL: u128 = u128::from_le_bytes([0x20; NAME_BYTES_MAX + 1]);
+    const SMALL: u128 = u128::from_le_bytes([0x20; FOLDED_BYTES + 1]);
     (packed | SMALL) ^ (len as u128) << 120
 }
 
 const fn fold_const(name: &[u8]) -> u128 {
     assert!(name.len() <= NAME_BYTES_MAX, "a name of the table is too long");
-    let mut bytes = [0; NAME_BYTES_MAX + 1];
+    let mut bytes = [0; FOLDED_BYTES + 1];
     let mut at = 0;
     while at < name.len() {
         assert!(
             name[at].is_ascii_lowercase() || is_sign(name[at]),
             "a name of the table is made of small letters"
         );
-        bytes[at] = name[at];
+        if at < FOLDED_BYTES {
+            bytes[at] = name[at];
+        }
         at += 1;
     }
     folded(u128::from_le_bytes(bytes), name.len())
@@ -143,8 +152,8 @@ const fn is_sign(byte: u8) -> bool {
     matches!(byte, b'-' | b'_')
 }
 
-const fn place(folded: u128, multiplier: u64) -> usize {
-    let mixed = (folded as u64 ^ (folded >> 64) as u64).wrapping_mul(multiplier);
+const fn place(folded: u128) -> usize {
+    let mixed = (folded as u64 ^ (folded >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (mixed >> (64 - PLACES.trailing_zeros())) as usize
 }
 
@@ -160,41 +169,21 @@ const fn names() -> [u128; COUNT] {
     names
 }
 
-/// The first odd multiplier, drawn from a fixed sequence, that gives every name a place of its own.
-const MULTIPLIER: u64 = {
-    let mut state: u64 = 0x9e37_79b9_7f4a_7c15;
-    let names = names();
-    while !is_perfect(&names, state) {
-        state = state.wrapping_mul(0xd134_2543_de82_ef95).wrapping_add(2);
-    }
-    state
-};
+static INDEX: [u16; PLACES] = index(&names());
 
-const fn is_perfect(names: &[u128; COUNT], multiplier: u64) -> bool {
-    let mut taken = [false; PLACES];
-    let mut id = 0;
-    while id < COUNT {
-        let place = place(names[id], multiplier);
-        if taken[place] {
-            return false;
-        }
-        taken[place] = true;
-        id += 1;
-    }
-    true
-}
-
-static INDEX: [u8; PLACES] = {
-    assert!(COUNT < FREE as usize);
-    let names = names();
+const fn index(names: &[u128]) -> [u16; PLACES] {
     let mut index = [FREE; PLACES];
     let mut id = 0;
-    while id < COUNT {
-        index[place(names[id], MULTIPLIER)] = id as u8;
+    while id < names.len() {
+        let mut place = place(names[id]);
+        while index[place] != FREE {
+            place = (place + 1) % PLACES;
+        }
+        index[place] = id as u16;
         id += 1;
     }
     index
-};
+}
 
 #[cfg(test)]
 mod tests {
@@ -202,8 +191,8 @@ mod tests {
 
     #[test]
     fn overlapping_loads_lose_no_byte() {
-        let bytes: Vec<u8> = (1..=NAME_BYTES_MAX as u8).map(|n| n.wrapping_mul(37)).collect();
-        for len in 0..=NAME_BYTES_MAX {
+        let bytes: Vec<u8> = (1..=FOLDED_BYTES as u8).map(|n| n.wrapping_mul(37)).collect();
+        for len in 0..=FOLDED_BYTES {
             let plain = bytes[..len].iter().rev().fold(0u128, |packed, byte| packed << 8 | u128::from(*byte));
             assert_eq!(packed(&bytes[..len]), plain, "{len}");
         }
@@ -235,5 +224,21 @@ mod tests {
         }
         assert_eq!(lookup(b""), None);
         assert_eq!(lookup(&[b'a'; 16]), None);
+    }
+
+    /// Twice as many names as Redis has fit, including its longest.
+    #[test]
+    fn the_index_holds_many_and_long_names() {
+        let names: Vec<String> = (0..490)
+            .map(|n: usize| format!("{}{}", "x".repeat(n / 26 + 1), (b'a' + (n % 26) as u8) as char))
+            .collect();
+        let folded: Vec<u128> = names.iter().map(|name| fold_const(name.as_bytes())).collect();
+        let index = index(&folded);
+        for (id, name) in names.iter().enumerate() {
+            assert_eq!(fold(name.to_ascii_uppercase().as_bytes()), Some(folded[id]));
+            let probes = index.iter().cycle().skip(place(folded[id])).take_while(|&&found| found != FREE);
+            assert!(probes.take(32).any(|&found| usize::from(found) == id), "{name}");
+        }
+        assert_eq!(fold(b"GEORADIUSBYMEMBER_RO"), Some(fold_const(b"georadiusbymember_ro")));
     }
 }

@@ -2,24 +2,17 @@
 //!
 //! What can be refused without looking at a row is refused here.
 
-pub(super) mod bits;
-pub(super) mod client;
-pub(super) mod fields;
-pub(super) mod keyspace;
-pub(super) mod serialized;
-pub(super) mod server;
-pub(super) mod string;
-
-pub use fields::BitField;
 use pinion_shard::Key;
 use pinion_shard::limits::{KEY_BYTES_MAX, PATTERN_BYTES_MAX};
-pub use serialized::Restore;
 
 use super::later::later;
 use super::lookup::{CommandId, lookup};
 use super::{Action, CommandError, Spec};
 use crate::acl::Identity;
 use crate::resp::{Request, parse_i64};
+
+/// What the parser of a command returns.
+pub(super) type Parsed<'a> = Result<Action<'a>, CommandError<'a>>;
 
 /// What a request asks for, and which command it is, or why it is refused. The checks are made in the order of the oracle:
 /// there is such a command, it has as many arguments, the client may run commands, and this one with these keys, its
@@ -68,7 +61,7 @@ fn unknown(request: Request<'_>) -> CommandError<'_> {
 
 /// Argument 1 as a key.
 #[inline]
-fn key<'a>(request: &Request<'a>) -> Result<Key<'a>, CommandError<'a>> {
+pub(super) fn key<'a>(request: &Request<'a>) -> Result<Key<'a>, CommandError<'a>> {
     key_at(request, 1)
 }
 
@@ -83,15 +76,15 @@ pub(super) fn key_at<'a>(request: &Request<'a>, index: usize) -> Result<Key<'a>,
 }
 
 /// A pattern, if it is not too long.
-pub(super) fn pattern(bytes: &[u8]) -> Result<&[u8], CommandError<'_>> {
+pub(super) fn pattern(bytes: &[u8]) -> Result<&[u8], CommandError<'static>> {
     if bytes.len() > PATTERN_BYTES_MAX { Err(CommandError::PatternTooLong) } else { Ok(bytes) }
 }
 
-fn integer<'a>(bytes: &[u8]) -> Result<i64, CommandError<'a>> {
+pub(super) fn integer<'a>(bytes: &[u8]) -> Result<i64, CommandError<'a>> {
     parse_i64(bytes).ok_or(CommandError::NotAnInteger)
 }
 
-fn is(option: &[u8], name: &str) -> bool {
+pub(super) fn is(option: &[u8], name: &str) -> bool {
     option.eq_ignore_ascii_case(name.as_bytes())
 }
 

@@ -1,15 +1,12 @@
 //! The one table of commands: dispatch, arity, documentation and introspection all come from it.
 //!
-//! Texts, flags and categories are those that redis-server 7.0.15 answers to COMMAND INFO and COMMAND DOCS; lists of words
-//! are separated by blanks.
+//! Arities, flags, categories and key positions match what redis-server 7.0.15 answers to COMMAND INFO and COMMAND DOCS. Write
+//! the summary and the complexity of a new command in your own words. Lists of words are separated by blanks.
 
 use super::{Action, CommandError};
 use crate::resp::Request;
 
-mod containers;
-mod rows;
-
-pub use rows::{COUNT, TABLE};
+pub use super::family::{COUNT, TABLE};
 
 /// Turns the arguments of a request, whose arity is right, into what is to be done.
 pub type Parse = for<'a> fn(Request<'a>) -> Result<Action<'a>, CommandError<'a>>;
@@ -105,6 +102,11 @@ impl Spec {
 }
 
 impl Keys {
+    /// The first argument is the only key, and is used as `flags` say.
+    pub(super) const fn only(flags: &'static str) -> Option<Self> {
+        Some(Self { first: 1, last: 1, step: 1, flags, notes: "" })
+    }
+
     /// Indices of the keys among `count` arguments; none if there are not enough.
     pub fn indices(&self, count: usize) -> impl Iterator<Item = usize> + use<> {
         let count = i32::try_from(count).expect("requests are bounded");
@@ -114,7 +116,7 @@ impl Keys {
     }
 }
 
-const EMPTY: Spec = Spec {
+pub(super) const EMPTY: Spec = Spec {
     name: "",
     arity: 0,
     flags: "",

@@ -27,10 +27,14 @@ impl Connections {
         self.router.conns.get(conn).map_or(0, |connection| connection.arrivals.ticks())
     }
 
-    /// Answers a command that is refused.
+    /// Answers a command that is refused. After MULTI, that aborts the transaction.
     pub fn refuse(&mut self, conn: ConnId, error: &CommandError<'_>) {
         if matches!(error, CommandError::Http) {
             return self.drain(conn);
+        }
+        if let Some(transaction) = self.router.conns.get_mut(conn).and_then(|conn| conn.transaction.as_mut())
+        {
+            transaction.abort();
         }
         self.answer(conn, |encoder| error.encode(encoder));
     }

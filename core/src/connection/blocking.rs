@@ -15,7 +15,8 @@ use super::conn::{Halt, Place};
 use super::wait::Census;
 use super::{Connections, Flow};
 use crate::ConnId;
-use crate::command::{Action, ClientAsk, CommandError, CommandId, Kind, Label};
+use crate::command::transaction::Transaction;
+use crate::command::{Action, ClientAsk, CommandError, CommandId, Kind, Label, TransactionAsk};
 use crate::protocol::resp::Encoder;
 
 /// The answer to WAIT when so many replicas have a write, or to DEBUG SLEEP.
@@ -80,7 +81,13 @@ impl Connections {
         // Who has to log in first may end it, too.
         let may_end_it =
             matches!(action, Action::Clients(ClientAsk::Unpause)) || command.spec().has_flag("no_auth");
-        if may_end_it || (pause.writes_only && command.spec().kind() != Kind::Write) {
+        let writes = match action {
+            Action::Transaction(TransactionAsk::Exec) => {
+                self.transaction(conn).is_some_and(Transaction::writes)
+            }
+            _ => command.spec().kind() == Kind::Write,
+        };
+        if may_end_it || (pause.writes_only && !writes) {
             return None;
         }
         self.halt(conn, Halt::Paused);

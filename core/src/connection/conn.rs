@@ -39,6 +39,7 @@ use pinion_wal::Mono;
 
 use crate::ConnId;
 use crate::command::Label;
+use crate::command::transaction::Transaction;
 use crate::planted;
 use crate::protocol::resp::{Parser, Protocol};
 
@@ -186,6 +187,8 @@ pub struct Connection {
     /// The [lanes](lane) of all groups that it ever wrote to.
     pub lanes: u64,
     written: Vec<Written>,
+    /// What MULTI has queued and WATCH has seen.
+    pub(crate) transaction: Option<Box<Transaction>>,
 }
 
 /// One of 64 bits, by which a connection remembers a group.
@@ -229,6 +232,7 @@ impl Connection {
             listed: false,
             lanes: 0,
             written: Vec::new(),
+            transaction: None,
         }
     }
 

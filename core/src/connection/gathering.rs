@@ -1,9 +1,12 @@
 //! Scatter-gather requests: replies that combine the replies of several groups or cores.
 
+use std::rc::Rc;
+
 use pinion_shard::{Read, Reply, ReplyError, Slot, TypeFilter};
 
 pub use super::report::Report;
 use crate::ConnId;
+use crate::command::transaction::{ReplyPlan, Watch};
 use crate::command::{CommandId, Verdict, encode};
 use crate::connection::conn::Place;
 use crate::protocol::resp::{Encoder, Protocol};
@@ -44,6 +47,10 @@ pub enum Shape {
     Random(Random),
     /// Bytes of every core, rendered by whoever asked.
     Cores(Report),
+    /// WATCH: the connection keeps what the group saw.
+    Watch(Rc<Watch>),
+    /// EXEC: the group's replies are merged with those of local commands.
+    Exec(ReplyPlan),
 }
 
 /// What RANDOMKEY has found: of each group the keys behind a place drawn in it, at most [`RANDOM_KEYS`]; one of all of these
@@ -237,6 +244,31 @@ impl Gathering {
         self.part_is_there()
     }
 
+    /// The command, if the reply is a translation of a single one, which need not be stored.
+    pub(crate) const fn translated_command(&self) -> Option<CommandId> {
+        match self.shape {
+            Shape::Judge(_) | Shape::Watch(_) | Shape::Exec(_) => Some(self.command),
+            _ => None,
+        }
+    }
+
+    /// Takes that single reply. It must be called even if the client gets no reply.
+    pub(crate) fn observe(&self, reply: Reply<'_>) {
+        if let Shape::Watch(watch) = &self.shape {
+            watch.observe(reply);
+        }
+    }
+
+    /// Writes the translation of that single reply.
+    pub(crate) fn translate(&self, reply: Reply<'_>, encoder: &mut Encoder<'_>) {
+        match (&self.shape, reply) {
+            (_, Reply::Error(_)) => encode(self.command, reply, encoder),
+            (Shape::Judge(verdict), _) => verdict.encode_for_type(self.command, reply, encoder),
+            (Shape::Exec(plan), _) => plan.encode(self.command, reply, encoder),
+            _ => encoder.ok(),
+        }
+    }
+
     /// Takes a part that is one reply, or the head of one.
     pub fn part(&mut self, part: u32, reply: Reply<'_>) -> Step {
         match (reply, &mut self.shape) {
@@ -307,7 +339,8 @@ impl Gathering {
         match &self.shape {
             Shape::Sum | Shape::Count | Shape::Slot { keys: None, .. } => encoder.integer(self.sum),
             Shape::Judge(verdict) => verdict.encode(self.sum > 0, encoder),
-            Shape::AllOk | Shape::Cores(_) => encoder.ok(),
+            Shape::AllOk | Shape::Cores(_) | Shape::Watch(_) => encoder.ok(),
+            Shape::Exec(plan) => plan.encode_items(std::iter::empty(), encoder),
             Shape::Random(random) => match random.picked() {
                 Some((at, end)) => encoder.raw(&self.pages[at..end]),
                 None => encoder.null(),

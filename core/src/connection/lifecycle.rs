@@ -88,6 +88,7 @@ impl Connections {
     pub fn drain(&mut self, conn: ConnId) {
         self.end_halt(conn);
         self.end_monitoring(conn);
+        self.take_transaction(conn);
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
         if connection.phase == Phase::Open {
             connection.phase = Phase::Draining;

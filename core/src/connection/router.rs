@@ -376,13 +376,27 @@ impl ReplyRouter {
     }
 
     fn finish(&mut self, waiter: Waiter, flight: u32, reply: Reply<'_>) {
+        let (reply, bytes) = match reply {
+            Reply::Bulk(bytes) | Reply::Nested(bytes) => (reply, bytes.len()),
+            // The responder reports a dropped value so, because it cannot tell reads from writes.
+            Reply::Error(ReplyError::Unknown) => (Reply::Error(self.dropped_value(flight)), 0),
+            _ => (reply, 0),
+        };
         match waiter {
             Waiter::Conn { conn, place, command } => {
-                let bytes = match reply {
-                    Reply::Bulk(bytes) | Reply::Nested(bytes) => bytes.len(),
-                    _ => 0,
-                };
                 self.fill(conn, place, command, flight, bytes, |encoder| encode(command, reply, encoder));
+            }
+            Waiter::Part { gathering, .. }
+                if let Some(command) = self.gatherings.get_mut(gathering).translated_command() =>
+            {
+                let whole = self.gatherings.remove(gathering);
+                self.gathered_bytes -= whole.held_bytes();
+                whole.observe(reply);
+                // WATCH replies with OK, whatever the size of the group's reply.
+                let bytes = if command.is("watch") { 0 } else { bytes };
+                self.fill(whole.conn, whole.place, command, flight, bytes, |encoder| {
+                    whole.translate(reply, encoder)
+                });
             }
             Waiter::Part { gathering, part } => {
                 let step = self.gatherings.get_mut(gathering).part(part, reply);
@@ -396,6 +410,12 @@ impl ReplyRouter {
             }
             Waiter::Answered => unreachable!("an answered waiter is not answered again"),
         }
+    }
+
+    /// The error for a reply whose value does not fit in memory. A write has been executed by then,
+    /// so its client must not be told to try again.
+    fn dropped_value(&self, flight: u32) -> ReplyError {
+        if self.flights.get(flight).writes.is_some() { ReplyError::Unknown } else { ReplyError::Overloaded }
     }
 
     fn note_group_answered(&mut self, gathering: u32, flight: u32) {
@@ -438,8 +458,8 @@ impl ReplyRouter {
         }
         if !self.admits(value_bytes) {
             self.counters.replies_refused += 1;
-            let overloaded = Reply::Error(ReplyError::Overloaded);
-            return self.fill_counted(conn, place, flight, |encoder| encode(command, overloaded, encoder));
+            let dropped = Reply::Error(self.dropped_value(flight));
+            return self.fill_counted(conn, place, flight, |encoder| encode(command, dropped, encoder));
         }
         self.fill_counted(conn, place, flight, encode_reply);
     }

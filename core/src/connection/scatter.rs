@@ -46,8 +46,7 @@ impl Sender<'_> {
     /// Refuses a command as its key decides.
     pub fn judge(&mut self, conn: ConnId, command: CommandId, key: Key<'_>, verdict: Verdict) {
         let gathering = self.connections.gather(conn, command, Shape::Judge(verdict), 1);
-        let keys = [key.bytes()];
-        let read = Read::Exists { keys: List::new(&keys) };
+        let read = Read::Type { key };
         self.read(conn, self.cluster.routes.of_key(&key), &read, Waiter::Part { gathering, part: 0 });
     }
 

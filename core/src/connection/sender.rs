@@ -4,7 +4,8 @@
 //! A read without outstanding writes executes before the batches of its turn. Any other read waits
 //! for the batch that holds the connection's last write.
 
-use pinion_shard::{Command, Read};
+use pinion_shard::operation::Operation;
+use pinion_shard::{Command, Read, Slot};
 
 use super::Connections;
 use super::conn::After;
@@ -28,6 +29,20 @@ impl Sender<'_> {
         let Connections { router, turn, .. } = self.connections;
         router.counters.writes += 1;
         let written = self.exchange.write(self.cluster, route, command, waiter, &mut router.flights);
+        if let Some(connection) = router.conns.get_mut(conn) {
+            connection.wrote(route.group, *turn, written.flight, written.position);
+        }
+    }
+
+    /// Queues an operation for the group that owns `slot`, as a write or as a read.
+    pub fn operation(&mut self, conn: ConnId, slot: Slot, operation: Operation<'_>, waiter: Waiter) {
+        let route = self.cluster.routes.of_slot(slot);
+        if !operation.writes() {
+            return self.read(conn, route, &Read::Operation { operation }, waiter);
+        }
+        let Connections { router, turn, .. } = self.connections;
+        router.counters.writes += 1;
+        let written = self.exchange.operate(self.cluster, route, operation, waiter, &mut router.flights);
         if let Some(connection) = router.conns.get_mut(conn) {
             connection.wrote(route.group, *turn, written.flight, written.position);
         }

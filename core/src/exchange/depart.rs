@@ -3,7 +3,8 @@
 //! A departure holds independent reads first, then the write batches. A read that must observe a
 //! write of the same turn is stored after the batch of that write.
 
-use pinion_shard::{BatchBuilder, Command, CoreId, GroupId, Kind, NodeId, Origin, Read};
+use pinion_shard::operation::Operation;
+use pinion_shard::{BatchBuilder, Command, CoreId, GroupId, NodeId, Origin, Read};
 
 use super::flight::{Flights, Recipient};
 use super::message::{self, ReadAfter};
@@ -37,6 +38,16 @@ pub struct OpenBatch {
     pub builder: BatchBuilder,
     /// Reads that wait for some of its commands, as items of a message.
     pub after: Vec<u8>,
+}
+
+impl OpenBatch {
+    /// Registers the recipient of the reply to command `index`.
+    #[inline]
+    fn join<W: Recipient>(&self, index: u32, waiter: W, flights: &mut Flights<W>) -> Written {
+        let joined = flights.join(self.flight, waiter);
+        assert_eq!(joined, index, "a batch's commands and its waiters are numbered alike");
+        Written { flight: self.flight, position: index + 1 }
+    }
 }
 
 /// Everything that one turn sends to one owner core.
@@ -103,21 +114,45 @@ impl Departure {
         flights: &mut Flights<W>,
         spare: &mut Spare,
     ) -> Written {
+        let batch = self.open_batch(group, |builder| builder.has_room(argument_bytes), flights, spare);
+        let index = batch.builder.push(command);
+        batch.join(index, waiter, flights)
+    }
+
+    /// Adds an operation that writes, for `waiter`.
+    pub fn push_operation<W: Recipient>(
+        &mut self,
+        group: GroupId,
+        operation: Operation<'_>,
+        waiter: W,
+        flights: &mut Flights<W>,
+        spare: &mut Spare,
+    ) -> Written {
+        let fits =
+            |builder: &BatchBuilder| builder.takes_operations() && builder.has_room(operation.bytes().len());
+        let batch = self.open_batch(group, fits, flights, spare);
+        let index = batch.builder.push_operation(operation);
+        batch.join(index, waiter, flights)
+    }
+
+    /// Returns the group's last batch if the next write `fits` into it, or else a new batch.
+    #[inline]
+    fn open_batch<W: Recipient>(
+        &mut self,
+        group: GroupId,
+        fits: impl Fn(&BatchBuilder) -> bool,
+        flights: &mut Flights<W>,
+        spare: &mut Spare,
+    ) -> &mut OpenBatch {
         let open = self.batches.iter().rposition(|batch| batch.group == group);
-        let fits = |batch: &OpenBatch| {
-            batch.builder.len() < BATCH_BYTES_SOFT_MAX && batch.builder.has_room(argument_bytes)
-        };
+        let fits = |batch: &OpenBatch| batch.builder.len() < BATCH_BYTES_SOFT_MAX && fits(&batch.builder);
         let place = open.filter(|&place| fits(&self.batches[place])).unwrap_or_else(|| {
             let flight = flights.start(Some(group));
             let builder = BatchBuilder::reuse(spare.take());
             self.batches.push(OpenBatch { group, flight, builder, after: spare.take() });
             self.batches.len() - 1
         });
-        let batch = &mut self.batches[place];
-        let index = batch.builder.push(command);
-        let joined = flights.join(batch.flight, waiter);
-        assert_eq!(joined, index, "a batch's commands and its waiters are numbered alike");
-        Written { flight: batch.flight, position: index + 1 }
+        &mut self.batches[place]
     }
 
     /// Adds a read for `waiter`.
@@ -161,7 +196,8 @@ impl Departure {
         self.read_flight = None;
         for batch in self.batches.drain(..) {
             let origin = Origin { node, core, slot: batch.flight };
-            let bytes = batch.builder.finish(Kind::Commands, origin);
+            let kind = batch.builder.client_kind();
+            let bytes = batch.builder.finish(kind, origin);
             message::put_batch(out, batch.group, bytes.as_bytes());
             out.extend_from_slice(&batch.after);
             spare.give(bytes.into_bytes());

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use pinion_shard::{BatchBuf, CoreId, GroupId, Kind, Origin, Read, Reply, ReplyTo};
+use pinion_shard::{BatchBuf, CoreId, GroupId, Origin, Read, Reply, ReplyTo};
 
 use super::depart::OpenBatch;
 use super::message::{Item, Items, ReadAfter};
@@ -163,7 +163,8 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let builder = std::mem::replace(&mut batch.builder, pinion_shard::BatchBuilder::reuse(Vec::new()));
         let origin = Origin { node: self.state.node, core: self.state.core, slot: batch.flight };
         self.collector.counters().batches += 1;
-        self.owner.submit(batch.group, builder.finish(Kind::Commands, origin), self.collector);
+        let kind = builder.client_kind();
+        self.owner.submit(batch.group, builder.finish(kind, origin), self.collector);
         let after = std::mem::take(&mut batch.after);
         self.execute(self.state.core, &mut Items::of(&after), 0);
         batch.after = after;

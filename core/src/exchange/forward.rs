@@ -9,7 +9,7 @@
 
 use pinion_shard::peer::Frame;
 use pinion_shard::{
-    Batch, CoreId, FIRST_DATA_GROUP, GroupId, Kind, NodeId, Origin, Reply, ReplyError, ReplyTo, Term,
+    Batch, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, Origin, Reply, ReplyError, ReplyTo, Term,
 };
 use pinion_wal::Mono;
 
@@ -255,7 +255,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                     let (batch, rest) = Batch::split(bytes).map_err(|_| Nonsense)?;
                     // What is logged is carried out by all replicas, and halts them if it cannot be.
                     let sound = batch.check_body().and_then(|()| batch.check_lengths()).is_ok();
-                    if !sound || !rest.is_empty() || batch.header.kind != Kind::Commands {
+                    if !sound || !rest.is_empty() || !batch.header.kind.is_answered() {
                         return Err(Nonsense);
                     }
                     let origin =

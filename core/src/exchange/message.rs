@@ -359,7 +359,7 @@ impl<'a> Items<'a> {
             2 => Reply::Int(self.u64()? as i64),
             3 => Reply::Bulk(self.bytes()?),
             4 => Reply::Simple(self.bytes()?),
-            5 => Reply::Error(decode_error(self.u32()?)?),
+            5 => Reply::Error(ReplyError::from_code(self.u32()?)?),
             6 => Reply::Array(self.u32()?),
             7 => Reply::Page { cursor: self.u64()?, count: self.u32()? },
             8 => Reply::Nested(self.bytes()?),
@@ -465,7 +465,7 @@ pub fn put_reply(out: &mut Vec<u8>, flight: u32, index: u32, reply: Reply<'_>) {
         }
         Reply::Error(error) => {
             out.push(5);
-            put(out, encode_error(error));
+            put(out, error.code());
         }
         Reply::Array(len) => {
             out.push(6);
@@ -537,48 +537,6 @@ pub fn put_nudge(out: &mut Vec<u8>) {
     out.push(NUDGE);
 }
 
-/// Errors without a field, by their code; `Moved` is [`MOVED`] plus its slot.
-const ERRORS: [ReplyError; 23] = [
-    ReplyError::WrongType,
-    ReplyError::NotAnInteger,
-    ReplyError::NotAFloat,
-    ReplyError::NotFinite,
-    ReplyError::Overflow,
-    ReplyError::StringTooLong,
-    ReplyError::AnswerTooLong,
-    ReplyError::InvalidExpire,
-    ReplyError::NoSuchKey,
-    ReplyError::TooLongToCompare,
-    ReplyError::CrossSlot,
-    ReplyError::TryAgain,
-    ReplyError::Overloaded,
-    ReplyError::NoSpace,
-    ReplyError::ReadOnly,
-    ReplyError::Poisoned,
-    ReplyError::Damaged,
-    ReplyError::NoClock,
-    ReplyError::Corrupt,
-    ReplyError::TablesDamaged,
-    ReplyError::DeadlinePassed,
-    ReplyError::Unknown,
-    ReplyError::TooLongToCombine,
-];
-const MOVED: u32 = 1 << 16;
-
-fn encode_error(error: ReplyError) -> u32 {
-    if let ReplyError::Moved { slot } = error {
-        return MOVED + u32::from(slot);
-    }
-    ERRORS.iter().position(|&known| known == error).expect("every error without a field is listed") as u32
-}
-
-fn decode_error(code: u32) -> Option<ReplyError> {
-    if let Some(slot) = code.checked_sub(MOVED) {
-        return Some(ReplyError::Moved { slot: u16::try_from(slot).ok()? });
-    }
-    ERRORS.get(code as usize).copied()
-}
-
 #[cfg(test)]
 mod tests {
     use pinion_shard::Key;
@@ -618,7 +576,7 @@ mod tests {
             Reply::Error(ReplyError::Moved { slot: 16383 }),
             Reply::Error(ReplyError::Moved { slot: 0 }),
         ];
-        replies.extend(ERRORS.map(Reply::Error));
+        replies.extend((0..).map_while(ReplyError::from_code).map(Reply::Error));
         let mut bytes = Vec::new();
         begin_replies(&mut bytes);
         let mut trail = Trail::default();

@@ -87,11 +87,12 @@ impl Responder {
             outgoing.answered.push(to.slot);
         }
         // Values under way between cores are bounded; the rest becomes an error, which refuses a whole array.
+        // It is `Unknown`, because the command may be a write that was executed.
         let reply = match reply {
             Reply::Bulk(bytes) | Reply::Nested(bytes)
                 if !transit.has_room(outgoing.message.len(), bytes.len()) =>
             {
-                Reply::Error(ReplyError::Overloaded)
+                Reply::Error(ReplyError::Unknown)
             }
             reply => reply,
         };

@@ -4,14 +4,19 @@
 //! permissions or `maxmemory` forbid it. `act` passes an action on keys to the connection's
 //! [`Sender`], and any other action to the admin handlers.
 
-use pinion_shard::{Command, Read, Slot};
+use pinion_shard::members::Level;
+use pinion_shard::operation::Operation;
+use pinion_shard::{Command, Read, Slot, TypeFilter};
 
 use super::Core;
+use super::transaction::{fails_at_exec, is_queued};
 use crate::ConnId;
 use crate::acl::Denied;
 use crate::cluster::owner::Owner;
 use crate::cluster::route::{key_of_read, key_of_write};
+use crate::command::transaction::Transaction;
 use crate::command::{Action, ClientAsk, CommandError, CommandId, Label, Restore, lookup, resolve};
+use crate::connection::conn::Connection;
 use crate::connection::gathering::Shape;
 use crate::connection::intake::Server;
 use crate::connection::{Connections, Flow, Sender};
@@ -34,7 +39,11 @@ fn refused(error: &CommandError<'_>, request: &Request<'_>) -> Label {
     }
 }
 
-type Resolved<'a> = Result<(CommandId, Action<'a>), CommandError<'a>>;
+const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
+    "TRYAGAIN hashes and transactions need feature level 1: the cluster enables it once every node is running and upgraded",
+);
+
+pub(super) type Resolved<'a> = Result<(CommandId, Action<'a>), CommandError<'a>>;
 
 /// What a request was resolved to while memory is short: commands that may need more are refused before their arguments are
 /// looked at.
@@ -72,9 +81,8 @@ impl<O: Owner> Server for Core<O> {
     }
 
     fn dispatch(&mut self, conn: ConnId, request: Request<'_>) -> Flow {
-        let Some(connection) = self.connections.router.conns.get_mut(conn) else { return Flow::Next };
-        let resolved = resolve(request, &connection.session.client.identity);
-        match if self.account.out_of_memory { in_memory(resolved, &request) } else { resolved } {
+        let Some(connection) = self.connections.router.conns.get(conn) else { return Flow::Next };
+        match self.resolve(connection, request) {
             Ok((command, action)) => {
                 if self.connections.may_hold_back()
                     && let Some(flow) = self.connections.hold_back(conn, command, &action)
@@ -84,24 +92,7 @@ impl<O: Owner> Server for Core<O> {
                 self.begin(conn, command, action, request)
             }
             Err(error) => {
-                let label = refused(&error, &request);
-                connection.begin(label);
-                // What fails by its arguments was begun.
-                let begun = lookup(request.name()).filter(|_| !label.is_rejected() && label != Label::NONE);
-                if let Some(command) = begun.filter(|_| self.clock.tracking) {
-                    connection.ring.sketch(command, &request);
-                }
-                if let CommandError::NoPermission(name, denied) = error {
-                    let object = match denied {
-                        Denied::Command => name.as_bytes(),
-                        Denied::Key(at) => request.arg(at),
-                    };
-                    self.admin().note_denial(conn, denied.into(), object, None);
-                }
-                self.connections.refuse(conn, &error);
-                if let Some(command) = begun.filter(|_| self.connections.is_monitored()) {
-                    self.connections.show(conn, command, &request);
-                }
+                self.fail(conn, &error, &request);
                 Flow::Next
             }
         }
@@ -114,8 +105,79 @@ impl<O: Owner> Server for Core<O> {
 }
 
 impl<O: Owner> Core<O> {
-    /// Answers MOVED if another node leads `slot`, and returns whether it did.
-    fn redirect(&mut self, conn: ConnId, slot: Slot) -> bool {
+    #[inline]
+    pub(super) fn resolve<'a>(&self, connection: &Connection, request: Request<'a>) -> Resolved<'a> {
+        let resolved = resolve(request, &connection.session.client.identity);
+        if self.account.out_of_memory { in_memory(resolved, &request) } else { resolved }
+    }
+
+    /// Handles a request that could not be resolved.
+    #[cold]
+    fn fail(&mut self, conn: ConnId, error: &CommandError<'_>, request: &Request<'_>) {
+        let Some(connection) = self.connections.router.conns.get_mut(conn) else { return };
+        let label = refused(error, request);
+        connection.begin(label);
+        // What fails by its arguments was begun.
+        let begun = lookup(request.name()).filter(|_| !label.is_rejected() && label != Label::NONE);
+        if let Some(command) = begun.filter(|_| self.clock.tracking) {
+            connection.ring.sketch(command, request);
+        }
+        if let Some(command) = begun
+            && connection.transaction.as_deref().is_some_and(Transaction::is_open)
+            && fails_at_exec(label)
+        {
+            return self.queue(conn, command, None, request);
+        }
+        if let CommandError::NoPermission(name, denied) = *error {
+            self.note_denial(conn, name, denied, request);
+        }
+        self.reject(conn, request, error);
+        if let Some(command) = begun.filter(|_| self.connections.is_monitored()) {
+            self.connections.show(conn, command, request);
+        }
+    }
+
+    /// Adds a denied command to the ACL log.
+    pub(super) fn note_denial(&mut self, conn: ConnId, name: &str, denied: Denied, request: &Request<'_>) {
+        let object = match denied {
+            Denied::Command => name.as_bytes(),
+            Denied::Key(at) => request.arg(at),
+        };
+        self.admin().note_denial(conn, denied.into(), object, None);
+    }
+
+    /// Fails while another member may be unable to decode operations (M1). On a lone node they
+    /// wait in their group instead, because the level rises right after the start.
+    pub(super) fn check_level(&self) -> Result<(), CommandError<'static>> {
+        match self.owner.members() {
+            Some(members) if members.level < Level::OPERATIONS && members.replicas.len() > 1 => {
+                Err(LEVEL_TOO_LOW)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends an operation to the group of its keys, which must have one slot unless there is one group.
+    fn operation(&mut self, conn: ConnId, command: CommandId, operation: Operation<'_>) {
+        let (mut slot, mut crosses) = (None, false);
+        operation.for_each_key(|key| crosses |= *slot.get_or_insert(key.slot()) != key.slot());
+        let slot = slot.expect("the operation of a command has a key");
+        let crossing =
+            if crosses && !self.cluster.routes.is_single() { Err(CommandError::CrossSlot) } else { Ok(()) };
+        if let Err(error) = crossing.and_then(|()| self.check_level()) {
+            return self.connections.refuse(conn, &error);
+        }
+        if !self.redirect(conn, slot) {
+            let waiter = self.connections.take_place(conn, command);
+            self.sender().operation(conn, slot, operation, waiter);
+        }
+    }
+
+    /// In cluster mode, answers MOVED if another node leads `slot`. Returns whether it did.
+    pub(super) fn redirect(&mut self, conn: ConnId, slot: Slot) -> bool {
+        if !self.cluster.redirects() {
+            return false;
+        }
         let port =
             self.connections.router.conns.get(conn).and_then(|connection| connection.session.local.port());
         let Some(address) = self.cluster.leader_address(slot, port) else { return false };
@@ -133,6 +195,10 @@ impl<O: Owner> Core<O> {
         connection.begin(label);
         if self.clock.tracking {
             connection.ring.sketch(command, &request);
+        }
+        if connection.transaction.as_deref().is_some_and(Transaction::is_open) && is_queued(&action) {
+            self.queue(conn, command, Some(&action), &request);
+            return Flow::Next;
         }
         let flow = self.act(conn, command, action, request);
         if flow == Flow::Wait
@@ -195,6 +261,12 @@ impl<O: Owner> Core<O> {
             },
             Action::Judge { key, verdict } => self.sender().judge(conn, command, key, verdict),
             Action::Scan { cursor, count, pattern, kind } => {
+                // Below that level no hash exists, and older nodes cannot decode the filter.
+                let kind = if kind == TypeFilter::Hash && self.check_level().is_err() {
+                    TypeFilter::Other
+                } else {
+                    kind
+                };
                 self.sender().scan(conn, command, cursor, count, pattern, kind);
             }
             Action::DbSize => self.sender().pages(conn, command, Shape::Count),
@@ -214,6 +286,8 @@ impl<O: Owner> Core<O> {
             Action::Clients(ask) => self.admin().clients(conn, command, ask, request),
             Action::Local(local) => return self.admin().local(conn, command, local, request),
             Action::Report(report) => self.admin().report(conn, command, report, request),
+            Action::Operation(operation) => self.operation(conn, command, operation.as_operation()),
+            Action::Transaction(ask) => return self.transaction(conn, ask, request),
             Action::Chore(chore) => self.admin().chore(conn, command, chore),
         }
         Flow::Next

@@ -8,6 +8,7 @@ mod compare;
 mod differential;
 mod documentation;
 mod generate;
+mod hashes;
 mod patterns;
 mod payloads;
 mod process;

@@ -8,7 +8,9 @@ use super::{Committed, State};
 use crate::apply::halt::HaltCause;
 use crate::batch::HEADER_BYTES;
 use crate::execute::Env;
-use crate::{Batch, BatchError, Header, Kind, LogIndex, ReplyTo, Term, Timestamp};
+use crate::operation::keyspace::Write;
+use crate::operation::{Operation, Program};
+use crate::{Batch, BatchError, Command, Control, Header, Kind, LogIndex, ReplyTo, Term, Timestamp};
 
 /// An entry that is being decoded.
 pub(super) struct Reading {
@@ -36,12 +38,50 @@ pub(super) struct Item {
     batch_at: usize,
     /// Its number in its batch.
     pub number: u32,
+    /// A command in a batch of operations is unwrapped, so that it takes its direct path.
     pub kind: Kind,
     pub env: Env,
     /// Where the reply goes, if it goes anywhere.
     pub to: Option<ReplyTo>,
     /// Its deadline passed before it was stamped.
     pub late: bool,
+}
+
+/// A decoded item.
+pub(super) enum Work<'d> {
+    Program(Program<'d>),
+    /// Any control but `Reap`, which is a program.
+    Control(Control<'d>),
+    /// The deadline passed, so nothing is executed.
+    Late,
+}
+
+impl Item {
+    /// Decodes the item. `data` is its entry.
+    #[inline]
+    pub fn open<'d>(&self, data: &'d [u8]) -> Result<Work<'d>, BatchError> {
+        let bytes = &data[self.span.clone()];
+        let work = match self.kind {
+            _ if self.late => Ok(Work::Late),
+            Kind::Commands => Command::open(bytes).map(|command| Work::Program(Program::Command(command))),
+            Kind::Operations | Kind::Maintenance => {
+                Operation::open(bytes).map(|operation| Work::Program(Program::Operation(operation)))
+            }
+            Kind::Control => Control::open(bytes).map(|control| match control {
+                Control::Reap { keys } => Work::Program(Program::Reap(keys)),
+                control => Work::Control(control),
+            }),
+        };
+        work.map_err(|_| BatchError::Malformed { index: self.number })
+    }
+}
+
+/// The opcode and the length before the archive of a wrapped command.
+const WRAPPER_BYTES: usize = 6;
+
+fn is_wrapped_command(operation: &[u8]) -> bool {
+    let rest = operation.strip_prefix(&Write::OPCODE).and_then(<[u8]>::split_first_chunk);
+    rest.is_some_and(|(len, archive)| u32::from_le_bytes(*len) as usize == archive.len())
 }
 
 impl Reading {
@@ -64,14 +104,18 @@ impl Reading {
             }
         };
         let index = self.next;
-        let span = self.step(&header)?;
+        let (mut span, mut kind) = (self.step(&header)?, header.kind);
+        if kind == Kind::Operations && is_wrapped_command(&self.data[span.clone()]) {
+            (span.start, kind) = (span.start + WRAPPER_BYTES, Kind::Commands);
+        }
+        let Header { stamp, keyspace, exec_level: level, .. } = header;
         Ok(Some(Item {
             span,
             batch_at: self.batch_at,
             number: index,
-            kind: header.kind,
-            env: Env { at: header.stamp.base.plus(u64::from(index)), time_ms: header.stamp.time_ms },
-            to: (self.answer && header.kind == Kind::Commands).then(|| header.origin.reply_to(index)),
+            kind,
+            env: Env { at: stamp.base.plus(u64::from(index)), time_ms: stamp.time_ms, keyspace, level },
+            to: (self.answer && kind.is_answered()).then(|| header.origin.reply_to(index)),
             late: header.deadline_ms != 0 && header.stamp.time_ms > header.deadline_ms,
         }))
     }
@@ -79,7 +123,9 @@ impl Reading {
     /// Goes back, so that `item` of this entry is the next.
     pub fn rewind(&mut self, item: &Item, state: &mut State) {
         let (batch, _) = Batch::split(&self.data[item.batch_at..]).expect("it was decoded before");
-        (self.batch_at, self.next, self.at) = (item.batch_at, item.number, item.span.start - 4);
+        let wrapper_bytes = if item.kind == batch.header.kind { 0 } else { WRAPPER_BYTES };
+        (self.batch_at, self.next) = (item.batch_at, item.number);
+        self.at = item.span.start - wrapper_bytes - 4;
         self.batch = Some(batch.header);
         state.last = last_of(&batch.header);
         state.time_ms = batch.header.stamp.time_ms;
@@ -89,11 +135,6 @@ impl Reading {
     pub fn next_kind(&self) -> Option<Kind> {
         let ahead = || Header::decode(&self.data[self.at..]).ok();
         self.batch.or_else(ahead).map(|header| header.kind)
-    }
-
-    /// Up to where commands will be passed over.
-    pub const fn executed(&self) -> Option<Timestamp> {
-        self.executed
     }
 
     /// Whether no command has been decoded.

@@ -3,7 +3,7 @@
 use pinion_lsm::ReadError;
 
 use crate::row::RowError;
-use crate::{BatchError, LogIndex, Timestamp};
+use crate::{BatchError, LogIndex, ReadFailure, Timestamp};
 
 /// What cannot be executed, and where.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,4 +56,13 @@ pub enum HaltCause {
     /// A row that it must read is malformed.
     #[error(transparent)]
     Row(#[from] RowError),
+}
+
+impl From<ReadFailure> for HaltCause {
+    fn from(failure: ReadFailure) -> Self {
+        match failure {
+            ReadFailure::Disk(error) => Self::Read(error),
+            ReadFailure::Row(error) => Self::Row(error),
+        }
+    }
 }

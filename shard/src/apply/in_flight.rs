@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use pinion_wal::LogIndex;
 
-use crate::batch::{Kind, batches};
+use crate::batch::batches;
 use crate::{Milestone, Replies, Reply, ReplyError, Timestamp};
 
 /// Entries that were submitted and are not applied, oldest first.
@@ -32,7 +32,7 @@ impl InFlight {
     pub fn tell(&mut self, out: &mut impl Replies) {
         for (_, entry) in self.entries.iter().rev().take_while(|(index, _)| *index > self.told) {
             for header in batches(entry).map_while(Result::ok).map(|batch| batch.header) {
-                if header.kind == Kind::Commands {
+                if header.kind.is_answered() {
                     out.reached(header.origin.core, header.origin.slot, Milestone::Committed);
                 }
             }
@@ -45,7 +45,7 @@ impl InFlight {
     pub fn abandon(&mut self, published: (LogIndex, Timestamp), out: &mut impl Replies) {
         for (index, entry) in self.entries.drain(..) {
             let headers = batches(&entry).map_while(Result::ok).map(|batch| batch.header);
-            for header in headers.filter(|header| header.kind == Kind::Commands) {
+            for header in headers.filter(|header| header.kind.is_answered()) {
                 for command in 0..header.count {
                     if (index, header.stamp.base.plus(u64::from(command))) > published {
                         out.reply(header.origin.reply_to(command), Reply::Error(ReplyError::Unknown));

@@ -1,26 +1,35 @@
-//! Commands in flight: admitted in the order of the log, executed when their lanes and rows allow, published in order.
+//! The commands in flight: a queue that executes them out of order and retires them in log order.
+//!
+//! A command may start early once every earlier command that shares a key with it has retired. It
+//! then runs in a [`Tx`], which changes nothing, so that the disk reads of independent commands
+//! overlap. Only the command at the front writes to the tree.
+//!
+//! Executing and writing out of order would save the buffering. But the memtable could then be
+//! sealed only with an empty queue, and the size of every write would have to be guessed ahead.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use pinion_lsm::{OwnedCell, ReadError, Tree};
 use pinion_wal::planted;
-use pinion_wal::task::{Class, Join, Spawner};
+use pinion_wal::task::{Class, Join};
+use rustc_hash::FxHashMap;
 
-use super::decode::Item;
+use super::decode::{Item, Work};
 use super::halt::{Halt, HaltCause};
-use super::perform::{Fetched, Ground, Performed, Place, Wanted, fetched_of};
+use super::store::{Performed, Place, Store};
 use crate::execute::Footprint;
-use crate::key::REDIS_KEYSPACE;
 use crate::limits::{
-    APPLY_FETCHED_BYTES_MAX, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_ROWS_IN_FLIGHT, APPLY_STEPS_MAX,
+    APPLY_FETCHED_BYTES_MAX, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX, APPLY_TRACKED_KEYS_MAX,
 };
-use crate::reply::OwnedReply;
-use crate::{BatchError, Command, Control, Key, Kind, LogIndex, Reply, ReplyError, Term};
+use crate::operation::Program;
+use crate::part::reply_of;
+use crate::tx::{Interrupt, Outcome, Pool, Tx};
+use crate::{BatchError, Kind, LogIndex, ReadFailure, Replies, Reply, Term};
 
-/// The lanes of a group, by key hash: commands that share one keep their order.
+/// Whether commands of a group may start before earlier ones have finished. With one lane they run
+/// strictly one after the other. With more, only commands that share a key wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lanes(u32);
 
@@ -30,14 +39,6 @@ impl Lanes {
     pub const fn new(count: u32) -> Option<Self> {
         if matches!(count, 1 | 2 | 4 | 8) { Some(Self(count)) } else { None }
     }
-
-    const fn all(self) -> u8 {
-        (u8::MAX as u32 >> (8 - self.0)) as u8
-    }
-
-    const fn of(self, key: &Key<'_>) -> u8 {
-        1 << (key.hash() % self.0 as u64)
-    }
 }
 
 impl Default for Lanes {
@@ -46,397 +47,322 @@ impl Default for Lanes {
     }
 }
 
-/// The lanes that a command holds.
-fn lanes_of(lanes: Lanes, command: &Command<'_>) -> u8 {
-    let union = |keys: &mut dyn Iterator<Item = Key<'_>>| keys.fold(0, |held, key| held | lanes.of(&key));
-    match (command.footprint(), command) {
-        (Footprint::One { key, .. }, _) => lanes.of(&key),
-        (
-            Footprint::Many,
-            Command::Del { keys } | Command::Transfer { keys, .. } | Command::BitOp { keys, .. },
-        ) => union(&mut keys.keys()),
-        (Footprint::Many, Command::MSet { pairs, .. }) => union(&mut pairs.pairs().map(|(key, _)| key)),
-        (Footprint::Many | Footprint::All, _) => lanes.all(),
-    }
-}
-
-/// A command, or the end of an entry, in the line.
-pub(super) struct Step {
-    entry: LogIndex,
-    work: Work,
-}
-
-enum Work {
-    Waiting(Box<Waiting>),
-    Done(Item, OwnedReply),
-    /// Every command of the entry stands before it.
-    End(Term),
-}
-
-struct Waiting {
-    data: Bytes,
-    item: Item,
-    lanes: u8,
-    /// Rows by the numbers of their keys: not asked for yet, being read, and read.
-    wanted: Wanted,
-    fetches: VecDeque<(usize, Fetch)>,
-    fetched: Vec<(usize, Fetched)>,
-    /// Reads that failed and are tried again.
-    failures: u32,
-    /// The most that it may write.
-    charge: usize,
-}
-
-/// What leaves the front of the line.
-pub(super) enum Published {
-    Command(LogIndex, Item, OwnedReply),
-    Entry(LogIndex, Term),
-}
-
 /// What the pipeline has done since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Metrics {
     /// Commands that were executed at once.
     pub straight: u64,
-    /// Commands that stood in line.
+    /// Commands that were queued.
     pub queued: u64,
-    /// Commands that were executed while one before them waited for the disk.
+    /// Commands that started while an earlier one was unfinished.
     pub overtook: u64,
     /// Rows that were fetched from the disk.
     pub fetched: u64,
 }
 
-/// See the module page.
+enum Step {
+    Command(Queued),
+    /// The end of an entry.
+    End(LogIndex, Term),
+}
+
+struct Queued {
+    entry: LogIndex,
+    data: Bytes,
+    item: Item,
+    /// The number of steps that must have retired before it starts.
+    after: u64,
+    progress: Progress,
+    /// Runs that ended with a failed disk read.
+    failures: u32,
+}
+
+enum Progress {
+    /// It has not started, and may start early.
+    Ready,
+    /// It starts when it reaches the front.
+    Deferred,
+    Running(Join<Result<Outcome, Interrupt>>),
+    Executed(Outcome),
+    /// Some of its rows are in the tree.
+    Writing(Outcome),
+}
+
+/// What has left the front of the queue.
+pub(super) enum Retired {
+    Command(LogIndex, Item),
+    Entry(LogIndex, Term),
+}
+
+/// State that the queue shares with its tasks.
+#[derive(Default)]
+struct Shared {
+    /// Whether a task has finished since the queue was last advanced.
+    stirred: Cell<bool>,
+    running: Cell<usize>,
+}
+
+/// Starts transactions and bounds their memory.
+struct Launcher {
+    pool: Rc<Pool>,
+    shared: Rc<Shared>,
+}
+
+/// The queue of commands in flight.
 pub(super) struct Line {
     pub metrics: Metrics,
     steps: VecDeque<Step>,
-    lanes: Lanes,
-    spawner: Spawner,
-    shared: Rc<Shared>,
-    /// The most that commands in line may write.
-    charged: usize,
-    /// The largest row that one of them may leave to those behind it.
-    largest: usize,
-    /// Bytes of the replies of executed commands in line.
-    answered_bytes: usize,
-    /// They kept commands from being executed that could be.
-    held_back: bool,
-}
-
-/// What fetches tell the line.
-struct Shared {
-    /// Whether something may be executed that could not be when the line was last walked: set by every step that is
-    /// admitted and by every fetch that ends.
-    stirred: Cell<bool>,
-    /// Rows that are being read, or will be for commands in line.
-    fetching: Cell<usize>,
-    /// Bytes of the rows that were read and not used yet.
-    fetched_bytes: Cell<usize>,
-    /// What a row that is being read is taken for.
-    row_bytes: Cell<usize>,
-}
-
-impl Shared {
-    /// A row has come: answers its first `bytes_max` bytes, which are kept.
-    fn fetched(&self, mut row: Fetched, bytes_max: usize) -> Fetched {
-        // The largest, fading.
-        self.row_bytes.set(bytes_of(&row).max(self.row_bytes.get() / 8 * 7));
-        if let Some((_, OwnedCell::Inline(bytes))) = &mut row
-            && bytes.len() > bytes_max
-        {
-            *bytes = Bytes::copy_from_slice(&bytes[..bytes_max]);
-        }
-        self.stirred.set(true);
-        self.fetching.set(self.fetching.get() - 1);
-        self.fetched_bytes.set(self.fetched_bytes.get() + bytes_of(&row));
-        row
-    }
-}
-
-fn bytes_of(row: &Fetched) -> usize {
-    match row {
-        Some((_, OwnedCell::Inline(bytes))) => bytes.len(),
-        Some((_, OwnedCell::Tombstone)) | None => 0,
-    }
+    starts_early: bool,
+    /// Steps retired so far. Steps are numbered from 1, so the front has the next number.
+    retired: u64,
+    /// The number of the newest step with each key hash. Retired steps may linger.
+    newest_by_key: FxHashMap<u64, u64>,
+    /// The number of the newest step that every later one waits for.
+    barrier: u64,
+    /// Encoded bytes of the queued commands.
+    queued_bytes: usize,
+    /// Whether a step was added or retired since the last search for commands to start.
+    has_changed: bool,
+    launcher: Launcher,
 }
 
 impl Line {
-    pub fn new(lanes: Lanes, spawner: Spawner) -> Self {
-        let shared = Shared {
-            stirred: Cell::new(false),
-            fetching: Cell::new(0),
-            fetched_bytes: Cell::new(0),
-            row_bytes: Cell::new(APPLY_ROW_BYTES),
-        };
-        let (metrics, steps, shared) = (Metrics::default(), VecDeque::new(), Rc::new(shared));
+    pub fn new(lanes: Lanes) -> Self {
         Self {
-            metrics,
-            steps,
-            lanes,
-            spawner,
-            shared,
-            charged: 0,
-            largest: 0,
-            answered_bytes: 0,
-            held_back: false,
+            metrics: Metrics::default(),
+            steps: VecDeque::new(),
+            starts_early: lanes.0 > 1,
+            retired: 0,
+            newest_by_key: FxHashMap::default(),
+            barrier: 0,
+            queued_bytes: 0,
+            has_changed: false,
+            launcher: Launcher { pool: Pool::new(APPLY_ROW_BYTES), shared: Rc::default() },
         }
-    }
-
-    pub const fn spawner(&self) -> &Spawner {
-        &self.spawner
     }
 
     pub fn len(&self) -> usize {
         self.steps.len()
     }
 
-    /// Bytes of rows that were read for commands in line.
-    pub fn fetched_bytes(&self) -> usize {
-        self.shared.fetched_bytes.get()
-    }
-
-    /// Bytes of replies that wait for those before them.
-    #[cfg(test)]
-    pub const fn answered_bytes(&self) -> usize {
-        self.answered_bytes
-    }
-
-    /// Whether one more command may be admitted: one always may, others while all together may write no more than
-    /// `room_bytes`. What is in line is executed in any case: no memtable is sealed before.
-    pub fn has_room(&self, room_bytes: usize) -> bool {
-        let expected = self.shared.fetching.get().saturating_mul(self.shared.row_bytes.get());
-        self.is_empty()
-            || self.len() < APPLY_STEPS_MAX
-                && self.charged < room_bytes.min(APPLY_FETCHED_BYTES_MAX)
-                && self.answered_bytes < APPLY_FETCHED_BYTES_MAX
-                && self.fetched_bytes().saturating_add(expected) < APPLY_FETCHED_BYTES_MAX
-    }
-
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }
 
-    /// Whether [`Line::progress`] has something to look at: a fetch has ended since it did.
+    /// Bytes of rows and replies that queued commands hold.
+    #[cfg(test)]
+    pub fn held_bytes(&self) -> usize {
+        self.launcher.pool.held_bytes()
+    }
+
+    /// Whether another command may be queued.
+    pub fn has_room(&self) -> bool {
+        self.len() < APPLY_STEPS_MAX && self.queued_bytes < APPLY_FETCHED_BYTES_MAX
+    }
+
+    /// Whether a task has finished since the queue was last advanced.
     pub fn is_stirred(&self) -> bool {
-        !self.is_empty() && self.shared.stirred.get() && !planted::is("missed-wake-of-a-fetch")
+        !self.is_empty() && self.launcher.shared.stirred.get() && !planted::is("missed-wake-of-a-fetch")
+    }
+
+    /// Whether the tree holds only some rows of the front command. It must not be sealed then.
+    pub fn is_writing(&self) -> bool {
+        matches!(self.steps.front(), Some(Step::Command(Queued { progress: Progress::Writing(_), .. })))
+    }
+
+    /// Whether the front command could be executed or written if there were room for its rows.
+    pub fn is_front_ready(&self) -> bool {
+        match self.steps.front() {
+            Some(Step::Command(Queued { progress: Progress::Running(task), .. })) => task.is_finished(),
+            front => front.is_some(),
+        }
     }
 
     pub fn end(&mut self, entry: LogIndex, term: Term) {
-        self.steps.push_back(Step { entry, work: Work::End(term) });
+        self.steps.push_back(Step::End(entry, term));
     }
 
-    /// Admits a command and starts to read the rows that it needs from the disk.
+    /// Queues a command. If the queue is empty, the caller has found that it needs a task.
     pub fn admit(
         &mut self,
-        ground: &Ground<'_>,
+        store: &Store,
         entry: LogIndex,
         data: &Bytes,
         item: Item,
     ) -> Result<(), BatchError> {
-        let archive = &data[item.span.clone()];
-        let (lanes, wanted, charge) = match item.kind {
-            Kind::Commands => {
-                let command = Command::open(archive).map_err(|_| malformed(&item))?;
-                let charge = self.charge(ground, &command, archive.len());
-                (lanes_of(self.lanes, &command), ground.wanted_by_command(&command), charge)
+        let work = item.open(data)?;
+        let after = self.order(&work);
+        let progress = match work {
+            _ if self.is_empty() => self.launcher.spawn(store, data, &item, usize::MAX),
+            // A blind write reads nothing, so it gains nothing from an early start.
+            Work::Program(Program::Command(command))
+                if matches!(command.footprint(), Footprint::One { reads: false, .. }) =>
+            {
+                Progress::Deferred
             }
-            Kind::Control => {
-                let control = Control::open(archive).map_err(|_| malformed(&item))?;
-                (self.lanes.all(), ground.wanted_by_control(&control), archive.len())
-            }
+            Work::Program(_) if self.starts_early => Progress::Ready,
+            _ => Progress::Deferred,
         };
-        self.charged += charge;
-        self.shared.fetching.update(|rows| rows + wanted.probes.len());
-        self.shared.stirred.set(true);
+        self.queued_bytes += item.span.len();
         self.metrics.queued += 1;
-        let (data, fetches, fetched) = (data.clone(), VecDeque::new(), Vec::new());
-        let mut waiting = Waiting { data, item, lanes, wanted, fetches, fetched, failures: 0, charge };
-        self.metrics.fetched += waiting.fetch_more(&self.spawner, &self.shared, ground.tree);
-        self.steps.push_back(Step { entry, work: Work::Waiting(Box::new(waiting)) });
+        self.has_changed = true;
+        let data = data.clone();
+        self.steps.push_back(Step::Command(Queued { entry, data, item, after, progress, failures: 0 }));
         Ok(())
     }
 
-    /// The most that a command may write behind those in line. A row that only the disk knows is taken for one like the last.
-    fn charge(&mut self, ground: &Ground<'_>, command: &Command<'_>, archive_bytes: usize) -> usize {
-        if self.is_empty() {
-            self.largest = 0;
+    /// Registers the keys of the next step, and returns the number of the last step it depends on.
+    fn order(&mut self, work: &Work<'_>) -> u64 {
+        let number = self.retired + self.len() as u64 + 1;
+        let (mut after, mut keys) = (self.barrier, 0);
+        let is_barrier = match work {
+            Work::Program(program) => program.for_each_key(|key| {
+                keys += 1;
+                if keys <= APPLY_TRACKED_KEYS_MAX {
+                    let earlier = self.newest_by_key.insert(key.hash(), number);
+                    after = after.max(earlier.filter(|&earlier| earlier < number).unwrap_or(0));
+                }
+            }),
+            Work::Control(_) => true,
+            Work::Late => false,
+        };
+        if (is_barrier || keys > APPLY_TRACKED_KEYS_MAX) && !planted::is("barrier-ignored") {
+            (self.barrier, after) = (number, number - 1);
         }
-        let (largest, guess) = (self.largest, self.shared.row_bytes.get());
-        let mut guessed = false;
-        let charge = ground.written_bytes_max(command, archive_bytes, |known| {
-            guessed = known.is_none();
-            known.unwrap_or(guess).max(largest)
-        });
-        if !guessed {
-            self.largest = largest.max(charge);
-        }
-        charge
+        if planted::is("key-order-ignored") { 0 } else { after }
     }
 
-    /// Executes what can be executed.
-    pub fn progress(&mut self, ground: &mut Ground<'_>) -> Result<(), Halt> {
-        if !self.shared.stirred.replace(false) {
-            return Ok(());
-        }
-        let (mut held, all) = (0, self.lanes.all());
-        let blind_to_lanes = planted::is("lanes-do-not-hold");
-        for at in 0..self.steps.len() {
-            if at > 0 && self.answered_bytes >= APPLY_FETCHED_BYTES_MAX {
-                self.held_back = true;
-                break;
+    /// Finishes and removes the front step if it can. Without `may_write`, only controls begin.
+    pub fn retire(
+        &mut self,
+        store: &mut Store,
+        may_write: bool,
+        out: &mut impl Replies,
+    ) -> Result<Option<Retired>, Halt> {
+        if let Some(Step::Command(front)) = self.steps.front_mut() {
+            let index = front.entry;
+            let is_begun = matches!(front.progress, Progress::Writing(_));
+            if !(may_write || is_begun || front.item.kind == Kind::Control)
+                || !front.finish(store, &self.launcher, out).map_err(|cause| Halt { index, cause })?
+            {
+                return Ok(None);
             }
-            let Step { entry, work } = &mut self.steps[at];
-            let Work::Waiting(waiting) = work else { continue };
-            let halt = |cause: HaltCause| Halt { index: *entry, cause };
-            waiting.collect().map_err(|error| halt(error.into()))?;
-            self.metrics.fetched += waiting.fetch_more(&self.spawner, &self.shared, ground.tree);
-            let barred = waiting.lanes & held != 0 && !blind_to_lanes;
-            if barred || !waiting.fetches.is_empty() {
-                held |= waiting.lanes;
-            } else {
-                let mut reply = None;
-                match waiting.perform(ground, |given| reply = Some(OwnedReply::from(given))).map_err(halt)? {
-                    Performed::Done => {
-                        let used: usize = waiting.fetched.iter().map(|(_, row)| bytes_of(row)).sum();
-                        self.shared.fetched_bytes.set(self.shared.fetched_bytes.get() - used);
-                        self.charged -= waiting.charge;
-                        let reply = reply.expect("a performed command has answered");
-                        self.answered_bytes += reply.bytes();
-                        *work = Work::Done(waiting.item.clone(), reply);
-                        self.metrics.overtook += u64::from(held != 0);
-                    }
-                    Performed::Needs => {
-                        held |= waiting.lanes;
-                        waiting.want_anew(ground);
-                        self.shared.fetching.update(|rows| rows + waiting.wanted.probes.len());
-                        self.metrics.fetched += waiting.fetch_more(&self.spawner, &self.shared, ground.tree);
+            self.queued_bytes -= front.item.span.len();
+        }
+        let Some(step) = self.steps.pop_front() else { return Ok(None) };
+        (self.retired, self.has_changed) = (self.retired + 1, true);
+        if self.is_empty() {
+            self.newest_by_key = FxHashMap::default();
+        } else if self.retired.is_multiple_of(APPLY_STEPS_MAX as u64) {
+            self.newest_by_key.retain(|_, number| *number > self.retired);
+        }
+        Ok(Some(match step {
+            Step::Command(queued) => Retired::Command(queued.entry, queued.item),
+            Step::End(entry, term) => Retired::Entry(entry, term),
+        }))
+    }
+
+    /// Starts the commands that depend on no queued one, as far as memory allows.
+    pub fn start_early(&mut self, store: &Store) {
+        if !(self.launcher.shared.stirred.replace(false) | std::mem::take(&mut self.has_changed)) {
+            return;
+        }
+        for step in self.steps.iter_mut().skip(1) {
+            let Step::Command(queued) = step else { continue };
+            if !matches!(queued.progress, Progress::Ready) || queued.after > self.retired {
+                continue;
+            }
+            if !self.launcher.has_room() {
+                return;
+            }
+            queued.progress = self.launcher.start_early(store, &queued.data, &queued.item);
+            self.metrics.overtook += 1;
+        }
+    }
+}
+
+impl Launcher {
+    /// Whether memory allows another early start. A running task counts like the largest recent one.
+    fn has_room(&self) -> bool {
+        let expected_bytes = self.shared.running.get().saturating_mul(self.pool.expected_bytes());
+        self.pool.held_bytes().saturating_add(expected_bytes) < APPLY_FETCHED_BYTES_MAX
+    }
+
+    fn start_early(&self, store: &Store, data: &Bytes, item: &Item) -> Progress {
+        let program = program_of(data, item);
+        if store.redirect(&program).is_some() {
+            return Progress::Deferred;
+        }
+        let reservation = self.pool.reserve(APPLY_FETCHED_BYTES_MAX);
+        match Tx::run_now(store.context(&item.env), Some(reservation), program) {
+            Ok(outcome) => Progress::Executed(outcome),
+            Err(Interrupt::NeedsTask) => self.spawn(store, data, item, APPLY_FETCHED_BYTES_MAX),
+            Err(Interrupt::NoRoom | Interrupt::Failed(_)) => Progress::Deferred,
+        }
+    }
+
+    /// Runs a program as a task, which gives up when the queue holds more than `limit_bytes`.
+    fn spawn(&self, store: &Store, data: &Bytes, item: &Item, limit_bytes: usize) -> Progress {
+        let tx = Tx::pinned(store.context(&item.env), Some(self.pool.reserve(limit_bytes)));
+        let (data, item, shared) = (data.clone(), item.clone(), self.shared.clone());
+        shared.running.update(|tasks| tasks + 1);
+        Progress::Running(store.spawner.spawn_join(Class::Apply, async move {
+            let outcome = tx.run(program_of(&data, &item)).await;
+            shared.running.update(|tasks| tasks - 1);
+            shared.stirred.set(true);
+            outcome
+        }))
+    }
+}
+
+fn program_of<'d>(data: &'d [u8], item: &Item) -> Program<'d> {
+    let Ok(Work::Program(program)) = item.open(data) else { unreachable!("it was admitted as a program") };
+    program
+}
+
+impl Queued {
+    /// Advances the front command. Returns true when it is written and answered.
+    fn finish(
+        &mut self,
+        store: &mut Store,
+        launcher: &Launcher,
+        out: &mut impl Replies,
+    ) -> Result<bool, HaltCause> {
+        let (to, env) = (self.item.to, &self.item.env);
+        let mut answer = |reply: Reply<'_>| to.into_iter().for_each(|to| out.reply(to, reply));
+        loop {
+            self.progress = match std::mem::replace(&mut self.progress, Progress::Deferred) {
+                Progress::Ready | Progress::Deferred => {
+                    let work = self.item.open(&self.data)?;
+                    match store.perform(&work, Place::of(&work, env).as_ref(), env, &mut answer)? {
+                        Performed::Done => return Ok(true),
+                        Performed::NeedsTask => launcher.spawn(store, &self.data, &self.item, usize::MAX),
                     }
                 }
-            }
-            if held == all && !blind_to_lanes {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether [`Line::progress`] was kept from something that it can do now, since replies have left.
-    pub fn goes_on(&mut self) -> bool {
-        let goes_on = self.held_back && self.answered_bytes < APPLY_FETCHED_BYTES_MAX;
-        if goes_on {
-            self.held_back = false;
-            self.shared.stirred.set(true);
-        }
-        goes_on
-    }
-
-    /// What stands at the front and is done.
-    pub fn publish(&mut self) -> Option<Published> {
-        if matches!(self.steps.front()?.work, Work::Waiting(_)) {
-            return None;
-        }
-        let Step { entry, work } = self.steps.pop_front()?;
-        Some(match work {
-            Work::Done(item, reply) => {
-                self.answered_bytes -= reply.bytes();
-                Published::Command(entry, item, reply)
-            }
-            Work::End(term) => Published::Entry(entry, term),
-            Work::Waiting(_) => unreachable!("looked at above"),
-        })
-    }
-}
-
-/// A row that is being read from the disk.
-type Fetch = Join<Result<Fetched, ReadError>>;
-
-impl Waiting {
-    /// Asks the disk for wanted rows while few are being read. Answers for how many.
-    fn fetch_more(&mut self, spawner: &Spawner, shared: &Rc<Shared>, tree: &Tree) -> u64 {
-        let count = self.wanted.probes.len().min(APPLY_ROWS_IN_FLIGHT - self.fetches.len());
-        let bytes_max = self.wanted.bytes_max;
-        for (key, probe) in self.wanted.probes.drain(..count) {
-            let (tree, shared) = (tree.clone(), shared.clone());
-            let fetch = spawner.spawn_join(Class::Apply, async move {
-                let row = tree.read(probe).await.inspect_err(|_| drop(shared.fetched(None, 0)))?;
-                Ok(shared.fetched(row, bytes_max))
-            });
-            self.fetches.push_back((key, fetch));
-        }
-        count as u64
-    }
-
-    /// Takes the rows that have come, in order. One whose read failed is asked for anew when the command is performed, a few times.
-    fn collect(&mut self) -> Result<(), ReadError> {
-        while let Some((key, result)) =
-            self.fetches.front().and_then(|(key, fetch)| Some((*key, fetch.take()?)))
-        {
-            self.fetches.pop_front();
-            match result {
-                Ok(row) => self.fetched.push((key, row)),
-                Err(_) if self.failures < APPLY_READS_AGAIN_MAX => self.failures += 1,
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    /// Wants every row that has left the memory since the last look: one by one, each would make the command begin anew.
-    fn want_anew(&mut self, ground: &Ground<'_>) {
-        let archive = &self.data[self.item.span.clone()];
-        self.wanted = match self.item.kind {
-            Kind::Commands => ground.wanted_by_command(&Command::open(archive).expect("it was admitted")),
-            Kind::Control => ground.wanted_by_control(&Control::open(archive).expect("it was admitted")),
-        };
-        self.wanted.probes.retain(|(key, _)| fetched_of(&self.fetched, *key).is_none());
-        assert!(!self.wanted.probes.is_empty(), "a command needs a row that it does not want");
-    }
-
-    fn perform(
-        &mut self,
-        ground: &mut Ground<'_>,
-        answer: impl FnOnce(Reply<'_>),
-    ) -> Result<Performed, HaltCause> {
-        self.fetched.sort_by_key(|(key, _)| *key);
-        perform(ground, &self.data, &self.item, &self.fetched, answer)
-    }
-}
-
-/// Opens and performs a command.
-pub(super) fn perform(
-    ground: &mut Ground<'_>,
-    data: &[u8],
-    item: &Item,
-    fetched: &[(usize, Fetched)],
-    answer: impl FnOnce(Reply<'_>),
-) -> Result<Performed, HaltCause> {
-    let archive = &data[item.span.clone()];
-    if item.late {
-        answer(Reply::Error(ReplyError::DeadlinePassed));
-        return Ok(Performed::Done);
-    }
-    match item.kind {
-        Kind::Commands => {
-            let command = Command::open(archive).map_err(|_| malformed(item))?;
-            let place = place_of(&command);
-            ground.command(&command, place.as_ref(), &item.env, fetched, answer)
-        }
-        Kind::Control => {
-            let control = Control::open(archive).map_err(|_| malformed(item))?;
-            ground.control(&control, &item.env, fetched, answer)
+                Progress::Running(task) => match task.take() {
+                    None => {
+                        self.progress = Progress::Running(task);
+                        return Ok(false);
+                    }
+                    Some(Ok(outcome)) => Progress::Executed(outcome),
+                    Some(Err(Interrupt::NeedsTask | Interrupt::NoRoom)) => Progress::Deferred,
+                    Some(Err(Interrupt::Failed(ReadFailure::Disk(_))))
+                        if self.failures < APPLY_READS_AGAIN_MAX =>
+                    {
+                        self.failures += 1;
+                        Progress::Deferred
+                    }
+                    Some(Err(Interrupt::Failed(failure))) => return Err(failure.into()),
+                },
+                Progress::Executed(mut outcome) | Progress::Writing(mut outcome) => {
+                    if store.write_some(&mut outcome, env) {
+                        answer(reply_of(&outcome.reply));
+                        return Ok(true);
+                    }
+                    self.progress = Progress::Writing(outcome);
+                    return Ok(false);
+                }
+            };
         }
     }
-}
-
-/// The place of the one key of a command, if it has just one.
-#[inline]
-pub(super) fn place_of(command: &Command<'_>) -> Option<Place> {
-    match command.footprint() {
-        Footprint::One { key, .. } => Some(Place::new(REDIS_KEYSPACE, &key)),
-        Footprint::Many | Footprint::All => None,
-    }
-}
-
-pub(super) fn malformed(item: &Item) -> BatchError {
-    BatchError::Malformed { index: item.number }
 }

@@ -1,25 +1,26 @@
-//! The apply pipeline: from committed entries to rows and replies.
+//! The apply pipeline turns committed entries into rows and replies.
 //!
-//! Stages: decode (in place) -> fetch (rows that only the disk has; many reads in flight) -> execute -> publish (contiguous
-//! prefix: replies, applied index, published timestamp). While nothing is in flight and the rows are in memory, commands go
-//! straight through, without a queue and without an allocation.
+//! While memory holds the rows that commands need, they are executed one after the other without a
+//! queue. When one needs the disk, it and its successors enter the [queue](line), where independent
+//! commands overlap their reads. Commands always retire in log order: a command writes its rows,
+//! replies and publishes its timestamp only after all earlier ones have.
 //!
-//! | holds | why |
+//! | invariant | reason |
 //! |---|---|
-//! | `published <= last stamped timestamp`; rows above `published` are invisible to readers at it | execution may run ahead of publication |
-//! | commands that share a lane execute in the order of the log | results depend on the log alone |
-//! | the memtable is sealed only when nothing is in flight | it then holds exactly what was executed up to the boundary |
-//! | it is sealed at the end of an entry, or within one when memory has no room for the rest of it | an entry of small commands may write more than fits; what was executed of it is passed over when it is replayed |
-//! | a command is executed only while memtables have room; one in line is, and counts before it is admitted | what one entry writes is bounded by nothing else |
-//! | no seal lies between the fetch and the execution of a command | so what memory holds is newer than what was fetched |
+//! | the tree holds a prefix of the log, plus part of at most one command | results depend on the log alone (T12) |
+//! | readers do not see rows above `published` | a large command is written over several runs |
+//! | the memtable is sealed only between commands | a replay must begin exactly where the tables end |
+//! | it is sealed within an entry only when memory is full | an entry may write more than fits |
+//! | a command begins to write only while memtables have room | nothing else bounds what an entry writes |
 //! | each entry is the one after the last | commands are not idempotent |
 
 mod decode;
 mod halt;
 mod in_flight;
 mod line;
-mod perform;
+mod marks;
 mod state;
+mod store;
 #[cfg(test)]
 mod tests;
 
@@ -36,12 +37,16 @@ use in_flight::InFlight;
 pub use line::{Lanes, Metrics};
 pub use state::{Owned, State, StateError};
 
+use crate::execute::Env;
 use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS};
-use crate::{BatchError, Command, Configuration, Digest, Kind, LogIndex, Replies, Term, Timestamp};
-use decode::{Item, Reading};
-use line::{Line, Published, malformed, perform, place_of};
-use perform::{Ground, Performed};
-pub(crate) use perform::{Place, live};
+use crate::operation::Program;
+use crate::tx::Context;
+use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timestamp};
+use decode::{Item, Reading, Work};
+use line::{Line, Retired};
+pub(crate) use marks::FlushMarks;
+use store::{Performed, Store};
+pub(crate) use store::{Place, live};
 
 /// An entry that is committed and stable.
 #[derive(Clone, Debug)]
@@ -69,13 +74,19 @@ impl std::fmt::Debug for Apply {
     }
 }
 
-/// How many keys reads found, and how many they did not find.
+/// What reads and transactions report about the keys that they looked up.
 #[derive(Debug, Default)]
 pub(crate) struct Lookups {
     hits: Cell<u64>,
     misses: Cell<u64>,
     /// Those that sweeps found expired, and removed.
     pub expired: Cell<u64>,
+    /// Rows that logged commands read from the disk since the last run.
+    pub fetched: Cell<u64>,
+    /// Unlogged transactions so far. It varies their random choices.
+    pub transactions: Cell<u64>,
+    /// Whether a WATCH has found a key absent since the leader last looked.
+    pub watched_absent_key: Cell<bool>,
 }
 
 impl Lookups {
@@ -84,6 +95,12 @@ impl Lookups {
     pub fn note(&self, found: bool) {
         let count = if found { &self.hits } else { &self.misses };
         count.set(count.get() + 1);
+    }
+
+    /// Counts the keys that a transaction missed and found.
+    pub fn add(&self, [misses, hits]: [u64; 2]) {
+        self.misses.update(|count| count + misses);
+        self.hits.update(|count| count + hits);
     }
 
     /// Found, and not found.
@@ -108,10 +125,9 @@ enum Intake {
     Rowless,
 }
 
-/// The state machine of one group. See the module page.
+/// The state machine of one group.
 pub struct Apply {
-    tree: Tree,
-    state: State,
+    store: Store,
     submitted: VecDeque<Waiting>,
     submitted_bytes: usize,
     last_submitted: LogIndex,
@@ -119,20 +135,18 @@ pub struct Apply {
     line: Line,
     applied: (LogIndex, Term),
     published: Timestamp,
+    /// The oracle's time of the command that was published last.
+    published_time_ms: u64,
     /// The entry whose command was published last.
     published_of: LogIndex,
     sealing: bool,
     intake: Intake,
     /// Of the entry behind the boundary that was opened: its commands up to here are executed.
     executed: Option<Timestamp>,
-    /// Bytes that memtables had room for when this run began, and what it has written since.
+    /// Bytes that memtables had room for when this run began.
     room_bytes: usize,
-    written_bytes: usize,
     halted: Option<Halt>,
     in_flight: InFlight,
-    lookups: Rc<Lookups>,
-    expiry_ms_min: Option<u64>,
-    cell: Vec<u8>,
 }
 
 impl Apply {
@@ -144,41 +158,35 @@ impl Apply {
         let mut state = State::decode(&boundary.state)?;
         let executed = std::mem::take(&mut state.within_entry).then_some(state.last);
         state.copied = false;
-        perform::hand_over(&tree, state.safe_point);
-        perform::name_guards(&tree, &state);
         let mut applied = boundary.index;
         if pinion_wal::planted::is("replay-from-wrong-index") {
             applied.0 = applied.0.saturating_sub(1);
         }
         Ok(Self {
-            tree,
             published: state.last,
-            state,
+            published_time_ms: state.time_ms,
+            store: Store::open(tree, state, spawner),
             submitted: VecDeque::new(),
             submitted_bytes: 0,
             last_submitted: applied,
             reading: None,
-            line: Line::new(lanes, spawner),
+            line: Line::new(lanes),
             applied: (applied, boundary.term),
-            published_of: applied,
+            published_of: if executed.is_some() { applied.next() } else { applied },
             sealing: false,
             intake: Intake::Open,
             executed,
             room_bytes: usize::MAX,
-            written_bytes: 0,
             halted: None,
             in_flight: InFlight::default(),
-            lookups: Rc::default(),
-            // Nothing is known of the rows in tables.
-            expiry_ms_min: Some(0),
-            cell: Vec::new(),
         })
     }
 
     /// The state machine at another boundary of the same tree. What reads looked for is counted on.
     pub(crate) fn reopen(&self, boundary: &Boundary, lanes: Lanes) -> Result<Self, StateError> {
-        let reopened = Self::open(self.tree.clone(), boundary, lanes, self.spawner().clone())?;
-        Ok(Self { lookups: self.lookups.clone(), ..reopened })
+        let mut reopened = Self::open(self.tree().clone(), boundary, lanes, self.spawner().clone())?;
+        reopened.store.lookups = self.lookups().clone();
+        Ok(reopened)
     }
 
     /// Lets entries wait that were not begun, or go on again.
@@ -195,7 +203,7 @@ impl Apply {
 
     /// Forgets a halt and all that is in flight; executes and seals nothing any more. The entries after `submitted` are taken, and wait.
     pub(crate) fn give_up_rows(&mut self, submitted: LogIndex) {
-        self.line = Line::new(Lanes::new(1).expect("one lane is possible"), self.spawner().clone());
+        self.line = Line::new(Lanes::default());
         (self.submitted, self.submitted_bytes, self.last_submitted) = (VecDeque::new(), 0, submitted);
         (self.reading, self.halted, self.sealing, self.intake) = (None, None, false, Intake::Rowless);
     }
@@ -226,20 +234,20 @@ impl Apply {
     /// The replicated state. While commands are in flight it runs ahead of what is published.
     #[must_use]
     pub const fn state(&self) -> &State {
-        &self.state
+        &self.store.state
     }
 
     /// The digest, when nothing is in flight: it then belongs to the applied index.
     #[must_use]
     pub fn digest(&self) -> Option<Digest> {
         let settled = self.reading.is_none() && self.line.is_empty() && self.halted.is_none();
-        (settled && !self.lacks_rows()).then_some(self.state.digest)
+        (settled && !self.lacks_rows()).then_some(self.store.state.digest)
     }
 
     /// The tree that holds the rows.
     #[must_use]
     pub const fn tree(&self) -> &Tree {
-        &self.tree
+        &self.store.tree
     }
 
     /// What the pipeline has done since it was opened.
@@ -250,21 +258,49 @@ impl Apply {
 
     /// What reads looked for.
     pub(crate) const fn lookups(&self) -> &Rc<Lookups> {
-        &self.lookups
+        &self.store.lookups
     }
 
     /// No row that has come since [`Apply::forget_expiries`] expires before this time; `None`: none of them ever does.
     pub(crate) const fn expiry_ms_min(&self) -> Option<u64> {
-        self.expiry_ms_min
+        self.store.expiry_ms_min
     }
 
     /// For who is about to look through the newest version of all rows, published or not.
     pub(crate) const fn forget_expiries(&mut self) {
-        self.expiry_ms_min = None;
+        self.store.expiry_ms_min = None;
+    }
+
+    /// Whether an element row was written since the last call of [`Apply::forget_elements`].
+    pub(crate) const fn wrote_elements(&self) -> bool {
+        self.store.wrote_elements
+    }
+
+    pub(crate) const fn forget_elements(&mut self) {
+        self.store.wrote_elements = false;
+    }
+
+    /// Lets compactions drop what the latest flush has made garbage. Returns true if another flush
+    /// would release much more.
+    pub(crate) fn follow_flushes(&mut self) -> bool {
+        !self.lacks_rows() && {
+            self.store.follow_flushes();
+            self.store.withholds_space
+        }
+    }
+
+    /// The context in which a logged program would run now.
+    pub(crate) fn context(&self, env: &Env) -> Context {
+        self.store.context(env)
+    }
+
+    /// The redirect for the first key of a program that the group does not own.
+    pub(crate) fn redirect(&self, program: &Program<'_>) -> Option<Reply<'static>> {
+        self.store.redirect(program)
     }
 
     pub(crate) const fn spawner(&self) -> &Spawner {
-        self.line.spawner()
+        &self.store.spawner
     }
 
     /// Whether everything submitted is applied, or held back.
@@ -287,7 +323,7 @@ impl Apply {
     /// Whether commands wait until memtables have reached the disk.
     #[must_use]
     pub fn waits_for_room(&self) -> bool {
-        self.is_starved() && self.has_entries() && self.halted.is_none()
+        self.is_starved() && (self.has_entries() || !self.line.is_empty()) && self.halted.is_none()
     }
 
     /// Whether [`Apply::run`] has something to do because a row was read: tasks that read rows tell nobody else.
@@ -372,13 +408,14 @@ impl Apply {
             return Err(halt.clone());
         }
         // Most runs of most groups find nothing to execute.
-        let nothing = self.submitted.is_empty() && self.reading.is_none();
-        self.room_bytes = if nothing { usize::MAX } else { self.tree.room_bytes() };
-        self.written_bytes = 0;
+        let nothing = self.submitted.is_empty() && self.reading.is_none() && self.line.is_empty();
+        self.room_bytes = if nothing { usize::MAX } else { self.tree().room_bytes() };
+        self.store.written_bytes = 0;
         let result = self.advance(commands_max, out);
         if let Err(halt) = &result {
             self.halted = Some(halt.clone());
         }
+        self.line.metrics.fetched += self.store.lookups.fetched.take();
         self.in_flight.forget(self.applied.0);
         self.in_flight.tell(out);
         result
@@ -394,19 +431,25 @@ impl Apply {
     fn advance(&mut self, commands_max: usize, out: &mut impl Replies) -> Result<bool, Halt> {
         let mut left = commands_max;
         loop {
-            self.progress(out)?;
+            self.retire(out)?;
+            // A large command writes one slice per run, so that other groups get their turn.
+            if self.line.is_writing() {
+                self.line.start_early(&self.store);
+                return Ok(true);
+            }
             self.seal_if_asked();
             let mut admitted = 0;
-            while admitted < left && self.line_has_room() {
+            while admitted < left && self.line.has_room() {
                 match self.admit(left - admitted, out)? {
                     0 => break,
                     more => admitted += more,
                 }
             }
-            // What is in line waits for the disk, and nothing can be added to it.
             if admitted == 0 {
-                let paused = left == 0 || (!self.may_write() && !self.is_starved());
-                return Ok(paused && self.has_entries());
+                self.line.start_early(&self.store);
+                let is_paused = !self.may_write() && !self.is_starved();
+                let may_admit = (left == 0 || is_paused) && self.has_entries() && self.line.has_room();
+                return Ok(may_admit || is_paused && self.line.is_front_ready());
             }
             left = left.saturating_sub(admitted);
         }
@@ -414,67 +457,44 @@ impl Apply {
 
     /// Whether there is no room in memtables for what another command may write.
     const fn is_starved(&self) -> bool {
-        self.written_bytes >= self.room_bytes
+        self.store.written_bytes >= self.room_bytes
     }
 
     /// Whether this run may write more.
     const fn may_write(&self) -> bool {
-        !self.is_starved() && self.written_bytes < APPLY_WRITTEN_BYTES_MAX
+        !self.is_starved() && self.store.written_bytes < APPLY_WRITTEN_BYTES_MAX
     }
 
-    fn line_has_room(&self) -> bool {
-        self.line.has_room(self.room_bytes.saturating_sub(self.written_bytes))
-    }
-
-    fn ground(&mut self) -> Ground<'_> {
-        let Self { tree, state, cell, lookups, expiry_ms_min, written_bytes: written, .. } = self;
-        Ground { tree, state, cell, written, lookups, expiry_ms_min }
-    }
-
-    /// Executes and publishes what is in flight.
-    fn progress(&mut self, out: &mut impl Replies) -> Result<(), Halt> {
-        while !self.line.is_empty() {
-            let Self { tree, state, cell, lookups, expiry_ms_min, written_bytes: written, line, .. } = self;
-            line.progress(&mut Ground { tree, state, cell, written, lookups, expiry_ms_min })?;
-            self.publish(out);
-            if !self.line.goes_on() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    fn publish(&mut self, out: &mut impl Replies) {
-        while let Some(published) = self.line.publish() {
-            match published {
-                Published::Command(entry, item, reply) => {
-                    self.published = item.env.at;
-                    self.published_of = entry;
-                    if let Some(to) = item.to {
-                        reply.deliver(to, out);
-                    }
-                }
-                Published::Entry(index, term) => self.applied = (index, term),
+    /// Retires queued commands until one has to wait.
+    fn retire(&mut self, out: &mut impl Replies) -> Result<(), Halt> {
+        loop {
+            let may_write = self.may_write();
+            match self.line.retire(&mut self.store, may_write, out)? {
+                Some(Retired::Command(entry, item)) => self.publish(entry, &item),
+                Some(Retired::Entry(index, term)) => self.applied = (index, term),
+                None => return Ok(()),
             }
         }
     }
 
-    fn seal_if_asked(&mut self) -> bool {
-        let begun = self.reading.as_ref().is_some_and(|reading| !reading.is_at_start());
-        let now = self.sealing && self.line.is_empty() && (!begun || self.is_starved());
-        if now {
-            let (index, term) = self.applied;
-            let resumed = self.reading.as_ref().map_or(self.executed, Reading::executed).is_some();
-            let within = begun || resumed;
-            // Nothing is in flight: what is published is all that was executed.
-            let state = match within {
-                true => self.state.within_entry(self.published).encode(),
-                false => self.state.encode(),
-            };
-            self.tree.seal(Boundary { index, term, state });
-            self.sealing = false;
+    #[inline]
+    const fn publish(&mut self, entry: LogIndex, item: &Item) {
+        (self.published_of, self.published, self.published_time_ms) = (entry, item.env.at, item.env.time_ms);
+    }
+
+    fn seal_if_asked(&mut self) {
+        let is_begun =
+            !self.line.is_empty() || self.reading.as_ref().is_some_and(|reading| !reading.is_at_start());
+        if !self.sealing || is_begun && !self.is_starved() {
+            return;
         }
-        now
+        let (index, term) = self.applied;
+        // Decoding may have run ahead of what the memtable holds.
+        let mut state = self.store.state.clone();
+        (state.last, state.time_ms) = (self.published, self.published_time_ms);
+        state.within_entry = self.published_of > index;
+        self.store.tree.seal(Boundary { index, term, state: state.encode() });
+        self.sealing = false;
     }
 
     /// Decodes some commands; executes them when nothing is in flight, else puts them in line. Answers how many units of work
@@ -482,7 +502,7 @@ impl Apply {
     fn admit(&mut self, left: usize, out: &mut impl Replies) -> Result<usize, Halt> {
         let Some(mut reading) = self.next_entry() else { return Ok(0) };
         // Controls write next to nothing, and others wait for them.
-        if !self.may_write() && reading.next_kind() == Some(Kind::Commands) {
+        if !self.may_write() && reading.next_kind().is_some_and(|kind| kind != Kind::Control) {
             self.reading = Some(reading);
             return Ok(0);
         }
@@ -507,7 +527,10 @@ impl Apply {
         if let Some(reading) = self.reading.take() {
             return Some(reading);
         }
-        if self.sealing || self.is_held() {
+        // A configuration changes the state at once, so everything before it must have retired.
+        let is_early =
+            matches!(self.submitted.front(), Some(Waiting::Configuration(..))) && !self.line.is_empty();
+        if self.sealing || self.is_held() || is_early {
             return None;
         }
         let next = self.submitted.pop_front()?;
@@ -518,8 +541,7 @@ impl Apply {
                 Some(Reading::new(entry, executed))
             }
             Waiting::Configuration(index, term, configuration) => {
-                // Nothing that is in flight looks at it, and it is written out only when nothing is.
-                self.state.configuration = Some(configuration);
+                self.store.state.configuration = Some(configuration);
                 Some(Reading::new(Committed { index, term, data: Bytes::new(), answer: false }, None))
             }
         }
@@ -540,7 +562,7 @@ impl Apply {
             let opened = self.open_window(reading, &data, &mut window)?;
             for (number, opened) in window[..opened].iter_mut().filter_map(Option::take).enumerate() {
                 if number > 0 && !(self.line.is_empty() && self.may_write()) {
-                    reading.rewind(&opened.item, &mut self.state);
+                    reading.rewind(&opened.item, &mut self.store.state);
                     return Ok(done);
                 }
                 self.execute(reading.index, &data, opened, out)?;
@@ -561,21 +583,18 @@ impl Apply {
     ) -> Result<usize, HaltCause> {
         let mut opened = 0;
         for slot in window.iter_mut() {
-            let Some(item) = reading.next(&mut self.state)? else { break };
+            let Some(item) = reading.next(&mut self.store.state)? else { break };
             opened += 1;
-            let command = match item.kind {
-                Kind::Commands if !item.late => Some(open_command(data, &item)?),
-                _ => None,
-            };
-            let place = command.as_ref().and_then(place_of);
+            let work = item.open(data)?;
+            let place = Place::of(&work, &item.env);
             if let Some(place) = &place {
-                self.tree.prefetch_slot(place.hash);
+                self.tree().prefetch_slot(place.hash);
             }
-            *slot = Some(Opened { item, command, place });
+            *slot = Some(Opened { item, work, place });
         }
         for opened in window[..opened].iter().flatten() {
             if let Some(place) = &opened.place {
-                self.tree.prefetch_put(&place.row, place.hash);
+                self.tree().prefetch_put(&place.row, place.hash);
             }
         }
         Ok(opened)
@@ -589,37 +608,28 @@ impl Apply {
         opened: Opened<'_>,
         out: &mut impl Replies,
     ) -> Result<(), HaltCause> {
-        let Opened { item, command, place } = opened;
-        let answer = |reply: crate::Reply<'_>| {
+        let Opened { item, work, place } = opened;
+        let answer = |reply: Reply<'_>| {
             if let Some(to) = item.to {
                 out.reply(to, reply);
             }
         };
-        let mut ground = self.ground();
-        let performed = match &command {
-            Some(command) => ground.command(command, place.as_ref(), &item.env, &[], answer)?,
-            None => perform(&mut ground, data, &item, &[], answer)?,
-        };
-        if matches!(performed, Performed::Done) {
-            self.line.metrics.straight += 1;
-            self.published = item.env.at;
-            self.published_of = entry;
-            return Ok(());
+        match self.store.perform(&work, place.as_ref(), &item.env, answer)? {
+            Performed::Done => {
+                self.line.metrics.straight += 1;
+                self.publish(entry, &item);
+            }
+            Performed::NeedsTask => self.line.admit(&self.store, entry, data, item)?,
         }
-        self.put_in_line(entry, data, item)
-    }
-
-    fn put_in_line(&mut self, entry: LogIndex, data: &Bytes, item: Item) -> Result<(), HaltCause> {
-        let Self { tree, state, cell, lookups, expiry_ms_min, written_bytes: written, line, .. } = self;
-        Ok(line.admit(&Ground { tree, state, cell, written, lookups, expiry_ms_min }, entry, data, item)?)
+        Ok(())
     }
 
     /// Puts commands of an entry in line, as many as it takes.
     fn queued(&mut self, reading: &mut Reading, left: usize) -> Result<usize, HaltCause> {
         let mut done = 0;
-        while done < left && self.line_has_room() {
-            let Some(item) = reading.next(&mut self.state)? else { break };
-            self.put_in_line(reading.index, &reading.data, item)?;
+        while done < left && self.line.has_room() {
+            let Some(item) = reading.next(&mut self.store.state)? else { break };
+            self.line.admit(&self.store, reading.index, &reading.data, item)?;
             done += 1;
         }
         Ok(done)
@@ -629,12 +639,6 @@ impl Apply {
 /// A command that is about to be executed.
 struct Opened<'d> {
     item: Item,
-    /// `None` for a control, and for a command that came too late.
-    command: Option<Command<'d>>,
+    work: Work<'d>,
     place: Option<Place>,
-}
-
-#[inline]
-fn open_command<'d>(data: &'d [u8], item: &Item) -> Result<Command<'d>, BatchError> {
-    Command::open(&data[item.span.clone()]).map_err(|_| malformed(item))
 }

@@ -1,16 +1,13 @@
 //! The replicated state of a group beside its rows: a function of its log alone. A flush installs it with the tables.
 //!
-//! Encoding, little endian: `u16 version` (1; 2 when it stands within an entry; 2 more when it came with a snapshot; 4 more with a
-//! configuration; 8 more without rows); `u64` safe point, last timestamp, time floor, ceiling, ceiling's time,
-//! idempotence rows; `u128` digest; `u32 count` and that many `u64` flush timestamps, rising; `u32 count` and that many
-//! {`u64` range, `u64` version, `u16` first slot, `u16` last slot}; `u32 length` and the configuration. The manifest that
-//! holds it has the checksum.
+//! `FORMAT.md` gives its encoding. The manifest that holds it has the checksum.
 
 use bytes::Bytes;
 
+use super::marks::{FlushMarks, Mark};
 use crate::configuration::Configuration;
 use crate::digest::Digest;
-use crate::{RangeId, Slot, Timestamp, planted};
+use crate::{REDIS_KEYSPACE, RangeId, SLOT_COUNT, Slot, Timestamp, planted};
 
 const VERSION: u16 = 1;
 /// More in the version of the same fields, behind some of the commands of the entry after the boundary: those up to the last timestamp.
@@ -21,9 +18,13 @@ const COPIED: u16 = 2;
 const CONFIGURED: u16 = 4;
 /// More in it, when the replica has moved away.
 const HOLLOW: u16 = 8;
-const VERSION_MAX: u16 = VERSION + WITHIN + COPIED + CONFIGURED + HOLLOW;
+/// Added to the version when each flush mark is stored with its database and span.
+const SPANNED: u16 = 16;
+/// Added to the version when the group has been founded but owns no range.
+const EMPTIED: u16 = 32;
+const VERSION_MAX: u16 = VERSION + WITHIN + COPIED + CONFIGURED + HOLLOW + SPANNED + EMPTIED;
 
-/// See the module page.
+/// The replicated state of a group besides its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     /// The replicas of the group; `None`: those that it was founded with.
@@ -48,8 +49,10 @@ pub struct State {
     pub copied: bool,
     /// Of a boundary: the replica has moved to another node, and nothing is left here but the configuration.
     pub hollow: bool,
-    flushes: Vec<Timestamp>,
+    marks: FlushMarks,
     owned: Vec<Owned>,
+    /// Whether the group has ever owned a range.
+    is_founded: bool,
 }
 
 /// A range that the group owns.
@@ -88,11 +91,28 @@ impl StateError {
 }
 
 impl State {
-    /// Versions of Redis keys at or below this timestamp are invisible to a read at `at`: the last FLUSHALL before it.
+    /// A read at `at` sees no version of a key of database 0 below this timestamp: that of the last
+    /// FLUSHALL which covers every range of the group.
     #[must_use]
-    #[inline]
     pub fn forgotten(&self, at: Timestamp) -> Timestamp {
-        self.flushes.iter().rev().copied().find(|&flush| flush <= at).unwrap_or(Timestamp::ZERO)
+        let floors =
+            self.spans().map(|(first, last)| self.marks.span_floor(REDIS_KEYSPACE.id, first, last, at));
+        floors.min().unwrap_or_default()
+    }
+
+    pub(crate) const fn marks(&self) -> &FlushMarks {
+        &self.marks
+    }
+
+    /// Whether the group has ever owned a range. If so, it must not claim its founding slots again.
+    pub(crate) const fn is_founded(&self) -> bool {
+        self.is_founded
+    }
+
+    /// The first and last slot of each span that a flush of the group covers.
+    fn spans(&self) -> impl Iterator<Item = (Slot, Slot)> {
+        let everything = (!self.is_founded).then_some((Slot(0), Slot(SLOT_COUNT - 1)));
+        self.owned.iter().map(|owned| (owned.first, owned.last)).chain(everything)
     }
 
     /// Whether the group owns `slot`.
@@ -109,37 +129,38 @@ impl State {
         &self.owned
     }
 
-    /// Takes note of a FLUSHALL.
-    pub(crate) fn flush_all(&mut self, at: Timestamp) {
-        self.flushes.push(at);
-        self.trim();
+    /// Records a flush of one database in every range that the group owns.
+    pub(crate) fn flush(&mut self, database: u8, at: Timestamp) {
+        for (first, last) in self.spans().collect::<Vec<_>>() {
+            self.marks.push(Mark { at, database, first, last });
+        }
     }
 
-    /// Takes note of an `Own`: a newer version of a range replaces the older one.
+    /// Takes note of an `Own`: a newer version of a range replaces the older one. A version without
+    /// slots (`first > last`) gives the range up.
     pub(crate) fn own(&mut self, owned: Owned) {
         match self.owned.iter_mut().find(|old| old.range == owned.range) {
             Some(old) if old.version < owned.version => *old = owned,
             Some(_) => {}
             None => self.owned.push(owned),
         }
+        self.owned.retain(|owned| owned.first <= owned.last);
         self.owned.sort_by_key(|owned| owned.range);
+        self.is_founded = true;
     }
 
     /// Moves the safe point up.
     pub(crate) fn move_safe_point(&mut self, at: Timestamp) {
         self.safe_point = self.safe_point.max(at);
-        self.trim();
+        self.marks.trim(self.safe_point);
     }
 
-    /// Keeps of the flushes that every reader has behind it only the last.
-    fn trim(&mut self) {
-        let behind = self.flushes.partition_point(|&flush| flush <= self.safe_point);
-        self.flushes.drain(..behind.saturating_sub(1));
-    }
-
-    /// This state, when of the entry at hand only the commands up to `executed` are.
-    pub(crate) fn within_entry(&self, executed: Timestamp) -> Self {
-        Self { within_entry: true, last: executed, ..self.clone() }
+    /// Whether the marks need their spans stored. If not, their timestamps are enough to rebuild
+    /// them, and the encoding is the one that feature level 0 can read.
+    fn has_spanned_marks(&self) -> bool {
+        let is_whole =
+            |mark: &Mark| mark.database == REDIS_KEYSPACE.id && self.spans().eq([(mark.first, mark.last)]);
+        !self.marks.all().iter().all(is_whole)
     }
 
     /// The bytes of this state.
@@ -147,7 +168,10 @@ impl State {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(128);
         let more = |flag, more| if flag { more } else { 0 };
+        let is_spanned = self.has_spanned_marks();
         let version = VERSION
+            + more(is_spanned, SPANNED)
+            + more(self.is_founded && self.owned.is_empty(), EMPTIED)
             + more(self.within_entry, WITHIN)
             + more(self.copied, COPIED)
             + more(self.hollow, HOLLOW)
@@ -165,9 +189,13 @@ impl State {
             out.extend_from_slice(&word.to_le_bytes());
         }
         out.extend_from_slice(&self.digest.0.to_le_bytes());
-        put_count(&mut out, self.flushes.len());
-        for flush in &self.flushes {
-            out.extend_from_slice(&flush.0.to_le_bytes());
+        put_count(&mut out, self.marks.all().len());
+        for mark in self.marks.all() {
+            out.extend_from_slice(&mark.at.0.to_le_bytes());
+            if is_spanned {
+                out.push(mark.database);
+                out.extend([mark.first.0, mark.last.0].map(u16::to_le_bytes).as_flattened());
+            }
         }
         put_count(&mut out, self.owned.len());
         for owned in &self.owned {
@@ -193,7 +221,7 @@ impl State {
         if !(VERSION..=VERSION_MAX).contains(&version) {
             return Err(error);
         }
-        let mut state = Self::decode_fields(&mut rest).ok_or(error)?;
+        let mut state = Self::decode_fields(&mut rest, version - VERSION).ok_or(error)?;
         state.within_entry = (version - VERSION) & WITHIN != 0;
         state.copied = (version - VERSION) & COPIED != 0;
         state.hollow = (version - VERSION) & HOLLOW != 0;
@@ -201,7 +229,7 @@ impl State {
         if rest.is_empty() && is_configured == state.configuration.is_some() { Ok(state) } else { Err(error) }
     }
 
-    fn decode_fields(rest: &mut &[u8]) -> Option<Self> {
+    fn decode_fields(rest: &mut &[u8], flags: u16) -> Option<Self> {
         let word = |rest: &mut &[u8]| take(rest).map(u64::from_le_bytes);
         let half = |rest: &mut &[u8]| take(rest).map(u16::from_le_bytes);
         let mut state = Self {
@@ -214,13 +242,22 @@ impl State {
             digest: Digest(take(rest).map(u128::from_le_bytes)?),
             ..Self::default()
         };
+        let mut whole_flushes = Vec::new();
         for _ in 0..take(rest).map(u32::from_le_bytes)? {
-            state.flushes.push(Timestamp(word(rest)?));
+            let at = Timestamp(word(rest)?);
+            if flags & SPANNED == 0 {
+                whole_flushes.push(at);
+            } else {
+                let [database] = take(rest)?;
+                state.marks.push(Mark { at, database, first: Slot(half(rest)?), last: Slot(half(rest)?) });
+            }
         }
         for _ in 0..take(rest).map(u32::from_le_bytes)? {
             let (range, version) = (RangeId(word(rest)?), word(rest)?);
             state.owned.push(Owned { range, version, first: Slot(half(rest)?), last: Slot(half(rest)?) });
         }
+        state.is_founded = !state.owned.is_empty() || flags & EMPTIED != 0;
+        whole_flushes.into_iter().for_each(|at| state.flush(REDIS_KEYSPACE.id, at));
         let len = take(rest).map(u32::from_le_bytes)? as usize;
         let (configuration, behind) = rest.split_at_checked(len)?;
         if !configuration.is_empty() {
@@ -258,9 +295,9 @@ mod tests {
             digest: Digest(7),
             ..State::default()
         };
-        state.flush_all(Timestamp(10));
-        state.flush_all(Timestamp(20));
         state.own(Owned { range: RangeId(8), version: 1, first: Slot(0), last: Slot(0x0fff) });
+        state.flush(0, Timestamp(10));
+        state.flush(0, Timestamp(20));
         state
     }
 
@@ -305,8 +342,33 @@ mod tests {
         for (safe_point, forgotten, left) in [(5, 0, 2), (15, 10, 2), (20, 20, 1)] {
             state.move_safe_point(Timestamp(safe_point));
             assert_eq!(state.forgotten(Timestamp(safe_point)), Timestamp(forgotten));
-            assert_eq!(state.flushes.len(), left);
+            assert_eq!(state.marks.all().len(), left);
         }
+    }
+
+    /// A range that arrives keeps its rows, and a range that is split keeps its flushes.
+    #[test]
+    fn a_flush_covers_only_its_database_and_the_slots_owned_at_the_time() {
+        let mut state = sample();
+        state.own(Owned { range: RangeId(8), version: 2, first: Slot(0), last: Slot(99) });
+        state.own(Owned { range: RangeId(9), version: 1, first: Slot(100), last: Slot(0x0fff) });
+        state.own(Owned { range: RangeId(10), version: 1, first: Slot(0x1000), last: Slot(0x1fff) });
+        state.flush(3, Timestamp(30));
+        state.move_safe_point(Timestamp(40));
+        let state = State::decode(&state.encode()).expect("it was just encoded");
+        let floor = |database, slot| state.marks.floor(database, Slot(slot), Timestamp::MAX).0;
+        assert_eq!([floor(0, 5), floor(0, 100), floor(0, 0x1000)], [20, 20, 0]);
+        assert_eq!([floor(3, 5), floor(3, 0x1000), floor(3, 0x2000), floor(1, 5)], [30, 30, 0, 0]);
+        assert_eq!(state.forgotten(Timestamp::MAX), Timestamp::ZERO, "no flush covers the whole group");
+    }
+
+    #[test]
+    fn a_group_that_gave_up_its_last_range_stays_founded() {
+        let mut state = sample();
+        state.own(Owned { range: RangeId(8), version: 2, first: Slot(1), last: Slot(0) });
+        let state = State::decode(&state.encode()).expect("it was just encoded");
+        assert!(state.owned().is_empty() && state.is_founded());
+        assert!(!State::decode(&State::default().encode()).expect("it was just encoded").is_founded());
     }
 
     /// S1: an older version of a range changes nothing.

@@ -1,4 +1,6 @@
+mod hash_model;
 mod model;
+mod operations;
 mod random;
 mod replica;
 
@@ -371,15 +373,15 @@ fn rows_fetched_ahead_are_bounded_in_bytes() {
     replica.apply.submit(entry(replica.next_index().0, 1_000, 0, &commands)).expect("it is the next");
     let mut most = 0;
     while replica.run_once().expect("it can be executed") || replica.step_disk() || !replica.apply.is_idle() {
-        most = most.max(replica.apply.line.fetched_bytes());
+        most = most.max(replica.apply.line.held_bytes());
     }
     assert_eq!(replica.take_replies().len(), 100);
     assert_eq!(replica.apply.metrics().fetched, 100);
-    assert_eq!(replica.apply.line.fetched_bytes(), 0, "all were used");
+    assert_eq!(replica.apply.line.held_bytes(), 0, "all were used");
     assert!((1 << 20..=17 << 20).contains(&most), "{most} bytes were held");
 }
 
-/// O1: a command on many keys holds little of their rows, and reads few at a time.
+/// O1: a command on many keys reads a bounded number of rows at a time.
 #[test]
 fn a_command_on_many_keys_holds_little_of_their_rows() {
     let mut replica = Replica::open(1);
@@ -388,24 +390,34 @@ fn a_command_on_many_keys_holds_little_of_their_rows() {
     let keys = [b"large".as_slice(); 300];
     let delete = Command::Del { keys: crate::List::new(&keys) };
     replica.apply.submit(entry(replica.next_index().0, 200, 0, &[delete])).expect("it is the next");
-    replica.run_once().expect("it is admitted");
-    assert_eq!(replica.apply.metrics().fetched, crate::limits::APPLY_ROWS_IN_FLIGHT as u64);
     let mut most = 0;
     while replica.run_once().expect("it can be executed") || replica.step_disk() || !replica.apply.is_idle() {
-        most = most.max(replica.apply.line.fetched_bytes());
+        most = most.max(replica.tasks());
     }
     assert_eq!(replica.take_replies().pop().map(|(_, reply)| reply), Some(OwnedReply::Plain(Reply::Int(1))));
-    assert!((1..=300 * crate::row::HEAD_BYTES_MAX).contains(&most), "{most} bytes were held");
-    // The next rows are taken for as long as these were, not as what was kept of them.
-    let names: Vec<_> = (0..100).map(|number: u8| [number]).collect();
-    replica.execute(300, 0, &names.iter().map(|name| set(name, b"v")).collect::<Vec<_>>());
+    assert_eq!(most, 1 + crate::limits::APPLY_ROWS_IN_FLIGHT, "the command and its reads");
+}
+
+/// Commands on different keys overlap their disk reads, and commands on one key keep their order.
+#[test]
+fn independent_commands_read_the_disk_at_the_same_time() {
+    let mut replica = Replica::open(4);
+    let names: Vec<_> = (0..250).map(|number: u8| [number]).collect();
+    replica.execute(100, 0, &names.iter().map(|name| set(name, b"v")).collect::<Vec<_>>());
     replica.flush();
-    let appends: Vec<_> =
-        names.iter().map(|name| Command::Append { key: Key::new(name), value: b"x" }).collect();
-    replica.apply.submit(entry(replica.next_index().0, 500, 0, &appends)).expect("it is the next");
-    replica.run_once().expect("some are admitted");
-    let begun = replica.apply.metrics().fetched - 300;
-    assert!((32..=65).contains(&begun), "{begun} are read at once");
+    let appends = names.iter().flat_map(|name| [Command::Append { key: Key::new(name), value: b"x" }; 2]);
+    let appends = entry(replica.next_index().0, 1_000, 0, &appends.collect::<Vec<_>>());
+    replica.apply.submit(appends).expect("it is the next");
+    let mut most = 0;
+    while replica.run_once().expect("it can be executed") || replica.step_disk() || !replica.apply.is_idle() {
+        most = most.max(replica.tasks());
+    }
+    let replies: Vec<_> = replica.take_replies().into_iter().map(|(_, reply)| reply).collect();
+    assert_eq!(
+        replies,
+        [2, 3].repeat(250).into_iter().map(|len| OwnedReply::Plain(Reply::Int(len))).collect::<Vec<_>>()
+    );
+    assert!(most > 32, "at most {most} commands ran at the same time");
 }
 
 /// T12: a BITOP is refused from the same length on, whether its rows are in memory or only their fronts were read.
@@ -562,13 +574,13 @@ fn answers_that_wait_are_bounded_in_bytes() {
     replica.apply.submit(entry(replica.next_index().0, 1_000, 0, &commands)).expect("it is the next");
     let mut most = 0;
     while replica.run_once().expect("it can be executed") || replica.step_disk() || !replica.apply.is_idle() {
-        most = most.max(replica.apply.line.answered_bytes());
+        most = most.max(replica.apply.line.held_bytes());
     }
     let replies = replica.take_replies();
     assert_eq!(replies.len(), 101);
     assert!(replies[1..].iter().all(|(_, reply)| *reply == OwnedReply::Bulk(value.clone())));
     assert!((1 << 20..=17 << 20).contains(&most), "{most} bytes were held");
-    assert_eq!(replica.apply.line.answered_bytes(), 0);
+    assert_eq!(replica.apply.line.held_bytes(), 0);
 }
 
 /// LCS of rows in memory and on the disk, answered at once and in slices; too long a string is not even copied.

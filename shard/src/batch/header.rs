@@ -1,16 +1,19 @@
 //! The fixed header of a batch: every field little endian, at a place that never changes. FORMAT.md gives the table.
 
+use std::ops::RangeInclusive;
+
 use super::BatchError;
 use crate::key::Keyspace;
+use crate::members::Level;
 use crate::{CoreId, NodeId, RangeId, ReplyTo, Timestamp};
 
 /// The first four bytes of a batch, as a little-endian number: "PINB".
 pub const MAGIC: u32 = u32::from_le_bytes(*b"PINB");
 /// The version of the header layout.
 pub const HEADER_VERSION: u8 = 1;
-/// The schema of the bodies that this version writes and understands.
+/// The newest schema of bodies. This version writes it, and reads every one from 1 on.
 pub const SCHEMA_ID: u16 = 1;
-/// The behaviour version that this version executes.
+/// The newest behaviour version. This version writes it, and executes every one from 1 on.
 pub const EXEC_LEVEL: u16 = 1;
 /// Bytes of the header.
 pub const HEADER_BYTES: usize = 136;
@@ -23,6 +26,37 @@ pub enum Kind {
     Commands = 1,
     /// [`Control`]s of the system.
     Control = 2,
+    /// [Operations](crate::operation) of clients.
+    Operations = 3,
+    /// Operations that a leader logs for itself.
+    Maintenance = 4,
+}
+
+impl Kind {
+    /// Whether clients wait for the replies.
+    #[must_use]
+    pub const fn is_answered(self) -> bool {
+        matches!(self, Self::Commands | Self::Operations)
+    }
+
+    /// The feature level that a group needs before it logs such a batch (M1).
+    #[must_use]
+    pub const fn level(self) -> Level {
+        match self {
+            Self::Commands | Self::Control => Level(0),
+            Self::Operations | Self::Maintenance => Level::OPERATIONS,
+        }
+    }
+
+    pub(super) const fn decode(code: u8) -> Option<Self> {
+        match code {
+            1 => Some(Self::Commands),
+            2 => Some(Self::Control),
+            3 => Some(Self::Operations),
+            4 => Some(Self::Maintenance),
+            _ => None,
+        }
+    }
 }
 
 /// Where the replies of a batch go.
@@ -186,25 +220,22 @@ impl Header {
         if found != MAGIC {
             return Err(BatchError::Magic { found });
         }
-        known("header version", get!(bytes, version).into(), HEADER_VERSION.into())?;
+        known("header version", get!(bytes, version).into(), 1..=HEADER_VERSION.into())?;
         let (expected, found) = (crc32c::crc32c(&bytes[..header_crc::AT]), get!(bytes, header_crc));
         if expected != found {
             return Err(BatchError::HeaderCrc { expected, found });
         }
         let header = Self::read(bytes)?;
-        known("schema", header.schema.into(), SCHEMA_ID.into())?;
-        known("exec level", header.exec_level.into(), EXEC_LEVEL.into())?;
-        known("flags", header.flags.into(), 0)?;
-        known("key id", header.key_id.into(), 0)?;
+        known("schema", header.schema.into(), 1..=SCHEMA_ID.into())?;
+        known("exec level", header.exec_level.into(), 1..=EXEC_LEVEL.into())?;
+        known("flags", header.flags.into(), 0..=0)?;
+        known("key id", header.key_id.into(), 0..=0)?;
         Ok(header)
     }
 
     fn read(bytes: &[u8; HEADER_BYTES]) -> Result<Self, BatchError> {
-        let kind = match get!(bytes, kind) {
-            1 => Kind::Commands,
-            2 => Kind::Control,
-            found => return Err(BatchError::Unknown { field: "kind", found: found.into() }),
-        };
+        let code = get!(bytes, kind);
+        let kind = Kind::decode(code).ok_or(BatchError::Unknown { field: "kind", found: code.into() })?;
         Ok(Self {
             kind,
             schema: get!(bytes, schema),
@@ -234,8 +265,8 @@ impl Header {
     }
 }
 
-fn known(field: &'static str, found: u64, known: u64) -> Result<(), BatchError> {
-    if found == known { Ok(()) } else { Err(BatchError::Unknown { field, found }) }
+fn known(field: &'static str, found: u64, known: RangeInclusive<u64>) -> Result<(), BatchError> {
+    if known.contains(&found) { Ok(()) } else { Err(BatchError::Unknown { field, found }) }
 }
 
 impl Origin {

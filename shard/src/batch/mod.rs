@@ -11,6 +11,8 @@
 use crate::command::{Command, Control};
 use crate::key::{REDIS_KEYSPACE, SYSTEM_KEYSPACE};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+use crate::operation::keyspace::Write;
+use crate::operation::{Encode, Operation};
 use crate::{CoreId, Malformed, NodeId};
 
 mod header;
@@ -18,7 +20,7 @@ mod header;
 mod tests;
 
 pub use header::{EXEC_LEVEL, HEADER_BYTES, Header, Kind, MAGIC, Origin, SCHEMA_ID, Stamp};
-use header::{core, count, get, node, slot};
+use header::{core, count, get, kind, node, slot};
 
 /// Why bytes are no batch that this replica can execute. Either way it halts: it never skips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -96,6 +98,12 @@ impl BatchBuf {
         get!(self.bytes, count)
     }
 
+    /// What the body holds.
+    #[must_use]
+    pub fn kind(&self) -> Kind {
+        Kind::decode(get!(self.bytes, kind)).expect("the header was checked or encoded here")
+    }
+
     /// Where replies go.
     #[must_use]
     pub fn origin(&self) -> Origin {
@@ -121,6 +129,7 @@ impl BatchBuf {
 pub struct BatchBuilder {
     bytes: Vec<u8>,
     count: u32,
+    holds_operations: bool,
 }
 
 impl Default for BatchBuilder {
@@ -135,7 +144,7 @@ impl BatchBuilder {
     pub fn reuse(mut bytes: Vec<u8>) -> Self {
         bytes.clear();
         bytes.resize(HEADER_BYTES, 0);
-        Self { bytes, count: 0 }
+        Self { bytes, count: 0, holds_operations: false }
     }
 
     /// Commands so far.
@@ -165,7 +174,33 @@ impl BatchBuilder {
 
     /// Appends a command; answers its number.
     pub fn push(&mut self, command: &Command<'_>) -> u32 {
+        if self.holds_operations {
+            return self.framed(|bytes| Write { command: *command }.encode_into(bytes));
+        }
         self.framed(|bytes| command.archive(bytes))
+    }
+
+    /// Whether [`BatchBuilder::push_operation`] may be called. Commands can follow an operation in
+    /// a batch, but cannot precede the first one.
+    #[must_use]
+    pub const fn takes_operations(&self) -> bool {
+        self.holds_operations || self.is_empty()
+    }
+
+    /// Appends an operation and returns its number.
+    ///
+    /// # Panics
+    /// Unless the builder [takes operations](BatchBuilder::takes_operations).
+    pub fn push_operation(&mut self, operation: Operation<'_>) -> u32 {
+        assert!(self.takes_operations(), "the batch holds commands that are not wrapped as operations");
+        self.holds_operations = true;
+        self.framed(|bytes| bytes.extend_from_slice(operation.bytes()))
+    }
+
+    /// The kind of a client's batch with this content.
+    #[must_use]
+    pub const fn client_kind(&self) -> Kind {
+        if self.holds_operations { Kind::Operations } else { Kind::Commands }
     }
 
     /// Appends a control; answers its number. A batch holds commands or controls, never both.
@@ -191,6 +226,7 @@ impl BatchBuilder {
     pub fn finish(mut self, kind: Kind, origin: Origin) -> BatchBuf {
         assert!(self.count > 0 && self.count as usize <= BATCH_COMMANDS_MAX, "{} commands", self.count);
         assert!(self.bytes.len() <= BATCH_BYTES_MAX, "a batch of {} bytes", self.bytes.len());
+        assert_eq!(self.holds_operations, kind.level() > Kind::Commands.level(), "the body of {kind:?}");
         let body = &self.bytes[HEADER_BYTES..];
         let header = Header {
             kind,
@@ -199,7 +235,7 @@ impl BatchBuilder {
             flags: 0,
             key_id: 0,
             keyspace: match kind {
-                Kind::Commands => REDIS_KEYSPACE,
+                Kind::Commands | Kind::Operations | Kind::Maintenance => REDIS_KEYSPACE,
                 Kind::Control => SYSTEM_KEYSPACE,
             },
             count: self.count,
@@ -279,6 +315,12 @@ impl<'a> Batch<'a> {
     pub fn controls(&self) -> impl Iterator<Item = Result<Control<'a>, BatchError>> + use<'a> {
         assert_eq!(self.header.kind, Kind::Control);
         self.bodies(Control::open)
+    }
+
+    /// The operations in order. The kind must be [`Kind::Operations`] or [`Kind::Maintenance`].
+    pub fn operations(&self) -> impl Iterator<Item = Result<Operation<'a>, BatchError>> + use<'a> {
+        assert!(matches!(self.header.kind, Kind::Operations | Kind::Maintenance));
+        self.bodies(Operation::open)
     }
 
     fn bodies<T, F>(self, open: F) -> impl Iterator<Item = Result<T, BatchError>> + use<'a, T, F>

@@ -116,7 +116,7 @@ pub(crate) fn check(packed: &[u8]) -> Result<(), Malformed> {
 }
 
 /// Bytes that a string has at least, after these operations.
-pub(crate) fn bytes_touched(packed: &[u8]) -> u64 {
+fn bytes_touched(packed: &[u8]) -> u64 {
     let writes = field_operations(packed).filter(FieldOperation::writes);
     writes.map(|operation| operation.last_byte() + 1).max().unwrap_or(0)
 }

@@ -16,21 +16,33 @@ const EXPONENT_MAX: u64 = 100_000;
 
 pub(super) fn incr_by<'r>(row: Option<Row<'r>>, cell: &mut Vec<u8>, delta: &[u8]) -> Done<'r> {
     let old = as_string(row)?.unwrap_or(Row::string(b"0", None));
-    let value = parse(old.value).ok_or(ReplyError::NotAFloat)?;
+    old.encode_head(cell);
+    add(old.value, delta, cell)?;
+    Ok((Write::Put, Reply::Nil))
+}
+
+/// Appends the sum of two numbers, as text, to `out`.
+pub(crate) fn add(value: &[u8], delta: &[u8], out: &mut Vec<u8>) -> Result<(), ReplyError> {
+    let value = parse(value).ok_or(ReplyError::NotAFloat)?;
     let delta = parse(delta).ok_or(ReplyError::NotAFloat)?;
     let sum = value.add_r(delta, Round::NearestTiesToEven).value;
     if !sum.is_finite() {
         return Err(ReplyError::NotFinite);
     }
-    old.encode_head(cell);
-    write(sum, cell);
-    Ok((Write::Put, Reply::Nil))
+    write(sum, out);
+    Ok(())
 }
 
 /// Whether INCRBYFLOAT takes these bytes as a number. Infinity is one.
 #[must_use]
 pub fn is_float(bytes: &[u8]) -> bool {
     parse(bytes).is_some()
+}
+
+/// Whether these bytes are a finite number.
+#[must_use]
+pub fn is_finite_float(bytes: &[u8]) -> bool {
+    parse(bytes).is_some_and(Float::is_finite)
 }
 
 /// The number that these bytes are: as `strtold` of the C library reads them, whole, without spaces before them, not NaN,

@@ -13,7 +13,7 @@ mod string;
 mod tests;
 
 use crate::row::Row;
-use crate::{Command, Key, Reply, ReplyError, Timestamp};
+use crate::{Command, Key, Keyspace, Reply, ReplyError, Timestamp};
 
 /// When a command executes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +22,10 @@ pub(crate) struct Env {
     pub at: Timestamp,
     /// The oracle's wall time, from the header of its batch.
     pub time_ms: u64,
+    /// The keyspace of its keys.
+    pub keyspace: Keyspace,
+    /// The exec level of its batch.
+    pub level: u16,
 }
 
 /// What becomes of the row of a command of one key.
@@ -70,6 +74,18 @@ impl<'a> Command<'a> {
                 Footprint::Many
             }
             Self::FlushAll => Footprint::All,
+        }
+    }
+
+    /// Passes each key that the command names to `each`, including repetitions.
+    pub fn for_each_key(&self, mut each: impl FnMut(Key<'a>)) {
+        match (self.footprint(), self) {
+            (Footprint::One { key, .. }, _) => each(key),
+            (_, Self::MSet { pairs, .. }) => pairs.pairs().for_each(|(key, _)| each(key)),
+            (_, Self::Del { keys } | Self::Transfer { keys, .. } | Self::BitOp { keys, .. }) => {
+                keys.keys().for_each(each);
+            }
+            _ => {}
         }
     }
 }

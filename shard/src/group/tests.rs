@@ -116,7 +116,12 @@ fn no_read_looks_below_the_safe_point() {
     let (read, to) =
         (Read::Get { key: Key::new(b"k") }, ReplyTo { core: crate::CoreId(0), slot: 0, index: 0 });
     for (number, placed) in [(0, Some(group.last_place)), (1, None)] {
-        group.waiting.push(&read, to, Wait { batch: BatchNumber(number), position: None, placed }, Mono(0));
+        group.waiting.push(
+            &read,
+            to,
+            Wait { batch: BatchNumber(number), position: None, at: None, placed },
+            Mono(0),
+        );
     }
     group.refuse_pending(Mono(1), ReplyError::Overloaded, &mut nobody);
     let mut replies = Vec::new();

@@ -95,6 +95,8 @@ pub(crate) struct Due<'a> {
     pub to: ReplyTo,
     /// What to see; `None` is what is published.
     pub point: Option<Point>,
+    /// The snapshot that the reader chose, which takes precedence over `point`.
+    pub at: Option<Timestamp>,
 }
 
 /// What a read waits for.
@@ -106,6 +108,8 @@ pub(crate) struct Wait {
     pub position: Option<u32>,
     /// Where the batch went, if that is known.
     pub placed: Option<Place>,
+    /// The snapshot that the reader chose, if it did.
+    pub at: Option<Timestamp>,
 }
 
 #[derive(Debug)]
@@ -113,6 +117,7 @@ struct Waiting {
     batch: BatchNumber,
     position: Option<u32>,
     placed: Option<Place>,
+    at: Option<Timestamp>,
     to: ReplyTo,
     since: Mono,
     end: usize,
@@ -141,7 +146,7 @@ impl WaitingReads {
 
     /// Adds a read that waits for `batch`, to be read at `position` of it.
     pub fn push(&mut self, read: &Read<'_>, to: ReplyTo, wait: Wait, since: Mono) {
-        let Wait { batch, position, placed } = wait;
+        let Wait { batch, position, placed, at } = wait;
         assert!(self.queue.back().is_none_or(|last| last.batch <= batch), "reads wait in order");
         if placed.is_some() {
             assert_eq!(self.placed, self.queue.len(), "batches are placed in order");
@@ -149,7 +154,7 @@ impl WaitingReads {
         }
         read.archive(&mut self.archives);
         let end = self.archives.len();
-        self.queue.push_back(Waiting { batch, position, placed, to, since, end });
+        self.queue.push_back(Waiting { batch, position, placed, at, to, since, end });
     }
 
     /// Tells where `batch` went. Batches are placed in order.
@@ -191,7 +196,7 @@ impl WaitingReads {
         let start = std::mem::replace(&mut self.start, first.end);
         let archive = &self.archives[start..first.end];
         let read = Read::open(archive).expect("it was archived here");
-        Due { read, to: first.to, point }
+        Due { read, to: first.to, point, at: first.at }
     }
 
     /// Gives memory back when nothing waits. Called once a turn.
@@ -228,7 +233,7 @@ mod tests {
     fn push(reads: &mut WaitingReads, index: u8, batch: u64, position: Option<u32>, placed: Option<Place>) {
         let name = [index; 3];
         let read = Read::Get { key: Key::new(&name) };
-        let wait = Wait { batch: BatchNumber(batch), position, placed };
+        let wait = Wait { batch: BatchNumber(batch), position, placed, at: None };
         reads.push(&read, to(index.into()), wait, Mono(u64::from(index)));
     }
 

@@ -7,7 +7,7 @@ use super::{Groups, Member};
 use crate::clock::Stored;
 use crate::group::Standing;
 use crate::layout::GroupSpec;
-use crate::limits::{HEARTBEAT_TICKS, TICK_MS};
+use crate::limits::{HEARTBEAT_TICKS, TICK_MS, WATCH_HOLD_MS};
 use crate::storage::LogPoint;
 use crate::{
     BatchBuilder, CATALOG_GROUP, CLOCK_GROUP, Control, FIRST_DATA_GROUP, GroupId, Key, Kind, Origin, RangeId,
@@ -29,6 +29,8 @@ pub(super) struct Duties {
     set_up: SetUp,
     safe_point: SafePoint,
     safe_point_ms: u64,
+    /// Until then, an EXEC may need to know that a watched key has stayed absent.
+    held_until: Mono,
     /// Somebody asked for a flush while one was under way.
     pub flushes_again: bool,
 }
@@ -60,7 +62,7 @@ impl Duties {
             CLOCK_GROUP => SetUp::Done,
             _ => SetUp::Own,
         };
-        Self { set_up, safe_point: SafePoint::Idle, safe_point_ms, flushes_again: false }
+        Self { set_up, safe_point: SafePoint::Idle, safe_point_ms, held_until: Mono(0), flushes_again: false }
     }
 
     pub fn is_set_up(&self) -> bool {
@@ -96,6 +98,10 @@ impl Member {
 impl Groups {
     /// Does what is due for a group that leads.
     pub(super) fn perform_duties(&mut self, at: usize) {
+        // Among other nodes the ticks do this.
+        if !self.peers.has_company() {
+            self.follow_members(at);
+        }
         let member = &mut self.members[at];
         if !member.group.leads_ready() || member.group.id == CLOCK_GROUP || self.wal.writable().is_err() {
             return;
@@ -122,6 +128,7 @@ impl Groups {
                 self.move_safe_point(at);
                 if id >= FIRST_DATA_GROUP {
                     self.reap(at);
+                    self.collect_garbage(at);
                 }
             }
         }
@@ -132,7 +139,11 @@ impl Groups {
         let member = &mut self.members[at];
         let published = member.group.machine.apply.published();
         let written = member.group.take_written();
-        let next = now.plus_millis(member.duties.safe_point_ms);
+        if member.group.machine.apply.lookups().watched_absent_key.take() {
+            member.duties.held_until = now.plus_millis(WATCH_HOLD_MS);
+        }
+        // A mark may lie above the snapshot of an earlier WATCH, but never above that of a later one.
+        let next = now.plus_millis(member.duties.safe_point_ms).max(member.duties.held_until);
         match member.duties.safe_point {
             SafePoint::Idle if written => {
                 member.duties.safe_point = SafePoint::Marked { at: published, due: next };
@@ -226,9 +237,11 @@ impl Groups {
                 member.flushed = index;
                 self.wal.append_first(member.group.id, index.next(), term);
             }
+            let withholds_space =
+                member.group.standing == Standing::Sound && member.group.machine.apply.follow_flushes();
             let tree = member.group.machine.apply.tree();
             if !member.is_sealing()
-                && (std::mem::take(&mut member.duties.flushes_again) || tree.should_seal())
+                && (std::mem::take(&mut member.duties.flushes_again) || tree.should_seal() || withholds_space)
             {
                 self.request_seal(at);
             }

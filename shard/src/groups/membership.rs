@@ -197,7 +197,11 @@ impl Groups {
     pub(super) fn look_at_members(&mut self) {
         if self.peers.follow_register() {
             // Groups that lead alone have not ticked so far.
-            self.peers.get_company(self.now.mono);
+            if self.peers.members.has_others_than(self.layout.replica()) {
+                self.peers.get_company(self.now.mono);
+            } else {
+                (0..self.members.len()).for_each(|at| self.mark(at));
+            }
             self.wake_all();
         }
     }

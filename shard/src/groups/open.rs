@@ -139,7 +139,10 @@ impl Groups {
         let is_alone = |Member { group, .. }: &Member| {
             group.configuration.is_alone(layout.replica()) && !group.lacks_rows()
         };
-        if peers.members.version > 0 || !layout.began_alone() || !members.iter().all(is_alone) {
+        if peers.members.has_others_than(layout.replica())
+            || !layout.began_alone()
+            || !members.iter().all(is_alone)
+        {
             peers.get_company(now.mono);
             remove_leftovers(&disk, &ids).await;
         }
@@ -331,6 +334,7 @@ impl Opening<'_> {
             voted: Position::default(),
             duties: Duties::new(id, options.safe_point_ms, is_alone),
             sweep: super::reap::Sweep::default(),
+            collector: super::collect::Collector::default(),
             snapshots: Snapshots::default(),
             led: Led::default(),
             alarm: None,
@@ -386,8 +390,13 @@ impl Opening<'_> {
 
     /// Whether nobody else had anything of a group, or was about to, at any entry that was found.
     fn is_alone(&self, id: GroupId, state: &State, found: &RecoveredGroup) -> bool {
-        let changes = |entry: &pinion_wal::Entry| entry.kind != EntryType::EntryNormal as u8;
-        self.configuration(id, state).is_alone(self.layout.replica()) && !found.entries.iter().any(changes)
+        let is_alone = |configuration: Configuration| configuration.is_alone(self.layout.replica());
+        // A lone node changes its configuration too, to raise the feature level.
+        let stays_alone = |entry: &pinion_wal::Entry| {
+            entry.kind == EntryType::EntryNormal as u8
+                || Configuration::decode(&entry.data).is_some_and(is_alone)
+        };
+        is_alone(self.configuration(id, state)) && found.entries.iter().all(stays_alone)
     }
 }
 

@@ -12,7 +12,7 @@ use pinion_wal::Mono;
 use pinion_wal::task::{Class, Spawner};
 
 use super::Groups;
-use crate::apply::Apply;
+use crate::apply::{Apply, FlushMarks};
 use crate::key::{REDIS_KEYSPACE, RowKind, ScanPosition, decode_row};
 use crate::limits::{PAGE_BYTES_MAX, REAP_PAUSE_MS, REAP_ROWS, REAP_WAIT_MS_MAX};
 use crate::{Control, List, Row, Timestamp};
@@ -62,6 +62,7 @@ impl Groups {
     pub fn set_reaping(&mut self, on: bool) {
         for at in 0..self.members.len() {
             self.members[at].sweep.paused = !on;
+            self.members[at].collector.is_paused = !on;
             self.mark(at);
         }
     }
@@ -85,11 +86,11 @@ impl Groups {
             sweep.earliest = None;
         }
         sweep.looking = true;
-        let (tree, forgotten) = (apply.tree().clone(), apply.state().forgotten(Timestamp::MAX));
+        let (tree, marks) = (apply.tree().clone(), apply.state().marks().clone());
         let time_ms = member.group.read_time(time_ms);
         let (found, cursor, spawner) = (sweep.found.clone(), sweep.cursor, self.spawner.clone());
         self.spawner.spawn(Class::Background, async move {
-            *found.borrow_mut() = Some(look(&tree, &spawner, forgotten, time_ms, cursor).await);
+            *found.borrow_mut() = Some(look(&tree, &spawner, &marks, time_ms, cursor).await);
         });
     }
 
@@ -114,9 +115,9 @@ impl Groups {
     }
 }
 
-/// Looks through a page of the newest rows, without those that a FLUSHALL has `forgotten`. A row that cannot be read
+/// Looks through a page of the newest rows, without those that a FLUSHALL hides. A row that cannot be read
 /// ends the sweep: reads of clients report it. If the disk has failed, there will be another.
-async fn look(tree: &Tree, spawner: &Spawner, forgotten: Timestamp, time_ms: u64, cursor: u64) -> Page {
+async fn look(tree: &Tree, spawner: &Spawner, marks: &FlushMarks, time_ms: u64, cursor: u64) -> Page {
     let from = ScanPosition(cursor).first_row(REDIS_KEYSPACE);
     let to = [REDIS_KEYSPACE.kind, REDIS_KEYSPACE.id + 1];
     let mut rows = tree.cursor(KeyRange { from: &from, to: Some(&to) }, Timestamp::MAX);
@@ -140,7 +141,8 @@ async fn look(tree: &Tree, spawner: &Spawner, forgotten: Timestamp, time_ms: u64
         bytes += row.value.len();
         last = Some(parts.position);
         let expiry_ms = Row::decode(row.value).ok().and_then(|row| row.expiry_ms);
-        if let Some(expiry) = expiry_ms.filter(|_| row.at > forgotten) {
+        let floor = marks.floor(parts.keyspace.id, parts.position.slot(), Timestamp::MAX);
+        if let Some(expiry) = expiry_ms.filter(|_| row.at >= floor) {
             page.earliest = Some(page.earliest.map_or(expiry, |known| known.min(expiry)));
             if time_ms > expiry {
                 bytes += raw.len();

@@ -5,7 +5,6 @@
 //! will look at: the versions that it sees are dropped once the safe point has passed it, and FLUSHALL drops tables at once.
 
 mod glob;
-mod many;
 mod page;
 mod subsequence;
 
@@ -18,20 +17,20 @@ use pinion_lsm::{Get, Hint, Probe, Tree};
 use pinion_wal::task::Spawner;
 
 pub use glob::glob_matches;
-use many::{Many, Wanted};
 use page::Page;
-use subsequence::Common;
+pub(crate) use subsequence::longest_common_subsequence;
 
-use crate::apply::{Apply, Lookups, Place, live};
+use crate::apply::{Apply, FlushMarks, Lookups, Place, live};
+use crate::batch::EXEC_LEVEL;
 use crate::execute::number::parse_int;
-use crate::execute::{as_string, bits, fields};
+use crate::execute::{Env, as_string, bits, fields};
 use crate::key::{REDIS_KEYSPACE, RowKind};
+use crate::operation::{Program, hash};
+use crate::part::{array_items, reply_of};
 use crate::reply::OwnedReply;
 use crate::row::{Row, RowError};
-use crate::{
-    Key, LcsAnswer, List, ObjectField, Read, Replies, Reply, ReplyError, ReplyTo, Timestamp, TypeFilter,
-    ValueType,
-};
+use crate::tx::{self, Interrupt, Tx};
+use crate::{Key, ObjectField, Read, Replies, Reply, ReplyError, ReplyTo, Timestamp, TypeFilter, ValueType};
 
 /// A read whose key is encoded and whose memory is asked for. Prepare all reads of a turn, touch all until
 /// none wants more, then answer all.
@@ -70,19 +69,33 @@ impl PendingRead {
         Self(Box::pin(read))
     }
 
-    fn failed(error: RowError) -> Self {
+    fn failed(error: impl Into<ReadFailure>) -> Self {
         Self::new(std::future::ready(Err(error.into())))
     }
 
+    /// A read that runs in a transaction context.
+    fn transaction(tx: Tx, read: &Read<'_>) -> Self {
+        let mut archive = Vec::new();
+        read.archive(&mut archive);
+        Self::new(async move {
+            let read = Read::open(&archive).expect("it was just archived");
+            match tx.run(Program::Read(read)).await {
+                Ok(outcome) => Ok(owned_reply(&read, outcome.reply)),
+                Err(Interrupt::Failed(failure)) => Err(failure),
+                Err(other) => unreachable!("{other:?} in a task without a reservation"),
+            }
+        })
+    }
+
     /// A read of one key, whose row the disk has.
-    fn one(snapshot: Snapshot, read: &Read<'_>, probe: Probe) -> Self {
+    fn one(snapshot: Snapshot, floor: Timestamp, read: &Read<'_>, probe: Probe) -> Self {
         let mut archive = Vec::new();
         read.archive(&mut archive);
         Self::new(async move {
             let read = Read::open(&archive).expect("it was just archived");
             let found = snapshot.tree.read(probe).await?;
             let row = match &found {
-                Some((at, cell)) => live(*at, cell.borrow(), snapshot.forgotten, snapshot.time_ms)?,
+                Some((at, cell)) => live(*at, cell.borrow(), floor, snapshot.time_ms)?,
                 None => None,
             };
             snapshot.lookups.note(row.is_some());
@@ -106,7 +119,7 @@ struct Snapshot {
     spawner: Spawner,
     at: Timestamp,
     time_ms: u64,
-    forgotten: Timestamp,
+    marks: FlushMarks,
     lookups: Rc<Lookups>,
 }
 
@@ -114,7 +127,7 @@ impl Apply {
     /// Encodes the key of a read and asks for the first memory it will look at.
     #[inline]
     pub fn prepare<'a>(&self, read: Read<'a>) -> Prepared<'a> {
-        let place = one_key(&read).map(|key| Place::new(REDIS_KEYSPACE, &key));
+        let place = read.single_key().map(|key| Place::new(REDIS_KEYSPACE, &key));
         if let Some(place) = &place {
             self.tree().prefetch_slot(place.hash);
         }
@@ -141,15 +154,15 @@ impl Apply {
         out: &mut impl Replies,
     ) -> Option<PendingRead> {
         debug_assert!(at <= self.published() && at >= self.state().safe_point);
-        if let Some(slot) = self.not_owned(&prepared.read) {
-            out.reply(to, Reply::Error(ReplyError::Moved { slot }));
-            return None;
-        }
-        let forgotten = self.state().forgotten(at);
-        if let Some(place) = &prepared.place {
+        if let (Some(place), Some(key)) = (&prepared.place, prepared.read.single_key()) {
+            if !self.state().owns(key.slot()) {
+                out.reply(to, Reply::Error(ReplyError::Moved { slot: key.slot().0 }));
+                return None;
+            }
+            let floor = self.state().marks().floor(REDIS_KEYSPACE.id, key.slot(), at);
             let mut failed = None;
             let got = self.tree().get(&place.row, place.hash, at, |version, cell| {
-                match live(version, cell, forgotten, time_ms) {
+                match live(version, cell, floor, time_ms) {
                     Ok(row) => {
                         self.lookups().note(row.is_some());
                         tell_one(&prepared.read, row, time_ms, |answer| out.reply(to, answer));
@@ -168,26 +181,35 @@ impl Apply {
                     return Some(PendingRead::failed(error));
                 }
                 (Get::OnDisk(probe), None) => {
-                    let snapshot = self.snapshot(at, time_ms, forgotten);
-                    return Some(PendingRead::one(snapshot, &prepared.read, probe));
+                    return Some(PendingRead::one(self.snapshot(at, time_ms), floor, &prepared.read, probe));
                 }
             }
         }
-        let snapshot = self.snapshot(at, time_ms, forgotten);
-        match prepared.read {
-            Read::MGet { keys } => snapshot.many(Wanted::Values, keys, to, out),
-            Read::Exists { keys } => snapshot.many(Wanted::Presence, keys, to, out),
-            Read::Lcs { keys, answer } => snapshot.common(keys, answer, to, out),
+        self.read_rows(&prepared.read, at, time_ms, to, out)
+    }
+
+    /// Answers a read that looks at more than one row.
+    #[inline(never)]
+    fn read_rows(
+        &self,
+        read: &Read<'_>,
+        at: Timestamp,
+        time_ms: u64,
+        to: ReplyTo,
+        out: &mut impl Replies,
+    ) -> Option<PendingRead> {
+        let snapshot = || self.snapshot(at, time_ms);
+        match *read {
             Read::Scan { cursor, count, pattern, kind } => {
-                let (page, pattern) = (Page::pin(snapshot, cursor), pattern.to_vec());
+                let (page, pattern) = (Page::pin(snapshot(), cursor), pattern.to_vec());
                 Some(PendingRead::new(async move { page.scan(count, &pattern, kind).await }))
             }
             Read::DbSize { cursor, count } => {
-                let page = Page::pin(snapshot, cursor);
+                let page = Page::pin(snapshot(), cursor);
                 Some(PendingRead::new(async move { page.db_size(count).await }))
             }
             Read::InSlot { slot, cursor, count, keys } => {
-                let page = Page::pin_slot(snapshot, cursor, slot);
+                let page = Page::pin_slot(snapshot(), cursor, slot);
                 Some(PendingRead::new(async move {
                     if keys {
                         page.scan(count, b"", TypeFilter::Any).await
@@ -201,48 +223,61 @@ impl Apply {
                 out.reply(to, Reply::Nil);
                 None
             }
-            _ => unreachable!("{:?} has one key and was answered", prepared.read),
+            _ => self.transact(read, at, time_ms, to, out),
         }
     }
 
-    fn snapshot(&self, at: Timestamp, time_ms: u64, forgotten: Timestamp) -> Snapshot {
+    /// Runs a read in a transaction context: on the stack if it can, else as a task.
+    fn transact(
+        &self,
+        read: &Read<'_>,
+        at: Timestamp,
+        time_ms: u64,
+        to: ReplyTo,
+        out: &mut impl Replies,
+    ) -> Option<PendingRead> {
+        let program = Program::Read(*read);
+        if let Some(redirect) = self.redirect(&program) {
+            out.reply(to, redirect);
+            return None;
+        }
+        let env = Env { at, time_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL };
+        self.lookups().transactions.update(|count| count + 1);
+        let seed = at.0 ^ self.lookups().transactions.get().rotate_left(32);
+        let context = || tx::Context { is_logged: false, seed, ..self.context(&env) };
+        match Tx::run_now(context(), None, program) {
+            Ok(outcome) => match flat_items(read, &outcome.reply) {
+                Some((count, items)) => {
+                    std::iter::once(Reply::Array(count)).chain(items).for_each(|item| out.reply(to, item))
+                }
+                None => out.reply(to, reply_of(&outcome.reply)),
+            },
+            Err(Interrupt::Failed(failure)) => return Some(PendingRead::failed(failure)),
+            Err(_) => return Some(PendingRead::transaction(Tx::pinned(context(), None), read)),
+        }
+        None
+    }
+
+    fn snapshot(&self, at: Timestamp, time_ms: u64) -> Snapshot {
         let (tree, spawner, lookups) = (self.tree().clone(), self.spawner().clone(), self.lookups().clone());
-        Snapshot { tree, spawner, at, time_ms, forgotten, lookups }
-    }
-
-    /// A slot of the read that the group does not own.
-    #[inline]
-    fn not_owned(&self, read: &Read<'_>) -> Option<u16> {
-        let state = self.state();
-        match (one_key(read), read) {
-            (Some(key), _) => (!state.owns(key.slot())).then_some(key.slot().0),
-            (None, Read::MGet { keys } | Read::Exists { keys } | Read::Lcs { keys, .. }) => {
-                keys.keys().find(|key| !state.owns(key.slot())).map(|key| key.slot().0)
-            }
-            (None, _) => None,
-        }
+        Snapshot { tree, spawner, at, time_ms, marks: self.state().marks().clone(), lookups }
     }
 }
 
-const fn one_key<'a>(read: &Read<'a>) -> Option<Key<'a>> {
-    match *read {
-        Read::Get { key }
-        | Read::StrLen { key }
-        | Read::GetRange { key, .. }
-        | Read::Type { key }
-        | Read::Ttl { key, .. }
-        | Read::GetBit { key, .. }
-        | Read::Object { key, .. }
-        | Read::BitField { key, .. }
-        | Read::BitCount { key, .. }
-        | Read::BitPos { key, .. } => Some(key),
-        Read::MGet { .. }
-        | Read::Exists { .. }
-        | Read::Lcs { .. }
-        | Read::Scan { .. }
-        | Read::DbSize { .. }
-        | Read::InSlot { .. }
-        | Read::Copies => None,
+/// The items of a reply that is delivered item by item. That is how MGET replies, so that the
+/// client's core can merge the replies of several groups.
+fn flat_items<'r>(read: &Read<'_>, reply: &'r [u8]) -> Option<(u32, impl Iterator<Item = Reply<'r>>)> {
+    let Read::MGet { keys } = read else { return None };
+    Some((keys.len() as u32, array_items(reply)?))
+}
+
+fn owned_reply(read: &Read<'_>, reply: Vec<u8>) -> OwnedReply {
+    if let Some((_, items)) = flat_items(read, &reply) {
+        return OwnedReply::Array(items.map(OwnedReply::from).collect());
+    }
+    match reply_of(&reply) {
+        Reply::Nested(_) => OwnedReply::Nested(reply),
+        scalar => scalar.into(),
     }
 }
 
@@ -262,8 +297,11 @@ pub fn encoding(value: &[u8]) -> &'static str {
 fn object(key: &Key<'_>, row: &Row<'_>, field: ObjectField) -> Reply<'static> {
     /// The oracle holds whole numbers below this once.
     const SHARED: i64 = 10_000;
-    let number = parse_int(row.value);
+    let number = parse_int(row.value).filter(|_| row.kind == ValueType::String);
     match field {
+        ObjectField::Encoding if row.kind == ValueType::Hash => {
+            Reply::Bulk(if row.generation.is_some() { b"hashtable" } else { b"listpack" })
+        }
         ObjectField::Encoding => Reply::Bulk(encoding(row.value).as_bytes()),
         ObjectField::Memory => Reply::Int(row_bytes(key, row) as i64),
         ObjectField::RefCount if number.is_some_and(|number| (0..SHARED).contains(&number)) => {
@@ -276,7 +314,12 @@ fn object(key: &Key<'_>, row: &Row<'_>, field: ObjectField) -> Reply<'static> {
 
 /// Hands the answer to a read of one key to `told`.
 #[inline]
-fn tell_one<R>(read: &Read<'_>, row: Option<Row<'_>>, time_ms: u64, told: impl FnOnce(Reply<'_>) -> R) -> R {
+pub(crate) fn tell_one<R>(
+    read: &Read<'_>,
+    row: Option<Row<'_>>,
+    time_ms: u64,
+    told: impl FnOnce(Reply<'_>) -> R,
+) -> R {
     let Read::BitField { fields, .. } = read else { return told(answer_one(read, row, time_ms)) };
     match as_string(row) {
         Ok(row) => {
@@ -325,6 +368,7 @@ fn answer_one<'r>(read: &Read<'_>, row: Option<Row<'r>>, time_ms: u64) -> Reply<
         | Read::Scan { .. }
         | Read::DbSize { .. }
         | Read::InSlot { .. }
+        | Read::Operation { .. }
         | Read::Copies => {
             panic!("{read:?} has not one key")
         }
@@ -339,7 +383,12 @@ const ROW_OVERHEAD_BYTES: usize = 24 + 8 + 12;
 fn row_bytes(key: &Key<'_>, row: &Row<'_>) -> usize {
     let mut head = Vec::new();
     row.encode_head(&mut head);
-    key.row(REDIS_KEYSPACE, RowKind::Metadata).len() + head.len() + row.value.len() + ROW_OVERHEAD_BYTES
+    let empty_row_bytes = key.row(REDIS_KEYSPACE, RowKind::Metadata).len() + ROW_OVERHEAD_BYTES;
+    let element_bytes = match row.kind {
+        ValueType::String => 0,
+        ValueType::Hash => hash::element_bytes(row, empty_row_bytes + size_of::<Timestamp>()),
+    };
+    empty_row_bytes + head.len() + row.value.len() + element_bytes as usize
 }
 
 /// The bytes from `start` to `end`, both included; negative ones count from the end.
@@ -377,83 +426,6 @@ fn ttl(row: Option<Row<'_>>, in_millis: bool, absolute: bool, time_ms: u64) -> i
     let millis = if absolute { expiry } else { expiry.saturating_sub(time_ms) };
     let millis = i64::try_from(millis).unwrap_or(i64::MAX);
     if in_millis { millis } else { millis.saturating_add(500) / 1000 }
-}
-
-impl Snapshot {
-    fn try_row<R>(
-        &self,
-        key: &Key<'_>,
-        see: impl FnOnce(Option<Row<'_>>) -> R,
-    ) -> Result<Result<R, RowError>, Probe> {
-        let place = Place::new(REDIS_KEYSPACE, key);
-        let mut see = Some(see);
-        let mut once = |row: Option<Row<'_>>| see.take().expect("a row is seen once")(row);
-        let got = self.tree.get(&place.row, place.hash, self.at, |at, cell| {
-            live(at, cell, self.forgotten, self.time_ms).map(&mut once)
-        });
-        match got {
-            Get::Found(seen) => Ok(seen),
-            Get::Absent => Ok(Ok(once(None))),
-            Get::OnDisk(probe) => Err(probe),
-        }
-    }
-
-    /// Answers a read of several keys, or pins their rows.
-    fn many(
-        self,
-        wanted: Wanted,
-        keys: List<'_>,
-        to: ReplyTo,
-        out: &mut impl Replies,
-    ) -> Option<PendingRead> {
-        match Many::pin(&self, wanted, keys).map(Many::in_memory) {
-            Ok(Ok(reply)) => {
-                reply.deliver(to, out);
-                None
-            }
-            Ok(Err(many)) => {
-                let mut archive = Vec::new();
-                Read::MGet { keys }.archive(&mut archive);
-                Some(PendingRead::new(async move {
-                    let Ok(Read::MGet { keys }) = Read::open(&archive) else { unreachable!("just archived") };
-                    many.read(&self, keys).await
-                }))
-            }
-            Err(error) => Some(PendingRead::failed(error)),
-        }
-    }
-
-    /// Answers what two strings have in common: at once, when they are short and in memory.
-    fn common(
-        self,
-        keys: List<'_>,
-        answer: LcsAnswer,
-        to: ReplyTo,
-        out: &mut impl Replies,
-    ) -> Option<PendingRead> {
-        let spawner = self.spawner.clone();
-        let read = match Many::pin(&self, Wanted::Comparable, keys).map(Many::in_memory) {
-            Ok(Ok(read)) => read,
-            Ok(Err(many)) => {
-                let mut archive = Vec::new();
-                Read::MGet { keys }.archive(&mut archive);
-                return Some(PendingRead::new(async move {
-                    let Ok(Read::MGet { keys }) = Read::open(&archive) else { unreachable!("just archived") };
-                    match Common::of(many.read(&self, keys).await?, answer) {
-                        Ok(common) => common.find_slowly(&spawner).await,
-                        Err(refused) => Ok(refused),
-                    }
-                }));
-            }
-            Err(error) => return Some(PendingRead::failed(error)),
-        };
-        match Common::of(read, answer) {
-            Ok(common) if common.is_short() => common.find().deliver(to, out),
-            Ok(common) => return Some(PendingRead::new(async move { common.find_slowly(&spawner).await })),
-            Err(refused) => refused.deliver(to, out),
-        }
-        None
-    }
 }
 
 #[cfg(test)]

@@ -50,6 +50,7 @@ impl Page {
             let typed = match kind {
                 TypeFilter::Any => true,
                 TypeFilter::String => found == ValueType::String,
+                TypeFilter::Hash => found == ValueType::Hash,
                 TypeFilter::Other => false,
             };
             typed && (pattern.is_empty() || glob_matches(pattern, raw))
@@ -97,7 +98,8 @@ impl Page {
             }
             last = Some(parts.position);
             let cell = pinion_lsm::Cell::Inline(row.value);
-            match live(row.at, cell, snapshot.forgotten, snapshot.time_ms)? {
+            let floor = snapshot.marks.floor(parts.keyspace.id, parts.position.slot(), snapshot.at);
+            match live(row.at, cell, floor, snapshot.time_ms)? {
                 Some(value) => {
                     bytes += visit(&mut raw, value.kind);
                     found += 1;

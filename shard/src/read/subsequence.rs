@@ -13,38 +13,68 @@
 
 use pinion_wal::task::Spawner;
 
-use super::ReadFailure;
 use crate::limits::{LCS_AT_ONCE_NUMBERS, LCS_BYTES_MAX, LCS_NUMBERS_MAX};
 use crate::part::Part;
 use crate::reply::OwnedReply;
-use crate::{LcsAnswer, Reply, ReplyError};
+use crate::tx::{Done, Need, Tx};
+use crate::{LcsAnswer, List, Reply, ReplyError, ValueType};
 
 /// Words of rows that are computed between two offers to let other tasks run.
 const WORDS_PER_PACE: usize = 4096;
 
+/// LCS of the first two keys.
+pub(crate) async fn longest_common_subsequence(tx: &mut Tx, keys: List<'_>, answer: LcsAnswer) -> Done {
+    let mut strings = Vec::new();
+    tx.find_each(keys.keys().take(2), Need::Prefix(LCS_BYTES_MAX + 1), |tx, _, found| {
+        let row = found.live()?;
+        tx.count_lookup(row.is_some());
+        if row.is_some_and(|row| row.kind != ValueType::String) {
+            return Err(ReplyError::NotStrings.into());
+        }
+        strings.push(
+            row.map_or_else(Vec::new, |row| row.value[..row.value.len().min(LCS_BYTES_MAX + 1)].to_vec()),
+        );
+        Ok(())
+    })
+    .await?;
+    let mut strings = strings.into_iter();
+    let common = Common::of(strings.next().unwrap_or_default(), strings.next().unwrap_or_default(), answer)?;
+    let reply = if common.is_short() {
+        common.find()
+    } else {
+        let spawner = tx.long_work()?;
+        // A logged command must not be refused for the load of one replica.
+        let _turn = match tx.context().is_logged {
+            true => tx.reserve(common.numbers() / 8).map(|()| None)?,
+            false => Some(spawner.alone().await.ok_or(ReplyError::Overloaded)?),
+        };
+        common.find_slowly(&spawner).await
+    };
+    tx.forward(match &reply {
+        OwnedReply::Plain(reply) => *reply,
+        OwnedReply::Bulk(text) => Reply::Bulk(text),
+        OwnedReply::Nested(runs) => Reply::Nested(runs),
+        other => unreachable!("LCS does not reply with {other:?}"),
+    })
+}
+
 /// Two strings whose longest common subsequence is asked for.
 #[derive(Debug)]
-pub(super) struct Common {
+struct Common {
     a: Vec<u8>,
     b: Vec<u8>,
     answer: LcsAnswer,
 }
 
 impl Common {
-    /// Of what was read of two keys; or the answer, when that is an error.
-    pub(super) fn of(read: OwnedReply, answer: LcsAnswer) -> Result<Self, OwnedReply> {
-        let OwnedReply::Array(values) = read else { return Err(read) };
-        let mut values = values.into_iter().map(|value| match value {
-            OwnedReply::Bulk(value) => value,
-            _ => Vec::new(),
-        });
-        let [a, b] = [values.next(), values.next()].map(Option::unwrap_or_default);
+    /// Refuses strings that are too long to compare.
+    fn of(a: Vec<u8>, b: Vec<u8>, answer: LcsAnswer) -> Result<Self, ReplyError> {
         let common = Self { a, b, answer };
         let bounded = common.a.len().max(common.b.len()) <= LCS_BYTES_MAX;
         if bounded && common.numbers() <= LCS_NUMBERS_MAX {
             return Ok(common);
         }
-        Err(OwnedReply::Plain(Reply::Error(ReplyError::TooLongToCompare)))
+        Err(ReplyError::TooLongToCompare)
     }
 
     const fn numbers(&self) -> usize {
@@ -52,28 +82,25 @@ impl Common {
     }
 
     /// Whether it takes no longer than other reads do.
-    pub(super) const fn is_short(&self) -> bool {
+    const fn is_short(&self) -> bool {
         self.numbers() <= LCS_AT_ONCE_NUMBERS
     }
 
     /// The answer, at once.
-    pub(super) fn find(&self) -> OwnedReply {
+    fn find(&self) -> OwnedReply {
         let mut rows = Rows::new(&self.a, &self.b, self.keeps_rows());
         self.a.iter().for_each(|&byte| rows.push(byte));
         self.told(&rows)
     }
 
-    /// The answer, in slices, when no other long one is under way on this core.
-    pub(super) async fn find_slowly(&self, spawner: &Spawner) -> Result<OwnedReply, ReadFailure> {
-        let Some(_alone) = spawner.alone().await else {
-            return Ok(OwnedReply::Plain(Reply::Error(ReplyError::Overloaded)));
-        };
+    /// The answer, in slices.
+    async fn find_slowly(&self, spawner: &Spawner) -> OwnedReply {
         let mut rows = Rows::new(&self.a, &self.b, self.keeps_rows());
         for slice in self.a.chunks((WORDS_PER_PACE / rows.row.len()).max(1)) {
             slice.iter().for_each(|&byte| rows.push(byte));
             spawner.pace().await;
         }
-        Ok(self.told(&rows))
+        self.told(&rows)
     }
 
     const fn keeps_rows(&self) -> bool {
@@ -251,8 +278,7 @@ mod tests {
     }
 
     fn common(a: &[u8], b: &[u8], answer: LcsAnswer) -> Common {
-        let read = OwnedReply::Array(vec![OwnedReply::Bulk(a.to_vec()), OwnedReply::Bulk(b.to_vec())]);
-        Common::of(read, answer).expect("they are short")
+        Common::of(a.to_vec(), b.to_vec(), answer).expect("they are short")
     }
 
     #[test]
@@ -286,9 +312,8 @@ mod tests {
     #[test]
     fn long_strings_are_refused() {
         let refused = |a: usize, b: usize| {
-            let values = [a, b].map(|len| OwnedReply::Bulk(vec![0; len]));
-            let common = Common::of(OwnedReply::Array(values.into()), LcsAnswer::Text);
-            common.err().map(|error| error == OwnedReply::Plain(Reply::Error(ReplyError::TooLongToCompare)))
+            let common = Common::of(vec![0; a], vec![0; b], LcsAnswer::Text);
+            common.err().map(|error| error == ReplyError::TooLongToCompare)
         };
         assert_eq!(refused(LCS_BYTES_MAX, 9), None);
         assert_eq!(refused(LCS_BYTES_MAX + 1, 0), Some(true));

@@ -1,5 +1,6 @@
 //! The groups of a node on a simulated disk: what they answer, when they refuse, and what time it is.
 
+mod operations;
 mod reap;
 mod small;
 
@@ -173,6 +174,19 @@ fn reads_wait_for_an_entry_of_the_own_term() {
 fn nothing_is_written_at_or_below_a_served_timestamp() {
     let broken = served_then_written();
     assert_eq!(broken, None);
+}
+
+#[test]
+fn a_read_at_an_old_timestamp_does_not_see_later_writes() {
+    let mut node = fresh();
+    assert_eq!(write(&mut node, 1, &[("k", "old")]), ok());
+    let at = node.cores()[0].machine(GROUP).expect("the group lives here").published();
+    assert_eq!(write(&mut node, 2, &[("k", "new")]), ok());
+    node.read_at(GROUP, get("k"), at, to(7, 0));
+    assert_eq!(node.take_reply(to(7, 0)), bulk("old"));
+    node.pass_to(node.now().wall_ms + 5_000);
+    node.read_at(GROUP, get("k"), at, to(7, 1));
+    assert_eq!(node.take_reply(to(7, 1)), error(ReplyError::TryAgain), "the safe point has passed it");
 }
 
 /// Reads at a timestamp ahead of what was issued, writes, and reads there again: what changed.

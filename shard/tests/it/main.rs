@@ -9,6 +9,7 @@ mod groups;
 mod layout;
 mod lost;
 mod memtables;
+mod operations;
 #[cfg(debug_assertions)]
 mod planted;
 mod word_model;

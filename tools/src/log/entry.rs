@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use pinion_shard::operation::{Operation, Piece};
 use pinion_shard::{Batch, Command, Control, Key, Kind, batches};
 use serde_json::{Value, json};
 
@@ -49,6 +50,10 @@ fn bodies(batch: &Batch<'_>, whole: bool) -> Result<Vec<Shown>, String> {
         Kind::Control => {
             batch.controls().map(|one| one.map(|c| control(&c, whole)).map_err(|e| e.to_string())).collect()
         }
+        Kind::Operations | Kind::Maintenance => batch
+            .operations()
+            .map(|one| one.map(|o| operation(o, whole)).map_err(|e| e.to_string()))
+            .collect(),
     }
 }
 
@@ -115,6 +120,24 @@ fn command(command: &Command<'_>, whole: bool) -> Shown {
         }
         other => shown(name, &[], &[], cut_debug(&format!("{other:?}"), whole), whole),
     }
+}
+
+/// Shows an operation with all of its arguments in order, including the steps of a MULTI block.
+fn operation(operation: Operation<'_>, whole: bool) -> Shown {
+    let (mut name, mut keys, mut words) = (None, Vec::new(), Vec::new());
+    operation.visit(&mut |piece| match piece {
+        Piece::Name(first) if name.is_none() => name = Some(first),
+        Piece::Name(step) => words.push(format!("| {step}")),
+        Piece::Key(key) => {
+            keys.push(key);
+            words.push(key_text(key.bytes()));
+        }
+        Piece::Bytes(bytes) => words.push(cut(bytes, whole)),
+        Piece::Number(number) => words.push(number.to_string()),
+        Piece::Command(wrapped) => words.push(format!("[{}]", command(&wrapped, whole).text())),
+        Piece::Read(read) => words.push(format!("[{}]", variant(&format!("{read:?}")))),
+    });
+    shown(name.unwrap_or_default().to_owned(), &keys, &[], cut_debug(&words.join(" "), whole), whole)
 }
 
 fn control(control: &Control<'_>, whole: bool) -> Shown {

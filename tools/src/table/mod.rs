@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use pinion_lsm::survey::{self, BlobPlace, Described, DescribedTable, SurveyedCell, SurveyedRow};
 use pinion_lsm::{Cell, TreeId};
-use pinion_shard::decode_row;
+use pinion_shard::{decode_element, decode_row};
 use serde_json::{Value, json};
 
 use crate::offline::{Held, Mapped};
@@ -190,6 +190,15 @@ fn describe(held: &Held, tree: TreeId) -> Result<Described, String> {
 /// A key as clients name it; what is no such key, byte for byte.
 fn key_text(key: &[u8]) -> String {
     let mut raw = Vec::new();
+    if let Some((generation, name)) = decode_element(key, &mut raw) {
+        return format!(
+            "\"{}\" generation {} element \"{}\"",
+            raw.escape_ascii(),
+            generation.0,
+            name.escape_ascii()
+        );
+    }
+    raw.clear();
     match decode_row(key, &mut raw) {
         Some(_) => format!("\"{}\"", raw.escape_ascii()),
         None => format!("raw \"{}\"", key.escape_ascii()),

@@ -94,27 +94,9 @@ impl<O: Owner> Context<'_, O> {
         if self.must_wait(conn, local) {
             return Flow::Wait;
         }
-        let Some(connection) = self.connections.router.conns.get_mut(conn) else { return Flow::Next };
-        let face = Face {
-            settings: self.settings,
-            live: self.live,
-            users: &self.access.users,
-            wall_ms: self.clock.now.wall_ms,
-            refused: RefCell::default(),
-        };
         let mut reply = std::mem::take(&mut self.state.reply);
         reply.clear();
-        let was_off = connection.session.client.replies == Replies::Off;
-        let done = answer(local, &request, &mut connection.session.client, &face, &mut reply);
-        // These two decide about their own reply.
-        match local {
-            Local::ClientReply => connection.ring.mute(reply.is_empty()),
-            Local::Reset if was_off => connection.ring.mute(false),
-            _ => {}
-        }
-        if let Some(username) = face.refused.take() {
-            self.note_denial(conn, Reason::Auth, request.name(), Some(&username));
-        }
+        let done = self.answer_local(conn, local, &request, &mut reply);
         if local == Local::ConfigSet && reply.starts_with(b"+") {
             // What follows in the same turn sees it, and every core has when it is answered, those that sleep included.
             self.refresh_settings();
@@ -126,13 +108,46 @@ impl<O: Owner> Context<'_, O> {
         self.state.reply = reply;
         match local {
             Local::Shutdown => self.state.stop_asked = true,
-            Local::Reset => self.connections.end_monitoring(conn),
+            Local::Reset => {
+                self.connections.end_monitoring(conn);
+                self.connections.take_transaction(conn);
+            }
             _ => {}
         }
         if done == Done::Close {
             self.connections.drain(conn);
         }
         Flow::Next
+    }
+
+    /// Executes a local command and appends its reply to `reply`.
+    pub fn answer_local(
+        &mut self,
+        conn: ConnId,
+        local: Local,
+        request: &Request<'_>,
+        reply: &mut Vec<u8>,
+    ) -> Done {
+        let Some(connection) = self.connections.router.conns.get_mut(conn) else { return Done::Open };
+        let face = Face {
+            settings: self.settings,
+            live: self.live,
+            users: &self.access.users,
+            wall_ms: self.clock.now.wall_ms,
+            refused: RefCell::default(),
+        };
+        let was_off = connection.session.client.replies == Replies::Off;
+        let done = answer(local, request, &mut connection.session.client, &face, reply);
+        // These two decide about their own reply.
+        match local {
+            Local::ClientReply => connection.ring.mute(reply.is_empty()),
+            Local::Reset if was_off => connection.ring.mute(false),
+            _ => {}
+        }
+        if let Some(username) = face.refused.take() {
+            self.note_denial(conn, Reason::Auth, request.name(), Some(&username));
+        }
+        done
     }
 
     /// What changes how replies look waits until every earlier reply has left.

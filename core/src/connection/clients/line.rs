@@ -7,6 +7,7 @@
 use pinion_wal::Mono;
 
 use crate::Address;
+use crate::command::transaction::Transaction;
 use crate::connection::conn::{Connection, Monitoring, Phase};
 
 /// Appends the line of a connection, without its end.
@@ -29,9 +30,13 @@ pub fn write_line(connection: &Connection, now: Mono, out: &mut Vec<u8>) {
     put(" age=", digits.format(seconds(session.since_ms)).as_bytes());
     put(" idle=", digits.format(seconds(session.active_ms)).as_bytes());
     put(" flags=", flags(connection).as_bytes());
-    put(" db=0 sub=0 psub=0 ssub=0 multi=-1 qbuf=", digits.format(held).as_bytes());
+    let transaction = connection.transaction.as_deref();
+    let queued = transaction.and_then(Transaction::queued).map_or(-1, |queued| queued as i64);
+    put(" db=0 sub=0 psub=0 ssub=0 multi=", digits.format(queued).as_bytes());
+    put(" qbuf=", digits.format(held).as_bytes());
     put(" qbuf-free=", digits.format(connection.input.capacity() - held).as_bytes());
-    put(" argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=", digits.format(owed).as_bytes());
+    put(" argv-mem=0 multi-mem=", digits.format(transaction.map_or(0, Transaction::held_bytes)).as_bytes());
+    put(" rbs=0 rbp=0 obl=0 oll=0 omem=", digits.format(owed).as_bytes());
     put(" tot-mem=", digits.format(connection.input.capacity() + owed).as_bytes());
     put(" events=", if connection.paused { b"w" } else { b"r" });
     put(" cmd=", session.last_command().as_bytes());
@@ -45,6 +50,7 @@ pub fn write_line(connection: &Connection, now: Mono, out: &mut Vec<u8>) {
 fn flags(connection: &Connection) -> String {
     let states = [
         ('O', connection.monitoring != Monitoring::No),
+        ('x', connection.transaction.as_deref().is_some_and(Transaction::is_open)),
         ('b', connection.halt.is_some()),
         ('c', connection.phase == Phase::Draining),
         ('U', matches!(connection.session.peer, Address::Unix(_))),

@@ -31,7 +31,7 @@ impl Guests {
             Reply::Bulk(bytes) | Reply::Nested(bytes)
                 if bytes.len() > self.room && !self.outgoing.is_empty() =>
             {
-                Reply::Error(ReplyError::Overloaded)
+                Reply::Error(ReplyError::Unknown)
             }
             reply => reply,
         };

@@ -27,4 +27,4 @@ pub use encode::{Encoder, Protocol};
 pub use error::ProtocolError;
 pub use limits::Limits;
 pub use parse::{Next, Parser};
-pub use request::{Arguments, Request};
+pub use request::{Arguments, OwnedRequest, Request};

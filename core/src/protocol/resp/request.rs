@@ -37,6 +37,37 @@ pub struct Request<'a> {
     spans: &'a [Span],
 }
 
+/// A copy of a request that outlives the receive buffer.
+#[derive(Debug)]
+pub struct OwnedRequest {
+    bytes: Box<[u8]>,
+    spans: Box<[Span]>,
+}
+
+impl From<&Request<'_>> for OwnedRequest {
+    fn from(request: &Request<'_>) -> Self {
+        let mut bytes = Vec::with_capacity(request.args(0).map(<[u8]>::len).sum());
+        let copy = |argument: &[u8]| {
+            bytes.extend_from_slice(argument);
+            Span::new(bytes.len() - argument.len(), argument.len())
+        };
+        let spans = request.args(0).map(copy).collect();
+        Self { bytes: bytes.into(), spans }
+    }
+}
+
+impl OwnedRequest {
+    /// Borrows the request.
+    pub fn as_request(&self) -> Request<'_> {
+        Request::new(&self.bytes, &self.spans)
+    }
+
+    /// The heap memory that it takes.
+    pub fn bytes(&self) -> usize {
+        self.bytes.len() + size_of_val(&*self.spans)
+    }
+}
+
 impl<'a> Request<'a> {
     pub(super) fn new(bytes: &'a [u8], spans: &'a [Span]) -> Request<'a> {
         debug_assert!(!spans.is_empty());

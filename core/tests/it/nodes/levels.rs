@@ -13,6 +13,35 @@ fn restart_with(cluster: &mut Cluster, node: usize, level: u16) {
     cluster.restart(node);
 }
 
+/// Three nodes whose programs have level 0.
+fn start_old(default: u64, groups: u32) -> Cluster {
+    let old = NodeOptions { level: Level(0), ..NodeOptions::small(1, groups, seed(default)) };
+    let mut cluster = Cluster::start(vec![old; 3]);
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()), "the groups have no leaders");
+    cluster.run_until(1_000, |_| false);
+    cluster
+}
+
+/// M1: hashes and transactions are refused, and have no effect, until the last node is upgraded.
+#[test]
+fn hashes_and_transactions_wait_for_the_last_upgrade() {
+    let mut cluster = start_old(98, 4);
+    (0..2).for_each(|node| restart_with(&mut cluster, node, 1));
+    cluster.run_until(MILLIS, |_| false);
+    let client = cluster.connect(0, 0);
+    let mut ask = |line| answer(&mut cluster, client, line).expect("its node runs");
+    assert!(ask("HSET h f v").starts_with("-TRYAGAIN hashes and transactions need feature level 1"));
+    assert_eq!([ask("MULTI"), ask("SET k v")], ["+OK\r\n", "+QUEUED\r\n"]);
+    assert!(ask("EXEC").starts_with("-TRYAGAIN"));
+    assert_eq!([ask("EXISTS h k"), ask("SET plain v")], [":0\r\n", "+OK\r\n"]);
+
+    restart_with(&mut cluster, 2, 1);
+    assert!(cluster.run_until(2 * MILLIS, |cluster| cluster.serves() && in_force(cluster) == [1; 3]));
+    for key in 0..20 {
+        assert_eq!(settled(&mut cluster, client, &format!("HSET h:{key} f v")), ":1\r\n");
+    }
+}
+
 fn groups(cluster: &Cluster, node: usize) -> &pinion_shard::Groups {
     cluster.node(node).and_then(|node| node.machines().next()).expect("it runs").owner()
 }
@@ -25,7 +54,7 @@ fn in_force(cluster: &Cluster) -> [u16; 3] {
 /// a crash of all, and who lacks it neither comes back nor joins.
 #[test]
 fn a_level_is_in_force_only_when_all_have_it() {
-    let mut cluster = start(97, 1, 1);
+    let mut cluster = start_old(97, 1);
     let rises = |cluster: &mut Cluster| cluster.run_until(2 * MILLIS, |cluster| in_force(cluster) != [0; 3]);
     assert!(!rises(&mut cluster));
     let leads =

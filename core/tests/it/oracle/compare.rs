@@ -6,6 +6,19 @@ use pinion_core::resp::parse_i64;
 use super::clients::fields;
 use super::wire::Value;
 
+/// The first byte of the DUMP of a string.
+const STRING_PAYLOAD: u8 = 0;
+/// Pinion's reply to the DUMP of a hash.
+const ONLY_STRINGS: &str = "ERR this command supports only strings so far: read a hash with HGETALL or HSCAN";
+
+fn without_bulks(value: Value) -> Value {
+    match value {
+        Value::Bulk(_) => Value::Bulk(Vec::new()),
+        Value::Array(values) => Value::Array(values.into_iter().map(without_bulks).collect()),
+        other => other,
+    }
+}
+
 /// A reply without what may differ: numbers of connections, order of sets.
 pub(super) fn comparable(request: &[Vec<u8>], value: Value) -> Value {
     match (word(request, 0).as_slice(), value.sorted()) {
@@ -25,14 +38,20 @@ pub(super) fn comparable(request: &[Vec<u8>], value: Value) -> Value {
         // It may be one that is written behind it.
         (b"randomkey", Value::Bulk(_) | Value::Null | Value::NullBulk) => Value::Null,
         (b"acl", Value::Bulk(random)) if word(request, 1) == b"genpass" => Value::Int(random.len() as i64),
-        // Keys come in any order.
-        (b"keys", Value::Array(mut keys)) => {
+        (b"hgetall", Value::Array(pairs)) => Value::Map(pairs).sorted(),
+        // Each server draws its own fields. `hashes.rs` checks that they belong to the hash.
+        (b"hrandfield", drawn) => without_bulks(drawn),
+        // Keys and fields come in any order.
+        (b"keys" | b"hkeys" | b"hvals", Value::Array(mut keys)) => {
             keys.sort();
             Value::Array(keys)
         }
         // Of several compressed forms any will do.
         (b"dump", Value::Bulk(payload)) => {
             let mut held = Vec::new();
+            if payload[0] != STRING_PAYLOAD {
+                return Value::Error(ONLY_STRINGS.to_owned());
+            }
             let read = dump::check(&payload).and_then(|content| dump::restore(content, &mut held));
             assert_eq!(read, Ok(()), "{}", payload.escape_ascii());
             Value::Bulk(held)

@@ -6,6 +6,7 @@ use pinion_wal::seeds;
 
 use super::compare::{comparable, differs_by_design, shown, word};
 use super::generate::{Generator, Request};
+use super::hashes;
 use super::process::Server;
 use super::wire::{Connection, Peer, Value, request};
 
@@ -16,8 +17,15 @@ const VIRTUAL_MS: i64 = 600_000;
 /// Absolute times are drawn from these, in seconds since 1970: they must be equal.
 const ABSOLUTE: std::ops::Range<i64> = 4_000_000_000..5_000_000_000;
 /// Of whole scans.
-const FILTERS: [&str; 6] =
-    ["match {a}*", "match *[1-3]", "match [^{]?*", "type string", "type list", "match *1* type STRING"];
+const FILTERS: [&str; 7] = [
+    "match {a}*",
+    "match *[1-3]",
+    "match [^{]?*",
+    "type string",
+    "type list",
+    "type hash",
+    "match *1* type STRING",
+];
 /// Commands between two comparisons of all keys.
 const COMMANDS_PER_SCAN: u64 = 500;
 /// Pipelines up to so many bytes are sent byte by byte now and then.
@@ -44,14 +52,14 @@ pub(super) fn differential(mut pair: [&mut dyn Peer; 2], seed: u64, commands: u6
                     connection.send(piece);
                 }
             }
+            let mut queued = Vec::new();
             for command in &pipeline {
-                let [left, right] = pair.each_mut().map(|peer| comparable(command, peer.reply()));
-                if !same(command, &left, &right, slack_ms + begun.elapsed().as_millis() as i64) {
-                    let command = shown(command);
-                    return Err(format!(
-                        "seed {seed}, about command {number}: {command}: {left:?} and {right:?}"
-                    ));
-                }
+                let replies = pair.each_mut().map(|peer| peer.reply());
+                let slack_ms = slack_ms + begun.elapsed().as_millis() as i64;
+                compare(command, replies, &mut queued, slack_ms).map_err(|difference| {
+                    let pipeline: Vec<String> = pipeline.iter().map(|command| shown(command)).collect();
+                    format!("seed {seed}, about command {number}: {difference}\nin {pipeline:#?}")
+                })?;
                 number += 1;
             }
         }
@@ -73,9 +81,41 @@ pub(super) fn differential(mut pair: [&mut dyn Peer; 2], seed: u64, commands: u6
     Ok(())
 }
 
+/// Compares the replies to one command. `queued` holds the commands of the open transaction.
+fn compare<'c>(
+    command: &'c Request,
+    replies: [Value; 2],
+    queued: &mut Vec<&'c Request>,
+    slack_ms: i64,
+) -> Result<(), String> {
+    match (word(command, 0).as_slice(), replies) {
+        (b"exec", [Value::Array(left), Value::Array(right)]) if left.len() == right.len() => {
+            assert_eq!(queued.len(), left.len());
+            let mut steps = queued.drain(..).zip(left.into_iter().zip(right));
+            steps
+                .try_for_each(|(step, (left, right))| compare(step, [left, right], &mut Vec::new(), slack_ms))
+        }
+        (name, replies) => {
+            if replies[0] == Value::Simple("QUEUED".to_owned()) {
+                queued.push(command);
+            } else if name == b"exec" || name == b"discard" {
+                queued.clear();
+            }
+            let [left, right] = replies.map(|reply| comparable(command, reply));
+            if same(command, &left, &right, slack_ms) {
+                return Ok(());
+            }
+            Err(format!("{}: {left:?} and {right:?}", shown(command)))
+        }
+    }
+}
+
 fn pipeline(generator: &mut Generator) -> Vec<Request> {
     let mut pipeline = Vec::new();
     for _ in 0..1 + generator.below(16) {
+        if generator.below(24) == 0 {
+            pipeline.extend(generator.transaction().into_iter().filter(is_comparable));
+        }
         let command = generator.command();
         if word(&command, 0) == b"dbsize" {
             // The oracle counts keys that have expired until it meets them.
@@ -129,7 +169,7 @@ fn same(command: &Request, left: &Value, right: &Value, slack_ms: i64) -> bool {
         (b"ttl" | b"expiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, slack_ms / 1000),
         (b"pttl" | b"pexpiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, slack_ms),
         // The order of keys is each server's own: whole scans are compared.
-        (b"scan", Value::Array(left), Value::Array(right)) => left.len() == right.len(),
+        (b"scan" | b"hscan", Value::Array(left), Value::Array(right)) => left.len() == right.len(),
         _ => left == right,
     }
 }
@@ -155,9 +195,13 @@ fn keys(connection: &mut dyn Peer, filter: &str) -> BTreeSet<Value> {
     }
 }
 
-/// Each server takes what the other one dumps.
+/// Each server restores the strings that the other one dumps. Hashes are compared field by field.
 fn exchange(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) -> Result<(), String> {
     for key in keys {
+        if pair[0].ask(&[b"type".to_vec(), key.clone()]) == Value::Simple("hash".to_owned()) {
+            hashes::compare(pair, key)?;
+            continue;
+        }
         let [left, right] = pair.each_mut().map(|peer| peer.ask(&[b"dump".to_vec(), key.clone()]));
         for (peer, payload) in pair.iter_mut().zip([right, left]) {
             let payload = payload.into_bytes();

@@ -28,10 +28,15 @@ fn alone(value: Value) -> Value {
         // COMMAND DOCS: an entry of the only map.
         Value::Map(mut entries) if entries.len() == 2 => {
             if let Value::Map(documentation) = &mut entries[1] {
-                let place =
-                    documentation.iter().position(|part| *part == Value::Bulk(b"subcommands".to_vec()));
-                if let Some(at) = place {
+                let is = |part: &Value, name: &str| *part == Value::Bulk(name.into());
+                if let Some(at) = documentation.iter().position(|part| is(part, "subcommands")) {
                     documentation.drain(at..at + 2);
+                }
+                // Both servers must describe a command, each in its own words.
+                for pair in documentation.chunks_mut(2) {
+                    if is(&pair[0], "summary") || is(&pair[0], "complexity") {
+                        pair[1] = Value::Null;
+                    }
                 }
             }
             Value::Map(entries)

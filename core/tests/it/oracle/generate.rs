@@ -1,7 +1,9 @@
 //! Random commands: mostly well formed, often nearly so.
 
 mod fields;
+mod hashes;
 mod server;
+mod transactions;
 
 /// One argument list.
 pub(super) type Request = Vec<Vec<u8>>;
@@ -11,6 +13,8 @@ pub(super) struct Generator {
     rng: fastrand::Rng,
     /// The last of the longest durations that PEXPIRE was given, in milliseconds.
     longest_ms: i64,
+    /// Whether all keys are drawn from one slot.
+    keeps_to_one_slot: bool,
 }
 
 /// The longest duration that is drawn and has an end, in milliseconds.
@@ -85,7 +89,7 @@ const WORDS: &[&str] = &[
 
 impl Generator {
     pub(super) fn new(seed: u64) -> Generator {
-        Generator { rng: fastrand::Rng::with_seed(seed), longest_ms: LONGEST_MS }
+        Generator { rng: fastrand::Rng::with_seed(seed), longest_ms: LONGEST_MS, keeps_to_one_slot: false }
     }
 
     pub(super) fn below(&mut self, bound: usize) -> usize {
@@ -101,7 +105,7 @@ impl Generator {
     }
 
     fn key(&mut self) -> Vec<u8> {
-        self.of(KEYS)
+        if self.keeps_to_one_slot { self.near_key() } else { self.of(KEYS) }
     }
 
     /// Keys of one slot.
@@ -196,7 +200,8 @@ impl Generator {
 
     fn well_formed(&mut self) -> Request {
         let name = |name: &str| name.as_bytes().to_vec();
-        match self.rng.u8(0..58) {
+        match self.rng.u8(0..80) {
+            58.. => self.hash(),
             0..=3 => vec![name("set"), self.key(), self.value()],
             4..=6 => self.set_with_options(),
             7..=9 => vec![name("get"), self.key()],

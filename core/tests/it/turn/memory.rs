@@ -64,6 +64,11 @@ impl Group {
                 self.put(&key, at, Some(value));
                 out.reply(to, Reply::Ok);
             }
+            Command::GetDel { key } => {
+                let value = self.value(&key, at).map(<[u8]>::to_vec);
+                self.put(&key, at, None);
+                out.reply(to, value.as_deref().map_or(Reply::Nil, Reply::Bulk));
+            }
             Command::IncrBy { key, delta } => {
                 let text = self.value(&key, at).map(|value| String::from_utf8_lossy(value).into_owned());
                 match text.map_or(Ok(0), |text| text.parse::<i64>()) {

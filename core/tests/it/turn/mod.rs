@@ -18,6 +18,7 @@ mod settings;
 mod spikes;
 mod stages;
 mod storage;
+mod transactions;
 mod untaken;
 mod users;
 

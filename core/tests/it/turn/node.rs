@@ -7,7 +7,7 @@ use super::*;
 use pinion_core::host::sim::{Node, NodeOptions};
 use pinion_wal::disk::sim::{Faults, PATTERNS, Pattern, SimDisk};
 
-fn start(disk: SimDisk, options: &NodeOptions) -> Node {
+pub(super) fn start(disk: SimDisk, options: &NodeOptions) -> Node {
     let mut node = Node::start(disk, options).map_err(|failed| failed.1).expect("the node starts");
     assert!(node.run_until(MILLIS, |node| node.serves()), "the node does not serve");
     node

@@ -13,6 +13,7 @@ use crate::{
 #[derive(Clone, Default)]
 pub struct Model {
     keys: BTreeMap<Vec<u8>, Entry>,
+    pub hashes: super::hash_model::HashModel,
 }
 
 #[derive(Clone, Default)]
@@ -228,7 +229,7 @@ impl Model {
                 int(len as i64)
             }
             Command::FlushAll => {
-                self.keys.clear();
+                *self = Self::default();
                 OK
             }
             Command::BitField { key, fields } => {
@@ -343,7 +344,9 @@ impl Model {
                 }
                 OwnedReply::Nested(told)
             }
-            Read::Lcs { .. } | Read::Copies => unreachable!("it has tests of its own"),
+            Read::Lcs { .. } | Read::Copies | Read::Operation { .. } => {
+                unreachable!("it has tests of its own")
+            }
             Read::Scan { .. } | Read::DbSize { .. } | Read::InSlot { .. } => {
                 unreachable!("compared by their keys")
             }

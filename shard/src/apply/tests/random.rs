@@ -7,9 +7,13 @@ use pinion_wal::disk::Disk;
 use pinion_wal::disk::sim::{Faults, SimDisk};
 use pinion_wal::seeds::Seeds;
 
+use super::hash_model::{Fields, KEYS};
 use super::model::Model;
 use super::replica::{Replica, committed};
 use crate::apply::Metrics;
+use crate::operation::Encode;
+use crate::operation::hash::HGetAll;
+use crate::part::{Part, parts, reply_of};
 use crate::reply::OwnedReply;
 use crate::{
     BatchBuilder, BitOp, Command, Committed, Control, Digest, Expire, ExpireWhen, FieldAct, FieldOperation,
@@ -157,7 +161,11 @@ impl Script {
                 (at, now) = (at + rng.u64(200..300), now + rng.u64(..20));
                 let (builder, kind) = match rng.u8(..12) {
                     0 => (random_control(rng), Kind::Control),
-                    _ => (script.commands(rng, &mut model, at, now, &mut replies), Kind::Commands),
+                    _ => {
+                        let builder = script.commands(rng, &mut model, at, now, &mut replies);
+                        let kind = builder.client_kind();
+                        (builder, kind)
+                    }
                 };
                 data.extend_from_slice(&committed(index, at, now, builder, kind).data);
             }
@@ -178,10 +186,16 @@ impl Script {
     ) -> BatchBuilder {
         let mut builder = BatchBuilder::default();
         for number in 0..rng.u64(1..40) {
-            random_command(rng, now, |command| {
-                builder.push(command);
-                replies.push(model.execute(command, now as i64));
-            });
+            if builder.takes_operations() && rng.bool() {
+                let (operation, reply) = model.hashes.random(rng, now as i64);
+                builder.push_operation(operation.as_operation());
+                replies.push(reply_of(&reply).into());
+            } else {
+                random_command(rng, now, |command| {
+                    builder.push(command);
+                    replies.push(model.execute(command, now as i64));
+                });
+            }
             self.models.insert(at + number, (model.clone(), now));
         }
         builder
@@ -330,11 +344,31 @@ fn compare_reads(script: &Script, replica: &mut Replica, rng: &mut fastrand::Rng
     };
     let expected = model.read(&read, now as i64);
     assert_eq!(replica.read_at(&read, at, now), expected, "{read:?} at {at}, time {now}");
+
+    let key = KEYS[rng.usize(..KEYS.len())];
+    let all = HGetAll { key: Key::new(key), fields: true, values: true }.encode();
+    let seen = match replica.read_at(&Read::Operation { operation: all.as_operation() }, at, now) {
+        OwnedReply::Nested(reply) => {
+            let parts: Vec<_> = parts(&reply).collect();
+            assert_eq!(parts[0], Part::Map(parts.len() as u32 / 2));
+            let entry = |pair: &[Part<'_>]| match pair {
+                [Part::Bulk(field), Part::Bulk(value)] => (field.to_vec(), value.to_vec()),
+                other => panic!("{other:?} is not a field with its value"),
+            };
+            Some(parts[1..].chunks(2).map(entry).collect::<Fields>())
+        }
+        _ => None,
+    };
+    assert_eq!(seen, model.hashes.fields(key, now as i64), "HGETALL at {at}, time {now}");
 }
 
 fn compare_pages(script: &Script, replica: &mut Replica, rng: &mut fastrand::Rng) {
     let Some((&at, (model, now))) = script.models.iter().next_back() else { return };
-    let expected = model.live_keys(*now as i64);
+    let (strings, hashes): (Vec<_>, Vec<_>) =
+        model.hashes.live_keys(*now as i64).partition(|(_, is_string)| *is_string);
+    let mut expected = model.live_keys(*now as i64);
+    expected.extend(strings.iter().map(|(key, _)| key.to_vec()));
+    expected.sort();
     let (mut keys, mut cursor, count) = (Vec::new(), 0, rng.u32(1..20));
     loop {
         let scan = Read::Scan { cursor, count, pattern: b"", kind: TypeFilter::String };
@@ -360,7 +394,7 @@ fn compare_pages(script: &Script, replica: &mut Replica, rng: &mut fastrand::Rng
             break;
         }
     }
-    assert_eq!(total, expected.len());
+    assert_eq!(total, expected.len() + hashes.len());
 }
 
 /// Runs one seed with 1, 2, 4 and 8 lanes, in memory and with little of it, and compares what they come to.
@@ -414,7 +448,7 @@ fn any_lanes_give_the_replies_of_the_model_and_one_digest() {
 #[cfg(debug_assertions)]
 #[test]
 fn planted_bugs_are_caught() {
-    for name in ["lanes-do-not-hold", "stale-fetch", "replay-from-wrong-index"] {
+    for name in ["key-order-ignored", "barrier-ignored", "replay-from-wrong-index"] {
         crate::planted::plant(name);
         let caught = (1..=20).any(|seed| std::panic::catch_unwind(|| run_seed(seed)).is_err());
         crate::planted::plant("");

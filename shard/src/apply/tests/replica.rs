@@ -115,6 +115,11 @@ impl Replica {
         (self.disk, self.sim)
     }
 
+    /// Tasks that have not finished.
+    pub fn tasks(&self) -> usize {
+        self.tasks.len()
+    }
+
     pub fn next_index(&self) -> LogIndex {
         self.apply.applied().0.next()
     }

@@ -1,0 +1,60 @@
+//! The command families. Each file holds the declarations of a family's commands and their parsers.
+//!
+//! A declaration ([`Spec`]) gives a command's name, arity, flags, ACL categories and key positions.
+//! Its parser turns a request into an [`Action`](super::Action).
+
+mod bitfield;
+mod bitmap;
+mod cluster;
+mod connection;
+mod containers;
+mod generic;
+mod hash;
+mod restore;
+mod server;
+mod string;
+mod transaction;
+
+pub use bitfield::BitField;
+pub use restore::Restore;
+
+use super::table::{EMPTY, Spec};
+
+/// In the order of the table.
+const FAMILIES: &[&[Spec]] = &[
+    string::ROWS,
+    bitmap::ROWS,
+    generic::ROWS,
+    connection::ROWS,
+    server::ROWS,
+    cluster::ROWS,
+    hash::ROWS,
+    transaction::ROWS,
+];
+
+/// Count of commands, subcommands not included.
+pub const COUNT: usize = {
+    let mut count = 0;
+    let mut family = 0;
+    while family < FAMILIES.len() {
+        count += FAMILIES[family].len();
+        family += 1;
+    }
+    count
+};
+
+/// Every command there is. Its place here is its number.
+pub static TABLE: [Spec; COUNT] = {
+    let mut table = [EMPTY; COUNT];
+    let (mut at, mut family) = (0, 0);
+    while family < FAMILIES.len() {
+        let mut row = 0;
+        while row < FAMILIES[family].len() {
+            table[at] = FAMILIES[family][row];
+            at += 1;
+            row += 1;
+        }
+        family += 1;
+    }
+    table
+};

@@ -1,0 +1,150 @@
+//! PINION.
+
+use crate::command::FAMILIES;
+use crate::command::action::{Action, Report};
+use crate::command::error::CommandError;
+use crate::command::parse::few_names;
+use crate::command::table::{EMPTY, Spec};
+use crate::resp::{Request, parse_i64};
+
+pub(in crate::command::family) const PINION: &[Spec] = &[
+    Spec {
+        name: "pinion|flush",
+        arity: 2,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "0.1.0",
+        summary: "Flush the memtables of every core to tables, in the background",
+        complexity: "O(1)",
+        parse: |_| Ok(Action::Report(Report::Flush)),
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion|group",
+        arity: -5,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "0.1.0",
+        summary: "Change the leader or the replicas of a group",
+        complexity: "O(1)",
+        parse: |_| Ok(Action::Report(Report::Group)),
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion|groups",
+        arity: -2,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "0.1.0",
+        summary: "Roles, lag, leases and bytes of the replicas of this node, page by page",
+        complexity: "O(N) where N is the number of tables of 256 groups",
+        parse: groups,
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion|latency",
+        arity: -2,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "0.1.0",
+        summary: "Durations of stages, stalls and syncs with their buckets, by core",
+        complexity: "O(N) where N is the number of commands that were seen",
+        parse: latency,
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion|slowest",
+        arity: -2,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "0.1.0",
+        summary: "The requests that took longest, with the duration of each stage",
+        complexity: "O(N) where N is the number of requests that are kept",
+        parse: slowest,
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion|stages",
+        arity: -2,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "0.1.0",
+        summary: "Durations of the stages of requests, by core",
+        complexity: "O(1)",
+        parse: stages,
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion|storage",
+        arity: 2,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "0.1.0",
+        summary: "What rows take and cost, by core, level and group, and the damage that is known",
+        complexity: "O(N) where N is the number of tables",
+        parse: |_| Ok(Action::Report(Report::Storage)),
+        ..EMPTY
+    },
+];
+
+fn group(word: &[u8]) -> Result<u32, CommandError<'static>> {
+    parse_i64(word).and_then(|group| u32::try_from(group).ok()).ok_or(CommandError::NotAnInteger)
+}
+
+/// PINION GROUPS [first].
+fn groups(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
+    if request.len() > 3 {
+        return Err(CommandError::Syntax);
+    }
+    Ok(Action::Report(Report::Groups { first: request.get(2).map_or(Ok(0), group)? }))
+}
+
+/// PINION LATENCY [family ...].
+fn latency(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
+    let known = |asked: &[u8]| FAMILIES.iter().any(|family| asked.eq_ignore_ascii_case(family.as_bytes()));
+    if few_names(&request)?.all(known) {
+        Ok(Action::Report(Report::Latency))
+    } else {
+        Err(CommandError::Syntax)
+    }
+}
+
+/// Requests that PINION SLOWEST answers with when it is not told how many.
+const SLOWEST_COUNT: usize = 10;
+
+/// PINION SLOWEST [count], or PINION SLOWEST RESET.
+fn slowest(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
+    let report = match request.get(2) {
+        None => Report::Slowest { count: SLOWEST_COUNT },
+        Some(_) if request.len() > 3 => return Err(CommandError::Syntax),
+        Some(word) if word.eq_ignore_ascii_case(b"reset") => Report::SlowestReset,
+        Some(count) => {
+            let count = parse_i64(count).and_then(|count| usize::try_from(count).ok());
+            Report::Slowest { count: count.ok_or(CommandError::NotAnInteger)? }
+        }
+    };
+    Ok(Action::Report(report))
+}
+
+/// PINION STAGES, or PINION STAGES RESET.
+fn stages(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
+    match request.get(2) {
+        None => Ok(Action::Report(Report::Stages)),
+        Some(word) if request.len() == 3 && word.eq_ignore_ascii_case(b"reset") => {
+            Ok(Action::Report(Report::StagesReset))
+        }
+        Some(_) => Err(CommandError::Syntax),
+    }
+}

@@ -1,0 +1,579 @@
+//! The commands on keys of any type: declarations and parsers.
+
+use pinion_shard::limits::KEY_BYTES_MAX;
+use pinion_shard::{Command, Expire, ExpireWhen, Read, TypeFilter};
+
+use super::containers::OBJECT;
+use super::string::Unit;
+use super::{restore, string};
+use crate::command::action::{Keyed, KeyedKind};
+use crate::command::parse::{Parsed, integer, is, key, pattern};
+use crate::command::table::{EMPTY, Keys, Spec};
+use crate::command::{Action, CommandError};
+use crate::resp::Request;
+
+const RESTORE_COMPLEXITY: &str = "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N is the number of Redis objects composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1). However for sorted set values the complexity is O(N*M*log(N)) because inserting values into sorted sets is O(log(N)).";
+
+pub(super) const ROWS: &[Spec] = &[
+    Spec {
+        name: "del",
+        arity: -2,
+        flags: "write",
+        categories: "@keyspace @write @slow",
+        tips: "request_policy:multi_shard response_policy:agg_sum",
+        keys: Some(Keys { first: 1, last: -1, step: 1, flags: "RM delete", notes: "" }),
+        group: "generic",
+        since: "1.0.0",
+        summary: "Delete a key",
+        complexity: "O(N) where N is the number of keys that will be removed. When a key to remove holds a value other than a string, the individual complexity for this key is O(M) where M is the number of elements in the list, set, sorted set or hash. Removing a single key that holds a string value is O(1).",
+        parse: del,
+        ..EMPTY
+    },
+    Spec {
+        name: "unlink",
+        arity: -2,
+        flags: "write fast",
+        categories: "@keyspace @write @fast",
+        tips: "request_policy:multi_shard response_policy:agg_sum",
+        keys: Some(Keys { first: 1, last: -1, step: 1, flags: "RM delete", notes: "" }),
+        group: "generic",
+        since: "4.0.0",
+        summary: "Delete a key asynchronously in another thread. Otherwise it is just as DEL, but non blocking.",
+        complexity: "O(1) for each key removed regardless of its size. Then the command does O(N) work in a different thread in order to reclaim memory, where N is the number of allocations the deleted objects where composed of.",
+        parse: del,
+        ..EMPTY
+    },
+    Spec {
+        name: "exists",
+        arity: -2,
+        flags: "readonly fast",
+        categories: "@keyspace @read @fast",
+        tips: "request_policy:multi_shard response_policy:agg_sum",
+        keys: Some(Keys { first: 1, last: -1, step: 1, flags: "RO", notes: "" }),
+        group: "generic",
+        since: "1.0.0",
+        summary: "Determine if a key exists",
+        complexity: "O(N) where N is the number of keys to check.",
+        parse: exists,
+        ..EMPTY
+    },
+    Spec {
+        name: "touch",
+        arity: -2,
+        flags: "readonly fast",
+        categories: "@keyspace @read @fast",
+        tips: "request_policy:multi_shard response_policy:agg_sum",
+        keys: Some(Keys { first: 1, last: -1, step: 1, flags: "RO", notes: "" }),
+        group: "generic",
+        since: "3.2.1",
+        summary: "Alters the last access time of a key(s). Returns the number of existing keys specified.",
+        complexity: "O(N) where N is the number of keys that will be touched.",
+        parse: exists,
+        ..EMPTY
+    },
+    Spec {
+        name: "type",
+        arity: 2,
+        flags: "readonly fast",
+        categories: "@keyspace @read @fast",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO", notes: "" }),
+        group: "generic",
+        since: "1.0.0",
+        summary: "Determine the type stored at key",
+        complexity: "O(1)",
+        parse: kind,
+        ..EMPTY
+    },
+    Spec {
+        name: "expire",
+        arity: -3,
+        flags: "write fast",
+        categories: "@keyspace @write @fast",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RW update", notes: "" }),
+        group: "generic",
+        since: "1.0.0",
+        summary: "Set a key's time to live in seconds",
+        complexity: "O(1)",
+        parse: expire,
+        ..EMPTY
+    },
+    Spec {
+        name: "pexpire",
+        arity: -3,
+        flags: "write fast",
+        categories: "@keyspace @write @fast",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RW update", notes: "" }),
+        group: "generic",
+        since: "2.6.0",
+        summary: "Set a key's time to live in milliseconds",
+        complexity: "O(1)",
+        parse: pexpire,
+        ..EMPTY
+    },
+    Spec {
+        name: "expireat",
+        arity: -3,
+        flags: "write fast",
+        categories: "@keyspace @write @fast",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RW update", notes: "" }),
+        group: "generic",
+        since: "1.2.0",
+        summary: "Set the expiration for a key as a UNIX timestamp",
+        complexity: "O(1)",
+        parse: expireat,
+        ..EMPTY
+    },
+    Spec {
+        name: "pexpireat",
+        arity: -3,
+        flags: "write fast",
+        categories: "@keyspace @write @fast",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RW update", notes: "" }),
+        group: "generic",
+        since: "2.6.0",
+        summary: "Set the expiration for a key as a UNIX timestamp specified in milliseconds",
+        complexity: "O(1)",
+        parse: pexpireat,
+        ..EMPTY
+    },
+    Spec {
+        name: "ttl",
+        arity: 2,
+        flags: "readonly fast",
+        categories: "@keyspace @read @fast",
+        tips: "nondeterministic_output",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO access", notes: "" }),
+        group: "generic",
+        since: "1.0.0",
+        summary: "Get the time to live for a key in seconds",
+        complexity: "O(1)",
+        parse: ttl,
+        ..EMPTY
+    },
+    Spec {
+        name: "pttl",
+        arity: 2,
+        flags: "readonly fast",
+        categories: "@keyspace @read @fast",
+        tips: "nondeterministic_output",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO access", notes: "" }),
+        group: "generic",
+        since: "2.6.0",
+        summary: "Get the time to live for a key in milliseconds",
+        complexity: "O(1)",
+        parse: pttl,
+        ..EMPTY
+    },
+    Spec {
+        name: "expiretime",
+        arity: 2,
+        flags: "readonly fast",
+        categories: "@keyspace @read @fast",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO access", notes: "" }),
+        group: "generic",
+        since: "7.0.0",
+        summary: "Get the expiration Unix timestamp for a key",
+        complexity: "O(1)",
+        parse: expiretime,
+        ..EMPTY
+    },
+    Spec {
+        name: "pexpiretime",
+        arity: 2,
+        flags: "readonly fast",
+        categories: "@keyspace @read @fast",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO access", notes: "" }),
+        group: "generic",
+        since: "7.0.0",
+        summary: "Get the expiration Unix timestamp for a key in milliseconds",
+        complexity: "O(1)",
+        parse: pexpiretime,
+        ..EMPTY
+    },
+    Spec {
+        name: "persist",
+        arity: 2,
+        flags: "write fast",
+        categories: "@keyspace @write @fast",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RW update", notes: "" }),
+        group: "generic",
+        since: "2.2.0",
+        summary: "Remove the expiration from a key",
+        complexity: "O(1)",
+        parse: persist,
+        ..EMPTY
+    },
+    Spec {
+        name: "object",
+        arity: -2,
+        flags: "",
+        categories: "@slow",
+        group: "generic",
+        since: "2.2.3",
+        summary: "A container for object introspection commands",
+        complexity: "Depends on subcommand.",
+        subcommands: OBJECT,
+        ..EMPTY
+    },
+    Spec {
+        name: "randomkey",
+        arity: 1,
+        flags: "readonly",
+        categories: "@keyspace @read @slow",
+        tips: "request_policy:all_shards nondeterministic_output",
+        group: "generic",
+        since: "1.0.0",
+        summary: "Return a random key from the keyspace",
+        complexity: "O(1)",
+        parse: |_| Ok(Action::RandomKey),
+        ..EMPTY
+    },
+    Spec {
+        name: "rename",
+        arity: 3,
+        flags: "write",
+        categories: "@keyspace @write @slow",
+        keys: Some(Keys { first: 1, last: 2, step: 1, flags: "RW access delete", notes: "" }),
+        second_key: Some("OW update"),
+        group: "generic",
+        since: "1.0.0",
+        summary: "Rename a key",
+        complexity: "O(1)",
+        parse: rename,
+        ..EMPTY
+    },
+    Spec {
+        name: "renamenx",
+        arity: 3,
+        flags: "write fast",
+        categories: "@keyspace @write @fast",
+        keys: Some(Keys { first: 1, last: 2, step: 1, flags: "RW access delete", notes: "" }),
+        second_key: Some("OW insert"),
+        group: "generic",
+        since: "1.0.0",
+        summary: "Rename a key, only if the new key does not exist",
+        complexity: "O(1)",
+        parse: renamenx,
+        ..EMPTY
+    },
+    Spec {
+        name: "copy",
+        arity: -3,
+        flags: "write denyoom",
+        categories: "@keyspace @write @slow",
+        keys: Some(Keys { first: 1, last: 2, step: 1, flags: "RO access", notes: "" }),
+        second_key: Some("OW update"),
+        group: "generic",
+        since: "6.2.0",
+        summary: "Copy a key",
+        complexity: "O(N) worst case for collections, where N is the number of nested items. O(1) for string values.",
+        parse: copy,
+        ..EMPTY
+    },
+    Spec {
+        name: "dump",
+        arity: 2,
+        flags: "readonly",
+        categories: "@keyspace @read @slow",
+        tips: "nondeterministic_output",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO access", notes: "" }),
+        group: "generic",
+        since: "2.6.0",
+        summary: "Return a serialized version of the value stored at the specified key.",
+        complexity: "O(1) to access the key and additional O(N*M) to serialize it, where N is the number of Redis objects composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1).",
+        parse: string::get,
+        ..EMPTY
+    },
+    Spec {
+        name: "restore",
+        arity: -4,
+        flags: "write denyoom",
+        categories: "@keyspace @write @slow @dangerous",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "OW update", notes: "" }),
+        group: "generic",
+        since: "2.6.0",
+        summary: "Create a key using the provided serialized value, previously obtained using DUMP.",
+        complexity: RESTORE_COMPLEXITY,
+        parse: restore::restore,
+        ..EMPTY
+    },
+    Spec {
+        name: "restore-asking",
+        arity: -4,
+        flags: "write denyoom asking",
+        categories: "@keyspace @write @slow @dangerous",
+        keys: Some(Keys { first: 1, last: 1, step: 1, flags: "OW update", notes: "" }),
+        group: "server",
+        since: "3.0.0",
+        summary: "An internal command for migrating keys in a cluster",
+        internal: true,
+        complexity: RESTORE_COMPLEXITY,
+        parse: restore::restore,
+        ..EMPTY
+    },
+    Spec {
+        name: "keys",
+        arity: 2,
+        flags: "readonly",
+        categories: "@keyspace @read @slow @dangerous",
+        tips: "request_policy:all_shards nondeterministic_output_order",
+        group: "generic",
+        since: "1.0.0",
+        summary: "Find all keys matching the given pattern",
+        complexity: "O(N) with N being the number of keys in the database, under the assumption that the key names in the database and the given pattern have limited length.",
+        parse: keys,
+        ..EMPTY
+    },
+    Spec {
+        name: "scan",
+        arity: -2,
+        flags: "readonly",
+        categories: "@keyspace @read @slow",
+        tips: "nondeterministic_output request_policy:special",
+        group: "generic",
+        since: "2.8.0",
+        summary: "Incrementally iterate the keys space",
+        complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.",
+        parse: scan,
+        ..EMPTY
+    },
+];
+
+/// Most keys that one SCAN looks at, however many the client asks for.
+const SCAN_COUNT_MAX: u32 = 65_536;
+/// How many it looks at if the client does not say.
+const SCAN_COUNT_DEFAULT: u32 = 10;
+
+pub(super) fn keyed(kind: KeyedKind, request: Request<'_>) -> Parsed<'_> {
+    if request.args(1).step_by(kind.step()).any(|key| key.len() > KEY_BYTES_MAX) {
+        return Err(CommandError::KeyTooLong);
+    }
+    Ok(Action::Keyed(Keyed::new(kind, request)))
+}
+
+pub(super) fn del(request: Request<'_>) -> Parsed<'_> {
+    keyed(KeyedKind::Del, request)
+}
+
+pub(super) fn exists(request: Request<'_>) -> Parsed<'_> {
+    keyed(KeyedKind::Exists, request)
+}
+
+pub(super) fn rename(request: Request<'_>) -> Parsed<'_> {
+    keyed(KeyedKind::Rename, request)
+}
+
+pub(super) fn renamenx(request: Request<'_>) -> Parsed<'_> {
+    keyed(KeyedKind::RenameNx, request)
+}
+
+pub(super) fn copy(request: Request<'_>) -> Parsed<'_> {
+    let mut replace = false;
+    let mut options = request.args(3);
+    while let Some(option) = options.next() {
+        if is(option, "replace") {
+            replace = true;
+        } else if is(option, "db")
+            && let Some(database) = options.next()
+        {
+            database_zero(database)?;
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    if request.arg(1) == request.arg(2) {
+        return Err(CommandError::Text("ERR source and destination objects are the same"));
+    }
+    two_keys(KeyedKind::Copy { replace }, request)
+}
+
+/// What has two keys, and options behind them.
+pub(super) fn two_keys(kind: KeyedKind, request: Request<'_>) -> Parsed<'_> {
+    if request.args(1).take(2).any(|key| key.len() > KEY_BYTES_MAX) {
+        return Err(CommandError::KeyTooLong);
+    }
+    Ok(Action::Keyed(Keyed::new(kind, request)))
+}
+
+/// There is one database.
+fn database_zero(number: &[u8]) -> Result<(), CommandError<'_>> {
+    match i32::try_from(integer(number)?) {
+        Ok(0) => Ok(()),
+        Ok(_) => Err(CommandError::Text("ERR DB index is out of range")),
+        Err(_) => Err(CommandError::Text(
+            "ERR value is out of range, value must between -2147483648 and 2147483647",
+        )),
+    }
+}
+
+pub(super) fn kind(request: Request<'_>) -> Parsed<'_> {
+    Ok(Action::Read(Read::Type { key: key(&request)? }))
+}
+
+pub(super) fn ttl(request: Request<'_>) -> Parsed<'_> {
+    Ok(Action::Read(Read::Ttl { key: key(&request)?, in_millis: false, absolute: false }))
+}
+
+pub(super) fn pttl(request: Request<'_>) -> Parsed<'_> {
+    Ok(Action::Read(Read::Ttl { key: key(&request)?, in_millis: true, absolute: false }))
+}
+
+pub(super) fn expiretime(request: Request<'_>) -> Parsed<'_> {
+    Ok(Action::Read(Read::Ttl { key: key(&request)?, in_millis: false, absolute: true }))
+}
+
+pub(super) fn pexpiretime(request: Request<'_>) -> Parsed<'_> {
+    Ok(Action::Read(Read::Ttl { key: key(&request)?, in_millis: true, absolute: true }))
+}
+
+pub(super) fn persist(request: Request<'_>) -> Parsed<'_> {
+    Ok(Action::Write(Command::Persist { key: key(&request)? }))
+}
+
+pub(super) fn expire(request: Request<'_>) -> Parsed<'_> {
+    expiry("expire", Unit::Seconds, Expire::In, request)
+}
+
+pub(super) fn pexpire(request: Request<'_>) -> Parsed<'_> {
+    expiry("pexpire", Unit::Millis, Expire::In, request)
+}
+
+pub(super) fn expireat(request: Request<'_>) -> Parsed<'_> {
+    expiry("expireat", Unit::Seconds, Expire::At, request)
+}
+
+pub(super) fn pexpireat(request: Request<'_>) -> Parsed<'_> {
+    expiry("pexpireat", Unit::Millis, Expire::At, request)
+}
+
+/// A time in the past is not refused: it deletes the key.
+fn expiry<'a>(name: &'static str, unit: Unit, expire: fn(i64) -> Expire, request: Request<'a>) -> Parsed<'a> {
+    let when = expire_when(&request)?;
+    let amount = integer(request.arg(2))?;
+    let millis = match unit {
+        Unit::Seconds => amount.checked_mul(1000).ok_or(CommandError::InvalidExpire(name))?,
+        Unit::Millis => amount,
+    };
+    Ok(Action::Write(Command::Expire { key: key(&request)?, expire: expire(millis), when }))
+}
+
+fn expire_when<'a>(request: &Request<'a>) -> Result<ExpireWhen, CommandError<'a>> {
+    let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
+    for option in request.args(3) {
+        match option {
+            _ if is(option, "nx") => nx = true,
+            _ if is(option, "xx") => xx = true,
+            _ if is(option, "gt") => gt = true,
+            _ if is(option, "lt") => lt = true,
+            _ => return Err(CommandError::UnsupportedOption(option)),
+        }
+    }
+    if nx && (xx || gt || lt) {
+        let text = "ERR NX and XX, GT or LT options at the same time are not compatible";
+        return Err(CommandError::Text(text));
+    }
+    if gt && lt {
+        return Err(CommandError::Text("ERR GT and LT options at the same time are not compatible"));
+    }
+    Ok(match (nx, xx, gt, lt) {
+        (true, ..) => ExpireWhen::None,
+        (_, _, true, _) => ExpireWhen::Later,
+        (_, true, _, true) => ExpireWhen::SomeEarlier,
+        (_, _, _, true) => ExpireWhen::Earlier,
+        (_, true, ..) => ExpireWhen::Some,
+        _ => ExpireWhen::Always,
+    })
+}
+
+pub(super) fn dbsize(_: Request<'_>) -> Parsed<'_> {
+    Ok(Action::DbSize)
+}
+
+pub(super) fn keys(request: Request<'_>) -> Parsed<'_> {
+    let pattern = pattern(request.arg(1))?;
+    if pattern.is_empty() {
+        // No pattern matches all keys; an empty one matches none but the empty key.
+        return Ok(Action::Keys { pattern, kind: TypeFilter::Other });
+    }
+    Ok(Action::Keys { pattern, kind: TypeFilter::Any })
+}
+
+pub(super) fn flushall(request: Request<'_>) -> Parsed<'_> {
+    match request.get(1) {
+        None => Ok(Action::FlushAll),
+        Some(mode) if request.len() == 2 && (is(mode, "sync") || is(mode, "async")) => Ok(Action::FlushAll),
+        Some(_) => Err(CommandError::Syntax),
+    }
+}
+
+pub(super) fn scan(request: Request<'_>) -> Parsed<'_> {
+    let cursor = scan_cursor(request.arg(1)).ok_or(INVALID_CURSOR)?;
+    let ScanOptions { count, pattern, kind } = ScanOptions::parse(&request, 2, true)?;
+    // No pattern matches all keys; an empty one matches none but the empty key.
+    let kind = if pattern.is_some_and(<[u8]>::is_empty) { TypeFilter::Other } else { kind };
+    Ok(Action::Scan { cursor, count, pattern: pattern.unwrap_or_default(), kind })
+}
+
+pub(super) const INVALID_CURSOR: CommandError<'static> = CommandError::Text("ERR invalid cursor");
+
+/// The options of SCAN and of the commands that scan one collection.
+pub(super) struct ScanOptions<'a> {
+    pub count: u32,
+    pub pattern: Option<&'a [u8]>,
+    pub kind: TypeFilter,
+}
+
+impl<'a> ScanOptions<'a> {
+    /// Parses the arguments from `first` on. Only SCAN itself `takes_type`.
+    pub fn parse(
+        request: &Request<'a>,
+        first: usize,
+        takes_type: bool,
+    ) -> Result<Self, CommandError<'static>> {
+        let mut options = Self { count: SCAN_COUNT_DEFAULT, pattern: None, kind: TypeFilter::Any };
+        let mut args = request.args(first);
+        while let Some(option) = args.next() {
+            let value = args.next().ok_or(CommandError::Syntax)?;
+            if is(option, "count") {
+                let asked = integer(value)?;
+                if asked < 1 {
+                    return Err(CommandError::Syntax);
+                }
+                options.count =
+                    u32::try_from(asked).map_or(SCAN_COUNT_MAX, |asked| asked.min(SCAN_COUNT_MAX));
+            } else if is(option, "match") {
+                options.pattern = Some(pattern(value)?);
+            } else if takes_type && is(option, "type") {
+                options.kind = match value {
+                    _ if is(value, "string") => TypeFilter::String,
+                    _ if is(value, "hash") => TypeFilter::Hash,
+                    _ => TypeFilter::Other,
+                };
+            } else {
+                return Err(CommandError::Syntax);
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// A cursor as the C function `strtoul` reads it: perhaps a sign, then digits; nothing at all is 0.
+pub(super) fn scan_cursor(text: &[u8]) -> Option<u64> {
+    let (negative, digits) = match text {
+        [b'-', digits @ ..] => (true, digits),
+        [b'+', digits @ ..] => (false, digits),
+        digits => (false, digits),
+    };
+    if digits.is_empty() {
+        return text.is_empty().then_some(0);
+    }
+    let mut value: u64 = 0;
+    for byte in digits {
+        let digit = byte.wrapping_sub(b'0');
+        if digit > 9 {
+            return None;
+        }
+        value = value.checked_mul(10)?.checked_add(u64::from(digit))?;
+    }
+    Some(if negative { value.wrapping_neg() } else { value })
+}

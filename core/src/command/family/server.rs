@@ -1,0 +1,347 @@
+//! The server commands: declarations and parsers.
+
+use super::containers::{ACL, COMMAND, CONFIG, LATENCY, MEMORY, PINION, SLOWLOG};
+use super::{connection, generic};
+use crate::command::ClientAsk;
+use crate::command::action::{Action, Local, Report};
+use crate::command::error::CommandError;
+use crate::command::parse::few_names;
+use crate::command::parse::{Parsed, integer, is};
+use crate::command::table::{EMPTY, Spec};
+use crate::resp::Request;
+
+pub(super) const ROWS: &[Spec] = &[
+    Spec {
+        name: "flushall",
+        arity: -1,
+        flags: "write",
+        categories: "@keyspace @write @slow @dangerous",
+        tips: "request_policy:all_shards response_policy:all_succeeded",
+        group: "server",
+        since: "1.0.0",
+        summary: "Remove all keys from all databases",
+        complexity: "O(N) where N is the total number of keys in all databases",
+        parse: generic::flushall,
+        ..EMPTY
+    },
+    Spec {
+        name: "flushdb",
+        arity: -1,
+        flags: "write",
+        categories: "@keyspace @write @slow @dangerous",
+        tips: "request_policy:all_shards response_policy:all_succeeded",
+        group: "server",
+        since: "1.0.0",
+        summary: "Remove all keys from the current database",
+        complexity: "O(N) where N is the number of keys in the selected database",
+        parse: generic::flushall,
+        ..EMPTY
+    },
+    Spec {
+        name: "dbsize",
+        arity: 1,
+        flags: "readonly fast",
+        categories: "@keyspace @read @fast",
+        tips: "request_policy:all_shards response_policy:agg_sum",
+        group: "server",
+        since: "1.0.0",
+        summary: "Return the number of keys in the selected database",
+        complexity: "O(1)",
+        parse: generic::dbsize,
+        ..EMPTY
+    },
+    Spec {
+        name: "command",
+        arity: -1,
+        flags: "loading stale",
+        categories: "@slow @connection",
+        tips: "nondeterministic_output_order",
+        group: "server",
+        since: "2.8.13",
+        summary: "Get array of Redis command details",
+        complexity: "O(N) where N is the total number of Redis commands",
+        subcommands: COMMAND,
+        parse: |_| Ok(Action::Local(Local::Command)),
+        ..EMPTY
+    },
+    Spec {
+        name: "acl",
+        arity: -2,
+        categories: "@slow",
+        group: "server",
+        since: "6.0.0",
+        summary: "A container for Access List Control commands ",
+        complexity: "Depends on subcommand.",
+        subcommands: ACL,
+        ..EMPTY
+    },
+    Spec {
+        name: "config",
+        arity: -2,
+        flags: "",
+        categories: "@slow",
+        group: "server",
+        since: "2.0.0",
+        summary: "A container for server configuration commands",
+        complexity: "Depends on subcommand.",
+        subcommands: CONFIG,
+        ..EMPTY
+    },
+    Spec {
+        name: "info",
+        arity: -1,
+        flags: "loading stale",
+        categories: "@slow @dangerous",
+        tips: "nondeterministic_output request_policy:all_shards response_policy:special",
+        group: "server",
+        since: "1.0.0",
+        summary: "Get information and statistics about the server",
+        complexity: "O(1)",
+        parse: |request| few_names(&request).map(|_| Action::Report(Report::Info)),
+        ..EMPTY
+    },
+    Spec {
+        name: "save",
+        arity: 1,
+        flags: "admin noscript no_async_loading no_multi",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "1.0.0",
+        summary: "Synchronously save the dataset to disk",
+        complexity: "O(N) where N is the total number of keys in all databases",
+        parse: |_| Ok(Action::Report(Report::Save { says: "OK" })),
+        ..EMPTY
+    },
+    Spec {
+        name: "bgsave",
+        arity: -1,
+        flags: "admin noscript no_async_loading",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "1.0.0",
+        summary: "Asynchronously save the dataset to disk",
+        complexity: "O(1)",
+        parse: bgsave,
+        ..EMPTY
+    },
+    Spec {
+        name: "bgrewriteaof",
+        arity: 1,
+        flags: "admin noscript no_async_loading",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "1.0.0",
+        summary: "Asynchronously rewrite the append-only file",
+        complexity: "O(1)",
+        parse: |_| Ok(Action::Report(Report::Save { says: "Background append only file rewriting started" })),
+        ..EMPTY
+    },
+    Spec {
+        name: "lastsave",
+        arity: 1,
+        flags: "loading stale fast",
+        categories: "@admin @fast @dangerous",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "1.0.0",
+        summary: "Get the UNIX time stamp of the last successful save to disk",
+        complexity: "O(1)",
+        parse: |_| Ok(Action::Local(Local::LastSave)),
+        ..EMPTY
+    },
+    Spec {
+        name: "shutdown",
+        arity: -1,
+        flags: "admin noscript loading stale no_multi allow_busy",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "1.0.0",
+        summary: "Synchronously save the dataset to disk and then shut down the server",
+        complexity: "O(N) when saving, where N is the total number of keys in all databases when saving data, otherwise O(1)",
+        parse: shutdown,
+        ..EMPTY
+    },
+    Spec {
+        name: "role",
+        arity: 1,
+        flags: "noscript loading stale fast",
+        categories: "@admin @fast @dangerous",
+        group: "server",
+        since: "2.8.12",
+        summary: "Return the role of the instance in the context of replication",
+        complexity: "O(1)",
+        parse: |_| Ok(Action::Local(Local::Role)),
+        ..EMPTY
+    },
+    Spec {
+        name: "replicaof",
+        arity: 3,
+        flags: "admin noscript stale no_async_loading",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "5.0.0",
+        summary: "Make the server a replica of another instance, or promote it as master.",
+        complexity: "O(1)",
+        parse: connection::replicaof,
+        ..EMPTY
+    },
+    Spec {
+        name: "slaveof",
+        arity: 3,
+        flags: "admin noscript stale no_async_loading",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "1.0.0",
+        summary: "Make the server a replica of another instance, or promote it as master.",
+        complexity: "O(1)",
+        deprecated: Some(("5.0.0", "`REPLICAOF`")),
+        parse: connection::replicaof,
+        ..EMPTY
+    },
+    Spec {
+        name: "failover",
+        arity: -1,
+        flags: "admin noscript stale",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "6.2.0",
+        summary: "Start a coordinated failover between this server and one of its replicas.",
+        complexity: "O(1)",
+        parse: connection::failover,
+        ..EMPTY
+    },
+    Spec {
+        name: "monitor",
+        arity: 1,
+        flags: "admin noscript loading stale",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "1.0.0",
+        summary: "Listen for all requests received by the server in real time",
+        parse: |_| Ok(Action::Clients(ClientAsk::Monitor)),
+        ..EMPTY
+    },
+    Spec {
+        name: "time",
+        arity: 1,
+        flags: "loading stale fast",
+        categories: "@fast",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "2.6.0",
+        summary: "Return the current server time",
+        complexity: "O(1)",
+        parse: |_| Ok(Action::Local(Local::Time)),
+        ..EMPTY
+    },
+    Spec {
+        name: "memory",
+        arity: -2,
+        categories: "@slow",
+        group: "server",
+        since: "4.0.0",
+        summary: "A container for memory diagnostics commands",
+        complexity: "Depends on subcommand.",
+        subcommands: MEMORY,
+        ..EMPTY
+    },
+    Spec {
+        name: "debug",
+        arity: -2,
+        flags: "admin noscript loading stale",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "1.0.0",
+        summary: "A container for debugging commands",
+        complexity: "Depends on subcommand.",
+        internal: true,
+        parse: |_| Ok(Action::Debug),
+        ..EMPTY
+    },
+    Spec {
+        name: "lolwut",
+        arity: -1,
+        flags: "readonly fast",
+        categories: "@read @fast",
+        group: "server",
+        since: "5.0.0",
+        summary: "Display some computer art and the Redis version",
+        parse: lolwut,
+        ..EMPTY
+    },
+    Spec {
+        name: "slowlog",
+        arity: -2,
+        categories: "@slow",
+        group: "server",
+        since: "2.2.12",
+        summary: "A container for slow log commands",
+        complexity: "Depends on subcommand.",
+        subcommands: SLOWLOG,
+        ..EMPTY
+    },
+    Spec {
+        name: "latency",
+        arity: -2,
+        categories: "@slow",
+        group: "server",
+        since: "2.8.13",
+        summary: "A container for latency diagnostics commands",
+        complexity: "Depends on subcommand.",
+        subcommands: LATENCY,
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion",
+        arity: -2,
+        categories: "@slow",
+        group: "server",
+        since: "0.1.0",
+        summary: "A container for commands of Pinion itself",
+        complexity: "Depends on subcommand.",
+        subcommands: PINION,
+        ..EMPTY
+    },
+];
+
+/// SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]. Everything acknowledged is on the disk already: the options change nothing.
+pub(super) fn shutdown(request: Request<'_>) -> Parsed<'_> {
+    let (mut abort, mut save, mut nosave) = (false, false, false);
+    for option in request.args(1) {
+        match option {
+            option if is(option, "nosave") => nosave = true,
+            option if is(option, "save") => save = true,
+            option if is(option, "abort") => abort = true,
+            option if is(option, "now") || is(option, "force") => {}
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    if (abort && request.len() > 2) || (save && nosave) {
+        return Err(CommandError::Syntax);
+    }
+    if abort {
+        // A stop takes no longer than what is in flight.
+        return Err(CommandError::Text("ERR No shutdown in progress."));
+    }
+    Ok(Action::Local(Local::Shutdown))
+}
+
+/// LOLWUT [VERSION version]. This server has no art of its own.
+pub(super) fn lolwut(request: Request<'_>) -> Parsed<'_> {
+    if let (Some(option), Some(version)) = (request.get(1), request.get(2))
+        && is(option, "version")
+    {
+        integer(version)?;
+    }
+    Ok(Action::Local(Local::Lolwut))
+}
+
+/// BGSAVE [SCHEDULE].
+pub(super) fn bgsave(request: Request<'_>) -> Parsed<'_> {
+    match request.get(1) {
+        None => {}
+        Some(option) if request.len() == 2 && is(option, "schedule") => {}
+        Some(_) => return Err(CommandError::Syntax),
+    }
+    Ok(Action::Report(Report::Save { says: "Background saving started" }))
+}

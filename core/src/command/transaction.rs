@@ -1,0 +1,343 @@
+//! The transaction of one connection: its queued commands, its watched keys, and how EXEC turns
+//! them into one operation.
+//!
+//! A transaction is all or nothing. If a command cannot be queued, because it is invalid, needs
+//! another slot or exceeds a limit, EXEC discards the whole transaction.
+
+use std::cell::OnceCell;
+use std::rc::Rc;
+
+use pinion_shard::operation::exec::{Exec, Watched};
+use pinion_shard::operation::keyspace::{Query, Write};
+use pinion_shard::operation::{Encode, OperationBuf, Sequence};
+use pinion_shard::part::array_items;
+use pinion_shard::{Command, Key, List, Read, Reply, ReplyError, Slot, Timestamp};
+
+use super::{Action, CommandError, CommandId, Local, Restore, Verdict, encode};
+use crate::protocol::resp::limits::REQUEST_BYTES_MAX;
+use crate::protocol::resp::{Encoder, OwnedRequest, Request};
+
+/// The queued commands and watched keys of a connection take at most this much memory.
+const HELD_BYTES_MAX: usize = REQUEST_BYTES_MAX;
+/// The operations and local replies that EXEC builds from them take at most this much.
+const BUILT_BYTES_MAX: usize = 48 << 20;
+const _: () = assert!(BUILT_BYTES_MAX < pinion_shard::limits::BATCH_BYTES_MAX - (1 << 20));
+/// What a queued command or a watched key costs besides its bytes.
+const OVERHEAD_BYTES: usize = 96;
+
+const TOO_LONG: CommandError<'static> =
+    CommandError::Text("TOOLONG the transaction exceeds 32 MiB: split it into smaller ones");
+const NEEDS_ALL_GROUPS: CommandError<'static> = CommandError::Text(
+    "CROSSSLOT a transaction cannot flush several Raft groups: send this command outside MULTI",
+);
+const UNSUPPORTED: CommandError<'static> = CommandError::Text("ERR Command not allowed inside a transaction");
+
+/// The state between the first WATCH or MULTI of a connection and its EXEC.
+#[derive(Debug, Default)]
+pub struct Transaction {
+    /// `Some` after MULTI.
+    queue: Option<Vec<OwnedRequest>>,
+    /// Whether a command was rejected since MULTI.
+    is_aborted: bool,
+    /// Whether a queued command writes.
+    writes: bool,
+    watches: Vec<Rc<Watch>>,
+    /// Whether a WATCH was rejected. EXEC then fails as if a key had changed.
+    lost_watch: bool,
+    /// The slot of the first key that was watched or queued.
+    slot: Option<Slot>,
+    held_bytes: usize,
+}
+
+/// One WATCH command. The connection shares it with the reply that it waits for.
+#[derive(Debug)]
+pub struct Watch {
+    keys: Vec<Vec<u8>>,
+    /// The snapshot and whether each key existed in it. `None` if the read failed.
+    seen: OnceCell<Option<(Timestamp, Vec<bool>)>>,
+}
+
+impl Watch {
+    /// Records the group's reply.
+    pub fn observe(&self, reply: Reply<'_>) {
+        let decode = || {
+            let Reply::Nested(array) = reply else { return None };
+            let mut items = array_items(array)?;
+            let Reply::Int(at) = items.next()? else { return None };
+            let existed: Vec<bool> = items.map(|item| item == Reply::Int(1)).collect();
+            (existed.len() == self.keys.len()).then(|| (Timestamp(at.cast_unsigned()), existed))
+        };
+        self.seen.get_or_init(decode);
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = Key<'_>> {
+        self.keys.iter().map(|key| Key::new(key))
+    }
+}
+
+impl Transaction {
+    /// Whether commands are queued instead of executed.
+    pub const fn is_open(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    /// The number of queued commands, after MULTI.
+    pub fn queued(&self) -> Option<usize> {
+        self.queue.as_ref().map(Vec::len)
+    }
+
+    pub const fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    pub const fn writes(&self) -> bool {
+        self.writes
+    }
+
+    pub const fn is_aborted(&self) -> bool {
+        self.is_aborted
+    }
+
+    /// The slot that decides which group executes the transaction.
+    pub fn slot(&self) -> Slot {
+        self.slot.unwrap_or(Slot(0))
+    }
+
+    /// MULTI.
+    pub fn open(&mut self) {
+        self.queue = Some(Vec::new());
+    }
+
+    /// Makes EXEC fail, because a command was rejected. A rejection before MULTI has no effect.
+    pub fn abort(&mut self) {
+        self.is_aborted = self.is_open();
+    }
+
+    /// Makes EXEC fail, because a WATCH was rejected.
+    pub const fn lose_watch(&mut self) {
+        self.lost_watch = true;
+    }
+
+    /// Whether the reply to a WATCH is outstanding.
+    pub fn awaits_watch(&self) -> bool {
+        !self.lost_watch && self.watches.iter().any(|watch| watch.seen.get().is_none())
+    }
+
+    fn hold(&mut self, bytes: usize) -> Result<(), CommandError<'static>> {
+        self.held_bytes =
+            Some(self.held_bytes + bytes).filter(|&held| held <= HELD_BYTES_MAX).ok_or(TOO_LONG)?;
+        Ok(())
+    }
+
+    /// Adds a key. All keys must have one slot, unless one group owns every slot.
+    fn claim(&mut self, key: Key<'_>, has_one_group: bool) -> Result<(), CommandError<'static>> {
+        let is_same = *self.slot.get_or_insert(key.slot()) == key.slot();
+        if is_same || has_one_group { Ok(()) } else { Err(CommandError::CrossSlot) }
+    }
+
+    /// Begins to watch the keys of a WATCH request.
+    pub fn watch(
+        &mut self,
+        request: &Request<'_>,
+        has_one_group: bool,
+    ) -> Result<Rc<Watch>, CommandError<'static>> {
+        request.args(1).try_for_each(|key| self.claim(Key::new(key), has_one_group))?;
+        self.hold(request.args(1).map(|key| key.len() + OVERHEAD_BYTES).sum())?;
+        let watch =
+            Rc::new(Watch { keys: request.args(1).map(<[u8]>::to_vec).collect(), seen: OnceCell::new() });
+        self.watches.push(watch.clone());
+        Ok(watch)
+    }
+
+    /// Queues a request. `action` is `None` if its arguments are invalid, which EXEC reports.
+    pub fn queue(
+        &mut self,
+        command: CommandId,
+        request: &Request<'_>,
+        action: Option<&Action<'_>>,
+        has_one_group: bool,
+    ) -> Result<(), CommandError<'static>> {
+        let mut claimed = Ok(());
+        let mut claim = |key| claimed = claimed.and(self.claim(key, has_one_group));
+        match action {
+            Some(Action::Write(write)) => write.for_each_key(claim),
+            Some(Action::Read(read)) => read.for_each_key(claim),
+            Some(Action::Keyed(keyed)) => keyed.keys().for_each(claim),
+            Some(Action::Operation(operation)) => operation.as_operation().for_each_key(claim),
+            Some(Action::BitField(field)) => claim(field.key),
+            Some(Action::Restore(Restore { key, .. }) | Action::Judge { key, .. }) => claim(*key),
+            Some(Action::FlushAll) if !has_one_group => return Err(NEEDS_ALL_GROUPS),
+            Some(Action::Local(local)) if has_no_effect(*local) => {}
+            Some(Action::FlushAll | Action::Transaction(_)) | None => {}
+            Some(_) => return Err(UNSUPPORTED),
+        }
+        claimed?;
+        // EXEC will discard it anyway.
+        if self.is_aborted {
+            return Ok(());
+        }
+        let request = OwnedRequest::from(request);
+        self.hold(request.bytes() + OVERHEAD_BYTES)?;
+        self.writes |= command.spec().has_flag("write");
+        self.queue.get_or_insert_default().push(request);
+        Ok(())
+    }
+
+    /// The queued requests.
+    pub fn requests(&self) -> impl Iterator<Item = Request<'_>> {
+        self.queue.iter().flatten().map(OwnedRequest::as_request)
+    }
+
+    /// What every WATCH saw. `None` if one of them failed.
+    fn watched(&self) -> Option<Vec<Watched<'_>>> {
+        let mut watched = Vec::new();
+        for watch in &self.watches {
+            let (at, existed) = watch.seen.get()?.as_ref()?;
+            watched.extend(watch.keys().zip(existed).map(|(key, &existed)| Watched {
+                key,
+                at: *at,
+                existed,
+            }));
+        }
+        (!self.lost_watch).then_some(watched)
+    }
+}
+
+/// Whether a local command only replies, so that it can be answered before the transaction commits.
+const fn has_no_effect(local: Local) -> bool {
+    use Local as L;
+    matches!(local, L::Ping | L::Echo | L::Select | L::Time | L::LastSave | L::Role | L::Lolwut | L::Done)
+        || matches!(local, L::Command | L::CommandCount | L::CommandInfo | L::CommandList | L::CommandDocs)
+        || matches!(local, L::CommandGetKeys | L::CommandGetKeysAndFlags | L::ConfigGet)
+        || matches!(local, L::ClientId | L::ClientGetName | L::ClientTrackingInfo | L::ClientGetRedir)
+}
+
+/// Where the reply to one queued command comes from.
+#[derive(Debug)]
+enum Source {
+    /// It is encoded already.
+    Local(Vec<u8>),
+    /// The next reply of the group.
+    Group(CommandId),
+    /// A verdict on the next reply of the group, which is the type of the key.
+    Verdict(CommandId, Box<Verdict>),
+}
+
+/// How the group's reply becomes the reply to EXEC.
+#[derive(Debug, Default)]
+pub struct ReplyPlan(Vec<Source>);
+
+/// Builds the operation and the reply plan of an EXEC.
+#[derive(Default)]
+pub struct Block {
+    steps: Vec<OperationBuf>,
+    plan: ReplyPlan,
+    bytes: usize,
+}
+
+/// What EXEC has to do.
+pub enum Execution {
+    /// Reply with a null array: a WATCH has failed.
+    Conflict,
+    /// Reply at once: the transaction has no key.
+    Local(ReplyPlan),
+    /// Send the operation to the group.
+    Remote(OperationBuf, ReplyPlan),
+}
+
+impl Block {
+    fn count(&mut self, bytes: usize) -> Result<(), CommandError<'static>> {
+        self.bytes += bytes;
+        if self.bytes > BUILT_BYTES_MAX { Err(TOO_LONG) } else { Ok(()) }
+    }
+
+    /// Adds a command whose reply is known.
+    pub fn push_reply(&mut self, encoded: Vec<u8>) -> Result<(), CommandError<'static>> {
+        self.count(encoded.len())?;
+        self.plan.0.push(Source::Local(encoded));
+        Ok(())
+    }
+
+    /// Adds a command on keys.
+    pub fn push_action(
+        &mut self,
+        command: CommandId,
+        action: Action<'_>,
+    ) -> Result<(), CommandError<'static>> {
+        let write = |write: Command<'_>| (Write { command: write }.encode(), Source::Group(command));
+        let read = |read: Read<'_>| (Query { read }.encode(), Source::Group(command));
+        let judge = |key, verdict| (read(Read::Type { key }).0, Source::Verdict(command, Box::new(verdict)));
+        let (step, source) = match action {
+            Action::Write(command) => write(command),
+            Action::Read(query) => read(query),
+            Action::Operation(operation) => (operation, Source::Group(command)),
+            Action::FlushAll => write(Command::FlushAll),
+            Action::Keyed(keyed) => {
+                let items: Vec<&[u8]> = (0..keyed.len()).flat_map(|index| keyed.items(index)).collect();
+                let items = List::new(&items);
+                keyed
+                    .write(items)
+                    .map(write)
+                    .or_else(|| keyed.read(items).map(read))
+                    .expect("it is one of them")
+            }
+            Action::BitField(field) if field.writes => {
+                write(Command::BitField { key: field.key, fields: &field.packed() })
+            }
+            Action::BitField(field) => read(Read::BitField { key: field.key, fields: &field.packed() }),
+            Action::Restore(restore @ Restore { key, when, expire, .. }) => match restore.value() {
+                Ok(value) => write(Command::Set { key, value: &value, when, expire, get: false }),
+                Err(verdict) => judge(key, verdict),
+            },
+            Action::Judge { key, verdict } => judge(key, verdict),
+            _ => return Err(UNSUPPORTED),
+        };
+        self.count(step.as_operation().bytes().len())?;
+        self.steps.push(step);
+        self.plan.0.push(source);
+        Ok(())
+    }
+
+    /// Combines the commands with the watched keys of `transaction`.
+    pub fn finish(mut self, transaction: &Transaction) -> Result<Execution, CommandError<'static>> {
+        let Some(watched) = transaction.watched() else { return Ok(Execution::Conflict) };
+        if watched.is_empty() && self.steps.is_empty() {
+            return Ok(Execution::Local(self.plan));
+        }
+        let (mut watches, mut steps) = (Vec::new(), Vec::new());
+        let exec = Exec {
+            watches: Sequence::pack(watched, &mut watches),
+            steps: Sequence::pack(self.steps.iter().map(OperationBuf::as_operation), &mut steps),
+        };
+        let operation = exec.encode();
+        self.count(watches.len())?;
+        Ok(Execution::Remote(operation, self.plan))
+    }
+}
+
+impl ReplyPlan {
+    /// Writes the reply to EXEC, given the group's.
+    pub fn encode(&self, exec: CommandId, reply: Reply<'_>, encoder: &mut Encoder<'_>) {
+        match reply {
+            Reply::Nested(value) => match array_items(value) {
+                Some(items) => self.encode_items(items, encoder),
+                None => encoder.null_array(),
+            },
+            // Only a faulty peer replies anything else.
+            _ => encode(exec, Reply::Error(ReplyError::Unknown), encoder),
+        }
+    }
+
+    /// Writes the array of replies, given those of the steps.
+    pub fn encode_items<'r>(&self, mut items: impl Iterator<Item = Reply<'r>>, encoder: &mut Encoder<'_>) {
+        let mut next = || items.next().unwrap_or(Reply::Error(ReplyError::Unknown));
+        encoder.array(self.0.len());
+        for source in &self.0 {
+            match source {
+                Source::Local(encoded) => encoder.raw(encoded),
+                Source::Group(command) => encode(*command, next(), encoder),
+                Source::Verdict(command, verdict) => verdict.encode_for_type(*command, next(), encoder),
+            }
+        }
+    }
+}

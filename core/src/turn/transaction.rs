@@ -1,0 +1,212 @@
+//! Dispatches MULTI, EXEC, DISCARD, WATCH and UNWATCH, and queues the commands in between.
+
+use pinion_shard::operation::keyspace::Watch;
+use pinion_shard::operation::{Encode, Sequence};
+
+use super::Core;
+use crate::ConnId;
+use crate::acl::Denied;
+use crate::cluster::owner::Owner;
+use crate::command::transaction::{Block, Execution, Transaction};
+use crate::command::{Action, CommandError, CommandId, Label, Local, TransactionAsk, lookup};
+use crate::connection::Flow;
+use crate::connection::gathering::Shape;
+use crate::connection::waiter::Waiter;
+use crate::protocol::resp::{Encoder, Request};
+
+const EXEC: CommandId = CommandId::named("exec").expect("it is in the table");
+const WATCH: CommandId = CommandId::named("watch").expect("it is in the table");
+
+/// Whether MULTI queues this action. The others run at once.
+pub(super) fn is_queued(action: &Action<'_>) -> bool {
+    match action {
+        Action::Transaction(ask) => *ask == TransactionAsk::Unwatch,
+        Action::Local(local) => !matches!(local, Local::Quit | Local::Reset),
+        _ => true,
+    }
+}
+
+impl<O: Owner> Core<O> {
+    pub(super) fn transaction(&mut self, conn: ConnId, ask: TransactionAsk, request: Request<'_>) -> Flow {
+        let transaction = self.connections.transaction(conn);
+        let error = match (ask, transaction.is_some_and(Transaction::is_open)) {
+            (TransactionAsk::Multi, true) => "ERR MULTI calls can not be nested",
+            (TransactionAsk::Watch, true) => "ERR WATCH inside MULTI is not allowed",
+            (TransactionAsk::Exec, false) => "ERR EXEC without MULTI",
+            (TransactionAsk::Discard, false) => "ERR DISCARD without MULTI",
+            (TransactionAsk::Exec, true) if transaction.is_some_and(Transaction::awaits_watch) => {
+                return Flow::Wait;
+            }
+            (TransactionAsk::Exec, true) => {
+                self.exec(conn);
+                return Flow::Next;
+            }
+            (TransactionAsk::Watch, false) => {
+                self.watch(conn, &request);
+                return Flow::Next;
+            }
+            (TransactionAsk::Multi | TransactionAsk::Discard | TransactionAsk::Unwatch, _) => {
+                match ask {
+                    TransactionAsk::Multi => self.connections.open_transaction(conn),
+                    _ => drop(self.connections.take_transaction(conn)),
+                }
+                self.connections.answer(conn, |encoder| encoder.ok());
+                return Flow::Next;
+            }
+        };
+        // These errors leave the transaction as it is.
+        self.connections.answer(conn, |encoder| encoder.error(error.as_bytes()));
+        Flow::Next
+    }
+
+    /// Queues a command. `action` is `None` if its arguments are invalid.
+    pub(super) fn queue(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        action: Option<&Action<'_>>,
+        request: &Request<'_>,
+    ) {
+        let has_one_group = self.cluster.routes.is_single();
+        let queue =
+            |transaction: &mut Transaction| transaction.queue(command, request, action, has_one_group);
+        match self.connections.change_transaction(conn, queue) {
+            Ok(()) => self.connections.answer(conn, |encoder| encoder.simple("QUEUED")),
+            Err(error) => self.connections.refuse(conn, &error),
+        }
+    }
+
+    /// Rejects a command before it runs. A rejected EXEC ends the transaction, and a rejected
+    /// WATCH makes the next EXEC fail.
+    pub(super) fn reject(&mut self, conn: ConnId, request: &Request<'_>, error: &CommandError<'_>) {
+        match (lookup(request.name()), error) {
+            (Some(EXEC), _) => return self.abort_exec(conn, error),
+            (Some(WATCH), CommandError::KeyTooLong) => self.connections.lose_watch(conn),
+            _ => {}
+        }
+        self.connections.refuse(conn, error);
+    }
+
+    fn abort_exec(&mut self, conn: ConnId, cause: &CommandError<'_>) {
+        self.connections.take_transaction(conn);
+        self.connections.answer(conn, |encoder| {
+            let mut encoded = Vec::new();
+            cause.encode(&mut Encoder::new(&mut encoded, encoder.protocol()));
+            let text = encoded[1..].trim_ascii_end();
+            let text = text.strip_prefix(b"ERR ").unwrap_or(text);
+            encoder.error(&[b"EXECABORT Transaction discarded because of: ", text].concat());
+        });
+    }
+
+    fn watch(&mut self, conn: ConnId, request: &Request<'_>) {
+        let has_one_group = self.cluster.routes.is_single();
+        let watch = self.check_level().and_then(|()| {
+            self.connections.change_transaction(conn, |transaction| transaction.watch(request, has_one_group))
+        });
+        let watch = match watch {
+            Ok(watch) => watch,
+            Err(error) => {
+                self.connections.lose_watch(conn);
+                return self.connections.refuse(conn, &error);
+            }
+        };
+        let slot = watch.keys().next().expect("the arity allows no WATCH without a key").slot();
+        if self.redirect(conn, slot) {
+            return self.connections.lose_watch(conn);
+        }
+        let operation = Watch { keys: Sequence::pack(watch.keys(), &mut Vec::new()) }.encode();
+        let gathering = self.connections.gather(conn, WATCH, Shape::Watch(watch), 1);
+        self.sender().operation(conn, slot, operation.as_operation(), Waiter::Part { gathering, part: 0 });
+    }
+
+    fn exec(&mut self, conn: ConnId) {
+        let transaction = self.connections.take_transaction(conn).expect("MULTI has opened it");
+        if transaction.is_aborted() {
+            let text = b"EXECABORT Transaction discarded because of previous errors.";
+            return self.connections.answer(conn, |encoder| encoder.error(text));
+        }
+        match self.build(conn, &transaction).and_then(|block| block.finish(&transaction)) {
+            Err(cause) => return self.abort_exec(conn, &cause),
+            Ok(Execution::Conflict) => return self.connections.answer(conn, |encoder| encoder.null_array()),
+            Ok(Execution::Local(plan)) => {
+                self.connections.answer(conn, |encoder| plan.encode_items(std::iter::empty(), encoder));
+            }
+            Ok(Execution::Remote(operation, plan)) => {
+                if let Err(error) = self.check_level() {
+                    return self.connections.refuse(conn, &error);
+                }
+                if self.redirect(conn, transaction.slot()) {
+                    return;
+                }
+                let operation = operation.as_operation();
+                self.connections.portion().take_unpacked(operation.bytes().len());
+                let gathering = self.connections.gather(conn, EXEC, Shape::Exec(plan), 1);
+                self.sender().operation(
+                    conn,
+                    transaction.slot(),
+                    operation,
+                    Waiter::Part { gathering, part: 0 },
+                );
+            }
+        }
+        if self.connections.is_monitored() {
+            for request in transaction.requests() {
+                let command = lookup(request.name()).expect("only known commands are queued");
+                self.connections.show(conn, command, &request);
+            }
+        }
+    }
+
+    /// Resolves the queued commands again, because permissions and free memory may have changed.
+    fn build(&mut self, conn: ConnId, transaction: &Transaction) -> Result<Block, CommandError<'static>> {
+        let mut block = Block::default();
+        for request in transaction.requests() {
+            let connection =
+                self.connections.router.conns.get(conn).expect("a command comes from a connection");
+            let (resolved, mut reply) = (self.resolve(connection, request), Vec::new());
+            let mut encoder = Encoder::new(&mut reply, connection.protocol());
+            match resolved {
+                Err(CommandError::OutOfMemory) => return Err(CommandError::OutOfMemory),
+                Err(CommandError::NoPermission(name, denied)) => {
+                    encoder.error(changed_permissions(denied));
+                    self.note_denial(conn, name, denied, &request);
+                }
+                Err(error) => error.encode(&mut encoder),
+                // UNWATCH has no effect here: EXEC checks the keys first.
+                Ok((_, Action::Transaction(_))) => encoder.ok(),
+                Ok((_, Action::Local(local))) => {
+                    self.admin().answer_local(conn, local, &request, &mut reply);
+                }
+                Ok((command, action)) => {
+                    block.push_action(command, action)?;
+                    continue;
+                }
+            }
+            block.push_reply(reply)?;
+        }
+        Ok(block)
+    }
+}
+
+/// Whether a command that was refused with `label` is still queued. Redis reports invalid
+/// arguments only when it executes a command.
+pub(super) fn fails_at_exec(label: Label) -> bool {
+    !label.is_rejected() && label.spec().is_some_and(|spec| spec.name != "watch")
+}
+
+const fn changed_permissions(denied: Denied) -> &'static [u8] {
+    macro_rules! because {
+        ($reason:literal) => {
+            concat!(
+                "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. ",
+                "This command is no longer allowed for the following reason: ",
+                $reason
+            )
+            .as_bytes()
+        };
+    }
+    match denied {
+        Denied::Command => because!("no permission to execute the command or subcommand"),
+        Denied::Key(_) => because!("no permission to touch the specified keys"),
+    }
+}

@@ -1,0 +1,50 @@
+//! Transactions on the keys of one slot.
+
+use super::{Generator, Request};
+
+fn words(line: &str) -> Request {
+    line.split(' ').map(Vec::from).collect()
+}
+
+impl Generator {
+    /// Commands that begin and end outside a transaction, with no key watched.
+    pub(in super::super) fn transaction(&mut self) -> Vec<Request> {
+        let mut commands = Vec::new();
+        for _ in 0..self.below(3) {
+            let keys: Request = (0..1 + self.below(2)).map(|_| self.near_key()).collect();
+            commands.push([words("watch"), keys].concat());
+            for _ in 0..self.below(3) {
+                commands.push(self.in_one_slot());
+            }
+        }
+        if self.one_in(10) {
+            commands.push(self.of_lines(&["unwatch", "exec", "discard", "watch", "unwatch x", "multi x"]));
+        }
+        commands.push(words("MULTI"));
+        for _ in 0..self.below(8) {
+            commands.push(match self.rng.u8(0..40) {
+                0 => self.of_lines(&["nosuch", "get", "hset {a}1 f", "discard x"]),
+                1 | 2 => self.of_lines(&["multi", "watch {a}1", "unwatch", "ping", "echo x", "select 0"]),
+                _ => self.in_one_slot(),
+            });
+        }
+        commands.push(words(if self.one_in(10) { "discard" } else { "exec" }));
+        commands
+    }
+
+    fn of_lines(&mut self, lines: &[&str]) -> Request {
+        words(lines[self.below(lines.len())])
+    }
+
+    /// A command whose keys are all in the slot of the transaction.
+    fn in_one_slot(&mut self) -> Request {
+        self.keeps_to_one_slot = true;
+        let has_key = |command: &Request| {
+            let place = if command[0] == b"bitop" || command[0] == b"object" { 2 } else { 1 };
+            command[0] != b"keys" && command.get(place).is_some_and(|key| key.starts_with(b"{a}"))
+        };
+        let command = std::iter::repeat_with(|| self.well_formed()).find(has_key).expect("it never ends");
+        self.keeps_to_one_slot = false;
+        command
+    }
+}

@@ -1,0 +1,169 @@
+//! Transactions and hashes on real groups, with several clients and cores.
+
+use pinion_core::host::sim::{Node, NodeOptions};
+use pinion_wal::disk::sim::Pattern;
+
+use super::node::{fresh, start};
+use super::*;
+
+/// A node with one client on each of its two cores.
+struct Clients {
+    node: Node,
+    clients: [ClientId; 2],
+}
+
+impl Clients {
+    fn new(groups: u32) -> Self {
+        Self::of(fresh(&NodeOptions::small(2, groups, seed(600))))
+    }
+
+    fn of(mut node: Node) -> Self {
+        Self { clients: [node.connect(0), node.connect(1)], node }
+    }
+
+    /// Sends a pipeline, whose commands are separated by commas. The replies must match `expected`,
+    /// where a blank stands for each line end.
+    #[track_caller]
+    fn check(&mut self, client: usize, pipeline: &str, expected: &str) {
+        let client = self.clients[client];
+        self.node.send(client, &pipeline.split(", ").flat_map(words).collect::<Vec<u8>>());
+        let text = |node: &Node| String::from_utf8_lossy(node.received(client)).replace("\r\n", " ");
+        self.node.run_until(MILLIS, |node| text(node).len() > expected.len());
+        assert_eq!(text(&self.node).trim_end(), expected, "{pipeline:.200}");
+        self.node.take_received(client);
+        self.node.check();
+    }
+}
+
+const ABORTED: &str = "-EXECABORT Transaction discarded because of previous errors.";
+const CROSS_SLOT: &str = "-CROSSSLOT Keys in request don't hash to the same slot";
+const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
+
+#[test]
+fn an_error_during_exec_neither_stops_nor_undoes_other_commands() {
+    let mut node = Clients::new(4);
+    node.check(0, "SET {i}text hello", "+OK");
+    node.check(
+        0,
+        "MULTI, INCR {i}count, HSET {i}text f v, INCR {i}text, HSET {i}row f v, HKEYS {i}row, PING, EXEC",
+        &format!(
+            "+OK{} *6 :1 {WRONG_TYPE} -ERR value is not an integer or out of range :1 *1 $1 f +PONG",
+            " +QUEUED".repeat(6)
+        ),
+    );
+    node.check(1, "GET {i}count", "$1 1");
+}
+
+#[test]
+fn multi_and_watch_inside_multi_leave_the_transaction_alive() {
+    Clients::new(4).check(
+        0,
+        "MULTI, MULTI, WATCH k, INCR k, EXEC",
+        "+OK -ERR MULTI calls can not be nested -ERR WATCH inside MULTI is not allowed +QUEUED *1 :1",
+    );
+}
+
+#[test]
+fn a_field_named_twice_counts_once() {
+    let mut node = Clients::new(4);
+    for filler in ["small".to_owned(), "large".repeat(1_000)] {
+        node.check(
+            0,
+            &format!("DEL row, HSET row filler {filler}"),
+            if filler.len() > 5 { ":1 :1" } else { ":0 :1" },
+        );
+        node.check(
+            0,
+            "HSET row x 1 y 2 x 3, HLEN row, HGET row x, HDEL row y y, HLEN row",
+            ":2 :3 $1 3 :1 :2",
+        );
+    }
+}
+
+#[test]
+fn a_transaction_that_cannot_be_served_executes_nothing() {
+    let mut node = Clients::new(4);
+    for (command, error) in [
+        ("SET b 1", CROSS_SLOT),
+        ("DBSIZE", "-ERR Command not allowed inside a transaction"),
+        (
+            "FLUSHALL",
+            "-CROSSSLOT a transaction cannot flush several Raft groups: send this command outside MULTI",
+        ),
+        ("GET", "-ERR wrong number of arguments for 'get' command"),
+    ] {
+        let pipeline = format!("MULTI, SET a 1, {command}, INCR {{a}}n, EXEC");
+        node.check(0, &pipeline, &format!("+OK +QUEUED {error} +QUEUED {ABORTED}"));
+        node.check(1, "EXISTS a b {a}n", ":0");
+    }
+    // A client that ignores the error of its WATCH must not commit without the guard.
+    node.check(0, "WATCH a b, MULTI, SET a 1, EXEC, EXISTS a", &format!("{CROSS_SLOT} +OK +QUEUED *-1 :0"));
+}
+
+#[test]
+fn a_transaction_beyond_the_size_limit_executes_nothing() {
+    let mut options = NodeOptions::small(2, 4, seed(601));
+    options.world.receive_bytes_max = 1 << 20;
+    let mut node = Clients::of(fresh(&options));
+    let set = format!("SET a {}", "v".repeat(12 << 20));
+    node.check(0, &format!("MULTI, {set}, {set}"), "+OK +QUEUED +QUEUED");
+    node.check(0, &set, "-TOOLONG the transaction exceeds 32 MiB: split it into smaller ones");
+    node.check(0, "EXEC, EXISTS a", &format!("{ABORTED} :0"));
+}
+
+#[test]
+fn one_group_serves_transactions_on_any_keys() {
+    Clients::new(1).check(
+        0,
+        "SET c 1, WATCH a b, MULTI, SET a 1, FLUSHALL, SET b 2, EXEC, MGET a b c",
+        "+OK +OK +OK +QUEUED +QUEUED +QUEUED *3 +OK +OK +OK *3 $-1 $1 2 $-1",
+    );
+}
+
+#[test]
+fn exec_fails_exactly_when_a_watched_key_has_changed() {
+    let large = format!("HSET k f {}", "v".repeat(5_000));
+    for (before, between, replies, has_changed) in [
+        ("SET k 1", "GET k, SET {k}other 1, SET k 2 NX", "$1 1 +OK $-1", false),
+        ("SET k 1", "SET k 1", "+OK", true),
+        ("SET k 1", "DEL k", ":1", true),
+        ("SET k 1", "EXPIRE k 1000", ":1", true),
+        ("SET k 1", "FLUSHALL", "+OK", true),
+        ("SET k 1 PX 300", "PING", "+PONG", true),
+        ("SET {k}other 1", "DEL k, FLUSHALL", ":0 +OK", false),
+        ("SET {k}other 1", "SET k 1, DEL k", "+OK :1", true),
+        ("SET {k}other 1", "RENAME {k}other k", "+OK", true),
+        (&large, "HDEL k g, HSETNX k f w", ":0 :0", false),
+        (&large, "HSET k f w", ":0", true),
+    ] {
+        let mut node = Clients::new(4);
+        node.check(1, before, if before.starts_with('H') { ":1" } else { "+OK" });
+        node.check(0, "WATCH k", "+OK");
+        node.check(1, between, replies);
+        node.node.run_until(1_000, |_| false);
+        let expected = if has_changed { "+OK +QUEUED *-1 :0" } else { "+OK +QUEUED *1 +OK :1" };
+        node.check(0, "MULTI, SET {k}done 1, EXEC, EXISTS {k}done", expected);
+    }
+}
+
+#[test]
+fn reset_and_disconnection_discard_the_transaction() {
+    let mut node = Clients::new(4);
+    node.check(0, "WATCH k, MULTI, SET k 1, RESET, EXEC", "+OK +OK +QUEUED +RESET -ERR EXEC without MULTI");
+    node.check(0, "MULTI, SET k 1", "+OK +QUEUED");
+    node.node.vanish(node.clients[0]);
+    node.node.run_until(100, |_| false);
+    node.check(1, "EXISTS k", ":0");
+}
+
+#[test]
+fn large_hashes_survive_rename_copy_and_a_crash() {
+    let options = NodeOptions::small(2, 4, seed(602));
+    let mut node = Clients::of(fresh(&options));
+    let pairs: String = (0..500).map(|number| format!(" field:{number} {number}")).collect();
+    node.check(0, &format!("HSET {{h}}a{pairs}, COPY {{h}}a {{h}}b, RENAME {{h}}a {{h}}c"), ":500 :1 +OK");
+    node.check(0, "HDEL {h}b field:7, HSET {h}a new 1", ":1 :1");
+    let mut node = Clients::of(start(node.node.crash_with(Pattern::Nothing), &options));
+    node.check(1, "HLEN {h}a, HLEN {h}b, HLEN {h}c", ":1 :499 :500");
+    node.check(1, "HGET {h}a field:7, HGET {h}b field:7, HGET {h}c field:7", "$-1 $-1 $1 7");
+}

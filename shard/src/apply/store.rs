@@ -1,0 +1,326 @@
+//! The rows and the replicated state of a group, and every way in which apply changes them.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use pinion_lsm::{Cell, Get, Tree};
+use pinion_wal::planted;
+use pinion_wal::task::Spawner;
+
+use super::decode::Work;
+use super::halt::HaltCause;
+use super::state::Owned;
+use super::{Lookups, State};
+use crate::execute::{Env, Footprint, Write, execute_one};
+use crate::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element};
+use crate::limits::{APPLY_CELL_BYTES_KEPT, APPLY_WRITTEN_BYTES_MAX, WITHHELD_TOMBSTONES_MAX};
+use crate::operation::Program;
+use crate::part::reply_of;
+use crate::row::{Row, RowError};
+use crate::tx::{Context, Interrupt, Outcome, Tx};
+use crate::{Command, Control, Key, LogIndex, RangeId, Reply, ReplyError, RowKey, RowKind, Slot, Timestamp};
+
+/// The encoded key of a metadata row, with its hash.
+pub(crate) struct Place {
+    pub row: RowKey,
+    pub hash: u64,
+}
+
+impl Place {
+    #[inline]
+    pub fn new(keyspace: Keyspace, key: &Key<'_>) -> Self {
+        let row = key.row(keyspace, RowKind::Metadata);
+        let hash = Tree::hash(&row);
+        Self { row, hash }
+    }
+
+    /// The row of a single-row command.
+    #[inline]
+    pub(super) fn of(work: &Work<'_>, env: &Env) -> Option<Self> {
+        let Work::Program(Program::Command(command)) = work else { return None };
+        let Footprint::One { key, .. } = command.footprint() else { return None };
+        Some(Self::new(env.keyspace, &key))
+    }
+}
+
+/// Decodes a version of a metadata row. Returns `None` if it is deleted, flushed or expired.
+pub(crate) fn live<'r>(
+    at: Timestamp,
+    cell: Cell<'r>,
+    floor: Timestamp,
+    time_ms: u64,
+) -> Result<Option<Row<'r>>, RowError> {
+    let Cell::Inline(bytes) = cell else { return Ok(None) };
+    if at < floor {
+        return Ok(None);
+    }
+    let row = Row::decode(bytes)?;
+    Ok(Some(row).filter(|row| !row.expired(time_ms)))
+}
+
+/// What became of an attempt to execute an item at once.
+pub(super) enum Performed {
+    /// It is executed and answered.
+    Done,
+    /// Nothing has changed: it must run as a task.
+    NeedsTask,
+}
+
+/// A group's tree and state.
+pub(super) struct Store {
+    pub tree: Tree,
+    pub state: State,
+    pub spawner: Spawner,
+    pub lookups: Rc<Lookups>,
+    /// Bytes of rows written in the current run.
+    pub written_bytes: usize,
+    /// The earliest expiry of the rows that were written.
+    pub expiry_ms_min: Option<u64>,
+    /// Whether an element row was written since the garbage collector last looked.
+    pub wrote_elements: bool,
+    /// Whether much dead data can be dropped only after another flush.
+    pub withholds_space: bool,
+    /// The flushed index at the last call of `release_garbage`.
+    flushed: LogIndex,
+    /// A buffer for the cell of a single-row command.
+    cell: Vec<u8>,
+}
+
+impl Store {
+    pub fn open(tree: Tree, state: State, spawner: Spawner) -> Self {
+        let mut store = Self {
+            flushed: tree.flushed_index(),
+            tree,
+            state,
+            spawner,
+            lookups: Rc::default(),
+            written_bytes: 0,
+            // Nothing is known of the rows in tables.
+            expiry_ms_min: Some(0),
+            wrote_elements: true,
+            withholds_space: false,
+            cell: Vec::new(),
+        };
+        store.release_garbage();
+        store.name_guards();
+        store
+    }
+
+    /// The context of a logged program.
+    pub fn context(&self, env: &Env) -> Context {
+        Context {
+            tree: self.tree.clone(),
+            spawner: self.spawner.clone(),
+            marks: self.state.marks().clone(),
+            safe_point: self.state.safe_point,
+            // A control batch is in the system keyspace, but its only program, `Reap`, names Redis keys.
+            env: if env.keyspace == SYSTEM_KEYSPACE {
+                Env { keyspace: REDIS_KEYSPACE, ..*env }
+            } else {
+                *env
+            },
+            is_logged: true,
+            seed: env.at.0,
+            lookups: self.lookups.clone(),
+        }
+    }
+
+    /// The redirect for the first key of a program that the group does not own (S1).
+    pub fn redirect(&self, program: &Program<'_>) -> Option<Reply<'static>> {
+        let mut foreign = None;
+        program.for_each_key(|key| {
+            foreign = foreign.or(Some(key.slot()).filter(|&slot| !self.state.owns(slot)))
+        });
+        foreign.map(moved)
+    }
+
+    /// Executes an item if memory holds all that it needs. Every earlier item must be retired.
+    /// `place` is [`Place::of`] the item.
+    #[inline]
+    pub fn perform(
+        &mut self,
+        work: &Work<'_>,
+        place: Option<&Place>,
+        env: &Env,
+        answer: impl FnOnce(Reply<'_>),
+    ) -> Result<Performed, HaltCause> {
+        match (work, place) {
+            (Work::Program(Program::Command(command)), Some(place)) => {
+                return self.single_row(command, place, env, answer);
+            }
+            (Work::Program(program), _) => return self.program(*program, env, answer),
+            (Work::Control(control), _) => self.control(control, env),
+            (Work::Late, _) => answer(Reply::Error(ReplyError::DeadlinePassed)),
+        }
+        Ok(Performed::Done)
+    }
+
+    /// The direct path: no transaction context and no allocation.
+    #[inline]
+    fn single_row(
+        &mut self,
+        command: &Command<'_>,
+        place: &Place,
+        env: &Env,
+        answer: impl FnOnce(Reply<'_>),
+    ) -> Result<Performed, HaltCause> {
+        let Footprint::One { key, reads } = command.footprint() else { unreachable!("it has a place") };
+        if !self.state.owns(key.slot()) {
+            answer(moved(key.slot()));
+            return Ok(Performed::Done);
+        }
+        let Self { tree, state, cell, .. } = self;
+        let mut answer = Some(answer);
+        let mut execute = |row: Option<Row<'_>>| {
+            execute_one(command, env, row, cell, answer.take().expect("a command is executed once"))
+        };
+        let found = match reads {
+            false => Get::Absent,
+            true => tree.get(&place.row, place.hash, Timestamp::MAX, |at, cell| {
+                let floor = state.marks().floor(env.keyspace.id, key.slot(), Timestamp::MAX);
+                live(at, cell, floor, env.time_ms).map(&mut execute)
+            }),
+        };
+        let write = match found {
+            Get::Found(write) => write?,
+            Get::Absent => execute(None),
+            Get::OnDisk(_) => return Ok(Performed::NeedsTask),
+        };
+        let cell = std::mem::take(&mut self.cell);
+        match write {
+            Write::Nothing => {}
+            Write::Put => self.write(&place.row, place.hash, env.at, Cell::Inline(&cell)),
+            Write::Delete => self.write(&place.row, place.hash, env.at, Cell::Tombstone),
+        }
+        if cell.capacity() <= APPLY_CELL_BYTES_KEPT {
+            self.cell = cell;
+        }
+        Ok(Performed::Done)
+    }
+
+    #[inline(never)]
+    fn program(
+        &mut self,
+        program: Program<'_>,
+        env: &Env,
+        answer: impl FnOnce(Reply<'_>),
+    ) -> Result<Performed, HaltCause> {
+        if let Some(redirect) = self.redirect(&program) {
+            answer(redirect);
+            return Ok(Performed::Done);
+        }
+        let mut outcome = match Tx::run_now(self.context(env), None, program) {
+            Ok(outcome) => outcome,
+            Err(Interrupt::NeedsTask | Interrupt::NoRoom) => return Ok(Performed::NeedsTask),
+            Err(Interrupt::Failed(failure)) => return Err(failure.into()),
+        };
+        // A program on the stack writes few rows, so they are written at once.
+        while !self.write_some(&mut outcome, env) {}
+        answer(reply_of(&outcome.reply));
+        Ok(Performed::Done)
+    }
+
+    /// Moves some writes of an outcome to the tree. Returns true when none is left.
+    pub fn write_some(&mut self, outcome: &mut Outcome, env: &Env) -> bool {
+        /// Inserting a row takes about as long as copying this many bytes.
+        const ROW_COST_BYTES: usize = 512;
+        if outcome.writes.take_flush() {
+            self.state.flush(env.keyspace.id, env.at);
+        }
+        let mut cost_bytes = 0;
+        while cost_bytes < APPLY_WRITTEN_BYTES_MAX
+            && let Some((row, cell)) = outcome.writes.pop()
+        {
+            let cell = cell.as_deref().map_or(Cell::Tombstone, Cell::Inline);
+            // These are the deletions of a `Reap`.
+            if env.keyspace == SYSTEM_KEYSPACE {
+                self.lookups.expired.update(|keys| keys + 1);
+            }
+            self.write(&row, Tree::hash(&row), env.at, cell);
+            cost_bytes += ROW_COST_BYTES + row.len() + cell.bytes().len();
+        }
+        outcome.writes.is_empty()
+    }
+
+    #[inline]
+    fn write(&mut self, row: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
+        if is_element(row) {
+            self.wrote_elements = true;
+        } else if let Ok(Row { expiry_ms: Some(expiry), .. }) = Row::decode(cell.bytes()) {
+            self.expiry_ms_min = Some(self.expiry_ms_min.map_or(expiry, |known| known.min(expiry)));
+        }
+        self.state.digest.add(row, at, cell);
+        self.tree.put(row, hash, at, cell);
+        self.written_bytes += row.len() + cell.bytes().len();
+    }
+
+    fn control(&mut self, control: &Control<'_>, env: &Env) {
+        match *control {
+            Control::Own { range, version, first_slot, last_slot } => {
+                let (first, last) = (Slot(first_slot), Slot(last_slot));
+                self.state.own(Owned { range: RangeId(range), version, first, last });
+                self.name_guards();
+            }
+            Control::SafePoint { at } => {
+                self.state.move_safe_point(Timestamp(at));
+                self.release_garbage();
+            }
+            Control::Ceiling { ceiling, time_ms } => {
+                self.state.ceiling = self.state.ceiling.max(Timestamp(ceiling));
+                self.state.ceiling_time_ms = self.state.ceiling_time_ms.max(time_ms);
+            }
+            Control::PutRow { key, value } => {
+                let cell = if value.is_empty() { Cell::Tombstone } else { Cell::Inline(value) };
+                let place = Place::new(SYSTEM_KEYSPACE, &key);
+                self.write(&place.row, place.hash, env.at, cell);
+            }
+            Control::Reap { .. } => unreachable!("it is decoded as a program"),
+            Control::Nothing => {}
+        }
+    }
+
+    /// Calls `release_garbage` if a flush has finished since the last call.
+    #[inline]
+    pub fn follow_flushes(&mut self) {
+        if self.tree.flushed_index() != self.flushed {
+            self.release_garbage();
+        }
+    }
+
+    /// Tells the tree what compactions may drop.
+    ///
+    /// A replay starts at the flushed state, and must find what the first execution found (T12).
+    /// Logged commands read only the newest version of a row, so the applied safe point decides
+    /// about older versions. WATCH also sees tombstones and flushed rows, so the flushed safe point
+    /// decides about those.
+    fn release_garbage(&mut self) {
+        let boundary = self.tree.flushed();
+        let flushed = State::decode(&boundary.state).expect("it was decoded at open, or encoded since");
+        let is_eager = planted::is("garbage-released-before-flush");
+        let horizon = if is_eager { self.state.safe_point } else { flushed.safe_point };
+        self.flushed = boundary.index;
+        self.tree.set_tombstone_horizon(horizon);
+        self.tree.set_safe_point(self.state.safe_point);
+        let floor = flushed.forgotten(horizon);
+        if floor > Timestamp::ZERO {
+            for keyspace in [REDIS_KEYSPACE, REDIS_KEYSPACE.elements()] {
+                self.tree.set_drop_below(&keyspace.prefix(), Timestamp(floor.0 - 1));
+            }
+        }
+        let has_tables = || self.tree.metrics().level_tables.iter().any(|&tables| tables > 0);
+        self.withholds_space = self.state.forgotten(self.state.safe_point) > floor && has_tables()
+            || self.tree.tombstones_above_horizon() >= WITHHELD_TOMBSTONES_MAX;
+    }
+
+    /// Tells the tree where the group's ranges begin, so that no table has metadata rows of two.
+    fn name_guards(&self) {
+        let first_row =
+            |owned: &Owned| ScanPosition(u64::from(owned.first.0) << 48).first_row(REDIS_KEYSPACE);
+        let guards: BTreeSet<_> = self.state.owned().iter().map(first_row).collect();
+        self.tree.set_guards(guards.iter().skip(1).map(|guard| &guard[..]));
+    }
+}
+
+const fn moved(slot: Slot) -> Reply<'static> {
+    Reply::Error(ReplyError::Moved { slot: slot.0 })
+}

@@ -1,0 +1,313 @@
+//! Directed tests of operations: large hashes, MULTI blocks and WATCH.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::replica::{Replica, committed, control_entry};
+use super::{NIL, get, set};
+use crate::operation::exec::{Exec, Watched};
+use crate::operation::hash::{HGet, HLen, HRandField, HScan, HSet};
+use crate::operation::keyspace::{Query, Watch, Write};
+use crate::operation::reclaim::Reclaim;
+use crate::operation::{Encode, Operation, OperationBuf, Sequence};
+use crate::part::{Part, parts};
+use crate::reply::OwnedReply;
+use crate::{
+    BatchBuilder, Command, Committed, Control, Expire, ExpireWhen, Key, Kind, List, Read, Reply, ReplyError,
+    Timestamp,
+};
+
+fn wrap(command: Command<'_>) -> OperationBuf {
+    Write { command }.encode()
+}
+
+fn delete(key: &[u8]) -> OperationBuf {
+    wrap(Command::Del { keys: List::new(&[key]) })
+}
+
+/// HSET of the fields `f<n>`, each with the value `v`.
+fn hset(key: &[u8], numbers: std::ops::Range<usize>) -> OperationBuf {
+    let (fields, mut packed): (Vec<_>, _) =
+        (numbers.map(|number| format!("f{number}")).collect(), Vec::new());
+    let pairs = Sequence::pack(fields.iter().map(|field| (field.as_bytes(), &b"v"[..])), &mut packed);
+    HSet { key: Key::new(key), pairs, replies_ok: false }.encode()
+}
+
+fn exec(watches: &[Watched<'_>], steps: &[OperationBuf]) -> OperationBuf {
+    let (mut first, mut second) = (Vec::new(), Vec::new());
+    let watches = Sequence::pack(watches.iter().copied(), &mut first);
+    Exec { watches, steps: Sequence::pack(steps.iter().map(OperationBuf::as_operation), &mut second) }
+        .encode()
+}
+
+fn nested(parts: &[Part<'_>]) -> OwnedReply {
+    let mut bytes = Vec::new();
+    parts.iter().for_each(|part| part.put(&mut bytes));
+    OwnedReply::Nested(bytes)
+}
+
+fn bulks(reply: &OwnedReply) -> Vec<Vec<u8>> {
+    let OwnedReply::Nested(bytes) = reply else { panic!("{reply:?} has no parts") };
+    parts(bytes)
+        .filter_map(|part| if let Part::Bulk(bytes) = part { Some(bytes.to_vec()) } else { None })
+        .collect()
+}
+
+const fn int(number: i64) -> OwnedReply {
+    OwnedReply::Plain(Reply::Int(number))
+}
+
+impl Replica {
+    fn operation_entry(&self, base: u64, time_ms: u64, operation: &OperationBuf) -> Committed {
+        let mut builder = BatchBuilder::default();
+        builder.push_operation(operation.as_operation());
+        committed(self.next_index().0, base, time_ms, builder, Kind::Operations)
+    }
+
+    fn operate(&mut self, base: u64, time_ms: u64, operation: &OperationBuf) -> OwnedReply {
+        self.submit(self.operation_entry(base, time_ms, operation)).remove(0)
+    }
+
+    fn query(&mut self, operation: &impl Encode) -> OwnedReply {
+        let at = self.apply.published().0;
+        self.read_at(&Read::Operation { operation: operation.encode().as_operation() }, at, 0)
+    }
+
+    fn watch<'k>(&mut self, key: &'k [u8]) -> Watched<'k> {
+        let (key, mut packed) = (Key::new(key), Vec::new());
+        let OwnedReply::Nested(reply) = self.query(&Watch { keys: Sequence::pack([key], &mut packed) })
+        else {
+            panic!("WATCH replies with an array")
+        };
+        let [_, Part::Int(at), Part::Int(existed)] = parts(&reply).collect::<Vec<_>>()[..] else {
+            panic!("WATCH replies with a timestamp and a flag")
+        };
+        Watched { key, at: Timestamp(at as u64), existed: existed == 1 }
+    }
+}
+
+/// The encoding of operations is stored in logs.
+#[test]
+fn operations_have_their_golden_bytes_and_no_prefix_of_them_opens() {
+    let watched = Watched { key: Key::new(b"w"), at: Timestamp(7), existed: true };
+    let operation = exec(&[watched], &[hset(b"k", 1..2)]);
+    let bytes = operation.as_operation().bytes();
+    let expected = b"\0\x01\x01\0\0\0\x01\0\0\0w\x07\0\0\0\0\0\0\0\x01\x01\0\0\0\
+        \x03\x01\x01\0\0\0k\x01\0\0\0\x02\0\0\0f1\x01\0\0\0v\0";
+    assert_eq!(bytes, expected);
+    assert!((0..bytes.len()).all(|len| Operation::open(&bytes[..len]).is_err()));
+    assert!(Operation::open(&[bytes, &[0]].concat()).is_err());
+}
+
+/// A peer must not be able to nest operations without bound, or to pass a write as a read.
+#[test]
+fn nested_and_writing_reads_are_refused() {
+    let (write, read) = (hset(b"k", 0..1), HLen { key: Key::new(b"k") }.encode());
+    let opens = |operation: &OperationBuf| {
+        let mut archive = Vec::new();
+        Read::Operation { operation: operation.as_operation() }.archive(&mut archive);
+        Read::open(&archive).is_ok()
+    };
+    let nesting = Query { read: Read::Operation { operation: read.as_operation() } }.encode();
+    assert_eq!([opens(&read), opens(&write), opens(&nesting)], [true, false, false]);
+}
+
+#[test]
+fn deleting_a_large_hash_writes_one_row() {
+    let mut replica = Replica::open(4);
+    assert_eq!(replica.operate(100, 0, &hset(b"h", 0..5_000)), int(5_000));
+    replica.flush();
+    let mut expected = replica.apply.digest().expect("nothing is in flight");
+    let row = Key::new(b"h").row(crate::REDIS_KEYSPACE, crate::RowKind::Metadata);
+    expected.add(&row, Timestamp(200), pinion_lsm::Cell::Tombstone);
+    assert_eq!(replica.operate(200, 0, &delete(b"h")), int(1));
+    assert_eq!(replica.apply.digest(), Some(expected));
+    assert_eq!(
+        replica.operate(300, 0, &hset(b"h", 4_000..4_500)),
+        int(500),
+        "old fields are not found again"
+    );
+}
+
+/// The block creates two generations of one key at the same timestamp.
+#[test]
+fn a_hash_that_is_deleted_and_recreated_in_one_block_loses_its_old_fields() {
+    let mut replica = Replica::open(4);
+    let block = exec(&[], &[hset(b"h", 0..400), delete(b"h"), hset(b"h", 300..700)]);
+    let expected = nested(&[Part::Array(3), Part::Int(400), Part::Int(1), Part::Int(400)]);
+    assert_eq!(replica.operate(100, 0, &block), expected);
+    assert_eq!(replica.query(&HGet { key: Key::new(b"h"), field: b"f0" }), NIL);
+}
+
+#[test]
+fn a_write_after_a_flush_in_one_block_survives() {
+    let mut replica = Replica::open(4);
+    replica.execute(100, 0, &[set(b"old", b"1")]);
+    let read_old = Query { read: get(b"old") }.encode();
+    let steps = [wrap(set(b"before", b"2")), wrap(Command::FlushAll), read_old, wrap(set(b"after", b"3"))];
+    let expected = nested(&[Part::Array(4), Part::Ok, Part::Ok, Part::Nil, Part::Ok]);
+    assert_eq!(replica.operate(200, 0, &exec(&[], &steps)), expected);
+    for base in [300, 400, 500] {
+        let seen = [&b"old"[..], b"before", b"after"].map(|key| replica.read_at(&get(key), base - 100, 0));
+        assert_eq!(seen, [NIL, NIL, OwnedReply::Bulk(b"3".to_vec())]);
+        replica.control(base, 0, &[Control::SafePoint { at: base - 100 }]);
+        replica.flush();
+    }
+}
+
+/// O1: a block that would write too much writes nothing.
+#[test]
+fn a_block_over_the_write_limit_has_no_effect() {
+    let mut replica = Replica::open(4);
+    let keys: Vec<[u8; 1]> = (0..9).map(|key| [key]).collect();
+    let grow = |key| wrap(Command::SetRange { key: Key::new(key), offset: (16 << 20) - 1, value: b"x" });
+    let steps: Vec<_> = keys.iter().map(|key| grow(key)).collect();
+    let digest = replica.apply.digest();
+    let refused = OwnedReply::Plain(Reply::Error(ReplyError::TooMuchWritten));
+    assert_eq!(replica.operate(100, 0, &exec(&[], &steps)), refused);
+    assert_eq!(replica.apply.digest(), digest);
+}
+
+/// A large command is written over several runs, and is visible only when all of it is.
+#[test]
+fn a_large_command_yields_and_appears_at_once() {
+    let mut replica = Replica::open(4);
+    replica.apply.submit(replica.operation_entry(100, 0, &hset(b"h", 0..30_000))).expect("it is the next");
+    let mut partial_runs = 0;
+    while replica.apply.published() < Timestamp(100) {
+        partial_runs += usize::from(replica.apply.line.is_writing());
+        assert_eq!(replica.query(&HLen { key: Key::new(b"h") }), int(0));
+        replica.run_once().expect("it can be executed");
+        replica.step_disk();
+    }
+    assert!(partial_runs >= 2, "{partial_runs}");
+    assert_eq!(replica.query(&HLen { key: Key::new(b"h") }), int(30_000));
+}
+
+#[test]
+fn exec_fails_exactly_when_a_watched_key_has_changed() {
+    let expire = |millis| {
+        wrap(Command::Expire { key: Key::new(b"k"), expire: Expire::In(millis), when: ExpireWhen::Always })
+    };
+    let cases = [
+        (vec![hset(b"k", 0..500)], vec![hset(b"other", 0..1)], true),
+        (vec![hset(b"k", 0..500)], vec![hset(b"k", 7..8)], false),
+        (vec![hset(b"k", 0..1)], vec![delete(b"k")], false),
+        (vec![hset(b"k", 0..1)], vec![wrap(Command::FlushAll)], false),
+        (vec![hset(b"k", 0..1), expire(5)], vec![], false),
+        (vec![hset(b"k", 0..1), expire(50)], vec![], true),
+        (vec![], vec![wrap(Command::FlushAll), delete(b"k")], true),
+        (vec![], vec![hset(b"k", 0..1), delete(b"k")], false),
+        (vec![], vec![hset(b"k", 0..1), wrap(Command::FlushAll)], false),
+    ];
+    for (number, (before, between, passes)) in cases.into_iter().enumerate() {
+        let mut replica = Replica::open(4);
+        (100..).zip(&before).for_each(|(base, operation)| drop(replica.operate(base, 0, operation)));
+        let watched = replica.watch(b"k");
+        (200..).zip(&between).for_each(|(base, operation)| drop(replica.operate(base, 0, operation)));
+        let reply = replica.operate(300, 10, &exec(&[watched], &[wrap(set(b"done", b"1"))]));
+        let expected = if passes { nested(&[Part::Array(1), Part::Ok]) } else { nested(&[Part::NilArray]) };
+        assert_eq!(reply, expected, "case {number}");
+        assert_eq!(replica.read_at(&get(b"done"), 300, 10) != NIL, passes, "case {number}");
+    }
+}
+
+/// T12: compaction keeps a tombstone until no replay can run an EXEC that looks at it.
+#[test]
+fn a_replayed_exec_sees_the_tombstone_that_the_first_run_saw() {
+    let mut replica = Replica::open(4);
+    let watched = replica.watch(b"k");
+    for (base, operation) in [(100, wrap(set(b"k", b"v"))), (200, delete(b"k"))] {
+        replica.operate(base, 0, &operation);
+        replica.flush();
+    }
+    let block = replica.operation_entry(300, 0, &exec(&[watched], &[wrap(set(b"done", b"1"))]));
+    assert_eq!(replica.submit(block.clone()), [nested(&[Part::NilArray])]);
+    replica.submit(control_entry(replica.next_index().0, 400, 0, &[Control::SafePoint { at: 350 }]));
+    (0..100).for_each(|_| drop(replica.step_disk()));
+    let (disk, sim) = replica.close();
+    let mut replica = Replica::on(disk, sim, 4, pinion_lsm::Options::default(), 0);
+    assert_eq!(replica.submit(block), [nested(&[Part::NilArray])]);
+}
+
+#[test]
+fn an_absent_key_that_was_watched_before_the_safe_point_counts_as_changed() {
+    let mut replica = Replica::open(4);
+    replica.execute(50, 0, &[set(b"present", b"v")]);
+    let watches = [replica.watch(b"absent"), replica.watch(b"present")];
+    replica.control(100, 0, &[Control::SafePoint { at: 99 }]);
+    assert_eq!(replica.operate(200, 0, &exec(&watches[..1], &[])), nested(&[Part::NilArray]));
+    assert_eq!(replica.operate(300, 0, &exec(&watches[1..], &[])), nested(&[Part::Array(0)]));
+}
+
+#[test]
+fn reclaim_spares_a_live_generation() {
+    let mut replica = Replica::open(4);
+    replica.operate(100, 0, &hset(b"h", 0..500));
+    let (digest, mut packed) = (replica.apply.digest(), Vec::new());
+    let names = Sequence::pack([&b"name"[..]], &mut packed);
+    replica.operate(200, 0, &Reclaim { key: Key::new(b"h"), generation: 100, names }.encode());
+    assert_eq!(replica.apply.digest(), digest);
+    replica.operate(300, 0, &Reclaim { key: Key::new(b"h"), generation: 99, names }.encode());
+    assert_ne!(replica.apply.digest(), digest);
+}
+
+#[test]
+fn hscan_returns_each_field_once_while_the_hash_grows() {
+    let mut replica = Replica::open(4);
+    replica.operate(100, 0, &hset(b"h", 0..1_000));
+    replica.flush();
+    let (mut cursor, mut seen) = (0, Vec::new());
+    for page in 1.. {
+        let mut reply =
+            bulks(&replica.query(&HScan { key: Key::new(b"h"), cursor, count: 50, pattern: None }));
+        cursor = String::from_utf8(reply.remove(0)).expect("it is text").parse().expect("it is a number");
+        assert!(cursor < 1 << 53 && reply.len() <= 100);
+        seen.extend(reply.into_iter().step_by(2));
+        if cursor == 0 {
+            break;
+        }
+        replica.operate(100 + page as u64, 0, &hset(b"h", 1_000 + 10 * page..1_010 + 10 * page));
+    }
+    let distinct: BTreeSet<_> = seen.iter().collect();
+    assert_eq!(distinct.len(), seen.len());
+    assert!((0..1_000).all(|number| distinct.contains(&format!("f{number}").into_bytes())));
+}
+
+/// The lengths cover an inline hash, one pass over a large one, and seeks.
+#[test]
+fn hrandfield_spreads_over_all_fields() {
+    for (len, count) in [(10, 3), (300, -300), (1_100, 30), (1_100, -30)] {
+        let mut replica = Replica::open(4);
+        replica.operate(100, 0, &hset(b"h", 0..len));
+        let mut draws = BTreeMap::<Vec<u8>, usize>::new();
+        for _ in 0..30 * len / i64::unsigned_abs(count) as usize {
+            let fields =
+                bulks(&replica.query(&HRandField { key: Key::new(b"h"), count: Some(count), values: false }));
+            assert_eq!(fields.len() as u64, count.unsigned_abs());
+            assert!(count < 0 || fields.iter().collect::<BTreeSet<_>>().len() == fields.len());
+            fields.into_iter().for_each(|field| *draws.entry(field).or_default() += 1);
+        }
+        assert_eq!(draws.len(), len);
+        assert!(draws.values().all(|&draws| draws < 90), "{len} fields: {:?}", draws.values().max());
+    }
+}
+
+/// A read that waits for the disk between the metadata row and an element row keeps its snapshot.
+#[test]
+fn a_waiting_hash_read_survives_compaction_of_its_versions() {
+    let mut replica = Replica::open(4);
+    replica.operate(100, 0, &hset(b"h", 0..500));
+    replica.flush();
+    let hget = HGet { key: Key::new(b"h"), field: b"f7" }.encode();
+    let waiting = replica.begin_read(&Read::Operation { operation: hget.as_operation() }, 100, 0);
+    replica.execute(200, 0, &[Command::FlushAll]);
+    for base in [300, 400] {
+        replica.control(base, 0, &[Control::SafePoint { at: base - 1 }]);
+        replica.flush();
+    }
+    assert_eq!(replica.apply.tree().metrics().level_rows.iter().sum::<u64>(), 0, "the rows were dropped");
+    assert_eq!(
+        replica.finish_read(waiting.expect_err("its rows are on the disk")),
+        OwnedReply::Bulk(b"v".to_vec())
+    );
+}

@@ -1,0 +1,208 @@
+//! The garbage collector for the element rows of deleted and replaced collections.
+//!
+//! Deleting a collection writes only its metadata row, and a blind SET does not even know that it
+//! replaces one. So the leader sweeps the element keyspace in the background. It seeks from one
+//! generation to the next, and looks up whether the key still refers to it. For a dead generation
+//! it logs [`Reclaim`] operations, whose tombstones compaction later drops along with the rows.
+//!
+//! Logged deletions need no further safety argument: snapshot reads, replays and replica copies
+//! treat them like any other write. The price is one tombstone per element.
+//!
+//! A sweep begins only if the group may have element rows and was written to since the last one.
+
+use pinion_lsm::{Get, KeyRange, OwnedCell, ReadError, Tree, View};
+use pinion_wal::Mono;
+use pinion_wal::task::{Class, Join, Spawner};
+
+use super::Groups;
+use crate::apply::FlushMarks;
+use crate::group::Group;
+use crate::key::{REDIS_KEYSPACE, RowKind, decode_element, element_prefix, prefix_end};
+use crate::limits::{COLLECT_GENERATIONS, COLLECT_REST_FACTOR, COLLECT_ROWS, PAGE_BYTES_MAX, REAP_PAUSE_MS};
+use crate::members::Level;
+use crate::operation::reclaim::Reclaim;
+use crate::operation::{Encode, Sequence};
+use crate::{BatchBuilder, Key, Kind, Origin, Row, Timestamp};
+
+/// How often the collector looks whether its pass or its proposal has finished, in milliseconds.
+const POLL_MS: u64 = 1;
+
+/// The progress of one group's sweep.
+#[derive(Default)]
+pub(super) struct Collector {
+    pub is_paused: bool,
+    /// The row key at which the next pass begins. `None` between sweeps.
+    position: Option<Vec<u8>>,
+    pass: Option<Join<Result<Pass, ReadError>>>,
+    /// The next pass waits until this timestamp, that of the last proposal, is published.
+    proposed: Timestamp,
+    /// Nothing happens before this time.
+    rest: Mono,
+    /// The published timestamp when the current or last sweep began.
+    swept_at: Timestamp,
+    /// Whether that sweep met an element row, or failed.
+    saw_elements: bool,
+    /// Its passes that found no garbage.
+    idle_passes: u64,
+}
+
+/// The result of examining some generations.
+struct Pass {
+    /// The operations that delete the garbage found.
+    batch: BatchBuilder,
+    saw_elements: bool,
+    /// Where the next pass begins. `None` at the end of the keyspace.
+    next: Option<Vec<u8>>,
+}
+
+impl Collector {
+    /// When the collector has something to do.
+    pub fn next_deadline(&self, group: &Group) -> Option<Mono> {
+        let apply = &group.machine.apply;
+        let may_have_garbage =
+            (self.saw_elements || apply.wrote_elements()) && apply.published() > self.swept_at;
+        let is_enabled = !self.is_paused && group.configuration.members.level >= Level::OPERATIONS;
+        (is_enabled && (self.position.is_some() || may_have_garbage)).then_some(self.rest)
+    }
+
+    /// Ends a sweep that has to be repeated even if nothing is written.
+    fn give_up(&mut self, rest: Mono) {
+        (self.position, self.swept_at, self.saw_elements, self.rest) = (None, Timestamp::ZERO, true, rest);
+    }
+}
+
+impl Groups {
+    /// Takes the result of the last pass, and begins the next one when it is due.
+    pub(super) fn collect_garbage(&mut self, at: usize) {
+        let now = self.now.mono;
+        let member = &mut self.members[at];
+        let collector = &mut member.collector;
+        if collector.next_deadline(&member.group).is_none_or(|due| now < due) {
+            return;
+        }
+        collector.rest = now.plus_millis(POLL_MS);
+        if let Some(pass) = &collector.pass {
+            return pass.take().into_iter().for_each(|pass| self.conclude_pass(at, pass));
+        }
+        // A proposal that was lost with a leadership is never published.
+        let is_in_flight =
+            member.group.has_proposed() && member.group.machine.apply.published() < collector.proposed;
+        let apply = &mut member.group.machine.apply;
+        if is_in_flight || !apply.tree().room() || apply.tree().is_slowed() {
+            return;
+        }
+        let from = collector.position.get_or_insert_with(|| {
+            (collector.swept_at, collector.saw_elements, collector.idle_passes) =
+                (apply.published(), false, 0);
+            apply.forget_elements();
+            REDIS_KEYSPACE.elements().prefix().to_vec()
+        });
+        let (tree, snapshot) = (apply.tree().clone(), apply.published());
+        let (view, marks, spawner) =
+            (tree.view(snapshot), apply.state().marks().clone(), self.spawner.clone());
+        let sweeper = Sweeper { tree, view, snapshot, marks, spawner };
+        collector.pass = Some(self.spawner.spawn_join(Class::Background, sweeper.pass(from.clone())));
+    }
+
+    fn conclude_pass(&mut self, at: usize, pass: Result<Pass, ReadError>) {
+        let (now, rest_ms) = (self.now.mono, self.options.reap_ms);
+        let moment = super::moment(&self.options, &self.word, &self.fetched, &self.peers, now, None);
+        let member = &mut self.members[at];
+        let collector = &mut member.collector;
+        collector.pass = None;
+        // Client reads and the scrubber report damage.
+        let Ok(Pass { batch, saw_elements, next }) = pass else {
+            return collector.give_up(now.plus_millis(rest_ms));
+        };
+        collector.saw_elements |= saw_elements;
+        if batch.is_empty() {
+            collector.idle_passes += 1;
+            collector.rest = now.plus_millis(REAP_PAUSE_MS);
+        } else {
+            let batch = batch.finish(Kind::Maintenance, Origin::default());
+            // Without timestamps the same pass is repeated. The attempt has asked for some.
+            let Some(proposed) = member.group.propose_maintenance(batch, &moment) else {
+                collector.rest = now.plus_millis(REAP_PAUSE_MS);
+                return;
+            };
+            collector.proposed = proposed;
+        }
+        if next.is_none() {
+            let scaled_ms = collector.idle_passes * REAP_PAUSE_MS * COLLECT_REST_FACTOR;
+            collector.rest =
+                now.plus_millis(if collector.saw_elements { rest_ms.max(scaled_ms) } else { rest_ms });
+        }
+        collector.position = next;
+    }
+}
+
+/// Examines the element rows of a snapshot.
+struct Sweeper {
+    tree: Tree,
+    view: View,
+    snapshot: Timestamp,
+    marks: FlushMarks,
+    spawner: Spawner,
+}
+
+impl Sweeper {
+    async fn pass(self, mut from: Vec<u8>) -> Result<Pass, ReadError> {
+        let end = prefix_end(&REDIS_KEYSPACE.elements().prefix());
+        let mut pass = Pass { batch: BatchBuilder::reuse(Vec::new()), saw_elements: false, next: None };
+        let (mut rows_left, mut bytes) = (COLLECT_ROWS, 0);
+        for _ in 0..COLLECT_GENERATIONS {
+            let mut cursor = self.view.cursor(KeyRange { from: &from, to: Some(&end) });
+            let Some(first) = cursor.next().await? else { return Ok(pass) };
+            pass.saw_elements = true;
+            let mut raw = Vec::new();
+            let Some((generation, name)) = decode_element(first.key, &mut raw) else {
+                from = [first.key, &[0]].concat();
+                continue;
+            };
+            let (key, mut names) = (Key::new(&raw), vec![name.to_vec()]);
+            let prefix = element_prefix(REDIS_KEYSPACE, &key, generation);
+            from = prefix_end(&prefix);
+            bytes += first.key.len() + first.value.len();
+            // Compaction drops flushed rows by itself.
+            let is_flushed = generation < self.marks.floor(REDIS_KEYSPACE.id, key.slot(), self.snapshot);
+            if !is_flushed && !self.is_referenced(&key, generation).await? {
+                while let Some(row) = cursor.next().await?.filter(|row| row.key.starts_with(&prefix)) {
+                    if names.len() >= rows_left || bytes >= PAGE_BYTES_MAX {
+                        from = row.key.to_vec();
+                        break;
+                    }
+                    bytes += row.key.len() + row.value.len();
+                    names.push(row.key[prefix.len()..].to_vec());
+                    self.spawner.pace().await;
+                }
+                rows_left -= names.len();
+                let mut packed = Vec::new();
+                let names = Sequence::pack(names.iter().map(Vec::as_slice), &mut packed);
+                pass.batch
+                    .push_operation(Reclaim { key, generation: generation.0, names }.encode().as_operation());
+            }
+            if rows_left == 0 || bytes >= PAGE_BYTES_MAX {
+                break;
+            }
+            self.spawner.pace().await;
+        }
+        Ok(Pass { next: Some(from), ..pass })
+    }
+
+    /// Whether the key's metadata row names this generation. An expired key still does, until it is reaped.
+    async fn is_referenced(&self, key: &Key<'_>, generation: Timestamp) -> Result<bool, ReadError> {
+        let row = key.row(REDIS_KEYSPACE, RowKind::Metadata);
+        // A row that cannot be decoded keeps its elements.
+        let refers =
+            |cell: &[u8]| Row::decode(cell).ok().is_none_or(|row| row.generation == Some(generation));
+        let judge =
+            |cell: pinion_lsm::Cell<'_>| matches!(cell, pinion_lsm::Cell::Inline(cell) if refers(cell));
+        Ok(match self.view.get(&row, Tree::hash(&row), |_, cell| judge(cell)) {
+            Get::Found(is_referenced) => is_referenced,
+            Get::Absent => false,
+            Get::OnDisk(probe) => {
+                self.tree.read(probe).await?.is_some_and(|(_, cell): (_, OwnedCell)| judge(cell.borrow()))
+            }
+        })
+    }
+}

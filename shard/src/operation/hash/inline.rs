@@ -1,0 +1,78 @@
+//! The encoding of a small hash inside its metadata row.
+//!
+//! Each entry is a `u16` field length, a `u16` value length (little endian), the field and the
+//! value. Entries are in insertion order.
+
+use std::ops::Range;
+
+/// Bytes of an entry besides its field and value.
+const HEADER_BYTES: usize = 4;
+
+/// The entries of a small hash.
+#[derive(Default)]
+pub(super) struct Inline {
+    bytes: Vec<u8>,
+    len: usize,
+}
+
+/// Splits the first entry off `bytes`.
+pub(super) fn split_entry<'a>(bytes: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let (&[a, b, c, d], mut rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
+    let field = rest.split_off(..usize::from(u16::from_le_bytes([a, b])))?;
+    let value = rest.split_off(..usize::from(u16::from_le_bytes([c, d])))?;
+    *bytes = rest;
+    Some((field, value))
+}
+
+impl Inline {
+    /// Returns `None` if `bytes` are not whole entries.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut rest = bytes;
+        let len = std::iter::from_fn(|| split_entry(&mut rest)).count();
+        rest.is_empty().then(|| Self { bytes: bytes.to_vec(), len })
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    pub const fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns the extent of a field's entry, and its value.
+    fn find(&self, field: &[u8]) -> Option<(Range<usize>, &[u8])> {
+        let mut rest = &self.bytes[..];
+        loop {
+            let start = self.bytes.len() - rest.len();
+            let (name, value) = split_entry(&mut rest)?;
+            if name == field {
+                return Some((start..self.bytes.len() - rest.len(), value));
+            }
+        }
+    }
+
+    pub fn get(&self, field: &[u8]) -> Option<&[u8]> {
+        self.find(field).map(|(_, value)| value)
+    }
+
+    /// Sets a field. Returns false and changes nothing if the result would exceed `bytes_max`.
+    pub fn set(&mut self, field: &[u8], value: &[u8], bytes_max: u16) -> bool {
+        let end = self.bytes.len();
+        let old = self.find(field).map_or(end..end, |(extent, _)| extent);
+        if end - old.len() + HEADER_BYTES + field.len() + value.len() > usize::from(bytes_max) {
+            return false;
+        }
+        self.len += usize::from(old.is_empty());
+        let lengths = [field, value].map(|bytes| (bytes.len() as u16).to_le_bytes());
+        self.bytes.splice(old, [lengths.as_flattened(), field, value].concat());
+        true
+    }
+
+    pub fn remove(&mut self, field: &[u8]) {
+        if let Some((extent, _)) = self.find(field) {
+            self.bytes.drain(extent);
+            self.len -= 1;
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The writes of a transaction that have not reached the tree, in row order.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+/// A row's new cell, or `None` for a deletion.
+type Write = Option<Vec<u8>>;
+
+/// The writes of a transaction, with an undo log for its current command.
+#[derive(Default)]
+pub(crate) struct Overlay {
+    rows: BTreeMap<Vec<u8>, Write>,
+    /// Whether the transaction flushes the database before it writes `rows`.
+    flushes: bool,
+    /// The earlier content of each row that changed since the savepoint. `None` without a savepoint.
+    undo: Option<Vec<(Vec<u8>, Option<Write>)>>,
+}
+
+impl Overlay {
+    pub(super) fn get(&self, row: &[u8]) -> Option<Option<&[u8]>> {
+        self.rows.get(row).map(Option::as_deref)
+    }
+
+    /// Returns the first write after `from`.
+    pub(super) fn first_from(&self, from: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
+        let (row, cell) = self.rows.range::<[u8], _>((from, Bound::Unbounded)).next()?;
+        Some((row, cell.as_deref()))
+    }
+
+    pub(super) fn insert(&mut self, row: Vec<u8>, cell: Write) {
+        match &mut self.undo {
+            Some(undo) => undo.push((row.clone(), self.rows.insert(row, cell))),
+            None => drop(self.rows.insert(row, cell)),
+        }
+    }
+
+    /// Discards the writes to all rows that begin with `prefix`.
+    pub(super) fn clear_prefix(&mut self, prefix: &[u8]) {
+        while let Some((row, _)) =
+            self.first_from(Bound::Included(prefix)).filter(|(row, _)| row.starts_with(prefix))
+        {
+            let row = row.to_vec();
+            let earlier = self.rows.remove(&row);
+            if let Some(undo) = &mut self.undo {
+                undo.push((row, earlier));
+            }
+        }
+    }
+
+    /// Discards all writes and records a flush of the database. This cannot be undone.
+    pub(super) fn flush(&mut self) {
+        *self = Self { flushes: true, ..Self::default() };
+    }
+
+    pub(super) const fn flushes(&self) -> bool {
+        self.flushes
+    }
+
+    pub(super) fn savepoint(&mut self) {
+        self.undo.get_or_insert_default().clear();
+    }
+
+    /// Undoes every change since the savepoint.
+    pub(super) fn roll_back(&mut self) {
+        for (row, earlier) in self.undo.take().into_iter().flatten().rev() {
+            match earlier {
+                Some(cell) => self.rows.insert(row, cell),
+                None => self.rows.remove(&row),
+            };
+        }
+    }
+
+    /// Returns true once if the transaction flushes the database.
+    pub fn take_flush(&mut self) -> bool {
+        std::mem::take(&mut self.flushes)
+    }
+
+    /// Removes and returns the first write.
+    pub fn pop(&mut self) -> Option<(Vec<u8>, Write)> {
+        self.rows.pop_first()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rollback_restores_overwritten_new_and_cleared_rows() {
+        let mut overlay = Overlay::default();
+        for (row, cell) in [("a", Some("1")), ("p1", Some("2")), ("p2", None), ("q", Some("3"))] {
+            overlay.insert(row.into(), cell.map(Into::into));
+        }
+        let before = overlay.rows.clone();
+        overlay.savepoint();
+        overlay.insert("a".into(), None);
+        overlay.insert("b".into(), Some("4".into()));
+        overlay.clear_prefix(b"p");
+        overlay.insert("p1".into(), Some("5".into()));
+        let rows: Vec<_> = overlay.rows.keys().map(Vec::as_slice).collect();
+        assert_eq!(rows, [&b"a"[..], b"b", b"p1", b"q"]);
+        overlay.roll_back();
+        assert_eq!(overlay.rows, before);
+    }
+}

@@ -1,0 +1,49 @@
+//! The encoding of operations. Logs contain these bytes, so they must never change.
+
+use pinion_shard::operation::exec::{Exec, Watched};
+use pinion_shard::operation::hash::{HDel, HGet, HIncrBy, HIncrByFloat, HRandField, HScan, HSet, HSetNx};
+use pinion_shard::operation::reclaim::Reclaim;
+use pinion_shard::operation::{Encode, Operation, OperationBuf, Sequence};
+use pinion_shard::{Key, Timestamp};
+
+fn samples() -> Vec<OperationBuf> {
+    let (key, field, value) = (Key::new(b"k"), &b"f"[..], &b"v"[..]);
+    let [mut pairs, mut fields, mut watches, mut steps] = [const { Vec::new() }; 4];
+    let (pairs, fields) =
+        (Sequence::pack([(field, value)], &mut pairs), Sequence::pack([field], &mut fields));
+    let get = HGet { key, field }.encode();
+    let exec = Exec {
+        watches: Sequence::pack([Watched { key, at: Timestamp(9), existed: true }], &mut watches),
+        steps: Sequence::pack([get.as_operation()], &mut steps),
+    };
+    vec![
+        exec.encode(),
+        Reclaim { key, generation: 7, names: fields }.encode(),
+        HSet { key, pairs, replies_ok: true }.encode(),
+        HSetNx { key, field, value }.encode(),
+        HDel { key, fields }.encode(),
+        HIncrBy { key, field, delta: -2 }.encode(),
+        HIncrByFloat { key, field, delta: b"1.5" }.encode(),
+        HScan { key, cursor: 1, count: 10, pattern: Some(b"*") }.encode(),
+        HRandField { key, count: None, values: false }.encode(),
+    ]
+}
+
+#[test]
+fn operations_keep_their_encoding() {
+    let hex = |operation: &OperationBuf| -> String {
+        operation.as_operation().bytes().iter().map(|byte| format!("{byte:02x}")).collect()
+    };
+    let golden = include_str!("../../testdata/operations.hex").replace(' ', "");
+    assert_eq!(samples().iter().map(hex).collect::<Vec<_>>(), golden.lines().collect::<Vec<_>>());
+}
+
+#[test]
+fn a_cut_or_extended_operation_is_rejected() {
+    for operation in samples() {
+        let bytes = operation.as_operation().bytes();
+        assert!(Operation::open(bytes).is_ok());
+        assert!((0..bytes.len()).all(|len| Operation::open(&bytes[..len]).is_err()), "{operation:?}");
+        assert!(Operation::open(&[bytes, &[0]].concat()).is_err(), "{operation:?}");
+    }
+}
