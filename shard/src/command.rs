@@ -1,5 +1,5 @@
-//! What clients ask: [`Command`]s change rows and are logged, [`Read`]s do neither. [`Control`]s are logged by the system
-//! itself.
+//! Commands and their execution. A [`Command`] changes rows and is logged. A [`Read`] does neither. A leader logs a
+//! [`Control`] for itself.
 //!
 //! Everything borrows from the bytes it was parsed from. In a batch, or between cores, each one stands as an rkyv archive;
 //! keys and lists are written there as plain bytes.
@@ -10,11 +10,17 @@
 //! Amounts of time are milliseconds. Semantics are those of redis-server 7.0.15; the parser has already refused what can
 //! be refused without looking at a row.
 
+pub(crate) mod execute;
+pub mod operation;
+pub mod read;
+pub(crate) mod reply;
+pub(crate) mod tx;
+
 use rkyv::{Archive, Serialize};
 
-use crate::archive::{Raw, append, root};
-use crate::execute::fields;
-use crate::operation::Operation;
+use crate::command::execute::fields;
+use crate::command::operation::Operation;
+use crate::encoding::archive::{Raw, append, root};
 use crate::{Key, List};
 
 const _: () = assert!(size_of::<ArchivedCommand<'_>>() == 28);

@@ -10,7 +10,9 @@
 //! | nothing is served before an entry of the own term is applied, unless the only voter has no room on the disk for one | L2, D6 |
 //! | `applied <= committed <= last`, and only stable entries are applied | D1 |
 
+pub(crate) mod copies;
 mod followers;
+pub(crate) mod load;
 mod machine;
 #[cfg(test)]
 mod tests;
@@ -22,13 +24,13 @@ use bytes::Bytes;
 use pinion_wal::{GroupId, LogIndex, Mono, Term};
 
 use crate::clock::{Fetched, Issued, NoTime, Word};
-use crate::configuration::Configuration;
+use crate::command::read::Prepared;
+use crate::consensus::lease::Lease;
+use crate::consensus::node::{Node, NotLeader, Unreachable};
+use crate::consensus::peer::{Condition, Notice};
+use crate::group::load::Load;
 use crate::groups::{Led, control_batch};
-use crate::lease::Lease;
-use crate::load::Load;
-use crate::node::{Node, NotLeader, Unreachable};
-use crate::peer::{Condition, Notice};
-use crate::read::Prepared;
+use crate::membership::configuration::Configuration;
 use crate::{
     BatchBuf, Control, FIRST_DATA_GROUP, Header, Origin, RangeId, Read, ReplicaId, Replies, Reply,
     ReplyError, ReplyTo, Stamp, Timestamp, batches, planted,

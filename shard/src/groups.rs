@@ -39,12 +39,12 @@ use raft::eraftpb::{EntryType, Message};
 
 use crate::apply::{Committed, Halt};
 use crate::clock::{Fetched, Oracle, Word};
+use crate::command::read::Prepared;
+use crate::consensus::node::Ready;
+use crate::directory::layout::Layout;
 use crate::group::{After, Group, Late, Moment, Standing};
-use crate::layout::Layout;
 use crate::limits::APPLY_COMMANDS_MAX;
-use crate::node::Ready;
 use crate::planted;
-use crate::read::Prepared;
 use crate::{
     BatchBuf, CLOCK_GROUP, CoreId, FIRST_DATA_GROUP, GroupId, LogIndex, Now, Read, Replies, Reply,
     ReplyError, ReplyTo, Term, Timestamp,
@@ -428,7 +428,7 @@ impl Groups {
 
     /// The replica of a group, as Raft sees it.
     #[must_use]
-    pub fn replica(&self, group: GroupId) -> Option<&crate::node::Node> {
+    pub fn replica(&self, group: GroupId) -> Option<&crate::consensus::node::Node> {
         self.member(group).map(|member| &member.group.node)
     }
 

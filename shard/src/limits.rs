@@ -188,7 +188,7 @@ pub(crate) struct ExecLimits {
 impl ExecLimits {
     /// The limits of an exec level that a batch header has accepted.
     pub fn at(level: u16) -> Self {
-        const LEVELS: [ExecLimits; crate::batch::EXEC_LEVEL as usize] = [ExecLimits {
+        const LEVELS: [ExecLimits; crate::encoding::batch::EXEC_LEVEL as usize] = [ExecLimits {
             // A request has at most 32 MiB and 2^20 keys, and escaping at most doubles a key. So
             // every MSET and DEL fits.
             written_bytes_max: 128 << 20,

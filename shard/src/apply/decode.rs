@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use super::{Committed, State};
 use crate::apply::halt::HaltCause;
-use crate::batch::HEADER_BYTES;
-use crate::execute::Env;
-use crate::operation::keyspace::Write;
-use crate::operation::{Operation, Program};
+use crate::command::execute::Env;
+use crate::command::operation::keyspace::Write;
+use crate::command::operation::{Operation, Program};
+use crate::encoding::batch::HEADER_BYTES;
 use crate::{Batch, BatchError, Command, Control, Header, Kind, LogIndex, ReplyTo, Term, Timestamp};
 
 /// An entry that is being decoded.

@@ -2,7 +2,7 @@
 
 use pinion_lsm::ReadError;
 
-use crate::row::RowError;
+use crate::encoding::row::RowError;
 use crate::{BatchError, LogIndex, ReadFailure, Timestamp};
 
 /// What cannot be executed, and where.

@@ -19,13 +19,13 @@ use rustc_hash::FxHashMap;
 use super::decode::{Item, Work};
 use super::halt::{Halt, HaltCause};
 use super::store::{Performed, Place, Store};
-use crate::execute::Footprint;
+use crate::command::execute::Footprint;
+use crate::command::operation::Program;
+use crate::command::tx::{Interrupt, Outcome, Pool, Tx};
+use crate::encoding::part::reply_of;
 use crate::limits::{
     APPLY_FETCHED_BYTES_MAX, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX, APPLY_TRACKED_KEYS_MAX,
 };
-use crate::operation::Program;
-use crate::part::reply_of;
-use crate::tx::{Interrupt, Outcome, Pool, Tx};
 use crate::{BatchError, Kind, LogIndex, ReadFailure, Replies, Reply, Term};
 
 /// Whether commands of a group may start before earlier ones have finished. With one lane they run

@@ -37,10 +37,10 @@ use in_flight::InFlight;
 pub use line::{Lanes, Metrics};
 pub use state::{Owned, State, StateError};
 
-use crate::execute::Env;
+use crate::command::execute::Env;
+use crate::command::operation::Program;
+use crate::command::tx::Context;
 use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS};
-use crate::operation::Program;
-use crate::tx::Context;
 use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timestamp};
 use decode::{Item, Reading, Work};
 use line::{Line, Retired};

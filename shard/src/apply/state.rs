@@ -5,8 +5,8 @@
 use bytes::Bytes;
 
 use super::marks::{FlushMarks, Mark};
-use crate::configuration::Configuration;
-use crate::digest::Digest;
+use crate::encoding::digest::Digest;
+use crate::membership::configuration::Configuration;
 use crate::{REDIS_KEYSPACE, RangeId, SLOT_COUNT, Slot, Timestamp, planted};
 
 const VERSION: u16 = 1;

@@ -11,13 +11,13 @@ use super::decode::Work;
 use super::halt::HaltCause;
 use super::state::Owned;
 use super::{Lookups, State};
-use crate::execute::{Env, Footprint, Write, execute_one};
-use crate::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element};
+use crate::command::execute::{Env, Footprint, Write, execute_one};
+use crate::command::operation::Program;
+use crate::command::tx::{Context, Interrupt, Outcome, Tx};
+use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element};
+use crate::encoding::part::reply_of;
+use crate::encoding::row::{Row, RowError};
 use crate::limits::{APPLY_CELL_BYTES_KEPT, APPLY_WRITTEN_BYTES_MAX, WITHHELD_TOMBSTONES_MAX};
-use crate::operation::Program;
-use crate::part::reply_of;
-use crate::row::{Row, RowError};
-use crate::tx::{Context, Interrupt, Outcome, Tx};
 use crate::{Command, Control, Key, LogIndex, RangeId, Reply, ReplyError, RowKey, RowKind, Slot, Timestamp};
 
 /// The encoded key of a metadata row, with its hash.

@@ -12,6 +12,7 @@
 //! | the time of a core never goes back; forward jumps above one second are slewed | T6 |
 
 mod fetched;
+mod now;
 mod oracle;
 mod sync;
 #[cfg(test)]
@@ -20,6 +21,7 @@ mod walls;
 mod word;
 
 pub(crate) use fetched::Fetched;
+pub use now::Now;
 pub use oracle::{Oracle, Stored};
 pub(crate) use walls::Walls;
 pub use word::{Anchor, Grant, Issued, NoTime, Rate, Word};

@@ -3,8 +3,8 @@
 use pinion_wal::{LogIndex, Mono};
 
 use super::{Group, headers_of};
+use crate::consensus::peer::Condition;
 use crate::limits::{LEASE_MS, MEMBERS_MAX};
-use crate::peer::Condition;
 use crate::{Copies, Milestone, ReplicaId, Replies, Reply, ReplyTo};
 
 impl Group {

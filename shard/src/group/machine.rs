@@ -7,9 +7,9 @@ use std::rc::Rc;
 use pinion_wal::task::{Class, Spawner};
 
 use crate::apply::Apply;
-use crate::read::Prepared;
-use crate::reply::OwnedReply;
-use crate::storage::LogPoint;
+use crate::command::read::Prepared;
+use crate::command::reply::OwnedReply;
+use crate::consensus::storage::LogPoint;
 use crate::{Replies, Reply, ReplyError, ReplyTo, Timestamp};
 
 /// Answers of reads that awaited the disk, to be given out in the next turn.

@@ -10,9 +10,9 @@ use raft::eraftpb::{ConfState, HardState, Message, MessageType};
 use super::*;
 use crate::apply::{Apply, Lanes};
 use crate::clock::{Anchor, Grant, Rate};
-use crate::node::Start;
-use crate::reply::OwnedReply;
-use crate::storage::LogPoint;
+use crate::command::reply::OwnedReply;
+use crate::consensus::node::Start;
+use crate::consensus::storage::LogPoint;
 use crate::{
     BatchBuilder, Command, Committed, Configuration, Control, Expire, Key, Kind, Origin, Read, SetWhen,
 };

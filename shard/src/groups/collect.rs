@@ -16,12 +16,12 @@ use pinion_wal::task::{Class, Join, Spawner};
 
 use super::Groups;
 use crate::apply::FlushMarks;
+use crate::command::operation::reclaim::Reclaim;
+use crate::command::operation::{Encode, Sequence};
+use crate::encoding::key::{REDIS_KEYSPACE, RowKind, decode_element, element_prefix, prefix_end};
 use crate::group::Group;
-use crate::key::{REDIS_KEYSPACE, RowKind, decode_element, element_prefix, prefix_end};
 use crate::limits::{COLLECT_GENERATIONS, COLLECT_REST_FACTOR, COLLECT_ROWS, PAGE_BYTES_MAX, REAP_PAUSE_MS};
-use crate::members::Level;
-use crate::operation::reclaim::Reclaim;
-use crate::operation::{Encode, Sequence};
+use crate::membership::members::Level;
 use crate::{BatchBuilder, Key, Kind, Origin, Row, Timestamp};
 
 /// How often the collector looks whether its pass or its proposal has finished, in milliseconds.

@@ -5,10 +5,10 @@ use pinion_wal::Mono;
 
 use super::{Groups, Member};
 use crate::clock::Stored;
+use crate::consensus::storage::LogPoint;
+use crate::directory::layout::GroupSpec;
 use crate::group::Standing;
-use crate::layout::GroupSpec;
 use crate::limits::{HEARTBEAT_TICKS, TICK_MS, WATCH_HOLD_MS};
-use crate::storage::LogPoint;
 use crate::{
     BatchBuilder, CATALOG_GROUP, CLOCK_GROUP, Control, FIRST_DATA_GROUP, GroupId, Key, Kind, Origin, RangeId,
     Stamp, Timestamp,

@@ -13,13 +13,13 @@
 use pinion_wal::Mono;
 
 use super::Groups;
+use crate::consensus::peer::Condition;
 use crate::group::{Group, Standing};
 use crate::limits::{
     ELECTIONS_PER_TICK_MAX, HAND_OVER_AFTER_MS, HAND_OVER_GROUPS, HAND_OVER_PAUSE_MS, LOAD_MOVED_MIN,
     LOAD_WINDOW_MS, SLOW_MS, UNEVEN_WINDOWS, UNFIT_MS,
 };
-use crate::peer::Condition;
-use crate::placement::Refusal;
+use crate::membership::placement::Refusal;
 use crate::{Configuration, FIRST_DATA_GROUP, GroupId, NodeId, Preference, ReplicaId, Replies};
 
 /// What a core knows of how well it can lead.

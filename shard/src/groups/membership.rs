@@ -11,12 +11,12 @@ use raft::eraftpb::HardState;
 
 use super::{Groups, Member};
 use crate::apply::{Halt, HaltCause};
-use crate::configuration::Configuration;
+use crate::directory::layout::FIRST_INCARNATION;
 use crate::group::{Group, Standing};
-use crate::layout::FIRST_INCARNATION;
 use crate::limits::{ATTENDED_TICKS, MEMBERS_MAX, TICK_MS};
-use crate::members::{Level, Members};
-use crate::placement::{Order, Refusal};
+use crate::membership::configuration::Configuration;
+use crate::membership::members::{Level, Members};
+use crate::membership::placement::{Order, Refusal};
 use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, ReplicaId, Term};
 
 /// Why a change of the list of members was not begun.

@@ -23,13 +23,13 @@ use super::snapshots::{Snapshots, remove_leftovers};
 use super::{Groups, Member, OpenError, Options};
 use crate::apply::{Apply, Committed, Halt, HaltCause, Lanes, State};
 use crate::clock::{Fetched, Grant, Oracle, Word};
-use crate::configuration::Configuration;
+use crate::consensus::node::{Node, Start};
+use crate::consensus::storage::LogPoint;
+use crate::directory::layout::Layout;
 use crate::group::{Group, Late, Machine, Standing};
-use crate::layout::Layout;
 use crate::limits::APPLY_COMMANDS_MAX;
-use crate::members::Register;
-use crate::node::{Node, Start};
-use crate::storage::LogPoint;
+use crate::membership::configuration::Configuration;
+use crate::membership::members::Register;
 use crate::{CATALOG_GROUP, CLOCK_GROUP, CoreId, GroupId, LogIndex, Now, ReplyTo, Term, loss};
 
 /// So many trees are opened at a time: each waits for the disk again and again, and it serves them together.

@@ -8,10 +8,10 @@
 //! never needed as a leader. It is *hollow* from then on. Should the group come back, it [lacks rows](super::repair), and gets no vote before it has them.
 
 use super::Groups;
+use crate::consensus::peer::{Notice, Said};
+use crate::consensus::storage::LogPoint;
 use crate::group::{Group, Standing};
 use crate::limits::{ELECTION_TICKS, SEEK_TICKS};
-use crate::peer::{Notice, Said};
-use crate::storage::LogPoint;
 use crate::{CATALOG_GROUP, Configuration, GroupId, LogIndex, NodeId, Replies};
 
 impl Group {

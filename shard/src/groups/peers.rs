@@ -14,14 +14,16 @@ use super::sleep::Sleep;
 use super::snapshots::Pieces;
 use super::{Groups, Member};
 use crate::clock::Walls;
+use crate::consensus::node::{Misuse, Ready};
+use crate::consensus::peer::{
+    Ask, Beat, Condition, Frame, Grant, Heartbeats, Outgoing, Role, Said, is_answer,
+};
 use crate::group::{Group, Standing};
 use crate::limits::{
     CONTRADICTION_TOLD_MS, ELECTIONS_PER_TICK_MAX, FRAME_BEATS_MAX, MEMBERS_MAX, RANK_PATIENCE_TICKS,
     TICK_MS, UNAPPLIED_BYTES_MAX,
 };
-use crate::members::{Members, Register};
-use crate::node::{Misuse, Ready};
-use crate::peer::{Ask, Beat, Condition, Frame, Grant, Heartbeats, Outgoing, Role, Said, is_answer};
+use crate::membership::members::{Members, Register};
 use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, NodeId, Now, ReplicaId, Replies, loss};
 
 /// Who leads a group.
@@ -194,7 +196,10 @@ impl Groups {
         #[cfg(feature = "harness")]
         if let Some(overheard) = &mut self.peers.overheard {
             overheard.extend(
-                outgoing.iter().filter(|frame| frame.urgency == crate::peer::Urgency::Heartbeat).cloned(),
+                outgoing
+                    .iter()
+                    .filter(|frame| frame.urgency == crate::consensus::peer::Urgency::Heartbeat)
+                    .cloned(),
             );
         }
         outgoing

@@ -13,7 +13,7 @@ use pinion_wal::task::{Class, Spawner};
 
 use super::Groups;
 use crate::apply::{Apply, FlushMarks};
-use crate::key::{REDIS_KEYSPACE, RowKind, ScanPosition, decode_row};
+use crate::encoding::key::{REDIS_KEYSPACE, RowKind, ScanPosition, decode_row};
 use crate::limits::{PAGE_BYTES_MAX, REAP_PAUSE_MS, REAP_ROWS, REAP_WAIT_MS_MAX};
 use crate::{Control, List, Row, Timestamp};
 

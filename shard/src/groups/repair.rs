@@ -19,9 +19,9 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::{Groups, Led, Member};
 use crate::apply::Halt;
+use crate::consensus::peer::{Part, Snapshot};
 use crate::group::Standing;
 use crate::limits::{REMARKS_MAX, REPAIR_HEARD_MS, REPAIR_LED_MS, UNAPPLIED_BYTES_MAX};
-use crate::peer::{Part, Snapshot};
 use crate::{GroupId, ReplicaId, Replies};
 
 /// What a replica knows of damage, its own and that of others.

@@ -15,9 +15,9 @@
 //! vote earlier than if it were awake: its clock stands while the pulse is heard.
 
 use super::{Groups, Member};
+use crate::consensus::peer::{Pulse, Rest, Said};
 use crate::group::Standing;
 use crate::limits::{ASK_TICKS, ELECTION_TICKS, HEARTBEAT_TICKS, REST_TICKS};
-use crate::peer::{Pulse, Rest, Said};
 use crate::{FIRST_DATA_GROUP, ReplicaId, Replies};
 
 /// Whether a group sleeps.

@@ -31,8 +31,8 @@ use raft::eraftpb::Message;
 
 use super::Groups;
 use super::repair::Repair;
+use crate::consensus::peer::{Outgoing, Part, Said, Transfer};
 use crate::group::Standing;
-use crate::peer::{Outgoing, Part, Said, Transfer};
 use crate::{GroupId, ReplicaId};
 
 use give::Gives;
@@ -157,7 +157,13 @@ impl Groups {
         }
     }
 
-    pub(super) fn tell(&mut self, at: usize, to: ReplicaId, snapshot: crate::peer::Snapshot, part: Part) {
+    pub(super) fn tell(
+        &mut self,
+        at: usize,
+        to: ReplicaId,
+        snapshot: crate::consensus::peer::Snapshot,
+        part: Part,
+    ) {
         let (group, from) = (self.members[at].group.id, self.layout.replica());
         let said = Said::Snapshot(Transfer { group, from, to, snapshot, part });
         self.peers.outgoing.push(said.to(to.node()));

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Groups, Member};
 use crate::group::Standing;
-use crate::load::RangeLoad;
+use crate::group::load::RangeLoad;
 use crate::{GroupId, ReplicaId};
 
 /// How one replica stands. Nodes are named by their ids.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::operation::exec::Exec;
-use crate::operation::hash::{HDel, HGet, HIncrBy, HLen, HMGet, HSet, HSetNx};
-use crate::operation::keyspace::Write;
-use crate::operation::{Encode, OperationBuf, Sequence};
-use crate::part::Part;
+use crate::command::operation::exec::Exec;
+use crate::command::operation::hash::{HDel, HGet, HIncrBy, HLen, HMGet, HSet, HSetNx};
+use crate::command::operation::keyspace::Write;
+use crate::command::operation::{Encode, OperationBuf, Sequence};
+use crate::encoding::part::Part;
 use crate::{Command, Expire, ExpireWhen, Key, List, ReplyError, SetWhen};
 
 pub const KEYS: [&[u8]; 4] = [b"hash:0", b"hash:1", b"hash\0two", b"hash:3"];

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::replica::{Replica, committed, control_entry};
 use super::{NIL, get, set};
-use crate::operation::exec::{Exec, Watched};
-use crate::operation::hash::{HGet, HLen, HRandField, HScan, HSet};
-use crate::operation::keyspace::{Query, Watch, Write};
-use crate::operation::reclaim::Reclaim;
-use crate::operation::{Encode, Operation, OperationBuf, Sequence};
-use crate::part::{Part, parts};
-use crate::reply::OwnedReply;
+use crate::command::operation::exec::{Exec, Watched};
+use crate::command::operation::hash::{HGet, HLen, HRandField, HScan, HSet};
+use crate::command::operation::keyspace::{Query, Watch, Write};
+use crate::command::operation::reclaim::Reclaim;
+use crate::command::operation::{Encode, Operation, OperationBuf, Sequence};
+use crate::command::reply::OwnedReply;
+use crate::encoding::part::{Part, parts};
 use crate::{
     BatchBuilder, Command, Committed, Control, Expire, ExpireWhen, Key, Kind, List, Read, Reply, ReplyError,
     Timestamp,

@@ -11,10 +11,10 @@ use super::hash_model::{Fields, KEYS};
 use super::model::Model;
 use super::replica::{Replica, committed};
 use crate::apply::Metrics;
-use crate::operation::Encode;
-use crate::operation::hash::HGetAll;
-use crate::part::{Part, parts, reply_of};
-use crate::reply::OwnedReply;
+use crate::command::operation::Encode;
+use crate::command::operation::hash::HGetAll;
+use crate::command::reply::OwnedReply;
+use crate::encoding::part::{Part, parts, reply_of};
 use crate::{
     BatchBuilder, BitOp, Command, Committed, Control, Digest, Expire, ExpireWhen, FieldAct, FieldOperation,
     FieldOverflow, Key, Kind, List, LogIndex, ObjectField, Read, Reply, SetWhen, Term, TypeFilter,

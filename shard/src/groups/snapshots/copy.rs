@@ -13,8 +13,8 @@ use pinion_wal::Mono;
 use pinion_wal::disk::{Access, AlignedBuf, Disk, DiskError, FileId};
 use pinion_wal::task::Signal;
 
+use crate::consensus::peer::{Piece, Snapshot};
 use crate::limits::{PIECE_AGAIN_MS, PIECE_PATIENCE_MS, PIECES_AHEAD};
-use crate::peer::{Piece, Snapshot};
 
 /// Why a snapshot was not copied. Nothing is left of it, and the next offer is as good as the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

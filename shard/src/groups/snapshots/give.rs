@@ -7,10 +7,10 @@ use pinion_wal::task::{Class, Join};
 use pinion_wal::{LogIndex, Mono};
 
 use super::{GIVEN, dir_of};
+use crate::consensus::peer::{Part, Piece, Said, Snapshot, Transfer};
+use crate::consensus::storage::LogPoint;
 use crate::groups::{Groups, Member};
 use crate::limits::{PIECES_READ_MAX, SNAPSHOT_KEPT_MS, SNAPSHOT_PAUSE_MS};
-use crate::peer::{Part, Piece, Said, Snapshot, Transfer};
-use crate::storage::LogPoint;
 use crate::{GroupId, ReplicaId};
 
 /// The checkpoint of a group for others.

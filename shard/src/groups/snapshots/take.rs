@@ -10,14 +10,14 @@ use pinion_wal::task::{Class, Join};
 use super::copy::{Abandoned, Desk, take};
 use super::{TAKEN, dir_of};
 use crate::apply::{Lanes, State};
+use crate::consensus::peer::{Notice, Part, Piece, Snapshot};
+use crate::consensus::storage::LogPoint;
 use crate::group::Standing;
 use crate::groups::repair::Repair;
 use crate::groups::{Flight, Groups, Member};
 use crate::limits::{
     PIECES_PER_SECOND_MIN, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_PAUSE_MS, SNAPSHOTS_TAKEN_MAX,
 };
-use crate::peer::{Notice, Part, Piece, Snapshot};
-use crate::storage::LogPoint;
 use crate::{CATALOG_GROUP, ReplicaId, ReplyError, planted};
 
 /// What a group takes in.

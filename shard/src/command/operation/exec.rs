@@ -1,0 +1,93 @@
+//! A MULTI block: operations that run in one transaction context, at one timestamp.
+
+use super::{Argument, Decoded, Encode, Operation, Piece, Sequence};
+use crate::command::tx::{Done, Need, Tx};
+use crate::encoding::part::Part;
+use crate::{Key, Malformed, Timestamp, planted};
+
+/// EXEC. Replies with a null array if a watched key has changed. Otherwise it runs the steps in
+/// order and replies with an array of their replies. A step that fails does not stop the others.
+#[derive(Clone, Copy, Debug)]
+pub struct Exec<'a> {
+    /// The keys that must not have changed.
+    pub watches: Sequence<'a, Watched<'a>>,
+    /// The queued commands.
+    pub steps: Sequence<'a, Operation<'a>>,
+}
+
+/// What a [`Watch`](super::keyspace::Watch) saw of one key.
+#[derive(Clone, Copy, Debug)]
+pub struct Watched<'a> {
+    /// The key.
+    pub key: Key<'a>,
+    /// The timestamp of the snapshot.
+    pub at: Timestamp,
+    /// Whether the key existed in it.
+    pub existed: bool,
+}
+
+impl<'a> Argument<'a> for Watched<'a> {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.key, (self.at.0, self.existed)).put(out);
+    }
+
+    fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
+        let (key, (at, existed)) = Argument::take(input)?;
+        Ok(Self { key, at: Timestamp(at), existed })
+    }
+
+    fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        (self.key, (self.at.0, self.existed)).visit(each);
+    }
+}
+
+impl Encode for Exec<'_> {
+    fn encode_into(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&Self::OPCODE);
+        (self.watches, self.steps).put(out);
+    }
+}
+
+impl<'a> Exec<'a> {
+    pub(super) const OPCODE: [u8; 2] = [0, 1];
+
+    pub(super) fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
+        Argument::take(input).map(|(watches, steps)| Self { watches, steps })
+    }
+
+    pub(super) fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        each(Piece::Name("Exec"));
+        (self.watches, self.steps).visit(each);
+    }
+
+    pub(super) async fn run(self, tx: &mut Tx) -> Done {
+        for watched in self.watches.iter() {
+            if watched.has_changed(tx).await? && !planted::is("watch-ignored") {
+                return tx.reply(Part::NilArray);
+            }
+        }
+        tx.reply(Part::Array(self.steps.count()))?;
+        for operation in self.steps.iter() {
+            let Decoded::Step(step) = operation.decode() else { unreachable!("blocks do not nest") };
+            tx.pace().await?;
+            let savepoint = tx.savepoint();
+            let result = step.run(tx).await;
+            tx.conclude(&savepoint, result)?;
+        }
+        Ok(())
+    }
+}
+
+impl Watched<'_> {
+    /// The verdict is the same whether or not compaction has dropped a tombstone. Tombstones are
+    /// dropped only at or below the safe point, and an absent key that was watched before the safe
+    /// point always counts as changed.
+    async fn has_changed(&self, tx: &mut Tx) -> Done<bool> {
+        let found = tx.find(self.key, Need::Head).await?;
+        let was_written = found.written_at().is_some_and(|at| at > self.at);
+        // Expiry and FLUSHALL remove a key without writing a version.
+        let has_vanished = self.existed && found.live()?.is_none();
+        let is_unknown = !self.existed && self.at < tx.context().safe_point;
+        Ok(was_written || has_vanished || is_unknown)
+    }
+}

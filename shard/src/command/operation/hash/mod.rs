@@ -1,0 +1,183 @@
+//! The hash commands.
+
+mod inline;
+mod sample;
+mod storage;
+
+use storage::Hash;
+pub(crate) use storage::element_bytes;
+
+use super::Sequence;
+use crate::command::execute::float;
+use crate::command::execute::number::parse_int;
+use crate::command::tx::{Done, Tx};
+use crate::encoding::part::Part;
+use crate::limits::PAGE_BYTES_MAX;
+use crate::{Key, ReplyError, glob_matches};
+
+/// Fields and their values.
+pub type Pairs<'a> = Sequence<'a, (&'a [u8], &'a [u8])>;
+/// Field names.
+pub type Fields<'a> = Sequence<'a, &'a [u8]>;
+
+operations! {
+    family 3;
+
+    /// HSET replies with the number of new fields. HMSET (`replies_ok`) replies with OK.
+    write 1 HSet { key: Key<'a>, pairs: Pairs<'a>, replies_ok: bool } => hset;
+    /// HSETNX.
+    write 2 HSetNx { key: Key<'a>, field: &'a [u8], value: &'a [u8] } => hsetnx;
+    /// HDEL.
+    write 3 HDel { key: Key<'a>, fields: Fields<'a> } => hdel;
+    /// HINCRBY.
+    write 4 HIncrBy { key: Key<'a>, field: &'a [u8], delta: i64 } => hincrby;
+    /// HINCRBYFLOAT. `delta` is the client's text.
+    write 5 HIncrByFloat { key: Key<'a>, field: &'a [u8], delta: &'a [u8] } => hincrbyfloat;
+    /// HGET.
+    read 6 HGet { key: Key<'a>, field: &'a [u8] } => hget;
+    /// HMGET.
+    read 7 HMGet { key: Key<'a>, fields: Fields<'a> } => hmget;
+    /// HEXISTS.
+    read 8 HExists { key: Key<'a>, field: &'a [u8] } => hexists;
+    /// HSTRLEN.
+    read 9 HStrLen { key: Key<'a>, field: &'a [u8] } => hstrlen;
+    /// HLEN.
+    read 10 HLen { key: Key<'a> } => hlen;
+    /// HKEYS (`fields`), HVALS (`values`) and HGETALL (both).
+    read 11 HGetAll { key: Key<'a>, fields: bool, values: bool } => hgetall;
+    /// HSCAN. `count` is the number of fields to look at.
+    read 12 HScan { key: Key<'a>, cursor: u64, count: u64, pattern: Option<&'a [u8]> } => hscan;
+    /// HRANDFIELD. A negative `count` allows repetitions.
+    read 13 HRandField { key: Key<'a>, count: Option<i64>, values: bool } => sample::hrandfield;
+}
+
+async fn hset(tx: &mut Tx, HSet { key, pairs, replies_ok }: HSet<'_>) -> Done {
+    let mut hash = Hash::open(tx, key).await?;
+    let before = hash.len();
+    for (field, value) in pairs.iter() {
+        hash.set(tx, field, value).await?;
+    }
+    hash.save(tx)?;
+    tx.reply(if replies_ok { Part::Ok } else { (hash.len() - before).into() })
+}
+
+async fn hsetnx(tx: &mut Tx, HSetNx { key, field, value }: HSetNx<'_>) -> Done {
+    let mut hash = Hash::open(tx, key).await?;
+    let is_new = hash.get(tx, field).await?.is_none();
+    if is_new {
+        hash.set(tx, field, value).await?;
+        hash.save(tx)?;
+    }
+    tx.reply(is_new)
+}
+
+async fn hdel(tx: &mut Tx, HDel { key, fields }: HDel<'_>) -> Done {
+    let mut hash = Hash::open(tx, key).await?;
+    let before = hash.len();
+    for field in fields.iter() {
+        hash.remove(tx, field).await?;
+    }
+    if hash.len() < before {
+        hash.save(tx)?;
+    }
+    tx.reply(before - hash.len())
+}
+
+async fn hincrby(tx: &mut Tx, HIncrBy { key, field, delta }: HIncrBy<'_>) -> Done {
+    let mut hash = Hash::open(tx, key).await?;
+    let old = hash.get(tx, field).await?.map_or(Some(0), |value| parse_int(&value));
+    let sum = old.ok_or(ReplyError::FieldNotAnInteger)?.checked_add(delta).ok_or(ReplyError::Overflow)?;
+    hash.set(tx, field, sum.to_string().as_bytes()).await?;
+    hash.save(tx)?;
+    tx.reply(sum)
+}
+
+async fn hincrbyfloat(tx: &mut Tx, HIncrByFloat { key, field, delta }: HIncrByFloat<'_>) -> Done {
+    let mut hash = Hash::open(tx, key).await?;
+    let mut sum = Vec::new();
+    let old = hash.get(tx, field).await?;
+    float::add(old.as_deref().unwrap_or(b"0"), delta, &mut sum).map_err(|error| match error {
+        ReplyError::NotAFloat => ReplyError::FieldNotAFloat,
+        other => other,
+    })?;
+    hash.set(tx, field, &sum).await?;
+    hash.save(tx)?;
+    tx.reply(Part::Bulk(&sum))
+}
+
+async fn hget(tx: &mut Tx, HGet { key, field }: HGet<'_>) -> Done {
+    let hash = Hash::open(tx, key).await?;
+    let value = hash.get(tx, field).await?;
+    tx.reply(value.as_deref())
+}
+
+async fn hmget(tx: &mut Tx, HMGet { key, fields }: HMGet<'_>) -> Done {
+    let hash = Hash::open(tx, key).await?;
+    tx.reply(Part::Array(fields.count()))?;
+    for field in fields.iter() {
+        let value = hash.get(tx, field).await?;
+        tx.reply(value.as_deref())?;
+    }
+    Ok(())
+}
+
+async fn hexists(tx: &mut Tx, HExists { key, field }: HExists<'_>) -> Done {
+    let hash = Hash::open(tx, key).await?;
+    let exists = hash.get(tx, field).await?.is_some();
+    tx.reply(exists)
+}
+
+async fn hstrlen(tx: &mut Tx, HStrLen { key, field }: HStrLen<'_>) -> Done {
+    let hash = Hash::open(tx, key).await?;
+    let len = hash.get(tx, field).await?.map_or(0, |value| value.len());
+    tx.reply(len)
+}
+
+async fn hlen(tx: &mut Tx, HLen { key }: HLen<'_>) -> Done {
+    let hash = Hash::open(tx, key).await?;
+    tx.reply(hash.len())
+}
+
+async fn hgetall(tx: &mut Tx, HGetAll { key, fields, values }: HGetAll<'_>) -> Done {
+    let hash = Hash::open(tx, key).await?;
+    let len = u32::try_from(hash.len()).unwrap_or(u32::MAX);
+    tx.reply(if fields && values { Part::Map(len) } else { Part::Array(len) })?;
+    let mut entries = hash.entries(tx, 0)?;
+    while let Some(entry) = entries.next(tx).await? {
+        if fields {
+            tx.reply(Part::Bulk(&entry.field))?;
+        }
+        if values {
+            tx.reply(Part::Bulk(&entry.value))?;
+        }
+    }
+    Ok(())
+}
+
+/// The cursor is the position of the first field that was not looked at. Fields that share a
+/// position are returned together, so a field that exists throughout a scan is returned once.
+async fn hscan(tx: &mut Tx, HScan { key, cursor, count, pattern }: HScan<'_>) -> Done {
+    let hash = Hash::open(tx, key).await?;
+    let mut entries = hash.entries(tx, cursor)?;
+    let (mut page, mut seen, mut seen_bytes, mut last) = (Vec::new(), 0, 0, None);
+    let next_cursor = loop {
+        let Some(entry) = entries.next(tx).await? else { break 0 };
+        let is_full = seen >= count || seen_bytes >= PAGE_BYTES_MAX;
+        if is_full && last.is_some_and(|last| last != entry.position) {
+            break entry.position;
+        }
+        (seen, last) = (seen + 1, Some(entry.position));
+        seen_bytes += entry.field.len() + entry.value.len();
+        if pattern.is_none_or(|pattern| glob_matches(pattern, &entry.field)) {
+            page.push(entry);
+        }
+    };
+    tx.reply(Part::Array(2))?;
+    tx.reply(Part::Bulk(next_cursor.to_string().as_bytes()))?;
+    tx.reply(Part::array(2 * page.len()))?;
+    for entry in &page {
+        tx.reply(Part::Bulk(&entry.field))?;
+        tx.reply(Part::Bulk(&entry.value))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,195 @@
+//! Operations on strings and on keys of any type.
+//!
+//! [`Command`] and [`Read`] are frozen, so their variants are wrapped instead of getting opcodes.
+//! Single-row variants call the pure functions that also serve their direct path.
+
+use std::collections::BTreeSet;
+
+use super::Sequence;
+use crate::command::execute::bits::combine;
+use crate::command::execute::{Footprint, Write as RowWrite, as_string, execute_one};
+use crate::command::read::{longest_common_subsequence, tell_one};
+use crate::command::tx::{Done, Need, Tx};
+use crate::encoding::part::Part;
+use crate::encoding::row::Row;
+use crate::limits::BITOP_BYTES_MAX;
+use crate::{BitOp, Command, Key, List, Read, ReplyError, ValueType, planted};
+
+operations! {
+    family 1;
+
+    /// A string or keyspace write.
+    write 1 Write { command: Command<'a> } => write;
+    /// A string or keyspace read that names its keys.
+    read 2 Query { read: Read<'a> } => query;
+    /// WATCH. Replies with an array: the timestamp of the snapshot, then 1 or 0 for each key,
+    /// depending on whether it exists.
+    read 3 Watch { keys: Sequence<'a, Key<'a>> } => watch;
+}
+
+async fn write(tx: &mut Tx, Write { command }: Write<'_>) -> Done {
+    match command {
+        Command::Del { keys } => delete(tx, keys).await,
+        Command::MSet { pairs, only_new } => set_many(tx, pairs, only_new).await,
+        Command::Transfer { keys, replace, remove } => transfer(tx, keys, replace, remove).await,
+        Command::BitOp { op, keys } => bit_op(tx, op, keys).await,
+        Command::FlushAll => {
+            tx.flush_database();
+            tx.reply(Part::Ok)
+        }
+        _ => write_one(tx, &command).await,
+    }
+}
+
+async fn write_one(tx: &mut Tx, command: &Command<'_>) -> Done {
+    let Footprint::One { key, reads } = command.footprint() else { unreachable!("it has one key") };
+    let found = if reads { Some(tx.find(key, Need::Value).await?) } else { None };
+    let row = found.as_ref().map(|found| found.live()).transpose()?.flatten();
+    let (env, mut cell, mut replied) = (tx.context().env, Vec::new(), Ok(()));
+    let write = execute_one(command, &env, row, &mut cell, |reply| replied = tx.forward(reply));
+    replied?;
+    match write {
+        RowWrite::Nothing => Ok(()),
+        RowWrite::Put => tx.put_cell(key, cell),
+        RowWrite::Delete => tx.delete(key),
+    }
+}
+
+/// Deletes the keys whose stored row satisfies `is_doomed`, and replies with their number.
+async fn delete_if(tx: &mut Tx, keys: List<'_>, is_doomed: impl Fn(Row<'_>) -> bool) -> Done {
+    let mut doomed = BTreeSet::new();
+    tx.find_each(keys.keys(), Need::Head, |_, key, found| {
+        doomed.extend(found.stored()?.filter(|row| is_doomed(*row)).map(|_| key.bytes()));
+        Ok(())
+    })
+    .await?;
+    for key in &doomed {
+        tx.pace().await?;
+        tx.delete(Key::new(key))?;
+    }
+    tx.reply(doomed.len())
+}
+
+async fn delete(tx: &mut Tx, keys: List<'_>) -> Done {
+    let time_ms = tx.context().env.time_ms;
+    delete_if(tx, keys, |row| !row.expired(time_ms)).await
+}
+
+/// Deletes the keys that have expired. A key that was written again since the leader saw it stays.
+pub(super) async fn reap(tx: &mut Tx, keys: List<'_>) -> Done {
+    let time_ms = tx.context().env.time_ms;
+    delete_if(tx, keys, |row| row.expired(time_ms)).await
+}
+
+async fn count_live<'k>(tx: &mut Tx, keys: impl Iterator<Item = Key<'k>>) -> Done<usize> {
+    let mut count = 0;
+    tx.find_each(keys, Need::Head, |tx, _, found| {
+        let exists = found.live()?.is_some();
+        tx.count_lookup(exists);
+        count += usize::from(exists);
+        Ok(())
+    })
+    .await?;
+    Ok(count)
+}
+
+async fn set_many(tx: &mut Tx, pairs: List<'_>, only_new: bool) -> Done {
+    if only_new && count_live(tx, pairs.pairs().map(|(key, _)| key)).await? > 0 {
+        return tx.reply(false);
+    }
+    for (key, value) in pairs.pairs() {
+        tx.pace().await?;
+        tx.put(key, &Row::string(value, None))?;
+    }
+    if planted::is("key-written-twice")
+        && let Some((key, value)) = pairs.pairs().next()
+    {
+        tx.put(key, &Row::string(value, None))?;
+    }
+    tx.reply(if only_new { Part::Int(1) } else { Part::Ok })
+}
+
+/// RENAME, RENAMENX and COPY.
+async fn transfer(tx: &mut Tx, keys: List<'_>, replace: bool, remove: bool) -> Done {
+    let mut keys = keys.keys();
+    let [from, to] = [keys.next(), keys.next()].map(|key| key.expect("the archive has two keys"));
+    let found = tx.find(from, Need::Value).await?;
+    let Some(mut row) = found.live()? else {
+        return if remove { Err(ReplyError::NoSuchKey.into()) } else { tx.reply(false) };
+    };
+    let moves = from != to && (replace || tx.find(to, Need::Head).await?.live()?.is_none());
+    if moves {
+        if let Some(generation) = row.generation {
+            let (source, target) = (tx.elements(from, generation), tx.new_elements(to));
+            let mut scan = tx.scan(&source, b"")?;
+            while let Some((name, cell)) = scan.next(tx).await? {
+                tx.put_element(&target, name, cell)?;
+            }
+            row.generation = Some(target.generation());
+        }
+        tx.put(to, &row)?;
+        if remove {
+            tx.delete(from)?;
+        }
+    }
+    tx.reply(if replace && remove { Part::Ok } else { moves.into() })
+}
+
+async fn bit_op(tx: &mut Tx, op: BitOp, keys: List<'_>) -> Done {
+    let source_bytes_max = BITOP_BYTES_MAX / (keys.len() - 1);
+    let mut keys = keys.keys();
+    let target = keys.next().expect("the archive has a target");
+    let (mut result, mut is_first) = (Vec::new(), true);
+    tx.find_each(keys, Need::Prefix(source_bytes_max + 1), |_, _, found| {
+        let value = as_string(found.live()?)?.map_or(&[][..], |row| row.value);
+        if value.len() > source_bytes_max {
+            return Err(ReplyError::TooLongToCombine.into());
+        }
+        combine(op, &mut result, value, std::mem::take(&mut is_first));
+        Ok(())
+    })
+    .await?;
+    if result.is_empty() { tx.delete(target) } else { tx.put(target, &Row::string(&result, None)) }?;
+    tx.reply(result.len())
+}
+
+async fn query(tx: &mut Tx, Query { read }: Query<'_>) -> Done {
+    match read {
+        Read::MGet { keys } => get_many(tx, keys).await,
+        Read::Exists { keys } => {
+            let count = count_live(tx, keys.keys()).await?;
+            tx.reply(count)
+        }
+        Read::Lcs { keys, answer } => longest_common_subsequence(tx, keys, answer).await,
+        _ => {
+            let found =
+                tx.find(read.single_key().expect("the other reads have one key"), Need::Value).await?;
+            let row = found.live()?;
+            tx.count_lookup(row.is_some());
+            tell_one(&read, row, tx.context().env.time_ms, |reply| tx.forward(reply))
+        }
+    }
+}
+
+async fn get_many(tx: &mut Tx, keys: List<'_>) -> Done {
+    tx.reply(Part::array(keys.len()))?;
+    tx.find_each(keys.keys(), Need::Value, |tx, _, found| {
+        let row = found.live()?;
+        tx.count_lookup(row.is_some());
+        tx.reply(row.filter(|row| row.kind == ValueType::String).map(|row| row.value))
+    })
+    .await
+}
+
+async fn watch(tx: &mut Tx, Watch { keys }: Watch<'_>) -> Done {
+    tx.reply(Part::Array(1 + keys.count()))?;
+    tx.reply(tx.context().env.at.0.cast_signed())?;
+    tx.find_each(keys.iter(), Need::Head, |tx, _, found| {
+        let exists = found.live()?.is_some();
+        if !exists {
+            tx.context().lookups.watched_absent_key.set(true);
+        }
+        tx.reply(exists)
+    })
+    .await
+}

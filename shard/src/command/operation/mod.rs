@@ -1,0 +1,194 @@
+//! Operations: commands with explicit opcodes, each written once as an `async fn` over a
+//! transaction context.
+//!
+//! An encoded operation is a family byte, a number within the family, and its
+//! [arguments](Argument) in order. The same bytes serve as a log record, as an unlogged read and as
+//! a step of a MULTI block. A group logs operations only at feature level
+//! [`Level::OPERATIONS`](crate::members::Level::OPERATIONS).
+//!
+//! | family | module | operations |
+//! |---|---|---|
+//! | 0 | [`exec`] | a MULTI block |
+//! | 1 | [`keyspace`] | the frozen [`Command`] and [`Read`] types, and WATCH |
+//! | 2 | [`reclaim`] | garbage collection of element rows |
+//! | 3 | [`hash`] | hashes |
+
+#[macro_use]
+mod declare;
+
+mod argument;
+pub mod exec;
+pub mod hash;
+pub mod keyspace;
+pub mod reclaim;
+
+use argument::take_array;
+pub use argument::{Argument, Piece, Sequence};
+use exec::Exec;
+
+use crate::command::tx::{Done, Tx};
+use crate::{Command, Key, List, Malformed, Read};
+
+families! {
+    Keyspace: keyspace,
+    Reclaim: reclaim,
+    Hash: hash,
+}
+
+/// The typed arguments of an operation.
+pub trait Encode {
+    /// Appends the opcode and the arguments.
+    fn encode_into(&self, out: &mut Vec<u8>);
+
+    /// Encodes the operation into a new buffer.
+    fn encode(&self) -> OperationBuf {
+        let mut bytes = Vec::with_capacity(128);
+        self.encode_into(&mut bytes);
+        OperationBuf(bytes)
+    }
+}
+
+/// An encoded operation that owns its bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OperationBuf(Vec<u8>);
+
+impl OperationBuf {
+    /// Borrows the operation.
+    #[must_use]
+    pub fn as_operation(&self) -> Operation<'_> {
+        Operation(&self.0)
+    }
+}
+
+/// A well-formed encoded operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Operation<'a>(&'a [u8]);
+
+/// A decoded operation. `Exec` is not a `Step`, so blocks cannot nest.
+#[derive(Clone, Copy, Debug)]
+enum Decoded<'a> {
+    Exec(Exec<'a>),
+    Step(Step<'a>),
+}
+
+impl<'a> Decoded<'a> {
+    fn open(mut bytes: &'a [u8]) -> Result<Self, Malformed> {
+        let decoded = match take_array(&mut bytes)? {
+            Exec::OPCODE => Self::Exec(Exec::take(&mut bytes)?),
+            opcode => Self::Step(Step::take(opcode, &mut bytes)?),
+        };
+        if bytes.is_empty() { Ok(decoded) } else { Err(Malformed) }
+    }
+}
+
+impl<'a> Operation<'a> {
+    /// Checks that `bytes` are exactly one operation that this version knows.
+    pub fn open(bytes: &'a [u8]) -> Result<Self, Malformed> {
+        Decoded::open(bytes).map(|_| Self(bytes))
+    }
+
+    /// The encoded operation.
+    #[must_use]
+    pub const fn bytes(&self) -> &'a [u8] {
+        self.0
+    }
+
+    fn decode(&self) -> Decoded<'a> {
+        Decoded::open(self.0).expect("an operation is checked when it is created")
+    }
+
+    /// Whether the operation may change rows, and must therefore be logged.
+    #[must_use]
+    pub fn writes(&self) -> bool {
+        match self.decode() {
+            Decoded::Exec(exec) => exec.steps.iter().any(|step| step.writes()),
+            Decoded::Step(step) => step.writes(),
+        }
+    }
+
+    /// Passes the name and the arguments of the operation to `each`.
+    pub fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        match self.decode() {
+            Decoded::Exec(exec) => exec.visit(each),
+            Decoded::Step(step) => step.visit(each),
+        }
+    }
+
+    /// Passes each key of the operation to `each`, including repetitions.
+    pub fn for_each_key(&self, mut each: impl FnMut(Key<'a>)) {
+        self.visit(&mut |piece| {
+            if let Piece::Key(key) = piece {
+                each(key);
+            }
+        });
+    }
+}
+
+impl std::fmt::Debug for Operation<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.decode().fmt(f)
+    }
+}
+
+/// As an argument, an operation is a step of a MULTI block.
+impl<'a> Argument<'a> for Operation<'a> {
+    fn put(&self, out: &mut Vec<u8>) {
+        assert!(!self.0.starts_with(&Exec::OPCODE), "MULTI blocks do not nest");
+        out.extend_from_slice(self.0);
+    }
+
+    fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
+        let start = *input;
+        Step::take(take_array(input)?, input)?;
+        Ok(Self(&start[..start.len() - input.len()]))
+    }
+
+    fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        Self::visit(self, each);
+    }
+}
+
+/// Anything that can run in a transaction context.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Program<'a> {
+    Operation(Operation<'a>),
+    Command(Command<'a>),
+    /// A read that names its keys.
+    Read(Read<'a>),
+    /// The keys of a [`Control::Reap`](crate::Control::Reap).
+    Reap(List<'a>),
+}
+
+impl<'a> Program<'a> {
+    pub async fn run(self, tx: &mut Tx) -> Done {
+        let step = match self {
+            Self::Operation(operation) | Self::Read(Read::Operation { operation }) => {
+                match operation.decode() {
+                    Decoded::Exec(exec) => return exec.run(tx).await,
+                    Decoded::Step(step) => step,
+                }
+            }
+            Self::Command(command) => Step::Keyspace(keyspace::Decoded::Write(keyspace::Write { command })),
+            Self::Read(read) => Step::Keyspace(keyspace::Decoded::Query(keyspace::Query { read })),
+            Self::Reap(keys) => return keyspace::reap(tx, keys).await,
+        };
+        step.run(tx).await
+    }
+
+    /// Passes each key to `each`. Returns true if the program also affects keys that it does not name.
+    pub fn for_each_key(&self, mut each: impl FnMut(Key<'a>)) -> bool {
+        let mut is_keyspace_wide = false;
+        let mut visit = |piece| match piece {
+            Piece::Key(key) => each(key),
+            Piece::Command(Command::FlushAll) => is_keyspace_wide = true,
+            _ => {}
+        };
+        match self {
+            Self::Operation(operation) => operation.visit(&mut visit),
+            Self::Command(command) => command.visit(&mut visit),
+            Self::Read(read) => read.visit(&mut visit),
+            Self::Reap(keys) => keys.keys().map(Piece::Key).for_each(visit),
+        }
+        is_keyspace_wide
+    }
+}

@@ -1,0 +1,28 @@
+//! Deleting the element rows of a collection that no longer exists.
+//!
+//! A group's leader finds such rows in the background and logs this operation.
+
+use super::Sequence;
+use crate::command::tx::{Done, Need, Tx};
+use crate::encoding::part::Part;
+use crate::{Key, Timestamp};
+
+operations! {
+    family 2;
+
+    /// Deletes the named element rows, unless the key still refers to their generation.
+    write 1 Reclaim { key: Key<'a>, generation: u64, names: Sequence<'a, &'a [u8]> } => reclaim;
+}
+
+async fn reclaim(tx: &mut Tx, Reclaim { key, generation, names }: Reclaim<'_>) -> Done {
+    let generation = Timestamp(generation);
+    let found = tx.find(key, Need::Head).await?;
+    if found.stored()?.is_none_or(|row| row.generation != Some(generation)) {
+        let elements = tx.elements(key, generation);
+        for name in names.iter() {
+            tx.pace().await?;
+            tx.delete_element(&elements, name)?;
+        }
+    }
+    tx.reply(Part::Ok)
+}

@@ -1,0 +1,473 @@
+//! Reads at a timestamp: straight from memory when it has the rows, else as a task that awaits the disk.
+//!
+//! A read judges expiry by the time it is given and sees the last FLUSHALL at or below its timestamp. What it sees is what
+//! was published at that timestamp; rows above it, of commands in flight, are invisible. Before it waits, it pins all that it
+//! will look at: the versions that it sees are dropped once the safe point has passed it, and FLUSHALL drops tables at once.
+
+mod glob;
+mod page;
+mod subsequence;
+
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use pinion_lsm::{Get, Hint, Probe, Tree};
+use pinion_wal::task::Spawner;
+
+pub use glob::glob_matches;
+use page::Page;
+pub(crate) use subsequence::longest_common_subsequence;
+
+use crate::apply::{Apply, FlushMarks, Lookups, Place, live};
+use crate::command::execute::number::parse_int;
+use crate::command::execute::{Env, as_string, bits, fields};
+use crate::command::operation::{Program, hash};
+use crate::command::reply::OwnedReply;
+use crate::command::tx::{self, Interrupt, Tx};
+use crate::encoding::batch::EXEC_LEVEL;
+use crate::encoding::key::{REDIS_KEYSPACE, RowKind};
+use crate::encoding::part::{array_items, reply_of};
+use crate::encoding::row::{Row, RowError};
+use crate::{Key, ObjectField, Read, Replies, Reply, ReplyError, ReplyTo, Timestamp, TypeFilter, ValueType};
+
+/// A read whose key is encoded and whose memory is asked for. Prepare all reads of a turn, touch all until
+/// none wants more, then answer all.
+pub struct Prepared<'a> {
+    read: Read<'a>,
+    place: Option<Place>,
+    hint: Hint,
+}
+
+impl<'a> Prepared<'a> {
+    /// The read.
+    #[must_use]
+    pub const fn read(&self) -> &Read<'a> {
+        &self.read
+    }
+}
+
+/// Why a read has no answer. Other reads go on.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadFailure {
+    /// The disk failed or a block is damaged.
+    #[error(transparent)]
+    Disk(#[from] pinion_lsm::ReadError),
+    /// The row is malformed.
+    #[error(transparent)]
+    Row(#[from] RowError),
+}
+
+/// A read that awaits the disk. Spawn it as work of clients and deliver what it answers; a failure is
+/// [`ReplyError::Corrupt`] to the client.
+#[must_use = "the client waits for the answer"]
+pub struct PendingRead(Pin<Box<dyn Future<Output = Result<OwnedReply, ReadFailure>>>>);
+
+impl PendingRead {
+    fn new(read: impl Future<Output = Result<OwnedReply, ReadFailure>> + 'static) -> Self {
+        Self(Box::pin(read))
+    }
+
+    fn failed(error: impl Into<ReadFailure>) -> Self {
+        Self::new(std::future::ready(Err(error.into())))
+    }
+
+    /// A read that runs in a transaction context.
+    fn transaction(tx: Tx, read: &Read<'_>) -> Self {
+        let mut archive = Vec::new();
+        read.archive(&mut archive);
+        Self::new(async move {
+            let read = Read::open(&archive).expect("it was just archived");
+            match tx.run(Program::Read(read)).await {
+                Ok(outcome) => Ok(owned_reply(&read, outcome.reply)),
+                Err(Interrupt::Failed(failure)) => Err(failure),
+                Err(other) => unreachable!("{other:?} in a task without a reservation"),
+            }
+        })
+    }
+
+    /// A read of one key, whose row the disk has.
+    fn one(snapshot: Snapshot, floor: Timestamp, read: &Read<'_>, probe: Probe) -> Self {
+        let mut archive = Vec::new();
+        read.archive(&mut archive);
+        Self::new(async move {
+            let read = Read::open(&archive).expect("it was just archived");
+            let found = snapshot.tree.read(probe).await?;
+            let row = match &found {
+                Some((at, cell)) => live(*at, cell.borrow(), floor, snapshot.time_ms)?,
+                None => None,
+            };
+            snapshot.lookups.note(row.is_some());
+            Ok(tell_one(&read, row, snapshot.time_ms, |answer| OwnedReply::from(answer)))
+        })
+    }
+}
+
+impl Future for PendingRead {
+    type Output = Result<OwnedReply, ReadFailure>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.as_mut().poll(cx)
+    }
+}
+
+/// What a read sees.
+#[derive(Clone)]
+struct Snapshot {
+    tree: Tree,
+    spawner: Spawner,
+    at: Timestamp,
+    time_ms: u64,
+    marks: FlushMarks,
+    lookups: Rc<Lookups>,
+}
+
+impl Apply {
+    /// Encodes the key of a read and asks for the first memory it will look at.
+    #[inline]
+    pub fn prepare<'a>(&self, read: Read<'a>) -> Prepared<'a> {
+        let place = read.single_key().map(|key| Place::new(REDIS_KEYSPACE, &key));
+        if let Some(place) = &place {
+            self.tree().prefetch_slot(place.hash);
+        }
+        Prepared { read, place, hint: Hint::default() }
+    }
+
+    /// Asks for the next memory that a read will look at; answers whether it will look at more.
+    #[inline]
+    pub fn touch(&self, prepared: &mut Prepared<'_>) -> bool {
+        let Some(place) = &prepared.place else { return false };
+        self.tree().prefetch_next(&place.row, place.hash, &mut prepared.hint)
+    }
+
+    /// Answers a read at `at`, judging expiry by `time_ms`; or gives it back as a future when the disk must be asked.
+    ///
+    /// `at` must not lie above [`Apply::published`], nor below the safe point.
+    #[inline]
+    pub fn read(
+        &self,
+        prepared: &Prepared<'_>,
+        at: Timestamp,
+        time_ms: u64,
+        to: ReplyTo,
+        out: &mut impl Replies,
+    ) -> Option<PendingRead> {
+        debug_assert!(at <= self.published() && at >= self.state().safe_point);
+        if let (Some(place), Some(key)) = (&prepared.place, prepared.read.single_key()) {
+            if !self.state().owns(key.slot()) {
+                out.reply(to, Reply::Error(ReplyError::Moved { slot: key.slot().0 }));
+                return None;
+            }
+            let floor = self.state().marks().floor(REDIS_KEYSPACE.id, key.slot(), at);
+            let mut failed = None;
+            let got = self.tree().get(&place.row, place.hash, at, |version, cell| {
+                match live(version, cell, floor, time_ms) {
+                    Ok(row) => {
+                        self.lookups().note(row.is_some());
+                        tell_one(&prepared.read, row, time_ms, |answer| out.reply(to, answer));
+                    }
+                    Err(error) => failed = Some(error),
+                }
+            });
+            match (got, failed) {
+                (Get::Found(()), None) => return None,
+                (Get::Absent, _) => {
+                    self.lookups().note(false);
+                    tell_one(&prepared.read, None, time_ms, |answer| out.reply(to, answer));
+                    return None;
+                }
+                (_, Some(error)) => {
+                    return Some(PendingRead::failed(error));
+                }
+                (Get::OnDisk(probe), None) => {
+                    return Some(PendingRead::one(self.snapshot(at, time_ms), floor, &prepared.read, probe));
+                }
+            }
+        }
+        self.read_rows(&prepared.read, at, time_ms, to, out)
+    }
+
+    /// Answers a read that looks at more than one row.
+    #[inline(never)]
+    fn read_rows(
+        &self,
+        read: &Read<'_>,
+        at: Timestamp,
+        time_ms: u64,
+        to: ReplyTo,
+        out: &mut impl Replies,
+    ) -> Option<PendingRead> {
+        let snapshot = || self.snapshot(at, time_ms);
+        match *read {
+            Read::Scan { cursor, count, pattern, kind } => {
+                let (page, pattern) = (Page::pin(snapshot(), cursor), pattern.to_vec());
+                Some(PendingRead::new(async move { page.scan(count, &pattern, kind).await }))
+            }
+            Read::DbSize { cursor, count } => {
+                let page = Page::pin(snapshot(), cursor);
+                Some(PendingRead::new(async move { page.db_size(count).await }))
+            }
+            Read::InSlot { slot, cursor, count, keys } => {
+                let page = Page::pin_slot(snapshot(), cursor, slot);
+                Some(PendingRead::new(async move {
+                    if keys {
+                        page.scan(count, b"", TypeFilter::Any).await
+                    } else {
+                        page.db_size(count).await
+                    }
+                }))
+            }
+            Read::Copies => {
+                // Rows know of no replica.
+                out.reply(to, Reply::Nil);
+                None
+            }
+            _ => self.transact(read, at, time_ms, to, out),
+        }
+    }
+
+    /// Runs a read in a transaction context: on the stack if it can, else as a task.
+    fn transact(
+        &self,
+        read: &Read<'_>,
+        at: Timestamp,
+        time_ms: u64,
+        to: ReplyTo,
+        out: &mut impl Replies,
+    ) -> Option<PendingRead> {
+        let program = Program::Read(*read);
+        if let Some(redirect) = self.redirect(&program) {
+            out.reply(to, redirect);
+            return None;
+        }
+        let env = Env { at, time_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL };
+        self.lookups().transactions.update(|count| count + 1);
+        let seed = at.0 ^ self.lookups().transactions.get().rotate_left(32);
+        let context = || tx::Context { is_logged: false, seed, ..self.context(&env) };
+        match Tx::run_now(context(), None, program) {
+            Ok(outcome) => match flat_items(read, &outcome.reply) {
+                Some((count, items)) => {
+                    std::iter::once(Reply::Array(count)).chain(items).for_each(|item| out.reply(to, item))
+                }
+                None => out.reply(to, reply_of(&outcome.reply)),
+            },
+            Err(Interrupt::Failed(failure)) => return Some(PendingRead::failed(failure)),
+            Err(_) => return Some(PendingRead::transaction(Tx::pinned(context(), None), read)),
+        }
+        None
+    }
+
+    fn snapshot(&self, at: Timestamp, time_ms: u64) -> Snapshot {
+        let (tree, spawner, lookups) = (self.tree().clone(), self.spawner().clone(), self.lookups().clone());
+        Snapshot { tree, spawner, at, time_ms, marks: self.state().marks().clone(), lookups }
+    }
+}
+
+/// The items of a reply that is delivered item by item. That is how MGET replies, so that the
+/// client's core can merge the replies of several groups.
+fn flat_items<'r>(read: &Read<'_>, reply: &'r [u8]) -> Option<(u32, impl Iterator<Item = Reply<'r>>)> {
+    let Read::MGet { keys } = read else { return None };
+    Some((keys.len() as u32, array_items(reply)?))
+}
+
+fn owned_reply(read: &Read<'_>, reply: Vec<u8>) -> OwnedReply {
+    if let Some((_, items)) = flat_items(read, &reply) {
+        return OwnedReply::Array(items.map(OwnedReply::from).collect());
+    }
+    match reply_of(&reply) {
+        Reply::Nested(_) => OwnedReply::Nested(reply),
+        scalar => scalar.into(),
+    }
+}
+
+/// How the oracle would hold a string that SET wrote.
+#[must_use]
+pub fn encoding(value: &[u8]) -> &'static str {
+    /// The longest string that the oracle holds beside its head, in bytes.
+    const EMBEDDED_BYTES_MAX: usize = 44;
+    match parse_int(value) {
+        Some(_) => "int",
+        None if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
+        None => "raw",
+    }
+}
+
+/// What OBJECT tells of a value, as if SET had written it.
+fn object(key: &Key<'_>, row: &Row<'_>, field: ObjectField) -> Reply<'static> {
+    /// The oracle holds whole numbers below this once.
+    const SHARED: i64 = 10_000;
+    let number = parse_int(row.value).filter(|_| row.kind == ValueType::String);
+    match field {
+        ObjectField::Encoding if row.kind == ValueType::Hash => {
+            Reply::Bulk(if row.generation.is_some() { b"hashtable" } else { b"listpack" })
+        }
+        ObjectField::Encoding => Reply::Bulk(encoding(row.value).as_bytes()),
+        ObjectField::Memory => Reply::Int(row_bytes(key, row) as i64),
+        ObjectField::RefCount if number.is_some_and(|number| (0..SHARED).contains(&number)) => {
+            Reply::Int(i64::from(i32::MAX))
+        }
+        ObjectField::RefCount => Reply::Int(1),
+        ObjectField::IdleTime => Reply::Int(0),
+    }
+}
+
+/// Hands the answer to a read of one key to `told`.
+#[inline]
+pub(crate) fn tell_one<R>(
+    read: &Read<'_>,
+    row: Option<Row<'_>>,
+    time_ms: u64,
+    told: impl FnOnce(Reply<'_>) -> R,
+) -> R {
+    let Read::BitField { fields, .. } = read else { return told(answer_one(read, row, time_ms)) };
+    match as_string(row) {
+        Ok(row) => {
+            let mut answer = Vec::new();
+            fields::read(row.map_or(b"", |row| row.value), fields, &mut answer);
+            told(Reply::Nested(&answer))
+        }
+        Err(error) => told(Reply::Error(error)),
+    }
+}
+
+/// The answer to a read of one key that borrows from its live row.
+///
+/// # Panics
+/// When the read has not just one key.
+#[inline]
+fn answer_one<'r>(read: &Read<'_>, row: Option<Row<'r>>, time_ms: u64) -> Reply<'r> {
+    let string = |absent, answer: &dyn Fn(&'r [u8]) -> Reply<'r>| match row {
+        None => absent,
+        Some(row) if row.kind == ValueType::String => answer(row.value),
+        Some(_) => Reply::Error(ReplyError::WrongType),
+    };
+    match *read {
+        Read::Get { .. } => string(Reply::Nil, &Reply::Bulk),
+        Read::StrLen { .. } => string(Reply::Int(0), &|value| Reply::Int(value.len() as i64)),
+        Read::GetRange { start, end, .. } => {
+            string(Reply::Bulk(b""), &|value| Reply::Bulk(range(value, start, end)))
+        }
+        Read::GetBit { offset, .. } => {
+            string(Reply::Int(0), &|value| Reply::Int(bits::bit_at(value, offset).into()))
+        }
+        Read::BitCount { start, end, in_bits, .. } => {
+            string(Reply::Int(0), &|value| Reply::Int(bit_count(value, start, end, in_bits)))
+        }
+        Read::BitPos { bit, start, end, in_bits, .. } => {
+            let absent = Reply::Int(if bit { -1 } else { 0 });
+            string(absent, &|value| Reply::Int(bit_pos(value, bit, start, end, in_bits)))
+        }
+        Read::Object { key, field } => row.map_or(Reply::Nil, |row| object(&key, &row, field)),
+        Read::Type { .. } => Reply::Simple(row.map_or("none", |row| row.kind.name()).as_bytes()),
+        Read::Ttl { in_millis, absolute, .. } => Reply::Int(ttl(row, in_millis, absolute, time_ms)),
+        Read::MGet { .. }
+        | Read::Exists { .. }
+        | Read::Lcs { .. }
+        | Read::BitField { .. }
+        | Read::Scan { .. }
+        | Read::DbSize { .. }
+        | Read::InSlot { .. }
+        | Read::Operation { .. }
+        | Read::Copies => {
+            panic!("{read:?} has not one key")
+        }
+    }
+}
+
+/// What a memtable holds of a key beside its bytes: the head of its entry, its slot in the index of points and its place in the
+/// order.
+const ROW_OVERHEAD_BYTES: usize = 24 + 8 + 12;
+
+/// Bytes that a row takes in a memtable: its key, its cell, and what stands beside them.
+fn row_bytes(key: &Key<'_>, row: &Row<'_>) -> usize {
+    let mut head = Vec::new();
+    row.encode_head(&mut head);
+    let empty_row_bytes = key.row(REDIS_KEYSPACE, RowKind::Metadata).len() + ROW_OVERHEAD_BYTES;
+    let element_bytes = match row.kind {
+        ValueType::String => 0,
+        ValueType::Hash => hash::element_bytes(row, empty_row_bytes + size_of::<Timestamp>()),
+    };
+    empty_row_bytes + head.len() + row.value.len() + element_bytes as usize
+}
+
+/// The bytes from `start` to `end`, both included; negative ones count from the end.
+fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
+    let len = value.len() as i64;
+    if start < 0 && end < 0 && start > end {
+        return b"";
+    }
+    let from_end = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
+    let (start, end) = (from_end(start), from_end(end).min(len - 1));
+    if start > end { b"" } else { &value[start as usize..=end as usize] }
+}
+
+fn bit_count(value: &[u8], start: i64, end: i64, in_bits: bool) -> i64 {
+    if start < 0 && end < 0 && start > end {
+        return 0;
+    }
+    bits::bit_range(value, start, end, in_bits).map_or(0, |bits| bits::count_bits(value, bits))
+}
+
+/// The place of the first such bit. Without an end, a zero follows the string.
+fn bit_pos(value: &[u8], bit: bool, start: i64, end: Option<i64>, in_bits: bool) -> i64 {
+    let Some(within) = bits::bit_range(value, start, end.unwrap_or(-1), in_bits) else { return -1 };
+    match bits::find_bit(value, within, bit) {
+        Some(at) => at as i64,
+        None if bit || end.is_some() => -1,
+        None => value.len() as i64 * 8,
+    }
+}
+
+/// What TTL and its kin answer. Seconds are rounded to the nearest, as in Redis.
+fn ttl(row: Option<Row<'_>>, in_millis: bool, absolute: bool, time_ms: u64) -> i64 {
+    let Some(row) = row else { return -2 };
+    let Some(expiry) = row.expiry_ms else { return -1 };
+    let millis = if absolute { expiry } else { expiry.saturating_sub(time_ms) };
+    let millis = i64::try_from(millis).unwrap_or(i64::MAX);
+    if in_millis { millis } else { millis.saturating_add(500) / 1000 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_takes_its_bytes_and_what_stands_beside_them() {
+        let key = Key::new(b"key");
+        let of = |value, expiry| row_bytes(&key, &Row::string(value, expiry)) - ROW_OVERHEAD_BYTES;
+        assert_eq!(of(b"", None), 4 + 6 + 3 + 2 + 1 + 3);
+        assert_eq!([of(b"12345", None), of(b"", Some(1))], [of(b"", None) + 5, of(b"", None) + 8]);
+    }
+
+    /// As GETRANGE of Redis answers.
+    #[test]
+    fn ranges_count_from_both_ends() {
+        let golden: [(i64, i64, &[u8]); 10] = [
+            (0, 3, b"This"),
+            (-3, -1, b"ing"),
+            (0, -1, b"This is a string"),
+            (10, 100, b"string"),
+            (-1, -3, b""),
+            (5, 3, b""),
+            (-100, 3, b"This"),
+            (-100, -50, b"T"),
+            (100, 200, b""),
+            (i64::MIN, i64::MAX, b"This is a string"),
+        ];
+        for (start, end, expected) in golden {
+            assert_eq!(range(b"This is a string", start, end), expected, "{start} {end}");
+        }
+        assert_eq!(range(b"", 0, -1), b"");
+    }
+
+    #[test]
+    fn seconds_are_rounded_to_the_nearest() {
+        let row = Some(Row::string(b"", Some(10_499)));
+        let seen = [(false, false), (true, false), (false, true), (true, true)]
+            .map(|(in_millis, absolute)| ttl(row, in_millis, absolute, 9_000));
+        assert_eq!(seen, [1, 1_499, 10, 10_499]);
+        assert_eq!(ttl(None, true, true, 0), -2);
+        assert_eq!(ttl(Some(Row::string(b"", None)), true, true, 0), -1);
+    }
+}

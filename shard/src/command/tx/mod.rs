@@ -1,0 +1,305 @@
+//! The transaction context that every command except a single-row one runs in.
+//!
+//! A [`Tx`] reads rows from a tree, collects writes in an overlay and builds a reply. It never
+//! changes the tree: the caller receives an [`Outcome`] and decides what to do with it. A `Tx` can
+//! therefore be abandoned and run again at any point.
+//!
+//! A program first runs on the caller's stack ([`Tx::run_now`]). If it needs the disk or is long,
+//! the caller runs it again as a task over a pinned view ([`Tx::pinned`]).
+//!
+//! | invariant | reason |
+//! |---|---|
+//! | the outcome depends only on the program, its context and the rows | replicas must agree (T12) |
+//! | limits count logical bytes and depend only on the exec level | replicas must agree (T12) |
+//! | the overlay holds one version of a row | all writes share one timestamp (T13) |
+//! | a program on the stack never suspends | its future is dropped after one poll |
+
+mod elements;
+mod overlay;
+mod reservation;
+mod rows;
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+
+use pinion_lsm::{ReadError, Tree, View};
+use pinion_wal::task::Spawner;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+pub(crate) use elements::{Elements, Scan};
+pub(crate) use overlay::Overlay;
+pub(crate) use reservation::{Pool, Reservation};
+pub(crate) use rows::Need;
+
+use crate::apply::{FlushMarks, Lookups};
+use crate::command::execute::Env;
+use crate::command::operation::Program;
+use crate::encoding::part::Part;
+use crate::encoding::row::RowError;
+use crate::limits::{ExecLimits, TX_PACE_ROWS, TX_STACK_ROWS_MAX};
+use crate::{ReadFailure, Reply, ReplyError, Timestamp};
+
+/// What a transaction reads, and when it runs.
+#[derive(Clone)]
+pub(crate) struct Context {
+    pub tree: Tree,
+    pub spawner: Spawner,
+    pub marks: FlushMarks,
+    pub safe_point: Timestamp,
+    /// `env.at` is the timestamp of the writes, or the snapshot timestamp of a read.
+    pub env: Env,
+    /// Whether every replica runs the program. A logged program reads the newest version of a row.
+    pub is_logged: bool,
+    /// Seeds random choices.
+    pub seed: u64,
+    pub lookups: Rc<Lookups>,
+}
+
+impl Context {
+    /// The newest timestamp whose versions are visible.
+    const fn visible_at(&self) -> Timestamp {
+        if self.is_logged { Timestamp::MAX } else { self.env.at }
+    }
+}
+
+/// Why a command ends early.
+#[derive(Debug)]
+pub(crate) enum Stop {
+    /// The command fails. Its writes are undone, and the rest of its transaction still runs.
+    Error(ReplyError),
+    /// The transaction exceeds a limit. All of its writes are undone.
+    Limit(ReplyError),
+    /// This run has no outcome.
+    Interrupt(Interrupt),
+}
+
+/// Why a run has no outcome. The cause is local to this replica, so it never reaches a reply.
+#[derive(Debug)]
+pub(crate) enum Interrupt {
+    /// The program needs the disk or is long. Run it as a task.
+    NeedsTask,
+    /// The reservation cannot grow. Run the program again later.
+    NoRoom,
+    /// A row cannot be read.
+    Failed(ReadFailure),
+}
+
+impl From<ReplyError> for Stop {
+    fn from(error: ReplyError) -> Self {
+        Self::Error(error)
+    }
+}
+
+impl From<Interrupt> for Stop {
+    fn from(interrupt: Interrupt) -> Self {
+        Self::Interrupt(interrupt)
+    }
+}
+
+impl From<ReadError> for Stop {
+    fn from(error: ReadError) -> Self {
+        Interrupt::Failed(error.into()).into()
+    }
+}
+
+impl From<RowError> for Stop {
+    fn from(error: RowError) -> Self {
+        Interrupt::Failed(error.into()).into()
+    }
+}
+
+/// The result of a command, or of a step of one.
+pub(crate) type Done<T = ()> = Result<T, Stop>;
+
+/// What a program wrote and replied.
+pub(crate) struct Outcome {
+    pub writes: Overlay,
+    /// One value, encoded as [parts](crate::part).
+    pub reply: Vec<u8>,
+    /// Released when the outcome is dropped.
+    _reservation: Option<Reservation>,
+}
+
+/// Where rows come from.
+enum Source {
+    /// Whatever the tree has in memory.
+    Memory,
+    /// A pinned view of the tree, which may wait for the disk.
+    Pinned(View),
+}
+
+/// A point to which a failed command returns.
+pub(crate) struct Savepoint {
+    reply_len: usize,
+}
+
+/// The reads, writes and reply of one command or one MULTI block.
+pub(crate) struct Tx {
+    context: Context,
+    limits: ExecLimits,
+    source: Source,
+    overlay: Overlay,
+    reply: Vec<u8>,
+    reservation: Option<Reservation>,
+    /// Bytes of rows written so far, including those that were overwritten or undone.
+    written_bytes: usize,
+    /// Bytes of values in the reply.
+    value_bytes: usize,
+    /// Rows read or written so far.
+    rows: usize,
+    /// Random numbers drawn so far.
+    draws: u64,
+    /// Keys that reads missed and found.
+    lookups: [u64; 2],
+}
+
+impl Tx {
+    fn new(context: Context, source: Source, reservation: Option<Reservation>) -> Self {
+        Self {
+            limits: ExecLimits::at(context.env.level),
+            context,
+            source,
+            overlay: Overlay::default(),
+            reply: Vec::new(),
+            reservation,
+            written_bytes: 0,
+            value_bytes: 0,
+            rows: 0,
+            draws: 0,
+            lookups: [0; 2],
+        }
+    }
+
+    /// Runs a program on the stack, over the rows in memory.
+    pub fn run_now(
+        context: Context,
+        reservation: Option<Reservation>,
+        program: Program<'_>,
+    ) -> Result<Outcome, Interrupt> {
+        let run = pin!(Self::new(context, Source::Memory, reservation).run(program));
+        match run.poll(&mut std::task::Context::from_waker(Waker::noop())) {
+            Poll::Ready(outcome) => outcome,
+            Poll::Pending => unreachable!("a transaction over memory never suspends"),
+        }
+    }
+
+    /// Creates a transaction over the tree as it is now. Call [`Tx::run`] from a task.
+    pub fn pinned(context: Context, reservation: Option<Reservation>) -> Self {
+        let view = context.tree.view(context.visible_at());
+        Self::new(context, Source::Pinned(view), reservation)
+    }
+
+    /// Runs a program. A program that fails writes nothing and replies with its error.
+    pub async fn run(mut self, program: Program<'_>) -> Result<Outcome, Interrupt> {
+        match program.run(&mut self).await {
+            Ok(()) => {}
+            Err(Stop::Interrupt(interrupt)) => return Err(interrupt),
+            Err(Stop::Error(error) | Stop::Limit(error)) => {
+                (self.overlay, self.reply) = Default::default();
+                Part::Error(error).put(&mut self.reply);
+            }
+        }
+        if !self.context.is_logged {
+            self.context.lookups.add(self.lookups);
+        }
+        Ok(Outcome { writes: self.overlay, reply: self.reply, _reservation: self.reservation })
+    }
+
+    pub const fn context(&self) -> &Context {
+        &self.context
+    }
+
+    pub const fn limits(&self) -> &ExecLimits {
+        &self.limits
+    }
+
+    /// Begins a command whose failure must not undo earlier commands. Savepoints do not nest.
+    pub fn savepoint(&mut self) -> Savepoint {
+        self.overlay.savepoint();
+        Savepoint { reply_len: self.reply.len() }
+    }
+
+    /// Ends the command that began at `savepoint`. If it failed, its error replaces its effects.
+    pub fn conclude(&mut self, savepoint: &Savepoint, result: Done) -> Done {
+        let Err(Stop::Error(error)) = result else { return result };
+        self.overlay.roll_back();
+        self.reply.truncate(savepoint.reply_len);
+        self.reply(Part::Error(error))
+    }
+
+    /// Appends a part to the reply.
+    pub fn reply<'p>(&mut self, part: impl Into<Part<'p>>) -> Done {
+        let (part, before) = (part.into(), self.reply.len());
+        part.put(&mut self.reply);
+        self.count_reply(before, if let Part::Bulk(value) = part { value.len() } else { 0 })
+    }
+
+    /// Appends the complete reply of a single-row command.
+    pub fn forward(&mut self, reply: Reply<'_>) -> Done {
+        let before = self.reply.len();
+        crate::encoding::part::put_reply(reply, &mut self.reply);
+        self.count_reply(before, if let Reply::Bulk(value) = reply { value.len() } else { 0 })
+    }
+
+    fn count_reply(&mut self, before: usize, value_bytes: usize) -> Done {
+        self.value_bytes += value_bytes;
+        let ExecLimits { reply_value_bytes_max, reply_bytes_max, .. } = self.limits;
+        if self.value_bytes > reply_value_bytes_max || self.reply.len() > reply_bytes_max {
+            return Err(Stop::Limit(ReplyError::AnswerTooLong));
+        }
+        self.reserve(self.reply.len() - before)
+    }
+
+    /// Accounts for memory that the program holds.
+    pub fn reserve(&mut self, bytes: usize) -> Done {
+        let fits = self.reservation.as_mut().is_none_or(|reservation| reservation.grow(bytes));
+        if fits { Ok(()) } else { Err(Interrupt::NoRoom.into()) }
+    }
+
+    /// Counts one row of work, and lets other tasks run from time to time. Every loop whose length
+    /// depends on arguments or data must call it, or a method that reads a row.
+    pub async fn pace(&mut self) -> Done {
+        self.rows += 1;
+        match self.source {
+            Source::Memory if self.rows > TX_STACK_ROWS_MAX => return Err(Interrupt::NeedsTask.into()),
+            Source::Pinned(_) if self.rows.is_multiple_of(TX_PACE_ROWS) => self.context.spawner.pace().await,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Moves the program to a task before long work, and returns the spawner to pace it with.
+    pub fn long_work(&self) -> Done<Spawner> {
+        self.view().map(|_| self.context.spawner.clone())
+    }
+
+    fn view(&self) -> Done<&View> {
+        match &self.source {
+            Source::Memory => Err(Interrupt::NeedsTask.into()),
+            Source::Pinned(view) => Ok(view),
+        }
+    }
+
+    /// Returns a pseudo-random number below `bound`. Every replica draws the same sequence.
+    pub fn random_below(&mut self, bound: u64) -> u64 {
+        self.draws += 1;
+        let random = xxh3_64_with_seed(&self.draws.to_le_bytes(), self.context.seed);
+        ((u128::from(random) * u128::from(bound)) >> 64) as u64
+    }
+
+    /// Counts a key for the keyspace hits and misses of INFO.
+    pub const fn count_lookup(&mut self, found: bool) {
+        self.lookups[found as usize] += 1;
+    }
+
+    fn write(&mut self, row: Vec<u8>, cell: Option<Vec<u8>>) -> Done {
+        let bytes = self.limits.row_overhead_bytes + row.len() + cell.as_ref().map_or(0, Vec::len);
+        self.written_bytes += bytes;
+        if self.written_bytes > self.limits.written_bytes_max {
+            return Err(Stop::Limit(ReplyError::TooMuchWritten));
+        }
+        self.overlay.insert(row, cell);
+        self.reserve(bytes)
+    }
+}

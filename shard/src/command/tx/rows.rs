@@ -1,0 +1,194 @@
+//! Reading and writing the metadata rows of keys.
+
+use pinion_lsm::{Cell, Get, OwnedCell, Probe, ReadError, Tree};
+use pinion_wal::task::{Class, Join};
+
+use super::{Done, Source, Tx};
+use crate::encoding::row::{HEAD_BYTES_MAX, Row};
+use crate::limits::READ_ROWS_IN_FLIGHT;
+use crate::{Key, RowKey, RowKind, Timestamp};
+
+/// The newest version of a row, if there is one.
+pub(super) type Version = Option<(Timestamp, OwnedCell)>;
+
+/// How much of a row's value a command looks at. The rest may be missing from what it is given.
+#[derive(Clone, Copy)]
+pub(crate) enum Need {
+    /// Only the type, the expiry and the generation.
+    Head,
+    /// At most this many bytes.
+    Prefix(usize),
+    /// All of it.
+    Value,
+}
+
+impl Need {
+    const fn cell_bytes(self) -> usize {
+        match self {
+            Self::Head => HEAD_BYTES_MAX,
+            Self::Prefix(bytes) => HEAD_BYTES_MAX + bytes,
+            Self::Value => usize::MAX,
+        }
+    }
+}
+
+/// The newest version of a key's metadata row.
+pub(crate) struct Found {
+    version: Version,
+    /// A flush hides versions below this timestamp.
+    floor: Timestamp,
+    time_ms: u64,
+}
+
+impl Found {
+    /// The timestamp of the last write to the key, including a deletion that is still stored.
+    pub fn written_at(&self) -> Option<Timestamp> {
+        self.version.as_ref().map(|(at, _)| *at)
+    }
+
+    /// The row, even if it has expired.
+    pub fn stored(&self) -> Done<Option<Row<'_>>> {
+        match &self.version {
+            Some((at, OwnedCell::Inline(cell))) if *at >= self.floor => Ok(Some(Row::decode(cell)?)),
+            _ => Ok(None),
+        }
+    }
+
+    /// The row, if the key exists.
+    pub fn live(&self) -> Done<Option<Row<'_>>> {
+        Ok(self.stored()?.filter(|row| !row.expired(self.time_ms)))
+    }
+}
+
+/// A row that is in memory, or that a task is reading.
+enum Lookup {
+    Ready(Version),
+    Reading(Join<Result<Version, ReadError>>),
+}
+
+impl Tx {
+    fn metadata_row(&self, key: &Key<'_>) -> RowKey {
+        key.row(self.context.env.keyspace, RowKind::Metadata)
+    }
+
+    /// Returns a row from the overlay or from memory, or else the disk read that finds it. It copies
+    /// at most `bytes_max` bytes of the cell.
+    fn peek(&self, row: &[u8], bytes_max: usize) -> Done<Result<Version, Probe>> {
+        let own = |at, cell: Cell<'_>| match cell {
+            Cell::Inline(bytes) => (at, Cell::Inline(&bytes[..bytes.len().min(bytes_max)]).to_owned()),
+            Cell::Tombstone => (at, OwnedCell::Tombstone),
+        };
+        if let Some(cell) = self.overlay.get(row) {
+            return Ok(Ok(Some(own(self.context.env.at, cell.map_or(Cell::Tombstone, Cell::Inline)))));
+        }
+        if self.overlay.flushes() {
+            return Ok(Ok(None));
+        }
+        let hash = Tree::hash(row);
+        let got = match &self.source {
+            Source::Memory => self.context.tree.get(row, hash, self.context.visible_at(), own),
+            Source::Pinned(view) => view.get(row, hash, own),
+        };
+        match got {
+            Get::Found(version) => Ok(Ok(Some(version))),
+            Get::Absent => Ok(Ok(None)),
+            Get::OnDisk(probe) => self.view().map(|_| Err(probe)),
+        }
+    }
+
+    /// Accounts for a row that came from the disk.
+    fn fetched(&mut self, version: Version) -> Done<Version> {
+        if self.context.is_logged {
+            self.context.lookups.fetched.update(|rows| rows + 1);
+        }
+        self.reserve(version.as_ref().map_or(0, |(_, cell)| cell.borrow().bytes().len()))?;
+        Ok(version)
+    }
+
+    /// Reads the newest visible version of any row.
+    pub(super) async fn version(&mut self, row: &[u8], bytes_max: usize) -> Done<Version> {
+        self.pace().await?;
+        match self.peek(row, bytes_max)? {
+            Ok(version) => Ok(version),
+            Err(probe) => {
+                // Boxed, because the future of a disk read would make every program's future large.
+                let version = Box::pin(self.context.tree.read(probe)).await?;
+                self.fetched(version)
+            }
+        }
+    }
+
+    fn found(&self, key: &Key<'_>, version: Version) -> Found {
+        let env = &self.context.env;
+        let floor = self.context.marks.floor(env.keyspace.id, key.slot(), self.context.visible_at());
+        Found { version, floor, time_ms: env.time_ms }
+    }
+
+    /// Reads the metadata row of a key.
+    pub async fn find(&mut self, key: Key<'_>, need: Need) -> Done<Found> {
+        let version = self.version(&self.metadata_row(&key), need.cell_bytes()).await?;
+        Ok(self.found(&key, version))
+    }
+
+    /// Reads the metadata rows of several keys with overlapping disk reads, and passes them to
+    /// `each` in order. `each` must not write: later rows may have been read already.
+    pub async fn find_each<'k>(
+        &mut self,
+        mut keys: impl Iterator<Item = Key<'k>>,
+        need: Need,
+        mut each: impl FnMut(&mut Self, Key<'k>, &Found) -> Done,
+    ) -> Done {
+        let mut window = std::collections::VecDeque::new();
+        loop {
+            // Rows in memory are handled at once, unless they have to wait for an earlier one.
+            let is_waiting = matches!(window.front(), Some((_, Lookup::Reading(_))));
+            if (window.is_empty() || is_waiting && window.len() < READ_ROWS_IN_FLIGHT)
+                && let Some(key) = keys.next()
+            {
+                self.pace().await?;
+                window.push_back((key, self.look_up(&key, need)?));
+                continue;
+            }
+            let Some((key, lookup)) = window.pop_front() else { return Ok(()) };
+            let version = match lookup {
+                Lookup::Ready(version) => version,
+                Lookup::Reading(read) => self.fetched(read.await?)?,
+            };
+            let found = self.found(&key, version);
+            each(self, key, &found)?;
+        }
+    }
+
+    fn look_up(&self, key: &Key<'_>, need: Need) -> Done<Lookup> {
+        Ok(match self.peek(&self.metadata_row(key), need.cell_bytes())? {
+            Ok(version) => Lookup::Ready(version),
+            Err(probe) => {
+                let class = if self.context.is_logged { Class::Apply } else { Class::Client };
+                let tree = self.context.tree.clone();
+                Lookup::Reading(self.context.spawner.spawn_join(class, async move { tree.read(probe).await }))
+            }
+        })
+    }
+
+    /// Writes the metadata row of a key.
+    pub fn put(&mut self, key: Key<'_>, row: &Row<'_>) -> Done {
+        let mut cell = Vec::with_capacity(HEAD_BYTES_MAX + row.value.len());
+        row.encode(&mut cell);
+        self.put_cell(key, cell)
+    }
+
+    /// Writes the metadata row of a key from its encoded form.
+    pub fn put_cell(&mut self, key: Key<'_>, cell: Vec<u8>) -> Done {
+        self.write(self.metadata_row(&key).to_vec(), Some(cell))
+    }
+
+    /// Deletes a key. The element rows of a collection become garbage and are reclaimed later.
+    pub fn delete(&mut self, key: Key<'_>) -> Done {
+        self.write(self.metadata_row(&key).to_vec(), None)
+    }
+
+    /// Deletes all keys of the database that the group owns. The command must not fail afterwards.
+    pub fn flush_database(&mut self) {
+        self.overlay.flush();
+    }
+}

@@ -1,0 +1,303 @@
+//! What the cores of different nodes tell each other: messages of Raft, timestamps, and snapshots piece by piece.
+//!
+//! A frame is a flat header and, behind it, the entries as they stand in the log: they are not encoded again, and read in
+//! place. `FORMAT.md` gives the bytes. The checksum covers everything, so what a connection garbles is refused whole; what a
+//! frame says is checked against our log before Raft sees it ([`crate::node`]).
+
+mod frame;
+mod heartbeats;
+
+use bytes::Bytes;
+use pinion_lsm::copy::ManifestFile;
+use pinion_wal::LogIndex;
+use raft::eraftpb::{Message, MessageType};
+
+use crate::consensus::storage::LogPoint;
+use crate::{
+    CATALOG_GROUP, CLOCK_GROUP, Configuration, CoreId, GroupId, Layout, NodeId, ReplicaId, Term, Timestamp,
+};
+
+pub use frame::FrameError;
+pub(crate) use heartbeats::{Beat, Heartbeats, Role};
+
+/// A frame on its way to another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outgoing {
+    /// The node.
+    pub to: NodeId,
+    /// What may wait for what.
+    pub urgency: Urgency,
+    /// The frame.
+    pub frame: Vec<u8>,
+}
+
+/// How urgent a frame is: on its way none waits for one that is less so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    /// Heartbeats, votes, acknowledgements and the time, with the entries of the clock: who leads depends on when they arrive.
+    Heartbeat,
+    /// Other entries, and what is said of snapshots.
+    Append,
+    /// Parts of snapshots. Those that are lost are asked for again.
+    Bulk,
+}
+
+/// A frame that was read: entries stay where they are.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Frame(pub(crate) Said);
+
+impl Frame {
+    /// Reads a frame.
+    ///
+    /// # Errors
+    /// When the bytes are damaged, or no frame: the connection that brought them is not to be trusted.
+    pub fn read(bytes: &Bytes) -> Result<Self, FrameError> {
+        frame::decode(bytes).map(Self)
+    }
+
+    /// The node in whose name it speaks, if it names one. No node passes on what another has said.
+    #[must_use]
+    pub fn sender(&self) -> Option<NodeId> {
+        Some(match &self.0 {
+            Said::Raft { message, .. } => ReplicaId(message.from).node(),
+            Said::Heartbeats(Heartbeats { from, .. })
+            | Said::Snapshot(Transfer { from, .. })
+            | Said::Notice(Notice { from, .. })
+            | Said::Rest(Rest { from, .. }) => from.node(),
+            Said::Ask(Ask { node, .. }) | Said::Pulse(Pulse { node, .. }) | Said::Seek(_, node) => *node,
+            Said::Grant(_) => return None,
+        })
+    }
+
+    /// The core of a node that it is meant for. It may have gone with an earlier start of the node, and the frame with it. `None`:
+    /// it may be for [several](Frame::by_core).
+    #[must_use]
+    pub fn core(&self, layout: &Layout) -> Option<CoreId> {
+        Some(match &self.0 {
+            Said::Raft { group, .. }
+            | Said::Snapshot(Transfer { group, .. })
+            | Said::Notice(Notice { group, .. })
+            | Said::Seek(group, _)
+            | Said::Rest(Rest { group, .. }) => layout.core_of(*group),
+            Said::Heartbeats(_) => return None,
+            Said::Ask(_) => layout.core_of(CLOCK_GROUP),
+            Said::Pulse(_) => layout.core_of(CATALOG_GROUP),
+            Said::Grant(grant) => grant.core,
+        })
+    }
+
+    /// Its parts, each for one core: groups that share a core on one node may not do so on another.
+    #[must_use]
+    pub fn by_core(self, layout: &Layout) -> Vec<(CoreId, Self)> {
+        let Said::Heartbeats(Heartbeats { from, to, wall_ms, mut beats }) = self.0 else {
+            return self.core(layout).map(|core| (core, self)).into_iter().collect();
+        };
+        let core = |beat: &Beat| layout.core_of(beat.group);
+        beats.sort_by_key(core);
+        let part =
+            |beats: &[Beat]| Self(Said::Heartbeats(Heartbeats { from, to, wall_ms, beats: beats.to_vec() }));
+        beats
+            .chunk_by(|one, other| core(one) == core(other))
+            .map(|beats| (core(&beats[0]), part(beats)))
+            .collect()
+    }
+
+    /// As it travels.
+    #[must_use]
+    pub fn to_bytes(&self) -> Bytes {
+        frame::encode(&self.0).into()
+    }
+}
+
+/// What a frame says.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Said {
+    /// A message of Raft.
+    Raft {
+        group: GroupId,
+        message: Message,
+        /// Of a heartbeat and its answer: the round of the leader's lease.
+        round: u64,
+        /// Of what a leader says: every voter has the entries up to here.
+        common: LogIndex,
+        /// Of what a follower [answers](is_answer).
+        condition: Condition,
+    },
+    /// Many of them in short.
+    Heartbeats(Heartbeats),
+    /// A core asks the oracle for timestamps.
+    Ask(Ask),
+    /// The oracle's answer.
+    Grant(Grant),
+    /// Of a snapshot, between two replicas.
+    Snapshot(Transfer),
+    /// Between a leader that nobody asks for anything, and its followers.
+    Rest(Rest),
+    /// A core is alive.
+    Pulse(Pulse),
+    /// From a leader to a member without a replica.
+    Notice(Notice),
+    /// A member asks who leads a group.
+    Seek(GroupId, NodeId),
+}
+
+/// Who leads a group, and who has its replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Notice {
+    pub group: GroupId,
+    pub from: ReplicaId,
+    pub term: Term,
+    pub configuration: Configuration,
+    /// An entry of this term and configuration that is committed, and that all replicas have, each with sound rows; 0: there is none yet.
+    pub kept: LogPoint,
+}
+
+/// How the core of a follower fares.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Condition {
+    /// It would rather not lead.
+    pub declines: bool,
+    /// Its replica waits for the rows of another.
+    pub lacks_rows: bool,
+    /// Requests in a second for the groups that it leads.
+    pub load: u32,
+    /// How long this answer waited for its disk.
+    pub persist_micros: u32,
+}
+
+/// Whether a follower answers its leader with such a message.
+pub(crate) const fn is_answer(kind: MessageType) -> bool {
+    matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse)
+}
+
+/// A leader asks a follower to let the group sleep; or the follower agrees.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Rest {
+    pub group: GroupId,
+    pub from: ReplicaId,
+    pub to: ReplicaId,
+    pub term: Term,
+    /// The last entry of all replicas.
+    pub last: LogIndex,
+    /// What tells that the leader is alive.
+    pub pulse: Pulse,
+    pub agrees: bool,
+}
+
+/// A core of a node, since it was started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Pulse {
+    pub node: NodeId,
+    pub core: CoreId,
+    /// Another one after each start.
+    pub life: u64,
+}
+
+/// What replicas say to each other of a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Transfer {
+    pub group: GroupId,
+    pub from: ReplicaId,
+    pub to: ReplicaId,
+    pub snapshot: Snapshot,
+    pub part: Part,
+}
+
+/// Which snapshot of its group the sender of an offer has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Snapshot {
+    /// It has everything up to here.
+    pub point: LogPoint,
+    /// What tells all other files.
+    pub manifest: ManifestFile,
+}
+
+impl Snapshot {
+    /// Any that has everything up to `index`.
+    pub const fn reaching(index: LogIndex) -> Self {
+        Self { point: LogPoint { index, term: Term(0) }, manifest: ManifestFile { number: 0, bytes: 0 } }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    /// It is there to be asked for.
+    Offer,
+    /// Asks for a piece.
+    Ask(Piece),
+    /// The bytes of a piece.
+    Bytes(Piece, Bytes),
+    /// The sender is damaged, and wants one that [reaches](Snapshot::reaching) so far; to 0: none would help it.
+    Want,
+    /// It was copied, and does not fit its checksums.
+    Spoilt,
+}
+
+/// A piece of a file, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Piece {
+    /// The place of the file in the list of all.
+    pub file: u32,
+    pub offset: u64,
+    pub bytes: u32,
+}
+
+/// A core asks for `count` timestamps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Ask {
+    pub node: NodeId,
+    pub core: CoreId,
+    /// Chosen by the core, and told back.
+    pub number: u64,
+    pub count: u64,
+}
+
+/// `count` timestamps from `base` on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Grant {
+    pub core: CoreId,
+    pub number: u64,
+    pub base: Timestamp,
+    pub count: u64,
+    /// The oracle's time, in milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+/// Changes a byte of each piece of a snapshot, behind a right checksum: what a broken node would send.
+#[cfg(test)]
+pub(crate) fn forge(frame: Vec<u8>) -> Vec<u8> {
+    let frame = Bytes::from(frame);
+    match frame::decode(&frame) {
+        Ok(Said::Snapshot(Transfer { part: Part::Bytes(piece, bytes), group, from, to, snapshot })) => {
+            let mut bytes = bytes.to_vec();
+            bytes[100] ^= 1;
+            let part = Part::Bytes(piece, bytes.into());
+            frame::encode(&Said::Snapshot(Transfer { group, from, to, snapshot, part }))
+        }
+        _ => frame.into(),
+    }
+}
+
+impl Said {
+    pub fn to(&self, to: NodeId) -> Outgoing {
+        Outgoing { to, urgency: self.urgency(), frame: frame::encode(self) }
+    }
+
+    fn urgency(&self) -> Urgency {
+        match self {
+            Self::Raft { group, message, .. } => {
+                let appends = message.get_msg_type() == MessageType::MsgAppend || !message.entries.is_empty();
+                if appends && *group != CLOCK_GROUP { Urgency::Append } else { Urgency::Heartbeat }
+            }
+            Self::Heartbeats(_)
+            | Self::Ask(_)
+            | Self::Grant(_)
+            | Self::Rest(_)
+            | Self::Pulse(_)
+            | Self::Notice(_)
+            | Self::Seek(..) => Urgency::Heartbeat,
+            Self::Snapshot(Transfer { part: Part::Bytes(..), .. }) => Urgency::Bulk,
+            Self::Snapshot(_) => Urgency::Append,
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Who belongs to a cluster, as the catalog group has it, and as the cores of a node tell one another.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::consensus::peer::Pulse;
+use crate::limits::CORES_MAX;
+use crate::{NodeId, ReplicaId};
+
+/// What nodes can do beyond what all of them always could. Each level includes those below; a cluster is founded at 0.
+///
+/// What an older program cannot read or execute gets the next level, and is proposed only in a group whose
+/// [configuration](crate::Configuration) has it (M1).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Level(pub u16);
+
+impl Level {
+    /// Adds [operations](crate::operation): hashes and MULTI blocks.
+    pub const OPERATIONS: Self = Self(1);
+    /// The highest that this program has.
+    pub const OWN: Self = Self::OPERATIONS;
+}
+
+/// The nodes of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Members {
+    /// Rises by one with every change; 0: as the cluster was founded.
+    pub version: u64,
+    /// Their replicas of any group, rising.
+    pub replicas: Vec<ReplicaId>,
+    /// The level in force: all of them have said that they have it. It never falls.
+    pub level: Level,
+}
+
+impl Members {
+    /// Whether a node is a member.
+    #[must_use]
+    pub fn has(&self, node: NodeId) -> bool {
+        self.replicas.iter().any(|replica| replica.node() == node)
+    }
+
+    /// Whether the list has changed since the cluster was founded, and is not just this replica.
+    pub(crate) fn has_others_than(&self, replica: ReplicaId) -> bool {
+        self.version > 0 && self.replicas != [replica]
+    }
+}
+
+/// The newest list that a node knows, and which cores of the others are alive. The core that has the catalog writes both, all others look.
+#[derive(Debug, Default)]
+pub struct Register {
+    version: AtomicU64,
+    members: Mutex<Arc<Members>>,
+    /// How often each core of another node was heard.
+    pulses: Mutex<BTreeMap<Pulse, u64>>,
+}
+
+impl Register {
+    /// A register with a first list.
+    #[must_use]
+    pub fn new(members: Members) -> Self {
+        Self {
+            version: AtomicU64::new(members.version),
+            members: Mutex::new(Arc::new(members)),
+            pulses: Mutex::default(),
+        }
+    }
+
+    /// Replaces an older list.
+    pub fn publish(&self, members: &Members) {
+        let mut known = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.version < members.version {
+            *known = Arc::new(members.clone());
+            self.version.store(members.version, Ordering::Release);
+        }
+    }
+
+    /// A core of another member is alive. What was heard of an earlier start of it is forgotten.
+    pub(crate) fn hear(&self, pulse: Pulse) {
+        if pulse.core.0 >= CORES_MAX || !self.members().has(pulse.node) {
+            return;
+        }
+        let mut pulses = self.pulses.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_of = |other: &Pulse| (other.node, other.core) == (pulse.node, pulse.core);
+        pulses.retain(|other, _| *other == pulse || !is_of(other));
+        *pulses.entry(pulse).or_default() += 1;
+    }
+
+    /// How often a core of another node was heard since it has started.
+    pub(crate) fn pulses_of(&self, pulse: Pulse) -> u64 {
+        self.pulses.lock().unwrap_or_else(PoisonError::into_inner).get(&pulse).copied().unwrap_or(0)
+    }
+
+    /// The version of the newest list.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    /// The newest list.
+    #[must_use]
+    pub fn members(&self) -> Arc<Members> {
+        self.members.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
