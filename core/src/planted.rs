@@ -3,6 +3,7 @@
 //! | name | what goes wrong |
 //! |---|---|
 //! | `read-forgets-own-write` | a read does not wait for the earlier writes of its connection |
+//! | `read-overtakes-watch` | a GET does not wait for the WATCH before it |
 //! | `message-delivered-twice` | a message of requests reaches another core twice |
 //! | `reply-out-of-turn` | the reply of a later command leaves before that of an earlier one |
 //! | `directory-not-locked` | a server uses a data directory without locking it |

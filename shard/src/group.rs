@@ -302,16 +302,17 @@ impl Group {
         self.refuse_waiting(ReplyError::TryAgain, out);
     }
 
-    /// Lets a committed configuration take force. A lease that rests on the one before is void: others may vote from now on.
+    /// Lets a committed configuration take force. If the voters change, the lease is void, because it rests on a quorum of the old ones.
     pub fn configure(&mut self, next: &Configuration) -> Result<(), Unreachable> {
         // The one before may have gone with the rows; only who campaigns or leads needs it.
         if !self.lacks_rows() {
             self.node.configure(&next.to_raft())?;
         }
-        self.configuration = next.clone();
+        let before = std::mem::replace(&mut self.configuration, next.clone());
         self.node.set_rank(self.rank());
         self.conditions.retain(|(replica, _)| next.voters.contains(replica));
         if let Some(term) = self.led_term.filter(|_| self.node.is_leader())
+            && (before.voters != next.voters || before.outgoing != next.outgoing)
             && !planted::is("lease-across-a-configuration")
         {
             self.lease.lead(term, self.node.is_only_voter());

@@ -182,8 +182,7 @@ impl Groups {
             return crate::group::refuse(&batch, self.absence(group), out);
         };
         let refuse = self.stopped.as_ref().map(|_| ReplyError::Poisoned);
-        let full = self.proposal_bytes() + batch.as_bytes().len() > self.options.proposal_bytes_max
-            && !planted::is("admission-without-bound");
+        let full = !self.admits(batch.as_bytes().len()) && !planted::is("admission-without-bound");
         let member = &mut self.members[at];
         let error = refuse.or(full.then_some(ReplyError::Overloaded));
         match error {
@@ -199,7 +198,13 @@ impl Groups {
     /// Whether a batch of so many bytes would be taken for `group` now.
     #[must_use]
     pub fn has_room(&self, group: GroupId, bytes: usize) -> bool {
-        self.member(group).is_some() && self.proposal_bytes() + bytes <= self.options.proposal_bytes_max
+        self.member(group).is_some() && self.admits(bytes)
+    }
+
+    /// A batch that exceeds the whole budget is admitted alone. No retry could succeed otherwise.
+    fn admits(&self, bytes: usize) -> bool {
+        let held = self.proposal_bytes();
+        held == 0 || held + bytes <= self.options.proposal_bytes_max
     }
 
     /// Bytes of batches and waiting reads of all groups that wait or are in flight.

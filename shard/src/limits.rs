@@ -167,6 +167,8 @@ pub const FIELD_BYTES_MAX: usize = KEY_BYTES_MAX;
 pub(crate) const TX_STACK_ROWS_MAX: usize = 256;
 /// A transaction in a task offers to yield after this many rows.
 pub(crate) const TX_PACE_ROWS: usize = 16;
+/// The read tasks of a group may hold this many bytes together. Beyond that, they run one at a time.
+pub(crate) const READ_TASK_BYTES_MAX: usize = 8 << 20;
 /// WATCH of an absent key holds the group's safe point back for this many milliseconds.
 pub const WATCH_HOLD_MS: u64 = 30_000;
 
@@ -177,6 +179,10 @@ pub(crate) struct ExecLimits {
     /// Bytes that one command or MULTI block writes: row keys, cells and `row_overhead_bytes` each.
     pub written_bytes_max: usize,
     pub row_overhead_bytes: usize,
+    /// The work of one MULTI block: the bytes that it reads and writes, and `row_work_bytes` for
+    /// each row. It bounds how long the block delays the later writes of its group.
+    pub work_bytes_max: usize,
+    pub row_work_bytes: usize,
     /// Bytes of the values in one reply.
     pub reply_value_bytes_max: usize,
     /// Bytes of one encoded reply.
@@ -193,10 +199,13 @@ impl ExecLimits {
             // every MSET and DEL fits.
             written_bytes_max: 128 << 20,
             row_overhead_bytes: 32,
+            work_bytes_max: 1 << 30,
+            row_work_bytes: 256,
             reply_value_bytes_max: 64 << 20,
             reply_bytes_max: 72 << 20,
             inline_bytes_max: 1024,
         }];
+        const _: () = assert!(LEVELS[LEVELS.len() - 1].reply_value_bytes_max == READ_BYTES_MAX);
         LEVELS[usize::from(level) - 1]
     }
 }

@@ -54,7 +54,10 @@ mod tests {
                 "oracle-forgets-the-ceiling",
                 &["clock::oracle::tests::a_new_oracle_starts_above_every_earlier_ceiling"][..],
             ),
-            ("term-not-restored", &["node::tests::a_restart_continues_behind_the_log_and_raises_the_term"]),
+            (
+                "term-not-restored",
+                &["consensus::node::tests::a_restart_continues_behind_the_log_and_raises_the_term"],
+            ),
             (
                 "ceiling-ignored",
                 &[
@@ -83,24 +86,33 @@ mod tests {
             (
                 "expiry-ignores-the-given-time",
                 &[
-                    "row::tests::expiry_is_judged_by_the_given_time",
+                    "encoding::row::tests::expiry_is_judged_by_the_given_time",
                     "apply::tests::expiry_follows_the_time_of_the_batch",
                 ],
             ),
-            ("lease-without-end", &["cluster::tests::a_leader_that_stood_still_answers_nothing_old"]),
-            ("lease-after-a-transfer", &["lease::tests::a_lease_ends_with_its_term_and_with_a_transfer"]),
+            (
+                "lease-without-end",
+                &["simulation::cluster::tests::a_leader_that_stood_still_answers_nothing_old"],
+            ),
+            (
+                "lease-after-a-transfer",
+                &["consensus::lease::tests::a_lease_ends_with_its_term_and_with_a_transfer"],
+            ),
             (
                 "tail-kept-behind-a-snapshot",
-                &["cluster::tests::a_tail_that_nobody_else_has_goes_with_a_snapshot"],
+                &["simulation::cluster::tests::a_tail_that_nobody_else_has_goes_with_a_snapshot"],
             ),
-            ("vote-after-restart", &["cluster::tests::who_has_restarted_helps_nobody_to_power"]),
+            ("vote-after-restart", &["simulation::cluster::tests::who_has_restarted_helps_nobody_to_power"]),
             (
                 "left-over-timestamps-used",
                 &["clock::fetched::tests::a_range_serves_what_came_before_it_was_asked_for"],
             ),
-            ("lagging-learner-promoted", &["configuration::tests::a_learner_that_lags_is_not_promoted"]),
-            ("two-changes-at-a-time", &["node::tests::one_change_is_under_way_at_a_time"]),
-            ("lease-across-a-pause", &["lease::tests::a_lease_counts_from_the_sending"]),
+            (
+                "lagging-learner-promoted",
+                &["membership::configuration::tests::a_learner_that_lags_is_not_promoted"],
+            ),
+            ("two-changes-at-a-time", &["consensus::node::tests::one_change_is_under_way_at_a_time"]),
+            ("lease-across-a-pause", &["consensus::lease::tests::a_lease_counts_from_the_sending"]),
             (
                 "ownership-unchecked",
                 &[

@@ -402,6 +402,8 @@ pub enum Local {
     LatencyHelp,
     /// SLOWLOG HELP.
     SlowlogHelp,
+    /// PINION HELP.
+    PinionHelp,
     /// OBJECT HELP.
     ObjectHelp,
     /// MEMORY HELP.

@@ -99,7 +99,9 @@ fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>
             return encoder.error(b"CROSSSLOT Keys in request don't hash to the same slot");
         }
         ReplyError::FieldNotAnInteger | ReplyError::FieldNotAFloat | ReplyError::NotStrings => "ERR",
-        ReplyError::AnswerTooLong | ReplyError::TooLongToCombine | ReplyError::TooMuchWritten => "TOOLONG",
+        ReplyError::AnswerTooLong | ReplyError::TooLongToCombine | ReplyError::TransactionTooLarge => {
+            "TOOLONG"
+        }
         ReplyError::ReadOnly => "READONLY",
         // Clients of Redis Cluster try again at this code; the request may succeed unchanged.
         ReplyError::Overloaded if planted::is("overload-is-final") => "ERR",

@@ -12,6 +12,10 @@ const QUOTED_BYTES_MAX: usize = 128;
 pub(super) const BUSY_KEY: CommandError<'static> =
     CommandError::Text("BUSYKEY Target key name already exists.");
 
+/// Another database than 0 was named.
+pub(super) const NO_SUCH_DATABASE: CommandError<'static> =
+    CommandError::Unsupported("ERR DB index is out of range");
+
 /// Why a request is refused before anything is done.
 #[derive(Clone, Copy, Debug)]
 pub enum CommandError<'a> {
@@ -53,6 +57,8 @@ pub enum CommandError<'a> {
     Quoting(&'static str, &'a [u8], &'static str),
     /// Any other, word for word; it starts with its code.
     Text(&'static str),
+    /// Like `Text`, for a request that Redis would execute.
+    Unsupported(&'static str),
 }
 
 impl CommandError<'_> {
@@ -61,11 +67,17 @@ impl CommandError<'_> {
         matches!(self, CommandError::Http)
     }
 
+    /// Whether only Pinion refuses the request. The client then expects no error, so the rest of its
+    /// transaction must not run.
+    pub(crate) const fn is_limitation(&self) -> bool {
+        matches!(self, Self::KeyTooLong | Self::PatternTooLong | Self::CrossSlot | Self::Unsupported(_))
+    }
+
     /// Writes the error reply, if there is one.
     pub fn encode(&self, encoder: &mut Encoder<'_>) {
         match self {
             CommandError::Http => {}
-            CommandError::Text(text) => encoder.error(text.as_bytes()),
+            CommandError::Text(text) | CommandError::Unsupported(text) => encoder.error(text.as_bytes()),
             CommandError::NoAuth => encoder.error(b"NOAUTH Authentication required."),
             CommandError::NoPermission(name, Denied::Command) => encoder
                 .error(format!("NOPERM this user has no permissions to run the '{name}' command").as_bytes()),

@@ -178,6 +178,7 @@ pub fn answer(
         Local::Lolwut => encoder.verbatim(format!("Redis ver. {REDIS_VERSION}\n").as_bytes()),
         Local::LatencyHelp => help::write("LATENCY", help::LATENCY, &mut encoder),
         Local::SlowlogHelp => help::write("SLOWLOG", help::SLOWLOG, &mut encoder),
+        Local::PinionHelp => help::write_from_table("pinion", &mut encoder),
         Local::ConfigHelp => help::write("CONFIG", help::CONFIG, &mut encoder),
     }
     Done::Open

@@ -13,20 +13,25 @@ use pinion_shard::operation::{Encode, OperationBuf, Sequence};
 use pinion_shard::part::array_items;
 use pinion_shard::{Command, Key, List, Read, Reply, ReplyError, Slot, Timestamp};
 
-use super::{Action, CommandError, CommandId, Local, Restore, Verdict, encode};
+use super::error::NO_SUCH_DATABASE;
+use super::{Absent, Action, CommandError, CommandId, Local, Restore, Verdict, encode};
 use crate::protocol::resp::limits::REQUEST_BYTES_MAX;
 use crate::protocol::resp::{Encoder, OwnedRequest, Request};
 
 /// The queued commands and watched keys of a connection take at most this much memory.
 const HELD_BYTES_MAX: usize = REQUEST_BYTES_MAX;
-/// The operations and local replies that EXEC builds from them take at most this much.
+/// The operations that EXEC builds from them take at most this much.
 const BUILT_BYTES_MAX: usize = 48 << 20;
 const _: () = assert!(BUILT_BYTES_MAX < pinion_shard::limits::BATCH_BYTES_MAX - (1 << 20));
+/// The replies that EXEC makes without a group, such as those to PING, take at most this much.
+const LOCAL_BYTES_MAX: usize = 1 << 20;
 /// What a queued command or a watched key costs besides its bytes.
 const OVERHEAD_BYTES: usize = 96;
 
 const TOO_LONG: CommandError<'static> =
     CommandError::Text("TOOLONG the transaction exceeds 32 MiB: split it into smaller ones");
+const LOCAL_TOO_LONG: CommandError<'static> =
+    CommandError::Text("TOOLONG the replies to commands without keys exceed 1 MiB: send them outside MULTI");
 const NEEDS_ALL_GROUPS: CommandError<'static> = CommandError::Text(
     "CROSSSLOT a transaction cannot flush several Raft groups: send this command outside MULTI",
 );
@@ -105,22 +110,35 @@ impl Transaction {
 
     /// MULTI.
     pub fn open(&mut self) {
+        self.has_lost_watch();
         self.queue = Some(Vec::new());
     }
 
-    /// Makes EXEC fail, because a command was rejected. A rejection before MULTI has no effect.
+    /// Makes EXEC fail, because a queued command was rejected. Frees everything.
     pub fn abort(&mut self) {
-        self.is_aborted = self.is_open();
+        *self = Self { queue: Some(Vec::new()), is_aborted: true, slot: self.slot, ..Self::default() };
     }
 
-    /// Makes EXEC fail, because a WATCH was rejected.
-    pub const fn lose_watch(&mut self) {
-        self.lost_watch = true;
+    /// Makes EXEC reply with a null array, because a WATCH has failed. Forgets the watched keys and
+    /// their slot: client libraries reuse such a connection without sending UNWATCH.
+    pub fn lose_watch(&mut self) {
+        if !self.is_open() {
+            *self = Self { lost_watch: true, ..Self::default() };
+        }
     }
 
-    /// Whether the reply to a WATCH is outstanding.
+    /// Whether a WATCH has failed, here or in its group.
+    fn has_lost_watch(&mut self) -> bool {
+        if self.watches.last().is_some_and(|watch| watch.seen.get() == Some(&None)) {
+            self.lose_watch();
+        }
+        self.lost_watch
+    }
+
+    /// Whether the reply to a WATCH is outstanding. No other command may start then: a read could
+    /// overtake the WATCH and return a value that is older than the watched one.
     pub fn awaits_watch(&self) -> bool {
-        !self.lost_watch && self.watches.iter().any(|watch| watch.seen.get().is_none())
+        self.watches.last().is_some_and(|watch| watch.seen.get().is_none())
     }
 
     fn hold(&mut self, bytes: usize) -> Result<(), CommandError<'static>> {
@@ -135,18 +153,21 @@ impl Transaction {
         if is_same || has_one_group { Ok(()) } else { Err(CommandError::CrossSlot) }
     }
 
-    /// Begins to watch the keys of a WATCH request.
+    /// Begins to watch the keys of a WATCH request. Returns `None` if EXEC will fail anyway.
     pub fn watch(
         &mut self,
         request: &Request<'_>,
         has_one_group: bool,
-    ) -> Result<Rc<Watch>, CommandError<'static>> {
+    ) -> Result<Option<Rc<Watch>>, CommandError<'static>> {
+        if self.has_lost_watch() {
+            return Ok(None);
+        }
         request.args(1).try_for_each(|key| self.claim(Key::new(key), has_one_group))?;
         self.hold(request.args(1).map(|key| key.len() + OVERHEAD_BYTES).sum())?;
         let watch =
             Rc::new(Watch { keys: request.args(1).map(<[u8]>::to_vec).collect(), seen: OnceCell::new() });
         self.watches.push(watch.clone());
-        Ok(watch)
+        Ok(Some(watch))
     }
 
     /// Queues a request. `action` is `None` if its arguments are invalid, which EXEC reports.
@@ -165,7 +186,14 @@ impl Transaction {
             Some(Action::Keyed(keyed)) => keyed.keys().for_each(claim),
             Some(Action::Operation(operation)) => operation.as_operation().for_each_key(claim),
             Some(Action::BitField(field)) => claim(field.key),
-            Some(Action::Restore(Restore { key, .. }) | Action::Judge { key, .. }) => claim(*key),
+            Some(Action::Restore(restore)) => match restore.value() {
+                Err(Verdict { absent: Absent::Error(error), .. }) if error.is_limitation() => {
+                    return Err(error);
+                }
+                _ => claim(restore.key),
+            },
+            Some(Action::Judge { key, .. }) => claim(*key),
+            Some(Action::Local(Local::Select)) if request.arg(1) != b"0" => return Err(NO_SUCH_DATABASE),
             Some(Action::FlushAll) if !has_one_group => return Err(NEEDS_ALL_GROUPS),
             Some(Action::Local(local)) if has_no_effect(*local) => {}
             Some(Action::FlushAll | Action::Transaction(_)) | None => {}
@@ -225,7 +253,10 @@ enum Source {
 
 /// How the group's reply becomes the reply to EXEC.
 #[derive(Debug, Default)]
-pub struct ReplyPlan(Vec<Source>);
+pub struct ReplyPlan {
+    sources: Vec<Source>,
+    local_bytes: usize,
+}
 
 /// Builds the operation and the reply plan of an EXEC.
 #[derive(Default)]
@@ -253,8 +284,11 @@ impl Block {
 
     /// Adds a command whose reply is known.
     pub fn push_reply(&mut self, encoded: Vec<u8>) -> Result<(), CommandError<'static>> {
-        self.count(encoded.len())?;
-        self.plan.0.push(Source::Local(encoded));
+        self.plan.local_bytes += encoded.len();
+        if self.plan.local_bytes > LOCAL_BYTES_MAX {
+            return Err(LOCAL_TOO_LONG);
+        }
+        self.plan.sources.push(Source::Local(encoded));
         Ok(())
     }
 
@@ -294,7 +328,7 @@ impl Block {
         };
         self.count(step.as_operation().bytes().len())?;
         self.steps.push(step);
-        self.plan.0.push(source);
+        self.plan.sources.push(source);
         Ok(())
     }
 
@@ -316,6 +350,11 @@ impl Block {
 }
 
 impl ReplyPlan {
+    /// The bytes that it adds to the group's reply.
+    pub const fn local_bytes(&self) -> usize {
+        self.local_bytes
+    }
+
     /// Writes the reply to EXEC, given the group's.
     pub fn encode(&self, exec: CommandId, reply: Reply<'_>, encoder: &mut Encoder<'_>) {
         match reply {
@@ -331,8 +370,8 @@ impl ReplyPlan {
     /// Writes the array of replies, given those of the steps.
     pub fn encode_items<'r>(&self, mut items: impl Iterator<Item = Reply<'r>>, encoder: &mut Encoder<'_>) {
         let mut next = || items.next().unwrap_or(Reply::Error(ReplyError::Unknown));
-        encoder.array(self.0.len());
-        for source in &self.0 {
+        encoder.array(self.sources.len());
+        for source in &self.sources {
             match source {
                 Source::Local(encoded) => encoder.raw(encoded),
                 Source::Group(command) => encode(*command, next(), encoder),

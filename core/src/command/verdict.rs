@@ -40,7 +40,8 @@ impl Verdict {
             return encode(command, Reply::Error(ReplyError::TryAgain), encoder);
         };
         let expected = match command.spec().group {
-            "generic" => found,
+            // RESTORE and RESTORE-ASKING accept a key of any type.
+            "generic" | "server" => found,
             "bitmap" => b"string",
             group => group.as_bytes(),
         };

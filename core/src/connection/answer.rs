@@ -5,6 +5,7 @@ use super::conn::Place;
 use super::gathering::{Gathering, Shape};
 use super::waiter::Waiter;
 use crate::ConnId;
+use crate::command::transaction::Transaction;
 use crate::command::{CommandError, CommandId};
 use crate::observe::stages::Stage;
 use crate::protocol::resp::Encoder;
@@ -32,9 +33,8 @@ impl Connections {
         if matches!(error, CommandError::Http) {
             return self.drain(conn);
         }
-        if let Some(transaction) = self.router.conns.get_mut(conn).and_then(|conn| conn.transaction.as_mut())
-        {
-            transaction.abort();
+        if self.transaction(conn).is_some_and(Transaction::is_open) {
+            self.change_transaction(conn, Transaction::abort);
         }
         self.answer(conn, |encoder| error.encode(encoder));
     }

@@ -252,6 +252,14 @@ impl Gathering {
         }
     }
 
+    /// The bytes that the client receives, given those of that single reply.
+    pub(crate) const fn translated_bytes(&self, bytes: usize) -> usize {
+        match &self.shape {
+            Shape::Exec(plan) => bytes + plan.local_bytes(),
+            _ => 0,
+        }
+    }
+
     /// Takes that single reply. It must be called even if the client gets no reply.
     pub(crate) fn observe(&self, reply: Reply<'_>) {
         if let Shape::Watch(watch) = &self.shape {
@@ -339,8 +347,8 @@ impl Gathering {
         match &self.shape {
             Shape::Sum | Shape::Count | Shape::Slot { keys: None, .. } => encoder.integer(self.sum),
             Shape::Judge(verdict) => verdict.encode(self.sum > 0, encoder),
-            Shape::AllOk | Shape::Cores(_) | Shape::Watch(_) => encoder.ok(),
-            Shape::Exec(plan) => plan.encode_items(std::iter::empty(), encoder),
+            Shape::AllOk | Shape::Cores(_) => encoder.ok(),
+            Shape::Watch(_) | Shape::Exec(_) => unreachable!("their reply is translated"),
             Shape::Random(random) => match random.picked() {
                 Some((at, end)) => encoder.raw(&self.pages[at..end]),
                 None => encoder.null(),

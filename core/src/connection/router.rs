@@ -392,8 +392,7 @@ impl ReplyRouter {
                 let whole = self.gatherings.remove(gathering);
                 self.gathered_bytes -= whole.held_bytes();
                 whole.observe(reply);
-                // WATCH replies with OK, whatever the size of the group's reply.
-                let bytes = if command.is("watch") { 0 } else { bytes };
+                let bytes = whole.translated_bytes(bytes);
                 self.fill(whole.conn, whole.place, command, flight, bytes, |encoder| {
                     whole.translate(reply, encoder)
                 });
@@ -451,12 +450,15 @@ impl ReplyRouter {
         value_bytes: usize,
         encode_reply: impl FnOnce(&mut Encoder<'_>),
     ) {
-        if let Some(group) = self.flights.get(flight).writes
+        let writes = self.flights.get(flight).writes;
+        if let Some(group) = writes
             && let Some(connection) = self.conns.get_mut(conn)
         {
             connection.write_answered(group);
         }
-        if !self.admits(value_bytes) {
+        // A short reply is never dropped if that would hide the outcome of a write.
+        let is_exempt = writes.is_some() && value_bytes <= SHORT_REPLY_BYTES;
+        if !is_exempt && !self.admits(value_bytes) {
             self.counters.replies_refused += 1;
             let dropped = Reply::Error(self.dropped_value(flight));
             return self.fill_counted(conn, place, flight, |encoder| encode(command, dropped, encoder));

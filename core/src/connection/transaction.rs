@@ -16,38 +16,28 @@ impl Connections {
         self.router.conns.get(conn)?.transaction.as_deref()
     }
 
-    /// Changes the transaction of a connection, and creates it if there is none. Fails if it grows
-    /// beyond the core's budget for input.
-    pub fn change_transaction<R>(
-        &mut self,
-        conn: ConnId,
-        change: impl FnOnce(&mut Transaction) -> Result<R, CommandError<'static>>,
-    ) -> Result<R, CommandError<'static>> {
+    /// Changes the transaction of a connection, and creates it if there is none.
+    pub fn change_transaction<R>(&mut self, conn: ConnId, change: impl FnOnce(&mut Transaction) -> R) -> R {
         let connection = self.router.conns.get_mut(conn).expect("a command comes from a connection");
         let transaction = connection.transaction.get_or_insert_default();
-        let before = transaction.held_bytes();
-        let changed = change(transaction);
-        let after = transaction.held_bytes();
         let held = &mut self.router.counters.input_held_bytes;
-        *held += (after - before) as u64;
-        if after > before.max(FLOOR_BYTES) && !self.intake.partial_commands.reach(*held as usize) {
-            return Err(NO_MEMORY);
-        }
+        *held -= transaction.held_bytes() as u64;
+        let changed = change(transaction);
+        *held += transaction.held_bytes() as u64;
         changed
     }
 
-    /// MULTI.
-    pub fn open_transaction(&mut self, conn: ConnId) {
-        if let Some(connection) = self.router.conns.get_mut(conn) {
-            connection.transaction.get_or_insert_default().open();
-        }
-    }
-
-    /// Makes the next EXEC fail, because a WATCH was rejected.
-    pub fn lose_watch(&mut self, conn: ConnId) {
-        if let Some(connection) = self.router.conns.get_mut(conn) {
-            connection.transaction.get_or_insert_default().lose_watch();
-        }
+    /// Adds to a transaction. Fails if it grows beyond the core's budget for input. After any
+    /// error the caller must abort the transaction or lose its watch, which frees the memory.
+    pub fn grow_transaction<R>(
+        &mut self,
+        conn: ConnId,
+        grow: impl FnOnce(&mut Transaction) -> Result<R, CommandError<'static>>,
+    ) -> Result<R, CommandError<'static>> {
+        let (grown, bytes) =
+            self.change_transaction(conn, |transaction| (grow(transaction), transaction.held_bytes()));
+        let held = self.router.counters.input_held_bytes as usize;
+        if bytes > FLOOR_BYTES && !self.intake.partial_commands.reach(held) { Err(NO_MEMORY) } else { grown }
     }
 
     /// Ends the transaction of a connection and returns it.

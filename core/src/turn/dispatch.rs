@@ -82,6 +82,11 @@ impl<O: Owner> Server for Core<O> {
 
     fn dispatch(&mut self, conn: ConnId, request: Request<'_>) -> Flow {
         let Some(connection) = self.connections.router.conns.get(conn) else { return Flow::Next };
+        if connection.transaction.as_deref().is_some_and(Transaction::awaits_watch)
+            && !(crate::planted::is("read-overtakes-watch") && request.name() == b"GET")
+        {
+            return Flow::Wait;
+        }
         match self.resolve(connection, request) {
             Ok((command, action)) => {
                 if self.connections.may_hold_back()
@@ -124,7 +129,7 @@ impl<O: Owner> Core<O> {
         }
         if let Some(command) = begun
             && connection.transaction.as_deref().is_some_and(Transaction::is_open)
-            && fails_at_exec(label)
+            && fails_at_exec(label, error)
         {
             return self.queue(conn, command, None, request);
         }

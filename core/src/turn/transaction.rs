@@ -34,9 +34,6 @@ impl<O: Owner> Core<O> {
             (TransactionAsk::Watch, true) => "ERR WATCH inside MULTI is not allowed",
             (TransactionAsk::Exec, false) => "ERR EXEC without MULTI",
             (TransactionAsk::Discard, false) => "ERR DISCARD without MULTI",
-            (TransactionAsk::Exec, true) if transaction.is_some_and(Transaction::awaits_watch) => {
-                return Flow::Wait;
-            }
             (TransactionAsk::Exec, true) => {
                 self.exec(conn);
                 return Flow::Next;
@@ -47,7 +44,7 @@ impl<O: Owner> Core<O> {
             }
             (TransactionAsk::Multi | TransactionAsk::Discard | TransactionAsk::Unwatch, _) => {
                 match ask {
-                    TransactionAsk::Multi => self.connections.open_transaction(conn),
+                    TransactionAsk::Multi => self.connections.change_transaction(conn, Transaction::open),
                     _ => drop(self.connections.take_transaction(conn)),
                 }
                 self.connections.answer(conn, |encoder| encoder.ok());
@@ -70,18 +67,20 @@ impl<O: Owner> Core<O> {
         let has_one_group = self.cluster.routes.is_single();
         let queue =
             |transaction: &mut Transaction| transaction.queue(command, request, action, has_one_group);
-        match self.connections.change_transaction(conn, queue) {
+        match self.connections.grow_transaction(conn, queue) {
             Ok(()) => self.connections.answer(conn, |encoder| encoder.simple("QUEUED")),
             Err(error) => self.connections.refuse(conn, &error),
         }
     }
 
-    /// Rejects a command before it runs. A rejected EXEC ends the transaction, and a rejected
-    /// WATCH makes the next EXEC fail.
+    /// Rejects a command before it runs. A rejected EXEC ends the transaction. A WATCH that
+    /// Redis would have accepted makes the next EXEC fail.
     pub(super) fn reject(&mut self, conn: ConnId, request: &Request<'_>, error: &CommandError<'_>) {
         match (lookup(request.name()), error) {
             (Some(EXEC), _) => return self.abort_exec(conn, error),
-            (Some(WATCH), CommandError::KeyTooLong) => self.connections.lose_watch(conn),
+            (Some(WATCH), error) if error.is_limitation() => {
+                self.connections.change_transaction(conn, Transaction::lose_watch)
+            }
             _ => {}
         }
         self.connections.refuse(conn, error);
@@ -101,18 +100,19 @@ impl<O: Owner> Core<O> {
     fn watch(&mut self, conn: ConnId, request: &Request<'_>) {
         let has_one_group = self.cluster.routes.is_single();
         let watch = self.check_level().and_then(|()| {
-            self.connections.change_transaction(conn, |transaction| transaction.watch(request, has_one_group))
+            self.connections.grow_transaction(conn, |transaction| transaction.watch(request, has_one_group))
         });
         let watch = match watch {
-            Ok(watch) => watch,
+            Ok(Some(watch)) => watch,
+            Ok(None) => return self.connections.answer(conn, |encoder| encoder.ok()),
             Err(error) => {
-                self.connections.lose_watch(conn);
+                self.connections.change_transaction(conn, Transaction::lose_watch);
                 return self.connections.refuse(conn, &error);
             }
         };
         let slot = watch.keys().next().expect("the arity allows no WATCH without a key").slot();
         if self.redirect(conn, slot) {
-            return self.connections.lose_watch(conn);
+            return self.connections.change_transaction(conn, Transaction::lose_watch);
         }
         let operation = Watch { keys: Sequence::pack(watch.keys(), &mut Vec::new()) }.encode();
         let gathering = self.connections.gather(conn, WATCH, Shape::Watch(watch), 1);
@@ -129,7 +129,10 @@ impl<O: Owner> Core<O> {
             Err(cause) => return self.abort_exec(conn, &cause),
             Ok(Execution::Conflict) => return self.connections.answer(conn, |encoder| encoder.null_array()),
             Ok(Execution::Local(plan)) => {
-                self.connections.answer(conn, |encoder| plan.encode_items(std::iter::empty(), encoder));
+                let connection = self.connections.router.conns.get(conn).expect("it has sent the EXEC");
+                let mut reply = Vec::new();
+                plan.encode_items(std::iter::empty(), &mut Encoder::new(&mut reply, connection.protocol()));
+                self.connections.answer_encoded(conn, &reply);
             }
             Ok(Execution::Remote(operation, plan)) => {
                 if let Err(error) = self.check_level() {
@@ -139,7 +142,7 @@ impl<O: Owner> Core<O> {
                     return;
                 }
                 let operation = operation.as_operation();
-                self.connections.portion().take_unpacked(operation.bytes().len());
+                self.connections.portion().take_unpacked(operation.bytes().len() + plan.local_bytes());
                 let gathering = self.connections.gather(conn, EXEC, Shape::Exec(plan), 1);
                 self.sender().operation(
                     conn,
@@ -175,7 +178,8 @@ impl<O: Owner> Core<O> {
                 // UNWATCH has no effect here: EXEC checks the keys first.
                 Ok((_, Action::Transaction(_))) => encoder.ok(),
                 Ok((_, Action::Local(local))) => {
-                    self.admin().answer_local(conn, local, &request, &mut reply);
+                    // No command that may be queued closes the connection.
+                    let _ = self.admin().answer_local(conn, local, &request, &mut reply);
                 }
                 Ok((command, action)) => {
                     block.push_action(command, action)?;
@@ -190,8 +194,8 @@ impl<O: Owner> Core<O> {
 
 /// Whether a command that was refused with `label` is still queued. Redis reports invalid
 /// arguments only when it executes a command.
-pub(super) fn fails_at_exec(label: Label) -> bool {
-    !label.is_rejected() && label.spec().is_some_and(|spec| spec.name != "watch")
+pub(super) fn fails_at_exec(label: Label, error: &CommandError<'_>) -> bool {
+    !label.is_rejected() && !error.is_limitation() && label.spec().is_some_and(|spec| spec.name != "watch")
 }
 
 const fn changed_permissions(denied: Denied) -> &'static [u8] {

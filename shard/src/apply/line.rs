@@ -60,6 +60,7 @@ pub struct Metrics {
     pub fetched: u64,
 }
 
+#[expect(clippy::large_enum_variant, reason = "nearly every step is a command")]
 enum Step {
     Command(Queued),
     /// The end of an entry.

@@ -39,7 +39,7 @@ pub use state::{Owned, State, StateError};
 
 use crate::command::execute::Env;
 use crate::command::operation::Program;
-use crate::command::tx::Context;
+use crate::command::tx::{Context, Pool};
 use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS};
 use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timestamp};
 use decode::{Item, Reading, Work};
@@ -87,6 +87,8 @@ pub(crate) struct Lookups {
     pub transactions: Cell<u64>,
     /// Whether a WATCH has found a key absent since the leader last looked.
     pub watched_absent_key: Cell<bool>,
+    /// The memory that read tasks hold.
+    pub read_pool: Rc<Pool>,
 }
 
 impl Lookups {

@@ -14,7 +14,7 @@ const VERSION: u16 = 1;
 const WITHIN: u16 = 1;
 /// More in it, when the rows were copied from another replica.
 const COPIED: u16 = 2;
-/// More in it, when replicas came or went: versions of the program that know nothing of that must not open the group.
+/// More in it, when the replicas or the feature level have changed: versions of the program that know nothing of that must not open the group.
 const CONFIGURED: u16 = 4;
 /// More in it, when the replica has moved away.
 const HOLLOW: u16 = 8;

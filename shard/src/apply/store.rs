@@ -312,12 +312,14 @@ impl Store {
             || self.tree.tombstones_above_horizon() >= WITHHELD_TOMBSTONES_MAX;
     }
 
-    /// Tells the tree where the group's ranges begin, so that no table has metadata rows of two.
+    /// Tells the tree where the group's ranges begin, so that no table has metadata rows of two. No
+    /// table has both metadata and element rows either, so that FLUSHALL can drop whole tables.
     fn name_guards(&self) {
         let first_row =
             |owned: &Owned| ScanPosition(u64::from(owned.first.0) << 48).first_row(REDIS_KEYSPACE);
         let guards: BTreeSet<_> = self.state.owned().iter().map(first_row).collect();
-        self.tree.set_guards(guards.iter().skip(1).map(|guard| &guard[..]));
+        let elements = REDIS_KEYSPACE.elements().prefix();
+        self.tree.set_guards(guards.iter().skip(1).map(|guard| &guard[..]).chain([&elements[..]]));
     }
 }
 

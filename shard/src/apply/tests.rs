@@ -376,7 +376,8 @@ fn rows_fetched_ahead_are_bounded_in_bytes() {
         most = most.max(replica.apply.line.held_bytes());
     }
     assert_eq!(replica.take_replies().len(), 100);
-    assert_eq!(replica.apply.metrics().fetched, 100);
+    // A command that started early and found no room reads its row again.
+    assert!((100..110).contains(&replica.apply.metrics().fetched));
     assert_eq!(replica.apply.line.held_bytes(), 0, "all were used");
     assert!((1 << 20..=17 << 20).contains(&most), "{most} bytes were held");
 }

@@ -93,12 +93,12 @@ pub enum ReplyError {
     Poisoned,
     /// Acknowledged records of the group are damaged: it refuses to serve.
     #[error(
-        "records of the group are damaged: it refuses to serve; the server said at its start which and what to do"
+        "records of the group are damaged, so it is offline: the server's start-up log names them and the remedy"
     )]
     Damaged,
     /// The group that keeps the time refuses to serve: no write gets a timestamp.
     #[error(
-        "group 1, which keeps the time, refuses to serve: reads go on, no write is taken; the server said at its start why; only on a lone node restore the data directory, or give up what the group lost with --accept-loss 1"
+        "group 1, which keeps the time, is offline, so only reads work: the server's start-up log says why; only on a lone node restore the data directory, or give up what the group lost with --accept-loss 1"
     )]
     NoClock,
     /// A block with this key does not verify.
@@ -106,7 +106,7 @@ pub enum ReplyError {
     Corrupt,
     /// Damaged tables cannot be merged, and those above them wait for that.
     #[error(
-        "tables of the group are damaged and hold up the others: it takes no write, rows that are sound can be read; a cluster repairs them; only on a lone node restore the data directory"
+        "tables of the group are damaged, so it refuses writes but still reads intact rows: a cluster repairs them; only on a lone node restore the data directory"
     )]
     TablesDamaged,
     /// The deadline passed before execution.
@@ -124,9 +124,9 @@ pub enum ReplyError {
     /// A key of an LCS holds another type than a string.
     #[error("The specified keys must contain string values")]
     NotStrings,
-    /// A command or a MULTI block would write more than the limit. It wrote nothing.
-    #[error("the command or transaction would write more than 128 MiB: split it into smaller ones")]
-    TooMuchWritten,
+    /// A command or a MULTI block exceeds the write limit or the work limit. It wrote nothing.
+    #[error("the command or transaction would write more than 128 MiB or process more than 1 GiB: split it")]
+    TransactionTooLarge,
 }
 
 /// The errors without a field, in the order of their codes. Codes travel between nodes, so new
@@ -158,7 +158,7 @@ const BY_CODE: [ReplyError; 27] = [
     ReplyError::FieldNotAnInteger,
     ReplyError::FieldNotAFloat,
     ReplyError::NotStrings,
-    ReplyError::TooMuchWritten,
+    ReplyError::TransactionTooLarge,
 ];
 /// The code of `Moved` is this plus the slot.
 const MOVED_CODE: u32 = 1 << 16;

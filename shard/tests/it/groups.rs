@@ -280,6 +280,8 @@ fn overload_is_refused_with_a_retryable_error() {
     assert_eq!(node.take_reply(to(0, 0)), ok());
     assert!(node.cores()[0].has_room(GROUP, 2_000));
     assert_eq!(write(&mut node, 20, &[("k", "small")]), ok());
+    assert!(node.run_idle());
+    assert_eq!(write(&mut node, 21, &[("k", &value.repeat(5))]), ok(), "it exceeds the budget by itself");
 }
 
 /// Lets `millis` pass: no deadline lies in the past after a turn, and the core sleeps.

@@ -399,7 +399,7 @@ pub(super) fn two_keys(kind: KeyedKind, request: Request<'_>) -> Parsed<'_> {
 fn database_zero(number: &[u8]) -> Result<(), CommandError<'_>> {
     match i32::try_from(integer(number)?) {
         Ok(0) => Ok(()),
-        Ok(_) => Err(CommandError::Text("ERR DB index is out of range")),
+        Ok(_) => Err(crate::command::error::NO_SUCH_DATABASE),
         Err(_) => Err(CommandError::Text(
             "ERR value is out of range, value must between -2147483648 and 2147483647",
         )),

@@ -235,7 +235,7 @@ pub(super) const ROWS: &[Spec] = &[
 fn new_field(field: &[u8]) -> Result<&[u8], CommandError<'static>> {
     const _: () = assert!(FIELD_BYTES_MAX == 32_768);
     if field.len() > FIELD_BYTES_MAX {
-        return Err(CommandError::Text("ERR hash field exceeds maximum allowed size (32768 bytes)"));
+        return Err(CommandError::Unsupported("ERR hash field exceeds maximum allowed size (32768 bytes)"));
     }
     Ok(field)
 }

@@ -36,12 +36,15 @@ fn verdict(when: SetWhen, error: CommandError<'static>) -> Verdict {
 }
 
 fn refused(why: Unreadable) -> CommandError<'static> {
-    CommandError::Text(match why {
-        Unreadable::Footer => "ERR DUMP payload version or checksum are wrong",
-        Unreadable::Malformed => "ERR Bad data format",
-        Unreadable::Type => "ERR the payload holds another type than a string: these are not served yet",
-        Unreadable::TooLong => "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
-    })
+    use CommandError::{Text, Unsupported};
+    match why {
+        Unreadable::Footer => Text("ERR DUMP payload version or checksum are wrong"),
+        Unreadable::Malformed => Text("ERR Bad data format"),
+        Unreadable::Type => {
+            Unsupported("ERR the payload holds another type than a string: these are not served yet")
+        }
+        Unreadable::TooLong => Unsupported("ERR string exceeds maximum allowed size (proto-max-bulk-len)"),
+    }
 }
 
 pub(super) fn restore(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {

@@ -2,6 +2,16 @@
 
 use crate::resp::Encoder;
 
+/// Lists the subcommands of a container with their summaries.
+pub(super) fn write_from_table(container: &str, encoder: &mut Encoder<'_>) {
+    let subcommands =
+        crate::command::lookup(container.as_bytes()).map_or(&[][..], |id| id.spec().subcommands);
+    let named = subcommands.iter().filter_map(|spec| Some((spec.name.split_once('|')?.1, spec.summary)));
+    let entry = |(name, summary): (&str, &str)| [name.to_ascii_uppercase(), format!("    {summary}.")];
+    let lines: Vec<String> = named.filter(|(name, _)| *name != "help").flat_map(entry).collect();
+    write(&container.to_ascii_uppercase(), &lines.iter().map(String::as_str).collect::<Vec<_>>(), encoder);
+}
+
 pub(super) const COMMAND: &[&str] = &[
     "(no subcommand)",
     "    Return details about all Redis commands.",

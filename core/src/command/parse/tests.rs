@@ -149,7 +149,8 @@ fn scans() {
     assert_eq!(scan("scan 17 match a* count 3"), (17, 3, b"a*".to_vec(), TypeFilter::Any));
     assert_eq!(scan("scan 18446744073709551615 type STRING").0, u64::MAX);
     assert_eq!(scan("scan -1").0, u64::MAX);
-    assert_eq!(scan("scan 0 type hash").3, TypeFilter::Other);
+    assert_eq!(scan("scan 0 type hash").3, TypeFilter::Hash);
+    assert_eq!(scan("scan 0 type list").3, TypeFilter::Other);
     assert_eq!(scan("scan 0 match '' type string").3, TypeFilter::Other);
     assert_eq!(scan("scan 0 count 9223372036854775807").1, 65_536);
     for cursor in ["a", "1a", "18446744073709551616", "-", "' 1'"] {
@@ -214,9 +215,8 @@ fn several_keys() {
 fn refusals_in_the_words_of_the_oracle() {
     refused("foo", "ERR unknown command 'foo', with args beginning with: ");
     refused("foo a 'b c'", "ERR unknown command 'foo', with args beginning with: 'a' 'b c' ");
-    let later =
-        "is not served yet: strings and keys are, other types, transactions, scripts and messages are not";
-    refused("MULTI", &format!("ERR 'multi' {later}"));
+    let later = "is not served yet: Pinion has strings, hashes and transactions, but no other types, scripts or pub/sub";
+    refused("LPUSH k v", &format!("ERR 'lpush' {later}"));
     refused("move k 1", "ERR MOVE is not allowed in cluster mode");
     refused("zAdd k 1 a", &format!("ERR 'zadd' {later}"));
     let (long, cut) = ("a".repeat(200), "a".repeat(128));
@@ -337,8 +337,10 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                 Action::BitField(_) => Kind::Read,
                 // Only RESTORE is judged here: it wants a payload.
                 Action::Restore(_) | Action::Judge { .. } => Kind::Write,
-                Action::Local(Local::Lolwut) => Kind::Read,
+                Action::Operation(ref operation) if operation.as_operation().writes() => Kind::Write,
+                Action::Operation(_) | Action::Local(Local::Lolwut) => Kind::Read,
                 Action::Local(_)
+                | Action::Transaction(_)
                 | Action::Report(_)
                 | Action::Clients(_)
                 | Action::Chore(_)
@@ -360,6 +362,8 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                         | Action::Keyed(_)
                         | Action::BitField(_)
                         | Action::Judge { .. }
+                        | Action::Operation(_)
+                        | Action::Transaction(crate::command::TransactionAsk::Watch)
                 )
             );
             parsed += 1;

@@ -75,7 +75,9 @@ impl Cluster {
     #[must_use]
     pub fn is_whole(&self) -> bool {
         let has_followed = |groups: &pinion_shard::Groups| {
-            groups.groups_changing() == 0 && groups.cluster_members().version == self.changes
+            // The list also gets a new version when the feature level rises.
+            let members = groups.cluster_members();
+            groups.groups_changing() == 0 && members.version == self.changes + u64::from(members.level.0)
         };
         let follows = |node: &Node| node.machines().all(|core| has_followed(core.owner()));
         self.members.iter().all(|member| {

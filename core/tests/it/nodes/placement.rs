@@ -48,6 +48,12 @@ fn a_member_that_restarts_alone_gives_up_waiting() {
     assert!(groups(&mut cluster, 0).leaderless().is_some());
 }
 
+/// Whether the list of members has changed only to raise the feature level.
+fn has_its_founders(cluster: &mut Cluster, node: usize) -> bool {
+    let members = groups(cluster, node).cluster_members();
+    members.version == u64::from(members.level.0)
+}
+
 /// M4: of two operators who saw the same configuration, the second is refused.
 #[test]
 fn a_change_takes_the_index_of_the_last() {
@@ -56,10 +62,11 @@ fn a_change_takes_the_index_of_the_last() {
     let free: Vec<usize> = (0..5).filter(|node| !statuses(&mut cluster, *node)[0].votes).collect();
     let client = cluster.connect(leader, 0);
     let add = |node: usize, index: u64| format!("PINION GROUP 16 ADD-LEARNER {:012x} {index}", node + 1);
-    assert_eq!(settled(&mut cluster, client, &add(free[0], 0)), "+OK\r\n");
+    let seen = statuses(&mut cluster, leader)[0].configuration;
+    assert_eq!(settled(&mut cluster, client, &add(free[0], seen)), "+OK\r\n");
     cluster.run_until(MILLIS, |_| false);
     let index = statuses(&mut cluster, leader)[0].configuration;
-    let refusal = answer(&mut cluster, client, &add(free[1], 0)).expect("it runs");
+    let refusal = answer(&mut cluster, client, &add(free[1], seen)).expect("it runs");
     assert!(refusal.contains(&format!("has index {index} by now")), "{refusal}");
     assert_eq!(settled(&mut cluster, client, &add(free[1], index)), "+OK\r\n");
     cluster.run_until(MILLIS, |_| false);
@@ -74,7 +81,7 @@ fn no_member_is_replaced_that_a_group_cannot_do_without() {
     cluster.run_until(MILLIS, |_| false);
     cluster.replace(4);
     cluster.run_until(MILLIS, |_| false);
-    assert_eq!(groups(&mut cluster, 0).cluster_members().version, 0);
+    assert!(has_its_founders(&mut cluster, 0));
     cluster.restart(3);
     assert!(cluster.run_until(4 * MILLIS, |cluster| cluster.is_whole()));
 }
@@ -90,7 +97,8 @@ fn no_member_is_replaced_that_a_group_has_moved_to() {
         let (followers, free): (Vec<usize>, Vec<usize>) =
             (0..5).filter(|node| *node != leader).partition(|node| statuses(&mut cluster, *node)[0].votes);
         let (catalog, new, client) = (free[catalog], free[1 - catalog], cluster.connect(leader, 0));
-        let order = format!("PINION GROUP 16 MOVE {:012x} {:012x} 0", followers[0] + 1, new + 1);
+        let seen = statuses(&mut cluster, leader)[0].configuration;
+        let order = format!("PINION GROUP 16 MOVE {:012x} {:012x} {seen}", followers[0] + 1, new + 1);
         assert_eq!(settled(&mut cluster, client, &order), "+OK\r\n");
         (0..5).for_each(|node| groups(&mut cluster, node).set_leading(node != catalog, true));
         cluster.run_until(MILLIS, |_| false);
@@ -102,7 +110,7 @@ fn no_member_is_replaced_that_a_group_has_moved_to() {
         assert!(groups(&mut cluster, catalog).leads(CATALOG_GROUP).is_some());
         cluster.replace(new);
         cluster.run_until(MILLIS, |_| false);
-        assert_eq!(groups(&mut cluster, catalog).cluster_members().version, 0);
+        assert!(has_its_founders(&mut cluster, catalog));
         cluster.restart(followers[1]);
         assert!(cluster.run_until(4 * MILLIS, |cluster| cluster.is_whole()));
     }
@@ -115,7 +123,7 @@ fn no_member_is_taken_out_while_the_others_have_no_majority() {
     cluster.run_until(MILLIS, |_| false);
     cluster.dismiss(1);
     cluster.run_until(MILLIS, |_| false);
-    assert_eq!(groups(&mut cluster, 0).cluster_members().version, 0);
+    assert!(has_its_founders(&mut cluster, 0));
     cluster.restart(2);
     assert!(cluster.run_until(4 * MILLIS, |cluster| cluster.is_whole()));
 }
@@ -137,5 +145,5 @@ fn a_member_that_restarts_while_another_is_dead_is_not_taken_out() {
         cluster.restart(leaving);
         cluster.run_until(MILLIS, |_| false);
     }
-    assert_eq!(groups(&mut cluster, leader).cluster_members().version, 0);
+    assert!(has_its_founders(&mut cluster, leader));
 }

@@ -60,6 +60,11 @@ pub(super) fn comparable(request: &[Vec<u8>], value: Value) -> Value {
     }
 }
 
+/// Whether this is the error of an LCS on a hash. If an option is invalid too, Pinion reports that instead.
+pub(super) fn checks_types_first(reply: &Value) -> bool {
+    matches!(reply, Value::Error(text) if text == "ERR The specified keys must contain string values")
+}
+
 /// Whether the replies may differ as a whole: what containers and settings there are.
 pub(super) fn differs_by_design(request: &[Vec<u8>]) -> bool {
     let (name, subcommand) = (word(request, 0), word(request, 1));

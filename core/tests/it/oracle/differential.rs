@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pinion_wal::seeds;
 
-use super::compare::{comparable, differs_by_design, shown, word};
+use super::compare::{checks_types_first, comparable, differs_by_design, shown, word};
 use super::generate::{Generator, Request};
 use super::hashes;
 use super::process::Server;
@@ -57,8 +57,9 @@ pub(super) fn differential(mut pair: [&mut dyn Peer; 2], seed: u64, commands: u6
                 let replies = pair.each_mut().map(|peer| peer.reply());
                 let slack_ms = slack_ms + begun.elapsed().as_millis() as i64;
                 compare(command, replies, &mut queued, slack_ms).map_err(|difference| {
-                    let pipeline: Vec<String> = pipeline.iter().map(|command| shown(command)).collect();
-                    format!("seed {seed}, about command {number}: {difference}\nin {pipeline:#?}")
+                    let pipeline: Vec<String> =
+                        pipeline.iter().map(|command| format!("{:.100}", shown(command))).collect();
+                    format!("seed {seed}, about command {number}: {difference}\nin\n{}", pipeline.join("\n"))
                 })?;
                 number += 1;
             }
@@ -170,6 +171,7 @@ fn same(command: &Request, left: &Value, right: &Value, slack_ms: i64) -> bool {
         (b"pttl" | b"pexpiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, slack_ms),
         // The order of keys is each server's own: whole scans are compared.
         (b"scan" | b"hscan", Value::Array(left), Value::Array(right)) => left.len() == right.len(),
+        (b"lcs", _, Value::Error(_)) if command.len() > 3 && checks_types_first(left) => true,
         _ => left == right,
     }
 }

@@ -83,7 +83,15 @@ fn a_field_named_twice_counts_once() {
 #[test]
 fn a_transaction_that_cannot_be_served_executes_nothing() {
     let mut node = Clients::new(4);
+    let long = "x".repeat(40_000);
     for (command, error) in [
+        (
+            format!("HSET {{a}}h {long} v").as_str(),
+            "-ERR hash field exceeds maximum allowed size (32768 bytes)",
+        ),
+        (format!("SET {{a}}{long} v").as_str(), "-ERR key exceeds maximum allowed size (32768 bytes)"),
+        ("SELECT 1", "-ERR DB index is out of range"),
+        ("COPY a {a}2 DB 1", "-ERR DB index is out of range"),
         ("SET b 1", CROSS_SLOT),
         ("DBSIZE", "-ERR Command not allowed inside a transaction"),
         (
@@ -98,6 +106,45 @@ fn a_transaction_that_cannot_be_served_executes_nothing() {
     }
     // A client that ignores the error of its WATCH must not commit without the guard.
     node.check(0, "WATCH a b, MULTI, SET a 1, EXEC, EXISTS a", &format!("{CROSS_SLOT} +OK +QUEUED *-1 :0"));
+    // A connection pool may hand the connection on without UNWATCH.
+    node.check(0, "WATCH a b, MULTI, SET c 1, EXEC", &format!("{CROSS_SLOT} +OK +QUEUED *-1"));
+    node.check(0, "MULTI, SET c 1, EXEC", "+OK +QUEUED *1 +OK");
+}
+
+/// A client that pipelines by itself may send its read before the WATCH is answered.
+#[test]
+fn a_read_after_watch_never_returns_an_older_value() {
+    let Clients { mut node, clients: [watcher, other] } = Clients::new(1);
+    let mut rng = fastrand::Rng::with_seed(seed(603));
+    let mut lines = |node: &mut Node, client, count: usize| {
+        let has_all =
+            |node: &mut Node| node.received(client).iter().filter(|&&byte| byte == b'\n').count() >= count;
+        assert!(node.run_until(MILLIS, has_all));
+        let text = String::from_utf8_lossy(node.received(client)).into_owned();
+        (0..rng.u32(..4)).for_each(|_| assert!(node.step()));
+        text.lines().map(str::to_owned).collect::<Vec<_>>()
+    };
+    expect(&mut node, other, &words("SET k 0"), "+OK\r\n");
+    let (rounds, mut commits) = (300, 0);
+    for _ in 0..rounds {
+        node.send(watcher, &words("SET x 1"));
+        lines(&mut node, watcher, 0);
+        node.send(other, &words("INCR k"));
+        lines(&mut node, watcher, 0);
+        node.send(watcher, &words("WATCH k"));
+        lines(&mut node, watcher, 1);
+        node.send(watcher, &words("GET k"));
+        let value: u32 = lines(&mut node, watcher, 4)[3].parse().expect("a number");
+        node.send(watcher, &["MULTI", &format!("SET k {}", value + 1), "EXEC"].map(words).concat());
+        if lines(&mut node, watcher, 7)[6] == "*1" {
+            commits += 1;
+        }
+        lines(&mut node, other, 1);
+        node.run_until(5, |_| false);
+        [watcher, other].into_iter().for_each(|client| drop(node.take_received(client)));
+    }
+    assert!(commits > 0);
+    expect(&mut node, other, &words("INCRBY k 0"), &format!(":{}\r\n", rounds + commits));
 }
 
 #[test]

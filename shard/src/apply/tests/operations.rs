@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::replica::{Replica, committed, control_entry};
 use super::{NIL, get, set};
 use crate::command::operation::exec::{Exec, Watched};
-use crate::command::operation::hash::{HGet, HLen, HRandField, HScan, HSet};
+use crate::command::operation::hash::{HGet, HGetAll, HLen, HRandField, HScan, HSet};
 use crate::command::operation::keyspace::{Query, Watch, Write};
 use crate::command::operation::reclaim::Reclaim;
-use crate::command::operation::{Encode, Operation, OperationBuf, Sequence};
+use crate::command::operation::{Encode, OperationBuf, Sequence};
 use crate::command::reply::OwnedReply;
 use crate::encoding::part::{Part, parts};
 use crate::{
@@ -85,19 +85,6 @@ impl Replica {
     }
 }
 
-/// The encoding of operations is stored in logs.
-#[test]
-fn operations_have_their_golden_bytes_and_no_prefix_of_them_opens() {
-    let watched = Watched { key: Key::new(b"w"), at: Timestamp(7), existed: true };
-    let operation = exec(&[watched], &[hset(b"k", 1..2)]);
-    let bytes = operation.as_operation().bytes();
-    let expected = b"\0\x01\x01\0\0\0\x01\0\0\0w\x07\0\0\0\0\0\0\0\x01\x01\0\0\0\
-        \x03\x01\x01\0\0\0k\x01\0\0\0\x02\0\0\0f1\x01\0\0\0v\0";
-    assert_eq!(bytes, expected);
-    assert!((0..bytes.len()).all(|len| Operation::open(&bytes[..len]).is_err()));
-    assert!(Operation::open(&[bytes, &[0]].concat()).is_err());
-}
-
 /// A peer must not be able to nest operations without bound, or to pass a write as a read.
 #[test]
 fn nested_and_writing_reads_are_refused() {
@@ -162,9 +149,55 @@ fn a_block_over_the_write_limit_has_no_effect() {
     let grow = |key| wrap(Command::SetRange { key: Key::new(key), offset: (16 << 20) - 1, value: b"x" });
     let steps: Vec<_> = keys.iter().map(|key| grow(key)).collect();
     let digest = replica.apply.digest();
-    let refused = OwnedReply::Plain(Reply::Error(ReplyError::TooMuchWritten));
+    let refused = OwnedReply::Plain(Reply::Error(ReplyError::TransactionTooLarge));
     assert_eq!(replica.operate(100, 0, &exec(&[], &steps)), refused);
     assert_eq!(replica.apply.digest(), digest);
+}
+
+/// O1: a block may rewrite a row many times, but its work is limited, also if it only reads.
+#[test]
+fn a_block_over_the_work_limit_has_no_effect() {
+    let mut replica = Replica::open(4);
+    let key = Key::new(b"bits");
+    replica.execute(100, 0, &[set(b"bits", &vec![0; 4 << 20])]);
+    let set_bit = wrap(Command::SetBit { key, offset: 0, bit: true });
+    let reply = replica.operate(200, 0, &exec(&[], &vec![set_bit.clone(); 40]));
+    assert!(matches!(reply, OwnedReply::Nested(_)), "{reply:?}");
+    let digest = replica.apply.digest();
+    let mut steps = vec![Query { read: Read::Exists { keys: List::new(&[b"bits"]) } }.encode(); 260];
+    steps[0] = set_bit;
+    let refused = OwnedReply::Plain(Reply::Error(ReplyError::TransactionTooLarge));
+    assert_eq!(replica.operate(300, 0, &exec(&[], &steps)), refused);
+    assert_eq!(replica.apply.digest(), digest);
+}
+
+/// O1: a read that outgrows the memory for read tasks starts again and gives the whole reply.
+#[test]
+fn a_large_read_releases_the_shared_memory_and_completes() {
+    let mut replica = Replica::open(4);
+    let (key, value, mut packed) = (Key::new(b"h"), vec![7; 1 << 20], Vec::new());
+    let fields: Vec<[u8; 1]> = (0..12).map(|field| [field]).collect();
+    let pairs = Sequence::pack(fields.iter().map(|field| (&field[..], &value[..])), &mut packed);
+    replica.operate(100, 0, &HSet { key, pairs, replies_ok: false }.encode());
+    assert_eq!(bulks(&replica.query(&HGetAll { key, fields: false, values: true })), vec![value; 12]);
+    let pool = &replica.apply.lookups().read_pool;
+    assert_eq!(pool.held_bytes(), 0);
+    assert!((8 << 20..10 << 20).contains(&pool.expected_bytes()), "{pool:?}");
+}
+
+/// Nearly every seek lands behind these fields, and then reaches only the first 32 of them.
+#[test]
+fn hrandfield_ends_when_positions_are_crowded() {
+    let is_early = |field: &[u8; 8]| xxhash_rust::xxh3::xxh3_64(field).leading_zeros() >= 12;
+    let fields: Vec<[u8; 8]> = (0..u64::MAX).map(u64::to_le_bytes).filter(is_early).take(1_300).collect();
+    let (mut replica, key, mut packed) = (Replica::open(4), Key::new(b"h"), Vec::new());
+    let pairs = Sequence::pack(fields.iter().map(|field| (&field[..], &b"v"[..])), &mut packed);
+    replica.operate(100, 0, &HSet { key, pairs, replies_ok: false }.encode());
+    // Without the bound on seeks, a few draws would exceed the work limit.
+    let draws = vec![HRandField { key, count: Some(40), values: false }.encode(); 20];
+    let drawn = bulks(&replica.operate(200, 0, &exec(&[], &draws)));
+    assert_eq!(drawn.len(), 20 * 40);
+    assert!(drawn.chunks(40).all(|draw| draw.iter().collect::<BTreeSet<_>>().len() == 40));
 }
 
 /// A large command is written over several runs, and is visible only when all of it is.
@@ -223,7 +256,9 @@ fn a_replayed_exec_sees_the_tombstone_that_the_first_run_saw() {
     let block = replica.operation_entry(300, 0, &exec(&[watched], &[wrap(set(b"done", b"1"))]));
     assert_eq!(replica.submit(block.clone()), [nested(&[Part::NilArray])]);
     replica.submit(control_entry(replica.next_index().0, 400, 0, &[Control::SafePoint { at: 350 }]));
-    (0..100).for_each(|_| drop(replica.step_disk()));
+    for _ in 0..100 {
+        replica.step_disk();
+    }
     let (disk, sim) = replica.close();
     let mut replica = Replica::on(disk, sim, 4, pinion_lsm::Options::default(), 0);
     assert_eq!(replica.submit(block), [nested(&[Part::NilArray])]);

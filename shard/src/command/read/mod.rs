@@ -30,6 +30,7 @@ use crate::encoding::batch::EXEC_LEVEL;
 use crate::encoding::key::{REDIS_KEYSPACE, RowKind};
 use crate::encoding::part::{array_items, reply_of};
 use crate::encoding::row::{Row, RowError};
+use crate::limits::READ_TASK_BYTES_MAX;
 use crate::{Key, ObjectField, Read, Replies, Reply, ReplyError, ReplyTo, Timestamp, TypeFilter, ValueType};
 
 /// A read whose key is encoded and whose memory is asked for. Prepare all reads of a turn, touch all until
@@ -82,7 +83,7 @@ impl PendingRead {
             match tx.run(Program::Read(read)).await {
                 Ok(outcome) => Ok(owned_reply(&read, outcome.reply)),
                 Err(Interrupt::Failed(failure)) => Err(failure),
-                Err(other) => unreachable!("{other:?} in a task without a reservation"),
+                Err(other) => unreachable!("{other:?} in the task of a read"),
             }
         })
     }
@@ -253,7 +254,10 @@ impl Apply {
                 None => out.reply(to, reply_of(&outcome.reply)),
             },
             Err(Interrupt::Failed(failure)) => return Some(PendingRead::failed(failure)),
-            Err(_) => return Some(PendingRead::transaction(Tx::pinned(context(), None), read)),
+            Err(_) => {
+                let reservation = self.lookups().read_pool.reserve(READ_TASK_BYTES_MAX);
+                return Some(PendingRead::transaction(Tx::pinned(context(), Some(reservation)), read));
+            }
         }
         None
     }

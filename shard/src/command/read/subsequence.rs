@@ -8,7 +8,7 @@
 //! | bound | |
 //! |---|---|
 //! | work | `(a + 1) * (b + 1)` numbers of 4 bytes fit the 512 MiB of the oracle; both strings fit [`LCS_BYTES_MAX`] |
-//! | memory | one bit a number, so 16 MiB (32 when one string is very short), for one request of a core at a time |
+//! | memory | one bit a number, so 16 MiB (32 when one string is very short), for one read of a core at a time, and for one logged MULTI block of each group |
 //! | time in a turn | rows are computed in slices, between which others get their turn |
 
 use pinion_wal::task::Spawner;
@@ -42,13 +42,7 @@ pub(crate) async fn longest_common_subsequence(tx: &mut Tx, keys: List<'_>, answ
     let reply = if common.is_short() {
         common.find()
     } else {
-        let spawner = tx.long_work()?;
-        // A logged command must not be refused for the load of one replica.
-        let _turn = match tx.context().is_logged {
-            true => tx.reserve(common.numbers() / 8).map(|()| None)?,
-            false => Some(spawner.alone().await.ok_or(ReplyError::Overloaded)?),
-        };
-        common.find_slowly(&spawner).await
+        common.find_slowly(&tx.long_work(common.numbers() / 8).await?).await
     };
     tx.forward(match &reply {
         OwnedReply::Plain(reply) => *reply,

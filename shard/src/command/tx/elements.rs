@@ -63,10 +63,10 @@ impl Tx {
         if self.is_new(elements) && self.overlay.get(&row).is_none() {
             return self.pace().await.map(|()| None);
         }
-        Ok(match self.version(&row, usize::MAX).await? {
-            Some((_, OwnedCell::Inline(cell))) => Some(cell),
-            Some((_, OwnedCell::Tombstone)) | None => None,
-        })
+        let stored = self.version(&row, usize::MAX).await?;
+        let Some(OwnedCell::Inline(cell)) = stored.map(|stored| stored.cell) else { return Ok(None) };
+        self.processed_bytes += cell.len();
+        Ok(Some(cell))
     }
 
     /// Writes an element row. The command must also write the metadata row, which WATCH checks.
@@ -114,6 +114,7 @@ impl Scan {
             }
         };
         let Bound::Excluded(row) = &self.position else { unreachable!("the loop has set it") };
+        tx.processed_bytes += row.len() + cell.len();
         Ok(Some((&row[self.prefix.len()..], cell)))
     }
 

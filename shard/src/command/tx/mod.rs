@@ -24,8 +24,8 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 
 use pinion_lsm::{ReadError, Tree, View};
-use pinion_wal::task::Spawner;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use pinion_wal::task::{Spawner, Turn};
+use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use elements::{Elements, Scan};
 pub(crate) use overlay::Overlay;
@@ -132,6 +132,7 @@ enum Source {
 /// A point to which a failed command returns.
 pub(crate) struct Savepoint {
     reply_len: usize,
+    written_bytes: usize,
 }
 
 /// The reads, writes and reply of one command or one MULTI block.
@@ -142,8 +143,13 @@ pub(crate) struct Tx {
     overlay: Overlay,
     reply: Vec<u8>,
     reservation: Option<Reservation>,
-    /// Bytes of rows written so far, including those that were overwritten or undone.
+    /// Held by a read that needs much memory, so that a core runs one of them at a time.
+    turn: Option<Turn>,
+    /// At least the bytes of the rows in the overlay.
     written_bytes: usize,
+    /// Bytes of existing rows read and of rows written so far. Deleted rows count nothing, because
+    /// replicas compact them at different times.
+    processed_bytes: usize,
     /// Bytes of values in the reply.
     value_bytes: usize,
     /// Rows read or written so far.
@@ -163,7 +169,9 @@ impl Tx {
             overlay: Overlay::default(),
             reply: Vec::new(),
             reservation,
+            turn: None,
             written_bytes: 0,
+            processed_bytes: 0,
             value_bytes: 0,
             rows: 0,
             draws: 0,
@@ -192,7 +200,19 @@ impl Tx {
 
     /// Runs a program. A program that fails writes nothing and replies with its error.
     pub async fn run(mut self, program: Program<'_>) -> Result<Outcome, Interrupt> {
-        match program.run(&mut self).await {
+        let result = loop {
+            match program.run(&mut self).await {
+                // A read starts again on the same view, without a reservation, once its turn has come.
+                Err(Stop::Interrupt(Interrupt::NoRoom)) if !self.context.is_logged => {
+                    self = Self { turn: self.turn, ..Self::new(self.context, self.source, None) };
+                    if let Err(overloaded) = self.take_turn().await {
+                        break Err(overloaded);
+                    }
+                }
+                result => break result,
+            }
+        };
+        match result {
             Ok(()) => {}
             Err(Stop::Interrupt(interrupt)) => return Err(interrupt),
             Err(Stop::Error(error) | Stop::Limit(error)) => {
@@ -217,13 +237,20 @@ impl Tx {
     /// Begins a command whose failure must not undo earlier commands. Savepoints do not nest.
     pub fn savepoint(&mut self) -> Savepoint {
         self.overlay.savepoint();
-        Savepoint { reply_len: self.reply.len() }
+        Savepoint { reply_len: self.reply.len(), written_bytes: self.written_bytes }
     }
 
     /// Ends the command that began at `savepoint`. If it failed, its error replaces its effects.
+    /// Fails if the commands so far have done more work than a MULTI block may.
     pub fn conclude(&mut self, savepoint: &Savepoint, result: Done) -> Done {
+        let ExecLimits { row_work_bytes, work_bytes_max, .. } = self.limits;
+        let is_complete = matches!(result, Ok(()) | Err(Stop::Error(_)));
+        if is_complete && self.processed_bytes + self.rows * row_work_bytes > work_bytes_max {
+            return Err(Stop::Limit(ReplyError::TransactionTooLarge));
+        }
         let Err(Stop::Error(error)) = result else { return result };
         self.overlay.roll_back();
+        self.written_bytes = savepoint.written_bytes;
         self.reply.truncate(savepoint.reply_len);
         self.reply(Part::Error(error))
     }
@@ -269,9 +296,21 @@ impl Tx {
         Ok(())
     }
 
-    /// Moves the program to a task before long work, and returns the spawner to pace it with.
-    pub fn long_work(&self) -> Done<Spawner> {
-        self.view().map(|_| self.context.spawner.clone())
+    /// Prepares a long computation over `bytes` of memory, and returns the spawner to pace it with.
+    pub async fn long_work(&mut self, bytes: usize) -> Done<Spawner> {
+        self.view()?;
+        self.processed_bytes += bytes;
+        // A logged command must not be refused for the load of one replica.
+        if self.context.is_logged { self.reserve(bytes) } else { self.take_turn().await }?;
+        Ok(self.context.spawner.clone())
+    }
+
+    /// Waits until no other read of this core needs much memory. Fails if too many are waiting.
+    async fn take_turn(&mut self) -> Done {
+        if self.turn.is_none() {
+            self.turn = Some(self.context.spawner.alone().await.ok_or(Stop::Limit(ReplyError::Overloaded))?);
+        }
+        Ok(())
     }
 
     fn view(&self) -> Done<&View> {
@@ -284,7 +323,7 @@ impl Tx {
     /// Returns a pseudo-random number below `bound`. Every replica draws the same sequence.
     pub fn random_below(&mut self, bound: u64) -> u64 {
         self.draws += 1;
-        let random = xxh3_64_with_seed(&self.draws.to_le_bytes(), self.context.seed);
+        let random = xxh3_64([self.context.seed, self.draws].map(u64::to_le_bytes).as_flattened());
         ((u128::from(random) * u128::from(bound)) >> 64) as u64
     }
 
@@ -294,10 +333,13 @@ impl Tx {
     }
 
     fn write(&mut self, row: Vec<u8>, cell: Option<Vec<u8>>) -> Done {
-        let bytes = self.limits.row_overhead_bytes + row.len() + cell.as_ref().map_or(0, Vec::len);
-        self.written_bytes += bytes;
+        let size =
+            |cell: Option<&[u8]>| self.limits.row_overhead_bytes + row.len() + cell.map_or(0, <[u8]>::len);
+        let (bytes, replaced) = (size(cell.as_deref()), self.overlay.get(&row).map_or(0, size));
+        self.processed_bytes += bytes;
+        self.written_bytes = self.written_bytes + bytes - replaced;
         if self.written_bytes > self.limits.written_bytes_max {
-            return Err(Stop::Limit(ReplyError::TooMuchWritten));
+            return Err(Stop::Limit(ReplyError::TransactionTooLarge));
         }
         self.overlay.insert(row, cell);
         self.reserve(bytes)

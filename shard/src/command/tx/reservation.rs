@@ -1,10 +1,10 @@
-//! Memory accounting for transactions whose outcomes wait to be applied.
+//! Memory accounting for transactions that run as tasks or wait to be applied.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 /// The bytes that a set of transactions holds.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Pool {
     held_bytes: Cell<usize>,
     /// The size of the largest recent reservation. It decays with each one that ends.

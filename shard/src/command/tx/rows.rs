@@ -9,7 +9,21 @@ use crate::limits::READ_ROWS_IN_FLIGHT;
 use crate::{Key, RowKey, RowKind, Timestamp};
 
 /// The newest version of a row, if there is one.
-pub(super) type Version = Option<(Timestamp, OwnedCell)>;
+pub(super) type Version = Option<Stored>;
+
+pub(super) struct Stored {
+    at: Timestamp,
+    /// The cell, or as much of it as was asked for.
+    pub cell: OwnedCell,
+    /// The length of the whole cell.
+    bytes: usize,
+}
+
+impl From<(Timestamp, OwnedCell)> for Stored {
+    fn from((at, cell): (Timestamp, OwnedCell)) -> Self {
+        Self { at, bytes: cell.borrow().bytes().len(), cell }
+    }
+}
 
 /// How much of a row's value a command looks at. The rest may be missing from what it is given.
 #[derive(Clone, Copy)]
@@ -43,13 +57,15 @@ pub(crate) struct Found {
 impl Found {
     /// The timestamp of the last write to the key, including a deletion that is still stored.
     pub fn written_at(&self) -> Option<Timestamp> {
-        self.version.as_ref().map(|(at, _)| *at)
+        self.version.as_ref().map(|stored| stored.at)
     }
 
     /// The row, even if it has expired.
     pub fn stored(&self) -> Done<Option<Row<'_>>> {
         match &self.version {
-            Some((at, OwnedCell::Inline(cell))) if *at >= self.floor => Ok(Some(Row::decode(cell)?)),
+            Some(Stored { at, cell: OwnedCell::Inline(cell), .. }) if *at >= self.floor => {
+                Ok(Some(Row::decode(cell)?))
+            }
             _ => Ok(None),
         }
     }
@@ -63,7 +79,7 @@ impl Found {
 /// A row that is in memory, or that a task is reading.
 enum Lookup {
     Ready(Version),
-    Reading(Join<Result<Version, ReadError>>),
+    Reading(Join<Result<Option<(Timestamp, OwnedCell)>, ReadError>>),
 }
 
 impl Tx {
@@ -75,8 +91,11 @@ impl Tx {
     /// at most `bytes_max` bytes of the cell.
     fn peek(&self, row: &[u8], bytes_max: usize) -> Done<Result<Version, Probe>> {
         let own = |at, cell: Cell<'_>| match cell {
-            Cell::Inline(bytes) => (at, Cell::Inline(&bytes[..bytes.len().min(bytes_max)]).to_owned()),
-            Cell::Tombstone => (at, OwnedCell::Tombstone),
+            Cell::Inline(whole) => {
+                let cell = Cell::Inline(&whole[..whole.len().min(bytes_max)]).to_owned();
+                Stored { at, cell, bytes: whole.len() }
+            }
+            Cell::Tombstone => (at, OwnedCell::Tombstone).into(),
         };
         if let Some(cell) = self.overlay.get(row) {
             return Ok(Ok(Some(own(self.context.env.at, cell.map_or(Cell::Tombstone, Cell::Inline)))));
@@ -97,11 +116,12 @@ impl Tx {
     }
 
     /// Accounts for a row that came from the disk.
-    fn fetched(&mut self, version: Version) -> Done<Version> {
+    fn fetched(&mut self, row: Option<(Timestamp, OwnedCell)>) -> Done<Version> {
+        let version = row.map(Stored::from);
         if self.context.is_logged {
             self.context.lookups.fetched.update(|rows| rows + 1);
         }
-        self.reserve(version.as_ref().map_or(0, |(_, cell)| cell.borrow().bytes().len()))?;
+        self.reserve(version.as_ref().map_or(0, |stored| stored.bytes))?;
         Ok(version)
     }
 
@@ -118,9 +138,10 @@ impl Tx {
         }
     }
 
-    fn found(&self, key: &Key<'_>, version: Version) -> Found {
+    fn found(&mut self, key: &Key<'_>, version: Version) -> Found {
         let env = &self.context.env;
         let floor = self.context.marks.floor(env.keyspace.id, key.slot(), self.context.visible_at());
+        self.processed_bytes += version.as_ref().filter(|row| row.at >= floor).map_or(0, |row| row.bytes);
         Found { version, floor, time_ms: env.time_ms }
     }
 

@@ -241,7 +241,7 @@ fn elections_depend_on_the_seed_alone() {
     let other_thread = std::thread::scope(|scope| scope.spawn(|| transcript(seed)).join().unwrap());
     assert_eq!(mine, other_thread);
     let child = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "node::tests::elections_depend_on_the_seed_alone", "--nocapture"])
+        .args(["--exact", "consensus::node::tests::elections_depend_on_the_seed_alone", "--nocapture"])
         .env(CHILD, "1")
         .env("PINION_SEED", seed.to_string())
         .output()

@@ -46,6 +46,18 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         ..EMPTY
     },
     Spec {
+        name: "pinion|help",
+        arity: 2,
+        flags: "loading stale",
+        categories: "@slow",
+        group: "server",
+        since: "0.1.0",
+        summary: "List the subcommands",
+        complexity: "O(1)",
+        parse: |_| Ok(Action::Local(crate::command::Local::PinionHelp)),
+        ..EMPTY
+    },
+    Spec {
         name: "pinion|latency",
         arity: -2,
         flags: "admin loading stale",

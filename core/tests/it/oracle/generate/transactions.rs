@@ -12,10 +12,20 @@ impl Generator {
         let mut commands = Vec::new();
         for _ in 0..self.below(3) {
             let keys: Request = (0..1 + self.below(2)).map(|_| self.near_key()).collect();
-            commands.push([words("watch"), keys].concat());
-            for _ in 0..self.below(3) {
-                commands.push(self.in_one_slot());
+            // Pinion counts the background removal of an expired key as a change. SETNX replaces such a key.
+            for key in &keys {
+                commands.push([words("setnx"), vec![key.clone(), self.value()]].concat());
+                if self.one_in(3) {
+                    commands.push([words("del"), vec![key.clone()]].concat());
+                }
             }
+            commands.push([words("watch"), keys].concat());
+            // It also counts these commands as a change if they leave a missing key missing.
+            let is_exact = |command: &Request| {
+                ![&b"bitop"[..], b"RESTORE", b"restore-asking"].contains(&&command[0][..])
+            };
+            let count = self.below(3);
+            commands.extend(std::iter::repeat_with(|| self.in_one_slot()).filter(is_exact).take(count));
         }
         if self.one_in(10) {
             commands.push(self.of_lines(&["unwatch", "exec", "discard", "watch", "unwatch x", "multi x"]));

@@ -38,8 +38,13 @@ pub(super) async fn hrandfield(tx: &mut Tx, HRandField { key, count, values }: H
         return in_one_pass(tx, &hash, wanted, distinct, values).await;
     }
     let (mut seen, mut left) = (BTreeSet::new(), wanted);
+    // Seeks may never reach some fields if their positions are crowded. A scan then supplies the rest.
+    let (mut seeks, mut scan) = (0..4 * wanted + 64, hash.entries(tx, 0)?);
     while left > 0 {
-        let entry = by_seeking(tx, &hash).await?;
+        let entry = match seeks.next() {
+            Some(_) => by_seeking(tx, &hash).await?,
+            None => scan.next(tx).await?.ok_or_else(miscounted)?,
+        };
         if !distinct || seen.insert(entry.field.clone()) {
             reply(tx, &entry, values)?;
             left -= 1;
