@@ -7,9 +7,10 @@ use pinion_wal::disk::sim::SimDisk;
 
 use super::disturb::{Schedule, WallClock};
 use super::linear::{self, Act, Operation};
-use super::session::{Histories, Moment, SHARED_KEYS, Session, command, number_of};
+use super::session::{Histories, Moment, SHARED_KEYS, Session, command, number_of, shared_key};
 use super::{Counts, Plan};
 use crate::client::Value;
+use crate::torture::mirror;
 
 /// A node that has not answered after this much virtual time has failed, in milliseconds.
 const ANSWER_MS_MAX: u64 = 6_000;
@@ -150,15 +151,14 @@ impl<'a, M: Machine> Life<'a, M> {
             session.check(&replies).map_err(|broken| broken.0)?;
         }
         for key in 0..SHARED_KEYS {
-            let mut request = Vec::new();
-            command(&mut request, &[b"GET", format!("shared:{key}").as_bytes()]);
-            command(&mut request, &[b"GET", format!("counter:{key}").as_bytes()]);
+            let reads = shared_key(key).read().and(&[b"GET", format!("counter:{key}").as_bytes()]);
             let begun = self.moment().nanos;
-            let Some(replies) = self.ask_until_read(&mut line, &request, 2)? else { return Ok(false) };
-            let value = number_of(&replies[0]).map_err(|broken| broken.0)?;
+            let replies = self.ask_until_read(&mut line, &reads.bytes, reads.replies)?;
+            let Some([register @ .., counter]) = replies.as_deref() else { return Ok(false) };
+            let value = number_of(&mirror::outcome(register)?)?;
             let ended = Some(self.moment().nanos);
             histories.registers[key].push(Operation { act: Act::Read(value), begun, ended });
-            let sum = number_of(&replies[1]).map_err(|broken| broken.0)? as i64;
+            let sum = number_of(counter)? as i64;
             let outcome = linear::check_counter(&histories.counters[key], sum);
             outcome.map_err(|what| format!("counter:{key}: {what}"))?;
         }

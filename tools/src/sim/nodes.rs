@@ -4,6 +4,9 @@
 //! of cores now and then. Judged are: after every turn, what must hold among replicas; every command is answered or its connection ends,
 //! within a bound; what was answered can be explained by one order of all operations on a key ([`linear`]); timestamps of SETs follow real time across keys; and when the faults are over, all nodes answer alike and have equal
 //! rows.
+//!
+//! Half of the registers are written and read by transactions over a string and a hash. Half of the counters are hash fields.
+//! Clients increment a counter either with one command or with WATCH, a read and a transaction.
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_shard::Timestamp;
@@ -14,9 +17,10 @@ use pinion_wal::Mono;
 
 use super::linear::{self, Act, Increment, Operation};
 use super::patient::Patient;
-use super::session::{command, number_of};
+use super::session::{number_of, shared_key};
 use super::watch::Watch;
 use crate::client::Value;
+use crate::torture::mirror::{self, Requests};
 
 /// Keys of each kind.
 const KEYS: usize = 4;
@@ -40,6 +44,45 @@ enum Asked {
     Register(usize, usize, Timestamp),
     /// The increment with this number of a counter.
     Counter(usize, usize),
+    /// WATCH and a read of a counter.
+    Watched(usize),
+    /// The transaction that sets a watched counter: the counter, the number of the increment, and the sum.
+    Swap(usize, usize, i64),
+    /// UNWATCH.
+    Unwatched,
+}
+
+/// A command on a counter. Every other counter is a hash field.
+fn on_counter(
+    requests: Requests,
+    key: usize,
+    [on_string, on_hash]: [&str; 2],
+    argument: Option<&str>,
+) -> Requests {
+    let name = counter_name(key);
+    let words = if key % 2 == 1 { vec![on_hash, &name, "sum"] } else { vec![on_string, &name] };
+    requests.and(&words.into_iter().chain(argument).map(str::as_bytes).collect::<Vec<_>>())
+}
+
+fn counter_name(key: usize) -> String {
+    format!("counter:{key}")
+}
+
+fn read_counter(requests: Requests, key: usize) -> Requests {
+    on_counter(requests, key, ["GET", "HGET"], None)
+}
+
+/// The first `count` replies in `input` and their length, once all have arrived.
+fn parse(input: &[u8], count: usize) -> Result<Option<(Vec<Value>, usize)>, String> {
+    let (mut replies, mut at) = (Vec::new(), 0);
+    while replies.len() < count {
+        let Some((reply, length)) = Value::parse(&input[at..]).map_err(|error| error.to_string())? else {
+            return Ok(None);
+        };
+        replies.push(reply);
+        at += length;
+    }
+    Ok(Some((replies, at)))
 }
 
 struct Client {
@@ -47,6 +90,8 @@ struct Client {
     input: Vec<u8>,
     /// Since when, and for how long its node had stood still by then.
     asked: Option<(Asked, Mono, u64)>,
+    /// The number of replies that it waits for.
+    replies: usize,
 }
 
 struct Run {
@@ -168,11 +213,19 @@ impl Run {
                     continue;
                 }
             }
-            let reply = Value::parse(&client.input).map_err(|error| error.to_string())?;
-            if let Some((reply, length)) = reply {
+            if let Some((replies, length)) = parse(&client.input, client.replies)? {
                 client.input.drain(..length);
-                let (asked, ..) = client.asked.take().ok_or_else(|| format!("nobody asked for {reply:?}"))?;
-                self.answered(asked, &reply, now)?;
+                client.replies = 1;
+                let (asked, ..) =
+                    client.asked.take().ok_or_else(|| format!("nobody asked for {replies:?}"))?;
+                match (asked, replies.as_slice()) {
+                    (Asked::Watched(key), replies) => self.swap(at, key, replies, now)?,
+                    // A watched counter has changed, so the transaction had no effect.
+                    (Asked::Swap(key, number, _), [.., Value::Array(steps)]) if steps.is_empty() => {
+                        self.counters[key][number].begun = u64::MAX;
+                    }
+                    _ => self.answered(asked, &mirror::outcome(&replies)?, now)?,
+                }
             } else if let Some((asked, since, _)) = client.asked.filter(|_| is_overdue) {
                 let line = client.line;
                 return Err(format!(
@@ -198,33 +251,58 @@ impl Run {
         {
             let core = self.rng.usize(..running.machines().count());
             let line = self.patient.cluster.connect(node, core);
-            self.clients.push(Client { line, input: Vec::new(), asked: None });
+            self.clients.push(Client { line, input: Vec::new(), asked: None, replies: 1 });
         }
         let idle: Vec<usize> =
             (0..self.clients.len()).filter(|&at| self.clients[at].asked.is_none()).collect();
         let Some(&at) = idle.get(self.rng.usize(..idle.len().max(1))) else { return };
-        let (key, mut request) = (self.rng.usize(..KEYS), Vec::new());
-        let asked = match self.rng.u8(..3) {
-            0 => {
+        let key = self.rng.usize(..KEYS);
+        let (requests, asked) = match self.rng.u8(..9) {
+            0..3 => {
                 let value = self.next_value;
                 self.next_value += 1;
-                let [name, text] = [format!("shared:{key}"), self.text_of(value)];
-                command(&mut request, &[b"SET", name.as_bytes(), text.as_bytes()]);
-                self.begin(key, Act::Write(value), now)
+                let requests = shared_key(key).write(Some(self.text_of(value).as_bytes()));
+                (requests, self.begin(key, Act::Write(value), now))
             }
-            1 => {
-                command(&mut request, &[b"GET", format!("shared:{key}").as_bytes()]);
-                self.begin(key, Act::Read(0), now)
+            3..6 => (shared_key(key).read(), self.begin(key, Act::Read(0), now)),
+            6 => {
+                let watch = Requests::of(&[b"WATCH", counter_name(key).as_bytes()]);
+                (read_counter(watch, key), Asked::Watched(key))
             }
             _ => {
-                command(&mut request, &[b"INCR", format!("counter:{key}").as_bytes()]);
-                self.counters[key].push(Increment { begun: now.0, ended: None });
-                Asked::Counter(key, self.counters[key].len() - 1)
+                let increment = on_counter(Requests::default(), key, ["INCRBY", "HINCRBY"], Some("1"));
+                (increment, Asked::Counter(key, self.begin_increment(key, now)))
             }
         };
         self.report.operations += 1;
-        self.clients[at].asked = Some((asked, now, self.patient.paused_ms[self.clients[at].line.node]));
-        self.patient.cluster.send(self.clients[at].line, &request);
+        self.send(at, &requests, asked, now);
+    }
+
+    fn send(&mut self, at: usize, requests: &Requests, asked: Asked, now: Mono) {
+        let client = &mut self.clients[at];
+        client.asked = Some((asked, now, self.patient.paused_ms[client.line.node]));
+        client.replies = requests.replies;
+        self.patient.cluster.send(client.line, &requests.bytes);
+    }
+
+    fn begin_increment(&mut self, key: usize, now: Mono) -> usize {
+        self.counters[key].push(Increment { begun: now.0, ended: None });
+        self.counters[key].len() - 1
+    }
+
+    /// Continues an optimistic increment after its WATCH and its read.
+    ///
+    /// The transaction is sent even if the WATCH has failed. The server must then refuse to commit it.
+    fn swap(&mut self, at: usize, key: usize, replies: &[Value], now: Mono) -> Result<(), String> {
+        let Some(read @ Value::Bulk(_)) = replies.last() else {
+            self.send(at, &Requests::of(&[b"UNWATCH"]), Asked::Unwatched, now);
+            return replies.iter().try_for_each(|reply| self.answered(Asked::Unwatched, reply, now));
+        };
+        let sum = number_of(read)? as i64 + 1;
+        let set = on_counter(Requests::of(&[b"MULTI"]), key, ["SET", "HSET"], Some(&sum.to_string()));
+        let asked = Asked::Swap(key, self.begin_increment(key, now), sum);
+        self.send(at, &set.and(&[b"EXEC"]), asked, now);
+        Ok(())
     }
 
     /// Its digits, behind zeros if it is long.
@@ -247,8 +325,9 @@ impl Run {
             Value::Error(text) => return Err(format!("{asked:?} was answered {text}")),
             value => Some(value),
         };
-        self.report.done += u64::from(outcome.is_some());
+        self.report.done += u64::from(outcome.is_some() && !matches!(asked, Asked::Unwatched));
         match (asked, outcome) {
+            (Asked::Unwatched, _) => {}
             (Asked::Register(key, number, after), outcome) => {
                 let operation = &mut self.registers[key][number];
                 match outcome {
@@ -263,11 +342,14 @@ impl Run {
                     None => operation.act = Act::Read(0),
                 }
             }
-            (Asked::Counter(key, number), Some(Value::Int(sum))) => {
-                self.counters[key][number].ended = Some((now.0, *sum));
+            (Asked::Counter(key, number), Some(&Value::Int(sum)))
+            | (Asked::Swap(key, number, sum), Some(_)) => {
+                self.counters[key][number].ended = Some((now.0, sum));
             }
-            (Asked::Counter(key, number), None) => self.counters[key][number].begun = u64::MAX,
-            (asked, Some(other)) => return Err(format!("{asked:?} was answered {other:?}")),
+            (Asked::Counter(key, number) | Asked::Swap(key, number, _), None) => {
+                self.counters[key][number].begun = u64::MAX;
+            }
+            (asked, other) => return Err(format!("{asked:?} was answered {other:?}")),
         }
         Ok(())
     }
@@ -326,10 +408,10 @@ impl Run {
             let line = self.patient.cluster.connect(node, 0);
             for (key, sums) in sums.iter_mut().enumerate() {
                 let begun = self.patient.cluster.now().0;
-                let value = number_of(&self.read(line, &format!("shared:{key}"))?)?;
+                let value = number_of(&self.read(line, &shared_key(key).read())?)?;
                 let ended = Some(self.patient.cluster.now().0);
                 self.registers[key].push(Operation { act: Act::Read(value), begun, ended });
-                sums.push(number_of(&self.read(line, &format!("counter:{key}"))?)? as i64);
+                sums.push(number_of(&self.read(line, &read_counter(Requests::default(), key))?)? as i64);
             }
         }
         for (key, sums) in sums.into_iter().enumerate() {
@@ -345,25 +427,28 @@ impl Run {
         Ok(())
     }
 
-    fn read(&mut self, line: ClusterClient, key: &str) -> Result<Value, String> {
+    fn read(&mut self, line: ClusterClient, requests: &Requests) -> Result<Value, String> {
         let end = self.patient.cluster.now().plus_millis(HEALED_MS);
         loop {
-            let mut request = Vec::new();
-            command(&mut request, &[b"GET", key.as_bytes()]);
-            self.patient.cluster.send(line, &request);
+            self.patient.cluster.send(line, &requests.bytes);
             let mut input = Vec::new();
             let answered = self.patient.cluster.run_until(ANSWER_MS_MAX, |cluster| {
                 input.extend(cluster.take_received(line).unwrap_or_default());
-                matches!(Value::parse(&input), Ok(Some(_)) | Err(_))
+                !matches!(parse(&input, requests.replies), Ok(None))
             });
-            let reply = Value::parse(&input).map_err(|error| error.to_string())?;
+            let reply =
+                parse(&input, requests.replies)?.map(|(replies, _)| mirror::outcome(&replies)).transpose()?;
             match reply.filter(|_| answered && self.patient.cluster.now() < end) {
-                Some((Value::Error(text), _)) if text.starts_with("TRYAGAIN") => {}
+                Some(Value::Error(text)) if text.starts_with("TRYAGAIN") => {}
                 // The read that finds damage is refused; then the group gets another leader.
-                Some((Value::Error(text), _))
-                    if text.starts_with("IOERR") && self.patient.harmed.is_some() => {}
-                Some((value, _)) => return Ok(value),
-                None => return Err(format!("GET {key} is not answered when all is well")),
+                Some(Value::Error(text)) if text.starts_with("IOERR") && self.patient.harmed.is_some() => {}
+                Some(value) => return Ok(value),
+                None => {
+                    return Err(format!(
+                        "{} is not answered when all is well",
+                        requests.bytes.escape_ascii()
+                    ));
+                }
             }
         }
     }

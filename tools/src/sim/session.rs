@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use super::disturb::PAUSE_MS_MAX;
 use super::linear::{Act, Increment, Operation};
 use crate::client::Value;
+use crate::torture::mirror::{self, RegisterKey};
 use crate::torture::model::{Broken, Register, State, describe};
 
 /// Keys of a client of its own. They share a slot, so that one command may write several.
@@ -52,8 +53,8 @@ enum Expected {
     Expiring { value: Vec<u8>, deadline_ms: u64 },
     /// A read of the key with an expiry.
     Expiry { begun: Moment },
-    /// Operation `index` of a shared register.
-    Shared { key: usize, index: usize },
+    /// Operation `index` of a shared register, which has so many replies.
+    Shared { key: usize, index: usize, replies: usize },
     /// Increment `index` of a shared counter.
     Counted { key: usize, index: usize },
 }
@@ -83,6 +84,8 @@ pub struct Session {
     expiring: Option<(Vec<u8>, u64)>,
     sequence: u64,
     waiting: VecDeque<Expected>,
+    /// The replies so far to the oldest operation.
+    partial: Vec<Value>,
     /// Keys of which a write was refused: what was sent after it may rest on it or not. The next check settles them.
     unsure: [bool; OWN_KEYS],
     /// Replies that were judged.
@@ -102,6 +105,7 @@ impl Session {
             expiring: None,
             sequence: 0,
             waiting: VecDeque::new(),
+            partial: Vec::new(),
             unsure: [false; OWN_KEYS],
             judged: 0,
             refused: 0,
@@ -138,17 +142,19 @@ impl Session {
 
     fn push_shared(&mut self, now: Moment, histories: &mut Histories, out: &mut Vec<u8>) {
         let key = self.rng.usize(0..SHARED_KEYS);
-        let name = format!("shared:{key}");
-        let act = if self.rng.bool() {
+        let (requests, act) = if self.rng.bool() {
             histories.values += 1;
-            command(out, &[b"SET", name.as_bytes(), histories.values.to_string().as_bytes()]);
-            Act::Write(histories.values)
+            (
+                shared_key(key).write(Some(histories.values.to_string().as_bytes())),
+                Act::Write(histories.values),
+            )
         } else {
-            command(out, &[b"GET", name.as_bytes()]);
-            Act::Read(0)
+            (shared_key(key).read(), Act::Read(0))
         };
+        out.extend(requests.bytes);
         histories.registers[key].push(Operation { act, begun: now.nanos, ended: None });
-        self.waiting.push_back(Expected::Shared { key, index: histories.registers[key].len() - 1 });
+        let index = histories.registers[key].len() - 1;
+        self.waiting.push_back(Expected::Shared { key, index, replies: requests.replies });
     }
 
     fn push_expiring(&mut self, now: Moment, out: &mut Vec<u8>) {
@@ -242,6 +248,12 @@ impl Session {
     /// # Errors
     /// When it cannot be.
     pub fn reply(&mut self, reply: &Value, now: Moment, histories: &mut Histories) -> Result<(), Broken> {
+        self.partial.push(reply.clone());
+        if matches!(self.waiting.front(), Some(Expected::Shared { replies, .. }) if self.partial.len() < *replies)
+        {
+            return Ok(());
+        }
+        let reply = &mirror::outcome(&std::mem::take(&mut self.partial))?;
         let Some(expected) = self.waiting.pop_front() else {
             return Err(Broken(format!("client {}: a reply to nothing: {reply:?}", self.number)));
         };
@@ -266,7 +278,7 @@ impl Session {
             (Expected::Expiry { begun }, Value::Bulk(found)) => {
                 self.judge_expiry(found.as_deref(), *begun, now)
             }
-            (Expected::Shared { key, index }, Value::Simple(_) | Value::Bulk(_)) => {
+            (Expected::Shared { key, index, .. }, Value::Simple(_) | Value::Bulk(_)) => {
                 let operation = &mut histories.registers[*key][*index];
                 operation.ended = Some(now.nanos);
                 if let Act::Read(value) = &mut operation.act {
@@ -316,6 +328,7 @@ impl Session {
             self.expiring = None;
         }
         self.waiting.clear();
+        self.partial.clear();
     }
 
     /// The commands that read every key of its own, for a check.
@@ -364,6 +377,11 @@ impl Session {
         }
         Ok(refused)
     }
+}
+
+/// A shared register. Every other one is written and read by transactions over a string and a hash.
+pub(super) fn shared_key(key: usize) -> RegisterKey {
+    RegisterKey { name: format!("shared:{key}"), is_mirrored: key % 2 == 1 }
 }
 
 /// The error in a reply, when it says that what is asked for is damaged.

@@ -8,6 +8,7 @@
 
 pub mod full_disk;
 mod ground;
+pub(crate) mod mirror;
 pub mod model;
 mod small_disk;
 mod writer;

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use super::mirror::{self, RegisterKey, Requests};
 use super::model::{Broken, Counter, Register, State, describe};
 use crate::client::{Client, Value};
 
@@ -110,42 +111,38 @@ impl Writer {
         let count = self.rng.usize(1..=PIPELINE_MAX);
         let mut expected = Vec::with_capacity(count);
         for _ in 0..count {
-            let next = self.push(client);
-            expected.push(next);
+            let (requests, next) = self.next();
+            client.push_bytes(&requests.bytes);
+            expected.push((requests.replies, next));
         }
         client.flush()?;
-        for expected in expected {
-            let reply = client.reply()?;
+        for (replies, expected) in expected {
+            let reply = outcome(client, replies)?;
             self.check(expected, &reply).map_err(Ended::Broken)?;
         }
         Ok(())
     }
 
-    fn push(&mut self, client: &mut Client) -> Expected {
+    fn next(&mut self) -> (Requests, Expected) {
         let key = self.rng.usize(0..KEYS_PER_WRITER);
-        let name = key_name(self.number, key);
+        let name = register_key(self.number, key);
         match self.rng.u32(0..100) {
             0..10 => {
                 self.counter.unknown += 1;
-                client.push(&[b"INCR", counter_name(self.number).as_bytes()]);
-                Expected::Incremented
+                (Requests::of(&[b"INCR", counter_name(self.number).as_bytes()]), Expected::Incremented)
             }
             10..30 => {
                 let register = &self.registers[key];
-                client.push(&[b"GET", name.as_bytes()]);
                 let settled = register.unknown() == 0;
-                Expected::Read { key, sequence: self.sequence, settled }
+                (name.read(), Expected::Read { key, sequence: self.sequence, settled })
             }
             kind => {
                 self.sequence += 1;
                 let deleted = kind < 40;
                 let value = (!deleted).then(|| self.value(key));
-                match &value {
-                    Some(value) => client.push(&[b"SET", name.as_bytes(), value]),
-                    None => client.push(&[b"DEL", name.as_bytes()]),
-                }
+                let requests = name.write(value.as_deref());
                 self.registers[key].sent(State { sequence: self.sequence, value });
-                Expected::Written { key, sequence: self.sequence, deleted }
+                (requests, Expected::Written { key, sequence: self.sequence, deleted })
             }
         }
     }
@@ -231,14 +228,13 @@ impl Writer {
     /// # Errors
     /// When a promise was broken or the server does not answer.
     pub fn verify(&mut self, client: &mut Client) -> Result<(), Ended> {
-        for key in 0..KEYS_PER_WRITER {
-            client.push(&[b"GET", key_name(self.number, key).as_bytes()]);
-        }
+        let reads: Vec<_> = (0..KEYS_PER_WRITER).map(|key| register_key(self.number, key).read()).collect();
+        reads.iter().for_each(|read| client.push_bytes(&read.bytes));
         client.push(&[b"GET", counter_name(self.number).as_bytes()]);
         client.flush()?;
-        for key in 0..KEYS_PER_WRITER {
+        for (key, read) in reads.iter().enumerate() {
             let name = key_name(self.number, key);
-            let Value::Bulk(found) = client.reply()? else {
+            let Value::Bulk(found) = outcome(client, read.replies)? else {
                 return Err(Ended::Broken(Broken(format!("{name}: GET was not answered with a value"))));
             };
             let outcome = self.registers[key].found(found.as_deref());
@@ -261,6 +257,17 @@ impl Writer {
 
 fn key_name(writer: usize, key: usize) -> String {
     format!("torture:{writer}:{key}")
+}
+
+/// Every third register is written and read by transactions over a string and a hash.
+fn register_key(writer: usize, key: usize) -> RegisterKey {
+    RegisterKey { name: key_name(writer, key), is_mirrored: key.is_multiple_of(3) }
+}
+
+/// Receives the replies to one write or read of a register.
+fn outcome(client: &mut Client, replies: usize) -> Result<Value, Ended> {
+    let replies: Vec<Value> = (0..replies).map(|_| client.reply()).collect::<io::Result<_>>()?;
+    mirror::outcome(&replies).map_err(Ended::Broken)
 }
 
 fn counter_name(writer: usize) -> String {
@@ -299,12 +306,11 @@ impl Observer {
         let choices: Vec<(usize, usize)> = (0..8)
             .map(|_| (self.rng.usize(0..self.seen.len()), self.rng.usize(0..KEYS_PER_WRITER)))
             .collect();
-        for &(writer, key) in &choices {
-            client.push(&[b"GET", key_name(writer, key).as_bytes()]);
-        }
+        let reads: Vec<_> = choices.iter().map(|&(writer, key)| register_key(writer, key).read()).collect();
+        reads.iter().for_each(|read| client.push_bytes(&read.bytes));
         client.flush()?;
-        for (writer, key) in choices {
-            let Value::Bulk(found) = client.reply()? else { continue };
+        for ((writer, key), read) in choices.into_iter().zip(reads) {
+            let Value::Bulk(found) = outcome(client, read.replies)? else { continue };
             self.reads += 1;
             let Some(found) = found else { continue };
             let name = key_name(writer, key);
