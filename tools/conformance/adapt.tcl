@@ -16,8 +16,17 @@ proc adapt {name old new} {
 adapt run_external_server_test {r config set $param $val} {catch {r config set $param $val}}
 # Scripts are forgotten between units; a server without them has none.
 adapt run_external_server_test {r function flush} {catch {r function flush}}
+# A test that fails inside MULTI leaves the transaction open, and the commands of the next test would be queued.
+# This comes before the next adaptation, because Pinion rejects CLIENT UNPAUSE inside MULTI.
+adapt test {incr ::num_failed} {if {[regexp -nocase {\mr multi\M} $code]} {catch {r discard}}; incr ::num_failed}
 # In the unit about pauses a test that fails leaves the clients paused, and the next one would stand still.
 adapt test {incr ::num_failed} {if {[string match *pause* $::curfile]} {catch {r client unpause}}; incr ::num_failed}
+# Hash tests select an encoding with the hash-max-* settings, also outside a test, where an error would end the unit.
+# Pinion has no such settings and the run ignores encodings, so these commands are not sent.
+adapt r {set level 0} {
+    if {[regexp {/(hash|keyspace)\.tcl$} $::curfile] && [string match {config set hash-max-*} [lrange $args 0 2]]} {return OK}
+    set level 0
+}
 
 # The suite skips a whole block with one line: name each test in its text instead. One that stands in a loop counts once.
 proc ignore_each {code why} {
