@@ -35,6 +35,10 @@ const LOCAL_TOO_LONG: CommandError<'static> =
 const NEEDS_ALL_GROUPS: CommandError<'static> = CommandError::Text(
     "CROSSSLOT a transaction cannot flush several Raft groups: send this command outside MULTI",
 );
+/// DUMP fails on a hash. A write in the same transaction could then delete what was not saved.
+const DUMP_WITH_WRITE: CommandError<'static> = CommandError::Text(
+    "ERR DUMP is not allowed in a transaction that writes: use WATCH and send it before MULTI",
+);
 const UNSUPPORTED: CommandError<'static> = CommandError::Text("ERR Command not allowed inside a transaction");
 
 /// The state between the first WATCH or MULTI of a connection and its EXEC.
@@ -46,6 +50,8 @@ pub struct Transaction {
     is_aborted: bool,
     /// Whether a queued command writes.
     writes: bool,
+    /// Whether DUMP is queued.
+    dumps: bool,
     watches: Vec<Rc<Watch>>,
     /// Whether a WATCH was rejected. EXEC then fails as if a key had changed.
     lost_watch: bool,
@@ -207,6 +213,10 @@ impl Transaction {
         let request = OwnedRequest::from(request);
         self.hold(request.bytes() + OVERHEAD_BYTES)?;
         self.writes |= command.spec().has_flag("write");
+        self.dumps |= command.is("dump");
+        if self.writes && self.dumps {
+            return Err(DUMP_WITH_WRITE);
+        }
         self.queue.get_or_insert_default().push(request);
         Ok(())
     }

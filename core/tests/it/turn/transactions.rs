@@ -90,6 +90,10 @@ fn a_transaction_that_cannot_be_served_executes_nothing() {
             "-ERR hash field exceeds maximum allowed size (32768 bytes)",
         ),
         (format!("SET {{a}}{long} v").as_str(), "-ERR key exceeds maximum allowed size (32768 bytes)"),
+        (
+            "DUMP a",
+            "-ERR DUMP is not allowed in a transaction that writes: use WATCH and send it before MULTI",
+        ),
         ("SELECT 1", "-ERR DB index is out of range"),
         ("COPY a {a}2 DB 1", "-ERR DB index is out of range"),
         ("SET b 1", CROSS_SLOT),
@@ -104,6 +108,9 @@ fn a_transaction_that_cannot_be_served_executes_nothing() {
         node.check(0, &pipeline, &format!("+OK +QUEUED {error} +QUEUED {ABORTED}"));
         node.check(1, "EXISTS a b {a}n", ":0");
     }
+    let too_long = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)";
+    let pipeline = "MULTI, SET a 1, SETRANGE {a}s 20000000 x, EXEC, EXISTS a";
+    node.check(0, pipeline, &format!("+OK +QUEUED +QUEUED {too_long} :0"));
     // A client that ignores the error of its WATCH must not commit without the guard.
     node.check(0, "WATCH a b, MULTI, SET a 1, EXEC, EXISTS a", &format!("{CROSS_SLOT} +OK +QUEUED *-1 :0"));
     // A connection pool may hand the connection on without UNWATCH.

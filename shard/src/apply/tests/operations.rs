@@ -171,6 +171,29 @@ fn a_block_over_the_work_limit_has_no_effect() {
     assert_eq!(replica.apply.digest(), digest);
 }
 
+/// T12: the work of a block does not depend on which rows are in memory. The longest block that
+/// passes is therefore the same on every replica.
+#[test]
+fn rows_that_are_read_ahead_do_not_count_as_work() {
+    let mut keys = vec![&b"target"[..], b"hash"];
+    keys.resize(17, b"absent");
+    let failing = wrap(Command::BitOp { op: crate::BitOp::Or, keys: List::new(&keys) });
+    let heavy = Query { read: Read::Exists { keys: List::new(&[b"large"]) } }.encode();
+    // The heavy steps leave about 2 KiB of the limit: enough for one row, but not for sixteen.
+    let mut steps = vec![failing];
+    steps.resize(257, heavy);
+    for is_on_disk in [false, true] {
+        let mut replica = Replica::open(4);
+        replica.operate(100, 0, &hset(b"hash", 0..1));
+        if is_on_disk {
+            replica.flush();
+        }
+        replica.execute(200, 0, &[set(b"large", &vec![0; (4 << 20) - 2 * 256 - 3 - 8])]);
+        let reply = replica.operate(300, 0, &exec(&[], &steps));
+        assert!(matches!(reply, OwnedReply::Nested(_)), "on disk: {is_on_disk}: {reply:?}");
+    }
+}
+
 /// O1: a read that outgrows the memory for read tasks starts again and gives the whole reply.
 #[test]
 fn a_large_read_releases_the_shared_memory_and_completes() {

@@ -249,6 +249,11 @@ impl Tx {
             return Err(Stop::Limit(ReplyError::TransactionTooLarge));
         }
         let Err(Stop::Error(error)) = result else { return result };
+        // Redis has higher limits, so the client does not expect the block to run without this command.
+        use ReplyError::{StringTooLong, TooLongToCombine, TooLongToCompare};
+        if matches!(error, StringTooLong | TooLongToCombine | TooLongToCompare) {
+            return Err(Stop::Limit(error));
+        }
         self.overlay.roll_back();
         self.written_bytes = savepoint.written_bytes;
         self.reply.truncate(savepoint.reply_len);
@@ -264,6 +269,9 @@ impl Tx {
 
     /// Appends the complete reply of a single-row command.
     pub fn forward(&mut self, reply: Reply<'_>) -> Done {
+        if let Reply::Error(error) = reply {
+            return Err(error.into());
+        }
         let before = self.reply.len();
         crate::encoding::part::put_reply(reply, &mut self.reply);
         self.count_reply(before, if let Reply::Bulk(value) = reply { value.len() } else { 0 })

@@ -166,11 +166,12 @@ impl Tx {
             if (window.is_empty() || is_waiting && window.len() < READ_ROWS_IN_FLIGHT)
                 && let Some(key) = keys.next()
             {
-                self.pace().await?;
                 window.push_back((key, self.look_up(&key, need)?));
                 continue;
             }
             let Some((key, lookup)) = window.pop_front() else { return Ok(()) };
+            // Only rows that are used count as work. How many are read ahead differs between replicas.
+            self.pace().await?;
             let version = match lookup {
                 Lookup::Ready(version) => version,
                 Lookup::Reading(read) => self.fetched(read.await?)?,

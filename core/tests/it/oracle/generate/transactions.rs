@@ -20,9 +20,10 @@ impl Generator {
                 }
             }
             commands.push([words("watch"), keys].concat());
-            // It also counts these commands as a change if they leave a missing key missing.
+            // It also counts these commands as a change if they leave a missing key missing. Redis
+            // misses a BITFIELD that only extends a string.
             let is_exact = |command: &Request| {
-                ![&b"bitop"[..], b"RESTORE", b"restore-asking"].contains(&&command[0][..])
+                ![&b"bitop"[..], b"bitfield", b"RESTORE", b"restore-asking"].contains(&&command[0][..])
             };
             let count = self.below(3);
             commands.extend(std::iter::repeat_with(|| self.in_one_slot()).filter(is_exact).take(count));
@@ -51,7 +52,11 @@ impl Generator {
         self.keeps_to_one_slot = true;
         let has_key = |command: &Request| {
             let place = if command[0] == b"bitop" || command[0] == b"object" { 2 } else { 1 };
-            command[0] != b"keys" && command.get(place).is_some_and(|key| key.starts_with(b"{a}"))
+            // Pinion discards a whole transaction for these, to be safe.
+            let is_refused = command[0] == b"dump" || command[0] == b"setrange" && command[2].len() >= 9;
+            command[0] != b"keys"
+                && !is_refused
+                && command.get(place).is_some_and(|key| key.starts_with(b"{a}"))
         };
         let command = std::iter::repeat_with(|| self.well_formed()).find(has_key).expect("it never ends");
         self.keeps_to_one_slot = false;
