@@ -197,7 +197,7 @@ fn many_operations_are_in_flight_together() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "somebody else writes the file")]
 fn a_registered_buffer_may_outlive_its_ring() {
-    let dir = Directory::new("registered");
+    let dir = Directory::new("outlived");
     let mut buf = AlignedBuf::zeroed(BLOCK_BYTES);
     buf.set_fixed(Fixed::Wanted);
     for byte in [1, 2] {
