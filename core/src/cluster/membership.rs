@@ -44,8 +44,7 @@ impl Cluster {
 }
 
 impl Peering {
-    /// A group that may be left without a majority of members that are there, if `gone` were none any more: who is no member is not let in
-    /// again.
+    /// A group that may lose its majority of reachable voters if `gone` is removed. A removed node cannot rejoin.
     fn group_that_needs(
         &self,
         gone: NodeId,
@@ -60,14 +59,14 @@ impl Peering {
             voters.contains(&gone.0) && left.count() <= known().count() / 2
         };
         let is_lost = !is_there(&gone);
-        // Who seems lost may come back, and commit its own removal: the others must be a majority before that is logged.
+        // A node that seems lost may return and commit its own removal. The other nodes must be a majority before that is logged.
         if (!is_lost && depend(&all)) || owner.catalog_voters().is_some_and(|voters| depend(&voters)) {
             return Some(CATALOG_GROUP);
         }
         let needs = |Place { led, .. }: &Place| {
-            // The catalog has a majority of all members without who is lost; that says nothing of a group that only some have.
+            // The catalog has a majority without the lost node. That proves the same only for a group with a voter on every member.
             let is_shown = is_lost && all.iter().all(|member| led.voters.contains(member));
-            // Who hears no leader does not know who votes.
+            // Without a leader, this node does not know the group's voters.
             let is_known = led.by.is_some() && led.is_settled;
             !is_shown && (!is_known || depend(&led.voters))
         };
@@ -75,7 +74,7 @@ impl Peering {
     }
 }
 
-/// Who is to ask again is told nothing else.
+/// The error text for a refused change. A temporary refusal has none, because the caller retries.
 fn refusal(unchanged: Unchanged) -> Result<(), String> {
     if unchanged == Unchanged::Later { Ok(()) } else { Err(unchanged.to_string()) }
 }

@@ -136,7 +136,7 @@ pub struct Told {
     pub nodes: Vec<u8>,
 }
 
-/// What one core tells of the cluster. See the module page.
+/// The cluster layout that one core reports to clients.
 pub struct Topology {
     announced: Option<IpAddr>,
     nodes: Vec<Advertised>,
@@ -242,7 +242,7 @@ impl Topology {
         ranges.sort_unstable_by_key(|(range, _)| *range);
         encoder.array(ranges.len());
         for ((first, last), shard) in ranges {
-            // This answer has no word for health: clients would connect to whoever it names.
+            // This reply has no field for health, so clients would connect to every node in it.
             let copies =
                 || shard.copies.iter().map(|place| &self.nodes[*place]).filter(|copy| copy.is_reached);
             encoder.array(3 + copies().count());

@@ -78,7 +78,7 @@ impl Connections {
             return Some(Flow::Next);
         }
         let pause = self.blocked.pause?;
-        // Who has to log in first may end it, too.
+        // Login commands run too, so that a new client can end the pause.
         let may_end_it =
             matches!(action, Action::Clients(ClientAsk::Unpause)) || command.spec().has_flag("no_auth");
         let writes = match action {
@@ -187,7 +187,7 @@ impl Connections {
             return;
         }
         self.router.counters.clients_blocked -= 1;
-        // What was held back by somebody's wish was not slow.
+        // A command that was held back on request does not count as slow.
         connection.arrivals.begin(self.begun_ticks);
         if connection.stalled {
             self.queue(conn);

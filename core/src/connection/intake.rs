@@ -169,7 +169,7 @@ fn parse_with(server: &mut impl Server, conn: ConnId, bytes: &[u8], arguments: &
             return conns.stall(conn, at);
         }
         let is_full = if connection.asks_for_long() {
-            // Who comes does not pass those who wait.
+            // A new request does not overtake the connections that are waiting.
             (!conns.intake.resuming && !conns.intake.long_line.is_empty())
                 || conns.intake.portion.is_full_of_long(conns.router.made, awaited_bytes)
         } else {
@@ -323,7 +323,7 @@ impl Connections {
         self.intake.backlog = backlog;
     }
 
-    /// Whether somebody in a line could go on at once. Who waits for siblings goes on when they have answered.
+    /// Whether a waiting connection can continue now. One that waits for other cores continues after their replies.
     pub fn has_next(&self) -> bool {
         !self.intake.line.is_empty()
             || (!self.intake.long_line.is_empty() && self.router.awaited_bytes() < LONG_REPLY_BYTES_MAX)

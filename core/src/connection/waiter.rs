@@ -5,7 +5,7 @@ use crate::ConnId;
 use crate::command::CommandId;
 use crate::exchange::flight::Recipient;
 
-/// Who gets a reply.
+/// The recipient of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiter {
     /// A place of a connection.
@@ -29,7 +29,7 @@ pub enum Waiter {
         /// Which data group was asked for its copies.
         place: u32,
     },
-    /// Nobody any more: it was answered.
+    /// The reply was already delivered.
     Answered,
 }
 
