@@ -84,6 +84,15 @@ impl Cluster {
         peering.links.cards().nth(away)??.client_address(over_tls)
     }
 
+    /// Whether the address that a client asked is the primary of the group at `place` in
+    /// [`Routes::groups`], as CLUSTER SLOTS reports it on this core. Always true outside cluster mode.
+    #[allow(dead_code, reason = "keyspace commands will use it")]
+    pub(crate) fn serves(&self, place: usize, is_tls: bool) -> bool {
+        let over_tls = self.topology_over_tls.as_ref().filter(|_| is_tls).map(|(_, topology)| topology);
+        let topology = over_tls.or(self.topology.as_ref());
+        topology.is_none_or(|topology| topology.is_own(self.routes.slots_of(place).start))
+    }
+
     /// The least number of other nodes that store every acknowledged write.
     pub fn quorum_copies(&self) -> usize {
         self.peering.as_ref().map_or(0, |peering| peering.copies())

@@ -7,9 +7,11 @@
 //! | `tls` | TLS records and certificates |
 //! | `packet` | framing of connections between nodes |
 //! | `card` | the handshake message between nodes |
+//! | `endpoint` | host names and peer addresses |
 
 pub mod card;
 pub mod dump;
+pub mod endpoint;
 pub mod packet;
 pub mod resp;
 pub mod tls;

@@ -11,7 +11,7 @@ use crate::budget::ledger::Budgets;
 use crate::budget::usage::Usage;
 use crate::cluster::Advertising;
 use crate::cluster::peers::Neighbours;
-use crate::config::{DebugAccess, Live};
+use crate::config::{DATABASES, DebugAccess, Live};
 use crate::connection::clients::Traffic;
 use crate::mesh::publish::Published;
 use crate::observe::vitals::Vitals;
@@ -45,6 +45,8 @@ pub struct Settings {
     pub crew: Crew,
     /// Who may use DEBUG.
     pub debug: DebugAccess,
+    /// The number of databases that clients can SELECT.
+    pub databases: u16,
     /// The port that clients connect to.
     pub port: u16,
     /// What cluster clients are told; `None`: that this is no cluster.
@@ -83,6 +85,7 @@ impl Settings {
             usage: Usage::default(),
             crew: Crew::new(cores.into()),
             debug: DebugAccess::No,
+            databases: DATABASES,
             port: 6379,
             cluster: None,
             neighbours: None,

@@ -90,9 +90,7 @@ impl Advertised {
     }
 
     fn has_copy(&self, slot: u16) -> bool {
-        self.copied
-            .get(self.copied.partition_point(|(_, last)| *last < slot))
-            .is_some_and(|(first, _)| *first <= slot)
+        contains(&self.copied, slot)
     }
 
     /// The same, of which is known whether it can be reached.
@@ -104,6 +102,10 @@ impl Advertised {
     fn host(&self, own: &str) -> String {
         self.host.map_or_else(|| own.to_owned(), |host| host.to_string())
     }
+}
+
+fn contains(ranges: &[(u16, u16)], slot: u16) -> bool {
+    ranges.get(ranges.partition_point(|(_, last)| *last < slot)).is_some_and(|(first, _)| *first <= slot)
 }
 
 fn ranges_of(slots: impl Iterator<Item = u16>) -> Vec<(u16, u16)> {
@@ -197,6 +199,11 @@ impl Topology {
     #[must_use]
     pub fn own_id(&self) -> &str {
         &self.nodes[self.own].id
+    }
+
+    /// Whether the node that answers is the primary of `slot`.
+    pub(super) fn is_own(&self, slot: u16) -> bool {
+        contains(&self.nodes[self.own].ranges, slot)
     }
 
     /// Whether a node has this id.

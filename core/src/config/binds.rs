@@ -3,12 +3,23 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use crate::protocol::endpoint::HostName;
+
 /// One address of `bind`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bind {
     /// The address.
     pub address: IpAddr,
     /// Whether the server starts without it when the machine does not have it.
+    pub optional: bool,
+}
+
+/// One host name of `bind`. It stands for those of its addresses that the machine has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BindName {
+    /// The name.
+    pub name: HostName,
+    /// Whether the server starts without it when the machine has none of its addresses.
     pub optional: bool,
 }
 
@@ -21,29 +32,36 @@ impl fmt::Display for Bind {
     }
 }
 
-/// Addresses, each once, with blanks or commas between them. As in redis-server, `*` and `::*` are all of IPv4 and of IPv6,
-/// and an address behind `-` is one that the machine may lack.
-pub fn parse_binds(text: &str) -> Result<Vec<Bind>, String> {
-    let expected = || "a list of distinct IP addresses, like 127.0.0.1 or \"127.0.0.1 ::1\"".to_owned();
-    let mut binds: Vec<Bind> = Vec::new();
+/// Parses distinct addresses and host names, separated by blanks or commas. As in redis-server, `*` and
+/// `::*` are all IPv4 and all IPv6 addresses, and the prefix `-` makes an entry optional.
+pub fn parse_binds(text: &str) -> Result<(Vec<Bind>, Vec<BindName>), String> {
+    let expected =
+        || "a list of distinct IP addresses or host names, like localhost or \"127.0.0.1 ::1\"".to_owned();
+    let (mut binds, mut names): (Vec<Bind>, Vec<BindName>) = Default::default();
     for word in text.split([' ', ',', '\t']).filter(|word| !word.is_empty()) {
         let (optional, word) = word.strip_prefix('-').map_or((false, word), |rest| (true, rest));
         let address = match word {
-            "*" => Ipv4Addr::UNSPECIFIED.into(),
-            "::*" => Ipv6Addr::UNSPECIFIED.into(),
-            word => word.parse().map_err(|_| expected())?,
+            "*" => Some(Ipv4Addr::UNSPECIFIED.into()),
+            "::*" => Some(Ipv6Addr::UNSPECIFIED.into()),
+            word => word.parse().ok(),
         };
-        if binds.iter().any(|bind| bind.address == address) {
-            return Err(expected());
+        match (address, word.parse()) {
+            (Some(address), _) if binds.iter().all(|bind| bind.address != address) => {
+                binds.push(Bind { address, optional });
+            }
+            (None, Ok(name)) if names.iter().all(|known| known.name != name) => {
+                names.push(BindName { name, optional });
+            }
+            _ => return Err(expected()),
         }
-        binds.push(Bind { address, optional });
     }
-    if binds.is_empty() { Err(expected()) } else { Ok(binds) }
+    if binds.is_empty() && names.is_empty() { Err(expected()) } else { Ok((binds, names)) }
 }
 
-/// Them all, as they were read.
-pub fn show_binds(binds: &[Bind]) -> String {
-    let shown: Vec<String> = binds.iter().map(Bind::to_string).collect();
+/// The value of `bind` as text: the addresses, then the names.
+pub fn show_binds(binds: &[Bind], names: &[BindName]) -> String {
+    let names = names.iter().map(|it| format!("{}{}", if it.optional { "-" } else { "" }, it.name));
+    let shown: Vec<String> = binds.iter().map(Bind::to_string).chain(names).collect();
     shown.join(" ")
 }
 
@@ -53,10 +71,11 @@ mod tests {
 
     #[test]
     fn addresses_are_read_as_redis_does() {
-        let shown = |text| parse_binds(text).map(|binds| show_binds(&binds));
+        let shown = |text| parse_binds(text).map(|(binds, names)| show_binds(&binds, &names));
         assert_eq!(shown("127.0.0.1 -::1"), Ok("127.0.0.1 -::1".to_owned()));
         assert_eq!(shown("*,-::*"), Ok("0.0.0.0 -::".to_owned()));
-        for text in ["", "localhost", "127.0.0.1 127.0.0.1", "::1 -::1", "127.0.0.1:6379"] {
+        assert_eq!(shown("localhost ::1 -DB1"), Ok("::1 localhost -db1".to_owned()));
+        for text in ["", "db1 -db1", "127.0.1", "127.0.0.1 127.0.0.1", "::1 -::1", "127.0.0.1:6379"] {
             assert!(parse_binds(text).is_err(), "{text}");
         }
     }

@@ -4,6 +4,7 @@
 //! `some-name`) of the TOML file. Flags win over the environment, the environment over the file, the file over the
 //! default. What stands nowhere in the table is an error, not a silence.
 
+mod announce;
 mod binds;
 mod clients;
 mod error;
@@ -26,7 +27,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, Command};
 
-pub use binds::Bind;
+pub use announce::Announce;
+pub use binds::{Bind, BindName};
 pub use clients::{ClientRules, OutputLimit, OutputLimits};
 pub use error::{ConfigError, Source};
 pub use file::at_line;
@@ -36,10 +38,11 @@ pub use print::{as_toml, print};
 pub use table::{Kind, OTHER_VARIABLES, SETTINGS, Setting};
 pub use tls::{TLS_FILES, TlsRules};
 
+pub use crate::protocol::endpoint::{Endpoint, HostName};
 use crate::protocol::tls::{Files, NodeFiles};
 use crate::{logging, planted};
 use binds::{LOOPBACK, parse_binds, show_binds};
-use nodes::{show_join, show_nodes};
+use nodes::show_join;
 use tls::{parse_auth, show_auth, show_path};
 use values::{
     parse_bool, parse_bytes, parse_choice, parse_count, parse_cpus, parse_groups, parse_memory, parse_micros,
@@ -100,8 +103,10 @@ impl DebugAccess {
 pub struct Config {
     /// The data directory.
     pub data_dir: PathBuf,
-    /// The addresses that clients connect to, at least one.
+    /// The addresses that clients connect to. At least one, unless there are `bind_names`.
     pub binds: Vec<Bind>,
+    /// The host names in `bind`. The start resolves them and adds their addresses to `binds`.
+    pub bind_names: Vec<BindName>,
     /// The port; 0 picks a free one, or none: [`Config::has_plain_port`].
     pub port: u16,
     /// The port for TLS, if there is one.
@@ -118,6 +123,8 @@ pub struct Config {
     pub memory_bytes: u64,
     /// Data groups, for a first start.
     pub groups: Option<u32>,
+    /// The number of databases that clients can SELECT.
+    pub databases: u16,
     /// What clients must authenticate with.
     pub password: Option<Secret>,
     /// The file of users; `None`: there is the default user, and those that are made at run time.
@@ -134,6 +141,8 @@ pub struct Config {
     pub core_ports: Option<u16>,
     /// The address that they are told.
     pub announced: Option<IpAddr>,
+    /// The host name and ports that they are told.
+    pub announce: Announce,
     /// The nodes of the cluster; `None`: this one stands alone.
     pub nodes: Option<Nodes>,
     /// What TLS between them needs.
@@ -203,6 +212,8 @@ const BLOB_BYTES_MIN: u64 = 4 << 10;
 pub const DISK_BYTES_PER_SECOND: u64 = 0;
 /// Connections that wait to be accepted on each core, unless it is told.
 pub const BACKLOG: u32 = 1024;
+/// The default number of databases.
+pub const DATABASES: u16 = 16;
 /// The port of plain bytes, unless it is said.
 const PORT: u16 = 6379;
 /// The least memory a core works with, in bytes.
@@ -326,7 +337,12 @@ impl Given {
         hardware: &Hardware,
         read: &dyn Fn(&Path) -> std::io::Result<String>,
     ) -> Result<Config, ConfigError> {
-        let bind = |text: &str| text.parse().map_err(|_| "an IP address, like 127.0.0.1 or ::1".to_owned());
+        let announced = |text: &str| {
+            let expected = "an IP address, like 10.0.0.1 or ::1; give a name to cluster-announce-hostname";
+            text.parse().map_err(|_| expected.to_owned())
+        };
+        let (binds, bind_names) =
+            self.value("bind", parse_binds)?.unwrap_or_else(|| (vec![LOOPBACK], Vec::new()));
         let cpus = self.value("cores", |text| parse_cpus(text, &hardware.cpus))?;
         let cpus = cpus.unwrap_or_else(|| hardware.cpus.clone());
         let least = MEMORY_BYTES_PER_CORE_MIN * cpus.len() as u64;
@@ -334,7 +350,8 @@ impl Given {
         let share = hardware.memory_bytes / MEMORY_SHARE_OF * MEMORY_SHARE;
         let config = Config {
             data_dir: self.path("data-dir")?.unwrap_or("pinion-data".into()),
-            binds: self.value("bind", parse_binds)?.unwrap_or_else(|| vec![LOOPBACK]),
+            binds,
+            bind_names,
             port: self.count("port")?.unwrap_or(PORT),
             tls_port: self.tls_port()?,
             tls: Files {
@@ -347,13 +364,15 @@ impl Given {
             socket_mode: self.value("unixsocketperm", parse_mode)?.filter(|&mode| mode > 0),
             memory_bytes: memory.unwrap_or_else(|| share.max(least)),
             groups: self.count("groups")?,
+            databases: self.count("databases")?.unwrap_or(DATABASES),
             password: self.password(read)?,
             acl_file: self.path("aclfile")?,
             protected: self.value("protected-mode", parse_bool)?.unwrap_or(true),
             backlog: self.count("tcp-backlog")?.unwrap_or(BACKLOG),
             clients: self.clients()?,
             cluster: self.value("cluster-enabled", parse_bool)?.unwrap_or(false),
-            announced: self.value("cluster-announce-ip", bind)?,
+            announced: self.value("cluster-announce-ip", announced)?,
+            announce: self.announce()?,
             core_ports: self.core_ports(cpus.len())?,
             nodes: self.nodes(cpus.len())?,
             nodes_tls: self.nodes_tls()?,
@@ -462,9 +481,11 @@ impl Given {
     }
 
     fn admin(&self) -> Result<Option<SocketAddr>, ConfigError> {
-        let parse = |text: &str| text.parse().map_err(|_| "an IP address, like 127.0.0.1 or ::1".to_owned());
-        let bind: IpAddr =
-            self.value("admin-bind", parse)?.unwrap_or(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
+        let parse = |text: &str| match text {
+            "localhost" => Ok(LOOPBACK.address),
+            text => text.parse().map_err(|_| "localhost or an IP address, like 127.0.0.1 or ::1".to_owned()),
+        };
+        let bind = self.value("admin-bind", parse)?.unwrap_or(LOOPBACK.address);
         let exposed = self.value("admin-exposed", parse_bool)?.unwrap_or(false);
         let Some(port) = self.count("admin-port")? else { return Ok(None) };
         if !bind.is_loopback() && !exposed && !planted::is("open-without-password") {
@@ -491,14 +512,14 @@ impl Config {
     fn show(&self) -> Vec<(&'static str, String)> {
         let cpus: Vec<String> = self.cpus.iter().map(usize::to_string).collect();
         let losses: Vec<String> = self.accept_losses.iter().map(u32::to_string).collect();
-        vec![
+        let mut shown = vec![
             ("accept-loss", losses.join(",")),
             ("aclfile", self.acl_file.as_ref().map(|path| path.display().to_string()).unwrap_or_default()),
             ("acllog-max-len", self.acl_log_max.to_string()),
             ("admin-bind", self.admin.map(|at| at.ip().to_string()).unwrap_or_default()),
             ("admin-port", self.admin.map(|at| at.port().to_string()).unwrap_or_default()),
             ("disk-bytes-per-second", self.disk_bytes_per_second.to_string()),
-            ("bind", show_binds(&self.binds)),
+            ("bind", show_binds(&self.binds, &self.bind_names)),
             ("blob-bytes-min", self.blob_bytes_min.to_string()),
             ("client-output-buffer-limit", self.clients.output.to_string()),
             ("cluster-announce-ip", self.announced.map(|at| at.to_string()).unwrap_or_default()),
@@ -506,6 +527,7 @@ impl Config {
             ("core-ports", self.core_ports.map(|first| first.to_string()).unwrap_or_default()),
             ("cores", cpus.join(",")),
             ("data-dir", self.data_dir.display().to_string()),
+            ("databases", self.databases.to_string()),
             ("enable-debug-command", self.debug.name().to_owned()),
             ("groups", self.groups.map(|groups| groups.to_string()).unwrap_or_default()),
             (
@@ -523,8 +545,8 @@ impl Config {
             ("maxmemory", self.maxmemory.to_string()),
             ("memory", self.memory_bytes.to_string()),
             ("cluster-name", self.nodes.as_ref().map(|nodes| nodes.cluster_name.clone()).unwrap_or_default()),
-            ("node", self.nodes.as_ref().map(|nodes| nodes.own.to_string()).unwrap_or_default()),
-            ("nodes", self.nodes.as_ref().map(|nodes| show_nodes(&nodes.all)).unwrap_or_default()),
+            ("node", self.nodes.as_ref().map(|nodes| nodes.own_endpoint().to_string()).unwrap_or_default()),
+            ("nodes", self.nodes.as_ref().map(Nodes::show).unwrap_or_default()),
             ("nodes-tls-ca-cert-file", show_path(self.nodes_tls.ca.as_ref())),
             ("nodes-tls-cert-file", show_path(self.nodes_tls.cert.as_ref())),
             ("nodes-tls-key-file", show_path(self.nodes_tls.key.as_ref())),
@@ -536,13 +558,7 @@ impl Config {
                     .map(|factor| factor.to_string())
                     .unwrap_or_default(),
             ),
-            (
-                "placement",
-                self.nodes
-                    .as_ref()
-                    .map(|nodes| crate::protocol::card::show_placement(&nodes.placement, &nodes.all))
-                    .unwrap_or_default(),
-            ),
+            ("placement", self.nodes.as_ref().map(Nodes::show_placement).unwrap_or_default()),
             ("port", self.port.to_string()),
             ("protected-mode", if self.protected { "yes" } else { "no" }.to_owned()),
             ("scrub-bytes-per-second", self.scrub_bytes_per_second.to_string()),
@@ -559,7 +575,9 @@ impl Config {
             ("tls-port", self.tls_port.unwrap_or(0).to_string()),
             ("unixsocket", show_path(self.socket_file.as_ref())),
             ("unixsocketperm", format!("{:o}", self.socket_mode.unwrap_or(0))),
-        ]
+        ];
+        shown.extend(self.announce.show());
+        shown
     }
 }
 

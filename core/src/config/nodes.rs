@@ -1,6 +1,6 @@
 //! The nodes of a cluster.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use pinion_shard::limits::{MEMBERS_MAX, REPLICATION_FACTOR, VOTER_SETS_MAX};
 use pinion_shard::placement::VoterSet;
@@ -8,24 +8,51 @@ use pinion_shard::placement::VoterSet;
 use super::values::parse_bool;
 use super::{ConfigError, Given};
 use crate::planted;
-use crate::protocol::card::{Change, member_id};
+use crate::protocol::card::{Change, member_id, show_sets};
+use crate::protocol::endpoint::{Endpoint, HostName};
 use crate::protocol::tls::NodeFiles;
 
 /// The nodes of a cluster, and which of them this is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Nodes {
-    /// All of them, this one included: where the first core of each listens to the others.
+    /// The nodes that are given by IP address: where the first core of each listens to the others.
     pub all: Vec<SocketAddr>,
-    /// This one.
+    /// The nodes that are given by host name.
+    pub named: Vec<Endpoint>,
+    /// This one. If it has a name, the IP address is unspecified until the start resolves the name.
     pub own: SocketAddr,
+    /// The host name of this one, if it is given by name.
+    pub own_name: Option<HostName>,
     /// What the cluster is called; it may be empty.
     pub cluster_name: String,
     /// Whether it joins a cluster that exists, if it is no member yet, and in whose place.
     pub join: Option<Change>,
     /// Voters of each data group, if that is said.
     pub replication_factor: Option<u8>,
-    /// The sets of `all` on which data groups are founded, if that is said.
+    /// The sets of [`Nodes::endpoints`] on which data groups are founded, if that is said.
     pub placement: Vec<VoterSet>,
+}
+
+impl Nodes {
+    /// All nodes, this one included.
+    #[must_use]
+    pub fn endpoints(&self) -> Vec<Endpoint> {
+        Endpoint::join(&self.all, &self.named)
+    }
+
+    /// This node's entry in [`Nodes::endpoints`].
+    #[must_use]
+    pub fn own_endpoint(&self) -> Endpoint {
+        self.own_name.clone().map_or(self.own.into(), |name| Endpoint::Name(name, self.own.port()))
+    }
+
+    pub(super) fn show(&self) -> String {
+        show_nodes(&self.endpoints())
+    }
+
+    pub(super) fn show_placement(&self) -> String {
+        show_sets(&self.placement, &self.endpoints())
+    }
 }
 
 impl Given {
@@ -48,36 +75,55 @@ impl Given {
         );
         let own = self.value("node", |text| {
             let own = text.trim().parse().ok().filter(|own| all.contains(own));
-            let fits = |own: &SocketAddr| usize::from(own.port()) + cores <= usize::from(u16::MAX) + 1;
+            let fits = |own: &Endpoint| usize::from(own.port()) + cores <= usize::from(u16::MAX) + 1;
             own.filter(fits).ok_or_else(|| expected.clone())
         })?;
         let own = own.ok_or(ConfigError::WhichNode)?;
-        let is_plain = !self.nodes_tls()?.are_given();
-        let open = all.iter().find(|node| is_plain && !node.ip().is_loopback());
-        if let Some(&node) = open.filter(|_| !exposed && !planted::is("open-without-password")) {
-            return Err(ConfigError::NodesExposed { node });
+        if !self.nodes_tls()?.are_given() && !exposed && !planted::is("open-without-password") {
+            self.refuse_exposed(&all)?;
         }
         let replication_factor = self.count("replication-factor")?;
         let cluster_name = self.value("cluster-name", parse_name)?.unwrap_or_default();
         let voters = usize::from(replication_factor.unwrap_or(REPLICATION_FACTOR));
         let placement =
             self.value("placement", |text| parse_placement(text, &all, voters))?.unwrap_or_default();
+        let (all, named) = Endpoint::split(&all);
         Ok(Some(Nodes {
             placement,
             all,
-            own,
+            named,
+            own: own.address().unwrap_or((Ipv4Addr::UNSPECIFIED, own.port()).into()),
+            own_name: own.name().cloned(),
             cluster_name,
             replication_factor,
             join: self.value("join", parse_join)?.flatten(),
         }))
     }
+
+    /// Fails if another machine may reach one of the peer ports.
+    fn refuse_exposed(&self, nodes: &[Endpoint]) -> Result<(), ConfigError> {
+        match nodes.iter().find(|node| !node.is_loopback()) {
+            None => Ok(()),
+            Some(&Endpoint::Ip(node)) => Err(ConfigError::NodesExposed { node }),
+            Some(Endpoint::Name(name, _)) => {
+                let expected = format!(
+                    "loopback addresses only, and {name} may be another one. Without TLS, anyone who \
+                     reaches the peer ports can read and change all data. Set --nodes-tls-cert-file, \
+                     --nodes-tls-key-file and --nodes-tls-ca-cert-file, or isolate the network and pass \
+                     --nodes-exposed yes"
+                );
+                self.value("nodes", |_| Err::<(), _>(expected.clone())).map(drop)
+            }
+        }
+    }
 }
 
 /// Sets of so many `voters` among `all`: addresses with `+` between them, and blanks or commas between sets.
-fn parse_placement(text: &str, all: &[SocketAddr], voters: usize) -> Result<Vec<VoterSet>, String> {
+fn parse_placement(text: &str, all: &[Endpoint], voters: usize) -> Result<Vec<VoterSet>, String> {
     let parse = |word: &str| {
-        let named: Vec<SocketAddr> = word.split('+').map(|node| node.parse().ok()).collect::<Option<_>>()?;
-        Some(VoterSet::of(all, &named)).filter(|set| named.len() == voters && set.among(all).len() == voters)
+        let named: Vec<Endpoint> = word.split('+').map(|node| node.parse().ok()).collect::<Option<_>>()?;
+        Some(VoterSet::of(all, &named))
+            .filter(|set| named.len() == voters && set.0.count_ones() as usize == voters)
     };
     let sets: Option<Vec<_>> = words(text).map(parse).collect();
     sets.filter(|sets| sets.len() <= VOTER_SETS_MAX).ok_or_else(|| {
@@ -118,22 +164,22 @@ pub fn show_join(join: Option<Change>) -> String {
     }
 }
 
-/// Addresses with ports, each once, with blanks or commas between them.
-fn parse_nodes(text: &str) -> Result<Vec<SocketAddr>, String> {
-    let nodes: Option<Vec<SocketAddr>> = words(text).map(|word| word.parse().ok()).collect();
-    let once = |nodes: &Vec<SocketAddr>| (1..nodes.len()).all(|at| !nodes[..at].contains(&nodes[at]));
-    let possible = |nodes: &Vec<SocketAddr>| (1..=MEMBERS_MAX).contains(&nodes.len()) && once(nodes);
+/// Parses distinct endpoints, separated by blanks or commas.
+fn parse_nodes(text: &str) -> Result<Vec<Endpoint>, String> {
+    let nodes: Option<Vec<Endpoint>> = words(text).map(|word| word.parse().ok()).collect();
+    let once = |nodes: &Vec<Endpoint>| (1..nodes.len()).all(|at| !nodes[..at].contains(&nodes[at]));
+    let possible = |nodes: &Vec<Endpoint>| (1..=MEMBERS_MAX).contains(&nodes.len()) && once(nodes);
     nodes.filter(possible).ok_or_else(|| {
         format!(
-            "1 to {MEMBERS_MAX} distinct addresses with ports, like \"10.0.0.1:7400 10.0.0.2:7400 \
+            "1 to {MEMBERS_MAX} distinct host names or addresses with ports, like \"db1:7400 db2:7400 \
              10.0.0.3:7400\""
         )
     })
 }
 
 /// Them all, as they were read.
-pub fn show_nodes(nodes: &[SocketAddr]) -> String {
-    let shown: Vec<String> = nodes.iter().map(SocketAddr::to_string).collect();
+fn show_nodes(nodes: &[Endpoint]) -> String {
+    let shown: Vec<String> = nodes.iter().map(Endpoint::to_string).collect();
     shown.join(" ")
 }
 
@@ -145,7 +191,8 @@ mod tests {
     fn nodes_are_addresses_with_ports() {
         let shown = |text| parse_nodes(text).map(|nodes| show_nodes(&nodes));
         assert_eq!(shown("127.0.0.1:1, [::1]:2"), Ok("127.0.0.1:1 [::1]:2".to_owned()));
-        for text in ["", "127.0.0.1:1 127.0.0.1:1", "127.0.0.1 127.0.0.2", "a:1 b:2"] {
+        assert_eq!(shown("a:1 B.example:2"), Ok("a:1 b.example:2".to_owned()));
+        for text in ["", "127.0.0.1:1 127.0.0.1:1", "127.0.0.1 127.0.0.2", "a:1 A:1", "a b"] {
             assert!(parse_nodes(text).is_err(), "{text}");
         }
     }

@@ -9,7 +9,7 @@ pub enum Kind {
     Path,
     /// An IP address.
     Address,
-    /// A list of IP addresses.
+    /// A list of IP addresses and host names.
     Addresses,
     /// Words.
     Text,
@@ -97,7 +97,7 @@ impl Setting {
         match self.kind {
             Kind::Path => "a path".to_owned(),
             Kind::Address => "an IP address, like 127.0.0.1 or ::1".to_owned(),
-            Kind::Addresses => "IP addresses, like 127.0.0.1 or \"127.0.0.1 ::1\"".to_owned(),
+            Kind::Addresses => "IP addresses or host names, like localhost or \"127.0.0.1 ::1\"".to_owned(),
             Kind::Text => "a string".to_owned(),
             Kind::Count => match self.range {
                 Some((min, i64::MAX)) => format!("a whole number{unit} from {min} up"),
@@ -108,9 +108,9 @@ impl Setting {
             Kind::Cpus => "CPUs, like 0,1 or 0-3".to_owned(),
             Kind::Groups => "distinct group ids, like 16 or 16,17".to_owned(),
             Kind::Nodes => {
-                "addresses with ports, like \"10.0.0.1:7400 10.0.0.2:7400 10.0.0.3:7400\"".to_owned()
+                "host names or addresses with ports, like \"db1:7400 db2:7400 10.0.0.3:7400\"".to_owned()
             }
-            Kind::Node => "an address with a port, like 10.0.0.1:7400".to_owned(),
+            Kind::Node => "a host name or address with a port, like db1:7400 or 10.0.0.1:7400".to_owned(),
             Kind::Bool => "yes or no".to_owned(),
             Kind::Choice(words) => format!("one of {}", words.join(", ")),
             Kind::Secret => "a string, never shown".to_owned(),
@@ -214,13 +214,15 @@ pub const SETTINGS: &[Setting] = &[
         "Number of Raft groups that hold data. Fixed at the first start",
     )
     .within(1, 16_384),
+    setting("databases", Kind::Count, "N", "16", "Number of databases that clients can SELECT")
+        .within(1, 256),
     setting(
         "bind",
         Kind::Addresses,
         "LIST",
         "127.0.0.1",
-        "Addresses to listen on, such as '127.0.0.1 ::1'. * is every IPv4 address, ::* every IPv6 address. \
-         Prefix an address with '-' to skip it when it is unavailable",
+        "Addresses or host names to listen on, such as '127.0.0.1 ::1'. * is every IPv4 address, ::* every \
+         IPv6 address. Prefix an address with '-' to skip it when it is unavailable",
     ),
     setting(
         "port",
@@ -347,10 +349,10 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Nodes,
         "LIST",
         "none, a single node",
-        "Peer addresses of all nodes, this one included. It must be the same on every node at the first \
-         start. A node uses one port per core, starting at its own",
+        "Peer addresses of all nodes, this one included, as host names or IP addresses with ports. It must \
+         be the same on every node at the first start. A node uses one port per core, starting at its own",
     ),
-    setting("node", Kind::Node, "ADDR:PORT", "none", "This node's own address in the list of nodes"),
+    setting("node", Kind::Node, "HOST:PORT", "none", "This node's own address in the list of nodes"),
     setting(
         "cluster-name",
         Kind::Text,
@@ -410,7 +412,7 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Path,
         "FILE",
         "none",
-        "Certificate for this node's IP address, in PEM. When set, all peer traffic uses TLS",
+        "Certificate for the host name or IP address in node, in PEM. When set, all peer traffic uses TLS",
     )
     .reloads(),
     setting("nodes-tls-key-file", Kind::Path, "FILE", "none", "Private key of the node certificate, in PEM")
@@ -445,6 +447,37 @@ pub const SETTINGS: &[Setting] = &[
         "ADDR",
         "the address that the client connected to",
         "Address to announce to Redis Cluster clients",
+    ),
+    setting(
+        "cluster-announce-hostname",
+        Kind::Text,
+        "NAME",
+        "none",
+        "Host name to announce to Redis Cluster clients",
+    ),
+    setting(
+        "cluster-announce-port",
+        Kind::Count,
+        "N",
+        "0",
+        "Client port to announce, if clients reach this node through port mapping. 0 announces port",
+    )
+    .within(0, 65_535),
+    setting(
+        "cluster-announce-tls-port",
+        Kind::Count,
+        "N",
+        "0",
+        "TLS port to announce, if clients reach this node through port mapping. 0 announces tls-port",
+    )
+    .within(0, 65_535),
+    setting(
+        "cluster-preferred-endpoint-type",
+        Kind::Choice(&["hostname", "ip"]),
+        "hostname|ip",
+        "hostname",
+        "Send clients to host names or to IP addresses. A node that announces no host name is always given \
+         by its address",
     ),
     setting(
         "core-ports",

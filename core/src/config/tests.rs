@@ -25,12 +25,13 @@ const FILE: (&str, &str) = ("config", "f.toml");
 #[test]
 fn nothing_given_is_loopback_all_cores_and_a_share_of_the_memory() {
     let config = resolve(&[], &[], "").expect("defaults are sound");
-    assert_eq!((show_binds(&config.binds), config.port), ("127.0.0.1".to_owned(), 6379));
+    assert_eq!((show_binds(&config.binds, &[]), config.port), ("127.0.0.1".to_owned(), 6379));
     assert_eq!(config.data_dir, Path::new("pinion-data"));
     assert_eq!(config.cpus, [0, 1, 2, 3]);
     assert!(config.memory_bytes < 8 << 30 && config.memory_bytes > 4 << 30);
     assert_eq!((config.groups, config.clients.clients_max, config.protected), (None, 10_000, true));
     assert!(config.password.is_none());
+    assert_eq!((config.databases, config.announce), (16, Announce::default()));
 }
 
 #[test]
@@ -39,7 +40,7 @@ fn flags_win_over_the_environment_and_that_over_the_file() {
     let env = [("PINION_PORT", "2"), ("PINION_MAXCLIENTS", "8")];
     let config = resolve(&[FILE, ("port", "3")], &env, file).expect("sound");
     assert_eq!((config.port, config.clients.clients_max), (3, 8));
-    assert_eq!((show_binds(&config.binds), config.cpus), ("::1".to_owned(), vec![2, 3]));
+    assert_eq!((show_binds(&config.binds, &[]), config.cpus), ("::1".to_owned(), vec![2, 3]));
     assert_eq!(config.memory_bytes, 2 << 30);
     let named_by_env = resolve(&[], &[("PINION_CONFIG", "f.toml")], "data-dir = '/x'").expect("sound");
     assert_eq!(named_by_env.data_dir, Path::new("/x"));
@@ -85,7 +86,18 @@ fn errors_say_which_setting_from_where_and_what_was_expected() {
         (error(&[("cores", "1,1")], &[], ""), ["--cores", "1,1", "distinct"]),
         (error(&[("memory", "1MiB")], &[], ""), ["--memory", "1MiB", "384MiB to 16GiB"]),
         (error(&[("memory", "64 GiB")], &[], ""), ["--memory", "64 GiB", "16GiB"]),
-        (error(&[("bind", "localhost")], &[], ""), ["--bind", "localhost", "127.0.0.1"]),
+        (error(&[("bind", "db1:6379")], &[], ""), ["--bind", "db1:6379", "host names"]),
+        (error(&[("databases", "257")], &[], ""), ["--databases", "257", "1 to 256"]),
+        (error(&[("cluster-announce-ip", "db1")], &[], ""), ["announce-ip", "db1", "announce-hostname"]),
+        (error(&[("cluster-announce-hostname", "a b")], &[], ""), ["announce-hostname", "a b", "host name"]),
+        (
+            error(
+                &[("cluster-announce-port", "1"), ("cluster-enabled", "yes"), ("core-ports", "0")],
+                &[],
+                "",
+            ),
+            ["--cluster-announce-port", "1", "--core-ports"],
+        ),
         (error(&[("groups", "0")], &[], ""), ["--groups", "0", "1 to 16384"]),
         (error(&[("accept-loss", "16,x")], &[], ""), ["--accept-loss", "16,x", "like 16 or 16,17"]),
         (error(&[("accept-loss", "16,16")], &[], ""), ["--accept-loss", "16,16", "distinct"]),
@@ -127,6 +139,18 @@ fn nodes_beyond_loopback_need_certificates_or_the_word() {
     for extra in [("nodes-tls-cert-file", "cert"), ("nodes-exposed", "yes")] {
         assert!(resolve(&[all, own, extra], &[], "").is_ok(), "{extra:?}");
     }
+}
+
+/// O6: a host name other than `localhost` may stand for any address.
+#[test]
+fn named_nodes_need_certificates_unless_they_are_localhost() {
+    let (all, own) = (("nodes", "DB1:7400 localhost:7500"), ("node", "db1:7400"));
+    let text = error(&[all, own], &[], "");
+    assert!(text.contains("--nodes-tls-cert-file") && text.contains("--nodes-exposed yes"), "{text}");
+    let config = resolve(&[all, own, ("nodes-exposed", "yes")], &[], "").expect("sound");
+    assert!(config.shown.contains(&("nodes", "db1:7400 localhost:7500".to_owned())));
+    assert!(config.shown.contains(&("node", "db1:7400".to_owned())));
+    assert!(resolve(&[("nodes", "localhost:7400"), ("node", "localhost:7400")], &[], "").is_ok());
 }
 
 /// O6: a password is never shown.

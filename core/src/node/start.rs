@@ -360,6 +360,7 @@ impl Node {
         settings.memory_bytes_max = config.memory_bytes;
         settings.buffer_bytes = ledger.bytes(Use::ReceiveBuffers);
         settings.debug = config.debug;
+        settings.databases = config.databases;
         settings.port = port;
         settings.cluster = config.cluster.then(|| Advertising {
             announced: config.announced,
@@ -469,7 +470,6 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
     let fixed = [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
-        ("databases", "1"),
         ("maxmemory-policy", "noeviction"),
         ("proto-max-bulk-len", "16777216"),
         ("save", ""),

@@ -12,6 +12,8 @@ use pinion_shard::{ClusterId, Layout, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use super::endpoint::Endpoint;
+
 /// The newest version of what nodes tell each other that this program speaks.
 pub const PROTOCOL: u32 = 6;
 /// The oldest.
@@ -327,8 +329,14 @@ impl Card {
 /// Sets of `nodes`, as a configuration names them.
 #[must_use]
 pub fn show_placement(sets: &[VoterSet], nodes: &[SocketAddr]) -> String {
+    show_sets(sets, &Endpoint::join(nodes, &[]))
+}
+
+/// [`show_placement`] for nodes that may have host names.
+pub(crate) fn show_sets(sets: &[VoterSet], nodes: &[Endpoint]) -> String {
+    let nodes: Vec<&Endpoint> = nodes.iter().collect();
     let show =
-        |set: &VoterSet| set.among(nodes).iter().map(SocketAddr::to_string).collect::<Vec<_>>().join("+");
+        |set: &VoterSet| set.among(&nodes).iter().map(ToString::to_string).collect::<Vec<_>>().join("+");
     sets.iter().map(show).collect::<Vec<_>>().join(" ")
 }
 
