@@ -51,6 +51,8 @@ pub enum CommandError<'a> {
     PatternTooLong,
     /// A write whose keys lie in several slots.
     CrossSlot,
+    /// A RESTORE payload with a type or encoding that Pinion cannot read.
+    Payload(crate::dump::Unsupported),
     /// An HTTP request that came astray, or was sent to do harm: the connection is closed without a word.
     Http,
     /// Any other with a word of the client in it: what stands before it, the word, what stands behind.
@@ -70,7 +72,14 @@ impl CommandError<'_> {
     /// Whether only Pinion refuses the request. The client then expects no error, so the rest of its
     /// transaction must not run.
     pub(crate) const fn is_limitation(&self) -> bool {
-        matches!(self, Self::KeyTooLong | Self::PatternTooLong | Self::CrossSlot | Self::Unsupported(_))
+        matches!(
+            self,
+            Self::KeyTooLong
+                | Self::PatternTooLong
+                | Self::CrossSlot
+                | Self::Payload(_)
+                | Self::Unsupported(_)
+        )
     }
 
     /// Writes the error reply, if there is one.
@@ -86,6 +95,7 @@ impl CommandError<'_> {
             CommandError::OutOfMemory => {
                 encoder.error(b"OOM command not allowed when used memory > 'maxmemory'.");
             }
+            CommandError::Payload(part) => encoder.error(part.to_string().as_bytes()),
             CommandError::Syntax => encoder.error(b"ERR syntax error"),
             CommandError::NotAnInteger => encoder.error(b"ERR value is not an integer or out of range"),
             CommandError::CrossSlot => {

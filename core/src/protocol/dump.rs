@@ -4,7 +4,7 @@
 //! |---|---|
 //! | 1 | type: 0, a string |
 //! | … | the string |
-//! | 2 | version of the format: 10; any up to that is read |
+//! | 2 | version of the format: 10 is written, and any is read |
 //! | 8 | CRC-64 of everything before ([`crc64`]) |
 //!
 //! A string is a length and its bytes, or something else that the first two bits of the length announce:
@@ -18,9 +18,14 @@
 //! | `11000011` | compressed ([`lzf`]): the length of what is there, the length of the string, what is there |
 //!
 //! All other numbers are little endian.
+//!
+//! The version says nothing about a string: Redis and its forks raise it for new types, each with its own
+//! numbers (Valkey 9 writes 80). The type and encoding bytes decide whether a payload can be read.
 
 mod crc64;
 mod lzf;
+
+use std::fmt;
 
 use pinion_shard::limits::VALUE_BYTES_MAX;
 
@@ -41,7 +46,7 @@ const NUMBER_BYTES_MAX: usize = 11;
 /// Why a payload is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreadable {
-    /// Its checksum is wrong, or a newer server wrote it.
+    /// Its checksum is wrong.
     Footer,
     /// It is no value.
     Malformed,
@@ -49,6 +54,62 @@ pub enum Unreadable {
     Type,
     /// The string exceeds the limit.
     TooLong,
+}
+
+/// The part of an intact payload that Pinion cannot read. It is displayed as an error reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unsupported {
+    /// The RDB type with this number.
+    Type(u8),
+    /// The string encoding with this number.
+    Encoding(u8),
+}
+
+impl Unsupported {
+    /// Finds it in the content of a payload.
+    #[must_use]
+    pub const fn find(content: &[u8]) -> Option<Self> {
+        match *content {
+            [STRING, first, ..] if first > COMPRESSED => Some(Self::Encoding(first & 0x3f)),
+            [] | [STRING, ..] => None,
+            [kind, ..] => Some(Self::Type(kind)),
+        }
+    }
+}
+
+impl fmt::Display for Unsupported {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Type(kind) => match type_name(kind) {
+                Some(name) => write!(
+                    f,
+                    "ERR the payload holds a {name} (RDB type {kind}): RESTORE supports only strings"
+                ),
+                None => {
+                    write!(f, "ERR Bad data format: unknown RDB type {kind}. RESTORE supports only strings")
+                }
+            },
+            Self::Encoding(number) => {
+                write!(
+                    f,
+                    "ERR Bad data format: unknown string encoding {number}. Copy the value with GET and SET"
+                )
+            }
+        }
+    }
+}
+
+/// The data type of an RDB type other than a string. Redis and Valkey disagree about 23.
+const fn type_name(kind: u8) -> Option<&'static str> {
+    Some(match kind {
+        1 | 10 | 14 | 18 => "list",
+        2 | 11 | 20 => "set",
+        3 | 5 | 12 | 17 => "sorted set",
+        4 | 9 | 13 | 16 | 22 | 24 | 25 => "hash",
+        6 | 7 => "module value",
+        15 | 19 | 21 | 26 | 27 => "stream",
+        _ => return None,
+    })
 }
 
 /// Serializes a string.
@@ -111,12 +172,11 @@ fn put_length(len: usize, out: &mut Vec<u8>) {
     }
 }
 
-/// Checks version and checksum of a payload; answers what stands before them.
+/// Checks the checksum of a payload. Returns the content before the version.
 pub fn check(payload: &[u8]) -> Result<&[u8], Unreadable> {
     let content = payload.len().checked_sub(FOOTER_BYTES).ok_or(Unreadable::Footer)?;
-    let (version, sum) = payload[content..].split_first_chunk().expect("ten bytes");
-    let sound =
-        u16::from_le_bytes(*version) <= VERSION && crc64(&payload[..content + 2]).to_le_bytes() == *sum;
+    let (summed, sum) = payload.split_at(content + 2);
+    let sound = crc64(summed).to_le_bytes() == *sum;
     if sound { Ok(&payload[..content]) } else { Err(Unreadable::Footer) }
 }
 
@@ -124,9 +184,7 @@ pub fn check(payload: &[u8]) -> Result<&[u8], Unreadable> {
 pub fn restore(content: &[u8], out: &mut Vec<u8>) -> Result<(), Unreadable> {
     let (&kind, mut rest) = content.split_first().ok_or(Unreadable::Malformed)?;
     if kind != STRING {
-        // The other types of redis-server 7.0.
-        let known = matches!(kind, 1..=7 | 9..=19);
-        return Err(if known { Unreadable::Type } else { Unreadable::Malformed });
+        return Err(if type_name(kind).is_some() { Unreadable::Type } else { Unreadable::Malformed });
     }
     let value = take_string(&mut rest, out)?;
     if value > VALUE_BYTES_MAX { Err(Unreadable::TooLong) } else { Ok(()) }
@@ -245,6 +303,31 @@ mod tests {
     }
 
     #[test]
+    fn strings_of_newer_servers_are_read() {
+        let from_redis_8_8 = b"\x00\x05hello\x0e\x00\x11\x29\x07\x09\x36\x07\x34\x7b";
+        assert_eq!(restored(from_redis_8_8), Ok(b"hello".to_vec()));
+        for version in [11, 12, 13, 80, u16::MAX] {
+            for value in [&b"text"[..], b"-129", &[b'a'; 1000]] {
+                let content = check(&dump(value)).unwrap().to_vec();
+                assert_eq!(restored(&sealed(content, version)), Ok(value.to_vec()));
+            }
+        }
+    }
+
+    #[test]
+    fn unsupported_types_and_encodings_are_named() {
+        for (content, name) in [
+            ([16, 0], "holds a hash (RDB type 16)"),
+            ([21, 0], "holds a stream (RDB type 21)"),
+            ([200, 0], "unknown RDB type 200"),
+            ([0, 0xc4], "unknown string encoding 4"),
+        ] {
+            assert!(Unsupported::find(&content).unwrap().to_string().contains(name), "{name}");
+        }
+        assert_eq!(Unsupported::find(&[0, COMPRESSED]), None);
+    }
+
+    #[test]
     fn what_is_no_string_is_refused() {
         let cases: [(&[u8], Unreadable); 9] = [
             (&[], Unreadable::Malformed),
@@ -260,7 +343,6 @@ mod tests {
         for (content, expected) in cases {
             assert_eq!(restored(&sealed(content.to_vec(), VERSION)), Err(expected), "{content:?}");
         }
-        assert_eq!(restored(&sealed(vec![0, 0], VERSION + 1)), Err(Unreadable::Footer));
         assert_eq!(restored(&sealed(vec![0, 0x80, 0, 0, 0, 1, b'a'], 1)), Ok(b"a".to_vec()));
         assert_eq!(restored(b"short"), Err(Unreadable::Footer));
         let mut payload = dump(b"value");

@@ -23,6 +23,9 @@ pub struct Restore<'a> {
 impl Restore<'_> {
     /// The value, or how the request is refused when the payload holds none that can be served.
     pub fn value(&self) -> Result<Vec<u8>, Verdict> {
+        if let Some(part) = dump::Unsupported::find(self.content) {
+            return Err(verdict(self.when, CommandError::Payload(part)));
+        }
         let mut value = Vec::new();
         dump::restore(self.content, &mut value).map_err(|why| verdict(self.when, refused(why)))?;
         Ok(value)
@@ -39,10 +42,7 @@ fn refused(why: Unreadable) -> CommandError<'static> {
     use CommandError::{Text, Unsupported};
     match why {
         Unreadable::Footer => Text("ERR DUMP payload version or checksum are wrong"),
-        Unreadable::Malformed => Text("ERR Bad data format"),
-        Unreadable::Type => {
-            Unsupported("ERR the payload holds another type than a string: these are not served yet")
-        }
+        Unreadable::Malformed | Unreadable::Type => Text("ERR Bad data format"),
         Unreadable::TooLong => Unsupported("ERR string exceeds maximum allowed size (proto-max-bulk-len)"),
     }
 }
