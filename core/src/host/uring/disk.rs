@@ -69,6 +69,7 @@ enum Work {
     Read { fd: RawFd, buf: AlignedBuf, len: usize, got: usize },
     Write { buf: AlignedBuf, len: usize },
     Sync,
+    Preallocate { file: FileId, bytes: u64 },
     SyncDir { _dir: OwnedFd },
     Remove { path: CString, is_dir: bool, held: Option<Held> },
     Paths { _from: CString, _to: CString },
@@ -204,14 +205,14 @@ impl DiskOps {
                 return Err(Cause::from_errno(libc::ENOSPC));
             }
             DiskOp::Preallocate { file, bytes } if self.is_in_memory => {
-                let file =
-                    self.files.get(file.0 as usize).and_then(Option::as_ref).ok_or(Cause::Os(libc::EBADF))?;
-                os(fs::ftruncate(file, bytes.max(os(fs::fstat(file))?.st_size.cast_unsigned())))?;
-                Prepared::Done(Done::Nothing)
+                Prepared::Done(self.extend(file, bytes)?)
             }
             DiskOp::Preallocate { file, bytes } => {
                 let fd = types::Fd(self.fd(file)?);
-                Prepared::Fly(Work::Plain, Some(opcode::Fallocate::new(fd, bytes).build()))
+                Prepared::Fly(
+                    Work::Preallocate { file, bytes },
+                    Some(opcode::Fallocate::new(fd, bytes).build()),
+                )
             }
             DiskOp::Sync { file } => {
                 let fd = types::Fd(self.fd(file)?);
@@ -246,6 +247,13 @@ impl DiskOps {
             DiskOp::List { dir } => Prepared::Done(Done::Names(self.list(&dir)?)),
             DiskOp::FreeSpace => Prepared::Done(Done::Free(self.free_bytes()?)),
         })
+    }
+
+    /// Sets the size of a file without `fallocate`. The log then writes zeros, which allocate the blocks.
+    fn extend(&self, file: FileId, bytes: u64) -> Result<Done, Cause> {
+        let file = self.files.get(file.0 as usize).and_then(Option::as_ref).ok_or(Cause::Os(libc::EBADF))?;
+        os(fs::ftruncate(file, bytes.max(os(fs::fstat(file))?.st_size.cast_unsigned())))?;
+        Ok(Done::Nothing)
     }
 
     fn free_bytes(&self) -> Result<u64, Cause> {
@@ -301,6 +309,10 @@ impl DiskOps {
             }
             Work::Remove { path, is_dir: false, held } if result == -libc::EISDIR => {
                 Step::Again(Work::Remove { path, is_dir: true, held })
+            }
+            // ramfs, NFS before version 4.2 and many FUSE file systems lack `fallocate`.
+            Work::Preallocate { file, bytes } if matches!(-result, libc::EOPNOTSUPP | libc::ENOSYS) => {
+                Step::Done(self.extend(file, bytes))
             }
             _ if result < 0 => failed(),
             Work::Open { file, .. } => Step::Done(self.opened(disk, file, take_descriptor(result))),

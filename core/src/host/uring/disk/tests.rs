@@ -211,3 +211,21 @@ fn a_registered_buffer_may_outlive_its_ring() {
         assert!(matches!(buf.fixed(), Fixed::At { .. }) && *buf == [byte; BLOCK_BYTES]);
     }
 }
+
+#[test]
+fn a_file_system_without_fallocate_gets_files_of_the_same_size() {
+    let directory = Directory::new("no-fallocate");
+    let (disk, mut ops) = (Disk::new(), DiskOps::new(directory.open()));
+    let fd = fs::openat(&ops.root, "f", OFlags::RDWR | OFlags::CREATE, Mode::from(0o600)).unwrap();
+    ops.files.push(Some(fd));
+    for (errno, bytes, expected) in [
+        (libc::EOPNOTSUPP, 8192, Ok(8192)),
+        (libc::EOPNOTSUPP, 4096, Ok(8192)),
+        (libc::ENOSPC, 16_384, Err(Cause::NoSpace)),
+    ] {
+        let Step::Done(done) = ops.step(&disk, Work::Preallocate { file: FileId(0), bytes }, -errno) else {
+            panic!("preallocation has one step");
+        };
+        assert_eq!(done.map(|_| std::fs::metadata(directory.0.join("f")).unwrap().len()), expected);
+    }
+}
