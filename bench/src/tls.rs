@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use pinion_core::host::tls::provider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use pinion_core::host::text_file::read_pem;
+use pinion_core::host::tls::{describe, pem, provider};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 /// How a server is spoken to, as flags with the names of `redis-cli`.
@@ -58,8 +58,8 @@ impl Tls {
         }
         let roots = self.cacert.as_deref().ok_or("--tls needs --cacert FILE: who may sign for the server")?;
         let mut store = RootCertStore::empty();
-        for root in certificates("--cacert", roots)? {
-            store.add(root).map_err(|e| format!("--cacert {}: {e}", roots.display()))?;
+        for root in load("--cacert", roots, pem::certificates)? {
+            store.add(root).map_err(|e| format!("--cacert {}: {}", roots.display(), describe(&e)))?;
         }
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -68,10 +68,12 @@ impl Tls {
         let config = match (&self.cert, &self.key) {
             (None, None) => builder.with_no_client_auth(),
             (Some(cert), Some(key)) => {
-                let refused = |e: &dyn std::fmt::Display| format!("--key {}: {e}", key.display());
-                let chain = certificates("--cert", cert)?;
-                let key = PrivateKeyDer::from_pem_file(key).map_err(|e| refused(&e))?;
-                builder.with_client_auth_cert(chain, key).map_err(|e| refused(&e))?
+                let refused =
+                    |e| format!("--cert {}, --key {}: {}", cert.display(), key.display(), describe(&e));
+                let chain = load("--cert", cert, pem::certificates)?;
+                builder
+                    .with_client_auth_cert(chain, load("--key", key, pem::private_key)?)
+                    .map_err(refused)?
             }
             _ => return Err("--cert and --key need each other".to_owned()),
         };
@@ -83,9 +85,7 @@ impl Tls {
     }
 }
 
-fn certificates(flag: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let refused = |e: &dyn std::fmt::Display| format!("{flag} {}: {e}", path.display());
-    let found = CertificateDer::pem_file_iter(path).map_err(|e| refused(&e))?;
-    let found: Vec<_> = found.collect::<Result<_, _>>().map_err(|e| refused(&e))?;
-    if found.is_empty() { Err(refused(&"it has no certificate in PEM")) } else { Ok(found) }
+fn load<T>(flag: &str, path: &Path, parse: fn(&str) -> Result<T, String>) -> Result<T, String> {
+    let parsed = read_pem(path).map_err(|error| error.to_string()).and_then(|text| parse(&text));
+    parsed.map_err(|reason| format!("{flag} {}: {reason}", path.display()))
 }

@@ -1,10 +1,11 @@
 //! The server.
 
 use std::io::Write as _;
-use std::path::Path;
 use std::process::ExitCode;
 
 use pinion_core::config::{self, ConfigError, Given};
+use pinion_core::host::text_file::read_settings;
+use pinion_core::logging::NODE;
 use pinion_core::node;
 
 /// The configuration is wrong.
@@ -13,37 +14,54 @@ const EXIT_CONFIG: u8 = 2;
 const EXIT_FAILED: u8 = 1;
 
 fn main() -> ExitCode {
-    let matches = config::parser().get_matches();
+    let matches = match config::translate_arguments(std::env::args_os()) {
+        Ok(arguments) => config::parser().get_matches_from(arguments),
+        Err(error) => return refuse(&error),
+    };
     let flags = config::flags(&matches);
-    let read = |path: &Path| std::fs::read_to_string(path);
     // A variable whose name is not text is none of ours.
     let env =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
-    let hardware = node::look_at_hardware();
-    let collect = || Given::collect(&flags, &env, &read);
-    if matches.get_flag(config::PRINT_CONFIG) {
-        let printed =
-            collect().and_then(|given| Ok(config::print(&given, &given.resolve(&hardware, &read)?)));
-        return match printed {
-            Ok(text) => {
-                // Whoever reads only the first lines closes the pipe.
-                let _ = std::io::stdout().write_all(text.as_bytes());
-                ExitCode::SUCCESS
-            }
-            Err(error) => refuse(&error),
-        };
-    }
-    let load = || collect().and_then(|given| given.resolve(&hardware, &read));
-    let config = match load() {
-        Ok(config) => config,
-        Err(error) => return refuse(&error),
+    let resources = node::look_at_resources();
+    let load = |warnings: &mut Vec<String>| {
+        let given = Given::collect(&flags, &env, &read_settings)?;
+        given.resolve_within(&resources, &read_settings, warnings).map(|config| (given, config))
     };
-    match node::run(&config, &load) {
+    let mut warnings = Vec::new();
+    let config = match load(&mut warnings) {
+        Ok((given, config)) if matches.get_flag(config::PRINT_CONFIG) => {
+            print_warnings(&warnings);
+            // Whoever reads only the first lines closes the pipe.
+            let _ = std::io::stdout().write_all(config::print(&given, &config).as_bytes());
+            return ExitCode::SUCCESS;
+        }
+        Ok((_, config)) => config,
+        Err(error) => {
+            print_warnings(&warnings);
+            return refuse(&error);
+        }
+    };
+    let reload = || {
+        let mut current = Vec::new();
+        let loaded = load(&mut current);
+        for line in current.iter().filter(|line| !warnings.contains(line)) {
+            tracing::warn!(target: NODE, "{line}");
+        }
+        loaded.map(|(_, config)| config)
+    };
+    match node::run_with_warnings(&config, &reload, &warnings) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("pinion: {error}");
             ExitCode::from(if error.is_of_settings() { EXIT_CONFIG } else { EXIT_FAILED })
         }
+    }
+}
+
+/// For the cases in which the log is never opened.
+fn print_warnings(warnings: &[String]) {
+    for line in warnings {
+        eprintln!("pinion: warning: {line}");
     }
 }
 

@@ -5,6 +5,7 @@
 //! | `resp` | Redis requests and replies |
 //! | `dump` | payloads of DUMP and RESTORE |
 //! | `tls` | TLS records and certificates |
+//! | `text` | encodings and line endings of text files |
 //! | `packet` | framing of connections between nodes |
 //! | `card` | the handshake message between nodes |
 //! | `endpoint` | host names and peer addresses |
@@ -14,4 +15,5 @@ pub mod dump;
 pub mod endpoint;
 pub mod packet;
 pub mod resp;
+pub mod text;
 pub mod tls;

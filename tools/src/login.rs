@@ -43,6 +43,9 @@ impl Login {
     /// A sentence with the address, what happened there, and what to do.
     pub fn connect(&self, address: &str) -> Result<Client, String> {
         let unreachable = |e: io::Error| {
+            if let Some(described) = pinion_core::host::tls::describe_io(&e) {
+                return format!("{address}: {described}");
+            }
             let ask = match e.kind() {
                 io::ErrorKind::UnexpectedEof => "if the server expects TLS there, pass --tls",
                 _ => "check that the server is running there, or pass another --address",
@@ -63,9 +66,10 @@ impl Login {
     #[must_use]
     pub fn request(&self) -> Option<Vec<u8>> {
         let password = self.password.as_deref().unwrap_or_default();
-        match &self.user {
+        // Templates for containers set unused variables to the empty string.
+        match self.user.as_deref().filter(|user| !user.is_empty()) {
             Some(user) => Some(request(&["AUTH", user, password])),
-            None => self.password.as_ref().map(|password| request(&["AUTH", password])),
+            None => (!password.is_empty()).then(|| request(&["AUTH", password])),
         }
     }
 
@@ -84,6 +88,17 @@ impl Login {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn empty_variables_mean_no_login() {
+        let login = |user: &str, password: &str| {
+            Login { user: Some(user.to_owned()), password: Some(password.to_owned()), tls: Tls::default() }
+                .request()
+        };
+        assert_eq!(login("", ""), None);
+        assert_eq!(login("", "p"), Some(request(&["AUTH", "p"])));
+        assert_eq!(login("u", ""), Some(request(&["AUTH", "u", ""])));
+    }
 
     /// O6: a password is in no message of a panic.
     #[test]

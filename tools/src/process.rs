@@ -189,9 +189,11 @@ pub fn free_port() -> io::Result<u16> {
     TcpListener::bind(("127.0.0.1", 0))?.local_addr().map(|address| address.port())
 }
 
-/// The program `name` beside the running one: where a build puts all programs of the workspace.
+/// The program `name` beside the running one: where a build puts all programs of the workspace. If it is not
+/// there, the bare name, which is looked up in `PATH`.
 #[must_use]
 pub fn sibling_program(name: &str) -> PathBuf {
     let here = std::env::current_exe().ok();
-    here.as_deref().and_then(Path::parent).map_or_else(|| PathBuf::from(name), |dir| dir.join(name))
+    let beside = here.as_deref().and_then(Path::parent).map(|dir| dir.join(name));
+    beside.filter(|path| path.exists()).unwrap_or_else(|| PathBuf::from(name))
 }

@@ -86,7 +86,10 @@ impl std::fmt::Display for LoadError {
             Self::Connection(what, error) if error.kind() == TimedOut => {
                 write!(f, "{what}: none came; the server, or the way to it, stands still")
             }
-            Self::Connection(what, error) | Self::Output(what, error) => write!(f, "{what}: {error}"),
+            Self::Connection(what, error) | Self::Output(what, error) => {
+                let described = pinion_core::host::tls::describe_io(error);
+                write!(f, "{what}: {}", described.unwrap_or_else(|| error.to_string()))
+            }
             Self::Protocol(what) => write!(f, "the server's reply is not RESP: {what}"),
             Self::Options(what) => f.write_str(what),
             Self::Stopped => f.write_str("another part of the load has failed"),

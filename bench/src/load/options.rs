@@ -212,7 +212,7 @@ impl Options {
         let mut greeting = Vec::new();
         match (&self.user, &self.password) {
             (Some(user), Some(password)) => greeting.push(request(&["AUTH", user, password])),
-            (None, Some(password)) => greeting.push(request(&["AUTH", password])),
+            (None, Some(password)) if !password.is_empty() => greeting.push(request(&["AUTH", password])),
             _ => {}
         }
         if self.resp == 3 {

@@ -53,6 +53,23 @@ pub enum ConfigError {
         /// The setting whose key looks most like it.
         nearest: String,
     },
+    /// A flag or key is one of redis-server that Pinion cannot follow.
+    #[error("{given} is a setting of Redis, not of Pinion: {advice}")]
+    Redis {
+        /// The flag, or the key and its file.
+        given: String,
+        /// Pinion's counterpart, or why there is none.
+        advice: &'static str,
+    },
+    /// The command line starts with a word that is not a flag.
+    #[error(
+        "unexpected argument {argument:?}. Name a configuration file with --config FILE. Its format is \
+         TOML, not that of redis.conf: `pinion --print-config` prints a template"
+    )]
+    Positional {
+        /// The word.
+        argument: String,
+    },
     /// A setting stands twice in the file, with a dash and with an underscore.
     #[error("{path} sets {name} twice: keep one", path = .path.display())]
     Twice {
@@ -61,11 +78,8 @@ pub enum ConfigError {
         /// The setting.
         name: &'static str,
     },
-    /// The environment has a variable that is no setting.
-    #[error(
-        "unknown setting in the environment variable {variable}: did you mean {nearest}? Unset it if it \
-         is not meant for this server"
-    )]
+    /// The environment has a variable that is no setting. This is only a warning.
+    #[error("the environment variable {variable} is not a setting and is ignored: did you mean {nearest}?")]
     UnknownVariable {
         /// The variable.
         variable: String,
@@ -93,8 +107,18 @@ pub enum ConfigError {
         reason: String,
     },
     /// The file that shall hold the password has none.
-    #[error("the first line of {} is empty: write the password there, or remove requirepass-file", path.display())]
+    #[error("the password file {} is empty: write the password there, or remove requirepass-file", path.display())]
     EmptyPassword {
+        /// The file.
+        path: PathBuf,
+    },
+    /// The first of several lines in the password file may be a comment or the password.
+    #[error(
+        "the first line of the password file {} looks like a comment, but it could also be the password: \
+         remove all lines except the password",
+        path.display()
+    )]
+    AmbiguousPassword {
         /// The file.
         path: PathBuf,
     },

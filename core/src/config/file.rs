@@ -2,24 +2,29 @@
 
 use std::path::Path;
 
-use super::{ConfigError, Kind, SETTINGS, Setting};
+use super::{ConfigError, Kind, SETTINGS, Setting, Source, redis};
+use crate::protocol::text::excerpt;
 
 /// The settings of the file `path` with the content `text`, in its order.
 pub fn parse(path: &Path, text: &str) -> Result<Vec<(&'static Setting, String)>, ConfigError> {
-    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| ConfigError::Syntax {
-        path: path.to_owned(),
-        reason: at_line(text, error.span(), error.message()),
-    })?;
+    let table: toml::Table = text.parse().map_err(|error| syntax_error(path, text, &error))?;
     let mut values: Vec<(&'static Setting, String)> = Vec::new();
     for (key, value) in table {
         let name = key.replace('_', "-");
         let found = SETTINGS.iter().find(|setting| setting.name == name && name != "config");
         let Some(setting) = found else {
-            return Err(ConfigError::Unknown {
-                path: path.to_owned(),
-                nearest: nearest(&name, false).key(),
-                key,
-            });
+            let (path, key) = (path.to_owned(), excerpt(&key));
+            if value.is_table() {
+                return Err(ConfigError::Value {
+                    given: Source::File { path, key },
+                    value: "a section".to_owned(),
+                    expected: "settings without [section] headers, like port = 6379".to_owned(),
+                });
+            }
+            let given = Source::File { path: path.clone(), key: key.clone() };
+            let unknown = || Err(ConfigError::Unknown { path, nearest: nearest(&name, false).key(), key });
+            redis::check_key(&given, &name, &value).unwrap_or_else(unknown)?;
+            continue;
         };
         if values.iter().any(|(known, _)| known.name == setting.name) {
             return Err(ConfigError::Twice { path: path.to_owned(), name: setting.name });
@@ -27,6 +32,14 @@ pub fn parse(path: &Path, text: &str) -> Result<Vec<(&'static Setting, String)>,
         values.push((setting, as_text(path, setting, &value)?));
     }
     Ok(values)
+}
+
+fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> ConfigError {
+    let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or(text);
+    let line = text.lines().nth(before.matches('\n').count()).unwrap_or_default();
+    let note = redis::note_on_syntax(line);
+    let reason = at_line(text, error.span(), note.as_deref().unwrap_or(error.message()));
+    ConfigError::Syntax { path: path.to_owned(), reason }
 }
 
 /// What is wrong with a file and where. The line itself is not shown: it may hold a password.
@@ -54,8 +67,12 @@ fn as_text(path: &Path, setting: &Setting, value: &toml::Value) -> Result<String
             Ok(numbers.join(","))
         }
         _ => Err(ConfigError::Value {
-            given: super::Source::File { path: path.to_owned(), key: setting.key() },
-            value: if setting.kind == Kind::Secret { "(not shown)".to_owned() } else { value.to_string() },
+            given: Source::File { path: path.to_owned(), key: setting.key() },
+            value: if setting.kind == Kind::Secret {
+                "(not shown)".to_owned()
+            } else {
+                excerpt(&value.to_string())
+            },
             expected: match setting.kind {
                 Kind::Path | Kind::Address | Kind::Node | Kind::Text | Kind::Secret => {
                     "a quoted string".to_owned()
@@ -78,8 +95,14 @@ pub const RENAMED: (&str, &str) = ("background-bytes-per-second", "disk-bytes-pe
 /// The setting whose name is most like `name`; that of the file itself counts where it may be given.
 pub fn nearest(name: &str, with_config: bool) -> &'static Setting {
     let name = if name == RENAMED.0 { RENAMED.1 } else { name };
+    let name = &excerpt(name).to_lowercase();
     let settings = SETTINGS.iter().filter(|setting| with_config || setting.name != "config");
     settings.min_by_key(|setting| distance(setting.name, name)).expect("the table is not empty")
+}
+
+/// Whether `name` differs from a setting by at most 2 characters.
+pub fn is_misspelled(name: &str) -> bool {
+    distance(nearest(name, true).name, &excerpt(name)) <= 2
 }
 
 /// How many characters must be inserted, removed or replaced to make one of the other.

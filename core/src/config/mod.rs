@@ -2,16 +2,20 @@
 //!
 //! A setting `some-name` is the flag `--some-name`, the variable `PINION_SOME_NAME` and the key `some_name` (or
 //! `some-name`) of the TOML file. Flags win over the environment, the environment over the file, the file over the
-//! default. What stands nowhere in the table is an error, not a silence.
+//! default. An unknown flag or key is an error. An unknown variable causes a warning.
 
 mod announce;
 mod binds;
 mod clients;
+mod environment;
 mod error;
 mod file;
 mod live;
 mod nodes;
+mod password;
 mod print;
+mod redis;
+mod resources;
 mod table;
 mod tls;
 mod values;
@@ -35,19 +39,19 @@ pub use file::at_line;
 pub use live::{Live, LiveError, reloadable};
 pub use nodes::Nodes;
 pub use print::{as_toml, print};
+pub use redis::translate_arguments;
+pub use resources::Resources;
 pub use table::{Kind, OTHER_VARIABLES, SETTINGS, Setting};
 pub use tls::{TLS_FILES, TlsRules};
 
 pub use crate::protocol::endpoint::{Endpoint, HostName};
+use crate::protocol::text::excerpt;
 use crate::protocol::tls::{Files, NodeFiles};
 use crate::{logging, planted};
 use binds::{LOOPBACK, parse_binds, show_binds};
 use nodes::show_join;
 use tls::{parse_auth, show_auth, show_path};
-use values::{
-    parse_bool, parse_bytes, parse_choice, parse_count, parse_cpus, parse_groups, parse_memory, parse_micros,
-    parse_mode,
-};
+use values::{parse_bool, parse_choice, parse_count, parse_groups, parse_memory, parse_micros, parse_mode};
 
 /// A password. It is never printed.
 #[derive(Clone, PartialEq, Eq)]
@@ -194,10 +198,6 @@ pub struct Hardware {
     pub memory_bytes: u64,
 }
 
-/// Of the memory of a machine, what a server takes unless it is told: this many of [`MEMORY_SHARE_OF`] parts.
-const MEMORY_SHARE: u64 = 2;
-/// See [`MEMORY_SHARE`].
-const MEMORY_SHARE_OF: u64 = 5;
 /// What is slow for the slow log unless it is told, in microseconds.
 pub const SLOWLOG_ABOVE_MICROS: i64 = 10_000;
 /// Entries of the slow log unless it is told.
@@ -224,6 +224,8 @@ pub const MEMORY_BYTES_PER_CORE_MIN: u64 = 96 << 20;
 pub struct Given {
     /// By name.
     values: BTreeMap<&'static str, (Source, String)>,
+    /// What was ignored, and why.
+    warnings: Vec<String>,
 }
 
 impl Given {
@@ -236,26 +238,7 @@ impl Given {
         read: &dyn Fn(&Path) -> std::io::Result<String>,
     ) -> Result<Self, ConfigError> {
         let mut given = Self::default();
-        for (variable, value) in env.iter().filter(|(name, _)| name.starts_with(table::PREFIX)) {
-            let setting = SETTINGS.iter().find(|setting| setting.variable() == *variable);
-            let Some(setting) = setting else {
-                if OTHER_VARIABLES.contains(&&variable[..]) {
-                    continue;
-                }
-                let name = variable[table::PREFIX.len()..].to_lowercase().replace('_', "-");
-                let nearest = file::nearest(&name, true).variable();
-                return Err(ConfigError::UnknownVariable { variable: variable.clone(), nearest });
-            };
-            let source = Source::Environment(variable.clone());
-            let Some(value) = value.to_str() else {
-                return Err(ConfigError::Value {
-                    given: source,
-                    value: "(not UTF-8)".to_owned(),
-                    expected: format!("{} in UTF-8", setting.expected()),
-                });
-            };
-            given.values.insert(setting.name, (source, value.to_owned()));
-        }
+        given.add_environment(env)?;
         for setting in SETTINGS {
             if let Some(value) = flags.get(setting.name) {
                 given.values.insert(setting.name, (Source::Flag(setting.name), value.clone()));
@@ -282,7 +265,7 @@ impl Given {
         let setting = Setting::named(name).expect("names come from the table");
         parse(value).map(Some).map_err(|expected| ConfigError::Value {
             given: source.clone(),
-            value: if setting.kind == Kind::Secret { "(not shown)".to_owned() } else { value.clone() },
+            value: if setting.kind == Kind::Secret { "(not shown)".to_owned() } else { excerpt(value) },
             expected: if planted::is("error-without-remedy") { String::new() } else { expected },
         })
     }
@@ -304,31 +287,9 @@ impl Given {
     /// A path: any text but none.
     fn path(&self, name: &'static str) -> Result<Option<PathBuf>, ConfigError> {
         self.value(name, |text| {
-            let possible = !text.is_empty() && !text.contains('\0');
-            possible.then(|| PathBuf::from(text)).ok_or_else(|| "a path".to_owned())
+            let possible = (1..libc::PATH_MAX as usize).contains(&text.len()) && !text.contains('\0');
+            possible.then(|| PathBuf::from(text)).ok_or_else(|| "a path of 1 to 4095 bytes".to_owned())
         })
-    }
-
-    fn password(
-        &self,
-        read: &dyn Fn(&Path) -> std::io::Result<String>,
-    ) -> Result<Option<Secret>, ConfigError> {
-        let given = self.values.get("requirepass").map(|(_, value)| value.clone());
-        let from_file = match self.path("requirepass-file")? {
-            None => None,
-            Some(path) => {
-                let text = read(&path).map_err(|cause| ConfigError::Unreadable {
-                    path: path.clone(),
-                    reason: cause.to_string(),
-                })?;
-                let line = text.lines().next().filter(|line| !line.is_empty());
-                Some(line.ok_or(ConfigError::EmptyPassword { path })?.to_owned())
-            }
-        };
-        if given.is_some() && from_file.is_some() {
-            return Err(ConfigError::TwoPasswords);
-        }
-        Ok(given.or(from_file).filter(|text| !text.is_empty()).map(|text| Secret(text.into_bytes())))
     }
 
     /// Judges what was given and fills in the defaults.
@@ -337,17 +298,24 @@ impl Given {
         hardware: &Hardware,
         read: &dyn Fn(&Path) -> std::io::Result<String>,
     ) -> Result<Config, ConfigError> {
+        self.resolve_within(&Resources::from(hardware.clone()), read, &mut Vec::new())
+    }
+
+    /// Like [`Given::resolve`], with all limits of the process. Appends to `warnings`, also when it fails.
+    pub fn resolve_within(
+        &self,
+        resources: &Resources,
+        read: &dyn Fn(&Path) -> std::io::Result<String>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Config, ConfigError> {
+        warnings.extend_from_slice(&self.warnings);
         let announced = |text: &str| {
             let expected = "an IP address, like 10.0.0.1 or ::1; give a name to cluster-announce-hostname";
             text.parse().map_err(|_| expected.to_owned())
         };
         let (binds, bind_names) =
             self.value("bind", parse_binds)?.unwrap_or_else(|| (vec![LOOPBACK], Vec::new()));
-        let cpus = self.value("cores", |text| parse_cpus(text, &hardware.cpus))?;
-        let cpus = cpus.unwrap_or_else(|| hardware.cpus.clone());
-        let least = MEMORY_BYTES_PER_CORE_MIN * cpus.len() as u64;
-        let memory = self.value("memory", |text| parse_bytes(text, least, hardware.memory_bytes))?;
-        let share = hardware.memory_bytes / MEMORY_SHARE_OF * MEMORY_SHARE;
+        let (cpus, memory_bytes) = self.cores_and_memory(resources, warnings)?;
         let config = Config {
             data_dir: self.path("data-dir")?.unwrap_or("pinion-data".into()),
             binds,
@@ -362,10 +330,10 @@ impl Given {
             },
             socket_file: self.path("unixsocket")?,
             socket_mode: self.value("unixsocketperm", parse_mode)?.filter(|&mode| mode > 0),
-            memory_bytes: memory.unwrap_or_else(|| share.max(least)),
+            memory_bytes,
             groups: self.count("groups")?,
             databases: self.count("databases")?.unwrap_or(DATABASES),
-            password: self.password(read)?,
+            password: self.password(read, warnings)?,
             acl_file: self.path("aclfile")?,
             protected: self.value("protected-mode", parse_bool)?.unwrap_or(true),
             backlog: self.count("tcp-backlog")?.unwrap_or(BACKLOG),
@@ -474,7 +442,12 @@ impl Given {
         let format = self.choice("log-format")?.unwrap_or("text");
         let level = self.choice("log-level")?.and_then(logging::level_named);
         Ok(logging::Options {
-            file: self.path("logfile")?,
+            // As in Redis, an empty name means standard output.
+            file: if self.values.get("logfile").is_some_and(|(_, name)| name.is_empty()) {
+                None
+            } else {
+                self.path("logfile")?
+            },
             format: if format == "json" { logging::Format::Json } else { logging::Format::Text },
             level: level.unwrap_or(logging::LEVEL),
         })

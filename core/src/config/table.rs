@@ -196,15 +196,15 @@ pub const SETTINGS: &[Setting] = &[
         "cores",
         Kind::Cpus,
         "LIST",
-        "all",
+        "all of the affinity mask, or as many as the CPU quota and the memory allow",
         "CPUs to run on, such as 0,1 or 0-3. One thread is pinned to each",
     ),
     setting(
         "memory",
         Kind::Bytes,
         "BYTES",
-        "40% of the machine's memory",
-        "Memory budget of the whole process, such as 4GiB. The data may be larger",
+        "40% of the machine's memory or of a lower cgroup or address space limit",
+        "Memory budget of the whole process, such as 4GiB or 1.5GiB. The data may be larger",
     ),
     setting(
         "groups",
@@ -241,9 +241,15 @@ pub const SETTINGS: &[Setting] = &[
         "Permissions of the Unix socket, in octal, such as 700",
     )
     .within(0, 777),
-    setting("maxclients", Kind::Count, "N", "10000", "Maximum number of client connections")
-        .within(1, 1_000_000)
-        .reloads(),
+    setting(
+        "maxclients",
+        Kind::Count,
+        "N",
+        "10000",
+        "Maximum number of client connections. It is lowered to fit the open file limit",
+    )
+    .within(1, 1_000_000)
+    .reloads(),
     setting(
         "timeout",
         Kind::Count,

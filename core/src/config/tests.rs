@@ -1,3 +1,4 @@
+use super::values::parse_bytes;
 use super::*;
 
 fn hardware() -> Hardware {
@@ -74,17 +75,13 @@ fn errors_say_which_setting_from_where_and_what_was_expected() {
         (error(&[FILE], &[], "background_bytes_per_second = 1"), ["f.toml", "background", "mean disk_bytes"]),
         (error(&[FILE], &[], "data_dri = 1"), ["f.toml", "data_dri", "did you mean data_dir"]),
         (error(&[FILE], &[], "data_dir = 'a'\ndata-dir = 'b'"), ["f.toml", "data-dir", "twice"]),
-        (error(&[], &[("PINION_PROT", "1")], ""), ["PINION_PROT", "did you mean PINION_PORT", "Unset it"]),
-        (
-            error(&[], &[("PINION_CONFIGS", "1")], ""),
-            ["PINION_CONFIGS", "did you mean PINION_CONFIG?", "unknown setting"],
-        ),
+        (error(&[FILE], &[], "[server]\nport = 1"), ["server in f.toml", "a section", "without [section]"]),
         (error(&[("data-dir", "")], &[], ""), ["--data-dir", "\"\"", "a path"]),
         (error(&[FILE], &[], "port = = 1"), ["f.toml", "not TOML", "line 1, column 8"]),
         (error(&[("config", "absent")], &[], ""), ["absent", "cannot read", "not found"]),
         (error(&[("cores", "0,9")], &[], ""), ["--cores", "0,9", "0,1,2,3"]),
         (error(&[("cores", "1,1")], &[], ""), ["--cores", "1,1", "distinct"]),
-        (error(&[("memory", "1MiB")], &[], ""), ["--memory", "1MiB", "384MiB to 16GiB"]),
+        (error(&[("memory", "1MiB")], &[], ""), ["--memory", "1MiB", "96MiB to 16GiB"]),
         (error(&[("memory", "64 GiB")], &[], ""), ["--memory", "64 GiB", "16GiB"]),
         (error(&[("bind", "db1:6379")], &[], ""), ["--bind", "db1:6379", "host names"]),
         (error(&[("databases", "257")], &[], ""), ["--databases", "257", "1 to 256"]),
@@ -162,14 +159,32 @@ fn a_password_is_read_and_never_shown() {
     assert!(config.shown.iter().all(|(_, value)| !value.contains("s3cret")));
     let both = error(&[("requirepass-file", "secret"), ("requirepass", "x")], &[], "");
     assert!(both.contains("keep one"), "{both}");
-    for text in ["", "\ns3cret"] {
+    for text in ["", "\n \n"] {
         let empty = error(&[("requirepass-file", "f.toml")], &[], text);
-        assert!(empty.contains("the first line of f.toml is empty"), "{empty}");
+        assert!(empty.contains("f.toml is empty"), "{empty}");
     }
     let unquoted = error(&[FILE], &[], "# mine\nrequirepass = s3cret");
     assert!(!unquoted.contains("s3cret") && unquoted.contains("line 2, column 15"), "{unquoted}");
     let wrong = error(&[FILE], &[], "requirepass = 12345");
     assert!(!wrong.contains("12345") && wrong.contains("requirepass in f.toml"), "{wrong}");
+}
+
+#[test]
+fn errors_shorten_long_keys_and_values() {
+    let long = "x".repeat(500_000);
+    for file in [
+        format!("port = '{long}'"),
+        format!("port = ['{long}']"),
+        format!("data_dir = '{long}'"),
+        format!("{long} = 1"),
+        format!("repl-{long} = 1"),
+        format!("repl-{long} 1"),
+        format!("{long} = 1\n{long} = 2"),
+        format!("cores = '{}'", "0-3,".repeat(200_000)),
+    ] {
+        let text = error(&[FILE], &[], &file);
+        assert!(text.len() < 600 && text.contains("f.toml"), "{}", excerpt(&text));
+    }
 }
 
 #[test]
@@ -183,10 +198,15 @@ fn bytes_take_the_usual_units() {
         ("5mib", 5 << 20),
         ("6G", 6_000_000_000),
         ("7b", 7),
+        ("1.5GiB", 3 << 29),
+        ("1.5G", 1_500_000_000),
+        (".25 mb", 1 << 18),
+        ("0.1kb", 102),
+        ("512Mi", 512 << 20),
     ] {
         assert_eq!(parse_bytes(text, 0, u64::MAX), Ok(bytes), "{text}");
     }
-    for text in ["", "x", "1.5G", "-1", "1 parsec", "99999999999T"] {
+    for text in ["", "x", "1.5", "1,5G", "1.2.3G", ".+5G", "1e3", "-1.5G", "-1", "1 parsec", "99999999999T"] {
         assert!(parse_bytes(text, 0, u64::MAX).is_err(), "{text}");
     }
 }

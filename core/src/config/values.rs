@@ -36,22 +36,26 @@ pub fn parse_bool(text: &str) -> Result<bool, String> {
 }
 
 /// Bytes with an optional unit, in any case, as redis-server reads them: `1mb` and `1MiB` are 1048576, `1m` is 1000000.
+/// A number with a unit may have a fraction, which is rounded down to bytes. `Gi` is the Kubernetes form of `GiB`.
 pub fn bytes(text: &str) -> Option<u64> {
     let lower = text.trim().to_lowercase();
     let digits = lower.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let factor = match lower[digits.len()..].trim_start() {
+    let factor: u64 = match lower[digits.len()..].trim_start() {
         "" | "b" => 1,
         "k" => 1_000,
         "m" => 1_000_000,
         "g" => 1_000_000_000,
         "t" => 1_000_000_000_000,
-        "kb" | "kib" => 1 << 10,
-        "mb" | "mib" => 1 << 20,
-        "gb" | "gib" => 1 << 30,
-        "tb" | "tib" => 1 << 40,
+        "kb" | "ki" | "kib" => 1 << 10,
+        "mb" | "mi" | "mib" => 1 << 20,
+        "gb" | "gi" | "gib" => 1 << 30,
+        "tb" | "ti" | "tib" => 1 << 40,
         _ => return None,
     };
-    digits.parse::<u64>().ok()?.checked_mul(factor)
+    let (whole, fraction) = digits.split_once('.').filter(|_| factor > 1).unwrap_or((digits, ""));
+    let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    let scaled = format!("{whole}{fraction}").parse::<u128>().ok().filter(|_| !fraction.starts_with('+'))?;
+    (scaled.checked_mul(factor.into())? / scale).try_into().ok()
 }
 
 /// Bytes within bounds.
@@ -80,7 +84,7 @@ pub fn parse_groups(text: &str) -> Result<Vec<u32>, String> {
     let expected = || "distinct group ids, like 16 or 16,17".to_owned();
     let numbers = text.split(',').map(|part| part.trim().parse::<u32>().map_err(|_| expected()));
     let groups = numbers.collect::<Result<Vec<u32>, String>>()?;
-    let twice = groups.iter().enumerate().any(|(at, group)| groups[..at].contains(group));
+    let twice = groups.iter().collect::<std::collections::BTreeSet<_>>().len() < groups.len();
     if twice { Err(expected()) } else { Ok(groups) }
 }
 
@@ -95,7 +99,7 @@ pub fn parse_cpus(text: &str, available: &[usize]) -> Result<Vec<usize>, String>
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         let number = |text: &str| text.trim().parse::<usize>().ok();
         let (first, last) = number(first).zip(number(last)).ok_or_else(expected)?;
-        if first > last || last - first > 4096 {
+        if first > last || last - first >= available.len() - cpus.len() {
             return Err(expected());
         }
         cpus.extend(first..=last);

@@ -12,6 +12,7 @@ pub(crate) mod outbox;
 pub mod pin;
 pub mod sim;
 mod slab;
+pub mod text_file;
 mod ticks;
 pub mod uring;
 

@@ -37,9 +37,26 @@ pub fn available() -> Vec<usize> {
     cpus
 }
 
+/// The CPUs that the kernel lets this process move a thread to, ascending: those of its cpuset.
+///
+/// The affinity mask is only an inherited default. With `isolcpus` or `taskset`, it lacks usable CPUs.
+#[must_use]
+pub fn permitted() -> Vec<usize> {
+    let inherited = available();
+    // The kernel reduces a mask to the CPUs that it permits.
+    let all: Vec<usize> = (0..libc::CPU_SETSIZE as usize).collect();
+    if affinity::set_thread_affinity(all).is_err() {
+        return inherited;
+    }
+    let permitted = available();
+    // This fails only if all inherited CPUs have just been taken away.
+    let _ = affinity::set_thread_affinity(inherited);
+    permitted
+}
+
 /// Checks that every core can be pinned to its CPU.
 pub fn check(cpus: &[usize]) -> Result<(), PinError> {
-    let available = available();
+    let available = permitted();
     let mut seen = BTreeSet::new();
     for &cpu in cpus {
         if !available.contains(&cpu) {
@@ -75,6 +92,7 @@ mod tests {
         #[expect(clippy::disallowed_methods, reason = "pinning is about threads")]
         let seen = std::thread::spawn(move || {
             pin(last).expect("an available CPU can be pinned to");
+            check(&cpus).expect("the other CPUs are still permitted");
             available()
         })
         .join()

@@ -1,11 +1,10 @@
 //! The ACL file on its disk: read at the start, by ACL LOAD and by SIGHUP; written by ACL SAVE.
 
-use std::io::Read as _;
 use std::path::Path;
 
-use super::reload::replace;
 use crate::acl::Users;
 use crate::config::{Config, Secret};
+use crate::host::text_file::{self, ACL_BYTES_MAX};
 use crate::mesh::publish::Published;
 
 /// The text of the ACL file, if there is one.
@@ -14,9 +13,7 @@ use crate::mesh::publish::Published;
 /// When it cannot be read, in a sentence for people.
 pub fn read(path: Option<&Path>) -> Result<Option<Vec<u8>>, String> {
     let Some(path) = path else { return Ok(None) };
-    let mut text = Vec::new();
-    let file = std::fs::OpenOptions::new().read(true).open(path);
-    file.and_then(|mut file| file.read_to_end(&mut text))
+    let text = text_file::read_bytes(path, ACL_BYTES_MAX)
         .map_err(|cause| format!("the ACL file {} cannot be read: {cause}", path.display()))?;
     Ok(Some(text))
 }
@@ -48,12 +45,12 @@ pub fn overridden(config: &Config, users: &Users) -> Option<String> {
     })
 }
 
-/// Writes the users in force to the ACL file, whole or not at all.
+/// Writes the users in force to the ACL file.
 ///
 /// # Errors
 /// When it cannot be written, or the next start could not read it: in a sentence for people.
 pub fn save(path: &Path, users: &Published<Users>) -> Result<(), String> {
-    let failed = |cause| format!("cannot write the ACL file {}, so it is unchanged: {cause}", path.display());
+    let failed = |cause| format!("cannot write the ACL file {}: {cause}", path.display());
     let users = users.newest();
     let text = users.text();
     users.loaded(&text, None).map_err(|error| {
@@ -62,5 +59,5 @@ pub fn save(path: &Path, users: &Published<Users>) -> Result<(), String> {
          user and set its rules again"
         )
     })?;
-    replace(path, &text).map_err(failed)
+    text_file::replace(path, &text, ACL_BYTES_MAX).map_err(failed)
 }

@@ -59,10 +59,12 @@ pub enum NodeError {
     /// A second signal came before the cores had stopped.
     #[error("stopped immediately by a second signal; no acknowledged write is lost")]
     Hurried,
-    /// Fewer files may be open than the configuration needs.
+    /// The open file limit is too low to start.
     #[error(
-        "the open file limit is {limit}, but maxclients {clients} needs {needed}: raise the limit with \
-         `ulimit -n {needed}` (or LimitNOFILE in a systemd unit), or lower --maxclients"
+        "the open file limit is {limit}, but the server needs at least {}, and {needed} for maxclients \
+         {clients}. Raise the hard limit: LimitNOFILE in a systemd unit, --ulimit nofile in Docker, or \
+         `ulimit -n` as root",
+        super::OPEN_FILES_MIN
     )]
     Descriptors {
         /// The limit.

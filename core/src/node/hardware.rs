@@ -1,18 +1,48 @@
 //! What this process may use of the machine.
 
-use crate::config::Hardware;
+use std::path::Path;
+
+use rustix::process::{Resource, getrlimit};
+
+use super::cgroup;
+use crate::config::{Hardware, Resources};
 use crate::host::pin;
 
-/// CPUs of the affinity mask, and memory of the machine or of the control group, whichever is less.
+/// The CPUs of the affinity mask, and the tightest limit on memory.
 #[must_use]
 pub fn look() -> Hardware {
-    let text = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-    let group = text("/proc/self/cgroup");
-    let group = group.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/").to_owned();
-    let limits = [format!("/sys/fs/cgroup{group}/memory.max"), "/sys/fs/cgroup/memory.max".to_owned()];
-    let limit = limits.iter().filter_map(|path| text(path).trim().parse::<u64>().ok()).min();
-    let memory_bytes = total_bytes(&text("/proc/meminfo")).min(limit.unwrap_or(u64::MAX));
-    Hardware { cpus: pin::available(), memory_bytes }
+    resources().hardware
+}
+
+/// All limits of the machine, the control groups and the process.
+#[must_use]
+pub fn resources() -> Resources {
+    let address_space =
+        [Resource::As, Resource::Data].into_iter().filter_map(|of| getrlimit(of).current).min();
+    Resources {
+        permitted_cpus: pin::permitted(),
+        ..combine(pin::available(), address_space, &|path| std::fs::read_to_string(path).ok())
+    }
+}
+
+fn combine(cpus: Vec<usize>, address_space_bytes: Option<u64>, read: cgroup::Read<'_>) -> Resources {
+    let group = cgroup::limits(read);
+    let machine = total_bytes(&read(Path::new("/proc/meminfo")).unwrap_or_default());
+    let mut resources = Resources::from(Hardware { cpus, memory_bytes: machine });
+    for (limit, name) in [
+        (group.memory_bytes, "the cgroup's memory limit"),
+        (address_space_bytes, "the address space limit (ulimit -v, ulimit -d)"),
+    ] {
+        if let Some(bytes) = limit.filter(|&bytes| bytes < resources.hardware.memory_bytes) {
+            (resources.hardware.memory_bytes, resources.memory_limit) = (bytes, name);
+        }
+    }
+    Resources {
+        memory_high_bytes: group.memory_high_bytes,
+        address_space_bytes,
+        cpu_quota: group.cpus,
+        ..resources
+    }
 }
 
 /// The total of `/proc/meminfo`; one gibibyte when it does not say.
@@ -32,5 +62,23 @@ mod tests {
         let hardware = look();
         assert!(!hardware.cpus.is_empty() && hardware.memory_bytes > 64 << 20, "{hardware:?}");
         assert_eq!(total_bytes("MemFree: 5 kB\nMemTotal:   2048 kB\n"), 2 << 20);
+    }
+
+    #[test]
+    fn the_tightest_memory_limit_is_chosen_and_named() {
+        for (group_gib, address_space_gib, expected_gib, name) in
+            [(1_u64, 2, 1, "cgroup"), (4, 2, 2, "ulimit -v"), (64, 32, 16, "machine")]
+        {
+            let read = |path: &Path| match path.to_str()? {
+                "/proc/meminfo" => Some("MemTotal: 16777216 kB\n".to_owned()),
+                "/proc/self/cgroup" => Some("4:memory:/app\n".to_owned()),
+                "/proc/self/mountinfo" => Some("1 0 0:1 / /cg rw - cgroup cgroup rw,memory\n".to_owned()),
+                "/cg/app/memory.limit_in_bytes" => Some((group_gib << 30).to_string()),
+                _ => None,
+            };
+            let resources = combine(vec![0], Some(address_space_gib << 30), &read);
+            assert_eq!(resources.hardware.memory_bytes, expected_gib << 30);
+            assert!(resources.memory_limit.contains(name), "{resources:?}");
+        }
     }
 }

@@ -1,53 +1,69 @@
-//! How many files the process may have open.
+//! Divides the open file limit between client connections and the server's own files.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tracing::warn;
 
 use super::NodeError;
+use crate::config::Config;
+use crate::observe::logging::NODE;
 
-/// Descriptors for everything that is no connection: logs, tables, rings.
+/// Descriptors reserved for logs, tables, rings and peers. A low limit reserves half of itself.
 const OTHER_DESCRIPTORS: u64 = 1024;
+/// The server does not start with a lower open file limit.
+pub const OPEN_FILES_MIN: u64 = 128;
 
-/// Raises the limit of open files as far as it may be: every table of rows keeps one open, so that nobody knows how many
-/// will be needed. Answers how many connections fit.
+/// Raises the open file limit to the hard limit, because every table keeps a file open. Returns how many
+/// connections fit, which may be fewer than `clients`.
 ///
 /// # Errors
-/// When `clients` connections do not fit even then.
+/// When the limit is below [`OPEN_FILES_MIN`].
 pub fn make_room_for(clients: usize) -> Result<usize, NodeError> {
-    let needed = clients as u64 + OTHER_DESCRIPTORS;
-    let limit = getrlimit(Resource::Nofile);
-    if let Some(maximum) = limit.maximum.filter(|&maximum| maximum < needed) {
-        return Err(NodeError::Descriptors { limit: maximum, clients, needed });
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let limit = if raised.is_ok() { maximum } else { current }.unwrap_or(u64::MAX);
+    if limit < OPEN_FILES_MIN {
+        return Err(NodeError::Descriptors { limit, clients, needed: descriptors_for(clients) });
     }
-    let possible = limit.maximum.map_or(u64::MAX, |maximum| maximum - OTHER_DESCRIPTORS);
-    let possible = usize::try_from(possible).unwrap_or(usize::MAX);
-    if limit.current == limit.maximum {
-        return Ok(possible);
+    Ok(clients_within(limit))
+}
+
+fn clients_within(limit: u64) -> usize {
+    usize::try_from(limit - OTHER_DESCRIPTORS.min(limit / 2)).unwrap_or(usize::MAX)
+}
+
+const fn descriptors_for(clients: usize) -> u64 {
+    clients as u64 + OTHER_DESCRIPTORS
+}
+
+/// Lowers `maxclients` to `possible` with a warning, as Redis does.
+pub(super) fn fit_clients(mut config: Config, possible: usize) -> Config {
+    let wanted = config.clients.clients_max;
+    if wanted > possible {
+        let needed = descriptors_for(wanted);
+        warn!(
+            target: NODE,
+            "maxclients is lowered from {wanted} to {possible} to fit the open file limit. Raise the hard \
+             limit to {needed} or more: LimitNOFILE in a systemd unit, --ulimit nofile in Docker, or \
+             `ulimit -n` as root"
+        );
+        config.clients.clients_max = possible;
+        for (_, value) in config.shown.iter_mut().filter(|(name, _)| *name == "maxclients") {
+            *value = possible.to_string();
+        }
     }
-    let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
-    match raised {
-        // What is there will do for the connections.
-        Err(_) if limit.current.is_none_or(|current| current >= needed) => Ok(clients),
-        raised => raised.map(|()| possible).map_err(|errno| NodeError::System {
-            what: "cannot raise the open file limit",
-            cause: errno.into(),
-        }),
-    }
+    config
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// O7: a limit that is too low is named with its remedy.
     #[test]
-    fn the_limit_is_raised_or_named() {
-        make_room_for(100).expect("a hundred connections fit everywhere");
+    fn the_soft_limit_is_raised_and_divided() {
+        let possible = make_room_for(usize::MAX / 2).expect("too many clients are no error");
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         assert_eq!(current, maximum, "tables need more than connections do");
-        if let Some(maximum) = maximum {
-            let clients = usize::try_from(maximum).expect("a limit fits");
-            let text = make_room_for(clients).expect_err("more than the limit").to_string();
-            assert!(text.contains("ulimit -n") && text.contains("--maxclients"), "{text}");
-        }
+        assert_eq!(possible, clients_within(maximum.unwrap_or(u64::MAX)));
+        assert_eq!([128, 1024, 2048, 4096, 11_024].map(clients_within), [64, 512, 1024, 3072, 10_000]);
     }
 }

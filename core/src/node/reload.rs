@@ -5,8 +5,6 @@
 //! there is an ACL file, unless it concerns a default user of which neither file nor `requirepass` says anything.
 //! A configuration or a file that does not load changes nothing.
 
-use std::io::{Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use toml_edit::{DocumentMut, Item};
@@ -16,32 +14,16 @@ use crate::acl::Users;
 use crate::config::{
     Config, ConfigError, Live, LiveError, SETTINGS, Secret, TlsRules, as_toml, at_line, reloadable,
 };
+use crate::host::text_file::{self, SETTINGS_BYTES_MAX};
 use crate::mesh::chore::{Answer, Chore};
 use crate::mesh::publish::Published;
 use crate::observe::logging::Logs;
 use crate::protocol::tls::{Identity, IdentityError, NodeIdentity};
 
-/// The longest file that is read while clients are served.
-const FILE_BYTES_MAX: u64 = 16 << 20;
-
-/// Reads a file that a setting names.
-pub fn read(path: &Path) -> std::io::Result<String> {
-    std::fs::read_to_string(path)
-}
-
-/// The same while clients are served, some of whom may name any file: one that never ends, or that waits for a writer, would
-/// keep this thread from everything else.
+/// Reads a PEM file while clients are served. CONFIG SET may name any path, and a pipe would block this thread.
 fn read_regular(path: &Path) -> std::io::Result<String> {
-    if !std::fs::metadata(path)?.is_file() {
-        return Err(std::io::Error::other("it is not a regular file"));
-    }
-    // Some files of the kernel are regular, and as long as the memory.
-    let mut text = String::new();
-    std::fs::OpenOptions::new().read(true).open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    if text.len() as u64 > FILE_BYTES_MAX {
-        return Err(std::io::Error::other("it is larger than 16 MiB"));
-    }
-    Ok(text)
+    text_file::check_regular(path)?;
+    text_file::read_pem(path)
 }
 
 /// Reads the files that `rules` name, as far as a server that was started with `config` speaks TLS.
@@ -220,12 +202,13 @@ impl<'a> Reload<'a> {
             };
             format!("Rewriting config file: {}: {cause}{hint}", path.display())
         };
-        let text = std::fs::read_to_string(path).map_err(failed)?;
+        text_file::check_regular(path).map_err(failed)?;
+        let text = text_file::read_settings(path).map_err(failed)?;
         let text = rewritten(&text, &self.live.newest(), &self.loaded).map_err(|error| {
             let why = at_line(&text, error.span(), error.message());
             format!("Rewriting config file: {} is not TOML: {why}", path.display())
         })?;
-        replace(path, text.as_bytes()).map_err(failed)?;
+        text_file::replace(path, text.as_bytes(), SETTINGS_BYTES_MAX).map_err(failed)?;
         self.check_users_kept()
             .map_err(|what| format!("Rewriting config file: everything was written but {what}"))
     }
@@ -310,25 +293,6 @@ fn reloaded_users(
     let password = config.password.as_ref().map(Secret::bytes);
     let was_undone = password.is_some() && users.default_user().is_open();
     Ok(if changed || was_undone { users.with_password(password) } else { users.clone() })
-}
-
-/// Puts `text` in the place of a file: a crash leaves the old one or the new one. Only its owner may read one that was not there.
-pub(super) fn replace(path: &Path, text: &[u8]) -> std::io::Result<()> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".new");
-    let mut file =
-        std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
-    match std::fs::metadata(path) {
-        Ok(there) => file.set_permissions(there.permissions())?,
-        Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => {}
-        Err(cause) => return Err(cause),
-    }
-    file.write_all(text)?;
-    file.sync_all()?;
-    #[expect(clippy::disallowed_methods, reason = "a file of the administrator, not of the data directory")]
-    std::fs::rename(&beside, path)?;
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::OpenOptions::new().read(true).open(directory)?.sync_all()
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! From a configuration to serving cores, and to their end.
 
 use std::mem::ManuallyDrop;
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -20,6 +19,7 @@ use tracing::{debug, error, info, warn};
 
 use super::calls::Caller;
 use super::doors::Entrance;
+use super::limits::fit_clients;
 use super::troubles::{Seen, Troubles};
 use super::{
     Directory, Load, NodeError, Reload, Supervisor, acl_file, allocator, doors, make_room_for, reload,
@@ -32,7 +32,7 @@ use crate::cluster::Advertising;
 use crate::cluster::peers::Neighbours;
 use crate::config::{ClientRules, Config, ConfigError, Live, Nodes, TlsRules};
 use crate::host::uring::{Cores, Doors, Opening, Plan, StartError, UringOptions, Way};
-use crate::host::{Machine, Now, Tsc};
+use crate::host::{Machine, Now, Tsc, text_file};
 use crate::mesh::publish::Published;
 use crate::node::signal::{Asked, StopSignals};
 use crate::observe::admin::Board;
@@ -58,6 +58,14 @@ const WARM_BYTES_MAX: usize = 256 << 20;
 /// # Errors
 /// When the node cannot be started, or ended other than by being asked to.
 pub fn run(config: &Config, load: Load<'_>) -> Result<(), NodeError> {
+    run_with_warnings(config, load, &[])
+}
+
+/// Like [`run`], and first logs the warnings about the configuration.
+///
+/// # Errors
+/// See [`run`].
+pub fn run_with_warnings(config: &Config, load: Load<'_>, warnings: &[String]) -> Result<(), NodeError> {
     allocator::give_back_what_is_freed();
     super::code::put_on_huge_pages();
     let signals = StopSignals::take_over()
@@ -66,6 +74,9 @@ pub fn run(config: &Config, load: Load<'_>) -> Result<(), NodeError> {
         .map_err(|cause| NodeError::System { what: "cannot start the logging thread", cause })?;
     logs.install();
     report_panics(&config.data_dir, logs.clone());
+    for line in warnings {
+        warn!(target: NODE, "{line}");
+    }
     for (name, value) in &config.shown {
         debug!(target: NODE, name, value, "setting");
     }
@@ -88,9 +99,11 @@ fn serve(
     say: &mut dyn FnMut(&str),
 ) -> Result<(), NodeError> {
     let clients_possible = make_room_for(config.clients.clients_max)?;
+    let config = &fit_clients(config.clone(), clients_possible);
+    let load: Load<'_> = &|| load().map(|config| fit_clients(config, clients_possible));
     let tls =
         TlsRules { files: config.tls.clone(), node_files: config.nodes_tls.clone(), ..TlsRules::default() };
-    let tls = reload::read_identities(tls, config, &reload::read)?;
+    let tls = reload::read_identities(tls, config, &text_file::read_pem)?;
     let Entrance { doors, names, port, core_ports, socket_file } = Entrance::open(config)?;
     let unbound = |address, cause| NodeError::Admin { address, cause };
     let admin = config
@@ -99,7 +112,7 @@ fn serve(
         .transpose()?;
     // Held until the process is gone: on some ways out, cores that nobody waits for still write.
     let directory = ManuallyDrop::new(Directory::hold(&config.data_dir)?);
-    let allowed = reload::read(Path::new("/proc/sys/net/core/somaxconn")).unwrap_or_default();
+    let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
     for line in
         [doors::shortened(config.backlog, &allowed), doors::out_of_reach(config)].into_iter().flatten()
     {

@@ -38,7 +38,7 @@ impl Options {
             key: self.nodes_tls_key_file.clone(),
             ca: self.nodes_tls_ca_cert_file.clone(),
         };
-        let load = || NodeIdentity::load(&files, None, &|path| std::fs::read_to_string(path));
+        let load = || NodeIdentity::load(&files, None, &pinion_core::host::text_file::read_pem);
         files.are_given().then(load).transpose().map_err(|error| error.to_string())
     }
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use pinion_core::node::OPEN_FILES_MIN;
+
 use super::facts::{Facts, Limit, Quota, Ring};
 
 const MIB: u64 = 1 << 20;
@@ -12,7 +14,7 @@ const KERNEL_MIN: (u32, u32) = (6, 1);
 /// The log's buffers of one core, registered with the ring, at most.
 const LOCKED_BYTES_PER_CORE: u64 = 64 * MIB;
 /// What the default number of clients, logs and rings open; tables come on top.
-const OPEN_FILES_MIN: u64 = 11_024;
+const OPEN_FILES_DEFAULT: u64 = 11_024;
 /// With so many files, tables never run out of them before disks run out of space.
 const OPEN_FILES_GOOD: u64 = 65_536;
 /// Connections that the server lets wait for their accept.
@@ -229,13 +231,19 @@ fn locked(facts: &Facts) -> Option<Finding> {
 
 fn files(facts: &Facts) -> Option<Finding> {
     let limit = facts.open_files?;
-    let remedy = "ulimit -Hn 1048576, or LimitNOFILE=1048576 in the unit; the packaged unit sets it";
+    let remedy = "LimitNOFILE=1048576 in the unit (the packaged unit sets it), --ulimit nofile=1048576 for a \
+                  container, or ulimit -n 1048576 as root";
     let seen = match limit {
         Limit::Unlimited => "unlimited".into(),
         Limit::AtMost(files) => format!("{files}, at most"),
     };
     Some(if !limit.allows(OPEN_FILES_MIN) {
-        bad(format!("{seen}: the default of 10000 clients needs {OPEN_FILES_MIN}"), remedy)
+        bad(format!("{seen}: the server needs {OPEN_FILES_MIN} to start"), remedy)
+    } else if !limit.allows(OPEN_FILES_DEFAULT) {
+        warn(
+            format!("{seen}: the server lowers maxclients, because 10000 clients need {OPEN_FILES_DEFAULT}"),
+            remedy,
+        )
     } else if !limit.allows(OPEN_FILES_GOOD) {
         warn(seen, remedy)
     } else {

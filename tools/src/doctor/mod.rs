@@ -27,7 +27,7 @@ pub struct Options {
     /// The data directory. It need not exist yet
     #[arg(long, default_value = "./pinion-data")]
     pub data_dir: PathBuf,
-    /// CPUs that the server will run on, such as 0,1 or 0-3. The default is all available CPUs
+    /// CPUs that the server will run on, such as 0,1 or 0-3. The default is the server's default
     #[arg(long, value_name = "LIST")]
     pub cores: Option<String>,
     /// Time synced writes for this many seconds. 0 skips the measurement

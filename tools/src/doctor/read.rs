@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use pinion_core::host::uring::missing_operations;
-use pinion_core::pin;
+use pinion_core::node::look_at_resources;
 use pinion_wal::disk::AlignedBuf;
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Resource, getrlimit};
@@ -25,7 +25,8 @@ const WATCH: Duration = Duration::from_millis(500);
 /// Reads everything. Durable writes go on for `seconds`; with 0 there are none.
 #[must_use]
 pub fn read(data_dir: &Path, cpus: Option<Vec<usize>>, seconds: u32) -> Facts {
-    let cpus = cpus.unwrap_or_else(pin::available);
+    let resources = look_at_resources();
+    let cpus = cpus.unwrap_or_else(|| resources.default_cpus(None, &mut Vec::new()));
     let dir = existing(data_dir);
     let mount = dir.to_str().and_then(|dir| mount_of(&fs::read_to_string("/proc/self/mountinfo").ok()?, dir));
     Facts {
@@ -42,7 +43,7 @@ pub fn read(data_dir: &Path, cpus: Option<Vec<usize>>, seconds: u32) -> Facts {
         governors: cpus.iter().filter_map(|&cpu| Some((cpu, governor(cpu)?))).collect(),
         isolated: text("/sys/devices/system/cpu/isolated").and_then(|text| cpu_list(&text)),
         tickless: text("/sys/devices/system/cpu/nohz_full").and_then(|text| cpu_list(&text)),
-        quota: quota(),
+        quota: text("/proc/self/cgroup").map(|_| resources.cpu_quota.map_or(Quota::Unlimited, Quota::Cpus)),
         interrupts: watch_interrupts(&cpus),
         backlog: number("/proc/sys/net/core/somaxconn"),
         direct: Some(direct(&dir)),
@@ -96,41 +97,6 @@ fn limit(of: Resource) -> Limit {
 
 fn governor(cpu: usize) -> Option<String> {
     text(&format!("/sys/devices/system/cpu/cpu{cpu}/cpufreq/scaling_governor"))
-}
-
-/// The least that the control groups above this process allow.
-fn quota() -> Option<Quota> {
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let mut least: Option<f64> = None;
-    for line in groups.lines() {
-        let parts: Vec<&str> = line.splitn(3, ':').collect();
-        let [_, controllers, path] = parts[..] else { continue };
-        let unified = controllers.is_empty();
-        let root = if unified { "/sys/fs/cgroup" } else { "/sys/fs/cgroup/cpu" };
-        if !unified && !controllers.split(',').any(|name| name == "cpu") {
-            continue;
-        }
-        for group in Path::new(path.trim_start_matches('/')).ancestors() {
-            let at = Path::new(root).join(group);
-            let allowed = if unified { unified_quota(&at) } else { former_quota(&at) };
-            if let Some(cpus) = allowed {
-                least = Some(least.map_or(cpus, |least| least.min(cpus)));
-            }
-        }
-    }
-    Some(least.map_or(Quota::Unlimited, Quota::Cpus))
-}
-
-fn unified_quota(group: &Path) -> Option<f64> {
-    let text = fs::read_to_string(group.join("cpu.max")).ok()?;
-    let (quota, period) = text.trim().split_once(' ')?;
-    Some(quota.parse::<f64>().ok()? / period.parse::<f64>().ok()?)
-}
-
-fn former_quota(group: &Path) -> Option<f64> {
-    let read = |name| fs::read_to_string(group.join(name)).ok()?.trim().parse::<f64>().ok();
-    let quota: f64 = read("cpu.cfs_quota_us")?;
-    (quota > 0.0).then_some(quota / read("cpu.cfs_period_us")?)
 }
 
 fn watch_interrupts(cpus: &[usize]) -> Option<Vec<super::facts::Interrupts>> {

@@ -74,7 +74,8 @@ fn each_trouble_is_told_with_its_remedy() {
             f.seccomp = Some(2);
         }),
         ("locked memory", Warn, "8 MiB", |f| f.locked_bytes = Some(Limit::AtMost(8 << 20))),
-        ("open files", Bad, "1024", |f| f.open_files = Some(Limit::AtMost(1024))),
+        ("open files", Bad, "100", |f| f.open_files = Some(Limit::AtMost(100))),
+        ("open files", Warn, "lowers maxclients", |f| f.open_files = Some(Limit::AtMost(1024))),
         ("open files", Warn, "20000", |f| f.open_files = Some(Limit::AtMost(20_000))),
         ("huge pages", Warn, "never", |f| f.huge_pages = Some("always madvise [never]".into())),
         ("huge pages", Warn, "always", |f| f.huge_pages = Some("[always] madvise never".into())),

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig};
 
+use super::{describe, pem};
 use crate::planted;
+use crate::protocol::text::excerpt_of_path;
 
 /// Whether clients show a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,7 +55,7 @@ pub enum IdentityError {
     #[error("this node was started without TLS between nodes: turning it on needs a restart of all nodes")]
     Plain,
     /// A file cannot be used.
-    #[error("{setting}: {path}: {reason}", path = .path.display())]
+    #[error("{setting}: {path}: {reason}", path = excerpt_of_path(.path))]
     File {
         /// The setting that names it.
         setting: &'static str,
@@ -146,15 +147,16 @@ pub(super) fn certified(
     let (cert_path, chain) = certificates(cert_setting, cert, read)?;
     let (key_path, text) = content(key_setting, key, read)?;
     let refuse_key = |reason: String| refuse(key_setting, key_path, reason);
-    let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
-        .map_err(|_| refuse_key("it contains no unencrypted private key in PEM format".to_owned()))?;
+    let key = pem::private_key(&text).map_err(refuse_key)?;
     // A key that no suite can use is the key's fault; one that does not fit is told with both files.
     CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => {
-            refuse_key(format!("the key does not match the certificate in {}", cert_path.display()))
-        }
-        error @ rustls::Error::InvalidCertificate(_) => refuse(cert_setting, cert_path, error.to_string()),
-        error => refuse_key(error.to_string()),
+        rustls::Error::InconsistentKeys(_) => refuse_key(format!(
+            "the key does not match the certificate in {}: use the key that it was issued for. In a chain, \
+             that certificate must come first",
+            cert_path.display()
+        )),
+        error @ rustls::Error::InvalidCertificate(_) => refuse(cert_setting, cert_path, describe(&error)),
+        error => refuse_key(describe(&error)),
     })
 }
 
@@ -167,7 +169,7 @@ pub(super) fn roots<'a>(
     let (path, roots) = certificates(setting, path, read)?;
     let mut store = RootCertStore::empty();
     for root in roots {
-        store.add(root).map_err(|error| refuse(setting, path, error.to_string()))?;
+        store.add(root).map_err(|error| refuse(setting, path, describe(&error)))?;
     }
     Ok((path, store))
 }
@@ -201,18 +203,23 @@ fn certificates<'a>(
     read: Read<'_>,
 ) -> Result<(&'a Path, Certificates), IdentityError> {
     let (path, text) = content(setting, path, read)?;
-    let found: Result<Certificates, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    match found {
-        Ok(found) if !found.is_empty() => Ok((path, found)),
-        Ok(_) => Err(refuse(setting, path, "it contains no certificate in PEM format".to_owned())),
-        Err(error) => Err(refuse(setting, path, format!("it is not PEM: {error}"))),
-    }
+    Ok((path, pem::certificates(&text).map_err(|reason| refuse(setting, path, reason))?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::testing::Authority;
     use super::*;
+
+    /// Made by `openssl x509 -req` without extensions.
+    const VERSION_1: &str = "-----BEGIN CERTIFICATE-----
+MIIBEzCBuwIUN3duU954SvebmwvdSRaa/pHGYuwwCgYIKoZIzj0EAwIwDTELMAkG
+A1UEAwwCdjEwHhcNMjYxMjMwMDEzMjQwWhcNMzYxMjI3MDEzMjQwWjANMQswCQYD
+VQQDDAJ2MTBZMBMGByqGSM49AgEGCCqGSM49AwEHA0IABBjkBR4HpJTuGuhNQVhW
+g04zSz09js2Z7M/cVI9Sc22YgTiuQ5AnUthbRKDiASCEIMrjKyGFQDP0Bm4HmKeO
+bkowCgYIKoZIzj0EAwIDRwAwRAIgUuHxhz1BicowAEGb/YDyf/iSzMKkpJNcUSRP
+5fxpxdACIEQDfr4s4TF2SgkAETv2fOw/PNj6abk4TWwC5O2UIjRm
+-----END CERTIFICATE-----";
 
     /// O7: what does not load is told with its setting, its file and the reason.
     #[test]
@@ -226,6 +233,8 @@ mod tests {
             Some("ca") => Ok(authority.pem()),
             Some("text") => Ok("no certificate".to_owned()),
             Some("torn") => Ok(own.cert[..own.cert.len() / 2].to_owned()),
+            Some("v1") => Ok(VERSION_1.to_owned()),
+            Some("damaged") => Ok("-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----".to_owned()),
             _ => Err(io::Error::from(io::ErrorKind::NotFound)),
         };
         let load = |cert: &str, key: &str, ca: &str, auth| {
@@ -241,6 +250,8 @@ mod tests {
             ("absent", "key", "ca", ["tls-cert-file: absent", "not found"]),
             ("text", "key", "ca", ["tls-cert-file: text", "no certificate in PEM"]),
             ("torn", "key", "ca", ["tls-cert-file: torn", "PEM"]),
+            ("v1", "key", "ca", ["tls-cert-file: v1", "X.509 version 1, and version 3 is required: reissue"]),
+            ("cert", "damaged", "ca", ["tls-key-file: damaged", "P-256 or P-384"]),
             ("cert", "cert", "ca", ["tls-key-file: cert", "no unencrypted private key"]),
             ("cert", "foreign", "ca", ["tls-key-file: foreign", "does not match the certificate in cert"]),
             ("cert", "key", "key", ["tls-ca-cert-file: key", "no certificate"]),

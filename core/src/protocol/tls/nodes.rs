@@ -144,7 +144,8 @@ pub fn explain(error: &Error) -> String {
             format!("the certificate is not signed by a CA in {CA}: have the node CA sign it")
         }
         Error::InvalidCertificate(why) => format!(
-            "{why}: a node needs a certificate that is valid now, for its IP address, for serverAuth and clientAuth"
+            "{}. A node needs a certificate that is valid now, for its IP address, for serverAuth and clientAuth",
+            super::advice::describe_certificate(why)
         ),
         Error::AlertReceived(alert) => {
             format!(
@@ -152,6 +153,6 @@ pub fn explain(error: &Error) -> String {
                  signed it"
             )
         }
-        other => other.to_string(),
+        other => super::describe(other),
     }
 }

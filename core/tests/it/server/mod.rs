@@ -4,6 +4,8 @@
 mod admin;
 mod cluster;
 mod doors;
+mod files;
+mod host;
 mod latency;
 mod logs;
 mod memory;

@@ -85,7 +85,12 @@ impl Server {
     pub fn start_in(scratch: &Scratch, flags: &[&str], environment: &[(&str, &str)]) -> Self {
         let mut command = pinion(scratch);
         command.envs(environment.iter().copied());
-        let mut child = command.args(flags).stdout(Stdio::piped()).spawn().expect("the binary runs");
+        Self::spawn(command.args(flags))
+    }
+
+    /// Runs a command that starts a server, and waits until that is ready.
+    pub fn spawn(command: &mut Command) -> Self {
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
         let output = BufReader::new(child.stdout.take().expect("it is piped"));
         let mut server = Self { child, output, address: SocketAddr::from(([0; 4], 0)), said: String::new() };
         let mut said = String::new();

@@ -19,7 +19,7 @@ use super::handshakes::{Handshakes, Step};
 use super::{Close, Conn, Net, SEND_BYTES_MAX, Sending, Slot, Way, arrived};
 use crate::budget::ledger::{Budget, Lease};
 use crate::config::TlsRules;
-use crate::protocol::tls::{Exhausted, HUNG_UP, SESSION_BYTES, Session, explain};
+use crate::protocol::tls::{Exhausted, HUNG_UP, SESSION_BYTES, Session, describe, explain};
 use crate::{Address, ConnId, Event, Inbox, Outbox, ReceiveEnd};
 
 /// Plain bytes that are sealed at once.
@@ -368,7 +368,7 @@ impl Net {
         match &opened {
             // Who connects hears that it is refused only when its own part of the handshake is over.
             Err(why) if tls.circle != Circle::Clients => tls.complain(&explain(why)),
-            Err(why) if !*told => tls.complain(why),
+            Err(why) if !*told => tls.complain(&describe(why)),
             _ => {}
         }
         let is_large = tls.session.unopened_bytes() > INCOMING_BYTES_FREE;
