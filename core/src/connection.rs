@@ -8,6 +8,7 @@
 //! | `conn` | one connection, its limits and its reply ring |
 //! | `lifecycle` | opens and closes connections |
 //! | `intake`, `portion` | parse input, within a per-turn budget |
+//! | `allowance`, `oversize` | limit the memory of input and replies, and handle large requests |
 //! | `sender`, `scatter` | pass operations to the exchange |
 //! | `answer` | reserves reply positions, and answers without a group |
 //! | `router`, `waiter` | turn typed replies into RESP, in order |
@@ -17,6 +18,7 @@
 //! | `transaction` | stores the commands that MULTI queues |
 //! | `clients`, `monitors` | CLIENT LIST lines and MONITOR |
 
+mod allowance;
 mod answer;
 mod blocking;
 pub mod clients;
@@ -25,6 +27,7 @@ pub mod gathering;
 pub mod intake;
 mod lifecycle;
 mod monitors;
+mod oversize;
 pub mod portion;
 pub mod report;
 pub mod router;
@@ -83,7 +86,7 @@ impl Connections {
     ) -> Self {
         Self {
             router: ReplyRouter::new(core, cores, budgets),
-            intake: Intake::new(budgets.partial_commands.lease(), value_bytes_max),
+            intake: Intake::new(budgets, value_bytes_max),
             timeouts: Timeouts::new(budgets.pressure.clone()),
             blocked: Blocked::default(),
             monitors: Monitors::new(traffic),
@@ -121,7 +124,8 @@ impl Connections {
     pub fn follow_reservations(&mut self) -> usize {
         let input_bytes = self.router.counters.input_held_bytes as usize;
         self.router.follow_lease();
-        self.intake.partial_commands.follow(input_bytes);
+        let bytes_of = |conn| self.router.conns.get(conn).map_or(0, conn::Connection::input_bytes);
+        self.intake.partial_commands.follow(input_bytes, bytes_of);
         input_bytes + self.router.unsent_bytes()
     }
 
@@ -132,8 +136,9 @@ impl Connections {
 
     /// When the next timeout or check is due.
     pub fn next_deadline(&self) -> Option<Mono> {
-        let pressure =
-            self.router.takes_from_siblings().then(|| self.now.mono.plus_millis(settle::LOOK_MILLIS));
+        let holds_shared_memory =
+            self.router.takes_from_siblings() || self.intake.partial_commands.borrower().is_some();
+        let pressure = holds_shared_memory.then(|| self.now.mono.plus_millis(settle::LOOK_MILLIS));
         [self.timeouts.next_look(), self.next_halt_end(), pressure].into_iter().flatten().min()
     }
 

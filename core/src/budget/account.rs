@@ -14,6 +14,8 @@ pub struct Account {
     cache: Lease,
     memtables: Lease,
     proposals: Lease,
+    /// The limit on proposals that the groups were given last.
+    proposal_bytes_max: usize,
     cache_claimant: Claimant,
     /// This core's part of the total that `maxmemory` limits.
     share: Share,
@@ -27,6 +29,7 @@ impl Account {
             cache: budgets.cache.lease(),
             memtables: budgets.memtables.lease(),
             proposals: budgets.proposals.lease(),
+            proposal_bytes_max: budgets.proposals.lease().bytes(),
             cache_claimant: Claimant::new(&budgets.cache_shares, core),
             share: usage.share(),
             out_of_memory: false,
@@ -54,8 +57,13 @@ impl Account {
         self.cache.follow(bytes).then(|| self.cache.bytes())
     }
 
+    /// While half of the reservation is free, the next turn's writes may use the overdraft. A large
+    /// request is thus accepted whole, also if it has one batch for each group.
     pub fn follow_proposals(&mut self, bytes: usize) -> Option<usize> {
-        self.proposals.follow(bytes).then(|| self.proposals.bytes())
+        self.proposals.follow(bytes);
+        let reserved = self.proposals.bytes();
+        let limit = reserved + if bytes <= reserved / 2 { self.proposals.overdraft_bytes() } else { 0 };
+        (std::mem::replace(&mut self.proposal_bytes_max, limit) != limit).then_some(limit)
     }
 
     /// When the cache reservation must be reviewed next.

@@ -1,10 +1,12 @@
 //! The memory of a server, as a ledger: every byte it may use belongs to one budget, and the budgets add up to the total.
 //!
 //! A full budget pushes back (stop reading from a socket) or refuses with an error that says to retry; it never grows.
+//! A request or reply that is too large for its budget uses an overdraft of up to [`OVERDRAFT_BYTES_MAX`].
 //! Budgets are of the node. What can be idle on one core while another needs it is leased to cores in chunks ([`Budget`]);
 //! the rest is divided once.
 
 mod lease;
+mod overdraft;
 mod pool;
 mod pressure;
 mod shares;
@@ -17,6 +19,8 @@ mod model;
 use std::fmt;
 
 pub use lease::{Budget, Lease};
+pub(crate) use overdraft::Loan;
+pub use overdraft::OVERDRAFT_BYTES_MAX;
 pub use pool::Pool;
 pub use pressure::Pressure;
 pub use shares::{Claimant, Shares};
@@ -147,10 +151,12 @@ impl Ledger {
             cache_shares: Shares::of(&cache, self.cores as usize),
             cache,
             memtables: shared(Use::Memtables),
-            proposals: shared(Use::Proposals),
-            partial_commands: shared(Use::PartialCommands),
-            send_buffers: Budget::shared(self.bytes(Use::SendBuffers) - transit_bytes, self.cores),
-            transit: Transit::new(transit_bytes),
+            proposals: shared(Use::Proposals).with_overdraft(),
+            partial_commands: shared(Use::PartialCommands).with_overdraft(),
+            send_buffers: Budget::shared(self.bytes(Use::SendBuffers) - transit_bytes, self.cores)
+                .with_overdraft(),
+            // The parts of one reply come from several cores, so this overdraft has no single holder.
+            transit: Transit::new(transit_bytes + OVERDRAFT_BYTES_MAX as u64),
             pressure: Pressure::default(),
         }
     }

@@ -94,6 +94,12 @@ fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>
             let text = b"ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
             return encoder.error(text);
         }
+        ReplyError::AnswerTooLong if command.is("keys") => {
+            return encoder.error(b"TOOLONG the reply would exceed 64 MiB: use a narrower pattern, or SCAN");
+        }
+        ReplyError::AnswerTooLong if command.is("hrandfield") => {
+            return encoder.error(b"TOOLONG the reply would exceed 1048576 fields or 64 MiB: ask for fewer");
+        }
         ReplyError::NoSuchKey => return encoder.error(b"ERR no such key"),
         ReplyError::CrossSlot => {
             return encoder.error(b"CROSSSLOT Keys in request don't hash to the same slot");

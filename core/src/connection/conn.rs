@@ -9,6 +9,7 @@
 //! | commands that wait for replies ([`PENDING_REPLIES_MAX`]) | parsing stops until half of them have left; so does receiving, 16 KiB later |
 //! | the same on a core where too many of all connections wait ([`PENDING_REPLIES_CROWDED`]) | the same, but receiving stops at once |
 //! | reply bytes that the client has not taken, and those it awaits, if each read is answered like the newest command ([`UNSENT_BYTES_MAX`]) | as at the first |
+//! | bytes received while writes are outstanding (a quarter of the core's memory for proposals) | the same, until everything is answered |
 //! | the first read, while nothing was answered | the same, until it is |
 //! | reply bytes of a client on probation ([`UNSENT_BYTES_PROBATION`]) | parsing stops |
 //!
@@ -138,6 +139,10 @@ pub struct Connection {
     pub input: Vec<u8>,
     /// The parser gets no further before `input` has this many bytes.
     pub input_need: usize,
+    /// The bytes received in this window. A window begins when no write is outstanding.
+    pub(crate) window_bytes: usize,
+    /// Set while the rest of a refused request is discarded: when the connection closes at the latest.
+    pub(crate) discard_until: Option<Mono>,
     /// When `input` was read.
     pub arrivals: Arrivals,
     /// What is owed.
@@ -156,6 +161,10 @@ pub struct Connection {
     pub probation_bytes: usize,
     /// Bytes of the newest reply; `None`: there was none.
     pub newest_bytes: Option<usize>,
+    /// The lower bound of `newest_bytes`. It is raised for a while after a reply was refused.
+    pub(crate) expected_bytes_min: usize,
+    /// The size of its recent replies with a whole collection, if there were any.
+    pub(crate) collection_bytes: Option<usize>,
     /// When its client last took something, began to be owed something, or was suspected to take nothing.
     pub taken_at: Mono,
     /// How far it has come.
@@ -207,6 +216,8 @@ impl Connection {
             parser: Parser::new(),
             input: Vec::new(),
             input_need: 0,
+            window_bytes: 0,
+            discard_until: None,
             arrivals: Arrivals::default(),
             ring: ReplyRing::default(),
             out: Vec::new(),
@@ -216,6 +227,8 @@ impl Connection {
             arrears: None,
             probation_bytes: PROBATION_BYTES,
             newest_bytes: None,
+            expected_bytes_min: 0,
+            collection_bytes: None,
             taken_at: Mono::default(),
             phase: Phase::Open,
             paused: false,
@@ -304,6 +317,23 @@ impl Connection {
         self.ring.begin(label);
         let answered = self.session.client.replies.take_next();
         self.ring.mute(!answered);
+    }
+
+    /// The bytes of its unparsed input and of its transaction.
+    pub(crate) fn input_bytes(&self) -> usize {
+        self.input.len() + self.transaction.as_deref().map_or(0, Transaction::held_bytes)
+    }
+
+    /// Ends a full window. If writes are outstanding, the next one begins after their replies, so
+    /// that one client alone never fills the memory for proposals. Returns whether input must wait.
+    #[cold]
+    pub(crate) fn end_window(&mut self) -> bool {
+        if self.awaits_writes() {
+            (self.barrier, self.stalled, self.input_need) = (true, true, 0);
+        } else {
+            self.window_bytes = self.input_bytes();
+        }
+        self.awaits_writes()
     }
 
     /// Bytes of replies that the client has not taken.

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use pinion_shard::limits::READ_BYTES_MAX;
 use pinion_shard::{Read, Reply, ReplyError, Slot, TypeFilter};
 
 pub use super::report::Report;
@@ -342,6 +343,9 @@ impl Gathering {
     /// Writes the whole reply.
     pub fn encode(&self, encoder: &mut Encoder<'_>) {
         if let Some(error) = self.error {
+            // No retry helps a reply that is too long by itself.
+            let is_too_long = error == ReplyError::Overloaded && self.held_bytes() > READ_BYTES_MAX;
+            let error = if is_too_long { ReplyError::AnswerTooLong } else { error };
             return encode(self.command, Reply::Error(error), encoder);
         }
         match &self.shape {
@@ -415,6 +419,11 @@ impl Gatherings {
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.slots.iter().flatten().map(Gathering::held_bytes).sum()
+    }
+
+    /// The same for those of one connection.
+    pub(crate) fn held_by(&self, conn: ConnId) -> usize {
+        self.slots.iter().flatten().filter(|it| it.conn == conn).map(Gathering::held_bytes).sum()
     }
 
     /// How many are in the making.

@@ -7,17 +7,15 @@
 use std::collections::VecDeque;
 
 use super::Connections;
+use super::allowance::Allowance;
 use super::conn::Phase;
+use super::oversize::INPUT_FLOOR_BYTES;
 use super::portion::{LONG_REPLY_BYTES_MAX, Made, Portion};
 use crate::ConnId;
-use crate::budget::ledger::Lease;
-use crate::command::Label;
+use crate::budget::ledger::Budgets;
 use crate::protocol::resp::limits::Limits;
 use crate::protocol::resp::{Arguments, Next, Request};
 
-/// Incomplete input that a connection may always hold, whatever the others hold, if there are few of them: all of them
-/// together have the budget.
-const INPUT_FLOOR_BYTES: usize = 64 << 10;
 /// Names of closed connections that the backlog may hold, beyond one for each that stands.
 const BACKLOG_SLACK: usize = 64;
 /// Room for incomplete input that a connection keeps while it has none.
@@ -60,13 +58,18 @@ pub struct Intake {
     /// Whether the core was overloaded since the last scan of the backlog.
     pub was_crowded: bool,
     /// The memory reserved for incomplete commands.
-    pub partial_commands: Lease,
+    pub partial_commands: Allowance,
+    /// The held input that is being parsed. It is taken out of its connection meanwhile.
+    pub parsed_bytes: usize,
+    /// A connection may send this much before it waits for its writes. They then fit well into the
+    /// half of the proposal memory within which a core accepts any write.
+    pub window_bytes_max: usize,
     /// The size limit of one argument.
     value_bytes_max: usize,
 }
 
 impl Intake {
-    pub fn new(partial_commands: Lease, value_bytes_max: usize) -> Self {
+    pub fn new(budgets: &Budgets, value_bytes_max: usize) -> Self {
         Self {
             portion: Portion::default(),
             arguments: Arguments::new(),
@@ -75,7 +78,9 @@ impl Intake {
             long_line: VecDeque::new(),
             resuming: false,
             was_crowded: false,
-            partial_commands,
+            partial_commands: Allowance::new(budgets.partial_commands.lease()),
+            parsed_bytes: 0,
+            window_bytes_max: budgets.proposals.lease().bytes() / 4,
             value_bytes_max,
         }
     }
@@ -86,19 +91,28 @@ pub fn receive(server: &mut impl Server, conn: ConnId, bytes: &[u8], ticks: u64)
     let conns = server.connections();
     conns.router.counters.input_bytes += bytes.len() as u64;
     let Some(connection) = conns.router.conns.get_mut(conn) else { return };
+    connection.session.active_ms = conns.now.mono.0 / 1_000_000;
     if connection.phase != Phase::Open {
         return;
     }
+    connection.window_bytes += bytes.len();
+    if connection.window_bytes > conns.intake.window_bytes_max
+        && connection.end_window()
+        && !std::mem::replace(&mut connection.in_backlog, true)
+    {
+        conns.intake.backlog.push(conn);
+    }
     if connection.stalled {
         connection.arrivals.came_behind(connection.input.len(), ticks);
-    } else {
-        connection.arrivals.begin(ticks);
+        connection.input.extend_from_slice(bytes);
+        conns.router.counters.input_held_bytes += bytes.len() as u64;
+        return conns.router.list(conn);
     }
-    connection.session.active_ms = conns.now.mono.0 / 1_000_000;
+    connection.arrivals.begin(ticks);
     if !connection.input.is_empty() {
         connection.input.extend_from_slice(bytes);
         conns.router.counters.input_held_bytes += bytes.len() as u64;
-        return if connection.stalled { conns.router.list(conn) } else { take_in_held(server, conn) };
+        return take_in_held(server, conn);
     }
     let consumed = parse(server, conn, bytes);
     let conns = server.connections();
@@ -124,8 +138,10 @@ fn take_in_held(server: &mut impl Server, conn: ConnId) {
         return conns.bound_input(conn);
     }
     let mut input = std::mem::take(&mut connection.input);
+    conns.intake.parsed_bytes = input.len();
     let consumed = parse(server, conn, &input);
     let conns = server.connections();
+    conns.intake.parsed_bytes = 0;
     let Some(connection) = conns.router.conns.get_mut(conn) else { return };
     if connection.phase == Phase::Open {
         conns.router.counters.input_held_bytes -= consumed as u64;
@@ -204,10 +220,10 @@ fn parse_with(server: &mut impl Server, conn: ConnId, bytes: &[u8], arguments: &
                 return at + consumed;
             }
             Next::Broken { error } => {
-                connection.begin(Label::NONE);
-                let (flight, start) = (conns.own_flight(), conns.begun_ticks);
-                conns.router.answer_here(conn, start, flight, |encoder| encoder.protocol_error(error));
-                conns.drain(conn);
+                conns.refuse_input(conn, |encoder| encoder.protocol_error(error));
+                if error.is_size_limit() {
+                    conns.discard_input(conn);
+                }
                 return bytes.len();
             }
         }
@@ -252,8 +268,12 @@ fn resume(server: &mut impl Server, conn: ConnId) {
     if connection.phase != Phase::Open || !connection.stalled || !connection.may_go_on(crowded) {
         return;
     }
+    if std::mem::take(&mut connection.barrier) {
+        connection.window_bytes = connection.input_bytes();
+    } else if connection.window_bytes > conns.intake.window_bytes_max && connection.end_window() {
+        return;
+    }
     connection.stalled = false;
-    connection.barrier = false;
     conns.router.list(conn);
     conns.intake.resuming = true;
     take_in_held(server, conn);
@@ -261,27 +281,6 @@ fn resume(server: &mut impl Server, conn: ConnId) {
 }
 
 impl Connections {
-    /// Ends a connection whose incomplete command does not fit the budget of the core.
-    fn bound_input(&mut self, conn: ConnId) {
-        let held = self.router.counters.input_held_bytes as usize;
-        let share = self.intake.partial_commands.bytes() / self.router.conns.len().max(1);
-        let Some(connection) = self.router.conns.get_mut(conn) else { return };
-        let incomplete = connection.input_need > 0 && !connection.stalled;
-        if !incomplete
-            || connection.input.len() <= share.min(INPUT_FLOOR_BYTES)
-            || self.intake.partial_commands.reach(held)
-        {
-            return;
-        }
-        connection.begin(Label::NONE);
-        self.router.counters.inputs_refused += 1;
-        let (flight, start) = (self.own_flight(), self.begun_ticks);
-        self.router.answer_here(conn, start, flight, |encoder| {
-            encoder.error(b"OVERLOADED The memory for incomplete commands is used up: try again later");
-        });
-        self.drain(conn);
-    }
-
     /// Leaves the rest of a connection's input for a later turn.
     fn stall(&mut self, conn: ConnId, consumed: usize) -> usize {
         if let Some(connection) = self.router.conns.get_mut(conn) {

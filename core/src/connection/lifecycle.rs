@@ -6,7 +6,7 @@
 use super::Connections;
 use super::conn::{Connection, Phase, Session};
 use crate::acl::Access;
-use crate::command::{Client, Label};
+use crate::command::Client;
 use crate::{Address, ConnId};
 
 /// Numbers of clients are given out so that cores never give the same: the core, then a count.
@@ -77,11 +77,7 @@ impl Connections {
 
     /// Anybody on the network could do anything: nobody from there is let in.
     fn refuse_stranger(&mut self, conn: ConnId) {
-        let Some(connection) = self.router.conns.get_mut(conn) else { return };
-        connection.ring.begin(Label::NONE);
-        let (flight, start) = (self.own_flight(), self.begun_ticks);
-        self.router.answer_here(conn, start, flight, |encoder| encoder.error(STRANGER));
-        self.drain(conn);
+        self.refuse_input(conn, |encoder| encoder.error(STRANGER));
     }
 
     /// Nothing more of a connection is parsed; what is owed is answered, then it is closed.
@@ -90,6 +86,7 @@ impl Connections {
         self.end_monitoring(conn);
         self.take_transaction(conn);
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        connection.discard_until = None;
         if connection.phase == Phase::Open {
             connection.phase = Phase::Draining;
             self.router.counters.input_held_bytes -= connection.input.len() as u64;

@@ -12,14 +12,16 @@ mod collect;
 mod record;
 mod remote;
 mod reports;
+mod room;
 
 use pinion_shard::{Copies, CoreId, Milestone, Replies, Reply, ReplyError, ReplyTo};
 
+use super::allowance::Allowance;
 use super::conn::{Connection, Conns, LONG_BYTES, Passed, Place, Sketch};
 use super::gathering::{Gatherings, Step};
 use super::portion::Made;
 use super::waiter::Waiter;
-use crate::budget::ledger::{Budgets, Lease, Transit};
+use crate::budget::ledger::{Budgets, Transit};
 use crate::command::{CommandId, encode};
 use crate::exchange::Responder;
 use crate::exchange::flight::Flights;
@@ -131,7 +133,9 @@ pub struct ReplyRouter {
     awaited_bytes: usize,
     /// Bytes of elements in gatherings.
     gathered_bytes: usize,
-    send_buffers: Lease,
+    send_buffers: Allowance,
+    /// Connections whose reads were throttled in this turn.
+    pub(super) throttled: Vec<ConnId>,
     /// For connections that are answered next.
     buffers: Vec<Vec<u8>>,
     /// Whether replies had used up what could be leased for them when the last turn ended.
@@ -171,7 +175,8 @@ impl ReplyRouter {
             made: Made::default(),
             awaited_bytes: 0,
             gathered_bytes: 0,
-            send_buffers: budgets.send_buffers.lease(),
+            send_buffers: Allowance::new(budgets.send_buffers.lease()),
+            throttled: Vec::new(),
             buffers: Vec::new(),
             full: false,
             pressed: false,
@@ -238,13 +243,6 @@ impl ReplyRouter {
         self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
     }
 
-    /// Leases what the replies of the moment need, and gives back what they do not. Call it at the end of a turn.
-    pub fn follow_lease(&mut self) {
-        let used = self.unsent_bytes + self.gathered_bytes;
-        self.send_buffers.follow(used);
-        self.full = !self.send_buffers.reach(used + 1);
-    }
-
     /// Keeps a buffer for whoever is answered next, in place of one that was sent.
     pub fn keep_buffer(&mut self, buffer: impl FnOnce() -> Vec<u8>) {
         if self.buffers.len() < BUFFERS_MAX {
@@ -252,19 +250,10 @@ impl ReplyRouter {
         }
     }
 
-    /// Whether a reply of so many bytes may be made. One alone may, however large.
-    fn admits(&mut self, bytes: usize) -> bool {
-        let admitted =
-            bytes == 0 || self.unsent_bytes == 0 || self.send_buffers.reach(self.unsent_bytes + bytes);
-        // Without the replies of others there would be room.
-        self.pressed |= !admitted;
-        admitted
-    }
-
     /// Bytes that may yet be left untaken before that is half of what this core can have for replies.
     #[must_use]
     pub fn spare_bytes(&self) -> usize {
-        (self.send_buffers.bytes_in_reach() / 2).saturating_sub(self.unsent_bytes)
+        (self.send_buffers.lease().bytes_in_reach() / 2).saturating_sub(self.unsent_bytes)
     }
 
     /// Notes that replies which clients do not take keep one from going on.
@@ -275,7 +264,7 @@ impl ReplyRouter {
     /// Whether replies of this core take from what siblings could use.
     #[must_use]
     pub const fn takes_from_siblings(&self) -> bool {
-        self.send_buffers.is_above_floor()
+        self.send_buffers.lease().is_above_floor() || self.send_buffers.borrower().is_some()
     }
 
     /// Whether, since the last call, replies that clients do not take, here or on a sibling, kept others from theirs.
@@ -320,11 +309,8 @@ impl ReplyRouter {
             Reply::Bulk(bytes) if matches!(open.waiter, Waiter::Conn { .. }) => open.bytes += bytes.len(),
             _ => {}
         }
-        let gathered_bytes = self.gathered_bytes + open.bytes;
-        if !self.send_buffers.reach(self.unsent_bytes + gathered_bytes) {
-            // An array that is too large by itself is nobody's fault.
-            self.pressed |= gathered_bytes <= self.send_buffers.bytes_max();
-            open.refused = open.refused.or(Some(ReplyError::Overloaded));
+        if open.refused.is_none() && !self.admits_part(open.waiter, open.bytes) {
+            open.refused = Some(ReplyError::Overloaded);
         }
         if open.refused.is_none() {
             self.encode_element(&open, reply);
@@ -377,9 +363,18 @@ impl ReplyRouter {
 
     fn finish(&mut self, waiter: Waiter, flight: u32, reply: Reply<'_>) {
         let (reply, bytes) = match reply {
-            Reply::Bulk(bytes) | Reply::Nested(bytes) => (reply, bytes.len()),
-            // The responder reports a dropped value so, because it cannot tell reads from writes.
-            Reply::Error(ReplyError::Unknown) => (Reply::Error(self.dropped_value(flight)), 0),
+            Reply::Bulk(bytes) => (reply, bytes.len()),
+            Reply::Nested(bytes) => {
+                self.note_nested(waiter, bytes.len());
+                (reply, bytes.len())
+            }
+            Reply::Error(ReplyError::Unknown | ReplyError::Overloaded)
+                if self.flights.get(flight).writes.is_none() =>
+            {
+                // The responder reports a dropped value as unknown: it cannot tell reads from writes.
+                self.throttle(waiter);
+                (Reply::Error(ReplyError::Overloaded), 0)
+            }
             _ => (reply, 0),
         };
         match waiter {
@@ -458,8 +453,11 @@ impl ReplyRouter {
         }
         // A short reply is never dropped if that would hide the outcome of a write.
         let is_exempt = writes.is_some() && value_bytes <= SHORT_REPLY_BYTES;
-        if !is_exempt && !self.admits(value_bytes) {
+        if !is_exempt && !self.admits(conn, value_bytes) {
             self.counters.replies_refused += 1;
+            if value_bytes >= LONG_BYTES {
+                self.throttle(Waiter::Conn { conn, place, command });
+            }
             let dropped = Reply::Error(self.dropped_value(flight));
             return self.fill_counted(conn, place, flight, |encoder| encode(command, dropped, encoder));
         }
@@ -499,7 +497,7 @@ impl ReplyRouter {
             |passed, sketch| left.push(Left { conn, passed, sketch }),
         );
         let expected_long = connection.asks_for_long();
-        connection.newest_bytes = Some(newest_bytes);
+        connection.newest_bytes = Some(newest_bytes.max(connection.expected_bytes_min));
         self.awaited_bytes -= long_bytes(expected);
         let made_bytes = connection.out.len() + connection.ring.early_bytes() - before;
         self.unsent_bytes += made_bytes;
@@ -511,7 +509,7 @@ impl ReplyRouter {
 
     /// As [`ReplyRouter::answer_here`], with a reply that was encoded elsewhere and may be large.
     pub fn answer_encoded(&mut self, conn: ConnId, start_ticks: u64, flight: u32, encoded: &[u8]) {
-        if encoded.len() <= SHORT_REPLY_BYTES || self.admits(encoded.len()) {
+        if encoded.len() <= SHORT_REPLY_BYTES || self.admits(conn, encoded.len()) {
             return self.answer_here(conn, start_ticks, flight, |encoder| encoder.raw(encoded));
         }
         self.counters.replies_refused += 1;
@@ -537,7 +535,7 @@ impl ReplyRouter {
 
     /// Sends bytes that answer nothing, between two replies. Answers whether there is room for them.
     pub fn push(&mut self, conn: ConnId, bytes: &[u8]) -> bool {
-        let admitted = self.admits(bytes.len());
+        let admitted = self.admits(conn, bytes.len());
         if admitted && let Some(connection) = self.conns.get_mut(conn) {
             connection.out.extend_from_slice(bytes);
             self.unsent_bytes += bytes.len();

@@ -24,6 +24,7 @@ pub fn is_long_ago(time: Mono, now: Mono) -> bool {
 impl Connections {
     /// Closes the client that holds the most memory with replies that it does not take, if others have less for it.
     pub fn disconnect_under_pressure(&mut self, outbox: &mut Outbox) {
+        self.reclaim_input_overdraft();
         let now = self.now.mono;
         if now < self.timeouts.cut_after {
             return;
@@ -113,6 +114,12 @@ impl Connections {
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
         connection.listed = false;
         if connection.phase == Phase::Draining && connection.ring.is_empty() {
+            if connection.discard_until.is_some() && !connection.ended {
+                if std::mem::take(&mut connection.paused) {
+                    outbox.resume_receive(conn);
+                }
+                return;
+            }
             connection.phase = Phase::Closing;
             outbox.recycle(std::mem::take(&mut connection.out));
             if connection.cut {

@@ -32,6 +32,10 @@ const STALE_LOOKS_MAX: usize = 1_024;
 const DEADLOCK_MILLIS: u64 = 250;
 /// A core excuses one client in so many milliseconds: the replies that follow are there before the next one is judged.
 const EXCUSE_MILLIS: u64 = 5;
+/// A refused request has ended when its client has sent nothing for this many milliseconds.
+const DISCARD_SILENCE_MILLIS: u64 = 1_000;
+/// After a refused reply, the reads of its connection run one at a time for this many milliseconds.
+const THROTTLE_MILLIS: u64 = 10_000;
 
 /// What a look is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +46,10 @@ enum For {
     Untaken,
     /// A client that sends on and takes nothing.
     Deadlock,
+    /// The end of a refused request.
+    Discard,
+    /// The end of the throttling that follows a refused reply.
+    Throttle,
 }
 
 /// When which connection is looked at.
@@ -81,6 +89,11 @@ impl Timeouts {
             let due = self.excusable_at(connection).max(earliest);
             self.looks.push(Reverse((due, connection.id, For::Deadlock)));
         }
+    }
+
+    /// Schedules the check whether a client has stopped sending its refused request.
+    pub fn await_end_of_request(&mut self, conn: ConnId, heard_at: Mono) {
+        self.looks.push(Reverse((heard_at.plus_millis(DISCARD_SILENCE_MILLIS), conn, For::Discard)));
     }
 
     fn excusable_at(&self, connection: &Connection) -> Mono {
@@ -130,6 +143,10 @@ impl Connections {
 
     /// Looks at the connections whose time may have come.
     pub fn check_timeouts(&mut self, rules: &ClientRules) {
+        while let Some(conn) = self.router.throttled.pop() {
+            let until = self.now.mono.plus_millis(THROTTLE_MILLIS);
+            self.timeouts.looks.push(Reverse((until, conn, For::Throttle)));
+        }
         while let Some(&Reverse((due, conn, why))) = self.timeouts.looks.peek()
             && due <= self.now.mono
         {
@@ -138,7 +155,24 @@ impl Connections {
                 For::Silence => self.look_for_silence(conn),
                 For::Untaken => self.look_for_untaken(conn, rules),
                 For::Deadlock => self.look_for_deadlock(conn),
+                For::Discard => self.look_for_end_of_request(conn),
+                For::Throttle => {
+                    if let Some(connection) = self.router.conns.get_mut(conn) {
+                        connection.expected_bytes_min = 0;
+                    }
+                }
             }
+        }
+    }
+
+    fn look_for_end_of_request(&mut self, conn: ConnId) {
+        let Some(connection) = self.router.conns.get(conn) else { return };
+        let Some(until) = connection.discard_until else { return };
+        let heard_at = Mono(connection.session.active_ms * 1_000_000);
+        if self.now.mono < heard_at.plus_millis(DISCARD_SILENCE_MILLIS).min(until) {
+            self.timeouts.await_end_of_request(conn, heard_at);
+        } else {
+            self.drain(conn);
         }
     }
 

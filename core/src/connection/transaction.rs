@@ -36,8 +36,8 @@ impl Connections {
     ) -> Result<R, CommandError<'static>> {
         let (grown, bytes) =
             self.change_transaction(conn, |transaction| (grow(transaction), transaction.held_bytes()));
-        let held = self.router.counters.input_held_bytes as usize;
-        if bytes > FLOOR_BYTES && !self.intake.partial_commands.reach(held) { Err(NO_MEMORY) } else { grown }
+        let grown = grown?;
+        if bytes > FLOOR_BYTES && !self.has_room_for_input(conn) { Err(NO_MEMORY) } else { Ok(grown) }
     }
 
     /// Ends the transaction of a connection and returns it.

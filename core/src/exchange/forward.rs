@@ -15,11 +15,12 @@ use pinion_wal::Mono;
 
 use super::message::{self, Item, Items, Nonsense};
 use super::{Collector, Context};
+use crate::budget::ledger::OVERDRAFT_BYTES_MAX;
 use crate::cluster::owner::Owner;
 use crate::cluster::peering::{Peering, Place};
 use crate::cluster::peers::breaker::Breaker;
 use crate::cluster::peers::leaders::place_of;
-use crate::cluster::peers::links::News;
+use crate::cluster::peers::links::{Links, News};
 use crate::cluster::peers::{Neighbours, PLACES_MAX, host_of};
 use crate::{Event, Inbox, Outbox};
 
@@ -52,7 +53,8 @@ impl Forwarder {
         Self {
             asked: vec![Vec::new(); PLACES_MAX],
             breakers: vec![Breaker::default(); PLACES_MAX],
-            reply_bytes_max: neighbours.unsent_bytes_max / 4 / neighbours.addresses.len().max(2),
+            reply_bytes_max: neighbours.unsent_bytes_max / 4 / neighbours.addresses.len().max(2)
+                + OVERDRAFT_BYTES_MAX,
             ..Self::default()
         }
     }
@@ -146,7 +148,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             self.collector.responder().take_guest_replies(room, |trail| trail.to_ages(now, per_micro));
         for (guest, items) in replies {
             if host_of(guest) == self.state.core {
-                peering.links.replies(guest, &items);
+                send_replies(&mut peering.links, guest, &items);
             } else {
                 let mut message = outbox.buffer();
                 message::put_replies_to(&mut message, guest, &items);
@@ -350,7 +352,30 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     /// Sends replies to a guest of this core.
     pub fn reply_to_remote(&mut self, guest: CoreId, items: &[u8]) {
         if let Some(peering) = &mut self.cluster.peering {
-            peering.links.replies(guest, items);
+            send_replies(&mut peering.links, guest, items);
         }
     }
+}
+
+/// Sends replies to a guest. If its link is full, errors take the place of their values.
+fn send_replies(links: &mut Links, guest: CoreId, items: &[u8]) {
+    /// Replies up to this length are kept. They include the outcome of most writes.
+    const SHORT_BYTES: usize = 256;
+    if links.has_room_for_values(guest) {
+        return links.replies(guest, items);
+    }
+    let mut short = Vec::new();
+    for item in Items::of(items) {
+        match item {
+            Item::Reply { flight, index, reply } => {
+                let is_long =
+                    matches!(reply, Reply::Bulk(bytes) | Reply::Nested(bytes) if bytes.len() > SHORT_BYTES);
+                let reply = if is_long { Reply::Error(ReplyError::Unknown) } else { reply };
+                message::put_reply(&mut short, flight, index, reply);
+            }
+            Item::Trail { flight, trail } => message::put_trail(&mut short, flight, &trail),
+            Item::Read { .. } | Item::Batch { .. } => unreachable!("replies hold no request"),
+        }
+    }
+    links.replies(guest, &short);
 }

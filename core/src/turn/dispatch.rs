@@ -291,6 +291,9 @@ impl<O: Owner> Core<O> {
             Action::Clients(ask) => self.admin().clients(conn, command, ask, request),
             Action::Local(local) => return self.admin().local(conn, command, local, request),
             Action::Report(report) => self.admin().report(conn, command, report, request),
+            Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
+                return Flow::Wait;
+            }
             Action::Operation(operation) => self.operation(conn, command, operation.as_operation()),
             Action::Transaction(ask) => return self.transaction(conn, ask, request),
             Action::Chore(chore) => self.admin().chore(conn, command, chore),

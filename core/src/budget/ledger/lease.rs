@@ -9,6 +9,7 @@
 //! what was meant for its siblings. Chunks that are idle go back; a core with more than its share gives one back when
 //! a sibling looked for some in vain, also when it uses them (a cache is never idle). Shares are equal, save [those of the cache](super::Shares).
 
+use super::overdraft::{Loan, OVERDRAFT_BYTES_MAX, Overdraft};
 use super::pool::Pool;
 use super::sync::Arc;
 
@@ -29,6 +30,7 @@ pub struct Budget {
     pool_chunks: u64,
     /// Chunks of each core when all want as many as they can get.
     fair_chunks: u64,
+    overdraft: Option<Overdraft>,
 }
 
 impl Budget {
@@ -47,13 +49,27 @@ impl Budget {
             chunk_bytes,
             pool_chunks: chunks,
             fair_chunks: CHUNKS_PER_CORE,
+            overdraft: None,
         }
     }
 
     /// A line of one core: nothing of it is leased.
     #[must_use]
     pub fn fixed(bytes: u64) -> Self {
-        Self { pool: Pool::new(0), floor_bytes: bytes, chunk_bytes: 1, pool_chunks: 0, fair_chunks: 0 }
+        Self {
+            pool: Pool::new(0),
+            floor_bytes: bytes,
+            chunk_bytes: 1,
+            pool_chunks: 0,
+            fair_chunks: 0,
+            overdraft: None,
+        }
+    }
+
+    /// The same budget, which one large request or reply at a time may exceed.
+    #[must_use]
+    pub fn with_overdraft(self) -> Self {
+        Self { overdraft: Some(Overdraft::default()), ..self }
     }
 
     /// What a core leases of this line, at first its floor.
@@ -96,6 +112,16 @@ impl Lease {
     #[must_use]
     pub fn bytes_in_reach(&self) -> usize {
         self.bytes() + (self.budget.pool.free() * self.budget.chunk_bytes) as usize
+    }
+
+    /// The bytes by which the budget may be exceeded.
+    pub(crate) const fn overdraft_bytes(&self) -> usize {
+        if self.budget.overdraft.is_some() { OVERDRAFT_BYTES_MAX } else { 0 }
+    }
+
+    /// Takes the overdraft of the budget, if it has one and that is free.
+    pub(crate) fn take_overdraft(&self) -> Option<Loan> {
+        self.budget.overdraft.as_ref()?.take()
     }
 
     /// Whether there is a pool.

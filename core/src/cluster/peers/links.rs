@@ -28,6 +28,7 @@ use pinion_wal::Mono;
 use super::card::{Card, Change, PROTOCOL_OF_PARTS};
 use super::packet::{self, BODY_BYTES_MAX, Broken, GREETING_BYTES_MAX, Kind};
 use super::{AHEAD_BYTES_MAX, PLACES_MAX, guest};
+use crate::budget::ledger::OVERDRAFT_BYTES_MAX;
 use crate::{ConnId, Event, Inbox, Outbox};
 use stream::Stream;
 
@@ -415,9 +416,18 @@ impl Links {
             .for_each(|guest| guest.stream.is_over = true);
     }
 
+    /// Whether replies to a guest may carry values. One guest at a time may overdraw its share.
+    pub(crate) fn has_room_for_values(&self, to: CoreId) -> bool {
+        let most = self.unsent_by_one();
+        let mut full = self.guests.iter().filter(|guest| !guest.stream.has_room(most));
+        let Some(own) = full.clone().find(|guest| guest.name == to) else { return true };
+        own.stream.has_room(most + OVERDRAFT_BYTES_MAX) && full.all(|guest| guest.name == to)
+    }
+
     /// Sends replies to a guest. If it has left it needs none.
     pub fn replies(&mut self, to: CoreId, items: &[u8]) {
-        let most = self.unsent_by_one();
+        // Values stop at the overdraft, so only a guest that does not read reaches this limit.
+        let most = self.unsent_by_one() + OVERDRAFT_BYTES_MAX + BODY_BYTES_MAX;
         let Some(guest) = self.guests.iter_mut().find(|guest| guest.name == to && !guest.stream.is_over)
         else {
             return;

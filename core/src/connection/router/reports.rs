@@ -1,6 +1,6 @@
 //! Collects the answers of all cores to an admin command, within the reply memory budget.
 
-use super::{ReplyRouter, refuse};
+use super::{ReplyRouter, Waiter, refuse};
 use crate::connection::conn::UNSENT_BYTES_CROWDED;
 use crate::connection::gathering::{Report, Step};
 
@@ -10,8 +10,8 @@ const SHORT_REPORT_BYTES: usize = 16 << 10;
 impl ReplyRouter {
     /// Takes the answer of a core to a question.
     pub fn deliver_answer(&mut self, gathering: u32, part: u32, bytes: &[u8]) {
-        let used = self.unsent_bytes + self.gathered_bytes;
-        let has_room = bytes.len() <= SHORT_REPORT_BYTES || self.send_buffers.reach(used + bytes.len());
+        let has_room = bytes.len() <= SHORT_REPORT_BYTES
+            || self.admits_part(Waiter::Part { gathering, part }, bytes.len());
         let whole = self.gatherings.get_mut(gathering);
         let before = whole.held_bytes();
         let step = whole.answer(part, has_room.then_some(bytes));
@@ -35,7 +35,8 @@ impl ReplyRouter {
             .conns
             .get(whole.conn)
             .is_some_and(|connection| connection.reply_bytes() <= UNSENT_BYTES_CROWDED);
-        let admitted = (taken && encoded.len() <= SHORT_REPORT_BYTES) || self.admits(encoded.len());
+        let admitted =
+            (taken && encoded.len() <= SHORT_REPORT_BYTES) || self.admits(whole.conn, encoded.len());
         self.counters.replies_refused += u64::from(!admitted);
         self.fill_counted(whole.conn, whole.place, flight, |encoder| {
             if admitted { encoder.raw(encoded) } else { refuse(encoder) }

@@ -8,11 +8,16 @@ use super::Responder;
 use crate::exchange::message;
 use crate::observe::stages::Trail;
 
+/// The next reply starts a new packet after this many bytes, so that the largest reply fits its packet.
+const PACKET_BYTES_SOFT_MAX: usize = 1 << 20;
+
 /// What guests are answered in a turn.
 #[derive(Default)]
 pub struct Guests {
-    /// Items, by guest.
+    /// The items of each packet, with its guest.
     outgoing: Vec<(CoreId, Vec<u8>)>,
+    /// The recipient of the last item. The elements of an array share it, and stay in one packet.
+    last: Option<ReplyTo>,
     /// Bytes of values that may still be answered.
     room: usize,
     /// Of their flights that have no answer yet, by guest and flight.
@@ -38,7 +43,9 @@ impl Guests {
         if self.answered.last() != Some(&(to.core, to.slot)) {
             self.answered.push((to.core, to.slot));
         }
-        let known = self.outgoing.iter().position(|(guest, _)| *guest == to.core);
+        let is_element = self.last.replace(to) == Some(to);
+        let known = self.outgoing.iter().rposition(|(guest, _)| *guest == to.core);
+        let known = known.filter(|&at| is_element || self.outgoing[at].1.len() < PACKET_BYTES_SOFT_MAX);
         let at = known.unwrap_or_else(|| {
             self.outgoing.push((to.core, Vec::new()));
             self.outgoing.len() - 1

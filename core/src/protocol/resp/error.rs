@@ -2,6 +2,8 @@
 
 use thiserror::Error;
 
+use super::limits::{ARGUMENTS_MAX, BULK_BYTES_MAX, REQUEST_BYTES_MAX};
+
 /// The byte stream cannot be understood any further. The text goes to the client after `-ERR `; then the connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ProtocolError {
@@ -36,11 +38,26 @@ pub enum ProtocolError {
     #[error("Protocol error: unauthenticated bulk length")]
     UnauthenticatedLength,
     /// The whole request is beyond its bound.
-    #[error("Protocol error: request exceeds {} bytes", super::limits::REQUEST_BYTES_MAX)]
+    #[error("Protocol error: request exceeds {REQUEST_BYTES_MAX} bytes: split it into smaller ones")]
     RequestTooBig,
+    /// An argument that Redis would accept is beyond the limit.
+    #[error(
+        "Protocol error: invalid bulk length, an argument exceeds {BULK_BYTES_MAX} bytes: split the value"
+    )]
+    ArgumentTooBig,
+    /// An argument count that Redis would accept is beyond the limit.
+    #[error(
+        "Protocol error: invalid multibulk length, the request exceeds {ARGUMENTS_MAX} arguments: split it"
+    )]
+    TooManyArguments,
 }
 
 impl ProtocolError {
+    /// Whether a well-formed request is too large. Its client is probably still sending it.
+    pub(crate) const fn is_size_limit(self) -> bool {
+        matches!(self, Self::RequestTooBig | Self::ArgumentTooBig | Self::TooManyArguments)
+    }
+
     /// Appends the text as the client is to see it; bytes that are no text are passed on unchanged.
     pub fn write(self, out: &mut Vec<u8>) {
         match self {

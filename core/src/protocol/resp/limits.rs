@@ -8,7 +8,7 @@ pub const LINE_BYTES_MAX: usize = 64 << 10;
 pub const ARGUMENTS_MAX: usize = 1 << 20;
 /// Most arguments of one request on a connection that still has to authenticate.
 pub const ARGUMENTS_UNAUTHENTICATED_MAX: usize = 10;
-/// Longest argument: one byte more is the protocol error `invalid bulk length`.
+/// Longest argument: one byte more is a protocol error.
 pub const BULK_BYTES_MAX: usize = 16 << 20;
 /// Longest argument on a connection that still has to authenticate.
 pub const BULK_UNAUTHENTICATED_BYTES_MAX: usize = 16 << 10;

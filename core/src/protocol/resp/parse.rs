@@ -228,7 +228,14 @@ fn argument_count(count: Option<i64>, limits: &Limits) -> Result<usize, Protocol
     if !limits.authenticated && (ARGUMENTS_UNAUTHENTICATED_MAX + 1..=REDIS_ARGUMENTS_MAX).contains(&count) {
         return Err(ProtocolError::UnauthenticatedCount);
     }
-    if count > ARGUMENTS_MAX { Err(ProtocolError::InvalidCount) } else { Ok(count) }
+    if count <= ARGUMENTS_MAX {
+        return Ok(count);
+    }
+    Err(if count <= REDIS_ARGUMENTS_MAX {
+        ProtocolError::TooManyArguments
+    } else {
+        ProtocolError::InvalidCount
+    })
 }
 
 /// The length of the bulk whose header stands at `at`, and where its bytes start.
@@ -277,7 +284,14 @@ fn bulk_start_slow(
     if !limits.authenticated && (BULK_UNAUTHENTICATED_BYTES_MAX + 1..=REDIS_BULK_BYTES_MAX).contains(&len) {
         return Err(ProtocolError::UnauthenticatedLength);
     }
-    if len > limits.bulk_bytes_max { Err(ProtocolError::InvalidLength) } else { Ok(Some((len, start))) }
+    if len <= limits.bulk_bytes_max {
+        return Ok(Some((len, start)));
+    }
+    Err(if len <= REDIS_BULK_BYTES_MAX {
+        ProtocolError::ArgumentTooBig
+    } else {
+        ProtocolError::InvalidLength
+    })
 }
 
 /// The number on the line whose tag stands before `at` (none if it is no number), and the index behind the line end; nothing

@@ -7,6 +7,7 @@ mod doors;
 mod files;
 mod host;
 mod latency;
+mod limits;
 mod logs;
 mod memory;
 mod nodes;

@@ -1,5 +1,6 @@
 //! Clusters of real processes.
 
+mod large;
 mod repair;
 mod tls;
 

@@ -7,6 +7,7 @@ mod fairness;
 mod latency;
 mod memory;
 mod node;
+mod overdraft;
 mod patience;
 mod pipelines;
 #[cfg(debug_assertions)]

@@ -265,7 +265,7 @@ fn names_and_quoted_options_are_short() {
     expect(&mut host, client, &request(&[b"EXPIRE", b"k", b"1", &long]), &refusal);
 }
 
-/// O1: an array whose values exceed the budget is refused whole, from one group and from several.
+/// O1: without an overdraft, an array whose values exceed the budget is refused whole, from one group and from several.
 #[test]
 fn arrays_beyond_the_budget_are_refused_whole() {
     for (cores, groups) in [(1, 1), (2, 4)] {

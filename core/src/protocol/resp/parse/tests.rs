@@ -58,6 +58,9 @@ fn model_one<'a>(bytes: &'a [u8], limits: &Limits) -> One<'a> {
     if (11..1 << 31).contains(&count) && !limits.authenticated {
         return Err(ProtocolError::UnauthenticatedCount);
     }
+    if (ARGUMENTS_MAX as i128 + 1..1 << 31).contains(&count) {
+        return Err(ProtocolError::TooManyArguments);
+    }
     if count > ARGUMENTS_MAX as i128 {
         return Err(ProtocolError::InvalidCount);
     }
@@ -74,6 +77,9 @@ fn model_one<'a>(bytes: &'a [u8], limits: &Limits) -> One<'a> {
         let len = model_number(&line[1..]).ok_or(ProtocolError::InvalidLength)?;
         if (16_385..=512 << 20).contains(&len) && !limits.authenticated {
             return Err(ProtocolError::UnauthenticatedLength);
+        }
+        if (limits.bulk_bytes_max as i128 + 1..=512 << 20).contains(&len) {
+            return Err(ProtocolError::ArgumentTooBig);
         }
         if !(0..=limits.bulk_bytes_max as i128).contains(&len) {
             return Err(ProtocolError::InvalidLength);
@@ -183,12 +189,12 @@ fn corpus() {
         (b"*01\r\n".to_vec(), &[], Some(E::InvalidCount)),
         (b"*\r\n".to_vec(), &[], Some(E::InvalidCount)),
         (b"*1x$4\r\n".to_vec(), &[], Some(E::InvalidCount)),
-        (b"*1048577\r\n".to_vec(), &[], Some(E::InvalidCount)),
+        (b"*1048577\r\n".to_vec(), &[], Some(E::TooManyArguments)),
         (b"*1048576\r\n".to_vec(), &[], None),
         (b"*9223372036854775808\r\n".to_vec(), &[], Some(E::InvalidCount)),
         (b"*1\r\n$\r\n".to_vec(), &[], Some(E::InvalidLength)),
         (b"*1\r\n$-1\r\n".to_vec(), &[], Some(E::InvalidLength)),
-        (b"*1\r\n$16777217\r\n".to_vec(), &[], Some(E::InvalidLength)),
+        (b"*1\r\n$16777217\r\n".to_vec(), &[], Some(E::ArgumentTooBig)),
         (b"*1\r\n$16777216\r\n".to_vec(), &[], None),
         (b"PING\r\n*1\r\nx\r\n".to_vec(), &[&["PING"]], Some(E::ExpectedBulk(b'x'))),
         (b"*1\r\nx".to_vec(), &[], None),
