@@ -411,6 +411,9 @@ impl Group {
         let published = self.machine.apply.published();
         let placed = self.pending.is_empty().then(|| self.last_place.not_before(published, time_ms));
         self.waiting.push(read.read(), to, Wait { batch, position, placed, at: None }, now);
+        if !self.knows_enough(now, moment) {
+            self.waiting.await_time();
+        }
     }
 
     /// Answers a read at a timestamp that the oracle issued, once everything proposed is applied.
@@ -485,6 +488,7 @@ impl Group {
             batches += 1;
         }
         let (base, time_ms) = self.take_stamps(moment, commands, since)?;
+        self.waiting.tell_time(time_ms);
         let index = self.node.last().index.next();
         let mut next = base;
         let range = RangeId(u64::from(self.id.0));

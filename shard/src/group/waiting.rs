@@ -121,6 +121,8 @@ struct Waiting {
     to: ReplyTo,
     since: Mono,
     end: usize,
+    /// Its place has an outdated time, and no batch was stamped since it came.
+    lacks_time: bool,
 }
 
 /// The reads of one group that wait. See the module page.
@@ -132,6 +134,8 @@ pub(crate) struct WaitingReads {
     start: usize,
     /// How many at the front know where their batch went.
     placed: usize,
+    /// Whether any of them may lack the time.
+    lack_time: bool,
 }
 
 impl WaitingReads {
@@ -154,7 +158,27 @@ impl WaitingReads {
         }
         read.archive(&mut self.archives);
         let end = self.archives.len();
-        self.queue.push_back(Waiting { batch, position, placed, at, to, since, end });
+        self.queue.push_back(Waiting { batch, position, placed, at, to, since, end, lacks_time: false });
+    }
+
+    /// Notes that the read just added was placed while the oracle's time was not known. It takes the time
+    /// of the next batch, or else the time at which it is due.
+    pub fn await_time(&mut self) {
+        if let Some(last) =
+            self.queue.back_mut().filter(|last| last.placed.is_some() && last.position.is_none())
+        {
+            (last.lacks_time, self.lack_time) = (true, true);
+        }
+    }
+
+    /// The next batch is stamped with `time_ms`.
+    pub fn tell_time(&mut self, time_ms: u64) {
+        if std::mem::take(&mut self.lack_time) {
+            for waiting in self.queue.iter_mut().filter(|waiting| waiting.lacks_time) {
+                waiting.placed = waiting.placed.map(|place| place.not_before(Timestamp::ZERO, time_ms));
+                waiting.lacks_time = false;
+            }
+        }
     }
 
     /// Tells where `batch` went. Batches are placed in order.
@@ -196,7 +220,8 @@ impl WaitingReads {
         let start = std::mem::replace(&mut self.start, first.end);
         let archive = &self.archives[start..first.end];
         let read = Read::open(archive).expect("it was archived here");
-        Due { read, to: first.to, point, at: first.at }
+        // No batch has been stamped after its point, so the published state and the current time are right.
+        Due { read, to: first.to, point: point.filter(|_| !first.lacks_time), at: first.at }
     }
 
     /// Gives memory back when nothing waits. Called once a turn.
