@@ -2,4 +2,5 @@
 
 pub mod layout;
 pub mod loss;
+pub mod recovery;
 pub mod rehome;

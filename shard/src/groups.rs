@@ -26,6 +26,7 @@ mod repair;
 mod sleep;
 mod snapshots;
 mod status;
+mod time;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -56,10 +57,12 @@ pub(crate) use duties::control_batch;
 pub use error::{OpenError, Stopped};
 pub use membership::Unchanged;
 pub use open::Setup;
-pub(crate) use open::fresh;
+pub(crate) use open::{Stuck, fresh, replay_all};
 pub use options::Options;
 pub use peers::Led;
+pub(crate) use snapshots::remove_leftovers;
 pub use status::{FollowerStatus, ReplicaStatus};
+pub use time::NotReset;
 
 /// A Ready of a group whose records are in the log, not stable yet.
 struct Flight {

@@ -33,7 +33,7 @@ mod simulation;
 
 pub use command::{operation, read};
 pub use consensus::{lease, node, peer, storage};
-pub use directory::{layout, loss, rehome};
+pub use directory::{layout, loss, recovery, rehome};
 pub use encoding::part;
 pub use membership::{members, placement};
 #[cfg(feature = "harness")]
@@ -63,7 +63,9 @@ pub use encoding::slot::{SLOT_COUNT, crc16};
 pub use group::copies::Copies;
 pub use group::load::{Load, RangeLoad};
 pub use group::{After, Standing};
-pub use groups::{FollowerStatus, Groups, Led, OpenError, Options, ReplicaStatus, Setup, Stopped, Unchanged};
+pub use groups::{
+    FollowerStatus, Groups, Led, NotReset, OpenError, Options, ReplicaStatus, Setup, Stopped, Unchanged,
+};
 pub use ids::{
     CATALOG_GROUP, CLOCK_GROUP, ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, RangeId,
     ReplicaId, Slot, Term, Timestamp,

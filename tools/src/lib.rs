@@ -9,6 +9,8 @@
 //! * [`doctor`]: whether a machine is fit for a server.
 //! * [`log`], [`table`] and [`offline`]: the files of a server that is not running, dumped and verified.
 //! * [`discard`]: giving up the damaged records of a server that is not running.
+//! * [`recover`]: forced recovery of a cluster from one stopped node.
+//! * [`reset_time`]: making expiry time equal to the wall clock.
 //! * [`programs`]: completions and man pages of all programs.
 //! * [`profile`]: where the CPU of a running server goes, as a flame graph.
 //! * [`sim`]: whole nodes on virtual time with faults drawn from a seed; histories are judged.
@@ -31,6 +33,8 @@ pub mod power;
 pub mod process;
 pub mod profile;
 pub mod programs;
+pub mod recover;
+pub mod reset_time;
 pub mod sim;
 pub mod status;
 pub mod storage;

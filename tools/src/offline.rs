@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use memmap2::Mmap;
@@ -44,6 +45,25 @@ impl Held {
             }
         }
         Ok(Self { path: path.to_owned(), _lock: lock })
+    }
+
+    /// Holds a data directory in order to change it.
+    ///
+    /// # Errors
+    /// As [`Held::new`], or when the server's user could not write the files that this process creates.
+    pub fn for_writing(path: &Path) -> Result<Self, String> {
+        if let Ok(layout) = std::fs::metadata(path.join(pinion_shard::layout::FILE)) {
+            let (shown, owner) = (path.display(), layout.uid());
+            if owner != rustix::process::geteuid().as_raw() {
+                return Err(format!(
+                    "{shown} belongs to user {owner}: run this command as that user, for example with sudo -u '#{owner}'"
+                ));
+            }
+            // Without a lock file, a server could start meanwhile.
+            let lock = std::fs::OpenOptions::new().create(true).append(true).open(path.join(LOCK_FILE));
+            lock.map_err(|e| format!("{shown}/{LOCK_FILE}: {e}"))?;
+        }
+        Self::new(path)
     }
 
     /// The names in the directory `within` it, sorted.

@@ -7,7 +7,8 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use pinion_bench::arguments::{Headings, parse_with_headings};
 use pinion_tools::cluster::{chaos, upkeep};
 use pinion_tools::{
-    cluster, discard, doctor, latency, log, power, profile, programs, status, storage, storm, table, torture,
+    cluster, discard, doctor, latency, log, power, profile, programs, recover, reset_time, status, storage,
+    storm, table, torture,
 };
 
 #[derive(Parser)]
@@ -42,6 +43,8 @@ enum Command {
     /// Drain a node, or let it lead again
     #[command(subcommand)]
     Node(upkeep::NodeJob),
+    /// Make expiry time equal to the wall clock, after a clock was wrong. Keys keep their remaining TTL
+    ResetTime(upkeep::Options),
     /// Inject faults into a local cluster and check linearizability
     Chaos(chaos::Options),
     /// Show a server's health. Fails if it is damaged, halted or out of space
@@ -56,6 +59,8 @@ enum Command {
     Table(table::Job),
     /// Accept the loss of damaged log records, so that their groups serve again
     Discard(discard::Options),
+    /// Make one surviving node a new cluster, after the majority is lost for good. Can lose writes
+    Recover(recover::Options),
     /// Generate shell completions
     Completions(programs::Completions),
     /// Write the man pages of all programs
@@ -64,8 +69,8 @@ enum Command {
 
 const HEADINGS: Headings<'_> = &[
     ("Inspect a running server", &["status", "latency", "storage", "profile"]),
-    ("Manage a cluster", &["cluster", "node", "group"]),
-    ("Inspect or repair a stopped server", &["log", "table", "discard"]),
+    ("Manage a cluster", &["cluster", "node", "group", "reset-time"]),
+    ("Inspect or repair a stopped server", &["log", "table", "discard", "recover"]),
     ("Test under faults", &["torture", "power-cut", "full-disk", "chaos", "storm"]),
     ("Set up a machine", &["doctor", "completions", "man"]),
 ];
@@ -85,6 +90,8 @@ fn main() -> ExitCode {
         Command::Cluster(job) => cluster::run(&job),
         Command::Group(job) => upkeep::with_group(&job).map(|text| (text, true)),
         Command::Node(job) => upkeep::with_node(&job).map(|text| (text, true)),
+        Command::ResetTime(options) => reset_time::run(&options).map(|text| (text, true)),
+        Command::Recover(options) => recover::run(&options).map(|text| (text, true)),
         Command::Status(options) => status::run(&options),
         Command::Doctor(options) => doctor::run(&options),
         Command::Log(job) => streamed(|out| log::run(&job, out)),

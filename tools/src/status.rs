@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use clap::Args;
+use pinion_shard::clock::{OFFSET_MS_MAX, OFFSET_REMEDY, describe_offset};
 use serde_json::json;
 
 use crate::client::Value;
@@ -65,6 +66,8 @@ pub struct Status {
     pub log_bytes: u64,
     /// Whether a core waits for space on its disk.
     pub disk_full: bool,
+    /// How far expiry time is ahead of the server's wall clock. `None` if its version does not report that.
+    pub expiry_time_offset_ms: Option<i64>,
 }
 
 /// Asks a server. Answers the text to print, and whether all is well.
@@ -124,6 +127,7 @@ impl Status {
             memory_bytes_max: number("memory_budget")?,
             log_bytes: number("log_retained_bytes")?,
             disk_full: text("aof_last_write_status")? != "ok",
+            expiry_time_offset_ms: fields.get("expiry_time_offset_ms").and_then(|value| value.parse().ok()),
         })
     }
 
@@ -159,6 +163,8 @@ impl Status {
             "the disk is full: writes are refused, reads are served".into(),
             "free space on the file system of the data directory; writes resume automatically",
         );
+        let offset_ms = self.expiry_time_offset_ms.unwrap_or(0);
+        complain(offset_ms.unsigned_abs() > OFFSET_MS_MAX, describe_offset(offset_ms), OFFSET_REMEDY);
         complaints
     }
 
@@ -172,6 +178,7 @@ impl Status {
             "clients": self.clients, "memory_used_bytes": self.memory_used_bytes,
             "memory_bytes_max": self.memory_bytes_max, "log_bytes": self.log_bytes,
             "disk_full": self.disk_full, "healthy": complaints.is_empty(), "complaints": told,
+            "expiry_time_offset_ms": self.expiry_time_offset_ms,
         });
         all.to_string()
     }
@@ -185,6 +192,9 @@ impl fmt::Display for Status {
         writeln!(f, "clients  {}", self.clients)?;
         writeln!(f, "memory   {} of {} MiB", self.memory_used_bytes / MIB, self.memory_bytes_max / MIB)?;
         writeln!(f, "log      {} MiB kept", self.log_bytes / MIB)?;
+        if let Some(offset_ms) = self.expiry_time_offset_ms {
+            writeln!(f, "expiry   {offset_ms:+} ms from the wall clock")?;
+        }
         let complaints = self.complaints();
         if complaints.is_empty() {
             return writeln!(f, "health   ok");
@@ -203,7 +213,7 @@ mod tests {
     const INFO: &str = "# Server\r\npinion_version:0.1.0\r\nprocess_id:7\r\nuptime_in_seconds:60\r\ncores:2\r\n\
         groups:18\r\ngroups_damaged:0\r\ngroups_halted:0\r\ntables_damaged:0\r\n# Clients\r\n\
         connected_clients:3\r\nused_memory:2097152\r\nmemory_budget:4194304\r\nlog_retained_bytes:1048576\r\n\
-        aof_last_write_status:ok\r\n";
+        aof_last_write_status:ok\r\nexpiry_time_offset_ms:3000\r\n";
 
     #[test]
     fn a_healthy_server_is_told_as_such() {
@@ -222,6 +232,8 @@ mod tests {
             ("groups_halted:0", "groups_halted:1", "1 of 18 groups cannot execute"),
             ("tables_damaged:0", "tables_damaged:5", "5 tables are damaged"),
             ("status:ok", "status:err", "the disk is full"),
+            ("offset_ms:3000", "offset_ms:86400000", "86400 s ahead of the wall clock"),
+            ("offset_ms:3000", "offset_ms:-6000", "6 s behind the wall clock"),
         ] {
             let status = Status::read(&INFO.replace(good, bad)).expect("every field is there");
             let complaints = status.complaints();

@@ -7,8 +7,8 @@ use pinion_shard::members::{Level, Members};
 use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::placement::{Order, Refusal};
 use pinion_shard::{
-    After, BatchBuf, CoreId, GroupId, Groups, Led, LogIndex, NodeId, Prepared, RangeLoad, Read,
-    ReplicaStatus, Replies, ReplyError, ReplyTo, Standing, Unchanged,
+    After, BatchBuf, CATALOG_GROUP, CoreId, GroupId, Groups, Led, LogIndex, NodeId, NotReset, Prepared,
+    RangeLoad, Read, ReplicaStatus, Replies, ReplyError, ReplyTo, Standing, Unchanged,
 };
 use pinion_wal::Mono;
 
@@ -139,6 +139,11 @@ pub trait Owner {
     /// Why nothing was begun.
     fn dismiss(&mut self, _node: NodeId) -> Result<(), Unchanged> {
         Err(Unchanged::Later)
+    }
+
+    /// Starts a reset, as [`Groups::reset_expiry_time`]; `None`: the catalog does not live on this core.
+    fn reset_expiry_time(&mut self) -> Option<Result<(), NotReset>> {
+        None
     }
 
     /// When the next turn must be at the latest.
@@ -317,6 +322,10 @@ impl Owner for Groups {
         Self::dismiss(self, node)
     }
 
+    fn reset_expiry_time(&mut self) -> Option<Result<(), NotReset>> {
+        self.standing(CATALOG_GROUP).is_some().then(|| Self::reset_expiry_time(self))
+    }
+
     fn next_deadline(&self) -> Option<Mono> {
         Self::next_deadline(self)
     }
@@ -409,6 +418,7 @@ impl Owner for Groups {
             no_space: self.log().writable().is_err(),
             lookups: self.lookups(),
             expired_keys: self.expired_keys(),
+            expiry_offset_ms: self.expiry_offset_ms().unwrap_or(0),
         }
     }
 }
@@ -463,4 +473,6 @@ pub struct OwnerReport {
     pub lookups: (u64, u64),
     /// Keys that were reclaimed after their time.
     pub expired_keys: u64,
+    /// See [`Groups::expiry_offset_ms`]. It is 0 where the offset is unknown.
+    pub expiry_offset_ms: i64,
 }

@@ -458,6 +458,8 @@ pub enum Report {
     },
     /// PINION GROUP: change the leader or the replicas of a group; how stands in the arguments from 2 on.
     Group,
+    /// PINION RESET-TIME: make expiry time equal to the wall clock.
+    ResetTime,
     /// PINION FLUSH: flush the memtables of every core.
     Flush,
     /// The same under the names that the oracle has for it: SAVE, BGSAVE, BGREWRITEAOF.

@@ -188,7 +188,7 @@ fn serve(
     if let Err(error) = founding::end_joining(directory.path()) {
         warn!(target: NODE, "{error}; the next start will accept clients only when all groups have leaders");
     }
-    warn_of_a_short_list(config, &register);
+    warn_of_a_wrong_list(config, &register);
     if names.len() > 1 {
         say(&format!("listening on {}", names.join(", ")));
     }
@@ -541,13 +541,22 @@ fn replication_factor(config: &Config) -> Option<u8> {
 }
 
 /// A node that began alone and has kept its settings would found a second cluster, should it lose its directory.
-fn warn_of_a_short_list(config: &Config, register: &Register) {
+/// A node that was recovered and has kept its settings has no replicas, although they name other nodes.
+fn warn_of_a_wrong_list(config: &Config, register: &Register) {
     let members = register.members().replicas.len();
     if members > 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.all.len() == 1) {
         warn!(
             target: NODE,
             "--nodes names only this node, but its cluster has {members}. List all members: otherwise a \
              start with an empty directory creates a second cluster while the others are down"
+        );
+    }
+    if members == 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.all.len() > 1) {
+        warn!(
+            target: NODE,
+            "--nodes names other nodes, but this node is the only member of its cluster and serves alone. To \
+             add one, start it with an empty data directory and --join yes. After `pinionctl recover`, former \
+             members are refused while they have their old data"
         );
     }
 }

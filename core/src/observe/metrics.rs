@@ -114,6 +114,10 @@ counters! {
     tables_damaged,
     /// Cores that refuse writes because the disk is full, now.
     cores_without_space,
+    /// Milliseconds by which expiry time is ahead of the wall clock, now. Only the first core reports it.
+    expiry_time_ahead_millis,
+    /// The same for an expiry time that is behind.
+    expiry_time_behind_millis,
     /// Keys that reads looked for and found.
     keyspace_hits,
     /// Keys that reads looked for and did not find.

@@ -4,11 +4,13 @@ mod admission;
 mod clocks;
 mod copies;
 mod disks;
+mod expiry_time;
 mod forwarding;
 mod laggards;
 mod leadership;
 mod levels;
 mod placement;
+mod recovery;
 mod stages;
 mod topology;
 

@@ -27,6 +27,8 @@ pub(super) struct Reading {
     next: u32,
     /// The first byte that is not decoded.
     at: usize,
+    /// That of the state when the current batch began.
+    time_shift_ms: i64,
 }
 
 /// A command within its entry.
@@ -87,7 +89,18 @@ fn is_wrapped_command(operation: &[u8]) -> bool {
 impl Reading {
     pub fn new(entry: Committed, executed: Option<Timestamp>) -> Self {
         let Committed { index, term, data, answer } = entry;
-        Self { index, term, data, answer, executed, batch_at: 0, batch: None, next: 0, at: 0 }
+        Self {
+            index,
+            term,
+            data,
+            answer,
+            executed,
+            batch_at: 0,
+            batch: None,
+            next: 0,
+            at: 0,
+            time_shift_ms: 0,
+        }
     }
 
     /// The next command of the entry. The first of a batch moves time in `state` forward.
@@ -114,7 +127,13 @@ impl Reading {
             batch_at: self.batch_at,
             number: index,
             kind,
-            env: Env { at: stamp.base.plus(u64::from(index)), time_ms: stamp.time_ms, keyspace, level },
+            env: Env {
+                at: stamp.base.plus(u64::from(index)),
+                time_ms: stamp.time_ms,
+                time_shift_ms: self.time_shift_ms,
+                keyspace,
+                level,
+            },
             to: (self.answer && kind.is_answered()).then(|| header.origin.reply_to(index)),
             late: header.deadline_ms != 0 && header.stamp.time_ms > header.deadline_ms,
         }))
@@ -193,6 +212,7 @@ impl Reading {
         }
         state.last = last_of(&header);
         state.time_ms = stamp.time_ms;
+        self.time_shift_ms = state.time_shift_ms();
         self.batch_at = self.at;
         self.at += HEADER_BYTES;
         self.next = 0;

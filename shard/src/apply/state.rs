@@ -100,6 +100,11 @@ impl State {
         floors.min().unwrap_or_default()
     }
 
+    /// The oracle's time minus expiry time, in milliseconds.
+    pub(crate) fn time_shift_ms(&self) -> i64 {
+        self.configuration.as_ref().map_or(0, |configuration| configuration.members.time_shift_ms)
+    }
+
     pub(crate) const fn marks(&self) -> &FlushMarks {
         &self.marks
     }

@@ -13,6 +13,7 @@
 
 mod fetched;
 mod now;
+mod offset;
 mod oracle;
 mod sync;
 #[cfg(test)]
@@ -22,6 +23,8 @@ mod word;
 
 pub(crate) use fetched::Fetched;
 pub use now::Now;
+pub(crate) use offset::{Gauge, shift_to};
+pub use offset::{OFFSET_MS_MAX, OFFSET_REMEDY, describe_offset};
 pub use oracle::{Oracle, Stored};
 pub(crate) use walls::Walls;
 pub use word::{Anchor, Grant, Issued, NoTime, Rate, Word};

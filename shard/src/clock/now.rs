@@ -10,3 +10,10 @@ pub struct Now {
     /// The wall clock, in milliseconds since 1970. Only the oracle looks at it.
     pub wall_ms: u64,
 }
+
+impl Now {
+    /// The same moment with a [time shift](crate::members::Members::time_shift_ms) added to the wall clock.
+    pub(crate) const fn shifted(self, shift_ms: i64) -> Self {
+        Self { wall_ms: self.wall_ms.saturating_add_signed(shift_ms), ..self }
+    }
+}

@@ -41,6 +41,11 @@ impl Walls {
         self.0.len() < voters && self.0.iter().any(|wall| !are_close(wall.millis_at(now.mono), now.wall_ms))
     }
 
+    /// Whether the clocks of a majority of so many voters are known.
+    pub const fn are_a_majority(&self, voters: usize) -> bool {
+        self.0.len() > voters / 2
+    }
+
     /// The time by a majority of so many voters, or by all that are known if these are fewer; `now` itself if that is close to it.
     pub fn agreed(&self, now: Now, voters: usize) -> Now {
         let mut millis = [0; 2 * MEMBERS_MAX];

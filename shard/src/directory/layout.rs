@@ -19,6 +19,7 @@ use crate::membership::members::Members;
 use crate::membership::placement::{Rule, VoterSet};
 
 pub use file::{FILE, LayoutError, load, open, store};
+pub(crate) use file::{load_for_recovery, store_for_recovery};
 pub use format::FormatError;
 
 /// The level of features that this version of the program can use.
@@ -208,6 +209,12 @@ impl Layout {
     #[must_use]
     pub fn began_alone(&self) -> bool {
         self.founders == [self.replica()]
+    }
+
+    /// The same node and groups, as the only founder of another cluster.
+    pub(crate) fn alone_in(&self, cluster: ClusterId) -> Self {
+        let (founders, placement) = (vec![self.replica()], Vec::new());
+        Self { cluster, founders, placement, feature_level: FEATURE_LEVEL_ALONE, ..self.clone() }
     }
 
     /// Whether the logs of the directory were not all made yet. Nothing was ever served from it.

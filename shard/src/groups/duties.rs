@@ -178,6 +178,7 @@ impl Groups {
     /// Lets the oracle follow its group, and proposes the ceilings it asks for.
     pub(super) fn oversee_clock(&mut self) {
         let Some(clock) = self.position_of(CLOCK_GROUP) else { return };
+        self.measure_time(clock);
         let Some(oracle) = self.oracle.as_mut() else { return };
         let group = &mut self.members[clock].group;
         let state = group.machine.apply.state();
@@ -188,7 +189,8 @@ impl Groups {
         }
         let (walls, voters) = (&mut self.peers.walls, group.configuration.voters.len());
         walls.note(self.layout.node, self.now);
-        let now = walls.agreed(self.now, voters);
+        let agreed = walls.agreed(self.now, voters);
+        let now = agreed.shifted(group.configuration.members.time_shift_ms);
         if !oracle.leads() {
             // Who has not answered yet is given a moment.
             let asked = Mono(now.mono.0.saturating_sub(HEARTBEAT_TICKS as u64 * TICK_MS * 1_000_000));
@@ -199,9 +201,10 @@ impl Groups {
         } else if oracle.stored() != Some(stored) {
             oracle.applied(stored, true, self.now.mono);
         }
-        if let Some(complaint) = walls.complaint(now) {
+        if let Some(complaint) = walls.complaint(agreed) {
             self.say(complaint);
         }
+        self.report_offset(agreed);
         self.read_time();
         let Some(oracle) = self.oracle.as_mut() else { return };
         let group = &mut self.members[clock].group;

@@ -129,7 +129,7 @@ impl Groups {
         });
     }
 
-    fn change_members(
+    pub(super) fn change_members(
         &mut self,
         change: impl FnOnce(&mut Members) -> Result<bool, Unchanged>,
     ) -> Result<(), Unchanged> {
@@ -209,9 +209,11 @@ impl Groups {
     /// Proposes the next step of a group towards the members that it shall have.
     pub(super) fn follow_members(&mut self, at: usize) {
         let group = &self.members[at].group;
+        let (has, wanted) = (&group.configuration.members, &self.peers.members);
         let is_there = group.configuration.is_settled()
-            && group.configuration.members.version >= self.peers.members.version
-            && group.configuration.members.level >= self.peers.members.level;
+            && has.version >= wanted.version
+            && has.level >= wanted.level
+            && (has.version > wanted.version || has.time_shift_ms == wanted.time_shift_ms);
         if is_there || !group.leads_ready() || !group.node.takes_changes() || self.wal.writable().is_err() {
             return;
         }

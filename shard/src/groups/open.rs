@@ -278,9 +278,11 @@ impl Opening<'_> {
         let memtables =
             Memtables { engine: self.engine, seal: self.seal, replay_bytes_max: options.replay_bytes_max };
         let is_alone = self.is_alone(id, apply.state(), found);
+        let committed = committed(boundary, found, is_alone);
+        let entries =
+            found.entries.iter().filter(|entry| entry.index > boundary.index && entry.index <= committed);
         // What it could not execute when it ran it cannot execute now; the other groups can.
-        match replay(self.disk, apply, boundary, found, committed(boundary, found, is_alone), memtables).await
-        {
+        match replay(self.disk, apply, entries, memtables).await {
             Ok(()) => Ok((Standing::Sound, None)),
             Err(Stuck::Halted(halt)) => {
                 apply.tree().forget_active();
@@ -491,7 +493,7 @@ impl Memtables<'_> {
 }
 
 /// Why a replay does not come to its end.
-enum Stuck {
+pub(crate) enum Stuck {
     /// An entry cannot be executed.
     Halted(Halt),
     /// Memory is full, and the disk takes no rows.
@@ -506,17 +508,25 @@ impl From<Halt> for Stuck {
     }
 }
 
+/// Applies entries to the only open tree of an engine, and waits until that is done.
+pub(crate) async fn replay_all(
+    disk: &Disk,
+    engine: &Engine,
+    apply: &mut Apply,
+    entries: impl Iterator<Item = &pinion_wal::Entry>,
+) -> Result<(), Stuck> {
+    let memtables = Memtables { engine, seal: engine.memtable_bytes_max() / 4, replay_bytes_max: 0 };
+    replay(disk, apply, entries, memtables).await
+}
+
 /// Applies the entries behind the rows, and waits until that is done.
 async fn replay(
     disk: &Disk,
     apply: &mut Apply,
-    boundary: &Boundary,
-    found: &RecoveredGroup,
-    committed: LogIndex,
+    entries: impl Iterator<Item = &pinion_wal::Entry>,
     memtables: Memtables<'_>,
 ) -> Result<(), Stuck> {
-    let is_behind = |entry: &&pinion_wal::Entry| entry.index > boundary.index && entry.index <= committed;
-    let mut behind = found.entries.iter().filter(is_behind).peekable();
+    let mut behind = entries.peekable();
     let mut nobody = |_: ReplyTo, _: crate::Reply<'_>| {};
     loop {
         if let Some(poison) = memtables.engine.poisoned() {

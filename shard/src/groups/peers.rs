@@ -13,7 +13,7 @@ use super::leadership::Leadership;
 use super::sleep::Sleep;
 use super::snapshots::Pieces;
 use super::{Groups, Member};
-use crate::clock::Walls;
+use crate::clock::{Gauge, Walls};
 use crate::consensus::node::{Misuse, Ready};
 use crate::consensus::peer::{
     Ask, Beat, Condition, Frame, Grant, Heartbeats, Outgoing, Role, Said, is_answer,
@@ -53,6 +53,7 @@ pub(super) struct Peers {
     pub life: u64,
     pub outgoing: Vec<Outgoing>,
     pub walls: Walls,
+    pub gauge: Gauge,
     /// When people were last told of a message that contradicts a log.
     contradicted: Option<Mono>,
     /// Those of this turn.
@@ -73,6 +74,7 @@ impl Peers {
             life,
             outgoing: Vec::new(),
             walls: Walls::default(),
+            gauge: Gauge::default(),
             contradicted: None,
             heartbeats: Vec::new(),
             #[cfg(feature = "harness")]

@@ -102,7 +102,7 @@ impl Pieces {
 }
 
 /// Removes what the last process left of snapshots of these groups. What cannot be removed is tried again before the next one.
-pub(super) async fn remove_leftovers(disk: &Disk, groups: &[GroupId]) {
+pub(crate) async fn remove_leftovers(disk: &Disk, groups: &[GroupId]) {
     let Ok(names) = disk.list("").await else { return };
     let of = |name: &String| {
         let number = name.strip_prefix(GIVEN).or_else(|| name.strip_prefix(TAKEN))?;

@@ -46,6 +46,9 @@ pub struct ReplicaStatus {
     pub bytes: u64,
     /// The others, if it leads.
     pub followers: Vec<FollowerStatus>,
+    /// The [time shift](crate::members::Members::time_shift_ms) of its configuration. Earlier programs omit it.
+    #[serde(default)]
+    pub time_shift_ms: i64,
 }
 
 /// What a leader knows of another replica.
@@ -107,6 +110,7 @@ impl Groups {
             has_lease: group.holds_lease(self.now.mono),
             bytes: rows.memtable_bytes as u64 + rows.level_bytes.iter().sum::<u64>() + rows.blob_bytes,
             followers: others.filter_map(follower).collect(),
+            time_shift_ms: configuration.members.time_shift_ms,
         }
     }
 

@@ -13,6 +13,7 @@
 //! Encoding, little endian: `u64` version of the members; then the members, the voters, the voters of the configuration that is being
 //! left and the learners, each as `u8` count and so many `u64` replicas, rising. What follows is left out when all of it is 0: `u64` index, `u16` level,
 //! `u64` preferred leader, `u8` flags (1: an operator chose the leader, 2: the placement), and the voters and learners of the placement as lists.
+//! An `i64` time shift follows unless it is 0.
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
@@ -150,6 +151,10 @@ impl Configuration {
             goal.voters.iter().partition(|replica| self.voters.contains(replica));
         // M1: who is no member any more was not asked for its level, and may still vote here.
         next.members.level = if voters == self.voters { level } else { self.members.level };
+        // The time shift waits for its level, so the group may take it later than the list that brought it.
+        let newest = if wanted.version >= self.members.version { wanted } else { &self.members };
+        next.members.time_shift_ms =
+            if next.members.level >= Level::OPERATIONS { newest.time_shift_ms } else { 0 };
         let keeps_up = |replica: &ReplicaId| {
             self.learners.contains(replica) && (keeps_up(*replica) || planted::is("lagging-learner-promoted"))
         };
@@ -192,6 +197,9 @@ impl Configuration {
         );
         put(&mut out, &placement.voters);
         put(&mut out, &placement.learners);
+        if self.members.time_shift_ms != 0 {
+            out.extend(self.members.time_shift_ms.to_le_bytes());
+        }
         if out[head..] == EMPTY_TAIL {
             out.truncate(head);
         }
@@ -208,11 +216,13 @@ impl Configuration {
             *rest = &EMPTY_TAIL;
         }
         let index = LogIndex(u64::from_le_bytes(take(rest)?));
-        let members = Members { version, replicas, level: Level(u16::from_le_bytes(take(rest)?)) };
+        let level = Level(u16::from_le_bytes(take(rest)?));
         let (preferred, [flags]) = (u64::from_le_bytes(take(rest)?), take(rest)?);
         let preference = (preferred > 0)
             .then_some(Preference { replica: ReplicaId(preferred), is_pinned: flags & 1 != 0 });
         let placement = Placement { voters: list(rest)?, learners: list(rest)?, is_pinned: flags & 2 != 0 };
+        let time_shift_ms = if rest.is_empty() { 0 } else { i64::from_le_bytes(take(rest)?) };
+        let members = Members { version, replicas, level, time_shift_ms };
         if flags > 3 || !rest.is_empty() {
             return None;
         }
@@ -303,7 +313,7 @@ mod tests {
     }
 
     fn members(version: u64, ids: &[u64]) -> Members {
-        Members { version, replicas: replicas(ids), level: Level(0) }
+        Members { version, replicas: replicas(ids), ..Members::default() }
     }
 
     /// Members, voters, outgoing voters and learners of each step, as text.
@@ -353,12 +363,12 @@ mod tests {
     /// M1: a group that is late hears at once that a voter has left and that the others have a higher level.
     #[test]
     fn a_level_waits_for_voters_that_leave() {
-        let wanted = Members { level: Level(1), ..members(2, &[1, 2, 4]) };
+        let wanted = Members { level: Level(1), time_shift_ms: -7, ..members(2, &[1, 2, 4]) };
         let mut now = Configuration::founded(&replicas(&[1, 2, 3]));
         now.preference = Some(Preference { replica: ReplicaId(2), is_pinned: false });
         assert_eq!(steps(now.clone(), &wanted), ["123//4", "124/123/", "124//", "124//"]);
         while let Some(next) = now.next(&wanted, EVERYWHERE, |_| true) {
-            assert_eq!(now.members.level, Level(0), "before the last step");
+            assert_eq!((now.members.level, now.members.time_shift_ms), (Level(0), 0), "before the last step");
             now = next;
         }
     }

@@ -31,6 +31,9 @@ pub struct Members {
     pub replicas: Vec<ReplicaId>,
     /// The level in force: all of them have said that they have it. It never falls.
     pub level: Level,
+    /// The oracle's time minus expiry time, in milliseconds. It is 0 until an operator
+    /// [resets expiry time](crate::Groups::reset_expiry_time), which needs [`Level::OPERATIONS`].
+    pub time_shift_ms: i64,
 }
 
 impl Members {

@@ -32,7 +32,7 @@ fn discard(arguments: &[&str]) -> (bool, String) {
 }
 
 /// Every file of a directory with its bytes.
-fn contents(dir: &Path) -> BTreeMap<String, Vec<u8>> {
+pub fn contents(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut all = BTreeMap::new();
     for entry in std::fs::read_dir(dir).expect("it is there") {
         let path = entry.expect("an entry").path();

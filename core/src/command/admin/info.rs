@@ -125,6 +125,8 @@ fn setting(settings: &Settings, name: &str) -> String {
 
 fn server(counters: &Counters, settings: &Settings, now: Now) -> Vec<(&'static str, String)> {
     let uptime_seconds = now.mono.0.saturating_sub(settings.started.0) / 1_000_000_000;
+    let offset_ms =
+        i128::from(counters.expiry_time_ahead_millis) - i128::from(counters.expiry_time_behind_millis);
     vec![
         ("redis_version", REDIS_VERSION.to_owned()),
         // Nobody knows them here: what redis-server says when it was built outside of its repository.
@@ -139,6 +141,7 @@ fn server(counters: &Counters, settings: &Settings, now: Now) -> Vec<(&'static s
         ("run_id", settings.run_id.clone()),
         ("tcp_port", settings.port.to_string()),
         ("server_time_usec", (now.wall_ms * 1_000).to_string()),
+        ("expiry_time_offset_ms", offset_ms.to_string()),
         ("uptime_in_seconds", uptime_seconds.to_string()),
         ("uptime_in_days", (uptime_seconds / 86_400).to_string()),
         ("cores", settings.cores.to_string()),

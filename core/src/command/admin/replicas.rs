@@ -4,11 +4,13 @@
 //! that ten thousand of them hold no turn up.
 //!
 //! `PINION GROUP`, at the leader of a group, answers when a change was begun; [`USAGE`] has its forms.
+//!
+//! `PINION RESET-TIME` is such a change of the catalog group.
 
 use std::net::SocketAddr;
 
 use pinion_shard::placement::{Order, Refusal};
-use pinion_shard::{GroupId, LogIndex, NodeId, ReplicaStatus};
+use pinion_shard::{GroupId, LogIndex, NodeId, NotReset, ReplicaStatus};
 use serde::{Deserialize, Serialize};
 
 use super::Context;
@@ -20,6 +22,8 @@ use crate::protocol::resp::Encoder;
 /// How a group is changed.
 pub const USAGE: &str = "PINION GROUP takes a group that PINION GROUPS tells, and then TRANSFER node|ANY, ADD-LEARNER node index, PROMOTE node index, \
     REMOVE node index or MOVE node node index; a node is its 12 hexadecimal digits, the index that of the configuration";
+/// The change that PINION RESET-TIME stands for.
+pub(super) const RESET_TIME: &[u8] = b"reset-time";
 /// Numbers of groups that one answer covers.
 const PAGE_GROUPS: u32 = 256;
 
@@ -83,13 +87,13 @@ impl<O: Owner> Context<'_, O> {
 
     /// The core that has the group answers with the words of the reply, the others with nothing.
     pub fn change_group(&mut self, detail: &[u8], out: &mut Vec<u8>) {
-        let words = match self.obey(&String::from_utf8_lossy(detail).to_ascii_lowercase()) {
-            None => return,
-            Some(Ok(())) => "OK".to_owned(),
-            Some(Err(why @ Refusal::Later)) => format!("TRYAGAIN {why}"),
-            Some(Err(why)) => format!("ERR {why}"),
+        let words = if detail == RESET_TIME {
+            self.owner.reset_expiry_time().map(|outcome| words_of(outcome, &NotReset::Later))
+        } else {
+            let outcome = self.obey(&String::from_utf8_lossy(detail).to_ascii_lowercase());
+            outcome.map(|outcome| words_of(outcome, &Refusal::Later))
         };
-        out.extend(words.as_bytes());
+        out.extend(words.unwrap_or_default().as_bytes());
     }
 
     fn obey(&mut self, line: &str) -> Option<Result<(), Refusal>> {
@@ -105,6 +109,15 @@ impl<O: Owner> Context<'_, O> {
             _ => return None,
         };
         self.owner.place(group, LogIndex(words.last()?.parse().ok()?), order)
+    }
+}
+
+/// The reply to a change. Only the refusal `later` is worth a retry.
+fn words_of<E: PartialEq + std::fmt::Display>(outcome: Result<(), E>, later: &E) -> String {
+    match outcome {
+        Ok(()) => "OK".to_owned(),
+        Err(why) if why == *later => format!("TRYAGAIN {why}"),
+        Err(why) => format!("ERR {why}"),
     }
 }
 

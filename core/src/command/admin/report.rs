@@ -76,6 +76,9 @@ impl<O: Owner> Context<'_, O> {
                     request.args(2).take(6).map(|word| &word[..word.len().min(32)]).collect();
                 return self.ask_cores(conn, command, Kind::Group, Subject::Group, &words.join(&b' '));
             }
+            Report::ResetTime => {
+                return self.ask_cores(conn, command, Kind::Group, Subject::Group, replicas::RESET_TIME);
+            }
             Report::MemoryStats => (Kind::MemoryStats, Subject::Counters),
             Report::MemoryDoctor => (Kind::MemoryDoctor, Subject::Counters),
         };
@@ -287,6 +290,8 @@ pub fn counters(
         snapshots_taken: owner.snapshots_taken,
         tables_damaged: owner.tables_damaged,
         cores_without_space: u64::from(owner.no_space),
+        expiry_time_ahead_millis: owner.expiry_offset_ms.max(0).unsigned_abs(),
+        expiry_time_behind_millis: owner.expiry_offset_ms.min(0).unsigned_abs(),
         keyspace_hits: owner.lookups.0,
         keyspace_misses: owner.lookups.1,
         expired_keys: owner.expired_keys,

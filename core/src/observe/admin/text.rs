@@ -111,6 +111,18 @@ const COUNTERS: &[Shown] = &[
         "cores_without_space",
         "1 if the core refuses writes because the disk is full",
     ),
+    (
+        |of| of.expiry_time_ahead_millis,
+        Now,
+        "expiry_time_ahead_millis",
+        "How far expiry time is ahead of the wall clock, on core 0",
+    ),
+    (
+        |of| of.expiry_time_behind_millis,
+        Now,
+        "expiry_time_behind_millis",
+        "How far expiry time is behind the wall clock, on core 0",
+    ),
     (|of| of.keyspace_hits, Total, "keyspace_hits", "Key lookups that found the key"),
     (|of| of.keyspace_misses, Total, "keyspace_misses", "Key lookups that did not find the key"),
     (|of| of.expired_keys, Total, "expired_keys", "Expired keys reclaimed"),

@@ -21,7 +21,7 @@ pub(super) fn moment(env: &Env, expire: Expire) -> Result<Moment, ReplyError> {
     let at = match expire {
         Expire::Clear => return Ok(Moment::Never),
         Expire::Keep => return Ok(Moment::Unchanged),
-        Expire::At(at) => at,
+        Expire::At(at) => at.saturating_add(env.time_shift_ms),
         Expire::In(after) => after.checked_add(now).ok_or(ReplyError::InvalidExpire)?,
     };
     Ok(Moment::At(at))

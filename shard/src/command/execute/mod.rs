@@ -22,6 +22,8 @@ pub(crate) struct Env {
     pub at: Timestamp,
     /// The oracle's wall time, from the header of its batch.
     pub time_ms: u64,
+    /// Added to a client's Unix time to get the oracle's time, which rows store.
+    pub time_shift_ms: i64,
     /// The keyspace of its keys.
     pub keyspace: Keyspace,
     /// The exec level of its batch.

@@ -164,8 +164,13 @@ async fn query(tx: &mut Tx, Query { read }: Query<'_>) -> Done {
         _ => {
             let found =
                 tx.find(read.single_key().expect("the other reads have one key"), Need::Value).await?;
-            let row = found.live()?;
+            let mut row = found.live()?;
             tx.count_lookup(row.is_some());
+            if let (Read::Ttl { absolute: true, .. }, Some(Row { expiry_ms: Some(at), .. })) =
+                (read, &mut row)
+            {
+                *at = at.saturating_sub_signed(tx.context().env.time_shift_ms);
+            }
             tell_one(&read, row, tx.context().env.time_ms, |reply| tx.forward(reply))
         }
     }

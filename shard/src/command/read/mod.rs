@@ -128,7 +128,9 @@ impl Apply {
     /// Encodes the key of a read and asks for the first memory it will look at.
     #[inline]
     pub fn prepare<'a>(&self, read: Read<'a>) -> Prepared<'a> {
-        let place = read.single_key().map(|key| Place::new(REDIS_KEYSPACE, &key));
+        // EXPIRETIME needs the time shift, which only a transaction context has.
+        let key = if matches!(read, Read::Ttl { absolute: true, .. }) { None } else { read.single_key() };
+        let place = key.map(|key| Place::new(REDIS_KEYSPACE, &key));
         if let Some(place) = &place {
             self.tree().prefetch_slot(place.hash);
         }
@@ -242,7 +244,8 @@ impl Apply {
             out.reply(to, redirect);
             return None;
         }
-        let env = Env { at, time_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL };
+        let time_shift_ms = self.state().time_shift_ms();
+        let env = Env { at, time_ms, time_shift_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL };
         self.lookups().transactions.update(|count| count + 1);
         let seed = at.0 ^ self.lookups().transactions.get().rotate_left(32);
         let context = || tx::Context { is_logged: false, seed, ..self.context(&env) };

@@ -2,7 +2,7 @@
 
 use pinion_wal::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
 
-use super::format::{BYTES_MAX, FormatError, decode, encode};
+use super::format::{BYTES_MAX, FormatError, decode_marked, encode_marked};
 use super::{Layout, Wanted};
 use crate::limits::{CORES_MAX, DATA_GROUPS_MAX};
 use crate::planted;
@@ -48,6 +48,11 @@ pub enum LayoutError {
         /// As asked for.
         wanted: usize,
     },
+    /// Some groups may belong to the old cluster and some to the new one.
+    #[error(
+        "a forced recovery of this data directory was interrupted: run `pinionctl recover` again to finish it"
+    )]
+    Recovering,
     /// A number outside its limits.
     #[error("{wanted} {what} were asked for; possible are 1 to {max}")]
     Limit {
@@ -98,8 +103,16 @@ pub async fn open(disk: &Disk, wanted: &Wanted) -> Result<Layout, LayoutError> {
 /// Reads the layout, if there is one.
 ///
 /// # Errors
-/// When the file cannot be read or is damaged.
+/// When the file cannot be read or is damaged, or a forced recovery is unfinished.
 pub async fn load(disk: &Disk) -> Result<Option<Layout>, LayoutError> {
+    match load_for_recovery(disk).await? {
+        Some((_, true)) => Err(LayoutError::Recovering),
+        loaded => Ok(loaded.map(|(layout, _)| layout)),
+    }
+}
+
+/// Reads the layout, and whether a forced recovery has begun.
+pub(crate) async fn load_for_recovery(disk: &Disk) -> Result<Option<(Layout, bool)>, LayoutError> {
     let (file, bytes) = match disk.open(FILE, Access::Read).await {
         Ok(opened) => opened,
         Err(DiskError { cause: Cause::NotFound, .. }) => return Ok(None),
@@ -112,7 +125,7 @@ pub async fn load(disk: &Disk) -> Result<Option<Layout>, LayoutError> {
     }
     let read = disk.read(file, 0, AlignedBuf::zeroed(length), length).await;
     disk.close(file).await?;
-    Ok(Some(decode(&read?[..length])?))
+    Ok(Some(decode_marked(&read?[..length])?))
 }
 
 /// Replaces the layout: after a crash the directory has the old or the new one, whole.
@@ -120,12 +133,21 @@ pub async fn load(disk: &Disk) -> Result<Option<Layout>, LayoutError> {
 /// # Errors
 /// When the disk failed: which of the two is there is then unknown.
 pub async fn store(disk: &Disk, layout: &Layout) -> Result<(), LayoutError> {
+    replace(disk, layout, false).await
+}
+
+/// Stores the layout with a mark that keeps every server from opening the directory until the next [`store`].
+pub(crate) async fn store_for_recovery(disk: &Disk, layout: &Layout) -> Result<(), LayoutError> {
+    replace(disk, layout, true).await
+}
+
+async fn replace(disk: &Disk, layout: &Layout, is_recovering: bool) -> Result<(), LayoutError> {
     layout.check();
     match disk.remove(FILE_NEW).await {
         Ok(()) | Err(DiskError { cause: Cause::NotFound, .. }) => {}
         Err(error) => return Err(error.into()),
     }
-    let bytes = encode(layout);
+    let bytes = encode_marked(layout, is_recovering);
     let mut buf = AlignedBuf::zeroed(bytes.len());
     buf[..bytes.len()].copy_from_slice(&bytes);
     let (file, _) = disk.open(FILE_NEW, Access::CreateNew).await?;

@@ -5,7 +5,7 @@
 //! | 0 | 8 | `PINIONND` |
 //! | 8 | 4 | crc32c of everything from offset 12 to `length` |
 //! | 12 | 4 | `length`: bytes used, header included |
-//! | 16 | 2 | format version: 2 with a placement, else 1 |
+//! | 16 | 2 | format version: 2 with a placement, else 1; plus 32768 during a forced recovery |
 //! | 18 | 2 | incarnation of the replicas |
 //! | 20 | 4 | feature level |
 //! | 24 | 16 | cluster id |
@@ -31,6 +31,8 @@ use crate::membership::placement::VoterSet;
 const MAGIC: [u8; 8] = *b"PINIONND";
 /// The newest. A file that needs nothing of it has the first, which older programs read.
 const VERSION: u16 = 2;
+/// Added to the version during a forced recovery, so that older programs refuse the directory too.
+const RECOVERING: u16 = 0x8000;
 const HEADER_BYTES: usize = 56;
 const GROUP_BYTES: usize = 8;
 const FOUNDER_BYTES: usize = 8;
@@ -79,10 +81,15 @@ pub enum FormatError {
 }
 
 pub(super) fn encode(layout: &Layout) -> Vec<u8> {
+    encode_marked(layout, false)
+}
+
+pub(super) fn encode_marked(layout: &Layout, is_recovering: bool) -> Vec<u8> {
+    let version = if layout.placement.is_empty() { 1 } else { VERSION };
     let mut out = Vec::with_capacity(BLOCK_BYTES);
     out.extend(MAGIC);
     out.extend([0; 8]);
-    out.extend(if layout.placement.is_empty() { 1 } else { VERSION }.to_le_bytes());
+    out.extend(if is_recovering { version | RECOVERING } else { version }.to_le_bytes());
     out.extend(layout.incarnation.to_le_bytes());
     out.extend(layout.feature_level.to_le_bytes());
     out.extend(layout.cluster.0.to_le_bytes());
@@ -110,7 +117,8 @@ pub(super) fn encode(layout: &Layout) -> Vec<u8> {
     out
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<Layout, FormatError> {
+/// The layout, and whether a forced recovery has begun.
+pub(super) fn decode_marked(bytes: &[u8]) -> Result<(Layout, bool), FormatError> {
     if bytes.len() < HEADER_BYTES || bytes[..8] != MAGIC {
         return Err(FormatError::Magic);
     }
@@ -123,7 +131,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Layout, FormatError> {
     if expected != found {
         return Err(FormatError::Checksum { expected, found });
     }
-    if !(1..=VERSION).contains(&u16_at(bytes, 16)) {
+    if !(1..=VERSION).contains(&(u16_at(bytes, 16) & !RECOVERING)) {
         return Err(FormatError::Version { found: u16_at(bytes, 16), known: VERSION });
     }
     if u32_at(bytes, 20) > FEATURE_LEVEL {
@@ -167,7 +175,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Layout, FormatError> {
         return Err(FormatError::Value("number of cores"));
     }
     layout.home_on(layout.cores);
-    Ok(layout)
+    Ok((layout, u16_at(bytes, 16) & RECOVERING != 0))
 }
 
 /// The groups, and where they end.
@@ -219,6 +227,10 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
 mod tests {
     use super::super::tests::wanted;
     use super::*;
+
+    fn decode(bytes: &[u8]) -> Result<Layout, FormatError> {
+        decode_marked(bytes).map(|(layout, _)| layout)
+    }
 
     #[test]
     fn bytes_are_golden_and_come_back() {

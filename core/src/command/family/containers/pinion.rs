@@ -71,6 +71,18 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         ..EMPTY
     },
     Spec {
+        name: "pinion|reset-time",
+        arity: 2,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "0.1.0",
+        summary: "Start to make expiry time equal to the wall clock",
+        complexity: "O(N) where N is the number of groups",
+        parse: |_| Ok(Action::Report(Report::ResetTime)),
+        ..EMPTY
+    },
+    Spec {
         name: "pinion|slowest",
         arity: -2,
         flags: "admin loading stale",

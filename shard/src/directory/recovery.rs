@@ -1,0 +1,290 @@
+//! Forced recovery: turns the data directory of one stopped cluster member into a new single-node cluster.
+//!
+//! This is the last resort after a majority is lost for good. [`plan`] reports what the node has,
+//! and [`recover`] rewrites the directory:
+//!
+//! 1. It marks the file `NODE`. From then on no server opens the directory.
+//! 2. For each group, it applies the whole log to the tables. It flushes them with a configuration
+//!    whose only member is this node, and then restarts the group's log after them.
+//! 3. It replaces `NODE` with one that has a new cluster id and this node as the only founder.
+//!
+//! | invariant | reason |
+//! |---|---|
+//! | a write that reached this node's log or tables is kept | a follower learns of a commit late, so its uncommitted tail may be acknowledged |
+//! | each group keeps a prefix of one leader's log | the log is used only if it contains the tables' last entry, and only up to its first hole |
+//! | the directory never serves half recovered | `NODE` is marked first, and replaced last, each atomically |
+//! | a crash loses nothing more, and a rerun finishes the job | a log is dropped only after durable tables contain it, and every run rewrites every group |
+//! | timestamps and batch times stay above all that are stored (T3) | the clock group comes last, and its ceiling is raised above every group's state |
+//! | former members and this node refuse each other (M8) | the handshake compares cluster ids on both sides, whoever has a majority |
+//! | a node that joins later never sees a former member | no old entry remains, so it starts from a snapshot |
+//! | all groups follow the catalog's next change | all get the same member list, with a version above any that they knew |
+//!
+//! Writes that only other nodes received are lost, and the tail may contain writes that were never
+//! acknowledged. Groups can be cut at different times. A group without a usable replica becomes
+//! empty. A log or tree that cannot be opened is renamed to `lost-*`, not deleted.
+//!
+//! The rejected alternative is to append a configuration entry to each log and let the server replay
+//! it. A new node could then replay the old configurations from the start of the log, and no valid
+//! membership change leads to them.
+
+mod replica;
+mod rewrite;
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use pinion_lsm::{Cache, Engine};
+use pinion_wal::disk::{Disk, DiskError, Driver, run_until};
+use pinion_wal::task::{Spawner, Tasks};
+use pinion_wal::{LogId, Recovered, Ticks, Wal};
+
+use super::layout::{self, Layout, LayoutError};
+use crate::apply::{Halt, StateError};
+use crate::membership::members::{Level, Members};
+use crate::{CoreId, GroupId, LogIndex, NodeId};
+use replica::Replica;
+pub use rewrite::recover;
+
+/// How a directory is read and rewritten.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// For the logs.
+    pub wal: pinion_wal::Options,
+    /// For the tables.
+    pub rows: pinion_lsm::Options,
+    /// Data groups that become empty although the node has some of their data.
+    pub emptied: Vec<GroupId>,
+}
+
+/// What a node holds of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holding {
+    /// A voting replica.
+    Voter,
+    /// A replica that no write waited for.
+    Learner,
+    /// A replica that was moving to or from this node.
+    Moving,
+    /// Nothing: the group's replicas were on other nodes.
+    NoReplica,
+    /// Nothing: its tables are missing or cannot be opened, and its log cannot replace them.
+    Unreadable,
+    /// Nothing, because of [`Options::emptied`].
+    Emptied,
+}
+
+impl Holding {
+    /// Whether the group is empty after the recovery.
+    #[must_use]
+    pub const fn is_lost(self) -> bool {
+        matches!(self, Self::NoReplica | Self::Unreadable | Self::Emptied)
+    }
+}
+
+/// What a recovery keeps of one data group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupPlan {
+    /// The group.
+    pub group: GroupId,
+    /// Its slots.
+    pub slots: Range<u16>,
+    /// What the node has of it.
+    pub holding: Holding,
+    /// The last entry that is kept.
+    pub last: LogIndex,
+    /// How many of the kept entries are not known to be committed.
+    pub unconfirmed: u64,
+    /// Whether entries after `last` were logged here but cannot be used.
+    pub is_log_damaged: bool,
+    /// Whether some of its rows cannot be read.
+    pub are_tables_damaged: bool,
+}
+
+/// What a recovery would do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// The node as it is now.
+    pub layout: Layout,
+    /// Whether an earlier recovery was interrupted.
+    pub is_resumed: bool,
+    /// The expiry time of the newest batch that the node has, in milliseconds since 1970.
+    pub newest_ms: Option<u64>,
+    /// The data groups, in order.
+    pub groups: Vec<GroupPlan>,
+    /// The newest member list that any group knows.
+    members: Members,
+}
+
+impl Plan {
+    /// The members that are shut out.
+    pub fn former_members(&self) -> impl Iterator<Item = NodeId> {
+        self.members.replicas.iter().map(|replica| replica.node()).filter(|node| *node != self.layout.node)
+    }
+
+    /// The slots whose keys are all lost, with adjacent ranges joined.
+    #[must_use]
+    pub fn lost_slots(&self) -> Vec<Range<u16>> {
+        let mut lost: Vec<Range<u16>> = Vec::new();
+        for GroupPlan { slots, .. } in self.groups.iter().filter(|group| group.holding.is_lost()) {
+            match lost.last_mut() {
+                Some(last) if last.end == slots.start => last.end = slots.end,
+                _ => lost.push(slots.clone()),
+            }
+        }
+        lost
+    }
+}
+
+/// Why a directory is not recovered.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    /// It is no data directory.
+    #[error("the directory has no file NODE: name the data directory of a server")]
+    NoLayout,
+    /// Its layout cannot be read or written.
+    #[error(transparent)]
+    Layout(#[from] LayoutError),
+    /// A group may be in any of several logs.
+    #[error(
+        "a start of this node was interrupted while it rearranged its logs: start and stop the server once"
+    )]
+    Rehoming,
+    /// [`Options::emptied`] names something else than a data group.
+    #[error("there is no data group {0}: name only groups from the plan")]
+    NoGroup(GroupId),
+    /// A newer program wrote it.
+    #[error("the cluster uses feature level {}, which this version does not support: use a newer pinionctl", .0.0)]
+    Level(Level),
+    /// A log cannot be opened, for another reason than damage.
+    #[error("log {0}: {1}")]
+    Log(LogId, pinion_wal::OpenError),
+    /// Tables cannot be opened or written, for another reason than damage.
+    #[error("tables of group {0}: {1}")]
+    Tables(GroupId, pinion_lsm::OpenError),
+    /// Tables cannot be read, for another reason than damage.
+    #[error("tables of group {0}: {1}")]
+    Read(GroupId, pinion_lsm::ReadError),
+    /// A newer program wrote the state of a group.
+    #[error("tables of group {0}: {1}")]
+    State(GroupId, StateError),
+    /// An entry cannot be executed now, but may be with another disk or program.
+    #[error("group {0}: {1}")]
+    Halted(GroupId, Halt),
+    /// The disk failed, or is full.
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    /// The disk completes no operation.
+    #[error("the disk has stopped")]
+    Stalled,
+}
+
+/// Examines a directory and reads all its tables. Returns `None` if it already is a single-node cluster.
+///
+/// Opening logs and trees writes to them. Pass a [`Rehearsal`](pinion_wal::disk::rehearsal::Rehearsal)
+/// to leave the directory as it is.
+///
+/// # Errors
+/// When the directory cannot be recovered. Damage to a group is no error.
+pub fn plan(driver: &mut dyn Driver, options: &Options) -> Result<Option<Plan>, RecoveryError> {
+    let mut directory = Directory { disk: Disk::new(), driver, options };
+    let disk = directory.disk.clone();
+    let (layout, is_resumed) =
+        directory.run(None, layout::load_for_recovery(&disk))?.ok_or(RecoveryError::NoLayout)?;
+    if layout.moving_to.is_some() {
+        return Err(RecoveryError::Rehoming);
+    }
+    if let Some(group) = options.emptied.iter().find(|group| layout.spec(**group).is_none()) {
+        return Err(RecoveryError::NoGroup(*group));
+    }
+    let (mut groups, mut members, mut newest_ms) = (Vec::new(), layout.first_members(), 0);
+    let mut is_alone = layout.began_alone() && !is_resumed;
+    for core in (0..layout.cores).map(CoreId) {
+        let mut recovered = Recovered::default();
+        if let Some((wal, found)) = directory.open_log(core)? {
+            directory.run(None, wal.close())?;
+            recovered = found;
+        }
+        for group in layout.groups_on(core) {
+            // The tasks do not run, so nothing is compacted.
+            let workspace = directory.workspace();
+            let log = recovered.groups.get(&group);
+            let replica = directory.run(None, Replica::open(&workspace.engine, group, log, options))?;
+            let configuration = replica.configuration().unwrap_or_else(|| layout.first_configuration(group));
+            is_alone &= configuration.is_alone(layout.replica());
+            newest_ms = newest_ms.max(replica.newest_ms());
+            if let Some(spec) = layout.spec(group) {
+                groups.push(directory.run(None, replica.plan(spec, &configuration, layout.replica()))?);
+            }
+            // A group takes the level and the time shift of a list later than the list itself.
+            let known = configuration.members;
+            if (known.version, known.level) > (members.version, members.level) {
+                members = Members { level: known.level.max(members.level), ..known };
+            }
+        }
+    }
+    if members.level > Level::OWN {
+        return Err(RecoveryError::Level(members.level));
+    }
+    groups.sort_by_key(|plan: &GroupPlan| plan.group);
+    let newest_ms = (newest_ms > 0).then(|| newest_ms.saturating_sub_signed(members.time_shift_ms));
+    Ok((!is_alone).then_some(Plan { layout, is_resumed, newest_ms, groups, members }))
+}
+
+/// A data directory that nobody else uses.
+struct Directory<'a> {
+    disk: Disk,
+    driver: &'a mut dyn Driver,
+    options: &'a Options,
+}
+
+/// An engine for one group. Dropping it ends the background work on that group, as a crash would.
+struct Workspace {
+    engine: Engine,
+    spawner: Spawner,
+    tasks: Tasks,
+}
+
+/// No client waits for the CPU, so tasks need no time slices.
+struct Untimed;
+
+impl Ticks for Untimed {
+    fn now(&self) -> u64 {
+        0
+    }
+
+    fn per_micro(&self) -> u64 {
+        1
+    }
+}
+
+impl Directory<'_> {
+    fn run<T, E: Into<RecoveryError>>(
+        &mut self,
+        tasks: Option<&mut Tasks>,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, RecoveryError> {
+        run_until(&self.disk, self.driver, tasks, work)
+            .map_err(|_| RecoveryError::Stalled)?
+            .map_err(Into::into)
+    }
+
+    fn workspace(&self) -> Workspace {
+        let tasks = Tasks::new(Rc::new(Untimed));
+        let engine =
+            Engine::new(self.disk.clone(), tasks.spawner(), Cache::new(0), self.options.rows.clone());
+        Workspace { engine, spawner: tasks.spawner(), tasks }
+    }
+
+    /// Opens the log of a core. Returns `None` if it is too damaged for that.
+    fn open_log(&mut self, core: CoreId) -> Result<Option<(Wal, Recovered)>, RecoveryError> {
+        use pinion_wal::OpenError::{Absurd, Head, WrongLog};
+        let (disk, log, options) = (self.disk.clone(), LogId(core.0.into()), self.options.wal.clone());
+        self.run(None, async {
+            match Wal::open(&disk, log, options).await {
+                Ok(opened) => Ok(Some(opened)),
+                Err(Head(_) | Absurd { .. } | WrongLog { .. }) => Ok(None),
+                Err(error) => Err(RecoveryError::Log(log, error)),
+            }
+        })
+    }
+}

@@ -1,0 +1,203 @@
+//! The steps of a forced recovery that change the directory. The parent module has the safety argument.
+
+use pinion_lsm::{Boundary, Engine, FlushState, ReadError, Tree};
+use pinion_wal::disk::{Disk, DiskError, Driver};
+use pinion_wal::task::Spawner;
+use pinion_wal::{HardState, HomeEpoch, LogId, RecoveredGroup, Wal};
+
+use super::replica::{Replica, open_tables};
+use super::{Directory, Options, Plan, RecoveryError, Workspace};
+use crate::apply::{Apply, Halt, HaltCause, Lanes, State};
+use crate::directory::layout;
+use crate::groups::{Stuck, fresh, remove_leftovers, replay_all};
+use crate::membership::members::Members;
+use crate::{BatchError, CLOCK_GROUP, ClusterId, Configuration, CoreId, GroupId, Term, Timestamp};
+
+/// Makes the directory that `plan` describes the only member of the new cluster `cluster`.
+///
+/// Returns the groups in which damage kept an entry from being executed. That entry and all later
+/// ones are lost.
+///
+/// # Errors
+/// When the disk fails or is full. The recovery can then be planned and run again.
+///
+/// # Panics
+/// When `cluster` is the old cluster's id.
+pub fn recover(
+    driver: &mut dyn Driver,
+    options: &Options,
+    plan: &Plan,
+    cluster: ClusterId,
+) -> Result<Vec<(GroupId, Halt)>, RecoveryError> {
+    let layout = &plan.layout;
+    assert_ne!(cluster, layout.cluster, "the new id is what shuts the former members out");
+    let (disk, own) = (Disk::new(), [layout.replica()]);
+    let members = Members { version: plan.members.version + 1, replicas: own.into(), ..plan.members };
+    let mut rewrite = Rewrite {
+        directory: Directory { disk: disk.clone(), driver, options },
+        configuration: Configuration { members, ..Configuration::founded(&own) },
+        newest: Timestamp::ZERO,
+        newest_ms: 0,
+        halts: Vec::new(),
+    };
+    rewrite.directory.run(None, layout::store_for_recovery(&disk, layout))?;
+    for core in (0..layout.cores).rev().map(CoreId) {
+        let mut groups = layout.groups_on(core);
+        // The clock group lives on core 0, and must see the state of all others.
+        groups.sort_by_key(|group| *group == CLOCK_GROUP);
+        rewrite.core(core, &groups)?;
+    }
+    rewrite.directory.run(None, layout::store(&disk, &layout.alone_in(cluster)))?;
+    Ok(rewrite.halts)
+}
+
+/// A recovery in progress.
+struct Rewrite<'a> {
+    directory: Directory<'a>,
+    /// The configuration that every group gets.
+    configuration: Configuration,
+    /// The highest timestamp in the groups so far.
+    newest: Timestamp,
+    /// Their highest batch time.
+    newest_ms: u64,
+    halts: Vec<(GroupId, Halt)>,
+}
+
+impl Rewrite<'_> {
+    fn core(&mut self, core: CoreId, groups: &[GroupId]) -> Result<(), RecoveryError> {
+        let (disk, log) = (self.directory.disk.clone(), LogId(core.0.into()));
+        let (mut wal, mut recovered) = loop {
+            match self.directory.open_log(core)? {
+                Some(opened) => break opened,
+                None => self.directory.run(None, set_aside(&disk, &format!("log-{:04}", log.0)))?,
+            }
+        };
+        for &group in groups {
+            let found = recovered.groups.remove(&group).unwrap_or_else(fresh);
+            let boundary = self.tables(group, &found)?;
+            self.directory.run(None, async {
+                restart_log(&mut wal, group, found.home_epoch, &boundary);
+                wal.settle_and_mark().await.map_err(|error| RecoveryError::Log(log, error.into()))
+            })?;
+        }
+        self.directory.run(None, async {
+            remove_leftovers(&disk, groups).await;
+            wal.close().await
+        })
+    }
+
+    /// Moves all that is kept of a group into its tables, durably. Returns their boundary.
+    fn tables(&mut self, group: GroupId, log: &RecoveredGroup) -> Result<Boundary, RecoveryError> {
+        let (disk, options) = (self.directory.disk.clone(), self.directory.options);
+        let mut workspace = self.directory.workspace();
+        let mut replica =
+            self.directory.run(None, Replica::open(&workspace.engine, group, Some(log), options))?;
+        let tree = loop {
+            if let Some(tree) = replica.tree.take() {
+                break tree;
+            }
+            workspace = self.directory.workspace();
+            self.directory.run(None, set_aside(&disk, &format!("tree-{:08}", group.0)))?;
+            replica.tree = self.directory.run(None, open_tables(&workspace.engine, group))?.map(|it| it.0);
+        };
+        let Workspace { engine, spawner, tasks } = &mut workspace;
+        let tables = Tables { disk: &disk, engine, spawner, group, tree };
+        let (mut state, halt) = self.directory.run(Some(tasks), tables.apply(&replica))?;
+        self.halts.extend(halt.map(|halt| (group, halt)));
+
+        self.newest = self.newest.max(state.last);
+        self.newest_ms = self.newest_ms.max(state.time_ms);
+        if group == CLOCK_GROUP {
+            state.ceiling = state.ceiling.max(self.newest.plus(1));
+            state.ceiling_time_ms = state.ceiling_time_ms.max(self.newest_ms);
+        }
+        // The new term keeps a rerun from taking old entries for a continuation of these tables.
+        let (last, last_term) =
+            log.entries.last().map_or((log.first, log.prev_term), |entry| (entry.index, entry.term));
+        let index = last.max(replica.boundary.index).next();
+        let term = Term(last_term.max(log.hard_state.term).max(replica.boundary.term).0 + 1);
+        state.configuration = Some(Configuration { index, ..self.configuration.clone() });
+        (state.copied, state.hollow) = (true, false);
+        let boundary = Boundary { index, term, state: state.encode() };
+        tables.tree.seal(boundary.clone());
+        self.directory.run(Some(tasks), tables.flushed())?;
+        Ok(boundary)
+    }
+}
+
+/// The open tree of a group.
+struct Tables<'a> {
+    disk: &'a Disk,
+    engine: &'a Engine,
+    spawner: &'a Spawner,
+    group: GroupId,
+    tree: Tree,
+}
+
+impl Tables<'_> {
+    /// Applies the tail of a replica, up to the first entry that damage keeps from being executed.
+    async fn apply(&self, replica: &Replica<'_>) -> Result<(State, Option<Halt>), RecoveryError> {
+        let mut halted: Option<Halt> = None;
+        loop {
+            let boundary = self.tree.flushed();
+            let mut apply = Apply::open(self.tree.clone(), &boundary, Lanes::default(), self.spawner.clone())
+                .map_err(|error| RecoveryError::State(self.group, error))?;
+            let end = halted.as_ref().map(|halt| halt.index);
+            let entries = replica.tail.iter().skip_while(|entry| entry.index <= boundary.index);
+            let entries = entries.take_while(|entry| end.is_none_or(|end| entry.index < end));
+            match replay_all(self.disk, self.engine, &mut apply, entries).await {
+                Ok(()) => return Ok((apply.state().clone(), halted)),
+                Err(Stuck::Halted(halt)) if is_permanent(&halt) => halted = Some(halt),
+                Err(Stuck::Halted(halt)) => return Err(RecoveryError::Halted(self.group, halt)),
+                Err(Stuck::Full(error)) => return Err(error.into()),
+                Err(Stuck::Poisoned(poison)) => return Err(RecoveryError::Tables(self.group, poison.into())),
+            }
+            // The memtable may hold a part of that entry. Start again from the tables, and stop before it.
+            self.tree.forget_active();
+            self.flushed().await?;
+        }
+    }
+
+    /// Waits until all sealed memtables are durable.
+    async fn flushed(&self) -> Result<(), RecoveryError> {
+        loop {
+            if let Some(poison) = self.engine.poisoned() {
+                return Err(RecoveryError::Tables(self.group, poison.into()));
+            }
+            match self.tree.flush_state() {
+                FlushState::Idle => return Ok(()),
+                FlushState::Paused(error) => return Err(error.into()),
+                // A flush wakes nobody. Look again after the next disk operation.
+                FlushState::Underway | FlushState::Over => drop(self.disk.free_space().await),
+            }
+        }
+    }
+}
+
+/// Whether neither a retry nor a newer program could execute the entry.
+const fn is_permanent(halt: &Halt) -> bool {
+    !matches!(
+        halt.cause,
+        HaltCause::Read(ReadError::Disk(_) | ReadError::Unsupported { .. })
+            | HaltCause::Batch(BatchError::Unknown { .. })
+    )
+}
+
+/// Replaces all that the log knows of a group, including any loss, by an empty log after `boundary`.
+fn restart_log(wal: &mut Wal, group: GroupId, home: HomeEpoch, boundary: &Boundary) {
+    let hard_state = HardState { term: boundary.term, vote: 0, commit: boundary.index };
+    wal.adopt(group, HomeEpoch(home.0 + 1), hard_state, boundary.index.next(), boundary.term);
+    wal.adopted(group);
+}
+
+/// Renames a directory, if it exists, to a name that no server looks at.
+async fn set_aside(disk: &Disk, name: &str) -> Result<(), DiskError> {
+    let names = disk.list("").await?;
+    if !names.iter().any(|other| other == name) {
+        return Ok(());
+    }
+    let mut candidates = (1..=names.len()).map(|number| format!("lost-{number}-{name}"));
+    let free = candidates.find(|candidate| !names.contains(candidate)).expect("`name` is none of them");
+    disk.rename(name, &free).await?;
+    disk.sync_dir("").await
+}

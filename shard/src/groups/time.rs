@@ -1,0 +1,109 @@
+//! Expiry time: reporting its offset from the wall clock, and resetting it.
+//!
+//! The oracle's time never goes back, so one start with a fast wall clock leaves it ahead for days.
+//! A reset does not move the oracle's time. It changes the replicated *time shift*:
+//!
+//! ```text
+//! expiry time = oracle's time - time shift
+//! ```
+//!
+//! Rows, batches and timestamps use the oracle's time. The shift is applied in three places only:
+//! a command adds it to an absolute deadline, EXPIRETIME subtracts it, and the oracle adds it to the
+//! wall clock that it follows.
+//!
+//! The shift is part of the [member list](crate::members::Members). The catalog commits it, and the
+//! leader of each group copies it into that group's configuration, like the feature level.
+//!
+//! | invariant | reason |
+//! |---|---|
+//! | timestamps and batch times never go back (T3) | a reset changes neither |
+//! | a reset expires no key and revives none | stored deadlines and the time that judges them stay as they are |
+//! | replicas agree on each deadline (T6, T12) | a command uses the shift of the last configuration before it in the log |
+//! | programs without feature level 1 never see a shift (M1) | a configuration carries one only at that level |
+//!
+//! The rejected alternative is to set the oracle's time back. Expired rows would then return unless
+//! compaction had already dropped them, which differs between replicas. And a 30-second lock that
+//! was taken under the wrong time would be held for the whole offset.
+
+use super::Groups;
+use crate::clock::{OFFSET_MS_MAX, Stored, shift_to};
+use crate::membership::members::Level;
+use crate::{CLOCK_GROUP, Now};
+
+/// Why a reset of expiry time was not started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotReset {
+    /// Another node has to be asked, or the same one later.
+    #[error(
+        "this node does not lead group 0, or cannot change it now: `pinionctl reset-time` finds the leader and retries"
+    )]
+    Later,
+    /// Some member could not read the log entry.
+    #[error("a reset of expiry time needs feature level 1: upgrade all nodes first")]
+    Level,
+}
+
+impl Groups {
+    /// How far expiry time is ahead of this node's wall clock, in milliseconds. It is negative when
+    /// expiry time is behind. `None` on a core without the clock group, and while no oracle is heard.
+    #[must_use]
+    pub fn expiry_offset_ms(&self) -> Option<i64> {
+        self.offset_from(self.now)
+    }
+
+    /// Starts to make expiry time equal to the wall clock of a majority, unless it is already within
+    /// [`OFFSET_MS_MAX`]. Call it on the core that leads the catalog. Repeating the call does no harm.
+    ///
+    /// # Errors
+    /// Why nothing was started.
+    pub fn reset_expiry_time(&mut self) -> Result<(), NotReset> {
+        let voters = self.catalog_voters().ok_or(NotReset::Later)?.len();
+        let time_ms = self.oracle_time_ms().filter(|_| self.wal.writable().is_ok()).ok_or(NotReset::Later)?;
+        self.peers.walls.note(self.layout.node, self.now);
+        if !self.peers.walls.are_a_majority(voters) {
+            return Err(NotReset::Later);
+        }
+        let shift_ms = shift_to(time_ms, self.peers.walls.agreed(self.now, voters));
+        let mut outcome = Ok(());
+        self.change_members(|members| {
+            if members.time_shift_ms.abs_diff(shift_ms) <= OFFSET_MS_MAX {
+                return Ok(false);
+            }
+            if members.level < Level::OPERATIONS {
+                outcome = Err(NotReset::Level);
+                return Ok(false);
+            }
+            members.time_shift_ms = shift_ms;
+            Ok(true)
+        })
+        .map_err(|_| NotReset::Later)?;
+        outcome
+    }
+
+    /// Follows the ceilings that this node's replica of the clock group applies.
+    pub(super) fn measure_time(&mut self, clock: usize) {
+        let state = self.members[clock].group.machine.apply.state();
+        let stored = Stored { ceiling: state.ceiling, time_ms: state.ceiling_time_ms };
+        self.peers.gauge.note(stored, self.now.mono);
+    }
+
+    /// On the oracle's core: logs a large offset from the `agreed` wall clock.
+    pub(super) fn report_offset(&mut self, agreed: Now) {
+        let offset_ms = self.offset_from(agreed);
+        if let Some(line) = offset_ms.and_then(|offset_ms| self.peers.gauge.remark(offset_ms, agreed.mono)) {
+            self.say(line);
+        }
+    }
+
+    fn offset_from(&self, wall: Now) -> Option<i64> {
+        let shift_ms = self.member(CLOCK_GROUP)?.group.configuration.members.time_shift_ms;
+        Some(shift_to(self.oracle_time_ms()?, wall).saturating_sub(shift_ms))
+    }
+
+    fn oracle_time_ms(&self) -> Option<u64> {
+        let now = self.now.mono;
+        // `Word::time_ms` stands still until a late ceiling is renewed, which says nothing about the wall clock.
+        let grant = self.word.grant();
+        if now < grant.lease_end { Some(grant.anchor.millis_at(now)) } else { self.peers.gauge.time_ms(now) }
+    }
+}
