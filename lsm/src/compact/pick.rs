@@ -3,7 +3,7 @@
 //! In this order: tables without a needed row go; what lies too deep in level 0, or is too much below it, goes down, from the
 //! most pressing level; tombstones go after the rows that they hide, where that frees much for what it reads; tables that are mostly
 //! old versions are written anew; values leave blob
-//! files that are full of garbage.
+//! files that are full of garbage. A full compaction that the owner requested comes last.
 //!
 //! Compactions that run at the same time have no table in common, and their results do not overlap in a level. Of level 0
 //! a table goes down only with the older ones that it overlaps.
@@ -59,7 +59,8 @@ pub(crate) fn pick(shape: &Shape<'_>, options: &Options) -> Option<Pick> {
         .or_else(|| pick_full(shape, &targets, options))
         .or_else(|| pick_garbage(shape, &targets))
         .or_else(|| pick_shadowed(shape))
-        .or_else(|| pick_stale(shape));
+        .or_else(|| pick_stale(shape))
+        .or_else(|| pick_requested(shape, &targets));
     pick.filter(|pick| pick.percent / 100 > shape.claims.len() as u64)
 }
 
@@ -149,16 +150,30 @@ fn cheapest<'s>(shape: &'s Shape<'s>, level: usize, target: usize) -> Option<Mer
         .min_by_key(|merging| merging.bytes().saturating_mul(1_000) / merging.inputs[0].weight_bytes().max(1))
 }
 
-/// The compaction that frees most for what it reads, if that is enough.
-fn pick_garbage(shape: &Shape<'_>, targets: &Targets) -> Option<Pick> {
+/// For each selected table, from the top level on: the merge that moves it down, or rewrites it in the last level.
+fn downwards<'s>(
+    shape: &'s Shape<'s>,
+    targets: &'s Targets,
+    is_selected: fn(&TableShape<'_>) -> bool,
+) -> impl Iterator<Item = Merging<'s>> {
     let last = shape.levels.len() - 1;
-    let mergings = shape.levels.iter().enumerate().flat_map(|(level, tables)| {
+    shape.levels.iter().enumerate().flat_map(move |(level, tables)| {
         let target = if level == last { last } else { shape.below(level, targets) };
-        tables.iter().filter(|table| table.tombstones > 0).filter_map(move |table| match level {
+        tables.iter().filter(move |table| is_selected(table)).filter_map(move |table| match level {
             0 => column(shape, target, table),
             _ => Merging::new(shape, level, target, vec![*table]),
         })
-    });
+    })
+}
+
+/// The next step of a full compaction.
+fn pick_requested(shape: &Shape<'_>, targets: &Targets) -> Option<Pick> {
+    Some(downwards(shape, targets, |table| table.requested).next()?.pick(100))
+}
+
+/// The compaction that frees most for what it reads, if that is enough.
+fn pick_garbage(shape: &Shape<'_>, targets: &Targets) -> Option<Pick> {
+    let mergings = downwards(shape, targets, |table| table.tombstones > 0);
     let judged = mergings.map(|merging| (merging.garbage_percent(), merging));
     let (_, merging) =
         judged.filter(|(percent, _)| *percent >= GARBAGE_PERCENT_MIN).max_by_key(|(percent, _)| *percent)?;
@@ -275,9 +290,9 @@ mod tests {
     use super::*;
 
     /// A table as text: `number:first-last`, 10 rows of a byte; `!` marks damage, `~` death, `^` tombstones throughout, `*` values
-    /// that are worth writing anew, `%` old versions by half, `^^` tombstones that must stay.
+    /// that are worth writing anew, `%` old versions by half, `^^` tombstones that must stay, `?` a requested rewrite.
     fn table(word: &str) -> TableShape<'_> {
-        let (number, keys) = word.trim_end_matches(['!', '~', '^', '*', '%']).split_once(':').unwrap();
+        let (number, keys) = word.trim_end_matches(['!', '~', '^', '*', '%', '?']).split_once(':').unwrap();
         let (min, max) = keys.split_once('-').unwrap();
         TableShape {
             number: FileNumber(number.parse().unwrap()),
@@ -293,6 +308,7 @@ mod tests {
             damaged: word.contains('!'),
             dead: word.ends_with('~'),
             stale: word.ends_with('*'),
+            requested: word.ends_with('?'),
         }
     }
 
@@ -437,6 +453,9 @@ mod tests {
             ("| |8:a-b 9:c-d*", "2>2: 9 + "),
             ("| |8:a-b!* 9:c-d*", "2>2: 9 + "),
             ("1:a-b^| |8:a-b* 9:c-d", "0>2: 1 + 8"),
+            // A full compaction works from the top down, and skips damaged tables.
+            ("1:a-b?| |8:a-b? 9:c-d?", "0>2: 1 + 8"),
+            ("1:a-b| |8:a-b!? 9:c-d?", "2>2: 9 + "),
         ] {
             let found = pick(&shape(tables, &[]), &options());
             let found = found.as_ref().map_or_else(String::new, text);

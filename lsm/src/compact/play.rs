@@ -59,6 +59,7 @@ impl Played {
             damaged: false,
             dead: false,
             stale: false,
+            requested: false,
         }
     }
 }

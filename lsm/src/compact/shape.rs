@@ -28,6 +28,8 @@ pub(crate) struct TableShape<'a> {
     pub dead: bool,
     /// It is worth writing anew where it is, for the space that its blob files give back then.
     pub stale: bool,
+    /// A full compaction has yet to rewrite it.
+    pub requested: bool,
 }
 
 impl TableShape<'_> {
@@ -213,6 +215,7 @@ mod tests {
                     damaged: false,
                     dead: false,
                     stale: false,
+                    requested: false,
                 };
                 vec![table]
             };

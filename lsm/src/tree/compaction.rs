@@ -9,16 +9,59 @@ use std::rc::Rc;
 use pinion_wal::disk::{Cause, DiskError, OpKind};
 use pinion_wal::task::Class;
 
-use super::TreeShared;
 use super::jobs::Backoff;
+use super::{KeyRange, Tree, TreeShared};
 use crate::compact::{DropRules, Pick, Shape, TableShape, pick};
 use crate::engine::COMPACTION_SHARES_OF_ONE;
 use crate::error::{Poison, ReadError};
 use crate::format::{FileNumber, tree_dir};
 use crate::ids::Timestamp;
-use crate::manifest::Edit;
+use crate::manifest::{Edit, LEVELS};
 use crate::table::{Table, TableInfo};
 use crate::version::Version;
+
+/// The extent of the last full compaction that was requested.
+#[derive(Clone, Copy, Default)]
+pub(super) struct FullCompaction {
+    /// Tables with a row at or below this timestamp move down to the last level.
+    newest: Timestamp,
+    /// Files below this number are rewritten there.
+    next_file: u64,
+}
+
+impl FullCompaction {
+    fn covers(self, level: usize, table: &TableInfo) -> bool {
+        let has_old_rows = self.next_file > 0 && level + 1 < LEVELS && table.at_min <= self.newest;
+        has_old_rows || table.file.0 < self.next_file
+    }
+}
+
+impl Tree {
+    /// Merges all rows that are in tables now into the last level, and drops every version that may
+    /// go. It runs in the background, when no other compaction is due. A restart ends it.
+    pub fn compact(&self) {
+        let (newest, next_file) = (self.shared.version().at_max(), self.shared.progress.next_number());
+        self.shared.full_compaction.set(FullCompaction { newest, next_file });
+        self.shared.start_compaction();
+    }
+
+    /// Whether a [full compaction](Tree::compact) has work left.
+    #[must_use]
+    pub fn is_compacting_fully(&self) -> bool {
+        let (full, version) = (self.shared.full_compaction.get(), self.shared.version());
+        !self.is_idle() && version.tables().any(|(level, table)| full.covers(level, &table.info))
+    }
+
+    /// The bytes of the tables that overlap a range, with the values that they keep in blob files.
+    #[must_use]
+    pub fn table_bytes(&self, range: KeyRange<'_>) -> u64 {
+        let version = self.shared.version();
+        let overlaps =
+            |info: &&TableInfo| !info.ends_before(range.from) && range.to.is_none_or(|to| *info.min < *to);
+        let tables = version.tables().map(|(_, table)| &table.info).filter(overlaps);
+        tables.map(|info| info.bytes + info.blob_bytes()).sum()
+    }
+}
 
 /// A compaction under way; dropped when it has ended.
 struct Claimed<'a> {
@@ -184,7 +227,7 @@ impl TreeShared {
 
     fn shape<'a>(&self, version: &'a Version, claims: &'a [Pick], room: u64) -> Shape<'a> {
         let (rules, stale) = (self.drop_rules(), self.stale(version, room));
-        let shape = |table: &'a Rc<Table>| {
+        let shape = |level: usize, table: &'a Rc<Table>| {
             let info = &table.info;
             TableShape {
                 number: info.number,
@@ -200,9 +243,12 @@ impl TreeShared {
                 damaged: table.is_damaged(),
                 dead: rules.is_dead(info),
                 stale: stale.contains(&info.number),
+                requested: self.full_compaction.get().covers(level, info),
             }
         };
-        let levels = version.levels.iter().map(|level| level.iter().map(shape).collect()).collect();
+        let levels = version.levels.iter().enumerate();
+        let levels =
+            levels.map(|(level, tables)| tables.iter().map(|table| shape(level, table)).collect()).collect();
         Shape {
             levels,
             claims,

@@ -58,6 +58,8 @@ pub struct Cursor {
     /// Lets other tasks run when many keys without a visible row are passed.
     spawner: Spawner,
     passed: u32,
+    /// Whether a deleted key is returned, with an empty value.
+    returns_tombstones: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,7 +125,16 @@ impl Cursor {
             spare: Vec::new(),
             spawner,
             passed: 0,
+            returns_tombstones: false,
         }
+    }
+
+    /// Makes the cursor return deleted keys too, with an empty value. The caller can then bound its
+    /// work in a range that is full of tombstones.
+    #[must_use]
+    pub const fn with_tombstones(mut self) -> Self {
+        self.returns_tombstones = true;
+        self
     }
 
     /// The first visible row after the last answer. Once it has answered none, it starts over from the other end of
@@ -177,7 +188,8 @@ impl Cursor {
             self.leave(best, &key, way).await?;
             self.way = Some(way);
             self.spare = self.key.replace(key).unwrap_or_default();
-            if let Some((at, CellTag::Inline)) = found {
+            if let Some((at, _)) = found.filter(|(_, tag)| *tag == CellTag::Inline || self.returns_tombstones)
+            {
                 let key = self.key.as_deref().expect("just set");
                 return Ok(Some(Row { key, at, value: &self.value }));
             }

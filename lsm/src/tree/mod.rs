@@ -96,6 +96,7 @@ pub(crate) struct TreeShared {
     flushing: StdCell<bool>,
     /// Tasks that compact, or are about to.
     compacting: StdCell<usize>,
+    full_compaction: StdCell<compaction::FullCompaction>,
     /// Compactions under way.
     claims: RefCell<Vec<Pick>>,
     /// There while it [is behind](Progress::is_behind): by these its engine counts it, and its backlog.
@@ -222,6 +223,7 @@ impl Tree {
             state: RefCell::new(opened.state),
             flushing: StdCell::new(false),
             compacting: StdCell::new(0),
+            full_compaction: StdCell::default(),
             claims: RefCell::default(),
             behind: RefCell::default(),
             work: StdCell::default(),
@@ -431,7 +433,8 @@ impl Tree {
     /// put later at or before `at`, which there are none of if `at` was published.
     #[must_use]
     pub fn cursor(&self, range: KeyRange<'_>, at: Timestamp) -> Cursor {
-        let sources = self.shared.memtables.borrow().sources(&self.shared.version.borrow(), at);
+        let sources =
+            self.shared.memtables.borrow().sources(&self.shared.version.borrow(), Timestamp::ZERO, at);
         Cursor::new(sources, range, at, self.shared.engine.spawner.clone())
     }
 

@@ -56,7 +56,14 @@ impl View {
     /// Like [`Tree::cursor`].
     #[must_use]
     pub fn cursor(&self, range: KeyRange<'_>) -> Cursor {
-        let sources = self.memtables.sources(&self.version, self.at);
+        self.cursor_since(range, Timestamp::ZERO)
+    }
+
+    /// A cursor for a reader that ignores versions older than `since`. It skips the tables that have
+    /// only such versions, so the older rows that it still returns may be outdated.
+    #[must_use]
+    pub fn cursor_since(&self, range: KeyRange<'_>, since: Timestamp) -> Cursor {
+        let sources = self.memtables.sources(&self.version, since, self.at);
         Cursor::new(sources, range, self.at, self.tree.shared.engine.spawner.clone())
     }
 }
@@ -93,7 +100,7 @@ impl Memtables {
     }
 
     /// The inputs of a cursor over these memtables and `version`, newest first.
-    pub(super) fn sources(&self, version: &Version, at: Timestamp) -> Vec<Source> {
+    pub(super) fn sources(&self, version: &Version, since: Timestamp, at: Timestamp) -> Vec<Source> {
         let mut sources = vec![Source::memtable(self.active.clone(), &[])];
         // What is older than an excision is seen without its keys.
         let mut excised = Vec::new();
@@ -104,7 +111,12 @@ impl Memtables {
             }
             sources.push(Source::memtable(sealed.memtable.clone(), &excised));
         }
-        sources.extend(version.runs().map(|run| Source::tables(run, at, &excised)));
+        for mut run in version.runs() {
+            run.retain(|table| table.info.at_max >= since);
+            if !run.is_empty() {
+                sources.push(Source::tables(run, at, &excised));
+            }
+        }
         sources
     }
 }
