@@ -7,6 +7,7 @@
 //! | `peers` | connections between nodes |
 //! | `peering` | one core's links and its view of the group leaders |
 //! | `membership` | adds and removes nodes |
+//! | `scope` | the groups that a keyspace command covers |
 //! | `topology` | the slot map that cluster clients receive |
 
 mod membership;
@@ -14,6 +15,7 @@ pub mod owner;
 pub(crate) mod peering;
 pub mod peers;
 pub mod route;
+mod scope;
 mod topology;
 
 use std::net::SocketAddr;
@@ -86,8 +88,7 @@ impl Cluster {
 
     /// Whether the address that a client asked is the primary of the group at `place` in
     /// [`Routes::groups`], as CLUSTER SLOTS reports it on this core. Always true outside cluster mode.
-    #[allow(dead_code, reason = "keyspace commands will use it")]
-    pub(crate) fn serves(&self, place: usize, is_tls: bool) -> bool {
+    fn serves(&self, place: usize, is_tls: bool) -> bool {
         let over_tls = self.topology_over_tls.as_ref().filter(|_| is_tls).map(|(_, topology)| topology);
         let topology = over_tls.or(self.topology.as_ref());
         topology.is_none_or(|topology| topology.is_own(self.routes.slots_of(place).start))

@@ -25,6 +25,7 @@ pub mod clients;
 pub mod conn;
 pub mod gathering;
 pub mod intake;
+mod keyspace;
 mod lifecycle;
 mod monitors;
 mod oversize;
@@ -54,7 +55,7 @@ use router::ReplyRouter;
 use timeouts::Timeouts;
 
 pub use intake::Flow;
-pub use scatter::PAGE_ROWS;
+pub use keyspace::PAGE_ROWS;
 pub use sender::Sender;
 
 /// The clients of one core.

@@ -26,7 +26,7 @@ pub mod message;
 mod responder;
 
 use pinion_shard::operation::Operation;
-use pinion_shard::{Command, CoreId, NodeId, Read, Replies, Reply, ReplyError};
+use pinion_shard::{Command, CoreId, Keyspace, NodeId, Read, Replies, Reply, ReplyError};
 
 use crate::cluster::Cluster;
 use crate::cluster::owner::Owner;
@@ -134,6 +134,7 @@ impl Exchange {
         &mut self,
         cluster: &Cluster,
         route: Route,
+        keyspace: Keyspace,
         command: &Command<'_>,
         recipient: W,
         flights: &mut Flights<W>,
@@ -141,7 +142,7 @@ impl Exchange {
         let destination = self.destination(cluster, route);
         let bytes = argument_bytes(command);
         self.departures[destination].push_write(
-            route.group,
+            (route.group, keyspace),
             command,
             bytes,
             recipient,
@@ -155,13 +156,14 @@ impl Exchange {
         &mut self,
         cluster: &Cluster,
         route: Route,
+        keyspace: Keyspace,
         operation: Operation<'_>,
         recipient: W,
         flights: &mut Flights<W>,
     ) -> Written {
         let destination = self.destination(cluster, route);
         self.departures[destination].push_operation(
-            route.group,
+            (route.group, keyspace),
             operation,
             recipient,
             flights,

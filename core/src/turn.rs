@@ -338,6 +338,7 @@ impl<O: Owner> Core<O> {
     fn reply(&mut self, outbox: &mut Outbox) -> bool {
         let mut admin = self.admin();
         admin.go_on_listing(outbox);
+        admin.go_on_counting(outbox);
         admin.finish_reports();
         let Self { connections, live, clock, observer: Observer { slow, spikes, .. }, .. } = self;
         connections.router.send_replies(outbox);
@@ -384,6 +385,7 @@ impl<O: Owner> Core<O> {
             self.connections.next_deadline(),
             self.cluster.next_deadline(),
             self.account.next_deadline(),
+            self.admin.counts.next_deadline(),
             self.shutdown.deadline(),
         ];
         for at in deadlines.into_iter().flatten() {

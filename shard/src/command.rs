@@ -109,7 +109,8 @@ pub enum Command<'a> {
         /// Whether it is MSETNX.
         only_new: bool,
     },
-    /// FLUSHALL, FLUSHDB: forgets all keys of the group. Answers Ok.
+    /// FLUSHDB: deletes the group's keys in the database of the batch. In
+    /// [`ALL_DATABASES`](crate::ALL_DATABASES), it is FLUSHALL. Answers Ok.
     FlushAll,
     /// SETBIT: answers what the bit was.
     SetBit {
@@ -291,6 +292,15 @@ pub enum Read<'a> {
     Operation {
         /// The operation.
         operation: Operation<'a>,
+    },
+    /// Another read, in a database other than 0. Only nodes at feature level 1 or higher can open it.
+    /// Build it with [`Read::in_database`].
+    InDatabase {
+        /// The database.
+        database: u8,
+        /// The archive of the other read.
+        #[rkyv(with = Raw)]
+        archive: &'a [u8],
     },
 }
 
@@ -514,9 +524,39 @@ impl<'a> Command<'a> {
 impl<'a> Read<'a> {
     /// Opens a read that may be a step of a MULTI block: one that names its keys.
     pub(crate) fn open_keyed(archive: &'a [u8]) -> Result<Self, Malformed> {
-        use ArchivedRead::{Copies, DbSize, InSlot, Operation, Scan};
+        use ArchivedRead::{Copies, DbSize, InDatabase, InSlot, Operation, Scan};
         match root::<ArchivedRead<'a>>(archive)? {
-            Scan { .. } | DbSize { .. } | InSlot { .. } | Copies | Operation { .. } => Err(Malformed),
+            Scan { .. } | DbSize { .. } | InSlot { .. } => Err(Malformed),
+            Copies | Operation { .. } | InDatabase { .. } => Err(Malformed),
+            _ => Self::open(archive),
+        }
+    }
+
+    /// This read in another database. `buffer` receives its archive.
+    #[must_use]
+    pub fn in_database<'b>(&self, database: u8, buffer: &'b mut Vec<u8>) -> Read<'b> {
+        assert!(!matches!(self, Self::InDatabase { .. }), "a read has one database");
+        buffer.clear();
+        self.archive(buffer);
+        Read::InDatabase { database, archive: buffer }
+    }
+
+    /// The database of this read, and what is read there.
+    #[must_use]
+    #[inline]
+    pub fn split_database(self) -> (u8, Self) {
+        match self {
+            Self::InDatabase { database, archive } => {
+                (database, Self::open_inner(archive).expect("it was checked"))
+            }
+            read => (0, read),
+        }
+    }
+
+    #[inline(never)]
+    fn open_inner(archive: &'a [u8]) -> Result<Self, Malformed> {
+        match root::<ArchivedRead<'a>>(archive)? {
+            ArchivedRead::InDatabase { .. } => Err(Malformed),
             _ => Self::open(archive),
         }
     }
@@ -547,6 +587,7 @@ impl<'a> Read<'a> {
                 keys.keys().for_each(each)
             }
             Self::Operation { operation } => operation.for_each_key(each),
+            Self::InDatabase { .. } => self.split_database().1.for_each_key(each),
             _ => self.single_key().into_iter().for_each(each),
         }
     }
@@ -621,6 +662,11 @@ impl<'a> Read<'a> {
                 Self::BitField { key: key.key(archive)?, fields }
             }
             ArchivedRead::Copies => Self::Copies,
+            ArchivedRead::InDatabase { database, archive: inner } => {
+                let inner = inner.bytes(archive)?;
+                Self::open_inner(inner)?;
+                Self::InDatabase { database: *database, archive: inner }
+            }
             ArchivedRead::Operation { operation } => {
                 let operation = Operation::open(operation.bytes(archive)?)?;
                 if operation.writes() {

@@ -410,7 +410,8 @@ impl Group {
         let time_ms = self.read_time(time_ms);
         let published = self.machine.apply.published();
         let placed = self.pending.is_empty().then(|| self.last_place.not_before(published, time_ms));
-        self.waiting.push(read.read(), to, Wait { batch, position, placed, at: None }, now);
+        let wait = Wait { batch, position, placed, at: None };
+        self.waiting.push(&read.whole(&mut Vec::new()), to, wait, now);
         if !self.knows_enough(now, moment) {
             self.waiting.await_time();
         }

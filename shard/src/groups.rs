@@ -12,6 +12,7 @@
 
 mod attention;
 mod collect;
+mod counting;
 mod duties;
 mod error;
 mod laggards;
@@ -22,6 +23,7 @@ mod options;
 mod outside;
 mod peers;
 mod reap;
+mod reclaim;
 mod repair;
 mod sleep;
 mod snapshots;
@@ -47,11 +49,12 @@ use crate::group::{After, Group, Late, Moment, Standing};
 use crate::limits::APPLY_COMMANDS_MAX;
 use crate::planted;
 use crate::{
-    BatchBuf, CLOCK_GROUP, CoreId, FIRST_DATA_GROUP, GroupId, LogIndex, Now, Read, Replies, Reply,
-    ReplyError, ReplyTo, Term, Timestamp,
+    BatchBuf, CLOCK_GROUP, CoreId, GroupId, LogIndex, Now, Read, Replies, Reply, ReplyError, ReplyTo, Term,
+    Timestamp,
 };
 
 use attention::Attention;
+pub use counting::Counting;
 use duties::Duties;
 pub(crate) use duties::control_batch;
 pub use error::{OpenError, Stopped};
@@ -88,6 +91,7 @@ struct Member {
     duties: Duties,
     sweep: reap::Sweep,
     collector: collect::Collector,
+    reclaimer: reclaim::Reclaimer,
     snapshots: snapshots::Snapshots,
     /// Who leads it, as others were told.
     led: Led,
@@ -102,21 +106,6 @@ impl Member {
     fn is_sealing(&self) -> bool {
         let apply = &self.group.machine.apply;
         apply.is_sealing() || apply.tree().flush_state() != FlushState::Idle
-    }
-
-    /// When the group has to see to something by itself, if its core can write. Only what can be done is due: a deadline
-    /// that has passed and stays would be a turn without end.
-    fn next_duty(&self, now: Mono, time_ms: u64) -> Option<Mono> {
-        // Who hands its leadership over proposes nothing.
-        let proposes = self.group.leads_ready() && self.group.node.takes_proposals();
-        if !proposes || !self.duties.is_set_up() {
-            return None;
-        }
-        let sweeps = self.group.id >= FIRST_DATA_GROUP;
-        let sweep =
-            sweeps.then(|| self.sweep.next_deadline(&self.group.machine.apply, now, time_ms)).flatten();
-        let collect = sweeps.then(|| self.collector.next_deadline(&self.group)).flatten();
-        [self.duties.next_deadline(), sweep, collect].into_iter().flatten().min()
     }
 
     /// Whether it leads, and has not written yet what it must have in its log before it serves.
@@ -151,6 +140,8 @@ pub struct Groups {
     now: Now,
     /// The newest oracle time this core was granted.
     time_ms: u64,
+    /// When that was.
+    time_known_at: Option<Mono>,
     late: Late,
     stopped: Option<Stopped>,
     /// In the order in which they halted.
@@ -294,7 +285,14 @@ impl Groups {
             return out.reply(to, Reply::Error(ReplyError::Poisoned));
         }
         let moment = moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
-        self.members[position].group.read_snapshot(read.read(), to, at, &moment, self.time_ms, out);
+        self.members[position].group.read_snapshot(
+            &read.whole(&mut Vec::new()),
+            to,
+            at,
+            &moment,
+            self.time_ms,
+            out,
+        );
         self.mark(position);
     }
 
@@ -311,14 +309,15 @@ impl Groups {
         if writable {
             self.ring_alarms();
         }
+        let time_ms = self.estimated_time_ms();
         for number in 0..self.attention.busy.len() {
             let at = self.attention.busy.get(number);
             let member = &mut self.members[at];
             let group = &mut member.group;
             group.stranded =
                 !writable && group.node.is_only_voter() && !group.leads_ready() && group.has_applied_all();
-            let due = writable
-                && member.next_duty(self.now.mono, self.time_ms).is_some_and(|due| due <= self.now.mono);
+            let due =
+                writable && member.next_duty(self.now.mono, time_ms).is_some_and(|due| due <= self.now.mono);
             if due || member.group.is_waiting() || member.begins() {
                 self.mark(at);
             }
@@ -357,7 +356,7 @@ impl Groups {
         }
         let writable = self.wal.writable().is_ok();
         let waits = self.busy().flat_map(|member| {
-            let duty = member.next_duty(self.now.mono, self.time_ms).filter(|_| writable);
+            let duty = member.next_duty(self.now.mono, self.estimated_time_ms()).filter(|_| writable);
             [member.group.wait_deadline(self.options.wait_ms_max), duty]
         });
         // A renewal that was due and did not happen is tried again, not at once for ever.
@@ -525,7 +524,7 @@ impl Groups {
         self.fetched.set_here(time_ms.is_some());
         let bound = || self.wal.writable().is_err().then(|| self.word.grant().time_ms_max);
         if let Some(time_ms) = time_ms.or_else(bound) {
-            self.time_ms = self.time_ms.max(time_ms);
+            self.learn_time(time_ms);
         }
     }
 
@@ -572,6 +571,7 @@ impl Groups {
             return;
         }
         self.perform_duties(at);
+        self.keep_up(at);
         if self.members[at].group.is_waiting() {
             self.wake(at);
         }

@@ -8,6 +8,7 @@
 //! | `encoding` | the bytes of keys, rows, batches and replies |
 //! | `command` | what commands do |
 //! | `apply` | turns committed entries into rows and replies |
+//! | `census` | counts keys and finds those that have expired |
 //! | `consensus` | Raft, leases and messages between nodes |
 //! | `membership` | the nodes of the cluster and the replicas of each group |
 //! | `clock` | the timestamp oracle |
@@ -17,6 +18,7 @@
 //! | `simulation` | test harnesses |
 
 pub mod apply;
+mod census;
 pub mod clock;
 mod command;
 mod consensus;
@@ -40,6 +42,7 @@ pub use membership::{members, placement};
 pub use simulation::{cluster, crash};
 
 pub use apply::{Apply, Committed, Halt, HaltCause, Lanes, Owned, State, StateError};
+pub use census::{KeyCount, KeyCounts};
 pub use clock::Now;
 pub use command::execute::fields::{FieldAct, FieldOperation, FieldOverflow, field_operations};
 pub use command::execute::float::{is_finite_float, is_float};
@@ -55,8 +58,8 @@ pub use encoding::batch::{
 };
 pub use encoding::digest::Digest;
 pub use encoding::key::{
-    Key, Keyspace, REDIS_KEYSPACE, RowKey, RowKind, RowParts, SYSTEM_KEYSPACE, ScanPosition, decode_element,
-    decode_row, position_of,
+    ALL_DATABASES, Key, Keyspace, REDIS_KEYSPACE, RowKey, RowKind, RowParts, SYSTEM_KEYSPACE, ScanPosition,
+    decode_element, decode_row, position_of,
 };
 pub use encoding::row::{Row, RowError, ValueType};
 pub use encoding::slot::{SLOT_COUNT, crc16};
@@ -64,7 +67,8 @@ pub use group::copies::Copies;
 pub use group::load::{Load, RangeLoad};
 pub use group::{After, Standing};
 pub use groups::{
-    FollowerStatus, Groups, Led, NotReset, OpenError, Options, ReplicaStatus, Setup, Stopped, Unchanged,
+    Counting, FollowerStatus, Groups, Led, NotReset, OpenError, Options, ReplicaStatus, Setup, Stopped,
+    Unchanged,
 };
 pub use ids::{
     CATALOG_GROUP, CLOCK_GROUP, ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, RangeId,

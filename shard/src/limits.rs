@@ -154,7 +154,7 @@ pub const LCS_BYTES_MAX: usize = 256 << 10;
 pub const LCS_NUMBERS_MAX: usize = 512 << 18;
 /// Numbers of an LCS that is answered at once, as other reads are; a longer one is a task.
 pub const LCS_AT_ONCE_NUMBERS: usize = 1 << 19;
-/// Bytes of keys after which a page of SCAN ends; for one of a sweep for expired keys the values count, too.
+/// Bytes of keys after which a page of SCAN ends; for a pass of the garbage collector the values count, too.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;
 /// Rows of deleted and expired keys that such a page may pass over, when it was asked for fewer keys.
 pub const PAGE_DEAD_ROWS: u32 = 1_024;
@@ -217,9 +217,25 @@ pub(crate) const COLLECT_ROWS: usize = 2_048;
 /// After a sweep, the garbage collector rests for this many times the duration of its idle passes.
 pub(crate) const COLLECT_REST_FACTOR: u64 = 10;
 
-/// Rows of a group that a sweep for expired keys looks at in one page.
+/// At most one key in 2 to this power is a sample of the census.
+pub(crate) const CENSUS_SAMPLE_SHIFT_MIN: u32 = 4;
+/// The bounds on a group's limit of samples. Halving the sampling rate visits all of them at a stretch.
+pub(crate) const CENSUS_SEGMENTS: std::ops::RangeInclusive<usize> = 256..=65_536;
+/// Rows in one page of the survey.
+pub(crate) const SURVEY_ROWS: usize = 2_048;
+/// INFO counts a database exactly if it has about this many keys on a core, or fewer.
+pub const EXACT_COUNT_KEYS_MAX: u64 = 16_384;
+/// The rows that one INFO may read on a core. Each KiB counts like one more row.
+pub(crate) const COUNT_ROWS_MAX: usize = 4 * EXACT_COUNT_KEYS_MAX as usize;
+
+/// A group compacts fully when deletions have paused and one part in this many of its tables is garbage.
+pub(crate) const GARBAGE_PART_IDLE: u64 = 16;
+/// The same while deletions go on slowly.
+pub(crate) const GARBAGE_PART_BUSY: u64 = 4;
+
+/// Rows of a group that a search for expired keys looks at in one page.
 pub const REAP_ROWS: u32 = 512;
-/// Rest between two pages of a sweep, in milliseconds.
+/// Rest between two such pages, in milliseconds.
 pub const REAP_PAUSE_MS: u64 = 10;
 /// An expiry is waited for in steps of so many milliseconds at most: a client may name one beyond what a clock counts in nanoseconds.
 pub const REAP_WAIT_MS_MAX: u64 = 86_400_000;

@@ -27,6 +27,7 @@
 //! | `groups-from-the-flags` | the layout follows the flags of every start |
 //! | `key-order-ignored` | a command starts before an earlier one with the same key has retired |
 //! | `barrier-ignored` | commands start before an earlier FLUSHALL has retired |
+//! | `stale-key-count` | DBSIZE reuses the count of a segment that was written since |
 //! | `watch-ignored` | EXEC runs although a watched key has changed |
 //! | `garbage-released-before-flush` | compactions drop tombstones that a replayed EXEC still looks at |
 //! | `missed-wake-of-a-fetch` | a row that was read asks for no run of what waits for it |
@@ -54,6 +55,7 @@ mod tests {
                 "oracle-forgets-the-ceiling",
                 &["clock::oracle::tests::a_new_oracle_starts_above_every_earlier_ceiling"][..],
             ),
+            ("stale-key-count", &["apply::tests::census::counts_are_exact_and_every_expired_key_is_found"]),
             (
                 "term-not-restored",
                 &["consensus::node::tests::a_restart_continues_behind_the_log_and_raises_the_term"],

@@ -7,8 +7,8 @@ use pinion_shard::members::{Level, Members};
 use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::placement::{Order, Refusal};
 use pinion_shard::{
-    After, BatchBuf, CATALOG_GROUP, CoreId, GroupId, Groups, Led, LogIndex, NodeId, NotReset, Prepared,
-    RangeLoad, Read, ReplicaStatus, Replies, ReplyError, ReplyTo, Standing, Unchanged,
+    After, BatchBuf, CATALOG_GROUP, CoreId, Counting, GroupId, Groups, Led, LogIndex, NodeId, NotReset,
+    Prepared, RangeLoad, Read, ReplicaStatus, Replies, ReplyError, ReplyTo, Standing, Unchanged,
 };
 use pinion_wal::Mono;
 
@@ -157,6 +157,14 @@ pub trait Owner {
 
     /// Asks every group to flush its memtable.
     fn flush(&mut self);
+
+    /// Starts a full compaction of every replica, as [`Groups::compact`].
+    fn compact(&mut self) {}
+
+    /// Begins to count keys, as [`Groups::count_keys`]. `None`: these groups cannot.
+    fn count_keys(&mut self, _is_selected: &dyn Fn(GroupId) -> bool) -> Option<Counting> {
+        None
+    }
 
     /// What is held of the budgets that cores lease.
     fn held(&self) -> Held;
@@ -342,6 +350,14 @@ impl Owner for Groups {
         Self::flush(self);
     }
 
+    fn compact(&mut self) {
+        Self::compact(self);
+    }
+
+    fn count_keys(&mut self, is_selected: &dyn Fn(GroupId) -> bool) -> Option<Counting> {
+        Some(Self::count_keys(self, is_selected))
+    }
+
     fn held(&self) -> Held {
         let cache = self.engine().cache().metrics();
         Held {
@@ -411,6 +427,7 @@ impl Owner for Groups {
                 + self.groups_without_rows() as u64,
             groups_halted: count(|standing| matches!(standing, Standing::Halted(_))),
             groups_changing: self.groups_changing() as u64,
+            groups_compacting: self.groups_compacting() as u64,
             groups_asleep: self.groups_asleep() as u64,
             entries_read_back: self.entries_read_back(),
             snapshots_taken: self.snapshots_taken(),
@@ -459,6 +476,8 @@ pub struct OwnerReport {
     pub groups_halted: u64,
     /// Groups whose replicas are not yet those that they shall have.
     pub groups_changing: u64,
+    /// Groups that prepare or run a full compaction.
+    pub groups_compacting: u64,
     /// Groups that sleep because nobody wants anything of them.
     pub groups_asleep: u64,
     /// Entries that were read from the log for replicas that lacked them.

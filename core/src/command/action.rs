@@ -3,7 +3,7 @@
 use pinion_shard::operation::{Encode, OperationBuf};
 use pinion_shard::{BitOp, Command, Key, LcsAnswer, List, Read, TypeFilter};
 
-use super::family::{BitField, Restore};
+use super::family::{BetweenDatabases, BitField, Restore};
 use super::verdict::Verdict;
 use crate::chore::Chore;
 use crate::resp::Request;
@@ -50,7 +50,7 @@ pub enum Action<'a> {
     },
     /// Any key of any group.
     RandomKey,
-    /// All groups forget their keys.
+    /// All groups delete their keys in all databases.
     FlushAll,
     /// DEBUG, if it is allowed: its arguments are looked at then.
     Debug,
@@ -70,6 +70,10 @@ pub enum Action<'a> {
     Operation(OperationBuf),
     /// Changes or ends the connection's transaction.
     Transaction(TransactionAsk),
+    /// All groups delete their keys in the selected database.
+    FlushDb,
+    /// MOVE, or COPY with the option DB.
+    BetweenDatabases(BetweenDatabases<'a>),
 }
 
 impl Action<'_> {
@@ -475,4 +479,6 @@ pub enum Report {
     MemoryStats,
     /// MEMORY DOCTOR.
     MemoryDoctor,
+    /// PINION COMPACT: start a full compaction on every core.
+    Compact,
 }

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `local` | PING, HELLO, CONFIG and others that need only the connection and the settings |
 //! | `report` | INFO, PINION STAGES and others that query every core |
-//! | `info`, `memory` | the text of INFO and MEMORY |
+//! | `info`, `keyspace`, `memory` | the text of INFO and MEMORY |
 //! | `clients`, `listing` | CLIENT, WAIT, MONITOR |
 //! | `users` | ACL |
 //! | `cluster`, `replicas` | CLUSTER, PINION GROUPS, PINION GROUP |
@@ -18,6 +18,7 @@ mod clients;
 mod cluster;
 mod debug;
 pub mod info;
+mod keyspace;
 mod listing;
 mod local;
 pub mod memory;
@@ -52,6 +53,8 @@ pub use watching::sample;
 pub struct Admin {
     /// Unfinished CLIENT LIST requests, oldest first.
     listings: VecDeque<Listing>,
+    /// The key counts that INFO waits for.
+    pub counts: keyspace::Counts,
     /// This turn's questions to sibling cores: the core, the gathering, the subject and its details.
     questions: Vec<(u16, u32, Subject, Vec<u8>)>,
     /// This turn's blocking jobs, each with the gathering that awaits it.

@@ -12,10 +12,6 @@ const QUOTED_BYTES_MAX: usize = 128;
 pub(super) const BUSY_KEY: CommandError<'static> =
     CommandError::Text("BUSYKEY Target key name already exists.");
 
-/// Another database than 0 was named.
-pub(super) const NO_SUCH_DATABASE: CommandError<'static> =
-    CommandError::Unsupported("ERR DB index is out of range");
-
 /// Why a request is refused before anything is done.
 #[derive(Clone, Copy, Debug)]
 pub enum CommandError<'a> {
@@ -130,10 +126,9 @@ impl CommandError<'_> {
                 let word = shortened(text(word), QUOTED_BYTES_MAX);
                 encoder.error(&[before.as_bytes(), word, behind.as_bytes()].concat());
             }
-            CommandError::Later(name @ ("move" | "swapdb")) => {
-                let name = name.to_ascii_uppercase();
-                encoder.error(format!("ERR {name} is not allowed in cluster mode").as_bytes());
-            }
+            CommandError::Later("swapdb") => encoder.error(
+                b"ERR 'swapdb' is not served yet: use SELECT to switch databases, or MOVE for each key",
+            ),
             CommandError::Later(name) => {
                 let why =
                     "Pinion has strings, hashes and transactions, but no other types, scripts or pub/sub";

@@ -8,6 +8,7 @@ mod bitmap;
 mod cluster;
 mod connection;
 mod containers;
+mod database;
 mod generic;
 mod hash;
 mod restore;
@@ -16,6 +17,8 @@ mod string;
 mod transaction;
 
 pub use bitfield::BitField;
+pub use database::BetweenDatabases;
+pub(crate) use database::Databases;
 pub use restore::Restore;
 
 use super::table::{EMPTY, Spec};
@@ -30,6 +33,7 @@ const FAMILIES: &[&[Spec]] = &[
     cluster::ROWS,
     hash::ROWS,
     transaction::ROWS,
+    database::ROWS,
 ];
 
 /// Count of commands, subcommands not included.

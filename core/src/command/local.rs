@@ -35,6 +35,8 @@ pub struct Client {
     pub no_evict: bool,
     /// Which replies it wants.
     pub replies: Replies,
+    /// The database that it has selected.
+    pub database: u8,
 }
 
 /// Which replies a client wants: CLIENT REPLY.
@@ -75,6 +77,7 @@ impl Client {
             library_version: Vec::new(),
             no_evict: false,
             replies: Replies::On,
+            database: 0,
         }
     }
 }
@@ -90,6 +93,10 @@ pub trait Server {
     /// Whether clients are told that this is a cluster.
     fn is_cluster(&self) -> bool {
         false
+    }
+    /// The number of databases.
+    fn databases(&self) -> u16 {
+        1
     }
     /// Changes settings, given by name, and the password of the default user, if one is given (empty: it needs none): all of them
     /// or, with the reason, none.
@@ -122,9 +129,7 @@ pub fn answer(
         Local::Echo => encoder.bulk(request.arg(1)),
         Local::Hello => refusable(connection::hello(request, client, server, out), client, out),
         Local::Auth => refusable(connection::auth(request, client, server, out), client, out),
-        Local::Select => {
-            refusable(connection::select(request, server.is_cluster(), &mut encoder), client, out)
-        }
+        Local::Select => refusable(connection::select(request, client, server, &mut encoder), client, out),
         Local::Reset => connection::reset(client, server, out),
         Local::Quit => {
             encoder.ok();

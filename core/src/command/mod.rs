@@ -38,7 +38,8 @@ pub use action::{
 pub use crossing::{Crossing, crossing};
 pub use encode::encode;
 pub use error::{CommandError, text};
-pub use family::{BitField, Restore};
+pub(crate) use family::Databases;
+pub use family::{BetweenDatabases, BitField, Restore};
 pub use filter::Filter;
 pub use label::{FAMILIES, Label};
 pub use later::LATER;

@@ -4,16 +4,15 @@
 //! A transaction is all or nothing. If a command cannot be queued, because it is invalid, needs
 //! another slot or exceeds a limit, EXEC discards the whole transaction.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 use pinion_shard::operation::exec::{Exec, Watched};
 use pinion_shard::operation::keyspace::{Query, Write};
 use pinion_shard::operation::{Encode, OperationBuf, Sequence};
 use pinion_shard::part::array_items;
-use pinion_shard::{Command, Key, List, Read, Reply, ReplyError, Slot, Timestamp};
+use pinion_shard::{ALL_DATABASES, Command, Key, Keyspace, List, Read, Reply, ReplyError, Slot, Timestamp};
 
-use super::error::NO_SUCH_DATABASE;
 use super::{Absent, Action, CommandError, CommandId, Local, Restore, Verdict, encode};
 use crate::protocol::resp::limits::REQUEST_BYTES_MAX;
 use crate::protocol::resp::{Encoder, OwnedRequest, Request};
@@ -63,6 +62,7 @@ pub struct Transaction {
 /// One WATCH command. The connection shares it with the reply that it waits for.
 #[derive(Debug)]
 pub struct Watch {
+    keyspace: Keyspace,
     keys: Vec<Vec<u8>>,
     /// The snapshot and whether each key existed in it. `None` if the read failed.
     seen: OnceCell<Option<(Timestamp, Vec<bool>)>>,
@@ -163,6 +163,7 @@ impl Transaction {
     pub fn watch(
         &mut self,
         request: &Request<'_>,
+        database: u8,
         has_one_group: bool,
     ) -> Result<Option<Rc<Watch>>, CommandError<'static>> {
         if self.has_lost_watch() {
@@ -170,8 +171,11 @@ impl Transaction {
         }
         request.args(1).try_for_each(|key| self.claim(Key::new(key), has_one_group))?;
         self.hold(request.args(1).map(|key| key.len() + OVERHEAD_BYTES).sum())?;
-        let watch =
-            Rc::new(Watch { keys: request.args(1).map(<[u8]>::to_vec).collect(), seen: OnceCell::new() });
+        let watch = Rc::new(Watch {
+            keyspace: Keyspace::of_database(database),
+            keys: request.args(1).map(<[u8]>::to_vec).collect(),
+            seen: OnceCell::new(),
+        });
         self.watches.push(watch.clone());
         Ok(Some(watch))
     }
@@ -199,10 +203,10 @@ impl Transaction {
                 _ => claim(restore.key),
             },
             Some(Action::Judge { key, .. }) => claim(*key),
-            Some(Action::Local(Local::Select)) if request.arg(1) != b"0" => return Err(NO_SUCH_DATABASE),
-            Some(Action::FlushAll) if !has_one_group => return Err(NEEDS_ALL_GROUPS),
+            Some(Action::BetweenDatabases(command)) => command.keys().into_iter().for_each(claim),
+            Some(Action::FlushAll | Action::FlushDb) if !has_one_group => return Err(NEEDS_ALL_GROUPS),
             Some(Action::Local(local)) if has_no_effect(*local) => {}
-            Some(Action::FlushAll | Action::Transaction(_)) | None => {}
+            Some(Action::FlushAll | Action::FlushDb | Action::Transaction(_)) | None => {}
             Some(_) => return Err(UNSUPPORTED),
         }
         claimed?;
@@ -232,6 +236,7 @@ impl Transaction {
         for watch in &self.watches {
             let (at, existed) = watch.seen.get()?.as_ref()?;
             watched.extend(watch.keys().zip(existed).map(|(key, &existed)| Watched {
+                keyspace: watch.keyspace,
                 key,
                 at: *at,
                 existed,
@@ -242,6 +247,7 @@ impl Transaction {
 }
 
 /// Whether a local command only replies, so that it can be answered before the transaction commits.
+/// The effect of SELECT is put off until then.
 const fn has_no_effect(local: Local) -> bool {
     use Local as L;
     matches!(local, L::Ping | L::Echo | L::Select | L::Time | L::LastSave | L::Role | L::Lolwut | L::Done)
@@ -266,12 +272,14 @@ enum Source {
 pub struct ReplyPlan {
     sources: Vec<Source>,
     local_bytes: usize,
+    /// The database that the transaction ends in, if it has changed. The cell receives it on success.
+    selection: Option<(u8, Rc<Cell<Option<u8>>>)>,
 }
 
 /// Builds the operation and the reply plan of an EXEC.
 #[derive(Default)]
 pub struct Block {
-    steps: Vec<OperationBuf>,
+    steps: Vec<(Keyspace, OperationBuf)>,
     plan: ReplyPlan,
     bytes: usize,
 }
@@ -302,20 +310,23 @@ impl Block {
         Ok(())
     }
 
-    /// Adds a command on keys.
+    /// Adds a command on the keys of a database.
     pub fn push_action(
         &mut self,
+        database: u8,
         command: CommandId,
         action: Action<'_>,
     ) -> Result<(), CommandError<'static>> {
         let write = |write: Command<'_>| (Write { command: write }.encode(), Source::Group(command));
         let read = |read: Read<'_>| (Query { read }.encode(), Source::Group(command));
         let judge = |key, verdict| (read(Read::Type { key }).0, Source::Verdict(command, Box::new(verdict)));
+        let keyspace =
+            if matches!(action, Action::FlushAll) { ALL_DATABASES } else { Keyspace::of_database(database) };
         let (step, source) = match action {
             Action::Write(command) => write(command),
             Action::Read(query) => read(query),
             Action::Operation(operation) => (operation, Source::Group(command)),
-            Action::FlushAll => write(Command::FlushAll),
+            Action::FlushAll | Action::FlushDb => write(Command::FlushAll),
             Action::Keyed(keyed) => {
                 let items: Vec<&[u8]> = (0..keyed.len()).flat_map(|index| keyed.items(index)).collect();
                 let items = List::new(&items);
@@ -337,9 +348,14 @@ impl Block {
             _ => return Err(UNSUPPORTED),
         };
         self.count(step.as_operation().bytes().len())?;
-        self.steps.push(step);
+        self.steps.push((keyspace, step));
         self.plan.sources.push(source);
         Ok(())
+    }
+
+    /// Makes the connection select a database if the transaction succeeds.
+    pub fn select(&mut self, database: u8) {
+        self.plan.selection = Some((database, Rc::default()));
     }
 
     /// Combines the commands with the watched keys of `transaction`.
@@ -351,7 +367,10 @@ impl Block {
         let (mut watches, mut steps) = (Vec::new(), Vec::new());
         let exec = Exec {
             watches: Sequence::pack(watched, &mut watches),
-            steps: Sequence::pack(self.steps.iter().map(OperationBuf::as_operation), &mut steps),
+            steps: Sequence::pack(
+                self.steps.iter().map(|(keyspace, step)| (*keyspace, step.as_operation())),
+                &mut steps,
+            ),
         };
         let operation = exec.encode();
         self.count(watches.len())?;
@@ -363,6 +382,23 @@ impl ReplyPlan {
     /// The bytes that it adds to the group's reply.
     pub const fn local_bytes(&self) -> usize {
         self.local_bytes
+    }
+
+    /// The cell that receives the newly selected database, if the transaction changes it.
+    pub fn selected(&self) -> Option<Rc<Cell<Option<u8>>>> {
+        self.selection.as_ref().map(|(_, selected)| selected.clone())
+    }
+
+    /// Notes whether the group has executed the transaction.
+    pub fn observe(&self, reply: Reply<'_>) {
+        if matches!(reply, Reply::Nested(value) if array_items(value).is_some()) {
+            self.succeed();
+        }
+    }
+
+    /// Notes that the transaction was executed.
+    pub fn succeed(&self) {
+        self.selection.iter().for_each(|(database, selected)| selected.set(Some(*database)));
     }
 
     /// Writes the reply to EXEC, given the group's.

@@ -11,4 +11,5 @@ mod traffic;
 pub use crate::command::Filter;
 pub use line::write_line;
 pub use monitor::write_command;
+pub(crate) use monitor::write_command_in;
 pub use traffic::{Pause, Traffic};

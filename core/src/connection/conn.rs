@@ -36,6 +36,9 @@ pub use table::Conns;
 pub use crate::exchange::depart::After;
 
 use pinion_shard::GroupId;
+use std::cell::Cell;
+use std::rc::Rc;
+
 use pinion_wal::Mono;
 
 use crate::ConnId;
@@ -198,6 +201,15 @@ pub struct Connection {
     written: Vec<Written>,
     /// What MULTI has queued and WATCH has seen.
     pub(crate) transaction: Option<Box<Transaction>>,
+    /// Set if the next command must wait until every earlier one is answered.
+    pub(crate) fence: Option<Fence>,
+}
+
+/// Holds back the next command of a connection.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Fence {
+    /// The database that an outstanding EXEC has selected, once it has succeeded.
+    pub selected: Option<Rc<Cell<Option<u8>>>>,
 }
 
 /// One of 64 bits, by which a connection remembers a group.
@@ -246,6 +258,7 @@ impl Connection {
             lanes: 0,
             written: Vec::new(),
             transaction: None,
+            fence: None,
         }
     }
 
@@ -334,6 +347,14 @@ impl Connection {
             self.window_bytes = self.input_bytes();
         }
         self.awaits_writes()
+    }
+
+    /// Lifts the fence if every earlier command is answered. Returns whether the next one may begin.
+    #[cold]
+    pub(crate) fn pass_fence(&mut self) -> bool {
+        let selected = self.fence.take_if(|_| self.ring.is_empty()).and_then(|fence| fence.selected?.get());
+        self.session.client.database = selected.unwrap_or(self.session.client.database);
+        self.fence.is_none()
     }
 
     /// Bytes of replies that the client has not taken.

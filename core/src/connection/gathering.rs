@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use pinion_shard::limits::READ_BYTES_MAX;
-use pinion_shard::{Read, Reply, ReplyError, Slot, TypeFilter};
+use pinion_shard::limits::{PAGE_BYTES_MAX, READ_BYTES_MAX};
+use pinion_shard::{Read, Reply, ReplyError, ScanPosition, Slot, TypeFilter};
 
 pub use super::report::Report;
 use crate::ConnId;
@@ -25,7 +25,7 @@ pub enum Shape {
     Elements(Elements),
     /// A page of SCAN. When the group's last page came, the cursor goes on with the next range.
     Scan {
-        /// The cursor of the next range; 0 when this is the last one.
+        /// The position of the next range; 0 when this is the last one.
         next_range: u64,
     },
     /// Pages of DBSIZE, until every group's last one came.
@@ -52,6 +52,22 @@ pub enum Shape {
     Watch(Rc<Watch>),
     /// EXEC: the group's replies are merged with those of local commands.
     Exec(ReplyPlan),
+}
+
+/// The options of a SCAN.
+#[derive(Debug)]
+pub(crate) struct ScanQuery {
+    pub count: u32,
+    pub pattern: Vec<u8>,
+    pub kind: TypeFilter,
+}
+
+impl ScanQuery {
+    /// The read at `position`, after `found` keys from earlier groups.
+    pub fn page(&self, position: u64, found: usize) -> Read<'_> {
+        let count = self.count.saturating_sub(found as u32).max(1);
+        Read::Scan { cursor: position, count, pattern: &self.pattern, kind: self.kind }
+    }
 }
 
 /// What RANDOMKEY has found: of each group the keys behind a place drawn in it, at most [`RANDOM_KEYS`]; one of all of these
@@ -126,6 +142,8 @@ pub struct Gathering {
     pub conn: ConnId,
     /// Its place.
     pub place: Place,
+    /// Lets a SCAN go on with the next group.
+    pub(crate) query: Option<ScanQuery>,
     command: CommandId,
     shape: Shape,
     protocol: Protocol,
@@ -165,6 +183,7 @@ impl Gathering {
         Self {
             conn,
             place,
+            query: None,
             command,
             shape,
             protocol,
@@ -211,6 +230,7 @@ impl Gathering {
     pub fn page(&self, cursor: u64, rows: u32) -> Read<'_> {
         match &self.shape {
             Shape::Keys { pattern, kind } => Read::Scan { cursor, count: rows, pattern, kind: *kind },
+            Shape::Scan { .. } if let Some(query) = &self.query => query.page(cursor, self.page_items),
             Shape::Random(_) => random_page(cursor),
             Shape::Slot { slot, keys } => {
                 let missing = keys.map_or(usize::MAX, |keys| keys.saturating_sub(self.page_items));
@@ -218,6 +238,13 @@ impl Gathering {
                 Read::InSlot { slot: slot.0, cursor, count, keys: keys.is_some() }
             }
             _ => Read::DbSize { cursor, count: rows },
+        }
+    }
+
+    /// Sets where a SCAN goes on after the group that it reads next.
+    pub(crate) const fn set_next_range(&mut self, position: u64) {
+        if let Shape::Scan { next_range } = &mut self.shape {
+            *next_range = position;
         }
     }
 
@@ -263,8 +290,10 @@ impl Gathering {
 
     /// Takes that single reply. It must be called even if the client gets no reply.
     pub(crate) fn observe(&self, reply: Reply<'_>) {
-        if let Shape::Watch(watch) = &self.shape {
-            watch.observe(reply);
+        match &self.shape {
+            Shape::Watch(watch) => watch.observe(reply),
+            Shape::Exec(plan) => plan.observe(reply),
+            _ => {}
         }
     }
 
@@ -305,6 +334,12 @@ impl Gathering {
             }
             (Reply::Page { cursor, .. }, Shape::Scan { next_range }) => {
                 self.cursor = if cursor == 0 { *next_range } else { cursor };
+                // With exactly enough keys, the remaining groups may be empty and the scan complete.
+                let has_room =
+                    self.query.as_ref().is_some_and(|query| self.page_items <= query.count as usize);
+                if cursor == 0 && self.cursor != 0 && has_room && self.pages.len() < PAGE_BYTES_MAX {
+                    return Step::NextPage(self.cursor);
+                }
             }
             _ => {}
         }
@@ -369,7 +404,7 @@ impl Gathering {
             }
             Shape::Scan { .. } => {
                 encoder.array(2);
-                encoder.bulk(self.cursor.to_string().as_bytes());
+                encoder.bulk(ScanPosition(self.cursor).cursor().to_string().as_bytes());
                 encoder.array(self.page_items);
                 encoder.raw(&self.pages);
             }
@@ -475,7 +510,7 @@ mod tests {
 
     #[test]
     fn a_scan_goes_on_with_the_next_range_and_a_count_with_the_next_page() {
-        let mut scan = gathering(Shape::Scan { next_range: 77 }, 1);
+        let mut scan = gathering(Shape::Scan { next_range: 77 << 9 }, 1);
         scan.element(0, 0, Reply::Bulk(b"k"));
         assert_eq!(scan.part(0, Reply::Page { cursor: 0, count: 1 }), Step::Whole);
         assert_eq!(text(&scan), "*2\r\n$2\r\n77\r\n*1\r\n$1\r\nk\r\n");

@@ -11,7 +11,7 @@
 //! | unread output: [`MONITOR_BYTES_MAX`], and the reply budget | the one that does not read |
 
 use super::Connections;
-use super::clients::{Traffic, write_command};
+use super::clients::{Traffic, write_command_in};
 use super::conn::Monitoring;
 use crate::command::{CommandId, Label};
 use crate::exchange::message;
@@ -98,7 +98,8 @@ impl Connections {
             return;
         }
         if let Some(connection) = self.router.conns.get(conn) {
-            write_command(
+            write_command_in(
+                connection.session.client.database,
                 command,
                 request,
                 &connection.session.peer,

@@ -5,7 +5,7 @@
 //! for the batch that holds the connection's last write.
 
 use pinion_shard::operation::Operation;
-use pinion_shard::{Command, Read, Slot};
+use pinion_shard::{Command, Keyspace, Read, Slot};
 
 use super::Connections;
 use super::conn::After;
@@ -23,15 +23,29 @@ pub struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// Queues a write, and remembers it for the connection's later reads.
+    /// Queues a write in the selected database, and remembers it for the connection's later reads.
     #[inline]
     pub fn write(&mut self, conn: ConnId, route: Route, command: &Command<'_>, waiter: Waiter) {
+        self.write_in(conn, route, None, command, waiter);
+    }
+
+    /// The same in `keyspace`, if one is given.
+    #[inline]
+    pub(super) fn write_in(
+        &mut self,
+        conn: ConnId,
+        route: Route,
+        keyspace: Option<Keyspace>,
+        command: &Command<'_>,
+        waiter: Waiter,
+    ) {
         let Connections { router, turn, .. } = self.connections;
         router.counters.writes += 1;
-        let written = self.exchange.write(self.cluster, route, command, waiter, &mut router.flights);
-        if let Some(connection) = router.conns.get_mut(conn) {
-            connection.wrote(route.group, *turn, written.flight, written.position);
-        }
+        let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
+        let keyspace = keyspace.unwrap_or(Keyspace::of_database(connection.session.client.database));
+        let written =
+            self.exchange.write(self.cluster, route, keyspace, command, waiter, &mut router.flights);
+        connection.wrote(route.group, *turn, written.flight, written.position);
     }
 
     /// Queues an operation for the group that owns `slot`, as a write or as a read.
@@ -42,13 +56,14 @@ impl Sender<'_> {
         }
         let Connections { router, turn, .. } = self.connections;
         router.counters.writes += 1;
-        let written = self.exchange.operate(self.cluster, route, operation, waiter, &mut router.flights);
-        if let Some(connection) = router.conns.get_mut(conn) {
-            connection.wrote(route.group, *turn, written.flight, written.position);
-        }
+        let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
+        let keyspace = Keyspace::of_database(connection.session.client.database);
+        let written =
+            self.exchange.operate(self.cluster, route, keyspace, operation, waiter, &mut router.flights);
+        connection.wrote(route.group, *turn, written.flight, written.position);
     }
 
-    /// Queues a read that observes the connection's earlier writes.
+    /// Queues a read in the selected database. It observes the connection's earlier writes.
     #[inline]
     pub fn read(&mut self, conn: ConnId, route: Route, read: &Read<'_>, waiter: Waiter) {
         let Connections { router, turn, .. } = self.connections;
@@ -58,6 +73,17 @@ impl Sender<'_> {
             _ if planted::is("read-forgets-own-write") => After::Nothing,
             after => after,
         };
-        self.exchange.read(self.cluster, route, read, after, waiter, &mut router.flights);
+        match connection.session.client.database {
+            0 => self.exchange.read(self.cluster, route, read, after, waiter, &mut router.flights),
+            database => self.read_in(database, route, read, after, waiter),
+        }
+    }
+
+    /// Queues a read in a database other than 0.
+    #[inline(never)]
+    fn read_in(&mut self, database: u8, route: Route, read: &Read<'_>, after: After, waiter: Waiter) {
+        let mut buffer = Vec::new();
+        let read = read.in_database(database, &mut buffer);
+        self.exchange.read(self.cluster, route, &read, after, waiter, &mut self.connections.router.flights);
     }
 }

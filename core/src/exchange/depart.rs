@@ -4,7 +4,7 @@
 //! write of the same turn is stored after the batch of that write.
 
 use pinion_shard::operation::Operation;
-use pinion_shard::{BatchBuilder, Command, CoreId, GroupId, NodeId, Origin, Read};
+use pinion_shard::{BatchBuilder, Command, CoreId, GroupId, Keyspace, NodeId, Origin, Read};
 
 use super::flight::{Flights, Recipient};
 use super::message::{self, ReadAfter};
@@ -107,14 +107,14 @@ impl Departure {
     /// Adds a write for `waiter`.
     pub fn push_write<W: Recipient>(
         &mut self,
-        group: GroupId,
+        target: (GroupId, Keyspace),
         command: &Command<'_>,
         argument_bytes: usize,
         waiter: W,
         flights: &mut Flights<W>,
         spare: &mut Spare,
     ) -> Written {
-        let batch = self.open_batch(group, |builder| builder.has_room(argument_bytes), flights, spare);
+        let batch = self.open_batch(target, |builder| builder.has_room(argument_bytes), flights, spare);
         let index = batch.builder.push(command);
         batch.join(index, waiter, flights)
     }
@@ -122,7 +122,7 @@ impl Departure {
     /// Adds an operation that writes, for `waiter`.
     pub fn push_operation<W: Recipient>(
         &mut self,
-        group: GroupId,
+        target: (GroupId, Keyspace),
         operation: Operation<'_>,
         waiter: W,
         flights: &mut Flights<W>,
@@ -130,25 +130,27 @@ impl Departure {
     ) -> Written {
         let fits =
             |builder: &BatchBuilder| builder.takes_operations() && builder.has_room(operation.bytes().len());
-        let batch = self.open_batch(group, fits, flights, spare);
+        let batch = self.open_batch(target, fits, flights, spare);
         let index = batch.builder.push_operation(operation);
         batch.join(index, waiter, flights)
     }
 
-    /// Returns the group's last batch if the next write `fits` into it, or else a new batch.
+    /// Returns the group's last batch if it has the keyspace and the next write `fits`, or else a new batch.
     #[inline]
     fn open_batch<W: Recipient>(
         &mut self,
-        group: GroupId,
+        (group, keyspace): (GroupId, Keyspace),
         fits: impl Fn(&BatchBuilder) -> bool,
         flights: &mut Flights<W>,
         spare: &mut Spare,
     ) -> &mut OpenBatch {
         let open = self.batches.iter().rposition(|batch| batch.group == group);
-        let fits = |batch: &OpenBatch| batch.builder.len() < BATCH_BYTES_SOFT_MAX && fits(&batch.builder);
+        let fits = |OpenBatch { builder, .. }: &OpenBatch| {
+            builder.keyspace() == keyspace && builder.len() < BATCH_BYTES_SOFT_MAX && fits(builder)
+        };
         let place = open.filter(|&place| fits(&self.batches[place])).unwrap_or_else(|| {
             let flight = flights.start(Some(group));
-            let builder = BatchBuilder::reuse(spare.take());
+            let builder = BatchBuilder::reuse(spare.take()).in_keyspace(keyspace);
             self.batches.push(OpenBatch { group, flight, builder, after: spare.take() });
             self.batches.len() - 1
         });
@@ -208,7 +210,7 @@ impl Departure {
 
 #[cfg(test)]
 mod tests {
-    use pinion_shard::{Batch, Expire, Key, SetWhen};
+    use pinion_shard::{Batch, Expire, Key, REDIS_KEYSPACE, SetWhen};
 
     use super::*;
     use crate::exchange::message::{Item, Message};
@@ -221,10 +223,12 @@ mod tests {
         let set =
             |value| Command::Set { key, value, when: SetWhen::Always, expire: Expire::Clear, get: false };
         let get = Read::Get { key };
-        let first = departure.push_write(group, &set(b"1"), 2, 0_u32, &mut flights, &mut spare);
+        let first =
+            departure.push_write((group, REDIS_KEYSPACE), &set(b"1"), 2, 0_u32, &mut flights, &mut spare);
         let after = After::Batch { flight: first.flight, position: first.position };
         departure.push_read(group, &get, after, 1_u32, &mut flights);
-        let second = departure.push_write(group, &set(b"2"), 2, 2_u32, &mut flights, &mut spare);
+        let second =
+            departure.push_write((group, REDIS_KEYSPACE), &set(b"2"), 2, 2_u32, &mut flights, &mut spare);
         assert_eq!((second.flight, second.position), (first.flight, 2));
         departure.push_read(group, &get, After::Earlier, 3_u32, &mut flights);
         assert_eq!(departure.flights().count(), 2);

@@ -177,7 +177,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 Item::Read { group, flight, index, after, read } => {
                     self.note_foreign(from, flight, false, begun);
                     self.state.executor.foreign_scans +=
-                        usize::from(from != self.state.core && is_scan(&read));
+                        usize::from(from != self.state.core && is_scan(&read.split_database().1));
                     let to = ReplyTo { core: from, slot: flight, index };
                     window.reads[window.len] = Some(Waiting { group, to, after, read });
                     window.len += 1;

@@ -112,6 +112,8 @@ pub enum Subject {
     Groups,
     /// To change a group.
     Group,
+    /// To compact all its replicas fully.
+    Compact,
 }
 
 impl Subject {
@@ -141,6 +143,7 @@ impl Subject {
             21 => Self::Storage,
             22 => Self::Groups,
             23 => Self::Group,
+            24 => Self::Compact,
             _ => panic!("a sibling core asked an unknown question"),
         }
     }
@@ -645,6 +648,7 @@ mod tests {
             Subject::Storage,
             Subject::Groups,
             Subject::Group,
+            Subject::Compact,
         ] {
             let mut bytes = Vec::new();
             put_question(&mut bytes, 8, 1, subject, b"more");

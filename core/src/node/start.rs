@@ -437,6 +437,8 @@ impl Node {
             options: pinion_shard::Options {
                 replay_bytes_max: self.row_bytes,
                 laggard_bytes_max: self.laggard_bytes,
+                census_bytes_max: (self.settings.memory_bytes_max / 64) as usize
+                    / usize::from(self.settings.cores),
                 snapshot_bytes_per_second: self.snapshot_bytes_per_second,
                 ..options
             },

@@ -104,6 +104,8 @@ counters! {
     groups_halted,
     /// Groups that are getting other replicas, now.
     groups_changing,
+    /// Groups that prepare or run a full compaction, now.
+    groups_compacting,
     /// Groups that nobody wants anything of, now.
     groups_asleep,
     /// Entries that were read from the log for replicas that lacked them.

@@ -15,9 +15,12 @@ use crate::acl::Denied;
 use crate::cluster::owner::Owner;
 use crate::cluster::route::{key_of_read, key_of_write};
 use crate::command::transaction::Transaction;
-use crate::command::{Action, ClientAsk, CommandError, CommandId, Label, Restore, lookup, resolve};
+use crate::command::{
+    Action, BetweenDatabases, ClientAsk, CommandError, CommandId, Databases, Kind, Label, Report, Restore,
+    lookup, resolve,
+};
 use crate::connection::conn::Connection;
-use crate::connection::gathering::Shape;
+use crate::connection::gathering::ScanQuery;
 use crate::connection::intake::Server;
 use crate::connection::{Connections, Flow, Sender};
 use crate::protocol::resp::Request;
@@ -41,6 +44,10 @@ fn refused(error: &CommandError<'_>, request: &Request<'_>) -> Label {
 
 const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
     "TRYAGAIN hashes and transactions need feature level 1: the cluster enables it once every node is running and upgraded",
+);
+
+const NO_DATABASES_YET: CommandError<'static> = CommandError::Text(
+    "TRYAGAIN databases other than 0 need feature level 1: the cluster enables it once every node is running and upgraded",
 );
 
 pub(super) type Resolved<'a> = Result<(CommandId, Action<'a>), CommandError<'a>>;
@@ -82,6 +89,9 @@ impl<O: Owner> Server for Core<O> {
 
     fn dispatch(&mut self, conn: ConnId, request: Request<'_>) -> Flow {
         let Some(connection) = self.connections.router.conns.get(conn) else { return Flow::Next };
+        if connection.fence.is_some() {
+            return self.dispatch_after_fence(conn, request);
+        }
         if connection.transaction.as_deref().is_some_and(Transaction::awaits_watch)
             && !(crate::planted::is("read-overtakes-watch") && request.name() == b"GET")
         {
@@ -114,6 +124,18 @@ impl<O: Owner> Core<O> {
     pub(super) fn resolve<'a>(&self, connection: &Connection, request: Request<'a>) -> Resolved<'a> {
         let resolved = resolve(request, &connection.session.client.identity);
         if self.account.out_of_memory { in_memory(resolved, &request) } else { resolved }
+    }
+
+    #[cold]
+    fn dispatch_after_fence(&mut self, conn: ConnId, request: Request<'_>) -> Flow {
+        let may_begin = self.connections.router.conns.get_mut(conn).is_some_and(Connection::pass_fence);
+        if may_begin { self.dispatch(conn, request) } else { Flow::Wait }
+    }
+
+    pub(super) fn databases(&self, conn: ConnId) -> Databases {
+        let connection = self.connections.router.conns.get(conn).expect("a command comes from a connection");
+        let (count, is_cluster) = (self.settings.databases, self.cluster.is_advertised());
+        Databases { selected: connection.session.client.database, count, is_cluster }
     }
 
     /// Handles a request that could not be resolved.
@@ -178,6 +200,21 @@ impl<O: Owner> Core<O> {
         }
     }
 
+    #[cold]
+    fn between_databases(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        between: &BetweenDatabases<'_>,
+        request: Request<'_>,
+    ) -> Flow {
+        match between.resolve(self.databases(conn)) {
+            Ok(action) => return self.act(conn, command, action, request),
+            Err(error) => self.connections.refuse(conn, &error),
+        }
+        Flow::Next
+    }
+
     /// In cluster mode, answers MOVED if another node leads `slot`. Returns whether it did.
     pub(super) fn redirect(&mut self, conn: ConnId, slot: Slot) -> bool {
         if !self.cluster.redirects() {
@@ -203,6 +240,14 @@ impl<O: Owner> Core<O> {
         }
         if connection.transaction.as_deref().is_some_and(Transaction::is_open) && is_queued(&action) {
             self.queue(conn, command, Some(&action), &request);
+            return Flow::Next;
+        }
+        // SELECT itself succeeds. Some clients would otherwise go on in database 0.
+        if connection.session.client.database != 0
+            && command.spec().kind() != Kind::Local
+            && self.check_level().is_err()
+        {
+            self.connections.refuse(conn, &NO_DATABASES_YET);
             return Flow::Next;
         }
         let flow = self.act(conn, command, action, request);
@@ -272,17 +317,24 @@ impl<O: Owner> Core<O> {
                 } else {
                     kind
                 };
-                self.sender().scan(conn, command, cursor, count, pattern, kind);
+                self.sender().scan(
+                    conn,
+                    command,
+                    cursor,
+                    ScanQuery { count, pattern: pattern.to_vec(), kind },
+                );
             }
-            Action::DbSize => self.sender().pages(conn, command, Shape::Count),
-            Action::Keys { pattern, kind } => {
-                self.sender().pages(conn, command, Shape::Keys { pattern: pattern.to_vec(), kind });
-            }
+            Action::DbSize => self.sender().pages(conn, command, None),
+            Action::Keys { pattern, kind } => self.sender().pages(conn, command, Some((pattern, kind))),
             Action::RandomKey => {
                 let Self { connections, exchange, cluster, random, .. } = self;
                 Sender { connections, exchange, cluster }.random_key(conn, command, random);
             }
-            Action::FlushAll => self.sender().flush_all(conn, command),
+            Action::FlushAll => self.sender().flush(conn, command, true),
+            Action::FlushDb => self.sender().flush(conn, command, false),
+            Action::BetweenDatabases(between) => {
+                return self.between_databases(conn, command, &between, request);
+            }
             Action::Debug => self.admin().debug(conn, command, request),
             Action::Cluster(ask) => self.admin().cluster(conn, command, ask, request),
             Action::Acl(ask) => self.admin().acl(conn, command, ask, request),
@@ -290,6 +342,12 @@ impl<O: Owner> Core<O> {
             Action::Clients(ClientAsk::Monitor) if self.connections.is_owed(conn) => return Flow::Wait,
             Action::Clients(ask) => self.admin().clients(conn, command, ask, request),
             Action::Local(local) => return self.admin().local(conn, command, local, request),
+            // Its key counts must include the connection's earlier writes.
+            Action::Report(Report::Info)
+                if self.connections.router.conns.get(conn).is_some_and(Connection::awaits_writes) =>
+            {
+                return Flow::Wait;
+            }
             Action::Report(report) => self.admin().report(conn, command, report, request),
             Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
                 return Flow::Wait;

@@ -8,7 +8,7 @@ pub use crate::connection::{gathering, portion};
 pub mod depart {
     pub use crate::exchange::depart::{BATCH_BYTES_SOFT_MAX, Departure, OpenBatch, Spare, Written};
 
-    use pinion_shard::{Command, GroupId, Read};
+    use pinion_shard::{Command, GroupId, REDIS_KEYSPACE, Read};
 
     use super::flight::{Flights, Waiter};
     use crate::exchange::depart::After;
@@ -24,7 +24,7 @@ pub mod depart {
             flights: &mut Flights,
             spare: &mut Spare,
         ) -> Written {
-            self.push_write(group, command, argument_bytes, waiter, flights, spare)
+            self.push_write((group, REDIS_KEYSPACE), command, argument_bytes, waiter, flights, spare)
         }
 
         /// [`Departure::push_read`] for a client's waiter.

@@ -10,6 +10,7 @@ use crate::cluster::owner::Owner;
 use crate::command::transaction::{Block, Execution, Transaction};
 use crate::command::{Action, CommandError, CommandId, Label, Local, TransactionAsk, lookup};
 use crate::connection::Flow;
+use crate::connection::conn::Fence;
 use crate::connection::gathering::Shape;
 use crate::connection::waiter::Waiter;
 use crate::protocol::resp::{Encoder, Request};
@@ -98,9 +99,10 @@ impl<O: Owner> Core<O> {
     }
 
     fn watch(&mut self, conn: ConnId, request: &Request<'_>) {
-        let has_one_group = self.cluster.routes.is_single();
+        let (has_one_group, database) = (self.cluster.routes.is_single(), self.databases(conn).selected);
         let watch = self.check_level().and_then(|()| {
-            self.connections.grow_transaction(conn, |transaction| transaction.watch(request, has_one_group))
+            self.connections
+                .grow_transaction(conn, |transaction| transaction.watch(request, database, has_one_group))
         });
         let watch = match watch {
             Ok(Some(watch)) => watch,
@@ -125,12 +127,23 @@ impl<O: Owner> Core<O> {
             let text = b"EXECABORT Transaction discarded because of previous errors.";
             return self.connections.answer(conn, |encoder| encoder.error(text));
         }
-        match self.build(conn, &transaction).and_then(|block| block.finish(&transaction)) {
+        // A queued SELECT takes effect for the block at once, and for the connection only on success.
+        let database = self.databases(conn).selected;
+        let mut block = self.build(conn, &transaction);
+        let connection = self.connections.router.conns.get_mut(conn).expect("it has sent the EXEC");
+        let selected = std::mem::replace(&mut connection.session.client.database, database);
+        block.iter_mut().filter(|_| selected != database).for_each(|block| block.select(selected));
+        let execution = block.and_then(|block| block.finish(&transaction));
+        if let Ok(Execution::Local(plan) | Execution::Remote(_, plan)) = &execution {
+            connection.fence = plan.selected().map(|selected| Fence { selected: Some(selected) });
+        }
+        match execution {
             Err(cause) => return self.abort_exec(conn, &cause),
             Ok(Execution::Conflict) => return self.connections.answer(conn, |encoder| encoder.null_array()),
             Ok(Execution::Local(plan)) => {
                 let connection = self.connections.router.conns.get(conn).expect("it has sent the EXEC");
                 let mut reply = Vec::new();
+                plan.succeed();
                 plan.encode_items(std::iter::empty(), &mut Encoder::new(&mut reply, connection.protocol()));
                 self.connections.answer_encoded(conn, &reply);
             }
@@ -166,7 +179,11 @@ impl<O: Owner> Core<O> {
         for request in transaction.requests() {
             let connection =
                 self.connections.router.conns.get(conn).expect("a command comes from a connection");
-            let (resolved, mut reply) = (self.resolve(connection, request), Vec::new());
+            let (databases, mut reply) = (self.databases(conn), Vec::new());
+            let resolved = self.resolve(connection, request).and_then(|(command, action)| match action {
+                Action::BetweenDatabases(between) => Ok((command, between.resolve(databases)?)),
+                action => Ok((command, action)),
+            });
             let mut encoder = Encoder::new(&mut reply, connection.protocol());
             match resolved {
                 Err(CommandError::OutOfMemory) => return Err(CommandError::OutOfMemory),
@@ -182,7 +199,7 @@ impl<O: Owner> Core<O> {
                     let _ = self.admin().answer_local(conn, local, &request, &mut reply);
                 }
                 Ok((command, action)) => {
-                    block.push_action(command, action)?;
+                    block.push_action(databases.selected, command, action)?;
                     continue;
                 }
             }

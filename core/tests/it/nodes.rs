@@ -6,6 +6,7 @@ mod copies;
 mod disks;
 mod expiry_time;
 mod forwarding;
+mod keyspace;
 mod laggards;
 mod leadership;
 mod levels;

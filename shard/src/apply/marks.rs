@@ -1,7 +1,7 @@
-//! Flush marks: how FLUSHALL deletes keys without touching their rows.
+//! Flush marks: how FLUSHDB and FLUSHALL delete keys without touching their rows.
 //!
-//! A mark covers a span of slots in one database, and hides the versions there that are strictly
-//! older than it. A transaction can therefore flush and write at one timestamp. Marks follow slots
+//! A mark covers a span of slots in one database or in all, and hides the versions there that are
+//! strictly older than it. A transaction can therefore flush and write at one timestamp. Marks follow slots
 //! and not groups, so they stay correct when a range is split or rows arrive from another group.
 
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use crate::{Slot, Timestamp};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub at: Timestamp,
-    /// The id of the keyspace.
-    pub database: u8,
+    /// `None` stands for all databases.
+    pub database: Option<u8>,
     pub first: Slot,
     /// Inclusive.
     pub last: Slot,
 }
 
 impl Mark {
-    fn covers(&self, database: u8, first: Slot, last: Slot) -> bool {
-        self.database == database && self.first <= first && last <= self.last
+    fn covers(&self, database: Option<u8>, first: Slot, last: Slot) -> bool {
+        (self.database.is_none() || self.database == database) && self.first <= first && last <= self.last
     }
 }
 
@@ -33,12 +33,12 @@ impl FlushMarks {
     /// A read at `at` does not see versions below the returned timestamp.
     #[inline]
     pub fn floor(&self, database: u8, slot: Slot, at: Timestamp) -> Timestamp {
-        self.span_floor(database, slot, slot, at)
+        self.span_floor(Some(database), slot, slot, at)
     }
 
     /// A floor that holds for every slot from `first` to `last`.
     #[inline]
-    pub fn span_floor(&self, database: u8, first: Slot, last: Slot, at: Timestamp) -> Timestamp {
+    pub fn span_floor(&self, database: Option<u8>, first: Slot, last: Slot, at: Timestamp) -> Timestamp {
         let newest = self.0.iter().rev().find(|mark| mark.at <= at && mark.covers(database, first, last));
         newest.map_or(Timestamp::ZERO, |mark| mark.at)
     }

@@ -24,7 +24,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -37,6 +37,7 @@ use in_flight::InFlight;
 pub use line::{Lanes, Metrics};
 pub use state::{Owned, State, StateError};
 
+use crate::census::{Census, Snapshot};
 use crate::command::execute::Env;
 use crate::command::operation::Program;
 use crate::command::tx::{Context, Pool};
@@ -45,8 +46,8 @@ use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timesta
 use decode::{Item, Reading, Work};
 use line::{Line, Retired};
 pub(crate) use marks::FlushMarks;
+pub(crate) use store::{Garbage, Place, live};
 use store::{Performed, Store};
-pub(crate) use store::{Place, live};
 
 /// An entry that is committed and stable.
 #[derive(Clone, Debug)]
@@ -188,6 +189,8 @@ impl Apply {
     pub(crate) fn reopen(&self, boundary: &Boundary, lanes: Lanes) -> Result<Self, StateError> {
         let mut reopened = Self::open(self.tree().clone(), boundary, lanes, self.spawner().clone())?;
         reopened.store.lookups = self.lookups().clone();
+        reopened.store.garbage = self.store.garbage;
+        reopened.census().borrow_mut().set_bytes_max(self.census().borrow().bytes_max());
         Ok(reopened)
     }
 
@@ -263,14 +266,22 @@ impl Apply {
         &self.store.lookups
     }
 
-    /// No row that has come since [`Apply::forget_expiries`] expires before this time; `None`: none of them ever does.
-    pub(crate) const fn expiry_ms_min(&self) -> Option<u64> {
-        self.store.expiry_ms_min
+    pub(crate) const fn census(&self) -> &Rc<RefCell<Census>> {
+        &self.store.census
     }
 
-    /// For who is about to look through the newest version of all rows, published or not.
-    pub(crate) const fn forget_expiries(&mut self) {
-        self.store.expiry_ms_min = None;
+    /// Pins the rows that a read at `at` sees.
+    pub(crate) fn snapshot(&self, at: Timestamp) -> Snapshot {
+        Snapshot::new(self.tree().view(at), at, self.state(), self.census().clone(), self.spawner().clone())
+    }
+
+    /// Whether the tree holds some rows of a command that is not published yet.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.line.is_writing()
+    }
+
+    pub(crate) const fn garbage(&self) -> Garbage {
+        self.store.garbage
     }
 
     /// Whether an element row was written since the last call of [`Apply::forget_elements`].

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::marks::{FlushMarks, Mark};
 use crate::encoding::digest::Digest;
 use crate::membership::configuration::Configuration;
-use crate::{REDIS_KEYSPACE, RangeId, SLOT_COUNT, Slot, Timestamp, planted};
+use crate::membership::members::Level;
+use crate::{RangeId, SLOT_COUNT, Slot, Timestamp, planted};
 
 const VERSION: u16 = 1;
 /// More in the version of the same fields, behind some of the commands of the entry after the boundary: those up to the last timestamp.
@@ -92,11 +93,15 @@ impl StateError {
 
 impl State {
     /// A read at `at` sees no version of a key of database 0 below this timestamp: that of the last
-    /// FLUSHALL which covers every range of the group.
+    /// flush which covers every range of the group.
     #[must_use]
     pub fn forgotten(&self, at: Timestamp) -> Timestamp {
-        let floors =
-            self.spans().map(|(first, last)| self.marks.span_floor(REDIS_KEYSPACE.id, first, last, at));
+        self.floor(Some(0), at)
+    }
+
+    /// The same for any database. `None` stands for all of them.
+    pub(crate) fn floor(&self, database: Option<u8>, at: Timestamp) -> Timestamp {
+        let floors = self.spans().map(|(first, last)| self.marks.span_floor(database, first, last, at));
         floors.min().unwrap_or_default()
     }
 
@@ -115,7 +120,7 @@ impl State {
     }
 
     /// The first and last slot of each span that a flush of the group covers.
-    fn spans(&self) -> impl Iterator<Item = (Slot, Slot)> {
+    pub(crate) fn spans(&self) -> impl Iterator<Item = (Slot, Slot)> {
         let everything = (!self.is_founded).then_some((Slot(0), Slot(SLOT_COUNT - 1)));
         self.owned.iter().map(|owned| (owned.first, owned.last)).chain(everything)
     }
@@ -134,8 +139,11 @@ impl State {
         &self.owned
     }
 
-    /// Records a flush of one database in every range that the group owns.
-    pub(crate) fn flush(&mut self, database: u8, at: Timestamp) {
+    /// Records a flush of one database, or of all, in every range that the group owns.
+    pub(crate) fn flush(&mut self, database: Option<u8>, at: Timestamp) {
+        // Only database 0 exists before that level, and older versions cannot read other marks.
+        let level = self.configuration.as_ref().map_or(Level(0), |configuration| configuration.members.level);
+        let database = database.or((level < Level::OPERATIONS).then_some(0));
         for (first, last) in self.spans().collect::<Vec<_>>() {
             self.marks.push(Mark { at, database, first, last });
         }
@@ -163,8 +171,7 @@ impl State {
     /// Whether the marks need their spans stored. If not, their timestamps are enough to rebuild
     /// them, and the encoding is the one that feature level 0 can read.
     fn has_spanned_marks(&self) -> bool {
-        let is_whole =
-            |mark: &Mark| mark.database == REDIS_KEYSPACE.id && self.spans().eq([(mark.first, mark.last)]);
+        let is_whole = |mark: &Mark| mark.database == Some(0) && self.spans().eq([(mark.first, mark.last)]);
         !self.marks.all().iter().all(is_whole)
     }
 
@@ -198,8 +205,8 @@ impl State {
         for mark in self.marks.all() {
             out.extend_from_slice(&mark.at.0.to_le_bytes());
             if is_spanned {
-                out.push(mark.database);
-                out.extend([mark.first.0, mark.last.0].map(u16::to_le_bytes).as_flattened());
+                let database = mark.database.map_or(u16::MAX, u16::from);
+                out.extend([database, mark.first.0, mark.last.0].map(u16::to_le_bytes).as_flattened());
             }
         }
         put_count(&mut out, self.owned.len());
@@ -253,7 +260,7 @@ impl State {
             if flags & SPANNED == 0 {
                 whole_flushes.push(at);
             } else {
-                let [database] = take(rest)?;
+                let database = u8::try_from(half(rest)?).ok();
                 state.marks.push(Mark { at, database, first: Slot(half(rest)?), last: Slot(half(rest)?) });
             }
         }
@@ -262,7 +269,7 @@ impl State {
             state.owned.push(Owned { range, version, first: Slot(half(rest)?), last: Slot(half(rest)?) });
         }
         state.is_founded = !state.owned.is_empty() || flags & EMPTIED != 0;
-        whole_flushes.into_iter().for_each(|at| state.flush(REDIS_KEYSPACE.id, at));
+        whole_flushes.into_iter().for_each(|at| state.flush(Some(0), at));
         let len = take(rest).map(u32::from_le_bytes)? as usize;
         let (configuration, behind) = rest.split_at_checked(len)?;
         if !configuration.is_empty() {
@@ -301,8 +308,8 @@ mod tests {
             ..State::default()
         };
         state.own(Owned { range: RangeId(8), version: 1, first: Slot(0), last: Slot(0x0fff) });
-        state.flush(0, Timestamp(10));
-        state.flush(0, Timestamp(20));
+        state.flush(Some(0), Timestamp(10));
+        state.flush(None, Timestamp(20));
         state
     }
 
@@ -358,7 +365,7 @@ mod tests {
         state.own(Owned { range: RangeId(8), version: 2, first: Slot(0), last: Slot(99) });
         state.own(Owned { range: RangeId(9), version: 1, first: Slot(100), last: Slot(0x0fff) });
         state.own(Owned { range: RangeId(10), version: 1, first: Slot(0x1000), last: Slot(0x1fff) });
-        state.flush(3, Timestamp(30));
+        state.flush(Some(3), Timestamp(30));
         state.move_safe_point(Timestamp(40));
         let state = State::decode(&state.encode()).expect("it was just encoded");
         let floor = |database, slot| state.marks.floor(database, Slot(slot), Timestamp::MAX).0;

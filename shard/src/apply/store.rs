@@ -1,9 +1,10 @@
 //! The rows and the replicated state of a group, and every way in which apply changes them.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use pinion_lsm::{Cell, Get, Tree};
+use pinion_lsm::{Cell, Get, KeyRange, Tree};
 use pinion_wal::planted;
 use pinion_wal::task::Spawner;
 
@@ -11,10 +12,11 @@ use super::decode::Work;
 use super::halt::HaltCause;
 use super::state::Owned;
 use super::{Lookups, State};
+use crate::census::Census;
 use crate::command::execute::{Env, Footprint, Write, execute_one};
 use crate::command::operation::Program;
 use crate::command::tx::{Context, Interrupt, Outcome, Tx};
-use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element};
+use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element, prefix_end};
 use crate::encoding::part::reply_of;
 use crate::encoding::row::{Row, RowError};
 use crate::limits::{APPLY_CELL_BYTES_KEPT, APPLY_WRITTEN_BYTES_MAX, WITHHELD_TOMBSTONES_MAX};
@@ -66,6 +68,46 @@ pub(super) enum Performed {
     NeedsTask,
 }
 
+/// The rows that were deleted since the tree was opened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Garbage {
+    /// Their size, as far as it is known.
+    pub bytes: u64,
+    /// The timestamp of the last deletion.
+    pub at: Timestamp,
+}
+
+impl Garbage {
+    const fn add(&mut self, bytes: u64, at: Timestamp) {
+        *self = Self { bytes: self.bytes.saturating_add(bytes), at };
+    }
+}
+
+/// An upper bound on the bytes of each database: what was written since its last flush.
+struct DatabaseBytes {
+    by_database: Vec<u64>,
+    /// The bound for the databases beyond those.
+    others: u64,
+}
+
+impl DatabaseBytes {
+    #[inline]
+    fn of(&mut self, database: u8) -> &mut u64 {
+        if self.by_database.len() <= usize::from(database) {
+            self.by_database.resize(usize::from(database) + 1, self.others);
+        }
+        &mut self.by_database[usize::from(database)]
+    }
+
+    /// Returns the bound for one database or for all, and resets it.
+    fn take(&mut self, database: Option<u8>) -> u64 {
+        match database {
+            Some(database) => std::mem::take(self.of(database)),
+            None => self.by_database.drain(..).sum::<u64>() + std::mem::take(&mut self.others),
+        }
+    }
+}
+
 /// A group's tree and state.
 pub(super) struct Store {
     pub tree: Tree,
@@ -74,8 +116,9 @@ pub(super) struct Store {
     pub lookups: Rc<Lookups>,
     /// Bytes of rows written in the current run.
     pub written_bytes: usize,
-    /// The earliest expiry of the rows that were written.
-    pub expiry_ms_min: Option<u64>,
+    pub census: Rc<RefCell<Census>>,
+    pub garbage: Garbage,
+    database_bytes: DatabaseBytes,
     /// Whether an element row was written since the garbage collector last looked.
     pub wrote_elements: bool,
     /// Whether much dead data can be dropped only after another flush.
@@ -88,21 +131,23 @@ pub(super) struct Store {
 
 impl Store {
     pub fn open(tree: Tree, state: State, spawner: Spawner) -> Self {
+        let table_bytes = tree.table_bytes(KeyRange::default());
         let mut store = Self {
+            census: Rc::new(RefCell::new(Census::new(table_bytes > 0, state.last))),
+            garbage: Garbage::default(),
+            database_bytes: DatabaseBytes { by_database: Vec::new(), others: table_bytes },
             flushed: tree.flushed_index(),
             tree,
             state,
             spawner,
             lookups: Rc::default(),
             written_bytes: 0,
-            // Nothing is known of the rows in tables.
-            expiry_ms_min: Some(0),
             wrote_elements: true,
             withholds_space: false,
             cell: Vec::new(),
         };
         store.release_garbage();
-        store.name_guards();
+        store.follow_ranges();
         store
     }
 
@@ -171,7 +216,9 @@ impl Store {
         }
         let Self { tree, state, cell, .. } = self;
         let mut answer = Some(answer);
+        let mut value_bytes = 0;
         let mut execute = |row: Option<Row<'_>>| {
+            value_bytes = row.map_or(0, |row| row.value.len());
             execute_one(command, env, row, cell, answer.take().expect("a command is executed once"))
         };
         let found = match reads {
@@ -190,7 +237,10 @@ impl Store {
         match write {
             Write::Nothing => {}
             Write::Put => self.write(&place.row, place.hash, env.at, Cell::Inline(&cell)),
-            Write::Delete => self.write(&place.row, place.hash, env.at, Cell::Tombstone),
+            Write::Delete => {
+                self.garbage.add(value_bytes as u64, env.at);
+                self.write(&place.row, place.hash, env.at, Cell::Tombstone);
+            }
         }
         if cell.capacity() <= APPLY_CELL_BYTES_KEPT {
             self.cell = cell;
@@ -224,34 +274,51 @@ impl Store {
     pub fn write_some(&mut self, outcome: &mut Outcome, env: &Env) -> bool {
         /// Inserting a row takes about as long as copying this many bytes.
         const ROW_COST_BYTES: usize = 512;
-        if outcome.writes.take_flush() {
-            self.state.flush(env.keyspace.id, env.at);
+        while let Some(database) = outcome.writes.pop_flush() {
+            self.flush(database, env.at, outcome.writes.is_empty());
+        }
+        let removed = std::mem::take(&mut outcome.removed);
+        if removed.bytes > 0 {
+            self.garbage.add(removed.bytes as u64, env.at);
+            self.lookups.expired.update(|keys| keys + removed.expired_keys as u64);
         }
         let mut cost_bytes = 0;
         while cost_bytes < APPLY_WRITTEN_BYTES_MAX
             && let Some((row, cell)) = outcome.writes.pop()
         {
             let cell = cell.as_deref().map_or(Cell::Tombstone, Cell::Inline);
-            // These are the deletions of a `Reap`.
-            if env.keyspace == SYSTEM_KEYSPACE {
-                self.lookups.expired.update(|keys| keys + 1);
-            }
             self.write(&row, Tree::hash(&row), env.at, cell);
             cost_bytes += ROW_COST_BYTES + row.len() + cell.bytes().len();
         }
         outcome.writes.is_empty()
     }
 
+    /// Deletes one database, or all. `stays_empty` is false if the same transaction also writes rows.
+    fn flush(&mut self, database: Option<u8>, at: Timestamp, stays_empty: bool) {
+        self.state.flush(database, at);
+        self.census.borrow_mut().flush(database, at, stays_empty);
+        // Several databases share the memtable and some tables, so this is another upper bound.
+        let in_tables = Keyspace::flushed_prefixes(database)
+            .map(|from| self.tree.table_bytes(KeyRange { from: &from, to: Some(&prefix_end(&from)) }));
+        let stored_bytes = in_tables.iter().sum::<u64>() + self.tree.memtable_bytes() as u64;
+        self.garbage.add(stored_bytes.min(self.database_bytes.take(database)), at);
+    }
+
     #[inline]
     fn write(&mut self, row: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
         if is_element(row) {
             self.wrote_elements = true;
-        } else if let Ok(Row { expiry_ms: Some(expiry), .. }) = Row::decode(cell.bytes()) {
-            self.expiry_ms_min = Some(self.expiry_ms_min.map_or(expiry, |known| known.min(expiry)));
+        } else {
+            self.census.borrow_mut().note_write(row, at, cell);
+        }
+        if cell == Cell::Tombstone {
+            self.garbage.add(row.len() as u64, at);
         }
         self.state.digest.add(row, at, cell);
         self.tree.put(row, hash, at, cell);
-        self.written_bytes += row.len() + cell.bytes().len();
+        let bytes = row.len() + cell.bytes().len();
+        self.written_bytes += bytes;
+        *self.database_bytes.of(row[1]) += bytes as u64;
     }
 
     fn control(&mut self, control: &Control<'_>, env: &Env) {
@@ -259,7 +326,7 @@ impl Store {
             Control::Own { range, version, first_slot, last_slot } => {
                 let (first, last) = (Slot(first_slot), Slot(last_slot));
                 self.state.own(Owned { range: RangeId(range), version, first, last });
-                self.name_guards();
+                self.follow_ranges();
             }
             Control::SafePoint { at } => {
                 self.state.move_safe_point(Timestamp(at));
@@ -301,20 +368,25 @@ impl Store {
         self.flushed = boundary.index;
         self.tree.set_tombstone_horizon(horizon);
         self.tree.set_safe_point(self.state.safe_point);
-        let floor = flushed.forgotten(horizon);
-        if floor > Timestamp::ZERO {
-            for keyspace in [REDIS_KEYSPACE, REDIS_KEYSPACE.elements()] {
-                self.tree.set_drop_below(&keyspace.prefix(), Timestamp(floor.0 - 1));
+        let scopes: BTreeSet<_> = self.state.marks().all().iter().map(|mark| mark.database).collect();
+        let mut withholds_flush = false;
+        for database in scopes {
+            let floor = flushed.floor(database, horizon);
+            withholds_flush |= self.state.floor(database, self.state.safe_point) > floor;
+            if floor > Timestamp::ZERO {
+                for prefix in Keyspace::flushed_prefixes(database) {
+                    self.tree.set_drop_below(&prefix, Timestamp(floor.0 - 1));
+                }
             }
         }
-        let has_tables = || self.tree.metrics().level_tables.iter().any(|&tables| tables > 0);
-        self.withholds_space = self.state.forgotten(self.state.safe_point) > floor && has_tables()
+        self.withholds_space = withholds_flush && self.tree.table_bytes(KeyRange::default()) > 0
             || self.tree.tombstones_above_horizon() >= WITHHELD_TOMBSTONES_MAX;
     }
 
-    /// Tells the tree where the group's ranges begin, so that no table has metadata rows of two. No
-    /// table has both metadata and element rows either, so that FLUSHALL can drop whole tables.
-    fn name_guards(&self) {
+    /// Tells the tree where the group's ranges begin in database 0, so that no table has metadata rows
+    /// of two. No table has both metadata and element rows either, so that FLUSHALL can drop whole tables.
+    fn follow_ranges(&self) {
+        self.census.borrow_mut().own(self.state.owned());
         let first_row =
             |owned: &Owned| ScanPosition(u64::from(owned.first.0) << 48).first_row(REDIS_KEYSPACE);
         let guards: BTreeSet<_> = self.state.owned().iter().map(first_row).collect();

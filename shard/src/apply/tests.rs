@@ -1,3 +1,4 @@
+mod census;
 mod hash_model;
 mod model;
 mod operations;

@@ -3,7 +3,7 @@
 //! | bytes | field |
 //! |---|---|
 //! | 1 | keyspace kind (1 = Redis keys) |
-//! | 1 | keyspace id (0) |
+//! | 1 | keyspace id: the number of the database |
 //! | 2, big endian | slot |
 //! | 6, big endian | the upper 48 bits of XXH3-64 of the key |
 //! | n | the key; each byte 0 becomes 0, 255 |
@@ -24,8 +24,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::limits::KEY_BYTES_MAX;
 use crate::{Slot, Timestamp};
 
-/// The keyspace of Redis keys: kind 1, id 0.
+/// The keyspace of the Redis keys of database 0: kind 1, id 0.
 pub const REDIS_KEYSPACE: Keyspace = Keyspace { kind: 1, id: 0 };
+/// The scope of a FLUSHALL: kind 2. It holds no rows, and no other command may run in it.
+pub const ALL_DATABASES: Keyspace = Keyspace { kind: 2, id: 0 };
 /// The keyspace of a group's own rows (catalog, clock): kind 0.
 pub const SYSTEM_KEYSPACE: Keyspace = Keyspace { kind: 0, id: 0 };
 
@@ -34,7 +36,7 @@ pub const PREFIX_BYTES: usize = 10;
 /// Bytes after the escaped key.
 pub const SUFFIX_BYTES: usize = 3;
 
-/// A key space: all keys that one FLUSHALL forgets.
+/// A key space, such as one database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Keyspace {
     /// How its keys are ordered and routed.
@@ -47,6 +49,22 @@ pub struct Keyspace {
 const ELEMENTS: u8 = 0x80;
 
 impl Keyspace {
+    /// The keyspace of a Redis database.
+    #[must_use]
+    pub const fn of_database(database: u8) -> Self {
+        Self { kind: REDIS_KEYSPACE.kind, id: database }
+    }
+
+    /// The database that a flush in this keyspace deletes. `None` stands for all of them.
+    pub(crate) fn flush_scope(self) -> Option<u8> {
+        (self != ALL_DATABASES).then_some(self.id)
+    }
+
+    /// The common prefixes of the metadata rows and of the element rows in the scope of a flush.
+    pub(crate) fn flushed_prefixes(scope: Option<u8>) -> [Vec<u8>; 2] {
+        [REDIS_KEYSPACE, REDIS_KEYSPACE.elements()].map(|rows| [rows.kind].into_iter().chain(scope).collect())
+    }
+
     /// The keyspace that holds the element rows of this one's collections.
     pub(crate) const fn elements(self) -> Self {
         Self { kind: self.kind | ELEMENTS, id: self.id }
@@ -164,6 +182,22 @@ impl Eq for Key<'_> {}
 pub struct ScanPosition(pub u64);
 
 impl ScanPosition {
+    /// A client's cursor omits this many low bits, so that it fits the 53 bits of a JavaScript number.
+    const CURSOR_SHIFT: u32 = 9;
+
+    /// The position that a client's SCAN cursor stands for. A cursor of 54 bits or more was issued
+    /// by a version that did not shorten it.
+    #[must_use]
+    pub const fn of_cursor(cursor: u64) -> Self {
+        Self(if cursor >> 53 == 0 { cursor << Self::CURSOR_SHIFT } else { cursor })
+    }
+
+    /// The SCAN cursor for this position, rounded down. Keys with one cursor share a page.
+    #[must_use]
+    pub const fn cursor(self) -> u64 {
+        self.0 >> Self::CURSOR_SHIFT
+    }
+
     /// The slot at this place.
     #[must_use]
     pub const fn slot(self) -> Slot {

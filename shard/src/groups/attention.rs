@@ -170,7 +170,8 @@ impl Groups {
 
     /// Looks away from the groups that have nothing under way any more.
     pub(super) fn look_away(&mut self) {
-        let Self { attention, members, time_ms, now, .. } = self;
+        let time_ms = self.estimated_time_ms();
+        let Self { attention, members, now, .. } = self;
         let Attention { busy, alarms, dirty, led, .. } = attention;
         busy.retain(|at| {
             let member = &mut members[at];
@@ -180,7 +181,7 @@ impl Groups {
             if dirty.has(at) || !member.is_quiet(now.mono) {
                 return true;
             }
-            let due = member.next_duty(now.mono, *time_ms);
+            let due = member.next_duty(now.mono, time_ms);
             if let Some(due) = due.filter(|due| member.alarm.is_none_or(|alarm| *due < alarm)) {
                 member.alarm = Some(due);
                 alarms.push(Reverse((due, at)));

@@ -22,7 +22,7 @@ use crate::encoding::key::{REDIS_KEYSPACE, RowKind, decode_element, element_pref
 use crate::group::Group;
 use crate::limits::{COLLECT_GENERATIONS, COLLECT_REST_FACTOR, COLLECT_ROWS, PAGE_BYTES_MAX, REAP_PAUSE_MS};
 use crate::membership::members::Level;
-use crate::{BatchBuilder, Key, Kind, Origin, Row, Timestamp};
+use crate::{BatchBuilder, Key, Keyspace, Kind, Origin, Row, Timestamp};
 
 /// How often the collector looks whether its pass or its proposal has finished, in milliseconds.
 const POLL_MS: u64 = 1;
@@ -147,7 +147,7 @@ struct Sweeper {
 
 impl Sweeper {
     async fn pass(self, mut from: Vec<u8>) -> Result<Pass, ReadError> {
-        let end = prefix_end(&REDIS_KEYSPACE.elements().prefix());
+        let end = prefix_end(&[REDIS_KEYSPACE.elements().kind]);
         let mut pass = Pass { batch: BatchBuilder::reuse(Vec::new()), saw_elements: false, next: None };
         let (mut rows_left, mut bytes) = (COLLECT_ROWS, 0);
         for _ in 0..COLLECT_GENERATIONS {
@@ -159,27 +159,34 @@ impl Sweeper {
                 from = [first.key, &[0]].concat();
                 continue;
             };
+            let keyspace = Keyspace::of_database(first.key[1]);
+            if pass.batch.is_empty() {
+                pass.batch = pass.batch.in_keyspace(keyspace);
+            } else if pass.batch.keyspace() != keyspace {
+                break;
+            }
             let (key, mut names) = (Key::new(&raw), vec![name.to_vec()]);
-            let prefix = element_prefix(REDIS_KEYSPACE, &key, generation);
+            let (prefix, mut value_bytes) = (element_prefix(keyspace, &key, generation), first.value.len());
             from = prefix_end(&prefix);
             bytes += first.key.len() + first.value.len();
             // Compaction drops flushed rows by itself.
-            let is_flushed = generation < self.marks.floor(REDIS_KEYSPACE.id, key.slot(), self.snapshot);
-            if !is_flushed && !self.is_referenced(&key, generation).await? {
+            let is_flushed = generation < self.marks.floor(keyspace.id, key.slot(), self.snapshot);
+            if !is_flushed && !self.is_referenced(keyspace, &key, generation).await? {
                 while let Some(row) = cursor.next().await?.filter(|row| row.key.starts_with(&prefix)) {
                     if names.len() >= rows_left || bytes >= PAGE_BYTES_MAX {
                         from = row.key.to_vec();
                         break;
                     }
                     bytes += row.key.len() + row.value.len();
+                    value_bytes += row.value.len();
                     names.push(row.key[prefix.len()..].to_vec());
                     self.spawner.pace().await;
                 }
                 rows_left -= names.len();
                 let mut packed = Vec::new();
                 let names = Sequence::pack(names.iter().map(Vec::as_slice), &mut packed);
-                pass.batch
-                    .push_operation(Reclaim { key, generation: generation.0, names }.encode().as_operation());
+                let reclaim = Reclaim { key, generation: generation.0, bytes: value_bytes as u64, names };
+                pass.batch.push_operation(reclaim.encode().as_operation());
             }
             if rows_left == 0 || bytes >= PAGE_BYTES_MAX {
                 break;
@@ -190,8 +197,13 @@ impl Sweeper {
     }
 
     /// Whether the key's metadata row names this generation. An expired key still does, until it is reaped.
-    async fn is_referenced(&self, key: &Key<'_>, generation: Timestamp) -> Result<bool, ReadError> {
-        let row = key.row(REDIS_KEYSPACE, RowKind::Metadata);
+    async fn is_referenced(
+        &self,
+        keyspace: Keyspace,
+        key: &Key<'_>,
+        generation: Timestamp,
+    ) -> Result<bool, ReadError> {
+        let row = key.row(keyspace, RowKind::Metadata);
         // A row that cannot be decoded keeps its elements.
         let refers =
             |cell: &[u8]| Row::decode(cell).ok().is_none_or(|row| row.generation == Some(generation));

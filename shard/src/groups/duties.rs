@@ -78,6 +78,28 @@ impl Duties {
 }
 
 impl Member {
+    /// When the group has to see to something by itself, if its core can write. Only what can be done is due: a deadline
+    /// that has passed and stays would be a turn without end.
+    pub(super) fn next_duty(&self, now: Mono, time_ms: u64) -> Option<Mono> {
+        let safe_point = self.duties.next_deadline().filter(|_| self.may_propose());
+        if !self.keeps_keys() {
+            return safe_point;
+        }
+        let collect = self.may_propose().then(|| self.collector.next_deadline(&self.group)).flatten();
+        let upkeep = [self.next_sweep(now, time_ms), self.reclaimer.next_deadline(&self.group.machine.apply)];
+        [safe_point, collect].into_iter().chain(upkeep).flatten().min()
+    }
+
+    /// Whether it may log entries of its own. A leader that hands its leadership over may not.
+    pub(super) fn may_propose(&self) -> bool {
+        self.group.leads_ready() && self.group.node.takes_proposals() && self.duties.is_set_up()
+    }
+
+    /// Whether it is a working replica of a data group.
+    pub(super) fn keeps_keys(&self) -> bool {
+        self.group.id >= FIRST_DATA_GROUP && self.group.standing_error().is_none() && !self.snapshots.rests()
+    }
+
     /// Up to where tables hold what the log was not told yet that they do. A replica that is behind may still ask for what is kept for
     /// it.
     pub(super) fn truncatable(&self) -> Option<LogPoint> {
@@ -127,10 +149,17 @@ impl Groups {
             SetUp::Done => {
                 self.move_safe_point(at);
                 if id >= FIRST_DATA_GROUP {
-                    self.reap(at);
                     self.collect_garbage(at);
                 }
             }
+        }
+    }
+
+    /// Does the background work that followers have too.
+    pub(super) fn keep_up(&mut self, at: usize) {
+        if self.members[at].keeps_keys() && self.wal.writable().is_ok() {
+            self.sweep(at);
+            self.reclaim_space(at);
         }
     }
 

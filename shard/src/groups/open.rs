@@ -166,6 +166,7 @@ impl Groups {
             peers,
             now,
             time_ms: 0,
+            time_known_at: None,
             late,
             stopped: None,
             halted: Vec::new(),
@@ -308,6 +309,8 @@ impl Opening<'_> {
         let lanes = Lanes::new(options.lanes).expect("a number of lanes that exists");
         let mut apply = Apply::open(tree, &boundary, lanes, self.spawner.clone())
             .map_err(|error| OpenError::State { group: id, error })?;
+        let groups = self.layout.groups.len().div_ceil(self.layout.cores.into());
+        apply.census().borrow_mut().set_bytes_max(options.census_bytes_max / groups);
         let is_hollow = apply.state().hollow;
         let lack = lack.or_else(|| is_hollow.then(String::new));
         let is_alone = lack.is_none() && self.is_alone(id, apply.state(), &found);
@@ -337,6 +340,7 @@ impl Opening<'_> {
             duties: Duties::new(id, options.safe_point_ms, is_alone),
             sweep: super::reap::Sweep::default(),
             collector: super::collect::Collector::default(),
+            reclaimer: super::reclaim::Reclaimer::new(options.reclaim_bytes_min),
             snapshots: Snapshots::default(),
             led: Led::default(),
             alarm: None,

@@ -37,8 +37,16 @@ pub struct Options {
     pub spreads_leaderships: bool,
     /// Whether this node leads nothing that another one can lead.
     pub is_drained: bool,
-    /// How long a group rests between two sweeps for keys that expired, in milliseconds.
+    /// The longest rest between two searches of one segment for expired keys, and the rest between
+    /// two sweeps of the garbage collector, in milliseconds.
     pub reap_ms: u64,
+    /// How often a group with deleted rows decides whether to compact, in milliseconds.
+    pub reclaim_ms: u64,
+    /// A group does not compact for fewer bytes of deleted rows.
+    pub reclaim_bytes_min: u64,
+    /// Bytes that the groups of the core may use together for samples of their keys. With few large
+    /// values, the census may use as much again.
+    pub census_bytes_max: usize,
 }
 
 impl Default for Options {
@@ -59,6 +67,9 @@ impl Default for Options {
             spreads_leaderships: true,
             is_drained: false,
             reap_ms: 30_000,
+            reclaim_ms: 10_000,
+            reclaim_bytes_min: 256 << 10,
+            census_bytes_max: 4 << 20,
         }
     }
 }

@@ -181,7 +181,7 @@ impl Groups {
             Said::Pulse(pulse) => self.peers.register.hear(pulse),
             Said::Grant(Grant { number, base, count, time_ms, .. }) => {
                 if self.fetched.granted(number, base, count, time_ms) {
-                    self.time_ms = self.time_ms.max(time_ms);
+                    self.learn_time(time_ms);
                 }
             }
         }

@@ -1,59 +1,69 @@
-//! Reclaiming what expired: the leader looks through the rows in the background, a page at a time, and proposes a `Reap` of
-//! the keys it found. Each replica judges them again by the time of the entry.
+//! Deletes expired keys, and runs the survey that the [census](crate::census) needs for it.
 //!
-//! A sweep reads all rows of its group, so there is one only when something may have expired: by what the last one saw, and by what was
-//! written since it began. Of rows that were opened, or came with a snapshot, nothing is known before the first.
+//! The leader reads the segments that are due, a page at a time, and logs a `Reap` of the expired
+//! keys. Each replica judges them again by the time of the entry. A follower reads nothing, unless
+//! it is asked for its key counts before its survey is complete.
 
-use std::cell::RefCell;
-use std::rc::Rc;
-
-use pinion_lsm::{KeyRange, ReadError, Tree};
 use pinion_wal::Mono;
-use pinion_wal::task::{Class, Spawner};
+use pinion_wal::task::{Class, Join};
 
-use super::Groups;
-use crate::apply::{Apply, FlushMarks};
-use crate::encoding::key::{REDIS_KEYSPACE, RowKind, ScanPosition, decode_row};
-use crate::limits::{PAGE_BYTES_MAX, REAP_PAUSE_MS, REAP_ROWS, REAP_WAIT_MS_MAX};
-use crate::{Control, List, Row, Timestamp};
+use super::{Groups, Member};
+use crate::census::Expired;
+use crate::command::operation::keyspace::Reap;
+use crate::command::operation::{Encode, Sequence};
+use crate::limits::{REAP_PAUSE_MS, REAP_ROWS, REAP_WAIT_MS_MAX, SURVEY_ROWS};
+use crate::{BatchBuilder, Control, Key, Keyspace, Kind, List, Origin, ReadFailure, Timestamp};
 
-/// Where the sweep of a group stands.
+/// How often the sweep looks whether its page or its proposal has finished, in milliseconds.
+const POLL_MS: u64 = 2;
+/// Keys that expire within this many milliseconds of each other are deleted together.
+const BATCHING_MS: u64 = 100;
+/// If all segments are due all the time, a group reads about this many keys per millisecond, until
+/// the rest between two reads of a segment reaches `reap_ms`.
+const KEYS_PER_REST_MS: u64 = 8;
+/// The shortest such rest, in milliseconds.
+const REST_MS_MIN: u64 = 500;
+
+/// The background reads of one replica.
 #[derive(Default)]
 pub(super) struct Sweep {
-    /// Where the next page begins; 0 is the first.
-    cursor: u64,
-    /// Nobody looks: what has expired stays until it is written over.
-    paused: bool,
-    looking: bool,
-    /// Not before.
+    /// Expired keys stay until they are overwritten.
+    is_paused: bool,
+    /// Whether the survey is needed even if the replica does not lead.
+    pub wants_survey: bool,
+    page: Option<Join<Result<Expired, ReadFailure>>>,
+    /// Expired keys whose deletion waits for a timestamp.
+    unproposed: Expired,
+    /// The next page waits until this timestamp, that of the last proposal, is published.
+    proposed: Timestamp,
+    /// Nothing happens before this time.
     rest: Mono,
-    found: Rc<RefCell<Option<Page>>>,
-    /// The earliest expiry that this sweep has seen, or the last one, in milliseconds.
-    earliest: Option<u64>,
+    /// Whether the last page was one of the survey. Both kinds take turns.
+    has_surveyed: bool,
 }
 
-/// What one page held.
-struct Page {
-    expired: Vec<Vec<u8>>,
-    /// The earliest expiry, also of those: a `Reap` may be refused, or lost with its leader.
-    earliest: Option<u64>,
-    next: u64,
-}
+impl Member {
+    fn needs_survey(&self) -> bool {
+        (self.sweep.wants_survey || self.may_propose())
+            && !self.group.machine.apply.census().borrow().is_surveyed()
+    }
 
-impl Sweep {
-    /// When to look again, if there is a reason to.
-    pub fn next_deadline(&self, apply: &Apply, now: Mono, time_ms: u64) -> Option<Mono> {
-        if self.paused {
+    /// The time after which this replica should look for expired keys.
+    fn reap_due_ms(&self) -> Option<u64> {
+        self.group.machine.apply.census().borrow().next_due_ms().filter(|_| self.may_propose())
+    }
+
+    /// When the sweep has something to do.
+    pub(super) fn next_sweep(&self, now: Mono, time_ms: u64) -> Option<Mono> {
+        if self.sweep.is_paused {
             return None;
         }
-        if self.cursor > 0 || self.looking {
-            return Some(self.rest);
+        if self.sweep.page.is_some() || !self.sweep.unproposed.is_empty() || self.needs_survey() {
+            return Some(self.sweep.rest);
         }
-        // What has expired is in nobody's way: a second more does not matter.
-        let expires = self.earliest.into_iter().chain(apply.expiry_ms_min()).min()?;
-        let wait_ms = (expires > time_ms).then(|| (expires - time_ms).clamp(1_000, REAP_WAIT_MS_MAX));
-        let due = wait_ms.map_or(self.rest, |wait_ms| now.plus_millis(wait_ms));
-        Some(due.max(self.rest))
+        let due_ms = self.reap_due_ms()?;
+        let wait_ms = due_ms.checked_sub(time_ms).map(|wait_ms| wait_ms.min(REAP_WAIT_MS_MAX) + BATCHING_MS);
+        Some(wait_ms.map_or(self.sweep.rest, |wait_ms| now.plus_millis(wait_ms).max(self.sweep.rest)))
     }
 }
 
@@ -61,95 +71,113 @@ impl Groups {
     /// Whether what has expired is looked for, and its memory reclaimed. Nobody finds it either way.
     pub fn set_reaping(&mut self, on: bool) {
         for at in 0..self.members.len() {
-            self.members[at].sweep.paused = !on;
+            self.members[at].sweep.is_paused = !on;
             self.members[at].collector.is_paused = !on;
             self.mark(at);
         }
     }
 
-    /// Takes the page that was looked through, and begins the next one when it is time.
-    pub(super) fn reap(&mut self, at: usize) {
-        self.take_page(at);
-        let (now, time_ms, pause_ms) = (self.now.mono, self.time_ms, self.options.reap_ms);
+    /// Takes the result of the last page, or begins the next one when it is due.
+    pub(super) fn sweep(&mut self, at: usize) {
+        let (now, time_ms, reap_ms) = (self.now.mono, self.time_ms, self.options.reap_ms);
+        if !self.members[at].sweep.unproposed.is_empty() {
+            return self.propose_reaps(at);
+        }
+        let estimated_ms = self.estimated_time_ms();
         let member = &mut self.members[at];
-        let (sweep, apply) = (&mut member.sweep, &mut member.group.machine.apply);
-        if sweep.looking || sweep.next_deadline(apply, now, time_ms).is_none_or(|due| now < due) {
+        if now < member.sweep.rest || member.next_sweep(now, estimated_ms).is_none_or(|due| now < due) {
+            return;
+        }
+        member.sweep.rest = now.plus_millis(POLL_MS);
+        if let Some(page) = &member.sweep.page {
+            return page.take().into_iter().for_each(|page| self.conclude_page(at, page));
+        }
+        let is_due = member.reap_due_ms().is_some_and(|due_ms| due_ms < time_ms);
+        let surveys = member.needs_survey() && !(is_due && member.sweep.has_surveyed);
+        let Member { group, sweep, .. } = member;
+        sweep.has_surveyed = surveys;
+        if surveys {
+            let snapshot = group.machine.apply.snapshot(group.machine.apply.published());
+            let page = async move { snapshot.survey(SURVEY_ROWS).await.map(|_| Expired::new()) };
+            sweep.page = Some(self.spawner.spawn_join(Class::Background, page));
+            return;
+        }
+        if !is_due {
+            // Only the estimate says so. Timestamps come with the oracle's time.
+            self.fetched.want(1);
+            sweep.rest = now.plus_millis(BATCHING_MS);
             return;
         }
         // Tombstones take memory, too.
-        if !apply.tree().room() {
-            sweep.rest = now.plus_millis(pause_ms);
+        if !group.machine.apply.tree().room() {
+            sweep.rest = now.plus_millis(reap_ms.min(1_000));
             return;
         }
-        if sweep.cursor == 0 {
-            apply.forget_expiries();
-            sweep.earliest = None;
+        let (time_ms, apply) = (group.read_time(time_ms), &group.machine.apply);
+        // The snapshot must have every row that has made a segment due.
+        if apply.is_writing() || group.has_proposed() && apply.published() < sweep.proposed {
+            return;
         }
-        sweep.looking = true;
-        let (tree, marks) = (apply.tree().clone(), apply.state().marks().clone());
-        let time_ms = member.group.read_time(time_ms);
-        let (found, cursor, spawner) = (sweep.found.clone(), sweep.cursor, self.spawner.clone());
-        self.spawner.spawn(Class::Background, async move {
-            *found.borrow_mut() = Some(look(&tree, &spawner, &marks, time_ms, cursor).await);
-        });
+        let mut census = apply.census().borrow_mut();
+        let keys: u64 = census.databases().map(|database| census.estimate(database, u64::MAX).keys).sum();
+        let rest_ms = (keys / KEYS_PER_REST_MS).max(REST_MS_MIN).min(reap_ms);
+        let (due, snapshot) =
+            (census.take_due(time_ms, REAP_ROWS as usize), apply.snapshot(apply.published()));
+        let page = async move { Ok(snapshot.find_expired(due, time_ms, rest_ms, REAP_ROWS as usize).await) };
+        sweep.page = Some(self.spawner.spawn_join(Class::Background, page));
     }
 
-    fn take_page(&mut self, at: usize) {
-        let (now, pause_ms) = (self.now.mono, self.options.reap_ms);
+    fn conclude_page(&mut self, at: usize, page: Result<Expired, ReadFailure>) {
+        let now = self.now.mono;
         let sweep = &mut self.members[at].sweep;
-        let Some(page) = sweep.found.borrow_mut().take() else {
-            if sweep.looking {
-                sweep.rest = now.plus_millis(REAP_PAUSE_MS);
-            }
+        sweep.page = None;
+        let Ok(expired) = page else {
+            sweep.rest = now.plus_millis(self.options.reap_ms);
             return;
         };
-        sweep.looking = false;
-        sweep.cursor = page.next;
-        sweep.earliest = [sweep.earliest, page.earliest].into_iter().flatten().min();
-        sweep.rest = now.plus_millis(if page.next == 0 { pause_ms } else { REAP_PAUSE_MS });
-        if !page.expired.is_empty() {
-            let keys: Vec<&[u8]> = page.expired.iter().map(Vec::as_slice).collect();
-            // What is not proposed now is found again by the next sweep.
-            self.propose_control(at, &Control::Reap { keys: List::new(&keys) });
+        // A page that finds much is followed by the next one at once.
+        if expired.values().map(Vec::len).sum::<usize>() < REAP_ROWS as usize / 4 {
+            sweep.rest = now.plus_millis(REAP_PAUSE_MS);
         }
+        sweep.unproposed = expired;
+        self.propose_reaps(at);
     }
-}
 
-/// Looks through a page of the newest rows, without those that a FLUSHALL hides. A row that cannot be read
-/// ends the sweep: reads of clients report it. If the disk has failed, there will be another.
-async fn look(tree: &Tree, spawner: &Spawner, marks: &FlushMarks, time_ms: u64, cursor: u64) -> Page {
-    let from = ScanPosition(cursor).first_row(REDIS_KEYSPACE);
-    let to = [REDIS_KEYSPACE.kind, REDIS_KEYSPACE.id + 1];
-    let mut rows = tree.cursor(KeyRange { from: &from, to: Some(&to) }, Timestamp::MAX);
-    let mut page = Page { expired: Vec::new(), earliest: None, next: 0 };
-    let (mut looked, mut bytes, mut last) = (0, 0, None);
-    loop {
-        let row = match rows.next().await {
-            Ok(Some(row)) => row,
-            Err(ReadError::Disk(_)) => return Page { earliest: Some(0), ..page },
-            Ok(None) | Err(_) => break,
-        };
-        let mut raw = Vec::new();
-        let parts = decode_row(row.key, &mut raw).filter(|parts| parts.kind == RowKind::Metadata as u8);
-        let Some(parts) = parts else { continue };
-        let full = looked >= REAP_ROWS || bytes >= PAGE_BYTES_MAX;
-        if full && last != Some(parts.position) {
-            page.next = parts.position.0;
-            break;
-        }
-        looked += 1;
-        bytes += row.value.len();
-        last = Some(parts.position);
-        let expiry_ms = Row::decode(row.value).ok().and_then(|row| row.expiry_ms);
-        let floor = marks.floor(parts.keyspace.id, parts.position.slot(), Timestamp::MAX);
-        if let Some(expiry) = expiry_ms.filter(|_| row.at >= floor) {
-            page.earliest = Some(page.earliest.map_or(expiry, |known| known.min(expiry)));
-            if time_ms > expiry {
-                bytes += raw.len();
-                page.expired.push(raw);
+    /// Logs the deletion of the keys that were found. An attempt without a timestamp asks for one.
+    fn propose_reaps(&mut self, at: usize) {
+        while let Some((database, keys)) = self.members[at].sweep.unproposed.pop_first() {
+            // After a change of leader, the keys are found again.
+            if !self.members[at].may_propose() {
+                continue;
             }
+            let is_proposed = self.propose_reap(at, database, &keys);
+            let Member { group, sweep, .. } = &mut self.members[at];
+            if !is_proposed {
+                sweep.unproposed.insert(database, keys);
+                sweep.rest = self.now.mono.plus_millis(REAP_PAUSE_MS);
+                return;
+            }
+            sweep.proposed = group.proposed_to();
+            // The safe point must pass the tombstones.
+            group.put_back_written(true);
         }
-        spawner.pace().await;
     }
-    page
+
+    fn propose_reap(&mut self, at: usize, database: u8, keys: &[Vec<u8>]) -> bool {
+        if database == 0 {
+            // This form needs no feature level.
+            let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
+            return self.propose_control(at, &Control::Reap { keys: List::new(&keys) });
+        }
+        let mut batch = BatchBuilder::default().in_keyspace(Keyspace::of_database(database));
+        let reap =
+            Reap { keys: Sequence::pack(keys.iter().map(|key| Key::new(key)), &mut Vec::new()) }.encode();
+        batch.push_operation(reap.as_operation());
+        let moment =
+            super::moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
+        self.members[at]
+            .group
+            .propose_maintenance(batch.finish(Kind::Maintenance, Origin::default()), &moment)
+            .is_some()
+    }
 }

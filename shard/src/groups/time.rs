@@ -100,6 +100,16 @@ impl Groups {
         Some(shift_to(self.oracle_time_ms()?, wall).saturating_sub(shift_ms))
     }
 
+    pub(super) fn learn_time(&mut self, time_ms: u64) {
+        (self.time_ms, self.time_known_at) = (self.time_ms.max(time_ms), Some(self.now.mono));
+    }
+
+    /// The oracle's time, for scheduling only. An idle core is not told the time of an oracle on
+    /// another node. If it was never told, everything counts as due.
+    pub(super) fn estimated_time_ms(&self) -> u64 {
+        self.time_known_at.map_or(u64::MAX, |at| self.time_ms + self.now.mono.nanos_since(at) / 1_000_000)
+    }
+
     fn oracle_time_ms(&self) -> Option<u64> {
         let now = self.now.mono;
         // `Word::time_ms` stands still until a late ceiling is renewed, which says nothing about the wall clock.

@@ -276,6 +276,10 @@ impl Cluster {
                 // What leaders write by themselves may use timestamps that were fetched long ago.
                 options.groups_options.safe_point_ms = 100;
             }
+            // Any deletion starts a full compaction soon.
+            if seed.is_multiple_of(3) {
+                (options.groups_options.reclaim_ms, options.groups_options.reclaim_bytes_min) = (300, 1);
+            }
             options.groups_options.piece_bytes = 4 << 10;
             // One entry at a time: a replica may have one of an older term, and not the next.
             if seed % 5 < 2 {

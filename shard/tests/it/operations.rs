@@ -2,9 +2,10 @@
 
 use pinion_shard::operation::exec::{Exec, Watched};
 use pinion_shard::operation::hash::{HDel, HGet, HIncrBy, HIncrByFloat, HRandField, HScan, HSet, HSetNx};
+use pinion_shard::operation::keyspace::{Reap, Transfer};
 use pinion_shard::operation::reclaim::Reclaim;
 use pinion_shard::operation::{Encode, Operation, OperationBuf, Sequence};
-use pinion_shard::{Key, Timestamp};
+use pinion_shard::{Key, Keyspace, Timestamp};
 
 fn samples() -> Vec<OperationBuf> {
     let (key, field, value) = (Key::new(b"k"), &b"f"[..], &b"v"[..]);
@@ -13,12 +14,17 @@ fn samples() -> Vec<OperationBuf> {
         (Sequence::pack([(field, value)], &mut pairs), Sequence::pack([field], &mut fields));
     let get = HGet { key, field }.encode();
     let exec = Exec {
-        watches: Sequence::pack([Watched { key, at: Timestamp(9), existed: true }], &mut watches),
-        steps: Sequence::pack([get.as_operation()], &mut steps),
+        watches: Sequence::pack(
+            [Watched { keyspace: Keyspace::of_database(3), key, at: Timestamp(9), existed: true }],
+            &mut watches,
+        ),
+        steps: Sequence::pack([(Keyspace::of_database(4), get.as_operation())], &mut steps),
     };
     vec![
         exec.encode(),
-        Reclaim { key, generation: 7, names: fields }.encode(),
+        Transfer { from: key, to: Key::new(b"t"), database: 2, replace: false, remove: true }.encode(),
+        Reap { keys: Sequence::pack([key], &mut Vec::new()) }.encode(),
+        Reclaim { key, generation: 7, bytes: 5, names: fields }.encode(),
         HSet { key, pairs, replies_ok: true }.encode(),
         HSetNx { key, field, value }.encode(),
         HDel { key, fields }.encode(),

@@ -77,7 +77,11 @@ impl Opener for RealNode {
 
     fn open(&mut self, mut sim: SimDisk, cores: u16, seed: u64, world: World) -> Opening<TimedCore> {
         let (disk, ticks) = (Disk::new(), SimTicks::new());
-        let options = NodeOptions { world, ..NodeOptions::small(cores, DATA_GROUPS, seed) };
+        let mut options = NodeOptions { world, ..NodeOptions::small(cores, DATA_GROUPS, seed) };
+        // Any deletion starts a full compaction soon.
+        if seed.is_multiple_of(3) {
+            (options.shard.reclaim_ms, options.shard.reclaim_bytes_min) = (300, 1);
+        }
         match open_cores(&disk, &mut sim, &ticks, &options) {
             Ok(machines) => until_ready(SimHost::new(seed, world, machines, ticks, Some((disk, sim)))),
             Err(_) if sim.halted() => Opening::Halted(Box::new(sim)),

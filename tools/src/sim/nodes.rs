@@ -130,6 +130,10 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
         let mut options = NodeOptions::small(rng.u16(1..=cores_max), plan.size.groups, plan.seed);
         options.shard.spreads_leaderships = plan.size.spreads;
         options.replication_factor = replication_factor(plan.seed);
+        // Any deletion starts a full compaction soon.
+        if plan.seed.is_multiple_of(3) {
+            (options.shard.reclaim_ms, options.shard.reclaim_bytes_min) = (300, 1);
+        }
         options.shard.laggard_bytes_max = laggard_bytes_max;
         // About what the log takes, so that everything else waits for tokens.
         options.rows.disk_bytes_per_second = if plan.seed % 8 == 7 { 1 << 20 } else { 0 };

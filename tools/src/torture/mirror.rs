@@ -2,7 +2,8 @@
 //!
 //! A mirrored register is a string and a hash whose fields are a function of the string. One
 //! transaction writes both, and one transaction reads both. If the hash does not match the string,
-//! the server has lost a field, kept a deleted one, or applied part of a transaction.
+//! the server has lost a field, kept a deleted one, or applied part of a transaction. For half of
+//! the registers, the hash is in another database than the string.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -55,6 +56,11 @@ impl RegisterKey {
         format!("{{{}}}:mirror", self.name).into_bytes()
     }
 
+    /// The database of the hash.
+    fn mirror_database(&self) -> &'static [u8] {
+        if digest(self.name.as_bytes()).is_multiple_of(2) { b"0" } else { b"7" }
+    }
+
     /// Sets the register, or deletes it.
     pub fn write(&self, value: Option<&[u8]>) -> Requests {
         let name = self.name.as_bytes();
@@ -66,7 +72,7 @@ impl RegisterKey {
             return Requests::of(plain);
         }
         let (mirror, fields) = (self.mirror(), fields_of(value));
-        let mut requests = Requests::of(&[b"MULTI"]).and(plain);
+        let mut requests = Requests::of(&[b"MULTI"]).and(plain).and(&[b"SELECT", self.mirror_database()]);
         // Some writes replace the hash, and the others change it in place.
         if value.is_none_or(|value| digest(value) >> 32 & 3 == 0) {
             requests = requests.and(&[b"DEL", &mirror]);
@@ -79,7 +85,7 @@ impl RegisterKey {
             let pairs = fields.iter().flat_map(|(field, value)| [field.as_slice(), value]);
             requests = requests.and(&[&b"HSET"[..], &mirror].into_iter().chain(pairs).collect::<Vec<_>>());
         }
-        requests.and(&[b"EXEC"])
+        requests.and(&[b"SELECT", b"0"]).and(&[b"EXEC"])
     }
 
     /// Reads the register.
@@ -91,8 +97,10 @@ impl RegisterKey {
         let mirror = self.mirror();
         Requests::of(&[b"MULTI"])
             .and(plain)
+            .and(&[b"SELECT", self.mirror_database()])
             .and(&[b"HGETALL", &mirror])
             .and(&[b"HLEN", &mirror])
+            .and(&[b"SELECT", b"0"])
             .and(&[b"EXEC"])
     }
 }
@@ -109,7 +117,7 @@ pub fn outcome(replies: &[Value]) -> Result<Value, Broken> {
         [.., Value::Array(steps)]
             if !steps.is_empty() && !replies.iter().chain(steps).any(|it| is_error(&it)) =>
         {
-            if let [Value::Bulk(value), pairs, len] = steps.as_slice() {
+            if let [Value::Bulk(value), _, pairs, len, _] = steps.as_slice() {
                 check_mirror(value.as_deref(), pairs, len)?;
             }
             Ok(steps[0].clone())
@@ -160,8 +168,9 @@ mod tests {
     fn replies_to_read(value: &[u8], fields: &BTreeMap<Vec<u8>, Vec<u8>>, len: usize) -> [Value; 2] {
         let bulk = |bytes: &[u8]| Value::Bulk(Some(bytes.to_vec()));
         let pairs = fields.iter().flat_map(|(field, value)| [bulk(field), bulk(value)]).collect();
-        let steps = vec![bulk(value), Value::Array(pairs), Value::Int(len as i64)];
-        [Value::Simple("OK".into()), Value::Array(steps)]
+        let ok = || Value::Simple("OK".into());
+        let steps = vec![bulk(value), ok(), Value::Array(pairs), Value::Int(len as i64), ok()];
+        [ok(), Value::Array(steps)]
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The text of INFO, under the names that dashboards read.
 //!
-//! A field of Redis is shown where it is true here. There is no line of a database: a write does not look whether its key
-//! is new, so nobody counts keys before DBSIZE does. `used_memory_rss` and `used_cpu_*` are at most half a second old.
+//! A field of Redis is shown where it is true here. The lines of the last section, the key counts,
+//! are appended by the caller. `used_memory_rss` and `used_cpu_*` are at most half a second old.
 //! `used_memory_peak` is what the process occupied at most, rows in memory that was given before they came included. `cmdstat` and `latency_percentiles_usec` count the whole time in the server, the wait for the
 //! log included, where Redis counts its one thread's time of execution.
 
@@ -57,6 +57,11 @@ fn is_shown(section: &str, default: bool, asked: &[Vec<u8>]) -> bool {
 #[must_use]
 pub fn needs_commands(asked: &[Vec<u8>]) -> bool {
     ["commandstats", "latencystats"].iter().any(|section| is_shown(section, false, asked))
+}
+
+/// Whether these sections include the key counts.
+pub(super) fn needs_keys(asked: &[Vec<u8>]) -> bool {
+    is_shown("keyspace", true, asked)
 }
 
 /// The sections that were asked for, all lower case; none: those that Redis shows then.
@@ -195,6 +200,7 @@ fn persistence(counters: &Counters, now: Now) -> Vec<(&'static str, String)> {
         ("aof_last_write_status", written.to_owned()),
         ("aof_current_size", counters.log_bytes.to_string()),
         ("log_retained_bytes", counters.log_bytes.to_string()),
+        ("groups_compacting", counters.groups_compacting.to_string()),
     ]
 }
 

@@ -43,6 +43,10 @@ impl Server for Face<'_> {
         self.settings.cluster.is_some()
     }
 
+    fn databases(&self) -> u16 {
+        self.settings.databases
+    }
+
     fn set(&self, changes: &[(&str, &str)], password: Option<&[u8]>) -> Result<(), String> {
         let changed = |live: &Live| {
             let live = live.with(changes.iter().copied())?;

@@ -5,8 +5,7 @@
 //! "p999_ns", n, "max_ns", n]`, the nine stages in their order and then `total`, which is their exact sum. `PINION FLUSH`
 //! answers when every core has been asked to flush its memtables; they are flushed when INFO shows none of their bytes.
 
-use super::Context;
-use super::sample;
+use super::{Context, keyspace, sample};
 use crate::ConnId;
 use crate::CoreId;
 use crate::cluster::owner::Owner;
@@ -42,13 +41,15 @@ impl<O: Owner> Context<'_, O> {
             Report::Stages => (Kind::Stages, Subject::Stages),
             Report::StagesReset => (Kind::Done, Subject::ResetStages),
             Report::Flush => (Kind::Done, Subject::Flush),
+            Report::Compact => (Kind::Done, Subject::Compact),
             Report::Save { says } => (Kind::Said(says), Subject::Flush),
             Report::ResetStatistics => (Kind::Done, Subject::ResetStatistics),
             Report::Info => {
                 let sections: Vec<Vec<u8>> = request.args(1).map(<[u8]>::to_ascii_lowercase).collect();
                 let subject =
                     if info::needs_commands(&sections) { Subject::Tally } else { Subject::Counters };
-                (Kind::Info(sections), subject)
+                let scope = if info::needs_keys(&sections) { self.counted_groups(conn) } else { Vec::new() };
+                return self.ask_cores(conn, command, Kind::Info(sections), subject, &scope);
             }
             Report::SlowlogGet { count } => (Kind::Slowness(Slowness::Log { count }), Subject::SlowLog),
             Report::SlowlogLen => (Kind::Slowness(Slowness::Len), Subject::SlowLog),
@@ -98,9 +99,7 @@ impl<O: Owner> Context<'_, O> {
         let gathering =
             self.connections.gather(conn, command, Shape::Cores(kind), self.settings.cores.into());
         let own = u32::from(self.settings.core.0);
-        if subject == Subject::Clients {
-            self.begin_listing(self.settings.core.0, gathering, own, detail);
-        } else {
+        if !self.begin_long_answer(self.settings.core, gathering, own, subject, detail) {
             let mut answer = Vec::new();
             self.describe(subject, detail, &mut answer);
             self.connections.router.deliver_answer(gathering, own, &answer);
@@ -138,13 +137,40 @@ impl<O: Owner> Context<'_, O> {
         detail: &[u8],
         outbox: &mut crate::Outbox,
     ) {
-        if subject == Subject::Clients {
-            return self.begin_listing(from.0, gathering, part, detail);
+        if self.begin_long_answer(from, gathering, part, subject, detail) {
+            return;
         }
         let mut answer = outbox.buffer();
         message::begin_answer(&mut answer, gathering, part);
         self.describe(subject, detail, &mut answer);
         outbox.message(from, answer);
+    }
+
+    /// Begins an answer that takes several turns. Returns false if the question needs no such answer.
+    fn begin_long_answer(
+        &mut self,
+        from: CoreId,
+        gathering: u32,
+        part: u32,
+        subject: Subject,
+        detail: &[u8],
+    ) -> bool {
+        match subject {
+            Subject::Clients => self.begin_listing(from.0, gathering, part, detail),
+            Subject::Counters | Subject::Tally if !detail.is_empty() => {
+                let mut answer = Vec::new();
+                self.describe(subject, &[], &mut answer);
+                self.state.counts.push(keyspace::Question {
+                    from,
+                    gathering,
+                    part,
+                    scope: detail.to_vec(),
+                    answer,
+                });
+            }
+            _ => return false,
+        }
+        true
     }
 
     fn counters(&self) -> Counters {
@@ -170,6 +196,7 @@ impl<O: Owner> Context<'_, O> {
             Subject::Groups => self.describe_groups(detail, out),
             Subject::Group => self.change_group(detail, out),
             Subject::Flush => self.owner.flush(),
+            Subject::Compact => self.owner.compact(),
             Subject::Reap => self.owner.set_reaping(true),
             Subject::ReapNothing => self.owner.set_reaping(false),
             Subject::Kill => self.kill_clients(detail, out),
@@ -234,7 +261,7 @@ impl<O: Owner> Context<'_, O> {
                 Kind::MemoryDoctor => encoder.verbatim(self.memory(&answers).doctor().as_bytes()),
                 Kind::Latency(families) => self.encode_samples(&families, &answers, &mut encoder),
                 Kind::Slowness(kind) => self.encode_slowness(kind, &answers, &mut encoder),
-                Kind::Info(sections) => encoder.verbatim(self.info(&answers, &sections).as_bytes()),
+                Kind::Info(sections) => encoder.verbatim(self.info(answers, &sections).as_bytes()),
             }
             self.connections.router.mark(self.settings.core, flight, Stage::Apply, self.clock.counter());
             self.connections.router.finish_report(gathering, flight, &encoded);
@@ -247,7 +274,9 @@ impl<O: Owner> Context<'_, O> {
         Memory::of(&counters, self.settings)
     }
 
-    fn info(&self, answers: &[Vec<u8>], sections: &[Vec<u8>]) -> String {
+    fn info(&self, mut answers: Vec<Vec<u8>>, sections: &[Vec<u8>]) -> String {
+        let key_counts =
+            if info::needs_keys(sections) { keyspace::take_lines(&mut answers) } else { String::new() };
         let (mut counters, mut tally) = (Counters::default(), Tally::default());
         for answer in answers {
             let (numbers, commands) = answer.split_at(Counters::COUNT * 8);
@@ -260,7 +289,7 @@ impl<O: Owner> Context<'_, O> {
             .collect();
         let ticks_per_micro = self.clock.ticks.per_micro();
         let seen = Seen { counters: &counters, tally: &tally, ticks_per_micro, stalls: &stalls.join(",") };
-        info::render(&seen, self.settings, self.clock.now, sections)
+        info::render(&seen, self.settings, self.clock.now, sections) + &key_counts
     }
 }
 
@@ -285,6 +314,7 @@ pub fn counters(
         groups_damaged: owner.groups_damaged,
         groups_halted: owner.groups_halted,
         groups_changing: owner.groups_changing,
+        groups_compacting: owner.groups_compacting,
         groups_asleep: owner.groups_asleep,
         entries_read_back: owner.entries_read_back,
         snapshots_taken: owner.snapshots_taken,

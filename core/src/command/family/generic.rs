@@ -367,24 +367,21 @@ pub(super) fn renamenx(request: Request<'_>) -> Parsed<'_> {
     keyed(KeyedKind::RenameNx, request)
 }
 
+pub(super) const SAME_OBJECT: CommandError<'static> =
+    CommandError::Text("ERR source and destination objects are the same");
+
 pub(super) fn copy(request: Request<'_>) -> Parsed<'_> {
-    let mut replace = false;
-    let mut options = request.args(3);
-    while let Some(option) = options.next() {
-        if is(option, "replace") {
-            replace = true;
-        } else if is(option, "db")
-            && let Some(database) = options.next()
-        {
-            database_zero(database)?;
-        } else {
-            return Err(CommandError::Syntax);
-        }
+    if request.args(3).any(|option| is(option, "db")) {
+        let checked = two_keys(KeyedKind::Copy { replace: false }, request);
+        return checked.map(|_| Action::BetweenDatabases(super::BetweenDatabases::copy(request)));
+    }
+    if !request.args(3).all(|option| is(option, "replace")) {
+        return Err(CommandError::Syntax);
     }
     if request.arg(1) == request.arg(2) {
-        return Err(CommandError::Text("ERR source and destination objects are the same"));
+        return Err(SAME_OBJECT);
     }
-    two_keys(KeyedKind::Copy { replace }, request)
+    two_keys(KeyedKind::Copy { replace: request.len() > 3 }, request)
 }
 
 /// What has two keys, and options behind them.
@@ -393,17 +390,6 @@ pub(super) fn two_keys(kind: KeyedKind, request: Request<'_>) -> Parsed<'_> {
         return Err(CommandError::KeyTooLong);
     }
     Ok(Action::Keyed(Keyed::new(kind, request)))
-}
-
-/// There is one database.
-fn database_zero(number: &[u8]) -> Result<(), CommandError<'_>> {
-    match i32::try_from(integer(number)?) {
-        Ok(0) => Ok(()),
-        Ok(_) => Err(crate::command::error::NO_SUCH_DATABASE),
-        Err(_) => Err(CommandError::Text(
-            "ERR value is out of range, value must between -2147483648 and 2147483647",
-        )),
-    }
 }
 
 pub(super) fn kind(request: Request<'_>) -> Parsed<'_> {
@@ -504,6 +490,10 @@ pub(super) fn flushall(request: Request<'_>) -> Parsed<'_> {
         Some(mode) if request.len() == 2 && (is(mode, "sync") || is(mode, "async")) => Ok(Action::FlushAll),
         Some(_) => Err(CommandError::Syntax),
     }
+}
+
+pub(super) fn flushdb(request: Request<'_>) -> Parsed<'_> {
+    flushall(request).map(|_| Action::FlushDb)
 }
 
 pub(super) fn scan(request: Request<'_>) -> Parsed<'_> {

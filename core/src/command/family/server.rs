@@ -34,7 +34,7 @@ pub(super) const ROWS: &[Spec] = &[
         since: "1.0.0",
         summary: "Remove all keys from the current database",
         complexity: "O(N) where N is the number of keys in the selected database",
-        parse: generic::flushall,
+        parse: generic::flushdb,
         ..EMPTY
     },
     Spec {

@@ -4,7 +4,7 @@ use std::mem::take;
 
 use super::{Client, Replies, Server};
 use crate::acl::{DEFAULT, Identity};
-use crate::command::CommandError;
+use crate::command::{CommandError, Databases};
 use crate::resp::{Encoder, Protocol, Request, parse_i64};
 
 /// What clients that ask for a version are told: the one whose replies are given.
@@ -22,19 +22,15 @@ pub(super) fn ping(request: &Request<'_>, encoder: &mut Encoder<'_>) {
     }
 }
 
-pub(super) fn select<'a>(request: &Request<'a>, is_cluster: bool, encoder: &mut Encoder<'_>) -> Answered<'a> {
-    let index = parse_i64(request.arg(1)).ok_or(CommandError::NotAnInteger)?;
-    if i32::try_from(index).is_err() {
-        let text = "ERR value is out of range, value must between -2147483648 and 2147483647";
-        return Err(CommandError::Text(text));
-    }
-    if index != 0 {
-        return Err(CommandError::Text(if is_cluster {
-            "ERR SELECT is not allowed in cluster mode"
-        } else {
-            "ERR DB index is out of range"
-        }));
-    }
+pub(super) fn select<'a>(
+    request: &Request<'a>,
+    client: &mut Client,
+    server: &impl Server,
+    encoder: &mut Encoder<'_>,
+) -> Answered<'a> {
+    let databases =
+        Databases { selected: client.database, count: server.databases(), is_cluster: server.is_cluster() };
+    client.database = databases.find(request.arg(1), "ERR SELECT is not allowed in cluster mode")?;
     encoder.ok();
     Ok(())
 }

@@ -7,14 +7,22 @@ use pinion_shard::{
 
 use super::*;
 use crate::acl::Users;
-use crate::command::{Crossing, Keyed, KeyedKind, Local, Report, TABLE, crossing};
+use crate::command::{Crossing, Databases, Keyed, KeyedKind, Local, Report, TABLE, crossing};
 use crate::resp::{Arguments, Encoder, Limits, Next, Parser, Protocol};
 
 /// Resolves one inline request and hands it to `with`.
 fn resolved<R>(line: &str, with: impl FnOnce(Result<(CommandId, Action<'_>), CommandError<'_>>) -> R) -> R {
     let (bytes, mut arguments) = (format!("{line}\r\n"), Arguments::new());
     match Parser::new().next(bytes.as_bytes(), &mut arguments, &Limits::default()) {
-        Next::Request { request, .. } => with(resolve(request, &Identity::new(&Users::default()))),
+        Next::Request { request, .. } => {
+            let databases = Databases { selected: 0, count: 16, is_cluster: false };
+            with(resolve(request, &Identity::new(&Users::default())).and_then(
+                |(command, action)| match action {
+                    Action::BetweenDatabases(between) => Ok((command, between.resolve(databases)?)),
+                    action => Ok((command, action)),
+                },
+            ))
+        }
         other => panic!("{line}: {other:?}"),
     }
 }
@@ -217,7 +225,6 @@ fn refusals_in_the_words_of_the_oracle() {
     refused("foo a 'b c'", "ERR unknown command 'foo', with args beginning with: 'a' 'b c' ");
     let later = "is not served yet: Pinion has strings, hashes and transactions, but no other types, scripts or pub/sub";
     refused("LPUSH k v", &format!("ERR 'lpush' {later}"));
-    refused("move k 1", "ERR MOVE is not allowed in cluster mode");
     refused("zAdd k 1 a", &format!("ERR 'zadd' {later}"));
     let (long, cut) = ("a".repeat(200), "a".repeat(128));
     refused(
@@ -234,7 +241,7 @@ fn refusals_in_the_words_of_the_oracle() {
     refused("client", "ERR wrong number of arguments for 'client' command");
     refused("Config foo", "ERR unknown subcommand 'foo'. Try CONFIG HELP.");
     refused("copy a b db", "ERR syntax error");
-    refused("copy a b db 1", "ERR DB index is out of range");
+    refused("copy a b db 16", "ERR DB index is out of range");
     refused("copy a b db x", "ERR value is not an integer or out of range");
     refused(
         "copy a b db 2147483648",
@@ -325,7 +332,9 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
             };
             assert_eq!(id.spec().name, words[0]);
             let kind = match action {
-                Action::Write(_) | Action::FlushAll => Kind::Write,
+                Action::Write(_) | Action::FlushAll | Action::FlushDb | Action::BetweenDatabases(_) => {
+                    Kind::Write
+                }
                 Action::Read(_)
                 | Action::Scan { .. }
                 | Action::DbSize

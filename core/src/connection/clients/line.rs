@@ -32,7 +32,8 @@ pub fn write_line(connection: &Connection, now: Mono, out: &mut Vec<u8>) {
     put(" flags=", flags(connection).as_bytes());
     let transaction = connection.transaction.as_deref();
     let queued = transaction.and_then(Transaction::queued).map_or(-1, |queued| queued as i64);
-    put(" db=0 sub=0 psub=0 ssub=0 multi=", digits.format(queued).as_bytes());
+    put(" db=", digits.format(client.database).as_bytes());
+    put(" sub=0 psub=0 ssub=0 multi=", digits.format(queued).as_bytes());
     put(" qbuf=", digits.format(held).as_bytes());
     put(" qbuf-free=", digits.format(connection.input.capacity() - held).as_bytes());
     put(" argv-mem=0 multi-mem=", digits.format(transaction.map_or(0, Transaction::held_bytes)).as_bytes());

@@ -15,7 +15,7 @@ const ARGUMENT_BYTES_MAX: usize = 4 << 10;
 /// No argument is begun in a line that has so many bytes.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// Appends the line of a command that `peer` has sent.
+/// Appends the line of a command that `peer` has sent in database 0.
 pub fn write_command(
     command: CommandId,
     request: &Request<'_>,
@@ -23,8 +23,21 @@ pub fn write_command(
     wall_ms: u64,
     out: &mut Vec<u8>,
 ) {
+    write_command_in(0, command, request, peer, wall_ms, out);
+}
+
+/// The same for any database.
+pub(crate) fn write_command_in(
+    database: u8,
+    command: CommandId,
+    request: &Request<'_>,
+    peer: &dyn Display,
+    wall_ms: u64,
+    out: &mut Vec<u8>,
+) {
     let begun = out.len();
-    write!(out, "+{}.{:03}000 [0 {peer}]", wall_ms / 1_000, wall_ms % 1_000).expect("memory takes it");
+    write!(out, "+{}.{:03}000 [{database} {peer}]", wall_ms / 1_000, wall_ms % 1_000)
+        .expect("memory takes it");
     for (index, argument) in request.args(0).enumerate() {
         out.extend_from_slice(b" \"");
         if out.len() - begun > LINE_BYTES_MAX {

@@ -96,6 +96,7 @@ const COUNTERS: &[Shown] = &[
         "Groups that refuse requests because they cannot apply an entry",
     ),
     (|of| of.groups_changing, Now, "groups_changing", "Groups with a membership change in progress"),
+    (|of| of.groups_compacting, Now, "groups_compacting", "Groups that prepare or run a full compaction"),
     (|of| of.groups_asleep, Now, "groups_asleep", "Quiescent groups"),
     (
         |of| of.entries_read_back,

@@ -116,6 +116,8 @@ fn cluster_answers_have_the_shape_of_those_of_the_oracle() {
             "READWRITE",
             "ASKING",
             "SELECT 1",
+            "MOVE a 1",
+            "COPY {a}1 {a}2 DB 1",
         ] {
             let (got, expected) = both(line);
             assert_eq!(sorted_keys(got), sorted_keys(expected), "{protocol}, {line}");

@@ -247,7 +247,7 @@ impl Generator {
             38 => vec![name("echo"), self.value()],
             39 => self.client(),
             40 => self.introspection(),
-            41 => vec![name("select"), self.of(&["0", "a", "99999999999", "1.5", ""])],
+            41 => vec![name("select"), self.database()],
             44..=46 => self.bits(),
             47 => self.bit_operation(),
             48..=50 => self.fields(),
@@ -345,12 +345,26 @@ impl Generator {
         request
     }
 
+    fn database(&mut self) -> Vec<u8> {
+        if self.one_in(4) {
+            self.of(&["16", "-1", "a", "99999999999", "1.5", ""])
+        } else {
+            self.of(&["0", "0", "1", "15"])
+        }
+    }
+
     fn transfer(&mut self) -> Request {
+        if self.one_in(4) {
+            return vec![b"move".to_vec(), self.key(), self.database()];
+        }
         let mut request =
             vec![self.of(&["rename", "renamenx", "copy", "COPY"]), self.near_key(), self.near_key()];
         if request[0].eq_ignore_ascii_case(b"copy") {
             for _ in 0..self.below(3) {
-                request.push(self.of(&["replace", "REPLACE", "foo"]));
+                request.push(self.of(&["replace", "REPLACE", "foo", "db", "DB"]));
+                if request.last().is_some_and(|option| option.len() == 2) {
+                    request.push(self.database());
+                }
             }
         }
         request

@@ -25,6 +25,10 @@ impl Server for Plain {
         0
     }
 
+    fn databases(&self) -> u16 {
+        16
+    }
+
     fn set(&self, _: &[(&str, &str)], _: Option<&[u8]>) -> Result<(), String> {
         Err("nothing changes here".to_owned())
     }
@@ -107,6 +111,10 @@ const ROW_ERRORS: &[&str] = &[
     "ERR value is not an integer or out of range",
     "ERR value is not a valid float",
     "ERR no such key",
+    // MOVE and COPY find these when they know the selected database.
+    "ERR DB index is out of range",
+    "ERR value is out of range, value must between",
+    "ERR source and destination objects are the same",
     "ERR hash value is not ",
     "ERR this command supports only strings",
     "ERR The specified keys must contain string values",

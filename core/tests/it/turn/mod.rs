@@ -2,6 +2,7 @@
 
 mod clients;
 mod cluster;
+mod databases;
 mod debug;
 mod fairness;
 mod latency;
@@ -16,6 +17,7 @@ mod pressure;
 mod random_key;
 mod scan;
 mod settings;
+mod space;
 mod spikes;
 mod stages;
 mod storage;

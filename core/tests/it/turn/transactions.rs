@@ -94,8 +94,7 @@ fn a_transaction_that_cannot_be_served_executes_nothing() {
             "DUMP a",
             "-ERR DUMP is not allowed in a transaction that writes: use WATCH and send it before MULTI",
         ),
-        ("SELECT 1", "-ERR DB index is out of range"),
-        ("COPY a {a}2 DB 1", "-ERR DB index is out of range"),
+        ("MOVE b 1", CROSS_SLOT),
         ("SET b 1", CROSS_SLOT),
         ("DBSIZE", "-ERR Command not allowed inside a transaction"),
         (

@@ -68,7 +68,10 @@ impl HashModel {
         let (mut packed, mut none) = (Vec::new(), Vec::new());
         let exec = Exec {
             watches: Sequence::pack([], &mut none),
-            steps: Sequence::pack(steps.iter().map(OperationBuf::as_operation), &mut packed),
+            steps: Sequence::pack(
+                steps.iter().map(|step| (crate::REDIS_KEYSPACE, step.as_operation())),
+                &mut packed,
+            ),
         };
         (exec.encode(), [encoded(&[Part::array(steps.len())]), replies.concat()].concat())
     }

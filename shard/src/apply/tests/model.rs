@@ -344,7 +344,7 @@ impl Model {
                 }
                 OwnedReply::Nested(told)
             }
-            Read::Lcs { .. } | Read::Copies | Read::Operation { .. } => {
+            Read::Lcs { .. } | Read::Copies | Read::Operation { .. } | Read::InDatabase { .. } => {
                 unreachable!("it has tests of its own")
             }
             Read::Scan { .. } | Read::DbSize { .. } | Read::InSlot { .. } => {

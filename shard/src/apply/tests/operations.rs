@@ -35,8 +35,14 @@ fn hset(key: &[u8], numbers: std::ops::Range<usize>) -> OperationBuf {
 fn exec(watches: &[Watched<'_>], steps: &[OperationBuf]) -> OperationBuf {
     let (mut first, mut second) = (Vec::new(), Vec::new());
     let watches = Sequence::pack(watches.iter().copied(), &mut first);
-    Exec { watches, steps: Sequence::pack(steps.iter().map(OperationBuf::as_operation), &mut second) }
-        .encode()
+    Exec {
+        watches,
+        steps: Sequence::pack(
+            steps.iter().map(|step| (crate::REDIS_KEYSPACE, step.as_operation())),
+            &mut second,
+        ),
+    }
+    .encode()
 }
 
 fn nested(parts: &[Part<'_>]) -> OwnedReply {
@@ -81,7 +87,7 @@ impl Replica {
         let [_, Part::Int(at), Part::Int(existed)] = parts(&reply).collect::<Vec<_>>()[..] else {
             panic!("WATCH replies with a timestamp and a flag")
         };
-        Watched { key, at: Timestamp(at as u64), existed: existed == 1 }
+        Watched { keyspace: crate::REDIS_KEYSPACE, key, at: Timestamp(at as u64), existed: existed == 1 }
     }
 }
 
@@ -303,9 +309,9 @@ fn reclaim_spares_a_live_generation() {
     replica.operate(100, 0, &hset(b"h", 0..500));
     let (digest, mut packed) = (replica.apply.digest(), Vec::new());
     let names = Sequence::pack([&b"name"[..]], &mut packed);
-    replica.operate(200, 0, &Reclaim { key: Key::new(b"h"), generation: 100, names }.encode());
+    replica.operate(200, 0, &Reclaim { key: Key::new(b"h"), generation: 100, bytes: 0, names }.encode());
     assert_eq!(replica.apply.digest(), digest);
-    replica.operate(300, 0, &Reclaim { key: Key::new(b"h"), generation: 99, names }.encode());
+    replica.operate(300, 0, &Reclaim { key: Key::new(b"h"), generation: 99, bytes: 0, names }.encode());
     assert_ne!(replica.apply.digest(), digest);
 }
 

@@ -194,11 +194,16 @@ impl Replica {
 
     /// What a read that waits for the disk answers.
     pub fn finish_read(&mut self, pending: PendingRead) -> OwnedReply {
-        let join = self.tasks.spawner().spawn_join(Class::Client, pending);
+        self.finish(pending).expect("the disk is sound")
+    }
+
+    /// Runs a task to its end.
+    pub fn finish<T: 'static>(&mut self, work: impl Future<Output = T> + 'static) -> T {
+        let join = self.tasks.spawner().spawn_join(Class::Client, work);
         loop {
             self.tasks.run_all();
             if let Some(answer) = join.take() {
-                return answer.expect("the disk is sound");
+                return answer;
             }
             drive(&mut self.sim, &self.disk);
         }

@@ -3,7 +3,9 @@
 //! | type | bytes, little endian |
 //! |---|---|
 //! | `bool` | 0 or 1 |
+//! | `u8` | 1 |
 //! | `u64`, `i64` | 8 |
+//! | [`Keyspace`] | its kind, then its id |
 //! | `&[u8]`, [`Key`], [`Command`], [`Read`] | `u32` length, then the bytes or the archive |
 //! | `Option<T>` | a `bool`, then the value if there is one |
 //! | `(A, B)` | one after the other |
@@ -12,7 +14,7 @@
 use std::fmt::Debug;
 use std::marker::PhantomData;
 
-use crate::{Command, Key, Malformed, Read};
+use crate::{Command, Key, Keyspace, Malformed, Read};
 
 /// One piece of an operation, for finding its keys and for display.
 #[derive(Clone, Copy, Debug)]
@@ -76,7 +78,27 @@ macro_rules! integers {
     )*};
 }
 
-integers!(u64, i64);
+integers!(u8, u64, i64);
+
+impl<'a> Argument<'a> for Keyspace {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.prefix());
+    }
+
+    fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
+        take_array(input).map(|[kind, id]| Self { kind, id })
+    }
+
+    fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        match self.flush_scope() {
+            Some(0) => {}
+            Some(database) => {
+                [Piece::Name("Database"), Piece::Number(database.into())].into_iter().for_each(each)
+            }
+            None => each(Piece::Name("AllDatabases")),
+        }
+    }
+}
 
 impl<'a> Argument<'a> for bool {
     fn put(&self, out: &mut Vec<u8>) {

@@ -3,7 +3,7 @@
 use super::{Argument, Decoded, Encode, Operation, Piece, Sequence};
 use crate::command::tx::{Done, Need, Tx};
 use crate::encoding::part::Part;
-use crate::{Key, Malformed, Timestamp, planted};
+use crate::{Key, Keyspace, Malformed, Timestamp, planted};
 
 /// EXEC. Replies with a null array if a watched key has changed. Otherwise it runs the steps in
 /// order and replies with an array of their replies. A step that fails does not stop the others.
@@ -11,13 +11,15 @@ use crate::{Key, Malformed, Timestamp, planted};
 pub struct Exec<'a> {
     /// The keys that must not have changed.
     pub watches: Sequence<'a, Watched<'a>>,
-    /// The queued commands.
-    pub steps: Sequence<'a, Operation<'a>>,
+    /// The queued commands, each with its keyspace.
+    pub steps: Sequence<'a, (Keyspace, Operation<'a>)>,
 }
 
 /// What a [`Watch`](super::keyspace::Watch) saw of one key.
 #[derive(Clone, Copy, Debug)]
 pub struct Watched<'a> {
+    /// The database of the key.
+    pub keyspace: Keyspace,
     /// The key.
     pub key: Key<'a>,
     /// The timestamp of the snapshot.
@@ -28,16 +30,16 @@ pub struct Watched<'a> {
 
 impl<'a> Argument<'a> for Watched<'a> {
     fn put(&self, out: &mut Vec<u8>) {
-        (self.key, (self.at.0, self.existed)).put(out);
+        ((self.keyspace, self.key), (self.at.0, self.existed)).put(out);
     }
 
     fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
-        let (key, (at, existed)) = Argument::take(input)?;
-        Ok(Self { key, at: Timestamp(at), existed })
+        let ((keyspace, key), (at, existed)) = Argument::take(input)?;
+        Ok(Self { keyspace, key, at: Timestamp(at), existed })
     }
 
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
-        (self.key, (self.at.0, self.existed)).visit(each);
+        ((self.keyspace, self.key), (self.at.0, self.existed)).visit(each);
     }
 }
 
@@ -67,9 +69,10 @@ impl<'a> Exec<'a> {
             }
         }
         tx.reply(Part::Array(self.steps.count()))?;
-        for operation in self.steps.iter() {
+        for (keyspace, operation) in self.steps.iter() {
             let Decoded::Step(step) = operation.decode() else { unreachable!("blocks do not nest") };
             tx.pace().await?;
+            tx.select(keyspace);
             let savepoint = tx.savepoint();
             let result = step.run(tx).await;
             tx.conclude(&savepoint, result)?;
@@ -83,6 +86,7 @@ impl Watched<'_> {
     /// dropped only at or below the safe point, and an absent key that was watched before the safe
     /// point always counts as changed.
     async fn has_changed(&self, tx: &mut Tx) -> Done<bool> {
+        tx.select(self.keyspace);
         let found = tx.find(self.key, Need::Head).await?;
         let was_written = found.written_at().is_some_and(|at| at > self.at);
         // Expiry and FLUSHALL remove a key without writing a version.

@@ -13,7 +13,7 @@ use crate::command::tx::{Done, Need, Tx};
 use crate::encoding::part::Part;
 use crate::encoding::row::Row;
 use crate::limits::BITOP_BYTES_MAX;
-use crate::{BitOp, Command, Key, List, Read, ReplyError, ValueType, planted};
+use crate::{BitOp, Command, Key, Keyspace, List, Read, ReplyError, ValueType, planted};
 
 operations! {
     family 1;
@@ -25,13 +25,17 @@ operations! {
     /// WATCH. Replies with an array: the timestamp of the snapshot, then 1 or 0 for each key,
     /// depending on whether it exists.
     read 3 Watch { keys: Sequence<'a, Key<'a>> } => watch;
+    /// MOVE, and COPY to another database. Replies 1, or 0 if the source is absent or the target stays.
+    write 4 Transfer { from: Key<'a>, to: Key<'a>, database: u8, replace: bool, remove: bool } => transfer;
+    /// Deletes those keys that have expired. A leader logs it for a database other than 0.
+    write 5 Reap { keys: Sequence<'a, Key<'a>> } => reap;
 }
 
 async fn write(tx: &mut Tx, Write { command }: Write<'_>) -> Done {
     match command {
         Command::Del { keys } => delete(tx, keys).await,
         Command::MSet { pairs, only_new } => set_many(tx, pairs, only_new).await,
-        Command::Transfer { keys, replace, remove } => transfer(tx, keys, replace, remove).await,
+        Command::Transfer { keys, replace, remove } => rename(tx, keys, replace, remove).await,
         Command::BitOp { op, keys } => bit_op(tx, op, keys).await,
         Command::FlushAll => {
             tx.flush_database();
@@ -51,15 +55,24 @@ async fn write_one(tx: &mut Tx, command: &Command<'_>) -> Done {
     match write {
         RowWrite::Nothing => Ok(()),
         RowWrite::Put => tx.put_cell(key, cell),
-        RowWrite::Delete => tx.delete(key),
+        RowWrite::Delete => {
+            tx.removed.bytes += row.map_or(0, |row| row.value.len());
+            tx.delete(key)
+        }
     }
 }
 
-/// Deletes the keys whose stored row satisfies `is_doomed`, and replies with their number.
-async fn delete_if(tx: &mut Tx, keys: List<'_>, is_doomed: impl Fn(Row<'_>) -> bool) -> Done {
+/// Deletes the keys whose stored row satisfies `is_doomed`, and returns their number.
+async fn delete_if<'k>(
+    tx: &mut Tx,
+    keys: impl Iterator<Item = Key<'k>>,
+    is_doomed: impl Fn(Row<'_>) -> bool,
+) -> Done<usize> {
     let mut doomed = BTreeSet::new();
-    tx.find_each(keys.keys(), Need::Head, |_, key, found| {
-        doomed.extend(found.stored()?.filter(|row| is_doomed(*row)).map(|_| key.bytes()));
+    tx.find_each(keys, Need::Head, |tx, key, found| {
+        if found.stored()?.is_some_and(&is_doomed) && doomed.insert(key.bytes()) {
+            tx.removed.bytes += found.cell_bytes();
+        }
         Ok(())
     })
     .await?;
@@ -67,18 +80,24 @@ async fn delete_if(tx: &mut Tx, keys: List<'_>, is_doomed: impl Fn(Row<'_>) -> b
         tx.pace().await?;
         tx.delete(Key::new(key))?;
     }
-    tx.reply(doomed.len())
+    Ok(doomed.len())
 }
 
 async fn delete(tx: &mut Tx, keys: List<'_>) -> Done {
     let time_ms = tx.context().env.time_ms;
-    delete_if(tx, keys, |row| !row.expired(time_ms)).await
+    let deleted = delete_if(tx, keys.keys(), |row| !row.expired(time_ms)).await?;
+    tx.reply(deleted)
+}
+
+async fn reap(tx: &mut Tx, Reap { keys }: Reap<'_>) -> Done {
+    reap_keys(tx, keys.iter()).await
 }
 
 /// Deletes the keys that have expired. A key that was written again since the leader saw it stays.
-pub(super) async fn reap(tx: &mut Tx, keys: List<'_>) -> Done {
+pub(super) async fn reap_keys<'k>(tx: &mut Tx, keys: impl Iterator<Item = Key<'k>>) -> Done {
     let time_ms = tx.context().env.time_ms;
-    delete_if(tx, keys, |row| row.expired(time_ms)).await
+    tx.removed.expired_keys = delete_if(tx, keys, |row| row.expired(time_ms)).await?;
+    tx.reply(Part::Ok)
 }
 
 async fn count_live<'k>(tx: &mut Tx, keys: impl Iterator<Item = Key<'k>>) -> Done<usize> {
@@ -109,18 +128,37 @@ async fn set_many(tx: &mut Tx, pairs: List<'_>, only_new: bool) -> Done {
     tx.reply(if only_new { Part::Int(1) } else { Part::Ok })
 }
 
-/// RENAME, RENAMENX and COPY.
-async fn transfer(tx: &mut Tx, keys: List<'_>, replace: bool, remove: bool) -> Done {
+/// RENAME, RENAMENX and COPY within a database.
+async fn rename(tx: &mut Tx, keys: List<'_>, replace: bool, remove: bool) -> Done {
     let mut keys = keys.keys();
     let [from, to] = [keys.next(), keys.next()].map(|key| key.expect("the archive has two keys"));
+    let database = tx.context().env.keyspace.id;
+    match copy_key(tx, Transfer { from, to, database, replace, remove }).await? {
+        None if remove => Err(ReplyError::NoSuchKey.into()),
+        _ if replace && remove => tx.reply(Part::Ok),
+        copied => tx.reply(copied == Some(true)),
+    }
+}
+
+async fn transfer(tx: &mut Tx, transfer: Transfer<'_>) -> Done {
+    let copied = copy_key(tx, transfer).await?;
+    tx.reply(copied == Some(true))
+}
+
+/// Returns whether the target was written, or `None` if the source does not exist.
+async fn copy_key(
+    tx: &mut Tx,
+    Transfer { from, to, database, replace, remove }: Transfer<'_>,
+) -> Done<Option<bool>> {
     let found = tx.find(from, Need::Value).await?;
-    let Some(mut row) = found.live()? else {
-        return if remove { Err(ReplyError::NoSuchKey.into()) } else { tx.reply(false) };
-    };
-    let moves = from != to && (replace || tx.find(to, Need::Head).await?.live()?.is_none());
-    if moves {
-        if let Some(generation) = row.generation {
-            let (source, target) = (tx.elements(from, generation), tx.new_elements(to));
+    let Some(mut row) = found.live()? else { return Ok(None) };
+    let elements = row.generation.map(|generation| tx.elements(from, generation));
+    let home = tx.select(Keyspace::of_database(database));
+    let is_same = from == to && home.id == database;
+    let copies = !is_same && (replace || tx.find(to, Need::Head).await?.live()?.is_none());
+    if copies {
+        if let Some(source) = elements {
+            let target = tx.new_elements(to);
             let mut scan = tx.scan(&source, b"")?;
             while let Some((name, cell)) = scan.next(tx).await? {
                 tx.put_element(&target, name, cell)?;
@@ -128,11 +166,13 @@ async fn transfer(tx: &mut Tx, keys: List<'_>, replace: bool, remove: bool) -> D
             row.generation = Some(target.generation());
         }
         tx.put(to, &row)?;
-        if remove {
-            tx.delete(from)?;
-        }
     }
-    tx.reply(if replace && remove { Part::Ok } else { moves.into() })
+    tx.select(home);
+    if copies && remove {
+        tx.removed.bytes += row.value.len();
+        tx.delete(from)?;
+    }
+    Ok(Some(copies))
 }
 
 async fn bit_op(tx: &mut Tx, op: BitOp, keys: List<'_>) -> Done {

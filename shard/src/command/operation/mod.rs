@@ -9,7 +9,7 @@
 //! | family | module | operations |
 //! |---|---|---|
 //! | 0 | [`exec`] | a MULTI block |
-//! | 1 | [`keyspace`] | the frozen [`Command`] and [`Read`] types, and WATCH |
+//! | 1 | [`keyspace`] | the frozen [`Command`] and [`Read`] types, WATCH, MOVE and expiry |
 //! | 2 | [`reclaim`] | garbage collection of element rows |
 //! | 3 | [`hash`] | hashes |
 
@@ -101,7 +101,7 @@ impl<'a> Operation<'a> {
     #[must_use]
     pub fn writes(&self) -> bool {
         match self.decode() {
-            Decoded::Exec(exec) => exec.steps.iter().any(|step| step.writes()),
+            Decoded::Exec(exec) => exec.steps.iter().any(|(_, step)| step.writes()),
             Decoded::Step(step) => step.writes(),
         }
     }
@@ -170,7 +170,7 @@ impl<'a> Program<'a> {
             }
             Self::Command(command) => Step::Keyspace(keyspace::Decoded::Write(keyspace::Write { command })),
             Self::Read(read) => Step::Keyspace(keyspace::Decoded::Query(keyspace::Query { read })),
-            Self::Reap(keys) => return keyspace::reap(tx, keys).await,
+            Self::Reap(keys) => return keyspace::reap_keys(tx, keys.keys()).await,
         };
         step.run(tx).await
     }

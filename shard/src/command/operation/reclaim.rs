@@ -11,14 +11,16 @@ operations! {
     family 2;
 
     /// Deletes the named element rows, unless the key still refers to their generation.
-    write 1 Reclaim { key: Key<'a>, generation: u64, names: Sequence<'a, &'a [u8]> } => reclaim;
+    /// `bytes` is the size of their values.
+    write 1 Reclaim { key: Key<'a>, generation: u64, bytes: u64, names: Sequence<'a, &'a [u8]> } => reclaim;
 }
 
-async fn reclaim(tx: &mut Tx, Reclaim { key, generation, names }: Reclaim<'_>) -> Done {
+async fn reclaim(tx: &mut Tx, Reclaim { key, generation, bytes, names }: Reclaim<'_>) -> Done {
     let generation = Timestamp(generation);
     let found = tx.find(key, Need::Head).await?;
     if found.stored()?.is_none_or(|row| row.generation != Some(generation)) {
         let elements = tx.elements(key, generation);
+        tx.removed.bytes = bytes as usize;
         for name in names.iter() {
             tx.pace().await?;
             tx.delete_element(&elements, name)?;

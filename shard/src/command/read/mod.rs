@@ -10,24 +10,22 @@ mod subsequence;
 
 use std::future::Future;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use pinion_lsm::{Get, Hint, Probe, Tree};
-use pinion_wal::task::Spawner;
+use pinion_lsm::{Get, Hint, Probe};
 
 pub use glob::glob_matches;
 use page::Page;
 pub(crate) use subsequence::longest_common_subsequence;
 
-use crate::apply::{Apply, FlushMarks, Lookups, Place, live};
+use crate::apply::{Apply, Place, live};
 use crate::command::execute::number::parse_int;
 use crate::command::execute::{Env, as_string, bits, fields};
 use crate::command::operation::{Program, hash};
 use crate::command::reply::OwnedReply;
 use crate::command::tx::{self, Interrupt, Tx};
 use crate::encoding::batch::EXEC_LEVEL;
-use crate::encoding::key::{REDIS_KEYSPACE, RowKind};
+use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, RowKind};
 use crate::encoding::part::{array_items, reply_of};
 use crate::encoding::row::{Row, RowError};
 use crate::limits::READ_TASK_BYTES_MAX;
@@ -37,15 +35,21 @@ use crate::{Key, ObjectField, Read, Replies, Reply, ReplyError, ReplyTo, Timesta
 /// none wants more, then answer all.
 pub struct Prepared<'a> {
     read: Read<'a>,
+    database: u8,
     place: Option<Place>,
     hint: Hint,
 }
 
 impl<'a> Prepared<'a> {
-    /// The read.
+    /// The read, without its database.
     #[must_use]
     pub const fn read(&self) -> &Read<'a> {
         &self.read
+    }
+
+    /// The read as it was given to [`Apply::prepare`].
+    pub(crate) fn whole<'b>(&'b self, buffer: &'b mut Vec<u8>) -> Read<'b> {
+        if self.database == 0 { self.read } else { self.read.in_database(self.database, buffer) }
     }
 }
 
@@ -89,18 +93,19 @@ impl PendingRead {
     }
 
     /// A read of one key, whose row the disk has.
-    fn one(snapshot: Snapshot, floor: Timestamp, read: &Read<'_>, probe: Probe) -> Self {
+    fn one(apply: &Apply, floor: Timestamp, time_ms: u64, read: &Read<'_>, probe: Probe) -> Self {
+        let (tree, lookups) = (apply.tree().clone(), apply.lookups().clone());
         let mut archive = Vec::new();
         read.archive(&mut archive);
         Self::new(async move {
             let read = Read::open(&archive).expect("it was just archived");
-            let found = snapshot.tree.read(probe).await?;
+            let found = tree.read(probe).await?;
             let row = match &found {
-                Some((at, cell)) => live(*at, cell.borrow(), floor, snapshot.time_ms)?,
+                Some((at, cell)) => live(*at, cell.borrow(), floor, time_ms)?,
                 None => None,
             };
-            snapshot.lookups.note(row.is_some());
-            Ok(tell_one(&read, row, snapshot.time_ms, |answer| OwnedReply::from(answer)))
+            lookups.note(row.is_some());
+            Ok(tell_one(&read, row, time_ms, |answer| OwnedReply::from(answer)))
         })
     }
 }
@@ -113,28 +118,18 @@ impl Future for PendingRead {
     }
 }
 
-/// What a read sees.
-#[derive(Clone)]
-struct Snapshot {
-    tree: Tree,
-    spawner: Spawner,
-    at: Timestamp,
-    time_ms: u64,
-    marks: FlushMarks,
-    lookups: Rc<Lookups>,
-}
-
 impl Apply {
     /// Encodes the key of a read and asks for the first memory it will look at.
     #[inline]
     pub fn prepare<'a>(&self, read: Read<'a>) -> Prepared<'a> {
+        let (database, read) = read.split_database();
         // EXPIRETIME needs the time shift, which only a transaction context has.
         let key = if matches!(read, Read::Ttl { absolute: true, .. }) { None } else { read.single_key() };
-        let place = key.map(|key| Place::new(REDIS_KEYSPACE, &key));
+        let place = key.map(|key| Place::new(Keyspace::of_database(database), &key));
         if let Some(place) = &place {
             self.tree().prefetch_slot(place.hash);
         }
-        Prepared { read, place, hint: Hint::default() }
+        Prepared { read, database, place, hint: Hint::default() }
     }
 
     /// Asks for the next memory that a read will look at; answers whether it will look at more.
@@ -162,7 +157,7 @@ impl Apply {
                 out.reply(to, Reply::Error(ReplyError::Moved { slot: key.slot().0 }));
                 return None;
             }
-            let floor = self.state().marks().floor(REDIS_KEYSPACE.id, key.slot(), at);
+            let floor = self.state().marks().floor(prepared.database, key.slot(), at);
             let mut failed = None;
             let got = self.tree().get(&place.row, place.hash, at, |version, cell| {
                 match live(version, cell, floor, time_ms) {
@@ -184,56 +179,49 @@ impl Apply {
                     return Some(PendingRead::failed(error));
                 }
                 (Get::OnDisk(probe), None) => {
-                    return Some(PendingRead::one(self.snapshot(at, time_ms), floor, &prepared.read, probe));
+                    return Some(PendingRead::one(self, floor, time_ms, &prepared.read, probe));
                 }
             }
         }
-        self.read_rows(&prepared.read, at, time_ms, to, out)
+        self.read_rows(prepared, at, time_ms, to, out)
     }
 
     /// Answers a read that looks at more than one row.
     #[inline(never)]
     fn read_rows(
         &self,
-        read: &Read<'_>,
+        prepared: &Prepared<'_>,
         at: Timestamp,
         time_ms: u64,
         to: ReplyTo,
         out: &mut impl Replies,
     ) -> Option<PendingRead> {
-        let snapshot = || self.snapshot(at, time_ms);
-        match *read {
+        let page = |cursor| Page::new(self.snapshot(at), prepared.database, cursor, time_ms);
+        match prepared.read {
             Read::Scan { cursor, count, pattern, kind } => {
-                let (page, pattern) = (Page::pin(snapshot(), cursor), pattern.to_vec());
+                let (page, pattern) = (page(cursor), pattern.to_vec());
                 Some(PendingRead::new(async move { page.scan(count, &pattern, kind).await }))
             }
-            Read::DbSize { cursor, count } => {
-                let page = Page::pin(snapshot(), cursor);
-                Some(PendingRead::new(async move { page.db_size(count).await }))
+            Read::DbSize { cursor, count } => Some(PendingRead::new(page(cursor).count(count))),
+            Read::InSlot { slot, cursor, count, keys: true } => {
+                Some(PendingRead::new(page(cursor).until_end_of(slot).scan(count, b"", TypeFilter::Any)))
             }
-            Read::InSlot { slot, cursor, count, keys } => {
-                let page = Page::pin_slot(snapshot(), cursor, slot);
-                Some(PendingRead::new(async move {
-                    if keys {
-                        page.scan(count, b"", TypeFilter::Any).await
-                    } else {
-                        page.db_size(count).await
-                    }
-                }))
+            Read::InSlot { slot, cursor, count, keys: false } => {
+                Some(PendingRead::new(page(cursor).until_end_of(slot).count(count)))
             }
             Read::Copies => {
                 // Rows know of no replica.
                 out.reply(to, Reply::Nil);
                 None
             }
-            _ => self.transact(read, at, time_ms, to, out),
+            _ => self.transact(prepared, at, time_ms, to, out),
         }
     }
 
     /// Runs a read in a transaction context: on the stack if it can, else as a task.
     fn transact(
         &self,
-        read: &Read<'_>,
+        Prepared { read, database, .. }: &Prepared<'_>,
         at: Timestamp,
         time_ms: u64,
         to: ReplyTo,
@@ -245,7 +233,8 @@ impl Apply {
             return None;
         }
         let time_shift_ms = self.state().time_shift_ms();
-        let env = Env { at, time_ms, time_shift_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL };
+        let env =
+            Env { at, time_ms, time_shift_ms, keyspace: Keyspace::of_database(*database), level: EXEC_LEVEL };
         self.lookups().transactions.update(|count| count + 1);
         let seed = at.0 ^ self.lookups().transactions.get().rotate_left(32);
         let context = || tx::Context { is_logged: false, seed, ..self.context(&env) };
@@ -263,11 +252,6 @@ impl Apply {
             }
         }
         None
-    }
-
-    fn snapshot(&self, at: Timestamp, time_ms: u64) -> Snapshot {
-        let (tree, spawner, lookups) = (self.tree().clone(), self.spawner().clone(), self.lookups().clone());
-        Snapshot { tree, spawner, at, time_ms, marks: self.state().marks().clone(), lookups }
     }
 }
 
@@ -376,6 +360,7 @@ fn answer_one<'r>(read: &Read<'_>, row: Option<Row<'r>>, time_ms: u64) -> Reply<
         | Read::DbSize { .. }
         | Read::InSlot { .. }
         | Read::Operation { .. }
+        | Read::InDatabase { .. }
         | Read::Copies => {
             panic!("{read:?} has not one key")
         }

@@ -1,42 +1,40 @@
-//! Pages of SCAN and DBSIZE: a cursor is the place of the first key that was not looked at.
+//! Pages of SCAN and DBSIZE. A cursor is the position of the first key that was not looked at.
 //!
-//! Keys that share a place (48 equal bits of hash in one slot) always stand on one page, so a place says exactly where the next
-//! page begins. A key that is there from the first page to the last is met exactly once.
+//! Keys that share a [cursor](ScanPosition::cursor) are always on one page, so a cursor says exactly
+//! where the next page begins. A key that exists from the first page to the last is met exactly once.
 
-use pinion_lsm::{Cursor, KeyRange};
+use std::ops::Range;
 
-use super::{ReadFailure, Snapshot, glob_matches};
-use crate::apply::live;
+use super::{ReadFailure, glob_matches};
+use crate::census::{Point, Snapshot};
 use crate::command::reply::OwnedReply;
-use crate::encoding::key::{REDIS_KEYSPACE, RowKind, ScanPosition, decode_row};
+use crate::encoding::key::{ScanPosition, decode_row};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_DEAD_ROWS};
-use crate::{Reply, TypeFilter, ValueType};
+use crate::{Reply, Row, Slot, TypeFilter, ValueType};
 
 /// Rows between two offers to let other tasks run.
 const ROWS_PER_PACE: u32 = 32;
+/// The most rows that one page of a count reads, whatever it is asked for.
+const COUNTED_ROWS_MAX: u32 = 1 << 15;
 
 /// A page whose rows are pinned.
 pub(super) struct Page {
     snapshot: Snapshot,
-    rows: Cursor,
+    range: Range<Point>,
+    time_ms: u64,
 }
 
 impl Page {
-    /// The page that begins at the place `cursor`.
-    pub(super) fn pin(snapshot: Snapshot, cursor: u64) -> Self {
-        Self::pin_until(snapshot, cursor, &[REDIS_KEYSPACE.kind, REDIS_KEYSPACE.id + 1])
+    /// The page that begins at the position `cursor`.
+    pub(super) fn new(snapshot: Snapshot, database: u8, cursor: u64, time_ms: u64) -> Self {
+        let range = Point::new(database, ScanPosition(cursor))..Point::range_of(database).end;
+        Self { snapshot, range, time_ms }
     }
 
-    /// The same, with rows of `slot` only.
-    pub(super) fn pin_slot(snapshot: Snapshot, cursor: u64, slot: u16) -> Self {
-        let to = ScanPosition((u64::from(slot) + 1) << 48).first_row(REDIS_KEYSPACE);
-        Self::pin_until(snapshot, cursor, &to)
-    }
-
-    fn pin_until(snapshot: Snapshot, cursor: u64, to: &[u8]) -> Self {
-        let from = ScanPosition(cursor).first_row(REDIS_KEYSPACE);
-        let rows = snapshot.tree.cursor(KeyRange { from: &from, to: Some(to) }, snapshot.at);
-        Self { snapshot, rows }
+    /// Limits the page to the rows up to the end of `slot`.
+    pub(super) fn until_end_of(mut self, slot: u16) -> Self {
+        self.range.end = Point::of_slot(self.range.end.previous().database(), Slot(slot.saturating_add(1)));
+        self
     }
 
     pub(super) async fn scan(
@@ -68,14 +66,13 @@ impl Page {
         Ok(OwnedReply::Page(next, keys))
     }
 
-    pub(super) async fn db_size(self, count: u32) -> Result<OwnedReply, ReadFailure> {
-        let mut keys = 0;
-        let visit = |_: &mut Vec<u8>, _| {
-            keys += 1;
-            0
-        };
-        let cursor = self.visit(count, ROWS_PER_PACE, visit).await?;
-        Ok(OwnedReply::Plain(Reply::Page { cursor, count: keys }))
+    /// Counts keys, reading about `rows` rows at most.
+    pub(super) async fn count(self, rows: u32) -> Result<OwnedReply, ReadFailure> {
+        let work_max = rows.clamp(1, COUNTED_ROWS_MAX) as usize;
+        let counted = self.snapshot.count(self.range.clone(), self.time_ms, work_max).await?;
+        let cursor = if counted.end < self.range.end { counted.end.position().0 } else { 0 };
+        let count = u32::try_from(counted.count.keys).expect("a page and its segments are bounded");
+        Ok(OwnedReply::Plain(Reply::Page { cursor, count }))
     }
 
     /// Visits `count` live keys, fewer when `visit` says that they have many bytes or when there are many more rows of keys that
@@ -86,20 +83,22 @@ impl Page {
         rows_per_pace: u32,
         mut visit: impl FnMut(&mut Vec<u8>, ValueType) -> usize,
     ) -> Result<u64, ReadFailure> {
-        let Self { snapshot, mut rows } = self;
+        let Self { snapshot, range, time_ms } = self;
+        if range.is_empty() {
+            return Ok(0);
+        }
+        let mut rows = snapshot.rows(&range);
         let (mut found, mut dead, mut bytes, mut last, mut raw) = (0, 0, 0, None, Vec::new());
         while let Some(row) = rows.next().await? {
             raw.clear();
-            let parts = decode_row(row.key, &mut raw).filter(|parts| parts.kind == RowKind::Metadata as u8);
-            let Some(parts) = parts else { continue };
+            let Some(point) = decode_row(row.key, &mut raw).and(Point::of_row(row.key)) else { continue };
             let full = found >= count.max(1) || dead >= count.max(PAGE_DEAD_ROWS) || bytes >= PAGE_BYTES_MAX;
-            if full && last != Some(parts.position) {
-                return Ok(parts.position.0);
+            if full && last != Some(point) {
+                return Ok(point.position().0);
             }
-            last = Some(parts.position);
-            let cell = pinion_lsm::Cell::Inline(row.value);
-            let floor = snapshot.marks.floor(parts.keyspace.id, parts.position.slot(), snapshot.at);
-            match live(row.at, cell, floor, snapshot.time_ms)? {
+            last = Some(point);
+            let stored = (!snapshot.is_flushed(point, row.at)).then(|| Row::decode(row.value)).transpose()?;
+            match stored.filter(|row| !row.expired(time_ms)) {
                 Some(value) => {
                     bytes += visit(&mut raw, value.kind);
                     found += 1;

@@ -38,7 +38,7 @@ use crate::command::operation::Program;
 use crate::encoding::part::Part;
 use crate::encoding::row::RowError;
 use crate::limits::{ExecLimits, TX_PACE_ROWS, TX_STACK_ROWS_MAX};
-use crate::{ReadFailure, Reply, ReplyError, Timestamp};
+use crate::{Keyspace, ReadFailure, Reply, ReplyError, Timestamp};
 
 /// What a transaction reads, and when it runs.
 #[derive(Clone)]
@@ -117,8 +117,18 @@ pub(crate) struct Outcome {
     pub writes: Overlay,
     /// One value, encoded as [parts](crate::part).
     pub reply: Vec<u8>,
+    pub removed: Removed,
     /// Released when the outcome is dropped.
     _reservation: Option<Reservation>,
+}
+
+/// What a program removed. These figures steer background work and statistics, never a result.
+#[derive(Default)]
+pub(crate) struct Removed {
+    /// Bytes of the values in rows that it deleted.
+    pub bytes: usize,
+    /// Keys that it deleted because they had expired.
+    pub expired_keys: usize,
 }
 
 /// Where rows come from.
@@ -158,6 +168,7 @@ pub(crate) struct Tx {
     draws: u64,
     /// Keys that reads missed and found.
     lookups: [u64; 2],
+    pub removed: Removed,
 }
 
 impl Tx {
@@ -176,6 +187,7 @@ impl Tx {
             rows: 0,
             draws: 0,
             lookups: [0; 2],
+            removed: Removed::default(),
         }
     }
 
@@ -200,10 +212,12 @@ impl Tx {
 
     /// Runs a program. A program that fails writes nothing and replies with its error.
     pub async fn run(mut self, program: Program<'_>) -> Result<Outcome, Interrupt> {
+        let keyspace = self.context.env.keyspace;
         let result = loop {
             match program.run(&mut self).await {
                 // A read starts again on the same view, without a reservation, once its turn has come.
                 Err(Stop::Interrupt(Interrupt::NoRoom)) if !self.context.is_logged => {
+                    self.select(keyspace);
                     self = Self { turn: self.turn, ..Self::new(self.context, self.source, None) };
                     if let Err(overloaded) = self.take_turn().await {
                         break Err(overloaded);
@@ -216,18 +230,24 @@ impl Tx {
             Ok(()) => {}
             Err(Stop::Interrupt(interrupt)) => return Err(interrupt),
             Err(Stop::Error(error) | Stop::Limit(error)) => {
-                (self.overlay, self.reply) = Default::default();
+                (self.overlay, self.reply, self.removed) = Default::default();
                 Part::Error(error).put(&mut self.reply);
             }
         }
         if !self.context.is_logged {
             self.context.lookups.add(self.lookups);
         }
-        Ok(Outcome { writes: self.overlay, reply: self.reply, _reservation: self.reservation })
+        let Self { overlay: writes, reply, removed, reservation, .. } = self;
+        Ok(Outcome { writes, reply, removed, _reservation: reservation })
     }
 
     pub const fn context(&self) -> &Context {
         &self.context
+    }
+
+    /// Makes the following keys those of another keyspace. Returns the one selected before.
+    pub const fn select(&mut self, keyspace: Keyspace) -> Keyspace {
+        std::mem::replace(&mut self.context.env.keyspace, keyspace)
     }
 
     pub const fn limits(&self) -> &ExecLimits {

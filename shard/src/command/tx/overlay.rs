@@ -1,7 +1,9 @@
 //! The writes of a transaction that have not reached the tree, in row order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+
+use crate::Keyspace;
 
 /// A row's new cell, or `None` for a deletion.
 type Write = Option<Vec<u8>>;
@@ -10,8 +12,8 @@ type Write = Option<Vec<u8>>;
 #[derive(Default)]
 pub(crate) struct Overlay {
     rows: BTreeMap<Vec<u8>, Write>,
-    /// Whether the transaction flushes the database before it writes `rows`.
-    flushes: bool,
+    /// The databases that the transaction flushes before it writes `rows`. `None` stands for all.
+    flushes: BTreeSet<Option<u8>>,
     /// The earlier content of each row that changed since the savepoint. `None` without a savepoint.
     undo: Option<Vec<(Vec<u8>, Option<Write>)>>,
 }
@@ -47,13 +49,17 @@ impl Overlay {
         }
     }
 
-    /// Discards all writes and records a flush of the database. This cannot be undone.
-    pub(super) fn flush(&mut self) {
-        *self = Self { flushes: true, ..Self::default() };
+    /// Records a flush of one database or of all, and discards the writes there. This cannot be undone.
+    pub(super) fn flush(&mut self, database: Option<u8>) {
+        self.undo = None;
+        Keyspace::flushed_prefixes(database).iter().for_each(|prefix| self.clear_prefix(prefix));
+        self.flushes.insert(database);
     }
 
-    pub(super) const fn flushes(&self) -> bool {
-        self.flushes
+    /// Whether the transaction flushes the database of a row.
+    pub(super) fn flushes(&self, row: &[u8]) -> bool {
+        !self.flushes.is_empty()
+            && [None, row.get(1).copied()].iter().any(|scope| self.flushes.contains(scope))
     }
 
     pub(super) fn savepoint(&mut self) {
@@ -70,9 +76,9 @@ impl Overlay {
         }
     }
 
-    /// Returns true once if the transaction flushes the database.
-    pub fn take_flush(&mut self) -> bool {
-        std::mem::take(&mut self.flushes)
+    /// Removes and returns the first flush.
+    pub fn pop_flush(&mut self) -> Option<Option<u8>> {
+        self.flushes.pop_first()
     }
 
     /// Removes and returns the first write.

@@ -60,6 +60,11 @@ impl Found {
         self.version.as_ref().map(|stored| stored.at)
     }
 
+    /// The length of the stored cell, however little of it was read.
+    pub fn cell_bytes(&self) -> usize {
+        self.version.as_ref().map_or(0, |stored| stored.bytes)
+    }
+
     /// The row, even if it has expired.
     pub fn stored(&self) -> Done<Option<Row<'_>>> {
         match &self.version {
@@ -100,7 +105,7 @@ impl Tx {
         if let Some(cell) = self.overlay.get(row) {
             return Ok(Ok(Some(own(self.context.env.at, cell.map_or(Cell::Tombstone, Cell::Inline)))));
         }
-        if self.overlay.flushes() {
+        if self.overlay.flushes(row) {
             return Ok(Ok(None));
         }
         let hash = Tree::hash(row);
@@ -209,8 +214,8 @@ impl Tx {
         self.write(self.metadata_row(&key).to_vec(), None)
     }
 
-    /// Deletes all keys of the database that the group owns. The command must not fail afterwards.
+    /// Deletes the group's keys in the selected keyspace. The command must not fail afterwards.
     pub fn flush_database(&mut self) {
-        self.overlay.flush();
+        self.overlay.flush(self.context.env.keyspace.flush_scope());
     }
 }

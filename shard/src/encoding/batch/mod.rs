@@ -11,7 +11,7 @@
 use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Encode, Operation};
 use crate::command::{Command, Control};
-use crate::encoding::key::{REDIS_KEYSPACE, SYSTEM_KEYSPACE};
+use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::{CoreId, Malformed, NodeId};
 
@@ -130,6 +130,8 @@ pub struct BatchBuilder {
     bytes: Vec<u8>,
     count: u32,
     holds_operations: bool,
+    /// `None`: database 0, or the system keyspace for controls.
+    keyspace: Option<Keyspace>,
 }
 
 impl Default for BatchBuilder {
@@ -144,7 +146,25 @@ impl BatchBuilder {
     pub fn reuse(mut bytes: Vec<u8>) -> Self {
         bytes.clear();
         bytes.resize(HEADER_BYTES, 0);
-        Self { bytes, count: 0, holds_operations: false }
+        Self { bytes, count: 0, holds_operations: false, keyspace: None }
+    }
+
+    /// Chooses the keyspace of an empty batch.
+    ///
+    /// A version without databases ignores the keyspace. It must not execute the commands of
+    /// another database than 0, so these are wrapped as operations, which it cannot decode.
+    #[must_use]
+    pub fn in_keyspace(mut self, keyspace: Keyspace) -> Self {
+        assert!(self.is_empty(), "a batch has one keyspace");
+        (self.keyspace, self.holds_operations) = (Some(keyspace), keyspace.id != 0);
+        self
+    }
+
+    /// The keyspace of its commands.
+    #[must_use]
+    #[inline]
+    pub fn keyspace(&self) -> Keyspace {
+        self.keyspace.unwrap_or(REDIS_KEYSPACE)
     }
 
     /// Commands so far.
@@ -235,7 +255,7 @@ impl BatchBuilder {
             flags: 0,
             key_id: 0,
             keyspace: match kind {
-                Kind::Commands | Kind::Operations | Kind::Maintenance => REDIS_KEYSPACE,
+                Kind::Commands | Kind::Operations | Kind::Maintenance => self.keyspace(),
                 Kind::Control => SYSTEM_KEYSPACE,
             },
             count: self.count,

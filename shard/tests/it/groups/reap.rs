@@ -91,7 +91,7 @@ fn expired_keys_are_reaped() {
     assert_eq!(ask(&mut node, "b"), nil());
 }
 
-/// O4: however much is written, no row is read for a sweep while none can have expired. Then one is enough.
+/// O4: however much is written, no row is read for a sweep while none can have expired.
 #[test]
 fn rows_are_swept_only_when_one_may_have_expired() {
     let mut node = mortals(2_000, Expire::In(1_000_000));
@@ -111,7 +111,7 @@ fn rows_are_swept_only_when_one_may_have_expired() {
         node.submit(GROUP, builder.finish(Kind::Commands, Origin { node: NodeId(1), core: CoreId(0), slot }));
         assert!(node.run_idle());
         node.pass_to(node.now().wall_ms + 8_000);
-        (blocks() > before + 2, node.cores()[0].expired_keys())
+        (blocks() > before, node.cores()[0].expired_keys())
     };
     assert_eq!(is_swept_after(4, Expire::Keep), (false, 0));
     assert_eq!(is_swept_after(5, Expire::In(500_000)), (false, 0));

@@ -9,6 +9,18 @@ use crate::resp::{Request, parse_i64};
 
 pub(in crate::command::family) const PINION: &[Spec] = &[
     Spec {
+        name: "pinion|compact",
+        arity: 2,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "0.1.0",
+        summary: "Rewrite all tables of this node without deleted rows, in the background",
+        complexity: "O(1)",
+        parse: |_| Ok(Action::Report(Report::Compact)),
+        ..EMPTY
+    },
+    Spec {
         name: "pinion|flush",
         arity: 2,
         flags: "admin loading stale",

@@ -36,6 +36,7 @@ impl Generator {
             commands.push(match self.rng.u8(0..40) {
                 0 => self.of_lines(&["nosuch", "get", "hset {a}1 f", "discard x"]),
                 1 | 2 => self.of_lines(&["multi", "watch {a}1", "unwatch", "ping", "echo x", "select 0"]),
+                3 | 4 => [words("select"), vec![self.database()]].concat(),
                 _ => self.in_one_slot(),
             });
         }

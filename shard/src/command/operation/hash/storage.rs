@@ -146,6 +146,7 @@ impl<'k> Hash<'k> {
                 let Some(old) = large.get(tx, &name).await? else { return Ok(()) };
                 large.len -= 1;
                 large.bytes -= (field.len() + old.len()) as u64;
+                tx.removed.bytes += old.len();
                 tx.delete_element(&large.elements, &name)
             }
         }

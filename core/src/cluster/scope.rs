@@ -1,0 +1,17 @@
+//! The groups that a keyspace command covers, such as DBSIZE, SCAN or FLUSHALL.
+
+use super::Cluster;
+
+impl Cluster {
+    /// The places in [`Routes::groups`](super::route::Routes::groups) of the groups that a client of
+    /// `port` means. A cluster client sends such a command to every primary and combines the replies,
+    /// so each address covers only its own slots. Any other client means all groups.
+    pub(crate) fn scope(&self, port: Option<u16>) -> impl Iterator<Item = usize> + '_ {
+        let is_tls = self.topology_over_tls.as_ref().is_some_and(|(tls_port, _)| port == Some(*tls_port));
+        // The cores of a lone node may have ports of their own. Its common port then stands for all of them.
+        let is_core_port = |ports: &[u16]| port.is_some_and(|port| ports.contains(&port));
+        let is_whole = self.peering.is_none()
+            && !self.advertising.as_ref().is_some_and(|advertising| is_core_port(&advertising.core_ports));
+        (0..self.routes.groups().len()).filter(move |&place| is_whole || self.serves(place, is_tls))
+    }
+}

@@ -1,0 +1,114 @@
+//! Commands that name a database: MOVE, and COPY with the option DB.
+
+use pinion_shard::Key;
+use pinion_shard::operation::keyspace::Transfer;
+
+use super::generic::{SAME_OBJECT, two_keys};
+use crate::command::action::{Action, KeyedKind};
+use crate::command::error::CommandError;
+use crate::command::parse::{Parsed, integer, is, key};
+use crate::command::table::{EMPTY, Keys, Spec};
+use crate::resp::Request;
+
+pub(super) const ROWS: &[Spec] = &[Spec {
+    name: "move",
+    arity: 3,
+    flags: "write fast",
+    categories: "@keyspace @write @fast",
+    keys: Keys::only("RW access update"),
+    group: "generic",
+    since: "1.0.0",
+    summary: "Moves a key to another database, unless it exists there",
+    complexity: "Two lookups, and one write for each field of a large hash",
+    parse: |request| {
+        key(&request).map(|_| Action::BetweenDatabases(BetweenDatabases { request, moves: true }))
+    },
+    ..EMPTY
+}];
+
+/// What a command needs to know about databases.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Databases {
+    /// The one that the connection has selected.
+    pub selected: u8,
+    /// How many the server has.
+    pub count: u16,
+    /// In cluster mode, clients may use only database 0.
+    pub is_cluster: bool,
+}
+
+impl Databases {
+    /// The database with the number `argument`. In cluster mode, any other than 0 fails with `in_cluster`.
+    pub fn find(self, argument: &[u8], in_cluster: &'static str) -> Result<u8, CommandError<'static>> {
+        let number = i32::try_from(integer(argument)?).map_err(|_| {
+            CommandError::Text("ERR value is out of range, value must between -2147483648 and 2147483647")
+        })?;
+        if self.is_cluster && number != 0 {
+            return Err(CommandError::Text(in_cluster));
+        }
+        u8::try_from(number)
+            .ok()
+            .filter(|&number| u16::from(number) < self.count)
+            .ok_or(CommandError::Text(OUT_OF_RANGE))
+    }
+}
+
+const OUT_OF_RANGE: &str = "ERR DB index is out of range";
+
+/// A command whose meaning depends on the selected database.
+#[derive(Clone, Copy, Debug)]
+pub struct BetweenDatabases<'a> {
+    request: Request<'a>,
+    /// Whether it is MOVE.
+    moves: bool,
+}
+
+impl<'a> BetweenDatabases<'a> {
+    /// COPY with the option DB.
+    pub(super) const fn copy(request: Request<'a>) -> Self {
+        Self { request, moves: false }
+    }
+
+    /// The source and the target.
+    pub(crate) fn keys(&self) -> [Key<'a>; 2] {
+        [1, if self.moves { 1 } else { 2 }].map(|index| Key::new(self.request.arg(index)))
+    }
+
+    /// Parses the remaining arguments, and returns the action that they stand for.
+    pub(crate) fn resolve(&self, databases: Databases) -> Parsed<'a> {
+        let (database, replace) =
+            if self.moves { (self.move_target(databases)?, false) } else { self.copy_options(databases)? };
+        let [from, to] = self.keys();
+        match database == databases.selected {
+            true if from == to => Err(SAME_OBJECT),
+            true => two_keys(KeyedKind::Copy { replace }, self.request),
+            false => Ok(Action::operation(&Transfer { from, to, database, replace, remove: self.moves })),
+        }
+    }
+
+    fn move_target(&self, databases: Databases) -> Result<u8, CommandError<'static>> {
+        if databases.is_cluster {
+            return Err(CommandError::Text("ERR MOVE is not allowed in cluster mode"));
+        }
+        databases.find(self.request.arg(2), OUT_OF_RANGE)
+    }
+
+    /// The target database, and whether REPLACE is given.
+    fn copy_options(&self, databases: Databases) -> Result<(u8, bool), CommandError<'static>> {
+        let (mut database, mut replace) = (databases.selected, false);
+        let mut options = self.request.args(3);
+        while let Some(option) = options.next() {
+            if is(option, "replace") {
+                replace = true;
+            } else if is(option, "db")
+                && let Some(number) = options.next()
+            {
+                database = databases
+                    .find(number, "ERR Copying to another database is not allowed in cluster mode")?;
+            } else {
+                return Err(CommandError::Syntax);
+            }
+        }
+        Ok((database, replace))
+    }
+}

@@ -1,0 +1,92 @@
+//! Keyspace commands, databases and expiry on three nodes.
+
+use pinion_core::cluster::Advertising;
+
+use super::*;
+
+/// The whole reply to one command.
+fn whole(cluster: &mut Cluster, client: ClusterClient, line: &str) -> String {
+    cluster.send(client, &[words(line), words("PING")].concat());
+    let mut text = Vec::new();
+    assert!(cluster.run_until(MILLIS, |cluster| {
+        text.extend(cluster.take_received(client).expect("its node runs"));
+        text.ends_with(b"+PONG\r\n")
+    }));
+    String::from_utf8(text).expect("it is text").replace("+PONG\r\n", "")
+}
+
+#[test]
+fn in_cluster_mode_each_node_covers_only_its_own_slots() {
+    let options = NodeOptions { cluster: Some(Advertising::default()), ..NodeOptions::small(1, 6, seed(61)) };
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(3 * MILLIS, |_| false);
+    let (clients, mut owned) = ([0, 1, 2].map(|node| cluster.connect(node, 0)), [const { Vec::new() }; 3]);
+    for key in (0..60).map(|key| format!("key:{key}")) {
+        let accepts =
+            |node: &usize| whole(&mut cluster, clients[*node], &format!("SET {key} v")) == "+OK\r\n";
+        owned[(0..3).find(accepts).expect("one node leads the slot")].push(key);
+    }
+    for (client, owned) in clients.into_iter().zip(&mut owned) {
+        owned.sort();
+        assert!(!owned.is_empty());
+        assert_eq!(whole(&mut cluster, client, "DBSIZE"), format!(":{}\r\n", owned.len()));
+        assert!(whole(&mut cluster, client, "INFO keyspace").contains(&format!("db0:keys={},", owned.len())));
+        for line in ["KEYS *", "SCAN 0 COUNT 100"] {
+            let reply = whole(&mut cluster, client, line);
+            let mut keys: Vec<&str> = reply.lines().filter(|line| line.starts_with("key:")).collect();
+            keys.sort_unstable();
+            assert_eq!(keys, *owned, "{line}");
+        }
+        let random = whole(&mut cluster, client, "RANDOMKEY");
+        assert!(owned.iter().any(|key| random.lines().nth(1) == Some(key)), "{random}");
+    }
+    assert_eq!(whole(&mut cluster, clients[0], "FLUSHALL"), "+OK\r\n");
+    let sizes = clients.map(|client| whole(&mut cluster, client, "DBSIZE"));
+    assert_eq!(sizes, [0, owned[1].len(), owned[2].len()].map(|keys| format!(":{keys}\r\n")));
+    assert_eq!(whole(&mut cluster, clients[0], "SELECT 1"), "-ERR SELECT is not allowed in cluster mode\r\n");
+}
+
+#[test]
+fn every_node_serves_and_counts_every_database() {
+    let mut cluster = start(62, 2, 4);
+    let clients = [0, 1, 2].map(|node| cluster.connect(node, 0));
+    for key in 0..30 {
+        assert_eq!(settled(&mut cluster, clients[key % 3], &format!("SET key:{key} {key}")), "+OK\r\n");
+        assert_eq!(
+            settled(&mut cluster, clients[key % 3], &format!("MOVE key:{key} {}", 1 + key % 2)),
+            ":1\r\n"
+        );
+    }
+    cluster.run_until(500, |_| false);
+    for client in clients {
+        let info = whole(&mut cluster, client, "INFO keyspace");
+        assert!(info.contains("Keyspace\r\ndb1:keys=15,expires=0,avg_ttl=0\r\ndb2:keys=15,"), "{info}");
+        let replies =
+            ["SELECT 2", "GET key:7", "GET key:8", "DBSIZE"].map(|line| settled(&mut cluster, client, line));
+        assert_eq!(replies.concat(), "+OK\r\n$1\r\n7\r\n$-1\r\n:15\r\n");
+    }
+    // INFO needs no majority.
+    (1..3).for_each(|node| cluster.crash(node, Pattern::Nothing));
+    cluster.run_until(MILLIS, |_| false);
+    let asked = cluster.now();
+    assert!(whole(&mut cluster, clients[0], "INFO").contains("db2:keys=15,"));
+    assert!(cluster.now().nanos_since(asked) < 100_000_000);
+}
+
+#[test]
+fn an_idle_cluster_deletes_expired_keys_on_every_replica() {
+    let mut cluster = start(63, 2, 6);
+    cluster.run_until(3 * MILLIS, |_| false);
+    let client = cluster.connect(0, 0);
+    for key in 0..60 {
+        assert_eq!(settled(&mut cluster, client, &format!("SELECT {}", key % 2)), "+OK\r\n");
+        assert_eq!(settled(&mut cluster, client, &format!("SET key:{key} v EX 20")), "+OK\r\n");
+    }
+    cluster.run_until(MILLIS, |_| false);
+    assert!(whole(&mut cluster, client, "INFO keyspace").contains("db1:keys=30,expires=30,avg_ttl=9"));
+    cluster.run_until(15_000, |_| false);
+    for node in 0..3 {
+        let cores = cluster.node(node).expect("it runs").machines();
+        assert_eq!(cores.map(|core| core.owner().expired_keys()).sum::<u64>(), 60, "node {node}");
+    }
+}
