@@ -72,7 +72,14 @@ impl DirectDisk {
             DiskOp::Open { file, path, access } => return self.open(file, &path, access),
             DiskOp::Close { file } => drop(self.files.remove(&file)),
             DiskOp::Preallocate { file, bytes } => {
-                os(fs::fallocate(self.fd(file)?, FallocateFlags::empty(), 0, bytes))?;
+                let fd = self.fd(file)?;
+                match fs::fallocate(fd, FallocateFlags::empty(), 0, bytes) {
+                    // The file system lacks `fallocate`. The log then writes zeros, which allocate the blocks.
+                    Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
+                        os(fs::ftruncate(fd, bytes.max(os(fs::fstat(fd))?.st_size.cast_unsigned())))?;
+                    }
+                    other => os(other)?,
+                }
             }
             DiskOp::Read { file, offset, buf, len } => return read(self.fd(file)?, offset, buf, len),
             DiskOp::Write { file, offset, buf, len, durable } => {
@@ -90,7 +97,12 @@ impl DirectDisk {
             DiskOp::SyncDir { dir } => os(fs::fsync(self.open_dir(&dir)?))?,
             DiskOp::FreeSpace => {
                 let stat = os(fs::fstatvfs(&self.root))?;
-                return Ok(Done::Free(stat.f_bavail * stat.f_frsize));
+                // A file system without a size limit, such as ramfs, reports no blocks at all.
+                return Ok(Done::Free(if stat.f_blocks == 0 {
+                    u64::MAX / 2
+                } else {
+                    stat.f_bavail * stat.f_frsize
+                }));
             }
         }
         Ok(Done::Nothing)

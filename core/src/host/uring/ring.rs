@@ -13,6 +13,7 @@ use io_uring::types::BufRingEntry;
 use io_uring::{IoUring, cqueue, opcode, squeue};
 
 use pinion_wal::disk::{AlignedBuf, Fixed};
+use pinion_wal::mapping::page_bytes;
 
 use super::{RingError, Token, TokenKind};
 use crate::host::Slab;
@@ -154,11 +155,20 @@ impl Ring {
     pub fn provide(&mut self, slab: &mut Slab) -> io::Result<()> {
         assert!(self.buffers.is_none(), "one slab per ring");
         let entries = u16::try_from(slab.buffers()).expect("a slab counts its buffers in 16 bits");
-        let mut ring = BufferRing::new(entries);
+        let mut ring = BufferRing::new(entries, page_bytes());
         let address = ring.entries.as_ptr() as u64;
         // SAFETY: the ring's memory is page-aligned, has `entries` entries, and lives as long as `self.uring` (it is
         // leaked when dropped with the ring alive in the kernel, see `Drop`).
-        unsafe { self.uring.submitter().register_buf_ring_with_flags(address, entries, RECEIVE_GROUP, 0)? };
+        let registered = unsafe {
+            self.uring.submitter().register_buf_ring_with_flags(address, entries, RECEIVE_GROUP, 0)
+        };
+        // A kernel that has set this ring up knows buffer rings, so EINVAL does not mean that it is too old.
+        registered.map_err(|error| match error.raw_os_error() {
+            Some(libc::EINVAL) => {
+                io::Error::other(format!("the kernel refused the receive buffers: {error}"))
+            }
+            _ => error,
+        })?;
         for buffer in 0..entries {
             ring.add(slab, buffer);
         }
@@ -340,18 +350,21 @@ fn is_transient(error: &io::Error) -> bool {
 /// The ring of buffers lent to the kernel.
 struct BufferRing {
     entries: NonNull<BufRingEntry>,
+    layout: Layout,
     count: u16,
     tail: u16,
 }
 
 impl BufferRing {
-    fn new(count: u16) -> Self {
+    /// The kernel requires the ring to start at a page boundary, and pins whole pages.
+    fn new(count: u16, page_bytes: usize) -> Self {
         assert!(count.is_power_of_two(), "{count} receive buffers: their ring counts in a power of two");
-        let layout = Self::layout(count);
+        let layout = Layout::from_size_align(usize::from(count) * size_of::<BufRingEntry>(), page_bytes);
+        let layout = layout.expect("a page size is a power of two").pad_to_align();
         // SAFETY: the size is above zero.
         let raw = unsafe { alloc_zeroed(layout) };
         let Some(entries) = NonNull::new(raw.cast()) else { handle_alloc_error(layout) };
-        Self { entries, count, tail: 0 }
+        Self { entries, layout, count, tail: 0 }
     }
 
     fn add(&mut self, slab: &mut Slab, buffer: u16) {
@@ -372,10 +385,6 @@ impl BufferRing {
         let tail = unsafe { &*BufRingEntry::tail(self.entries.as_ptr()).cast::<AtomicU16>() };
         tail.store(self.tail, Ordering::Release);
     }
-
-    fn layout(count: u16) -> Layout {
-        Layout::from_size_align(usize::from(count) * size_of::<BufRingEntry>(), 4096).expect("a small layout")
-    }
 }
 
 impl Drop for Ring {
@@ -384,7 +393,7 @@ impl Drop for Ring {
             && self.uring.submitter().unregister_buf_ring(RECEIVE_GROUP).is_ok()
         {
             // SAFETY: allocated with the same layout; the kernel has just given it up.
-            unsafe { dealloc(buffers.entries.as_ptr().cast(), BufferRing::layout(buffers.count)) };
+            unsafe { dealloc(buffers.entries.as_ptr().cast(), buffers.layout) };
         }
     }
 }
@@ -395,6 +404,16 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     use super::*;
+
+    #[test]
+    fn the_buffer_ring_is_aligned_to_the_page_size() {
+        for page_bytes in [4 << 10, 16 << 10, 64 << 10] {
+            let ring = BufferRing::new(64, page_bytes);
+            assert_eq!((ring.entries.addr().get() % page_bytes, ring.layout.size()), (0, page_bytes));
+            // SAFETY: allocated with this layout, and never given to the kernel.
+            unsafe { dealloc(ring.entries.as_ptr().cast(), ring.layout) };
+        }
+    }
 
     #[test]
     fn a_submission_completes_with_its_token() {
