@@ -37,9 +37,21 @@ pub fn parse(path: &Path, text: &str) -> Result<Vec<(&'static Setting, String)>,
 fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> ConfigError {
     let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or(text);
     let line = text.lines().nth(before.matches('\n').count()).unwrap_or_default();
-    let note = redis::note_on_syntax(line);
+    let note = note_on_characters(line).or_else(|| redis::note_on_syntax(line));
     let reason = at_line(text, error.span(), note.as_deref().unwrap_or(error.message()));
     ConfigError::Syntax { path: path.to_owned(), reason }
+}
+
+/// Names the characters that come with text pasted from a web page or a word processor.
+fn note_on_characters(line: &str) -> Option<String> {
+    line.chars().find_map(|c| {
+        let kind = match c {
+            '\u{a0}' | '\u{2000}'..='\u{200f}' | '\u{202f}' | '\u{3000}' | '\u{feff}' => "a special space",
+            '\u{2018}'..='\u{201f}' => "a typographic quote",
+            _ => return None,
+        };
+        Some(format!("the line contains {kind} (U+{:04X}): retype it", u32::from(c)))
+    })
 }
 
 /// What is wrong with a file and where. The line itself is not shown: it may hold a password.

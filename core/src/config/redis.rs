@@ -58,7 +58,7 @@ const ADVICE: &[(&str, &str)] = &[
         "remove it. Pinion always offers TLS 1.2 and 1.3 with a fixed set of cipher suites",
     ),
     (
-        "cluster-*",
+        "cluster-announce-bus-port cluster-*",
         "remove it. Use cluster-enabled for Redis Cluster clients, and nodes and node to form a cluster",
     ),
     ("user acl-pubsub-default", "put the users in a file, and name it with aclfile"),
@@ -82,9 +82,10 @@ const ADVICE: &[(&str, &str)] = &[
 
 /// What to do about `name`, if it is a directive of Redis and not a setting.
 pub fn advice(name: &str) -> Option<&'static str> {
+    let name = &name.replace('_', "-");
     let matches = |pattern: &str| match pattern.strip_suffix('*') {
         Some(prefix) => name.starts_with(prefix) && !file::is_misspelled(name),
-        None => name == pattern,
+        None => *name == pattern,
     };
     let found = ADVICE.iter().find(|(patterns, _)| patterns.split(' ').any(&matches));
     found.filter(|_| Setting::named(name).is_none()).map(|(_, advice)| *advice)
@@ -205,6 +206,7 @@ mod tests {
             ("masterauth", "s3cret", "nodes and node"),
             ("cluster-config-file", "nodes.conf", "cluster-enabled"),
             ("io-threads", "4", "use cores"),
+            ("server_cpulist", "0-3", "use cores"),
             ("hash-max-listpack-entries", "128", "remove it"),
         ] {
             for error in [

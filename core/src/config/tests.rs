@@ -76,6 +76,8 @@ fn errors_say_which_setting_from_where_and_what_was_expected() {
         (error(&[FILE], &[], "data_dri = 1"), ["f.toml", "data_dri", "did you mean data_dir"]),
         (error(&[FILE], &[], "data_dir = 'a'\ndata-dir = 'b'"), ["f.toml", "data-dir", "twice"]),
         (error(&[FILE], &[], "[server]\nport = 1"), ["server in f.toml", "a section", "without [section]"]),
+        (error(&[FILE], &[], "port\u{a0}= 1"), ["line 1", "special space", "U+00A0"]),
+        (error(&[FILE], &[], "\nbind = \u{201c}::1\u{201d}"), ["line 2", "typographic quote", "U+201C"]),
         (error(&[("data-dir", "")], &[], ""), ["--data-dir", "\"\"", "a path"]),
         (error(&[FILE], &[], "port = = 1"), ["f.toml", "not TOML", "line 1, column 8"]),
         (error(&[("config", "absent")], &[], ""), ["absent", "cannot read", "not found"]),

@@ -18,7 +18,7 @@ pub fn describe(error: &Error) -> String {
              with P-256 or P-384, or Ed25519"
         }
         Error::NoCertificatesPresented => {
-            "the peer sent no certificate: give the client one (--cert, --key), or set tls-auth-clients no"
+            "the peer sent no certificates: give the client one (--cert, --key), or set tls-auth-clients no"
         }
         Error::InvalidMessage(_) => "the peer does not use TLS: enable TLS on both sides, and check the port",
         Error::PeerIncompatible(
@@ -106,9 +106,13 @@ fn describe_defect(error: &CertificateError) -> String {
         (E::UnhandledCriticalExtension, _) | (_, Some(W::UnsupportedCriticalExtension)) => {
             "the certificate has an unsupported critical extension: reissue it without that extension"
         }
-        (E::UnknownIssuer | E::BadSignature, _) => {
-            "the certificate is not signed by a trusted CA: add its CA to the CA file, and append any \
-             intermediate certificates to the certificate file"
+        (E::UnknownIssuer, _) => {
+            "the certificate is not signed by a trusted CA (UnknownIssuer): add its CA to the CA file, and \
+             append any intermediate certificates to the certificate file"
+        }
+        (E::BadSignature, _) => {
+            "a signature is wrong (BadSignature): check that the peer's key matches its certificate, and \
+             that the CA file does not hold another CA of the same name"
         }
         (
             E::UnsupportedSignatureAlgorithmContext { .. }
