@@ -8,8 +8,10 @@
 //! | `peering` | one core's links and its view of the group leaders |
 //! | `membership` | adds and removes nodes |
 //! | `scope` | the groups that a keyspace command covers |
+//! | `health` | which nodes and slots have failed, for cluster clients |
 //! | `topology` | the slot map that cluster clients receive |
 
+mod health;
 mod membership;
 pub mod owner;
 pub(crate) mod peering;
@@ -18,11 +20,10 @@ pub mod route;
 mod scope;
 mod topology;
 
-use std::net::SocketAddr;
-
 use pinion_shard::{CoreId, NodeId, Slot};
 use pinion_wal::Mono;
 
+use health::{Condition, Health, View};
 use peering::Peering;
 use peers::Neighbours;
 use route::Routes;
@@ -39,6 +40,8 @@ pub(crate) struct Cluster {
     port: u16,
     /// `None` unless cluster mode is on.
     advertising: Option<Advertising>,
+    /// Followed only on a member of a cluster in cluster mode.
+    health: Box<Health>,
     /// The slot map for clients, in cluster mode.
     topology: Option<Topology>,
     /// The TLS port and the slot map for its clients, if there is a plain port too.
@@ -59,7 +62,16 @@ impl Cluster {
             .and_then(Advertising::over_tls)
             .map(|(advertising, port)| (port, Topology::new(&advertising, node, core, port, &routes)));
         let peering = neighbours.map(|neighbours| Box::new(Peering::new(neighbours, core)));
-        Self { routes, peering, node, port, advertising: advertising.cloned(), topology, topology_over_tls }
+        Self {
+            routes,
+            peering,
+            node,
+            port,
+            advertising: advertising.cloned(),
+            health: Box::default(),
+            topology,
+            topology_over_tls,
+        }
     }
 
     /// Whether cluster mode is on.
@@ -78,12 +90,23 @@ impl Cluster {
         self.topology.is_some() && self.peering.is_some()
     }
 
-    /// The address at which a client of `port` finds the leader of `slot`, if that is another node.
-    pub fn leader_address(&self, slot: Slot, port: Option<u16>) -> Option<SocketAddr> {
+    /// The error for a client of `port` that asks for `slot`: MOVED if another node leads the slot, and
+    /// CLUSTERDOWN if no node can. `None`: this node takes the request.
+    pub fn redirection(&self, slot: Slot, port: Option<u16>) -> Option<String> {
+        let place = self.routes.place_of(slot) as usize;
+        if self.health.is_down(place) {
+            return Some("CLUSTERDOWN The cluster is down".to_owned());
+        }
         let peering = self.peering.as_ref()?;
-        let away = peering.led.get(self.routes.place_of(slot) as usize)?.away?;
+        let leader = peering.links.cards().nth(peering.led.get(place)?.away?)??;
         let over_tls = self.topology_over_tls.as_ref().is_some_and(|(tls_port, _)| Some(*tls_port) == port);
-        peering.links.cards().nth(away)??.client_address(over_tls)
+        let address = leader.client_address(over_tls)?;
+        let prefers_ip = self.advertising.as_ref()?.announce.prefers_ip;
+        // Clients split at the last colon, and do not expect brackets around an IPv6 address.
+        Some(match leader.client_host_name.as_ref().filter(|_| !prefers_ip) {
+            Some(name) => format!("MOVED {} {name}:{}", slot.0, address.port()),
+            None => format!("MOVED {} {}:{}", slot.0, address.ip(), address.port()),
+        })
     }
 
     /// Whether the address that a client asked is the primary of the group at `place` in
@@ -101,8 +124,16 @@ impl Cluster {
 
     /// Updates the leader view and the slot maps, as [`Peering::refresh`].
     pub fn refresh(&mut self, now: Mono, owes_replies: impl FnMut(usize) -> bool) -> bool {
-        let changed = self.peering.as_mut().is_some_and(|peering| peering.refresh(now, owes_replies));
-        if changed && self.topology.is_some() {
+        let Some(peering) = &mut self.peering else { return false };
+        let changed = peering.refresh(now, owes_replies);
+        if self.topology.is_some() && (changed || self.health.is_due(now)) {
+            let (own, links) = (self.node, &peering.links);
+            let members = links.members();
+            let others = members.iter().copied().filter(|node| links.place_of(NodeId(*node)).is_some());
+            let reached: Vec<u64> = others.chain([own.0]).collect();
+            let view =
+                View { now, own, members, members_version: links.members_version(), reached: &reached };
+            self.health.observe(peering.led.iter().map(|place| &place.led), &peering.leaders.clock(), &view);
             self.topology = self.nodes_told(false);
             if let Some(port) = self.topology_over_tls.as_ref().map(|(port, _)| *port) {
                 self.topology_over_tls = self.nodes_told(true).map(|topology| (port, topology));
@@ -111,35 +142,49 @@ impl Cluster {
         changed
     }
 
-    /// What cluster clients are told: this node first, then those that have said where clients find them.
+    /// What cluster clients are told: this node first, then the other members. Every slot has a primary.
+    /// This node stands in for a leader that is unknown or has no address for such clients.
     fn nodes_told(&self, over_tls: bool) -> Option<Topology> {
-        let (peering, advertising) = (self.peering.as_ref()?, self.advertising.as_ref()?);
-        let slots_of = |node: NodeId| {
-            let led = peering.led.iter().enumerate().filter(move |(_, place)| place.led.by == Some(node));
-            led.flat_map(|(place, _)| self.routes.slots_of(place))
+        let (peering, advertising, own) = (self.peering.as_ref()?, self.advertising.as_ref()?, self.node);
+        let announce = &advertising.announce;
+        let own_port = if over_tls {
+            announce.tls_port.or(advertising.tls_port)?
+        } else {
+            announce.port.unwrap_or(self.port)
         };
-        let copies_of = |node: NodeId| {
-            let copied =
-                peering.led.iter().enumerate().filter(move |(_, place)| place.led.voters.contains(&node.0));
-            copied.flat_map(|(place, _)| self.routes.slots_of(place))
+        let contact = |node: NodeId| {
+            let card = peering.cards().find(|card| card.node == node.0)?;
+            Some((card.client_address(over_tls)?, card.client_host_name.as_ref()))
         };
-        let own = self.node;
-        let port = if over_tls { advertising.tls_port? } else { self.port };
-        let own =
-            Advertised::node(advertising.cluster, own, None, port, slots_of(own)).copying(copies_of(own));
-        let others = peering.links.cards().flatten().filter_map(|card| {
-            let address = card.client_address(over_tls)?;
-            let node = NodeId(card.node);
-            let told = Advertised::node(
-                advertising.cluster,
-                node,
-                Some(address.ip()),
-                address.port(),
-                slots_of(node),
-            );
-            Some(told.copying(copies_of(node)).reached(peering.links.place_of(node).is_some()))
+        let places = || 0..peering.led.len();
+        let primaries: Vec<NodeId> = places()
+            .map(|place| self.health.primary(place).filter(|node| contact(*node).is_some()).unwrap_or(own))
+            .collect();
+        let advertised = |node: NodeId| {
+            let (ip, port, name) = match contact(node) {
+                _ if node == own => (None, own_port, announce.host_name.as_ref()),
+                Some((address, name)) => (Some(address.ip()), address.port(), name),
+                None => (None, 0, None),
+            };
+            let led = places().filter(|&place| primaries[place] == node);
+            let copied = places().filter(|&place| peering.led[place].led.voters.contains(&node.0));
+            let slots = |place| self.routes.slots_of(place);
+            Advertised::node(advertising.cluster, node, ip, port, led.flat_map(slots))
+                .copying(copied.flat_map(slots))
+                .named(name)
+                .in_state(self.health.of_node(node), self.health.epoch_of(node))
+        };
+        let others = peering.links.members().iter().copied().map(NodeId).filter(|node| *node != own);
+        let [suspected, failed] = [Condition::Suspected, Condition::Failed].map(|condition| {
+            let affected = places().filter(|&place| self.health.of_group(place) == condition);
+            affected.map(|place| self.routes.slots_of(place).len()).sum()
         });
-        Some(Topology::of_nodes(advertising.announced, std::iter::once(own).chain(others).collect()))
+        let nodes = std::iter::once(own).chain(others).map(advertised).collect();
+        Some(
+            Topology::of_nodes(advertising.announced, nodes)
+                .preferring(announce)
+                .with_unserved(suspected, failed),
+        )
     }
 
     /// When the links need the next turn.

@@ -55,7 +55,7 @@ impl Peering {
             return false;
         }
         let Self { links, leaders, led, .. } = self;
-        links.meet(&leaders.met(), now);
+        links.meet_endpoints(&leaders.met_endpoints(), now);
         let all = leaders.all();
         let mut deposed = [false; PLACES_MAX];
         let changed = led.iter().zip(&all).filter(|(before, led)| before.led.by != led.by);

@@ -30,13 +30,18 @@ use pinion_shard::limits::{CORES_MAX, PEERS_MAX};
 use card::Card;
 use leaders::Leaders;
 
+use crate::config::Announce;
+
 /// What a core is told of the cluster that its node belongs to.
 #[derive(Clone, Debug)]
 pub struct Neighbours {
     /// What this node says of itself.
     pub card: Card,
     /// Where others are: their cores listen at this port and those behind it. Those that join later say so themselves.
+    /// Those with a host name are in [`Card::named_nodes`].
     pub addresses: Vec<SocketAddr>,
+    /// The port on which this node accepts TLS clients. The card may announce another.
+    pub tls_port: Option<u16>,
     /// Who leads which group; the same on all cores of a node.
     pub leaders: Arc<Leaders>,
     /// Bytes that all nodes together may leave untaken on the connections that a core makes to them.
@@ -56,15 +61,34 @@ impl Neighbours {
     /// The neighbours of a node that says `card` of itself.
     #[must_use]
     pub fn new(card: Card) -> Self {
-        let addresses = card.nodes.iter().copied().filter(|address| *address != card.address).collect();
+        let own = card.endpoint().address();
+        let addresses = card.nodes.iter().copied().filter(|address| Some(*address) != own).collect();
         let leaders = Arc::new(Leaders::new(card.groups as usize));
         Self {
+            tls_port: card.client_tls_port,
             card,
             addresses,
             leaders,
             unsent_bytes_max: UNSENT_BYTES_MAX,
             ahead_bytes_max: AHEAD_BYTES_MAX,
         }
+    }
+
+    /// Makes the other nodes send clients to the announced host name and ports.
+    #[must_use]
+    pub fn announcing(mut self, announce: Option<&Announce>) -> Self {
+        if let Some(Announce { host_name, port, tls_port, .. }) = announce {
+            self.card.client_host_name.clone_from(host_name);
+            self.card.client_port = port.unwrap_or(self.card.client_port);
+            self.card.client_tls_port = self.tls_port.map(|own| tls_port.unwrap_or(own));
+        }
+        self
+    }
+
+    /// How many other nodes the configuration lists.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.addresses.len() + self.card.named_nodes.len() - usize::from(self.card.host_name.is_some())
     }
 }
 

@@ -5,18 +5,21 @@
 //! Whatever core a command arrives at, it is carried out: there is no MOVED between them. Between the nodes of a cluster there is: each
 //! serves the slots of the groups that it leads, and has copies of others.
 //!
-//! SLOTS and SHARDS name the leader of each range and its replicas. NODES has one line and one role for each node, and clients keep
-//! these lines by address: there every node is a master, of the slots that it leads.
+//! Clients keep one role for each address, but a node leads some groups and follows others. So SLOTS and NODES list
+//! every node as a primary only. A client that saw a primary listed as a replica would leave it out of its scans.
+//! SHARDS has one shard for each node, and lists as its replicas the nodes that have copies of all its slots.
 //!
 //! The answers are made once for each address and protocol, not for each request; when leaders change there is a new [`Topology`].
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use pinion_shard::{ClusterId, CoreId, NodeId, SLOT_COUNT, Slot};
 
+use super::health::Condition;
 use crate::cluster::route::Routes;
+use crate::config::Announce;
+use crate::protocol::endpoint::HostName;
 use crate::protocol::resp::{Encoder, Protocol};
 
 /// Answers that are kept, for as many addresses and protocols.
@@ -29,6 +32,8 @@ pub struct Advertising {
     pub cluster: ClusterId,
     /// The address that clients are told; `None`: the one that they connected to.
     pub announced: Option<IpAddr>,
+    /// The host name and ports that clients are told in place of the real ones.
+    pub announce: Announce,
     /// The port of every core; empty: all cores share one.
     pub core_ports: Vec<u16>,
     /// The port for TLS beside those for plain bytes. Its clients are told of no other.
@@ -37,7 +42,13 @@ pub struct Advertising {
 
 impl Default for Advertising {
     fn default() -> Self {
-        Self { cluster: ClusterId(0), announced: None, core_ports: Vec::new(), tls_port: None }
+        Self {
+            cluster: ClusterId(0),
+            announced: None,
+            announce: Announce::default(),
+            core_ports: Vec::new(),
+            tls_port: None,
+        }
     }
 }
 
@@ -45,7 +56,8 @@ impl Advertising {
     /// The same for clients that speak TLS where others speak plain bytes, and the port that these clients connect to.
     #[must_use]
     pub fn over_tls(&self) -> Option<(Self, u16)> {
-        self.tls_port.map(|port| (Self { core_ports: Vec::new(), ..self.clone() }, port))
+        let announce = Announce { port: self.announce.tls_port, ..self.announce.clone() };
+        self.tls_port.map(|port| (Self { announce, core_ports: Vec::new(), ..self.clone() }, port))
     }
 }
 
@@ -54,13 +66,15 @@ pub struct Advertised {
     id: String,
     /// Where it is; `None`: where the client connected to.
     host: Option<IpAddr>,
+    host_name: Option<HostName>,
+    /// 0: its address is unknown.
     port: u16,
     /// Its slots, the last ones included.
     ranges: Vec<(u16, u16)>,
     /// Those that it has a copy of.
     copied: Vec<(u16, u16)>,
-    /// Whether the node that tells has a connection to it, or is it.
-    is_reached: bool,
+    condition: Condition,
+    epoch: u64,
 }
 
 impl Advertised {
@@ -76,10 +90,12 @@ impl Advertised {
         Self {
             id: id_of(cluster, node, 0),
             host,
+            host_name: None,
             port,
             ranges: ranges_of(slots),
             copied: Vec::new(),
-            is_reached: true,
+            condition: Condition::Up,
+            epoch: 0,
         }
     }
 
@@ -89,23 +105,34 @@ impl Advertised {
         Self { copied: ranges_of(slots), ..self }
     }
 
-    fn has_copy(&self, slot: u16) -> bool {
-        contains(&self.copied, slot)
+    fn has_copy_of(&self, other: &Self) -> bool {
+        let covers =
+            |&(first, last): &(u16, u16)| range_of(&self.copied, first).is_some_and(|range| last <= range.1);
+        !other.ranges.is_empty() && other.ranges.iter().all(covers)
     }
 
     /// The same, of which is known whether it can be reached.
     #[must_use]
     pub fn reached(self, is_reached: bool) -> Self {
-        Self { is_reached, ..self }
+        Self { condition: if is_reached { Condition::Up } else { Condition::Suspected }, ..self }
     }
 
-    fn host(&self, own: &str) -> String {
+    pub(super) fn named(self, host_name: Option<&HostName>) -> Self {
+        Self { host_name: host_name.cloned(), ..self }
+    }
+
+    pub(super) fn in_state(self, condition: Condition, epoch: u64) -> Self {
+        Self { condition, epoch, ..self }
+    }
+
+    fn ip(&self, own: &str) -> String {
         self.host.map_or_else(|| own.to_owned(), |host| host.to_string())
     }
 }
 
-fn contains(ranges: &[(u16, u16)], slot: u16) -> bool {
-    ranges.get(ranges.partition_point(|(_, last)| *last < slot)).is_some_and(|(first, _)| *first <= slot)
+/// The range that contains `slot`.
+fn range_of(ranges: &[(u16, u16)], slot: u16) -> Option<&(u16, u16)> {
+    ranges.get(ranges.partition_point(|(_, last)| *last < slot)).filter(|(first, _)| *first <= slot)
 }
 
 fn ranges_of(slots: impl Iterator<Item = u16>) -> Vec<(u16, u16)> {
@@ -117,13 +144,6 @@ fn ranges_of(slots: impl Iterator<Item = u16>) -> Vec<(u16, u16)> {
         }
     }
     ranges
-}
-
-/// Slots with the same leader and copies; nodes by their places.
-struct Shard {
-    leader: usize,
-    copies: Vec<usize>,
-    ranges: Vec<(u16, u16)>,
 }
 
 /// The encoded answers for one address and protocol.
@@ -141,6 +161,11 @@ pub struct Told {
 /// The cluster layout that one core reports to clients.
 pub struct Topology {
     announced: Option<IpAddr>,
+    /// Whether endpoints are IP addresses even for nodes that have a host name.
+    prefers_ip: bool,
+    /// The numbers of suspected and of failed slots.
+    suspected: usize,
+    failed: usize,
     nodes: Vec<Advertised>,
     /// The place of the answering node among `nodes`.
     own: usize,
@@ -152,47 +177,44 @@ impl Topology {
     #[must_use]
     pub fn new(advertising: &Advertising, node: NodeId, own: CoreId, port: u16, routes: &Routes) -> Self {
         let by_core = !advertising.core_ports.is_empty();
-        let ports = if by_core { advertising.core_ports.clone() } else { vec![port] };
+        let ports = if by_core {
+            advertising.core_ports.clone()
+        } else {
+            vec![advertising.announce.port.unwrap_or(port)]
+        };
         let owned = |place: usize| {
             (0..SLOT_COUNT)
                 .filter(move |&slot| !by_core || usize::from(routes.of_slot(Slot(slot)).core.0) == place)
         };
         let nodes = ports.into_iter().enumerate().map(|(place, port)| Advertised {
             id: id_of(advertising.cluster, node, place),
-            host: None,
-            port,
-            ranges: ranges_of(owned(place)),
-            copied: Vec::new(),
-            is_reached: true,
+            host_name: advertising.announce.host_name.clone(),
+            ..Advertised::node(advertising.cluster, node, None, port, owned(place))
         });
         let nodes: Vec<Advertised> = nodes.collect();
         let own = if by_core { usize::from(own.0) } else { 0 };
         assert!(own < nodes.len(), "every core has a port, or none has");
-        Self { announced: advertising.announced, nodes, own, told: Vec::new() }
+        Self { own, ..Self::of_nodes(advertising.announced, nodes).preferring(&advertising.announce) }
     }
 
     /// What the first of these nodes tells.
     #[must_use]
     pub const fn of_nodes(announced: Option<IpAddr>, nodes: Vec<Advertised>) -> Self {
-        Self { announced, nodes, own: 0, told: Vec::new() }
+        Self { announced, prefers_ip: false, suspected: 0, failed: 0, nodes, own: 0, told: Vec::new() }
     }
 
-    /// The slots of the node in `place`, by the places of the others that have copies of them.
-    fn shards(&self, place: usize) -> Vec<Shard> {
-        let mut slots: BTreeMap<Vec<usize>, Vec<u16>> = BTreeMap::new();
-        let copying: Vec<usize> =
-            (0..self.nodes.len()).filter(|at| *at != place && !self.nodes[*at].copied.is_empty()).collect();
-        for slot in self.nodes[place].ranges.iter().flat_map(|(first, last)| *first..=*last) {
-            let copies = copying.iter().copied().filter(|other| self.nodes[*other].has_copy(slot));
-            slots.entry(copies.collect()).or_default().push(slot);
-        }
-        if slots.is_empty() {
-            slots.insert(Vec::new(), Vec::new());
-        }
-        slots
-            .into_iter()
-            .map(|(copies, slots)| Shard { leader: place, copies, ranges: ranges_of(slots.into_iter()) })
-            .collect()
+    pub(super) fn preferring(self, announce: &Announce) -> Self {
+        Self { prefers_ip: announce.prefers_ip, ..self }
+    }
+
+    /// The same with these numbers of suspected and of failed slots.
+    pub(super) fn with_unserved(self, suspected: usize, failed: usize) -> Self {
+        Self { suspected, failed, ..self }
+    }
+
+    /// The host name of `node`, if clients are to connect to that.
+    fn preferred_name<'a>(&self, node: &'a Advertised) -> Option<&'a str> {
+        node.host_name.as_ref().filter(|_| !self.prefers_ip).map(HostName::as_str)
     }
 
     /// The id of the node that answers.
@@ -203,7 +225,7 @@ impl Topology {
 
     /// Whether the node that answers is the primary of `slot`.
     pub(super) fn is_own(&self, slot: u16) -> bool {
-        contains(&self.nodes[self.own].ranges, slot)
+        range_of(&self.nodes[self.own].ranges, slot).is_some()
     }
 
     /// Whether a node has this id.
@@ -233,66 +255,87 @@ impl Topology {
             out
         };
         let name = host.to_string();
-        let shards: Vec<Shard> = (0..self.nodes.len()).flat_map(|place| self.shards(place)).collect();
         Told {
             host,
             protocol,
-            slots: encoded(&|encoder| self.write_slots(&shards, &name, encoder)),
-            shards: encoded(&|encoder| self.write_shards(&shards, &name, encoder)),
+            slots: encoded(&|encoder| self.write_slots(&name, encoder)),
+            shards: encoded(&|encoder| self.write_shards(&name, encoder)),
             nodes: encoded(&|encoder| encoder.verbatim(self.lines(&name).as_bytes())),
         }
     }
 
-    fn write_slots(&self, shards: &[Shard], host: &str, encoder: &mut Encoder<'_>) {
+    fn write_slots(&self, host: &str, encoder: &mut Encoder<'_>) {
         let mut ranges: Vec<_> =
-            shards.iter().flat_map(|shard| shard.ranges.iter().map(move |range| (*range, shard))).collect();
+            self.nodes.iter().flat_map(|node| node.ranges.iter().map(move |range| (*range, node))).collect();
         ranges.sort_unstable_by_key(|(range, _)| *range);
         encoder.array(ranges.len());
-        for ((first, last), shard) in ranges {
-            // This reply has no field for health, so clients would connect to every node in it.
-            let copies =
-                || shard.copies.iter().map(|place| &self.nodes[*place]).filter(|copy| copy.is_reached);
-            encoder.array(3 + copies().count());
+        for ((first, last), node) in ranges {
+            let ip = node.ip(host);
+            // The metadata has whichever of the two is not the endpoint.
+            let (endpoint, other) = match self.preferred_name(node) {
+                Some(name) => (name, Some(("ip", &ip[..]))),
+                None => (&ip[..], node.host_name.as_ref().map(|name| ("hostname", name.as_str()))),
+            };
+            encoder.array(3);
             encoder.integer(i64::from(first));
             encoder.integer(i64::from(last));
-            for node in std::iter::once(&self.nodes[shard.leader]).chain(copies()) {
-                encoder.array(4);
-                encoder.bulk(node.host(host).as_bytes());
-                encoder.integer(i64::from(node.port));
-                encoder.bulk(node.id.as_bytes());
-                encoder.map(0);
-            }
+            encoder.array(4);
+            encoder.bulk(endpoint.as_bytes());
+            encoder.integer(i64::from(node.port));
+            encoder.bulk(node.id.as_bytes());
+            encoder.map(usize::from(other.is_some()));
+            write_fields(other, encoder);
         }
     }
 
-    fn write_shards(&self, shards: &[Shard], host: &str, encoder: &mut Encoder<'_>) {
-        encoder.array(shards.len());
-        for shard in shards {
+    fn write_shards(&self, host: &str, encoder: &mut Encoder<'_>) {
+        let listed = || self.nodes.iter().filter(|node| node.port > 0);
+        encoder.array(listed().count());
+        for primary in listed() {
             encoder.map(2);
             encoder.bulk(b"slots");
-            encoder.array(2 * shard.ranges.len());
-            for &(first, last) in &shard.ranges {
+            encoder.array(2 * primary.ranges.len());
+            for &(first, last) in &primary.ranges {
                 encoder.integer(i64::from(first));
                 encoder.integer(i64::from(last));
             }
+            let replicas: Vec<&Advertised> =
+                listed().filter(|node| node.id != primary.id && node.has_copy_of(primary)).collect();
             encoder.bulk(b"nodes");
-            encoder.array(1 + shard.copies.len());
-            write_member(&self.nodes[shard.leader], host, "master", encoder);
-            shard.copies.iter().for_each(|copy| write_member(&self.nodes[*copy], host, "replica", encoder));
+            encoder.array(1 + replicas.len());
+            self.write_member(primary, host, "master", encoder);
+            replicas.into_iter().for_each(|replica| self.write_member(replica, host, "replica", encoder));
         }
+    }
+
+    fn write_member(&self, node: &Advertised, host: &str, role: &str, encoder: &mut Encoder<'_>) {
+        let (ip, name) = (node.ip(host), node.host_name.as_ref().map(|name| ("hostname", name.as_str())));
+        encoder.map(7 + usize::from(name.is_some()));
+        write_fields([("id", &node.id[..])], encoder);
+        encoder.bulk(b"port");
+        encoder.integer(i64::from(node.port));
+        write_fields([("ip", &ip[..]), ("endpoint", self.preferred_name(node).unwrap_or(&ip))], encoder);
+        write_fields(name.into_iter().chain([("role", role)]), encoder);
+        encoder.bulk(b"replication-offset");
+        encoder.integer(0);
+        write_fields([("health", if node.condition == Condition::Up { "online" } else { "fail" })], encoder);
     }
 
     /// One line a node. There is no bus between nodes: its port is 0.
     fn lines(&self, host: &str) -> String {
         let mut text = String::new();
         for (place, node) in self.nodes.iter().enumerate() {
-            let (flags, link) = match node.is_reached {
-                true if place == self.own => ("myself,master", "connected"),
-                true => ("master", "connected"),
-                false => ("master,fail?", "disconnected"),
+            let (flags, link) = match node.condition {
+                _ if place == self.own => ("myself,master", "connected"),
+                Condition::Up => ("master", "connected"),
+                Condition::Suspected => ("master,fail?", "disconnected"),
+                Condition::Failed => ("master,fail", "disconnected"),
             };
-            let host = node.host(host);
-            let _ = write!(text, "{} {host}:{}@0 {flags} - 0 0 0 {link}", node.id, node.port);
+            let is_unknown = node.port == 0 && place != self.own;
+            let (ip, no_address) = if is_unknown { (String::new(), ",noaddr") } else { (node.ip(host), "") };
+            let name = node.host_name.as_ref().map(|name| format!(",{name}")).unwrap_or_default();
+            let Advertised { id, port, epoch, .. } = node;
+            let _ = write!(text, "{id} {ip}:{port}@0{name} {flags}{no_address} - 0 0 {epoch} {link}");
             for &(first, last) in &node.ranges {
                 let _ =
                     if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
@@ -305,32 +348,28 @@ impl Topology {
     /// The text of CLUSTER INFO.
     #[must_use]
     pub fn info(&self) -> String {
+        let Self { suspected, failed, .. } = *self;
+        let state = if failed == 0 { "ok" } else { "fail" };
+        let ok = usize::from(SLOT_COUNT) - suspected - failed;
         let nodes = self.nodes.len();
         let serving = self.nodes.iter().filter(|node| !node.ranges.is_empty()).count();
+        let current_epoch = self.nodes.iter().map(|node| node.epoch).max().unwrap_or(0);
+        let own_epoch = self.nodes[self.own].epoch;
         format!(
-            "cluster_state:ok\r\ncluster_slots_assigned:{SLOT_COUNT}\r\ncluster_slots_ok:{SLOT_COUNT}\r\n\
-             cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{nodes}\r\ncluster_size:{serving}\r\n\
-             cluster_current_epoch:0\r\ncluster_my_epoch:0\r\ncluster_stats_messages_sent:0\r\n\
-             cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n"
+            "cluster_state:{state}\r\ncluster_slots_assigned:{SLOT_COUNT}\r\ncluster_slots_ok:{ok}\r\n\
+             cluster_slots_pfail:{suspected}\r\ncluster_slots_fail:{failed}\r\ncluster_known_nodes:{nodes}\r\n\
+             cluster_size:{serving}\r\ncluster_current_epoch:{current_epoch}\r\ncluster_my_epoch:{own_epoch}\r\n\
+             cluster_stats_messages_sent:0\r\ncluster_stats_messages_received:0\r\n\
+             total_cluster_links_buffer_limit_exceeded:0\r\n"
         )
     }
 }
 
-fn write_member(node: &Advertised, host: &str, role: &str, encoder: &mut Encoder<'_>) {
-    let host = node.host(host);
-    encoder.map(7);
-    encoder.bulk(b"id");
-    encoder.bulk(node.id.as_bytes());
-    encoder.bulk(b"port");
-    encoder.integer(i64::from(node.port));
-    for (field, value) in [("ip", &host[..]), ("endpoint", &host), ("role", role)] {
+fn write_fields<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>, encoder: &mut Encoder<'_>) {
+    for (field, value) in fields {
         encoder.bulk(field.as_bytes());
         encoder.bulk(value.as_bytes());
     }
-    encoder.bulk(b"replication-offset");
-    encoder.integer(0);
-    encoder.bulk(b"health");
-    encoder.bulk(if node.is_reached { b"online" } else { b"fail" });
 }
 
 /// 40 hexadecimal digits that stay the same as long as the data directory lives: the node, the place, most of the cluster.
@@ -393,6 +432,27 @@ mod tests {
         assert!(
             text(&topology.told(HOST, Protocol::Resp2).slots).starts_with("*1\r\n*3\r\n:0\r\n:16383\r\n")
         );
+    }
+
+    /// The expected forms are those of redis-server 7.0.15.
+    #[test]
+    fn an_announced_name_is_the_endpoint_unless_addresses_are_preferred() {
+        let name: HostName = "db1".parse().unwrap();
+        for (prefers_ip, endpoint, other) in
+            [(false, "db1", "$2\r\nip\r\n$3\r\n::1"), (true, "::1", "$8\r\nhostname\r\n$3\r\ndb1")]
+        {
+            let node =
+                Advertised::node(ClusterId(1), NodeId(1), None, 7000, 0..SLOT_COUNT).named(Some(&name));
+            let announce = Announce { prefers_ip, ..Announce::default() };
+            let mut topology = Topology::of_nodes(None, vec![node]).preferring(&announce);
+            let id = topology.own_id().to_owned();
+            let told = topology.told("::1".parse().unwrap(), Protocol::Resp2);
+            let entry = format!("*4\r\n$3\r\n{endpoint}\r\n:7000\r\n$40\r\n{id}\r\n*2\r\n{other}\r\n");
+            assert!(text(&told.slots).ends_with(&entry), "{}", text(&told.slots));
+            assert!(text(&told.nodes).contains(" ::1:7000@0,db1 myself,master "));
+            let fields = format!("endpoint\r\n$3\r\n{endpoint}\r\n$8\r\nhostname\r\n$3\r\ndb1\r\n$4\r\nrole");
+            assert!(text(&told.shards).contains(&fields) && text(&told.shards).contains("*16\r\n"));
+        }
     }
 
     #[test]

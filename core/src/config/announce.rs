@@ -18,6 +18,13 @@ pub struct Announce {
 }
 
 impl Announce {
+    /// The same for a node with or without a plaintext port. Without one, the TLS port is the main port.
+    #[must_use]
+    pub fn for_ports(&self, has_plain_port: bool) -> Self {
+        let only = self.tls_port.or(self.port);
+        if has_plain_port { self.clone() } else { Self { port: only, tls_port: only, ..self.clone() } }
+    }
+
     /// The values for CONFIG GET.
     pub(super) fn show(&self) -> [(&'static str, String); 4] {
         [

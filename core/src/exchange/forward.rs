@@ -53,7 +53,7 @@ impl Forwarder {
         Self {
             asked: vec![Vec::new(); PLACES_MAX],
             breakers: vec![Breaker::default(); PLACES_MAX],
-            reply_bytes_max: neighbours.unsent_bytes_max / 4 / neighbours.addresses.len().max(2)
+            reply_bytes_max: neighbours.unsent_bytes_max / 4 / neighbours.count().max(2)
                 + OVERDRAFT_BYTES_MAX,
             ..Self::default()
         }
@@ -198,6 +198,11 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 News::Met(addresses) => {
                     if let Some(peering) = &self.cluster.peering {
                         peering.leaders.meet(&addresses);
+                    }
+                }
+                News::MetNames(endpoints) => {
+                    if let Some(peering) = &self.cluster.peering {
+                        peering.leaders.meet_endpoints(&endpoints);
                     }
                 }
                 News::Change(guest, node, level, change) => {

@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use pinion_wal::Mono;
 
 use crate::mesh::chore::Chore;
+use crate::protocol::endpoint::{Endpoint, HostName};
 use crate::{ConnId, CoreId};
 
 /// Buffers kept for reuse; more are freed.
@@ -43,6 +44,9 @@ pub enum Action {
     Message(CoreId, Vec<u8>),
     /// Connect to another node; answered by [`Event::Reached`](crate::Event::Reached) with the same ticket.
     Connect(u32, SocketAddr),
+    /// Resolve a name, then connect to this port as [`Action::Connect`] does. Requests with the same
+    /// ticket and name that wait for one lookup get one answer.
+    ConnectByName(u32, HostName, u16),
     /// Carry out beside the cores; answered by [`Event::ChoreDone`](crate::Event::ChoreDone) with the same ticket.
     Chore(u32, Chore),
     /// Ask every core of the node to stop.
@@ -141,6 +145,14 @@ impl Outbox {
     /// Connects to another node. The answer names the ticket; it may take as long as the kernel tries.
     pub fn connect(&mut self, ticket: u32, address: SocketAddr) {
         self.actions.push(Action::Connect(ticket, address));
+    }
+
+    /// Like [`Outbox::connect`]. A host name is resolved anew.
+    pub fn connect_to(&mut self, ticket: u32, endpoint: Endpoint) {
+        match endpoint {
+            Endpoint::Ip(address) => self.connect(ticket, address),
+            Endpoint::Name(name, port) => self.actions.push(Action::ConnectByName(ticket, name, port)),
+        }
     }
 
     /// Has something carried out beside the cores, which may take long. Its answer names the ticket.

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::host::resolver::lookup;
 use crate::protocol::card::Card;
+use crate::protocol::endpoint::Endpoint;
 use crate::protocol::packet::{GREETING_BYTES_MAX, Kind, Packets, put};
 use crate::protocol::tls::{HUNG_UP, NodeIdentity, Session, explain};
 
@@ -40,12 +42,15 @@ impl From<rustls::Error> for Failure {
     }
 }
 
+/// The card of a node, or the address that refused and its reason.
+pub type Answer = Result<Card, (SocketAddr, String)>;
+
 /// Who asks, and answers.
 pub struct Caller<'a> {
     /// What it says of itself.
     pub own: Card,
     tls: Option<&'a NodeIdentity>,
-    misfits: Mutex<BTreeMap<SocketAddr, String>>,
+    misfits: Mutex<BTreeMap<Endpoint, String>>,
 }
 
 impl<'a> Caller<'a> {
@@ -54,27 +59,44 @@ impl<'a> Caller<'a> {
     }
 
     /// Asks one node who it is. It may have a reason to say nothing but that. `None`: there is no answer.
-    pub fn ask(&self, address: SocketAddr) -> Option<Result<Card, String>> {
-        let answer = self.call(address);
-        let before = self.misfits().remove(&address);
+    pub fn ask(&self, address: &Endpoint) -> Option<Answer> {
+        let answer = self.call_any(address);
+        let before = self.misfits().remove(address);
         if let Err(Failure::Misfit(why)) = &answer {
             if before.as_ref() != Some(why) {
                 tracing::warn!("no connection to node {address}: {why}");
             }
-            self.misfits().insert(address, why.clone());
+            self.misfits().insert(address.clone(), why.clone());
         }
         answer.ok()
     }
 
     /// Nodes that were there when they were asked last, and why they gave no answer.
-    pub fn misfits(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, String>> {
+    pub fn misfits(&self) -> MutexGuard<'_, BTreeMap<Endpoint, String>> {
         self.misfits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn call(&self, address: SocketAddr) -> Result<Result<Card, String>, Failure> {
+    /// Calls the addresses of `endpoint` in turn, until one answers.
+    fn call_any(&self, endpoint: &Endpoint) -> Result<Answer, Failure> {
+        let (name, port) = match endpoint {
+            Endpoint::Ip(address) => return self.call(endpoint, *address),
+            Endpoint::Name(name, port) => (name, *port),
+        };
+        let mut failure = Failure::Silent;
+        for ip in lookup(name).map_err(|cause| Failure::Misfit(format!("cannot resolve {name}: {cause}")))? {
+            match self.call(endpoint, SocketAddr::new(ip, port)) {
+                Ok(answer) => return Ok(answer),
+                Err(Failure::Silent) => {}
+                Err(misfit) => failure = misfit,
+            }
+        }
+        Err(failure)
+    }
+
+    fn call(&self, endpoint: &Endpoint, address: SocketAddr) -> Result<Answer, Failure> {
         let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
         let mut call =
-            Call::begin(stream, self.tls.map(|tls| Session::dial(tls, address.ip())).transpose()?)?;
+            Call::begin(stream, self.tls.map(|tls| Session::dial_endpoint(tls, endpoint)).transpose()?)?;
         while call.session.as_ref().is_some_and(Session::is_handshaking) {
             if !call.read()? {
                 return Err(Failure::Misfit(HUNG_UP.to_owned()));
@@ -83,7 +105,7 @@ impl<'a> Caller<'a> {
         call.send(Kind::Hello, &self.own);
         match call.receive()? {
             (Kind::Welcome, card) => Card::read(&card).map(Ok).map_err(Failure::Misfit),
-            (Kind::Refusal, why) => Ok(Err(String::from_utf8_lossy(&why).into_owned())),
+            (Kind::Refusal, why) => Ok(Err((address, String::from_utf8_lossy(&why).into_owned()))),
             _ => Err(Failure::Silent),
         }
     }

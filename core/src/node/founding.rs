@@ -21,6 +21,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::calls::Caller;
 use super::joining::membership;
 use crate::protocol::card::{Card, cluster_of};
+use crate::protocol::endpoint::Endpoint;
 
 /// Where the id stands until the node is founded.
 const FILE: &str = "FOUNDING";
@@ -167,14 +168,14 @@ pub fn found(
         scope.spawn(|| answer_others(caller, &listener, &is_over, &greeted));
         let founding = ask_others(caller, stop, say).and_then(|founding| {
             // Who has nobody to ask may be looked for by those that have joined it, and that its directory would know.
-            (0..if own.nodes.len() == 1 { ROUNDS_ALONE } else { 0 }).try_for_each(|_| wait())?;
+            (0..if own.listed().len() == 1 { ROUNDS_ALONE } else { 0 }).try_for_each(|_| wait())?;
             Ok(founding)
         });
         is_over.store(true, Ordering::Relaxed);
         founding
     })?;
     match greeted.into_inner().unwrap_or_else(PoisonError::into_inner) {
-        Some(card) if own.nodes.len() == 1 => Err(late(caller, &card)),
+        Some(card) if own.listed().len() == 1 => Err(late(caller, &card)),
         _ => Ok(founding),
     }
 }
@@ -190,14 +191,14 @@ fn ask_others(
     say: &mut dyn FnMut(&str),
 ) -> Result<Founding, FoundingError> {
     let own = &caller.own;
-    let others: Vec<SocketAddr> = own.nodes.iter().copied().filter(|node| *node != own.address).collect();
+    let others: Vec<Endpoint> = own.listed().into_iter().filter(|node| *node != own.endpoint()).collect();
     let mut cards: Vec<Card> = Vec::new();
     for round in 0.. {
         // All anew: one that was asked before may have begun again, as another.
         cards.clear();
-        for &address in &others {
+        for address in &others {
             let Some(answer) = caller.ask(address) else { continue };
-            let card = answer.map_err(|refusal| FoundingError::Refused { address, refusal })?;
+            let card = answer.map_err(|(address, refusal)| FoundingError::Refused { address, refusal })?;
             if let Some((founding, _)) = membership(own, &card) {
                 // It was founded with them, and interrupted.
                 return own
@@ -212,6 +213,10 @@ fn ask_others(
             if let Some(disagreement) = own.disagreement(&card) {
                 return Err(FoundingError::Disagreement(disagreement));
             }
+            if address.name().is_some() && card.endpoint() != *address {
+                // The name still resolves to an address that another node has now.
+                continue;
+            }
             if card.node == own.node || cards.iter().any(|other| other.node == card.node) {
                 return Err(FoundingError::Disagreement(format!(
                     "the node at {address} has the same id as another node ({:012x}), so one data \
@@ -219,7 +224,10 @@ fn ask_others(
                     card.node
                 )));
             }
-            cards.push(Card { address, ..card });
+            cards.push(match *address {
+                Endpoint::Ip(address) => Card { address, host_name: None, ..card },
+                Endpoint::Name(..) => card,
+            });
         }
         if cards.len() == others.len() {
             break;
@@ -228,8 +236,9 @@ fn ask_others(
             return Err(FoundingError::Stopped);
         }
         if round % ROUNDS_TOLD == 0 {
-            let missing = others.iter().filter(|address| !cards.iter().any(|card| card.address == **address));
-            let missing: Vec<String> = missing.map(SocketAddr::to_string).collect();
+            let missing =
+                others.iter().filter(|address| !cards.iter().any(|card| card.endpoint() == **address));
+            let missing: Vec<String> = missing.map(Endpoint::to_string).collect();
             say(&format!("bootstrapping the cluster: waiting for {}", missing.join(", ")));
         }
         wait()?;
@@ -239,12 +248,14 @@ fn ask_others(
 
 /// What a node is founded with that all `others` agree with.
 fn together(own: &Card, others: &[Card]) -> Founding {
-    let ids_at = |addresses: &[SocketAddr]| -> Vec<NodeId> {
-        let there = others.iter().chain([own]).filter(|card| addresses.contains(&card.address));
+    let ids_at = |addresses: &[&Endpoint]| -> Vec<NodeId> {
+        let there = others.iter().chain([own]).filter(|card| addresses.contains(&&card.endpoint()));
         there.map(|card| NodeId(card.node)).collect()
     };
-    let founders = ids_at(&own.nodes);
-    let by_ids = |set: VoterSet| VoterSet::of(&founders, &ids_at(&set.among(&own.nodes)));
+    let listed = own.listed();
+    let listed: Vec<&Endpoint> = listed.iter().collect();
+    let founders = ids_at(&listed);
+    let by_ids = |set: VoterSet| VoterSet::of(&founders, &ids_at(&set.among(&listed)));
     Founding {
         cluster: cluster_of(&founders),
         node: NodeId(own.node),
@@ -257,9 +268,9 @@ fn together(own: &Card, others: &[Card]) -> Founding {
 /// What a person is told whose new node finds a cluster that was founded without it: whose place it could take.
 fn late(caller: &Caller<'_>, card: &Card) -> FoundingError {
     let own = &caller.own;
-    let others =
-        own.nodes.iter().chain(&card.known).chain([&card.address]).filter(|node| **node != own.address);
-    let there: Vec<u64> = others.filter_map(|node| Some(caller.ask(*node)?.ok()?.node)).collect();
+    let all = [own.listed(), card.known_endpoints(), vec![card.endpoint()]].concat();
+    let others = all.iter().filter(|node| **node != own.endpoint());
+    let there: Vec<u64> = others.filter_map(|node| Some(caller.ask(node)?.ok()?.node)).collect();
     let silent = card.members.iter().filter(|member| !there.contains(member));
     let names = |nodes: &mut dyn Iterator<Item = &u64>| {
         let names: Vec<String> = nodes.map(|node| format!("{node:012x}")).collect();

@@ -12,6 +12,7 @@ use pinion_shard::{ClusterId, NodeId};
 use super::calls::Caller;
 use super::founding::{FoundingError, ROUNDS_TOLD, wait};
 use crate::protocol::card::{Card, Change};
+use crate::protocol::endpoint::Endpoint;
 use crate::protocol::tls::NodeIdentity;
 
 /// A member is taken out within so many rounds, or its cluster has no majority.
@@ -51,6 +52,14 @@ pub fn join(
 /// # Errors
 /// Why it stays.
 pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> Result<(), FoundingError> {
+    remove_at(&Endpoint::join(nodes, &[]), tls, member)
+}
+
+/// Like [`remove`], for nodes that may have host names.
+///
+/// # Errors
+/// Why the member stays.
+pub fn remove_at(nodes: &[Endpoint], tls: Option<&NodeIdentity>, member: u64) -> Result<(), FoundingError> {
     let cards = cards(nodes, tls)?;
     if !cards[0].members.contains(&member) {
         return Err(FoundingError::Disagreement(format!(
@@ -61,7 +70,7 @@ pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> 
     // A node that has missed its coming does not list it either.
     let is_gone =
         |card: &Card| card.members_version > cards[0].members_version && !card.members.contains(&member);
-    let caller = Caller::new(Card::of_nobody(nodes.to_vec(), Some(Change::Remove(member))), tls);
+    let caller = Caller::new(card_of_tool(nodes, Some(Change::Remove(member))), tls);
     for round in 0..ROUNDS_MAX {
         match ask_all(&caller, |card| is_gone(card).then_some(())) {
             Err(FoundingError::Refused { .. }) if round < ROUNDS_REFUSED => {}
@@ -85,6 +94,11 @@ pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> 
     ))
 }
 
+fn card_of_tool(nodes: &[Endpoint], change: Option<Change>) -> Card {
+    let (nodes, named_nodes) = Endpoint::split(nodes);
+    Card { named_nodes, ..Card::of_nobody(nodes, change) }
+}
+
 /// What came of asking, with the reasons that are known.
 fn unreached(caller: &Caller<'_>, outcome: &str) -> FoundingError {
     let reasons: String =
@@ -100,20 +114,31 @@ pub fn members(
     nodes: &[SocketAddr],
     tls: Option<&NodeIdentity>,
 ) -> Result<Vec<(u64, Option<Card>)>, FoundingError> {
+    members_at(&Endpoint::join(nodes, &[]), tls)
+}
+
+/// Like [`members`], for nodes that may have host names.
+///
+/// # Errors
+/// Those of [`members`].
+pub fn members_at(
+    nodes: &[Endpoint],
+    tls: Option<&NodeIdentity>,
+) -> Result<Vec<(u64, Option<Card>)>, FoundingError> {
     let cards = cards(nodes, tls)?;
     let card_of = |member: u64| cards.iter().find(|card| card.node == member).cloned();
     Ok(cards[0].members.iter().map(|&member| (member, card_of(member))).collect())
 }
 
 /// What the nodes of a cluster say that can be reached, one at least; first who has the newest list of members.
-fn cards(nodes: &[SocketAddr], tls: Option<&NodeIdentity>) -> Result<Vec<Card>, FoundingError> {
-    let caller = Caller::new(Card::of_nobody(nodes.to_vec(), None), tls);
+fn cards(nodes: &[Endpoint], tls: Option<&NodeIdentity>) -> Result<Vec<Card>, FoundingError> {
+    let caller = Caller::new(card_of_tool(nodes, None), tls);
     let mut cards: Vec<Card> = Vec::new();
     let (mut addresses, mut asked) = (nodes.to_vec(), 0);
-    while let Some(&address) = addresses.get(asked) {
+    while let Some(address) = addresses.get(asked) {
         asked += 1;
         if let Some(Ok(card)) = caller.ask(address) {
-            learn(&mut addresses, &card.known);
+            learn(&mut addresses, &card.known_endpoints());
             cards.push(card);
         }
     }
@@ -127,14 +152,14 @@ fn cards(nodes: &[SocketAddr], tls: Option<&NodeIdentity>) -> Result<Vec<Card>, 
 /// Asks every other node once, and those that they know of, until one says what is wanted.
 fn ask_all<T>(caller: &Caller<'_>, wanted: impl Fn(&Card) -> Option<T>) -> Result<Option<T>, FoundingError> {
     let own = &caller.own;
-    let (mut addresses, mut asked, mut refused) = (vec![own.address], 1, None);
-    learn(&mut addresses, &own.nodes);
-    while let Some(&address) = addresses.get(asked) {
+    let (mut addresses, mut asked, mut refused) = (vec![own.endpoint()], 1, None);
+    learn(&mut addresses, &own.listed());
+    while let Some(address) = addresses.get(asked) {
         asked += 1;
         let card = match caller.ask(address) {
             Some(Ok(card)) => card,
             // It may know less than who decides.
-            Some(Err(refusal)) => {
+            Some(Err((address, refusal))) => {
                 refused = Some(FoundingError::Refused { address, refusal });
                 continue;
             }
@@ -146,16 +171,16 @@ fn ask_all<T>(caller: &Caller<'_>, wanted: impl Fn(&Card) -> Option<T>) -> Resul
         if let Some(found) = wanted(&card).filter(|_| card.cluster.is_some()) {
             return Ok(Some(found));
         }
-        learn(&mut addresses, &card.known);
+        learn(&mut addresses, &card.known_endpoints());
     }
     refused.map_or(Ok(None), Err)
 }
 
 /// Adds those that are new.
-fn learn(addresses: &mut Vec<SocketAddr>, told: &[SocketAddr]) {
+fn learn(addresses: &mut Vec<Endpoint>, told: &[Endpoint]) {
     for address in told {
         if !addresses.contains(address) {
-            addresses.push(*address);
+            addresses.push(address.clone());
         }
     }
 }

@@ -104,6 +104,8 @@ fn serve(
     let tls =
         TlsRules { files: config.tls.clone(), node_files: config.nodes_tls.clone(), ..TlsRules::default() };
     let tls = reload::read_identities(tls, config, &text_file::read_pem)?;
+    let mut asked = || signals.next() == Some(Asked::Stop);
+    let config = &super::names::resolve(config, &crate::host::resolver::lookup, &mut asked)?;
     let Entrance { doors, names, port, core_ports, socket_file } = Entrance::open(config)?;
     let unbound = |address, cause| NodeError::Admin { address, cause };
     let admin = config
@@ -124,7 +126,6 @@ fn serve(
     let ledger = if tls.identity.is_some() { ledger.with_tls() } else { ledger };
     let ledger = if config.nodes.is_some() { ledger.with_nodes() } else { ledger };
     say(&format!("memory: {} MiB ({ledger})", config.memory_bytes >> 20));
-    let mut asked = || signals.next() == Some(Asked::Stop);
     let stored = stored_layout(&directory)?;
     let joins = stored.is_none() && config.nodes.as_ref().is_some_and(|nodes| nodes.join.is_some());
     if (joins || stored.is_some()) && config.nodes.as_ref().is_some_and(|nodes| !nodes.placement.is_empty()) {
@@ -155,6 +156,7 @@ fn serve(
         // The other half is for entries that they lack.
         unsent_bytes_max: ledger.bytes_per_core(Use::Nodes) / 2,
         ..Neighbours::new(card(config, nodes, &node.layout, port))
+            .announcing(Some(&config.announce.for_ports(config.has_plain_port())))
     });
     let (board, register) = (node.board.clone(), node.register.clone());
     let (layout, cores) = (node.layout.clone(), config.cpus.len());
@@ -261,7 +263,7 @@ impl Served {
         if self.is_open {
             warn!(
                 target: NODE,
-                "{count} groups have no known leader, such as {first}. They answer TRYAGAIN until a \
+                "{count} groups have no known leader, such as {first}. They answer TRYAGAIN or CLUSTERDOWN until a \
                  majority of their nodes is back. `pinionctl cluster status` shows which nodes are \
                  missing"
             );
@@ -377,6 +379,7 @@ impl Node {
         settings.port = port;
         settings.cluster = config.cluster.then(|| Advertising {
             announced: config.announced,
+            announce: config.announce.for_ports(config.has_plain_port()),
             tls_port: config.tls_port.filter(|_| config.has_plain_port()),
             ..Advertising::default()
         });
@@ -512,6 +515,8 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
 fn card(config: &Config, nodes: &Nodes, layout: &Layout, port: u16) -> Card {
     Card {
         cluster_name: nodes.cluster_name.clone(),
+        named_nodes: nodes.named.clone(),
+        host_name: nodes.own_name.clone(),
         client_host: config.announced,
         client_port: port,
         client_tls_port: config.tls_port,
@@ -546,7 +551,7 @@ fn replication_factor(config: &Config) -> Option<u8> {
 /// A node that was recovered and has kept its settings has no replicas, although they name other nodes.
 fn warn_of_a_wrong_list(config: &Config, register: &Register) {
     let members = register.members().replicas.len();
-    if members > 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.all.len() == 1) {
+    if members > 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.endpoints().len() == 1) {
         warn!(
             target: NODE,
             "--nodes names only this node, but its cluster has {members}. List all members: otherwise a \

@@ -12,7 +12,7 @@ use pinion_shard::{ClusterId, Layout, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::endpoint::Endpoint;
+use super::endpoint::{Endpoint, HostName};
 
 /// The newest version of what nodes tell each other that this program speaks.
 pub const PROTOCOL: u32 = 6;
@@ -56,12 +56,24 @@ pub struct Card {
     pub founders: Vec<u64>,
     /// Where other members are, as far as it knows.
     pub known: Vec<SocketAddr>,
+    /// The same for members that have a host name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub known_names: Vec<Endpoint>,
     /// What it wants to change about the members, if it is none.
     pub change: Option<Change>,
-    /// The list of nodes in the configuration.
+    /// The nodes that the configuration gives by IP address.
     pub nodes: Vec<SocketAddr>,
-    /// Which of them this is.
+    /// The nodes that it gives by host name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub named_nodes: Vec<Endpoint>,
+    /// Where this node listens to the others.
     pub address: SocketAddr,
+    /// Its host name in the configuration. Other nodes then dial the name, because the address may change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_name: Option<HostName>,
+    /// In the first message on a link: the [endpoint](Card::endpoint) that it meant to reach.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dialed: Option<Endpoint>,
     /// Data groups.
     pub groups: u32,
     /// Voters of each of them; `None`: one on every member.
@@ -75,6 +87,9 @@ pub struct Card {
     pub core: u16,
     /// The address that clients are told; `None`: that of the node.
     pub client_host: Option<IpAddr>,
+    /// The host name that clients are told, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_host_name: Option<HostName>,
     /// The port that clients connect to.
     pub client_port: u16,
     /// The port for those that speak TLS, if there is one.
@@ -107,6 +122,10 @@ impl Card {
             members_version: 0,
             founders: nodes_of(&layout.founders),
             known: Vec::new(),
+            known_names: Vec::new(),
+            named_nodes: Vec::new(),
+            host_name: None,
+            dialed: None,
             change: None,
             nodes,
             address,
@@ -116,10 +135,29 @@ impl Card {
             cores: layout.cores,
             core: 0,
             client_host: None,
+            client_host_name: None,
             client_port: 0,
             client_tls_port: None,
         }
         .placing(&layout.placement)
+    }
+
+    /// The peer address by which the other nodes know this one.
+    #[must_use]
+    pub fn endpoint(&self) -> Endpoint {
+        self.host_name.clone().map_or(self.address.into(), |name| Endpoint::Name(name, self.address.port()))
+    }
+
+    /// The list of nodes in its configuration.
+    #[must_use]
+    pub fn listed(&self) -> Vec<Endpoint> {
+        Endpoint::join(&self.nodes, &self.named_nodes)
+    }
+
+    /// Where other members are, as far as it knows.
+    #[must_use]
+    pub fn known_endpoints(&self) -> Vec<Endpoint> {
+        Endpoint::join(&self.known, &self.known_names)
     }
 
     /// The same with this placement.
@@ -152,6 +190,10 @@ impl Card {
             founders: Vec::new(),
             nodes,
             known: Vec::new(),
+            known_names: Vec::new(),
+            named_nodes: Vec::new(),
+            host_name: None,
+            dialed: None,
             change,
             address: SocketAddr::from(([0; 4], 0)),
             groups: 0,
@@ -160,6 +202,7 @@ impl Card {
             cores: 0,
             core: 0,
             client_host: None,
+            client_host_name: None,
             client_port: 0,
             client_tls_port: None,
         }
@@ -172,7 +215,7 @@ impl Card {
     pub fn read(bytes: &[u8]) -> Result<Self, String> {
         let card: Self = serde_json::from_slice(bytes)
             .map_err(|error| format!("its handshake message is malformed: {error}"))?;
-        let nodes = if card.cluster.is_some() { card.founders.len() } else { card.nodes.len() };
+        let nodes = if card.cluster.is_some() { card.founders.len() } else { card.listed().len() };
         let fits =
             card.placement.len() <= VOTER_SETS_MAX && card.voter_sets().iter().all(|set| set.fits(nodes));
         fits.then_some(card).ok_or_else(|| "its handshake message has an invalid placement".to_owned())
@@ -198,8 +241,8 @@ impl Card {
     #[must_use]
     pub fn lack_of_level(&self, other: &Self) -> Option<String> {
         let in_force = self.level_in_force.max(other.level_in_force);
-        let Self { node, address, level, .. } =
-            [self, other].into_iter().find(|card| card.level < in_force)?;
+        let lacking = [self, other].into_iter().find(|card| card.level < in_force)?;
+        let (node, address, level) = (lacking.node, lacking.endpoint(), lacking.level);
         Some(format!(
             "level {in_force} is in force in the cluster, and node {node:012x} at {address} has only {level}: start it with a newer program"
         ))
@@ -209,7 +252,7 @@ impl Card {
     #[must_use]
     pub fn objection(&self, other: &Self) -> Option<String> {
         let Self { protocol, cluster, node, .. } = self;
-        let name = format!("node {:012x} at {}", other.node, other.address);
+        let name = format!("node {:012x} at {}", other.node, other.endpoint());
         if self.protocol_with(other).is_none() {
             return Some(format!(
                 "{name} speaks peer protocol version {} and node {node:012x} speaks {protocol}, with no \
@@ -246,7 +289,8 @@ impl Card {
         let gone = [self, other].into_iter().find(|card| !newer.members.contains(&card.node))?;
         Some(format!(
             "node {:012x} at {} is no member of the cluster, or not any more: to join it anew, start it with another directory and --join",
-            gone.node, gone.address
+            gone.node,
+            gone.endpoint()
         ))
     }
 
@@ -256,7 +300,7 @@ impl Card {
         (self.cluster_name != other.cluster_name).then(|| {
             format!(
                 "the nodes do not agree on the name of the cluster: {} has {:?}, {} has {:?}; check --nodes, and give all the same --cluster-name",
-                self.address, self.cluster_name, other.address, other.cluster_name
+                self.endpoint(), self.cluster_name, other.endpoint(), other.cluster_name
             )
         })
     }
@@ -277,27 +321,30 @@ impl Card {
         if let Some(names) = self.other_name(other) {
             return Some(names);
         }
-        let lists = |nodes: &[SocketAddr]| {
-            let mut nodes = nodes.to_vec();
+        let sorted = |card: &Self| {
+            let mut nodes = card.listed();
             nodes.sort_unstable();
             nodes
         };
-        if lists(&self.nodes) != lists(&other.nodes) {
+        if sorted(self) != sorted(other) {
             return Some(format!(
                 "the nodes do not agree on who belongs to the cluster: {} has {:?}, {} has {:?}; give all the same --nodes",
-                self.address, self.nodes, other.address, other.nodes
+                self.endpoint(),
+                self.listed(),
+                other.endpoint(),
+                other.listed()
             ));
         }
         if self.replication_factor != other.replication_factor {
             let [own, theirs] = [self, other]
-                .map(|card| format!("{} has {}", card.address, card.replication_factor.unwrap_or(0)));
+                .map(|card| format!("{} has {}", card.endpoint(), card.replication_factor.unwrap_or(0)));
             return Some(format!(
                 "the nodes do not agree on the replication factor: {own}, {theirs}; give all the same --replication-factor"
             ));
         }
         if self.placement != other.placement {
             let [own, theirs] = [self, other].map(|card| {
-                format!("{} has {:?}", card.address, show_placement(&card.voter_sets(), &card.nodes))
+                format!("{} has {:?}", card.endpoint(), show_sets(&card.voter_sets(), &card.listed()))
             });
             return Some(format!(
                 "the nodes do not agree on the placement: {own}, {theirs}; give all the same --placement"
@@ -312,7 +359,7 @@ impl Card {
         (self.groups != other.groups).then(|| {
             format!(
                 "the nodes do not agree on the number of data groups: {} has {}, {} has {}; give all the same --groups",
-                self.address, self.groups, other.address, other.groups
+                self.endpoint(), self.groups, other.endpoint(), other.groups
             )
         })
     }
@@ -381,6 +428,10 @@ pub(crate) mod tests {
             members_version: 0,
             founders: vec![1, 2, 3],
             known: Vec::new(),
+            known_names: Vec::new(),
+            named_nodes: Vec::new(),
+            host_name: None,
+            dialed: None,
             change: None,
             address: nodes[node as usize - 1],
             nodes,
@@ -390,6 +441,7 @@ pub(crate) mod tests {
             cores: 1,
             core: 0,
             client_host: None,
+            client_host_name: None,
             client_port: 6379,
             client_tls_port: None,
         }

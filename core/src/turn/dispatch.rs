@@ -215,15 +215,14 @@ impl<O: Owner> Core<O> {
         Flow::Next
     }
 
-    /// In cluster mode, answers MOVED if another node leads `slot`. Returns whether it did.
+    /// In cluster mode, answers MOVED or CLUSTERDOWN if this node cannot serve `slot`. Returns whether it did.
     pub(super) fn redirect(&mut self, conn: ConnId, slot: Slot) -> bool {
         if !self.cluster.redirects() {
             return false;
         }
         let port =
             self.connections.router.conns.get(conn).and_then(|connection| connection.session.local.port());
-        let Some(address) = self.cluster.leader_address(slot, port) else { return false };
-        let text = format!("MOVED {} {address}", slot.0);
+        let Some(text) = self.cluster.redirection(slot, port) else { return false };
         self.connections.answer(conn, |encoder| encoder.error(text.as_bytes()));
         true
     }

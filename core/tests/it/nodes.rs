@@ -10,6 +10,7 @@ mod keyspace;
 mod laggards;
 mod leadership;
 mod levels;
+mod names;
 mod placement;
 mod recovery;
 mod stages;

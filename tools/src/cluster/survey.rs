@@ -107,7 +107,9 @@ impl Contact {
             if id == first.id {
                 return first.clone();
             }
-            let address = address.map(|address| address.to_string());
+            // A TLS certificate may be valid for the name only.
+            let name = told.names.iter().find(|(node, _)| *node == id).map(|(_, name)| name.to_string());
+            let address = name.or(address.map(|address| address.to_string()));
             let why = match address.as_ref().map(|address| self.member(address)) {
                 Some(Ok((member, _))) if member.id == id => return member,
                 Some(Ok((other, _))) => format!("node {:012x} answers at its address", other.id),
@@ -116,7 +118,7 @@ impl Contact {
             };
             Member { id, address: address.unwrap_or_default(), silence: Some(why), ..Member::default() }
         };
-        let mut members: Vec<Member> = told.members.into_iter().map(ask).collect();
+        let mut members: Vec<Member> = told.members.iter().copied().map(ask).collect();
         members.sort_by(|a, b| a.address.cmp(&b.address));
         Ok(Survey { members })
     }

@@ -6,17 +6,20 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use pinion_shard::{FIRST_DATA_GROUP, GroupId, Led};
+use pinion_shard::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, Led};
 
 use super::PLACES_MAX;
+use crate::protocol::endpoint::Endpoint;
 
 /// See the module page.
 #[derive(Debug)]
 pub struct Leaders {
     /// By data group.
     led: Mutex<Vec<Led>>,
+    /// Of the timestamp group.
+    clock: Mutex<Led>,
     /// Where members are, as they or others said.
-    met: Mutex<Vec<SocketAddr>>,
+    met: Mutex<Vec<Endpoint>>,
     /// Raised after every change.
     version: AtomicU64,
 }
@@ -33,13 +36,18 @@ impl Leaders {
     pub fn new(groups: usize) -> Self {
         Self {
             led: Mutex::new(vec![Led::default(); groups]),
+            clock: Mutex::default(),
             met: Mutex::default(),
             version: AtomicU64::new(0),
         }
     }
 
-    /// Notes who leads a data group from now on. For the core that has it.
+    /// Notes who leads a data group or the timestamp group from now on. For the core that has it.
     pub fn note(&self, group: GroupId, led: Led) {
+        if group == CLOCK_GROUP {
+            *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = led;
+            self.version.fetch_add(1, Ordering::Release);
+        }
         let Some(place) = place_of(group) else { return };
         if let Some(known) = self.lock().get_mut(place) {
             *known = led;
@@ -49,9 +57,14 @@ impl Leaders {
 
     /// Notes where members are. Of very many the first are forgotten: they are known, or gone.
     pub fn meet(&self, addresses: &[SocketAddr]) {
+        self.meet_endpoints(&Endpoint::join(addresses, &[]));
+    }
+
+    /// Like [`Leaders::meet`], for members that may have host names.
+    pub fn meet_endpoints(&self, endpoints: &[Endpoint]) {
         let mut met = self.met.lock().unwrap_or_else(PoisonError::into_inner);
-        let new: Vec<SocketAddr> =
-            addresses.iter().copied().filter(|address| !met.contains(address)).collect();
+        let new: Vec<Endpoint> =
+            endpoints.iter().filter(|endpoint| !met.contains(endpoint)).cloned().collect();
         if !new.is_empty() {
             met.extend(new);
             let surplus = met.len().saturating_sub(PLACES_MAX);
@@ -63,6 +76,12 @@ impl Leaders {
     /// Where members are, as far as they were noted.
     #[must_use]
     pub fn met(&self) -> Vec<SocketAddr> {
+        Endpoint::split(&self.met_endpoints()).0
+    }
+
+    /// Like [`Leaders::met`], including the members that have host names.
+    #[must_use]
+    pub fn met_endpoints(&self) -> Vec<Endpoint> {
         self.met.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -76,6 +95,12 @@ impl Leaders {
     #[must_use]
     pub fn all(&self) -> Vec<Led> {
         self.lock().clone()
+    }
+
+    /// Who leads the timestamp group.
+    #[must_use]
+    pub fn clock(&self) -> Led {
+        *self.clock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Led>> {

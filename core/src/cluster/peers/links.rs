@@ -7,6 +7,7 @@
 //! | invariant | why |
 //! |---|---|
 //! | nothing of a node is handed on before it has shown a card that fits | M8 |
+//! | a node accepts links only at its own endpoint | a stale DNS record or a second address must not replace a good link |
 //! | no frame names another sender than the node of its connection | else one broken node could vote and acknowledge for all |
 //! | a reply leaves on the connection of its request, or not at all | who asked learns with the end of the connection that no reply comes |
 //! | what a slow node has not taken is bounded, and delays nobody else | each connection has its own queue and limit |
@@ -29,6 +30,7 @@ use super::card::{Card, Change, PROTOCOL_OF_PARTS};
 use super::packet::{self, BODY_BYTES_MAX, Broken, GREETING_BYTES_MAX, Kind};
 use super::{AHEAD_BYTES_MAX, PLACES_MAX, guest};
 use crate::budget::ledger::OVERDRAFT_BYTES_MAX;
+use crate::protocol::endpoint::Endpoint;
 use crate::{ConnId, Event, Inbox, Outbox};
 use stream::Stream;
 
@@ -65,6 +67,8 @@ pub enum News {
     Lost(usize),
     /// Members are at these addresses.
     Met(Vec<SocketAddr>),
+    /// Members have these host names and ports.
+    MetNames(Vec<Endpoint>),
     /// A node that is no member wants them changed: [`Links::answer_change`] tells how that stands.
     Change(CoreId, u64, Level, Change),
 }
@@ -85,7 +89,7 @@ enum State {
 #[derive(Debug)]
 struct Peer {
     /// Of its first core.
-    address: SocketAddr,
+    address: Endpoint,
     /// What it said of itself last.
     card: Option<Card>,
     state: State,
@@ -109,15 +113,15 @@ enum Known {
 }
 
 impl Peer {
-    const fn new(address: SocketAddr, known: Known) -> Self {
+    const fn new(address: Endpoint, known: Known) -> Self {
         Self { address, card: None, state: State::Down(Mono(0)), missed: false, told: String::new(), known }
     }
 
     /// Where the core that has the groups of `core` listens, or the first one.
-    fn address_for(&self, core: CoreId) -> SocketAddr {
+    fn address_for(&self, core: CoreId) -> Endpoint {
         let same = self.card.as_ref().map_or(core.0, |card| core.0 % card.cores.max(1));
         let ahead = if self.missed { 0 } else { same };
-        SocketAddr::new(self.address.ip(), self.address.port().saturating_add(ahead))
+        self.address.with_port(self.address.port().saturating_add(ahead))
     }
 
     const fn stream(&mut self) -> Option<&mut Stream> {
@@ -173,12 +177,14 @@ pub struct Links {
 }
 
 impl Links {
-    /// Connections to the nodes at `addresses`, of a core that says `own` of itself.
+    /// Connections to the nodes at `addresses` and to the named nodes in `own`, which is this core's card.
     #[must_use]
     pub fn new(own: Card, addresses: &[SocketAddr], unsent_bytes_max: usize) -> Self {
+        let others =
+            Endpoint::join(addresses, &own.named_nodes).into_iter().filter(|node| *node != own.endpoint());
         Self {
+            peers: others.map(|address| Peer::new(address, Known::Configured)).collect(),
             own,
-            peers: addresses.iter().map(|&address| Peer::new(address, Known::Configured)).collect(),
             guests: Vec::new(),
             last_number: 0,
             next_look: Mono(0),
@@ -201,6 +207,11 @@ impl Links {
         self.peers.iter().map(move |peer| peer.card.as_ref().filter(is_member))
     }
 
+    /// The members, as far as this node knows.
+    pub(crate) fn members(&self) -> &[u64] {
+        &self.own.members
+    }
+
     /// The version of the list of members that this node goes by.
     #[must_use]
     pub const fn members_version(&self) -> u64 {
@@ -216,7 +227,7 @@ impl Links {
 
     /// Tells somebody who wants other members how that stands: who is one by now, or why nothing will change.
     pub fn answer_change(&mut self, name: CoreId, refusal: Option<&str>) {
-        let card = self.card();
+        let card = self.card(None);
         let Some(guest) = self.guests.iter_mut().find(|guest| guest.name == name) else { return };
         match refusal {
             Some(why) => packet::put(&mut guest.stream.out, Kind::Refusal, |out| out.extend(why.as_bytes())),
@@ -231,9 +242,11 @@ impl Links {
     }
 
     /// What this node says of itself.
-    fn card(&self) -> Vec<u8> {
-        let known = self.peers.iter().filter(|peer| self.is_member(peer)).map(|peer| peer.address).collect();
-        Card { known, ..self.own.clone() }.to_bytes()
+    fn card(&self, dialed: Option<Endpoint>) -> Vec<u8> {
+        let members = self.peers.iter().filter(|peer| self.is_member(peer));
+        let (known, known_names) =
+            Endpoint::split(&members.map(|peer| peer.address.clone()).collect::<Vec<_>>());
+        Card { known, known_names, dialed, ..self.own.clone() }.to_bytes()
     }
 
     fn is_member(&self, peer: &Peer) -> bool {
@@ -242,11 +255,17 @@ impl Links {
 
     /// Takes note of where members are, so that this core connects to them as well.
     pub fn meet(&mut self, addresses: &[SocketAddr], now: Mono) {
-        for &address in addresses.iter().filter(|address| **address != self.own.address) {
-            if self.peers.iter().any(|peer| peer.address == address && peer.known != Known::Gone) {
+        self.meet_endpoints(&Endpoint::join(addresses, &[]), now);
+    }
+
+    /// Like [`Links::meet`], for members that may have host names.
+    pub fn meet_endpoints(&mut self, endpoints: &[Endpoint], now: Mono) {
+        let own = [self.own.endpoint(), self.own.address.into()];
+        for address in endpoints.iter().filter(|address| !own.contains(address)) {
+            if self.peers.iter().any(|peer| peer.address == *address && peer.known != Known::Gone) {
                 continue;
             }
-            let peer = Peer::new(address, Known::Learned(now));
+            let peer = Peer::new(address.clone(), Known::Learned(now));
             match self.peers.iter().position(|peer| peer.known == Known::Gone) {
                 Some(free) => self.peers[free] = peer,
                 None if self.peers.len() < PLACES_MAX => self.peers.push(peer),
@@ -319,7 +338,7 @@ impl Links {
                 State::Down(due) if now >= *due && peer.known != Known::Gone => {
                     peer.state = State::Dialing(now);
                     let ticket = u32::try_from(place).expect("a cluster has few nodes");
-                    outbox.connect(ticket, peer.address_for(CoreId(self.own.core)));
+                    outbox.connect_to(ticket, peer.address_for(CoreId(self.own.core)));
                     false
                 }
                 State::Down(_) => false,
@@ -476,7 +495,8 @@ impl Links {
             return outbox.close(conn);
         }
         let mut stream = Stream::new(conn, now);
-        packet::put(&mut stream.out, Kind::Hello, |out| out.extend(self.card()));
+        let hello = self.card(Some(self.peers[place].address.clone()));
+        packet::put(&mut stream.out, Kind::Hello, |out| out.extend(hello));
         self.peers[place].state = State::Greeting(stream);
     }
 
@@ -539,8 +559,8 @@ impl Links {
                 if card.cluster.is_none() {
                     return Err("it is still bootstrapping".to_owned());
                 }
-                if card.address != peer.address {
-                    return Err(format!("node {} answers there", card.address));
+                if card.endpoint() != peer.address {
+                    return Err(answers_there(&card));
                 }
                 if let Some(objection) = self.own.objection(&card) {
                     return Err(objection);
@@ -552,10 +572,14 @@ impl Links {
                     stream.ahead_bytes_max = ahead_bytes_max;
                 }
                 peer.state = State::Up(stream, now.plus_millis(PING_MS));
-                news.push(News::Met(card.known.clone()));
-                peer.card = Some(card);
                 peer.missed = false;
-                if !peer.told.is_empty() {
+                met(&card.known_endpoints(), news);
+                // A node that has changed its endpoint is no longer at the former one.
+                for former in self.peers.iter_mut().filter(|peer| !matches!(peer.state, State::Up(..))) {
+                    former.card.take_if(|former| former.node == card.node);
+                }
+                self.peers[place].card = Some(card);
+                if !self.peers[place].told.is_empty() {
                     self.tell(place, "");
                 }
                 news.push(News::Up);
@@ -576,7 +600,7 @@ impl Links {
         outbox: &mut Outbox,
         news: &mut Vec<News>,
     ) -> Result<(), String> {
-        let welcome = if kind == Kind::Hello { self.card() } else { Vec::new() };
+        let welcome = if kind == Kind::Hello { self.card(None) } else { Vec::new() };
         let own = &self.own;
         let guest = &mut self.guests[place];
         match (kind, guest.from) {
@@ -592,7 +616,18 @@ impl Links {
                 let objection = own.objection(&card);
                 // Who is being founded wants to know who we are, and nothing else; but it must understand all of that.
                 let is_judged = card.cluster.is_some() || own.protocol_with(&card).is_none();
-                if let Some(objection) = misnamed.or(objection.filter(|_| is_judged)) {
+                let mut refusal = misnamed.or(objection.filter(|_| is_judged));
+                if card.dialed.as_ref().is_some_and(|dialed| *dialed != own.endpoint())
+                    && card.node == own.node
+                {
+                    refusal = Some("that address leads to this node itself".to_owned());
+                } else if refusal.is_none() && card.cluster.is_some() {
+                    // Also if it is refused below: this node then dials it, and so tells it the right endpoint.
+                    met(&[vec![card.endpoint()], card.known_endpoints()].concat(), news);
+                    refusal =
+                        card.dialed.as_ref().filter(|it| **it != own.endpoint()).map(|_| answers_there(own));
+                }
+                if let Some(objection) = refusal {
                     packet::put(&mut guest.stream.out, Kind::Refusal, |out| out.extend(objection.as_bytes()));
                     guest.stream.flush(outbox);
                     return Err(objection);
@@ -608,7 +643,6 @@ impl Links {
                 for (at, other) in self.guests.iter_mut().enumerate() {
                     other.stream.is_over |= at != place && other.from == Some(from);
                 }
-                news.push(News::Met([&[card.address], &card.known[..]].concat()));
             }
             (Kind::Frame, Some((node, _))) => match frame_of(NodeId(node), &body) {
                 Ok(frame) => news.push(News::Frame(frame, body)),
@@ -654,13 +688,27 @@ impl Links {
         let peer = &mut self.peers[place];
         if peer.told != why {
             why.clone_into(&mut peer.told);
-            let address = peer.address;
+            let address = &peer.address;
             self.told.push(match why {
                 "" => format!("node {address} can be reached again"),
                 why => format!("no connection to node {address}: {why}; retrying"),
             });
         }
     }
+}
+
+/// Reports where members are.
+fn met(endpoints: &[Endpoint], news: &mut Vec<News>) {
+    let (addresses, named) = Endpoint::split(endpoints);
+    news.push(News::Met(addresses));
+    if !named.is_empty() {
+        news.push(News::MetNames(named));
+    }
+}
+
+/// Why a link fails that was meant for another endpoint than that of `card`.
+fn answers_there(card: &Card) -> String {
+    format!("node {} answers there", card.endpoint())
 }
 
 /// What `node` has sent, or why nobody is to see it.

@@ -17,6 +17,7 @@ use super::Context;
 use crate::ConnId;
 use crate::cluster::owner::Owner;
 use crate::protocol::card::member_id;
+use crate::protocol::endpoint::Endpoint;
 use crate::protocol::resp::Encoder;
 
 /// How a group is changed.
@@ -38,6 +39,9 @@ pub struct NodeStatus {
     pub version: String,
     /// The members, each with where clients like the one who asks find it, if it is another one and has said so.
     pub members: Vec<(u64, Option<SocketAddr>)>,
+    /// The host names and ports of those members that announce a name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<(u64, Endpoint)>,
     /// The group with which the next page begins.
     pub next: Option<u32>,
 }
@@ -66,11 +70,15 @@ impl<O: Owner> Context<'_, O> {
     pub fn encode_groups(&self, first: u32, conn: ConnId, answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
         let port =
             self.connections.router.conns.get(conn).and_then(|connection| connection.session.local.port());
-        let tls_port = self.settings.neighbours.as_ref().and_then(|it| it.card.client_tls_port);
+        let tls_port = self.settings.neighbours.as_ref().and_then(|it| it.tls_port);
         let over_tls = port.is_some() && port == tls_port;
         let address = |node| {
             self.cluster.peering.as_ref()?.cards().find(|card| card.node == node)?.client_address(over_tls)
         };
+        let names = self.cluster.peering.iter().flat_map(|peering| peering.cards()).filter_map(|card| {
+            let port = card.client_address(over_tls)?.port();
+            Some((card.node, Endpoint::Name(card.client_host_name.clone()?, port)))
+        });
         let members = self.owner.members().into_iter().flat_map(|members| &members.replicas);
         let last = self.cluster.routes.groups().last().map_or(0, |route| route.group.0);
         let status = NodeStatus {
@@ -78,6 +86,7 @@ impl<O: Owner> Context<'_, O> {
             run: self.settings.run_id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             members: members.map(|replica| (replica.node().0, address(replica.node().0))).collect(),
+            names: names.collect(),
             next: first.checked_add(PAGE_GROUPS).filter(|next| *next <= last),
         };
         encoder.array(1 + answers.len());

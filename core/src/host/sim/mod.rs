@@ -12,7 +12,7 @@ mod wire;
 
 use std::collections::VecDeque;
 use std::hash::Hasher;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use pinion_wal::Mono;
 use pinion_wal::disk::Disk;
@@ -22,6 +22,7 @@ use rustc_hash::FxHasher;
 use super::{Machine, Now};
 use crate::mesh::chore;
 use crate::observe::stalls::Stall;
+use crate::protocol::endpoint::{Endpoint, HostName};
 use crate::{Action, ConnId, CoreId, Event, Exit, Inbox, Outbox, ReceiveEnd};
 
 // Released paths of types that are built on top of this host.
@@ -104,7 +105,7 @@ pub struct SimHost<M> {
     stopping: bool,
     hash: FxHasher,
     /// Which core wants to connect to which node, with which ticket.
-    dials: Vec<(usize, u32, SocketAddr)>,
+    dials: Vec<(usize, u32, Endpoint)>,
 }
 
 impl<M: Machine> SimHost<M> {
@@ -231,9 +232,26 @@ impl<M: Machine> SimHost<M> {
         self.open(core, |conn| Event::Accepted { conn, peer, local })
     }
 
-    /// What cores want to connect to since the last call: the core, its ticket, the address.
+    /// What cores want to connect to since the last call: the core, its ticket, the address. No host
+    /// name resolves.
     pub fn take_dials(&mut self) -> Vec<(usize, u32, SocketAddr)> {
-        std::mem::take(&mut self.dials)
+        self.resolve_dials(|_| None)
+    }
+
+    /// Like [`SimHost::take_dials`], with host names resolved by `lookup`. The other dials fail.
+    pub fn resolve_dials(
+        &mut self,
+        lookup: impl Fn(&HostName) -> Option<IpAddr>,
+    ) -> Vec<(usize, u32, SocketAddr)> {
+        let mut resolved = Vec::new();
+        for (core, ticket, endpoint) in std::mem::take(&mut self.dials) {
+            let found = || Some(SocketAddr::new(lookup(endpoint.name()?)?, endpoint.port()));
+            match endpoint.address().or_else(found) {
+                Some(address) => resolved.push((core, ticket, address)),
+                None => self.miss(core, ticket),
+            }
+        }
+        resolved
     }
 
     /// Another node was reached, which speaks like a client from here on.
@@ -525,7 +543,10 @@ impl<M: Machine> SimHost<M> {
                 let answer = Err("the simulator has no files".to_owned());
                 self.cores[core].inbox.push_chore_done(ticket, chore::write_answer(&answer));
             }
-            Action::Connect(ticket, address) => self.dials.push((core, ticket, address)),
+            Action::Connect(ticket, address) => self.dials.push((core, ticket, address.into())),
+            Action::ConnectByName(ticket, name, port) => {
+                self.dials.push((core, ticket, Endpoint::Name(name, port)))
+            }
             Action::StopNode => self.stop(),
             Action::Message(to, message) => {
                 self.hash.write(&message);

@@ -228,6 +228,8 @@ pub struct Arrival {
     pub socket: OwnedFd,
     /// What is spoken on it.
     pub way: Way,
+    /// The host name that this core dialed, if it dialed one.
+    pub name: Option<crate::protocol::endpoint::HostName>,
 }
 
 /// The sockets of a core.
@@ -277,7 +279,7 @@ impl Listener {
         let accepted = match completion.result {
             socket @ 0.. => {
                 let socket = super::ring::take_descriptor(socket);
-                Accepted::Connection(Arrival { socket, way: self.door.way })
+                Accepted::Connection(Arrival { socket, way: self.door.way, name: None })
             }
             error => {
                 let peer_left =

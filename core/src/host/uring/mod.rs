@@ -52,6 +52,7 @@ pub use siblings::Siblings;
 pub use socket_file::{SocketFile, SocketFileError, bind_file};
 use token::{Token, TokenKind};
 
+use super::resolver::Resolver;
 use super::{Clock, Machine, Slab, Tsc};
 use crate::budget::ledger::Lease;
 use crate::config::Live;
@@ -92,6 +93,8 @@ pub struct UringOptions {
     pub worker_cpus: Vec<usize>,
     /// A client that speaks TLS has so long to shake hands, in milliseconds.
     pub handshake_ms: u64,
+    /// Resolves the host names of other nodes.
+    pub resolver: Resolver,
 }
 
 impl Default for UringOptions {
@@ -101,6 +104,7 @@ impl Default for UringOptions {
             receive_buffer_bytes: 16 << 10,
             worker_cpus: Vec::new(),
             handshake_ms: HANDSHAKE_MS,
+            resolver: Resolver::default(),
         }
     }
 }
@@ -186,7 +190,7 @@ impl Uring {
             disk,
             disk_ops: data_dir.map(DiskOps::new),
             net: Net::new(tls_memory, options.handshake_ms),
-            dials: Dials::default(),
+            dials: Dials::new(options.resolver, options.worker_cpus.clone()),
             handshake_due: None,
             listeners: Vec::new(),
             closed: Vec::new(),
@@ -401,13 +405,11 @@ impl Uring {
                         self.siblings.gone(self.core);
                     }
                 }
-                TokenKind::Connected => {
-                    let (ticket, arrival) = self.dials.ended(completion);
-                    match arrival {
-                        Some(arrival) => self.open(arrival),
-                        None => self.inbox.push(Event::Reached { ticket, conn: None }),
-                    }
-                }
+                TokenKind::Connected => match self.dials.ended(completion, &mut self.ring) {
+                    Some((_, Some(arrival))) => self.open(arrival),
+                    Some((ticket, None)) => self.inbox.push(Event::Reached { ticket, conn: None }),
+                    None => {}
+                },
                 TokenKind::Bell => self.bell_armed = false,
                 TokenKind::Ignored => {}
             }
@@ -502,6 +504,9 @@ impl Uring {
                 Action::ResumeReceive(conn) => self.net.resume(conn, &mut self.ring),
                 Action::Message(to, message) => self.mesh.send(to, message),
                 Action::Connect(ticket, address) => self.dials.begin(ticket, address, &mut self.ring),
+                Action::ConnectByName(ticket, name, port) => {
+                    self.dials.begin_by_name(ticket, name, port, &mut self.ring)
+                }
                 Action::Chore(ticket, chore) => self.siblings.ask(self.core, ticket, chore),
                 Action::StopNode => self.siblings.stop(),
             }

@@ -168,10 +168,10 @@ impl Net {
 
     /// Takes over a connected socket: reports it and receives from it. A socket that is dead already is dropped.
     pub fn open(&mut self, arrival: Arrival, rules: &TlsRules, ring: &mut Ring, inbox: &mut Inbox) -> bool {
-        let Arrival { socket, way } = arrival;
+        let Arrival { socket, way, name } = arrival;
         let Some((peer, local)) = addresses(&socket, way) else { return false };
         let is_secure = if way.is_of_clients() { way == Way::Tls } else { rules.node_identity.is_some() };
-        let tls = if is_secure { self.secure.begin(rules, way, peer, local) } else { None };
+        let tls = if is_secure { self.secure.begin(rules, way, name.as_ref(), peer, local) } else { None };
         if is_secure && tls.is_none() {
             if way.is_of_clients() {
                 inbox.push(Event::Refused);

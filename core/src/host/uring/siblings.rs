@@ -299,7 +299,7 @@ mod tests {
         siblings.parking[1].announce();
         assert!(!siblings.has_news(CoreId(1), false, false));
         let socket = eventfd(0, EventfdFlags::CLOEXEC).expect("a descriptor");
-        siblings.hand_over(CoreId(1), Arrival { socket, way: Way::Plain });
+        siblings.hand_over(CoreId(1), Arrival { socket, way: Way::Plain, name: None });
         assert!(siblings.has_news(CoreId(1), false, false));
         let mut rings = [0; 8];
         rustix::io::read(siblings.bell(CoreId(1)), &mut rings).expect("the bell was rung");

@@ -9,7 +9,7 @@ use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
 use pinion_wal::{Mono, SimClock};
 
 use super::joining::Request;
-use super::node::{PORT, address_of};
+use super::node::{PORT, address_of, name_of};
 use super::{Node, NodeOptions, StartError};
 use crate::host::sim::ClientId;
 
@@ -67,6 +67,8 @@ pub struct Cluster {
     cuts: [[Mono; MEMBERS_MAX]; MEMBERS_MAX],
     /// When the next of these ends.
     mends_at: Mono,
+    /// The node to which the host name of each node resolves, if any.
+    names: [Option<usize>; MEMBERS_MAX],
     /// Behind bytes from one node to another nothing comes for so long, for each of them.
     byte_nanos: u64,
     pub(super) now: Mono,
@@ -100,6 +102,7 @@ impl Cluster {
             members: members.collect(),
             cuts: Default::default(),
             mends_at: NEVER,
+            names: std::array::from_fn(Some),
             byte_nanos: 0,
             now: Mono(1_000),
             rng: fastrand::Rng::with_seed(seed),
@@ -205,6 +208,16 @@ impl Cluster {
     /// Gives a node a program of another level, for its next start.
     pub fn install(&mut self, node: usize, level: Level) {
         self.members[node].options.level = level;
+    }
+
+    /// Makes the configuration of a node give all nodes by host name or by address, for its next start.
+    pub fn use_names(&mut self, node: usize, uses_names: bool) {
+        self.members[node].options.uses_names = uses_names;
+    }
+
+    /// From now on the host name of `node` resolves to the address of the node `to`, or to none.
+    pub const fn point_name(&mut self, node: usize, to: Option<usize>) {
+        self.names[node] = to;
     }
 
     /// Ends a node as a crash does. Of what was not synced, `pattern` is left.
@@ -417,7 +430,11 @@ impl Cluster {
 
     /// Lets a node that runs reach those that it wants to connect to.
     fn connect_nodes(&mut self, from: usize) {
-        for (core, ticket, address) in self.members[from].node.as_mut().expect("it runs").take_dials() {
+        let dials = self.members[from].node.as_mut().expect("it runs").resolve_dials(|name| {
+            let node = (0..MEMBERS_MAX).find(|&node| name_of(node) == *name)?;
+            Some(address_of(self.names[node]?).ip())
+        });
+        for (core, ticket, address) in dials {
             let to = (0..self.members.len()).find(|&to| address_of(to).ip() == address.ip());
             let to = to.expect("nodes connect to nodes");
             let (at, hear) = (usize::from(address.port() - PORT), self.hear(from, to));

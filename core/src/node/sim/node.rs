@@ -24,6 +24,7 @@ use crate::config::{DebugAccess, Live};
 use crate::host::sim::{SimHost, SimTicks, World};
 use crate::mesh::publish::Published;
 use crate::protocol::card::Card;
+use crate::protocol::endpoint::{Endpoint, HostName};
 use crate::turn::{Core, Settings};
 
 /// How a simulated node is started.
@@ -61,6 +62,8 @@ pub struct NodeOptions {
     pub level: Level,
     /// The places of the nodes that its configuration names.
     pub listed: Vec<usize>,
+    /// Whether its configuration gives the nodes by host name.
+    pub uses_names: bool,
 }
 
 impl NodeOptions {
@@ -94,6 +97,7 @@ impl NodeOptions {
             predecessors: 0,
             level: Level::OWN,
             listed: Vec::new(),
+            uses_names: false,
         }
     }
 
@@ -198,8 +202,16 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     });
     settings.neighbours = (!options.listed.is_empty()).then(|| {
         let nodes: Vec<SocketAddr> = options.listed.iter().copied().map(address_of).collect();
-        let card = Card::of(&layout, nodes, address_of(options.member.0));
-        let neighbours = Neighbours::new(Card { client_port: 6_379, level: options.level.0, ..card });
+        let mut card = Card::of(&layout, nodes, address_of(options.member.0));
+        if options.uses_names {
+            card.nodes.clear();
+            card.named_nodes =
+                options.listed.iter().map(|&node| Endpoint::Name(name_of(node), PORT)).collect();
+            card.host_name = Some(name_of(options.member.0));
+        }
+        let client_host = settings.cluster.as_ref().and_then(|it| it.announced);
+        let card = Card { client_host, client_port: 6_379, level: options.level.0, ..card };
+        let neighbours = Neighbours::new(card).announcing(settings.cluster.as_ref().map(|it| &it.announce));
         // Values are shorter here, and shall travel in parts all the same.
         Neighbours { ahead_bytes_max: 16 << 10, ..neighbours }
     });
@@ -240,6 +252,11 @@ pub(super) fn address_of(node: usize) -> SocketAddr {
 
 /// That port of the others.
 pub(super) const PORT: u16 = 7_400;
+
+/// The host name of the node in a place.
+pub(super) fn name_of(node: usize) -> HostName {
+    format!("node{node}").parse().expect("it is a name")
+}
 
 /// What a node is founded with.
 pub(super) fn wanted_of(options: &NodeOptions) -> Wanted {

@@ -1,6 +1,6 @@
 //! What nodes show each other, and whom they trust: both ends have a certificate of an authority that signs for no client.
 //!
-//! Who is connected to must have the address in its certificate; who connects may come from anywhere, as tools do. No session is
+//! Who is connected to must have the dialed host name or address in its certificate; who connects may come from anywhere, as tools do. No session is
 //! resumed: every connection is judged by the roots and the date of its own time.
 
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
@@ -18,6 +18,7 @@ use rustls::{CertificateError, ClientConfig, Error, ServerConfig};
 use super::identity::{Read, certified, refuse, roots};
 use super::{Files, Identity, IdentityError, provider};
 use crate::planted;
+use crate::protocol::endpoint::Endpoint;
 
 const CERT: &str = "nodes-tls-cert-file";
 const KEY: &str = "nodes-tls-key-file";
@@ -89,6 +90,18 @@ impl NodeIdentity {
     /// # Errors
     /// When a file is missing or is not what its setting says, or when a node with the same roots would refuse the certificate.
     pub fn load(files: &NodeFiles, address: Option<IpAddr>, read: Read<'_>) -> Result<Self, IdentityError> {
+        Self::load_for(files, address.map(|ip| Endpoint::of(None, ip, 0)).as_ref(), read)
+    }
+
+    /// Like [`NodeIdentity::load`], for a node that may have a host name.
+    ///
+    /// # Errors
+    /// Those of [`NodeIdentity::load`].
+    pub fn load_for(
+        files: &NodeFiles,
+        node: Option<&Endpoint>,
+        read: Read<'_>,
+    ) -> Result<Self, IdentityError> {
         let own = certified((CERT, files.cert.as_ref()), (KEY, files.key.as_ref()), read)?;
         let roots = Arc::new(roots(CA, files.ca.as_ref(), read)?.1);
         let of_guests = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
@@ -100,7 +113,7 @@ impl NodeIdentity {
 
         let (cert, chain, now) = (&own.cert[0], &own.cert[1..], UnixTime::now());
         let judged = of_guests.verify_client_cert(cert, chain, now).and_then(|_| {
-            address.map(|at| of_dialed.verify_server_cert(cert, chain, &at.into(), &[], now)).transpose()
+            node.map(|at| of_dialed.verify_server_cert(cert, chain, &server_name(at)?, &[], now)).transpose()
         });
         if let Err(error) = judged {
             let path = files.cert.as_ref().expect("it was read");
@@ -130,6 +143,15 @@ impl NodeIdentity {
     }
 }
 
+/// What the certificate of the node at `endpoint` must be valid for.
+pub(super) fn server_name(endpoint: &Endpoint) -> Result<ServerName<'static>, Error> {
+    match endpoint {
+        Endpoint::Ip(address) => Ok(address.ip().into()),
+        Endpoint::Name(name, _) => ServerName::try_from(name.as_str().trim_end_matches('.').to_owned())
+            .map_err(|_| Error::General(format!("a certificate cannot have the name {name}"))),
+    }
+}
+
 /// Why there is no TLS with another node, and what to do.
 #[must_use]
 pub fn explain(error: &Error) -> String {
@@ -144,7 +166,7 @@ pub fn explain(error: &Error) -> String {
             format!("the certificate is not signed by a CA in {CA}: have the node CA sign it")
         }
         Error::InvalidCertificate(why) => format!(
-            "{}. A node needs a certificate that is valid now, for its IP address, for serverAuth and clientAuth",
+            "{}. A node needs a certificate that is valid now, for its IP address or host name in --node, for serverAuth and clientAuth",
             super::advice::describe_certificate(why)
         ),
         Error::AlertReceived(alert) => {

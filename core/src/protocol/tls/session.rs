@@ -7,7 +7,9 @@ use rustls::client::UnbufferedClientConnection;
 use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus};
 
+use super::nodes::server_name;
 use super::{Identity, NodeIdentity};
+use crate::protocol::endpoint::Endpoint;
 
 /// What a session takes beside what it has received and not opened, in bytes: keys, secrets and their schedules.
 pub const SESSION_BYTES: usize = 8 << 10;
@@ -95,7 +97,15 @@ impl Session {
     /// # Errors
     /// None that the identity's loading has not found before.
     pub fn dial(identity: &NodeIdentity, address: IpAddr) -> Result<Self, rustls::Error> {
-        let tls = UnbufferedClientConnection::new(identity.dialing.clone(), address.into())?;
+        Self::dial_endpoint(identity, &Endpoint::of(None, address, 0))
+    }
+
+    /// Like [`Session::dial`]. If `endpoint` has a host name, the peer's certificate must have that name.
+    ///
+    /// # Errors
+    /// When no certificate can have that name.
+    pub fn dial_endpoint(identity: &NodeIdentity, endpoint: &Endpoint) -> Result<Self, rustls::Error> {
+        let tls = UnbufferedClientConnection::new(identity.dialing.clone(), server_name(endpoint)?)?;
         let mut session = Self::of(End::Dialed(Box::new(tls)));
         session.open(&mut Vec::new(), &mut |_| ())?;
         Ok(session)

@@ -1,6 +1,7 @@
 //! Clusters of real processes.
 
 mod large;
+mod names;
 mod repair;
 mod tls;
 

@@ -184,3 +184,25 @@ fn who_would_not_understand_a_card_is_not_shown_it() {
     links.received(Whose::Guest(0), &hello, Mono(0), &mut outbox, &mut Vec::new());
     assert!(matches!(outbox.drain().next(), Some(Action::Send(_, bytes)) if bytes[8] == Kind::Refusal as u8));
 }
+
+#[test]
+fn a_hello_for_another_endpoint_is_refused_and_replaces_no_link() {
+    for (from, why) in
+        [(2, "node 10.0.0.1:7400 answers there"), (1, "that address leads to this node itself")]
+    {
+        let (mut links, mut outbox) = (Links::new(card(1), &[], SHARE), Outbox::new());
+        let mut greet = |slot, card: Card| {
+            let mut hello = Vec::new();
+            packet::put(&mut hello, Kind::Hello, |out| out.extend(card.to_bytes()));
+            links.come(ConnId { slot, generation: 0 }, Mono(0), &mut outbox);
+            links.received(Whose::Guest(slot as usize), &hello, Mono(0), &mut outbox, &mut Vec::new());
+        };
+        // A node of the previous release does not say what it dialed.
+        greet(0, card(2));
+        greet(1, Card { dialed: Some("db3:7400".parse().unwrap()), ..card(from) });
+        assert!(
+            matches!(outbox.drain().next(), Some(Action::Send(_, bytes)) if bytes.ends_with(why.as_bytes()))
+        );
+        assert!(matches!(&links.guests[..], [first] if first.from == Some((2, 0)) && !first.stream.is_over));
+    }
+}

@@ -19,6 +19,7 @@ use super::handshakes::{Handshakes, Step};
 use super::{Close, Conn, Net, SEND_BYTES_MAX, Sending, Slot, Way, arrived};
 use crate::budget::ledger::{Budget, Lease};
 use crate::config::TlsRules;
+use crate::protocol::endpoint::{Endpoint, HostName};
 use crate::protocol::tls::{Exhausted, HUNG_UP, SESSION_BYTES, Session, describe, explain};
 use crate::{Address, ConnId, Event, Inbox, Outbox, ReceiveEnd};
 
@@ -153,11 +154,15 @@ impl Secure {
         &mut self,
         rules: &TlsRules,
         way: Way,
+        name: Option<&HostName>,
         peer: Address,
         local: Address,
     ) -> Option<Box<Secured>> {
         let (circle, session) = match way {
-            Way::Dialed(_) => (Circle::Nodes, Session::dial(rules.node_identity.as_ref()?, peer.ip()?)),
+            Way::Dialed(_) => {
+                let endpoint = Endpoint::of(name, peer.ip()?, peer.port()?);
+                (Circle::Nodes, Session::dial_endpoint(rules.node_identity.as_ref()?, &endpoint))
+            }
             Way::Guest if !self.has_room_for(Circle::Strangers, SESSION_BYTES) => {
                 tracing::warn!(
                     "rejected {peer}: too many TLS handshakes are in progress on the peer port. Restrict \

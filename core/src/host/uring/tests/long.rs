@@ -21,7 +21,12 @@ fn a_turn_gives_the_kernel_so_many_bytes_of_long_replies_at_most() {
     for slot in 0..CLIENTS {
         clients.push(TcpStream::connect(address).expect("somebody listens"));
         let socket = listener.accept().expect("it waits there").0.into();
-        assert!(net.open(Arrival { socket, way: Way::Plain }, &Live::default().tls, &mut ring, &mut inbox));
+        assert!(net.open(
+            Arrival { socket, way: Way::Plain, name: None },
+            &Live::default().tls,
+            &mut ring,
+            &mut inbox
+        ));
         net.send(ConnId { slot, generation: 0 }, vec![b'v'; 1 << 20], &mut ring, &mut outbox);
     }
     for left in (0..CLIENTS).rev() {
@@ -57,7 +62,12 @@ fn short_replies_that_wait_share_their_buffers() {
     let listener = TcpListener::bind(LOOPBACK).expect("a free port");
     let _client = TcpStream::connect(listener.local_addr().expect("it is bound")).expect("somebody listens");
     let socket = listener.accept().expect("it waits there").0.into();
-    assert!(net.open(Arrival { socket, way: Way::Plain }, &Live::default().tls, &mut ring, &mut inbox));
+    assert!(net.open(
+        Arrival { socket, way: Way::Plain, name: None },
+        &Live::default().tls,
+        &mut ring,
+        &mut inbox
+    ));
     for _ in 0..REPLIES {
         let mut buffer = Vec::with_capacity(CAPACITY);
         buffer.extend_from_slice(b"+PONG\r\n");
