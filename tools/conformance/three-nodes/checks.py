@@ -1,0 +1,287 @@
+"""Checks Redis Cluster clients against three real nodes. The script `run` prepares the drivers.
+
+Each client gets a new cluster. It must see all primaries and every key exactly once: at first, after
+the node that it was given has been killed, and after that node has returned.
+
+A driver takes a host and a port as arguments. It answers each line of its input with `ok RESULT` or
+`error TEXT`:
+
+    set KEY      writes the key with its name as the value
+    get KEY      the value
+    primaries    the number of primaries that the library knows
+    count        the sum of DBSIZE over them
+    scan         the keys of a scan of the whole cluster
+"""
+
+import argparse
+import os
+import re
+import select
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+DRIVERS = {
+    "redis-py-5": ["env", "PYTHONPATH=redis-py-5", sys.executable, "driver.py"],
+    "redis-py-8": [sys.executable, "driver.py"],
+    "ioredis-5": ["node", "driver.mjs", "ioredis-5"],
+    "ioredis-6": ["node", "driver.mjs", "ioredis-6"],
+    "node-redis-4": ["node", "driver.mjs", "node-redis-4"],
+    "node-redis-6": ["node", "driver.mjs", "node-redis-6"],
+    "go-redis": ["go-redis/driver"],
+    "lettuce": ["java", "-cp", "lettuce:lettuce/lib/*", "Driver"],
+}
+# Each redis-cli run has its own form of address: the host for `bind` and `nodes`, and more flags.
+ADDRESSES = {
+    "redis-cli": ("127.0.0.1", []),
+    "redis-cli-ipv6": ("::1", []),
+    "redis-cli-names": ("localhost", ["--cluster-announce-hostname", "localhost"]),
+}
+GROUPS = 6
+SLOTS = 16384
+KEYS_PER_PHASE = 200
+# No step is timed. This only ends a run that hangs. go-redis refreshes its slot map once a minute.
+WAIT_SECONDS = 90
+
+T = TypeVar("T")
+
+
+class Failure(Exception):
+    """A check has failed."""
+
+
+def expect(what: str, found: object, wanted: object) -> None:
+    if found != wanted:
+        raise Failure(f"{what}: expected {wanted!r}, found {found!r}")
+
+
+def eventually(check: Callable[[], T]) -> T:
+    """Repeats `check` until it raises no Failure."""
+    end = time.monotonic() + WAIT_SECONDS
+    while True:
+        try:
+            return check()
+        except Failure:
+            if time.monotonic() > end:
+                raise
+            time.sleep(0.1)
+
+
+def kill(process: subprocess.Popen[str]) -> None:
+    process.kill()
+    process.wait()
+
+
+def redis_cli(*arguments: str, lines: str = "") -> str:
+    command = ["redis-cli", *arguments]
+    done = subprocess.run(
+        command, input=lines, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False
+    )
+    return done.stdout + done.stderr
+
+
+class Cluster:
+    """Three nodes on free ports. They end with `cleanup`."""
+
+    def __init__(self, server: str, cleanup: ExitStack, host: str, flags: list[str]) -> None:
+        self.server, self.cleanup, self.host, self.flags = server, cleanup, host, flags
+        self.directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="pinion-clients.")))
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        with ExitStack() as probes:
+            sockets = [probes.enter_context(socket.create_server((host, 0), family=family)) for _ in range(6)]
+            ports = [str(probe.getsockname()[1]) for probe in sockets]
+        self.ports = ports[:3]
+        self.peers = [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for port in ports[3:]]
+        self.processes = [self.start(node) for node in range(3)]
+
+    def start(self, node: int) -> subprocess.Popen[str]:
+        cpus = sorted(os.sched_getaffinity(0))
+        settings = {
+            "data-dir": self.directory / str(node),
+            "cores": cpus[node % len(cpus)],
+            "memory": "128MiB",
+            "groups": GROUPS,
+            "bind": self.host,
+            "port": self.ports[node],
+            "nodes": " ".join(self.peers),
+            "node": self.peers[node],
+            "cluster-enabled": "yes",
+        }
+        command = [self.server, *(f"--{name}={value}" for name, value in settings.items()), *self.flags]
+        with (self.directory / f"{node}.log").open("a") as log:
+            process = subprocess.Popen(command, stdout=log, stderr=log, text=True)
+        self.cleanup.callback(kill, process)
+        return process
+
+    def ask(self, node: int, *words: str, lines: str = "") -> str:
+        return redis_cli("-h", self.host, "-p", self.ports[node], *words, lines=lines)
+
+    def slots(self, node: int) -> list[int]:
+        """How many slots each primary has, as `node` reports."""
+        lines = self.ask(node, "CLUSTER", "NODES").splitlines()
+        ranges = (re.findall(r" (\d+)-(\d+)", line) for line in lines)
+        return [sum(int(last) - int(first) + 1 for first, last in own) for own in ranges if own]
+
+    def await_balance(self, *nodes: int) -> None:
+        """Waits until these nodes all report the same layout, with the groups spread over them."""
+
+        def layout(node: int) -> str:
+            slots = self.slots(node)
+            expect(f"primaries that node {node} reports", len(slots), len(nodes))
+            expect("slots are spread", max(slots) - min(slots) <= 2 * SLOTS // GROUPS + 2, True)
+            expect("all slots are served", f"slots_ok:{SLOTS}" in self.ask(node, "CLUSTER", "INFO"), True)
+            lines = [line.split() for line in self.ask(node, "CLUSTER", "NODES").splitlines()]
+            return str(sorted((words[0], words[8:]) for words in lines))
+
+        def is_stable() -> None:
+            layouts = {layout(node) for node in nodes}
+            time.sleep(3)
+            expect("distinct layouts", len(layouts | {layout(node) for node in nodes}), 1)
+
+        eventually(is_stable)
+
+    def logs(self) -> str:
+        return "".join(
+            log.read_text(errors="replace")[-1500:] for log in sorted(self.directory.glob("*.log"))
+        )
+
+
+class Driver:
+    """A client library in its own process, connected to the first node."""
+
+    def __init__(self, command: list[str], cluster: Cluster) -> None:
+        with (cluster.directory / "driver.log").open("a") as log:
+            command = [*command, cluster.host, cluster.ports[0]]
+            pipe = subprocess.PIPE
+            self.process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=log, text=True)
+        cluster.cleanup.callback(kill, self.process)
+        self.keys: list[str] = []
+        self.errors = 0
+
+    def ask(self, line: str) -> str:
+        assert self.process.stdin and self.process.stdout
+        print(line, file=self.process.stdin, flush=True)
+        if not select.select([self.process.stdout], [], [], WAIT_SECONDS)[0]:
+            raise TimeoutError(f"{line}: no answer")
+        status, _, result = self.process.stdout.readline().strip().partition(" ")
+        if not status:
+            raise EOFError(f"{line}: the driver has ended")
+        if status != "ok":
+            self.errors += 1
+            raise Failure(f"{line}: {result}")
+        return str(result)
+
+    def write(self, count: int) -> None:
+        """Writes new keys. Repeats a write that fails, as an application does."""
+        for _ in range(count):
+            eventually(lambda: self.ask(f"set key:{len(self.keys)}"))
+            self.keys.append(f"key:{len(self.keys)}")
+
+    def verify(self, primaries: int) -> None:
+        """Checks every acknowledged write. The reads also bring the library's slot map up to date."""
+        for key in self.keys:
+            expect(key, eventually(partial(self.ask, f"get {key}")), key)
+        eventually(lambda: expect("primaries", self.ask("primaries"), str(primaries)))
+        expect("sum of DBSIZE", eventually(lambda: self.ask("count")), str(len(self.keys)))
+        scanned = eventually(lambda: self.ask("scan")).split()
+        expect("keys scanned", len(scanned), len(self.keys))
+        expect("keys missed by the scan", set(self.keys) - set(scanned), set())
+
+
+def check_library(cluster: Cluster, command: list[str]) -> str:
+    driver = Driver(command, cluster)
+    driver.write(KEYS_PER_PHASE)
+    driver.verify(primaries=3)
+
+    kill(cluster.processes[0])
+    killed_at, errors = time.monotonic(), driver.errors
+    driver.write(KEYS_PER_PHASE)
+    seconds, errors = time.monotonic() - killed_at, driver.errors - errors
+    cluster.await_balance(1, 2)
+    driver.verify(primaries=2)
+
+    cluster.processes[0] = cluster.start(0)
+    driver.write(KEYS_PER_PHASE)
+    cluster.await_balance(0, 1, 2)
+    driver.verify(primaries=3)
+    return f"{KEYS_PER_PHASE} writes after the kill took {seconds:.1f} s and met {errors} errors"
+
+
+def check_redis_cli(cluster: Cluster) -> str:
+    keys = [f"key:{number}" for number in range(1000)]
+    written = cluster.ask(0, "-c", lines="".join(f"SET {key} {key}\n" for key in keys))
+    expect("writes that followed their redirects", written.split().count("OK"), len(keys))
+
+    def verify(node: int, primaries: int) -> None:
+        address = f"{cluster.host}:{cluster.ports[node]}"
+        check = redis_cli("--cluster", "check", address)
+        for line in ("All nodes agree about slots configuration", f"All {SLOTS} slots covered"):
+            expect(f"{line!r} in {check}", line in check, True)
+        totals = re.findall(r"(\d+) keys in (\d+) masters", redis_cli("--cluster", "info", address))
+        expect("keys and primaries", totals, [(str(len(keys)), str(primaries))])
+        listed = re.findall(r"key:\d+", redis_cli("--cluster", "call", address, "KEYS", "*"))
+        expect("KEYS on all nodes lists each key once", sorted(listed) == sorted(keys), True)
+
+    def is_covered() -> None:
+        expect("slots covered", sum(cluster.slots(2)), SLOTS)
+
+    verify(0, primaries=3)
+    kill(cluster.processes[0])
+    # The election takes about a second.
+    for _ in range(60):
+        is_covered()
+        time.sleep(0.025)
+    cluster.await_balance(1, 2)
+    verify(1, primaries=2)
+
+    kill(cluster.processes[1])
+    eventually(lambda: expect("state", cluster.ask(2, "CLUSTER", "INFO").split()[0], "cluster_state:fail"))
+    eventually(
+        lambda: expect("GET", cluster.ask(2, "GET", keys[0]).strip(), "CLUSTERDOWN The cluster is down")
+    )
+    is_covered()
+
+    cluster.processes[:2] = [cluster.start(0), cluster.start(1)]
+    cluster.await_balance(0, 1, 2)
+    verify(0, primaries=3)
+    return "check, info and call agree with 3 and with 2 nodes; 1 node answers CLUSTERDOWN"
+
+
+def passes(server: str, client: str) -> bool:
+    with ExitStack() as cleanup:
+        cluster = Cluster(server, cleanup, *ADDRESSES.get(client, ADDRESSES["redis-cli"]))
+        try:
+            cluster.await_balance(0, 1, 2)
+            result = (
+                check_library(cluster, DRIVERS[client]) if client in DRIVERS else check_redis_cli(cluster)
+            )
+        except (Failure, TimeoutError, EOFError) as failure:
+            print(f"{cluster.logs()}\nFAILED {client}: {failure}", flush=True)
+            return False
+        print(f"ok     {client}: {result}", flush=True)
+        return True
+
+
+def main() -> None:
+    clients = [*ADDRESSES, *DRIVERS]
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("server", help="the pinion program")
+    parser.add_argument("clients", nargs="*", help=f"any of {', '.join(clients)}; by default all")
+    options = parser.parse_args()
+    if unknown := set(options.clients) - set(clients):
+        parser.error(f"unknown client {', '.join(sorted(unknown))}: choose from {', '.join(clients)}")
+    # Ending by an exception stops the servers.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    results = [passes(options.server, client) for client in options.clients or clients]
+    sys.exit(0 if all(results) else 1)
+
+
+main()

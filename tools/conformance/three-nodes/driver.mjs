@@ -1,0 +1,58 @@
+// Drives ioredis or node-redis for checks.py, which describes the protocol.
+//
+//   node driver.mjs PACKAGE HOST PORT
+import console from "node:console";
+import process from "node:process";
+import { createInterface } from "node:readline";
+
+const [name, host, port] = process.argv.slice(2);
+const library = (await import(name)).default;
+const seed = { host, port: Number(port) };
+const report = (error) => console.error(String(error));
+
+// Each returns the cluster client, a client for each primary, and a scan of one primary.
+const ioredis = async () => {
+  const client = new library.Cluster([seed], { lazyConnect: true }).on("error", report);
+  await client.connect();
+  return { client, primaries: async () => client.nodes("master"), scan: (node) => node.scanStream() };
+};
+
+const nodeRedis = async () => {
+  // By default it reconnects to a dead node for ever, and queues the commands for that node meanwhile.
+  const defaults = { disableOfflineQueue: true };
+  const client = library.createCluster({ rootNodes: [{ socket: seed }], defaults }).on("error", report);
+  await client.connect();
+  const primaries = () => Promise.all(client.masters.map((node) => client.nodeClient(node)));
+  return { client, primaries, scan: (node) => node.scanIterator() };
+};
+
+const { client, primaries, scan } = await (name.startsWith("ioredis") ? ioredis() : nodeRedis());
+const onPrimaries = async (action) => Promise.all((await primaries()).map(action));
+
+const commands = {
+  set: (key) => client.set(key, key),
+  get: (key) => client.get(key),
+  primaries: async () => (await primaries()).length,
+  count: async () => {
+    const counts = await onPrimaries((node) => (node.dbsize ? node.dbsize() : node.dbSize()));
+    return counts.reduce((sum, count) => sum + count, 0);
+  },
+  scan: async () => {
+    const pages = await onPrimaries(async (node) => {
+      const found = [];
+      for await (const page of scan(node)) found.push(page);
+      return found;
+    });
+    return pages.flat(2).join(" ");
+  },
+};
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const [command, key] = line.split(" ");
+  try {
+    console.log(`ok ${await commands[command](key)}`);
+  } catch (error) {
+    console.log(`error ${String(error).replaceAll("\n", " ")}`);
+  }
+}
+process.exit(0);

@@ -1,0 +1,22 @@
+<!-- Only fetches Lettuce. The script `run` compiles the driver. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>pinion</groupId>
+  <artifactId>lettuce-driver</artifactId>
+  <version>0</version>
+  <dependencies>
+    <dependency>
+      <groupId>io.lettuce</groupId>
+      <artifactId>lettuce-core</artifactId>
+      <version>7.9.0.RELEASE</version>
+    </dependency>
+  </dependencies>
+  <build>
+    <plugins>
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <version>3.8.1</version>
+      </plugin>
+    </plugins>
+  </build>
+</project>
