@@ -1,7 +1,7 @@
 //! The load, as flags, and what they mean together.
 
 use std::fmt;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 
 use clap::{Args, FromArgMatches, ValueEnum};
@@ -169,6 +169,15 @@ impl Default for Options {
     }
 }
 
+/// Resolves `HOST:PORT`. Of several addresses it takes the first that accepts a connection, because a
+/// name such as `localhost` often has one on which the server does not listen.
+pub fn resolve(address: impl ToSocketAddrs) -> Option<SocketAddr> {
+    let found: Vec<SocketAddr> = address.to_socket_addrs().ok()?.collect();
+    let accepts =
+        |at: &&SocketAddr| TcpStream::connect_timeout(at, std::time::Duration::from_secs(1)).is_ok();
+    found.iter().filter(|_| found.len() > 1).find(accepts).or(found.first()).copied()
+}
+
 /// Where the server is.
 #[derive(Clone, Debug)]
 pub enum Target {
@@ -198,7 +207,7 @@ impl Options {
         if let Some(path) = &self.socket {
             return Ok(Target::Unix(path.clone()));
         }
-        let found = self.address.to_socket_addrs().ok().and_then(|mut found| found.next());
+        let found = resolve(&self.address);
         let address = found.ok_or_else(|| {
             LoadError::Options(format!("{} is not an address; give --address HOST:PORT", self.address))
         })?;
@@ -321,4 +330,17 @@ pub fn request(arguments: &[&str]) -> Vec<u8> {
         bytes.extend_from_slice(format!("${}\r\n{argument}\r\n", argument.len()).as_bytes());
     }
     bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_several_addresses_the_one_that_listens_is_taken() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let open = listener.local_addr().unwrap();
+        let closed = SocketAddr::from(([127, 0, 0, 2], open.port()));
+        assert_eq!((resolve(&[closed, open][..]), resolve(closed)), (Some(open), Some(closed)));
+    }
 }

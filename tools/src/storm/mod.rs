@@ -16,7 +16,7 @@ mod crowd;
 mod resident;
 mod verdict;
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 
 use clap::Args;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -158,8 +158,8 @@ fn make_room(clients: usize) -> Result<(), String> {
 
 impl Server {
     fn ask(address: &str, control: &mut Client) -> Result<Self, String> {
-        let mut addresses = address.to_socket_addrs().map_err(|e| format!("{address}: {e}"))?;
-        let address = addresses.next().ok_or_else(|| format!("{address} is no address"))?;
+        let address = pinion_bench::load::options::resolve(address)
+            .ok_or_else(|| format!("{address} is no address"))?;
         let mut info = String::new();
         for section in ["server", "clients", "memory"] {
             match control.call(&[b"INFO", section.as_bytes()]).map_err(|e| e.to_string())? {

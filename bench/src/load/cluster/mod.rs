@@ -71,7 +71,9 @@ fn address(host: &str, port: u16, asked: SocketAddr) -> Result<SocketAddr, Strin
     if host.is_empty() || host == "?" {
         return Ok(SocketAddr::new(asked.ip(), port));
     }
-    let found = (host, port).to_socket_addrs().ok().and_then(|mut found| found.next());
+    // Nodes listen alike, so an address of the family that has worked is preferred.
+    let found = (host, port).to_socket_addrs().into_iter().flatten();
+    let found = found.min_by_key(|address| address.is_ipv4() != asked.is_ipv4());
     found.ok_or_else(|| format!("the cluster names {host}:{port}, which is no address here"))
 }
 
