@@ -558,7 +558,7 @@ fn warn_of_a_wrong_list(config: &Config, register: &Register) {
              start with an empty directory creates a second cluster while the others are down"
         );
     }
-    if members == 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.all.len() > 1) {
+    if members == 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.endpoints().len() > 1) {
         warn!(
             target: NODE,
             "--nodes names other nodes, but this node is the only member of its cluster and serves alone. To \
