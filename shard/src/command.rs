@@ -439,8 +439,16 @@ pub enum TypeFilter {
     String,
     /// A type that no key has.
     Other,
-    /// Hashes. Only nodes at feature level 1 or higher can open it.
+    /// Hashes. Only nodes at feature level 1 or higher can open this variant and the later ones.
     Hash,
+    /// Lists.
+    List,
+    /// Sets.
+    Set,
+    /// Sorted sets.
+    SortedSet,
+    /// Streams.
+    Stream,
 }
 
 /// The bytes are no archive of the expected kind.
@@ -620,6 +628,10 @@ impl<'a> Read<'a> {
                     ArchivedTypeFilter::String => TypeFilter::String,
                     ArchivedTypeFilter::Other => TypeFilter::Other,
                     ArchivedTypeFilter::Hash => TypeFilter::Hash,
+                    ArchivedTypeFilter::List => TypeFilter::List,
+                    ArchivedTypeFilter::Set => TypeFilter::Set,
+                    ArchivedTypeFilter::SortedSet => TypeFilter::SortedSet,
+                    ArchivedTypeFilter::Stream => TypeFilter::Stream,
                 },
             },
             ArchivedRead::DbSize { cursor, count } => {

@@ -159,10 +159,14 @@ impl Selector {
         if !known.for_all && !self.commands.permits(bit, request.get(1)) {
             return Err(Denied::Command);
         }
-        let (Some(patterns), Some(keys)) = (&self.keys, &spec.keys) else { return Ok(()) };
+        let Some(patterns) = &self.keys else { return Ok(()) };
         let looked_at = if planted::is("only-the-first-key-checked") { 1 } else { usize::MAX };
-        for (number, place) in keys.indices(request.len()).enumerate().take(looked_at) {
-            let used = use_of(known, spec, request, number);
+        let fixed = spec.keys.iter().flat_map(|keys| keys.indices(request.len())).enumerate();
+        let fixed = fixed.map(|(number, place)| (place, use_of(known, spec, request, number)));
+        let movable = spec.movable.iter().flat_map(|movable| (movable.find)(request));
+        for (place, used) in
+            fixed.chain(movable.map(|(at, flags)| (at, Use::of_flags(flags)))).take(looked_at)
+        {
             if !patterns.iter().any(|pattern| pattern.allows(request.arg(place), used)) {
                 return Err(Denied::Key(place));
             }

@@ -68,6 +68,13 @@ fn encode_part(command: CommandId, part: Part<'_>, encoder: &mut Encoder<'_>) {
         Part::Pairs(count) => encoder.array(count as usize),
         Part::Pair if encoder.protocol() == Protocol::Resp2 => {}
         Part::Pair => encoder.array(2),
+        Part::Failure(text) => encoder.error(text),
+        Part::Double(text) => encoder.double_text(text),
+        Part::Set(count) => encoder.set(count as usize),
+        Part::Entries(count) if encoder.protocol() == Protocol::Resp2 => encoder.array(count as usize),
+        Part::Entries(count) => encoder.map(count as usize),
+        Part::Entry if encoder.protocol() == Protocol::Resp2 => encoder.array(2),
+        Part::Entry => {}
     }
 }
 

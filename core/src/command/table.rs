@@ -3,7 +3,7 @@
 //! Arities, flags, categories and key positions match what redis-server 7.0.15 answers to COMMAND INFO and COMMAND DOCS. Write
 //! the summary and the complexity of a new command in your own words. Lists of words are separated by blanks.
 
-use super::{Action, CommandError};
+use super::{Action, CommandError, Movable};
 use crate::resp::Request;
 
 pub use super::family::{COUNT, TABLE};
@@ -28,6 +28,8 @@ pub struct Spec {
     pub keys: Option<Keys>,
     /// How its keys behind the first one are used, if that is not how the first one is.
     pub second_key: Option<&'static str>,
+    /// Its further keys, whose positions depend on other arguments.
+    pub movable: Option<Movable>,
     /// The part of the documentation it belongs to.
     pub group: &'static str,
     /// The Redis version that introduced it.
@@ -124,6 +126,7 @@ pub(super) const EMPTY: Spec = Spec {
     tips: "",
     keys: None,
     second_key: None,
+    movable: None,
     group: "",
     since: "",
     summary: "",

@@ -1,5 +1,6 @@
 //! How a request uses its keys, where that depends on its options.
 
+use super::KeyUse;
 use super::table::Spec;
 use crate::resp::Request;
 
@@ -16,6 +17,14 @@ pub fn used_flags(spec: &Spec, request: &Request<'_>) -> &'static str {
     } else {
         "OW update"
     }
+}
+
+/// All keys of a request that has the right arity.
+pub fn key_uses(spec: &Spec, request: &Request<'_>) -> Vec<KeyUse> {
+    let used = used_flags(spec, request);
+    let fixed = spec.keys.iter().flat_map(|keys| keys.indices(request.len())).enumerate();
+    let fixed = fixed.map(|(number, at)| (at, spec.second_key.filter(|_| number > 0).unwrap_or(used)));
+    fixed.chain(spec.movable.iter().flat_map(|movable| (movable.find)(request))).collect()
 }
 
 /// Whether a BITFIELD has an operation that writes, or one that makes no sense.

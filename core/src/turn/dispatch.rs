@@ -43,7 +43,7 @@ fn refused(error: &CommandError<'_>, request: &Request<'_>) -> Label {
 }
 
 const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
-    "TRYAGAIN hashes and transactions need feature level 1: the cluster enables it once every node is running and upgraded",
+    "TRYAGAIN collections and transactions need feature level 1: the cluster enables it once every node is running and upgraded",
 );
 
 const NO_DATABASES_YET: CommandError<'static> = CommandError::Text(
@@ -310,12 +310,9 @@ impl<O: Owner> Core<O> {
             },
             Action::Judge { key, verdict } => self.sender().judge(conn, command, key, verdict),
             Action::Scan { cursor, count, pattern, kind } => {
-                // Below that level no hash exists, and older nodes cannot decode the filter.
-                let kind = if kind == TypeFilter::Hash && self.check_level().is_err() {
-                    TypeFilter::Other
-                } else {
-                    kind
-                };
+                // Below that level only strings exist, and older nodes cannot decode other filters.
+                let is_old = matches!(kind, TypeFilter::Any | TypeFilter::String);
+                let kind = if is_old || self.check_level().is_ok() { kind } else { TypeFilter::Other };
                 self.sender().scan(
                     conn,
                     command,

@@ -166,6 +166,7 @@ impl Store {
             },
             is_logged: true,
             seed: env.at.0,
+            notifies: false,
             lookups: self.lookups.clone(),
         }
     }

@@ -13,6 +13,11 @@
 //! | 8 | a null array |
 //! | 9, `u32` | an array of that many pairs |
 //! | 10 | a pair: two values follow |
+//! | 11, `u32`, that many bytes | an error, as its text |
+//! | 12, `u32`, that many bytes | a floating-point number, as its text |
+//! | 13, `u32` | a set: that many values follow |
+//! | 14, `u32` | that many entries follow |
+//! | 15 | an entry: a name and a value follow |
 //!
 //! Numbers are little endian. Parts travel between nodes, but are never stored. Tags above 4 occur
 //! only in replies to operations.
@@ -44,6 +49,16 @@ pub enum Part<'a> {
     Pairs(u32),
     /// Two values follow.
     Pair,
+    /// An error whose text begins with its code.
+    Failure(&'a [u8]),
+    /// A floating-point number as text. RESP2 sends it as a bulk string.
+    Double(&'a [u8]),
+    /// That many distinct values follow.
+    Set(u32),
+    /// That many [entries](Part::Entry) follow. They are a map in RESP3, and an array of pairs in RESP2.
+    Entries(u32),
+    /// A name and a value follow.
+    Entry,
 }
 
 impl<'a> Part<'a> {
@@ -77,6 +92,11 @@ impl<'a> Part<'a> {
             Self::NilArray => out.push(8),
             Self::Pairs(count) => counted(9, count, b""),
             Self::Pair => out.push(10),
+            Self::Failure(text) => counted(11, len(text), text),
+            Self::Double(text) => counted(12, len(text), text),
+            Self::Set(count) => counted(13, count, b""),
+            Self::Entries(count) => counted(14, count, b""),
+            Self::Entry => out.push(15),
         }
     }
 
@@ -99,6 +119,11 @@ impl<'a> Part<'a> {
             8 => Self::NilArray,
             9 => Self::Pairs(count(bytes)?),
             10 => Self::Pair,
+            11 => Self::Failure(counted(bytes)?),
+            12 => Self::Double(counted(bytes)?),
+            13 => Self::Set(count(bytes)?),
+            14 => Self::Entries(count(bytes)?),
+            15 => Self::Entry,
             _ => return None,
         })
     }
@@ -106,9 +131,9 @@ impl<'a> Part<'a> {
     /// The number of values that belong to this part.
     const fn children(self) -> u64 {
         match self {
-            Self::Array(count) | Self::Pairs(count) => count as u64,
+            Self::Array(count) | Self::Pairs(count) | Self::Set(count) | Self::Entries(count) => count as u64,
             Self::Map(count) => 2 * count as u64,
-            Self::Pair => 2,
+            Self::Pair | Self::Entry => 2,
             _ => 0,
         }
     }
@@ -220,6 +245,11 @@ mod tests {
             Part::NilArray,
             Part::Pairs(1),
             Part::Pair,
+            Part::Failure(b"ERR no"),
+            Part::Double(b"1.5"),
+            Part::Set(2),
+            Part::Entries(1),
+            Part::Entry,
         ];
         let mut bytes = Vec::new();
         all.iter().for_each(|part| part.put(&mut bytes));

@@ -3,11 +3,14 @@
 //! | bytes | field |
 //! |---|---|
 //! | 1 | version: 1 |
-//! | 1 | type: 1 string, 2 hash |
+//! | 1 | type: 1 string, 2 hash, 3 list, 4 set, 5 sorted set, 6 stream |
 //! | 1 | flags: 1 has an expiry, 2 has a generation |
 //! | 0 or 8 | expiry, in milliseconds of the oracle's wall time |
 //! | 0 or 8 | generation (a timestamp): of collections |
 //! | n | the value of a string; for a collection, what its type defines |
+//!
+//! The value of a collection with a generation begins with two `u64`: the number of its elements and
+//! their bytes.
 
 use crate::{Timestamp, planted};
 
@@ -25,6 +28,14 @@ pub enum ValueType {
     String = 1,
     /// Fields with values.
     Hash = 2,
+    /// Elements in the order in which they were inserted.
+    List = 3,
+    /// Distinct members.
+    Set = 4,
+    /// Distinct members, ordered by their scores.
+    SortedSet = 5,
+    /// Entries with rising ids, and consumer groups.
+    Stream = 6,
 }
 
 impl ValueType {
@@ -34,6 +45,10 @@ impl ValueType {
         match self {
             Self::String => "string",
             Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Stream => "stream",
         }
     }
 }
@@ -84,6 +99,12 @@ impl<'a> Row<'a> {
         self.expiry_ms.is_some_and(|expiry| time_ms > expiry || planted::is("expiry-ignores-the-given-time"))
     }
 
+    /// The number of elements and their bytes, if the key has element rows.
+    pub(crate) fn totals(&self) -> Option<[u64; 2]> {
+        let ([len, bytes, ..], _) = self.generation.and(Some(self.value))?.as_chunks() else { return None };
+        Some([*len, *bytes].map(u64::from_le_bytes))
+    }
+
     /// Reads a cell.
     pub fn decode(cell: &'a [u8]) -> Result<Self, RowError> {
         Self::parse(cell).ok_or_else(|| RowError::of(cell))
@@ -95,6 +116,10 @@ impl<'a> Row<'a> {
         let kind = match kind {
             1 => ValueType::String,
             2 => ValueType::Hash,
+            3 => ValueType::List,
+            4 => ValueType::Set,
+            5 => ValueType::SortedSet,
+            6 => ValueType::Stream,
             _ => return None,
         };
         if version != VERSION || flags & !(FLAG_EXPIRY | FLAG_GENERATION) != 0 {

@@ -537,6 +537,10 @@ impl<'a> ScanOptions<'a> {
                 options.kind = match value {
                     _ if is(value, "string") => TypeFilter::String,
                     _ if is(value, "hash") => TypeFilter::Hash,
+                    _ if is(value, "list") => TypeFilter::List,
+                    _ if is(value, "set") => TypeFilter::Set,
+                    _ if is(value, "zset") => TypeFilter::SortedSet,
+                    _ if is(value, "stream") => TypeFilter::Stream,
                     _ => TypeFilter::Other,
                 };
             } else {

@@ -5,7 +5,7 @@ use pinion_shard::glob_matches;
 use super::documentation::Documentation;
 use crate::command::lookup::lookup;
 use crate::command::parse::{few_names, pattern};
-use crate::command::{CommandError, Keys, Spec, TABLE, used_flags};
+use crate::command::{Begin, CommandError, Extent, KeySpec, Keys, Spec, TABLE, key_uses};
 use crate::resp::{Encoder, Request};
 
 type Answered<'a> = Result<(), CommandError<'a>>;
@@ -69,14 +69,19 @@ fn details(spec: &Spec, encoder: &mut Encoder<'_>) {
 }
 
 /// Its keys, by how they are used.
-fn key_specs(spec: &Spec) -> Vec<Keys> {
-    match (spec.keys, spec.second_key) {
+fn key_specs(spec: &Spec) -> Vec<KeySpec> {
+    let fixed = match (spec.keys, spec.second_key) {
         (Some(keys), Some(flags)) => {
             let first = keys.first;
             vec![Keys { last: first, ..keys }, Keys { first: first + 1, flags, ..keys }]
         }
         (keys, _) => keys.into_iter().collect(),
-    }
+    };
+    let fixed = fixed.into_iter().map(|Keys { first, last, step, flags, notes }| {
+        let extent = Extent::Range { last: if last < 0 { last } else { last - first }, step, limit: 0 };
+        KeySpec { flags, notes, begin: Begin::Index(first), extent }
+    });
+    fixed.chain(spec.movable.iter().flat_map(|movable| movable.specs).copied()).collect()
 }
 
 fn words(words: &str, encoder: &mut Encoder<'_>) {
@@ -84,7 +89,7 @@ fn words(words: &str, encoder: &mut Encoder<'_>) {
     words.split_ascii_whitespace().for_each(|word| encoder.simple(word));
 }
 
-fn key_spec(keys: &Keys, encoder: &mut Encoder<'_>) {
+fn key_spec(keys: &KeySpec, encoder: &mut Encoder<'_>) {
     encoder.map(3 + usize::from(!keys.notes.is_empty()));
     if !keys.notes.is_empty() {
         encoder.bulk(b"notes");
@@ -93,26 +98,38 @@ fn key_spec(keys: &Keys, encoder: &mut Encoder<'_>) {
     encoder.bulk(b"flags");
     words(keys.flags, encoder);
     encoder.bulk(b"begin_search");
-    encoder.map(2);
-    encoder.bulk(b"type");
-    encoder.bulk(b"index");
-    encoder.bulk(b"spec");
-    encoder.map(1);
-    encoder.bulk(b"index");
-    encoder.integer(i64::from(keys.first));
+    match keys.begin {
+        Begin::Index(index) => search("index", None, &[("index", index)], encoder),
+        Begin::Keyword(word, from) => search("keyword", Some(word), &[("startfrom", from)], encoder),
+        Begin::Unknown => search("unknown", None, &[], encoder),
+    }
     encoder.bulk(b"find_keys");
+    match keys.extent {
+        Extent::Range { last, step, limit } => {
+            search("range", None, &[("lastkey", last), ("keystep", step), ("limit", limit)], encoder);
+        }
+        Extent::Counted => {
+            search("keynum", None, &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)], encoder)
+        }
+        Extent::Unknown => search("unknown", None, &[], encoder),
+    }
+}
+
+/// One half of a key specification.
+fn search(kind: &str, keyword: Option<&str>, numbers: &[(&str, i32)], encoder: &mut Encoder<'_>) {
     encoder.map(2);
     encoder.bulk(b"type");
-    encoder.bulk(b"range");
+    encoder.bulk(kind.as_bytes());
     encoder.bulk(b"spec");
-    encoder.map(3);
-    encoder.bulk(b"lastkey");
-    // Counted from the first key.
-    encoder.integer(i64::from(if keys.last < 0 { keys.last } else { keys.last - keys.first }));
-    encoder.bulk(b"keystep");
-    encoder.integer(i64::from(keys.step));
-    encoder.bulk(b"limit");
-    encoder.integer(0);
+    encoder.map(usize::from(keyword.is_some()) + numbers.len());
+    if let Some(keyword) = keyword {
+        encoder.bulk(b"keyword");
+        encoder.bulk(keyword.as_bytes());
+    }
+    for (name, number) in numbers {
+        encoder.bulk(name.as_bytes());
+        encoder.integer(i64::from(*number));
+    }
 }
 
 pub(super) fn list<'a>(request: &Request<'a>, encoder: &mut Encoder<'_>) -> Answered<'a> {
@@ -213,20 +230,24 @@ pub(super) fn get_keys<'a>(request: &Request<'a>, flags: bool, encoder: &mut Enc
         }
     });
     let spec = found.ok_or(CommandError::Text("ERR Invalid command specified"))?;
-    let keys = spec.keys.ok_or(CommandError::Text("ERR The command has no key arguments"))?;
-    if !spec.takes(count) {
-        return Err(CommandError::Text("ERR Invalid number of arguments specified for command"));
+    if spec.keys.is_none() && spec.movable.is_none() {
+        return Err(CommandError::Text("ERR The command has no key arguments"));
     }
-    let indices: Vec<usize> = keys.indices(count).collect();
-    let used = request.inner(2).map_or(keys.flags, |asked| used_flags(spec, &asked));
-    encoder.array(indices.len());
-    for (number, index) in indices.into_iter().enumerate() {
+    let Some(asked) = request.inner(2).filter(|_| spec.takes(count)) else {
+        return Err(CommandError::Text("ERR Invalid number of arguments specified for command"));
+    };
+    let keys = key_uses(spec, &asked);
+    if keys.is_empty() && spec.movable.is_some() {
+        return Err(CommandError::Text("ERR Invalid arguments specified for command"));
+    }
+    encoder.array(keys.len());
+    for (index, used) in keys {
         if flags {
             encoder.array(2);
         }
-        encoder.bulk(request.arg(2 + index));
+        encoder.bulk(asked.arg(index));
         if flags {
-            words(if number > 0 { spec.second_key.unwrap_or(used) } else { used }, encoder);
+            words(used, encoder);
         }
     }
     Ok(())

@@ -328,6 +328,13 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                 {
                     return;
                 }
+                // These need keywords. The differential test checks their parsers against the table.
+                Err(_)
+                    if ["list", "set", "sorted-set", "stream", "geo", "hyperloglog", "hash"]
+                        .contains(&spec.group) =>
+                {
+                    return;
+                }
                 Err(error) => panic!("{words:?}: {error:?}"),
             };
             assert_eq!(id.spec().name, words[0]);
@@ -363,7 +370,7 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                 "{words:?}: {action:?}"
             );
             assert_eq!(
-                spec.keys.is_some(),
+                spec.keys.is_some() || spec.movable.is_some(),
                 matches!(
                     action,
                     Action::Write(_)

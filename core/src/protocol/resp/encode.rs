@@ -96,12 +96,16 @@ impl<'a> Encoder<'a> {
 
     /// A number with a fraction: RESP2 has a bulk.
     pub fn double(&mut self, value: f64) {
-        let text = value.to_string();
+        self.double_text(value.to_string().as_bytes());
+    }
+
+    /// A floating-point number that is already formatted.
+    pub fn double_text(&mut self, text: &[u8]) {
         match self.protocol {
-            Protocol::Resp2 => self.bulk(text.as_bytes()),
+            Protocol::Resp2 => self.bulk(text),
             Protocol::Resp3 => {
                 self.out.push(b',');
-                self.out.extend_from_slice(text.as_bytes());
+                self.out.extend_from_slice(text);
                 self.end();
             }
         }

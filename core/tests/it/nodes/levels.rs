@@ -30,7 +30,7 @@ fn hashes_and_transactions_wait_for_the_last_upgrade() {
     cluster.run_until(MILLIS, |_| false);
     let client = cluster.connect(0, 0);
     let mut ask = |line| answer(&mut cluster, client, line).expect("its node runs");
-    assert!(ask("HSET h f v").starts_with("-TRYAGAIN hashes and transactions need feature level 1"));
+    assert!(ask("HSET h f v").starts_with("-TRYAGAIN collections and transactions need feature level 1"));
     assert_eq!([ask("MULTI"), ask("SET k v")], ["+OK\r\n", "+QUEUED\r\n"]);
     assert!(ask("EXEC").starts_with("-TRYAGAIN"));
     assert_eq!([ask("EXISTS h k"), ask("SET plain v")], [":0\r\n", "+OK\r\n"]);

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use pinion_core::command::{Action, find, key_uses};
+use pinion_core::resp::{Arguments, Limits, Next, Parser};
+use pinion_shard::Key;
 use pinion_wal::seeds;
 
 use super::compare::{checks_types_first, comparable, differs_by_design, shown, word};
@@ -35,9 +38,11 @@ const BYTES_ALONE_MAX: usize = 2_000;
 #[expect(clippy::disallowed_methods, reason = "real servers have real clocks")]
 pub(super) fn differential(mut pair: [&mut dyn Peer; 2], seed: u64, commands: u64) -> Result<(), String> {
     let mut generator = Generator::new(seed);
-    let mut number = 0;
+    let (mut number, mut round) = (0, seed as usize % 1_000);
     let slack_ms = ROUNDING_MS + VIRTUAL_MS * i64::from(pair.iter().any(|peer| peer.is_simulated()));
     while number < commands {
+        generator.begin_round(round);
+        round += 1;
         let begun = std::time::Instant::now();
         let hello =
             vec![b"hello".to_vec(), if generator.below(2) == 0 { b"2".to_vec() } else { b"3".to_vec() }];
@@ -150,17 +155,29 @@ fn pieces<'b>(generator: &mut Generator, bytes: &'b [u8]) -> Vec<&'b [u8]> {
     pieces
 }
 
+/// Whether Pinion serves a command as Redis does. Also checks an operation against the command table.
 fn is_comparable(command: &Request) -> bool {
-    // The first key, how many arguments hold keys, and how far they are from one another.
-    let (first, most, step) = match word(command, 0).as_slice() {
-        b"mset" | b"msetnx" => (1, usize::MAX, 2),
-        b"rename" | b"renamenx" | b"copy" | b"lcs" => (1, 2, 1),
-        b"bitop" => (2, usize::MAX, 1),
-        _ => (0, 0, 1),
+    let (bytes, mut arguments) = (request(command), Arguments::new());
+    let Next::Request { request, .. } = Parser::new().next(&bytes, &mut arguments, &Limits::default()) else {
+        panic!("no request: {}", shown(command))
     };
-    let mut keys = command.iter().skip(first).take(most).step_by(step);
-    let crossing = keys.any(|key| !key.starts_with(b"{a}"));
-    !crossing && !differs_by_design(command)
+    let Some((_, spec)) = find(request).ok().filter(|(_, spec)| spec.takes(command.len())) else {
+        return !differs_by_design(command);
+    };
+    let keys: BTreeSet<&[u8]> = key_uses(spec, &request).iter().map(|(at, _)| request.arg(*at)).collect();
+    if let Ok(Action::Operation(operation)) = (spec.parse)(request) {
+        let operation = operation.as_operation();
+        operation
+            .for_each_key(|key| assert!(keys.contains(key.bytes()), "ACLs miss a key of {}", shown(command)));
+        assert!(
+            !operation.writes() || !spec.has_flag("readonly") || spec.name == "pfcount",
+            "{}",
+            shown(command)
+        );
+    }
+    let may_span = ["mget", "del", "unlink", "exists", "touch", "watch"].contains(&spec.name);
+    let slots: BTreeSet<_> = keys.iter().map(|key| Key::new(key).slot()).collect();
+    (may_span || slots.len() <= 1) && !differs_by_design(command)
 }
 
 fn same(command: &Request, left: &Value, right: &Value, slack_ms: i64) -> bool {
@@ -197,11 +214,20 @@ fn keys(connection: &mut dyn Peer, filter: &str) -> BTreeSet<Value> {
     }
 }
 
-/// Each server restores the strings that the other one dumps. Hashes are compared field by field.
+/// Compares the whole content of a collection.
+type Compare = fn(&mut [&mut dyn Peer; 2], &[u8]) -> Result<(), String>;
+
+/// Each server restores the strings that the other one dumps. Collections are compared element by element.
 fn exchange(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) -> Result<(), String> {
     for key in keys {
-        if pair[0].ask(&[b"type".to_vec(), key.clone()]) == Value::Simple("hash".to_owned()) {
-            hashes::compare(pair, key)?;
+        let Value::Simple(kind) = pair[0].ask(&[b"type".to_vec(), key.clone()]) else { panic!("no type") };
+        #[rustfmt::skip]
+        let compare: Option<Compare> = match kind.as_str() {
+            "hash" => Some(hashes::compare),
+            _ => None,
+        };
+        if let Some(compare) = compare {
+            compare(pair, key)?;
             continue;
         }
         let [left, right] = pair.each_mut().map(|peer| peer.ask(&[b"dump".to_vec(), key.clone()]));

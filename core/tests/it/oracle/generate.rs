@@ -15,7 +15,18 @@ pub(super) struct Generator {
     longest_ms: i64,
     /// Whether all keys are drawn from one slot.
     keeps_to_one_slot: bool,
+    /// The family that most commands are drawn from.
+    focus: Option<Family>,
 }
+
+/// Draws a well-formed command of one family.
+type Family = fn(&mut Generator) -> Request;
+
+/// The families of the collection types.
+#[rustfmt::skip]
+const FAMILIES: &[Family] = &[
+    Generator::hash,
+];
 
 /// The longest duration that is drawn and has an end, in milliseconds.
 const LONGEST_MS: i64 = i64::MAX / 1_000;
@@ -89,7 +100,19 @@ const WORDS: &[&str] = &[
 
 impl Generator {
     pub(super) fn new(seed: u64) -> Generator {
-        Generator { rng: fastrand::Rng::with_seed(seed), longest_ms: LONGEST_MS, keeps_to_one_slot: false }
+        Generator {
+            rng: fastrand::Rng::with_seed(seed),
+            longest_ms: LONGEST_MS,
+            keeps_to_one_slot: false,
+            focus: None,
+        }
+    }
+
+    /// Chooses the family of a round. Without a focus, most keys would have the wrong type for a command.
+    pub(super) fn begin_round(&mut self, round: usize) {
+        let only = pinion_wal::seeds::size("PINION_ORACLE_FAMILY", u64::MAX);
+        let turn = if only == u64::MAX { round } else { only as usize };
+        self.focus = FAMILIES.get(turn % (FAMILIES.len() + 1)).copied();
     }
 
     pub(super) fn below(&mut self, bound: usize) -> usize {
@@ -200,8 +223,13 @@ impl Generator {
 
     fn well_formed(&mut self) -> Request {
         let name = |name: &str| name.as_bytes().to_vec();
-        match self.rng.u8(0..80) {
-            58.. => self.hash(),
+        match (self.focus, self.rng.u8(0..64)) {
+            (Some(family), 4..) => return family(self),
+            (Some(_), 0 | 1) => return vec![name("del"), self.key()],
+            _ => {}
+        }
+        match self.rng.u8(0..70) {
+            58.. => FAMILIES[self.below(FAMILIES.len())](self),
             0..=3 => vec![name("set"), self.key(), self.value()],
             4..=6 => self.set_with_options(),
             7..=9 => vec![name("get"), self.key()],

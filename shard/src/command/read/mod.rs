@@ -21,7 +21,7 @@ pub(crate) use subsequence::longest_common_subsequence;
 use crate::apply::{Apply, Place, live};
 use crate::command::execute::number::parse_int;
 use crate::command::execute::{Env, as_string, bits, fields};
-use crate::command::operation::{Program, hash};
+use crate::command::operation::Program;
 use crate::command::reply::OwnedReply;
 use crate::command::tx::{self, Interrupt, Tx};
 use crate::encoding::batch::EXEC_LEVEL;
@@ -290,10 +290,14 @@ fn object(key: &Key<'_>, row: &Row<'_>, field: ObjectField) -> Reply<'static> {
     const SHARED: i64 = 10_000;
     let number = parse_int(row.value).filter(|_| row.kind == ValueType::String);
     match field {
-        ObjectField::Encoding if row.kind == ValueType::Hash => {
-            Reply::Bulk(if row.generation.is_some() { b"hashtable" } else { b"listpack" })
-        }
-        ObjectField::Encoding => Reply::Bulk(encoding(row.value).as_bytes()),
+        ObjectField::Encoding => Reply::Bulk(match (row.kind, row.generation) {
+            (ValueType::String, _) => encoding(row.value).as_bytes(),
+            (ValueType::List, _) => b"quicklist",
+            (ValueType::Stream, _) => b"stream",
+            (ValueType::Hash | ValueType::SortedSet, None) => b"listpack",
+            (ValueType::SortedSet, Some(_)) => b"skiplist",
+            (ValueType::Hash | ValueType::Set, _) => b"hashtable",
+        }),
         ObjectField::Memory => Reply::Int(row_bytes(key, row) as i64),
         ObjectField::RefCount if number.is_some_and(|number| (0..SHARED).contains(&number)) => {
             Reply::Int(i64::from(i32::MAX))
@@ -371,15 +375,16 @@ fn answer_one<'r>(read: &Read<'_>, row: Option<Row<'r>>, time_ms: u64) -> Reply<
 /// order.
 const ROW_OVERHEAD_BYTES: usize = 24 + 8 + 12;
 
+/// An estimate of what an element row adds to that: its generation, its position and its flags.
+const ELEMENT_OVERHEAD_BYTES: usize = size_of::<Timestamp>() + 7;
+
 /// Bytes that a row takes in a memtable: its key, its cell, and what stands beside them.
 fn row_bytes(key: &Key<'_>, row: &Row<'_>) -> usize {
     let mut head = Vec::new();
     row.encode_head(&mut head);
     let empty_row_bytes = key.row(REDIS_KEYSPACE, RowKind::Metadata).len() + ROW_OVERHEAD_BYTES;
-    let element_bytes = match row.kind {
-        ValueType::String => 0,
-        ValueType::Hash => hash::element_bytes(row, empty_row_bytes + size_of::<Timestamp>()),
-    };
+    let [elements, bytes] = row.totals().unwrap_or_default();
+    let element_bytes = bytes + elements * (empty_row_bytes + ELEMENT_OVERHEAD_BYTES) as u64;
     empty_row_bytes + head.len() + row.value.len() + element_bytes as usize
 }
 

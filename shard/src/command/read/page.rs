@@ -49,6 +49,10 @@ impl Page {
                 TypeFilter::Any => true,
                 TypeFilter::String => found == ValueType::String,
                 TypeFilter::Hash => found == ValueType::Hash,
+                TypeFilter::List => found == ValueType::List,
+                TypeFilter::Set => found == ValueType::Set,
+                TypeFilter::SortedSet => found == ValueType::SortedSet,
+                TypeFilter::Stream => found == ValueType::Stream,
                 TypeFilter::Other => false,
             };
             typed && (pattern.is_empty() || glob_matches(pattern, raw))

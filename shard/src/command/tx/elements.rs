@@ -27,11 +27,14 @@ impl Elements {
     }
 }
 
-/// Visits element rows in the order of their names. It sees writes ahead of its position.
+/// Visits element rows in the order of their names, or in reverse. It sees writes ahead of its position.
 pub(crate) struct Scan {
-    prefix: Vec<u8>,
-    /// The rows that are left are after this bound.
+    prefix_len: usize,
+    is_reverse: bool,
+    /// The rows that are left are beyond this bound.
     position: Bound<Vec<u8>>,
+    /// The first row of a reverse scan's range, or the row after a forward scan's range.
+    end: Vec<u8>,
     /// `None` when the tree has no more rows.
     cursor: Option<Box<Cursor>>,
     /// The next row of the tree, if it was read already.
@@ -81,12 +84,26 @@ impl Tx {
 
     /// Begins a scan at the first element whose name is `from` or greater.
     pub fn scan(&self, elements: &Elements, from: &[u8]) -> Done<Scan> {
-        let (from, to) = (elements.row(from), prefix_end(&elements.prefix));
-        let cursor = match self.is_new(elements) {
+        self.scan_range(elements, from, None, false)
+    }
+
+    /// Begins a scan of the elements whose names are at least `from` and less than `to`.
+    pub fn scan_range(
+        &self,
+        elements: &Elements,
+        from: &[u8],
+        to: Option<&[u8]>,
+        is_reverse: bool,
+    ) -> Done<Scan> {
+        let (from, to) =
+            (elements.row(from), to.map_or_else(|| prefix_end(&elements.prefix), |to| elements.row(to)));
+        let cursor = match self.is_new(elements) || from >= to {
             true => None,
             false => Some(Box::new(self.view()?.cursor(KeyRange { from: &from, to: Some(&to) }))),
         };
-        Ok(Scan { prefix: elements.prefix.clone(), position: Bound::Included(from), cursor, stored: None })
+        let (position, end) =
+            if is_reverse { (Bound::Excluded(to), from) } else { (Bound::Included(from), to) };
+        Ok(Scan { prefix_len: elements.prefix.len(), is_reverse, position, end, cursor, stored: None })
     }
 }
 
@@ -96,12 +113,16 @@ impl Scan {
         let cell = loop {
             tx.pace().await?;
             self.read_stored().await?;
-            let written = tx.overlay.first_from(self.position.as_ref().map(Vec::as_slice));
-            let written = written.filter(|(row, _)| row.starts_with(&self.prefix));
+            let (position, is_reverse) = (self.position.as_ref().map(Vec::as_slice), self.is_reverse);
+            let written = match is_reverse {
+                true => tx.overlay.last_before(position).filter(|(row, _)| *row >= &self.end[..]),
+                false => tx.overlay.first_from(position).filter(|(row, _)| *row < &self.end[..]),
+            };
+            let comes_first = |row: &[u8], other: &[u8]| if is_reverse { row >= other } else { row <= other };
             let (row, cell) = match (written, &self.stored) {
                 (None, None) => return Ok(None),
                 (Some((row, cell)), stored)
-                    if stored.as_ref().is_none_or(|(stored, _)| row <= &stored[..]) =>
+                    if stored.as_ref().is_none_or(|(stored, _)| comes_first(row, stored)) =>
                 {
                     self.stored.take_if(|(stored, _)| stored == row);
                     (row.to_vec(), cell.map(<[u8]>::to_vec))
@@ -115,13 +136,15 @@ impl Scan {
         };
         let Bound::Excluded(row) = &self.position else { unreachable!("the loop has set it") };
         tx.processed_bytes += row.len() + cell.len();
-        Ok(Some((&row[self.prefix.len()..], cell)))
+        Ok(Some((&row[self.prefix_len..], cell)))
     }
 
     async fn read_stored(&mut self) -> Done {
         let (None, Some(cursor)) = (&self.stored, &mut self.cursor) else { return Ok(()) };
         // Boxed, because the future of a disk read would make every program's future large.
-        self.stored = Box::pin(cursor.next()).await?.map(|row| (row.key.to_vec(), row.value.to_vec()));
+        let is_reverse = self.is_reverse;
+        let step = async move { if is_reverse { cursor.prev().await } else { cursor.next().await } };
+        self.stored = Box::pin(step).await?.map(|row| (row.key.to_vec(), row.value.to_vec()));
         if self.stored.is_none() {
             self.cursor = None;
         }

@@ -15,6 +15,7 @@
 //! | a program on the stack never suspends | its future is dropped after one poll |
 
 mod elements;
+mod events;
 mod overlay;
 mod reservation;
 mod rows;
@@ -28,6 +29,7 @@ use pinion_wal::task::{Spawner, Turn};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use elements::{Elements, Scan};
+pub(crate) use events::{Class, Event};
 pub(crate) use overlay::Overlay;
 pub(crate) use reservation::{Pool, Reservation};
 pub(crate) use rows::Need;
@@ -53,6 +55,8 @@ pub(crate) struct Context {
     pub is_logged: bool,
     /// Seeds random choices.
     pub seed: u64,
+    /// Whether the outcome lists the [events](Tx::notify).
+    pub notifies: bool,
     pub lookups: Rc<Lookups>,
 }
 
@@ -68,6 +72,8 @@ impl Context {
 pub(crate) enum Stop {
     /// The command fails. Its writes are undone, and the rest of its transaction still runs.
     Error(ReplyError),
+    /// Like `Error`, with the text of the reply. The text begins with the error code.
+    Failure(Box<[u8]>),
     /// The transaction exceeds a limit. All of its writes are undone.
     Limit(ReplyError),
     /// This run has no outcome.
@@ -83,6 +89,14 @@ pub(crate) enum Interrupt {
     NoRoom,
     /// A row cannot be read.
     Failed(ReadFailure),
+}
+
+impl Stop {
+    /// Fails a command with an error whose text begins with its code, such as `ERR no such key`.
+    #[allow(dead_code, reason = "not every type of key exists yet")]
+    pub fn failure(text: impl AsRef<[u8]>) -> Self {
+        Self::Failure(text.as_ref().into())
+    }
 }
 
 impl From<ReplyError> for Stop {
@@ -118,6 +132,8 @@ pub(crate) struct Outcome {
     /// One value, encoded as [parts](crate::part).
     pub reply: Vec<u8>,
     pub removed: Removed,
+    #[expect(dead_code, reason = "nothing subscribes yet")]
+    pub events: Vec<Event>,
     /// Released when the outcome is dropped.
     _reservation: Option<Reservation>,
 }
@@ -143,7 +159,11 @@ enum Source {
 pub(crate) struct Savepoint {
     reply_len: usize,
     written_bytes: usize,
+    events: usize,
 }
+
+/// The place of a header in the reply, for a count that is known only later.
+pub(crate) struct Header(usize);
 
 /// The reads, writes and reply of one command or one MULTI block.
 pub(crate) struct Tx {
@@ -169,6 +189,7 @@ pub(crate) struct Tx {
     /// Keys that reads missed and found.
     lookups: [u64; 2],
     pub removed: Removed,
+    events: Vec<Event>,
 }
 
 impl Tx {
@@ -188,6 +209,7 @@ impl Tx {
             draws: 0,
             lookups: [0; 2],
             removed: Removed::default(),
+            events: Vec::new(),
         }
     }
 
@@ -229,16 +251,21 @@ impl Tx {
         match result {
             Ok(()) => {}
             Err(Stop::Interrupt(interrupt)) => return Err(interrupt),
-            Err(Stop::Error(error) | Stop::Limit(error)) => {
-                (self.overlay, self.reply, self.removed) = Default::default();
-                Part::Error(error).put(&mut self.reply);
-            }
+            Err(Stop::Error(error) | Stop::Limit(error)) => self.fail(Part::Error(error)),
+            Err(Stop::Failure(text)) => self.fail(Part::Failure(&text)),
         }
         if !self.context.is_logged {
             self.context.lookups.add(self.lookups);
         }
-        let Self { overlay: writes, reply, removed, reservation, .. } = self;
-        Ok(Outcome { writes, reply, removed, _reservation: reservation })
+        let Self { overlay: writes, reply, removed, events, reservation, .. } = self;
+        Ok(Outcome { writes, reply, removed, events, _reservation: reservation })
+    }
+
+    /// Replaces all effects by an error.
+    #[cold]
+    fn fail(&mut self, error: Part<'_>) {
+        (self.overlay, self.reply, self.removed, self.events) = Default::default();
+        error.put(&mut self.reply);
     }
 
     pub const fn context(&self) -> &Context {
@@ -257,27 +284,36 @@ impl Tx {
     /// Begins a command whose failure must not undo earlier commands. Savepoints do not nest.
     pub fn savepoint(&mut self) -> Savepoint {
         self.overlay.savepoint();
-        Savepoint { reply_len: self.reply.len(), written_bytes: self.written_bytes }
+        Savepoint {
+            reply_len: self.reply.len(),
+            written_bytes: self.written_bytes,
+            events: self.events.len(),
+        }
     }
 
     /// Ends the command that began at `savepoint`. If it failed, its error replaces its effects.
     /// Fails if the commands so far have done more work than a MULTI block may.
     pub fn conclude(&mut self, savepoint: &Savepoint, result: Done) -> Done {
         let ExecLimits { row_work_bytes, work_bytes_max, .. } = self.limits;
-        let is_complete = matches!(result, Ok(()) | Err(Stop::Error(_)));
+        let is_complete = matches!(result, Ok(()) | Err(Stop::Error(_) | Stop::Failure(_)));
         if is_complete && self.processed_bytes + self.rows * row_work_bytes > work_bytes_max {
             return Err(Stop::Limit(ReplyError::TransactionTooLarge));
         }
-        let Err(Stop::Error(error)) = result else { return result };
-        // Redis has higher limits, so the client does not expect the block to run without this command.
         use ReplyError::{StringTooLong, TooLongToCombine, TooLongToCompare};
-        if matches!(error, StringTooLong | TooLongToCombine | TooLongToCompare) {
-            return Err(Stop::Limit(error));
-        }
+        let error = match &result {
+            // Redis has higher limits, so the client does not expect the block to run without this command.
+            Err(Stop::Error(error @ (StringTooLong | TooLongToCombine | TooLongToCompare))) => {
+                return Err(Stop::Limit(*error));
+            }
+            Err(Stop::Error(error)) => Part::Error(*error),
+            Err(Stop::Failure(text)) => Part::Failure(text),
+            _ => return result,
+        };
+        self.events.truncate(savepoint.events);
         self.overlay.roll_back();
         self.written_bytes = savepoint.written_bytes;
         self.reply.truncate(savepoint.reply_len);
-        self.reply(Part::Error(error))
+        self.reply(error)
     }
 
     /// Appends a part to the reply.
@@ -285,6 +321,19 @@ impl Tx {
         let (part, before) = (part.into(), self.reply.len());
         part.put(&mut self.reply);
         self.count_reply(before, if let Part::Bulk(value) = part { value.len() } else { 0 })
+    }
+
+    /// Appends a header whose count is not known yet. Pass the result to [`Tx::set_count`].
+    #[allow(dead_code, reason = "not every type of key exists yet")]
+    pub fn reply_header(&mut self, header: fn(u32) -> Part<'static>) -> Done<Header> {
+        self.reply(header(0)).map(|()| Header(self.reply.len()))
+    }
+
+    /// Sets the count of a header.
+    #[allow(dead_code, reason = "not every type of key exists yet")]
+    pub fn set_count(&mut self, Header(end): Header, count: usize) {
+        let count = u32::try_from(count).expect("limits bound every reply");
+        self.reply[end - size_of::<u32>()..end].copy_from_slice(&count.to_le_bytes());
     }
 
     /// Appends the complete reply of a single-row command.

@@ -29,6 +29,12 @@ impl Overlay {
         Some((row, cell.as_deref()))
     }
 
+    /// Returns the last write before `to`.
+    pub(super) fn last_before(&self, to: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
+        let (row, cell) = self.rows.range::<[u8], _>((Bound::Unbounded, to)).next_back()?;
+        Some((row, cell.as_deref()))
+    }
+
     pub(super) fn insert(&mut self, row: Vec<u8>, cell: Write) {
         match &mut self.undo {
             Some(undo) => undo.push((row.clone(), self.rows.insert(row, cell))),

@@ -5,12 +5,11 @@ mod sample;
 mod storage;
 
 use storage::Hash;
-pub(crate) use storage::element_bytes;
 
 use super::Sequence;
 use crate::command::execute::float;
 use crate::command::execute::number::parse_int;
-use crate::command::tx::{Done, Tx};
+use crate::command::tx::{Class, Done, Tx};
 use crate::encoding::part::Part;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::{Key, ReplyError, glob_matches};
@@ -57,6 +56,7 @@ async fn hset(tx: &mut Tx, HSet { key, pairs, replies_ok }: HSet<'_>) -> Done {
     for (field, value) in pairs.iter() {
         hash.set(tx, field, value).await?;
     }
+    tx.notify(Class::Hash, "hset", key);
     hash.save(tx)?;
     tx.reply(if replies_ok { Part::Ok } else { (hash.len() - before).into() })
 }

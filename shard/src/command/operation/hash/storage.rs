@@ -68,20 +68,6 @@ fn value_offset(cell: &[u8]) -> Result<usize, RowError> {
     if cell.first() == Some(&NO_FLAGS) { Ok(1) } else { Err(RowError::of(cell)) }
 }
 
-/// Decodes the number of fields and their bytes from the metadata row of a large hash.
-fn totals(row: &Row<'_>) -> Option<[u64; 2]> {
-    match row.value.as_chunks() {
-        (&[len, bytes], []) => Some([len, bytes].map(u64::from_le_bytes)),
-        _ => None,
-    }
-}
-
-/// Estimates the bytes of a hash's element rows, if each costs `row_bytes` besides its content.
-pub(crate) fn element_bytes(row: &Row<'_>, row_bytes: usize) -> u64 {
-    let [len, bytes] = row.generation.and_then(|_| totals(row)).unwrap_or_default();
-    bytes + len * (row_bytes + POSITION_BYTES + 1) as u64
-}
-
 impl<'k> Hash<'k> {
     /// Fails with WRONGTYPE if the key holds another type.
     pub async fn open(tx: &mut Tx, key: Key<'k>) -> Done<Self> {
@@ -96,7 +82,7 @@ impl<'k> Hash<'k> {
         }
         let body = match row.generation {
             None => Inline::decode(row.value).map(Body::Inline),
-            Some(generation) => totals(&row).map(|[len, bytes]| {
+            Some(generation) => row.totals().map(|[len, bytes]| {
                 Body::Large(Large { elements: tx.elements(key, generation), len, bytes })
             }),
         };
