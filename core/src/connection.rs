@@ -125,8 +125,9 @@ impl Connections {
     pub fn follow_reservations(&mut self) -> usize {
         let input_bytes = self.router.counters.input_held_bytes as usize;
         self.router.follow_lease();
+        let counted_bytes = self.counted_input_bytes();
         let bytes_of = |conn| self.router.conns.get(conn).map_or(0, conn::Connection::input_bytes);
-        self.intake.partial_commands.follow(input_bytes, bytes_of);
+        self.intake.partial_commands.follow(counted_bytes, bytes_of);
         input_bytes + self.router.unsent_bytes()
     }
 

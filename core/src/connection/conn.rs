@@ -9,7 +9,7 @@
 //! | commands that wait for replies ([`PENDING_REPLIES_MAX`]) | parsing stops until half of them have left; so does receiving, 16 KiB later |
 //! | the same on a core where too many of all connections wait ([`PENDING_REPLIES_CROWDED`]) | the same, but receiving stops at once |
 //! | reply bytes that the client has not taken, and those it awaits, if each read is answered like the newest command ([`UNSENT_BYTES_MAX`]) | as at the first |
-//! | bytes received while writes are outstanding (a quarter of the core's memory for proposals) | the same, until everything is answered |
+//! | bytes received while writes are outstanding (a quarter of the core's memory for proposals) | the same, until everything is answered, for one connection of the core at a time |
 //! | the first read, while nothing was answered | the same, until it is |
 //! | reply bytes of a client on probation ([`UNSENT_BYTES_PROBATION`]) | parsing stops |
 //!
@@ -335,18 +335,6 @@ impl Connection {
     /// The bytes of its unparsed input and of its transaction.
     pub(crate) fn input_bytes(&self) -> usize {
         self.input.len() + self.transaction.as_deref().map_or(0, Transaction::held_bytes)
-    }
-
-    /// Ends a full window. If writes are outstanding, the next one begins after their replies, so
-    /// that one client alone never fills the memory for proposals. Returns whether input must wait.
-    #[cold]
-    pub(crate) fn end_window(&mut self) -> bool {
-        if self.awaits_writes() {
-            (self.barrier, self.stalled, self.input_need) = (true, true, 0);
-        } else {
-            self.window_bytes = self.input_bytes();
-        }
-        self.awaits_writes()
     }
 
     /// Lifts the fence if every earlier command is answered. Returns whether the next one may begin.

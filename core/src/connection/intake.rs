@@ -64,6 +64,8 @@ pub struct Intake {
     /// A connection may send this much before it waits for its writes. They then fit well into the
     /// half of the proposal memory within which a core accepts any write.
     pub window_bytes_max: usize,
+    /// The last connection that had to wait at the end of its window.
+    pub waiting_writer: Option<ConnId>,
     /// The size limit of one argument.
     value_bytes_max: usize,
 }
@@ -80,6 +82,7 @@ impl Intake {
             was_crowded: false,
             partial_commands: Allowance::new(budgets.partial_commands.lease()),
             parsed_bytes: 0,
+            waiting_writer: None,
             window_bytes_max: budgets.proposals.lease().bytes() / 4,
             value_bytes_max,
         }
@@ -96,12 +99,12 @@ pub fn receive(server: &mut impl Server, conn: ConnId, bytes: &[u8], ticks: u64)
         return;
     }
     connection.window_bytes += bytes.len();
-    if connection.window_bytes > conns.intake.window_bytes_max
-        && connection.end_window()
-        && !std::mem::replace(&mut connection.in_backlog, true)
-    {
-        conns.intake.backlog.push(conn);
-    }
+    let connection = if connection.window_bytes > conns.intake.window_bytes_max {
+        conns.end_window(conn);
+        conns.router.conns.get_mut(conn).expect("it was just there")
+    } else {
+        connection
+    };
     if connection.stalled {
         connection.arrivals.came_behind(connection.input.len(), ticks);
         connection.input.extend_from_slice(bytes);
@@ -268,12 +271,12 @@ fn resume(server: &mut impl Server, conn: ConnId) {
     if connection.phase != Phase::Open || !connection.stalled || !connection.may_go_on(crowded) {
         return;
     }
+    connection.stalled = false;
     if std::mem::take(&mut connection.barrier) {
         connection.window_bytes = connection.input_bytes();
-    } else if connection.window_bytes > conns.intake.window_bytes_max && connection.end_window() {
+    } else if connection.window_bytes > conns.intake.window_bytes_max && conns.end_window(conn) {
         return;
     }
-    connection.stalled = false;
     conns.router.list(conn);
     conns.intake.resuming = true;
     take_in_held(server, conn);
@@ -282,7 +285,7 @@ fn resume(server: &mut impl Server, conn: ConnId) {
 
 impl Connections {
     /// Leaves the rest of a connection's input for a later turn.
-    fn stall(&mut self, conn: ConnId, consumed: usize) -> usize {
+    pub(super) fn stall(&mut self, conn: ConnId, consumed: usize) -> usize {
         if let Some(connection) = self.router.conns.get_mut(conn) {
             connection.input_need = 0;
             connection.stalled = true;

@@ -1,9 +1,10 @@
-//! Large requests: their memory, and their refusal.
+//! Large requests: their memory, the writes that follow them, and their refusal.
 //!
 //! | situation | what happens |
 //! |---|---|
 //! | input exceeds the core's [allowance](super::allowance) | `OVERLOADED`, and the connection closes |
 //! | the holder of the overdraft is silent while another client needs it | the same, for the holder |
+//! | a connection has sent a window of bytes and awaits a write | parsing stops until it is answered |
 //! | a request is refused before it has arrived whole | the rest is discarded before the close |
 
 use pinion_wal::Mono;
@@ -26,13 +27,46 @@ const SILENT: &[u8] =
     clients need its memory: send it again";
 
 impl Connections {
+    /// The input that counts against the budget. What arrived before the waiting writer was paused
+    /// does not, because it would get other clients refused.
+    #[inline]
+    pub(super) fn counted_input_bytes(&self) -> usize {
+        let borrower = || self.intake.partial_commands.borrower().map(|(conn, _)| *conn);
+        let waiting = self.waiting_writer().filter(|connection| Some(connection.id) != borrower());
+        self.router.counters.input_held_bytes as usize
+            - waiting.map_or(0, |connection| connection.input.len())
+    }
+
     /// Whether the input and the transaction that a connection holds fit in memory.
     pub(super) fn has_room_for_input(&mut self, conn: ConnId) -> bool {
+        let counted_bytes = self.counted_input_bytes();
         let allowance = &mut self.intake.partial_commands;
-        allowance.reach(self.router.counters.input_held_bytes as usize) || {
+        allowance.reach(counted_bytes) || {
             let own_bytes = self.router.conns.get(conn).map_or(0, Connection::input_bytes);
             allowance.overdraw(conn, own_bytes + self.intake.parsed_bytes)
         }
+    }
+
+    /// Ends the full window of a connection. If writes are outstanding, its input waits for their
+    /// replies, so that one client alone never fills the memory for proposals. Only one connection
+    /// waits at a time, which bounds the waiting input. Returns whether this one waits.
+    #[cold]
+    pub(super) fn end_window(&mut self, conn: ConnId) -> bool {
+        let may_wait = self.waiting_writer().is_none_or(|waiting| waiting.id == conn);
+        let Some(connection) = self.router.conns.get_mut(conn) else { return false };
+        if !(may_wait && connection.awaits_writes()) {
+            connection.window_bytes = connection.input_bytes();
+            return false;
+        }
+        connection.barrier = true;
+        self.intake.waiting_writer = Some(conn);
+        self.stall(conn, 0);
+        true
+    }
+
+    fn waiting_writer(&self) -> Option<&Connection> {
+        let connection = self.router.conns.get(self.intake.waiting_writer?)?;
+        (connection.barrier && connection.phase == Phase::Open).then_some(connection)
     }
 
     /// Ends a connection whose incomplete command does not fit in memory.

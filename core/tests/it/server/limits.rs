@@ -14,7 +14,7 @@ const VALUE_BYTES: usize = 16 * MIB;
 const REQUEST_BYTES: usize = 32 * MIB;
 const ARGUMENTS: usize = 1 << 20;
 /// A slow disk or an election may refuse a request a few times. A fault refuses it every time.
-const ATTEMPTS: usize = 10;
+const ATTEMPTS: u32 = 8;
 
 /// Limits the address space of a server to 1 GiB, like `ulimit -v`.
 pub(super) fn cap_memory(server: &Server) {
@@ -95,9 +95,9 @@ fn ask(server: &Server, sent: &[u8], count: usize) -> Vec<String> {
 fn check(server: &Server, sent: &[u8], expected: &[&str]) {
     let is_transient = |reply: &String| reply.starts_with("-TRYAGAIN") || reply.starts_with("-UNKNOWN");
     let mut replies = ask(server, sent, expected.len());
-    for _ in 1..ATTEMPTS {
+    for attempt in 1..ATTEMPTS {
         if replies.iter().any(is_transient) {
-            std::thread::sleep(Duration::from_millis(500));
+            std::thread::sleep(Duration::from_millis(125 << attempt));
             replies = ask(server, sent, expected.len());
         }
     }
@@ -120,7 +120,8 @@ pub(super) fn check_largest_requests(server: &Server) {
     let transaction = [words("MULTI"), request("SET a", &[text(VALUE_BYTES)]), words("GET a"), words("EXEC")];
     check(server, &transaction.concat(), &["+OK", "+QUEUED", "+QUEUED", "*2"]);
     check(server, &pairs("MSET", REQUEST_BYTES), &["+OK"]);
-    let keys: Vec<_> = (0..1_000).map(|key| [key.to_string().into_bytes(), text(32_000)].concat()).collect();
+    // Its batches, one for each group, together exceed the memory for proposals.
+    let keys: Vec<_> = (0..320).map(|key| [key.to_string().into_bytes(), text(32_000)].concat()).collect();
     check(server, &request("DEL", &keys), &[":0"]);
 }
 
