@@ -412,8 +412,8 @@ impl Group {
         let placed = self.pending.is_empty().then(|| self.last_place.not_before(published, time_ms));
         let wait = Wait { batch, position, placed, at: None };
         self.waiting.push(&read.whole(&mut Vec::new()), to, wait, now);
-        if !self.knows_enough(now, moment) {
-            self.waiting.await_time();
+        if self.waiting.lack_time() || !self.knows_enough(now, moment) {
+            self.waiting.await_time(self.machine.applied().index);
         }
     }
 

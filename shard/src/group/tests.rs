@@ -188,3 +188,50 @@ fn a_batch_outlives_a_leadership_that_ended_unnoticed() {
     assert_eq!(replies, [OwnedReply::Plain(Reply::Error(ReplyError::TryAgain))]);
     assert!(!group.is_waiting());
 }
+
+/// T6: the first read arrives before the oracle's time is known, and the second one after.
+#[test]
+fn a_key_that_one_read_saw_expired_is_not_found_by_the_next() {
+    // Whether the entry in flight is a client's batch, what the second read waits for, and whether
+    // it follows a batch that is refused.
+    for (is_batch, after, is_refused) in [
+        (true, After::Nothing, false),
+        (true, After::Proposed, false),
+        (false, After::Proposed, false),
+        (false, After::Proposed, true),
+    ] {
+        let (mut machine, _tasks) = machine(&Late::default());
+        write_a_key(&mut machine);
+        let (key, mut set) = (Key::new(b"k"), BatchBuilder::default());
+        let (when, expire) = (SetWhen::Always, Expire::At(150));
+        set.push(&Command::Set { key, value: b"v", when, expire, get: false });
+        apply(&mut machine, set, Kind::Commands);
+        let mut group = Group::new(GroupId(16), leader(), Configuration::default(), machine);
+        (group.stranded, group.ready_since) = (true, Some(Mono(0)));
+        let (index, time_ms) = (LogIndex(4), 100);
+        group.proposed.push_back(Proposed { index, bytes: 0, time_ms, sent: None, is_stable: false });
+        let last = LogIndex(if is_batch { 4 } else { 3 });
+        let last = Point { index: last, at: Timestamp(last.0 * 100), time_ms };
+        group.last_place = Place::Entry { base: last.at, last };
+
+        let (word, fetched, mut replies) = (Word::new(), Fetched::default(), Vec::new());
+        let moment = Moment { is_alone: false, ..moment(Mono(1), &word, &fetched) };
+        let mut out = |_, reply: Reply<'_>| replies.push(OwnedReply::from(reply));
+        let to = ReplyTo { core: crate::CoreId(0), slot: 0, index: 0 };
+        let read = group.machine.apply.prepare(Read::Get { key });
+        group.read(&read, to, After::Nothing, &moment, time_ms, &mut out);
+        fetched.set_here(true);
+        if is_refused {
+            let mut builder = BatchBuilder::default();
+            builder.push(&Command::IncrBy { key: Key::new(b"other"), delta: 1 });
+            group.submit(builder.finish(Kind::Commands, Origin::default()), Mono(0));
+        }
+        group.read(&read, to, after, &moment, 200, &mut out);
+        group.refuse_pending(Mono(1), ReplyError::Overloaded, &mut nobody);
+        control(&mut group.machine, &Control::SafePoint { at: 100 });
+        group.publish(&moment, 200, &mut out);
+        let found: Vec<_> = replies.iter().map(|reply| *reply == OwnedReply::Bulk(b"v".to_vec())).collect();
+        assert_eq!(found, [is_batch; 2], "{is_batch} {after:?} {is_refused}: {replies:?}");
+        assert!(!group.waiting.lack_time());
+    }
+}

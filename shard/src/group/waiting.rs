@@ -161,11 +161,21 @@ impl WaitingReads {
         self.queue.push_back(Waiting { batch, position, placed, at, to, since, end, lacks_time: false });
     }
 
-    /// Notes that the read just added was placed while the oracle's time was not known. It takes the time
-    /// of the next batch, or else the time at which it is due.
-    pub fn await_time(&mut self) {
-        if let Some(last) =
-            self.queue.back_mut().filter(|last| last.placed.is_some() && last.position.is_none())
+    /// Whether an earlier read may still take a newer time. A later read must then take it too, or it
+    /// could find a key that the earlier read saw expired.
+    pub const fn lack_time(&self) -> bool {
+        self.lack_time
+    }
+
+    /// Lets the read just added take the time of the next batch, or else the time at which it is due.
+    ///
+    /// A read that waits for an unapplied batch keeps the time of that batch. Later reads that do not
+    /// wait are judged by no newer time until the batch is applied.
+    pub fn await_time(&mut self, applied: LogIndex) {
+        let is_applied = |place: Place| place.point(None).is_none_or(|point| point.index <= applied);
+        if let Some(last) = self.queue.back_mut()
+            && last.position.is_none()
+            && last.placed.is_some_and(is_applied)
         {
             (last.lacks_time, self.lack_time) = (true, true);
         }
@@ -187,7 +197,8 @@ impl WaitingReads {
             && waiting.batch <= batch
         {
             if waiting.batch == batch {
-                waiting.placed = Some(place);
+                // A stamped batch has told its time before. A refused one has none.
+                (waiting.placed, waiting.lacks_time) = (Some(place), self.lack_time);
             }
             self.placed += 1;
         }
@@ -228,7 +239,7 @@ impl WaitingReads {
     pub fn tidy(&mut self) {
         if self.queue.is_empty() {
             self.archives.clear();
-            self.start = 0;
+            (self.start, self.lack_time) = (0, false);
         } else if self.start > self.archives.len() / 2 {
             self.archives.drain(..self.start);
             for waiting in &mut self.queue {
