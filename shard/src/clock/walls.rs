@@ -46,6 +46,11 @@ impl Walls {
         self.0.len() > voters / 2
     }
 
+    /// Whether the clocks of a majority of so many voters are close to `time`.
+    pub fn confirm(&self, time: Now, voters: usize) -> bool {
+        self.0.iter().filter(|wall| are_close(wall.millis_at(time.mono), time.wall_ms)).count() > voters / 2
+    }
+
     /// The time by a majority of so many voters, or by all that are known if these are fewer; `now` itself if that is close to it.
     pub fn agreed(&self, now: Now, voters: usize) -> Now {
         let mut millis = [0; 2 * MEMBERS_MAX];

@@ -7,9 +7,9 @@
 //! expiry time = oracle's time - time shift
 //! ```
 //!
-//! Rows, batches and timestamps use the oracle's time. The shift is applied in three places only:
-//! a command adds it to an absolute deadline, EXPIRETIME subtracts it, and the oracle adds it to the
-//! wall clock that it follows.
+//! Rows, batches and timestamps use the oracle's time. The shift is applied wherever Unix time enters
+//! or leaves. It is added to an absolute deadline, and to a wall clock that the oracle follows or that
+//! stands in for the oracle. EXPIRETIME and the plan of a forced recovery subtract it.
 //!
 //! The shift is part of the [member list](crate::members::Members). The catalog commits it, and the
 //! leader of each group copies it into that group's configuration, like the feature level.
@@ -41,6 +41,11 @@ pub enum NotReset {
     /// Some member could not read the log entry.
     #[error("a reset of expiry time needs feature level 1: upgrade all nodes first")]
     Level,
+    /// No majority confirms any time, so the reset could follow a wrong clock.
+    #[error(
+        "the wall clocks of the nodes disagree, and no majority has the same time: correct the clocks, or start the missing nodes"
+    )]
+    ClocksDisagree,
 }
 
 impl Groups {
@@ -63,7 +68,11 @@ impl Groups {
         if !self.peers.walls.are_a_majority(voters) {
             return Err(NotReset::Later);
         }
-        let shift_ms = shift_to(time_ms, self.peers.walls.agreed(self.now, voters));
+        let agreed = self.peers.walls.agreed(self.now, voters);
+        if !self.peers.walls.confirm(agreed, voters) {
+            return Err(NotReset::ClocksDisagree);
+        }
+        let shift_ms = shift_to(time_ms, agreed);
         let mut outcome = Ok(());
         self.change_members(|members| {
             if members.time_shift_ms.abs_diff(shift_ms) <= OFFSET_MS_MAX {

@@ -175,6 +175,24 @@ fn a_reset_ignores_one_wrong_clock() {
     assert!(refusal.starts_with("-TRYAGAIN this node does not lead group 0"), "{refusal}");
 }
 
+/// T6: with one node down, nothing tells which of the two other clocks is wrong.
+#[test]
+fn a_reset_is_refused_while_no_majority_has_the_same_time() {
+    let mut nodes = Nodes::start(3, NodeOptions::small(1, 2, seed(155)));
+    let leader = nodes.catalog_leader();
+    nodes.cluster.crash((leader + 1) % 3, Pattern::Nothing);
+    nodes.pass(MILLIS);
+    for slow in [leader, (leader + 2) % 3] {
+        nodes.cluster.set_clock(slow, -DAY_MS);
+        nodes.pass(1_000);
+        let reply = nodes.ask(leader, "PINION RESET-TIME");
+        assert!(reply.starts_with("-ERR the wall clocks of the nodes disagree"), "{reply}");
+        nodes.cluster.set_clock(slow, DAY_MS);
+    }
+    nodes.pass(1_000);
+    assert_eq!(nodes.ask(leader, "PINION RESET-TIME"), "+OK\r\n");
+}
+
 /// M1: a reset is refused while a member could not read it.
 #[test]
 fn a_reset_needs_feature_level_1() {
