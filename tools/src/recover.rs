@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use pinion_core::logging::line::Rfc3339;
 use pinion_shard::recovery::{self, GroupPlan, Holding, Plan};
-use pinion_shard::{ClusterId, GroupId};
+use pinion_shard::{ClusterId, GroupId, Halt};
 use pinion_wal::disk::direct::DirectDisk;
 use pinion_wal::disk::rehearsal::Rehearsal;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -19,7 +19,7 @@ use rustix::rand::{GetRandomFlags, getrandom};
 
 use crate::offline::Held;
 
-/// The file in the data directory that records each confirmed plan.
+/// The file in the data directory that records each confirmed plan, and each log that was cut short.
 pub const FILE: &str = "recovered.log";
 /// What the operator types to go on.
 const CONFIRMATION: &str = "recover";
@@ -73,15 +73,18 @@ pub fn run(options: &Options) -> Result<String, String> {
     let cluster = new_cluster_id()?;
     record(dir, &format!("starting the recovery as cluster {:032x}\n{description}", cluster.0))?;
     let mut disk = DirectDisk::new(dir).map_err(|error| error.to_string())?;
-    let halts = recovery::recover(&mut disk, &settings, &plan, cluster).map_err(|error| {
+    let mut text = String::new();
+    let mut record_loss = |group: GroupId, halt: &Halt| {
+        let loss = format!("Group {group} lost the end of its log: {halt}");
+        let _ = writeln!(text, "{loss}");
+        record(dir, &loss)
+    };
+    recovery::recover(&mut disk, &settings, &plan, cluster, &mut record_loss).map_err(|error| {
         format!("the recovery was interrupted: {error}. Fix the cause, then run this command again")
     })?;
-    let mut text = String::new();
-    for (group, halt) in halts {
-        let _ = writeln!(text, "Group {group} lost the end of its log: {halt}");
-    }
-    let _ = write!(text, "Recovered: this node is the only member of cluster {:032x}.", cluster.0);
-    if let Err(why) = record(dir, &text) {
+    let done = format!("Recovered: this node is the only member of cluster {:032x}.", cluster.0);
+    text += &done;
+    if let Err(why) = record(dir, &done) {
         let _ = write!(text, "\n{why}");
     }
     Ok(
@@ -126,9 +129,13 @@ fn new_cluster_id() -> Result<ClusterId, String> {
     Ok(ClusterId(u128::from_le_bytes(bytes)))
 }
 
-#[expect(clippy::disallowed_methods, reason = "the record says when it was written")]
+#[expect(clippy::disallowed_methods, reason = "the plan and the record show this host's time")]
+fn now() -> Rfc3339 {
+    Rfc3339(SystemTime::now())
+}
+
 fn record(dir: &Path, text: &str) -> Result<(), String> {
-    let (path, entry) = (dir.join(FILE), format!("{} {text}\n", Rfc3339(SystemTime::now())));
+    let (path, entry) = (dir.join(FILE), format!("{} {text}\n", now()));
     let file = std::fs::OpenOptions::new().create(true).append(true).open(&path);
     let written = file.and_then(|mut file| file.write_all(entry.as_bytes()).and_then(|()| file.sync_all()));
     written.map_err(|cause| format!("cannot write {}: {cause}", path.display()))
@@ -151,6 +158,12 @@ fn describe(plan: &Plan) -> String {
         let time = Rfc3339(SystemTime::UNIX_EPOCH + Duration::from_millis(millis));
         let _ = writeln!(text, "The newest log entry on this node is from {time}.");
     }
+    let _ = writeln!(
+        text,
+        "The clock of this host shows {}.\n\
+         Check it before you start the server: a fast clock expires keys at once, and for good.",
+        now()
+    );
     let _ = writeln!(
         text,
         "\n{:<6} {:<12} {:>10} {:>11}  replica",

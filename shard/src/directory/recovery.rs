@@ -21,7 +21,8 @@
 //!
 //! Writes that only other nodes received are lost, and the tail may contain writes that were never
 //! acknowledged. Groups can be cut at different times. A group without a usable replica becomes
-//! empty. A log or tree that cannot be opened is renamed to `lost-*`, not deleted.
+//! empty. A log or tree that cannot be opened is renamed to `lost-*`, not deleted. So are damaged
+//! tables of the catalog and the clock group. Table files that a manifest has lost are linked there.
 //!
 //! The rejected alternative is to append a configuration entry to each log and let the server replay
 //! it. A new node could then replay the old configurations from the start of the log, and no valid
@@ -170,6 +171,12 @@ pub enum RecoveryError {
     /// An entry cannot be executed now, but may be with another disk or program.
     #[error("group {0}: {1}")]
     Halted(GroupId, Halt),
+    /// An entry that the plan keeps can never be executed.
+    #[error("group {0}: {1}. Recover from another node, or give up the group's keys with --empty-groups {0}")]
+    Unexecutable(GroupId, Halt),
+    /// The caller could not record a loss.
+    #[error("{0}")]
+    Unrecorded(String),
     /// The disk failed, or is full.
     #[error(transparent)]
     Disk(#[from] DiskError),
@@ -178,7 +185,8 @@ pub enum RecoveryError {
     Stalled,
 }
 
-/// Examines a directory and reads all its tables. Returns `None` if it already is a single-node cluster.
+/// Examines a directory and reads all its tables. Returns `None` if it already is a single-node
+/// cluster, no group is to be emptied, and no damage could hide other members.
 ///
 /// Opening logs and trees writes to them. Pass a [`Rehearsal`](pinion_wal::disk::rehearsal::Rehearsal)
 /// to leave the directory as it is.
@@ -210,7 +218,8 @@ pub fn plan(driver: &mut dyn Driver, options: &Options) -> Result<Option<Plan>, 
             let log = recovered.groups.get(&group);
             let replica = directory.run(None, Replica::open(&workspace.engine, group, log, options))?;
             let configuration = replica.configuration().unwrap_or_else(|| layout.first_configuration(group));
-            is_alone &= configuration.is_alone(layout.replica());
+            // The tables of an emptied group are not opened, so it is not whole.
+            is_alone &= replica.is_whole() && configuration.is_alone(layout.replica());
             newest_ms = newest_ms.max(replica.newest_ms());
             if let Some(spec) = layout.spec(group) {
                 groups.push(directory.run(None, replica.plan(spec, &configuration, layout.replica()))?);

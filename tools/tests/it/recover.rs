@@ -113,6 +113,8 @@ fn a_cluster_is_recovered_from_one_node_and_grows_back() {
     let before = contents(data);
     let plan = recover_with(&["--dry-run"]).expect("it has a plan");
     assert_contains(&plan, "Every write that did not reach this node");
+    assert_contains(&plan, "The clock of this host shows 2");
+    assert_contains(&plan, "a fast clock expires keys");
     assert_eq!(plan.lines().filter(|line| line.ends_with(" voter")).count(), 4, "{plan}");
     let plan = recover_with(&["--dry-run", "--empty-groups", "17,18"]).expect("it has a plan");
     assert_contains(&plan, "ALL KEYS in the slots 4096-12287.");

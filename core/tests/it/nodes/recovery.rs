@@ -4,6 +4,8 @@ use pinion_core::host::sim::Node;
 use pinion_shard::recovery::{self, Holding, Options, Plan, RecoveryError};
 use pinion_shard::{ClusterId, GroupId, Halt, Key};
 use pinion_wal::disk::sim::{Faults, Image, PATTERNS, SimDisk};
+use pinion_wal::disk::{Disk, block_on};
+use pinion_wal::{EntryRef, LogId, Wal};
 
 use super::leadership::groups;
 use super::*;
@@ -27,7 +29,14 @@ fn plan_of(image: &Image, emptied: &[u32]) -> Option<Plan> {
 /// Plans and runs a recovery, and then cuts the power.
 fn recovered(image: &Image, emptied: &[u32]) -> (Image, Plan, Vec<(GroupId, Halt)>) {
     let (mut disk, plan) = (disk_of(image), plan_of(image, emptied).expect("it belongs to a cluster"));
-    let halts = recovery::recover(&mut disk, &options(emptied), &plan, NEW_CLUSTER).expect("the disk works");
+    let mut halts = Vec::new();
+    let mut record = |group, halt: &Halt| {
+        halts.push((group, halt.clone()));
+        Ok(())
+    };
+    let cluster = NEW_CLUSTER.0.max(plan.layout.cluster.0 + 1);
+    recovery::recover(&mut disk, &options(emptied), &plan, ClusterId(cluster), &mut record)
+        .expect("the disk works");
     (disk.crashed(Pattern::Nothing, 1), plan, halts)
 }
 
@@ -140,8 +149,8 @@ fn a_recovery_can_be_interrupted_anywhere() {
     for (operations, pattern) in (0..).zip(PATTERNS.into_iter().cycle()) {
         let mut disk = disk_of(&before);
         disk.halt_after(Some(operations));
-        let outcome = recovery::recover(&mut disk, &options(&[]), &plan, NEW_CLUSTER);
-        assert!(matches!(outcome, Ok(_) | Err(RecoveryError::Stalled)), "{outcome:?}");
+        let outcome = recovery::recover(&mut disk, &options(&[]), &plan, NEW_CLUSTER, &mut |_, _| Ok(()));
+        assert!(matches!(outcome, Ok(()) | Err(RecoveryError::Stalled)), "{outcome:?}");
         let mut image = disk.crashed(pattern, operations);
         if let Some(again) = plan_of(&image, &[]) {
             if again.is_resumed {
@@ -202,7 +211,12 @@ fn damaged_tables_cost_only_their_group() {
 
     let mut damaged = whole.clone();
     damaged.flip(&path_with(&whole, "tree-00000017/", ".table"), 20, 1);
-    let (image, plan, halts) = recovered(&damaged, &[]);
+    // The entries are not dropped before their loss is recorded, so a rerun reports it again.
+    let (mut disk, plan) = (disk_of(&damaged), plan_of(&damaged, &[]).expect("it belongs to a cluster"));
+    let outcome =
+        recovery::recover(&mut disk, &options(&[]), &plan, NEW_CLUSTER, &mut |_, _| Err("full".into()));
+    assert!(matches!(outcome, Err(RecoveryError::Unrecorded(_))), "{outcome:?}");
+    let (image, plan, halts) = recovered(&disk.crashed(Pattern::Everything, 1), &[]);
     assert_eq!(plan.groups.iter().map(|group| group.are_tables_damaged).collect::<Vec<_>>(), [false, true]);
     assert!(matches!(&halts[..], [(GroupId(17), halt)] if halt.is_of_damaged_rows()), "{halts:?}");
     let client = start_from(&mut cluster, &image);
@@ -213,6 +227,87 @@ fn damaged_tables_cost_only_their_group() {
 
     let (image, plan, _) = recovered(&damaged, &[17]);
     assert_eq!(plan.groups[1].holding, Holding::Emptied);
+    let client = start_from(&mut cluster, &image);
+    increment_all(&mut cluster, client, |slot| if slot < 8192 { 3 } else { 1 });
+}
+
+/// A recovered node whose keys are 2 in the first image. In the second, they are 3 in newer tables and 4 in the log.
+fn single_node(default: u64) -> (Cluster, Image, Image) {
+    let (mut cluster, image) = lost_cluster(default);
+    let earlier = recovered(&image, &[]).0;
+    let client = start_from(&mut cluster, &earlier);
+    increment_all(&mut cluster, client, |_| 3);
+    flush(&mut cluster, client);
+    increment_all(&mut cluster, client, |_| 4);
+    let later = crash_all(&mut cluster);
+    (cluster, earlier, later)
+}
+
+/// D3: copied tables do not hide a gap before the log, and the files of the lost edits are kept.
+#[test]
+fn a_manifest_that_lost_its_end_is_reported_and_its_tables_are_preserved() {
+    let (mut cluster, earlier, mut image) = single_node(165);
+    let manifest = path_with(&image, "tree-00000017/MANIFEST", "");
+    let mut old = earlier.contents(&manifest).expect("the manifest was not replaced");
+    old.resize(image.contents(&manifest).expect("it was listed").len(), 0);
+    image.damage(&manifest, 0, |bytes| bytes.copy_from_slice(&old), old.len());
+    let (after, plan, _) = recovered(&image, &[]);
+    assert_eq!(plan.groups.iter().map(|group| group.is_log_damaged).collect::<Vec<_>>(), [false, true]);
+    let paths = image.paths().into_iter().map(|(path, _)| path);
+    let newer: Vec<_> =
+        paths.filter(|it| it.starts_with("tree-00000017/") && earlier.contents(it).is_none()).collect();
+    assert!(!newer.is_empty());
+    for path in newer {
+        assert!(after.contents(&format!("lost-1-{path}")) == image.contents(&path), "{path}");
+    }
+    let client = start_from(&mut cluster, &after);
+    increment_all(&mut cluster, client, |slot| if slot < 8192 { 5 } else { 3 });
+}
+
+#[test]
+fn a_single_node_gets_a_plan_only_for_damage_or_emptied_groups() {
+    let (_, _, mut image) = single_node(166);
+    assert_eq!(plan_of(&image, &[]), None);
+    assert_eq!(plan_of(&image, &[17]).map(|plan| plan.groups[1].holding), Some(Holding::Emptied));
+    image.remove("log-0001/HEAD");
+    assert_eq!(plan_of(&image, &[]).map(|plan| plan.groups[1].is_log_damaged), Some(true));
+}
+
+/// A damaged catalog could not be copied to a node that joins.
+#[test]
+fn damaged_tables_of_the_catalog_are_set_aside() {
+    let (mut cluster, _, mut image) = single_node(167);
+    let table = path_with(&image, "tree-00000000/", ".table");
+    image.flip(&table, 20, 1);
+    let after = recovered(&image, &[17]).0;
+    assert!(after.contents(&format!("lost-1-{table}")) == image.contents(&table));
+    let client = start_from(&mut cluster, &after);
+    increment_all(&mut cluster, client, |slot| if slot < 8192 { 5 } else { 1 });
+    flush(&mut cluster, client);
+    path_with(&crash_all(&mut cluster), "tree-00000000/", ".table");
+}
+
+/// The plan lists the entry as kept, so the recovery must not drop it by itself.
+#[test]
+fn an_entry_that_cannot_be_executed_stops_the_recovery() {
+    let (mut cluster, image) = lost_cluster(168);
+    let (disk, mut sim, group) = (Disk::new(), disk_of(&image), GroupId(17));
+    block_on(&disk, &mut sim, None, async {
+        let (mut wal, found) = Wal::open(&disk, LogId(1), options(&[]).wal).await.expect("it is whole");
+        let log = &found.groups[&group];
+        let last = log.entries.iter().rfind(|entry| !entry.data.is_empty()).expect("it has writes");
+        let index = log.entries.last().expect("it has entries").index.next();
+        // The repeated batch has timestamps that do not rise.
+        let again = EntryRef { index, term: log.hard_state.term, kind: last.kind, data: &last.data };
+        wal.append_entries(group, log.commit, &[again]);
+        wal.settle_and_mark().await.expect("the disk works");
+        wal.close().await.expect("the disk works");
+    });
+    let plan = plan_of(sim.image(), &[]).expect("it belongs to a cluster");
+    let outcome = recovery::recover(&mut sim, &options(&[]), &plan, NEW_CLUSTER, &mut |_, _| Ok(()));
+    let error = outcome.expect_err("the loss was not announced").to_string();
+    assert!(error.contains("cannot be executed") && error.ends_with("--empty-groups 17"), "{error}");
+    let image = recovered(&sim.crashed(Pattern::Nothing, 1), &[17]).0;
     let client = start_from(&mut cluster, &image);
     increment_all(&mut cluster, client, |slot| if slot < 8192 { 3 } else { 1 });
 }

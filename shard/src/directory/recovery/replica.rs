@@ -55,6 +55,28 @@ impl<'l> Replica<'l> {
         newest.next().map_or(self.state.time_ms, |batch| batch.header.stamp.time_ms)
     }
 
+    /// Whether the log is missing, has lost records, or does not continue the tables.
+    fn is_log_damaged(&self) -> bool {
+        // Copied tables may be ahead of the log, but never behind its start.
+        let is_outdated = |log: &RecoveredGroup| self.state.copied && log.first <= self.boundary.index.next();
+        !self.log.is_some_and(|log| log.lost.is_none() && (self.is_continued || is_outdated(log)))
+    }
+
+    /// Whether the tables are in use and the log continues them without a loss.
+    pub fn is_whole(&self) -> bool {
+        self.tree.is_some() && !self.is_log_damaged()
+    }
+
+    /// Whether some rows cannot be read. This reads all tables.
+    pub async fn are_tables_damaged(&self, group: GroupId) -> Result<bool, RecoveryError> {
+        let Some(tree) = &self.tree else { return Ok(false) };
+        match tree.verify().await {
+            Ok(()) => Ok(false),
+            Err(ReadError::Corruption(_)) => Ok(true),
+            Err(error) => Err(RecoveryError::Read(group, error)),
+        }
+    }
+
     /// Describes the replica of a data group. This reads all its tables.
     pub async fn plan(
         &self,
@@ -62,8 +84,7 @@ impl<'l> Replica<'l> {
         configuration: &Configuration,
         own: ReplicaId,
     ) -> Result<GroupPlan, RecoveryError> {
-        let is_log_damaged =
-            self.log.is_none_or(|log| log.lost.is_some()) || !(self.is_continued || self.state.copied);
+        let is_log_damaged = self.is_log_damaged();
         let has_data = self.state.is_founded() || !self.tail.is_empty();
         let holding = match has_data {
             _ if self.is_emptied => Holding::Emptied,
@@ -73,15 +94,7 @@ impl<'l> Replica<'l> {
             true if configuration.has(own) => Holding::Voter,
             true => Holding::Moving,
         };
-        let verified = match &self.tree {
-            Some(tree) => tree.verify().await,
-            None => Ok(()),
-        };
-        let are_tables_damaged = match verified {
-            Ok(()) => false,
-            Err(ReadError::Corruption(_)) => true,
-            Err(error) => return Err(RecoveryError::Read(spec.id, error)),
-        };
+        let are_tables_damaged = self.are_tables_damaged(spec.id).await?;
         let committed = self.log.map(|log| log.commit).unwrap_or_default();
         Ok(GroupPlan {
             group: spec.id,

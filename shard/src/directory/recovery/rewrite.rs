@@ -1,6 +1,6 @@
 //! The steps of a forced recovery that change the directory. The parent module has the safety argument.
 
-use pinion_lsm::{Boundary, Engine, FlushState, ReadError, Tree};
+use pinion_lsm::{Boundary, Engine, FlushState, OpenError, ReadError, Tree, TreeId};
 use pinion_wal::disk::{Disk, DiskError, Driver};
 use pinion_wal::task::Spawner;
 use pinion_wal::{HardState, HomeEpoch, LogId, RecoveredGroup, Wal};
@@ -11,15 +11,21 @@ use crate::apply::{Apply, Halt, HaltCause, Lanes, State};
 use crate::directory::layout;
 use crate::groups::{Stuck, fresh, remove_leftovers, replay_all};
 use crate::membership::members::Members;
-use crate::{BatchError, CLOCK_GROUP, ClusterId, Configuration, CoreId, GroupId, Term, Timestamp};
+use crate::{
+    BatchError, CLOCK_GROUP, ClusterId, Configuration, CoreId, FIRST_DATA_GROUP, GroupId, Term, Timestamp,
+};
+
+/// Durably records that a group loses an entry and all later ones.
+type RecordLoss<'a> = &'a mut dyn FnMut(GroupId, &Halt) -> Result<(), String>;
 
 /// Makes the directory that `plan` describes the only member of the new cluster `cluster`.
 ///
-/// Returns the groups in which damage kept an entry from being executed. That entry and all later
-/// ones are lost.
+/// If damage keeps an entry from being executed, that entry and all later ones of its group are lost.
+/// `record_loss` is called before they are dropped.
 ///
 /// # Errors
-/// When the disk fails or is full. The recovery can then be planned and run again.
+/// When the disk fails or is full, `record_loss` fails, or a loss was not in the plan. The recovery can
+/// then be planned and run again.
 ///
 /// # Panics
 /// When `cluster` is the old cluster's id.
@@ -28,7 +34,8 @@ pub fn recover(
     options: &Options,
     plan: &Plan,
     cluster: ClusterId,
-) -> Result<Vec<(GroupId, Halt)>, RecoveryError> {
+    record_loss: RecordLoss<'_>,
+) -> Result<(), RecoveryError> {
     let layout = &plan.layout;
     assert_ne!(cluster, layout.cluster, "the new id is what shuts the former members out");
     let (disk, own) = (Disk::new(), [layout.replica()]);
@@ -38,7 +45,7 @@ pub fn recover(
         configuration: Configuration { members, ..Configuration::founded(&own) },
         newest: Timestamp::ZERO,
         newest_ms: 0,
-        halts: Vec::new(),
+        record_loss,
     };
     rewrite.directory.run(None, layout::store_for_recovery(&disk, layout))?;
     for core in (0..layout.cores).rev().map(CoreId) {
@@ -47,8 +54,7 @@ pub fn recover(
         groups.sort_by_key(|group| *group == CLOCK_GROUP);
         rewrite.core(core, &groups)?;
     }
-    rewrite.directory.run(None, layout::store(&disk, &layout.alone_in(cluster)))?;
-    Ok(rewrite.halts)
+    rewrite.directory.run(None, layout::store(&disk, &layout.alone_in(cluster)))
 }
 
 /// A recovery in progress.
@@ -60,7 +66,7 @@ struct Rewrite<'a> {
     newest: Timestamp,
     /// Their highest batch time.
     newest_ms: u64,
-    halts: Vec<(GroupId, Halt)>,
+    record_loss: RecordLoss<'a>,
 }
 
 impl Rewrite<'_> {
@@ -86,24 +92,48 @@ impl Rewrite<'_> {
         })
     }
 
+    /// Whether the manifest of a group ends before its log begins. Opening such a tree regardless
+    /// deletes the table files of the lost edits.
+    fn has_lost_edits(&mut self, group: GroupId, log: &RecoveredGroup) -> Result<bool, RecoveryError> {
+        let workspace = self.directory.workspace();
+        self.directory.run(None, async {
+            match workspace.engine.open_tree_behind(TreeId(group.0), log.first).await {
+                Ok(_) | Err(OpenError::Corruption(_)) => Ok(false),
+                Err(OpenError::Behind { .. }) => Ok(true),
+                Err(error) => Err(RecoveryError::Tables(group, error)),
+            }
+        })
+    }
+
     /// Moves all that is kept of a group into its tables, durably. Returns their boundary.
     fn tables(&mut self, group: GroupId, log: &RecoveredGroup) -> Result<Boundary, RecoveryError> {
         let (disk, options) = (self.directory.disk.clone(), self.directory.options);
+        let name = format!("tree-{:08}", group.0);
+        if !options.emptied.contains(&group) && self.has_lost_edits(group, log)? {
+            self.directory.run(None, preserve_tables(&disk, &name))?;
+        }
         let mut workspace = self.directory.workspace();
         let mut replica =
             self.directory.run(None, Replica::open(&workspace.engine, group, Some(log), options))?;
+        // Damaged tables cannot be copied, so no node could join. These groups hold no keys, and their
+        // state is rebuilt below. The server stores the catalog's only row again at its start.
+        if group < FIRST_DATA_GROUP && self.directory.run(None, replica.are_tables_damaged(group))? {
+            (replica.tree, replica.tail) = (None, &[]);
+        }
         let tree = loop {
             if let Some(tree) = replica.tree.take() {
                 break tree;
             }
             workspace = self.directory.workspace();
-            self.directory.run(None, set_aside(&disk, &format!("tree-{:08}", group.0)))?;
+            self.directory.run(None, set_aside(&disk, &name))?;
             replica.tree = self.directory.run(None, open_tables(&workspace.engine, group))?.map(|it| it.0);
         };
         let Workspace { engine, spawner, tasks } = &mut workspace;
         let tables = Tables { disk: &disk, engine, spawner, group, tree };
         let (mut state, halt) = self.directory.run(Some(tasks), tables.apply(&replica))?;
-        self.halts.extend(halt.map(|halt| (group, halt)));
+        if let Some(halt) = halt {
+            (self.record_loss)(group, &halt).map_err(RecoveryError::Unrecorded)?;
+        }
 
         self.newest = self.newest.max(state.last);
         self.newest_ms = self.newest_ms.max(state.time_ms);
@@ -147,8 +177,7 @@ impl Tables<'_> {
             let entries = entries.take_while(|entry| end.is_none_or(|end| entry.index < end));
             match replay_all(self.disk, self.engine, &mut apply, entries).await {
                 Ok(()) => return Ok((apply.state().clone(), halted)),
-                Err(Stuck::Halted(halt)) if is_permanent(&halt) => halted = Some(halt),
-                Err(Stuck::Halted(halt)) => return Err(RecoveryError::Halted(self.group, halt)),
+                Err(Stuck::Halted(halt)) => halted = Some(accept_halt(self.group, halt)?),
                 Err(Stuck::Full(error)) => return Err(error.into()),
                 Err(Stuck::Poisoned(poison)) => return Err(RecoveryError::Tables(self.group, poison.into())),
             }
@@ -174,13 +203,15 @@ impl Tables<'_> {
     }
 }
 
-/// Whether neither a retry nor a newer program could execute the entry.
-const fn is_permanent(halt: &Halt) -> bool {
-    !matches!(
-        halt.cause,
+/// Accepts a halt only if the plan has announced it, or if it costs no keys.
+fn accept_halt(group: GroupId, halt: Halt) -> Result<Halt, RecoveryError> {
+    match halt.cause {
         HaltCause::Read(ReadError::Disk(_) | ReadError::Unsupported { .. })
-            | HaltCause::Batch(BatchError::Unknown { .. })
-    )
+        | HaltCause::Batch(BatchError::Unknown { .. }) => Err(RecoveryError::Halted(group, halt)),
+        HaltCause::Read(ReadError::Corruption(_)) => Ok(halt),
+        _ if group < FIRST_DATA_GROUP => Ok(halt),
+        _ => Err(RecoveryError::Unexecutable(group, halt)),
+    }
 }
 
 /// Replaces all that the log knows of a group, including any loss, by an empty log after `boundary`.
@@ -196,8 +227,25 @@ async fn set_aside(disk: &Disk, name: &str) -> Result<(), DiskError> {
     if !names.iter().any(|other| other == name) {
         return Ok(());
     }
-    let mut candidates = (1..=names.len()).map(|number| format!("lost-{number}-{name}"));
-    let free = candidates.find(|candidate| !names.contains(candidate)).expect("`name` is none of them");
-    disk.rename(name, &free).await?;
+    disk.rename(name, &lost_name(&names, name)).await?;
     disk.sync_dir("").await
+}
+
+/// Links the table and blob files of a tree into a directory that no server looks at.
+async fn preserve_tables(disk: &Disk, name: &str) -> Result<(), DiskError> {
+    let lost = lost_name(&disk.list("").await?, name);
+    disk.make_dir(&lost).await?;
+    for file in disk.list(name).await? {
+        if matches!(file.rsplit_once('.'), Some((_, "table" | "blobs"))) {
+            disk.link(&format!("{name}/{file}"), &format!("{lost}/{file}")).await?;
+        }
+    }
+    disk.sync_dir(&lost).await?;
+    disk.sync_dir("").await
+}
+
+/// A free name for the remains of `name`, which is one of `names`.
+fn lost_name(names: &[String], name: &str) -> String {
+    let mut candidates = (1..=names.len()).map(|number| format!("lost-{number}-{name}"));
+    candidates.find(|candidate| !names.contains(candidate)).expect("`name` is none of them")
 }
