@@ -1,5 +1,10 @@
 //! A set of commands, as rules make it and as it is described.
 
+use std::collections::BTreeMap;
+
+use indexmap::IndexMap;
+use rustc_hash::FxBuildHasher;
+
 use super::catalog::{self, Bit, Bits, Category, place};
 
 /// The last bit is no command: it tells that commands are allowed that nobody knows yet.
@@ -9,15 +14,15 @@ const FUTURE: Bit = (size_of::<Bits>() * 8 - 1) as Bit;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Commands {
     bits: Bits,
-    /// Commands that may be run with this first argument only.
-    first_arguments: Vec<(Bit, Vec<u8>)>,
+    /// Commands that may be run with certain first arguments only: each in lowercase, and as it was given.
+    first_arguments: BTreeMap<Bit, IndexMap<Vec<u8>, Vec<u8>, FxBuildHasher>>,
 }
 
 impl Commands {
     /// None.
-    pub const NONE: Self = Self { bits: [0; 8], first_arguments: Vec::new() };
+    pub const NONE: Self = Self { bits: [0; 8], first_arguments: BTreeMap::new() };
     /// All, those of later versions included.
-    pub const ALL: Self = Self { bits: [u64::MAX; 8], first_arguments: Vec::new() };
+    pub const ALL: Self = Self { bits: [u64::MAX; 8], first_arguments: BTreeMap::new() };
 
     /// Whether nothing is left out.
     pub fn is_all(&self) -> bool {
@@ -35,10 +40,12 @@ impl Commands {
     pub fn permits(&self, bit: Bit, first_argument: Option<&[u8]>) -> bool {
         self.has(bit)
             || first_argument.is_some_and(|given| {
-                self.first_arguments
-                    .iter()
-                    .any(|(of, allowed)| *of == bit && allowed.eq_ignore_ascii_case(given))
+                self.first_arguments_of(bit).any(|allowed| allowed.eq_ignore_ascii_case(given))
             })
+    }
+
+    fn first_arguments_of(&self, bit: Bit) -> impl Iterator<Item = &Vec<u8>> {
+        self.first_arguments.get(&bit).into_iter().flat_map(IndexMap::values)
     }
 
     const fn put(&mut self, bit: Bit, allowed: bool) {
@@ -53,7 +60,7 @@ impl Commands {
     /// Allows or forbids a command with all its subcommands.
     pub fn set(&mut self, bit: Bit, allowed: bool) {
         self.put(bit, allowed);
-        self.first_arguments.retain(|(of, _)| *of != bit);
+        self.first_arguments.remove(&bit);
         for &contained in &catalog::all()[usize::from(bit)].contains {
             self.put(contained, allowed);
         }
@@ -65,7 +72,7 @@ impl Commands {
         for (word, mask) in self.bits.iter_mut().zip(concerned) {
             *word = if allowed { *word | mask } else { *word & !mask };
         }
-        self.first_arguments.retain(|(of, _)| {
+        self.first_arguments.retain(|of, _| {
             let (word, mask) = place(*of);
             concerned[word] & mask == 0
         });
@@ -73,10 +80,8 @@ impl Commands {
 
     /// Allows a command with this first argument.
     pub fn allow_with(&mut self, bit: Bit, first_argument: &[u8]) {
-        let known = |(of, known): &(Bit, Vec<u8>)| *of == bit && known.eq_ignore_ascii_case(first_argument);
-        if !self.first_arguments.iter().any(known) {
-            self.first_arguments.push((bit, first_argument.to_vec()));
-        }
+        let known = self.first_arguments.entry(bit).or_default();
+        known.entry(first_argument.to_ascii_lowercase()).or_insert_with(|| first_argument.to_vec());
     }
 
     /// Commands of a category that are in the set, and those that are not.
@@ -133,7 +138,7 @@ impl Commands {
             described.set(bit, allowed);
         }
         if !allowed {
-            for (_, argument) in self.first_arguments.iter().filter(|(of, _)| *of == bit) {
+            for argument in self.first_arguments_of(bit) {
                 out.extend_from_slice(&[b" +", name, b"|", argument].concat());
             }
         }

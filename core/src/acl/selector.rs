@@ -1,7 +1,9 @@
 //! Commands together with the keys and channels that they may be used with.
 
+use indexmap::IndexMap;
 use pinion_shard::glob_matches;
 use pinion_shard::limits::PATTERN_BYTES_MAX;
+use rustc_hash::FxBuildHasher;
 
 use super::catalog::{self, Bit, Category, Known, Use};
 use super::commands::Commands;
@@ -19,45 +21,28 @@ pub enum Denied {
     Key(usize),
 }
 
-/// A pattern of keys, and how they may be used.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct KeyPattern {
-    allows: Use,
-    pattern: Vec<u8>,
-}
+/// Patterns without duplicates, in the order in which they were added.
+type Patterns<V> = IndexMap<Vec<u8>, V, FxBuildHasher>;
 
-impl KeyPattern {
-    fn allows(&self, key: &[u8], used: Use) -> bool {
-        (self.allows.reads || !used.reads)
-            && (self.allows.writes || !used.writes)
-            && glob_matches(&self.pattern, key)
-    }
-
-    fn describe(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(match self.allows {
-            Use { reads: true, writes: true } => b"~",
-            Use { reads: true, .. } => b"%R~",
-            Use { .. } => b"%W~",
-        });
-        out.extend_from_slice(&self.pattern);
-    }
+const fn no_patterns<V>() -> Patterns<V> {
+    IndexMap::with_hasher(FxBuildHasher)
 }
 
 /// See the module page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selector {
     pub(super) commands: Commands,
-    /// `None`: all keys.
-    keys: Option<Vec<KeyPattern>>,
+    /// How the keys of each pattern may be used. `None`: all keys.
+    keys: Option<Patterns<Use>>,
     /// `None`: all channels.
-    channels: Option<Vec<Vec<u8>>>,
+    channels: Option<Patterns<()>>,
 }
 
 impl Selector {
     /// One that allows nothing.
     #[must_use]
     pub const fn new() -> Self {
-        Self { commands: Commands::NONE, keys: Some(Vec::new()), channels: Some(Vec::new()) }
+        Self { commands: Commands::NONE, keys: Some(no_patterns()), channels: Some(no_patterns()) }
     }
 
     /// From rules between parentheses.
@@ -82,9 +67,9 @@ impl Selector {
     pub fn apply(&mut self, rule: &[u8]) -> Result<(), RuleError> {
         match &rule.to_ascii_lowercase()[..] {
             b"allkeys" | b"~*" => self.keys = None,
-            b"resetkeys" => self.keys = Some(Vec::new()),
+            b"resetkeys" => self.keys = Some(no_patterns()),
             b"allchannels" | b"&*" => self.channels = None,
-            b"resetchannels" => self.channels = Some(Vec::new()),
+            b"resetchannels" => self.channels = Some(no_patterns()),
             b"allcommands" | b"+@all" => self.commands = Commands::ALL,
             b"nocommands" | b"-@all" => self.commands = Commands::NONE,
             _ => match rule {
@@ -111,22 +96,16 @@ impl Selector {
             rest => (Use { reads: true, writes: true }, &rest[1..]),
         };
         check_pattern(pattern)?;
-        match patterns.iter_mut().find(|known| known.pattern == pattern) {
-            Some(known) => {
-                known.allows.reads |= allows.reads;
-                known.allows.writes |= allows.writes;
-            }
-            None => patterns.push(KeyPattern { allows, pattern: pattern.to_vec() }),
-        }
+        let known = patterns.entry(pattern.to_vec()).or_default();
+        known.reads |= allows.reads;
+        known.writes |= allows.writes;
         Ok(())
     }
 
     fn allow_channels(&mut self, pattern: &[u8]) -> Result<(), RuleError> {
         let patterns = self.channels.as_mut().ok_or(RuleError::AfterAllChannels)?;
         check_pattern(pattern)?;
-        if !patterns.iter().any(|known| known == pattern) {
-            patterns.push(pattern.to_vec());
-        }
+        patterns.insert(pattern.to_vec(), ());
         Ok(())
     }
 
@@ -167,7 +146,12 @@ impl Selector {
         for (place, used) in
             fixed.chain(movable.map(|(at, flags)| (at, Use::of_flags(flags)))).take(looked_at)
         {
-            if !patterns.iter().any(|pattern| pattern.allows(request.arg(place), used)) {
+            let permits = |(pattern, allows): (&Vec<u8>, &Use)| {
+                (allows.reads || !used.reads)
+                    && (allows.writes || !used.writes)
+                    && glob_matches(pattern, request.arg(place))
+            };
+            if !patterns.iter().any(permits) {
                 return Err(Denied::Key(place));
             }
         }
@@ -177,18 +161,23 @@ impl Selector {
     /// Its keys as rules; nothing when there are none.
     pub(super) fn describe_keys(&self, out: &mut Vec<u8>) {
         let Some(patterns) = &self.keys else { return out.extend_from_slice(b"~*") };
-        for (number, pattern) in patterns.iter().enumerate() {
+        for (number, (pattern, allows)) in patterns.iter().enumerate() {
             if number > 0 {
                 out.push(b' ');
             }
-            pattern.describe(out);
+            out.extend_from_slice(match allows {
+                Use { reads: true, writes: true } => b"~",
+                Use { reads: true, .. } => b"%R~",
+                Use { .. } => b"%W~",
+            });
+            out.extend_from_slice(pattern);
         }
     }
 
     /// Its channels, likewise.
     pub(super) fn describe_channels(&self, out: &mut Vec<u8>) {
         let Some(patterns) = &self.channels else { return out.extend_from_slice(b"&*") };
-        for (number, pattern) in patterns.iter().enumerate() {
+        for (number, pattern) in patterns.keys().enumerate() {
             out.extend_from_slice(if number > 0 { b" &" } else { b"&" });
             out.extend_from_slice(pattern);
         }

@@ -320,3 +320,16 @@ fn containers_lead_to_their_subcommands() {
         assert_eq!(find(request).expect("it is there").1.name, "config|get");
     });
 }
+
+/// Comparing each rule with all earlier ones would take minutes.
+#[test]
+fn many_rules_keep_their_order_and_lose_their_duplicates() {
+    const COUNT: usize = 50_000;
+    let all = |before: &str| (0..COUNT).rev().map(|n| format!("{before}{n}")).collect::<Vec<_>>().join(" ");
+    let rules = ["%R~", "%W~", "&", "&", "+select|x", "+select|X", ">", ">"].map(all).join(" ");
+    let users = users(&format!("{rules} <7 >7{}", " (+get)".repeat(COUNT)));
+    let (bob, line) = (users.get(b"bob").expect("it is there"), line(&users));
+    assert_eq!((bob.passwords().len(), bob.selectors().len()), (COUNT, COUNT));
+    assert_eq!(bob.passwords().last(), Some(&hash::Hash::of(b"7")));
+    assert!(line.contains(&format!(" {} resetchannels {} -@all {} (", all("~"), all("&"), all("+select|x"))));
+}

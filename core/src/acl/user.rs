@@ -1,5 +1,6 @@
 //! A user: what it may do, and how it proves who it is.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use super::catalog::Bit;
@@ -32,8 +33,12 @@ pub struct User {
     no_password: bool,
     payload: Payload,
     passwords: Vec<Hash>,
+    /// The same hashes, to find duplicates.
+    password_set: BTreeSet<Hash>,
     /// Those in parentheses. A request must pass the root or one of them.
     selectors: Vec<Selector>,
+    /// Whether one of those allows everything.
+    has_open_selector: bool,
     root: Selector,
     unrestricted: bool,
 }
@@ -48,7 +53,9 @@ impl User {
             no_password: false,
             payload: Payload::Unsaid,
             passwords: Vec::new(),
+            password_set: BTreeSet::new(),
             selectors: Vec::new(),
+            has_open_selector: false,
             root: Selector::new(),
             unrestricted: false,
         }
@@ -110,15 +117,12 @@ impl User {
             b"off" => self.enabled = false,
             b"skip-sanitize-payload" => self.payload = Payload::Trusted,
             b"sanitize-payload" => self.payload = Payload::Checked,
-            b"nopass" => {
-                self.no_password = true;
+            word @ (b"nopass" | b"resetpass") => {
+                self.no_password = word == b"nopass";
                 self.passwords.clear();
+                self.password_set.clear();
             }
-            b"resetpass" => {
-                self.no_password = false;
-                self.passwords.clear();
-            }
-            b"clearselectors" => self.selectors.clear(),
+            b"clearselectors" => (self.selectors, self.has_open_selector) = (Vec::new(), false),
             b"reset" => {
                 let (id, name) = (self.id, std::mem::take(&mut self.name));
                 *self = Self { payload: Payload::Checked, ..Self::new(id, name) };
@@ -128,16 +132,20 @@ impl User {
                 [b'#', digits @ ..] => self.add(Hash::from_hex(digits).ok_or(RuleError::Hash)?),
                 [b'<', password @ ..] => self.remove(&Hash::of(password))?,
                 [b'!', digits @ ..] => self.remove(&Hash::from_hex(digits).ok_or(RuleError::Hash)?)?,
-                [b'(', rules @ .., b')'] => self.selectors.push(Selector::parse(rules)?),
+                [b'(', rules @ .., b')'] => {
+                    let selector = Selector::parse(rules)?;
+                    self.has_open_selector |= selector.is_all();
+                    self.selectors.push(selector);
+                }
                 rule => self.root.apply(rule)?,
             },
         }
-        self.unrestricted = self.root.is_all() || self.selectors.iter().any(Selector::is_all);
+        self.unrestricted = self.root.is_all() || self.has_open_selector;
         Ok(())
     }
 
     fn add(&mut self, password: Hash) {
-        if !self.passwords.contains(&password) {
+        if self.password_set.insert(password) {
             self.passwords.push(password);
         }
         self.no_password = false;
@@ -146,6 +154,7 @@ impl User {
     fn remove(&mut self, password: &Hash) -> Result<(), RuleError> {
         let at = self.passwords.iter().position(|own| own == password).ok_or(RuleError::NoSuchPassword)?;
         self.passwords.remove(at);
+        self.password_set.remove(password);
         Ok(())
     }
 

@@ -12,10 +12,6 @@ use crate::protocol::resp::{Encoder, Request, parse_i64};
 
 /// Entries that ACL LOG shows unless it is told.
 const LOG_SHOWN: i64 = 10;
-/// The rules of one ACL SETUSER. Each is compared with the earlier ones while the core waits.
-const RULES_MAX: usize = 4_096;
-/// The bytes of its name and rules.
-const RULE_BYTES_MAX: usize = 1 << 20;
 
 impl<O: Owner> Context<'_, O> {
     pub fn acl(&mut self, conn: ConnId, command: CommandId, ask: AclAsk, request: Request<'_>) {
@@ -65,13 +61,6 @@ impl<O: Owner> Context<'_, O> {
     }
 
     fn set_user<'a>(&mut self, conn: ConnId, request: &Request<'a>) -> Result<(), CommandError<'a>> {
-        // A selector holds several rules in one argument.
-        let rules = request.args(3).flat_map(|rule| rule.split(u8::is_ascii_whitespace));
-        if request.args(2).map(<[u8]>::len).sum::<usize>() > RULE_BYTES_MAX || rules.count() > RULES_MAX {
-            return Err(CommandError::Text(
-                "ERR ACL SETUSER takes at most 4096 rules and 1 MiB: add the rules in several commands",
-            ));
-        }
         let name = request.arg(2);
         if acl::has_blanks(name) {
             return Err(CommandError::Text("ERR Usernames can't contain spaces or null characters"));

@@ -171,7 +171,6 @@ fn input_beyond_each_limit_gets_a_final_error() {
             ("KEYS", 1 << 10, "*0", "-ERR pattern exceeds maximum allowed size (1024 bytes)"),
             ("CLIENT SETNAME", 1 << 10, "+OK", "-ERR Client names cannot be longer than 1024 bytes"),
             ("CLIENT SETINFO lib-name", 1 << 10, "+OK", "-ERR lib-name cannot be longer than 1024 bytes"),
-            ("ACL SETUSER", MIB, "+OK", "-ERR ACL SETUSER takes at most 4096 rules and 1 MiB"),
             (
                 "ECHO",
                 VALUE_BYTES,
@@ -185,7 +184,6 @@ fn input_beyond_each_limit_gets_a_final_error() {
         // A command, an argument, how often it may be repeated, and the replies.
         for (line, argument, limit, served, refused) in [
             ("COMMAND INFO", "get", 256, "*256", "-ERR too many names: ask for 256 at a time"),
-            ("ACL SETUSER v", "~k", 4_096, "+OK", "-ERR ACL SETUSER takes at most 4096 rules and 1 MiB"),
             // A watched key counts 96 bytes more than its length.
             (
                 "WATCH",
@@ -203,6 +201,7 @@ fn input_beyond_each_limit_gets_a_final_error() {
             &pairs("MSET", REQUEST_BYTES + 1),
             &["-ERR Protocol error: request exceeds 33554432 bytes"],
         );
+        check(server, &request("ACL SETUSER v", &vec!["~k"; 100_000]), &["+OK"]);
         let field = |bytes| request("HSET h", &[text(bytes), text(1)]);
         check(server, &field(32 << 10), &[":"]);
         check(
