@@ -78,8 +78,10 @@ pub enum ConfigError {
         /// The setting.
         name: &'static str,
     },
-    /// The environment has a variable that is no setting. This is only a warning.
-    #[error("the environment variable {variable} is not a setting and is ignored: did you mean {nearest}?")]
+    /// The environment has a variable that is no setting, but closely resembles one.
+    #[error(
+        "the environment variable {variable} is no setting: did you mean {nearest}? Unset it if it is not for this server"
+    )]
     UnknownVariable {
         /// The variable.
         variable: String,

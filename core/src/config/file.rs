@@ -118,7 +118,7 @@ pub fn is_misspelled(name: &str) -> bool {
 }
 
 /// How many characters must be inserted, removed or replaced to make one of the other.
-fn distance(a: &str, b: &str) -> usize {
+pub fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, from) in a.chars().enumerate() {

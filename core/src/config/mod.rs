@@ -2,7 +2,7 @@
 //!
 //! A setting `some-name` is the flag `--some-name`, the variable `PINION_SOME_NAME` and the key `some_name` (or
 //! `some-name`) of the TOML file. Flags win over the environment, the environment over the file, the file over the
-//! default. An unknown flag or key is an error. An unknown variable causes a warning.
+//! default. An unknown flag or key is an error. So is a variable that resembles a setting.
 
 mod announce;
 mod binds;

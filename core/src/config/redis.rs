@@ -91,6 +91,12 @@ pub fn advice(name: &str) -> Option<&'static str> {
     found.filter(|_| Setting::named(name).is_none()).map(|(_, advice)| *advice)
 }
 
+/// The advice for `name`, if it is exactly a directive of Redis that Pinion has in another form.
+pub fn counterpart(name: &str) -> Option<&'static str> {
+    let found = ADVICE.iter().find(|(patterns, _)| patterns.split(' ').any(|pattern| pattern == name));
+    found.map(|(_, advice)| *advice).filter(|advice| !advice.starts_with("remove it."))
+}
+
 /// Whether Pinion always behaves as this directive asks.
 pub fn is_in_force(name: &str, value: &str) -> bool {
     // `--save '""'` is common in container definitions.
@@ -121,7 +127,7 @@ pub fn translate_arguments(
         let (name, attached) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
         let advice = advice(name);
         let words_max = match Setting::named(name) {
-            Some(_) if attached.is_some() => 0,
+            _ if attached.is_some() => 0,
             Some(Setting { kind: Kind::Addresses | Kind::Nodes, .. }) => usize::MAX,
             Some(_) if name == "client-output-buffer-limit" => usize::MAX,
             Some(_) => 1,
@@ -177,6 +183,7 @@ mod tests {
     fn redis_command_lines_are_accepted_where_pinion_behaves_the_same() {
         for (line, expected) in [
             ("--appendonly yes --port 7000 --appendfsync=ALWAYS --daemonize no", "--port=7000"),
+            ("--appendonly=yes pinion.toml", "pinion.toml"),
             ("--save  --print-config", "--print-config"),
             ("--save \"\" --maxmemory-policy noeviction -h", "-h"),
             ("--bind 127.0.0.1 -::1 --port=1", "--bind=127.0.0.1 -::1 | --port=1"),

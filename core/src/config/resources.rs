@@ -18,6 +18,8 @@ pub struct Resources {
     pub hardware: Hardware,
     /// The name of that limit, for messages.
     pub memory_limit: &'static str,
+    /// The largest accepted `memory`: the machine's memory, or the limit of the process's own v2 cgroup.
+    pub budget_bytes_max: u64,
     /// The memory use above which the cgroup throttles the process.
     pub memory_high_bytes: Option<u64>,
     /// The limit on virtual memory.
@@ -32,6 +34,7 @@ impl From<Hardware> for Resources {
     fn from(hardware: Hardware) -> Self {
         Self {
             permitted_cpus: hardware.cpus.clone(),
+            budget_bytes_max: hardware.memory_bytes,
             hardware,
             memory_limit: "the machine's memory",
             memory_high_bytes: None,
@@ -94,12 +97,22 @@ impl Given {
             show_bytes(most)
         );
         let too_small = format!("{bounds}: raise the limit, or name fewer CPUs with --cores");
-        let memory = self.value("memory", |text| match parse_bytes(text, least, most) {
-            Err(_) if least > most => Err(format!("at least {}. {too_small}", show_bytes(least))),
-            parsed => parsed.map_err(|expected| format!("{expected}. {bounds}")),
-        })?;
+        let memory =
+            self.value("memory", |text| match parse_bytes(text, least, resources.budget_bytes_max) {
+                Err(_) if least > resources.budget_bytes_max => {
+                    Err(format!("at least {}. {too_small}", show_bytes(least)))
+                }
+                parsed => parsed.map_err(|expected| format!("{expected}. {bounds}")),
+            })?;
         if least > most {
             warnings.push(format!("the server may run out of memory. {too_small}"));
+        } else if let Some(bytes) = memory.filter(|&bytes| bytes > most) {
+            warnings.push(format!(
+                "the server may run out of memory. The memory setting is {}, but {} is {}: lower the setting or raise the limit",
+                show_bytes(bytes),
+                resources.memory_limit,
+                show_bytes(most)
+            ));
         }
         let share = resources.usable_bytes() / 5 * MEMORY_FIFTHS;
         Ok((cpus, memory.unwrap_or(share.max(least))))
@@ -145,6 +158,15 @@ mod tests {
             assert_eq!((cpus.len(), budget), (cores, budget_mib), "{resources:?}");
             assert!(warnings.contains(warning) && warnings.is_empty() == warning.is_empty(), "{warnings}");
         }
+    }
+
+    #[test]
+    fn memory_above_an_inherited_limit_causes_only_a_warning() {
+        let resources =
+            Resources { budget_bytes_max: 4096 * MIB, memory_limit: "ulimit -v", ..machine(2, 1024) };
+        let (_, budget_mib, warning) = fit(&resources, &[("memory", "2GiB")]).unwrap();
+        assert!(budget_mib == 2048 && warning.contains("is 2GiB, but ulimit -v is 1GiB"), "{warning}");
+        assert!(fit(&resources, &[("memory", "5GiB")]).unwrap_err().contains("4GiB"));
     }
 
     #[test]

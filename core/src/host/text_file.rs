@@ -67,14 +67,21 @@ pub fn read_bytes(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
             "it is a directory, not a file. Docker creates a directory when the source of a mount is missing",
         ));
     }
-    let has_no_writer = kind.is_fifo() && !is_readable(&file, &WRITER_WAIT)?;
+    if kind.is_fifo() {
+        // A read before a writer has opened the pipe would look like its end.
+        is_readable(&file, &WRITER_WAIT)?;
+    }
     // The size in the metadata is no help: devices and files of the kernel report 0.
     let mut limited = (&file).take(bytes_max as u64 + 1);
     let mut bytes = Vec::new();
     loop {
         match limited.read_to_end(&mut bytes) {
-            Ok(0) if has_no_writer && bytes.is_empty() => {
-                return Err(io::Error::other("it is a pipe, and no process writes to it"));
+            // Taking a drained pipe for an empty file would remove the password or all users.
+            Ok(_) if kind.is_fifo() && bytes.is_empty() => {
+                return Err(io::Error::other(
+                    "it is an empty pipe, and no process writes to it. A pipe can be read only once: \
+                     use a regular file if it is to be reloaded",
+                ));
             }
             Ok(_) => break,
             Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
@@ -111,11 +118,12 @@ pub(crate) fn check_regular(path: &Path) -> io::Result<()> {
     if fs::metadata(path)?.is_file() { Ok(()) } else { Err(io::Error::other("it is not a regular file")) }
 }
 
-/// Replaces the content of a file. Links, the owner and the mode are kept. A new file gets mode 600.
+/// Replaces the content of a file. Links and the mode are kept, and so are the owner and the group
+/// if this process may assign them. A new file gets mode 600.
 ///
 /// The text is written to a temporary file, which is then renamed, so a crash leaves the old content or
 /// the new one. If a rename is impossible or would lose something, the file is overwritten in place:
-/// it is a mount point, has hard links, belongs to another user, or its directory is read-only.
+/// it is a mount point, has hard links, or its directory does not allow the rename.
 ///
 /// Text above `bytes_max` is refused, because it could not be read again.
 pub(crate) fn replace(path: &Path, text: &[u8], bytes_max: usize) -> io::Result<()> {
@@ -139,10 +147,7 @@ fn replace_with(path: &Path, text: &[u8], bytes_max: usize, rename: Rename<'_>) 
         return overwrite(path, text);
     }
     swap(path, text, Some(&old), rename).or_else(|error| match error.raw_os_error() {
-        // EINVAL: the owner has no id in this user namespace.
-        Some(libc::EBUSY | libc::EXDEV | libc::EACCES | libc::EPERM | libc::EROFS | libc::EINVAL) => {
-            overwrite(path, text)
-        }
+        Some(libc::EBUSY | libc::EXDEV | libc::EACCES | libc::EPERM | libc::EROFS) => overwrite(path, text),
         _ => Err(error),
     })
 }
@@ -168,7 +173,9 @@ fn swap(path: &Path, text: &[u8], old: Option<&Metadata>, rename: Rename<'_>) ->
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
     let mut fill_and_rename = || {
         if let Some(old) = old {
-            fchown(&file, Some(old.uid()), Some(old.gid()))?;
+            // Only root can give a file away. Other users can keep a group that they belong to.
+            let _ = fchown(&file, Some(old.uid()), Some(old.gid()))
+                .or_else(|_| fchown(&file, None, Some(old.gid())));
             file.set_permissions(old.permissions())?;
         }
         file.write_all(text)?;

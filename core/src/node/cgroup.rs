@@ -47,6 +47,14 @@ pub fn limits(read: Read<'_>) -> Limits {
     }
 }
 
+/// The `memory.max` of this process's own v2 group, or of the top group that it can see.
+pub fn own_memory_bytes(read: Read<'_>) -> Option<u64> {
+    let memberships = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    let own = memberships.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or_default();
+    let limit = |group| read(Path::new(&format!("/sys/fs/cgroup{group}/memory.max")))?.trim().parse().ok();
+    [own, ""].into_iter().filter_map(limit).min()
+}
+
 /// The directories of this process's groups and of their ancestors, in the v2 hierarchy and in the v1
 /// hierarchy of `controller`.
 fn groups(read: Read<'_>, controller: &str) -> Vec<PathBuf> {
@@ -103,6 +111,17 @@ mod tests {
         let expected =
             Limits { memory_bytes: Some(1 << 30), memory_high_bytes: Some(1 << 29), cpus: Some(1.5) };
         assert_eq!(limits, expected);
+    }
+
+    #[test]
+    fn the_own_limit_ignores_parent_groups() {
+        let read = |path: &Path| match path.to_str()? {
+            "/proc/self/cgroup" => Some("0::/pod/app\n".to_owned()),
+            "/sys/fs/cgroup/pod/memory.max" => Some("1024\n".to_owned()),
+            "/sys/fs/cgroup/pod/app/memory.max" => Some("2048\n".to_owned()),
+            _ => None,
+        };
+        assert_eq!(own_memory_bytes(&read), Some(2048));
     }
 
     #[test]

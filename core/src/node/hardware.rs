@@ -38,6 +38,7 @@ fn combine(cpus: Vec<usize>, address_space_bytes: Option<u64>, read: cgroup::Rea
         }
     }
     Resources {
+        budget_bytes_max: machine.min(cgroup::own_memory_bytes(read).unwrap_or(u64::MAX)),
         memory_high_bytes: group.memory_high_bytes,
         address_space_bytes,
         cpu_quota: group.cpus,
@@ -78,6 +79,7 @@ mod tests {
             };
             let resources = combine(vec![0], Some(address_space_gib << 30), &read);
             assert_eq!(resources.hardware.memory_bytes, expected_gib << 30);
+            assert_eq!(resources.budget_bytes_max, 16 << 30);
             assert!(resources.memory_limit.contains(name), "{resources:?}");
         }
     }

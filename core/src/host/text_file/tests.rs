@@ -76,6 +76,17 @@ fn a_pipe_is_read_until_its_writer_closes_it() {
     let path = format!("/proc/self/fd/{}", reader.as_raw_fd());
     assert_eq!(read_settings(Path::new(&path)).unwrap(), "first second\n");
     late.join().unwrap();
+    let drained = read_settings(Path::new(&path)).unwrap_err().to_string();
+    assert!(drained.contains("can be read only once"), "{drained}");
+}
+
+#[test]
+fn a_file_of_another_user_is_replaced_by_a_rename() {
+    let scratch = Scratch::new("foreign");
+    let (path, of_root) = (scratch.write("file", "old"), fs::metadata("/dev/null").unwrap());
+    swap(&path, b"new", Some(&of_root), &|from, to| fs::rename(from, to)).unwrap();
+    assert_eq!(fs::read(&path).unwrap(), b"new");
+    assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, of_root.mode() & 0o777);
 }
 
 #[test]
