@@ -95,7 +95,8 @@ impl Connections {
                 && is_long_ago(Mono(connection.session.active_ms * 1_000_000), self.now.mono)
         };
         let conn = *conn;
-        if loan.take_wanted() && self.router.conns.get(conn).is_some_and(is_silent) {
+        // The request of another client stays noted until the holder is silent.
+        if self.router.conns.get(conn).is_some_and(is_silent) && loan.take_wanted() {
             self.router.counters.inputs_refused += 1;
             self.refuse_input(conn, |encoder| encoder.error(SILENT));
         }

@@ -67,6 +67,21 @@ fn one_client_at_a_time_overdraws_the_memory_for_requests() {
     assert!(host.received(holder).starts_with(b"-OVERLOADED") && host.is_closed(holder));
 }
 
+/// O1: the refused client need not ask again after the holder has become silent.
+#[test]
+fn one_refused_request_is_enough_to_end_a_silent_holder() {
+    let mut host = small_node(seed(179), 2, 2);
+    let (holder, other, whole) = (host.connect(0), host.connect(1), set("k"));
+    assert_eq!(exchange(&mut host, holder, &whole[..whole.len() - 10]), "");
+    assert!(exchange(&mut host, other, &whole).starts_with("-OVERLOADED"));
+    let small = host.connect(0);
+    for second in 2..13 {
+        assert!(second > 8 || !host.is_closed(holder), "closed after {second} s");
+        assert_eq!(exchange(&mut host, small, &words("PING")), "+PONG\r\n");
+    }
+    assert!(host.received(holder).starts_with(b"-OVERLOADED") && host.is_closed(holder));
+}
+
 /// O1: the node holds one oversized reply. A client that does not read it is closed for the next.
 #[test]
 fn one_client_at_a_time_overdraws_the_memory_for_replies() {
