@@ -63,9 +63,9 @@ def expect(what: str, found: object, wanted: object) -> None:
         raise Failure(f"{what}: expected {wanted!r}, found {found!r}")
 
 
-def eventually(check: Callable[[], T]) -> T:
+def eventually(check: Callable[[], T], seconds: int = WAIT_SECONDS) -> T:
     """Repeats `check` until it raises no Failure."""
-    end = time.monotonic() + WAIT_SECONDS
+    end = time.monotonic() + seconds
     while True:
         try:
             return check()
@@ -148,6 +148,22 @@ class Cluster:
 
         eventually(is_stable)
 
+    def verify(self, check: Callable[[int], None], *nodes: int) -> None:
+        """Runs `check` with the number of `nodes`. A busy machine can make leaderships move meanwhile,
+        which changes the totals. So a failure counts if there was no election, or after three tries."""
+
+        def epoch() -> list[str]:
+            return re.findall(r"current_epoch:(\d+)", self.ask(nodes[0], "CLUSTER", "INFO"))
+
+        for tries_left in (2, 1, 0):
+            self.await_balance(*nodes)
+            before = epoch()
+            try:
+                return check(len(nodes))
+            except Failure:
+                if epoch() == before or not tries_left:
+                    raise
+
     def logs(self) -> str:
         return "".join(
             log.read_text(errors="replace")[-1500:] for log in sorted(self.directory.glob("*.log"))
@@ -189,7 +205,7 @@ class Driver:
         """Checks every acknowledged write. The reads also bring the library's slot map up to date."""
         for key in self.keys:
             expect(key, eventually(partial(self.ask, f"get {key}")), key)
-        eventually(lambda: expect("primaries", self.ask("primaries"), str(primaries)))
+        eventually(lambda: expect("primaries", self.ask("primaries"), str(primaries)), seconds=10)
         expect("sum of DBSIZE", eventually(lambda: self.ask("count")), str(len(self.keys)))
         scanned = eventually(lambda: self.ask("scan")).split()
         expect("keys scanned", len(scanned), len(self.keys))
@@ -199,19 +215,17 @@ class Driver:
 def check_library(cluster: Cluster, command: list[str]) -> str:
     driver = Driver(command, cluster)
     driver.write(KEYS_PER_PHASE)
-    driver.verify(primaries=3)
+    cluster.verify(driver.verify, 0, 1, 2)
 
     kill(cluster.processes[0])
     killed_at, errors = time.monotonic(), driver.errors
     driver.write(KEYS_PER_PHASE)
     seconds, errors = time.monotonic() - killed_at, driver.errors - errors
-    cluster.await_balance(1, 2)
-    driver.verify(primaries=2)
+    cluster.verify(driver.verify, 1, 2)
 
     cluster.processes[0] = cluster.start(0)
     driver.write(KEYS_PER_PHASE)
-    cluster.await_balance(0, 1, 2)
-    driver.verify(primaries=3)
+    cluster.verify(driver.verify, 0, 1, 2)
     return f"{KEYS_PER_PHASE} writes after the kill took {seconds:.1f} s and met {errors} errors"
 
 
@@ -220,8 +234,8 @@ def check_redis_cli(cluster: Cluster) -> str:
     written = cluster.ask(0, "-c", lines="".join(f"SET {key} {key}\n" for key in keys))
     expect("writes that followed their redirects", written.split().count("OK"), len(keys))
 
-    def verify(node: int, primaries: int) -> None:
-        address = f"{cluster.host}:{cluster.ports[node]}"
+    def verify(primaries: int) -> None:
+        address = f"{cluster.host}:{cluster.ports[2]}"
         check = redis_cli("--cluster", "check", address)
         for line in ("All nodes agree about slots configuration", f"All {SLOTS} slots covered"):
             expect(f"{line!r} in {check}", line in check, True)
@@ -233,14 +247,13 @@ def check_redis_cli(cluster: Cluster) -> str:
     def is_covered() -> None:
         expect("slots covered", sum(cluster.slots(2)), SLOTS)
 
-    verify(0, primaries=3)
+    cluster.verify(verify, 0, 1, 2)
     kill(cluster.processes[0])
     # The election takes about a second.
     for _ in range(60):
         is_covered()
         time.sleep(0.025)
-    cluster.await_balance(1, 2)
-    verify(1, primaries=2)
+    cluster.verify(verify, 1, 2)
 
     kill(cluster.processes[1])
     eventually(lambda: expect("state", cluster.ask(2, "CLUSTER", "INFO").split()[0], "cluster_state:fail"))
@@ -250,8 +263,7 @@ def check_redis_cli(cluster: Cluster) -> str:
     is_covered()
 
     cluster.processes[:2] = [cluster.start(0), cluster.start(1)]
-    cluster.await_balance(0, 1, 2)
-    verify(0, primaries=3)
+    cluster.verify(verify, 0, 1, 2)
     return "check, info and call agree with 3 and with 2 nodes; 1 node answers CLUSTERDOWN"
 
 

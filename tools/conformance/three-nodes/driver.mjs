@@ -22,7 +22,8 @@ const nodeRedis = async () => {
   const defaults = { disableOfflineQueue: true };
   const client = library.createCluster({ rootNodes: [{ socket: seed }], defaults }).on("error", report);
   await client.connect();
-  const primaries = () => Promise.all(client.masters.map((node) => client.nodeClient(node)));
+  // Version 4 has one entry in `masters` for each range of slots, also with Redis.
+  const primaries = () => Promise.all([...new Set(client.masters)].map((node) => client.nodeClient(node)));
   return { client, primaries, scan: (node) => node.scanIterator() };
 };
 
