@@ -290,8 +290,10 @@ impl Topology {
 
     fn write_shards(&self, host: &str, encoder: &mut Encoder<'_>) {
         let listed = || self.nodes.iter().filter(|node| node.port > 0);
-        encoder.array(listed().count());
-        for primary in listed() {
+        // go-redis sends DBSIZE, SCAN and the like to the primary of every shard, even of an empty one.
+        let primaries = || listed().filter(|node| !node.ranges.is_empty() || node.condition == Condition::Up);
+        encoder.array(primaries().count());
+        for primary in primaries() {
             encoder.map(2);
             encoder.bulk(b"slots");
             encoder.array(2 * primary.ranges.len());

@@ -17,17 +17,28 @@ const ioredis = async () => {
   return { client, primaries: async () => client.nodes("master"), scan: (node) => node.scanStream() };
 };
 
-const nodeRedis = async () => {
+const nodeRedis = async (seeds) => {
   // By default it reconnects to a dead node for ever, and queues the commands for that node meanwhile.
   const defaults = { disableOfflineQueue: true };
-  const client = library.createCluster({ rootNodes: [{ socket: seed }], defaults }).on("error", report);
+  if (name === "node-redis-4") defaults.socket = { reconnectStrategy: false };
+  const rootNodes = seeds.map(({ host, port }) => ({ socket: { host, port } }));
+  const client = library.createCluster({ rootNodes, defaults }).on("error", report);
   await client.connect();
   // Version 4 has one entry in `masters` for each range of slots, also with Redis.
   const primaries = () => Promise.all([...new Set(client.masters)].map((node) => client.nodeClient(node)));
   return { client, primaries, scan: (node) => node.scanIterator() };
 };
 
-const { client, primaries, scan } = await (name.startsWith("ioredis") ? ioredis() : nodeRedis());
+let { client, primaries, scan } = await (name.startsWith("ioredis") ? ioredis() : nodeRedis([seed]));
+
+// node-redis 4 reloads its slot map only after MOVED, which a dead node never sends. So an application
+// must connect anew. That fails as long as the dead node is a primary.
+const reconnect = async () => {
+  const old = client;
+  ({ client, primaries, scan } = await nodeRedis(old.masters));
+  old.disconnect().catch(report);
+};
+
 const onPrimaries = async (action) => Promise.all((await primaries()).map(action));
 
 const commands = {
@@ -54,6 +65,7 @@ for await (const line of createInterface({ input: process.stdin })) {
     console.log(`ok ${await commands[command](key)}`);
   } catch (error) {
     console.log(`error ${String(error).replaceAll("\n", " ")}`);
+    if (name === "node-redis-4") await reconnect().catch(report);
   }
 }
 process.exit(0);

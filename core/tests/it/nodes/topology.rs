@@ -149,6 +149,9 @@ fn slots_stay_covered_while_a_node_fails_and_returns() {
         ("master,fail", 16_384, 2)
     );
     assert!(!last.primaries.contains(&2));
+    let [shards] = told(&mut cluster, ["CLUSTER SHARDS"]);
+    let count = |role: &str| shards.iter().filter(|word| *word == role).count();
+    assert_eq!((count("master"), count("replica"), count("fail")), (2, 4, 2));
 
     cluster.restart(2);
     cluster.run_until(3 * MILLIS, |_| false);

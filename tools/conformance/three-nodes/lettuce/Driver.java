@@ -5,6 +5,7 @@ import io.lettuce.core.cluster.ClusterClientOptions;
 import io.lettuce.core.cluster.ClusterTopologyRefreshOptions;
 import io.lettuce.core.cluster.RedisClusterClient;
 import io.lettuce.core.cluster.api.StatefulRedisClusterConnection;
+import io.lettuce.core.cluster.models.partitions.RedisClusterNode.NodeFlag;
 import java.time.Duration;
 import java.util.Scanner;
 import java.util.stream.Collectors;
@@ -29,7 +30,9 @@ final class Driver {
         var client = RedisClusterClient.create(seed);
         // By default Lettuce refreshes the topology at most every 30 seconds.
         var refresh = ClusterTopologyRefreshOptions.builder().enablePeriodicRefresh(Duration.ofSeconds(1));
-        client.setOptions(ClusterClientOptions.builder().topologyRefreshOptions(refresh.build()).build());
+        var options = ClusterClientOptions.builder().topologyRefreshOptions(refresh.build());
+        // Without this filter it sends DBSIZE to failed primaries too.
+        client.setOptions(options.nodeFilter(node -> !node.is(NodeFlag.FAIL)).build());
         var connection = client.connect();
         var lines = new Scanner(System.in);
         while (lines.hasNextLine()) {
