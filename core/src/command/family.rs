@@ -11,6 +11,7 @@ mod containers;
 mod database;
 mod generic;
 mod hash;
+mod list;
 mod restore;
 mod server;
 mod string;
@@ -34,6 +35,7 @@ const FAMILIES: &[&[Spec]] = &[
     hash::ROWS,
     transaction::ROWS,
     database::ROWS,
+    list::ROWS,
 ];
 
 /// Count of commands, subcommands not included.

@@ -9,6 +9,7 @@ mod differential;
 mod documentation;
 mod generate;
 mod hashes;
+mod lists;
 mod patterns;
 mod payloads;
 mod process;

@@ -1,5 +1,6 @@
 mod census;
 mod hash_model;
+mod lists;
 mod model;
 mod operations;
 mod random;

@@ -3,6 +3,7 @@
 use pinion_shard::operation::exec::{Exec, Watched};
 use pinion_shard::operation::hash::{HDel, HGet, HIncrBy, HIncrByFloat, HRandField, HScan, HSet, HSetNx};
 use pinion_shard::operation::keyspace::{Reap, Transfer};
+use pinion_shard::operation::list::{End, LInsert, LMPop, LMove, LRem, LSet, LTrim, Pop, Push};
 use pinion_shard::operation::reclaim::Reclaim;
 use pinion_shard::operation::{Encode, Operation, OperationBuf, Sequence};
 use pinion_shard::{Key, Keyspace, Timestamp};
@@ -32,6 +33,14 @@ fn samples() -> Vec<OperationBuf> {
         HIncrByFloat { key, field, delta: b"1.5" }.encode(),
         HScan { key, cursor: 1, count: 10, pattern: Some(b"*") }.encode(),
         HRandField { key, count: None, values: false }.encode(),
+        Push { key, end: End::Right, only_existing: false, elements: fields }.encode(),
+        Pop { key, end: End::Left, count: Some(2) }.encode(),
+        LMPop { keys: Sequence::pack([key], &mut Vec::new()), end: End::Right, count: 3 }.encode(),
+        LMove { source: key, target: Key::new(b"t"), from: End::Left, to: End::Right }.encode(),
+        LSet { key, index: -1, element: value }.encode(),
+        LInsert { key, side: End::Right, pivot: field, element: value }.encode(),
+        LRem { key, count: 2, element: value }.encode(),
+        LTrim { key, start: 1, stop: -2 }.encode(),
     ]
 }
 

@@ -224,7 +224,7 @@ fn refusals_in_the_words_of_the_oracle() {
     refused("foo", "ERR unknown command 'foo', with args beginning with: ");
     refused("foo a 'b c'", "ERR unknown command 'foo', with args beginning with: 'a' 'b c' ");
     let later = "is not served yet: Pinion has strings, hashes and transactions, but no other types, scripts or pub/sub";
-    refused("LPUSH k v", &format!("ERR 'lpush' {later}"));
+    refused("EVAL s 0", &format!("ERR 'eval' {later}"));
     refused("zAdd k 1 a", &format!("ERR 'zadd' {later}"));
     let (long, cut) = ("a".repeat(200), "a".repeat(128));
     refused(

@@ -224,6 +224,7 @@ fn exchange(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) -> Result<(), Strin
         #[rustfmt::skip]
         let compare: Option<Compare> = match kind.as_str() {
             "hash" => Some(hashes::compare),
+            "list" => Some(super::lists::compare),
             _ => None,
         };
         if let Some(compare) = compare {

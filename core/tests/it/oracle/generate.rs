@@ -2,6 +2,7 @@
 
 mod fields;
 mod hashes;
+mod lists;
 mod server;
 mod transactions;
 
@@ -26,6 +27,7 @@ type Family = fn(&mut Generator) -> Request;
 #[rustfmt::skip]
 const FAMILIES: &[Family] = &[
     Generator::hash,
+    Generator::list,
 ];
 
 /// The longest duration that is drawn and has an end, in milliseconds.

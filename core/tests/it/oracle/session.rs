@@ -111,6 +111,7 @@ const ROW_ERRORS: &[&str] = &[
     "ERR value is not an integer or out of range",
     "ERR value is not a valid float",
     "ERR no such key",
+    "ERR index out of range",
     // MOVE and COPY find these when they know the selected database.
     "ERR DB index is out of range",
     "ERR value is out of range, value must between",

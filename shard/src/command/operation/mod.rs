@@ -12,6 +12,7 @@
 //! | 1 | [`keyspace`] | the frozen [`Command`] and [`Read`] types, WATCH, MOVE and expiry |
 //! | 2 | [`reclaim`] | garbage collection of element rows |
 //! | 3 | [`hash`] | hashes |
+//! | 4 | [`list`] | lists |
 
 #[macro_use]
 mod declare;
@@ -20,6 +21,7 @@ mod argument;
 pub mod exec;
 pub mod hash;
 pub mod keyspace;
+pub mod list;
 pub mod reclaim;
 
 use argument::take_array;
@@ -33,6 +35,7 @@ families! {
     Keyspace: keyspace,
     Reclaim: reclaim,
     Hash: hash,
+    List: list,
 }
 
 /// The typed arguments of an operation.

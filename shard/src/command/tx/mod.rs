@@ -93,7 +93,6 @@ pub(crate) enum Interrupt {
 
 impl Stop {
     /// Fails a command with an error whose text begins with its code, such as `ERR no such key`.
-    #[allow(dead_code, reason = "not every type of key exists yet")]
     pub fn failure(text: impl AsRef<[u8]>) -> Self {
         Self::Failure(text.as_ref().into())
     }
@@ -324,13 +323,11 @@ impl Tx {
     }
 
     /// Appends a header whose count is not known yet. Pass the result to [`Tx::set_count`].
-    #[allow(dead_code, reason = "not every type of key exists yet")]
     pub fn reply_header(&mut self, header: fn(u32) -> Part<'static>) -> Done<Header> {
         self.reply(header(0)).map(|()| Header(self.reply.len()))
     }
 
     /// Sets the count of a header.
-    #[allow(dead_code, reason = "not every type of key exists yet")]
     pub fn set_count(&mut self, Header(end): Header, count: usize) {
         let count = u32::try_from(count).expect("limits bound every reply");
         self.reply[end - size_of::<u32>()..end].copy_from_slice(&count.to_le_bytes());

@@ -15,7 +15,7 @@ pub(crate) struct Overlay {
     /// The databases that the transaction flushes before it writes `rows`. `None` stands for all.
     flushes: BTreeSet<Option<u8>>,
     /// The earlier content of each row that changed since the savepoint. `None` without a savepoint.
-    undo: Option<Vec<(Vec<u8>, Option<Write>)>>,
+    undo: Option<BTreeMap<Vec<u8>, Option<Write>>>,
 }
 
 impl Overlay {
@@ -37,7 +37,7 @@ impl Overlay {
 
     pub(super) fn insert(&mut self, row: Vec<u8>, cell: Write) {
         match &mut self.undo {
-            Some(undo) => undo.push((row.clone(), self.rows.insert(row, cell))),
+            Some(undo) => _ = undo.entry(row.clone()).or_insert(self.rows.insert(row, cell)),
             None => drop(self.rows.insert(row, cell)),
         }
     }
@@ -50,7 +50,7 @@ impl Overlay {
             let row = row.to_vec();
             let earlier = self.rows.remove(&row);
             if let Some(undo) = &mut self.undo {
-                undo.push((row, earlier));
+                undo.entry(row).or_insert(earlier);
             }
         }
     }
@@ -74,7 +74,7 @@ impl Overlay {
 
     /// Undoes every change since the savepoint.
     pub(super) fn roll_back(&mut self) {
-        for (row, earlier) in self.undo.take().into_iter().flatten().rev() {
+        for (row, earlier) in self.undo.take().into_iter().flatten() {
             match earlier {
                 Some(cell) => self.rows.insert(row, cell),
                 None => self.rows.remove(&row),

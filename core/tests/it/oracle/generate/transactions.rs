@@ -52,7 +52,11 @@ impl Generator {
     fn in_one_slot(&mut self) -> Request {
         self.keeps_to_one_slot = true;
         let has_key = |command: &Request| {
-            let place = if command[0] == b"bitop" || command[0] == b"object" { 2 } else { 1 };
+            let place = if [&b"bitop"[..], b"object", b"lmpop", b"pfdebug"].contains(&&command[0][..]) {
+                2
+            } else {
+                1
+            };
             // Pinion discards a whole transaction for these, to be safe.
             let is_refused = command[0] == b"dump" || command[0] == b"setrange" && command[2].len() >= 9;
             command[0] != b"keys"
