@@ -11,6 +11,7 @@ mod containers;
 mod database;
 mod generic;
 mod hash;
+mod hyperloglog;
 mod list;
 mod restore;
 mod server;
@@ -36,6 +37,7 @@ const FAMILIES: &[&[Spec]] = &[
     transaction::ROWS,
     database::ROWS,
     list::ROWS,
+    hyperloglog::ROWS,
 ];
 
 /// Count of commands, subcommands not included.

@@ -9,6 +9,7 @@ mod differential;
 mod documentation;
 mod generate;
 mod hashes;
+mod hyperloglogs;
 mod lists;
 mod patterns;
 mod payloads;

@@ -2,6 +2,7 @@
 
 use pinion_shard::operation::exec::{Exec, Watched};
 use pinion_shard::operation::hash::{HDel, HGet, HIncrBy, HIncrByFloat, HRandField, HScan, HSet, HSetNx};
+use pinion_shard::operation::hyperloglog::{PfAdd, PfDebug, PfMerge};
 use pinion_shard::operation::keyspace::{Reap, Transfer};
 use pinion_shard::operation::list::{End, LInsert, LMPop, LMove, LRem, LSet, LTrim, Pop, Push};
 use pinion_shard::operation::reclaim::Reclaim;
@@ -41,6 +42,9 @@ fn samples() -> Vec<OperationBuf> {
         LInsert { key, side: End::Right, pivot: field, element: value }.encode(),
         LRem { key, count: 2, element: value }.encode(),
         LTrim { key, start: 1, stop: -2 }.encode(),
+        PfAdd { key, elements: fields }.encode(),
+        PfMerge { target: Key::new(b"t"), sources: Sequence::pack([key], &mut Vec::new()) }.encode(),
+        PfDebug { key, subcommand: value }.encode(),
     ]
 }
 

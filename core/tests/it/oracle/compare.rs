@@ -78,6 +78,7 @@ pub(super) fn differs_by_design(request: &[Vec<u8>]) -> bool {
             request.len() < 3 && subcommand != b"foo" || !(named || filtered) || unknown_here
         }
         b"client" => subcommand == b"help",
+        b"pfadd" | b"pfcount" => super::hyperloglogs::may_diverge(request),
         // Its entries have addresses and ages.
         b"acl" => subcommand == b"log" && request.len() == 2 || subcommand == b"dryrun" && unknown_here,
         // What was slow, or called at all, is each server's own.

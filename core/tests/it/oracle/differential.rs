@@ -132,6 +132,7 @@ fn pipeline(generator: &mut Generator) -> Vec<Request> {
             // Likewise.
             pipeline.push(vec![b"exists".to_vec(), command[2].clone()]);
         }
+        pipeline.extend(super::hyperloglogs::count_a_copy(&command).into_iter().filter(is_comparable));
         if is_comparable(&command) {
             pipeline.push(command);
         }
@@ -169,11 +170,7 @@ fn is_comparable(command: &Request) -> bool {
         let operation = operation.as_operation();
         operation
             .for_each_key(|key| assert!(keys.contains(key.bytes()), "ACLs miss a key of {}", shown(command)));
-        assert!(
-            !operation.writes() || !spec.has_flag("readonly") || spec.name == "pfcount",
-            "{}",
-            shown(command)
-        );
+        assert!(!operation.writes() || !spec.has_flag("readonly"), "{}", shown(command));
     }
     let may_span = ["mget", "del", "unlink", "exists", "touch", "watch"].contains(&spec.name);
     let slots: BTreeSet<_> = keys.iter().map(|key| Key::new(key).slot()).collect();

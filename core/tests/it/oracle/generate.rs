@@ -2,6 +2,7 @@
 
 mod fields;
 mod hashes;
+mod hyperloglogs;
 mod lists;
 mod server;
 mod transactions;
@@ -28,6 +29,7 @@ type Family = fn(&mut Generator) -> Request;
 const FAMILIES: &[Family] = &[
     Generator::hash,
     Generator::list,
+    Generator::hyperloglog,
 ];
 
 /// The longest duration that is drawn and has an end, in milliseconds.

@@ -13,6 +13,7 @@
 //! | 2 | [`reclaim`] | garbage collection of element rows |
 //! | 3 | [`hash`] | hashes |
 //! | 4 | [`list`] | lists |
+//! | 8 | [`hyperloglog`] | HyperLogLog |
 
 #[macro_use]
 mod declare;
@@ -20,6 +21,7 @@ mod declare;
 mod argument;
 pub mod exec;
 pub mod hash;
+pub mod hyperloglog;
 pub mod keyspace;
 pub mod list;
 pub mod reclaim;
@@ -36,6 +38,7 @@ families! {
     Reclaim: reclaim,
     Hash: hash,
     List: list,
+    HyperLogLog: hyperloglog,
 }
 
 /// The typed arguments of an operation.

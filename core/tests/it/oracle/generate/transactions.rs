@@ -21,9 +21,10 @@ impl Generator {
             }
             commands.push([words("watch"), keys].concat());
             // It also counts these commands as a change if they leave a missing key missing. Redis
-            // misses a BITFIELD that only extends a string.
+            // misses a BITFIELD that only extends a string, and a PFDEBUG that converts a sketch.
             let is_exact = |command: &Request| {
-                ![&b"bitop"[..], b"bitfield", b"RESTORE", b"restore-asking"].contains(&&command[0][..])
+                ![&b"bitop"[..], b"bitfield", b"RESTORE", b"restore-asking", b"pfdebug"]
+                    .contains(&&command[0][..])
             };
             let count = self.below(3);
             commands.extend(std::iter::repeat_with(|| self.in_one_slot()).filter(is_exact).take(count));
