@@ -15,6 +15,7 @@ mod hyperloglog;
 mod list;
 mod restore;
 mod server;
+mod set;
 mod string;
 mod transaction;
 
@@ -38,6 +39,7 @@ const FAMILIES: &[&[Spec]] = &[
     database::ROWS,
     list::ROWS,
     hyperloglog::ROWS,
+    set::ROWS,
 ];
 
 /// Count of commands, subcommands not included.

@@ -16,6 +16,7 @@ mod payloads;
 mod process;
 mod served;
 mod session;
+mod sets;
 mod simulated;
 mod users;
 mod wire;

@@ -296,13 +296,18 @@ fn hscan(request: Request<'_>) -> Parsed<'_> {
     })
 }
 
-fn hrandfield(request: Request<'_>) -> Parsed<'_> {
-    let count = request.get(2).map(integer).transpose()?;
-    if count == Some(i64::MIN) {
-        let text =
-            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
-        return Err(CommandError::Text(text));
+/// Parses the count of HRANDFIELD or SRANDMEMBER.
+pub(super) fn sample_count(text: &[u8]) -> Result<i64, CommandError<'static>> {
+    match integer(text)? {
+        i64::MIN => Err(CommandError::Text(
+            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+        )),
+        count => Ok(count),
     }
+}
+
+fn hrandfield(request: Request<'_>) -> Parsed<'_> {
+    let count = request.get(2).map(sample_count).transpose()?;
     let values = request.len() == 4 && is(request.arg(3), "withvalues");
     if request.len() > 3 && !values {
         return Err(CommandError::Syntax);

@@ -41,6 +41,10 @@ pub(super) fn comparable(request: &[Vec<u8>], value: Value) -> Value {
         (b"hgetall", Value::Array(pairs)) => Value::Map(pairs).sorted(),
         // Each server draws its own fields. `hashes.rs` checks that they belong to the hash.
         (b"hrandfield", drawn) => without_bulks(drawn),
+        (b"srandmember", drawn) => without_bulks(drawn),
+        (b"smembers" | b"spop" | b"sinter" | b"sunion" | b"sdiff", Value::Array(members)) => {
+            Value::Set(members).sorted()
+        }
         // Keys and fields come in any order.
         (b"keys" | b"hkeys" | b"hvals", Value::Array(mut keys)) => {
             keys.sort();
@@ -79,6 +83,11 @@ pub(super) fn differs_by_design(request: &[Vec<u8>]) -> bool {
         }
         b"client" => subcommand == b"help",
         b"pfadd" | b"pfcount" => super::hyperloglogs::may_diverge(request),
+        // Each server would remove other members. `sets.rs` checks such pops.
+        b"spop" => {
+            request.len() == 2
+                || parse_i64(&word(request, 2)).is_some_and(|count| (1..100_000).contains(&count))
+        }
         // Its entries have addresses and ages.
         b"acl" => subcommand == b"log" && request.len() == 2 || subcommand == b"dryrun" && unknown_here,
         // What was slow, or called at all, is each server's own.

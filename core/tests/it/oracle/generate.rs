@@ -5,6 +5,7 @@ mod hashes;
 mod hyperloglogs;
 mod lists;
 mod server;
+mod sets;
 mod transactions;
 
 /// One argument list.
@@ -30,6 +31,7 @@ const FAMILIES: &[Family] = &[
     Generator::hash,
     Generator::list,
     Generator::hyperloglog,
+    Generator::set,
 ];
 
 /// The longest duration that is drawn and has an end, in milliseconds.

@@ -1,5 +1,7 @@
 //! Directed tests of operations: large hashes, MULTI blocks and WATCH.
 
+mod sets;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::replica::{Replica, committed, control_entry};

@@ -13,18 +13,21 @@
 //! | 2 | [`reclaim`] | garbage collection of element rows |
 //! | 3 | [`hash`] | hashes |
 //! | 4 | [`list`] | lists |
+//! | 5 | [`set`] | sets |
 //! | 8 | [`hyperloglog`] | HyperLogLog |
 
 #[macro_use]
 mod declare;
 
 mod argument;
+mod dictionary;
 pub mod exec;
 pub mod hash;
 pub mod hyperloglog;
 pub mod keyspace;
 pub mod list;
 pub mod reclaim;
+pub mod set;
 
 use argument::take_array;
 pub use argument::{Argument, Piece, Sequence};
@@ -39,6 +42,7 @@ families! {
     Hash: hash,
     List: list,
     HyperLogLog: hyperloglog,
+    Set: set,
 }
 
 /// The typed arguments of an operation.

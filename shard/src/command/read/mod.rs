@@ -22,6 +22,7 @@ use crate::apply::{Apply, Place, live};
 use crate::command::execute::number::parse_int;
 use crate::command::execute::{Env, as_string, bits, fields};
 use crate::command::operation::Program;
+use crate::command::operation::set::holds_integers;
 use crate::command::reply::OwnedReply;
 use crate::command::tx::{self, Interrupt, Tx};
 use crate::encoding::batch::EXEC_LEVEL;
@@ -296,6 +297,7 @@ fn object(key: &Key<'_>, row: &Row<'_>, field: ObjectField) -> Reply<'static> {
             (ValueType::Stream, _) => b"stream",
             (ValueType::Hash | ValueType::SortedSet, None) => b"listpack",
             (ValueType::SortedSet, Some(_)) => b"skiplist",
+            (ValueType::Set, None) if holds_integers(row.value) => b"intset",
             (ValueType::Hash | ValueType::Set, _) => b"hashtable",
         }),
         ObjectField::Memory => Reply::Int(row_bytes(key, row) as i64),
@@ -385,7 +387,9 @@ fn row_bytes(key: &Key<'_>, row: &Row<'_>) -> usize {
     let empty_row_bytes = key.row(REDIS_KEYSPACE, RowKind::Metadata).len() + ROW_OVERHEAD_BYTES;
     let [elements, bytes] = row.totals().unwrap_or_default();
     let element_bytes = bytes + elements * (empty_row_bytes + ELEMENT_OVERHEAD_BYTES) as u64;
-    empty_row_bytes + head.len() + row.value.len() + element_bytes as usize
+    // Each member of a large set is also stored in an index row.
+    let copies = if row.kind == ValueType::Set { 2 } else { 1 };
+    empty_row_bytes + head.len() + row.value.len() + copies * element_bytes as usize
 }
 
 /// The bytes from `start` to `end`, both included; negative ones count from the end.

@@ -47,7 +47,7 @@ impl Generator {
         (0..self.field_count()).flat_map(|_| [self.field(), self.field_value()]).collect()
     }
 
-    fn scan_arguments(&mut self) -> Request {
+    pub(super) fn scan_arguments(&mut self) -> Request {
         let mut arguments = vec![if self.one_in(4) { self.of(NUMBERS) } else { b"0".to_vec() }];
         for _ in 0..self.below(3) {
             arguments.extend(match self.rng.u8(0..5) {

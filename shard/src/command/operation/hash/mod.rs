@@ -1,18 +1,17 @@
 //! The hash commands.
 
-mod inline;
 mod sample;
 mod storage;
 
 use storage::Hash;
 
 use super::Sequence;
+use super::dictionary::Page;
 use crate::command::execute::float;
 use crate::command::execute::number::parse_int;
-use crate::command::tx::{Class, Done, Tx};
+use crate::command::tx::{Done, Tx};
 use crate::encoding::part::Part;
-use crate::limits::PAGE_BYTES_MAX;
-use crate::{Key, ReplyError, glob_matches};
+use crate::{Key, ReplyError};
 
 /// Fields and their values.
 pub type Pairs<'a> = Sequence<'a, (&'a [u8], &'a [u8])>;
@@ -56,8 +55,7 @@ async fn hset(tx: &mut Tx, HSet { key, pairs, replies_ok }: HSet<'_>) -> Done {
     for (field, value) in pairs.iter() {
         hash.set(tx, field, value).await?;
     }
-    tx.notify(Class::Hash, "hset", key);
-    hash.save(tx)?;
+    hash.save(tx, "hset")?;
     tx.reply(if replies_ok { Part::Ok } else { (hash.len() - before).into() })
 }
 
@@ -66,7 +64,7 @@ async fn hsetnx(tx: &mut Tx, HSetNx { key, field, value }: HSetNx<'_>) -> Done {
     let is_new = hash.get(tx, field).await?.is_none();
     if is_new {
         hash.set(tx, field, value).await?;
-        hash.save(tx)?;
+        hash.save(tx, "hset")?;
     }
     tx.reply(is_new)
 }
@@ -78,7 +76,7 @@ async fn hdel(tx: &mut Tx, HDel { key, fields }: HDel<'_>) -> Done {
         hash.remove(tx, field).await?;
     }
     if hash.len() < before {
-        hash.save(tx)?;
+        hash.save(tx, "hdel")?;
     }
     tx.reply(before - hash.len())
 }
@@ -88,7 +86,7 @@ async fn hincrby(tx: &mut Tx, HIncrBy { key, field, delta }: HIncrBy<'_>) -> Don
     let old = hash.get(tx, field).await?.map_or(Some(0), |value| parse_int(&value));
     let sum = old.ok_or(ReplyError::FieldNotAnInteger)?.checked_add(delta).ok_or(ReplyError::Overflow)?;
     hash.set(tx, field, sum.to_string().as_bytes()).await?;
-    hash.save(tx)?;
+    hash.save(tx, "hincrby")?;
     tx.reply(sum)
 }
 
@@ -101,7 +99,7 @@ async fn hincrbyfloat(tx: &mut Tx, HIncrByFloat { key, field, delta }: HIncrByFl
         other => other,
     })?;
     hash.set(tx, field, &sum).await?;
-    hash.save(tx)?;
+    hash.save(tx, "hincrbyfloat")?;
     tx.reply(Part::Bulk(&sum))
 }
 
@@ -154,30 +152,7 @@ async fn hgetall(tx: &mut Tx, HGetAll { key, fields, values }: HGetAll<'_>) -> D
     Ok(())
 }
 
-/// The cursor is the position of the first field that was not looked at. Fields that share a
-/// position are returned together, so a field that exists throughout a scan is returned once.
 async fn hscan(tx: &mut Tx, HScan { key, cursor, count, pattern }: HScan<'_>) -> Done {
     let hash = Hash::open(tx, key).await?;
-    let mut entries = hash.entries(tx, cursor)?;
-    let (mut page, mut seen, mut seen_bytes, mut last) = (Vec::new(), 0, 0, None);
-    let next_cursor = loop {
-        let Some(entry) = entries.next(tx).await? else { break 0 };
-        let is_full = seen >= count || seen_bytes >= PAGE_BYTES_MAX;
-        if is_full && last.is_some_and(|last| last != entry.position) {
-            break entry.position;
-        }
-        (seen, last) = (seen + 1, Some(entry.position));
-        seen_bytes += entry.field.len() + entry.value.len();
-        if pattern.is_none_or(|pattern| glob_matches(pattern, &entry.field)) {
-            page.push(entry);
-        }
-    };
-    tx.reply(Part::Array(2))?;
-    tx.reply(Part::Bulk(next_cursor.to_string().as_bytes()))?;
-    tx.reply(Part::array(2 * page.len()))?;
-    for entry in &page {
-        tx.reply(Part::Bulk(&entry.field))?;
-        tx.reply(Part::Bulk(&entry.value))?;
-    }
-    Ok(())
+    hash.entries(tx, cursor)?.reply_page(tx, Page { count, pattern, values: true }).await
 }

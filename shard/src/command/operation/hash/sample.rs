@@ -7,27 +7,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::HRandField;
-use super::storage::{Entry, Hash, POSITIONS};
+use super::storage::Hash;
 use crate::ReplyError;
+use crate::command::operation::dictionary::{Entry, POSITIONS, draw_ranks, inconsistent, sample_size};
 use crate::command::tx::{Done, Stop, Tx};
 use crate::encoding::part::Part;
-use crate::encoding::row::RowError;
 
 /// The number of consecutive fields among which one seek picks.
 const WINDOW: u64 = 32;
 /// A hash of at most this many fields is always sampled in one pass. Every inline hash is.
 const ONE_PASS_LEN_MAX: u64 = 1024;
-/// The most fields that one command returns.
-const COUNT_MAX: u64 = 1 << 20;
 
 pub(super) async fn hrandfield(tx: &mut Tx, HRandField { key, count, values }: HRandField<'_>) -> Done {
     let hash = Hash::open(tx, key).await?;
-    let (len, distinct) = (hash.len() as u64, count.is_none_or(|count| count >= 0));
-    let wanted = count.map_or(1, i64::unsigned_abs);
-    let wanted = if distinct || len == 0 { wanted.min(len) } else { wanted };
-    if wanted > COUNT_MAX {
-        return Err(Stop::Limit(ReplyError::AnswerTooLong));
-    }
+    let len = hash.len() as u64;
+    let (wanted, distinct) = sample_size(len, count)?;
     match count {
         None if wanted == 0 => tx.reply(Part::Nil)?,
         None => {}
@@ -43,7 +37,7 @@ pub(super) async fn hrandfield(tx: &mut Tx, HRandField { key, count, values }: H
     while left > 0 {
         let entry = match seeks.next() {
             Some(_) => by_seeking(tx, &hash).await?,
-            None => scan.next(tx).await?.ok_or_else(miscounted)?,
+            None => scan.next(tx).await?.ok_or_else(inconsistent)?,
         };
         if !distinct || seen.insert(entry.field.clone()) {
             reply(tx, &entry, values)?;
@@ -62,21 +56,13 @@ fn reply(tx: &mut Tx, entry: &Entry, values: bool) -> Done {
         .try_for_each(|part| tx.reply(part))
 }
 
-/// The metadata row counts more fields than there are element rows.
-fn miscounted() -> Stop {
-    RowError::of(b"").into()
-}
-
 async fn in_one_pass(tx: &mut Tx, hash: &Hash<'_>, wanted: u64, distinct: bool, values: bool) -> Done {
     let len = hash.len() as u64;
-    let (mut ranks, mut drawn) = (Vec::new(), BTreeMap::new());
-    for bound in (0..wanted).map(|number| if distinct { len - wanted + number + 1 } else { len }) {
+    let ranks = draw_ranks(tx, len, wanted, distinct).await?;
+    let mut drawn = BTreeMap::new();
+    for &rank in &ranks {
         tx.pace().await?;
-        // Robert Floyd's algorithm: a repeated draw is replaced by the largest rank so far.
-        let rank = tx.random_below(bound);
-        let rank = if distinct && drawn.contains_key(&rank) { bound - 1 } else { rank };
         drawn.insert(rank, None);
-        ranks.push(rank);
     }
     let (mut entries, mut next_rank, mut held_bytes) = (hash.entries(tx, 0)?, 0, 0);
     for (&rank, slot) in &mut drawn {
@@ -84,7 +70,7 @@ async fn in_one_pass(tx: &mut Tx, hash: &Hash<'_>, wanted: u64, distinct: bool, 
             entries.next(tx).await?;
         }
         next_rank = rank + 1;
-        let mut entry = entries.next(tx).await?.ok_or_else(miscounted)?;
+        let mut entry = entries.next(tx).await?.ok_or_else(inconsistent)?;
         if !values {
             entry.value = Vec::new();
         }
@@ -114,5 +100,5 @@ async fn by_seeking(tx: &mut Tx, hash: &Hash<'_>) -> Done<Entry> {
             skips -= 1;
         }
     }
-    Err(miscounted())
+    Err(inconsistent())
 }

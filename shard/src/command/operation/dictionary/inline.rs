@@ -1,4 +1,4 @@
-//! The encoding of a small hash inside its metadata row.
+//! The encoding of a small hash or set inside its metadata row.
 //!
 //! Each entry is a `u16` field length, a `u16` value length (little endian), the field and the
 //! value. Entries are in insertion order.
@@ -8,9 +8,9 @@ use std::ops::Range;
 /// Bytes of an entry besides its field and value.
 const HEADER_BYTES: usize = 4;
 
-/// The entries of a small hash.
+/// The entries of a small hash or set.
 #[derive(Default)]
-pub(super) struct Inline {
+pub(crate) struct Inline {
     bytes: Vec<u8>,
     len: usize,
 }
@@ -69,10 +69,17 @@ impl Inline {
         true
     }
 
-    pub fn remove(&mut self, field: &[u8]) {
-        if let Some((extent, _)) = self.find(field) {
-            self.bytes.drain(extent);
-            self.len -= 1;
-        }
+    /// Returns whether the field existed.
+    pub fn remove(&mut self, field: &[u8]) -> bool {
+        let Some((extent, _)) = self.find(field) else { return false };
+        self.bytes.drain(extent);
+        self.len -= 1;
+        true
+    }
+
+    /// The fields and their values.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut rest = &self.bytes[..];
+        std::iter::from_fn(move || split_entry(&mut rest))
     }
 }

@@ -1,0 +1,101 @@
+//! Iteration over a dictionary, and the pages of HSCAN and SSCAN.
+
+use super::inline::split_entry;
+use super::{POSITION_BYTES, split_cell};
+use crate::command::tx::{Done, Scan, Tx};
+use crate::encoding::part::Part;
+use crate::encoding::row::RowError;
+use crate::glob_matches;
+use crate::limits::PAGE_BYTES_MAX;
+
+/// A field and its value.
+#[derive(Default)]
+pub(crate) struct Entry {
+    /// 0 unless the entry comes from an entry row.
+    pub position: u64,
+    pub index_key: Option<u64>,
+    pub field: Vec<u8>,
+    pub value: Vec<u8>,
+}
+
+/// Iterates over the entries of a dictionary.
+pub(crate) enum Entries<'d> {
+    /// The bytes of an [`Inline`](super::Inline).
+    Inline(&'d [u8]),
+    /// Fields without values.
+    Listed(std::vec::IntoIter<Vec<u8>>),
+    /// Entry rows in the order of their positions.
+    Large { scan: Scan, index_key_min: u64 },
+}
+
+/// The options of HSCAN and SSCAN.
+pub(crate) struct Page<'a> {
+    /// The number of entries to look at.
+    pub count: u64,
+    pub pattern: Option<&'a [u8]>,
+    /// Whether each field is followed by its value.
+    pub values: bool,
+}
+
+impl Entries<'_> {
+    pub async fn next(&mut self, tx: &mut Tx) -> Done<Option<Entry>> {
+        loop {
+            match self.next_stored(tx).await? {
+                Some(entry) if self.hides(&entry) => {}
+                entry => return Ok(entry),
+            }
+        }
+    }
+
+    fn hides(&self, entry: &Entry) -> bool {
+        matches!((self, entry.index_key), (Self::Large { index_key_min, .. }, Some(key)) if key < *index_key_min)
+    }
+
+    async fn next_stored(&mut self, tx: &mut Tx) -> Done<Option<Entry>> {
+        match self {
+            Self::Inline(rest) => Ok(split_entry(rest).map(|(field, value)| Entry {
+                field: field.to_vec(),
+                value: value.to_vec(),
+                ..Entry::default()
+            })),
+            Self::Listed(fields) => Ok(fields.next().map(|field| Entry { field, ..Entry::default() })),
+            Self::Large { scan, .. } => {
+                let Some((name, mut cell)) = scan.next(tx).await? else { return Ok(None) };
+                let (head, field) = name.split_at_checked(1 + POSITION_BYTES).ok_or(RowError::of(name))?;
+                let position = head[1..].iter().fold(0, |position, &byte| position << 8 | u64::from(byte));
+                let (index_key, value) = split_cell(&cell)?;
+                cell.drain(..cell.len() - value.len());
+                Ok(Some(Entry { position, index_key, field: field.to_vec(), value: cell }))
+            }
+        }
+    }
+
+    /// Replies with a cursor and a page. The cursor is the position of the first entry that was not
+    /// looked at. Entries that share a position are returned together, so a field that exists
+    /// throughout a scan is returned once.
+    pub async fn reply_page(mut self, tx: &mut Tx, Page { count, pattern, values }: Page<'_>) -> Done {
+        let (mut page, mut seen, mut seen_bytes, mut last) = (Vec::new(), 0, 0, None);
+        let next_cursor = loop {
+            let Some(entry) = self.next_stored(tx).await? else { break 0 };
+            let is_full = seen >= count || seen_bytes >= PAGE_BYTES_MAX;
+            if is_full && last.is_some_and(|last| last != entry.position) {
+                break entry.position;
+            }
+            (seen, last) = (seen + 1, Some(entry.position));
+            seen_bytes += entry.field.len() + entry.value.len();
+            if !self.hides(&entry) && pattern.is_none_or(|pattern| glob_matches(pattern, &entry.field)) {
+                page.push(entry);
+            }
+        };
+        tx.reply(Part::Array(2))?;
+        tx.reply(Part::Bulk(next_cursor.to_string().as_bytes()))?;
+        tx.reply(Part::array(page.len() << usize::from(values)))?;
+        for entry in &page {
+            tx.reply(Part::Bulk(&entry.field))?;
+            if values {
+                tx.reply(Part::Bulk(&entry.value))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,204 @@
+//! The storage that hashes and sets share. A set member is a field with an empty value.
+//!
+//! A small dictionary is stored [inline](inline) in its metadata row. A [large](Large) one has an
+//! element row for each field, and never returns to the inline form.
+//!
+//! | part of a large dictionary | bytes |
+//! |---|---|
+//! | value of the metadata row | `u64` fields, `u64` bytes of fields and values, what the type adds |
+//! | name of an entry row | 0, the position (6 bytes, big endian), the field |
+//! | cell of an entry row | 0 and the value, or 1, a `u64` index key and the value |
+//! | name of an index row | 1, the index key (8 bytes, big endian), what the type adds |
+//!
+//! The position of a field is the upper 48 bits of its XXH3-64. It orders scans, and gives them a
+//! stateless cursor that a JavaScript number can hold.
+//!
+//! The index is a second order of the entries. Its key is the deadline of a hash field, or the
+//! rank of a set member.
+
+mod entries;
+mod inline;
+mod ranks;
+
+use bytes::Bytes;
+pub(super) use entries::{Entries, Entry, Page};
+pub(super) use inline::Inline;
+pub(super) use ranks::{draw_ranks, sample_size};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::command::tx::{Class, Done, Elements, Need, Stop, Tx};
+use crate::encoding::row::{Row, RowError};
+use crate::{Key, ReplyError, ValueType};
+
+const ENTRY_ROW: u8 = 0;
+const INDEX_ROW: u8 = 1;
+const POSITION_BYTES: usize = 6;
+/// All positions are below this.
+pub(super) const POSITIONS: u64 = 1 << (8 * POSITION_BYTES);
+
+pub(super) fn position_of(field: &[u8]) -> u64 {
+    xxh3_64(field) >> (64 - 8 * POSITION_BYTES)
+}
+
+fn entry_name(position: u64, field: &[u8]) -> Vec<u8> {
+    [&[ENTRY_ROW], &position.to_be_bytes()[8 - POSITION_BYTES..], field].concat()
+}
+
+/// The name of an index row.
+pub(super) fn index_name(index_key: u64, suffix: &[u8]) -> Vec<u8> {
+    [&[INDEX_ROW][..], &index_key.to_be_bytes(), suffix].concat()
+}
+
+/// Splits the cell of an entry row into its index key and its value.
+fn split_cell(cell: &[u8]) -> Result<(Option<u64>, &[u8]), RowError> {
+    match cell {
+        [0, value @ ..] => Some((None, value)),
+        [1, rest @ ..] => {
+            rest.split_first_chunk().map(|(key, value)| (Some(u64::from_le_bytes(*key)), value))
+        }
+        _ => None,
+    }
+    .ok_or_else(|| RowError::of(cell))
+}
+
+/// The error for rows of one dictionary that contradict each other.
+pub(super) fn inconsistent() -> Stop {
+    RowError::of(b"").into()
+}
+
+/// The key of a dictionary, and the parts of its metadata row that commands leave unchanged.
+#[derive(Clone, Copy)]
+pub(super) struct Head<'k> {
+    pub key: Key<'k>,
+    pub kind: ValueType,
+    pub expiry_ms: Option<u64>,
+}
+
+impl<'k> Head<'k> {
+    /// Reads a key. If it exists, `decode` receives its large form, if any, and the rest of its value.
+    /// Fails with WRONGTYPE if the key holds another type.
+    pub async fn open<T>(
+        tx: &mut Tx,
+        key: Key<'k>,
+        kind: ValueType,
+        decode: impl FnOnce(Option<Large>, &[u8]) -> Option<T>,
+    ) -> Done<(Self, Option<T>)> {
+        let found = tx.find(key, Need::Prefix(u16::MAX.into())).await?;
+        let row = found.live()?;
+        tx.count_lookup(row.is_some());
+        let Some(row) = row else { return Ok((Self { key, kind, expiry_ms: None }, None)) };
+        if row.kind != kind {
+            return Err(ReplyError::WrongType.into());
+        }
+        let body = match row.generation {
+            None => decode(None, row.value),
+            Some(generation) => row.totals().and_then(|totals @ [len, bytes]| {
+                let large = Large { elements: tx.elements(key, generation), len, bytes };
+                decode(Some(large), &row.value[size_of_val(&totals)..])
+            }),
+        };
+        let body = body.ok_or_else(|| RowError::of(row.value))?;
+        Ok((Self { key, kind, expiry_ms: row.expiry_ms }, Some(body)))
+    }
+
+    /// Writes the metadata row: the totals of the large form, if any, and then `rest`.
+    pub fn save(&self, tx: &mut Tx, large: Option<&Large>, rest: &[&[u8]]) -> Done {
+        let generation = large.map(|large| large.elements.generation());
+        let mut cell = Vec::with_capacity(48 + rest.iter().map(|part| part.len()).sum::<usize>());
+        Row { kind: self.kind, expiry_ms: self.expiry_ms, generation, value: b"" }.encode(&mut cell);
+        if let Some(large) = large {
+            cell.extend_from_slice([large.len, large.bytes].map(u64::to_le_bytes).as_flattened());
+        }
+        rest.iter().for_each(|part| cell.extend_from_slice(part));
+        tx.put_cell(self.key, cell)
+    }
+
+    /// Deletes the key because its last field is gone, and reports the event.
+    pub fn delete(&self, tx: &mut Tx) -> Done {
+        tx.notify(Class::Generic, "del", self.key);
+        tx.delete(self.key)
+    }
+}
+
+/// A dictionary in element rows. Its type maintains the index rows.
+pub(super) struct Large {
+    pub elements: Elements,
+    /// The number of entry rows.
+    pub len: u64,
+    /// Bytes of all fields and values.
+    pub bytes: u64,
+}
+
+/// The content of an entry row.
+pub(super) struct Stored {
+    pub index_key: Option<u64>,
+    pub value: Bytes,
+}
+
+impl Large {
+    /// Begins an empty generation.
+    pub fn new(tx: &mut Tx, key: Key<'_>) -> Self {
+        Self { elements: tx.new_elements(key), len: 0, bytes: 0 }
+    }
+
+    pub async fn get(&self, tx: &mut Tx, field: &[u8]) -> Done<Option<Stored>> {
+        let name = entry_name(position_of(field), field);
+        let Some(cell) = tx.element(&self.elements, &name).await? else { return Ok(None) };
+        let (index_key, value) = split_cell(&cell)?;
+        Ok(Some(Stored { index_key, value: cell.slice(cell.len() - value.len()..) }))
+    }
+
+    /// Writes an entry row. `old_bytes` is the length of the value that it replaces.
+    pub fn put(
+        &mut self,
+        tx: &mut Tx,
+        (field, value): (&[u8], &[u8]),
+        index_key: Option<u64>,
+        old_bytes: Option<usize>,
+    ) -> Done {
+        self.len += u64::from(old_bytes.is_none());
+        self.bytes += (field.len() + value.len()) as u64;
+        self.bytes -= old_bytes.map_or(0, |old| field.len() + old) as u64;
+        let cell = match index_key {
+            None => [&[0], value].concat(),
+            Some(index_key) => [&[1][..], &index_key.to_le_bytes(), value].concat(),
+        };
+        tx.put_element(&self.elements, &entry_name(position_of(field), field), cell)
+    }
+
+    /// Deletes an entry row that exists and whose value has `old_bytes`.
+    pub fn delete(&mut self, tx: &mut Tx, field: &[u8], old_bytes: usize) -> Done {
+        self.len -= 1;
+        self.bytes -= (field.len() + old_bytes) as u64;
+        tx.removed.bytes += old_bytes;
+        tx.delete_element(&self.elements, &entry_name(position_of(field), field))
+    }
+
+    /// The entries from `position` on, without those whose index key is below `index_key_min`.
+    pub fn entries(&self, tx: &Tx, position: u64, index_key_min: u64) -> Done<Entries<'static>> {
+        if position >= POSITIONS {
+            return Ok(Entries::Inline(b""));
+        }
+        let scan = tx.scan_range(&self.elements, &entry_name(position, b""), Some(&[INDEX_ROW]), false)?;
+        Ok(Entries::Large { scan, index_key_min })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Tables contain these bytes, so they must never change.
+    #[test]
+    fn stored_dictionaries_keep_their_encoding() {
+        // The XXH3-64 of no bytes is 0x2d06_8005_38d3_94c2.
+        assert_eq!(entry_name(position_of(b""), b"f"), [0, 0x2d, 0x06, 0x80, 0x05, 0x38, 0xd3, b'f']);
+        assert_eq!(index_name(0x0102, b"f"), [1, 0, 0, 0, 0, 0, 0, 1, 2, b'f']);
+        assert_eq!(split_cell(b"\0v"), Ok((None, &b"v"[..])));
+        assert_eq!(split_cell(b"\x01\x02\x01\0\0\0\0\0\0v"), Ok((Some(0x0102), &b"v"[..])));
+        assert!(split_cell(b"\x01short").is_err() && split_cell(b"\x02").is_err());
+        let mut inline = Inline::default();
+        assert!(inline.set(b"b", b"12", 100) && inline.set(b"a", b"", 100));
+        assert_eq!(inline.bytes(), b"\x01\0\x02\0b12\x01\0\0\0a");
+    }
+}

@@ -1,0 +1,260 @@
+//! How a set is stored.
+//!
+//! The value of a small set begins with a format byte. After 0 follow [inline](Inline) entries. Any
+//! other byte is the width of the [integers](Integers) that follow.
+//!
+//! A large set is a [dictionary](crate::command::operation::dictionary) whose index key is the rank
+//! of a member. The cell of an index row is the member. Ranks are dense: a new member gets the next
+//! rank, and the last member takes over the rank of a removed one. A random member is therefore one
+//! lookup. A seek to a random position would save the index rows, but would step over the tombstones
+//! of all earlier pops.
+
+use super::integers::Integers;
+use crate::command::execute::number::parse_int;
+use crate::command::operation::dictionary::{Entries, Head, Inline, Large, inconsistent, index_name};
+use crate::command::tx::{Done, Scan, Tx};
+use crate::{Key, ValueType};
+
+const INLINE_FORMAT: u8 = 0;
+/// A set whose members take at most this much memory is read whole instead of streamed.
+pub(super) const SHORT_BYTES_MAX: u64 = 64 << 10;
+/// The memory that a member takes besides its bytes when a command holds it.
+pub(super) const MEMBER_OVERHEAD_BYTES: usize = 96;
+
+/// A set that a command has opened. A key that does not exist is an empty set.
+pub(crate) struct Set<'k> {
+    head: Head<'k>,
+    body: Body,
+}
+
+enum Body {
+    Integers(Integers),
+    Inline(Inline),
+    Large(Large),
+}
+
+/// Iterates over the members of a set.
+pub(crate) struct Members<'s>(Source<'s>);
+
+enum Source<'s> {
+    Entries(Entries<'s>),
+    Index(Scan),
+}
+
+/// Whether the value of a metadata row without a generation holds only integers.
+pub(crate) fn holds_integers(value: &[u8]) -> bool {
+    value.first() != Some(&INLINE_FORMAT)
+}
+
+fn text(number: i64) -> Vec<u8> {
+    number.to_string().into_bytes()
+}
+
+/// Writes both rows of a member of a large set.
+fn place(large: &mut Large, tx: &mut Tx, member: &[u8], rank: u64, is_new: bool) -> Done {
+    large.put(tx, (member, b""), Some(rank), (!is_new).then_some(0))?;
+    tx.put_element(&large.elements, &index_name(rank, b""), member.to_vec())
+}
+
+async fn member_at(large: &Large, tx: &mut Tx, rank: u64) -> Done<Vec<u8>> {
+    Ok(tx.element(&large.elements, &index_name(rank, b"")).await?.ok_or_else(inconsistent)?.into())
+}
+
+async fn remove_ranked(large: &mut Large, tx: &mut Tx, member: &[u8], rank: u64) -> Done {
+    large.delete(tx, member, 0)?;
+    tx.removed.bytes += member.len();
+    let last_rank = large.len;
+    if rank != last_rank {
+        let last = member_at(large, tx, last_rank).await?;
+        place(large, tx, &last, rank, false)?;
+    }
+    tx.delete_element(&large.elements, &index_name(last_rank, b""))
+}
+
+impl<'k> Set<'k> {
+    /// Fails with WRONGTYPE if the key holds another type.
+    pub async fn open(tx: &mut Tx, key: Key<'k>) -> Done<Self> {
+        let (head, body) = Head::open(tx, key, ValueType::Set, |large, rest| match (large, rest) {
+            (Some(large), []) => Some(Body::Large(large)),
+            (None, [INLINE_FORMAT, entries @ ..]) => Inline::decode(entries).map(Body::Inline),
+            (None, [width, integers @ ..]) => Integers::decode(*width, integers).map(Body::Integers),
+            _ => None,
+        })
+        .await?;
+        Ok(Self { head, body: body.unwrap_or_else(|| Body::Integers(Integers::default())) })
+    }
+
+    /// An empty set that replaces whatever the key holds. Finish reading the old value before the
+    /// first insertion, because both may have the same generation.
+    pub fn new(key: Key<'k>, expiry_ms: Option<u64>) -> Self {
+        Self {
+            head: Head { key, kind: ValueType::Set, expiry_ms },
+            body: Body::Integers(Integers::default()),
+        }
+    }
+
+    /// Removes all members, but keeps the expiry.
+    pub(super) fn clear(&mut self) {
+        self.body = Body::Integers(Integers::default());
+    }
+
+    /// The number of members.
+    pub const fn len(&self) -> usize {
+        match &self.body {
+            Body::Integers(integers) => integers.len(),
+            Body::Inline(inline) => inline.len(),
+            Body::Large(large) => large.len as usize,
+        }
+    }
+
+    /// The memory that the open set takes.
+    pub fn held_bytes(&self) -> usize {
+        size_of::<Self>()
+            + match &self.body {
+                Body::Integers(integers) => integers.bytes().len(),
+                Body::Inline(inline) => inline.bytes().len(),
+                Body::Large(_) => self.head.key.bytes().len(),
+            }
+    }
+
+    pub(super) const fn is_large(&self) -> bool {
+        matches!(self.body, Body::Large(_))
+    }
+
+    /// Whether a command may hold all members at once.
+    pub(super) const fn is_short(&self) -> bool {
+        match &self.body {
+            Body::Large(large) => large.bytes + large.len * MEMBER_OVERHEAD_BYTES as u64 <= SHORT_BYTES_MAX,
+            _ => true,
+        }
+    }
+
+    pub async fn contains(&self, tx: &mut Tx, member: &[u8]) -> Done<bool> {
+        let found = match &self.body {
+            Body::Integers(integers) => {
+                parse_int(member).is_some_and(|number| integers.search(number).is_ok())
+            }
+            Body::Inline(inline) => inline.get(member).is_some(),
+            Body::Large(large) => return Ok(large.get(tx, member).await?.is_some()),
+        };
+        tx.pace().await.map(|()| found)
+    }
+
+    /// Adds a member, and returns whether it is new. Call [`Set::save`] after the last change.
+    pub async fn insert(&mut self, tx: &mut Tx, member: &[u8]) -> Done<bool> {
+        let is_new = !self.contains(tx, member).await?;
+        if is_new {
+            self.add(tx, member)?;
+        }
+        Ok(is_new)
+    }
+
+    /// Adds a member that the set does not have.
+    pub(super) fn add(&mut self, tx: &mut Tx, member: &[u8]) -> Done {
+        match &mut self.body {
+            Body::Integers(integers) => {
+                if parse_int(member).is_some_and(|number| integers.add(number)) {
+                    return Ok(());
+                }
+                let old: Vec<_> = integers.iter().map(text).collect();
+                self.body = Body::Inline(Inline::default());
+                old.iter().try_for_each(|old| self.add(tx, old))?;
+                self.add(tx, member)
+            }
+            Body::Inline(inline) => {
+                if inline.set(member, b"", tx.limits().inline_bytes_max - 1) {
+                    return Ok(());
+                }
+                let mut large = Large::new(tx, self.head.key);
+                for (rank, member) in (0..).zip(inline.iter().map(|(old, _)| old).chain([member])) {
+                    place(&mut large, tx, member, rank, true)?;
+                }
+                self.body = Body::Large(large);
+                Ok(())
+            }
+            Body::Large(large) => {
+                let rank = large.len;
+                place(large, tx, member, rank, true)
+            }
+        }
+    }
+
+    /// Removes a member, and returns whether it existed. Call [`Set::save`] after the last change.
+    pub async fn remove(&mut self, tx: &mut Tx, member: &[u8]) -> Done<bool> {
+        let existed = match &mut self.body {
+            Body::Integers(integers) => parse_int(member).is_some_and(|number| integers.remove(number)),
+            Body::Inline(inline) => inline.remove(member),
+            Body::Large(large) => {
+                let Some(stored) = large.get(tx, member).await? else { return Ok(false) };
+                let rank = stored.index_key.ok_or_else(inconsistent)?;
+                return remove_ranked(large, tx, member, rank).await.map(|()| true);
+            }
+        };
+        tx.pace().await.map(|()| existed)
+    }
+
+    /// The member that [`Set::members`] returns after `rank` others.
+    pub(super) async fn nth(&self, tx: &mut Tx, rank: u64) -> Done<Vec<u8>> {
+        let member = match &self.body {
+            Body::Integers(integers) => text(integers.get(rank as usize)),
+            Body::Inline(inline) => inline.iter().nth(rank as usize).ok_or_else(inconsistent)?.0.to_vec(),
+            Body::Large(large) => return member_at(large, tx, rank).await,
+        };
+        tx.pace().await.map(|()| member)
+    }
+
+    /// Removes and returns a random member. The set must not be empty.
+    pub(super) async fn pop(&mut self, tx: &mut Tx) -> Done<Vec<u8>> {
+        let rank = tx.random_below(self.len() as u64);
+        let member = self.nth(tx, rank).await?;
+        match &mut self.body {
+            Body::Large(large) => remove_ranked(large, tx, &member, rank).await?,
+            _ => _ = self.remove(tx, &member).await?,
+        }
+        Ok(member)
+    }
+
+    /// Writes the metadata row. If no member is left, it deletes the key and reports `del`.
+    pub fn save(&self, tx: &mut Tx) -> Done {
+        match &self.body {
+            _ if self.len() == 0 => self.head.delete(tx),
+            Body::Integers(integers) => self.head.save(tx, None, &[&[integers.width()], integers.bytes()]),
+            Body::Inline(inline) => self.head.save(tx, None, &[&[INLINE_FORMAT], inline.bytes()]),
+            Body::Large(large) => self.head.save(tx, Some(large), &[]),
+        }
+    }
+
+    /// All members by rank. The scan meets no tombstones. A small set of integers is in ascending order.
+    pub fn members(&self, tx: &Tx) -> Done<Members<'_>> {
+        let Body::Large(large) = &self.body else { return self.entries(tx, 0).map(Members::from) };
+        let [from, to] = [0, large.len].map(|rank| index_name(rank, b""));
+        Ok(Members(Source::Index(tx.scan_range(&large.elements, &from, Some(&to), false)?)))
+    }
+
+    /// The members of a large set in the order of positions, from `position` on. A small set always
+    /// yields all of its members.
+    pub(super) fn entries(&self, tx: &Tx, position: u64) -> Done<Entries<'_>> {
+        match &self.body {
+            Body::Integers(integers) => {
+                Ok(Entries::Listed(integers.iter().map(text).collect::<Vec<_>>().into_iter()))
+            }
+            Body::Inline(inline) => Ok(Entries::Inline(inline.bytes())),
+            Body::Large(large) => large.entries(tx, position, 0),
+        }
+    }
+}
+
+impl<'s> From<Entries<'s>> for Members<'s> {
+    fn from(entries: Entries<'s>) -> Self {
+        Self(Source::Entries(entries))
+    }
+}
+
+impl Members<'_> {
+    pub async fn next(&mut self, tx: &mut Tx) -> Done<Option<Vec<u8>>> {
+        Ok(match &mut self.0 {
+            Source::Entries(entries) => entries.next(tx).await?.map(|entry| entry.field),
+            Source::Index(scan) => scan.next(tx).await?.map(|(_, member)| member),
+        })
+    }
+}
