@@ -190,7 +190,7 @@ impl Census {
         let Some(point) = Point::of_row(row) else { return };
         self.written[usize::from(point.slot().0) & (self.written.len() - 1)] = at;
         self.note_database(point.database());
-        let expiry_ms = Row::decode(cell.bytes()).ok().map(|row| row.expiry_ms.unwrap_or(NEVER));
+        let expiry_ms = Row::decode(cell.bytes()).ok().map(|row| row.deadline_ms().unwrap_or(NEVER));
         if point.is_sample(CENSUS_SAMPLE_SHIFT_MIN) {
             self.note_sample(point, expiry_ms);
         }

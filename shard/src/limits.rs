@@ -163,6 +163,10 @@ pub const PATTERN_BYTES_MAX: usize = 1 << 10;
 
 /// Bytes of the name of a hash field. Like a key, it is part of a row key.
 pub const FIELD_BYTES_MAX: usize = KEY_BYTES_MAX;
+/// The latest deadline of a hash field, in milliseconds since 1970. Redis has the same limit.
+pub const FIELD_DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
+/// One logged pass of the garbage collector deletes at most this many expired fields of a hash.
+pub(crate) const EXPIRED_FIELDS_PER_PASS: u64 = 1_024;
 /// A transaction on the stack moves to a task after this many rows.
 pub(crate) const TX_STACK_ROWS_MAX: usize = 256;
 /// A transaction in a task offers to yield after this many rows.

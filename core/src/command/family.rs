@@ -11,6 +11,7 @@ mod containers;
 mod database;
 mod generic;
 mod hash;
+mod hash_expiry;
 mod hyperloglog;
 mod list;
 mod restore;
@@ -35,6 +36,7 @@ const FAMILIES: &[&[Spec]] = &[
     server::ROWS,
     cluster::ROWS,
     hash::ROWS,
+    hash_expiry::ROWS,
     transaction::ROWS,
     database::ROWS,
     list::ROWS,

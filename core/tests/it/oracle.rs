@@ -7,6 +7,7 @@ mod cluster;
 mod compare;
 mod differential;
 mod documentation;
+mod field_expiry;
 mod generate;
 mod hashes;
 mod hyperloglogs;

@@ -118,7 +118,7 @@ impl Snapshot {
             }
             page.work += 1 + (row.key.len() + row.value.len()) / ROW_WORK_BYTES;
             if !row.value.is_empty() && !self.is_flushed(point, row.at) {
-                let expiry_ms = Row::decode(row.value)?.expiry_ms.unwrap_or(NEVER);
+                let expiry_ms = Row::decode(row.value)?.deadline_ms().unwrap_or(NEVER);
                 page.keys.push((point, expiry_ms));
                 each(row.key, expiry_ms);
             }

@@ -10,7 +10,7 @@
 //! | n | the value of a string; for a collection, what its type defines |
 //!
 //! The value of a collection with a generation begins with two `u64`: the number of its elements and
-//! their bytes.
+//! their bytes. In a hash, a third `u64` may follow: the time at which its last field expires.
 
 use crate::{Timestamp, planted};
 
@@ -19,6 +19,8 @@ const FLAG_EXPIRY: u8 = 1;
 const FLAG_GENERATION: u8 = 2;
 /// Bytes before the value, at most.
 pub(crate) const HEAD_BYTES_MAX: usize = 3 + 8 + 8;
+/// Bytes at the start of a value that [`Row::deadline_ms`] needs.
+pub(crate) const DEADLINE_BYTES: usize = 3 * 8;
 
 /// What a key holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,10 +95,22 @@ impl<'a> Row<'a> {
         Self { kind: ValueType::String, expiry_ms, generation: None, value }
     }
 
+    /// When the key ceases to exist: at its own expiry, or earlier with the last field of a hash.
+    #[inline]
+    pub(crate) fn deadline_ms(&self) -> Option<u64> {
+        if self.kind != ValueType::Hash || self.generation.is_none() {
+            return self.expiry_ms;
+        }
+        let word = self.value.first_chunk::<DEADLINE_BYTES>().and_then(|words| words.last_chunk());
+        let last_field = word.map(|word| u64::from_le_bytes(*word)).filter(|&at| at != u64::MAX);
+        self.expiry_ms.into_iter().chain(last_field).min()
+    }
+
     /// Whether the key is absent by `time_ms`.
     #[must_use]
     pub fn expired(&self, time_ms: u64) -> bool {
-        self.expiry_ms.is_some_and(|expiry| time_ms > expiry || planted::is("expiry-ignores-the-given-time"))
+        self.deadline_ms()
+            .is_some_and(|expiry| time_ms > expiry || planted::is("expiry-ignores-the-given-time"))
     }
 
     /// The number of elements and their bytes, if the key has element rows.

@@ -8,7 +8,10 @@
 //! Logged deletions need no further safety argument: snapshot reads, replays and replica copies
 //! treat them like any other write. The price is one tombstone per element.
 //!
-//! A sweep begins only if the group may have element rows and was written to since the last one.
+//! The sweep also logs an [`HReap`] for each hash that may have expired fields.
+//!
+//! A sweep begins only if the group may have element rows and was written to since the last one, or
+//! if a field that the last one saw has expired since.
 
 use pinion_lsm::{Get, KeyRange, OwnedCell, ReadError, Tree, View};
 use pinion_wal::Mono;
@@ -16,16 +19,22 @@ use pinion_wal::task::{Class, Join, Spawner};
 
 use super::Groups;
 use crate::apply::FlushMarks;
+use crate::command::operation::hash::{Deadlines, HReap};
 use crate::command::operation::reclaim::Reclaim;
 use crate::command::operation::{Encode, Sequence};
 use crate::encoding::key::{REDIS_KEYSPACE, RowKind, decode_element, element_prefix, prefix_end};
 use crate::group::Group;
-use crate::limits::{COLLECT_GENERATIONS, COLLECT_REST_FACTOR, COLLECT_ROWS, PAGE_BYTES_MAX, REAP_PAUSE_MS};
+use crate::limits::{
+    COLLECT_GENERATIONS, COLLECT_REST_FACTOR, COLLECT_ROWS, EXPIRED_FIELDS_PER_PASS, PAGE_BYTES_MAX,
+    REAP_PAUSE_MS,
+};
 use crate::membership::members::Level;
 use crate::{BatchBuilder, Key, Keyspace, Kind, Origin, Row, Timestamp};
 
 /// How often the collector looks whether its pass or its proposal has finished, in milliseconds.
 const POLL_MS: u64 = 1;
+/// The longest wait for the deadline of a field, in milliseconds. The oracle's time may jump meanwhile.
+const FIELD_WAIT_MS_MAX: u64 = 3_600_000;
 
 /// The progress of one group's sweep.
 #[derive(Default)]
@@ -44,6 +53,10 @@ pub(super) struct Collector {
     saw_elements: bool,
     /// Its passes that found no garbage.
     idle_passes: u64,
+    /// The oracle's time when that sweep began.
+    swept_ms: u64,
+    /// When the first field expires that the sweep has left in place.
+    fields_due: Option<Mono>,
 }
 
 /// The result of examining some generations.
@@ -51,6 +64,8 @@ struct Pass {
     /// The operations that delete the garbage found.
     batch: BatchBuilder,
     saw_elements: bool,
+    /// The earliest deadline in the hashes that the batch leaves alone.
+    fields_due_ms: Option<u64>,
     /// Where the next pass begins. `None` at the end of the keyspace.
     next: Option<Vec<u8>>,
 }
@@ -62,7 +77,11 @@ impl Collector {
         let may_have_garbage =
             (self.saw_elements || apply.wrote_elements()) && apply.published() > self.swept_at;
         let is_enabled = !self.is_paused && group.configuration.members.level >= Level::OPERATIONS;
-        (is_enabled && (self.position.is_some() || may_have_garbage)).then_some(self.rest)
+        let due = match self.position.is_some() || may_have_garbage {
+            true => Some(self.rest),
+            false => self.fields_due.map(|due| due.max(self.rest)),
+        };
+        due.filter(|_| is_enabled)
     }
 
     /// Ends a sweep that has to be repeated even if nothing is written.
@@ -74,7 +93,7 @@ impl Collector {
 impl Groups {
     /// Takes the result of the last pass, and begins the next one when it is due.
     pub(super) fn collect_garbage(&mut self, at: usize) {
-        let now = self.now.mono;
+        let (now, time_ms) = (self.now.mono, self.time_ms);
         let member = &mut self.members[at];
         let collector = &mut member.collector;
         if collector.next_deadline(&member.group).is_none_or(|due| now < due) {
@@ -94,27 +113,38 @@ impl Groups {
         let from = collector.position.get_or_insert_with(|| {
             (collector.swept_at, collector.saw_elements, collector.idle_passes) =
                 (apply.published(), false, 0);
+            (collector.swept_ms, collector.fields_due) = (time_ms, None);
             apply.forget_elements();
             REDIS_KEYSPACE.elements().prefix().to_vec()
         });
         let (tree, snapshot) = (apply.tree().clone(), apply.published());
         let (view, marks, spawner) =
             (tree.view(snapshot), apply.state().marks().clone(), self.spawner.clone());
-        let sweeper = Sweeper { tree, view, snapshot, marks, spawner };
+        let sweeper = Sweeper { tree, view, snapshot, marks, spawner, time_ms, swept_ms: collector.swept_ms };
         collector.pass = Some(self.spawner.spawn_join(Class::Background, sweeper.pass(from.clone())));
     }
 
     fn conclude_pass(&mut self, at: usize, pass: Result<Pass, ReadError>) {
         let (now, rest_ms) = (self.now.mono, self.options.reap_ms);
+        let estimated_ms = self.estimated_time_ms();
         let moment = super::moment(&self.options, &self.word, &self.fetched, &self.peers, now, None);
         let member = &mut self.members[at];
         let collector = &mut member.collector;
         collector.pass = None;
         // Client reads and the scrubber report damage.
-        let Ok(Pass { batch, saw_elements, next }) = pass else {
+        let Ok(Pass { batch, saw_elements, fields_due_ms, next }) = pass else {
             return collector.give_up(now.plus_millis(rest_ms));
         };
         collector.saw_elements |= saw_elements;
+        if let Some(due_ms) = fields_due_ms {
+            let wait_ms = (due_ms + 1).saturating_sub(estimated_ms);
+            let due = now.plus_millis(wait_ms.min(FIELD_WAIT_MS_MAX));
+            collector.fields_due = Some(collector.fields_due.map_or(due, |other| other.min(due)));
+            if wait_ms == 0 {
+                // An idle core's time stands still. Timestamps come with the oracle's time.
+                self.fetched.want(1);
+            }
+        }
         if batch.is_empty() {
             collector.idle_passes += 1;
             collector.rest = now.plus_millis(REAP_PAUSE_MS);
@@ -143,12 +173,28 @@ struct Sweeper {
     snapshot: Timestamp,
     marks: FlushMarks,
     spawner: Spawner,
+    time_ms: u64,
+    /// Only fields that expired before this time hold the sweep at their hash.
+    swept_ms: u64,
+}
+
+/// What the metadata row of a key says about one generation.
+enum Use {
+    Garbage,
+    Referenced,
+    /// It is a live hash with deadlines, and these are the bytes of its fields and values.
+    Expiring(Deadlines, u64),
 }
 
 impl Sweeper {
     async fn pass(self, mut from: Vec<u8>) -> Result<Pass, ReadError> {
         let end = prefix_end(&[REDIS_KEYSPACE.elements().kind]);
-        let mut pass = Pass { batch: BatchBuilder::reuse(Vec::new()), saw_elements: false, next: None };
+        let mut pass = Pass {
+            batch: BatchBuilder::reuse(Vec::new()),
+            saw_elements: false,
+            fields_due_ms: None,
+            next: None,
+        };
         let (mut rows_left, mut bytes) = (COLLECT_ROWS, 0);
         for _ in 0..COLLECT_GENERATIONS {
             let mut cursor = self.view.cursor(KeyRange { from: &from, to: Some(&end) });
@@ -171,7 +217,22 @@ impl Sweeper {
             bytes += first.key.len() + first.value.len();
             // Compaction drops flushed rows by itself.
             let is_flushed = generation < self.marks.floor(keyspace.id, key.slot(), self.snapshot);
-            if !is_flushed && !self.is_referenced(keyspace, &key, generation).await? {
+            let used =
+                if is_flushed { Use::Referenced } else { self.use_of(keyspace, &key, generation).await? };
+            if let Use::Expiring(deadlines, hash_bytes) = used {
+                if deadlines.due_ms() < self.swept_ms {
+                    pass.batch.push_operation(HReap { key }.encode().as_operation());
+                    // One operation may not be enough, so the next pass looks at the hash again.
+                    if deadlines.count > EXPIRED_FIELDS_PER_PASS || hash_bytes >= PAGE_BYTES_MAX as u64 {
+                        from = prefix;
+                        break;
+                    }
+                    rows_left = rows_left.saturating_sub(2 * deadlines.count as usize);
+                    bytes += hash_bytes as usize;
+                } else {
+                    pass.fields_due_ms = pass.fields_due_ms.into_iter().chain([deadlines.due_ms()]).min();
+                }
+            } else if matches!(used, Use::Garbage) {
                 while let Some(row) = cursor.next().await?.filter(|row| row.key.starts_with(&prefix)) {
                     if names.len() >= rows_left || bytes >= PAGE_BYTES_MAX {
                         from = row.key.to_vec();
@@ -196,25 +257,34 @@ impl Sweeper {
         Ok(Pass { next: Some(from), ..pass })
     }
 
-    /// Whether the key's metadata row names this generation. An expired key still does, until it is reaped.
-    async fn is_referenced(
+    /// An expired key still refers to its generation, until it is reaped.
+    async fn use_of(
         &self,
         keyspace: Keyspace,
         key: &Key<'_>,
         generation: Timestamp,
-    ) -> Result<bool, ReadError> {
+    ) -> Result<Use, ReadError> {
         let row = key.row(keyspace, RowKind::Metadata);
-        // A row that cannot be decoded keeps its elements.
-        let refers =
-            |cell: &[u8]| Row::decode(cell).ok().is_none_or(|row| row.generation == Some(generation));
-        let judge =
-            |cell: pinion_lsm::Cell<'_>| matches!(cell, pinion_lsm::Cell::Inline(cell) if refers(cell));
-        Ok(match self.view.get(&row, Tree::hash(&row), |_, cell| judge(cell)) {
-            Get::Found(is_referenced) => is_referenced,
-            Get::Absent => false,
-            Get::OnDisk(probe) => {
-                self.tree.read(probe).await?.is_some_and(|(_, cell): (_, OwnedCell)| judge(cell.borrow()))
+        let judge = |cell: pinion_lsm::Cell<'_>| {
+            let pinion_lsm::Cell::Inline(cell) = cell else { return Use::Garbage };
+            // A row that cannot be decoded keeps its elements.
+            let Ok(row) = Row::decode(cell) else { return Use::Referenced };
+            match (Deadlines::of_row(&row), row.totals()) {
+                _ if row.generation != Some(generation) => Use::Garbage,
+                (Some(deadlines), Some([_, bytes])) if !row.expired(self.time_ms) => {
+                    Use::Expiring(deadlines, bytes)
+                }
+                _ => Use::Referenced,
             }
+        };
+        Ok(match self.view.get(&row, Tree::hash(&row), |_, cell| judge(cell)) {
+            Get::Found(used) => used,
+            Get::Absent => Use::Garbage,
+            Get::OnDisk(probe) => self
+                .tree
+                .read(probe)
+                .await?
+                .map_or(Use::Garbage, |(_, cell): (_, OwnedCell)| judge(cell.borrow())),
         })
     }
 }

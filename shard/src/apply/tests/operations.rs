@@ -1,5 +1,6 @@
 //! Directed tests of operations: large hashes, MULTI blocks and WATCH.
 
+mod field_expiry;
 mod sets;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@ use pinion_lsm::{Cell, Get, OwnedCell, Probe, ReadError, Tree};
 use pinion_wal::task::{Class, Join};
 
 use super::{Done, Source, Tx};
-use crate::encoding::row::{HEAD_BYTES_MAX, Row};
+use crate::encoding::row::{DEADLINE_BYTES, HEAD_BYTES_MAX, Row};
 use crate::limits::READ_ROWS_IN_FLIGHT;
 use crate::{Key, RowKey, RowKind, Timestamp};
 
@@ -39,8 +39,8 @@ pub(crate) enum Need {
 impl Need {
     const fn cell_bytes(self) -> usize {
         match self {
-            Self::Head => HEAD_BYTES_MAX,
-            Self::Prefix(bytes) => HEAD_BYTES_MAX + bytes,
+            Self::Head => HEAD_BYTES_MAX + DEADLINE_BYTES,
+            Self::Prefix(bytes) => HEAD_BYTES_MAX + DEADLINE_BYTES + bytes,
             Self::Value => usize::MAX,
         }
     }

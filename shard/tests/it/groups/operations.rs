@@ -1,7 +1,7 @@
 //! Operations on a lone node: the feature level, WATCH and the safe point, and garbage collection.
 
 use pinion_shard::members::Level;
-use pinion_shard::operation::hash::{HLen, HSet};
+use pinion_shard::operation::hash::{Condition, HExpire, HLen, HSet};
 use pinion_shard::operation::keyspace::{Watch, Write};
 use pinion_shard::operation::{Encode, OperationBuf, Sequence};
 use pinion_shard::{List, limits};
@@ -144,6 +144,28 @@ fn element_rows_are_dropped_however_their_hash_disappears() {
         let rows = settled_rows(&mut node);
         assert!((301..1_000).contains(&rows), "{rows} rows are left after {command:?}");
         assert_eq!(hlen(&mut node, if number == 3 { "doomed" } else { "kept" }), int(300));
+        let applied = node.applied(GROUP);
+        node.pass_to(node.now().wall_ms + 20_000);
+        assert_eq!(node.applied(GROUP), applied, "the collector has come to rest");
+    }
+}
+
+#[test]
+fn expired_fields_are_dropped_without_further_writes() {
+    // The hash outlives its expired fields in the first case, and expires with them in the second.
+    for (expiring, rows_left) in [(2_900, 101..400), (3_000, 0..1)] {
+        let mut node = upgraded();
+        assert_eq!(execute(&mut node, &hset("h", 3_000)), ok());
+        let (names, mut packed): (Vec<_>, _) =
+            ((0..expiring).map(|field: u64| field.to_string()).collect(), Vec::new());
+        let (key, fields) = (Key::new(b"h"), Sequence::pack(names.iter().map(String::as_bytes), &mut packed));
+        let expire = HExpire { key, millis: 30_000, absolute: false, condition: Condition::Always, fields };
+        execute(&mut node, &expire.encode());
+        assert_eq!(settled_rows(&mut node), 3_001 + expiring);
+        node.pass_to(node.now().wall_ms + 20_000);
+        let rows = settled_rows(&mut node);
+        assert!(rows_left.contains(&rows), "{rows} rows are left after {expiring} fields have expired");
+        assert_eq!(hlen(&mut node, "h"), int(3_000 - expiring.cast_signed()));
         let applied = node.applied(GROUP);
         node.pass_to(node.now().wall_ms + 20_000);
         assert_eq!(node.applied(GROUP), applied, "the collector has come to rest");

@@ -1,9 +1,13 @@
 //! The hash commands.
 
+mod deadlines;
+mod expiry;
 mod sample;
 mod storage;
 
-use storage::Hash;
+pub(crate) use deadlines::Deadlines;
+pub use expiry::Condition;
+pub(crate) use storage::Hash;
 
 use super::Sequence;
 use super::dictionary::Page;
@@ -47,59 +51,69 @@ operations! {
     read 12 HScan { key: Key<'a>, cursor: u64, count: u64, pattern: Option<&'a [u8]> } => hscan;
     /// HRANDFIELD. A negative `count` allows repetitions.
     read 13 HRandField { key: Key<'a>, count: Option<i64>, values: bool } => sample::hrandfield;
+    /// HEXPIRE, HPEXPIRE, HEXPIREAT and HPEXPIREAT. `millis` is a Unix time if `absolute`.
+    write 14 HExpire {
+        key: Key<'a>, millis: u64, absolute: bool, condition: Condition, fields: Fields<'a>
+    } => expiry::hexpire;
+    /// HPERSIST.
+    write 15 HPersist { key: Key<'a>, fields: Fields<'a> } => expiry::hpersist;
+    /// HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME.
+    read 16 HTtl { key: Key<'a>, in_millis: bool, absolute: bool, fields: Fields<'a> } => expiry::httl;
+    /// Deletes a batch of expired fields. The garbage collector of a leader logs it.
+    write 17 HReap { key: Key<'a> } => expiry::hreap;
 }
 
 async fn hset(tx: &mut Tx, HSet { key, pairs, replies_ok }: HSet<'_>) -> Done {
-    let mut hash = Hash::open(tx, key).await?;
-    let before = hash.len();
+    let (mut hash, mut added) = (Hash::open(tx, key).await?, 0);
     for (field, value) in pairs.iter() {
-        hash.set(tx, field, value).await?;
+        added += usize::from(hash.set(tx, field, value, None).await?);
     }
-    hash.save(tx, "hset")?;
-    tx.reply(if replies_ok { Part::Ok } else { (hash.len() - before).into() })
+    hash.save(tx, "hset").await?;
+    tx.reply(if replies_ok { Part::Ok } else { added.into() })
 }
 
 async fn hsetnx(tx: &mut Tx, HSetNx { key, field, value }: HSetNx<'_>) -> Done {
     let mut hash = Hash::open(tx, key).await?;
     let is_new = hash.get(tx, field).await?.is_none();
     if is_new {
-        hash.set(tx, field, value).await?;
-        hash.save(tx, "hset")?;
+        hash.set(tx, field, value, None).await?;
+        hash.save(tx, "hset").await?;
     }
     tx.reply(is_new)
 }
 
 async fn hdel(tx: &mut Tx, HDel { key, fields }: HDel<'_>) -> Done {
-    let mut hash = Hash::open(tx, key).await?;
-    let before = hash.len();
+    let (mut hash, mut removed) = (Hash::open(tx, key).await?, 0);
     for field in fields.iter() {
-        hash.remove(tx, field).await?;
+        removed += usize::from(hash.remove(tx, field).await?);
     }
-    if hash.len() < before {
-        hash.save(tx, "hdel")?;
+    if removed > 0 {
+        hash.save(tx, "hdel").await?;
     }
-    tx.reply(before - hash.len())
+    tx.reply(removed)
 }
 
 async fn hincrby(tx: &mut Tx, HIncrBy { key, field, delta }: HIncrBy<'_>) -> Done {
     let mut hash = Hash::open(tx, key).await?;
-    let old = hash.get(tx, field).await?.map_or(Some(0), |value| parse_int(&value));
-    let sum = old.ok_or(ReplyError::FieldNotAnInteger)?.checked_add(delta).ok_or(ReplyError::Overflow)?;
-    hash.set(tx, field, sum.to_string().as_bytes()).await?;
-    hash.save(tx, "hincrby")?;
+    let old = hash.field(tx, field).await?;
+    let number = old.as_ref().map_or(Some(0), |old| parse_int(&old.value));
+    let sum = number.ok_or(ReplyError::FieldNotAnInteger)?.checked_add(delta).ok_or(ReplyError::Overflow)?;
+    hash.set(tx, field, sum.to_string().as_bytes(), old.and_then(|old| old.deadline_ms)).await?;
+    hash.save(tx, "hincrby").await?;
     tx.reply(sum)
 }
 
 async fn hincrbyfloat(tx: &mut Tx, HIncrByFloat { key, field, delta }: HIncrByFloat<'_>) -> Done {
     let mut hash = Hash::open(tx, key).await?;
     let mut sum = Vec::new();
-    let old = hash.get(tx, field).await?;
-    float::add(old.as_deref().unwrap_or(b"0"), delta, &mut sum).map_err(|error| match error {
+    let old = hash.field(tx, field).await?;
+    let number = old.as_ref().map_or(&b"0"[..], |old| &old.value);
+    float::add(number, delta, &mut sum).map_err(|error| match error {
         ReplyError::NotAFloat => ReplyError::FieldNotAFloat,
         other => other,
     })?;
-    hash.set(tx, field, &sum).await?;
-    hash.save(tx, "hincrbyfloat")?;
+    hash.set(tx, field, &sum, old.and_then(|old| old.deadline_ms)).await?;
+    hash.save(tx, "hincrbyfloat").await?;
     tx.reply(Part::Bulk(&sum))
 }
 
@@ -133,15 +147,16 @@ async fn hstrlen(tx: &mut Tx, HStrLen { key, field }: HStrLen<'_>) -> Done {
 
 async fn hlen(tx: &mut Tx, HLen { key }: HLen<'_>) -> Done {
     let hash = Hash::open(tx, key).await?;
-    tx.reply(hash.len())
+    let len = hash.len(tx).await?;
+    tx.reply(len)
 }
 
 async fn hgetall(tx: &mut Tx, HGetAll { key, fields, values }: HGetAll<'_>) -> Done {
     let hash = Hash::open(tx, key).await?;
-    let len = u32::try_from(hash.len()).unwrap_or(u32::MAX);
-    tx.reply(if fields && values { Part::Map(len) } else { Part::Array(len) })?;
-    let mut entries = hash.entries(tx, 0)?;
+    let header = tx.reply_header(if fields && values { Part::Map } else { Part::Array })?;
+    let (mut entries, mut len) = (hash.entries(tx, 0)?, 0);
     while let Some(entry) = entries.next(tx).await? {
+        len += 1;
         if fields {
             tx.reply(Part::Bulk(&entry.field))?;
         }
@@ -149,6 +164,7 @@ async fn hgetall(tx: &mut Tx, HGetAll { key, fields, values }: HGetAll<'_>) -> D
             tx.reply(Part::Bulk(&entry.value))?;
         }
     }
+    tx.set_count(header, len);
     Ok(())
 }
 

@@ -20,7 +20,7 @@ const ONE_PASS_LEN_MAX: u64 = 1024;
 
 pub(super) async fn hrandfield(tx: &mut Tx, HRandField { key, count, values }: HRandField<'_>) -> Done {
     let hash = Hash::open(tx, key).await?;
-    let len = hash.len() as u64;
+    let len = hash.len(tx).await? as u64;
     let (wanted, distinct) = sample_size(len, count)?;
     match count {
         None if wanted == 0 => tx.reply(Part::Nil)?,
@@ -29,7 +29,7 @@ pub(super) async fn hrandfield(tx: &mut Tx, HRandField { key, count, values }: H
         Some(_) => tx.reply(Part::Array(wanted as u32))?,
     }
     if len <= ONE_PASS_LEN_MAX.max(wanted * WINDOW) {
-        return in_one_pass(tx, &hash, wanted, distinct, values).await;
+        return in_one_pass(tx, &hash, len, wanted, distinct, values).await;
     }
     let (mut seen, mut left) = (BTreeSet::new(), wanted);
     // Seeks may never reach some fields if their positions are crowded. A scan then supplies the rest.
@@ -56,8 +56,14 @@ fn reply(tx: &mut Tx, entry: &Entry, values: bool) -> Done {
         .try_for_each(|part| tx.reply(part))
 }
 
-async fn in_one_pass(tx: &mut Tx, hash: &Hash<'_>, wanted: u64, distinct: bool, values: bool) -> Done {
-    let len = hash.len() as u64;
+async fn in_one_pass(
+    tx: &mut Tx,
+    hash: &Hash<'_>,
+    len: u64,
+    wanted: u64,
+    distinct: bool,
+    values: bool,
+) -> Done {
     let ranks = draw_ranks(tx, len, wanted, distinct).await?;
     let mut drawn = BTreeMap::new();
     for &rank in &ranks {

@@ -1,20 +1,43 @@
 //! How a hash is stored: as a [dictionary](crate::command::operation::dictionary).
+//!
+//! Only the large form has [deadlines](super::deadlines). A small hash takes that form when a field
+//! gets one.
 
 use bytes::Bytes;
 
-use crate::command::operation::dictionary::{Entries, Head, Inline, Large};
+use super::deadlines::Deadlines;
+use crate::command::operation::dictionary::{Entries, Head, Inline, Large, Stored};
 use crate::command::tx::{Class, Done, Tx};
+use crate::limits::EXPIRED_FIELDS_PER_PASS;
 use crate::{Key, ValueType};
+
+/// A write reclaims up to this many expired fields, and one more for each deadline that it sets.
+const EXPIRED_FIELDS_PER_WRITE: u64 = 8;
+/// A write looks this many milliseconds ahead for the next deadline. A longer look could pass the
+/// same tombstones again and again.
+const LOOKAHEAD_MS: u64 = 1_000;
 
 /// A hash that a command has opened. A key that does not exist is an empty hash.
 pub(crate) struct Hash<'k> {
     head: Head<'k>,
     body: Body,
+    /// The number of deadlines that the command has set.
+    new_deadlines: u64,
 }
 
 enum Body {
     Inline(Inline),
-    Large(Large),
+    Large(Large, Deadlines),
+}
+
+/// A field that exists.
+pub(crate) struct Field {
+    pub value: Bytes,
+    pub deadline_ms: Option<u64>,
+}
+
+fn is_live(tx: &Tx, stored: &Stored) -> bool {
+    stored.index_key.is_none_or(|deadline_ms| deadline_ms >= tx.context().env.time_ms)
 }
 
 impl<'k> Hash<'k> {
@@ -22,68 +45,144 @@ impl<'k> Hash<'k> {
     pub async fn open(tx: &mut Tx, key: Key<'k>) -> Done<Self> {
         let (head, body) = Head::open(tx, key, ValueType::Hash, |large, rest| match large {
             None => Inline::decode(rest).map(Body::Inline),
-            Some(large) => Some(Body::Large(large)),
+            Some(large) => Deadlines::decode(rest).map(|deadlines| Body::Large(large, deadlines)),
         })
         .await?;
-        Ok(Self { head, body: body.unwrap_or_else(|| Body::Inline(Inline::default())) })
+        Ok(Self { head, body: body.unwrap_or_else(|| Body::Inline(Inline::default())), new_deadlines: 0 })
     }
 
-    /// The number of fields.
-    pub const fn len(&self) -> usize {
-        match &self.body {
+    /// The number of fields that have not expired.
+    pub async fn len(&self, tx: &mut Tx) -> Done<usize> {
+        Ok(match &self.body {
             Body::Inline(inline) => inline.len(),
-            Body::Large(large) => large.len as usize,
-        }
+            Body::Large(large, deadlines) if deadlines.due_ms() < tx.context().env.time_ms => {
+                (large.len - Box::pin(deadlines.count_expired(tx, large)).await?) as usize
+            }
+            Body::Large(large, _) => large.len as usize,
+        })
+    }
+
+    /// Returns a field unless it is absent or has expired.
+    pub async fn field(&self, tx: &mut Tx, field: &[u8]) -> Done<Option<Field>> {
+        Ok(match &self.body {
+            Body::Inline(inline) => {
+                tx.pace().await?;
+                inline
+                    .get(field)
+                    .map(|value| Field { value: Bytes::copy_from_slice(value), deadline_ms: None })
+            }
+            Body::Large(large, _) => {
+                let stored = large.get(tx, field).await?.filter(|stored| is_live(tx, stored));
+                stored.map(|Stored { index_key, value }| Field { value, deadline_ms: index_key })
+            }
+        })
     }
 
     pub async fn get(&self, tx: &mut Tx, field: &[u8]) -> Done<Option<Bytes>> {
-        match &self.body {
-            Body::Inline(inline) => tx.pace().await.map(|()| inline.get(field).map(Bytes::copy_from_slice)),
-            Body::Large(large) => Ok(large.get(tx, field).await?.map(|stored| stored.value)),
-        }
+        Ok(self.field(tx, field).await?.map(|field| field.value))
     }
 
-    /// Sets a field. Call [`Hash::save`] after the last change.
-    pub async fn set(&mut self, tx: &mut Tx, field: &[u8], value: &[u8]) -> Done {
+    /// Sets the value and the deadline of a field, and returns whether the field is new. Call
+    /// [`Hash::save`] after the last change.
+    pub async fn set(
+        &mut self,
+        tx: &mut Tx,
+        field: &[u8],
+        value: &[u8],
+        deadline_ms: Option<u64>,
+    ) -> Done<bool> {
         if let Body::Inline(inline) = &mut self.body {
-            if inline.set(field, value, tx.limits().inline_bytes_max) {
-                return tx.pace().await;
+            let before = inline.len();
+            if deadline_ms.is_none() && inline.set(field, value, tx.limits().inline_bytes_max) {
+                return tx.pace().await.map(|()| inline.len() > before);
             }
             let mut large = Large::new(tx, self.head.key);
             inline.iter().try_for_each(|entry| large.put(tx, entry, None, None))?;
-            self.body = Body::Large(large);
+            self.body = Body::Large(large, Deadlines::default());
         }
-        let Body::Large(large) = &mut self.body else { unreachable!("the hash was converted above") };
+        let Body::Large(large, deadlines) = &mut self.body else {
+            unreachable!("the hash was converted above")
+        };
         let old = large.get(tx, field).await?;
-        large.put(tx, (field, value), None, old.map(|old| old.value.len()))
+        large.put(tx, (field, value), deadline_ms, old.as_ref().map(|old| old.value.len()))?;
+        deadlines.change(tx, large, field, old.as_ref().and_then(|old| old.index_key), deadline_ms)?;
+        self.new_deadlines += u64::from(deadline_ms.is_some());
+        Ok(old.is_none_or(|old| !is_live(tx, &old)))
     }
 
-    /// Removes a field if it exists. Call [`Hash::save`] after the last change.
-    pub async fn remove(&mut self, tx: &mut Tx, field: &[u8]) -> Done {
+    /// Removes a field, and returns whether it existed. Call [`Hash::save`] after the last change.
+    pub async fn remove(&mut self, tx: &mut Tx, field: &[u8]) -> Done<bool> {
         match &mut self.body {
-            Body::Inline(inline) => tx.pace().await.map(|()| _ = inline.remove(field)),
-            Body::Large(large) => {
-                let Some(old) = large.get(tx, field).await? else { return Ok(()) };
-                large.delete(tx, field, old.value.len())
+            Body::Inline(inline) => tx.pace().await.map(|()| inline.remove(field)),
+            Body::Large(large, deadlines) => {
+                let Some(old) = large.get(tx, field).await?.filter(|old| is_live(tx, old)) else {
+                    return Ok(false);
+                };
+                large.delete(tx, field, old.value.len())?;
+                deadlines.change(tx, large, field, old.index_key, None).map(|()| true)
             }
         }
     }
 
-    /// Reports `event` and writes the metadata row, or deletes the key if no field is left.
-    pub fn save(&self, tx: &mut Tx, event: &'static str) -> Done {
+    /// Reports `event` and writes the metadata row, or deletes the key if no field is left. It also
+    /// reclaims a few expired fields.
+    pub async fn save(&mut self, tx: &mut Tx, event: &'static str) -> Done {
+        if matches!(&self.body, Body::Large(_, deadlines) if deadlines.count > 0) {
+            let fields_max = EXPIRED_FIELDS_PER_WRITE + self.new_deadlines;
+            let horizon_ms = tx.context().env.time_ms + LOOKAHEAD_MS;
+            return Box::pin(self.save_with_deadlines(tx, Some(event), fields_max, horizon_ms)).await;
+        }
         tx.notify(Class::Hash, event, self.head.key);
         match &self.body {
-            _ if self.len() == 0 => self.head.delete(tx),
-            Body::Inline(inline) => self.head.save(tx, None, &[inline.bytes()]),
-            Body::Large(large) => self.head.save(tx, Some(large), &[]),
+            Body::Inline(inline) if inline.len() > 0 => self.head.save(tx, None, &[inline.bytes()]),
+            Body::Large(large, _) if large.len > 0 => self.head.save(tx, Some(large), &[]),
+            _ => self.head.delete(tx),
         }
     }
 
-    /// The entries from `position` on. A small hash always yields all of its entries.
+    /// Reclaims a batch of expired fields, if any may exist, and writes the metadata row.
+    pub async fn reap(&mut self, tx: &mut Tx) -> Done {
+        match &self.body {
+            Body::Large(_, deadlines) if deadlines.due_ms() < tx.context().env.time_ms => {
+                Box::pin(self.save_with_deadlines(tx, None, EXPIRED_FIELDS_PER_PASS, u64::MAX)).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn save_with_deadlines(
+        &mut self,
+        tx: &mut Tx,
+        event: Option<&'static str>,
+        fields_max: u64,
+        horizon_ms: u64,
+    ) -> Done {
+        let Body::Large(large, deadlines) = &mut self.body else { unreachable!("the hash has deadlines") };
+        let now_ms = tx.context().env.time_ms;
+        if deadlines.due_ms() < now_ms && deadlines.reclaim(tx, large, fields_max, horizon_ms).await? > 0 {
+            tx.notify(Class::Hash, "hexpired", self.head.key);
+        }
+        if let Some(event) = event {
+            tx.notify(Class::Hash, event, self.head.key);
+        }
+        if large.len == 0 {
+            return self.head.delete(tx);
+        }
+        let all_expire = deadlines.count == large.len;
+        let deadline_ms = if all_expire { deadlines.latest_ms(tx, large).await? } else { u64::MAX };
+        match deadlines.count {
+            _ if deadline_ms < now_ms => self.head.delete(tx),
+            0 => self.head.save(tx, Some(large), &[]),
+            _ => self.head.save(tx, Some(large), &[deadlines.encode(deadline_ms).as_flattened()]),
+        }
+    }
+
+    /// The entries from `position` on that have not expired. The index key of an entry is its
+    /// deadline. A small hash always yields all of its entries.
     pub fn entries(&self, tx: &Tx, position: u64) -> Done<Entries<'_>> {
         match &self.body {
             Body::Inline(inline) => Ok(Entries::Inline(inline.bytes())),
-            Body::Large(large) => large.entries(tx, position, 0),
+            Body::Large(large, _) => large.entries(tx, position, tx.context().env.time_ms),
         }
     }
 }
