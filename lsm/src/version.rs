@@ -140,6 +140,14 @@ impl Version {
         self.runs.iter().cloned()
     }
 
+    /// The parts of the sorted runs that may have keys from `from` up to `to`, newest first.
+    pub fn runs_within(&self, from: &[u8], to: Option<&[u8]>) -> impl Iterator<Item = &[Rc<Table>]> {
+        self.runs.iter().map(move |run| {
+            let run = &run[run.partition_point(|table| table.info.ends_before(from))..];
+            &run[..run.partition_point(|table| to.is_none_or(|to| *table.info.min < *to))]
+        })
+    }
+
     /// How many tables of level 0 may hold the same key.
     pub const fn level0_runs(&self) -> usize {
         self.level0_runs

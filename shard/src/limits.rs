@@ -169,6 +169,8 @@ pub const FIELD_DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
 pub(crate) const EXPIRED_FIELDS_PER_PASS: u64 = 1_024;
 /// A transaction on the stack moves to a task after this many rows.
 pub(crate) const TX_STACK_ROWS_MAX: usize = 256;
+/// A scan on the stack moves to a task after its transaction has processed this many bytes.
+pub(crate) const TX_STACK_SCAN_BYTES_MAX: usize = 256 << 10;
 /// A transaction in a task offers to yield after this many rows.
 pub(crate) const TX_PACE_ROWS: usize = 16;
 /// The read tasks of a group may hold this many bytes together. Beyond that, they run one at a time.

@@ -152,7 +152,7 @@ impl Table {
 
     /// The place of the meta that knows of `key`, if the table was used before.
     #[inline]
-    fn held_meta(&self, key: &[u8]) -> Option<&Held<Meta>> {
+    pub(super) fn held_meta(&self, key: &[u8]) -> Option<&Held<Meta>> {
         let directory = self.file.directory.get()?;
         Some(&directory.partitions[directory.seek(key)].meta)
     }
@@ -167,7 +167,7 @@ impl Table {
 
     /// The meta of a partition, if there is such a one and it is cached.
     #[inline]
-    fn peek_meta(&self, partition: usize) -> Option<Ref<'_, Rc<Meta>>> {
+    pub(super) fn peek_meta(&self, partition: usize) -> Option<Ref<'_, Rc<Meta>>> {
         self.file.partitions().get(partition)?.meta.peek()
     }
 

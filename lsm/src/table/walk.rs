@@ -21,6 +21,8 @@ pub(crate) struct RunWalk {
     /// The first row, in the way of the walk, that is not of the key.
     next: Option<Spot>,
     ahead: ReadAhead,
+    /// Whether a move that needs the disk stays pending forever instead of starting a read.
+    pub avoids_io: bool,
 }
 
 #[derive(Clone)]
@@ -45,6 +47,7 @@ impl RunWalk {
             visible: None,
             next: None,
             ahead: ReadAhead::default(),
+            avoids_io: false,
         }
     }
 
@@ -64,11 +67,10 @@ impl RunWalk {
     pub async fn seek(&mut self, key: &[u8]) -> Result<(), ReadError> {
         self.ahead = ReadAhead::default();
         let table = self.tables.partition_point(|table| table.info.ends_before(key));
-        self.next = match self.tables.get(table) {
+        self.next = match self.tables.get(table).cloned() {
             None => None,
             Some(found) => {
-                let (meta, number) = found.seek(key.max(&found.info.min)).await?;
-                let spot = self.spot(table, meta, number).await?;
+                let spot = self.block_of(table, key.max(&found.info.min)).await?;
                 Some(Spot { row: spot.block.lower_bound(key).max(spot.rows.start), ..spot })
             }
         };
@@ -85,11 +87,8 @@ impl RunWalk {
             Some(table) => {
                 // The index knows keys within the table only.
                 let spot = match key.filter(|key| **key <= *self.tables[table].info.max) {
-                    Some(key) => {
-                        let (meta, number) = self.tables[table].seek(key).await?;
-                        self.spot(table, meta, number).await?
-                    }
-                    None => self.last_of(table, self.tables[table].partitions().await?.end - 1).await?,
+                    Some(key) => self.block_of(table, key).await?,
+                    None => self.last_of(table, self.partitions(table).await?.end - 1).await?,
                 };
                 let row = key.map_or(spot.rows.end, |key| spot.block.lower_bound(key).min(spot.rows.end));
                 self.before(Spot { row, ..spot }).await?
@@ -180,8 +179,28 @@ impl RunWalk {
         self.valid = true;
     }
 
+    /// Precedes every access to a table that may read the disk.
+    async fn require(&self, is_cached: impl FnOnce() -> bool) {
+        if self.avoids_io && !is_cached() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    async fn partitions(&self, table: usize) -> Result<Range<usize>, ReadError> {
+        self.require(|| self.tables[table].file.directory.get().is_some()).await;
+        self.tables[table].partitions().await
+    }
+
+    /// The first row of the table in the block to which `key` belongs.
+    async fn block_of(&mut self, table: usize, key: &[u8]) -> Result<Spot, ReadError> {
+        self.require(|| self.tables[table].held_meta(key).is_some_and(|meta| !meta.is_empty())).await;
+        let (meta, number) = self.tables[table].seek(key).await?;
+        self.spot(table, meta, number).await
+    }
+
     /// The first row of the table in a block.
     async fn spot(&mut self, table: usize, meta: Rc<Meta>, number: usize) -> Result<Spot, ReadError> {
+        self.require(|| !meta.blocks[number].is_empty()).await;
         let block = self.ahead.block(&self.tables[table], &meta, number).await?;
         let rows = self.tables[table].rows(&block);
         Ok(Spot { table, meta, number, block, row: rows.start, rows })
@@ -189,6 +208,7 @@ impl RunWalk {
 
     /// The same of the table's first block in a partition.
     async fn first_of(&mut self, table: usize, partition: usize) -> Result<Spot, ReadError> {
+        self.require(|| self.tables[table].peek_meta(partition).is_some()).await;
         let meta = self.tables[table].meta(partition).await?;
         let first = self.tables[table].blocks(&meta).start;
         self.spot(table, meta, first).await
@@ -196,6 +216,7 @@ impl RunWalk {
 
     /// The same of its last one.
     async fn last_of(&mut self, table: usize, partition: usize) -> Result<Spot, ReadError> {
+        self.require(|| self.tables[table].peek_meta(partition).is_some()).await;
         let meta = self.tables[table].meta(partition).await?;
         let last = self.tables[table].blocks(&meta).end - 1;
         self.spot(table, meta, last).await
@@ -207,11 +228,13 @@ impl RunWalk {
             let Spot { table, meta, number, .. } = spot;
             spot = if number + 1 < self.tables[table].blocks(&meta).end {
                 self.spot(table, meta, number + 1).await?
-            } else if meta.partition + 1 < self.tables[table].partitions().await?.end {
+            } else if meta.partition + 1 < self.partitions(table).await?.end {
                 self.first_of(table, meta.partition + 1).await?
             } else {
-                let Some(next) = self.tables.get(table + 1) else { return Ok(None) };
-                self.first_of(table + 1, next.partitions().await?.start).await?
+                if table + 1 == self.tables.len() {
+                    return Ok(None);
+                }
+                self.first_of(table + 1, self.partitions(table + 1).await?.start).await?
             };
         }
         Ok(Some(spot))
@@ -223,11 +246,11 @@ impl RunWalk {
             let Spot { table, meta, number, .. } = spot;
             spot = if number > self.tables[table].blocks(&meta).start {
                 self.spot(table, meta, number - 1).await?
-            } else if meta.partition > self.tables[table].partitions().await?.start {
+            } else if meta.partition > self.partitions(table).await?.start {
                 self.last_of(table, meta.partition - 1).await?
             } else {
                 let Some(table) = table.checked_sub(1) else { return Ok(None) };
-                self.last_of(table, self.tables[table].partitions().await?.end - 1).await?
+                self.last_of(table, self.partitions(table).await?.end - 1).await?
             };
             spot.row = spot.rows.end;
         }

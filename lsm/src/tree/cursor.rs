@@ -3,7 +3,9 @@
 //! A cursor merges its sources, newest first: memtables, then tables. Each source stands at one key; of equal keys the
 //! first source that has a visible version decides, because versions of a key are written in their order.
 
+use std::pin::pin;
 use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
 
 use pinion_wal::task::Spawner;
 
@@ -17,6 +19,8 @@ use crate::table::{RunWalk, Table};
 
 /// Keys that are passed between two offers to let other tasks run.
 const KEYS_PER_PACE: u32 = 32;
+/// [`Cursor::try_step`] gives up each time the cursor has passed this many keys without a visible row.
+const KEYS_PER_TRY: u32 = 256;
 
 /// Keys from `from` (inclusive) up to `to` (exclusive; all if none).
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,6 +64,8 @@ pub struct Cursor {
     passed: u32,
     /// Whether a deleted key is returned, with an empty value.
     returns_tombstones: bool,
+    /// Whether the current step stays pending forever instead of starting a read or yielding.
+    avoids_io: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +132,7 @@ impl Cursor {
             spawner,
             passed: 0,
             returns_tombstones: false,
+            avoids_io: false,
         }
     }
 
@@ -143,7 +150,7 @@ impl Cursor {
     /// # Errors
     /// When the disk fails or a block is damaged.
     pub async fn next(&mut self) -> Result<Option<Row<'_>>, ReadError> {
-        self.step(Way::Forward).await
+        self.step(Way::Forward, false).await
     }
 
     /// The last visible row before the last answer; otherwise as [`Cursor::next`].
@@ -151,10 +158,28 @@ impl Cursor {
     /// # Errors
     /// When the disk fails or a block is damaged.
     pub async fn prev(&mut self) -> Result<Option<Row<'_>>, ReadError> {
-        self.step(Way::Backward).await
+        self.step(Way::Backward, false).await
     }
 
-    async fn step(&mut self, way: Way) -> Result<Option<Row<'_>>, ReadError> {
+    /// Like [`Cursor::next`], or [`Cursor::prev`] if `is_reverse`, over the memtables and the cache.
+    /// Returns `None` if the step needs the disk or passes many deleted keys. It starts no I/O, and a
+    /// later step in the same direction returns the row that this one would have returned.
+    pub fn try_step(&mut self, is_reverse: bool) -> Option<Result<Option<Row<'_>>, ReadError>> {
+        let step = pin!(self.step(if is_reverse { Way::Backward } else { Way::Forward }, true));
+        match step.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(row) => Some(row),
+            Poll::Pending => None,
+        }
+    }
+
+    async fn step(&mut self, way: Way, avoids_io: bool) -> Result<Option<Row<'_>>, ReadError> {
+        if std::mem::replace(&mut self.avoids_io, avoids_io) != avoids_io {
+            for source in &mut self.sources {
+                if let Rows::Tables(walk) = &mut source.rows {
+                    walk.avoids_io = avoids_io;
+                }
+            }
+        }
         if self.way != Some(way) {
             self.way = None;
             self.values = ValuesAhead::new(way == Way::Backward);
@@ -175,7 +200,12 @@ impl Cursor {
             key.extend_from_slice(self.sources[best].key().expect("the best source stands at a key"));
             let found = match self.visible(best, &key) {
                 Some((at, Seen::Blob(table, blob))) => {
-                    let value = self.values.read(table.blob_file(blob)?, blob).await?;
+                    let file = table.blob_file(blob)?;
+                    let value = match avoids_io.then(|| file.look(blob)) {
+                        None => self.values.read(file, blob).await?,
+                        Some(Some(cached)) => cached,
+                        Some(None) => std::future::pending().await,
+                    };
                     self.value.clear();
                     self.value.extend_from_slice(&value);
                     Some((at, CellTag::Inline))
@@ -194,7 +224,9 @@ impl Cursor {
                 return Ok(Some(Row { key, at, value: &self.value }));
             }
             self.passed = self.passed.wrapping_add(1);
-            if self.passed.is_multiple_of(KEYS_PER_PACE) {
+            if avoids_io && self.passed.is_multiple_of(KEYS_PER_TRY) {
+                std::future::pending::<()>().await;
+            } else if !avoids_io && self.passed.is_multiple_of(KEYS_PER_PACE) {
                 self.spawner.pace().await;
             }
         }

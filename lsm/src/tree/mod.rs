@@ -434,7 +434,7 @@ impl Tree {
     #[must_use]
     pub fn cursor(&self, range: KeyRange<'_>, at: Timestamp) -> Cursor {
         let sources =
-            self.shared.memtables.borrow().sources(&self.shared.version.borrow(), Timestamp::ZERO, at);
+            self.shared.memtables.borrow().sources(&self.shared.version.borrow(), range, Timestamp::ZERO, at);
         Cursor::new(sources, range, at, self.shared.engine.spawner.clone())
     }
 

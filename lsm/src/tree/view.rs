@@ -63,7 +63,7 @@ impl View {
     /// only such versions, so the older rows that it still returns may be outdated.
     #[must_use]
     pub fn cursor_since(&self, range: KeyRange<'_>, since: Timestamp) -> Cursor {
-        let sources = self.memtables.sources(&self.version, since, self.at);
+        let sources = self.memtables.sources(&self.version, range, since, self.at);
         Cursor::new(sources, range, self.at, self.tree.shared.engine.spawner.clone())
     }
 }
@@ -100,7 +100,13 @@ impl Memtables {
     }
 
     /// The inputs of a cursor over these memtables and `version`, newest first.
-    pub(super) fn sources(&self, version: &Version, since: Timestamp, at: Timestamp) -> Vec<Source> {
+    pub(super) fn sources(
+        &self,
+        version: &Version,
+        range: KeyRange<'_>,
+        since: Timestamp,
+        at: Timestamp,
+    ) -> Vec<Source> {
         let mut sources = vec![Source::memtable(self.active.clone(), &[])];
         // What is older than an excision is seen without its keys.
         let mut excised = Vec::new();
@@ -111,8 +117,8 @@ impl Memtables {
             }
             sources.push(Source::memtable(sealed.memtable.clone(), &excised));
         }
-        for mut run in version.runs() {
-            run.retain(|table| table.info.at_max >= since);
+        for run in version.runs_within(range.from, range.to) {
+            let run: Vec<_> = run.iter().filter(|table| table.info.at_max >= since).cloned().collect();
             if !run.is_empty() {
                 sources.push(Source::tables(run, at, &excised));
             }

@@ -5,6 +5,7 @@ mod model;
 mod operations;
 mod random;
 mod replica;
+mod scans;
 
 use pinion_wal::disk::OpKind;
 use pinion_wal::disk::sim::{Fault, Faults, Rule, SimDisk};

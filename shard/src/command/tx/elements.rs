@@ -5,13 +5,15 @@
 
 use std::ops::Bound;
 
-use pinion_lsm::{Cursor, KeyRange, OwnedCell};
+use pinion_lsm::{Cursor, KeyRange, OwnedCell, Row};
 
-use super::{Done, Tx};
+use super::{Done, Interrupt, Source, Tx};
 use crate::encoding::key::{element_prefix, prefix_end};
+use crate::limits::TX_STACK_SCAN_BYTES_MAX;
 use crate::{Key, Timestamp};
 
 /// The element rows of one generation of a key.
+#[derive(Clone)]
 pub(crate) struct Elements {
     generation: Timestamp,
     prefix: Vec<u8>,
@@ -28,6 +30,8 @@ impl Elements {
 }
 
 /// Visits element rows in the order of their names, or in reverse. It sees writes ahead of its position.
+///
+/// A short scan runs on the stack while its rows are in the memtables or the block cache.
 pub(crate) struct Scan {
     prefix_len: usize,
     is_reverse: bool,
@@ -97,9 +101,11 @@ impl Tx {
     ) -> Done<Scan> {
         let (from, to) =
             (elements.row(from), to.map_or_else(|| prefix_end(&elements.prefix), |to| elements.row(to)));
-        let cursor = match self.is_new(elements) || from >= to {
-            true => None,
-            false => Some(Box::new(self.view()?.cursor(KeyRange { from: &from, to: Some(&to) }))),
+        let range = KeyRange { from: &from, to: Some(&to) };
+        let cursor = match &self.source {
+            _ if self.is_new(elements) || from >= to => None,
+            Source::Memory => Some(Box::new(self.context.tree.cursor(range, self.context.visible_at()))),
+            Source::Pinned(view) => Some(Box::new(view.cursor(range))),
         };
         let (position, end) =
             if is_reverse { (Bound::Excluded(to), from) } else { (Bound::Included(from), to) };
@@ -112,7 +118,7 @@ impl Scan {
     pub async fn next(&mut self, tx: &mut Tx) -> Done<Option<(&[u8], Vec<u8>)>> {
         let cell = loop {
             tx.pace().await?;
-            self.read_stored().await?;
+            self.read_stored(tx).await?;
             let (position, is_reverse) = (self.position.as_ref().map(Vec::as_slice), self.is_reverse);
             let written = match is_reverse {
                 true => tx.overlay.last_before(position).filter(|(row, _)| *row >= &self.end[..]),
@@ -139,12 +145,20 @@ impl Scan {
         Ok(Some((&row[self.prefix_len..], cell)))
     }
 
-    async fn read_stored(&mut self) -> Done {
+    async fn read_stored(&mut self, tx: &Tx) -> Done {
         let (None, Some(cursor)) = (&self.stored, &mut self.cursor) else { return Ok(()) };
-        // Boxed, because the future of a disk read would make every program's future large.
-        let is_reverse = self.is_reverse;
-        let step = async move { if is_reverse { cursor.prev().await } else { cursor.next().await } };
-        self.stored = Box::pin(step).await?.map(|row| (row.key.to_vec(), row.value.to_vec()));
+        let (is_reverse, own) = (self.is_reverse, |row: Row<'_>| (row.key.to_vec(), row.value.to_vec()));
+        self.stored = match tx.source {
+            Source::Memory if tx.processed_bytes > TX_STACK_SCAN_BYTES_MAX => {
+                return Err(Interrupt::NeedsTask.into());
+            }
+            Source::Memory => cursor.try_step(is_reverse).ok_or(Interrupt::NeedsTask)??.map(own),
+            Source::Pinned(_) => {
+                // Boxed, because the future of a disk read would make every program's future large.
+                let step = async move { if is_reverse { cursor.prev().await } else { cursor.next().await } };
+                Box::pin(step).await?.map(own)
+            }
+        };
         if self.stored.is_none() {
             self.cursor = None;
         }
