@@ -107,6 +107,9 @@ fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>
         ReplyError::AnswerTooLong if command.is("hrandfield") => {
             return encoder.error(b"TOOLONG the reply would exceed 1048576 fields or 64 MiB: ask for fewer");
         }
+        ReplyError::AnswerTooLong if command.is("zrandmember") => {
+            return encoder.error(b"TOOLONG the reply would exceed 1048576 members or 64 MiB: ask for fewer");
+        }
         ReplyError::NoSuchKey => return encoder.error(b"ERR no such key"),
         ReplyError::CrossSlot => {
             return encoder.error(b"CROSSSLOT Keys in request don't hash to the same slot");

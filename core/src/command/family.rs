@@ -10,6 +10,7 @@ mod connection;
 mod containers;
 mod database;
 mod generic;
+mod geo;
 mod hash;
 mod hash_expiry;
 mod hyperloglog;
@@ -17,6 +18,7 @@ mod list;
 mod restore;
 mod server;
 mod set;
+mod sorted_set;
 mod string;
 mod transaction;
 
@@ -42,6 +44,8 @@ const FAMILIES: &[&[Spec]] = &[
     list::ROWS,
     hyperloglog::ROWS,
     set::ROWS,
+    sorted_set::ROWS,
+    geo::ROWS,
 ];
 
 /// Count of commands, subcommands not included.

@@ -43,6 +43,7 @@ impl Verdict {
             // RESTORE and RESTORE-ASKING accept a key of any type.
             "generic" | "server" => found,
             "bitmap" => b"string",
+            "sorted-set" => b"zset",
             group => group.as_bytes(),
         };
         if found == expected || found == b"none" {

@@ -19,5 +19,6 @@ mod served;
 mod session;
 mod sets;
 mod simulated;
+mod sorted_sets;
 mod users;
 mod wire;

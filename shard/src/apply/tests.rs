@@ -6,6 +6,7 @@ mod operations;
 mod random;
 mod replica;
 mod scans;
+mod sorted_sets;
 
 use pinion_wal::disk::OpKind;
 use pinion_wal::disk::sim::{Fault, Faults, Rule, SimDisk};

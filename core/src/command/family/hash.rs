@@ -306,14 +306,23 @@ pub(super) fn sample_count(text: &[u8]) -> Result<i64, CommandError<'static>> {
     }
 }
 
-fn hrandfield(request: Request<'_>) -> Parsed<'_> {
+/// Parses the count of HRANDFIELD or ZRANDMEMBER, and whether the option `with_values` follows it.
+pub(super) fn sample_options(
+    request: &Request<'_>,
+    with_values: &str,
+) -> Result<(Option<i64>, bool), CommandError<'static>> {
     let count = request.get(2).map(sample_count).transpose()?;
-    let values = request.len() == 4 && is(request.arg(3), "withvalues");
+    let values = request.len() == 4 && is(request.arg(3), with_values);
     if request.len() > 3 && !values {
         return Err(CommandError::Syntax);
     }
     if values && count.is_some_and(|count| count.abs() > i64::MAX / 2) {
         return Err(CommandError::Text("ERR value is out of range"));
     }
+    Ok((count, values))
+}
+
+fn hrandfield(request: Request<'_>) -> Parsed<'_> {
+    let (count, values) = sample_options(&request, "withvalues")?;
     Ok(Action::operation(&HRandField { key: key(&request)?, count, values }))
 }

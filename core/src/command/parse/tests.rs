@@ -225,7 +225,7 @@ fn refusals_in_the_words_of_the_oracle() {
     refused("foo a 'b c'", "ERR unknown command 'foo', with args beginning with: 'a' 'b c' ");
     let later = "is not served yet: Pinion has strings, hashes and transactions, but no other types, scripts or pub/sub";
     refused("EVAL s 0", &format!("ERR 'eval' {later}"));
-    refused("zAdd k 1 a", &format!("ERR 'zadd' {later}"));
+    refused("fCall f 0", &format!("ERR 'fcall' {later}"));
     let (long, cut) = ("a".repeat(200), "a".repeat(128));
     refused(
         &format!("{long} {long} b"),

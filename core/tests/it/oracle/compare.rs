@@ -14,6 +14,7 @@ const ONLY_STRINGS: &str = "ERR this command supports only strings so far: read 
 fn without_bulks(value: Value) -> Value {
     match value {
         Value::Bulk(_) => Value::Bulk(Vec::new()),
+        Value::Double(_) => Value::Double(String::new()),
         Value::Array(values) => Value::Array(values.into_iter().map(without_bulks).collect()),
         other => other,
     }
@@ -41,7 +42,8 @@ pub(super) fn comparable(request: &[Vec<u8>], value: Value) -> Value {
         (b"hgetall", Value::Array(pairs)) => Value::Map(pairs).sorted(),
         // Each server draws its own fields. `hashes.rs` checks that they belong to the hash.
         (b"hrandfield", drawn) => without_bulks(drawn),
-        (b"srandmember", drawn) => without_bulks(drawn),
+        (b"srandmember" | b"zrandmember", drawn) => without_bulks(drawn),
+        ([b'z', ..], scores) => super::sorted_sets::without_negative_zero(scores),
         (b"smembers" | b"spop" | b"sinter" | b"sunion" | b"sdiff", Value::Array(members)) => {
             Value::Set(members).sorted()
         }

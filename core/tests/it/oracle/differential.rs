@@ -184,7 +184,9 @@ fn same(command: &Request, left: &Value, right: &Value, slack_ms: i64) -> bool {
         (b"ttl" | b"expiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, slack_ms / 1000),
         (b"pttl" | b"pexpiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, slack_ms),
         // The order of keys is each server's own: whole scans are compared.
-        (b"scan" | b"hscan" | b"sscan", Value::Array(left), Value::Array(right)) => left.len() == right.len(),
+        (b"scan" | b"hscan" | b"sscan" | b"zscan", Value::Array(left), Value::Array(right)) => {
+            left.len() == right.len()
+        }
         (b"lcs", _, Value::Error(_)) if command.len() > 3 && checks_types_first(left) => true,
         _ => left == right,
     }
@@ -223,6 +225,7 @@ fn exchange(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) -> Result<(), Strin
             "hash" => Some(hashes::compare),
             "list" => Some(super::lists::compare),
             "set" => Some(super::sets::compare),
+            "zset" => Some(super::sorted_sets::compare),
             _ => None,
         };
         if let Some(compare) = compare {

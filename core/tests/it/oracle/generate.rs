@@ -1,11 +1,13 @@
 //! Random commands: mostly well formed, often nearly so.
 
 mod fields;
+mod geo;
 mod hashes;
 mod hyperloglogs;
 mod lists;
 mod server;
 mod sets;
+mod sorted_sets;
 mod transactions;
 
 /// One argument list.
@@ -32,6 +34,8 @@ const FAMILIES: &[Family] = &[
     Generator::list,
     Generator::hyperloglog,
     Generator::set,
+    Generator::sorted_set,
+    Generator::geo,
 ];
 
 /// The longest duration that is drawn and has an end, in milliseconds.

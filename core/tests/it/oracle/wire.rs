@@ -12,6 +12,7 @@ pub(super) enum Value {
     Simple(String),
     Error(String),
     Int(i64),
+    Double(String),
     Bulk(Vec<u8>),
     Verbatim(Vec<u8>),
     Null,
@@ -27,6 +28,7 @@ impl std::fmt::Debug for Value {
         match self {
             Value::Simple(text) => write!(f, "+{text}"),
             Value::Error(text) => write!(f, "-{text}"),
+            Value::Double(text) => write!(f, ",{text}"),
             Value::Int(value) => write!(f, ":{value}"),
             Value::Bulk(bytes) => write!(f, "\"{}\"", bytes.escape_ascii()),
             Value::Verbatim(bytes) => write!(f, "=\"{}\"", bytes.escape_ascii()),
@@ -53,6 +55,7 @@ impl Value {
             b'+' => Value::Simple(string()),
             b'-' => Value::Error(text.escape_ascii().to_string()),
             b':' => Value::Int(number()),
+            b',' => Value::Double(string()),
             b'_' => Value::Null,
             b'$' if number() < 0 => Value::NullBulk,
             b'*' if number() < 0 => Value::NullArray,

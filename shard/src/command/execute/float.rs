@@ -64,7 +64,8 @@ fn parse(bytes: &[u8]) -> Option<X87DoubleExtended> {
     Some(if negative { -value } else { value })
 }
 
-fn finite(unsigned: &[u8]) -> Option<X87DoubleExtended> {
+/// Checks a decimal or hexadecimal number without a sign, and rewrites it for `rustc_apfloat`.
+pub(crate) fn normalize(unsigned: &[u8]) -> Option<String> {
     let (hexadecimal, digits) = match unsigned {
         [b'0', b'x' | b'X', rest @ ..] => (true, rest),
         rest => (false, rest),
@@ -80,10 +81,14 @@ fn finite(unsigned: &[u8]) -> Option<X87DoubleExtended> {
     }
     let exponent = exponent.map_or(Some(0), clamped)?;
     let mantissa = std::str::from_utf8(mantissa).expect("digits and a point");
-    let text =
-        if hexadecimal { format!("0x{mantissa}p{exponent}") } else { format!("{mantissa}e{exponent}") };
+    Some(if hexadecimal { format!("0x{mantissa}p{exponent}") } else { format!("{mantissa}e{exponent}") })
+}
+
+fn finite(unsigned: &[u8]) -> Option<X87DoubleExtended> {
+    let text = normalize(unsigned)?;
     let value = X87DoubleExtended::from_str_r(&text, Round::NearestTiesToEven).ok()?.value;
-    let vanished = value.is_zero() && mantissa.bytes().any(|digit| digit != b'0' && digit != b'.');
+    let (mantissa, _) = text.rsplit_once(['p', 'e'])?;
+    let vanished = value.is_zero() && mantissa.bytes().any(|digit| !b"0.x".contains(&digit));
     (value.is_finite() && !vanished).then_some(value)
 }
 

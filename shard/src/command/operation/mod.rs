@@ -14,7 +14,9 @@
 //! | 3 | [`hash`] | hashes |
 //! | 4 | [`list`] | lists |
 //! | 5 | [`set`] | sets |
+//! | 6 | [`sorted_set`] | sorted sets |
 //! | 8 | [`hyperloglog`] | HyperLogLog |
+//! | 9 | [`geo`] | points in sorted sets |
 
 #[macro_use]
 mod declare;
@@ -22,12 +24,14 @@ mod declare;
 mod argument;
 mod dictionary;
 pub mod exec;
+pub mod geo;
 pub mod hash;
 pub mod hyperloglog;
 pub mod keyspace;
 pub mod list;
 pub mod reclaim;
 pub mod set;
+pub mod sorted_set;
 
 use argument::take_array;
 pub use argument::{Argument, Piece, Sequence};
@@ -43,6 +47,8 @@ families! {
     List: list,
     HyperLogLog: hyperloglog,
     Set: set,
+    SortedSet: sorted_set,
+    Geo: geo,
 }
 
 /// The typed arguments of an operation.

@@ -24,6 +24,8 @@ pub(crate) enum Entries<'d> {
     Inline(&'d [u8]),
     /// Fields without values.
     Listed(std::vec::IntoIter<Vec<u8>>),
+    /// Fields and their values.
+    Pairs(std::vec::IntoIter<(Vec<u8>, Vec<u8>)>),
     /// Entry rows in the order of their positions.
     Large { scan: Scan, index_key_min: u64 },
 }
@@ -59,6 +61,9 @@ impl Entries<'_> {
                 ..Entry::default()
             })),
             Self::Listed(fields) => Ok(fields.next().map(|field| Entry { field, ..Entry::default() })),
+            Self::Pairs(pairs) => {
+                Ok(pairs.next().map(|(field, value)| Entry { field, value, ..Entry::default() }))
+            }
             Self::Large { scan, .. } => {
                 let Some((name, mut cell)) = scan.next(tx).await? else { return Ok(None) };
                 let (head, field) = name.split_at_checked(1 + POSITION_BYTES).ok_or(RowError::of(name))?;
@@ -73,7 +78,17 @@ impl Entries<'_> {
     /// Replies with a cursor and a page. The cursor is the position of the first entry that was not
     /// looked at. Entries that share a position are returned together, so a field that exists
     /// throughout a scan is returned once.
-    pub async fn reply_page(mut self, tx: &mut Tx, Page { count, pattern, values }: Page<'_>) -> Done {
+    pub async fn reply_page(self, tx: &mut Tx, page: Page<'_>) -> Done {
+        self.reply_page_with(tx, page, |tx, value| tx.reply(Part::Bulk(value))).await
+    }
+
+    /// Like [`Entries::reply_page`], with a function that appends a value to the reply.
+    pub async fn reply_page_with(
+        mut self,
+        tx: &mut Tx,
+        Page { count, pattern, values }: Page<'_>,
+        reply_value: fn(&mut Tx, &[u8]) -> Done,
+    ) -> Done {
         let (mut page, mut seen, mut seen_bytes, mut last) = (Vec::new(), 0, 0, None);
         let next_cursor = loop {
             let Some(entry) = self.next_stored(tx).await? else { break 0 };
@@ -93,7 +108,7 @@ impl Entries<'_> {
         for entry in &page {
             tx.reply(Part::Bulk(&entry.field))?;
             if values {
-                tx.reply(Part::Bulk(&entry.value))?;
+                reply_value(tx, &entry.value)?;
             }
         }
         Ok(())

@@ -1,0 +1,261 @@
+//! Union, intersection and difference. An input is a sorted set, or a set whose scores are all 1.
+
+use std::collections::BTreeMap;
+
+use super::range::Listing;
+use super::score::{SCORE_BYTES, sort_key};
+use super::storage::Held;
+use super::{Inputs, SortedSet, ZCombine, ZCombineStore, ZInterCard, ZRefuse};
+use crate::command::operation::set::Set;
+use crate::command::operation::{Argument, Piece};
+use crate::command::tx::{Done, Need, Stop, Tx};
+use crate::{Key, Malformed, ValueType};
+
+/// What an open input holds besides its metadata row. Limits must not depend on `size_of`.
+const INPUT_BYTES: usize = 128;
+
+/// How several sets become one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Combination {
+    /// The members of any set.
+    Union(Aggregate),
+    /// The members of all sets.
+    Intersection(Aggregate),
+    /// The members of the first set that no other has.
+    Difference,
+}
+
+/// How the weighted scores of a member become one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aggregate {
+    /// Their sum. The sum of opposite infinities is 0.
+    Sum,
+    /// The lowest one.
+    Min,
+    /// The highest one.
+    Max,
+}
+
+impl Combination {
+    /// A combination is encoded as its index here.
+    const ALL: [Self; 7] = [
+        Self::Union(Aggregate::Sum),
+        Self::Union(Aggregate::Min),
+        Self::Union(Aggregate::Max),
+        Self::Intersection(Aggregate::Sum),
+        Self::Intersection(Aggregate::Min),
+        Self::Intersection(Aggregate::Max),
+        Self::Difference,
+    ];
+
+    fn code(self) -> u8 {
+        Self::ALL.iter().position(|&other| other == self).expect("all are listed") as u8
+    }
+}
+
+impl<'a> Argument<'a> for Combination {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.code().put(out);
+    }
+
+    fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
+        Self::ALL.get(usize::from(u8::take(input)?)).copied().ok_or(Malformed)
+    }
+
+    fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        self.code().visit(each);
+    }
+}
+
+fn or_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+impl Aggregate {
+    fn apply(self, total: f64, score: f64) -> f64 {
+        match self {
+            Self::Sum => or_zero(total + score),
+            Self::Min if score < total => score,
+            Self::Max if score > total => score,
+            _ => total,
+        }
+    }
+}
+
+enum Input<'k> {
+    Sorted(SortedSet<'k>),
+    Plain(Set<'k>),
+}
+
+impl<'k> Input<'k> {
+    async fn open(tx: &mut Tx, key: Key<'k>, held: &mut Held) -> Done<Self> {
+        let found = tx.find(key, Need::Head).await?;
+        let kind = found.live()?.map(|row| row.kind);
+        let input = match kind {
+            Some(ValueType::Set) => Self::Plain(Set::open(tx, key).await?),
+            _ => Self::Sorted(SortedSet::open(tx, key).await?),
+        };
+        held.add(tx, INPUT_BYTES + kind.map_or(0, |_| 2 * found.cell_bytes()))?;
+        Ok(input)
+    }
+
+    fn len(&self) -> u64 {
+        match self {
+            Self::Sorted(set) => set.len(),
+            Self::Plain(set) => set.len() as u64,
+        }
+    }
+
+    async fn score(&self, tx: &mut Tx, member: &[u8]) -> Done<Option<f64>> {
+        match self {
+            Self::Sorted(set) => set.score(tx, member).await,
+            Self::Plain(set) => Ok(set.contains(tx, member).await?.then_some(1.0)),
+        }
+    }
+
+    /// Passes each score and member to `each`, until it returns false.
+    async fn for_each(
+        self,
+        tx: &mut Tx,
+        mut each: impl AsyncFnMut(&mut Tx, f64, &[u8]) -> Done<bool>,
+    ) -> Done {
+        match self {
+            Self::Sorted(mut set) => {
+                for rank in 0..set.len() {
+                    let (score, member) = set.at(tx, rank).await?;
+                    if !each(tx, score, member).await? {
+                        break;
+                    }
+                }
+            }
+            Self::Plain(set) => {
+                let mut members = set.members(tx)?;
+                while let Some(member) = members.next(tx).await? {
+                    tx.pace().await?;
+                    if !each(tx, 1.0, &member).await? {
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Opens the inputs with their weights. As in Redis, they are used from the smallest to the largest,
+/// except for a difference. The order affects the rounding of sums.
+async fn open<'k>(
+    tx: &mut Tx,
+    inputs: Inputs<'k>,
+    combination: Combination,
+    held: &mut Held,
+) -> Done<Vec<(Input<'k>, f64)>> {
+    let mut opened = Vec::new();
+    for (key, weight) in inputs.iter() {
+        opened.push((Input::open(tx, key, held).await?, weight));
+    }
+    if combination != Combination::Difference {
+        opened.sort_by_key(|(input, _)| input.len());
+    }
+    Ok(opened)
+}
+
+/// The score of a member of the first input in an intersection or a difference, if it has one.
+async fn filter(
+    tx: &mut Tx,
+    others: &[(Input<'_>, f64)],
+    combination: Combination,
+    mut total: f64,
+    member: &[u8],
+) -> Done<Option<f64>> {
+    for (other, weight) in others {
+        match (combination, other.score(tx, member).await?) {
+            (Combination::Intersection(aggregate), Some(score)) => {
+                total = aggregate.apply(total, score * weight)
+            }
+            (Combination::Difference, None) => {}
+            _ => return Ok(None),
+        }
+    }
+    Ok(Some(total))
+}
+
+/// The result in order, by sort key. The scores are kept apart, because a reply shows a negative zero.
+async fn combine(tx: &mut Tx, inputs: Inputs<'_>, combination: Combination) -> Done<BTreeMap<Vec<u8>, f64>> {
+    let (mut result, mut held) = (BTreeMap::new(), Held::default());
+    let mut inputs = open(tx, inputs, combination, &mut held).await?;
+    if let Combination::Union(aggregate) = combination {
+        let mut totals = BTreeMap::<Vec<u8>, f64>::new();
+        for (input, weight) in inputs {
+            let add = async |tx: &mut Tx, score: f64, member: &[u8]| {
+                let score = or_zero(score * weight);
+                if let Some(total) = totals.get_mut(member) {
+                    *total = aggregate.apply(*total, score);
+                    return Ok(true);
+                }
+                totals.insert(member.to_vec(), score);
+                held.add(tx, SCORE_BYTES + member.len()).map(|()| true)
+            };
+            input.for_each(tx, add).await?;
+        }
+        for (member, score) in totals {
+            tx.pace().await?;
+            result.insert(sort_key(score, &member), score);
+        }
+    } else if !inputs.is_empty() {
+        let (first, weight) = inputs.remove(0);
+        let add = async |tx: &mut Tx, score: f64, member: &[u8]| {
+            if let Some(score) = filter(tx, &inputs, combination, or_zero(score * weight), member).await? {
+                held.add(tx, SCORE_BYTES + member.len())?;
+                result.insert(sort_key(score, member), score);
+            }
+            Ok(true)
+        };
+        first.for_each(tx, add).await?;
+    }
+    Ok(result)
+}
+
+pub(super) async fn zcombine(
+    tx: &mut Tx,
+    ZCombine { inputs, combination, with_scores }: ZCombine<'_>,
+) -> Done {
+    let (result, listing) = (Box::pin(combine(tx, inputs, combination)).await?, Listing::new(with_scores));
+    listing.begin(tx, result.len() as u64)?;
+    for (key, score) in result {
+        tx.pace().await?;
+        listing.entry(tx, score, &key[SCORE_BYTES..])?;
+    }
+    Ok(())
+}
+
+pub(super) async fn zcombinestore(tx: &mut Tx, arguments: ZCombineStore<'_>) -> Done {
+    let ZCombineStore { destination, inputs, combination } = arguments;
+    let event = match combination {
+        Combination::Union(_) => "zunionstore",
+        Combination::Intersection(_) => "zinterstore",
+        Combination::Difference => "zdiffstore",
+    };
+    let result = Box::pin(combine(tx, inputs, combination)).await?;
+    let entries = result.into_iter().map(|(key, score)| (score, key[SCORE_BYTES..].to_vec()));
+    SortedSet::store(tx, destination, entries, event).await
+}
+
+pub(super) async fn zintercard(tx: &mut Tx, ZInterCard { inputs, limit }: ZInterCard<'_>) -> Done {
+    let (combination, mut count) = (Combination::Intersection(Aggregate::Sum), 0);
+    let mut inputs = open(tx, inputs, combination, &mut Held::default()).await?;
+    if !inputs.is_empty() {
+        let (first, _) = inputs.remove(0);
+        let add = async |tx: &mut Tx, score: f64, member: &[u8]| {
+            count += u64::from(filter(tx, &inputs, combination, score, member).await?.is_some());
+            Ok(limit == 0 || count < limit)
+        };
+        Box::pin(first.for_each(tx, add)).await?;
+    }
+    tx.reply(count as i64)
+}
+
+pub(super) async fn zrefuse(tx: &mut Tx, ZRefuse { inputs, error }: ZRefuse<'_>) -> Done {
+    open(tx, inputs, Combination::Difference, &mut Held::default()).await?;
+    Err(Stop::failure(error))
+}

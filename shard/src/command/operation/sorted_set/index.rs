@@ -1,0 +1,337 @@
+//! The score index of a large sorted set: a counted B+-tree whose pages are element rows.
+//!
+//! Pages are found by their ids, with point reads. No operation scans rows, so tombstones and old
+//! versions cost nothing. A row per member in score order would write fewer bytes, but every pop
+//! and every rank query would step over the tombstones of the members that have moved or left.
+//!
+//! | row | name | cell |
+//! |---|---|---|
+//! | leaf | 1, the id (6 bytes, big endian) | a [`Page`] of sort keys |
+//! | branch | 1, the id | a [`Page`] with an item per child: its id, then its separator |
+//! | counts of a branch | 2, the id | the number of keys under each child, in LEB128 |
+//!
+//! Every write changes the counts along its path, but only a split changes a branch. The counts
+//! therefore have a small row of their own. Those of the root are part of the metadata row.
+//!
+//! | invariant | kept by |
+//! |---|---|
+//! | a child's keys are at least its separator, and less than the next one | `insert` |
+//! | the separator of a first child is never compared | `seek` |
+//! | only the root may be empty, and a root branch has at least 2 children | `remove` |
+//!
+//! A page is freed when it is empty. Pages are never merged.
+
+use super::page::{Page, put_varint, take_varint};
+use super::score::SCORE_BYTES;
+use crate::command::operation::dictionary::inconsistent;
+use crate::command::tx::{Done, Elements, Tx};
+
+const PAGE_ROW: u8 = 1;
+const COUNTS_ROW: u8 = 2;
+const ID_BYTES: usize = 6;
+/// A larger leaf is split, unless it has one key. Every write of a member rewrites a leaf.
+const LEAF_BYTES_MAX: usize = 512;
+const CHILDREN_MAX: usize = 64;
+/// A larger branch is split, unless it has fewer than 4 children.
+const BRANCH_BYTES_MAX: usize = 3_072;
+
+type Id = [u8; ID_BYTES];
+
+pub(super) struct Index {
+    elements: Elements,
+    root: Id,
+    /// The number of ids that were assigned. Ids are not reused.
+    ids: u64,
+    /// The number of branches on the way to a leaf.
+    height: usize,
+    /// The encoded counts of the root, until the root is loaded.
+    root_counts: Vec<u8>,
+    /// The nodes from the root towards the last leaf that was visited. A changed node is written
+    /// when it leaves the path.
+    path: Vec<Node>,
+    /// The rank of the first key in the leaf at the end of `path`.
+    leaf_rank: u64,
+}
+
+#[derive(Default)]
+struct Node {
+    id: Id,
+    page: Page,
+    /// `None` for a leaf.
+    counts: Option<Vec<u64>>,
+    /// The child through which the path continues.
+    child: usize,
+    is_page_changed: bool,
+    are_counts_changed: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Target<'a> {
+    Rank(u64),
+    Key(&'a [u8]),
+}
+
+fn row_name(kind: u8, [a, b, c, d, e, f]: Id) -> [u8; 1 + ID_BYTES] {
+    [kind, a, b, c, d, e, f]
+}
+
+fn decode_counts(mut bytes: &[u8], children: usize) -> Option<Vec<u64>> {
+    let mut counts = Vec::with_capacity(children + 1);
+    while !bytes.is_empty() {
+        counts.push(take_varint(&mut bytes)?);
+    }
+    (children > 0 && counts.len() == children).then_some(counts)
+}
+
+impl Node {
+    fn counts(&mut self) -> &mut Vec<u64> {
+        self.counts.as_mut().expect("only leaves have no counts")
+    }
+
+    fn put_counts(&self, out: &mut Vec<u8>) {
+        self.counts.iter().flatten().for_each(|&count| put_varint(count, out));
+    }
+
+    fn total(&self) -> u64 {
+        self.counts.as_ref().map_or(self.page.len() as u64, |counts| counts.iter().sum())
+    }
+
+    fn is_overfull(&self) -> bool {
+        let (len, bytes) = (self.page.len(), self.page.bytes().len());
+        match self.counts {
+            None => bytes > LEAF_BYTES_MAX && len > 1,
+            Some(_) => len > CHILDREN_MAX || bytes > BRANCH_BYTES_MAX && len >= 4,
+        }
+    }
+
+    fn insert_child(&mut self, index: usize, child: &Self, separator: &[u8]) {
+        self.page.insert(index, &[&child.id, separator].concat());
+        self.counts().insert(index, child.total());
+        (self.is_page_changed, self.are_counts_changed) = (true, true);
+    }
+
+    /// Moves the items from `index` on to a new node. Returns the node and its separator.
+    fn split_off(&mut self, index: usize, id: Id) -> (Self, Vec<u8>) {
+        let (page, counts) =
+            (self.page.split_off(index), self.counts.as_mut().map(|all| all.split_off(index)));
+        let (last, first) = (self.page.item(index - 1), page.item(0));
+        let separator = match counts {
+            Some(_) => first[ID_BYTES..].to_vec(),
+            // The shortest prefix of the first key that is greater than the key before it.
+            None => first[..=last.iter().zip(first).take_while(|(a, b)| a == b).count()].to_vec(),
+        };
+        let are_counts_changed = counts.is_some();
+        (self.is_page_changed, self.are_counts_changed) = (true, are_counts_changed);
+        (Self { id, page, counts, child: 0, is_page_changed: true, are_counts_changed }, separator)
+    }
+}
+
+impl Index {
+    /// Creates an empty index in an empty generation.
+    pub fn new(elements: Elements) -> Self {
+        let root = Node { is_page_changed: true, ..Node::default() };
+        Self {
+            elements,
+            root: root.id,
+            ids: 1,
+            height: 0,
+            root_counts: Vec::new(),
+            path: vec![root],
+            leaf_rank: 0,
+        }
+    }
+
+    /// Opens an index from the header that [`Index::close`] wrote.
+    pub fn open(elements: Elements, header: &[u8]) -> Option<Self> {
+        let (&root, mut rest) = header.split_first_chunk()?;
+        let (ids, height) = (take_varint(&mut rest)?, take_varint(&mut rest)? as usize);
+        Some(Self { elements, root, ids, height, root_counts: rest.to_vec(), path: Vec::new(), leaf_rank: 0 })
+    }
+
+    /// Writes the changed pages. Returns the header: the root's id, then the number of ids, the
+    /// height and the root's counts in LEB128.
+    pub fn close(mut self, tx: &mut Tx) -> Done<Vec<u8>> {
+        let mut header = Vec::with_capacity(3 * CHILDREN_MAX);
+        header.extend_from_slice(&self.root);
+        put_varint(self.ids, &mut header);
+        put_varint(self.height as u64, &mut header);
+        match self.path.first_mut() {
+            None => header.extend_from_slice(&self.root_counts),
+            Some(root) => {
+                root.put_counts(&mut header);
+                root.are_counts_changed = false;
+            }
+        }
+        self.truncate_path(tx, 0).map(|()| header)
+    }
+
+    fn new_id(&mut self) -> Id {
+        let [_, _, id @ ..] = self.ids.to_be_bytes();
+        self.ids += 1;
+        id
+    }
+
+    async fn load(&self, tx: &mut Tx, id: Id, depth: usize) -> Done<Node> {
+        let is_leaf = depth == self.height;
+        let cell = tx.element(&self.elements, &row_name(PAGE_ROW, id)).await?.ok_or_else(inconsistent)?;
+        let page = Page::decode(cell.into(), if is_leaf { SCORE_BYTES } else { ID_BYTES })
+            .ok_or_else(inconsistent)?;
+        if is_leaf {
+            return Ok(Node { id, page, ..Node::default() });
+        }
+        let counts = if depth == 0 {
+            decode_counts(&self.root_counts, page.len())
+        } else {
+            let cell = tx.element(&self.elements, &row_name(COUNTS_ROW, id)).await?;
+            cell.and_then(|cell| decode_counts(&cell, page.len()))
+        };
+        Ok(Node { id, page, counts: Some(counts.ok_or_else(inconsistent)?), ..Node::default() })
+    }
+
+    fn write(&self, tx: &mut Tx, node: Node) -> Done {
+        if node.are_counts_changed {
+            let mut cell = Vec::with_capacity(2 * node.page.len());
+            node.put_counts(&mut cell);
+            tx.put_element(&self.elements, &row_name(COUNTS_ROW, node.id), cell)?;
+        }
+        if node.is_page_changed {
+            tx.put_element(&self.elements, &row_name(PAGE_ROW, node.id), node.page.into_bytes())?;
+        }
+        Ok(())
+    }
+
+    fn truncate_path(&mut self, tx: &mut Tx, len: usize) -> Done {
+        while self.path.len() > len {
+            let node = self.path.pop().expect("the path is not empty");
+            self.write(tx, node)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the path end at the leaf to which `target` belongs.
+    async fn seek(&mut self, tx: &mut Tx, target: Target<'_>) -> Done {
+        let (mut id, mut rank) = (self.root, 0);
+        for depth in 0..=self.height {
+            if self.path.get(depth).is_none_or(|node| node.id != id) {
+                self.truncate_path(tx, depth)?;
+                let node = self.load(tx, id, depth).await?;
+                self.path.push(node);
+            }
+            let Node { page, counts: Some(counts), child, .. } = &mut self.path[depth] else { break };
+            *child = match target {
+                Target::Key(key) => page.count_while(1, |item| &item[ID_BYTES..] <= key),
+                Target::Rank(wanted) => {
+                    let mut end = rank;
+                    let contains_rank = |count: &u64| {
+                        end += count;
+                        wanted < end
+                    };
+                    counts.iter().position(contains_rank).ok_or_else(inconsistent)?
+                }
+            };
+            rank += counts[..*child].iter().sum::<u64>();
+            id = *page.item(*child).first_chunk().expect("items are checked when a page is decoded");
+        }
+        self.leaf_rank = rank;
+        Ok(())
+    }
+
+    /// The number of keys that are less than `key`.
+    pub async fn rank(&mut self, tx: &mut Tx, key: &[u8]) -> Done<u64> {
+        self.seek(tx, Target::Key(key)).await?;
+        Ok(self.leaf_rank + self.path[self.height].page.position(key) as u64)
+    }
+
+    /// The index of a rank in the leaf at the end of the path.
+    fn index_in_leaf(&self, rank: u64) -> Option<usize> {
+        let (leaf, index) = (self.path.get(self.height)?, rank.checked_sub(self.leaf_rank)?);
+        (index < leaf.page.len() as u64).then_some(index as usize)
+    }
+
+    /// The key with a rank below the number of keys. Neighboring ranks mostly read no row.
+    pub async fn key_at(&mut self, tx: &mut Tx, rank: u64) -> Done<&[u8]> {
+        if self.index_in_leaf(rank).is_none() {
+            self.seek(tx, Target::Rank(rank)).await?;
+        }
+        let index = self.index_in_leaf(rank).ok_or_else(inconsistent)?;
+        Ok(self.path[self.height].page.item(index))
+    }
+
+    /// Records that the leaf at the end of the path has gained or lost a key.
+    fn count_change(&mut self, delta: i64) {
+        self.path[self.height].is_page_changed = true;
+        for branch in &mut self.path[..self.height] {
+            let child = branch.child;
+            let count = &mut branch.counts()[child];
+            *count = count.wrapping_add_signed(delta);
+            branch.are_counts_changed = true;
+        }
+    }
+
+    /// Inserts a key that is not in the index.
+    pub async fn insert(&mut self, tx: &mut Tx, key: &[u8]) -> Done {
+        self.seek(tx, Target::Key(key)).await?;
+        let leaf = &mut self.path[self.height].page;
+        let index = leaf.position(key);
+        leaf.insert(index, key);
+        // Keys that arrive in order, as in a queue, leave full pages.
+        let is_last = index + 1 == leaf.len()
+            && self.path[..self.height].iter().all(|branch| branch.child + 1 == branch.page.len());
+        self.count_change(1);
+        while let Some(mut left) = self.path.pop_if(|node| node.is_overfull()) {
+            let index = if is_last { left.page.len() - 1 } else { left.page.len() / 2 };
+            let (right, separator) = left.split_off(index, self.new_id());
+            if self.path.is_empty() {
+                let mut root = Node { id: self.new_id(), counts: Some(Vec::new()), ..Node::default() };
+                root.insert_child(0, &left, b"");
+                (self.root, self.height) = (root.id, self.height + 1);
+                self.path.push(root);
+            }
+            let parent = self.path.last_mut().expect("a root was added above");
+            let child = parent.child;
+            parent.counts()[child] = left.total();
+            parent.insert_child(child + 1, &right, &separator);
+            self.write(tx, left)?;
+            self.write(tx, right)?;
+        }
+        Ok(())
+    }
+
+    /// Removes a key that is in the index.
+    pub async fn remove(&mut self, tx: &mut Tx, key: &[u8]) -> Done {
+        self.seek(tx, Target::Key(key)).await?;
+        let leaf = &mut self.path[self.height].page;
+        let index = leaf.position(key);
+        if index == leaf.len() || leaf.item(index) != key {
+            return Err(inconsistent());
+        }
+        leaf.remove(index);
+        self.count_change(-1);
+        while self.path.len() > 1
+            && let Some(empty) = self.path.pop_if(|node| node.page.len() == 0)
+        {
+            tx.delete_element(&self.elements, &row_name(PAGE_ROW, empty.id))?;
+            self.delete_counts(tx, &empty)?;
+            let parent = self.path.last_mut().expect("the root stays");
+            let child = parent.child;
+            parent.page.remove(child);
+            parent.counts().remove(child);
+            parent.is_page_changed = true;
+        }
+        while self.height > 0 && self.path[0].page.len() == 1 {
+            self.seek(tx, Target::Rank(0)).await?;
+            let old_root = self.path.remove(0);
+            tx.delete_element(&self.elements, &row_name(PAGE_ROW, old_root.id))?;
+            self.delete_counts(tx, &self.path[0])?;
+            (self.root, self.height) = (self.path[0].id, self.height - 1);
+        }
+        Ok(())
+    }
+
+    fn delete_counts(&self, tx: &mut Tx, node: &Node) -> Done {
+        match node.counts {
+            Some(_) => tx.delete_element(&self.elements, &row_name(COUNTS_ROW, node.id)),
+            None => Ok(()),
+        }
+    }
+}

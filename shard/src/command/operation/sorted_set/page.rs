@@ -1,0 +1,108 @@
+//! A page: a list of byte strings in one row. Each item is its length (LEB128), then its bytes.
+
+/// Appends a number in LEB128.
+pub(super) fn put_varint(mut number: u64, out: &mut Vec<u8>) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+/// Splits a number in LEB128 off `bytes`.
+pub(super) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = *bytes.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+fn take_item<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = usize::try_from(take_varint(bytes)?).ok()?;
+    bytes.split_off(..len)
+}
+
+#[derive(Default)]
+pub(super) struct Page {
+    bytes: Vec<u8>,
+    /// The offset of each item.
+    starts: Vec<usize>,
+}
+
+impl Page {
+    /// Returns `None` unless `bytes` are whole items of at least `item_bytes_min` bytes.
+    pub fn decode(bytes: Vec<u8>, item_bytes_min: usize) -> Option<Self> {
+        let (mut rest, mut starts) = (&bytes[..], Vec::with_capacity(64));
+        while !rest.is_empty() {
+            starts.push(bytes.len() - rest.len());
+            take_item(&mut rest).filter(|item| item.len() >= item_bytes_min)?;
+        }
+        Some(Self { bytes, starts })
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    pub fn into_bytes(self) -> Vec<u8> {
+        self.bytes
+    }
+
+    pub const fn len(&self) -> usize {
+        self.starts.len()
+    }
+
+    fn item_at(&self, start: usize) -> &[u8] {
+        take_item(&mut &self.bytes[start..]).expect("items are checked when a page is decoded")
+    }
+
+    fn start(&self, index: usize) -> usize {
+        self.starts.get(index).copied().unwrap_or(self.bytes.len())
+    }
+
+    pub fn item(&self, index: usize) -> &[u8] {
+        self.item_at(self.starts[index])
+    }
+
+    pub fn items(&self) -> impl Iterator<Item = &[u8]> {
+        self.starts.iter().map(|&start| self.item_at(start))
+    }
+
+    /// Counts the items from `from` on that satisfy `is_before`. They must precede the others.
+    pub fn count_while(&self, from: usize, is_before: impl Fn(&[u8]) -> bool) -> usize {
+        self.starts[from..].partition_point(|&start| is_before(self.item_at(start)))
+    }
+
+    /// The index at which `item` is, or belongs, in a sorted page.
+    pub fn position(&self, item: &[u8]) -> usize {
+        self.count_while(0, |other| other < item)
+    }
+
+    pub fn insert(&mut self, index: usize, item: &[u8]) {
+        let (start, end) = (self.start(index), self.bytes.len());
+        put_varint(item.len() as u64, &mut self.bytes);
+        self.bytes.extend_from_slice(item);
+        let added = self.bytes.len() - end;
+        self.bytes[start..].rotate_right(added);
+        self.starts[index..].iter_mut().for_each(|later| *later += added);
+        self.starts.insert(index, start);
+    }
+
+    pub fn remove(&mut self, index: usize) {
+        let extent = self.starts.remove(index)..self.start(index);
+        self.starts[index..].iter_mut().for_each(|later| *later -= extent.len());
+        self.bytes.drain(extent);
+    }
+
+    /// Moves the items from `index` on to a new page.
+    pub fn split_off(&mut self, index: usize) -> Self {
+        let start = self.start(index);
+        let starts = self.starts.drain(index..).map(|later| later - start).collect();
+        Self { bytes: self.bytes.split_off(start), starts }
+    }
+}

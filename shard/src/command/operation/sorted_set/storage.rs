@@ -1,0 +1,248 @@
+//! How a sorted set is stored.
+//!
+//! A small set is one [`Page`] of sort keys in its metadata row. A set that outgrows the inline
+//! limit has two parts:
+//!
+//! - a large [`dictionary`], which maps each member to the score's part of its sort key;
+//! - an [`Index`] of the sort keys, whose header follows the totals in the metadata row.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry as MapEntry;
+use std::ops::Range;
+
+use super::index::Index;
+use super::page::Page;
+use super::score::{SCORE_BYTES, sort_key, split_sort_key};
+use crate::command::operation::dictionary::{self, Entries, Head, inconsistent};
+use crate::command::tx::{Class, Done, Need, Stop, Tx};
+use crate::{Key, ReplyError, ValueType};
+
+/// What an entry of a map in memory costs besides its key.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
+/// A removal of fewer members never rebuilds the rest of the set.
+const REBUILD_REMOVED_MIN: u64 = 256;
+
+/// A sorted set that a command has opened. A key that does not exist is an empty set.
+///
+/// Call [`SortedSet::save`] after the last change. Until then, only `len` and `score` reflect the
+/// changes, and the methods that use ranks must not be called.
+pub(crate) struct SortedSet<'k> {
+    head: Head<'k>,
+    body: Body,
+}
+
+enum Body {
+    Inline(Page),
+    Large(Large),
+}
+
+struct Large {
+    members: dictionary::Large,
+    index: Index,
+    /// Sort keys to insert into the index (true) or to remove from it. They are applied in order,
+    /// so that a command with many members writes each page about once.
+    changes: BTreeMap<Vec<u8>, bool>,
+}
+
+/// The memory that a command holds besides its reply and its writes.
+#[derive(Default)]
+pub(crate) struct Held(usize);
+
+impl Held {
+    /// Accounts for an entry of `bytes`. A command may hold as much as it may write.
+    pub fn add(&mut self, tx: &mut Tx, bytes: usize) -> Done {
+        self.0 += bytes + ENTRY_OVERHEAD_BYTES;
+        if self.0 > tx.limits().written_bytes_max {
+            return Err(Stop::Limit(ReplyError::TransactionTooLarge));
+        }
+        tx.reserve(bytes + ENTRY_OVERHEAD_BYTES)
+    }
+}
+
+/// The score at the start of a sort key.
+pub(super) fn score_of(key: &[u8]) -> Done<f64> {
+    Ok(split_sort_key(key).ok_or_else(inconsistent)?.0)
+}
+
+impl<'k> SortedSet<'k> {
+    /// An empty set. Saving it replaces whatever the key holds, and removes its expiry.
+    pub fn new(key: Key<'k>) -> Self {
+        Self {
+            head: Head { key, kind: ValueType::SortedSet, expiry_ms: None },
+            body: Body::Inline(Page::default()),
+        }
+    }
+
+    /// Fails with WRONGTYPE if the key holds another type.
+    pub async fn open(tx: &mut Tx, key: Key<'k>) -> Done<Self> {
+        let decode = |members: Option<dictionary::Large>, rest: &[u8]| match members {
+            None => Page::decode(rest.to_vec(), SCORE_BYTES).map(Body::Inline),
+            Some(members) => Index::open(members.elements.clone(), rest)
+                .map(|index| Body::Large(Large { members, index, changes: BTreeMap::new() })),
+        };
+        let (head, body) = Head::open(tx, key, ValueType::SortedSet, decode).await?;
+        Ok(Self { head, body: body.unwrap_or(Body::Inline(Page::default())) })
+    }
+
+    pub const fn key(&self) -> Key<'k> {
+        self.head.key
+    }
+
+    /// The number of members.
+    pub const fn len(&self) -> u64 {
+        match &self.body {
+            Body::Inline(page) => page.len() as u64,
+            Body::Large(large) => large.members.len,
+        }
+    }
+
+    pub async fn score(&self, tx: &mut Tx, member: &[u8]) -> Done<Option<f64>> {
+        match &self.body {
+            Body::Inline(page) => {
+                tx.pace().await?;
+                page.items().find(|key| &key[SCORE_BYTES..] == member).map(score_of).transpose()
+            }
+            Body::Large(large) => {
+                large.members.get(tx, member).await?.map(|stored| score_of(&stored.value)).transpose()
+            }
+        }
+    }
+
+    /// Changes the score of a member from `old`, which must be its current one, to `new`. `None`
+    /// means that the member is absent.
+    pub fn change(&mut self, tx: &mut Tx, member: &[u8], old: Option<f64>, new: Option<f64>) -> Done {
+        let [old, new] = [old, new].map(|score| score.map(|score| sort_key(score, member)));
+        let page = match &mut self.body {
+            Body::Inline(page) => page,
+            Body::Large(large) => return large.change(tx, member, old, new),
+        };
+        if let Some(old) = old {
+            page.remove(page.position(&old));
+        }
+        if let Some(new) = new {
+            page.insert(page.position(&new), &new);
+        }
+        if page.bytes().len() > usize::from(tx.limits().inline_bytes_max) {
+            let members = dictionary::Large::new(tx, self.head.key);
+            let mut large =
+                Large { index: Index::new(members.elements.clone()), members, changes: BTreeMap::new() };
+            for key in page.items() {
+                large.change(tx, &key[SCORE_BYTES..], None, Some(key.to_vec()))?;
+            }
+            self.body = Body::Large(large);
+        }
+        Ok(())
+    }
+
+    /// The number of members whose sort key is less than `key`.
+    pub(super) async fn rank(&mut self, tx: &mut Tx, key: &[u8]) -> Done<u64> {
+        match &mut self.body {
+            Body::Inline(page) => Ok(page.position(key) as u64),
+            Body::Large(large) => large.index.rank(tx, key).await,
+        }
+    }
+
+    /// The score and the member with a rank below `len`. Calling it for consecutive ranks, in either
+    /// direction, is the way to iterate.
+    pub async fn at(&mut self, tx: &mut Tx, rank: u64) -> Done<(f64, &[u8])> {
+        tx.pace().await?;
+        let key = match &mut self.body {
+            Body::Inline(page) => page.item(rank as usize),
+            Body::Large(large) => large.index.key_at(tx, rank).await?,
+        };
+        split_sort_key(key).ok_or_else(inconsistent)
+    }
+
+    /// Removes the members with these ranks. If few remain, they become a new generation instead.
+    pub(super) async fn remove_ranks(&mut self, tx: &mut Tx, ranks: Range<u64>) -> Done {
+        let (len, removed) = (self.len(), ranks.end - ranks.start);
+        let rebuilds = removed == len || removed >= REBUILD_REMOVED_MIN.max(2 * (len - removed));
+        // A new generation may reuse the rows of the old one, so all members are read first.
+        let (mut entries, mut held) = (Vec::new(), Held::default());
+        for rank in if rebuilds { (0..ranks.start).chain(ranks.end..len) } else { ranks.chain(0..0) } {
+            let (score, member) = self.at(tx, rank).await?;
+            held.add(tx, member.len())?;
+            entries.push((score, member.to_vec()));
+        }
+        if rebuilds {
+            self.body = Body::Inline(Page::default());
+        }
+        for (score, member) in entries {
+            tx.pace().await?;
+            self.change(tx, &member, (!rebuilds).then_some(score), rebuilds.then_some(score))?;
+        }
+        Ok(())
+    }
+
+    /// Writes the metadata row. If no member is left, it deletes the key and reports `del`.
+    pub async fn save(self, tx: &mut Tx) -> Done {
+        if self.len() == 0 {
+            return self.head.delete(tx);
+        }
+        let Large { members, mut index, changes } = match self.body {
+            Body::Inline(page) => return self.head.save(tx, None, &[page.bytes()]),
+            Body::Large(large) => large,
+        };
+        for (key, is_insert) in changes {
+            tx.pace().await?;
+            if is_insert { index.insert(tx, &key).await } else { index.remove(tx, &key).await }?;
+        }
+        let header = index.close(tx)?;
+        self.head.save(tx, Some(&members), &[&header])
+    }
+
+    /// Replaces whatever a key holds by a set of distinct members, and replies with their number.
+    pub async fn store(
+        tx: &mut Tx,
+        key: Key<'k>,
+        entries: impl IntoIterator<Item = (f64, Vec<u8>)>,
+        event: &'static str,
+    ) -> Done {
+        let mut set = Self::new(key);
+        for (score, member) in entries {
+            tx.pace().await?;
+            set.change(tx, &member, None, Some(score))?;
+        }
+        let len = set.len();
+        if len > 0 {
+            tx.notify(Class::SortedSet, event, key);
+        }
+        if len > 0 || tx.find(key, Need::Head).await?.live()?.is_some() {
+            set.save(tx).await?;
+        }
+        tx.reply(len as i64)
+    }
+
+    /// The members from `position` on, with their encoded scores. A small set yields all of them.
+    pub(super) fn entries(&self, tx: &Tx, position: u64) -> Done<Entries<'static>> {
+        match &self.body {
+            Body::Inline(page) => {
+                let pair = |key: &[u8]| (key[SCORE_BYTES..].to_vec(), key[..SCORE_BYTES].to_vec());
+                Ok(Entries::Pairs(page.items().map(pair).collect::<Vec<_>>().into_iter()))
+            }
+            Body::Large(large) => large.members.entries(tx, position, 0),
+        }
+    }
+}
+
+impl Large {
+    fn change(&mut self, tx: &mut Tx, member: &[u8], old: Option<Vec<u8>>, new: Option<Vec<u8>>) -> Done {
+        match &new {
+            Some(key) => self.members.put(
+                tx,
+                (member, &key[..SCORE_BYTES]),
+                None,
+                old.as_ref().map(|_| SCORE_BYTES),
+            )?,
+            None => self.members.delete(tx, member, SCORE_BYTES)?,
+        }
+        for (key, is_insert) in old.map(|key| (key, false)).into_iter().chain(new.map(|key| (key, true))) {
+            tx.reserve(key.len() + ENTRY_OVERHEAD_BYTES)?;
+            match self.changes.entry(key) {
+                MapEntry::Occupied(opposite) => _ = opposite.remove(),
+                MapEntry::Vacant(slot) => _ = slot.insert(is_insert),
+            }
+        }
+        Ok(())
+    }
+}
