@@ -188,7 +188,14 @@ fn local_replies_and_errors_are_those_of_the_oracle() {
             [Said::Owner(id)] => {
                 // What has no key is refused where the answer is made.
                 let error = matches!(expected, Value::Error(_)) && id.spec().keys.is_some();
-                assert!(!error || is_row_error(&expected), "{}: {expected:?} after {id:?}", shown(&command));
+                // COPY with DB parses its options when it knows the selected database.
+                let is_parsed_later =
+                    id.spec().name == "copy" && expected == Value::Error("ERR syntax error".into());
+                assert!(
+                    !error || is_parsed_later || is_row_error(&expected),
+                    "{}: {expected:?} after {id:?}",
+                    shown(&command)
+                );
                 left_to_owners += 1;
             }
             _ => panic!("one request, one reply: {}", shown(&command)),

@@ -385,7 +385,11 @@ fn row_bytes(key: &Key<'_>, row: &Row<'_>) -> usize {
     let mut head = Vec::new();
     row.encode_head(&mut head);
     let empty_row_bytes = key.row(REDIS_KEYSPACE, RowKind::Metadata).len() + ROW_OVERHEAD_BYTES;
-    let [elements, bytes] = row.totals().unwrap_or_default();
+    let [mut elements, bytes] = row.totals().unwrap_or_default();
+    if row.kind == ValueType::List {
+        // Short list elements share a row.
+        elements = elements.min(bytes.div_ceil(crate::command::operation::list::LEAF_BYTES_MAX as u64));
+    }
     let element_bytes = bytes + elements * (empty_row_bytes + ELEMENT_OVERHEAD_BYTES) as u64;
     // Each member of a large set is also stored in an index row.
     let copies = if row.kind == ValueType::Set { 2 } else { 1 };

@@ -7,6 +7,7 @@ mod tree;
 use std::ops::Range;
 
 pub(crate) use storage::List;
+pub(crate) use tree::LEAF_BYTES_MAX;
 
 use super::{Argument, Piece, Sequence};
 use crate::command::tx::{Class, Done, Stop, Tx};

@@ -17,7 +17,7 @@ use crate::Timestamp;
 use crate::command::tx::{Done, Elements, Tx};
 use crate::encoding::row::RowError;
 
-pub(super) const LEAF_BYTES_MAX: usize = 2048;
+pub(crate) const LEAF_BYTES_MAX: usize = 2048;
 /// A leaf that overflows is cut into pieces of this size. Neighbors that fit in it are merged.
 const PIECE_BYTES_MAX: usize = LEAF_BYTES_MAX * 2 / 3;
 const LINKS_MAX: usize = 32;
