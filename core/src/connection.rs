@@ -17,6 +17,7 @@
 //! | `blocking`, `wait` | CLIENT PAUSE, WAIT and DEBUG SLEEP |
 //! | `transaction` | stores the commands that MULTI queues |
 //! | `clients`, `monitors` | CLIENT LIST lines and MONITOR |
+//! | `subscriptions`, `tracking` | subscribers, and the keys that clients cache |
 
 mod allowance;
 mod answer;
@@ -35,14 +36,18 @@ pub mod router;
 mod scatter;
 mod sender;
 mod settle;
+mod subscriptions;
 mod timeouts;
+mod tracking;
 mod transaction;
 mod wait;
 pub mod waiter;
 
 use pinion_shard::{CoreId, Now};
 use pinion_wal::Mono;
+use rustc_hash::FxHashMap;
 
+use crate::ConnId;
 use crate::budget::ledger::Budgets;
 use crate::mesh::publish::Seen;
 use crate::observe::TurnClock;
@@ -52,11 +57,14 @@ use intake::Intake;
 use monitors::Monitors;
 use portion::Portion;
 use router::ReplyRouter;
+use subscriptions::Subscriptions;
 use timeouts::Timeouts;
+use tracking::Trackers;
 
 pub use intake::Flow;
 pub use keyspace::PAGE_ROWS;
 pub use sender::Sender;
+pub use tracking::Redirected;
 
 /// The clients of one core.
 pub struct Connections {
@@ -66,6 +74,12 @@ pub struct Connections {
     timeouts: Timeouts,
     blocked: Blocked,
     monitors: Monitors,
+    pub subscriptions: Subscriptions,
+    pub trackers: Trackers,
+    /// Whether a client of this core subscribes or tracks keys.
+    has_listeners: bool,
+    /// The open connections, by the ids of their clients.
+    by_client: FxHashMap<u64, ConnId>,
     core: CoreId,
     /// The flight of the commands that this core answers itself in this turn.
     own_flight: Option<u32>,
@@ -91,6 +105,10 @@ impl Connections {
             timeouts: Timeouts::new(budgets.pressure.clone()),
             blocked: Blocked::default(),
             monitors: Monitors::new(traffic),
+            subscriptions: Subscriptions::default(),
+            trackers: Trackers::default(),
+            has_listeners: false,
+            by_client: FxHashMap::default(),
             core,
             own_flight: None,
             next_client: 0,
@@ -121,6 +139,15 @@ impl Connections {
         self.monitors.directed
     }
 
+    /// Whether a client of this core subscribes or tracks keys.
+    pub const fn has_listeners(&self) -> bool {
+        self.has_listeners
+    }
+
+    fn refresh_listeners(&mut self) {
+        self.has_listeners = !self.subscriptions.is_empty() || !self.trackers.is_empty();
+    }
+
     /// Adjusts the memory reservations for input and output. Returns the bytes in use.
     pub fn follow_reservations(&mut self) -> usize {
         let input_bytes = self.router.counters.input_held_bytes as usize;
@@ -128,7 +155,7 @@ impl Connections {
         let counted_bytes = self.counted_input_bytes();
         let bytes_of = |conn| self.router.conns.get(conn).map_or(0, conn::Connection::input_bytes);
         self.intake.partial_commands.follow(counted_bytes, bytes_of);
-        input_bytes + self.router.unsent_bytes()
+        input_bytes + self.router.unsent_bytes() + self.subscriptions.bytes + self.trackers.bytes()
     }
 
     /// Whether replies arrived that the next turn must follow up.

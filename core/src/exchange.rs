@@ -30,6 +30,7 @@ use pinion_shard::{Command, CoreId, Keyspace, NodeId, Read, Replies, Reply, Repl
 
 use crate::cluster::Cluster;
 use crate::cluster::owner::Owner;
+use crate::cluster::peers::links::BusPeer;
 use crate::cluster::peers::{Neighbours, PLACES_MAX};
 use crate::cluster::route::{Route, argument_bytes};
 use crate::observe::TurnClock;
@@ -65,6 +66,9 @@ pub trait Collector: Replies {
     /// Delivers a reply from another node, with `rest` bytes left in its packet. Returns false, and
     /// delivers nothing, if the reply is unexpected or malformed.
     fn deliver_from(&mut self, link: usize, flight: u32, index: u32, reply: Reply<'_>, rest: usize) -> bool;
+
+    /// Takes a packet of the pub/sub bus from another node, in its order among the replies.
+    fn take_bus_packet(&mut self, from: BusPeer, body: &[u8]);
 
     /// Whether an array reply still lacks elements.
     fn is_open(&self) -> bool;

@@ -17,6 +17,7 @@
 //! | [`cluster`] | peers, membership, the slot map |
 //! | `exchange` | sends operations to group leaders and collects typed replies |
 //! | `connection` | client input, reply order, backpressure, timeouts |
+//! | `pubsub` | delivers messages, keyspace events and invalidations across cores and nodes |
 //! | `command::admin` | handlers of INFO, CLIENT, ACL, CLUSTER and the like |
 //! | [`turn`] | the phases of the event loop |
 //! | [`node`] | starts, reloads and stops a server |
@@ -37,6 +38,7 @@ pub mod node;
 mod observe;
 pub mod planted;
 mod protocol;
+mod pubsub;
 mod settings;
 pub mod turn;
 

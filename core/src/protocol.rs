@@ -7,9 +7,11 @@
 //! | `tls` | TLS records and certificates |
 //! | `text` | encodings and line endings of text files |
 //! | `packet` | framing of connections between nodes |
+//! | `bus` | packets of the pub/sub bus |
 //! | `card` | the handshake message between nodes |
 //! | `endpoint` | host names and peer addresses |
 
+pub mod bus;
 pub mod card;
 pub mod dump;
 pub mod endpoint;

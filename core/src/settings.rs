@@ -15,6 +15,7 @@ use crate::config::{DATABASES, DebugAccess, Live};
 use crate::connection::clients::Traffic;
 use crate::mesh::publish::Published;
 use crate::observe::vitals::Vitals;
+use crate::pubsub::Audience;
 
 /// What a core is told at its start. The same on all cores, but for `core`.
 #[derive(Clone, Debug)]
@@ -65,6 +66,8 @@ pub struct Settings {
     pub live: Published<Live>,
     /// What clients have decided for the commands of all; shared likewise.
     pub traffic: Published<Traffic>,
+    /// The cores that have subscribers or tracking clients; shared likewise.
+    pub audience: Published<Audience>,
 }
 
 impl Settings {
@@ -95,6 +98,7 @@ impl Settings {
             vitals: Arc::default(),
             live: Published::new(Live::default()),
             traffic: Published::new(Traffic::default()),
+            audience: Published::default(),
         }
     }
 }

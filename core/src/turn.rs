@@ -21,12 +21,14 @@
 //! | `events` | passes events and messages to the parts |
 //! | `dispatch` | routes one command to the exchange or to an admin handler |
 //! | `transaction` | MULTI, EXEC and WATCH |
+//! | `pubsub` | pub/sub commands and CLIENT TRACKING |
 //! | `shutdown` | stops the core gracefully |
 //! | `figures`, `reporter` | supply the admin port with this core's metrics |
 
 mod dispatch;
 mod events;
 mod figures;
+mod pubsub;
 mod released;
 pub(crate) mod reporter;
 mod shutdown;
@@ -60,6 +62,7 @@ use crate::observe::spikes::Spikes;
 use crate::observe::stages::Stages;
 use crate::observe::stalls::Stall;
 use crate::observe::{Observer, TurnClock};
+use crate::pubsub::Bus;
 use crate::{Inbox, Outbox, planted};
 use shutdown::Shutdown;
 
@@ -92,6 +95,7 @@ pub struct Core<O> {
     clock: TurnClock,
     connections: Connections,
     exchange: Exchange,
+    bus: Bus,
     cluster: Cluster,
     /// The Raft groups of this core.
     owner: O,
@@ -136,6 +140,7 @@ impl<O: Owner> Core<O> {
             clock: TurnClock::new(ticks, live.latency_tracking),
             connections: Connections::new(core, cores, budgets, value_bytes_max, settings.traffic.seen()),
             exchange: Exchange::new(node, core, cores, neighbours),
+            bus: Bus::new(node, core, cores, settings.memory_bytes_max, settings.audience.seen()),
             cluster: Cluster::new(node, core, port, routes, settings.cluster.as_ref(), neighbours),
             owner,
             admin: Admin::default(),
@@ -256,6 +261,7 @@ impl<O: Owner> Core<O> {
             cluster,
             exchange,
             connections,
+            bus,
             ..
         } = self;
         let state = &mut self.admin;
@@ -271,6 +277,7 @@ impl<O: Owner> Core<O> {
             cluster,
             exchange,
             connections,
+            bus,
         }
     }
 
@@ -287,7 +294,9 @@ impl<O: Owner> Core<O> {
         self.connections.begin_turn(&self.clock);
         if self.exchange().refresh_leaders() {
             self.connections.set_quorum_copies(self.cluster.quorum_copies());
+            self.bus().follow_leaders();
         }
+        self.bus().begin_turn();
         self.observer.note_away(inbox.away(), &self.clock);
     }
 
@@ -302,6 +311,7 @@ impl<O: Owner> Core<O> {
     /// Phases 3 and 4.
     fn depart(&mut self, outbox: &mut Outbox) {
         let parsed = self.clock.counter();
+        self.bus().follow_listeners();
         self.connections.mark_own_flight_parsed(parsed);
         self.exchange().send(parsed, outbox);
         self.admin().ask(outbox);
@@ -325,6 +335,7 @@ impl<O: Owner> Core<O> {
         self.exchange().mark_proposed(ended);
         self.connections.router.mark_answered(begun, ended);
         let ready = self.tasks.run(Class::Apply, TASK_MICROS);
+        self.bus().flush(outbox);
         if self.cluster.peering.is_some() {
             for took in self.connections.router.replicated.drain(..) {
                 self.observer.note_replication(took, &self.clock);
@@ -340,6 +351,7 @@ impl<O: Owner> Core<O> {
         admin.go_on_listing(outbox);
         admin.go_on_counting(outbox);
         admin.finish_reports();
+        self.bus().send_invalidations(outbox);
         let Self { connections, live, clock, observer: Observer { slow, spikes, .. }, .. } = self;
         connections.router.send_replies(outbox);
         connections.show_to_monitors(outbox);
@@ -386,6 +398,7 @@ impl<O: Owner> Core<O> {
             self.cluster.next_deadline(),
             self.account.next_deadline(),
             self.admin.counts.next_deadline(),
+            self.bus.next_deadline(self.clock.now.mono),
             self.shutdown.deadline(),
         ];
         for at in deadlines.into_iter().flatten() {

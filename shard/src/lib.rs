@@ -41,13 +41,14 @@ pub use membership::{members, placement};
 #[cfg(feature = "harness")]
 pub use simulation::{cluster, crash};
 
-pub use apply::{Apply, Committed, Halt, HaltCause, Lanes, Owned, State, StateError};
+pub use apply::{Apply, Change, Committed, Halt, HaltCause, Interest, Lanes, Owned, State, StateError};
 pub use census::{KeyCount, KeyCounts};
 pub use clock::Now;
 pub use command::execute::fields::{FieldAct, FieldOperation, FieldOverflow, field_operations};
 pub use command::execute::float::{is_finite_float, is_float};
 pub use command::read::{PendingRead, Prepared, ReadFailure, encoding, glob_matches};
 pub use command::reply::{Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo};
+pub use command::tx::Class as EventClass;
 pub use command::{
     BitOp, Command, Control, Expire, ExpireWhen, LcsAnswer, Malformed, ObjectField, Read, SetWhen, TypeFilter,
 };

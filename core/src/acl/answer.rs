@@ -133,9 +133,9 @@ fn dry_run(request: &Request<'_>, users: &Users, encoder: &mut Encoder<'_>) {
         Ok(()) => encoder.ok(),
         Err(Denied::Command) => encoder
             .bulk(format!("This user has no permissions to run the '{}' command", spec.name).as_bytes()),
-        Err(Denied::Key(at)) => {
+        Err(denied @ (Denied::Key(at) | Denied::Channel(at))) => {
             let (start, key) = (&b"This user has no permissions to access the '"[..], text(asked.arg(at)));
-            encoder.bulk(&[start, key, b"' key"].concat());
+            encoder.bulk(&[start, key, b"' ", super::Reason::from(denied).name().as_bytes()].concat());
         }
     }
 }

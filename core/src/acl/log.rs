@@ -26,10 +26,12 @@ pub enum Reason {
     Key,
     /// It is off, is not there, or has another password.
     Auth,
+    /// It may not use a channel of the command.
+    Channel,
 }
 
 impl Reason {
-    const ALL: [Self; 3] = [Self::Command, Self::Key, Self::Auth];
+    const ALL: [Self; 4] = [Self::Command, Self::Key, Self::Auth, Self::Channel];
 
     /// The word of the oracle.
     #[must_use]
@@ -38,6 +40,7 @@ impl Reason {
             Self::Command => "command",
             Self::Key => "key",
             Self::Auth => "auth",
+            Self::Channel => "channel",
         }
     }
 }
@@ -47,6 +50,7 @@ impl From<Denied> for Reason {
         match denied {
             Denied::Command => Self::Command,
             Denied::Key(_) => Self::Key,
+            Denied::Channel(_) => Self::Channel,
         }
     }
 }

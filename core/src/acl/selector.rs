@@ -19,6 +19,8 @@ pub enum Denied {
     Command,
     /// To use the key that stands at this place among the arguments.
     Key(usize),
+    /// To use the channel or the pattern at this index among the arguments.
+    Channel(usize),
 }
 
 /// Patterns without duplicates, in the order in which they were added.
@@ -138,6 +140,9 @@ impl Selector {
         if !known.for_all && !self.commands.permits(bit, request.get(1)) {
             return Err(Denied::Command);
         }
+        if spec.group == "pubsub" {
+            return self.check_channels(spec, request);
+        }
         let Some(patterns) = &self.keys else { return Ok(()) };
         let looked_at = if planted::is("only-the-first-key-checked") { 1 } else { usize::MAX };
         let fixed = spec.keys.iter().flat_map(|keys| keys.indices(request.len())).enumerate();
@@ -156,6 +161,23 @@ impl Selector {
             }
         }
         Ok(())
+    }
+
+    /// Checks the channels of a pub/sub command. Unsubscribing needs no permission.
+    fn check_channels(&self, spec: &Spec, request: &Request<'_>) -> Result<(), Denied> {
+        let end = match spec.name {
+            "publish" | "spublish" => 2,
+            "subscribe" | "psubscribe" | "ssubscribe" => request.len(),
+            _ => return Ok(()),
+        };
+        let denied = (1..end).find(|&at| !self.allows_channel(request.arg(at), spec.name == "psubscribe"));
+        denied.map_or(Ok(()), |at| Err(Denied::Channel(at)))
+    }
+
+    /// Whether a channel matches a rule. A subscribed pattern must be equal to one.
+    pub(super) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+        let allows = |rule: &[u8]| if is_pattern { rule == name } else { glob_matches(rule, name) };
+        self.channels.as_ref().is_none_or(|rules| rules.iter().any(|(rule, _)| allows(rule)))
     }
 
     /// Its keys as rules; nothing when there are none.

@@ -181,6 +181,13 @@ impl User {
         Err(worst)
     }
 
+    /// Whether any of its selectors allows a channel or a pattern.
+    pub(crate) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+        std::iter::once(&self.root)
+            .chain(&self.selectors)
+            .any(|selector| selector.allows_channel(name, is_pattern))
+    }
+
     /// Its flags as rules, in the order of the oracle.
     pub fn flags(&self) -> impl Iterator<Item = &'static str> {
         let payload = match self.payload {

@@ -6,6 +6,7 @@ use pinion_shard::{BitOp, Command, Key, LcsAnswer, List, Read, TypeFilter};
 use super::family::{BetweenDatabases, BitField, Restore};
 use super::verdict::Verdict;
 use crate::chore::Chore;
+use crate::protocol::bus::Space;
 use crate::resp::Request;
 
 /// What is to be done.
@@ -70,6 +71,8 @@ pub enum Action<'a> {
     Operation(OperationBuf),
     /// Changes or ends the connection's transaction.
     Transaction(TransactionAsk),
+    /// A pub/sub command, or CLIENT TRACKING.
+    PubSub(PubSubAsk),
     /// All groups delete their keys in the selected database.
     FlushDb,
     /// MOVE, or COPY with the option DB.
@@ -80,6 +83,32 @@ impl Action<'_> {
     /// Encodes an operation.
     pub(super) fn operation(operation: &impl Encode) -> Self {
         Self::Operation(operation.encode())
+    }
+}
+
+/// A command that uses the pub/sub bus. Its names and options are the arguments of the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PubSubAsk {
+    /// SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE.
+    Subscribe(Space),
+    /// UNSUBSCRIBE, PUNSUBSCRIBE or SUNSUBSCRIBE.
+    Unsubscribe(Space),
+    /// PUBLISH or SPUBLISH.
+    Publish(Space),
+    /// PUBSUB CHANNELS or SHARDCHANNELS.
+    List(Space),
+    /// PUBSUB NUMSUB or SHARDNUMSUB.
+    CountSubscribers(Space),
+    /// PUBSUB NUMPAT.
+    CountPatterns,
+    /// CLIENT TRACKING.
+    Tracking,
+}
+
+impl PubSubAsk {
+    /// Whether it leaves the state of its connection as it is.
+    pub(crate) const fn is_query(self) -> bool {
+        !matches!(self, Self::Subscribe(_) | Self::Unsubscribe(_) | Self::Tracking)
     }
 }
 
@@ -386,9 +415,9 @@ pub enum Local {
     ClientReply,
     /// CLIENT NO-EVICT: no client is evicted.
     ClientNoEvict,
-    /// CLIENT TRACKINGINFO: nothing is tracked.
+    /// CLIENT TRACKINGINFO.
     ClientTrackingInfo,
-    /// CLIENT GETREDIR: likewise.
+    /// CLIENT GETREDIR.
     ClientGetRedir,
     /// CLIENT HELP.
     ClientHelp,
@@ -424,6 +453,10 @@ pub enum Local {
     ReplicaOfNobody,
     /// What is asked for holds already.
     Done,
+    /// CLIENT CACHING.
+    ClientCaching,
+    /// PUBSUB HELP.
+    PubSubHelp,
 }
 
 /// Answered by whoever knows all cores, or all of the connection.

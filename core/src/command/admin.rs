@@ -42,6 +42,7 @@ use crate::exchange::message::Subject;
 use crate::mesh::chore::Chore;
 use crate::mesh::publish::Seen;
 use crate::observe::{Observer, TurnClock};
+use crate::pubsub::{self, Bus};
 use crate::settings::Settings;
 use listing::Listing;
 
@@ -78,6 +79,7 @@ pub struct Context<'a, O> {
     pub cluster: &'a mut Cluster,
     pub exchange: &'a mut Exchange,
     pub connections: &'a mut Connections,
+    pub bus: &'a mut Bus,
 }
 
 impl<O: Owner> Context<'_, O> {
@@ -98,6 +100,11 @@ impl<O: Owner> Context<'_, O> {
         if self.access.users.look() {
             self.connections.follow_users(self.access);
         }
+    }
+
+    const fn bus(&mut self) -> pubsub::Context<'_> {
+        let Self { bus, connections, cluster, live, clock, .. } = self;
+        pubsub::Context { bus, connections, cluster, live, clock }
     }
 
     const fn sender(&mut self) -> Sender<'_> {

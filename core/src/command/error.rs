@@ -88,6 +88,9 @@ impl CommandError<'_> {
                 .error(format!("NOPERM this user has no permissions to run the '{name}' command").as_bytes()),
             CommandError::NoPermission(_, Denied::Key(_)) => encoder
                 .error(b"NOPERM this user has no permissions to access one of the keys used as arguments"),
+            CommandError::NoPermission(_, Denied::Channel(_)) => encoder.error(
+                b"NOPERM this user has no permissions to access one of the channels used as arguments",
+            ),
             CommandError::OutOfMemory => {
                 encoder.error(b"OOM command not allowed when used memory > 'maxmemory'.");
             }

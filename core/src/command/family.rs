@@ -15,6 +15,7 @@ mod hash;
 mod hash_expiry;
 mod hyperloglog;
 mod list;
+mod pubsub;
 mod restore;
 mod server;
 mod set;
@@ -46,6 +47,7 @@ const FAMILIES: &[&[Spec]] = &[
     set::ROWS,
     sorted_set::ROWS,
     geo::ROWS,
+    pubsub::ROWS,
 ];
 
 /// Count of commands, subcommands not included.

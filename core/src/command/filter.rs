@@ -14,6 +14,7 @@ const USER: u8 = 3;
 const SPARED: u8 = 4;
 const ASKING: u8 = 5;
 const NOBODY: u8 = 6;
+const SUBSCRIBES: u8 = 7;
 
 /// Which clients are meant: those to which everything that is said applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,14 +33,16 @@ pub struct Filter {
     pub(crate) asking: Option<u64>,
     /// A type that no client here has.
     pub(crate) nobody: bool,
+    /// Whether it has a subscription.
+    pub(crate) subscribes: Option<bool>,
 }
 
-/// Takes a type of clients: here all are normal ones.
-fn is_type<'a>(name: &'a [u8]) -> Result<bool, CommandError<'a>> {
+/// Parses a type of clients into [`Filter::nobody`] and [`Filter::subscribes`].
+fn parse_type<'a>(name: &'a [u8]) -> Result<(bool, Option<bool>), CommandError<'a>> {
     let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
     match name {
-        _ if is("normal") => Ok(true),
-        _ if ["master", "slave", "replica", "pubsub"].into_iter().any(is) => Ok(false),
+        _ if is("normal") || is("pubsub") => Ok((false, Some(is("pubsub")))),
+        _ if ["master", "slave", "replica"].into_iter().any(is) => Ok((true, None)),
         _ => Err(CommandError::Quoting("ERR Unknown client type '", name, "'")),
     }
 }
@@ -54,7 +57,7 @@ impl Filter {
         match request.get(2) {
             None => {}
             Some(option) if request.len() == 4 && option.eq_ignore_ascii_case(b"type") => {
-                filter.nobody = !is_type(request.arg(3))?;
+                (filter.nobody, filter.subscribes) = parse_type(request.arg(3))?;
             }
             Some(option) if request.len() > 3 && option.eq_ignore_ascii_case(b"id") => {
                 for id in request.args(3) {
@@ -88,7 +91,7 @@ impl Filter {
                     let id = id.ok_or(CommandError::Text("ERR client-id should be greater than 0"))?;
                     filter.ids = BTreeSet::from([id]);
                 }
-                b"type" => filter.nobody = !is_type(value)?,
+                b"type" => (filter.nobody, filter.subscribes) = parse_type(value)?,
                 b"addr" => filter.peer = Some(value.to_vec()),
                 b"laddr" => filter.local = Some(value.to_vec()),
                 b"user" => filter.user = Some(value.to_vec()),
@@ -119,6 +122,7 @@ impl Filter {
         }
         self.spared.iter().for_each(|id| put(SPARED, &id.to_le_bytes()));
         self.asking.iter().for_each(|id| put(ASKING, &id.to_le_bytes()));
+        self.subscribes.iter().for_each(|&subscribes| put(SUBSCRIBES, &[subscribes.into()]));
         if self.nobody {
             put(NOBODY, b"");
         }
@@ -142,6 +146,7 @@ impl Filter {
                 USER => filter.user = Some(value.to_vec()),
                 SPARED => filter.spared = Some(id()),
                 ASKING => filter.asking = Some(id()),
+                SUBSCRIBES => filter.subscribes = Some(value == [1]),
                 NOBODY => filter.nobody = true,
                 _ => panic!("a sibling core sent an unknown part {kind} of a filter"),
             }

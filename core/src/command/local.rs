@@ -13,6 +13,7 @@ use pinion_shard::glob_matches;
 use super::action::Local;
 use super::error::CommandError;
 use super::parse::{few_names, pattern};
+use super::tracking::{self, Tracking};
 use crate::acl::{Identity, Users};
 use crate::resp::{Encoder, Protocol, Request};
 
@@ -37,6 +38,8 @@ pub struct Client {
     pub replies: Replies,
     /// The database that it has selected.
     pub database: u8,
+    /// Its options of CLIENT TRACKING, if that is on.
+    pub tracking: Option<Box<Tracking>>,
 }
 
 /// Which replies a client wants: CLIENT REPLY.
@@ -78,6 +81,7 @@ impl Client {
             no_evict: false,
             replies: Replies::On,
             database: 0,
+            tracking: None,
         }
     }
 }
@@ -158,8 +162,9 @@ pub fn answer(
             encoder.ok();
             client.no_evict = request.arg(2).eq_ignore_ascii_case(b"on");
         }
-        Local::ClientTrackingInfo => connection::tracking_info(&mut encoder),
-        Local::ClientGetRedir => encoder.integer(-1),
+        Local::ClientTrackingInfo => tracking::info(client.tracking.as_deref(), &mut encoder),
+        Local::ClientCaching => tracking::caching(request, client.tracking.as_deref_mut(), &mut encoder),
+        Local::ClientGetRedir => encoder.integer(tracking::redirect_of(client.tracking.as_deref())),
         Local::Role => connection::role(&mut encoder),
         Local::ReplicaOfNobody if server.is_cluster() => {
             encoder.error(b"ERR REPLICAOF not allowed in cluster mode.");
@@ -184,6 +189,7 @@ pub fn answer(
         Local::LatencyHelp => help::write("LATENCY", help::LATENCY, &mut encoder),
         Local::SlowlogHelp => help::write("SLOWLOG", help::SLOWLOG, &mut encoder),
         Local::PinionHelp => help::write_from_table("pinion", &mut encoder),
+        Local::PubSubHelp => help::write_from_table("pubsub", &mut encoder),
         Local::ConfigHelp => help::write("CONFIG", help::CONFIG, &mut encoder),
     }
     Done::Open

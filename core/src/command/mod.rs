@@ -29,12 +29,15 @@ mod lookup;
 mod movable;
 mod parse;
 mod table;
+mod tracking;
 pub(crate) mod transaction;
 mod usage;
 mod verdict;
 
+pub use crate::protocol::bus::Space;
 pub use action::{
-    AclAsk, Action, ClientAsk, ClusterAsk, Keyed, KeyedKind, LatencyAsk, Local, Report, TransactionAsk,
+    AclAsk, Action, ClientAsk, ClusterAsk, Keyed, KeyedKind, LatencyAsk, Local, PubSubAsk, Report,
+    TransactionAsk,
 };
 pub use crossing::{Crossing, crossing};
 pub use encode::encode;
@@ -49,5 +52,7 @@ pub use lookup::{CommandId, lookup};
 pub use movable::{Begin, Extent, KeySpec, KeyUse, Movable, counted_keys};
 pub use parse::{find, resolve};
 pub use table::{COUNT, Keys, Kind, Spec, TABLE};
+pub use tracking::Tracking;
+pub(crate) use tracking::redirect_of;
 pub use usage::{key_uses, used_flags};
 pub use verdict::{Absent, Verdict};

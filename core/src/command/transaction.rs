@@ -8,12 +8,12 @@ use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 use pinion_shard::operation::exec::{Exec, Watched};
-use pinion_shard::operation::keyspace::{Query, Write};
+use pinion_shard::operation::keyspace::{Query, RestoreString, Write};
 use pinion_shard::operation::{Encode, OperationBuf, Sequence};
 use pinion_shard::part::array_items;
 use pinion_shard::{ALL_DATABASES, Command, Key, Keyspace, List, Read, Reply, ReplyError, Slot, Timestamp};
 
-use super::{Absent, Action, CommandError, CommandId, Local, Restore, Verdict, encode};
+use super::{Absent, Action, CommandError, CommandId, Local, PubSubAsk, Restore, Verdict, encode};
 use crate::protocol::resp::limits::REQUEST_BYTES_MAX;
 use crate::protocol::resp::{Encoder, OwnedRequest, Request};
 
@@ -205,6 +205,7 @@ impl Transaction {
             Some(Action::Judge { key, .. }) => claim(*key),
             Some(Action::BetweenDatabases(command)) => command.keys().into_iter().for_each(claim),
             Some(Action::FlushAll | Action::FlushDb) if !has_one_group => return Err(NEEDS_ALL_GROUPS),
+            Some(Action::PubSub(ask)) if ask.is_query() => {}
             Some(Action::Local(local)) if has_no_effect(*local) => {}
             Some(Action::FlushAll | Action::FlushDb | Action::Transaction(_)) | None => {}
             Some(_) => return Err(UNSUPPORTED),
@@ -254,6 +255,7 @@ const fn has_no_effect(local: Local) -> bool {
         || matches!(local, L::Command | L::CommandCount | L::CommandInfo | L::CommandList | L::CommandDocs)
         || matches!(local, L::CommandGetKeys | L::CommandGetKeysAndFlags | L::ConfigGet)
         || matches!(local, L::ClientId | L::ClientGetName | L::ClientTrackingInfo | L::ClientGetRedir)
+        || matches!(local, L::ClientCaching)
 }
 
 /// Where the reply to one queued command comes from.
@@ -265,6 +267,8 @@ enum Source {
     Group(CommandId),
     /// A verdict on the next reply of the group, which is the type of the key.
     Verdict(CommandId, Box<Verdict>),
+    /// A pub/sub command, which runs after the commit. Its reply then takes its place.
+    Deferred(PubSubAsk, OwnedRequest),
 }
 
 /// How the group's reply becomes the reply to EXEC.
@@ -310,6 +314,11 @@ impl Block {
         Ok(())
     }
 
+    /// Adds a pub/sub command. It runs only if the transaction commits.
+    pub fn push_deferred(&mut self, ask: PubSubAsk, request: &Request<'_>) {
+        self.plan.sources.push(Source::Deferred(ask, request.into()));
+    }
+
     /// Adds a command on the keys of a database.
     pub fn push_action(
         &mut self,
@@ -341,7 +350,10 @@ impl Block {
             }
             Action::BitField(field) => read(Read::BitField { key: field.key, fields: &field.packed() }),
             Action::Restore(restore @ Restore { key, when, expire, .. }) => match restore.value() {
-                Ok(value) => write(Command::Set { key, value: &value, when, expire, get: false }),
+                Ok(value) => {
+                    let set = Command::Set { key, value: &value, when, expire, get: false };
+                    (RestoreString { command: set }.encode(), Source::Group(command))
+                }
                 Err(verdict) => judge(key, verdict),
             },
             Action::Judge { key, verdict } => judge(key, verdict),
@@ -384,6 +396,27 @@ impl ReplyPlan {
         self.local_bytes
     }
 
+    /// The pub/sub commands that have no reply yet.
+    pub(crate) fn deferred(&self) -> impl Iterator<Item = (PubSubAsk, Request<'_>)> {
+        self.sources.iter().filter_map(|source| match source {
+            Source::Deferred(ask, request) => Some((*ask, request.as_request())),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn has_deferred(&self) -> bool {
+        self.deferred().next().is_some()
+    }
+
+    /// Takes the encoded replies to the pub/sub commands.
+    pub(crate) fn resolve_deferred(&mut self, replies: impl Iterator<Item = Vec<u8>>) {
+        let deferred = self.sources.iter_mut().filter(|source| matches!(source, Source::Deferred(..)));
+        for (source, reply) in deferred.zip(replies) {
+            self.local_bytes += reply.len();
+            *source = Source::Local(reply);
+        }
+    }
+
     /// The cell that receives the newly selected database, if the transaction changes it.
     pub fn selected(&self) -> Option<Rc<Cell<Option<u8>>>> {
         self.selection.as_ref().map(|(_, selected)| selected.clone())
@@ -420,6 +453,7 @@ impl ReplyPlan {
         for source in &self.sources {
             match source {
                 Source::Local(encoded) => encoder.raw(encoded),
+                Source::Deferred(..) => unreachable!("it runs before EXEC is answered"),
                 Source::Group(command) => encode(*command, next(), encoder),
                 Source::Verdict(command, verdict) => verdict.encode_for_type(*command, next(), encoder),
             }

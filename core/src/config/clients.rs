@@ -18,6 +18,8 @@ pub struct ClientRules {
     pub keepalive_secs: u32,
     /// What clients may leave untaken.
     pub output: OutputLimits,
+    /// The keys that one core remembers for client-side caching; 0: as many as its memory holds.
+    pub tracked_keys_max: usize,
 }
 
 /// Connections, unless it is told.
@@ -37,6 +39,7 @@ impl Default for ClientRules {
             timeout_secs: 0,
             keepalive_secs: KEEPALIVE_SECS,
             output: OutputLimits::default(),
+            tracked_keys_max: 1_000_000,
         }
     }
 }
@@ -60,6 +63,14 @@ impl ClientRules {
                 self.keepalive_secs = secs;
                 secs.to_string()
             }),
+            "tracking-table-max-keys" => {
+                let keys = parse_count(value, 0, i64::MAX as u64)
+                    .map_err(|_| super::live::between(value, 0, i64::MAX));
+                keys.map(|keys| {
+                    self.tracked_keys_max = keys as usize;
+                    keys.to_string()
+                })
+            }
             "maxclients" => self.change_clients_max(value),
             "client-output-buffer-limit" => self.output.with(value).map(|output| {
                 self.output = output;
@@ -109,7 +120,7 @@ impl OutputLimit {
     }
 }
 
-/// The classes, by the names of redis-server. There are no replicas and no subscribers yet: what is said for them is kept.
+/// The classes, by the names of redis-server. The limit for replicas is only stored.
 const CLASSES: [&str; 3] = ["normal", "slave", "pubsub"];
 
 /// What clients of each class may leave untaken.
@@ -131,6 +142,11 @@ impl OutputLimits {
     #[must_use]
     pub const fn normal(&self) -> &OutputLimit {
         &self.0[0]
+    }
+
+    /// The limit of a client that has subscriptions, or of one that has none.
+    pub(crate) const fn of(&self, is_subscriber: bool) -> &OutputLimit {
+        &self.0[if is_subscriber { 2 } else { 0 }]
     }
 
     /// What holds when `text` is said: class, hard limit, soft limit and seconds in turn. A class that is not named stays.

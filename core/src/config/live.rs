@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use super::values::{parse_bool, parse_choice, parse_count, parse_memory, parse_micros};
 use super::{
-    ACL_LOG_MAX, ClientRules, DISK_BYTES_PER_SECOND, SETTINGS, SLOWLOG_ABOVE_MICROS, SLOWLOG_MAX, Setting,
-    TlsRules,
+    ACL_LOG_MAX, ClientRules, DISK_BYTES_PER_SECOND, EventClasses, NOTIFY_KEYSPACE_EVENTS, Notifications,
+    SETTINGS, SLOWLOG_ABOVE_MICROS, SLOWLOG_MAX, Setting, TlsRules,
 };
 use crate::observe::logging;
 
@@ -38,6 +38,8 @@ pub struct Live {
     pub clients: ClientRules,
     /// What takes so many milliseconds is kept for LATENCY; 0: nothing is.
     pub latency_monitor_millis: u64,
+    /// The keyspace events that are published.
+    pub notifications: Notifications,
     /// What clients that speak TLS are shown and asked for.
     pub tls: TlsRules,
     /// Every setting by its name, secrets left out, and those of Redis that its tools ask for.
@@ -59,6 +61,7 @@ impl Default for Live {
             scrub_bytes_per_second: 0,
             clients: ClientRules::default(),
             latency_monitor_millis: 0,
+            notifications: Notifications::default(),
             tls: TlsRules::default(),
             shown: BTreeMap::new(),
         }
@@ -127,6 +130,14 @@ impl Live {
         Ok(changed)
     }
 
+    /// The same settings with another value of `notify-keyspace-events`.
+    #[must_use]
+    pub fn notifying(&self, notifications: Notifications) -> Self {
+        let mut changed = Self { notifications, ..self.clone() };
+        changed.shown.insert(NOTIFY_KEYSPACE_EVENTS.to_owned(), notifications.classes.to_string());
+        changed
+    }
+
     /// Changes one setting. Refuses with what is expected, or with nothing when it cannot change.
     fn change(&mut self, name: &str, value: &str) -> Result<(), Option<String>> {
         // Tools set what is in force already.
@@ -151,6 +162,11 @@ impl Live {
                 let millis = parse_count(value, 0, i64::MAX as u64);
                 self.latency_monitor_millis = millis.map_err(|_| between(value, 0, i64::MAX))?;
                 self.latency_monitor_millis.to_string()
+            }
+            NOTIFY_KEYSPACE_EVENTS => {
+                let classes = EventClasses::parse(value)?;
+                self.notifications = Notifications { classes, is_new: true, ..self.notifications };
+                classes.to_string()
             }
             "slowlog-log-slower-than" => {
                 self.slowlog_above_micros = parse_micros(value).map_err(|_| between(value, -1, i64::MAX))?;
@@ -202,6 +218,8 @@ mod tests {
         let shown = [
             ("latency-monitor-threshold", "0"),
             ("latency-tracking", "yes"),
+            ("notify-keyspace-events", ""),
+            ("tracking-table-max-keys", "1000000"),
             ("drained", "no"),
             ("spread-leaderships", "yes"),
             ("log-level", "info"),
@@ -265,7 +283,8 @@ mod tests {
             "slowlog-log-slower-than" => "-1",
             "slowlog-max-len" | "acllog-max-len" => "0",
             "maxmemory" | "disk-bytes-per-second" | "scrub-bytes-per-second" => "1048576",
-            "maxclients" | "timeout" | "tcp-keepalive" => "7",
+            "maxclients" | "timeout" | "tcp-keepalive" | "tracking-table-max-keys" => "7",
+            "notify-keyspace-events" => "gxE",
             name if name.ends_with("-file") => "/a/file.pem",
             "tls-auth-clients" => "optional",
             "client-output-buffer-limit" => "normal 7 8 9 slave 7 8 9 pubsub 7 8 9",

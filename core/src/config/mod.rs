@@ -12,6 +12,7 @@ mod error;
 mod file;
 mod live;
 mod nodes;
+mod notify;
 mod password;
 mod print;
 mod redis;
@@ -38,6 +39,7 @@ pub use error::{ConfigError, Source};
 pub use file::at_line;
 pub use live::{Live, LiveError, reloadable};
 pub use nodes::Nodes;
+pub use notify::{EventClasses, NOTIFY_KEYSPACE_EVENTS, Notifications};
 pub use print::{as_toml, print};
 pub use redis::translate_arguments;
 pub use resources::Resources;
@@ -181,6 +183,8 @@ pub struct Config {
     pub debug: DebugAccess,
     /// What takes so many milliseconds is kept for LATENCY; 0: nothing is.
     pub latency_monitor_millis: u64,
+    /// The keyspace events that are published.
+    pub event_classes: EventClasses,
     /// Groups whose losses are accepted by this start.
     pub accept_losses: Vec<u32>,
     /// The file that it was read from, if any.
@@ -349,6 +353,12 @@ impl Given {
             latency_tracking: self.value("latency-tracking", parse_bool)?.unwrap_or(true),
             is_drained: self.value("drained", parse_bool)?.unwrap_or(false),
             spreads_leaderships: self.value("spread-leaderships", parse_bool)?.unwrap_or(true),
+            event_classes: self
+                .value(NOTIFY_KEYSPACE_EVENTS, |text| {
+                    EventClasses::parse(text.trim_matches('"'))
+                        .map_err(|_| "letters out of Ag$lshzxeKEtmdn, like Egx".to_owned())
+                })?
+                .unwrap_or_default(),
             latency_monitor_millis: self
                 .value("latency-monitor-threshold", |text| parse_count(text, 0, i64::MAX as u64))?
                 .unwrap_or(0),
@@ -389,6 +399,7 @@ impl Given {
             clients_max: self.count("maxclients")?.unwrap_or(defaults.clients_max),
             timeout_secs: self.count("timeout")?.unwrap_or(defaults.timeout_secs),
             keepalive_secs: self.count("tcp-keepalive")?.unwrap_or(defaults.keepalive_secs),
+            tracked_keys_max: self.count("tracking-table-max-keys")?.unwrap_or(defaults.tracked_keys_max),
             output: self
                 .value("client-output-buffer-limit", |text| {
                     let expected = "class, hard limit, soft limit and seconds, like 'normal 256mb 64mb 60'";
@@ -512,6 +523,8 @@ impl Config {
             ("join", self.nodes.as_ref().map(|nodes| show_join(nodes.join)).unwrap_or_default()),
             ("drained", if self.is_drained { "yes" } else { "no" }.to_owned()),
             ("spread-leaderships", if self.spreads_leaderships { "yes" } else { "no" }.to_owned()),
+            (NOTIFY_KEYSPACE_EVENTS, self.event_classes.to_string()),
+            ("tracking-table-max-keys", self.clients.tracked_keys_max.to_string()),
             ("latency-monitor-threshold", self.latency_monitor_millis.to_string()),
             ("latency-tracking", if self.latency_tracking { "yes" } else { "no" }.to_owned()),
             ("maxclients", self.clients.clients_max.to_string()),

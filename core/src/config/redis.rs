@@ -17,7 +17,6 @@ const IN_FORCE: &[(&str, &str)] = &[
     ("supervised", "auto"),
     ("supervised", "systemd"),
     ("maxmemory-policy", "noeviction"),
-    ("notify-keyspace-events", ""),
 ];
 
 /// Directives, separated by blanks, and the advice for them. A `*` at the end stands for any suffix. The
@@ -66,7 +65,6 @@ const ADVICE: &[(&str, &str)] = &[
     ("syslog-*", "Pinion logs to standard output, or to logfile"),
     ("include", "Pinion reads one file, named by config. Flags and environment variables override it"),
     ("loadmodule enable-module-command", "remove it. Pinion does not load modules"),
-    ("notify-keyspace-events", "remove it. Pinion sends no keyspace notifications"),
     (
         "proto-max-bulk-len client-query-buffer-limit",
         "remove it. The limits on requests follow from memory or are fixed",
@@ -74,7 +72,7 @@ const ADVICE: &[(&str, &str)] = &[
     (
         "hz dynamic-hz active* lazyfree-* hash-max-* list-* set-* zset-* stream-* hll-* jemalloc-* oom-score-* \
          disable-thp always-show-logo proc-title-template crash-* lua-* busy-reply-threshold shutdown-* \
-         tracking-* sanitize-dump-payload enable-protected-configs ignore-warnings bind-source-addr \
+         sanitize-dump-payload enable-protected-configs ignore-warnings bind-source-addr \
          socket-mark-id propagation-error-behavior latency-tracking-info-percentiles locale-collate",
         "remove it. It tunes a part of Redis that Pinion does not have",
     ),

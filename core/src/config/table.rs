@@ -282,8 +282,25 @@ pub const SETTINGS: &[Setting] = &[
         "CLASS HARD SOFT SECONDS",
         "normal 0 0 0",
         "Close a client with HARD bytes of unread replies, or with SOFT bytes for SECONDS. 0 means no \
-         limit",
+         limit. The class pubsub applies to subscribers, and defaults to 32mb 8mb 60",
     )
+    .reloads(),
+    setting(
+        "notify-keyspace-events",
+        Kind::Text,
+        "LETTERS",
+        "none",
+        "Publish these classes of keyspace events, such as Egx. A change at run time reaches all nodes",
+    )
+    .reloads(),
+    setting(
+        "tracking-table-max-keys",
+        Kind::Count,
+        "N",
+        "1000000",
+        "Maximum number of keys that each core remembers for client-side caching. 0 means no limit",
+    )
+    .within(0, i64::MAX)
     .reloads(),
     setting(
         "requirepass",

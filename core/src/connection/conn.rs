@@ -203,6 +203,8 @@ pub struct Connection {
     pub(crate) transaction: Option<Box<Transaction>>,
     /// Set if the next command must wait until every earlier one is answered.
     pub(crate) fence: Option<Fence>,
+    /// Its subscriptions, if it has any.
+    pub(crate) subscribed: Option<Box<super::subscriptions::Subscribed>>,
 }
 
 /// Holds back the next command of a connection.
@@ -259,6 +261,7 @@ impl Connection {
             written: Vec::new(),
             transaction: None,
             fence: None,
+            subscribed: None,
         }
     }
 

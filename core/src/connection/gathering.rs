@@ -280,6 +280,11 @@ impl Gathering {
         }
     }
 
+    /// The plan of its reply, if it is an EXEC.
+    pub(crate) const fn plan(&mut self) -> Option<&mut ReplyPlan> {
+        if let Shape::Exec(plan) = &mut self.shape { Some(plan) } else { None }
+    }
+
     /// The bytes that the client receives, given those of that single reply.
     pub(crate) const fn translated_bytes(&self, bytes: usize) -> usize {
         match &self.shape {

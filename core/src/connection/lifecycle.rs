@@ -7,7 +7,7 @@ use super::Connections;
 use super::conn::{Connection, Phase, Session};
 use crate::acl::Access;
 use crate::command::Client;
-use crate::{Address, ConnId};
+use crate::{Address, ConnId, CoreId};
 
 /// Numbers of clients are given out so that cores never give the same: the core, then a count.
 const CLIENTS_PER_CORE: u64 = 1 << 40;
@@ -26,6 +26,7 @@ impl Connections {
         let client = Client::new(client_id, &access.users);
         let session = Session::new(client, peer, local, self.now.mono.0 / 1_000_000);
         self.router.conns.insert(Connection::new(conn, session));
+        self.by_client.insert(client_id, conn);
         self.router.counters.connections_received += 1;
         self.start_idle_timeout(conn);
         if stopping {
@@ -33,6 +34,16 @@ impl Connections {
         } else if !peer.is_local() && access.rejects_remote_clients() {
             self.refuse_stranger(conn);
         }
+    }
+
+    /// The core that gave out a client id.
+    pub const fn core_of(client: u64) -> CoreId {
+        CoreId((client / CLIENTS_PER_CORE) as u16)
+    }
+
+    /// The connection of a client of this core, unless it is closing.
+    pub fn find_client(&self, client: u64) -> Option<ConnId> {
+        self.by_client.get(&client).copied()
     }
 
     /// Notes that the kernel accepted `bytes` of output. Returns how many nanoseconds they waited.
@@ -55,15 +66,15 @@ impl Connections {
         }
     }
 
-    /// Applies a new snapshot of the users. Drains the connections of deleted users, and remote
-    /// connections that have not logged in if protected mode is now in force.
+    /// Applies a new snapshot of the users. Drains the connections of deleted users, subscribers
+    /// that have lost a channel, and remote connections that have not logged in if protected mode is now in force.
     pub fn follow_users(&mut self, access: &Access) {
         let rejects_remote = access.rejects_remote_clients();
         let left = |connection: &mut Connection| {
             let identity = &mut connection.session.client.identity;
             let is_stranger = !connection.session.peer.is_local() && !identity.is_proven();
             let stays = identity.follow(&access.users) && !(is_stranger && rejects_remote);
-            (!stays).then_some(connection.id)
+            (!stays || !connection.may_keep_subscriptions()).then_some(connection.id)
         };
         let left: Vec<ConnId> = self.router.conns.iter_mut().filter_map(left).collect();
         left.into_iter().for_each(|conn| self.drain(conn));
@@ -84,11 +95,14 @@ impl Connections {
     pub fn drain(&mut self, conn: ConnId) {
         self.end_halt(conn);
         self.end_monitoring(conn);
+        self.end_subscriptions(conn);
+        self.end_tracking(conn);
         self.take_transaction(conn);
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
         connection.discard_until = None;
         if connection.phase == Phase::Open {
             connection.phase = Phase::Draining;
+            self.by_client.remove(&connection.session.client.id);
             self.router.counters.input_held_bytes -= connection.input.len() as u64;
             connection.input = Vec::new();
             connection.input_need = 0;

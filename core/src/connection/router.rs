@@ -9,12 +9,13 @@
 //! becomes a retryable error when the core cannot reserve memory for it.
 
 mod collect;
+mod feed;
 mod record;
 mod remote;
 mod reports;
 mod room;
 
-use pinion_shard::{Copies, CoreId, Milestone, Replies, Reply, ReplyError, ReplyTo};
+use pinion_shard::{Change, Copies, CoreId, Interest, Milestone, Replies, Reply, ReplyError, ReplyTo};
 
 use super::allowance::Allowance;
 use super::conn::{Connection, Conns, LONG_BYTES, Passed, Place, Sketch};
@@ -29,8 +30,10 @@ use crate::observe::metrics::Counters;
 use crate::observe::tally::Tally;
 use crate::protocol::resp::Encoder;
 use crate::{ConnId, Outbox};
+use feed::Feed;
 use record::{Measured, Run};
 
+pub(crate) use feed::Committed;
 pub use record::Record;
 
 /// Memory that an awaited reply may take: its place, its flight, the read of the disk behind it.
@@ -146,6 +149,8 @@ pub struct ReplyRouter {
     pub transit: Transit,
     /// Replies to other cores and nodes.
     responder: Responder,
+    /// The input of the pub/sub bus.
+    pub(crate) feed: Feed,
 }
 
 impl ReplyRouter {
@@ -182,6 +187,7 @@ impl ReplyRouter {
             pressed: false,
             transit: budgets.transit.clone(),
             responder: Responder::new(core, cores),
+            feed: Feed::default(),
         }
     }
 
@@ -384,6 +390,9 @@ impl ReplyRouter {
             Waiter::Part { gathering, .. }
                 if let Some(command) = self.gatherings.get_mut(gathering).translated_command() =>
             {
+                if self.defer_exec(gathering, flight, reply) {
+                    return;
+                }
                 let whole = self.gatherings.remove(gathering);
                 self.gathered_bytes -= whole.held_bytes();
                 whole.observe(reply);
@@ -599,5 +608,13 @@ impl Replies for ReplyRouter {
 
     fn replicated(&mut self, network_nanos: u64, disk_nanos: u64) {
         self.replicated.push([network_nanos, disk_nanos]);
+    }
+
+    fn interest(&self) -> Interest {
+        self.feed.interest
+    }
+
+    fn changed(&mut self, change: Change<'_>) {
+        self.note_change(change);
     }
 }

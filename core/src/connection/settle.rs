@@ -78,7 +78,9 @@ impl Connections {
             return;
         }
         let untaken_bytes = connection.reply_bytes();
-        if untaken_bytes >= rules.output.normal().least_bytes() || connection.above_soft_since.is_some() {
+        if untaken_bytes >= rules.output.of(connection.is_subscriber()).least_bytes()
+            || connection.above_soft_since.is_some()
+        {
             self.limit_untaken(conn, rules);
         }
         let Some(connection) = self.router.conns.get_mut(conn) else { return };

@@ -2,7 +2,7 @@
 //!
 //! | setting | disconnects a client that |
 //! |---|---|
-//! | `timeout` | neither sent nor read for this long, awaits no reply and is not a monitor |
+//! | `timeout` | neither sent nor read for this long, awaits no reply and is neither a monitor nor a subscriber |
 //! | `client-output-buffer-limit`, hard | has this many unread bytes |
 //! | `client-output-buffer-limit`, soft | has this many unread bytes for longer than the limit's time |
 //!
@@ -185,6 +185,7 @@ impl Connections {
         // Who waits for the server, or only watches, is not the one that is silent.
         let is_silent = connection.ring.is_empty()
             && connection.halt.is_none()
+            && !connection.is_subscriber()
             && connection.monitoring == Monitoring::No;
         let again = if is_silent { until } else { self.now.mono.plus_millis(1_000).max(until) };
         if again > self.now.mono {
@@ -195,8 +196,8 @@ impl Connections {
     }
 
     fn look_for_untaken(&mut self, conn: ConnId, rules: &ClientRules) {
-        let limit = *rules.output.normal();
         let Some(connection) = self.router.conns.get_mut(conn).filter(|conn| !conn.cut) else { return };
+        let limit = *rules.output.of(connection.is_subscriber());
         connection.suspected = false;
         let Some(since) = connection.above_soft_since else { return };
         let until = since.plus_millis(u64::from(limit.soft_secs) * 1_000);
@@ -239,8 +240,8 @@ impl Connections {
     /// Holds a connection with this many untaken bytes, or with some above the soft limit before, against the limits.
     #[cold]
     pub fn limit_untaken(&mut self, conn: ConnId, rules: &ClientRules) {
-        let limit = *rules.output.normal();
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        let limit = *rules.output.of(connection.is_subscriber());
         let bytes = connection.reply_bytes() as u64;
         if limit.hard_bytes > 0 && bytes >= limit.hard_bytes {
             return self.cut_for_untaken(conn);

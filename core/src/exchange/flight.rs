@@ -144,6 +144,12 @@ impl<W: Recipient> Flights<W> {
         self.slots[flight as usize].waiters[index as usize]
     }
 
+    /// Like [`Flights::waiter`], for numbers that may name no reply.
+    #[must_use]
+    pub fn find_waiter(&self, flight: u32, index: u32) -> Option<W> {
+        self.slots.get(flight as usize)?.waiters.get(index as usize).copied()
+    }
+
     /// The flights that the node in `place` has not answered whole.
     #[must_use]
     pub fn asked_of(&self, place: usize) -> Vec<u32> {

@@ -194,6 +194,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                     }
                 }
                 News::Replies(place, body) => self.take_replies(place, &body),
+                News::Bus(from, body) => self.collector.take_bus_packet(from, &body),
                 News::Up => self.forget_leaders(),
                 News::Met(addresses) => {
                     if let Some(peering) = &self.cluster.peering {

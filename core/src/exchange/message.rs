@@ -17,6 +17,7 @@
 //! | 8 requests of | as 1 | guest u16, then the items |
 //! | 9 replies to | as 2 | guest u16, then the items |
 //! | 10 nudge | | none: the receiver is to take a turn |
+//! | 20 bus | | bytes to the end: a packet of the pub/sub bus |
 //!
 //! Items stand in the order in which the owner carries them out: a read that waits for a batch of its own turn stands
 //! behind that batch. Sender and receiver are cores of one process, so a malformed message is an error of ours. Items also travel
@@ -37,6 +38,7 @@ const FRAME: u8 = 7;
 const REQUESTS_OF: u8 = 8;
 const REPLIES_TO: u8 = 9;
 const NUDGE: u8 = 10;
+const BUS: u8 = 20;
 
 const READ: u8 = 1;
 const BATCH: u8 = 2;
@@ -181,6 +183,8 @@ pub enum Message<'a> {
     Nudge,
     /// What clients of the sender have sent, for monitors; nothing: some of it was lost.
     Shown(&'a [u8]),
+    /// A packet of the pub/sub bus.
+    Bus(&'a [u8]),
     /// A frame of another node for groups of the receiver.
     Frame(&'a [u8]),
     /// Requests of a guest of the sender for groups of the receiver.
@@ -213,6 +217,7 @@ impl<'a> Message<'a> {
             QUIET => Self::Quiet,
             NUDGE => Self::Nudge,
             SHOWN => Self::Shown(items.rest),
+            BUS => Self::Bus(items.rest),
             FRAME => Self::Frame(items.rest),
             REQUESTS_OF => Self::RequestsOf(items.guest()?, items),
             REPLIES_TO => Self::RepliesTo(items.guest()?, items.rest),
@@ -506,6 +511,11 @@ pub fn begin_answer(out: &mut Vec<u8>, gathering: u32, part: u32) {
 pub fn put_shown(out: &mut Vec<u8>, lines: &[u8]) {
     out.push(SHOWN);
     out.extend_from_slice(lines);
+}
+
+/// Begins a packet of the pub/sub bus in an empty buffer.
+pub fn begin_bus(out: &mut Vec<u8>) {
+    out.push(BUS);
 }
 
 /// Writes a frame of another node into an empty buffer.

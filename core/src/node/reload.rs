@@ -12,7 +12,8 @@ use toml_edit::{DocumentMut, Item};
 use super::acl_file;
 use crate::acl::Users;
 use crate::config::{
-    Config, ConfigError, Live, LiveError, SETTINGS, Secret, TlsRules, as_toml, at_line, reloadable,
+    Config, ConfigError, Live, LiveError, NOTIFY_KEYSPACE_EVENTS, SETTINGS, Secret, TlsRules, as_toml,
+    at_line, reloadable,
 };
 use crate::host::text_file::{self, SETTINGS_BYTES_MAX};
 use crate::mesh::chore::{Answer, Chore};
@@ -96,6 +97,8 @@ impl<'a> Reload<'a> {
         let (before, was_open) = (self.live.newest(), self.users.newest().default_user().is_open());
         let shown = |name: &str| config.shown.iter().find(|(known, _)| *known == name);
         let changes = reloads.iter().filter_map(|&name| shown(name)).map(|(name, value)| (*name, &value[..]));
+        // The cluster shares this setting, so a reload that rotates one node's log must not clear it.
+        let changes = changes.filter(|change| *change != (NOTIFY_KEYSPACE_EVENTS, ""));
         // Another ACL file needs a restart, like other settings of the start.
         acl_file::read(self.loaded.acl_file.as_deref()).and_then(|text| {
             // Both or neither: the settings change only when the users did.

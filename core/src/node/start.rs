@@ -30,7 +30,7 @@ use crate::acl::{Seed, Users};
 use crate::budget::ledger::{Leases, Ledger, RECEIVE_BUFFER_BYTES, Use};
 use crate::cluster::Advertising;
 use crate::cluster::peers::Neighbours;
-use crate::config::{ClientRules, Config, ConfigError, Live, Nodes, TlsRules};
+use crate::config::{ClientRules, Config, ConfigError, Live, Nodes, Notifications, TlsRules};
 use crate::host::uring::{Cores, Doors, Opening, Plan, StartError, UringOptions, Way};
 use crate::host::{Machine, Now, Tsc, text_file};
 use crate::mesh::publish::Published;
@@ -506,6 +506,7 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
         scrub_bytes_per_second: config.scrub_bytes_per_second,
         clients: ClientRules { clients_possible, ..config.clients.clone() },
         latency_monitor_millis: config.latency_monitor_millis,
+        notifications: Notifications { classes: config.event_classes, ..Notifications::default() },
         tls,
         shown: own.chain(fixed).map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
     }

@@ -132,6 +132,24 @@ counters! {
     denied_commands,
     /// Commands refused to users that may not use their keys.
     denied_keys,
+    /// Commands denied by ACL channel rules.
+    denied_channels,
+    /// Channels with subscribers, now.
+    pubsub_channels,
+    /// Patterns with subscribers, now.
+    pubsub_patterns,
+    /// Sharded channels with subscribers, now.
+    pubsub_shard_channels,
+    /// Keyspace events or batches of messages dropped at a full queue.
+    pubsub_drops,
+    /// Clients with CLIENT TRACKING on, now.
+    tracking_clients,
+    /// Keys in the tracking table, now.
+    tracking_keys,
+    /// Pairs of a key and a client in the tracking table, now.
+    tracking_items,
+    /// Prefixes that clients track, now.
+    tracking_prefixes,
     /// Replies in a second, of late.
     commands_per_second,
     /// Bytes received in a second, of late.
@@ -173,6 +191,8 @@ impl Counters {
         subtract(|of| &mut of.denied_logins);
         subtract(|of| &mut of.denied_commands);
         subtract(|of| &mut of.denied_keys);
+        subtract(|of| &mut of.denied_channels);
+        subtract(|of| &mut of.pubsub_drops);
         counted
     }
 }

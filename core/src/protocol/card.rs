@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use super::endpoint::{Endpoint, HostName};
 
 /// The newest version of what nodes tell each other that this program speaks.
-pub const PROTOCOL: u32 = 6;
+pub const PROTOCOL: u32 = 7;
 /// The oldest.
 pub const PROTOCOL_MIN: u32 = 3;
 /// The first that has [`Read::Copies`](pinion_shard::Read::Copies).
@@ -24,6 +24,8 @@ pub const PROTOCOL_OF_COPIES: u32 = 4;
 const PROTOCOL_OF_PLACEMENT: u32 = 5;
 /// The first in which a [packet](super::packet) may come in parts.
 pub const PROTOCOL_OF_PARTS: u32 = 6;
+/// The first that has the packets of the pub/sub bus.
+pub const PROTOCOL_OF_BUS: u32 = 7;
 
 /// See the module page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

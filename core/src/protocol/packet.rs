@@ -18,6 +18,7 @@
 //! | 7 ping | none: who is there answers |
 //! | 8 pong | none |
 //! | 9 part | 0, or in the last part the kind of the whole, u8; the next bytes of a body. Whole packets may come between its parts |
+//! | 10 bus | a packet of the pub/sub bus; since protocol version 7 |
 
 use bytes::Bytes;
 use pinion_shard::limits::BATCH_BYTES_MAX;
@@ -45,9 +46,10 @@ pub enum Kind {
     Replies,
     Ping,
     Pong,
+    Bus = 10,
 }
 
-const KINDS: [Kind; 8] = [
+const KINDS: [Kind; 9] = [
     Kind::Hello,
     Kind::Welcome,
     Kind::Refusal,
@@ -56,6 +58,7 @@ const KINDS: [Kind; 8] = [
     Kind::Replies,
     Kind::Ping,
     Kind::Pong,
+    Kind::Bus,
 ];
 
 /// Bytes that are no packet: the connection is worth nothing any more.

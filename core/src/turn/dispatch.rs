@@ -5,7 +5,8 @@
 //! [`Sender`], and any other action to the admin handlers.
 
 use pinion_shard::members::Level;
-use pinion_shard::operation::Operation;
+use pinion_shard::operation::keyspace::RestoreString;
+use pinion_shard::operation::{Encode, Operation};
 use pinion_shard::{Command, Read, Slot, TypeFilter};
 
 use super::Core;
@@ -104,6 +105,11 @@ impl<O: Owner> Server for Core<O> {
                 {
                     return flow;
                 }
+                if self.connections.has_listeners()
+                    && let Some(flow) = self.screen(conn, command, &action, &request)
+                {
+                    return flow;
+                }
                 self.begin(conn, command, action, request)
             }
             Err(error) => {
@@ -168,7 +174,7 @@ impl<O: Owner> Core<O> {
     pub(super) fn note_denial(&mut self, conn: ConnId, name: &str, denied: Denied, request: &Request<'_>) {
         let object = match denied {
             Denied::Command => name.as_bytes(),
-            Denied::Key(at) => request.arg(at),
+            Denied::Key(at) | Denied::Channel(at) => request.arg(at),
         };
         self.admin().note_denial(conn, denied.into(), object, None);
     }
@@ -302,6 +308,11 @@ impl<O: Owner> Core<O> {
                     self.connections.portion().take_unpacked(value.len());
                     let Restore { key, when, expire, .. } = restore;
                     let set = Command::Set { key, value: &value, when, expire, get: false };
+                    // Only the operation reports the event `restore` instead of `set`.
+                    if self.live.notifications.classes.is_on() && self.check_level().is_ok() {
+                        self.operation(conn, command, RestoreString { command: set }.encode().as_operation());
+                        return Flow::Next;
+                    }
                     let waiter = self.connections.take_place(conn, command);
                     let route = self.cluster.routes.of_key(&key);
                     self.sender().write(conn, route, &set, waiter);
@@ -350,6 +361,7 @@ impl<O: Owner> Core<O> {
             }
             Action::Operation(operation) => self.operation(conn, command, operation.as_operation()),
             Action::Transaction(ask) => return self.transaction(conn, ask, request),
+            Action::PubSub(ask) => return self.pubsub(conn, ask, request),
             Action::Chore(chore) => self.admin().chore(conn, command, chore),
         }
         Flow::Next

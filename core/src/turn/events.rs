@@ -23,6 +23,8 @@ impl<O: Owner> Core<O> {
             let event = inbox.event(index);
             if self.cluster.peering.is_none() || !self.exchange().take_peer_event(event, inbox, outbox) {
                 self.take_event(event, received_ticks, inbox, outbox);
+            } else {
+                self.bus().take_peer_packets(outbox);
             }
         }
         self.sender().count_copies();
@@ -99,6 +101,7 @@ impl<O: Owner> Core<O> {
                 self.connections.router.transit.arrive(bytes.len());
                 self.connections.take_shown(lines);
             }
+            Message::Bus(packet) => self.bus().take_sibling_packet(from, packet, outbox),
             Message::Quiet => self.shutdown.note_quiet_core(),
             Message::Nudge => {}
         }

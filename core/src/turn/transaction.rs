@@ -135,11 +135,17 @@ impl<O: Owner> Core<O> {
         block.iter_mut().filter(|_| selected != database).for_each(|block| block.select(selected));
         let execution = block.and_then(|block| block.finish(&transaction));
         if let Ok(Execution::Local(plan) | Execution::Remote(_, plan)) = &execution {
-            connection.fence = plan.selected().map(|selected| Fence { selected: Some(selected) });
+            // A later PUBLISH must not overtake those of the transaction.
+            let selected = plan.selected();
+            connection.fence = (selected.is_some() || plan.has_deferred()).then_some(Fence { selected });
         }
         match execution {
             Err(cause) => return self.abort_exec(conn, &cause),
             Ok(Execution::Conflict) => return self.connections.answer(conn, |encoder| encoder.null_array()),
+            Ok(Execution::Local(plan)) if plan.has_deferred() => {
+                let gathering = self.connections.gather(conn, EXEC, Shape::Exec(plan), 1);
+                self.connections.router.commit_without_keys(gathering);
+            }
             Ok(Execution::Local(plan)) => {
                 let connection = self.connections.router.conns.get(conn).expect("it has sent the EXEC");
                 let mut reply = Vec::new();
@@ -198,6 +204,11 @@ impl<O: Owner> Core<O> {
                     // No command that may be queued closes the connection.
                     let _ = self.admin().answer_local(conn, local, &request, &mut reply);
                 }
+                Ok((_, Action::PubSub(ask))) => {
+                    self.bus().admit()?;
+                    block.push_deferred(ask, &request);
+                    continue;
+                }
                 Ok((command, action)) => {
                     block.push_action(databases.selected, command, action)?;
                     continue;
@@ -229,5 +240,6 @@ const fn changed_permissions(denied: Denied) -> &'static [u8] {
     match denied {
         Denied::Command => because!("no permission to execute the command or subcommand"),
         Denied::Key(_) => because!("no permission to touch the specified keys"),
+        Denied::Channel(_) => because!("no permission to access one of the channels used as arguments"),
     }
 }

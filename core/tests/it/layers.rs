@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The layers, lowest first. Parts in one layer may import each other.
-const LAYERS: [&[&str]; 15] = [
+const LAYERS: [&[&str]; 16] = [
     &["planted"],
     &["protocol"],
     &["budget"],
@@ -17,6 +17,7 @@ const LAYERS: [&[&str]; 15] = [
     &["cluster"],
     &["exchange"],
     &["connection"],
+    &["pubsub"],
     &["settings"],
     &["command::admin"],
     // `admin` is a module of re-exports in lib.rs.

@@ -12,6 +12,7 @@ mod leadership;
 mod levels;
 mod names;
 mod placement;
+mod pubsub;
 mod recovery;
 mod stages;
 mod topology;

@@ -15,6 +15,7 @@ mod lists;
 mod patterns;
 mod payloads;
 mod process;
+mod pubsub;
 mod served;
 mod session;
 mod sets;

@@ -47,6 +47,8 @@ pub(super) struct Item {
     pub to: Option<ReplyTo>,
     /// Its deadline passed before it was stamped.
     pub late: bool,
+    /// Whether this replica reports its changes.
+    pub is_reported: bool,
 }
 
 /// A decoded item.
@@ -136,6 +138,7 @@ impl Reading {
             },
             to: (self.answer && kind.is_answered()).then(|| header.origin.reply_to(index)),
             late: header.deadline_ms != 0 && header.stamp.time_ms > header.deadline_ms,
+            is_reported: self.answer,
         }))
     }
 

@@ -329,6 +329,7 @@ impl Queued {
         launcher: &Launcher,
         out: &mut impl Replies,
     ) -> Result<bool, HaltCause> {
+        store.journal.begin(&self.item, out);
         let (to, env) = (self.item.to, &self.item.env);
         let mut answer = |reply: Reply<'_>| to.into_iter().for_each(|to| out.reply(to, reply));
         loop {

@@ -17,6 +17,7 @@
 mod decode;
 mod halt;
 mod in_flight;
+mod journal;
 mod line;
 mod marks;
 mod state;
@@ -34,6 +35,7 @@ use pinion_wal::task::Spawner;
 
 pub use halt::{Halt, HaltCause};
 use in_flight::InFlight;
+pub use journal::{Change, Interest};
 pub use line::{Lanes, Metrics};
 pub use state::{Owned, State, StateError};
 
@@ -424,6 +426,7 @@ impl Apply {
         let nothing = self.submitted.is_empty() && self.reading.is_none() && self.line.is_empty();
         self.room_bytes = if nothing { usize::MAX } else { self.tree().room_bytes() };
         self.store.written_bytes = 0;
+        self.store.journal.follow(out.interest(), || self.line.is_writing());
         let result = self.advance(commands_max, out);
         if let Err(halt) = &result {
             self.halted = Some(halt.clone());
@@ -483,7 +486,10 @@ impl Apply {
         loop {
             let may_write = self.may_write();
             match self.line.retire(&mut self.store, may_write, out)? {
-                Some(Retired::Command(entry, item)) => self.publish(entry, &item),
+                Some(Retired::Command(entry, item)) => {
+                    self.publish(entry, &item);
+                    self.store.journal.end(out);
+                }
                 Some(Retired::Entry(index, term)) => self.applied = (index, term),
                 None => return Ok(()),
             }
@@ -622,6 +628,7 @@ impl Apply {
         out: &mut impl Replies,
     ) -> Result<(), HaltCause> {
         let Opened { item, work, place } = opened;
+        self.store.journal.begin(&item, out);
         let answer = |reply: Reply<'_>| {
             if let Some(to) = item.to {
                 out.reply(to, reply);
@@ -631,6 +638,7 @@ impl Apply {
             Performed::Done => {
                 self.line.metrics.straight += 1;
                 self.publish(entry, &item);
+                self.store.journal.end(out);
             }
             Performed::NeedsTask => self.line.admit(&self.store, entry, data, item)?,
         }

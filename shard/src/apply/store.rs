@@ -10,6 +10,7 @@ use pinion_wal::task::Spawner;
 
 use super::decode::Work;
 use super::halt::HaltCause;
+use super::journal::Journal;
 use super::state::Owned;
 use super::{Lookups, State};
 use crate::census::Census;
@@ -118,6 +119,7 @@ pub(super) struct Store {
     pub written_bytes: usize,
     pub census: Rc<RefCell<Census>>,
     pub garbage: Garbage,
+    pub journal: Journal,
     database_bytes: DatabaseBytes,
     /// Whether an element row was written since the garbage collector last looked.
     pub wrote_elements: bool,
@@ -135,6 +137,7 @@ impl Store {
         let mut store = Self {
             census: Rc::new(RefCell::new(Census::new(table_bytes > 0, state.last))),
             garbage: Garbage::default(),
+            journal: Journal::default(),
             database_bytes: DatabaseBytes { by_database: Vec::new(), others: table_bytes },
             flushed: tree.flushed_index(),
             tree,
@@ -166,7 +169,7 @@ impl Store {
             },
             is_logged: true,
             seed: env.at.0,
-            notifies: false,
+            notifies: self.journal.wants_events(),
             lookups: self.lookups.clone(),
         }
     }
@@ -234,6 +237,7 @@ impl Store {
             Get::Absent => execute(None),
             Get::OnDisk(_) => return Ok(Performed::NeedsTask),
         };
+        self.journal.note_single_row(command, write, env.keyspace.id, &key);
         let cell = std::mem::take(&mut self.cell);
         match write {
             Write::Nothing => {}
@@ -278,6 +282,7 @@ impl Store {
         while let Some(database) = outcome.writes.pop_flush() {
             self.flush(database, env.at, outcome.writes.is_empty());
         }
+        self.journal.note_events(&mut outcome.events);
         let removed = std::mem::take(&mut outcome.removed);
         if removed.bytes > 0 {
             self.garbage.add(removed.bytes as u64, env.at);
@@ -297,6 +302,7 @@ impl Store {
     /// Deletes one database, or all. `stays_empty` is false if the same transaction also writes rows.
     fn flush(&mut self, database: Option<u8>, at: Timestamp, stays_empty: bool) {
         self.state.flush(database, at);
+        self.journal.note_flush();
         self.census.borrow_mut().flush(database, at, stays_empty);
         // Several databases share the memtable and some tables, so this is another upper bound.
         let in_tables = Keyspace::flushed_prefixes(database)
@@ -311,6 +317,7 @@ impl Store {
             self.wrote_elements = true;
         } else {
             self.census.borrow_mut().note_write(row, at, cell);
+            self.journal.note_row(row);
         }
         if cell == Cell::Tombstone {
             self.garbage.add(row.len() as u64, at);

@@ -223,6 +223,14 @@ pub trait Replies {
     /// Hears that a follower has confirmed an entry that is still waited for: how long the ways there and back took, with the waits
     /// for a turn at both ends, and how long its disk did.
     fn replicated(&mut self, _network_nanos: u64, _disk_nanos: u64) {}
+
+    /// The changes that it wants to hear of.
+    fn interest(&self) -> crate::Interest {
+        crate::Interest::default()
+    }
+
+    /// Hears of a change that it has an [interest](Replies::interest) in.
+    fn changed(&mut self, _change: crate::Change<'_>) {}
 }
 
 impl<F: FnMut(ReplyTo, Reply<'_>)> Replies for F {

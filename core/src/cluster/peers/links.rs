@@ -13,6 +13,7 @@
 //! | what a slow node has not taken is bounded, and delays nobody else | each connection has its own queue and limit |
 //! | no heartbeat waits for a snapshot or a long entry | these leave in pieces (`stream`) |
 
+mod bus;
 mod levels;
 mod stream;
 #[cfg(test)]
@@ -32,7 +33,10 @@ use super::{AHEAD_BYTES_MAX, PLACES_MAX, guest};
 use crate::budget::ledger::OVERDRAFT_BYTES_MAX;
 use crate::protocol::endpoint::Endpoint;
 use crate::{ConnId, Event, Inbox, Outbox};
+use bus::BusUse;
 use stream::Stream;
+
+pub use bus::BusPeer;
 
 /// Connections are looked at so often, in milliseconds.
 const LOOK_MS: u64 = 100;
@@ -71,6 +75,8 @@ pub enum News {
     MetNames(Vec<Endpoint>),
     /// A node that is no member wants them changed: [`Links::answer_change`] tells how that stands.
     Change(CoreId, u64, Level, Change),
+    /// A packet of the pub/sub bus.
+    Bus(BusPeer, Bytes),
 }
 
 #[derive(Debug)]
@@ -142,6 +148,7 @@ struct Guest {
     from: Option<(u64, u16)>,
     /// When it was last told that this core is there.
     answered_at: Mono,
+    bus: BusUse,
 }
 
 impl Guest {
@@ -513,7 +520,13 @@ impl Links {
             following.into_iter().find(|&number| is_free(number)).expect("guests are fewer than numbers");
         self.last_number = number;
         let name = guest(CoreId(self.own.core), number);
-        self.guests.push(Guest { stream: Stream::new(conn, now), name, from: None, answered_at: now });
+        self.guests.push(Guest {
+            stream: Stream::new(conn, now),
+            name,
+            from: None,
+            answered_at: now,
+            bus: BusUse::None,
+        });
     }
 
     fn received(&mut self, whose: Whose, bytes: &[u8], now: Mono, outbox: &mut Outbox, news: &mut Vec<News>) {
@@ -586,6 +599,7 @@ impl Links {
             }
             (Kind::Refusal, State::Greeting(_)) => return Err(String::from_utf8_lossy(&body).into_owned()),
             (Kind::Replies, State::Up(..)) => news.push(News::Replies(place, body)),
+            (Kind::Bus, State::Up(..)) => news.push(News::Bus(BusPeer::Link(place), body)),
             (Kind::Pong, State::Up(..)) => {}
             _ => return Err(Broken::Kind(kind as u8).to_string()),
         }
@@ -655,6 +669,10 @@ impl Links {
                 }
             },
             (Kind::Requests, Some(_)) => news.push(News::Requests(guest.name, body)),
+            (Kind::Bus, Some(_)) => {
+                guest.bus = guest.bus.max(BusUse::Queries);
+                news.push(News::Bus(BusPeer::Guest(guest.name), body));
+            }
             (Kind::Ping, Some(_)) => guest.pong(),
             _ => return Err(Broken::Kind(kind as u8).to_string()),
         }

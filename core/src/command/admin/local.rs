@@ -7,7 +7,7 @@ use crate::ConnId;
 use crate::acl::{Reason, Users};
 use crate::cluster::owner::Owner;
 use crate::command::{CommandError, CommandId, Done, Local, Replies, Server, answer};
-use crate::config::{Live, LiveError, TLS_FILES};
+use crate::config::{Live, LiveError, NOTIFY_KEYSPACE_EVENTS, TLS_FILES};
 use crate::connection::Flow;
 use crate::connection::gathering::Report;
 use crate::exchange::message::Subject;
@@ -49,7 +49,10 @@ impl Server for Face<'_> {
 
     fn set(&self, changes: &[(&str, &str)], password: Option<&[u8]>) -> Result<(), String> {
         let changed = |live: &Live| {
-            let live = live.with(changes.iter().copied())?;
+            let mut live = live.with(changes.iter().copied())?;
+            // Other nodes may have another value, even if this one stays the same.
+            live.notifications.is_new |=
+                changes.iter().any(|(name, _)| name.eq_ignore_ascii_case(NOTIFY_KEYSPACE_EVENTS));
             if let Some(password) = password {
                 let password = (!password.is_empty()).then_some(password);
                 self.users.published().update(|users| Ok::<_, LiveError>(users.with_password(password)))?;
@@ -95,8 +98,14 @@ impl<O: Owner> Context<'_, O> {
             }
             return Flow::Next;
         }
-        if self.must_wait(conn, local) {
+        // Earlier writes of the connection must publish their events under the old value.
+        let sets_events = local == Local::ConfigSet && sets(&request, &[NOTIFY_KEYSPACE_EVENTS]);
+        if self.must_wait(conn, local) || sets_events && self.connections.is_owed(conn) {
             return Flow::Wait;
+        }
+        if local == Local::Reset {
+            self.connections.end_subscriptions(conn);
+            self.connections.end_tracking(conn);
         }
         let mut reply = std::mem::take(&mut self.state.reply);
         reply.clear();
@@ -105,7 +114,11 @@ impl<O: Owner> Context<'_, O> {
             // What follows in the same turn sees it, and every core has when it is answered, those that sleep included.
             self.refresh_settings();
             self.refresh_users();
-            self.ask_cores(conn, command, Report::Done, Subject::Look, &[]);
+            if sets_events {
+                self.bus().confirm_settings(conn);
+            } else {
+                self.ask_cores(conn, command, Report::Done, Subject::Look, &[]);
+            }
         } else {
             self.connections.answer_encoded(conn, &reply);
         }

@@ -16,7 +16,7 @@ const LOG_SHOWN: i64 = 10;
 impl<O: Owner> Context<'_, O> {
     pub fn acl(&mut self, conn: ConnId, command: CommandId, ask: AclAsk, request: Request<'_>) {
         let done = match ask {
-            AclAsk::SetUser => self.set_user(conn, &request),
+            AclAsk::SetUser => self.set_user(conn, command, &request),
             AclAsk::DelUser => self.delete_users(conn, command, &request),
             AclAsk::Log => self.denials(conn, command, &request),
             AclAsk::Load => {
@@ -60,17 +60,23 @@ impl<O: Owner> Context<'_, O> {
         told
     }
 
-    fn set_user<'a>(&mut self, conn: ConnId, request: &Request<'a>) -> Result<(), CommandError<'a>> {
+    fn set_user<'a>(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        request: &Request<'a>,
+    ) -> Result<(), CommandError<'a>> {
         let name = request.arg(2);
         if acl::has_blanks(name) {
             return Err(CommandError::Text("ERR Usernames can't contain spaces or null characters"));
         }
         let changed = self.access.users.published().update(|users| users.with(name, request.args(3)));
+        match changed {
+            // Every core takes a turn, and disconnects the subscribers that have lost a channel.
+            Ok(()) => self.ask_cores(conn, command, Kind::Done, Subject::Look, &[]),
+            Err(error) => self.connections.answer(conn, |encoder| encoder.error(&error.text())),
+        }
         self.refresh_users();
-        self.connections.answer(conn, |encoder| match changed {
-            Ok(()) => encoder.ok(),
-            Err(error) => encoder.error(&error.text()),
-        });
         Ok(())
     }
 
@@ -127,6 +133,7 @@ impl<O: Owner> Context<'_, O> {
         match reason {
             Reason::Command => counters.denied_commands += 1,
             Reason::Key => counters.denied_keys += 1,
+            Reason::Channel => counters.denied_channels += 1,
             Reason::Auth => counters.denied_logins += 1,
         }
         let Some(connection) = self.connections.router.conns.get(conn) else { return };

@@ -6,6 +6,7 @@ use crate::command::action::{Action, ClientAsk, Local};
 use crate::command::error::CommandError;
 use crate::command::parse::{Parsed, is};
 use crate::command::table::{EMPTY, Spec};
+use crate::command::{PubSubAsk, Tracking};
 use crate::resp::{Request, parse_i64};
 
 pub(super) const ROWS: &[Spec] = &[
@@ -180,25 +181,9 @@ pub(super) fn no_evict(request: Request<'_>) -> Parsed<'_> {
     if known { Ok(Action::Local(Local::ClientNoEvict)) } else { Err(CommandError::Syntax) }
 }
 
-/// CLIENT TRACKING ON | OFF and its options. Nobody notes which keys a client has read.
+/// CLIENT TRACKING ON | OFF and its options.
 pub(super) fn tracking(request: Request<'_>) -> Parsed<'_> {
-    let mut options = request.args(3);
-    while let Some(option) = options.next() {
-        let known = match option {
-            option if is(option, "redirect") || is(option, "prefix") => options.next().is_some(),
-            option => ["bcast", "optin", "optout", "noloop"].into_iter().any(|name| is(option, name)),
-        };
-        if !known {
-            return Err(CommandError::Syntax);
-        }
-    }
-    match request.arg(2) {
-        mode if is(mode, "off") => Ok(Action::Local(Local::Done)),
-        mode if is(mode, "on") => Err(CommandError::Text(
-            "ERR Client side caching is not served: nobody would tell this client which keys have changed",
-        )),
-        _ => Err(CommandError::Syntax),
-    }
+    Tracking::parse(&request).map(|_| Action::PubSub(PubSubAsk::Tracking))
 }
 
 /// WAIT replicas millis.

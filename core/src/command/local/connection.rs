@@ -179,17 +179,6 @@ pub(super) fn set_replies(request: &Request<'_>, client: &mut Client) -> bool {
     client.replies == Replies::On
 }
 
-pub(super) fn tracking_info(encoder: &mut Encoder<'_>) {
-    encoder.map(3);
-    encoder.bulk(b"flags");
-    encoder.set(1);
-    encoder.bulk(b"off");
-    encoder.bulk(b"redirect");
-    encoder.integer(-1);
-    encoder.bulk(b"prefixes");
-    encoder.array(0);
-}
-
 /// A master whose stream of changes nobody follows.
 pub(super) fn role(encoder: &mut Encoder<'_>) {
     encoder.array(3);

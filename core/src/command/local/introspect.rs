@@ -230,7 +230,7 @@ pub(super) fn get_keys<'a>(request: &Request<'a>, flags: bool, encoder: &mut Enc
         }
     });
     let spec = found.ok_or(CommandError::Text("ERR Invalid command specified"))?;
-    if spec.keys.is_none() && spec.movable.is_none() {
+    if spec.keys.is_none_or(|keys| keys.flags == "not_key") && spec.movable.is_none() {
         return Err(CommandError::Text("ERR The command has no key arguments"));
     }
     let Some(asked) = request.inner(2).filter(|_| spec.takes(count)) else {

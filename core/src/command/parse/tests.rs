@@ -360,6 +360,7 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                 | Action::Report(_)
                 | Action::Clients(_)
                 | Action::Chore(_)
+                | Action::PubSub(_)
                 | Action::Cluster(_)
                 | Action::Debug
                 | Action::Acl(_) => Kind::Local,
@@ -370,7 +371,7 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                 "{words:?}: {action:?}"
             );
             assert_eq!(
-                spec.keys.is_some() || spec.movable.is_some(),
+                spec.keys.is_some_and(|keys| keys.flags != "not_key") || spec.movable.is_some(),
                 matches!(
                     action,
                     Action::Write(_)

@@ -7,8 +7,10 @@
 use pinion_wal::Mono;
 
 use crate::Address;
+use crate::command::redirect_of;
 use crate::command::transaction::Transaction;
 use crate::connection::conn::{Connection, Monitoring, Phase};
+use crate::protocol::bus::Space;
 
 /// Appends the line of a connection, without its end.
 pub fn write_line(connection: &Connection, now: Mono, out: &mut Vec<u8>) {
@@ -33,7 +35,10 @@ pub fn write_line(connection: &Connection, now: Mono, out: &mut Vec<u8>) {
     let transaction = connection.transaction.as_deref();
     let queued = transaction.and_then(Transaction::queued).map_or(-1, |queued| queued as i64);
     put(" db=", digits.format(client.database).as_bytes());
-    put(" sub=0 psub=0 ssub=0 multi=", digits.format(queued).as_bytes());
+    for (name, space) in [" sub=", " psub=", " ssub="].into_iter().zip(Space::ALL) {
+        put(name, digits.format(connection.subscriptions(space)).as_bytes());
+    }
+    put(" multi=", digits.format(queued).as_bytes());
     put(" qbuf=", digits.format(held).as_bytes());
     put(" qbuf-free=", digits.format(connection.input.capacity() - held).as_bytes());
     put(" argv-mem=0 multi-mem=", digits.format(transaction.map_or(0, Transaction::held_bytes)).as_bytes());
@@ -42,17 +47,23 @@ pub fn write_line(connection: &Connection, now: Mono, out: &mut Vec<u8>) {
     put(" events=", if connection.paused { b"w" } else { b"r" });
     put(" cmd=", session.last_command().as_bytes());
     put(" user=", session.user());
-    put(" redir=-1 resp=", digits.format(client.protocol.number()).as_bytes());
+    put(" redir=", digits.format(redirect_of(client.tracking.as_deref())).as_bytes());
+    put(" resp=", digits.format(client.protocol.number()).as_bytes());
     put(" lib-name=", &client.library);
     put(" lib-ver=", &client.library_version);
 }
 
 /// The letters that the oracle has for what is unusual, in its order; N: nothing is.
 fn flags(connection: &Connection) -> String {
+    let tracking = connection.session.client.tracking.as_deref();
     let states = [
         ('O', connection.monitoring != Monitoring::No),
+        ('P', connection.is_subscriber()),
         ('x', connection.transaction.as_deref().is_some_and(Transaction::is_open)),
         ('b', connection.halt.is_some()),
+        ('t', tracking.is_some()),
+        ('R', tracking.is_some_and(|tracking| tracking.is_redirect_broken)),
+        ('B', tracking.is_some_and(|tracking| tracking.is_broadcast)),
         ('c', connection.phase == Phase::Draining),
         ('U', matches!(connection.session.peer, Address::Unix(_))),
         ('e', connection.session.client.no_evict),

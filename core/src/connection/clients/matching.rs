@@ -19,6 +19,7 @@ impl Filter {
         };
         !self.nobody
             && !connection.is_gone()
+            && self.subscribes.is_none_or(|subscribes| subscribes == connection.is_subscriber())
             && (self.ids.is_empty() || self.ids.contains(&session.client.id))
             && self.spared != Some(session.client.id)
             && self.user.as_ref().is_none_or(|user| session.user() == user)

@@ -19,6 +19,13 @@ use crate::protocol::resp::Request;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place(pub u32);
 
+impl Place {
+    /// Whether this place was taken before `other`.
+    pub(crate) const fn is_before(self, other: Self) -> bool {
+        other.0.wrapping_sub(self.0).cast_signed() > 0
+    }
+}
+
 /// A reply that has left the ring: what is needed to record its stages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Passed {
@@ -189,9 +196,20 @@ impl ReplyRing {
         }
     }
 
+    /// The oldest place whose reply has not left.
+    pub(crate) const fn first_place(&self) -> Place {
+        Place(self.head)
+    }
+
+    /// The place that the next command will take.
+    #[inline]
+    pub(crate) fn next_place(&self) -> Place {
+        Place(self.head.wrapping_add(self.entries.len() as u32))
+    }
+
     /// A place for the next command.
     pub fn take_place(&mut self, start_ticks: u64) -> Place {
-        let place = Place(self.head.wrapping_add(self.entries.len() as u32));
+        let place = self.next_place();
         self.entries.push_back(Entry {
             start_ticks,
             flight: 0,

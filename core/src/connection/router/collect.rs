@@ -31,6 +31,10 @@ impl Collector for ReplyRouter {
         Self::deliver_from(self, link, flight, index, reply, rest)
     }
 
+    fn take_bus_packet(&mut self, from: crate::cluster::peers::links::BusPeer, body: &[u8]) {
+        self.note_packet(from, body);
+    }
+
     fn is_open(&self) -> bool {
         Self::is_open(self)
     }

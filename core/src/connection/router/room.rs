@@ -58,7 +58,7 @@ impl ReplyRouter {
         admitted
     }
 
-    fn conn_of(&mut self, waiter: Waiter) -> Option<ConnId> {
+    pub(super) fn conn_of(&mut self, waiter: Waiter) -> Option<ConnId> {
         match waiter {
             Waiter::Conn { conn, .. } => Some(conn),
             Waiter::Part { gathering, .. } => Some(self.gatherings.get_mut(gathering).conn),

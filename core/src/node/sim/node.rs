@@ -23,7 +23,7 @@ use crate::cluster::peers::Neighbours;
 use crate::config::{DebugAccess, Live};
 use crate::host::sim::{SimHost, SimTicks, World};
 use crate::mesh::publish::Published;
-use crate::protocol::card::Card;
+use crate::protocol::card::{Card, PROTOCOL_OF_BUS};
 use crate::protocol::endpoint::{Endpoint, HostName};
 use crate::turn::{Core, Settings};
 
@@ -184,6 +184,10 @@ impl Node {
     }
 }
 
+/// The settings that CONFIG SET can change on a simulated node, with their defaults.
+const LIVE_SETTINGS: [(&str, &str); 3] =
+    [("notify-keyspace-events", ""), ("timeout", "0"), ("tracking-table-max-keys", "1000000")];
+
 type Opened = (Disk, SimTicks, Vec<Core<Groups>>);
 
 fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> {
@@ -198,6 +202,7 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     settings.live = Published::new(Live {
         spreads_leaderships,
         disk_bytes_per_second: options.rows.disk_bytes_per_second,
+        shown: LIVE_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         ..Live::default()
     });
     settings.neighbours = (!options.listed.is_empty()).then(|| {
@@ -211,6 +216,9 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
         }
         let client_host = settings.cluster.as_ref().and_then(|it| it.announced);
         let card = Card { client_host, client_port: 6_379, level: options.level.0, ..card };
+        // The program with level 0 has no bus.
+        let protocol = if options.level == Level(0) { PROTOCOL_OF_BUS - 1 } else { card.protocol };
+        let card = Card { protocol, ..card };
         let neighbours = Neighbours::new(card).announcing(settings.cluster.as_ref().map(|it| &it.announce));
         // Values are shorter here, and shall travel in parts all the same.
         Neighbours { ahead_bytes_max: 16 << 10, ..neighbours }

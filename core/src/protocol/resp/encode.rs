@@ -164,6 +164,11 @@ impl<'a> Encoder<'a> {
         self.tagged(b'*', count as i64);
     }
 
+    /// A push of `count` parts follows. RESP2 has an array.
+    pub fn push(&mut self, count: usize) {
+        self.tagged(if self.protocol == Protocol::Resp2 { b'*' } else { b'>' }, count as i64);
+    }
+
     /// `pairs` times a key and a value follow.
     pub fn map(&mut self, pairs: usize) {
         match self.protocol {

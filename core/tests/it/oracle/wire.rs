@@ -21,6 +21,7 @@ pub(super) enum Value {
     Array(Vec<Value>),
     Set(Vec<Value>),
     Map(Vec<Value>),
+    Push(Vec<Value>),
 }
 
 impl std::fmt::Debug for Value {
@@ -38,6 +39,7 @@ impl std::fmt::Debug for Value {
             Value::Array(values) => write!(f, "array {values:?}"),
             Value::Set(values) => write!(f, "set {values:?}"),
             Value::Map(values) => write!(f, "map {values:?}"),
+            Value::Push(values) => write!(f, "push {values:?}"),
         }
     }
 }
@@ -63,6 +65,7 @@ impl Value {
             b'=' => Value::Verbatim(bytes(from, number() as usize)?),
             b'*' => Value::Array(values(from, number() as usize)?),
             b'~' => Value::Set(values(from, number() as usize)?),
+            b'>' => Value::Push(values(from, number() as usize)?),
             b'%' => Value::Map(values(from, 2 * number() as usize)?),
             _ => panic!("no reply: {}", line.escape_ascii()),
         })

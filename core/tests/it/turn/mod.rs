@@ -14,6 +14,7 @@ mod pipelines;
 #[cfg(debug_assertions)]
 mod planted;
 mod pressure;
+mod pubsub;
 mod random_key;
 mod scan;
 mod settings;

@@ -9,7 +9,7 @@ use super::Sequence;
 use crate::command::execute::bits::combine;
 use crate::command::execute::{Footprint, Write as RowWrite, as_string, execute_one};
 use crate::command::read::{longest_common_subsequence, tell_one};
-use crate::command::tx::{Done, Need, Tx};
+use crate::command::tx::{Class, Done, Need, Stop, Tx, single_row_events};
 use crate::encoding::part::Part;
 use crate::encoding::row::Row;
 use crate::limits::BITOP_BYTES_MAX;
@@ -29,6 +29,8 @@ operations! {
     write 4 Transfer { from: Key<'a>, to: Key<'a>, database: u8, replace: bool, remove: bool } => transfer;
     /// Deletes those keys that have expired. A leader logs it for a database other than 0.
     write 5 Reap { keys: Sequence<'a, Key<'a>> } => reap;
+    /// RESTORE of a string. It differs from `Write` only in its keyspace event.
+    write 16 RestoreString { command: Command<'a> } => restore_string;
 }
 
 async fn write(tx: &mut Tx, Write { command }: Write<'_>) -> Done {
@@ -41,17 +43,30 @@ async fn write(tx: &mut Tx, Write { command }: Write<'_>) -> Done {
             tx.flush_database();
             tx.reply(Part::Ok)
         }
-        _ => write_one(tx, &command).await,
+        _ => write_one(tx, &command, |write| single_row_events(&command, write)).await,
     }
 }
 
-async fn write_one(tx: &mut Tx, command: &Command<'_>) -> Done {
+async fn restore_string(tx: &mut Tx, RestoreString { command }: RestoreString<'_>) -> Done {
+    if !matches!(command, Command::Set { .. }) {
+        return Err(Stop::failure("ERR syntax error"));
+    }
+    write_one(tx, &command, |write| if write == RowWrite::Put { &[(Class::Generic, "restore")] } else { &[] })
+        .await
+}
+
+async fn write_one(
+    tx: &mut Tx,
+    command: &Command<'_>,
+    events: impl FnOnce(RowWrite) -> &'static [(Class, &'static str)],
+) -> Done {
     let Footprint::One { key, reads } = command.footprint() else { unreachable!("it has one key") };
     let found = if reads { Some(tx.find(key, Need::Value).await?) } else { None };
     let row = found.as_ref().map(|found| found.live()).transpose()?.flatten();
     let (env, mut cell, mut replied) = (tx.context().env, Vec::new(), Ok(()));
     let write = execute_one(command, &env, row, &mut cell, |reply| replied = tx.forward(reply));
     replied?;
+    events(write).iter().for_each(|&(class, name)| tx.notify(class, name, key));
     match write {
         RowWrite::Nothing => Ok(()),
         RowWrite::Put => tx.put_cell(key, cell),
@@ -66,12 +81,14 @@ async fn write_one(tx: &mut Tx, command: &Command<'_>) -> Done {
 async fn delete_if<'k>(
     tx: &mut Tx,
     keys: impl Iterator<Item = Key<'k>>,
+    (class, event): (Class, &'static str),
     is_doomed: impl Fn(Row<'_>) -> bool,
 ) -> Done<usize> {
     let mut doomed = BTreeSet::new();
     tx.find_each(keys, Need::Head, |tx, key, found| {
         if found.stored()?.is_some_and(&is_doomed) && doomed.insert(key.bytes()) {
             tx.removed.bytes += found.cell_bytes();
+            tx.notify(class, event, key);
         }
         Ok(())
     })
@@ -85,7 +102,7 @@ async fn delete_if<'k>(
 
 async fn delete(tx: &mut Tx, keys: List<'_>) -> Done {
     let time_ms = tx.context().env.time_ms;
-    let deleted = delete_if(tx, keys.keys(), |row| !row.expired(time_ms)).await?;
+    let deleted = delete_if(tx, keys.keys(), (Class::Generic, "del"), |row| !row.expired(time_ms)).await?;
     tx.reply(deleted)
 }
 
@@ -96,7 +113,8 @@ async fn reap(tx: &mut Tx, Reap { keys }: Reap<'_>) -> Done {
 /// Deletes the keys that have expired. A key that was written again since the leader saw it stays.
 pub(super) async fn reap_keys<'k>(tx: &mut Tx, keys: impl Iterator<Item = Key<'k>>) -> Done {
     let time_ms = tx.context().env.time_ms;
-    tx.removed.expired_keys = delete_if(tx, keys, |row| row.expired(time_ms)).await?;
+    tx.removed.expired_keys =
+        delete_if(tx, keys, (Class::Expired, "expired"), |row| row.expired(time_ms)).await?;
     tx.reply(Part::Ok)
 }
 
@@ -119,6 +137,7 @@ async fn set_many(tx: &mut Tx, pairs: List<'_>, only_new: bool) -> Done {
     for (key, value) in pairs.pairs() {
         tx.pace().await?;
         tx.put(key, &Row::string(value, None))?;
+        tx.notify(Class::String, "set", key);
     }
     if planted::is("key-written-twice")
         && let Some((key, value)) = pairs.pairs().next()
@@ -166,6 +185,14 @@ async fn copy_key(
             row.generation = Some(target.generation());
         }
         tx.put(to, &row)?;
+        let [from_event, to_event] =
+            if home.id == database { ["rename_from", "rename_to"] } else { ["move_from", "move_to"] };
+        if remove {
+            let target = tx.select(home);
+            tx.notify(Class::Generic, from_event, from);
+            tx.select(target);
+        }
+        tx.notify(Class::Generic, if remove { to_event } else { "copy_to" }, to);
     }
     tx.select(home);
     if copies && remove {
@@ -189,7 +216,15 @@ async fn bit_op(tx: &mut Tx, op: BitOp, keys: List<'_>) -> Done {
         Ok(())
     })
     .await?;
-    if result.is_empty() { tx.delete(target) } else { tx.put(target, &Row::string(&result, None)) }?;
+    if !result.is_empty() {
+        tx.put(target, &Row::string(&result, None))?;
+        tx.notify(Class::String, "set", target);
+    } else {
+        if tx.find(target, Need::Head).await?.live()?.is_some() {
+            tx.notify(Class::Generic, "del", target);
+        }
+        tx.delete(target)?;
+    }
     tx.reply(result.len())
 }
 

@@ -29,7 +29,8 @@ use pinion_wal::task::{Spawner, Turn};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use elements::{Elements, Scan};
-pub(crate) use events::{Class, Event};
+pub use events::Class;
+pub(crate) use events::{Event, single_row_events};
 pub(crate) use overlay::Overlay;
 pub(crate) use reservation::{Pool, Reservation};
 pub(crate) use rows::Need;
@@ -131,7 +132,6 @@ pub(crate) struct Outcome {
     /// One value, encoded as [parts](crate::part).
     pub reply: Vec<u8>,
     pub removed: Removed,
-    #[expect(dead_code, reason = "nothing subscribes yet")]
     pub events: Vec<Event>,
     /// Released when the outcome is dropped.
     _reservation: Option<Reservation>,

@@ -134,6 +134,7 @@ fn a_member_speaks_in_its_own_name_only() {
         let (mut links, mut outbox, mut news) = (connected(), Outbox::new(), Vec::new());
         let stream = Stream::new(ConnId { slot: 9, generation: 0 }, Mono(0));
         links.guests.push(Guest {
+            bus: BusUse::None,
             stream,
             name: guest(CoreId(0), 1),
             from: Some((2, 0)),
@@ -156,7 +157,13 @@ fn a_member_speaks_in_its_own_name_only() {
 fn a_long_packet_on_a_slow_way_is_not_taken_for_silence() {
     let (mut links, mut outbox, mut news) = (Links::new(card(1), &[], SHARE), Outbox::new(), Vec::new());
     let stream = Stream::new(ConnId { slot: 9, generation: 0 }, Mono(0));
-    links.guests.push(Guest { stream, name: guest(CoreId(0), 1), from: Some((2, 0)), answered_at: Mono(0) });
+    links.guests.push(Guest {
+        stream,
+        name: guest(CoreId(0), 1),
+        from: Some((2, 0)),
+        answered_at: Mono(0),
+        bus: BusUse::None,
+    });
     let mut bytes = Vec::new();
     packet::put(&mut bytes, Kind::Frame, |out| out.extend([0; 10_000]));
     let mut told_at = Mono(0);

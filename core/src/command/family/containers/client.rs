@@ -1,13 +1,8 @@
 //! CLIENT.
 
 use crate::command::action::{Action, ClientAsk, Local};
-use crate::command::error::CommandError;
 use crate::command::family::connection;
 use crate::command::table::{EMPTY, Spec};
-
-const NOT_TRACKING: CommandError<'static> = CommandError::Text(
-    "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
-);
 
 pub(in crate::command::family) const CLIENT: &[Spec] = &[
     Spec {
@@ -202,7 +197,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         since: "6.0.0",
         summary: "Instruct the server about tracking or not keys in the next request",
         complexity: "O(1)",
-        parse: |_| Err(NOT_TRACKING),
+        parse: |_| Ok(Action::Local(Local::ClientCaching)),
         ..EMPTY
     },
     Spec {

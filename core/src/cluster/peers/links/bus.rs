@@ -1,0 +1,84 @@
+//! Carries the packets of the pub/sub bus.
+//!
+//! They wait in the same queue as log entries, so heartbeats overtake them. They may fill only a
+//! part of that queue, so log entries still find room. A node receives them only if its card has
+//! [`PROTOCOL_OF_BUS`], or on a connection on which it has sent one itself.
+
+use pinion_shard::CoreId;
+
+use super::{Links, State};
+use crate::budget::ledger::OVERDRAFT_BYTES_MAX;
+use crate::protocol::card::PROTOCOL_OF_BUS;
+use crate::protocol::packet::Kind;
+
+/// The connection on which a packet of the bus arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BusPeer {
+    /// The link that this core made to the node in this place.
+    Link(usize),
+    /// The connection that another core made.
+    Guest(CoreId),
+}
+
+/// What a guest uses of the bus.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum BusUse {
+    None,
+    Queries,
+    /// It also receives the changed keys of this node.
+    Changes,
+}
+
+impl Links {
+    /// The links that can carry the bus, as one bit per place.
+    pub(crate) fn bus_links(&self) -> u32 {
+        let carries = |(_, peer): &(usize, &super::Peer)| {
+            matches!(peer.state, State::Up(..))
+                && peer
+                    .card
+                    .as_ref()
+                    .is_some_and(|card| self.own.protocol_with(card) >= Some(PROTOCOL_OF_BUS))
+        };
+        self.peers.iter().enumerate().filter(carries).fold(0, |links, (place, _)| links | 1 << place)
+    }
+
+    /// The bytes that may wait on one link.
+    pub(crate) fn queue_bytes_max(&self) -> usize {
+        self.unsent_by_one()
+    }
+
+    /// Sends a packet on one of the [`Links::bus_links`], unless more than `bytes_max` wait there.
+    pub(crate) fn send_bus(&mut self, place: usize, bytes_max: usize, packet: &[u8]) -> bool {
+        let State::Up(stream, _) = &mut self.peers[place].state else { return false };
+        let has_room = stream.has_room(bytes_max);
+        if has_room {
+            stream.put_in_order(Kind::Bus, packet.len(), |out| out.extend_from_slice(packet));
+        }
+        has_room
+    }
+
+    /// Sends a packet to a guest. A guest that does not read is disconnected, so it notices the loss.
+    pub(crate) fn reply_bus(&mut self, to: CoreId, packet: &[u8]) {
+        let bytes_max = self.unsent_by_one() + OVERDRAFT_BYTES_MAX;
+        let guest = self.guests.iter_mut().find(|guest| guest.name == to && guest.bus != BusUse::None);
+        let Some(stream) = guest.map(|guest| &mut guest.stream) else { return };
+        stream.is_over |= !stream.has_room(bytes_max);
+        if !stream.is_over {
+            stream.put_in_order(Kind::Bus, packet.len(), |out| out.extend_from_slice(packet));
+        }
+    }
+
+    /// Sets whether a guest receives the changed keys of this node.
+    pub(crate) fn set_tracking(&mut self, name: CoreId, is_on: bool) {
+        if let Some(guest) = self.guests.iter_mut().find(|guest| guest.name == name) {
+            guest.bus = if is_on { BusUse::Changes } else { BusUse::Queries };
+        }
+    }
+
+    /// The guests that receive the changed keys of this node.
+    pub(crate) fn tracking_guests(&self) -> impl Iterator<Item = CoreId> {
+        self.guests.iter().filter(|guest| guest.bus == BusUse::Changes).map(|guest| guest.name)
+    }
+}
+
+const _: () = assert!(super::PLACES_MAX <= u32::BITS as usize);

@@ -1,0 +1,151 @@
+//! Reports what commands change, for keyspace notifications and client-side caching.
+//!
+//! | invariant | reason |
+//! |---|---|
+//! | only the leader that proposed an entry reports it | followers and replays would repeat it |
+//! | changes are reported after their command is published | a client that reads at once must see the write |
+//! | changed keys come from the written rows | no command can forget to invalidate a key |
+//! | nothing here affects rows or replies | the interest differs between replicas |
+
+use super::decode::Item;
+use crate::command::execute::Write;
+use crate::command::tx::{Class, Event, single_row_events};
+use crate::{Command, Key, REDIS_KEYSPACE, Replies, ReplyTo, decode_row};
+
+/// The changes that a receiver of [replies](Replies) wants to hear of.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Interest {
+    /// Whether it wants [`Change::Event`].
+    pub events: bool,
+    /// Whether it wants the other changes.
+    pub keys: bool,
+}
+
+/// Something that a command changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change<'a> {
+    /// The next keys are written by the command with this reply, or by the server itself. It is
+    /// reported before the reply.
+    Writer(Option<ReplyTo>),
+    /// A key was written or deleted in some database.
+    Key(&'a [u8]),
+    /// Any key may have changed.
+    Flush,
+    /// A keyspace event.
+    Event {
+        /// Its class.
+        class: Class,
+        /// Its name, such as `set`.
+        name: &'static str,
+        /// The database of the key.
+        database: u8,
+        /// The key.
+        key: &'a [u8],
+    },
+}
+
+/// The changes of the command that is being written.
+#[derive(Default)]
+pub(super) struct Journal {
+    interest: Interest,
+    /// The same for the current command. It is empty if another replica reports the command.
+    current: Interest,
+    keys: Vec<Vec<u8>>,
+    has_flushed: bool,
+    events: Vec<Event>,
+}
+
+impl Journal {
+    /// Takes over the interest at the start of a run. `is_writing` says that a command is half written.
+    #[inline]
+    pub fn follow(&mut self, interest: Interest, is_writing: impl FnOnce() -> bool) {
+        if interest == self.interest {
+            return;
+        }
+        // The keys that it has written so far are unknown.
+        let has_missed_keys = interest.keys && !self.interest.keys && is_writing();
+        let old = std::mem::take(self);
+        self.interest = interest;
+        if interest != Interest::default() {
+            *self = Self { interest, has_flushed: old.has_flushed || has_missed_keys, ..old };
+        }
+    }
+
+    /// Whether transactions must collect their events.
+    pub const fn wants_events(&self) -> bool {
+        self.interest.events
+    }
+
+    /// Begins a command, or resumes one that takes several runs.
+    #[inline]
+    pub fn begin(&mut self, item: &Item, out: &mut impl Replies) {
+        if self.interest != Interest::default() {
+            self.current = if item.is_reported { self.interest } else { Interest::default() };
+            if self.current.keys {
+                out.changed(Change::Writer(item.to));
+            }
+        }
+    }
+
+    /// Notes a write to a metadata row.
+    #[inline]
+    pub fn note_row(&mut self, row: &[u8]) {
+        if self.current.keys {
+            self.note_key(row);
+        }
+    }
+
+    #[cold]
+    fn note_key(&mut self, row: &[u8]) {
+        let mut key = Vec::new();
+        if row[0] == REDIS_KEYSPACE.kind && decode_row(row, &mut key).is_some() {
+            self.keys.push(key);
+        }
+    }
+
+    /// Notes that a database was flushed.
+    pub const fn note_flush(&mut self) {
+        self.has_flushed |= self.current.keys;
+    }
+
+    /// Takes the events of a transaction.
+    pub fn note_events(&mut self, events: &mut Vec<Event>) {
+        if self.current.events {
+            self.events.append(events);
+        }
+    }
+
+    /// Notes the events of a command on the direct path.
+    #[inline]
+    pub fn note_single_row(&mut self, command: &Command<'_>, write: Write, database: u8, key: &Key<'_>) {
+        if self.current.events {
+            self.push_single_row(command, write, database, key.bytes());
+        }
+    }
+
+    #[cold]
+    fn push_single_row(&mut self, command: &Command<'_>, write: Write, database: u8, key: &[u8]) {
+        for &(class, name) in single_row_events(command, write) {
+            self.events.push(Event { class, name, database, key: key.to_vec() });
+        }
+    }
+
+    /// Reports the changes of the command that was just published.
+    #[inline]
+    pub fn end(&mut self, out: &mut impl Replies) {
+        if self.current != Interest::default() {
+            self.report(out);
+        }
+    }
+
+    #[cold]
+    fn report(&mut self, out: &mut impl Replies) {
+        std::mem::take(&mut self.keys).iter().for_each(|key| out.changed(Change::Key(key)));
+        if std::mem::take(&mut self.has_flushed) {
+            out.changed(Change::Flush);
+        }
+        for Event { class, name, database, key } in std::mem::take(&mut self.events) {
+            out.changed(Change::Event { class, name, database, key: &key });
+        }
+    }
+}
