@@ -437,6 +437,10 @@ pub enum Local {
     SlowlogHelp,
     /// PINION HELP.
     PinionHelp,
+    /// XGROUP HELP.
+    XGroupHelp,
+    /// XINFO HELP.
+    XInfoHelp,
     /// OBJECT HELP.
     ObjectHelp,
     /// MEMORY HELP.

@@ -138,18 +138,7 @@ impl CommandError<'_> {
                 encoder.error(format!("ERR '{name}' is not served yet: {why}").as_bytes());
             }
             CommandError::UnknownCommand(request) => encoder.error(&unknown_command(request)),
-            CommandError::SubcommandSyntax(request) => {
-                let container = text(request.name()).to_ascii_uppercase();
-                let name = shortened(text(request.arg(1)), QUOTED_BYTES_MAX);
-                let parts: [&[u8]; 5] = [
-                    b"ERR unknown subcommand or wrong number of arguments for '",
-                    name,
-                    b"'. Try ",
-                    &container,
-                    b" HELP.",
-                ];
-                encoder.error(&parts.concat());
-            }
+            CommandError::SubcommandSyntax(request) => encoder.error(&subcommand_syntax(request)),
             CommandError::UnknownSubcommand(request) => {
                 let container = text(request.name()).to_ascii_uppercase();
                 let name = shortened(text(request.arg(1)), QUOTED_BYTES_MAX);
@@ -164,6 +153,14 @@ impl CommandError<'_> {
 /// The error of a time that makes no sense, for the command of this name.
 pub(super) fn invalid_expire(name: &str) -> String {
     format!("ERR invalid expire time in '{name}' command")
+}
+
+/// The text of [`CommandError::SubcommandSyntax`].
+pub(super) fn subcommand_syntax(request: &Request<'_>) -> Vec<u8> {
+    let container = text(request.name()).to_ascii_uppercase();
+    let name = shortened(text(request.arg(1)), QUOTED_BYTES_MAX);
+    [b"ERR unknown subcommand or wrong number of arguments for '", name, b"'. Try ", &container, b" HELP."]
+        .concat()
 }
 
 /// The name, and about 128 bytes of what follows.

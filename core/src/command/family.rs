@@ -20,6 +20,7 @@ mod restore;
 mod server;
 mod set;
 mod sorted_set;
+mod stream;
 mod string;
 mod transaction;
 
@@ -48,6 +49,7 @@ const FAMILIES: &[&[Spec]] = &[
     sorted_set::ROWS,
     geo::ROWS,
     pubsub::ROWS,
+    stream::ROWS,
 ];
 
 /// Count of commands, subcommands not included.

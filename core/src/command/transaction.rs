@@ -215,9 +215,10 @@ impl Transaction {
         if self.is_aborted {
             return Ok(());
         }
+        let writes = super::Label::of(command, request).spec().is_some_and(|spec| spec.has_flag("write"));
         let request = OwnedRequest::from(request);
         self.hold(request.bytes() + OVERHEAD_BYTES)?;
-        self.writes |= command.spec().has_flag("write");
+        self.writes |= writes;
         self.dumps |= command.is("dump");
         if self.writes && self.dumps {
             return Err(DUMP_WITH_WRITE);

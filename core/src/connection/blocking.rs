@@ -68,7 +68,7 @@ impl Connections {
     #[cold]
     pub fn hold_back(&mut self, conn: ConnId, command: CommandId, action: &Action<'_>) -> Option<Flow> {
         if self.is_monitor(conn) {
-            if command.spec().kind() == Kind::Local {
+            if command.spec().kind() == Kind::Local && !matches!(action, Action::Operation(_)) {
                 return None;
             }
             if let Some(connection) = self.router.conns.get_mut(conn) {
@@ -85,6 +85,8 @@ impl Connections {
             Action::Transaction(TransactionAsk::Exec) => {
                 self.transaction(conn).is_some_and(Transaction::writes)
             }
+            // A container such as XGROUP has no flags of its own.
+            Action::Operation(operation) => operation.as_operation().writes(),
             _ => command.spec().kind() == Kind::Write,
         };
         if may_end_it || (pause.writes_only && !writes) {

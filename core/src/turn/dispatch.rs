@@ -61,7 +61,7 @@ fn in_memory<'a>(resolved: Resolved<'a>, request: &Request<'a>) -> Resolved<'a> 
         &resolved,
         Err(CommandError::Arity(_) | CommandError::NoAuth | CommandError::NoPermission(..))
     );
-    let adds = lookup(request.name()).is_some_and(|command| command.spec().has_flag("denyoom"));
+    let adds = crate::command::find(*request).is_ok_and(|(_, spec)| spec.has_flag("denyoom"));
     if adds && !earlier { Err(CommandError::OutOfMemory) } else { resolved }
 }
 
@@ -249,7 +249,7 @@ impl<O: Owner> Core<O> {
         }
         // SELECT itself succeeds. Some clients would otherwise go on in database 0.
         if connection.session.client.database != 0
-            && command.spec().kind() != Kind::Local
+            && (command.spec().kind() != Kind::Local || matches!(action, Action::Operation(_)))
             && self.check_level().is_err()
         {
             self.connections.refuse(conn, &NO_DATABASES_YET);

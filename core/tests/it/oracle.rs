@@ -21,5 +21,6 @@ mod session;
 mod sets;
 mod simulated;
 mod sorted_sets;
+mod streams;
 mod users;
 mod wire;

@@ -7,6 +7,7 @@ mod random;
 mod replica;
 mod scans;
 mod sorted_sets;
+mod streams;
 
 use pinion_wal::disk::OpKind;
 use pinion_wal::disk::sim::{Fault, Faults, Rule, SimDisk};

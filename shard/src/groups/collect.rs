@@ -8,7 +8,8 @@
 //! Logged deletions need no further safety argument: snapshot reads, replays and replica copies
 //! treat them like any other write. The price is one tombstone per element.
 //!
-//! The sweep also logs an [`HReap`] for each hash that may have expired fields.
+//! The sweep also logs an [`HReap`] for each hash that may have expired fields. It logs an
+//! [`XSweep`] for each stream whose first row says that it has trimmed rows.
 //!
 //! A sweep begins only if the group may have element rows and was written to since the last one, or
 //! if a field that the last one saw has expired since.
@@ -21,6 +22,7 @@ use super::Groups;
 use crate::apply::FlushMarks;
 use crate::command::operation::hash::{Deadlines, HReap};
 use crate::command::operation::reclaim::Reclaim;
+use crate::command::operation::stream::{GARBAGE_ROW, XSweep};
 use crate::command::operation::{Encode, Sequence};
 use crate::encoding::key::{REDIS_KEYSPACE, RowKind, decode_element, element_prefix, prefix_end};
 use crate::group::Group;
@@ -29,7 +31,7 @@ use crate::limits::{
     REAP_PAUSE_MS,
 };
 use crate::membership::members::Level;
-use crate::{BatchBuilder, Key, Keyspace, Kind, Origin, Row, Timestamp};
+use crate::{BatchBuilder, Key, Keyspace, Kind, Origin, Row, Timestamp, ValueType};
 
 /// How often the collector looks whether its pass or its proposal has finished, in milliseconds.
 const POLL_MS: u64 = 1;
@@ -184,6 +186,8 @@ enum Use {
     Referenced,
     /// It is a live hash with deadlines, and these are the bytes of its fields and values.
     Expiring(Deadlines, u64),
+    /// It is a stream, which may have rows that it no longer refers to.
+    Stream,
 }
 
 impl Sweeper {
@@ -232,6 +236,11 @@ impl Sweeper {
                 } else {
                     pass.fields_due_ms = pass.fields_due_ms.into_iter().chain([deadlines.due_ms()]).min();
                 }
+            } else if matches!(used, Use::Stream) && names[0] == GARBAGE_ROW {
+                pass.batch.push_operation(XSweep { key, rows: COLLECT_ROWS as u64 }.encode().as_operation());
+                // One operation may not be enough, so the next pass looks at the stream again.
+                from = prefix;
+                break;
             } else if matches!(used, Use::Garbage) {
                 while let Some(row) = cursor.next().await?.filter(|row| row.key.starts_with(&prefix)) {
                     if names.len() >= rows_left || bytes >= PAGE_BYTES_MAX {
@@ -274,6 +283,7 @@ impl Sweeper {
                 (Some(deadlines), Some([_, bytes])) if !row.expired(self.time_ms) => {
                     Use::Expiring(deadlines, bytes)
                 }
+                _ if row.kind == ValueType::Stream => Use::Stream,
                 _ => Use::Referenced,
             }
         };

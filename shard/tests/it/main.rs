@@ -12,4 +12,5 @@ mod memtables;
 mod operations;
 #[cfg(debug_assertions)]
 mod planted;
+mod stream_operations;
 mod word_model;

@@ -39,6 +39,7 @@ pub(super) fn comparable(request: &[Vec<u8>], value: Value) -> Value {
         // It may be one that is written behind it.
         (b"randomkey", Value::Bulk(_) | Value::Null | Value::NullBulk) => Value::Null,
         (b"acl", Value::Bulk(random)) if word(request, 1) == b"genpass" => Value::Int(random.len() as i64),
+        (b"xinfo" | b"xpending", reply) => super::streams::masked(request, reply),
         (b"hgetall", Value::Array(pairs)) => Value::Map(pairs).sorted(),
         // Each server draws its own fields. `hashes.rs` checks that they belong to the hash.
         (b"hrandfield", drawn) => without_bulks(drawn),
@@ -90,6 +91,7 @@ pub(super) fn differs_by_design(request: &[Vec<u8>]) -> bool {
             request.len() == 2
                 || parse_i64(&word(request, 2)).is_some_and(|count| (1..100_000).contains(&count))
         }
+        [b'x', ..] => super::streams::is_unpredictable(request),
         // Its entries have addresses and ages.
         b"acl" => subcommand == b"log" && request.len() == 2 || subcommand == b"dryrun" && unknown_here,
         // What was slow, or called at all, is each server's own.

@@ -40,6 +40,10 @@ pub(super) fn differential(mut pair: [&mut dyn Peer; 2], seed: u64, commands: u6
     let mut generator = Generator::new(seed);
     let (mut number, mut round) = (0, seed as usize % 1_000);
     let slack_ms = ROUNDING_MS + VIRTUAL_MS * i64::from(pair.iter().any(|peer| peer.is_simulated()));
+    for connection in &mut pair {
+        // Redis then ends a stream node only by its number of entries, as Pinion does.
+        connection.ask(&["config", "set", "stream-node-max-bytes", "0"].map(Vec::from));
+    }
     while number < commands {
         generator.begin_round(round);
         round += 1;
@@ -117,7 +121,7 @@ fn compare<'c>(
 }
 
 fn pipeline(generator: &mut Generator) -> Vec<Request> {
-    let mut pipeline = Vec::new();
+    let mut pipeline = generator.stream_burst();
     for _ in 0..1 + generator.below(16) {
         if generator.below(24) == 0 {
             pipeline.extend(generator.transaction().into_iter().filter(is_comparable));
@@ -133,7 +137,7 @@ fn pipeline(generator: &mut Generator) -> Vec<Request> {
             pipeline.push(vec![b"exists".to_vec(), command[2].clone()]);
         }
         pipeline.extend(super::hyperloglogs::count_a_copy(&command).into_iter().filter(is_comparable));
-        if is_comparable(&command) {
+        if is_comparable(&command) && !super::streams::may_wait(&command) {
             pipeline.push(command);
         }
     }
@@ -226,6 +230,7 @@ fn exchange(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) -> Result<(), Strin
             "list" => Some(super::lists::compare),
             "set" => Some(super::sets::compare),
             "zset" => Some(super::sorted_sets::compare),
+            "stream" => Some(super::streams::compare),
             _ => None,
         };
         if let Some(compare) = compare {

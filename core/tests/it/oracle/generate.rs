@@ -8,6 +8,7 @@ mod lists;
 mod server;
 mod sets;
 mod sorted_sets;
+mod streams;
 mod transactions;
 
 /// One argument list.
@@ -22,6 +23,10 @@ pub(super) struct Generator {
     keeps_to_one_slot: bool,
     /// The family that most commands are drawn from.
     focus: Option<Family>,
+    /// Whether the command is drawn for a MULTI block.
+    is_queuing: bool,
+    /// The milliseconds of the newest stream ids.
+    stream_ms: u64,
 }
 
 /// Draws a well-formed command of one family.
@@ -36,6 +41,7 @@ const FAMILIES: &[Family] = &[
     Generator::set,
     Generator::sorted_set,
     Generator::geo,
+    Generator::stream,
 ];
 
 /// The longest duration that is drawn and has an end, in milliseconds.
@@ -115,6 +121,8 @@ impl Generator {
             longest_ms: LONGEST_MS,
             keeps_to_one_slot: false,
             focus: None,
+            is_queuing: false,
+            stream_ms: 1,
         }
     }
 

@@ -15,6 +15,7 @@
 //! | 4 | [`list`] | lists |
 //! | 5 | [`set`] | sets |
 //! | 6 | [`sorted_set`] | sorted sets |
+//! | 7 | [`stream`] | streams and consumer groups |
 //! | 8 | [`hyperloglog`] | HyperLogLog |
 //! | 9 | [`geo`] | points in sorted sets |
 
@@ -32,6 +33,7 @@ pub mod list;
 pub mod reclaim;
 pub mod set;
 pub mod sorted_set;
+pub mod stream;
 
 use argument::take_array;
 pub use argument::{Argument, Piece, Sequence};
@@ -49,6 +51,7 @@ families! {
     Set: set,
     SortedSet: sorted_set,
     Geo: geo,
+    Stream: stream,
 }
 
 /// The typed arguments of an operation.

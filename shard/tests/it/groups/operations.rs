@@ -3,6 +3,7 @@
 use pinion_shard::members::Level;
 use pinion_shard::operation::hash::{Condition, HExpire, HLen, HSet};
 use pinion_shard::operation::keyspace::{Watch, Write};
+use pinion_shard::operation::stream::{Keep, NewId, Trim, XAdd, XLen, XTrim};
 use pinion_shard::operation::{Encode, OperationBuf, Sequence};
 use pinion_shard::{List, limits};
 
@@ -170,6 +171,31 @@ fn expired_fields_are_dropped_without_further_writes() {
         node.pass_to(node.now().wall_ms + 20_000);
         assert_eq!(node.applied(GROUP), applied, "the collector has come to rest");
     }
+}
+
+#[test]
+fn trimmed_entries_are_dropped_without_further_writes() {
+    let (mut node, key, mut packed) = (upgraded(), Key::new(b"stream"), Vec::new());
+    let fields = Sequence::pack([&b"field"[..], b"value"], &mut packed);
+    let add = XAdd { key, id: NewId::Automatic, creates: true, trim: None, fields }.encode();
+    let mut builder = BatchBuilder::default();
+    for _ in 0..8_000 {
+        builder.push_operation(add.as_operation());
+    }
+    node.submit(
+        GROUP,
+        builder.finish(Kind::Operations, Origin { node: NodeId(1), core: CoreId(0), slot: 2 }),
+    );
+    assert!(settled_rows(&mut node) > 8_000);
+    let trim = XTrim { key, trim: Trim { keep: Keep::Newest(150), limit: None } };
+    assert_eq!(execute(&mut node, &trim.encode()), int(7_850));
+    let mut node = restart(node);
+    let rows = settled_rows(&mut node);
+    assert!((150..1_000).contains(&rows), "{rows} rows are left");
+    assert_eq!(query(&mut node, &XLen { key }), int(150));
+    let applied = node.applied(GROUP);
+    node.pass_to(node.now().wall_ms + 20_000);
+    assert_eq!(node.applied(GROUP), applied, "the collector has come to rest");
 }
 
 #[test]

@@ -2,6 +2,10 @@
 
 use super::{Generator, Request};
 
+/// Redis does not count these writes to a stream as a change of a watched key.
+const UNWATCHED_IN_REDIS: [&[u8]; 6] =
+    [b"xsetid", b"xgroup", b"xreadgroup", b"xack", b"xclaim", b"xautoclaim"];
+
 fn words(line: &str) -> Request {
     line.split(' ').map(Vec::from).collect()
 }
@@ -25,6 +29,7 @@ impl Generator {
             let is_exact = |command: &Request| {
                 ![&b"bitop"[..], b"bitfield", b"RESTORE", b"restore-asking", b"pfdebug"]
                     .contains(&&command[0][..])
+                    && !UNWATCHED_IN_REDIS.contains(&&command[0][..])
             };
             let count = self.below(3);
             commands.extend(std::iter::repeat_with(|| self.in_one_slot()).filter(is_exact).take(count));
@@ -33,6 +38,7 @@ impl Generator {
             commands.push(self.of_lines(&["unwatch", "exec", "discard", "watch", "unwatch x", "multi x"]));
         }
         commands.push(words("MULTI"));
+        self.is_queuing = true;
         for _ in 0..self.below(8) {
             commands.push(match self.rng.u8(0..40) {
                 0 => self.of_lines(&["nosuch", "get", "hset {a}1 f", "discard x"]),
@@ -41,6 +47,7 @@ impl Generator {
                 _ => self.in_one_slot(),
             });
         }
+        self.is_queuing = false;
         commands.push(words(if self.one_in(10) { "discard" } else { "exec" }));
         commands
     }
@@ -53,10 +60,12 @@ impl Generator {
     fn in_one_slot(&mut self) -> Request {
         self.keeps_to_one_slot = true;
         let has_key = |command: &Request| {
-            let place = if [&b"bitop"[..], b"object", b"lmpop", b"pfdebug"].contains(&&command[0][..]) {
-                2
-            } else {
-                1
+            let place = match &command[0][..] {
+                b"bitop" | b"object" | b"lmpop" | b"pfdebug" | b"xgroup" | b"xinfo" => 2,
+                b"xread" | b"xreadgroup" => {
+                    command.iter().position(|word| word == b"STREAMS").map_or(0, |at| at + 1)
+                }
+                _ => 1,
             };
             // Pinion discards a whole transaction for these, to be safe.
             let is_refused = command[0] == b"dump" || command[0] == b"setrange" && command[2].len() >= 9;
