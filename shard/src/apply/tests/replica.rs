@@ -115,6 +115,11 @@ impl Replica {
         (self.disk, self.sim)
     }
 
+    /// Disk operations that have begun and not completed.
+    pub fn disk_operations(&self) -> usize {
+        self.disk.in_flight()
+    }
+
     /// Tasks that have not finished.
     pub fn tasks(&self) -> usize {
         self.tasks.len()

@@ -109,7 +109,7 @@ fn a_step_over_memory_starts_no_read_and_can_be_repeated_over_the_disk() {
             let (mut rows, mut misses) = (Vec::new(), 0);
             loop {
                 let mut row = cursor.try_step(is_reverse).map(|row| row.expect("it is sound").map(own));
-                assert!(!replica.step_disk(), "a read was started");
+                assert_eq!(replica.disk_operations(), 0, "a read was started");
                 if row.is_none() {
                     misses += 1;
                     (row, cursor) = replica.finish(async move {

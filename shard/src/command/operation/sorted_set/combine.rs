@@ -238,12 +238,12 @@ pub(super) async fn zcombinestore(tx: &mut Tx, arguments: ZCombineStore<'_>) -> 
     };
     let result = Box::pin(combine(tx, inputs, combination)).await?;
     let entries = result.into_iter().map(|(key, score)| (score, key[SCORE_BYTES..].to_vec()));
-    SortedSet::store(tx, destination, entries, event).await
+    Box::pin(SortedSet::store(tx, destination, entries, event)).await
 }
 
 pub(super) async fn zintercard(tx: &mut Tx, ZInterCard { inputs, limit }: ZInterCard<'_>) -> Done {
     let (combination, mut count) = (Combination::Intersection(Aggregate::Sum), 0);
-    let mut inputs = open(tx, inputs, combination, &mut Held::default()).await?;
+    let mut inputs = Box::pin(open(tx, inputs, combination, &mut Held::default())).await?;
     if !inputs.is_empty() {
         let (first, _) = inputs.remove(0);
         let add = async |tx: &mut Tx, score: f64, member: &[u8]| {
@@ -256,6 +256,6 @@ pub(super) async fn zintercard(tx: &mut Tx, ZInterCard { inputs, limit }: ZInter
 }
 
 pub(super) async fn zrefuse(tx: &mut Tx, ZRefuse { inputs, error }: ZRefuse<'_>) -> Done {
-    open(tx, inputs, Combination::Difference, &mut Held::default()).await?;
+    Box::pin(open(tx, inputs, Combination::Difference, &mut Held::default())).await?;
     Err(Stop::failure(error))
 }

@@ -161,7 +161,7 @@ async fn zpop(tx: &mut Tx, ZPop { key, is_max, count }: ZPop<'_>) -> Done {
     if count.is_none() {
         tx.reply(Part::Array(if set.len() == 0 { 0 } else { 2 }))?;
     }
-    pop(tx, set, is_max, count.unwrap_or(1), count.map_or(Listing::Bare, |_| Listing::Pairs)).await
+    Box::pin(pop(tx, set, is_max, count.unwrap_or(1), count.map_or(Listing::Bare, |_| Listing::Pairs))).await
 }
 
 /// Pops from the first key that has members. Returns false, and does not reply, if none has any.
@@ -171,8 +171,8 @@ pub(crate) async fn try_zmpop(tx: &mut Tx, ZMPop { keys, is_max, count }: ZMPop<
         if set.len() > 0 {
             tx.reply(Part::Array(if count.is_some() { 2 } else { 3 }))?;
             tx.reply(Part::Bulk(key.bytes()))?;
-            pop(tx, set, is_max, count.unwrap_or(1), count.map_or(Listing::Bare, |_| Listing::Nested))
-                .await?;
+            let listing = count.map_or(Listing::Bare, |_| Listing::Nested);
+            Box::pin(pop(tx, set, is_max, count.unwrap_or(1), listing)).await?;
             return Ok(true);
         }
     }

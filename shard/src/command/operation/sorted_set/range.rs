@@ -201,7 +201,7 @@ pub(super) async fn zrangestore(tx: &mut Tx, arguments: ZRangeStore<'_>) -> Done
         held.add(tx, member.len())?;
         entries.push((score, member.to_vec()));
     }
-    SortedSet::store(tx, destination, entries, "zrangestore").await
+    Box::pin(SortedSet::store(tx, destination, entries, "zrangestore")).await
 }
 
 pub(super) async fn zremrange(tx: &mut Tx, ZRemRange { key, span }: ZRemRange<'_>) -> Done {

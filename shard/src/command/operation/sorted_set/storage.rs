@@ -179,16 +179,11 @@ impl<'k> SortedSet<'k> {
         if self.len() == 0 {
             return self.head.delete(tx);
         }
-        let Large { members, mut index, changes } = match self.body {
-            Body::Inline(page) => return self.head.save(tx, None, &[page.bytes()]),
-            Body::Large(large) => large,
-        };
-        for (key, is_insert) in changes {
-            tx.pace().await?;
-            if is_insert { index.insert(tx, &key).await } else { index.remove(tx, &key).await }?;
+        match self.body {
+            Body::Inline(page) => self.head.save(tx, None, &[page.bytes()]),
+            // Boxed, because all operations share one future.
+            Body::Large(large) => Box::pin(large.save(tx, self.head)).await,
         }
-        let header = index.close(tx)?;
-        self.head.save(tx, Some(&members), &[&header])
     }
 
     /// Replaces whatever a key holds by a set of distinct members, and replies with their number.
@@ -226,6 +221,15 @@ impl<'k> SortedSet<'k> {
 }
 
 impl Large {
+    async fn save(mut self, tx: &mut Tx, head: Head<'_>) -> Done {
+        for (key, is_insert) in self.changes {
+            tx.pace().await?;
+            if is_insert { self.index.insert(tx, &key).await } else { self.index.remove(tx, &key).await }?;
+        }
+        let header = self.index.close(tx)?;
+        head.save(tx, Some(&self.members), &[&header])
+    }
+
     fn change(&mut self, tx: &mut Tx, member: &[u8], old: Option<Vec<u8>>, new: Option<Vec<u8>>) -> Done {
         match &new {
             Some(key) => self.members.put(
