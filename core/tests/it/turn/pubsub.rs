@@ -111,6 +111,31 @@ fn expiry_and_restore_are_notified_and_invalidated() {
     assert_eq!(heard(&mut node, client), invalidation("k"));
 }
 
+#[test]
+fn sets_and_hash_fields_report_their_events() {
+    let mut node = node(790);
+    let [subscriber, client] = [1, 0].map(|core| node.connect(core));
+    say(&mut node, subscriber, "CONFIG SET notify-keyspace-events EA; PSUBSCRIBE *");
+    for (commands, expected) in [
+        ("SADD {s}a 1 2; SADD {s}a 1; SREM {s}a 1; SMOVE {s}a {s}b 2", "sadd srem srem del sadd"),
+        ("SUNIONSTORE {s}a {s}b; SDIFFSTORE {s}a {s}b {s}b; SPOP {s}b", "sunionstore del spop del"),
+        ("HSETNX h a 1; HINCRBY h b 1; HINCRBYFLOAT h c 1; HDEL h c", "hset hincrby hincrbyfloat hdel"),
+        (
+            "HEXPIRE h 99 FIELDS 1 a; HPERSIST h FIELDS 1 a; HPEXPIRE h 500 FIELDS 1 a",
+            "hexpire hpersist hexpire",
+        ),
+        ("HSET h c 1; HEXPIRE h 0 FIELDS 1 c", "hexpired hset hdel"),
+        ("HPEXPIRE h 500 FIELDS 1 b", "hexpire hexpired del"),
+    ] {
+        say(&mut node, client, commands);
+        node.run_until(2_000, |_| false);
+        let messages = heard(&mut node, subscriber);
+        let events: Vec<_> =
+            messages.lines().filter_map(|line| line.strip_prefix("__keyevent@0__:")).collect();
+        assert_eq!(events.join(" "), expected, "{commands}");
+    }
+}
+
 /// The reply to the GET is ready, but waits for an earlier one from a stalled core.
 #[test]
 fn invalidation_does_not_overtake_the_reply_with_the_old_value() {

@@ -77,18 +77,21 @@ async fn write_one(
     }
 }
 
-/// Deletes the keys whose stored row satisfies `is_doomed`, and returns their number.
+/// Deletes the keys whose stored row satisfies `is_doomed`, and returns their number. `events_of`
+/// names the events for each.
 async fn delete_if<'k>(
     tx: &mut Tx,
     keys: impl Iterator<Item = Key<'k>>,
-    (class, event): (Class, &'static str),
+    events_of: fn(Row<'_>) -> &'static [(Class, &'static str)],
     is_doomed: impl Fn(Row<'_>) -> bool,
 ) -> Done<usize> {
     let mut doomed = BTreeSet::new();
     tx.find_each(keys, Need::Head, |tx, key, found| {
-        if found.stored()?.is_some_and(&is_doomed) && doomed.insert(key.bytes()) {
+        if let Some(row) = found.stored()?.filter(|row| is_doomed(*row))
+            && doomed.insert(key.bytes())
+        {
             tx.removed.bytes += found.cell_bytes();
-            tx.notify(class, event, key);
+            events_of(row).iter().for_each(|&(class, event)| tx.notify(class, event, key));
         }
         Ok(())
     })
@@ -102,7 +105,8 @@ async fn delete_if<'k>(
 
 async fn delete(tx: &mut Tx, keys: List<'_>) -> Done {
     let time_ms = tx.context().env.time_ms;
-    let deleted = delete_if(tx, keys.keys(), (Class::Generic, "del"), |row| !row.expired(time_ms)).await?;
+    let deleted =
+        delete_if(tx, keys.keys(), |_| &[(Class::Generic, "del")], |row| !row.expired(time_ms)).await?;
     tx.reply(deleted)
 }
 
@@ -110,11 +114,18 @@ async fn reap(tx: &mut Tx, Reap { keys }: Reap<'_>) -> Done {
     reap_keys(tx, keys.iter()).await
 }
 
+/// A hash may end with its last field, before the key itself expires.
+fn expiry_events(row: Row<'_>) -> &'static [(Class, &'static str)] {
+    match row.deadline_ms() == row.expiry_ms {
+        true => &[(Class::Expired, "expired")],
+        false => &[(Class::Hash, "hexpired"), (Class::Generic, "del")],
+    }
+}
+
 /// Deletes the keys that have expired. A key that was written again since the leader saw it stays.
 pub(super) async fn reap_keys<'k>(tx: &mut Tx, keys: impl Iterator<Item = Key<'k>>) -> Done {
     let time_ms = tx.context().env.time_ms;
-    tx.removed.expired_keys =
-        delete_if(tx, keys, (Class::Expired, "expired"), |row| row.expired(time_ms)).await?;
+    tx.removed.expired_keys = delete_if(tx, keys, expiry_events, |row| row.expired(time_ms)).await?;
     tx.reply(Part::Ok)
 }
 
