@@ -102,7 +102,11 @@ fn a_scan_merges_its_range_with_the_writes_of_its_transaction_in_both_directions
 #[test]
 fn a_step_over_memory_starts_no_read_and_can_be_repeated_over_the_disk() {
     for is_reverse in [false, true] {
+        // The writes have filled the cache, so the replica is reopened.
         let mut replica = layered(1 << 20);
+        replica.flush();
+        let (disk, sim) = replica.close();
+        let mut replica = Replica::on(disk, sim, 4, Options::default(), 1 << 20);
         let mut walk = || {
             let mut cursor = replica.apply.tree().cursor(KeyRange::default(), Timestamp::MAX);
             let own = |row: pinion_lsm::Row<'_>| (row.key.to_vec(), row.value.to_vec());
