@@ -5,5 +5,6 @@ pub(crate) mod batch;
 pub(crate) mod digest;
 pub(crate) mod key;
 pub mod part;
+pub mod rdb;
 pub(crate) mod row;
 pub(crate) mod slot;

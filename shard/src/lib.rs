@@ -36,7 +36,7 @@ mod simulation;
 pub use command::{operation, read};
 pub use consensus::{lease, node, peer, storage};
 pub use directory::{layout, loss, recovery, rehome};
-pub use encoding::part;
+pub use encoding::{part, rdb};
 pub use membership::{members, placement};
 #[cfg(feature = "harness")]
 pub use simulation::{cluster, crash};

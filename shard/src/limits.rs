@@ -163,6 +163,8 @@ pub const PATTERN_BYTES_MAX: usize = 1 << 10;
 
 /// Bytes of the name of a hash field. Like a key, it is part of a row key.
 pub const FIELD_BYTES_MAX: usize = KEY_BYTES_MAX;
+/// Bytes of the fields and values of one stream entry, which is one row.
+pub const STREAM_ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
 /// The latest deadline of a hash field, in milliseconds since 1970. Redis has the same limit.
 pub const FIELD_DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
 /// One logged pass of the garbage collector deletes at most this many expired fields of a hash.
@@ -173,6 +175,8 @@ pub(crate) const TX_STACK_ROWS_MAX: usize = 256;
 pub(crate) const TX_STACK_SCAN_BYTES_MAX: usize = 256 << 10;
 /// A transaction in a task offers to yield after this many rows.
 pub(crate) const TX_PACE_ROWS: usize = 16;
+/// Processing this many bytes counts as one row.
+pub(crate) const TX_PACE_ROW_BYTES: usize = 4096;
 /// The read tasks of a group may hold this many bytes together. Beyond that, they run one at a time.
 pub(crate) const READ_TASK_BYTES_MAX: usize = 8 << 20;
 /// WATCH of an absent key holds the group's safe point back for this many milliseconds.

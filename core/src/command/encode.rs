@@ -28,12 +28,15 @@ pub fn encode(command: CommandId, reply: Reply<'_>, encoder: &mut Encoder<'_>) {
         Reply::Nil if command == DEBUG => encode_error(command, ReplyError::NoSuchKey, encoder),
         Reply::Nil => encoder.null(),
         Reply::Int(value) => encoder.integer(value),
-        Reply::Bulk(value) if command == DEBUG => describe(value, encoder),
+        Reply::Bulk(value) if command == DEBUG => {
+            describe(encoding(value).as_bytes(), dump::string_bytes(value) as i64, encoder);
+        }
         Reply::Bulk(value) if command == DUMP => encoder.bulk(&dump::dump(value)),
         Reply::Bulk(bytes) => encoder.bulk(bytes),
         Reply::Simple(text) => encoder.simple_bytes(text),
         Reply::Array(count) => encoder.array(count as usize),
         Reply::Error(error) => encode_error(command, error, encoder),
+        Reply::Nested(bytes) if command == DUMP || command == DEBUG => serialized(command, bytes, encoder),
         Reply::Nested(bytes) => parts(bytes).for_each(|part| encode_part(command, part, encoder)),
         Reply::Page { count, .. } if command.is("dbsize") => encoder.integer(i64::from(count)),
         Reply::Page { cursor, count } => {
@@ -44,10 +47,22 @@ pub fn encode(command: CommandId, reply: Reply<'_>, encoder: &mut Encoder<'_>) {
     }
 }
 
-/// What DEBUG OBJECT tells of a string. It has no address: nothing holds it alone.
+/// Writes the reply to DUMP or DEBUG OBJECT of a collection. The group wraps it in an array, to
+/// distinguish it from the value of a string.
 #[cold]
-fn describe(value: &[u8], encoder: &mut Encoder<'_>) {
-    let (encoding, bytes) = (encoding(value), dump::string_bytes(value));
+fn serialized(command: CommandId, array: &[u8], encoder: &mut Encoder<'_>) {
+    let mut items = parts(array).skip(1);
+    match (items.next(), items.next()) {
+        (Some(Part::Bulk(payload)), None) => encoder.bulk(payload),
+        (Some(Part::Bulk(encoding)), Some(Part::Int(bytes))) => describe(encoding, bytes, encoder),
+        _ => encode_error(command, ReplyError::Unknown, encoder),
+    }
+}
+
+/// Writes the reply to DEBUG OBJECT. A value has no address.
+#[cold]
+fn describe(encoding: &[u8], bytes: i64, encoder: &mut Encoder<'_>) {
+    let encoding = encoding.escape_ascii();
     encoder.simple(&format!(
         "Value at:0x0 refcount:1 encoding:{encoding} serializedlength:{bytes} lru:0 lru_seconds_idle:0"
     ));
@@ -83,8 +98,13 @@ fn encode_part(command: CommandId, part: Part<'_>, encoder: &mut Encoder<'_>) {
 fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>) {
     let code = match error {
         ReplyError::WrongType if command == DUMP || command == DEBUG => {
-            return encoder
-                .error(b"ERR this command supports only strings so far: read a hash with HGETALL or HSCAN");
+            // The command was sent as a GET, which only happens below feature level 1.
+            return encoder.error(b"TRYAGAIN this node has not yet learned that collections are enabled");
+        }
+        ReplyError::StringTooLong if command == RESTORE || command == RESTORE_ASKING => {
+            return encoder.error(
+                b"ERR the payload exceeds a limit: 16 MiB for a value, 17 MiB for a stream entry, 32 KiB for a field, member or name",
+            );
         }
         ReplyError::WrongType => {
             return encoder.error(b"WRONGTYPE Operation against a key holding the wrong kind of value");

@@ -34,10 +34,6 @@ const LOCAL_TOO_LONG: CommandError<'static> =
 const NEEDS_ALL_GROUPS: CommandError<'static> = CommandError::Text(
     "CROSSSLOT a transaction cannot flush several Raft groups: send this command outside MULTI",
 );
-/// DUMP fails on a hash. A write in the same transaction could then delete what was not saved.
-const DUMP_WITH_WRITE: CommandError<'static> = CommandError::Text(
-    "ERR DUMP is not allowed in a transaction that writes: use WATCH and send it before MULTI",
-);
 const UNSUPPORTED: CommandError<'static> = CommandError::Text("ERR Command not allowed inside a transaction");
 
 /// The state between the first WATCH or MULTI of a connection and its EXEC.
@@ -49,8 +45,6 @@ pub struct Transaction {
     is_aborted: bool,
     /// Whether a queued command writes.
     writes: bool,
-    /// Whether DUMP is queued.
-    dumps: bool,
     watches: Vec<Rc<Watch>>,
     /// Whether a WATCH was rejected. EXEC then fails as if a key had changed.
     lost_watch: bool,
@@ -202,6 +196,9 @@ impl Transaction {
                 }
                 _ => claim(restore.key),
             },
+            Some(Action::Judge { verdict: Verdict { absent: Absent::Error(error @ CommandError::Payload(_)), .. }, .. }) => {
+                return Err(*error);
+            }
             Some(Action::Judge { key, .. }) => claim(*key),
             Some(Action::BetweenDatabases(command)) => command.keys().into_iter().for_each(claim),
             Some(Action::FlushAll | Action::FlushDb) if !has_one_group => return Err(NEEDS_ALL_GROUPS),
@@ -219,10 +216,6 @@ impl Transaction {
         let request = OwnedRequest::from(request);
         self.hold(request.bytes() + OVERHEAD_BYTES)?;
         self.writes |= writes;
-        self.dumps |= command.is("dump");
-        if self.writes && self.dumps {
-            return Err(DUMP_WITH_WRITE);
-        }
         self.queue.get_or_insert_default().push(request);
         Ok(())
     }

@@ -1,47 +1,19 @@
-//! DUMP and RESTORE: a value as redis-server 7.0 serializes it, so that payloads travel both ways.
+//! The payloads of DUMP and RESTORE: their checksum, and the conversion of strings.
 //!
-//! | bytes | what |
-//! |---|---|
-//! | 1 | type: 0, a string |
-//! | … | the string |
-//! | 2 | version of the format: 10 is written, and any is read |
-//! | 8 | CRC-64 of everything before ([`crc64`]) |
-//!
-//! A string is a length and its bytes, or something else that the first two bits of the length announce:
-//!
-//! | first byte | what follows |
-//! |---|---|
-//! | `00……` | 6 bits of length, then the bytes |
-//! | `01……` | 14 bits of length, the lower ones in the next byte |
-//! | `10000000`, `10000001` | 32 or 64 bits of length, big endian |
-//! | `11000000`, `11000001`, `11000010` | a whole number of 1, 2 or 4 bytes |
-//! | `11000011` | compressed ([`lzf`]): the length of what is there, the length of the string, what is there |
-//!
-//! All other numbers are little endian.
+//! [`pinion_shard::rdb`] describes the format. The group of a key converts its collection.
 //!
 //! The version says nothing about a string: Redis and its forks raise it for new types, each with its own
 //! numbers (Valkey 9 writes 80). The type and encoding bytes decide whether a payload can be read.
 
-mod crc64;
-mod lzf;
-
 use std::fmt;
 
 use pinion_shard::limits::VALUE_BYTES_MAX;
+use pinion_shard::rdb::kind::STRING;
+use pinion_shard::rdb::{self, COMPRESSED, Format, Text, VERSION, crc64, lzf};
 
-use crate::protocol::resp::parse_i64;
-use crc64::crc64;
-
-const STRING: u8 = 0;
-const VERSION: u16 = 10;
 const FOOTER_BYTES: usize = 10;
-const COMPRESSED: u8 = 0xc3;
 /// A shorter string is not worth compressing.
 const COMPRESS_BYTES_MIN: usize = 21;
-/// A longer one is not compressed: that would hold up the core.
-const COMPRESS_BYTES_MAX: usize = 256 << 10;
-/// The longest text of a number of 32 bits.
-const NUMBER_BYTES_MAX: usize = 11;
 
 /// Why a payload is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,12 +38,13 @@ pub enum Unsupported {
 }
 
 impl Unsupported {
-    /// Finds it in the content of a payload.
+    /// Finds it at the start of the content of a payload with this version.
     #[must_use]
-    pub const fn find(content: &[u8]) -> Option<Self> {
+    pub const fn find(content: &[u8], version: u16) -> Option<Self> {
         match *content {
             [STRING, first, ..] if first > COMPRESSED => Some(Self::Encoding(first & 0x3f)),
             [] | [STRING, ..] => None,
+            [kind, ..] if Format::of(kind, version).is_some() => None,
             [kind, ..] => Some(Self::Type(kind)),
         }
     }
@@ -81,12 +54,11 @@ impl fmt::Display for Unsupported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::Type(kind) => match type_name(kind) {
-                Some(name) => write!(
-                    f,
-                    "ERR the payload holds a {name} (RDB type {kind}): RESTORE supports only strings"
-                ),
+                Some(name) => {
+                    write!(f, "ERR the payload holds a {name} in an unsupported encoding (RDB type {kind})")
+                }
                 None => {
-                    write!(f, "ERR Bad data format: unknown RDB type {kind}. RESTORE supports only strings")
+                    write!(f, "ERR Bad data format: unknown RDB type {kind}")
                 }
             },
             Self::Encoding(number) => {
@@ -117,9 +89,9 @@ const fn type_name(kind: u8) -> Option<&'static str> {
 pub fn dump(value: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(value.len() + 16);
     out.push(STRING);
-    put_string(value, &mut out);
+    rdb::put_string(value, COMPRESS_BYTES_MIN, &mut out);
     out.extend_from_slice(&VERSION.to_le_bytes());
-    let sum = crc64(&out);
+    let sum = crc64(0, &out);
     out.extend_from_slice(&sum.to_le_bytes());
     out
 }
@@ -128,55 +100,15 @@ pub fn dump(value: &[u8]) -> Vec<u8> {
 #[must_use]
 pub fn string_bytes(value: &[u8]) -> usize {
     let mut out = Vec::new();
-    put_string(value, &mut out);
+    rdb::put_string(value, COMPRESS_BYTES_MIN, &mut out);
     out.len()
-}
-
-fn put_string(value: &[u8], out: &mut Vec<u8>) {
-    if value.len() <= NUMBER_BYTES_MAX
-        && let Some(number) = parse_i64(value)
-    {
-        if let Ok(number) = i8::try_from(number) {
-            return out.extend_from_slice(&[0xc0, number as u8]);
-        }
-        if let Ok(number) = i16::try_from(number) {
-            out.push(0xc1);
-            return out.extend_from_slice(&number.to_le_bytes());
-        }
-        if let Ok(number) = i32::try_from(number) {
-            out.push(0xc2);
-            return out.extend_from_slice(&number.to_le_bytes());
-        }
-    }
-    if (COMPRESS_BYTES_MIN..=COMPRESS_BYTES_MAX).contains(&value.len())
-        // Four bytes must be saved at least, as in Redis.
-        && let Some(compressed) = lzf::compress(value, value.len() - 4)
-    {
-        out.push(COMPRESSED);
-        put_length(compressed.len(), out);
-        put_length(value.len(), out);
-        return out.extend_from_slice(&compressed);
-    }
-    put_length(value.len(), out);
-    out.extend_from_slice(value);
-}
-
-fn put_length(len: usize, out: &mut Vec<u8>) {
-    match len {
-        0..0x40 => out.push(len as u8),
-        0x40..0x4000 => out.extend_from_slice(&[0x40 | (len >> 8) as u8, len as u8]),
-        _ => {
-            out.push(0x80);
-            out.extend_from_slice(&u32::try_from(len).expect("limits bound every value").to_be_bytes());
-        }
-    }
 }
 
 /// Checks the checksum of a payload. Returns the content before the version.
 pub fn check(payload: &[u8]) -> Result<&[u8], Unreadable> {
     let content = payload.len().checked_sub(FOOTER_BYTES).ok_or(Unreadable::Footer)?;
     let (summed, sum) = payload.split_at(content + 2);
-    let sound = crc64(summed).to_le_bytes() == *sum;
+    let sound = crc64(0, summed).to_le_bytes() == *sum;
     if sound { Ok(&payload[..content]) } else { Err(Unreadable::Footer) }
 }
 
@@ -186,71 +118,14 @@ pub fn restore(content: &[u8], out: &mut Vec<u8>) -> Result<(), Unreadable> {
     if kind != STRING {
         return Err(if type_name(kind).is_some() { Unreadable::Type } else { Unreadable::Malformed });
     }
-    let value = take_string(&mut rest, out)?;
-    if value > VALUE_BYTES_MAX { Err(Unreadable::TooLong) } else { Ok(()) }
-}
-
-/// Takes the string at the front of `rest`; answers how long it is. One that is too long is not written.
-fn take_string(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<usize, Unreadable> {
-    let number = match rest.first() {
-        Some(0xc0) => i64::from(take::<2>(rest)?[1] as i8),
-        Some(0xc1) => {
-            let [_, low, high] = take(rest)?;
-            i64::from(i16::from_le_bytes([low, high]))
+    match rdb::take_string(&mut rest).map_err(|_| Unreadable::Malformed)? {
+        Text::Plain(value) if value.len() <= VALUE_BYTES_MAX => out.extend_from_slice(&value),
+        Text::Compressed(compressed, len @ ..=VALUE_BYTES_MAX) => {
+            lzf::decompress(compressed, len, out).ok_or(Unreadable::Malformed)?;
         }
-        Some(0xc2) => {
-            let [_, bytes @ ..] = take::<5>(rest)?;
-            i64::from(i32::from_le_bytes(bytes))
-        }
-        Some(&COMPRESSED) => {
-            take::<1>(rest)?;
-            let (here, len) = (take_length(rest)?, take_length(rest)?);
-            let compressed = take_slice(rest, here)?;
-            if len <= VALUE_BYTES_MAX {
-                lzf::decompress(compressed, len, out).ok_or(Unreadable::Malformed)?;
-            }
-            return Ok(len);
-        }
-        _ => {
-            let len = take_length(rest)?;
-            let value = take_slice(rest, len)?;
-            if len <= VALUE_BYTES_MAX {
-                out.extend_from_slice(value);
-            }
-            return Ok(len);
-        }
-    };
-    let mut text = itoa::Buffer::new();
-    let text = text.format(number);
-    out.extend_from_slice(text.as_bytes());
-    Ok(text.len())
-}
-
-fn take_length(rest: &mut &[u8]) -> Result<usize, Unreadable> {
-    let [first] = take(rest)?;
-    let len = match first {
-        0..0x40 => return Ok(usize::from(first)),
-        0x40..0x80 => {
-            let [low] = take(rest)?;
-            return Ok(usize::from(first & 0x3f) << 8 | usize::from(low));
-        }
-        0x80 => u64::from(u32::from_be_bytes(take(rest)?)),
-        0x81 => u64::from_be_bytes(take(rest)?),
-        _ => return Err(Unreadable::Malformed),
-    };
-    usize::try_from(len).map_err(|_| Unreadable::Malformed)
-}
-
-fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Unreadable> {
-    let (taken, behind) = rest.split_first_chunk().ok_or(Unreadable::Malformed)?;
-    *rest = behind;
-    Ok(*taken)
-}
-
-fn take_slice<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], Unreadable> {
-    let (taken, behind) = rest.split_at_checked(len).ok_or(Unreadable::Malformed)?;
-    *rest = behind;
-    Ok(taken)
+        _ => return Err(Unreadable::TooLong),
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -284,7 +159,7 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         let numbers = ["0", "-1", "127", "128", "-129", "32768", "2147483647", "2147483648", "-0", "01", ""];
         let mut values: Vec<Vec<u8>> = numbers.iter().map(|text| text.as_bytes().to_vec()).collect();
-        for len in [1, 20, 21, 63, 64, 16_383, 16_384, 70_000, COMPRESS_BYTES_MAX + 1] {
+        for len in [1, 20, 21, 63, 64, 16_383, 16_384, 70_000, rdb::COMPRESS_BYTES_MAX + 1] {
             values.push((0..len).map(|_| rng.u8(..)).collect());
             values.push((0..len).map(|at| (at / 50) as u8).collect());
             values.push((0..len).map(|_| rng.u8(..3)).collect());
@@ -297,7 +172,7 @@ mod tests {
 
     fn sealed(mut content: Vec<u8>, version: u16) -> Vec<u8> {
         content.extend_from_slice(&version.to_le_bytes());
-        let sum = crc64(&content);
+        let sum = crc64(0, &content);
         content.extend_from_slice(&sum.to_le_bytes());
         content
     }
@@ -317,14 +192,16 @@ mod tests {
     #[test]
     fn unsupported_types_and_encodings_are_named() {
         for (content, name) in [
-            ([16, 0], "holds a hash (RDB type 16)"),
-            ([21, 0], "holds a stream (RDB type 21)"),
+            ([9, 0], "holds a hash in an unsupported encoding (RDB type 9)"),
+            ([22, 0], "holds a hash in an unsupported encoding (RDB type 22)"),
+            ([7, 0], "holds a module value"),
             ([200, 0], "unknown RDB type 200"),
             ([0, 0xc4], "unknown string encoding 4"),
         ] {
-            assert!(Unsupported::find(&content).unwrap().to_string().contains(name), "{name}");
+            assert!(Unsupported::find(&content, 12).unwrap().to_string().contains(name), "{name}");
         }
-        assert_eq!(Unsupported::find(&[0, COMPRESSED]), None);
+        assert_eq!(Unsupported::find(&[0, COMPRESSED], 12), None);
+        assert_eq!(Unsupported::find(&[22, 0], 80), None);
     }
 
     #[test]
@@ -360,7 +237,11 @@ mod tests {
         let (mut read, mut refused) = (0, 0);
         for _ in 0..20_000 {
             let mut content = vec![0];
-            put_string(&(0..rng.usize(..60)).map(|_| rng.u8(..3)).collect::<Vec<u8>>(), &mut content);
+            rdb::put_string(
+                &(0..rng.usize(..60)).map(|_| rng.u8(..3)).collect::<Vec<u8>>(),
+                COMPRESS_BYTES_MIN,
+                &mut content,
+            );
             for _ in 0..rng.usize(1..4) {
                 let at = rng.usize(1..content.len());
                 content[at] = rng.u8(..);

@@ -7,7 +7,7 @@
 use pinion_shard::members::Level;
 use pinion_shard::operation::keyspace::RestoreString;
 use pinion_shard::operation::{Encode, Operation};
-use pinion_shard::{Command, Read, Slot, TypeFilter};
+use pinion_shard::{Command, Key, Read, Slot, TypeFilter};
 
 use super::Core;
 use super::transaction::{fails_at_exec, is_queued};
@@ -42,6 +42,8 @@ fn refused(error: &CommandError<'_>, request: &Request<'_>) -> Label {
         _ => lookup(request.name()).map_or(Label::NONE, known),
     }
 }
+
+const DUMP: CommandId = CommandId::named("dump").expect("it is in the table");
 
 const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
     "TRYAGAIN collections and transactions need feature level 1: the cluster enables it once every node is running and upgraded",
@@ -356,6 +358,9 @@ impl<O: Owner> Core<O> {
                 return Flow::Wait;
             }
             Action::Report(report) => self.admin().report(conn, command, report, request),
+            Action::Operation(_) if command == DUMP && self.admin().has_only_strings() => {
+                return self.act(conn, command, Action::Read(Read::Get { key: Key::new(request.arg(1)) }), request);
+            }
             Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
                 return Flow::Wait;
             }

@@ -16,6 +16,7 @@ mod patterns;
 mod payloads;
 mod process;
 mod pubsub;
+mod restore;
 mod served;
 mod session;
 mod sets;

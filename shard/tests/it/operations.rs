@@ -5,6 +5,7 @@ use pinion_shard::operation::hash::{HDel, HGet, HIncrBy, HIncrByFloat, HRandFiel
 use pinion_shard::operation::hyperloglog::{PfAdd, PfDebug, PfMerge};
 use pinion_shard::operation::keyspace::{Reap, Transfer};
 use pinion_shard::operation::list::{End, LInsert, LMPop, LMove, LRem, LSet, LTrim, Pop, Push};
+use pinion_shard::operation::payload::Restore;
 use pinion_shard::operation::reclaim::Reclaim;
 use pinion_shard::operation::{Encode, Operation, OperationBuf, Sequence};
 use pinion_shard::{Key, Keyspace, Timestamp};
@@ -26,6 +27,7 @@ fn samples() -> Vec<OperationBuf> {
         exec.encode(),
         Transfer { from: key, to: Key::new(b"t"), database: 2, replace: false, remove: true }.encode(),
         Reap { keys: Sequence::pack([key], &mut Vec::new()) }.encode(),
+        Restore { key, replace: true, ttl_ms: 2, is_absolute: false, kind: 1, version: 10, value }.encode(),
         Reclaim { key, generation: 7, bytes: 5, names: fields }.encode(),
         HSet { key, pairs, replies_ok: true }.encode(),
         HSetNx { key, field, value }.encode(),

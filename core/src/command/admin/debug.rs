@@ -9,6 +9,9 @@
 //! | PROTOCOL, ERROR | sample replies | the same |
 
 use pinion_shard::limits::KEY_BYTES_MAX;
+use pinion_shard::members::Level;
+use pinion_shard::operation::Encode;
+use pinion_shard::operation::payload::Describe;
 use pinion_shard::{Key, Read};
 
 use super::Context;
@@ -32,6 +35,11 @@ const NO_SUCH_TYPE: CommandError<'static> = CommandError::Text(
 const SLEEP_MILLIS_MAX: f64 = 86_400_000.0;
 
 impl<O: Owner> Context<'_, O> {
+    /// Whether the cluster is below feature level 1. DUMP and DEBUG OBJECT are then sent as a GET.
+    pub fn has_only_strings(&self) -> bool {
+        self.owner.members().is_none_or(|members| members.level < Level::OPERATIONS)
+    }
+
     pub fn debug(&mut self, conn: ConnId, command: CommandId, request: Request<'_>) {
         if !self.may_debug(conn) {
             return self.connections.refuse(conn, &REFUSED);
@@ -61,8 +69,17 @@ impl<O: Owner> Context<'_, O> {
             (b"object", 3) => {
                 let key = Key::new(request.arg(2));
                 let waiter = self.connections.take_place(conn, command);
-                let route = self.cluster.routes.of_key(&key);
-                self.sender().read(conn, route, &Read::Get { key }, waiter);
+                if self.has_only_strings() {
+                    let route = self.cluster.routes.of_key(&key);
+                    self.sender().read(conn, route, &Read::Get { key }, waiter);
+                } else {
+                    self.sender().operation(
+                        conn,
+                        key.slot(),
+                        Describe { key }.encode().as_operation(),
+                        waiter,
+                    );
+                }
             }
             (b"error", 3) => {
                 self.connections.answer(conn, |encoder| encoder.error(request.arg(2)));

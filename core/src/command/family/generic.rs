@@ -4,8 +4,8 @@ use pinion_shard::limits::KEY_BYTES_MAX;
 use pinion_shard::{Command, Expire, ExpireWhen, Read, TypeFilter};
 
 use super::containers::OBJECT;
+use super::restore;
 use super::string::Unit;
-use super::{restore, string};
 use crate::command::action::{Keyed, KeyedKind};
 use crate::command::parse::{Parsed, integer, is, key, pattern};
 use crate::command::table::{EMPTY, Keys, Spec};
@@ -281,7 +281,7 @@ pub(super) const ROWS: &[Spec] = &[
         since: "2.6.0",
         summary: "Return a serialized version of the value stored at the specified key.",
         complexity: "O(1) to access the key and additional O(N*M) to serialize it, where N is the number of Redis objects composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1).",
-        parse: string::get,
+        parse: restore::dump,
         ..EMPTY
     },
     Spec {

@@ -1,5 +1,7 @@
-//! RESTORE and RESTORE-ASKING.
+//! DUMP, RESTORE and RESTORE-ASKING.
 
+use pinion_shard::operation::payload;
+use pinion_shard::rdb::kind::STRING;
 use pinion_shard::{Expire, Key, SetWhen};
 
 use crate::command::error::BUSY_KEY;
@@ -8,7 +10,7 @@ use crate::command::{Absent, Action, CommandError, Verdict};
 use crate::dump::{self, Unreadable};
 use crate::resp::Request;
 
-/// A RESTORE whose payload is unbroken.
+/// A RESTORE of a string whose checksum is right.
 #[derive(Clone, Copy, Debug)]
 pub struct Restore<'a> {
     /// The key.
@@ -23,9 +25,6 @@ pub struct Restore<'a> {
 impl Restore<'_> {
     /// The value, or how the request is refused when the payload holds none that can be served.
     pub fn value(&self) -> Result<Vec<u8>, Verdict> {
-        if let Some(part) = dump::Unsupported::find(self.content) {
-            return Err(verdict(self.when, CommandError::Payload(part)));
-        }
         let mut value = Vec::new();
         dump::restore(self.content, &mut value).map_err(|why| verdict(self.when, refused(why)))?;
         Ok(value)
@@ -45,6 +44,10 @@ fn refused(why: Unreadable) -> CommandError<'static> {
         Unreadable::Malformed | Unreadable::Type => Text("ERR Bad data format"),
         Unreadable::TooLong => Unsupported("ERR string exceeds maximum allowed size (proto-max-bulk-len)"),
     }
+}
+
+pub(super) fn dump(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
+    Ok(Action::operation(&payload::Dump { key: key(&request)? }))
 }
 
 pub(super) fn restore(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
@@ -71,20 +74,40 @@ pub(super) fn restore(request: Request<'_>) -> Result<Action<'_>, CommandError<'
     }
     let key = key(&request)?;
     Ok(match time_and_content(&request, absolute) {
-        Ok((expire, content)) => Action::Restore(Restore { key, when, expire, content }),
+        Ok((expire, &[kind, ref value @ ..], version)) if kind != STRING => {
+            let ttl_ms = if let Expire::At(millis) | Expire::In(millis) = expire { millis } else { 0 };
+            let (replace, version) = (when == SetWhen::Always, version.into());
+            Action::operation(&payload::Restore {
+                key,
+                replace,
+                ttl_ms,
+                is_absolute: absolute,
+                kind,
+                version,
+                value,
+            })
+        }
+        Ok((expire, content, _)) => Action::Restore(Restore { key, when, expire, content }),
         Err(error) => verdict(when, error).on(key),
     })
 }
 
+/// The expiry, and the content and version of the payload.
 fn time_and_content<'a>(
     request: &Request<'a>,
     absolute: bool,
-) -> Result<(Expire, &'a [u8]), CommandError<'static>> {
+) -> Result<(Expire, &'a [u8], u16), CommandError<'static>> {
     let expire = match integer(request.arg(2))? {
         0 => Expire::Clear,
         millis if millis < 0 => return Err(CommandError::Text("ERR Invalid TTL value, must be >= 0")),
         millis if absolute => Expire::At(millis),
         millis => Expire::In(millis),
     };
-    Ok((expire, dump::check(request.arg(3)).map_err(refused)?))
+    let payload = request.arg(3);
+    let content = dump::check(payload).map_err(refused)?;
+    let version = u16::from_le_bytes([payload[content.len()], payload[content.len() + 1]]);
+    match dump::Unsupported::find(content, version) {
+        Some(part) => Err(CommandError::Payload(part)),
+        None => Ok((expire, content, version)),
+    }
 }

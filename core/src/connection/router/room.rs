@@ -15,7 +15,8 @@ use crate::connection::conn::{Conns, UNSENT_BYTES_MAX};
 use crate::connection::gathering::Gatherings;
 
 /// The commands that return a whole collection.
-const COLLECTION_READS: [CommandId; 3] = [
+const COLLECTION_READS: [CommandId; 4] = [
+    CommandId::named("dump").expect("it is in the table"),
     CommandId::named("hgetall").expect("it is in the table"),
     CommandId::named("hkeys").expect("it is in the table"),
     CommandId::named("hvals").expect("it is in the table"),

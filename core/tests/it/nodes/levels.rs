@@ -34,6 +34,7 @@ fn hashes_and_transactions_wait_for_the_last_upgrade() {
     assert_eq!([ask("MULTI"), ask("SET k v")], ["+OK\r\n", "+QUEUED\r\n"]);
     assert!(ask("EXEC").starts_with("-TRYAGAIN"));
     assert_eq!([ask("EXISTS h k"), ask("SET plain v")], [":0\r\n", "+OK\r\n"]);
+    assert_eq!(ask("DUMP absent"), "$-1\r\n");
     assert_eq!(ask("SELECT 1"), "+OK\r\n");
     assert!(ask("FLUSHDB").starts_with("-TRYAGAIN databases other than 0 need feature level 1"));
     assert_eq!([ask("SELECT 0"), ask("EXISTS plain")], ["+OK\r\n", ":1\r\n"]);

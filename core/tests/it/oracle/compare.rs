@@ -2,14 +2,13 @@
 
 use pinion_core::dump;
 use pinion_core::resp::parse_i64;
+use pinion_shard::rdb::{self, Format};
 
 use super::clients::fields;
 use super::wire::Value;
 
 /// The first byte of the DUMP of a string.
 const STRING_PAYLOAD: u8 = 0;
-/// Pinion's reply to the DUMP of a hash.
-const ONLY_STRINGS: &str = "ERR this command supports only strings so far: read a hash with HGETALL or HSCAN";
 
 fn without_bulks(value: Value) -> Value {
     match value {
@@ -57,7 +56,9 @@ pub(super) fn comparable(request: &[Vec<u8>], value: Value) -> Value {
         (b"dump", Value::Bulk(payload)) => {
             let mut held = Vec::new();
             if payload[0] != STRING_PAYLOAD {
-                return Value::Error(ONLY_STRINGS.to_owned());
+                // Collections have many encodings. `exchange` checks their content.
+                let format = Format::of(payload[0], rdb::VERSION).expect("it is a collection");
+                return Value::Simple(format!("{:?}", format.value_type));
             }
             let read = dump::check(&payload).and_then(|content| dump::restore(content, &mut held));
             assert_eq!(read, Ok(()), "{}", payload.escape_ascii());

@@ -220,8 +220,8 @@ fn keys(connection: &mut dyn Peer, filter: &str) -> BTreeSet<Value> {
 /// Compares the whole content of a collection.
 type Compare = fn(&mut [&mut dyn Peer; 2], &[u8]) -> Result<(), String>;
 
-/// Each server restores the strings that the other one dumps. Collections are compared element by element.
-fn exchange(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) -> Result<(), String> {
+/// Each server restores what the other one dumps. Collections are compared before and after that.
+pub(super) fn exchange(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) -> Result<(), String> {
     for key in keys {
         let Value::Simple(kind) = pair[0].ask(&[b"type".to_vec(), key.clone()]) else { panic!("no type") };
         #[rustfmt::skip]
@@ -235,7 +235,6 @@ fn exchange(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) -> Result<(), Strin
         };
         if let Some(compare) = compare {
             compare(pair, key)?;
-            continue;
         }
         let [left, right] = pair.each_mut().map(|peer| peer.ask(&[b"dump".to_vec(), key.clone()]));
         for (peer, payload) in pair.iter_mut().zip([right, left]) {
@@ -245,6 +244,9 @@ fn exchange(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) -> Result<(), Strin
             if reply != Value::Simple("OK".to_owned()) {
                 return Err(format!("{}: {reply:?}", shown(&restore)));
             }
+        }
+        if let Some(compare) = compare {
+            compare(pair, key).map_err(|difference| format!("after RESTORE: {difference}"))?;
         }
         let [left, right] = pair.each_mut().map(|peer| peer.ask(&[b"get".to_vec(), key.clone()]));
         if left != right {

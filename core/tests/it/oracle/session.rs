@@ -117,7 +117,6 @@ const ROW_ERRORS: &[&str] = &[
     "ERR value is out of range, value must between",
     "ERR source and destination objects are the same",
     "ERR hash value is not ",
-    "ERR this command supports only strings",
     "ERR The specified keys must contain string values",
     "ERR DEBUG command not allowed",
     "ERR Bad data format",

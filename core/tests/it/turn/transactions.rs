@@ -90,10 +90,6 @@ fn a_transaction_that_cannot_be_served_executes_nothing() {
             "-ERR hash field exceeds maximum allowed size (32768 bytes)",
         ),
         (format!("SET {{a}}{long} v").as_str(), "-ERR key exceeds maximum allowed size (32768 bytes)"),
-        (
-            "DUMP a",
-            "-ERR DUMP is not allowed in a transaction that writes: use WATCH and send it before MULTI",
-        ),
         ("MOVE b 1", CROSS_SLOT),
         ("SET b 1", CROSS_SLOT),
         ("DBSIZE", "-ERR Command not allowed inside a transaction"),

@@ -18,6 +18,7 @@
 //! | 7 | [`stream`] | streams and consumer groups |
 //! | 8 | [`hyperloglog`] | HyperLogLog |
 //! | 9 | [`geo`] | points in sorted sets |
+//! | 12 | [`payload`] | DUMP and RESTORE of collections |
 
 #[macro_use]
 mod declare;
@@ -30,6 +31,7 @@ pub mod hash;
 pub mod hyperloglog;
 pub mod keyspace;
 pub mod list;
+pub mod payload;
 pub mod reclaim;
 pub mod set;
 pub mod sorted_set;
@@ -45,6 +47,7 @@ use crate::{Command, Key, List, Malformed, Read};
 families! {
     Keyspace: keyspace,
     Reclaim: reclaim,
+    Payload: payload,
     Hash: hash,
     List: list,
     HyperLogLog: hyperloglog,

@@ -40,7 +40,7 @@ use crate::command::execute::Env;
 use crate::command::operation::Program;
 use crate::encoding::part::Part;
 use crate::encoding::row::RowError;
-use crate::limits::{ExecLimits, TX_PACE_ROWS, TX_STACK_ROWS_MAX};
+use crate::limits::{ExecLimits, TX_PACE_ROW_BYTES, TX_PACE_ROWS, TX_STACK_ROWS_MAX};
 use crate::{Keyspace, ReadFailure, Reply, ReplyError, Timestamp};
 
 /// What a transaction reads, and when it runs.
@@ -366,6 +366,14 @@ impl Tx {
             Source::Memory if self.rows > TX_STACK_ROWS_MAX => return Err(Interrupt::NeedsTask.into()),
             Source::Pinned(_) if self.rows.is_multiple_of(TX_PACE_ROWS) => self.context.spawner.pace().await,
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// Like [`Tx::pace`], for a step that processes this many bytes.
+    pub async fn pace_bytes(&mut self, bytes: usize) -> Done {
+        for _ in 0..=bytes / TX_PACE_ROW_BYTES {
+            self.pace().await?;
         }
         Ok(())
     }

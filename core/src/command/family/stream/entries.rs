@@ -1,6 +1,6 @@
 //! Parsers of the stream commands that involve no consumer group.
 
-use pinion_shard::limits::VALUE_BYTES_MAX;
+use pinion_shard::limits::STREAM_ENTRY_BYTES_MAX;
 use pinion_shard::operation::Sequence;
 use pinion_shard::operation::stream::{
     BLOCK_ENTRIES, Id, Keep, NewId, Trim, XAdd, XDel, XInfoStream, XRange, XSetId, XTrim,
@@ -16,8 +16,6 @@ use crate::resp::{Request, parse_i64};
 const TRIM_LIMIT_DEFAULT: u64 = 100 * BLOCK_ENTRIES;
 /// XINFO STREAM FULL without COUNT lists this many entries.
 const FULL_COUNT_DEFAULT: u64 = 10;
-/// Bytes of the fields and values of one entry. The largest value fits, with other fields beside it.
-const ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
 
 pub(super) const NOT_AN_INTEGER: &[u8] = b"ERR value is not an integer or out of range";
 
@@ -105,8 +103,8 @@ pub(super) fn xadd(request: Request<'_>) -> Parsed<'_> {
     if matches!(id, NewId::Exact(Id::MIN)) {
         return Err(CommandError::Text("ERR The ID specified in XADD must be greater than 0-0"));
     }
-    const _: () = assert!(ENTRY_BYTES_MAX == 17_825_792);
-    if request.args(at + 1).map(<[u8]>::len).sum::<usize>() > ENTRY_BYTES_MAX {
+    const _: () = assert!(STREAM_ENTRY_BYTES_MAX == 17_825_792);
+    if request.args(at + 1).map(<[u8]>::len).sum::<usize>() > STREAM_ENTRY_BYTES_MAX {
         return Err(CommandError::Unsupported(
             "ERR stream entry exceeds maximum allowed size (17825792 bytes)",
         ));

@@ -67,8 +67,8 @@ impl Generator {
                 }
                 _ => 1,
             };
-            // Pinion discards a whole transaction for these, to be safe.
-            let is_refused = command[0] == b"dump" || command[0] == b"setrange" && command[2].len() >= 9;
+            // Pinion discards a whole transaction for this, to be safe.
+            let is_refused = command[0] == b"setrange" && command[2].len() >= 9;
             command[0] != b"keys"
                 && !is_refused
                 && command.get(place).is_some_and(|key| key.starts_with(b"{a}"))

@@ -62,6 +62,11 @@ impl<'k> Hash<'k> {
         })
     }
 
+    /// Whether any field has a deadline, even one that has passed.
+    pub const fn has_deadlines(&self) -> bool {
+        matches!(&self.body, Body::Large(_, deadlines) if deadlines.count > 0)
+    }
+
     /// Returns a field unless it is absent or has expired.
     pub async fn field(&self, tx: &mut Tx, field: &[u8]) -> Done<Option<Field>> {
         Ok(match &self.body {
@@ -124,15 +129,18 @@ impl<'k> Hash<'k> {
         }
     }
 
-    /// Reports `event` and writes the metadata row, or deletes the key if no field is left. It also
+    /// Reports `event`, if any, and writes the metadata row, or deletes the key if no field is left. It also
     /// reclaims a few expired fields.
-    pub async fn save(&mut self, tx: &mut Tx, event: &'static str) -> Done {
-        if matches!(&self.body, Body::Large(_, deadlines) if deadlines.count > 0) {
+    pub async fn save(&mut self, tx: &mut Tx, event: impl Into<Option<&'static str>>) -> Done {
+        let event = event.into();
+        if self.has_deadlines() {
             let fields_max = EXPIRED_FIELDS_PER_WRITE + self.new_deadlines;
             let horizon_ms = tx.context().env.time_ms + LOOKAHEAD_MS;
-            return Box::pin(self.save_with_deadlines(tx, Some(event), fields_max, horizon_ms)).await;
+            return Box::pin(self.save_with_deadlines(tx, event, fields_max, horizon_ms)).await;
         }
-        tx.notify(Class::Hash, event, self.head.key);
+        if let Some(event) = event {
+            tx.notify(Class::Hash, event, self.head.key);
+        }
         match &self.body {
             Body::Inline(inline) if inline.len() > 0 => self.head.save(tx, None, &[inline.bytes()]),
             Body::Large(large, _) if large.len > 0 => self.head.save(tx, Some(large), &[]),

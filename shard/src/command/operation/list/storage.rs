@@ -25,6 +25,8 @@ use crate::{Key, ReplyError, ValueType};
 const BUFFER_BYTES_MAX: usize = 256;
 /// An empty buffer takes this many bytes from the tree. It leaves room for pushes.
 const REFILL_BYTES: usize = BUFFER_BYTES_MAX * 3 / 4;
+/// A batch of copied elements ends when it takes this much memory.
+const BATCH_BYTES: usize = 64 << 10;
 /// A trim copies the rest to a new generation if it removes this many times as many elements,
 const COPY_RATIO_MIN: usize = 16;
 /// and at least this many,
@@ -157,6 +159,20 @@ impl<'k> List<'k> {
             Box::pin(visitor.tree(tx, tree, near.len())).await?;
         }
         visitor.chunk(tx, far, far_distance)
+    }
+
+    /// Copies the elements at the first few of these distances from one end, and advances the range.
+    /// The range must lie within the list.
+    pub async fn next_batch(&self, tx: &mut Tx, from: End, wanted: &mut Range<usize>) -> Done<Vec<Vec<u8>>> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        self.visit(tx, from, wanted.clone(), |_, _, element| {
+            batch.push(element.to_vec());
+            bytes += size_of::<Vec<u8>>() + element.len();
+            Ok(bytes < BATCH_BYTES)
+        })
+        .await?;
+        wanted.start += batch.len();
+        Ok(batch)
     }
 
     /// Returns the distance from one end of the first occurrence of an element, ignoring the `skip`

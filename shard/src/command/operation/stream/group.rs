@@ -155,7 +155,7 @@ impl Stream<'_> {
     }
 
     /// How many of the entries ever added were at or before `id`, if the stream's counters tell.
-    fn added_until(&self, id: Id) -> Option<u64> {
+    pub fn added_until(&self, id: Id) -> Option<u64> {
         if self.entries_added == 0 || id == self.last_id || self.len() == 0 && id < self.last_id {
             return Some(self.entries_added);
         }
@@ -240,12 +240,17 @@ impl Group {
             self.consumer(tx, number).await?.seen_ms = seen_ms;
             return Ok(number);
         }
+        tx.notify(Class::Stream, "xgroup-createconsumer", key);
+        self.add_consumer(tx, name, seen_ms).await
+    }
+
+    /// Adds a consumer whose name is not taken.
+    pub async fn add_consumer(&mut self, tx: &mut Tx, name: &[u8], seen_ms: u64) -> Done<u64> {
         let (number, mut directory) = (self.rows.allocate(), self.consumers(tx).await?.tree);
         directory.set(tx, name, &encode_numbers(&[number])).await?;
         directory.save(tx)?;
         let pending = Tree::empty(&self.rows, number, Kind::Leaf);
         self.consumers.insert(number, Consumer { name: name.to_vec(), seen_ms, pending });
-        tx.notify(Class::Stream, "xgroup-createconsumer", key);
         Ok(number)
     }
 

@@ -57,28 +57,27 @@ fn put_literals(bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Appends the `len` bytes that were compressed; `None` when that is not what they are.
 pub fn decompress(mut compressed: &[u8], len: usize, out: &mut Vec<u8>) -> Option<()> {
-    let (start, end) = (out.len(), out.len() + len);
-    while let Some((&head, rest)) = compressed.split_first() {
+    let start = out.len();
+    expand(&mut compressed, start, start + len, out)?;
+    (compressed.is_empty() && out.len() == start + len).then_some(())
+}
+
+/// Decompresses until the input ends or `out` has at least `goal` bytes. The string begins at
+/// `out[start]`. Returns `None` if the input is malformed.
+pub(super) fn expand(compressed: &mut &[u8], start: usize, goal: usize, out: &mut Vec<u8>) -> Option<()> {
+    while out.len() < goal
+        && let Some(&head) = compressed.split_off_first()
+    {
         if head < LITERAL_MAX as u8 {
-            let (literal, rest) = rest.split_at_checked(usize::from(head) + 1)?;
-            out.extend_from_slice(literal);
-            compressed = rest;
+            out.extend_from_slice(compressed.split_off(..usize::from(head) + 1)?);
         } else {
-            let (long, rest) = if head >> 5 == 7 { rest.split_first()? } else { (&0, rest) };
-            let (&low, rest) = rest.split_first()?;
-            let repeated = usize::from(head >> 5) + usize::from(*long) + 2;
-            let distance = (usize::from(head & 0x1f) << 8 | usize::from(low)) + 1;
+            let long = if head >> 5 == 7 { *compressed.split_off_first()? } else { 0 };
+            let repeated = usize::from(head >> 5) + usize::from(long) + 2;
+            let distance = (usize::from(head & 0x1f) << 8 | usize::from(*compressed.split_off_first()?)) + 1;
             let from = (out.len() - start).checked_sub(distance)? + start;
-            if out.len() + repeated > end {
-                return None;
-            }
-            // They may overlap what they make.
+            // The source may overlap the bytes that it produces.
             (from..from + repeated).for_each(|at| out.push(out[at]));
-            compressed = rest;
-        }
-        if out.len() > end {
-            return None;
         }
     }
-    (out.len() == end).then_some(())
+    Some(())
 }

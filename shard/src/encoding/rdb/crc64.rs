@@ -30,10 +30,10 @@ static TABLES: [[u64; 256]; 8] = {
     tables
 };
 
-/// The checksum of these bytes.
-pub fn crc64(bytes: &[u8]) -> u64 {
+/// Extends a checksum by more bytes. The checksum of no bytes is 0.
+#[must_use]
+pub fn crc64(mut sum: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
-    let mut sum = 0;
     for word in words {
         let mixed = (sum ^ u64::from_le_bytes(*word)).to_le_bytes();
         sum = (0..8).fold(0, |sum, at| sum ^ TABLES[7 - at][usize::from(mixed[at])]);
@@ -47,15 +47,15 @@ mod tests {
 
     #[test]
     fn the_sum_is_that_of_redis() {
-        assert_eq!(crc64(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
-        assert_eq!(crc64(b""), 0);
+        assert_eq!(crc64(crc64(0, b"12"), b"3456789"), 0xe9c6_d914_c4b8_d9ca);
+        assert_eq!(crc64(0, b""), 0);
         // Whole words and what is left give what single bytes give.
         let bytes: Vec<u8> = (0..40_u8).map(|at| at.wrapping_mul(37)).collect();
         for len in 0..bytes.len() {
             let one_by_one = bytes[..len]
                 .iter()
                 .fold(0, |sum: u64, byte| TABLES[0][usize::from(sum as u8 ^ byte)] ^ sum >> 8);
-            assert_eq!(crc64(&bytes[..len]), one_by_one, "{len}");
+            assert_eq!(crc64(0, &bytes[..len]), one_by_one, "{len}");
         }
     }
 }
