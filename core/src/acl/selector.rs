@@ -62,6 +62,11 @@ impl Selector {
         self.commands.is_all() && self.keys.is_none() && self.channels.is_none()
     }
 
+    /// Whether it allows reading every key.
+    pub(super) fn reads_all_keys(&self) -> bool {
+        self.keys.as_ref().is_none_or(|patterns| patterns.get(&b"*"[..]).is_some_and(|allows| allows.reads))
+    }
+
     /// Follows one rule.
     ///
     /// # Errors

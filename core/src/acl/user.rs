@@ -188,6 +188,15 @@ impl User {
             .any(|selector| selector.allows_channel(name, is_pattern))
     }
 
+    /// Whether one selector allows both the request and reading every key.
+    #[must_use]
+    pub fn may_read_all_keys(&self, command: CommandId, spec: &Spec, request: &Request<'_>) -> bool {
+        let bit = Label::of(command, request).place().expect("a command of the table has a label") as Bit;
+        let allows =
+            |selector: &Selector| selector.reads_all_keys() && selector.check(bit, spec, request).is_ok();
+        allows(&self.root) || self.selectors.iter().any(allows)
+    }
+
     /// Its flags as rules, in the order of the oracle.
     pub fn flags(&self) -> impl Iterator<Item = &'static str> {
         let payload = match self.payload {

@@ -19,6 +19,7 @@ mod pubsub;
 mod restore;
 mod server;
 mod set;
+pub(super) mod sort;
 mod sorted_set;
 mod stream;
 mod string;
@@ -43,6 +44,7 @@ const FAMILIES: &[&[Spec]] = &[
     hash_expiry::ROWS,
     transaction::ROWS,
     database::ROWS,
+    sort::ROWS,
     list::ROWS,
     hyperloglog::ROWS,
     set::ROWS,

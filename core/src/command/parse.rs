@@ -5,6 +5,7 @@
 use pinion_shard::Key;
 use pinion_shard::limits::{KEY_BYTES_MAX, PATTERN_BYTES_MAX};
 
+use super::family::sort;
 use super::later::later;
 use super::lookup::{CommandId, lookup};
 use super::{Action, CommandError, Spec};
@@ -32,6 +33,9 @@ pub fn resolve<'a>(
     if !identity.is_unrestricted() {
         let denied = |denied| CommandError::NoPermission(spec.name, denied);
         identity.user().check(id, spec, &request).map_err(denied)?;
+        if matches!(spec.name, "sort" | "sort_ro") {
+            return Ok((id, sort::parse(request, identity.user().may_read_all_keys(id, spec, &request))?));
+        }
     }
     Ok((id, (spec.parse)(request)?))
 }

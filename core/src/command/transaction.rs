@@ -188,6 +188,11 @@ impl Transaction {
             Some(Action::Write(write)) => write.for_each_key(claim),
             Some(Action::Read(read)) => read.for_each_key(claim),
             Some(Action::Keyed(keyed)) => keyed.keys().for_each(claim),
+            Some(Action::Operation(operation))
+                if !has_one_group && operation.as_operation().has_pattern() =>
+            {
+                return Err(CommandError::PATTERN_ACROSS_GROUPS);
+            }
             Some(Action::Operation(operation)) => operation.as_operation().for_each_key(claim),
             Some(Action::BitField(field)) => claim(field.key),
             Some(Action::Restore(restore)) => match restore.value() {
@@ -196,7 +201,10 @@ impl Transaction {
                 }
                 _ => claim(restore.key),
             },
-            Some(Action::Judge { verdict: Verdict { absent: Absent::Error(error @ CommandError::Payload(_)), .. }, .. }) => {
+            Some(Action::Judge {
+                verdict: Verdict { absent: Absent::Error(error @ CommandError::Payload(_)), .. },
+                ..
+            }) => {
                 return Err(*error);
             }
             Some(Action::Judge { key, .. }) => claim(*key),

@@ -358,8 +358,18 @@ impl<O: Owner> Core<O> {
                 return Flow::Wait;
             }
             Action::Report(report) => self.admin().report(conn, command, report, request),
+            Action::Operation(operation)
+                if operation.as_operation().has_pattern() && !self.cluster.routes.is_single() =>
+            {
+                self.connections.refuse(conn, &CommandError::PATTERN_ACROSS_GROUPS);
+            }
             Action::Operation(_) if command == DUMP && self.admin().has_only_strings() => {
-                return self.act(conn, command, Action::Read(Read::Get { key: Key::new(request.arg(1)) }), request);
+                return self.act(
+                    conn,
+                    command,
+                    Action::Read(Read::Get { key: Key::new(request.arg(1)) }),
+                    request,
+                );
             }
             Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
                 return Flow::Wait;

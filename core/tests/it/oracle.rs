@@ -21,6 +21,7 @@ mod served;
 mod session;
 mod sets;
 mod simulated;
+mod sort;
 mod sorted_sets;
 mod streams;
 mod users;

@@ -7,6 +7,7 @@ use pinion_shard::operation::keyspace::{Reap, Transfer};
 use pinion_shard::operation::list::{End, LInsert, LMPop, LMove, LRem, LSet, LTrim, Pop, Push};
 use pinion_shard::operation::payload::Restore;
 use pinion_shard::operation::reclaim::Reclaim;
+use pinion_shard::operation::sort::{Order, Pattern, SortStore};
 use pinion_shard::operation::{Encode, Operation, OperationBuf, Sequence};
 use pinion_shard::{Key, Keyspace, Timestamp};
 
@@ -28,6 +29,20 @@ fn samples() -> Vec<OperationBuf> {
         Transfer { from: key, to: Key::new(b"t"), database: 2, replace: false, remove: true }.encode(),
         Reap { keys: Sequence::pack([key], &mut Vec::new()) }.encode(),
         Restore { key, replace: true, ttl_ms: 2, is_absolute: false, kind: 1, version: 10, value }.encode(),
+        SortStore {
+            key,
+            order: Order {
+                sorts: true,
+                by: Some(Pattern(b"*")),
+                is_alpha: false,
+                is_descending: true,
+                offset: 2,
+                count: 3,
+            },
+            gets: Sequence::pack([Pattern(b"#")], &mut Vec::new()),
+            target: Key::new(b"t"),
+        }
+        .encode(),
         Reclaim { key, generation: 7, bytes: 5, names: fields }.encode(),
         HSet { key, pairs, replies_ok: true }.encode(),
         HSetNx { key, field, value }.encode(),

@@ -132,7 +132,7 @@ fn operation(operation: Operation<'_>, whole: bool) -> Shown {
             keys.push(key);
             words.push(key_text(key.bytes()));
         }
-        Piece::Bytes(bytes) => words.push(cut(bytes, whole)),
+        Piece::Bytes(bytes) | Piece::Pattern(bytes) => words.push(cut(bytes, whole)),
         Piece::Number(number) => words.push(number.to_string()),
         Piece::Command(wrapped) => words.push(format!("[{}]", command(&wrapped, whole).text())),
         Piece::Read(read) => words.push(format!("[{}]", variant(&format!("{read:?}")))),

@@ -367,7 +367,7 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
             };
             // They write only with an option.
             assert!(
-                kind == spec.kind() || ["getex", "bitfield"].contains(&spec.name),
+                kind == spec.kind() || ["getex", "sort", "bitfield"].contains(&spec.name),
                 "{words:?}: {action:?}"
             );
             assert_eq!(

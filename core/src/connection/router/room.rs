@@ -15,11 +15,13 @@ use crate::connection::conn::{Conns, UNSENT_BYTES_MAX};
 use crate::connection::gathering::Gatherings;
 
 /// The commands that return a whole collection.
-const COLLECTION_READS: [CommandId; 4] = [
+const COLLECTION_READS: [CommandId; 6] = [
     CommandId::named("dump").expect("it is in the table"),
     CommandId::named("hgetall").expect("it is in the table"),
     CommandId::named("hkeys").expect("it is in the table"),
     CommandId::named("hvals").expect("it is in the table"),
+    CommandId::named("sort").expect("it is in the table"),
+    CommandId::named("sort_ro").expect("it is in the table"),
 ];
 
 /// The bytes of a connection's replies that are unsent or incomplete.

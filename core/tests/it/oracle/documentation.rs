@@ -22,6 +22,16 @@ fn alone(value: Value) -> Value {
             if let Value::Array(details) = &mut parts[0] {
                 assert_eq!(details.len(), 10);
                 details.pop();
+                // Each server remarks on keys in its own words.
+                if let Value::Array(specs) | Value::Set(specs) = &mut details[8] {
+                    for spec in specs.iter_mut() {
+                        let Value::Map(entries) = spec else { continue };
+                        let notes =
+                            entries.chunks_mut(2).filter(|pair| pair[0] == Value::Bulk("notes".into()));
+                        notes.for_each(|pair| pair[1] = Value::Null);
+                    }
+                    specs.sort();
+                }
             }
             Value::Array(parts)
         }

@@ -23,6 +23,8 @@ pub enum Piece<'a> {
     Name(&'static str),
     /// A key that the operation reads or writes.
     Key(Key<'a>),
+    /// A pattern of SORT. The operation may read any key through it.
+    Pattern(&'a [u8]),
     /// Any other byte string.
     Bytes(&'a [u8]),
     /// A number, or a flag as 0 or 1.

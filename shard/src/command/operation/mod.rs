@@ -18,6 +18,7 @@
 //! | 7 | [`stream`] | streams and consumer groups |
 //! | 8 | [`hyperloglog`] | HyperLogLog |
 //! | 9 | [`geo`] | points in sorted sets |
+//! | 11 | [`sort`] | SORT |
 //! | 12 | [`payload`] | DUMP and RESTORE of collections |
 
 #[macro_use]
@@ -34,6 +35,7 @@ pub mod list;
 pub mod payload;
 pub mod reclaim;
 pub mod set;
+pub mod sort;
 pub mod sorted_set;
 pub mod stream;
 
@@ -48,6 +50,7 @@ families! {
     Keyspace: keyspace,
     Reclaim: reclaim,
     Payload: payload,
+    Sort: sort,
     Hash: hash,
     List: list,
     HyperLogLog: hyperloglog,
@@ -136,6 +139,16 @@ impl<'a> Operation<'a> {
         }
     }
 
+    /// Whether the operation reads keys that it does not name. Only a group that owns every slot can run it.
+    #[must_use]
+    pub fn has_pattern(&self) -> bool {
+        let mut found = false;
+        if [sort::FAMILY, Exec::OPCODE[0]].contains(&self.0[0]) {
+            self.visit(&mut |piece| found |= matches!(piece, Piece::Pattern(_)));
+        }
+        found
+    }
+
     /// Passes each key of the operation to `each`, including repetitions.
     pub fn for_each_key(&self, mut each: impl FnMut(Key<'a>)) {
         self.visit(&mut |piece| {
@@ -202,7 +215,7 @@ impl<'a> Program<'a> {
         let mut is_keyspace_wide = false;
         let mut visit = |piece| match piece {
             Piece::Key(key) => each(key),
-            Piece::Command(Command::FlushAll) => is_keyspace_wide = true,
+            Piece::Command(Command::FlushAll) | Piece::Pattern(_) => is_keyspace_wide = true,
             _ => {}
         };
         match self {

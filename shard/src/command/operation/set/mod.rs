@@ -6,7 +6,7 @@ mod storage;
 
 pub use algebra::Operator;
 use algebra::Pending;
-pub(crate) use storage::{Set, holds_integers};
+pub(crate) use storage::{Members, Set, holds_integers};
 
 use super::Sequence;
 use super::dictionary::{Entries, Page, draw_ranks, sample_size};
