@@ -122,7 +122,6 @@ fn random_sorts_match_the_reference_server() {
     }
 }
 
-/// The long MSET runs as a task. The SORT shares no named key with it, but must wait for it.
 #[test]
 fn a_stored_sort_sees_earlier_writes_to_the_keys_of_its_pattern() {
     let node = &mut node(1);

@@ -366,3 +366,23 @@ async fn store(tx: &mut Tx, SortStore { key, order, gets, target }: SortStore<'_
     })
     .await
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::operation::{Encode, Program};
+
+    #[test]
+    fn only_a_pattern_that_reads_keys_makes_a_barrier() {
+        for (by, get, expected) in
+            [("w*", "#", true), ("w", "h*->f", true), ("w", "#", false), ("w\0*", "#", false)]
+        {
+            let (by, key, buffer) = (Some(Pattern(by.as_bytes())), Key::new(b"k"), &mut Vec::new());
+            let order = Order { sorts: true, by, is_alpha: false, is_descending: false, offset: 0, count: 1 };
+            let gets = Sequence::pack([Pattern(get.as_bytes())], buffer);
+            let encoded = SortStore { key, order, gets, target: key }.encode();
+            let is_barrier = Program::Operation(encoded.as_operation()).for_each_key(|_| {});
+            assert_eq!(is_barrier, expected, "{by:?} {get}");
+        }
+    }
+}
