@@ -22,7 +22,7 @@ mod setting;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pinion_shard::{CoreId, Interest, NodeId, Term};
+use pinion_shard::{CoreId, EventClass, Interest, NodeId, Term};
 use pinion_wal::Mono;
 
 use crate::Outbox;
@@ -159,11 +159,10 @@ impl Context<'_> {
     fn follow_interest(&mut self) {
         let (feed, classes) = (&mut self.connections.router.feed, self.live.notifications.classes);
         feed.classes = classes;
-        feed.interest = Interest {
-            events: classes.is_on()
-                && (self.cluster.peering.is_some() || !self.bus.audience.messages.is_empty()),
-            keys: !self.bus.audience.changes.is_empty(),
-        };
+        let events =
+            classes.is_on() && (self.cluster.peering.is_some() || !self.bus.audience.messages.is_empty());
+        let new_keys = events && classes.contains(EventClass::New);
+        feed.interest = Interest { events, new_keys, keys: !self.bus.audience.changes.is_empty() };
     }
 
     /// Enters this core in the audience, or removes it. Call it before the groups apply entries, and

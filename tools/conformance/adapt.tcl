@@ -43,3 +43,19 @@ adapt r {set level 0} {
     if {[string match -nocase {config set stream-node-max-entries *} $args]} {return OK}
     set level 0
 }
+
+# An UNSUBSCRIBE without channels is not waited for, so a PUBLISH through another core could overtake it.
+adapt consume_subscribe_messages {set numsub -1} {
+    if {$channels eq {}} {while {[lindex [$client read] 2] > 0} {}}
+    set numsub -1
+}
+# The sharded pub/sub tests work with an external server, except for the two that start a replica.
+adapt tags_acceptable {[lsearch $tags "external:skip"] >= 0} {[lsearch $tags "external:skip"] >= 0 && "pubsubshard" ni $tags}
+lappend ::skiptests {setup replication for following tests} {publish message to master and receive on replica}
+# These tests expect an invalidation from a read that finds an expired key, or from an eviction. Pinion has neither. When
+# they fail, they leave replies unread or settings changed, and the following tests fail too.
+lappend ::skiptests {Tracking gets notification of lazy expired keys} \
+    {Tracking invalidation message is not interleaved with multiple keys response} \
+    {Tracking invalidation message of eviction keys should be before response}
+# This one needs scripts. When it fails, it leaves tracking on for a connection that does not expect pushes.
+lappend ::skiptests {Invalid keys should not be tracked for scripts in NOLOOP mode}

@@ -50,7 +50,7 @@ impl EventClasses {
     /// Whether any event is published.
     #[must_use]
     pub const fn is_on(self) -> bool {
-        self.0 & ALL != 0 && (self.has_keyspace_channels() || self.has_event_channels())
+        self.0 & const { ALL | bit(b'n') } != 0 && (self.has_keyspace_channels() || self.has_event_channels())
     }
 
     /// Whether the events of a class are published.
@@ -65,6 +65,7 @@ impl EventClasses {
             EventClass::SortedSet => b'z',
             EventClass::Stream => b't',
             EventClass::Expired => b'x',
+            EventClass::New => b'n',
         };
         self.0 & bit(letter) != 0
     }

@@ -231,6 +231,7 @@ impl Connections {
                 _ => {}
             }
         }
+        self.count_tracking();
     }
 
     fn invalidate_readers(&mut self, key: &[u8], writer: u64) {

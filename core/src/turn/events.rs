@@ -8,7 +8,15 @@ use crate::cluster::owner::Owner;
 use crate::connection::intake;
 use crate::exchange::message::Message;
 use crate::mesh::chore;
+use crate::protocol::bus::Packet;
 use crate::{Event, Inbox, Outbox, ReceiveEnd};
+
+/// The sender and the packet of an event that brings the changed keys of a sibling core.
+fn changes_in(event: Event, inbox: &Inbox) -> Option<(CoreId, &[u8])> {
+    let Event::Message { from, chunk } = event else { return None };
+    let Message::Bus(packet) = Message::open(inbox.bytes(chunk)) else { return None };
+    matches!(Packet::take(&mut &packet[..]), Some(Packet::Changes { .. })).then_some((from, packet))
+}
 
 impl<O: Owner> Core<O> {
     /// Phases 1 and 2: handles the inbox, then the work that earlier turns left over.
@@ -19,8 +27,18 @@ impl<O: Owner> Core<O> {
         };
         self.exchange().execute_postponed();
         self.connections.begin_portion();
+        // A read that follows the reply to a write must not lose its key to that write's change.
+        let takes_changes_first = !self.connections.trackers.is_empty();
+        if takes_changes_first {
+            for (from, packet) in (0..inbox.len()).filter_map(|index| changes_in(inbox.event(index), inbox)) {
+                self.bus().take_sibling_packet(from, packet, outbox);
+            }
+        }
         for index in 0..inbox.len() {
             let event = inbox.event(index);
+            if takes_changes_first && changes_in(event, inbox).is_some() {
+                continue;
+            }
             if self.cluster.peering.is_none() || !self.exchange().take_peer_event(event, inbox, outbox) {
                 self.take_event(event, received_ticks, inbox, outbox);
             } else {

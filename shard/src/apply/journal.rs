@@ -17,6 +17,8 @@ use crate::{Command, Key, REDIS_KEYSPACE, Replies, ReplyTo, decode_row};
 pub struct Interest {
     /// Whether it wants [`Change::Event`].
     pub events: bool,
+    /// Whether those include `new`, for which every write must read its key.
+    pub new_keys: bool,
     /// Whether it wants the other changes.
     pub keys: bool,
 }
@@ -71,15 +73,19 @@ impl Journal {
         }
     }
 
-    /// Whether transactions must collect their events.
-    pub const fn wants_events(&self) -> bool {
-        self.interest.events
+    pub const fn interest(&self) -> Interest {
+        self.interest
+    }
+
+    /// Whether the current command reports the keys that it creates.
+    pub const fn reports_new_keys(&self) -> bool {
+        self.current.new_keys
     }
 
     /// Begins a command, or resumes one that takes several runs.
     #[inline]
     pub fn begin(&mut self, item: &Item, out: &mut impl Replies) {
-        if self.interest != Interest::default() {
+        if self.interest.events | self.interest.keys {
             self.current = if item.is_reported { self.interest } else { Interest::default() };
             if self.current.keys {
                 out.changed(Change::Writer(item.to));
@@ -117,15 +123,30 @@ impl Journal {
 
     /// Notes the events of a command on the direct path.
     #[inline]
-    pub fn note_single_row(&mut self, command: &Command<'_>, write: Write, database: u8, key: &Key<'_>) {
+    pub fn note_single_row(
+        &mut self,
+        command: &Command<'_>,
+        write: Write,
+        existed: bool,
+        database: u8,
+        key: &Key<'_>,
+    ) {
         if self.current.events {
-            self.push_single_row(command, write, database, key.bytes());
+            self.push_single_row(command, write, existed, database, key.bytes());
         }
     }
 
     #[cold]
-    fn push_single_row(&mut self, command: &Command<'_>, write: Write, database: u8, key: &[u8]) {
-        for &(class, name) in single_row_events(command, write) {
+    fn push_single_row(
+        &mut self,
+        command: &Command<'_>,
+        write: Write,
+        existed: bool,
+        database: u8,
+        key: &[u8],
+    ) {
+        let new = (self.current.new_keys && write == Write::Put && !existed).then_some(&(Class::New, "new"));
+        for &(class, name) in new.into_iter().chain(single_row_events(command, write)) {
             self.events.push(Event { class, name, database, key: key.to_vec() });
         }
     }
@@ -133,7 +154,7 @@ impl Journal {
     /// Reports the changes of the command that was just published.
     #[inline]
     pub fn end(&mut self, out: &mut impl Replies) {
-        if self.current != Interest::default() {
+        if self.current.events | self.current.keys {
             self.report(out);
         }
     }

@@ -169,7 +169,8 @@ impl Store {
             },
             is_logged: true,
             seed: env.at.0,
-            notifies: self.journal.wants_events(),
+            notifies: self.journal.interest().events,
+            notifies_new_keys: self.journal.interest().new_keys,
             lookups: self.lookups.clone(),
         }
     }
@@ -218,11 +219,12 @@ impl Store {
             answer(moved(key.slot()));
             return Ok(Performed::Done);
         }
+        let reads = reads || self.journal.reports_new_keys();
         let Self { tree, state, cell, .. } = self;
         let mut answer = Some(answer);
-        let mut value_bytes = 0;
+        let mut value_bytes = None;
         let mut execute = |row: Option<Row<'_>>| {
-            value_bytes = row.map_or(0, |row| row.value.len());
+            value_bytes = row.map(|row| row.value.len());
             execute_one(command, env, row, cell, answer.take().expect("a command is executed once"))
         };
         let found = match reads {
@@ -237,13 +239,13 @@ impl Store {
             Get::Absent => execute(None),
             Get::OnDisk(_) => return Ok(Performed::NeedsTask),
         };
-        self.journal.note_single_row(command, write, env.keyspace.id, &key);
+        self.journal.note_single_row(command, write, value_bytes.is_some(), env.keyspace.id, &key);
         let cell = std::mem::take(&mut self.cell);
         match write {
             Write::Nothing => {}
             Write::Put => self.write(&place.row, place.hash, env.at, Cell::Inline(&cell)),
             Write::Delete => {
-                self.garbage.add(value_bytes as u64, env.at);
+                self.garbage.add(value_bytes.unwrap_or(0) as u64, env.at);
                 self.write(&place.row, place.hash, env.at, Cell::Tombstone);
             }
         }

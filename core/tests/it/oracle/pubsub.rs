@@ -135,6 +135,25 @@ fn keyspace_notifications() {
         C: CONFIG SET notify-keyspace-events K$; CONFIG GET notify-keyspace-events; SET k v; DEL k
         C: CONFIG SET notify-keyspace-events A; SET k v
         C: CONFIG SET notify-keyspace-events nmEdg; CONFIG GET notify-keyspace-events
+        C: SET n 1; SET n 2; INCR n2; MSET n 3 n3 3; RENAME n n4; HSET h f 1; HSET h g 2; MOVE h 1
+        C: MULTI; DEL n2; SET n2 1; APPEND n2 x; COPY n2 n5; EXEC
+        ",
+    );
+}
+
+#[test]
+fn keyspace_notifications_of_collections() {
+    compare(
+        "
+        A: CONFIG SET notify-keyspace-events AKn; PSUBSCRIBE __key*
+        C: HSET h a 1 b 2; HSETNX h a 2; HSETNX h c 3; HMSET h d 4; HINCRBY h a 1; HINCRBYFLOAT h a 0.5
+        C: HDEL h x; HDEL h a; HDEL h b c d
+        C: LPUSH l a b; RPUSH l c d e; LPUSHX none a; LINSERT l BEFORE a x; LSET l 0 y; LREM l 0 x; LTRIM l 0 3
+        C: LPOP l; RPOP l; LMOVE l m LEFT RIGHT; RPOPLPUSH l m; LMPOP 1 m LEFT COUNT 5
+        C: SADD s a b c; SADD s a; SREM s a; SMOVE s t b; SUNIONSTORE u s t; SINTERSTORE u s t; SPOP s
+        C: ZADD z 1 a 2 b 3 c 4 d 5 e; ZADD z 1 a; ZINCRBY z 1 a; ZADD z INCR 1 a; ZREM z a; ZPOPMIN z; ZPOPMAX z
+        C: ZUNIONSTORE y 1 z; ZRANGESTORE x z 0 0; ZREMRANGEBYRANK z 0 0; ZREMRANGEBYSCORE z 0 9; ZDIFFSTORE y 1 z
+        C: PFADD p a; PFADD p a; PFMERGE q p; GEOADD g 1 1 a
         ",
     );
 }

@@ -1,8 +1,10 @@
 //! The events that commands report for keyspace notifications.
 
-use super::Tx;
+use std::collections::BTreeMap;
+
+use super::{Done, Need, Tx};
 use crate::command::execute::Write;
-use crate::{Command, Expire, Key};
+use crate::{Command, Expire, Key, Keyspace};
 
 /// The classes of `notify-keyspace-events` that commands report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub enum Class {
     Stream,
     /// The deletion of an expired key.
     Expired,
+    /// The creation of a key. It is derived from the other events.
+    New,
 }
 
 /// Something that a command did to a key.
@@ -42,6 +46,30 @@ impl Tx {
             let database = self.context.env.keyspace.id;
             self.events.push(Event { class, name, database, key: key.bytes().to_vec() });
         }
+    }
+
+    /// Inserts `new` before each event that creates its key. It runs after the program, so its
+    /// reads count toward no limit.
+    pub(super) async fn notify_new_keys(&mut self) -> Done {
+        let (writes, mut exists) = (std::mem::take(&mut self.overlay), BTreeMap::new());
+        for event in std::mem::take(&mut self.events) {
+            let key = Key::new(&event.key);
+            self.select(Keyspace::of_database(event.database));
+            let remains = !matches!(event.name, "del" | "expired" | "rename_from" | "move_from");
+            let existed = match exists.insert((event.database, event.key.clone()), remains) {
+                Some(existed) => existed,
+                None => !remains || self.find(key, Need::Head).await?.live()?.is_some(),
+            };
+            if remains && !existed {
+                // The two events of RENAME and MOVE stay together.
+                let source = self.events.pop_if(|_| matches!(event.name, "rename_to" | "move_to"));
+                self.notify(Class::New, "new", key);
+                self.events.extend(source);
+            }
+            self.events.push(event);
+        }
+        self.overlay = writes;
+        Ok(())
     }
 }
 

@@ -58,6 +58,8 @@ pub(crate) struct Context {
     pub seed: u64,
     /// Whether the outcome lists the [events](Tx::notify).
     pub notifies: bool,
+    /// Whether they include `new`, which costs a lookup for each key.
+    pub notifies_new_keys: bool,
     pub lookups: Rc<Lookups>,
 }
 
@@ -246,6 +248,10 @@ impl Tx {
                 }
                 result => break result,
             }
+        };
+        let result = match result {
+            Ok(()) if self.context.notifies_new_keys => Box::pin(self.notify_new_keys()).await,
+            result => result,
         };
         match result {
             Ok(()) => {}
