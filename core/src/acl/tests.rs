@@ -50,8 +50,10 @@ fn a_new_user_may_do_nothing_but_say_who_it_is() {
 fn every_category_holds_for_every_command() {
     for category in Category::all() {
         let name = category.name();
-        let (allowed, forbidden) =
-            (users(&format!("on ~* +@{name}")), users(&format!("on ~* +@all -@{}", name.to_uppercase())));
+        let (allowed, forbidden) = (
+            users(&format!("on ~* &* +@{name}")),
+            users(&format!("on ~* &* +@all -@{}", name.to_uppercase())),
+        );
         for spec in TABLE.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands)) {
             if !spec.subcommands.is_empty() || spec.has_flag("no_auth") {
                 continue;

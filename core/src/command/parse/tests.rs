@@ -158,7 +158,7 @@ fn scans() {
     assert_eq!(scan("scan 18446744073709551615 type STRING").0, u64::MAX);
     assert_eq!(scan("scan -1").0, u64::MAX);
     assert_eq!(scan("scan 0 type hash").3, TypeFilter::Hash);
-    assert_eq!(scan("scan 0 type list").3, TypeFilter::Other);
+    assert_eq!(scan("scan 0 type list").3, TypeFilter::List);
     assert_eq!(scan("scan 0 match '' type string").3, TypeFilter::Other);
     assert_eq!(scan("scan 0 count 9223372036854775807").1, 65_536);
     for cursor in ["a", "1a", "18446744073709551616", "-", "' 1'"] {
@@ -314,7 +314,7 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
             "bitop" => words[1] = "and",
             "client|reply" | "client|no-evict" | "client|tracking" => words[2] = "off",
             "replicaof" | "slaveof" => words[1..].copy_from_slice(&["no", "one"]),
-            _ if spec.second_key.is_some() => words[2] = "2",
+            _ if spec.second_key.is_some() && words.len() > 2 => words[2] = "2",
             _ => {}
         }
         resolved(&words.join(" "), |found| {
@@ -351,8 +351,11 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                 Action::Keyed(_) => Kind::Read,
                 Action::BitField(field) if field.writes => Kind::Write,
                 Action::BitField(_) => Kind::Read,
-                // Only RESTORE is judged here: it wants a payload.
-                Action::Restore(_) | Action::Judge { .. } => Kind::Write,
+                Action::Restore(_) => Kind::Write,
+                // The arguments are invalid, so the action does not show the kind.
+                Action::Judge { .. } => spec.kind(),
+                // With invalid arguments, a geo command becomes a read that reports the error.
+                Action::Operation(_) if spec.group == "geo" => spec.kind(),
                 Action::Operation(ref operation) if operation.as_operation().writes() => Kind::Write,
                 Action::Operation(_) | Action::Local(Local::Lolwut) => Kind::Read,
                 Action::Local(_)
