@@ -148,6 +148,11 @@ impl Health {
         self.groups[place].timer.condition.max(self.timestamps.timer.condition)
     }
 
+    /// Whether the timestamp group has lost its majority, so that no slot can be served.
+    pub const fn is_all_down(&self) -> bool {
+        self.timestamps.is_down
+    }
+
     /// Whether requests for the data group at `place` are refused with CLUSTERDOWN.
     pub fn is_down(&self, place: usize) -> bool {
         self.timestamps.is_down || self.groups.get(place).is_some_and(|group| group.is_down)

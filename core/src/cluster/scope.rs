@@ -3,6 +3,12 @@
 use super::Cluster;
 
 impl Cluster {
+    /// Whether this node is cut off from the majority. It then leads no slots, and a keyspace command
+    /// would succeed without covering anything.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.health.is_all_down()
+    }
+
     /// The places in [`Routes::groups`](super::route::Routes::groups) of the groups that a client of
     /// `port` means. A cluster client sends such a command to every primary and combines the replies,
     /// so each address covers only its own slots. Any other client means all groups.

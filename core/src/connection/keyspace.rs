@@ -11,7 +11,7 @@ use super::conn::{After, Fence};
 use super::gathering::{Random, ScanQuery, Shape, random_page};
 use super::waiter::Waiter;
 use crate::ConnId;
-use crate::command::CommandId;
+use crate::command::{CommandError, CommandId};
 
 /// The rows that one page of DBSIZE or KEYS examines.
 pub const PAGE_ROWS: u32 = 4096;
@@ -19,6 +19,15 @@ pub const PAGE_ROWS: u32 = 4096;
 impl Sender<'_> {
     fn scope(&self, conn: ConnId) -> impl Iterator<Item = usize> + '_ {
         self.cluster.scope(self.connections.router.conns.get(conn).and_then(|conn| conn.session.local.port()))
+    }
+
+    /// Answers CLUSTERDOWN if the node is cut off. Returns whether it did.
+    fn refuse_if_cut_off(&mut self, conn: ConnId) -> bool {
+        let is_cut_off = self.cluster.is_cut_off();
+        if is_cut_off {
+            self.connections.refuse(conn, &CommandError::Text("CLUSTERDOWN The cluster is down"));
+        }
+        is_cut_off
     }
 
     /// Begins a reply that is made of pages.
@@ -46,7 +55,15 @@ impl Sender<'_> {
     /// Reads one page of SCAN. It begins in the group that the cursor points into, and goes on with
     /// the next ones until it has enough keys.
     pub fn scan(&mut self, conn: ConnId, command: CommandId, cursor: u64, query: ScanQuery) {
-        let Some(position) = self.next_in_scope(conn, ScanPosition::of_cursor(cursor).0) else {
+        if self.refuse_if_cut_off(conn) {
+            return;
+        }
+        // A scan finishes the group that it is in, even if another node leads that group by now.
+        let position = match ScanPosition::of_cursor(cursor) {
+            ScanPosition(0) => self.next_in_scope(conn, 0),
+            position => Some(position.0).filter(|_| position.slot().0 < SLOT_COUNT),
+        };
+        let Some(position) = position else {
             return self.connections.answer(conn, |encoder| {
                 encoder.array(2);
                 encoder.bulk(b"0");
@@ -62,6 +79,9 @@ impl Sender<'_> {
 
     /// DBSIZE, or KEYS with a pattern and a type. Asks every group for its first page.
     pub fn pages(&mut self, conn: ConnId, command: CommandId, keys: Option<(&[u8], TypeFilter)>) {
+        if self.refuse_if_cut_off(conn) {
+            return;
+        }
         let places: Vec<usize> = self.scope(conn).collect();
         let (shape, read) = match keys {
             None if places.is_empty() => return self.connections.answer(conn, |encoder| encoder.integer(0)),
@@ -85,6 +105,9 @@ impl Sender<'_> {
 
     /// Asks every group for the keys after a random position in it.
     pub fn random_key(&mut self, conn: ConnId, command: CommandId, rng: &mut fastrand::Rng) {
+        if self.refuse_if_cut_off(conn) {
+            return;
+        }
         let (places, routes): (Vec<usize>, _) = (self.scope(conn).collect(), &self.cluster.routes);
         if places.is_empty() {
             return self.connections.answer(conn, |encoder| encoder.null());
@@ -126,6 +149,9 @@ impl Sender<'_> {
 
     /// FLUSHDB, or FLUSHALL if `is_all`.
     pub fn flush(&mut self, conn: ConnId, command: CommandId, is_all: bool) {
+        if self.refuse_if_cut_off(conn) {
+            return;
+        }
         let places: Vec<usize> = self.scope(conn).collect();
         if places.is_empty() {
             return self.connections.answer(conn, |encoder| encoder.ok());

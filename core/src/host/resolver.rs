@@ -7,7 +7,7 @@
 //! |---|---|
 //! | a name has at most one lookup in progress, for all cores | a dead name server must not pile up threads |
 //! | a result is reused for [`REUSE`] only | a node that comes back at another address is found |
-//! | a failed lookup returns the previous addresses | a DNS outage must not partition a running cluster |
+//! | the previous addresses stay in use until a lookup succeeds | a DNS outage must not partition a running cluster |
 #![expect(clippy::disallowed_methods, reason = "this is the host: it reads the clock")]
 
 use std::collections::BTreeMap;
@@ -55,6 +55,8 @@ pub struct Resolver {
 /// One lookup. Its descriptor becomes readable when it has finished, and stays so.
 pub(super) struct Lookup {
     finished: OwnedFd,
+    /// The addresses of the lookup before this one.
+    known: Vec<IpAddr>,
     outcome: OnceLock<Outcome>,
 }
 
@@ -66,6 +68,11 @@ struct Outcome {
 }
 
 impl Lookup {
+    /// The addresses to try while the lookup is in progress.
+    pub fn meanwhile(&self) -> &[IpAddr] {
+        if self.outcome.get().is_none() { &self.known } else { &[] }
+    }
+
     /// The addresses found. Empty until the lookup has finished, and if the name never resolved.
     pub fn addresses(&self) -> &[IpAddr] {
         self.outcome.get().map_or(&[], |outcome| &outcome.addresses)
@@ -110,8 +117,12 @@ impl Resolver {
                 return Err(io::Error::other("too many lookups are in progress"));
             }
         }
-        let lookup =
-            Arc::new(Lookup { finished: eventfd(0, EventfdFlags::CLOEXEC)?, outcome: OnceLock::new() });
+        let known = before.as_ref().map(|outcome| outcome.addresses.clone()).unwrap_or_default();
+        let lookup = Arc::new(Lookup {
+            finished: eventfd(0, EventfdFlags::CLOEXEC)?,
+            known,
+            outcome: OnceLock::new(),
+        });
         let (find, shared, host, cpus) = (self.find.clone(), lookup.clone(), name.clone(), cpus.to_vec());
         std::thread::Builder::new().name("pinion-resolve".into()).spawn(move || {
             // Without spare CPUs, the thread shares the CPU of the core that asked.
@@ -160,12 +171,14 @@ mod tests {
         let name: HostName = "db1".parse().unwrap();
         let [old, new] = [1, 2].map(|last| vec![IpAddr::from([10, 0, 0, last])]);
         let outage = || Err(io::Error::other("no answer"));
+        let mut known: &[IpAddr] = &[];
         for (found, expected) in
             [(outage(), &[][..]), (Ok(old.clone()), &old), (outage(), &old), (Ok(new.clone()), &new)]
         {
             let lookup = resolver.begin(&name, &[]).unwrap();
             assert!(lookup.outcome.get().is_none(), "an old result was reused");
             assert!(Arc::ptr_eq(&lookup, &resolver.clone().begin(&name, &[]).unwrap()));
+            assert_eq!(lookup.meanwhile(), std::mem::replace(&mut known, expected));
             answer.send(found).unwrap();
             assert_eq!(awaited(&lookup), expected);
             std::thread::sleep(REUSE);

@@ -205,6 +205,14 @@ fn ask_others(
                     .other_groups(&card)
                     .map_or(Ok(founding), |why| Err(FoundingError::Disagreement(why)));
             }
+            if address.name().is_some() && card.endpoint() != *address {
+                // The name may still resolve to an address that another node has now.
+                if round % ROUNDS_TOLD == 0 {
+                    let found = card.endpoint();
+                    say(&format!("{address} leads to the node {found}: check DNS, and that node's --node"));
+                }
+                continue;
+            }
             if card.cluster.is_some() {
                 return Err(own
                     .other_name(&card)
@@ -212,10 +220,6 @@ fn ask_others(
             }
             if let Some(disagreement) = own.disagreement(&card) {
                 return Err(FoundingError::Disagreement(disagreement));
-            }
-            if address.name().is_some() && card.endpoint() != *address {
-                // The name still resolves to an address that another node has now.
-                continue;
             }
             if card.node == own.node || cards.iter().any(|other| other.node == card.node) {
                 return Err(FoundingError::Disagreement(format!(

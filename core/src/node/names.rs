@@ -35,7 +35,7 @@ pub fn resolve(
         let ip = await_own(name, lookup, stop)?;
         if ip.is_loopback() && !name.is_localhost() {
             warn!(target: NODE, "{name} resolves only to the loopback address {ip} here, so nodes on other \
-             machines cannot connect. Check /etc/hosts");
+             machines cannot connect. Remove that entry from /etc/hosts, or give it the machine's address");
         }
         nodes.own.set_ip(ip);
     }

@@ -93,6 +93,12 @@ impl<'a> Reload<'a> {
     }
 
     fn take_over(&mut self, config: Config) -> Result<String, String> {
+        // Names in `bind` are resolved only at the start, so `config` could not check their addresses.
+        let is_open = config.protected && config.password.is_none() && config.acl_file.is_none();
+        if let Some(bind) = self.loaded.beyond_loopback().filter(|_| is_open && !config.bind_names.is_empty())
+        {
+            return Err(ConfigError::Exposed { bind }.to_string());
+        }
         let (reloads, users_before) = (reloadable(), self.users.newest().text());
         let (before, was_open) = (self.live.newest(), self.users.newest().default_user().is_open());
         let shown = |name: &str| config.shown.iter().find(|(known, _)| *known == name);
@@ -309,6 +315,21 @@ mod tests {
         let hardware = Hardware { cpus: vec![0], memory_bytes: 8 << 30 };
         let config = Given::default().resolve(&hardware, &|_| unreachable!("no file is named"));
         Config { shown, ..config.expect("the defaults make sense") }
+    }
+
+    #[test]
+    fn a_reload_keeps_the_password_of_a_server_that_is_bound_by_name() {
+        let flags = [("bind".to_owned(), "db1".to_owned())].into();
+        let (hardware, read) =
+            (Hardware { cpus: vec![0], memory_bytes: 8 << 30 }, |_: &Path| Ok(String::new()));
+        let open =
+            Given::collect(&flags, &Default::default(), &read).unwrap().resolve(&hardware, &read).unwrap();
+        let binds = vec![crate::config::Bind { address: [10, 0, 0, 1].into(), optional: false }];
+        let (running, load) = (Config { binds, ..open.clone() }, || Ok(open.clone()));
+        let (live, users) = (Published::new(Live::default()), Published::new(Users::new(Some(b"secret"))));
+        let refused = Reload::new(&load, running, live, users.clone()).reload().unwrap_err();
+        assert!(refused.contains("refusing to listen on 10.0.0.1"), "{refused}");
+        assert!(users.newest().require(b"secret"));
     }
 
     #[test]

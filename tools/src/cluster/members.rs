@@ -4,31 +4,76 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{ArgMatches, Args, Command, FromArgMatches, Id};
 use pinion_core::config::Endpoint;
 use pinion_core::host::tls::{NodeFiles, NodeIdentity};
 use pinion_core::node::{members_at, remove_member_at};
 use pinion_core::peers::card::member_id;
 
 /// Whom to ask.
-#[derive(Clone, Debug, Args)]
-#[group(id = "members")]
+#[derive(Clone, Debug)]
 pub struct Options {
-    /// Peer addresses of cluster nodes, as in their --nodes. One reachable node is enough
-    #[arg(id = "nodes", long, required = true, num_args = 1.., value_delimiter = ' ', help_heading = "Connection")]
-    pub endpoints: Vec<Endpoint>,
-    /// More peer addresses, for callers that set them in code
-    #[arg(skip)]
+    /// Peer addresses of cluster nodes. One reachable node is enough.
     pub nodes: Vec<SocketAddr>,
+    /// More of them, given by host name.
+    pub endpoints: Vec<Endpoint>,
+    /// If nodes use TLS: a certificate signed by the node CA, in PEM.
+    pub nodes_tls_cert_file: Option<PathBuf>,
+    /// The private key of that certificate.
+    pub nodes_tls_key_file: Option<PathBuf>,
+    /// The CA certificates of the nodes.
+    pub nodes_tls_ca_cert_file: Option<PathBuf>,
+}
+
+// The flags of `Options`. One flag fills both `nodes` and `endpoints`.
+#[derive(Args)]
+#[group(id = "members")]
+struct Flags {
+    /// Peer addresses of cluster nodes, as in their --nodes. One reachable node is enough
+    #[arg(long, required = true, num_args = 1.., value_delimiter = ' ', help_heading = "Connection")]
+    nodes: Vec<Endpoint>,
     /// If nodes use TLS: a certificate signed by the node CA, in PEM. Any node's certificate works
     #[arg(long, value_name = "FILE", help_heading = "Connection")]
-    pub nodes_tls_cert_file: Option<PathBuf>,
+    nodes_tls_cert_file: Option<PathBuf>,
     /// The private key of that certificate
     #[arg(long, value_name = "FILE", help_heading = "Connection")]
-    pub nodes_tls_key_file: Option<PathBuf>,
+    nodes_tls_key_file: Option<PathBuf>,
     /// The CA certificates of the nodes
     #[arg(long, value_name = "FILE", help_heading = "Connection")]
-    pub nodes_tls_ca_cert_file: Option<PathBuf>,
+    nodes_tls_ca_cert_file: Option<PathBuf>,
+}
+
+impl FromArgMatches for Options {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let Flags { nodes: given, nodes_tls_cert_file, nodes_tls_key_file, nodes_tls_ca_cert_file } =
+            Flags::from_arg_matches(matches)?;
+        let (mut nodes, mut endpoints) = (Vec::new(), Vec::new());
+        for endpoint in given {
+            match endpoint {
+                Endpoint::Ip(address) => nodes.push(address),
+                Endpoint::Name(..) => endpoints.push(endpoint),
+            }
+        }
+        Ok(Self { nodes, endpoints, nodes_tls_cert_file, nodes_tls_key_file, nodes_tls_ca_cert_file })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|options| *self = options)
+    }
+}
+
+impl Args for Options {
+    fn group_id() -> Option<Id> {
+        Flags::group_id()
+    }
+
+    fn augment_args(command: Command) -> Command {
+        Flags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Flags::augment_args_for_update(command)
+    }
 }
 
 impl Options {
@@ -87,4 +132,18 @@ pub fn remove(options: &Options, member: &str) -> Result<String, String> {
     remove_member_at(&options.peers(), options.identity()?.as_ref(), id)
         .map_err(|error| error.to_string())?;
     Ok(format!("{member} was removed from the cluster; stop it when `pinionctl cluster status` succeeds"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parsed_addresses_are_in_nodes_and_names_in_endpoints() {
+        let command = Options::augment_args(Command::new("members"));
+        let matches = command.get_matches_from(["members", "--nodes", "db1:7400 10.0.0.1:7400"]);
+        let options = Options::from_arg_matches(&matches).unwrap();
+        assert_eq!(options.nodes, ["10.0.0.1:7400".parse().unwrap()]);
+        assert_eq!(options.endpoints, ["db1:7400".parse().unwrap()]);
+    }
 }

@@ -62,18 +62,31 @@ impl Dials {
 
     /// Begins to connect to a name. A ticket that still waits for this name continues that attempt.
     pub fn begin_by_name(&mut self, ticket: u32, name: HostName, port: u16, ring: &mut Ring) {
-        for (attempt, step) in self.steps.iter_mut().flatten() {
-            if let Step::Resolving(_, waiting_port) = step
-                && (attempt.ticket, attempt.name.as_ref()) == (ticket, Some(&name))
+        let waiting = self.steps.iter_mut().flatten().find_map(|(attempt, step)| match step {
+            Step::Resolving(lookup, waiting_port)
+                if (attempt.ticket, attempt.name.as_ref()) == (ticket, Some(&name)) =>
             {
-                *waiting_port = port;
-                return;
+                (*waiting_port, attempt.has_connected) = (port, false);
+                Some((attempt.clone(), lookup.clone()))
             }
+            _ => None,
+        });
+        let (attempt, lookup) = match waiting {
+            Some(waiting) => waiting,
+            None => {
+                let lookup = self.resolver.begin(&name, &self.worker_cpus);
+                let lookup =
+                    lookup.inspect_err(|cause| tracing::warn!("cannot start to resolve {name}: {cause}"));
+                let attempt = self.attempt(ticket, Some(name));
+                let Ok(lookup) = lookup else { return self.wait(attempt, Step::Failed, ring) };
+                self.wait(attempt.clone(), Step::Resolving(lookup.clone(), port), ring);
+                (attempt, lookup)
+            }
+        };
+        // A name server that does not answer must not delay the connection to a known address.
+        for &ip in lookup.meanwhile() {
+            self.connect(attempt.clone(), SocketAddr::new(ip, port), ring);
         }
-        let lookup = self.resolver.begin(&name, &self.worker_cpus);
-        let lookup = lookup.inspect_err(|cause| tracing::warn!("cannot start to resolve {name}: {cause}"));
-        let attempt = self.attempt(ticket, Some(name));
-        self.wait(attempt, lookup.map_or(Step::Failed, |lookup| Step::Resolving(lookup, port)), ring);
     }
 
     /// Takes a completion. If it ends an attempt, returns the ticket, and the connection if there is one.

@@ -40,6 +40,11 @@ fn in_cluster_mode_each_node_covers_only_its_own_slots() {
         let random = whole(&mut cluster, client, "RANDOMKEY");
         assert!(owned.iter().any(|key| random.lines().nth(1) == Some(key)), "{random}");
     }
+    // A scan goes on in its group, as it must after that group has moved to another node.
+    let first = whole(&mut cluster, clients[1], "SCAN 0 COUNT 1");
+    let next = format!("SCAN {} COUNT 1", first.lines().nth(2).expect("a page has a cursor"));
+    let [moved, stayed] = [0, 1].map(|node| whole(&mut cluster, clients[node], &next));
+    assert!(moved.contains("key:") && moved == stayed, "{moved} and {stayed}");
     assert_eq!(whole(&mut cluster, clients[0], "FLUSHALL"), "+OK\r\n");
     let sizes = clients.map(|client| whole(&mut cluster, client, "DBSIZE"));
     assert_eq!(sizes, [0, owned[1].len(), owned[2].len()].map(|keys| format!(":{keys}\r\n")));

@@ -171,6 +171,9 @@ fn a_node_in_a_minority_reports_failure_and_answers_clusterdown() {
                 assert_eq!(reply.join(" "), "-CLUSTERDOWN The cluster is down");
             }
         }
+        for reply in told(cluster, ["FLUSHALL", "DBSIZE", "SCAN 0", "KEYS *", "RANDOMKEY"]) {
+            assert_eq!(reply.join(" "), "-CLUSTERDOWN The cluster is down");
+        }
         view.flags
     };
     (1..3).for_each(|node| cluster.crash(node, Pattern::Nothing));
