@@ -30,6 +30,7 @@ mod keyspace;
 mod lifecycle;
 mod monitors;
 mod oversize;
+mod parked;
 pub mod portion;
 pub mod report;
 pub mod router;
@@ -55,6 +56,7 @@ use blocking::Blocked;
 use clients::Traffic;
 use intake::Intake;
 use monitors::Monitors;
+use parked::ParkedClients;
 use portion::Portion;
 use router::ReplyRouter;
 use subscriptions::Subscriptions;
@@ -73,6 +75,7 @@ pub struct Connections {
     intake: Intake,
     timeouts: Timeouts,
     blocked: Blocked,
+    parked: ParkedClients,
     monitors: Monitors,
     pub subscriptions: Subscriptions,
     pub trackers: Trackers,
@@ -104,6 +107,7 @@ impl Connections {
             intake: Intake::new(budgets, value_bytes_max),
             timeouts: Timeouts::new(budgets.pressure.clone()),
             blocked: Blocked::default(),
+            parked: ParkedClients::default(),
             monitors: Monitors::new(traffic),
             subscriptions: Subscriptions::default(),
             trackers: Trackers::default(),
@@ -160,7 +164,9 @@ impl Connections {
 
     /// Whether replies arrived that the next turn must follow up.
     pub const fn has_follow_ups(&self) -> bool {
-        !self.router.next_pages.is_empty() || !self.router.counted.is_empty()
+        !self.router.next_pages.is_empty()
+            || !self.router.counted.is_empty()
+            || self.router.has_parked_replies()
     }
 
     /// When the next timeout or check is due.
@@ -168,7 +174,10 @@ impl Connections {
         let holds_shared_memory =
             self.router.takes_from_siblings() || self.intake.partial_commands.borrower().is_some();
         let pressure = holds_shared_memory.then(|| self.now.mono.plus_millis(settle::LOOK_MILLIS));
-        [self.timeouts.next_look(), self.next_halt_end(), pressure].into_iter().flatten().min()
+        [self.timeouts.next_look(), self.next_halt_end(), self.parked.next_deadline(), pressure]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Asserts the invariants that hold between turns.

@@ -16,6 +16,7 @@
 //! | `message` | encodes requests and replies |
 //! | `forward` | exchanges requests with other nodes |
 //! | `execute` | executes requests on the groups of this core |
+//! | `parking` | holds blocking requests until an attempt answers them |
 //! | `responder` | returns replies to other cores and nodes |
 
 pub mod depart;
@@ -23,10 +24,11 @@ pub mod execute;
 pub mod flight;
 mod forward;
 pub mod message;
+pub mod parking;
 mod responder;
 
 use pinion_shard::operation::Operation;
-use pinion_shard::{Command, CoreId, Keyspace, NodeId, Read, Replies, Reply, ReplyError};
+use pinion_shard::{Command, CoreId, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo};
 
 use crate::cluster::Cluster;
 use crate::cluster::owner::Owner;
@@ -42,6 +44,7 @@ use execute::Executor;
 use flight::{Flights, Recipient};
 use forward::Forwarder;
 use message::{Item, Items};
+use parking::Parked;
 
 pub use responder::Responder;
 
@@ -53,6 +56,9 @@ pub use responder::Responder;
 pub trait Collector: Replies {
     /// Identifies the recipient of a reply.
     type Recipient: Recipient;
+
+    /// The recipient of an attempt at the blocking request that is answered at `to`.
+    fn attempt(to: ReplyTo) -> Self::Recipient;
 
     /// The flights of this core, and its replies to other cores and nodes.
     fn in_flight(&mut self) -> (&mut Flights<Self::Recipient>, &mut Responder);
@@ -116,6 +122,7 @@ pub struct Exchange {
     spare: Spare,
     executor: Executor,
     forwarder: Forwarder,
+    parked: Parked,
 }
 
 impl Exchange {
@@ -129,6 +136,7 @@ impl Exchange {
             spare: Spare::default(),
             executor: Executor::default(),
             forwarder: neighbours.map(Forwarder::new).unwrap_or_default(),
+            parked: Parked::default(),
         }
     }
 
@@ -256,7 +264,9 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             match item {
                 Item::Reply { flight, index, reply } => self.collector.deliver(flight, index, reply),
                 Item::Trail { flight, trail } => self.collector.flights().get_mut(flight).trail.merge(&trail),
-                Item::Read { .. } | Item::Batch { .. } => unreachable!("replies hold no request"),
+                Item::Read { .. } | Item::Batch { .. } | Item::Parking { .. } => {
+                    unreachable!("replies hold no request")
+                }
             }
         }
     }

@@ -319,6 +319,9 @@ impl<O: Owner> Core<O> {
             self.connections.portion().look();
             self.exchange().execute_own(parsed);
         }
+        if self.exchange.has_parked() {
+            self.exchange().serve_parked();
+        }
     }
 
     /// Phase 5. Returns whether tasks are still ready to run.
@@ -395,6 +398,7 @@ impl<O: Owner> Core<O> {
         let deadlines = [
             self.owner.next_deadline(),
             self.connections.next_deadline(),
+            self.exchange.next_deadline(),
             self.cluster.next_deadline(),
             self.account.next_deadline(),
             self.admin.counts.next_deadline(),

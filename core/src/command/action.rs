@@ -77,6 +77,8 @@ pub enum Action<'a> {
     FlushDb,
     /// MOVE, or COPY with the option DB.
     BetweenDatabases(BetweenDatabases<'a>),
+    /// An operation that waits until it has something to return.
+    Blocking(Box<super::Blocking>),
 }
 
 impl Action<'_> {

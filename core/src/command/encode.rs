@@ -90,6 +90,9 @@ fn encode_part(command: CommandId, part: Part<'_>, encoder: &mut Encoder<'_>) {
         Part::Entries(count) => encoder.map(count as usize),
         Part::Entry if encoder.protocol() == Protocol::Resp2 => encoder.array(2),
         Part::Entry => {}
+        // Inside MULTI, a blocking command does not wait.
+        Part::Blocked(_) if command.is("blmove") || command.is("brpoplpush") => encoder.null(),
+        Part::Blocked(_) => encoder.null_array(),
     }
 }
 

@@ -138,8 +138,7 @@ impl CommandError<'_> {
                 b"ERR 'swapdb' is not served yet: use SELECT to switch databases, or MOVE for each key",
             ),
             CommandError::Later(name) => {
-                let why =
-                    "Pinion has strings, hashes and transactions, but no other types, scripts or pub/sub";
+                let why = "COMMAND LIST names the supported commands";
                 encoder.error(format!("ERR '{name}' is not served yet: {why}").as_bytes());
             }
             CommandError::UnknownCommand(request) => encoder.error(&unknown_command(request)),

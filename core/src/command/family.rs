@@ -5,6 +5,7 @@
 
 mod bitfield;
 mod bitmap;
+mod blocking;
 mod cluster;
 mod connection;
 mod containers;
@@ -50,6 +51,7 @@ const FAMILIES: &[&[Spec]] = &[
     set::ROWS,
     sorted_set::ROWS,
     geo::ROWS,
+    blocking::ROWS,
     pubsub::ROWS,
     stream::ROWS,
 ];

@@ -17,6 +17,7 @@
 
 mod action;
 pub(crate) mod admin;
+mod blocking;
 mod crossing;
 mod encode;
 mod error;
@@ -39,6 +40,7 @@ pub use action::{
     AclAsk, Action, ClientAsk, ClusterAsk, Keyed, KeyedKind, LatencyAsk, Local, PubSubAsk, Report,
     TransactionAsk,
 };
+pub use blocking::{Awaited, Blocking};
 pub use crossing::{Crossing, crossing};
 pub use encode::encode;
 pub use error::{CommandError, text};

@@ -194,6 +194,7 @@ impl Transaction {
                 return Err(CommandError::PATTERN_ACROSS_GROUPS);
             }
             Some(Action::Operation(operation)) => operation.as_operation().for_each_key(claim),
+            Some(Action::Blocking(blocking)) => blocking.operation.as_operation().for_each_key(claim),
             Some(Action::BitField(field)) => claim(field.key),
             Some(Action::Restore(restore)) => match restore.value() {
                 Err(Verdict { absent: Absent::Error(error), .. }) if error.is_limitation() => {
@@ -337,6 +338,7 @@ impl Block {
             Action::Write(command) => write(command),
             Action::Read(query) => read(query),
             Action::Operation(operation) => (operation, Source::Group(command)),
+            Action::Blocking(blocking) => (blocking.operation, Source::Group(command)),
             Action::FlushAll | Action::FlushDb => write(Command::FlushAll),
             Action::Keyed(keyed) => {
                 let items: Vec<&[u8]> = (0..keyed.len()).flat_map(|index| keyed.items(index)).collect();

@@ -12,6 +12,7 @@ use pinion_wal::Mono;
 
 use super::clients::Pause;
 use super::conn::{Halt, Place};
+use super::parked::End;
 use super::wait::Census;
 use super::{Connections, Flow};
 use crate::ConnId;
@@ -151,6 +152,7 @@ impl Connections {
     /// As [`Connections::end_wait`], with the answer that is true now.
     pub fn stop_waiting(&mut self, conn: ConnId) {
         self.end_wait(conn, waited);
+        self.parked.end(conn, End::Timeout);
     }
 
     /// CLIENT UNBLOCK: the number of the client, and whether it is to get an error.
@@ -159,6 +161,7 @@ impl Connections {
         let id = u64::from_le_bytes(*id);
         let conn = self.router.conns.iter().find(|conn| conn.session.client.id == id).map(|conn| conn.id);
         let ended = conn.is_some_and(|conn| match failing {
+            _ if self.parked.end(conn, if failing == [0] { End::Timeout } else { End::Unblocked }) => true,
             [0] => self.end_wait(conn, waited),
             _ => self.end_wait(conn, |_, encoder| {
                 encoder.error(b"UNBLOCKED client unblocked via CLIENT UNBLOCK");
@@ -175,7 +178,7 @@ impl Connections {
         pause.into_iter().chain(wait).chain(self.blocked.census.next_round()).min()
     }
 
-    fn halt(&mut self, conn: ConnId, halt: Halt) {
+    pub(super) fn halt(&mut self, conn: ConnId, halt: Halt) {
         if let Some(connection) = self.router.conns.get_mut(conn) {
             assert_eq!(connection.halt, None, "a client that waits has sent another command");
             connection.halt = Some(halt);
@@ -183,7 +186,7 @@ impl Connections {
         }
     }
 
-    fn go_on(&mut self, conn: ConnId) {
+    pub(super) fn go_on(&mut self, conn: ConnId) {
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
         if connection.halt.take().is_none() {
             return;
@@ -199,6 +202,7 @@ impl Connections {
 
     /// Nothing of a connection waits any more: it ends.
     pub fn end_halt(&mut self, conn: ConnId) {
+        self.parked.end(conn, End::Closed);
         self.stop_waiting(conn);
         self.go_on(conn);
     }

@@ -107,6 +107,8 @@ pub enum Halt {
         /// Whether it only sleeps.
         asleep: bool,
     },
+    /// It is in a blocking command, such as BLPOP.
+    Parked,
 }
 
 /// Replies that were made ahead, beyond the bound of a connection, for a client that has begun to take them.

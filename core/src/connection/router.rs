@@ -10,6 +10,7 @@
 
 mod collect;
 mod feed;
+mod parked;
 mod record;
 mod remote;
 mod reports;
@@ -20,6 +21,7 @@ use pinion_shard::{Change, Copies, CoreId, Interest, Milestone, Replies, Reply, 
 use super::allowance::Allowance;
 use super::conn::{Connection, Conns, LONG_BYTES, Passed, Place, Sketch};
 use super::gathering::{Gatherings, Step};
+use super::parked::Outcome;
 use super::portion::Made;
 use super::waiter::Waiter;
 use crate::budget::ledger::{Budgets, Transit};
@@ -113,6 +115,8 @@ pub struct ReplyRouter {
     pub next_pages: Vec<NextPage>,
     /// What the leaders of data groups have answered to WAIT; `None`: an error.
     pub counted: Vec<(u32, Option<Copies>)>,
+    /// What became of the blocking requests of this core's clients.
+    pub(super) parked_outcomes: Vec<(ConnId, Outcome)>,
     /// What was counted.
     pub counters: Counters,
     /// The same by command.
@@ -167,6 +171,7 @@ impl ReplyRouter {
             reports: Vec::new(),
             next_pages: Vec::new(),
             counted: Vec::new(),
+            parked_outcomes: Vec::new(),
             counters: Counters::default(),
             tally: Tally::default(),
             open: None,
@@ -338,7 +343,9 @@ impl ReplyRouter {
                 gathering.element(part, open.next, reply);
                 self.gathered_bytes += gathering.held_bytes() - before;
             }
-            Waiter::Census { .. } | Waiter::Answered => unreachable!("such a waiter opens no array"),
+            Waiter::Census { .. } | Waiter::Parked { .. } | Waiter::Attempt { .. } | Waiter::Answered => {
+                unreachable!("such a waiter opens no array")
+            }
         }
     }
 
@@ -363,7 +370,9 @@ impl ReplyRouter {
                 };
                 self.finish(open.waiter, open.flight, head);
             }
-            Waiter::Census { .. } | Waiter::Answered => unreachable!("such a waiter opens no array"),
+            Waiter::Census { .. } | Waiter::Parked { .. } | Waiter::Attempt { .. } | Waiter::Answered => {
+                unreachable!("such a waiter opens no array")
+            }
         }
     }
 
@@ -410,6 +419,12 @@ impl ReplyRouter {
                 let copies = if let Reply::Bulk(bytes) = reply { Copies::from_bytes(bytes) } else { None };
                 self.counted.push((place, copies));
                 self.flights.release(flight);
+            }
+            Waiter::Parked { conn, place, command } => {
+                self.finish_parked((conn, place, command), flight, reply, bytes)
+            }
+            Waiter::Attempt { core, flight: slot } => {
+                self.finish_attempt(ReplyTo { core, slot, index: 0 }, flight, reply)
             }
             Waiter::Answered => unreachable!("an answered waiter is not answered again"),
         }

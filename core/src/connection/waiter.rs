@@ -1,5 +1,7 @@
 //! The recipients of the replies that the exchange collects.
 
+use pinion_shard::CoreId;
+
 use super::conn::Place;
 use crate::ConnId;
 use crate::command::CommandId;
@@ -28,6 +30,22 @@ pub enum Waiter {
     Census {
         /// Which data group was asked for its copies.
         place: u32,
+    },
+    /// A client in a blocking command. The reply may be one that it does not see.
+    Parked {
+        /// The connection.
+        conn: ConnId,
+        /// The place in its order of replies.
+        place: Place,
+        /// The command.
+        command: CommandId,
+    },
+    /// An attempt at a blocking request that a group of this core holds.
+    Attempt {
+        /// The core or guest that sent the request.
+        core: CoreId,
+        /// Its flight there.
+        flight: u32,
     },
     /// The reply was already delivered.
     Answered,

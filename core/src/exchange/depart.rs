@@ -59,6 +59,10 @@ pub struct Departure {
     pub read_flight: Option<u32>,
     /// Batches in the order in which they were begun.
     pub batches: Vec<OpenBatch>,
+    /// Blocking requests and their recalls, as items of a message. They follow the batches.
+    pub(super) parking: Vec<u8>,
+    /// The flights of those requests.
+    pub(super) parked_flights: Vec<u32>,
 }
 
 /// Where a write went.
@@ -101,7 +105,7 @@ impl Departure {
     /// Whether there is nothing to send.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.read_flight.is_none() && self.batches.is_empty()
+        self.read_flight.is_none() && self.batches.is_empty() && self.parking.is_empty()
     }
 
     /// Adds a write for `waiter`.
@@ -182,7 +186,8 @@ impl Departure {
 
     /// The flights of this departure.
     pub fn flights(&self) -> impl Iterator<Item = u32> + '_ {
-        self.read_flight.into_iter().chain(self.batches.iter().map(|batch| batch.flight))
+        let batches = self.batches.iter().map(|batch| batch.flight);
+        self.read_flight.into_iter().chain(batches).chain(self.parked_flights.iter().copied())
     }
 
     /// Writes everything as one message of requests and empties this.
@@ -205,6 +210,8 @@ impl Departure {
             spare.give(bytes.into_bytes());
             spare.give(batch.after);
         }
+        out.extend(std::mem::take(&mut self.parking));
+        self.parked_flights.clear();
     }
 }
 

@@ -136,6 +136,15 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
 
     /// Carries out what this core asked of itself in this turn.
     pub fn execute_own(&mut self, parsed: u64) {
+        self.execute_departure(parsed, false);
+    }
+
+    /// Carries out attempts at blocking requests.
+    pub(super) fn execute_attempts(&mut self) {
+        self.execute_departure(self.clock.counter(), true);
+    }
+
+    fn execute_departure(&mut self, parsed: u64, is_attempt: bool) {
         if self.state.departures[usize::from(self.state.core.0)].is_empty() {
             return;
         }
@@ -147,7 +156,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let mut batches = std::mem::take(&mut self.state.departures[usize::from(self.state.core.0)].batches);
         for batch in &mut batches {
             self.collector.flights().get_mut(batch.flight).trail.mark(Stage::Route, parsed);
-            self.submit_own(batch);
+            self.submit_own(batch, is_attempt);
         }
         let ended = self.clock.counter();
         for batch in batches.drain(..) {
@@ -155,16 +164,27 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             self.state.executor.foreign.push((self.state.core, batch.flight, true));
             self.state.spare.give(batch.after);
         }
-        self.state.departures[usize::from(self.state.core.0)].batches = batches;
+        let departure = &mut self.state.departures[usize::from(self.state.core.0)];
+        departure.batches = batches;
+        if !departure.parking.is_empty() {
+            departure.parked_flights.clear();
+            let parking = std::mem::take(&mut departure.parking);
+            self.execute(self.state.core, &mut Items::of(&parking), 0);
+        }
         self.collector.mark_answered(ended, ended);
     }
 
-    fn submit_own(&mut self, batch: &mut OpenBatch) {
+    fn submit_own(&mut self, batch: &mut OpenBatch, is_attempt: bool) {
         let builder = std::mem::replace(&mut batch.builder, pinion_shard::BatchBuilder::reuse(Vec::new()));
         let origin = Origin { node: self.state.node, core: self.state.core, slot: batch.flight };
         self.collector.counters().batches += 1;
         let kind = builder.client_kind();
-        self.owner.submit(batch.group, builder.finish(kind, origin), self.collector);
+        let finished = builder.finish(kind, origin);
+        // An attempt must not call for another one at its own keys.
+        if !is_attempt {
+            self.state.parked.note_batch(batch.group, finished.as_bytes());
+        }
+        self.owner.submit(batch.group, finished, self.collector);
         let after = std::mem::take(&mut batch.after);
         self.execute(self.state.core, &mut Items::of(&after), 0);
         batch.after = after;
@@ -190,7 +210,11 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                     let batch = BatchBuf::from_bytes(bytes.to_vec()).expect("a sibling core encoded it");
                     self.note_foreign(from, batch.origin().slot, true, begun);
                     self.collector.counters().batches += 1;
+                    self.state.parked.note_batch(group, bytes);
                     self.owner.submit(group, batch, self.collector);
+                }
+                Item::Parking { group, flight, parking } => {
+                    self.take_parking((from, flight), group, &parking)
                 }
                 Item::Trail { .. } | Item::Reply { .. } => unreachable!("a request holds no reply"),
             }

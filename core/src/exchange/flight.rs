@@ -83,6 +83,16 @@ impl<W: Recipient> Flights<W> {
         self.held + elsewhere >= self.held_max
     }
 
+    /// Keeps one awaited reply from making the core crowded: its client is in a blocking command.
+    pub const fn park(&mut self) {
+        self.held_max = self.held_max.saturating_add(1);
+    }
+
+    /// Undoes a [`Flights::park`].
+    pub const fn unpark(&mut self) {
+        self.held_max -= 1;
+    }
+
     /// Starts a flight; it ends after as many [`Flights::release`] as it got waiters and holds.
     pub fn start(&mut self, writes: Option<GroupId>) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {

@@ -14,6 +14,7 @@ use pinion_shard::{
 use pinion_wal::Mono;
 
 use super::message::{self, Item, Items, Nonsense};
+use super::parking::{Parking, Returned};
 use super::{Collector, Context};
 use crate::budget::ledger::OVERDRAFT_BYTES_MAX;
 use crate::cluster::owner::Owner;
@@ -98,14 +99,18 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 peering.links.give_up(place);
             }
         }
-        self.cluster.refresh(now, |place| {
+        let has_changed = self.cluster.refresh(now, |place| {
             let until = now.plus_millis(OWED_MILLIS);
             let owes_replies = flights.call_in(place, until);
             if owes_replies {
                 forwarder.due.get_or_insert(until);
             }
             owes_replies
-        })
+        });
+        if has_changed {
+            self.follow_leaders();
+        }
+        has_changed
     }
 
     /// Sends this turn's requests over the link `place`.
@@ -195,6 +200,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 }
                 News::Replies(place, body) => self.take_replies(place, &body),
                 News::Bus(from, body) => self.collector.take_bus_packet(from, &body),
+                News::Left(guest) => self.forget_guest(guest, outbox),
                 News::Up => self.forget_leaders(),
                 News::Met(addresses) => {
                     if let Some(peering) = &self.cluster.peering {
@@ -245,7 +251,10 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             let before = items.rest();
             let Some(item) = items.next_checked()? else { break };
             let raw = &before[..before.len() - items.rest().len()];
-            let (Item::Read { group, .. } | Item::Batch { group, .. }) = item else { return Err(Nonsense) };
+            let (Item::Read { group, .. } | Item::Batch { group, .. } | Item::Parking { group, .. }) = item
+            else {
+                return Err(Nonsense);
+            };
             let route =
                 place_of(group).and_then(|place| self.cluster.routes.groups().get(place)).ok_or(Nonsense)?;
             let known = by_core.iter().position(|(core, _)| *core == route.core);
@@ -257,6 +266,10 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             match item {
                 Item::Read { flight, index, .. } if refused.contains(&group) => {
                     let to = ReplyTo { core: guest, slot: flight, index };
+                    self.collector.reply(to, Reply::Error(ReplyError::TryAgain));
+                }
+                Item::Parking { flight, parking: Parking::Park(_), .. } if refused.contains(&group) => {
+                    let to = ReplyTo { core: guest, slot: flight, index: 0 };
                     self.collector.reply(to, Reply::Error(ReplyError::TryAgain));
                 }
                 Item::Batch { bytes, .. } => {
@@ -283,15 +296,20 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             }
         }
         for (core, items) in by_core.into_iter().filter(|(_, items)| !items.is_empty()) {
-            if core == self.state.core {
-                self.execute_or_postpone(guest, Items::of(&items));
-            } else {
-                let mut message = outbox.buffer();
-                message::put_requests_of(&mut message, guest, &items);
-                outbox.message(core, message);
-            }
+            self.pass_requests(core, guest, &items, outbox);
         }
         Ok(())
+    }
+
+    /// Passes the requests of a guest to a core of this node.
+    pub(super) fn pass_requests(&mut self, core: CoreId, guest: CoreId, items: &[u8], outbox: &mut Outbox) {
+        if core == self.state.core {
+            self.execute_or_postpone(guest, Items::of(items));
+        } else {
+            let mut message = outbox.buffer();
+            message::put_requests_of(&mut message, guest, items);
+            outbox.message(core, message);
+        }
     }
 
     /// The groups that are asked for in a term in which this node does not lead them, and what stands behind.
@@ -376,11 +394,14 @@ fn send_replies(links: &mut Links, guest: CoreId, items: &[u8]) {
             Item::Reply { flight, index, reply } => {
                 let is_long =
                     matches!(reply, Reply::Bulk(bytes) | Reply::Nested(bytes) if bytes.len() > SHORT_BYTES);
-                let reply = if is_long { Reply::Error(ReplyError::Unknown) } else { reply };
+                let reply =
+                    if is_long && !Returned::is(reply) { Reply::Error(ReplyError::Unknown) } else { reply };
                 message::put_reply(&mut short, flight, index, reply);
             }
             Item::Trail { flight, trail } => message::put_trail(&mut short, flight, &trail),
-            Item::Read { .. } | Item::Batch { .. } => unreachable!("replies hold no request"),
+            Item::Read { .. } | Item::Batch { .. } | Item::Parking { .. } => {
+                unreachable!("replies hold no request")
+            }
         }
     }
     links.replies(guest, &short);

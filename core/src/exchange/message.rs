@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | 1 requests | 1 read | group u32, flight u32, number u32, after u32, length u32, rkyv archive of a `Read` |
 //! | | 2 batch | group u32, length u32, the batch as it will stand in the log |
+//! | | 5 parking | group u32, flight u32, then 0 recall, 1 leave, or 2 park: database u8, supply u8, ticket u64, keys u32, consumer group and operation, each with its length |
 //! | 2 replies | 3 trail | flight u32, eight marks u64; between nodes their ages in nanoseconds |
 //! | | 4 reply | flight u32, number u32, tag u8, then by tag: number u64, length u32 and bytes, or nothing |
 //! | 3 question | | gathering u32, part u32, subject u8, bytes to the end: what else is asked |
@@ -23,8 +24,10 @@
 //! behind that batch. Sender and receiver are cores of one process, so a malformed message is an error of ours. Items also travel
 //! between nodes: those are checked ([`Items::next_checked`]).
 
+use pinion_shard::operation::Operation;
 use pinion_shard::{CoreId, GroupId, Read, Reply, ReplyError};
 
+use super::parking::{Park, Parking, Supply};
 pub use crate::cluster::owner::ReadAfter;
 use crate::observe::stages::{MARK_COUNT, Trail};
 
@@ -44,6 +47,7 @@ const READ: u8 = 1;
 const BATCH: u8 = 2;
 const TRAIL: u8 = 3;
 const REPLY: u8 = 4;
+const PARKING: u8 = 5;
 
 impl ReadAfter {
     const fn encode(self) -> u32 {
@@ -265,6 +269,15 @@ pub enum Item<'a> {
         /// The reply.
         reply: Reply<'a>,
     },
+    /// A blocking request, or its end. Other nodes know it from feature level 1 on.
+    Parking {
+        /// The group that holds the request.
+        group: GroupId,
+        /// The sender's flight.
+        flight: u32,
+        /// What to do.
+        parking: Parking<'a>,
+    },
 }
 
 /// The items of a message.
@@ -339,6 +352,7 @@ impl<'a> Items<'a> {
             BATCH => Some(Item::Batch { group: GroupId(self.u32()?), bytes: self.bytes()? }),
             TRAIL => self.trail(),
             REPLY => self.reply(),
+            PARKING => self.parking(),
             _ => None,
         }
     }
@@ -348,6 +362,25 @@ impl<'a> Items<'a> {
         let after = ReadAfter::decode(self.u32()?);
         let read = Read::open(self.bytes()?).ok()?;
         Some(Item::Read { group, flight, index, after, read })
+    }
+
+    #[cold]
+    fn parking(&mut self) -> Option<Item<'a>> {
+        let (group, flight) = (GroupId(self.u32()?), self.u32()?);
+        let parking = match self.u8()? {
+            0 => Parking::Recall,
+            1 => Parking::Leave,
+            2 => Parking::Park(Park {
+                database: self.u8()?,
+                supply: Supply::decode(self.u8()?)?,
+                ticket: self.u64()?,
+                key_count: self.u32()?,
+                consumer_group: self.bytes()?,
+                operation: Operation::open(self.bytes()?).ok()?,
+            }),
+            _ => return None,
+        };
+        Some(Item::Parking { group, flight, parking })
     }
 
     fn trail(&mut self) -> Option<Item<'a>> {
@@ -440,6 +473,24 @@ pub fn put_batch(out: &mut Vec<u8>, group: GroupId, bytes: &[u8]) {
     out.push(BATCH);
     put(out, group.0);
     put_bytes(out, bytes);
+}
+
+/// Appends a blocking request, or its end.
+pub fn put_parking(out: &mut Vec<u8>, group: GroupId, flight: u32, parking: &Parking<'_>) {
+    out.push(PARKING);
+    put(out, group.0);
+    put(out, flight);
+    match parking {
+        Parking::Recall => out.push(0),
+        Parking::Leave => out.push(1),
+        Parking::Park(park) => {
+            out.extend([2, park.database, park.supply as u8]);
+            out.extend(park.ticket.to_le_bytes());
+            put(out, park.key_count);
+            put_bytes(out, park.consumer_group);
+            put_bytes(out, park.operation.bytes());
+        }
+    }
 }
 
 /// Appends the trail of a flight.

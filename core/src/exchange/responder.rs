@@ -9,6 +9,7 @@ mod trails;
 use pinion_shard::{CoreId, Milestone, Reply, ReplyError, ReplyTo};
 
 use super::message;
+use super::parking::Returned;
 use crate::Outbox;
 use crate::budget::ledger::Transit;
 use crate::cluster::peers::is_guest;
@@ -40,6 +41,8 @@ pub struct Responder {
     answered: Vec<u32>,
     /// Write milestones that have no timestamp yet.
     reached: Vec<(CoreId, u32, Milestone)>,
+    /// The attempts at blocking requests that have ended. `None`: the attempt has answered its request.
+    pub(crate) attempts: Vec<(ReplyTo, Option<Returned>)>,
 }
 
 impl Responder {
@@ -51,6 +54,7 @@ impl Responder {
             outgoing_bytes: 0,
             answered: Vec::new(),
             reached: Vec::new(),
+            attempts: Vec::new(),
         }
     }
 
@@ -90,7 +94,7 @@ impl Responder {
         // It is `Unknown`, because the command may be a write that was executed.
         let reply = match reply {
             Reply::Bulk(bytes) | Reply::Nested(bytes)
-                if !transit.has_room(outgoing.message.len(), bytes.len()) =>
+                if !transit.has_room(outgoing.message.len(), bytes.len()) && !Returned::is(reply) =>
             {
                 Reply::Error(ReplyError::Unknown)
             }

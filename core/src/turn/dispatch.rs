@@ -17,8 +17,8 @@ use crate::cluster::owner::Owner;
 use crate::cluster::route::{key_of_read, key_of_write};
 use crate::command::transaction::Transaction;
 use crate::command::{
-    Action, BetweenDatabases, ClientAsk, CommandError, CommandId, Databases, Kind, Label, Report, Restore,
-    lookup, resolve,
+    Action, BetweenDatabases, Blocking, ClientAsk, CommandError, CommandId, Databases, Kind, Label, Report,
+    Restore, lookup, resolve,
 };
 use crate::connection::conn::Connection;
 use crate::connection::gathering::ScanQuery;
@@ -192,19 +192,34 @@ impl<O: Owner> Core<O> {
         }
     }
 
-    /// Sends an operation to the group of its keys, which must have one slot unless there is one group.
-    fn operation(&mut self, conn: ConnId, command: CommandId, operation: Operation<'_>) {
+    /// The slot of an operation, whose keys must have one slot unless there is one group. `None` if the
+    /// command has been refused or redirected.
+    fn admit(&mut self, conn: ConnId, operation: Operation<'_>) -> Option<Slot> {
         let (mut slot, mut crosses) = (None, false);
         operation.for_each_key(|key| crosses |= *slot.get_or_insert(key.slot()) != key.slot());
         let slot = slot.expect("the operation of a command has a key");
         let crossing =
             if crosses && !self.cluster.routes.is_single() { Err(CommandError::CrossSlot) } else { Ok(()) };
         if let Err(error) = crossing.and_then(|()| self.check_level()) {
-            return self.connections.refuse(conn, &error);
+            self.connections.refuse(conn, &error);
+            return None;
         }
-        if !self.redirect(conn, slot) {
+        (!self.redirect(conn, slot)).then_some(slot)
+    }
+
+    /// Sends an operation to the group of its keys.
+    fn operation(&mut self, conn: ConnId, command: CommandId, operation: Operation<'_>) {
+        if let Some(slot) = self.admit(conn, operation) {
             let waiter = self.connections.take_place(conn, command);
             self.sender().operation(conn, slot, operation, waiter);
+        }
+    }
+
+    #[inline(never)]
+    fn block(&mut self, conn: ConnId, command: CommandId, blocking: Blocking) {
+        if let Some(slot) = self.admit(conn, blocking.operation.as_operation()) {
+            let route = self.cluster.routes.of_slot(slot);
+            self.sender().block(conn, command, route, blocking);
         }
     }
 
@@ -375,6 +390,7 @@ impl<O: Owner> Core<O> {
                 return Flow::Wait;
             }
             Action::Operation(operation) => self.operation(conn, command, operation.as_operation()),
+            Action::Blocking(blocking) => self.block(conn, command, *blocking),
             Action::Transaction(ask) => return self.transaction(conn, ask, request),
             Action::PubSub(ask) => return self.pubsub(conn, ask, request),
             Action::Chore(chore) => self.admin().chore(conn, command, chore),

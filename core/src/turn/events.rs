@@ -47,6 +47,7 @@ impl<O: Owner> Core<O> {
         }
         self.sender().count_copies();
         self.connections.end_waits();
+        self.sender().follow_parked();
         intake::resume_backlog(self);
         self.sender().ask_next_pages();
     }
@@ -91,6 +92,7 @@ impl<O: Owner> Core<O> {
             Event::Stop => {
                 self.shutdown.begin(self.clock.now.mono);
                 connections.drain_all();
+                self.exchange().stop_parking();
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Several nodes: real cores and groups on simulated disks, clocks and connections.
 
 mod admission;
+mod blocking;
 mod clocks;
 mod copies;
 mod disks;

@@ -18,6 +18,7 @@
 //! | 13, `u32` | a set: that many values follow |
 //! | 14, `u32` | that many entries follow |
 //! | 15 | an entry: a name and a value follow |
+//! | 16, `u32`, that many bytes | nothing is available; the operation to attempt next |
 //!
 //! Numbers are little endian. Parts travel between nodes, but are never stored. Tags above 4 occur
 //! only in replies to operations.
@@ -59,6 +60,8 @@ pub enum Part<'a> {
     Entries(u32),
     /// A name and a value follow.
     Entry,
+    /// A blocking command has found nothing. Its next attempt is this encoded operation.
+    Blocked(&'a [u8]),
 }
 
 impl<'a> Part<'a> {
@@ -97,6 +100,7 @@ impl<'a> Part<'a> {
             Self::Set(count) => counted(13, count, b""),
             Self::Entries(count) => counted(14, count, b""),
             Self::Entry => out.push(15),
+            Self::Blocked(operation) => counted(16, len(operation), operation),
         }
     }
 
@@ -124,6 +128,7 @@ impl<'a> Part<'a> {
             13 => Self::Set(count(bytes)?),
             14 => Self::Entries(count(bytes)?),
             15 => Self::Entry,
+            16 => Self::Blocked(counted(bytes)?),
             _ => return None,
         })
     }
@@ -250,6 +255,7 @@ mod tests {
             Part::Set(2),
             Part::Entries(1),
             Part::Entry,
+            Part::Blocked(b"again"),
         ];
         let mut bytes = Vec::new();
         all.iter().for_each(|part| part.put(&mut bytes));

@@ -69,6 +69,8 @@ pub enum News {
     Up,
     /// The connection to a node has ended: what it owes does not come any more.
     Lost(usize),
+    /// A guest that could send requests has disconnected.
+    Left(CoreId),
     /// Members are at these addresses.
     Met(Vec<SocketAddr>),
     /// Members have these host names and ports.
@@ -682,7 +684,11 @@ impl Links {
     /// Ends a connection, and says why if it was ours.
     fn end(&mut self, whose: Whose, why: &str, now: Mono, outbox: &mut Outbox, news: &mut Vec<News>) {
         let place = match whose {
-            Whose::Guest(place) => return outbox.close(self.guests.swap_remove(place).stream.conn),
+            Whose::Guest(place) => {
+                let guest = self.guests.swap_remove(place);
+                news.extend(guest.from.map(|_| News::Left(guest.name)));
+                return outbox.close(guest.stream.conn);
+            }
             Whose::Peer(place) => place,
         };
         let peer = &mut self.peers[place];

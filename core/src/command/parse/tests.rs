@@ -159,6 +159,7 @@ fn scans() {
     assert_eq!(scan("scan -1").0, u64::MAX);
     assert_eq!(scan("scan 0 type hash").3, TypeFilter::Hash);
     assert_eq!(scan("scan 0 type list").3, TypeFilter::List);
+    assert_eq!(scan("scan 0 type json").3, TypeFilter::Other);
     assert_eq!(scan("scan 0 match '' type string").3, TypeFilter::Other);
     assert_eq!(scan("scan 0 count 9223372036854775807").1, 65_536);
     for cursor in ["a", "1a", "18446744073709551616", "-", "' 1'"] {
@@ -223,7 +224,7 @@ fn several_keys() {
 fn refusals_in_the_words_of_the_oracle() {
     refused("foo", "ERR unknown command 'foo', with args beginning with: ");
     refused("foo a 'b c'", "ERR unknown command 'foo', with args beginning with: 'a' 'b c' ");
-    let later = "is not served yet: Pinion has strings, hashes and transactions, but no other types, scripts or pub/sub";
+    let later = "is not served yet: COMMAND LIST names the supported commands";
     refused("EVAL s 0", &format!("ERR 'eval' {later}"));
     refused("fCall f 0", &format!("ERR 'fcall' {later}"));
     let (long, cut) = ("a".repeat(200), "a".repeat(128));
@@ -357,7 +358,8 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                 // With invalid arguments, a geo command becomes a read that reports the error.
                 Action::Operation(_) if spec.group == "geo" => spec.kind(),
                 Action::Operation(ref operation) if operation.as_operation().writes() => Kind::Write,
-                Action::Operation(_) | Action::Local(Local::Lolwut) => Kind::Read,
+                Action::Blocking(ref blocking) if blocking.operation.as_operation().writes() => Kind::Write,
+                Action::Operation(_) | Action::Blocking(_) | Action::Local(Local::Lolwut) => Kind::Read,
                 Action::Local(_)
                 | Action::Transaction(_)
                 | Action::Report(_)
@@ -383,6 +385,7 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                         | Action::BitField(_)
                         | Action::Judge { .. }
                         | Action::Operation(_)
+                        | Action::Blocking(_)
                         | Action::Transaction(crate::command::TransactionAsk::Watch)
                 )
             );

@@ -1,6 +1,6 @@
 //! Connects the router to the exchange.
 
-use pinion_shard::{CoreId, Reply, ReplyError};
+use pinion_shard::{CoreId, Reply, ReplyError, ReplyTo};
 
 use super::{ReplyRouter, Waiter};
 use crate::Outbox;
@@ -11,6 +11,10 @@ use crate::observe::stages::{Stage, Trail};
 
 impl Collector for ReplyRouter {
     type Recipient = Waiter;
+
+    fn attempt(to: ReplyTo) -> Waiter {
+        Waiter::Attempt { core: to.core, flight: to.slot }
+    }
 
     #[inline]
     fn in_flight(&mut self) -> (&mut Flights<Waiter>, &mut Responder) {

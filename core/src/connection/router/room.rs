@@ -4,25 +4,29 @@
 //! writes of its connection may have been applied. So a pipeline can ask for more than fits. Two
 //! rules keep that rare, and make a retry succeed:
 //!
-//! - Reads of whole hashes are expected to be as large as the connection's recent ones.
+//! - Reads of whole collections are expected to be as large as the connection's recent ones.
 //! - After a refusal, the connection's reads run one at a time for a while.
+
+use std::sync::LazyLock;
 
 use super::{ReplyRouter, Waiter};
 use crate::ConnId;
-use crate::command::CommandId;
+use crate::command::{COUNT, CommandId, TABLE};
 use crate::connection::Connections;
 use crate::connection::conn::{Conns, UNSENT_BYTES_MAX};
 use crate::connection::gathering::Gatherings;
 
-/// The commands that return a whole collection.
-const COLLECTION_READS: [CommandId; 6] = [
-    CommandId::named("dump").expect("it is in the table"),
-    CommandId::named("hgetall").expect("it is in the table"),
-    CommandId::named("hkeys").expect("it is in the table"),
-    CommandId::named("hvals").expect("it is in the table"),
-    CommandId::named("sort").expect("it is in the table"),
-    CommandId::named("sort_ro").expect("it is in the table"),
-];
+/// Whether a command may return a whole collection, as HGETALL and LRANGE do.
+fn reads_collection(command: CommandId) -> bool {
+    static BY_COMMAND: LazyLock<[bool; COUNT]> = LazyLock::new(|| {
+        TABLE.each_ref().map(|spec| {
+            let is_collection = ["hash", "list", "set", "sorted-set", "geo", "stream"].contains(&spec.group);
+            is_collection && spec.has_flag("readonly") && !spec.has_flag("fast")
+                || ["dump", "sort", "sort_ro"].contains(&spec.name)
+        })
+    });
+    BY_COMMAND[command.index()]
+}
 
 /// The bytes of a connection's replies that are unsent or incomplete.
 fn bytes_of(conns: &Conns, gatherings: &Gatherings, conn: ConnId) -> usize {
@@ -65,7 +69,7 @@ impl ReplyRouter {
         match waiter {
             Waiter::Conn { conn, .. } => Some(conn),
             Waiter::Part { gathering, .. } => Some(self.gatherings.get_mut(gathering).conn),
-            Waiter::Census { .. } | Waiter::Answered => None,
+            Waiter::Census { .. } | Waiter::Parked { .. } | Waiter::Attempt { .. } | Waiter::Answered => None,
         }
     }
 
@@ -83,7 +87,7 @@ impl ReplyRouter {
     /// Remembers the size of a nested reply, if it is a whole collection.
     pub(super) fn note_nested(&mut self, waiter: Waiter, bytes: usize) {
         if let Waiter::Conn { conn, command, .. } = waiter
-            && COLLECTION_READS.contains(&command)
+            && reads_collection(command)
             && let Some(connection) = self.conns.get_mut(conn)
         {
             connection.collection_bytes = Some(bytes.max(connection.collection_bytes.unwrap_or(0) / 2));
@@ -95,7 +99,7 @@ impl Connections {
     /// Whether an operation may start now. Until a connection has read a whole collection, such a
     /// read waits for the earlier replies.
     pub fn may_start_operation(&mut self, conn: ConnId, command: CommandId) -> bool {
-        if !COLLECTION_READS.contains(&command) {
+        if !reads_collection(command) {
             return true;
         }
         let Some(connection) = self.router.conns.get_mut(conn) else { return true };

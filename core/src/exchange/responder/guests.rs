@@ -6,6 +6,7 @@ use pinion_shard::{CoreId, Reply, ReplyError, ReplyTo};
 
 use super::Responder;
 use crate::exchange::message;
+use crate::exchange::parking::Returned;
 use crate::observe::stages::Trail;
 
 /// The next reply starts a new packet after this many bytes, so that the largest reply fits its packet.
@@ -34,7 +35,7 @@ impl Guests {
         let reply = match reply {
             // One alone may be large.
             Reply::Bulk(bytes) | Reply::Nested(bytes)
-                if bytes.len() > self.room && !self.outgoing.is_empty() =>
+                if bytes.len() > self.room && !self.outgoing.is_empty() && !Returned::is(reply) =>
             {
                 Reply::Error(ReplyError::Unknown)
             }

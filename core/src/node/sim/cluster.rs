@@ -295,7 +295,7 @@ impl Cluster {
     }
 
     /// The connection of a client breaks.
-    pub(super) fn vanish(&mut self, client: ClusterClient) {
+    pub fn vanish(&mut self, client: ClusterClient) {
         if let Some(node) = self.node_of(client) {
             node.vanish(client.client);
         }

@@ -1,7 +1,8 @@
 //! What may differ between two servers, and what must not.
 
+use pinion_core::command::{Action, find};
 use pinion_core::dump;
-use pinion_core::resp::parse_i64;
+use pinion_core::resp::{Arguments, Limits, Next, Parser, parse_i64};
 use pinion_shard::rdb::{self, Format};
 
 use super::clients::fields;
@@ -73,8 +74,22 @@ pub(super) fn checks_types_first(reply: &Value) -> bool {
     matches!(reply, Value::Error(text) if text == "ERR The specified keys must contain string values")
 }
 
+/// Whether a command may block for more than a millisecond. A changed argument can become its timeout.
+fn waits_long(words: &[Vec<u8>]) -> bool {
+    let (bytes, mut arguments) = (super::wire::request(words), Arguments::new());
+    let Next::Request { request, .. } = Parser::new().next(&bytes, &mut arguments, &Limits::default()) else {
+        return false;
+    };
+    let action =
+        find(request).ok().filter(|(_, spec)| spec.takes(words.len())).map(|(_, spec)| (spec.parse)(request));
+    matches!(action, Some(Ok(Action::Blocking(blocking))) if blocking.timeout_ms != 1)
+}
+
 /// Whether the replies may differ as a whole: what containers and settings there are.
 pub(super) fn differs_by_design(request: &[Vec<u8>]) -> bool {
+    if waits_long(request) {
+        return true;
+    }
     let (name, subcommand) = (word(request, 0), word(request, 1));
     // SYNC is a word of other commands, too; here is none of that name.
     let unknown_here = request.iter().any(|word| word.eq_ignore_ascii_case(b"sync"));

@@ -170,7 +170,12 @@ fn is_comparable(command: &Request) -> bool {
         return !differs_by_design(command);
     };
     let keys: BTreeSet<&[u8]> = key_uses(spec, &request).iter().map(|(at, _)| request.arg(*at)).collect();
-    if let Ok(Action::Operation(operation)) = (spec.parse)(request) {
+    let operation = match (spec.parse)(request) {
+        Ok(Action::Blocking(blocking)) => Some(blocking.operation),
+        Ok(Action::Operation(operation)) => Some(operation),
+        _ => None,
+    };
+    if let Some(operation) = operation {
         let operation = operation.as_operation();
         operation
             .for_each_key(|key| assert!(keys.contains(key.bytes()), "ACLs miss a key of {}", shown(command)));

@@ -1,5 +1,6 @@
 //! Random commands: mostly well formed, often nearly so.
 
+mod blocking;
 mod fields;
 mod geo;
 mod hashes;
@@ -23,8 +24,6 @@ pub(super) struct Generator {
     keeps_to_one_slot: bool,
     /// The family that most commands are drawn from.
     focus: Option<Family>,
-    /// Whether the command is drawn for a MULTI block.
-    is_queuing: bool,
     /// The milliseconds of the newest stream ids.
     stream_ms: u64,
 }
@@ -42,6 +41,7 @@ const FAMILIES: &[Family] = &[
     Generator::sorted_set,
     Generator::geo,
     Generator::stream,
+    Generator::blocking,
 ];
 
 /// The longest duration that is drawn and has an end, in milliseconds.
@@ -121,7 +121,6 @@ impl Generator {
             longest_ms: LONGEST_MS,
             keeps_to_one_slot: false,
             focus: None,
-            is_queuing: false,
             stream_ms: 1,
         }
     }

@@ -65,6 +65,8 @@ impl Server {
         Some(Server::start(|address| {
             let mut command = Command::new(REDIS);
             command.args(["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--daemonize", "no"]);
+            // Redis ends the timeouts of blocking commands only on the ticks of this timer.
+            command.args(["--hz", "500"]);
             command.args(["--port", &address.port().to_string()]).args(arguments);
             command
         }))

@@ -18,6 +18,7 @@
 //! | 7 | [`stream`] | streams and consumer groups |
 //! | 8 | [`hyperloglog`] | HyperLogLog |
 //! | 9 | [`geo`] | points in sorted sets |
+//! | 10 | [`blocking`] | the attempts of blocking commands |
 //! | 11 | [`sort`] | SORT |
 //! | 12 | [`payload`] | DUMP and RESTORE of collections |
 
@@ -25,6 +26,7 @@
 mod declare;
 
 mod argument;
+pub mod blocking;
 mod dictionary;
 pub mod exec;
 pub mod geo;
@@ -58,6 +60,7 @@ families! {
     SortedSet: sorted_set,
     Geo: geo,
     Stream: stream,
+    Blocking: blocking,
 }
 
 /// The typed arguments of an operation.
@@ -82,6 +85,12 @@ impl OperationBuf {
     #[must_use]
     pub fn as_operation(&self) -> Operation<'_> {
         Operation(&self.0)
+    }
+}
+
+impl From<Operation<'_>> for OperationBuf {
+    fn from(operation: Operation<'_>) -> Self {
+        Self(operation.0.to_vec())
     }
 }
 

@@ -3,13 +3,14 @@
 use std::ops::Range;
 
 use pinion_shard::operation::Sequence;
+use pinion_shard::operation::blocking::{BXRead, BXReadGroup};
 use pinion_shard::operation::stream::{Sources, XRead, XReadGroup};
 
 use super::entries::{at_least_zero, or_unlimited};
 use super::groups::new_name;
 use super::ids;
 use crate::command::parse::{Parsed, integer, is, key_at};
-use crate::command::{Action, CommandError, KeyUse};
+use crate::command::{Action, Awaited, CommandError, KeyUse};
 use crate::resp::{Request, parse_i64};
 
 pub(super) const KEY_FLAGS: &str = "RO access";
@@ -19,7 +20,6 @@ struct ReadOptions<'a> {
     /// The most entries of each stream.
     count: u64,
     /// BLOCK. A timeout of 0 has no end.
-    #[expect(dead_code, reason = "reads do not wait yet")]
     block_ms: Option<u64>,
     /// The names of the group and of the consumer.
     group: Option<(&'a [u8], &'a [u8])>,
@@ -105,13 +105,28 @@ pub(super) fn keys(request: &Request<'_>) -> Vec<KeyUse> {
 
 pub(super) fn xread(request: Request<'_>) -> Parsed<'_> {
     let (options, mut packed) = (ReadOptions::parse(&request, false)?, Vec::new());
-    Ok(Action::operation(&XRead { sources: options.sources(&request, &mut packed)?, count: options.count }))
+    let (sources, count) = (options.sources(&request, &mut packed)?, options.count);
+    Ok(match options.block_ms {
+        None => Action::operation(&XRead { sources, count }),
+        Some(millis) => Action::blocking(
+            &BXRead { sources, count, is_retry: false },
+            Awaited::Entries,
+            sources.count(),
+            millis,
+        ),
+    })
 }
 
 pub(super) fn xreadgroup(request: Request<'_>) -> Parsed<'_> {
     let (options, mut packed) = (ReadOptions::parse(&request, true)?, Vec::new());
     let ReadOptions { count, group, no_ack, .. } = options;
     let (group, consumer) = group.ok_or(CommandError::Text("ERR Missing GROUP option for XREADGROUP"))?;
-    let sources = options.sources(&request, &mut packed)?;
-    Ok(Action::operation(&XReadGroup { sources, group, consumer: new_name(consumer)?, count, no_ack }))
+    let (sources, consumer) = (options.sources(&request, &mut packed)?, new_name(consumer)?);
+    Ok(match options.block_ms {
+        None => Action::operation(&XReadGroup { sources, group, consumer, count, no_ack }),
+        Some(millis) => {
+            let attempt = BXReadGroup { sources, group, consumer, count, no_ack, is_retry: false };
+            Action::blocking(&attempt, Awaited::GroupEntries(group.to_vec()), sources.count(), millis)
+        }
+    })
 }

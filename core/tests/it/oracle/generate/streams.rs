@@ -173,13 +173,12 @@ impl Generator {
     fn xread(&mut self, has_group: bool) -> Request {
         let group = vec![b"GROUP".to_vec(), self.of(GROUPS), self.of(CONSUMERS)];
         let count = self.option("count", Self::entry_count);
-        let block = vec![b"block".to_vec(), self.of(&["-1", "x", "1.5", "0", "50"])];
+        let block = vec![b"block".to_vec(), self.of(&["-1", "x", "1.5", "1", "1"])];
         let mut request = vec![if has_group { "xreadgroup" } else { "xread" }.into()];
         request.extend(if has_group == self.one_in(40) { Vec::new() } else { group });
         request.extend(if self.one_in(4) { Vec::new() } else { count });
         request.extend(self.options(if has_group { 10 } else { 40 }, vec![words("noack")]));
-        // Only in a transaction does a valid timeout never wait.
-        if self.one_in(8) && (self.is_queuing || !matches!(&block[1][..], b"0" | b"50")) {
+        if self.one_in(4) {
             request.extend(block);
         }
         let count = if self.one_in(5) { 2 } else { 1 };

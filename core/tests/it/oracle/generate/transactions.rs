@@ -38,7 +38,6 @@ impl Generator {
             commands.push(self.of_lines(&["unwatch", "exec", "discard", "watch", "unwatch x", "multi x"]));
         }
         commands.push(words("MULTI"));
-        self.is_queuing = true;
         for _ in 0..self.below(8) {
             commands.push(match self.rng.u8(0..40) {
                 0 => self.of_lines(&["nosuch", "get", "hset {a}1 f", "discard x"]),
@@ -47,7 +46,6 @@ impl Generator {
                 _ => self.in_one_slot(),
             });
         }
-        self.is_queuing = false;
         commands.push(words(if self.one_in(10) { "discard" } else { "exec" }));
         commands
     }

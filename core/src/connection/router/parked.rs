@@ -1,0 +1,55 @@
+//! Routes the replies that concern blocking requests.
+
+use pinion_shard::{Replies, Reply, ReplyError, ReplyTo};
+
+use super::ReplyRouter;
+use crate::ConnId;
+use crate::command::{CommandId, encode};
+use crate::connection::conn::Place;
+use crate::connection::parked::Outcome;
+use crate::exchange::parking::Returned;
+
+impl ReplyRouter {
+    /// Whether such replies wait for the next turn.
+    pub(in crate::connection) const fn has_parked_replies(&self) -> bool {
+        !self.parked_outcomes.is_empty() || !self.responder.attempts.is_empty()
+    }
+
+    /// Takes the result of an attempt on this core. If it answers the request, it goes on to `to`.
+    #[cold]
+    pub(super) fn finish_attempt(&mut self, to: ReplyTo, flight: u32, reply: Reply<'_>) {
+        let failure = Returned::of(reply);
+        if failure.is_none() {
+            self.reply(to, reply);
+        }
+        self.responder.attempts.push((to, failure));
+        self.flights.release(flight);
+    }
+
+    /// Takes a leader's reply to the blocking request of a client of this core.
+    #[cold]
+    pub(super) fn finish_parked(
+        &mut self,
+        (conn, place, command): (ConnId, Place, CommandId),
+        flight: u32,
+        reply: Reply<'_>,
+        value_bytes: usize,
+    ) {
+        let outcome = match reply {
+            Reply::Error(ReplyError::TryAgain | ReplyError::Overloaded | ReplyError::Moved { .. }) => {
+                Outcome::Refused
+            }
+            _ => Returned::of(reply).map_or(Outcome::Answered, Outcome::Returned),
+        };
+        if matches!(outcome, Outcome::Answered) {
+            // A later WAIT covers this write.
+            if let Some((group, connection)) = self.flights.get(flight).writes.zip(self.conns.get_mut(conn)) {
+                connection.wrote(group, 0, flight, 0);
+            }
+            self.fill(conn, place, command, flight, value_bytes, |encoder| encode(command, reply, encoder));
+        } else {
+            self.flights.release(flight);
+        }
+        self.parked_outcomes.push((conn, outcome));
+    }
+}
