@@ -214,7 +214,7 @@ impl Context<'_> {
             self.send_events(outbox);
         }
         if !self.connections.router.feed.committed.is_empty() {
-            self.run_committed();
+            self.run_committed(outbox);
         }
         if !self.bus.open.is_empty() {
             self.send_batch(outbox);

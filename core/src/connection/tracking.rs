@@ -23,6 +23,8 @@ const KEY_BYTES: usize = 192;
 const READER_BYTES: usize = 16;
 /// Invalidations that wait for one client are replaced by a flush beyond this many bytes.
 const HELD_BYTES_MAX: usize = 1 << 20;
+/// One turn copies this many bytes of keys for BCAST clients. Further clients get a flush instead.
+const BROADCAST_BYTES_MAX: usize = 16 << 20;
 /// What one waiting invalidation costs besides its keys.
 const HELD_OVERHEAD_BYTES: usize = 64;
 /// Keys that one turn evicts from the table.
@@ -294,12 +296,17 @@ impl Connections {
     }
 
     fn hold_broadcasts(&mut self) {
-        let mut prefixes = std::mem::take(&mut self.trackers.prefixes);
+        let (mut prefixes, mut bytes) = (std::mem::take(&mut self.trackers.prefixes), 0);
         for prefix in prefixes.values_mut().filter(|prefix| !prefix.changed.is_empty()) {
             let changed = std::mem::take(&mut prefix.changed);
             for connection in prefix.clients.iter().filter_map(|&conn| self.router.conns.get(conn)) {
+                if bytes > BROADCAST_BYTES_MAX {
+                    self.trackers.hold(connection, Vec::new());
+                    continue;
+                }
                 let told = changed.iter().filter(|(_, writer)| !is_spared(connection, **writer));
                 let keys = pack(told.map(|(key, _)| &key[..]));
+                bytes += keys.len();
                 if !keys.is_empty() {
                     self.trackers.hold(connection, keys);
                 }

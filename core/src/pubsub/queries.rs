@@ -2,13 +2,13 @@
 
 use super::Context;
 use super::batches::Results;
-use crate::ConnId;
 use crate::command::{CommandError, PubSubAsk, Tracking};
 use crate::connection::conn::{Fence, Place};
 use crate::connection::router::Committed;
 use crate::observe::stages::Stage;
 use crate::protocol::bus::{Item, Space};
 use crate::protocol::resp::{Encoder, Request};
+use crate::{ConnId, Outbox};
 
 /// The bytes of a core's unanswered queries beyond which new ones are refused.
 const UNANSWERED_BYTES_MAX: usize = 64 << 20;
@@ -174,9 +174,13 @@ impl Context<'_> {
     }
 
     /// Starts the pub/sub commands of the transactions that have committed.
-    pub(super) fn run_committed(&mut self) {
-        let router = &mut self.connections.router;
-        for committed in std::mem::take(&mut router.feed.committed) {
+    pub(super) fn run_committed(&mut self, outbox: &mut Outbox) {
+        for committed in std::mem::take(&mut self.connections.router.feed.committed) {
+            // Several large transactions must not form one packet.
+            if self.bus.open.queries.len() >= WINDOW_BYTES {
+                self.send_batch(outbox);
+            }
+            let router = &mut self.connections.router;
             let plan = router.gatherings.get_mut(committed.gathering).plan().expect("it is an EXEC");
             let is_cluster = self.cluster.is_advertised();
             let forms =
