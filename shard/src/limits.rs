@@ -193,6 +193,9 @@ pub(crate) struct ExecLimits {
     /// each row. It bounds how long the block delays the later writes of its group.
     pub work_bytes_max: usize,
     pub row_work_bytes: usize,
+    /// The work of any one program: the bytes of the element rows that it reads, and `row_work_bytes`
+    /// for each row. It ends a command that names one large element or collection very many times.
+    pub command_work_bytes_max: usize,
     /// Bytes of the values in one reply.
     pub reply_value_bytes_max: usize,
     /// Bytes of one encoded reply.
@@ -211,6 +214,7 @@ impl ExecLimits {
             row_overhead_bytes: 32,
             work_bytes_max: 1 << 30,
             row_work_bytes: 256,
+            command_work_bytes_max: 32 << 30,
             reply_value_bytes_max: 64 << 20,
             reply_bytes_max: 72 << 20,
             inline_bytes_max: 1024,

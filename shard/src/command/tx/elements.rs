@@ -9,7 +9,7 @@ use pinion_lsm::{Cursor, KeyRange, OwnedCell, Row};
 
 use super::{Done, Interrupt, Source, Tx};
 use crate::encoding::key::{element_prefix, prefix_end};
-use crate::limits::TX_STACK_SCAN_BYTES_MAX;
+use crate::limits::{TX_PACE_ROW_BYTES, TX_STACK_SCAN_BYTES_MAX};
 use crate::{Key, Timestamp};
 
 /// The element rows of one generation of a key.
@@ -73,6 +73,10 @@ impl Tx {
         let stored = self.version(&row, usize::MAX).await?;
         let Some(OwnedCell::Inline(cell)) = stored.map(|stored| stored.cell) else { return Ok(None) };
         self.processed_bytes += cell.len();
+        self.element_bytes += cell.len();
+        if cell.len() > TX_PACE_ROW_BYTES {
+            self.pace_bytes(cell.len()).await?;
+        }
         Ok(Some(cell))
     }
 
@@ -142,6 +146,7 @@ impl Scan {
         };
         let Bound::Excluded(row) = &self.position else { unreachable!("the loop has set it") };
         tx.processed_bytes += row.len() + cell.len();
+        tx.element_bytes += cell.len();
         Ok(Some((&row[self.prefix_len..], cell)))
     }
 

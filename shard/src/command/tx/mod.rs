@@ -181,6 +181,8 @@ pub(crate) struct Tx {
     /// Bytes of existing rows read and of rows written so far. Deleted rows count nothing, because
     /// replicas compact them at different times.
     processed_bytes: usize,
+    /// The part of those bytes that was read from element rows.
+    element_bytes: usize,
     /// Bytes of values in the reply.
     value_bytes: usize,
     /// Rows read or written so far.
@@ -205,6 +207,7 @@ impl Tx {
             turn: None,
             written_bytes: 0,
             processed_bytes: 0,
+            element_bytes: 0,
             value_bytes: 0,
             rows: 0,
             draws: 0,
@@ -368,6 +371,9 @@ impl Tx {
     /// depends on arguments or data must call it, or a method that reads a row.
     pub async fn pace(&mut self) -> Done {
         self.rows += 1;
+        if self.element_bytes + self.rows * self.limits.row_work_bytes > self.limits.command_work_bytes_max {
+            return Err(Stop::Limit(ReplyError::TransactionTooLarge));
+        }
         match self.source {
             Source::Memory if self.rows > TX_STACK_ROWS_MAX => return Err(Interrupt::NeedsTask.into()),
             Source::Pinned(_) if self.rows.is_multiple_of(TX_PACE_ROWS) => self.context.spawner.pace().await,

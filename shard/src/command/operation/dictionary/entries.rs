@@ -98,6 +98,9 @@ impl Entries<'_> {
             }
             (seen, last) = (seen + 1, Some(entry.position));
             seen_bytes += entry.field.len() + entry.value.len();
+            if let Some(pattern) = pattern {
+                tx.pace_bytes(pattern.len() * entry.field.len()).await?;
+            }
             if !self.hides(&entry) && pattern.is_none_or(|pattern| glob_matches(pattern, &entry.field)) {
                 page.push(entry);
             }

@@ -135,8 +135,10 @@ async fn find(
                 held.add(tx, size_of::<[f64; 4]>() + member.len())?;
                 let distance = meters / search.shape.unit_meters;
                 matches.insert((order, found), Match { member: member.to_vec(), score, distance });
-                if found > count {
-                    matches.pop_last();
+                if found > count
+                    && let Some((_, evicted)) = matches.pop_last()
+                {
+                    held.remove(size_of::<[f64; 4]>() + evicted.member.len());
                 }
             }
             if takes_any && found == count {

@@ -107,9 +107,10 @@ impl<'k> Set<'k> {
         }
     }
 
-    /// The memory that the open set takes.
+    /// The memory that the open set takes. A limit counts it, so it must be the same in every build.
     pub fn held_bytes(&self) -> usize {
-        size_of::<Self>()
+        const FIXED_BYTES: usize = 192;
+        FIXED_BYTES
             + match &self.body {
                 Body::Integers(integers) => integers.bytes().len(),
                 Body::Inline(inline) => inline.bytes().len(),

@@ -57,6 +57,11 @@ impl Held {
         }
         tx.reserve(bytes + ENTRY_OVERHEAD_BYTES)
     }
+
+    /// Undoes a [`Held::add`].
+    pub const fn remove(&mut self, bytes: usize) {
+        self.0 -= bytes + ENTRY_OVERHEAD_BYTES;
+    }
 }
 
 /// The score at the start of a sort key.

@@ -10,6 +10,8 @@ use crate::{Key, ReplyError};
 
 /// XAUTOCLAIM examines at most this many pending entries for each one that it may claim.
 const EXAMINED_PER_CLAIM: u64 = 10;
+/// The memory of one result of XAUTOCLAIM. A limit counts it, so it must be the same in every build.
+const RESULT_BYTES: usize = 24;
 
 impl XReadGroup<'_> {
     /// Delivers entries and replies with them. Returns false if there is nothing to return. It has
@@ -219,7 +221,7 @@ impl Run for XAutoClaim<'_> {
             if attempts == 0 || results as u64 == count {
                 break id;
             }
-            if results * size_of::<Entry>() > tx.limits().reply_bytes_max {
+            if results * RESULT_BYTES > tx.limits().reply_bytes_max {
                 return Err(Stop::Limit(ReplyError::AnswerTooLong));
             }
             attempts -= 1;
@@ -228,7 +230,7 @@ impl Run for XAutoClaim<'_> {
                 Claimed::Deleted => deleted.push(id),
                 Claimed::No => continue,
             }
-            tx.reserve(size_of::<Entry>())?;
+            tx.reserve(RESULT_BYTES)?;
         };
         tx.reply(Part::Array(3))?;
         reply_id(tx, cursor)?;
