@@ -143,7 +143,7 @@ mod tests {
         let command = Options::augment_args(Command::new("members"));
         let matches = command.get_matches_from(["members", "--nodes", "db1:7400 10.0.0.1:7400"]);
         let options = Options::from_arg_matches(&matches).unwrap();
-        assert_eq!(options.nodes, ["10.0.0.1:7400".parse().unwrap()]);
-        assert_eq!(options.endpoints, ["db1:7400".parse().unwrap()]);
+        assert_eq!(options.nodes, ["10.0.0.1:7400".parse::<SocketAddr>().unwrap()]);
+        assert_eq!(options.endpoints, ["db1:7400".parse::<Endpoint>().unwrap()]);
     }
 }
