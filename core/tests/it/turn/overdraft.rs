@@ -48,7 +48,7 @@ fn requests_and_replies_larger_than_their_budgets_are_served() {
     }
 }
 
-/// O1: the node holds one oversized request. A silent holder cannot keep the memory from others.
+/// O1, O4: the node holds one oversized request. A silent holder cannot keep the memory from others.
 #[test]
 fn one_client_at_a_time_overdraws_the_memory_for_requests() {
     let mut host = small_node(seed(171), 2, 2);
@@ -82,7 +82,7 @@ fn one_refused_request_is_enough_to_end_a_silent_holder() {
     assert!(host.received(holder).starts_with(b"-OVERLOADED") && host.is_closed(holder));
 }
 
-/// O1: the node holds one oversized reply. A client that does not read it is closed for the next.
+/// O1, O4: the node holds one oversized reply. A client that does not read it is closed for the next.
 #[test]
 fn one_client_at_a_time_overdraws_the_memory_for_replies() {
     let mut host = small_node(seed(172), 2, 2);

@@ -145,7 +145,10 @@ fn a_member_speaks_in_its_own_name_only() {
             packet::put(&mut bytes, Kind::Frame, |out| out.extend(frame));
         }
         links.received(Whose::Guest(0), &bytes, Mono(0), &mut outbox, &mut news);
-        assert!(matches!(&news[..], [News::Frame(_, bytes)] if *bytes == pulse(2)), "{news:?}");
+        assert!(
+            matches!(&news[..], [News::Frame(_, bytes), News::Left(_)] if *bytes == pulse(2)),
+            "{news:?}"
+        );
         assert!(links.guests.is_empty());
         let told = links.take_told().concat();
         assert!(told.starts_with("node 000000000002") && told.contains(why), "{told}");
