@@ -44,7 +44,7 @@ pub(super) fn comparable(request: &[Vec<u8>], value: Value) -> Value {
         // Each server draws its own fields. `hashes.rs` checks that they belong to the hash.
         (b"hrandfield", drawn) => without_bulks(drawn),
         (b"srandmember" | b"zrandmember", drawn) => without_bulks(drawn),
-        ([b'z', ..], scores) => super::sorted_sets::without_negative_zero(scores),
+        ([b'z', ..] | [b'b', b'z', ..], scores) => super::sorted_sets::without_negative_zero(scores),
         (b"smembers" | b"spop" | b"sinter" | b"sunion" | b"sdiff", Value::Array(members)) => {
             Value::Set(members).sorted()
         }
