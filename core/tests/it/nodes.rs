@@ -14,6 +14,7 @@ mod levels;
 mod names;
 mod placement;
 mod pubsub;
+mod queues;
 mod recovery;
 mod stages;
 mod topology;
