@@ -21,10 +21,12 @@ adapt run_external_server_test {r function flush} {catch {r function flush}}
 adapt test {incr ::num_failed} {if {[regexp -nocase {\mr multi\M} $code]} {catch {r discard}}; incr ::num_failed}
 # In the unit about pauses a test that fails leaves the clients paused, and the next one would stand still.
 adapt test {incr ::num_failed} {if {[string match *pause* $::curfile]} {catch {r client unpause}}; incr ::num_failed}
-# Hash tests select an encoding with the hash-max-* settings, also outside a test, where an error would end the unit.
-# Pinion has no such settings and the run ignores encodings, so these commands are not sent.
+# Tests select an encoding with these settings, also outside a test, where an error would end the unit. Pinion's encodings are
+# not configurable and the run ignores encodings, so these commands are not sent.
 adapt r {set level 0} {
-    if {[regexp {/(hash|keyspace)\.tcl$} $::curfile] && [string match {config set hash-max-*} [lrange $args 0 2]]} {return OK}
+    if {[regexp -nocase {^config set ((hash|list|set|zset)-max-\S+|list-compress-depth|hll-sparse-max-bytes|stream-node-max-entries) } \
+            [join [lrange $args 0 3]]] && ![string match *introspection* $::curfile]} {return OK}
+    if {[lrange $args 0 1] eq {debug quicklist-packed-threshold}} {return OK}
     set level 0
 }
 
@@ -38,10 +40,16 @@ foreach block {tags start_server} {
     adapt $block {send_data_packet $::test_server_fd ignore $err} {ignore_each $code $err}
 }
 
-# Stream tests set the size of a node. Pinion has no such setting, and its blocks always have 100 entries.
-adapt r {set level 0} {
-    if {[string match -nocase {config set stream-node-max-entries *} $args]} {return OK}
-    set level 0
+# skip WHY PATTERN…: does not run the matching tests, and counts them as left out for that reason.
+set ::skipped_tests {}
+proc skip {why args} {
+    foreach pattern $args { dict set ::skipped_tests $pattern $why }
+}
+adapt test {set tags [concat $::tags $tags]} {
+    dict for {pattern why} $::skipped_tests {
+        if {[string match $pattern $name]} {return [send_data_packet $::test_server_fd ignore "$name: $why"]}
+    }
+    set tags [concat $::tags $tags]
 }
 
 # An UNSUBSCRIBE without channels is not waited for, so a PUBLISH through another core could overtake it.
@@ -51,11 +59,23 @@ adapt consume_subscribe_messages {set numsub -1} {
 }
 # The sharded pub/sub tests work with an external server, except for the two that start a replica.
 adapt tags_acceptable {[lsearch $tags "external:skip"] >= 0} {[lsearch $tags "external:skip"] >= 0 && "pubsubshard" ni $tags}
-lappend ::skiptests {setup replication for following tests} {publish message to master and receive on replica}
+skip {needs a Redis replica} {setup replication for following tests} {publish message to master and receive on replica}
 # These tests expect an invalidation from a read that finds an expired key, or from an eviction. Pinion has neither. When
 # they fail, they leave replies unread or settings changed, and the following tests fail too.
-lappend ::skiptests {Tracking gets notification of lazy expired keys} \
+skip {needs lazy expiry or eviction} {Tracking gets notification of lazy expired keys} \
     {Tracking invalidation message is not interleaved with multiple keys response} \
     {Tracking invalidation message of eviction keys should be before response}
 # This one needs scripts. When it fails, it leaves tracking on for a connection that does not expect pushes.
-lappend ::skiptests {Invalid keys should not be tracked for scripts in NOLOOP mode}
+skip {needs scripts} {Invalid keys should not be tracked for scripts in NOLOOP mode}
+# This one shapes Redis's hash table with a child process and DEBUG HTSTATS-KEY.
+skip {needs Redis's hash table and fork} {SRANDMEMBER with a dict containing long chain}
+
+# These tests send a blocking command and then use another connection at once. Through another core, the second command could
+# overtake the first, so the test is made to wait until the client is blocked.
+adapt test {set test_start_time} {
+    if {[string match {Blocking XREAD*: *} $name]} {
+        regsub -all -line {^\s*\$rd XREAD.* BLOCK 0 .*$} $code {&; wait_for_blocked_clients_count 1} code
+    } elseif {$name eq {BRPOPLPUSH with multiple blocked clients}} {
+        regsub -all -line {^\s*\$rd(\d) brpoplpush .*$} $code {&; wait_for_blocked_clients_count \1} code
+    }
+    set test_start_time}
