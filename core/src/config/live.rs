@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use super::values::{parse_bool, parse_choice, parse_count, parse_memory, parse_micros};
 use super::{
     ACL_LOG_MAX, ClientRules, DISK_BYTES_PER_SECOND, EventClasses, NOTIFY_KEYSPACE_EVENTS, Notifications,
-    SETTINGS, SLOWLOG_ABOVE_MICROS, SLOWLOG_MAX, Setting, TlsRules,
+    REQUEST_TIMEOUT_MS, REQUEST_TIMEOUT_MS_MAX, SETTINGS, SLOWLOG_ABOVE_MICROS, SLOWLOG_MAX, Setting,
+    TlsRules,
 };
 use crate::observe::logging;
 
@@ -38,6 +39,8 @@ pub struct Live {
     pub clients: ClientRules,
     /// What takes so many milliseconds is kept for LATENCY; 0: nothing is.
     pub latency_monitor_millis: u64,
+    /// How long the server retries a request before it fails, in milliseconds.
+    pub request_timeout_ms: u64,
     /// The keyspace events that are published.
     pub notifications: Notifications,
     /// What clients that speak TLS are shown and asked for.
@@ -61,6 +64,7 @@ impl Default for Live {
             scrub_bytes_per_second: 0,
             clients: ClientRules::default(),
             latency_monitor_millis: 0,
+            request_timeout_ms: REQUEST_TIMEOUT_MS,
             notifications: Notifications::default(),
             tls: TlsRules::default(),
             shown: BTreeMap::new(),
@@ -163,6 +167,11 @@ impl Live {
                 self.latency_monitor_millis = millis.map_err(|_| between(value, 0, i64::MAX))?;
                 self.latency_monitor_millis.to_string()
             }
+            "request-timeout" => {
+                let millis = parse_count(value, 1, REQUEST_TIMEOUT_MS_MAX as u64);
+                self.request_timeout_ms = millis.map_err(|_| between(value, 1, REQUEST_TIMEOUT_MS_MAX))?;
+                self.request_timeout_ms.to_string()
+            }
             NOTIFY_KEYSPACE_EVENTS => {
                 let classes = EventClasses::parse(value)?;
                 self.notifications = Notifications { classes, is_new: true, ..self.notifications };
@@ -218,6 +227,7 @@ mod tests {
         let shown = [
             ("latency-monitor-threshold", "0"),
             ("latency-tracking", "yes"),
+            ("request-timeout", "10000"),
             ("notify-keyspace-events", ""),
             ("tracking-table-max-keys", "1000000"),
             ("drained", "no"),
@@ -288,7 +298,7 @@ mod tests {
             name if name.ends_with("-file") => "/a/file.pem",
             "tls-auth-clients" => "optional",
             "client-output-buffer-limit" => "normal 7 8 9 slave 7 8 9 pubsub 7 8 9",
-            "latency-monitor-threshold" => "100",
+            "latency-monitor-threshold" | "request-timeout" => "100",
             name => panic!("{name}: this test does not know another value"),
         };
         for name in reloadable() {

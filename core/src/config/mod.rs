@@ -183,6 +183,8 @@ pub struct Config {
     pub debug: DebugAccess,
     /// What takes so many milliseconds is kept for LATENCY; 0: nothing is.
     pub latency_monitor_millis: u64,
+    /// How long the server retries a request before it fails, in milliseconds.
+    pub request_timeout_ms: u64,
     /// The keyspace events that are published.
     pub event_classes: EventClasses,
     /// Groups whose losses are accepted by this start.
@@ -206,6 +208,10 @@ pub struct Hardware {
 pub const SLOWLOG_ABOVE_MICROS: i64 = 10_000;
 /// Entries of the slow log unless it is told.
 pub const SLOWLOG_MAX: usize = 128;
+/// The default of `request-timeout`, in milliseconds.
+pub const REQUEST_TIMEOUT_MS: u64 = 10_000;
+/// Its largest value.
+const REQUEST_TIMEOUT_MS_MAX: i64 = 600_000;
 /// Entries of ACL LOG unless it is told.
 pub const ACL_LOG_MAX: usize = 128;
 /// Bytes of tables that are read again in a second, unless it is told.
@@ -362,6 +368,7 @@ impl Given {
             latency_monitor_millis: self
                 .value("latency-monitor-threshold", |text| parse_count(text, 0, i64::MAX as u64))?
                 .unwrap_or(0),
+            request_timeout_ms: self.count("request-timeout")?.unwrap_or(REQUEST_TIMEOUT_MS),
             slowlog_above_micros: self
                 .value("slowlog-log-slower-than", parse_micros)?
                 .unwrap_or(SLOWLOG_ABOVE_MICROS),
@@ -529,6 +536,7 @@ impl Config {
             ("latency-tracking", if self.latency_tracking { "yes" } else { "no" }.to_owned()),
             ("maxclients", self.clients.clients_max.to_string()),
             ("maxmemory", self.maxmemory.to_string()),
+            ("request-timeout", self.request_timeout_ms.to_string()),
             ("memory", self.memory_bytes.to_string()),
             ("cluster-name", self.nodes.as_ref().map(|nodes| nodes.cluster_name.clone()).unwrap_or_default()),
             ("node", self.nodes.as_ref().map(|nodes| nodes.own_endpoint().to_string()).unwrap_or_default()),

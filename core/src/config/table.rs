@@ -260,6 +260,16 @@ pub const SETTINGS: &[Setting] = &[
     .within(0, i32::MAX as i64)
     .reloads(),
     setting(
+        "request-timeout",
+        Kind::Count,
+        "MILLIS",
+        "10000",
+        "Retry a request inside the server for this many milliseconds before it fails with TRYAGAIN or UNKNOWN",
+    )
+    .within(1, super::REQUEST_TIMEOUT_MS_MAX)
+    .counting("milliseconds")
+    .reloads(),
+    setting(
         "tcp-keepalive",
         Kind::Count,
         "SECONDS",

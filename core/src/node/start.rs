@@ -506,6 +506,7 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
         scrub_bytes_per_second: config.scrub_bytes_per_second,
         clients: ClientRules { clients_possible, ..config.clients.clone() },
         latency_monitor_millis: config.latency_monitor_millis,
+        request_timeout_ms: config.request_timeout_ms,
         notifications: Notifications { classes: config.event_classes, ..Notifications::default() },
         tls,
         shown: own.chain(fixed).map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),

@@ -185,8 +185,12 @@ impl Node {
 }
 
 /// The settings that CONFIG SET can change on a simulated node, with their defaults.
-const LIVE_SETTINGS: [(&str, &str); 3] =
-    [("notify-keyspace-events", ""), ("timeout", "0"), ("tracking-table-max-keys", "1000000")];
+const LIVE_SETTINGS: [(&str, &str); 4] = [
+    ("notify-keyspace-events", ""),
+    ("request-timeout", "10000"),
+    ("timeout", "0"),
+    ("tracking-table-max-keys", "1000000"),
+];
 
 type Opened = (Disk, SimTicks, Vec<Core<Groups>>);
 
