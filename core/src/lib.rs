@@ -16,6 +16,7 @@
 //! | [`host`] | sockets, disks and clocks: io_uring and the simulator |
 //! | [`cluster`] | peers, membership, the slot map |
 //! | `exchange` | sends operations to group leaders and collects typed replies |
+//! | `coordinator` | batches the commands that need a transaction across groups |
 //! | `connection` | client input, reply order, backpressure, timeouts |
 //! | `pubsub` | delivers messages, keyspace events and invalidations across cores and nodes |
 //! | `command::admin` | handlers of INFO, CLIENT, ACL, CLUSTER and the like |
@@ -31,6 +32,7 @@ pub mod cluster;
 pub mod command;
 pub mod config;
 mod connection;
+mod coordinator;
 mod exchange;
 pub mod host;
 pub mod mesh;

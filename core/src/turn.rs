@@ -6,7 +6,7 @@
 //! 0 disk       apply and answer the writes whose I/O completed
 //! 1 messages   execute the requests of other cores, and deliver their replies
 //! 2 parse      parse client input, within a budget, and queue its reads and writes
-//! 3 send       send one message to each other core or node that has requests
+//! 3 send       run the coordinator, and send one message to each other core or node that has requests
 //! 4 execute    execute this core's reads, then submit its write batches
 //! 5 groups     propose and log the submitted batches
 //! 6 replies    send one buffer to each client, and one message to each requesting core
@@ -21,10 +21,12 @@
 //! | `events` | passes events and messages to the parts |
 //! | `dispatch` | routes one command to the exchange or to an admin handler |
 //! | `transaction` | MULTI, EXEC and WATCH |
+//! | `coordination` | commands with keys in several groups |
 //! | `pubsub` | pub/sub commands and CLIENT TRACKING |
 //! | `shutdown` | stops the core gracefully |
 //! | `figures`, `reporter` | supply the admin port with this core's metrics |
 
+mod coordination;
 mod dispatch;
 mod events;
 mod figures;
@@ -37,6 +39,7 @@ mod transaction;
 use std::rc::Rc;
 
 use pinion_shard::members::Level;
+use pinion_shard::transaction::Link;
 use pinion_shard::{CoreId, Groups};
 use pinion_wal::Ticks;
 use pinion_wal::disk::SyncTimes;
@@ -52,6 +55,7 @@ use crate::config::Live;
 use crate::connection::conn::Conns;
 use crate::connection::router::{Record, ReplyRouter};
 use crate::connection::{Connections, Sender};
+use crate::coordinator::Coordinator;
 use crate::exchange::{self, Exchange, message};
 use crate::host::{Machine, Now};
 use crate::mesh::publish::Seen;
@@ -95,6 +99,7 @@ pub struct Core<O> {
     clock: TurnClock,
     connections: Connections,
     exchange: Exchange,
+    coordinator: Coordinator,
     bus: Bus,
     cluster: Cluster,
     /// The Raft groups of this core.
@@ -136,7 +141,11 @@ impl<O: Owner> Core<O> {
         assert!(core.0 < cores, "core {core} of {cores}");
         let (live, neighbours) = (settings.live.seen(), settings.neighbours.as_ref());
         admin::configure_groups(&mut owner, &live, cores);
+        let (seed, own_routes) = (seed_of(&settings.run_id, core), routes.clone());
+        let groups = routes.groups().iter().map(|route| route.group).collect();
+        let link = Link::new(node, seed, tasks.spawner(), groups, move |slot| own_routes.of_slot(slot).group);
         Self {
+            coordinator: Coordinator::new(link),
             clock: TurnClock::new(ticks, live.latency_tracking),
             connections: Connections::new(core, cores, budgets, value_bytes_max, settings.traffic.seen()),
             exchange: Exchange::new(node, core, cores, neighbours),
@@ -157,7 +166,7 @@ impl<O: Owner> Core<O> {
             shutdown: Shutdown::default(),
             tasks,
             turn_micros: 0,
-            random: fastrand::Rng::with_seed(seed_of(&settings.run_id, core)),
+            random: fastrand::Rng::with_seed(seed),
             settings,
             live,
         }
@@ -310,6 +319,7 @@ impl<O: Owner> Core<O> {
 
     /// Phases 3 and 4.
     fn depart(&mut self, outbox: &mut Outbox) {
+        self.run_coordinator();
         let parsed = self.clock.counter();
         self.bus().follow_listeners();
         self.connections.mark_own_flight_parsed(parsed);
@@ -399,6 +409,7 @@ impl<O: Owner> Core<O> {
             self.owner.next_deadline(),
             self.connections.next_deadline(),
             self.exchange.next_deadline(),
+            self.next_coordination(),
             self.cluster.next_deadline(),
             self.account.next_deadline(),
             self.admin.counts.next_deadline(),

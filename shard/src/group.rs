@@ -12,10 +12,12 @@
 
 pub(crate) mod copies;
 mod followers;
+mod gate;
 pub(crate) mod load;
 mod machine;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 mod waiting;
 
 use std::collections::VecDeque;
@@ -29,13 +31,14 @@ use crate::consensus::lease::Lease;
 use crate::consensus::node::{Node, NotLeader, Unreachable};
 use crate::consensus::peer::{Condition, Notice};
 use crate::group::load::Load;
-use crate::groups::{Led, control_batch};
+use crate::groups::Led;
 use crate::membership::configuration::Configuration;
 use crate::{
-    BatchBuf, Control, FIRST_DATA_GROUP, Header, Origin, RangeId, Read, ReplicaId, Replies, Reply,
-    ReplyError, ReplyTo, Stamp, Timestamp, batches, planted,
+    BatchBuf, FIRST_DATA_GROUP, Header, Origin, RangeId, Read, ReplicaId, Replies, Reply, ReplyError,
+    ReplyTo, Stamp, Timestamp, batches, planted,
 };
 
+use gate::Gate;
 pub(crate) use machine::{Late, Machine};
 pub use waiting::After;
 use waiting::{BatchNumber, Place, Point, Wait, WaitingReads};
@@ -61,6 +64,8 @@ struct Pending {
 /// An entry that is on its way.
 struct Proposed {
     index: LogIndex,
+    /// Its first batch, unless the leader proposed it by itself.
+    first_batch: Option<BatchNumber>,
     /// Of the payload.
     bytes: usize,
     /// By which its commands judge expiry.
@@ -109,6 +114,7 @@ pub(crate) struct Group {
     proposed: VecDeque<Proposed>,
     pending: VecDeque<Pending>,
     waiting: WaitingReads,
+    gate: Gate,
     /// The number that the next batch gets.
     next_batch: BatchNumber,
     /// The last batch that came was refused instead of getting a number.
@@ -158,6 +164,7 @@ impl Group {
             proposed: VecDeque::new(),
             pending: VecDeque::new(),
             waiting: WaitingReads::default(),
+            gate: Gate::new(id),
             next_batch: BatchNumber(1),
             turned_away: false,
             pending_bytes: 0,
@@ -178,20 +185,21 @@ impl Group {
 
     /// Bytes that wait or are in flight: what the budget of proposals counts.
     pub fn busy_bytes(&self) -> usize {
-        self.pending_bytes + self.proposed_bytes + self.waiting.bytes()
+        self.pending_bytes + self.proposed_bytes + self.waiting.bytes() + self.gate.held_bytes()
     }
 
     /// Whether anything waits for a later turn of this group.
     pub fn is_waiting(&self) -> bool {
-        !self.pending.is_empty() || !self.waiting.is_empty()
+        !self.pending.is_empty() || !self.waiting.is_empty() || !self.gate.is_empty()
     }
 
     /// When something of this group has waited too long.
     pub fn wait_deadline(&self, wait_ms_max: u64) -> Option<Mono> {
         let batch = self.pending.front().map(|pending| pending.since);
-        let oldest = [batch, self.waiting.oldest()].into_iter().flatten().min()?;
+        let oldest = [batch, self.waiting.oldest(), self.gate.oldest()].into_iter().flatten().min();
         // What has waited for exactly so long may wait on.
-        Some(Mono(oldest.plus_millis(wait_ms_max).0 + 1))
+        let overdue = oldest.map(|oldest| Mono(oldest.plus_millis(wait_ms_max).0 + 1));
+        overdue.into_iter().chain(self.gate.next_expiry()).min()
     }
 
     /// Whether this replica is sound, leads and has applied an entry of its own term, so that it may serve under a lease.
@@ -271,6 +279,7 @@ impl Group {
         if self.led_term.is_some() {
             self.give_up_proposed(out);
         }
+        self.reset_gate(true, ReplyError::TryAgain, out);
         self.led_term = leads;
         self.ready_since = None;
         self.confirmed.clear();
@@ -298,6 +307,8 @@ impl Group {
                 refuse_all(&header.origin, header.count, ReplyError::Unknown, out);
             }
         }
+        // The gate has let them pass for this term only.
+        self.refuse_pending(Mono(u64::MAX), ReplyError::TryAgain, out);
         self.last_place = Place::Refused { before: None };
         self.refuse_waiting(ReplyError::TryAgain, out);
     }
@@ -367,8 +378,16 @@ impl Group {
         (is_told && self.knows_slots()) || moment.is_alone
     }
 
-    /// Takes a batch. It is proposed in [`Group::propose`].
-    pub fn submit(&mut self, batch: BatchBuf, since: Mono) {
+    /// Takes a batch. It is proposed in [`Group::propose`], once the gate has let it pass.
+    pub fn submit(&mut self, batch: BatchBuf, since: Mono, out: &mut impl Replies) {
+        match (batch.is_record(), self.gate.is_open) {
+            (true, _) => self.submit_record(batch, since, out),
+            (false, true) => self.enqueue(batch, since),
+            (false, false) => self.hold_batch(batch.origin().core, batch, since),
+        }
+    }
+
+    fn enqueue(&mut self, batch: BatchBuf, since: Mono) {
         let number = self.next_batch;
         self.next_batch.0 += 1;
         self.turned_away = false;
@@ -384,7 +403,26 @@ impl Group {
     }
 
     /// Answers a read now, or keeps it until what it waits for has happened.
+    #[inline]
     pub fn read(
+        &mut self,
+        read: &Prepared<'_>,
+        to: ReplyTo,
+        after: After,
+        moment: &Moment<'_>,
+        time_ms: u64,
+        out: &mut impl Replies,
+    ) {
+        let is_message =
+            matches!(read.read(), Read::Operation { operation } if operation.is_transaction_message());
+        if is_message || !self.gate.is_open {
+            return self.read_through_gate(read, to, after, moment, time_ms, out);
+        }
+        self.read_now(read, to, after, moment, time_ms, out);
+    }
+
+    /// The same for a read that has passed the gate.
+    fn read_now(
         &mut self,
         read: &Prepared<'_>,
         to: ReplyTo,
@@ -502,8 +540,9 @@ impl Group {
             next = next.plus(count);
         }
         self.written = true;
+        let first_batch = self.pending.front().map(|pending| pending.number);
         let entry = self.concatenate(batches, bytes);
-        self.propose_entry(entry, next, time_ms)?;
+        self.propose_entry(entry, first_batch, next, time_ms)?;
         Ok(())
     }
 
@@ -534,16 +573,25 @@ impl Group {
     }
 
     /// Proposes bytes whose stamps end before `next`.
-    pub fn propose_entry(
+    fn propose_entry(
         &mut self,
         entry: Bytes,
+        first_batch: Option<BatchNumber>,
         next: Timestamp,
         time_ms: u64,
     ) -> Result<LogIndex, NotLeader> {
         assert!(time_ms >= self.served_time_ms, "a read has seen expired what this would find");
-        let bytes = entry.len();
+        let (bytes, own) = (entry.len(), first_batch.is_none().then(|| entry.clone()));
         let index = self.node.propose(entry)?;
-        self.proposed.push_back(Proposed { index, bytes, time_ms, sent: None, is_stable: false });
+        own.into_iter().for_each(|entry| self.claim_own_entry(&entry, index));
+        self.proposed.push_back(Proposed {
+            index,
+            first_batch,
+            bytes,
+            time_ms,
+            sent: None,
+            is_stable: false,
+        });
         self.proposed_bytes += bytes;
         self.last_stamp = Timestamp(next.0 - 1);
         self.last_time_ms = time_ms;
@@ -575,39 +623,6 @@ impl Group {
         }
     }
 
-    /// A timestamp for a control of the leader itself.
-    pub fn stamps_for_control(&self, moment: &Moment<'_>) -> Option<(Timestamp, u64)> {
-        if !self.leads_ready() {
-            return None;
-        }
-        self.take_stamps(moment, 1, Mono(0)).ok()
-    }
-
-    /// The highest timestamp proposed here.
-    pub const fn proposed_to(&self) -> Timestamp {
-        self.last_stamp
-    }
-
-    /// Proposes a control at `base`. Answers whether it was proposed.
-    pub fn propose_control(&mut self, control: &Control<'_>, base: Timestamp, time_ms: u64) -> bool {
-        let time_ms = time_ms.max(self.last_time_ms).max(self.served_time_ms);
-        let entry = control_batch(control, self.id, base, time_ms);
-        self.propose_entry(entry.into(), base.plus(1), time_ms).is_ok()
-    }
-
-    /// Proposes a batch of the leader's own operations. Returns its last timestamp if it was proposed.
-    pub fn propose_maintenance(&mut self, mut batch: BatchBuf, moment: &Moment<'_>) -> Option<Timestamp> {
-        if !self.leads_ready() || batch.kind().level() > self.configuration.members.level {
-            return None;
-        }
-        let count = u64::from(batch.count());
-        let (base, time_ms) = self.take_stamps(moment, count, Mono(0)).ok()?;
-        batch.stamp(&Stamp { base, time_ms, range: RangeId(u64::from(self.id.0)), range_version: 1 });
-        self.propose_entry(batch.into_bytes().into(), base.plus(count), time_ms).ok()?;
-        self.written = true;
-        Some(self.last_stamp)
-    }
-
     /// Whether clients have written since the last call.
     pub const fn take_written(&mut self) -> bool {
         std::mem::replace(&mut self.written, false)
@@ -620,6 +635,7 @@ impl Group {
 
     /// Gives up every read that waits.
     pub fn refuse_waiting(&mut self, error: ReplyError, out: &mut impl Replies) {
+        self.reset_gate(false, error, out);
         while let Some(to) = self.waiting.next_overdue(Mono(u64::MAX)) {
             out.reply(to, Reply::Error(error));
         }
@@ -754,7 +770,9 @@ fn headers_of(node: &Node, index: LogIndex) -> impl Iterator<Item = Header> {
 
 /// Answers every command of a batch with an error.
 pub(crate) fn refuse(batch: &BatchBuf, error: ReplyError, out: &mut impl Replies) {
-    refuse_all(&batch.origin(), batch.count(), error, out);
+    if batch.kind().is_answered() {
+        refuse_all(&batch.origin(), batch.count(), error, out);
+    }
 }
 
 fn refuse_all(origin: &Origin, count: u32, error: ReplyError, out: &mut impl Replies) {

@@ -29,6 +29,7 @@ mod sleep;
 mod snapshots;
 mod status;
 mod time;
+mod transactions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -176,7 +177,10 @@ impl Groups {
             return crate::group::refuse(&batch, self.absence(group), out);
         };
         let refuse = self.stopped.as_ref().map(|_| ReplyError::Poisoned);
-        let full = !self.admits(batch.as_bytes().len()) && !planted::is("admission-without-bound");
+        // The batches that fill the budget may be waiting for a record.
+        let full = !self.admits(batch.as_bytes().len())
+            && !batch.is_record()
+            && !planted::is("admission-without-bound");
         let member = &mut self.members[at];
         let error = refuse.or(full.then_some(ReplyError::Overloaded));
         match error {
@@ -184,7 +188,7 @@ impl Groups {
                 member.group.turn_away();
                 crate::group::refuse(&batch, error, out);
             }
-            None => member.group.submit(batch, self.now.mono),
+            None => member.group.submit(batch, self.now.mono, out),
         }
         self.mark(at);
     }
@@ -562,8 +566,10 @@ impl Groups {
         if member.group.standing != Standing::Sound || member.snapshots.rests() {
             let moment = moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
             let group = &mut self.members[at].group;
+            group.admit(&moment, self.time_ms, out);
             group.propose(&moment, out);
             group.publish(&moment, self.time_ms, out);
+            self.note_transactions(at);
             return self.abandon(at, out);
         }
         self.apply(at, out);
@@ -579,6 +585,7 @@ impl Groups {
         let moment = moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, refuse);
         let member = &mut self.members[at];
         member.group.notice_ready(self.now.mono);
+        member.group.admit(&moment, self.time_ms, out);
         let tree = member.group.machine.apply.tree();
         let is_slowed = tree.is_slowed();
         if refuse.is_some() || (tree.room() && !is_slowed) {
@@ -598,6 +605,7 @@ impl Groups {
         if !moment.is_alone {
             group.tell_milestones(moment.mono, out);
         }
+        self.note_transactions(at);
     }
 
     /// Why writes of a group are refused now: there is no clock, or the log, or the tables of the group, find no space on the

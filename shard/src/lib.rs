@@ -14,6 +14,7 @@
 //! | `clock` | the timestamp oracle |
 //! | `group` | one replica of one group |
 //! | `groups` | all groups of a core, over one log and one engine |
+//! | `transaction` | transactions across groups |
 //! | `directory` | the data directory |
 //! | `simulation` | test harnesses |
 
@@ -32,6 +33,7 @@ mod membership;
 pub mod planted;
 #[cfg(feature = "harness")]
 mod simulation;
+pub mod transaction;
 
 pub use command::{operation, read};
 pub use consensus::{lease, node, peer, storage};

@@ -303,3 +303,41 @@ const _: () = assert!(2 * PIECE_AGAIN_MS < PIECE_PATIENCE_MS && PIECE_PATIENCE_M
 pub const ASK_AGAIN_MS: u64 = 200;
 /// A read judges expiry by an oracle's time that is at most so old when the read comes, in milliseconds.
 pub const TIME_AGE_MS_MAX: u64 = 10;
+
+/// A transaction locks at most this many single keys in a group. Beyond that, it locks the whole group.
+pub const LOCKED_KEYS_MAX: usize = 4_096;
+/// The transactions that may hold or await locks in one group.
+pub(crate) const LOCKS_MAX: usize = 256;
+/// The prepared and decided transactions that one group keeps.
+pub(crate) const OPEN_TRANSACTIONS_MAX: usize = 65_536;
+/// The bytes of the `Prepare` or `Commit` of a transaction for one group.
+pub(crate) const RECORD_BYTES_MAX: usize = 48 << 20;
+const _: () = assert!(RECORD_BYTES_MAX + (1 << 20) < BATCH_BYTES_MAX);
+/// The writes and replies of a session that runs several jobs.
+pub(crate) const SESSION_BYTES_MAX: usize = 4 << 20;
+/// A session caches about this many bytes of fetched rows.
+pub(crate) const FETCHED_BYTES_MAX: usize = 4 << 20;
+/// A session fetches at most this many rows before it needs them.
+pub(crate) const FETCH_AHEAD_ROWS: usize = 1_024;
+/// It fetches this many bytes of each.
+pub(crate) const FETCH_AHEAD_BYTES: usize = 4 << 10;
+/// Locks that are not prepared end after this many milliseconds without a message.
+pub const LOCK_LEASE_MS: u64 = 750;
+/// A coordinator that keeps losing its locks may ask for a lease of up to this many milliseconds.
+pub const LOCK_LEASE_MS_MAX: u64 = 6_000;
+/// A coordinator renews its locks at this interval, in milliseconds.
+pub(crate) const LOCK_RENEWAL_MS: u64 = LOCK_LEASE_MS / 5;
+/// After a lock request, a leader tracks the keys of its writes for this many milliseconds.
+pub(crate) const GATE_SHUT_MS: u64 = 250;
+/// The pause before a step of a transaction is tried again, in milliseconds.
+pub const TRANSACTION_PAUSE_MS: u64 = 20;
+/// A coordinator sends a `Resolve` this often, and then leaves it to recovery.
+pub(crate) const RESOLVE_TRIES: usize = 10;
+/// A coordinator collects obsolete decisions for this many milliseconds.
+pub(crate) const FORGET_MS: u64 = 100;
+/// The interval at which recovery looks at open transactions, in milliseconds.
+pub(crate) const RECOVERY_LOOK_MS: u64 = 100;
+/// A secondary asks the primary after this many milliseconds, and then at this interval.
+pub(crate) const PREPARED_PATIENCE_MS: u64 = 200;
+/// A primary keeps a decision for a silent coordinator for this many milliseconds.
+pub(crate) const DECISION_KEPT_MS: u64 = 60_000;

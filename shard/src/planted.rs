@@ -38,6 +38,12 @@
 //! | `two-changes-at-a-time` | a change of the replicas is proposed while another one is under way |
 //! | `lease-across-a-configuration` | who voted alone keeps its lease without end when others vote as well |
 //! | `admission-without-bound` | batches are taken whatever the group holds |
+//! | `read-only-participant-not-validated` | a group that a transaction only read logs no `Prepare` |
+//! | `late-prepare-accepted` | a `Prepare` is logged although its locks have ended |
+//! | `commit-in-another-term` | a `Commit` is logged although its locks have ended |
+//! | `timestamp-before-prepares` | a `Commit` is stamped and logged before the prepares are acknowledged |
+//! | `read-passes-lock` | a read does not wait for the transaction that has locked its key |
+//! | `prepared-locks-forgotten` | a new leader does not restore the locks of prepared transactions |
 
 pub use pinion_wal::planted::is;
 #[cfg(debug_assertions)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use pinion_shard::members::{Level, Members};
 use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::placement::{Order, Refusal};
+use pinion_shard::transaction::Open;
 use pinion_shard::{
     After, BatchBuf, CATALOG_GROUP, CoreId, Counting, GroupId, Groups, Led, LogIndex, NodeId, NotReset,
     Prepared, RangeLoad, Read, ReplicaStatus, Replies, ReplyError, ReplyTo, Standing, Unchanged,
@@ -144,6 +145,16 @@ pub trait Owner {
     /// Starts a reset, as [`Groups::reset_expiry_time`]; `None`: the catalog does not live on this core.
     fn reset_expiry_time(&mut self) -> Option<Result<(), NotReset>> {
         None
+    }
+
+    /// Whether [`Owner::open_transactions`] has any.
+    fn has_open_transactions(&self) -> bool {
+        false
+    }
+
+    /// The transactions that are prepared or decided in the groups that this core leads.
+    fn open_transactions(&self) -> Vec<Open> {
+        Vec::new()
     }
 
     /// When the next turn must be at the latest.
@@ -332,6 +343,14 @@ impl Owner for Groups {
 
     fn reset_expiry_time(&mut self) -> Option<Result<(), NotReset>> {
         self.standing(CATALOG_GROUP).is_some().then(|| Self::reset_expiry_time(self))
+    }
+
+    fn has_open_transactions(&self) -> bool {
+        Self::has_open_transactions(self)
+    }
+
+    fn open_transactions(&self) -> Vec<Open> {
+        Self::open_transactions(self)
     }
 
     fn next_deadline(&self) -> Option<Mono> {

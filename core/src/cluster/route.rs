@@ -56,6 +56,11 @@ impl Routes {
         self.of_slot(key.slot())
     }
 
+    /// The group that owns all these slots, if one does.
+    pub(crate) fn owner_of(&self, slots: std::ops::RangeInclusive<Slot>) -> Option<Route> {
+        Some(self.of_slot(*slots.start())).filter(|&route| route == self.of_slot(*slots.end()))
+    }
+
     /// All data groups, in the order of their slots.
     #[must_use]
     pub fn groups(&self) -> &[Route] {

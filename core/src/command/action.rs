@@ -1,5 +1,6 @@
 //! What a request asks for.
 
+use pinion_shard::operation::keyspace::{Query, Write};
 use pinion_shard::operation::{Encode, OperationBuf};
 use pinion_shard::{BitOp, Command, Key, LcsAnswer, List, Read, TypeFilter};
 
@@ -129,7 +130,7 @@ pub enum TransactionAsk {
     Unwatch,
 }
 
-/// A request with any number of keys. Its keys may lie in several groups: then it is split, and the replies are merged.
+/// A request with any number of keys, which may lie in several groups.
 #[derive(Clone, Copy, Debug)]
 pub struct Keyed<'a> {
     /// What is done with the keys.
@@ -242,6 +243,14 @@ impl<'a> Keyed<'a> {
             KeyedKind::BitOp(op) => Some(Command::BitOp { op, keys: items }),
             KeyedKind::Exists | KeyedKind::MGet | KeyedKind::Lcs(_) => None,
         }
+    }
+
+    /// The whole command as an operation.
+    pub(crate) fn operation(&self) -> OperationBuf {
+        let items: Vec<&[u8]> = (0..self.len()).flat_map(|index| self.items(index)).collect();
+        let items = List::new(&items);
+        let write = self.write(items).map(|command| Write { command }.encode());
+        write.or_else(|| self.read(items).map(|read| Query { read }.encode())).expect("it is one of them")
     }
 
     /// The read over these keys, if it is one.

@@ -13,8 +13,8 @@ pub enum Crossing {
     Many,
 }
 
-/// Where the keys lie, or why the request is refused: writes of several keys are atomic, so they stay within a slot, whatever
-/// groups there are; with one data group they may go anywhere, as on a single Redis.
+/// Where the keys lie. Fails if the request would need a transaction across groups, which the server
+/// itself no longer refuses.
 pub fn crossing(keyed: &Keyed<'_>, data_groups: usize) -> Result<Crossing, CommandError<'static>> {
     let mut keys = keyed.keys();
     let first = keys.next().expect("there is a key").slot();

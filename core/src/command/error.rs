@@ -60,11 +60,6 @@ pub enum CommandError<'a> {
 }
 
 impl CommandError<'_> {
-    /// A SORT whose pattern could name keys of another group.
-    pub(crate) const PATTERN_ACROSS_GROUPS: CommandError<'static> = CommandError::Unsupported(
-        "ERR BY and GET patterns of SORT need a server with one data group (--groups 1): read the keys with MGET instead",
-    );
-
     /// Whether the connection is closed after it.
     pub fn closes(&self) -> bool {
         matches!(self, CommandError::Http)

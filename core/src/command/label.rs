@@ -6,6 +6,11 @@ use crate::protocol::resp::Request;
 /// The prefixes of the names of latency series. PINION LATENCY takes them as arguments.
 pub const FAMILIES: [&str; 6] = ["stage", "command", "stall", "sync", "follower", "client"];
 
+/// All families of durations. The released list above cannot grow.
+pub(crate) fn latency_families() -> impl Iterator<Item = &'static str> {
+    FAMILIES.into_iter().chain(["transaction"])
+}
+
 /// Where the labels of a command begin: its own, then those of its subcommands.
 static FIRST: [u16; COUNT] = {
     let mut first = [0; COUNT];

@@ -1,19 +1,20 @@
 //! The transaction of one connection: its queued commands, its watched keys, and how EXEC turns
 //! them into one operation.
 //!
-//! A transaction is all or nothing. If a command cannot be queued, because it is invalid, needs
-//! another slot or exceeds a limit, EXEC discards the whole transaction.
+//! A transaction is all or nothing. If a command cannot be queued, because it is invalid or
+//! exceeds a limit, EXEC discards the whole transaction.
 
 use std::cell::{Cell, OnceCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use pinion_shard::operation::exec::{Exec, Watched};
 use pinion_shard::operation::keyspace::{Query, RestoreString, Write};
 use pinion_shard::operation::{Encode, OperationBuf, Sequence};
 use pinion_shard::part::array_items;
-use pinion_shard::{ALL_DATABASES, Command, Key, Keyspace, List, Read, Reply, ReplyError, Slot, Timestamp};
+use pinion_shard::{ALL_DATABASES, Command, Key, Keyspace, Read, Reply, ReplyError, Slot, Timestamp};
 
-use super::{Absent, Action, CommandError, CommandId, Local, PubSubAsk, Restore, Verdict, encode};
+use super::{Absent, Action, CommandError, CommandId, Local, PubSubAsk, Restore, Span, Verdict, encode};
 use crate::protocol::resp::limits::REQUEST_BYTES_MAX;
 use crate::protocol::resp::{Encoder, OwnedRequest, Request};
 
@@ -31,9 +32,6 @@ const TOO_LONG: CommandError<'static> =
     CommandError::Text("TOOLONG the transaction exceeds 32 MiB: split it into smaller ones");
 const LOCAL_TOO_LONG: CommandError<'static> =
     CommandError::Text("TOOLONG the replies to commands without keys exceed 1 MiB: send them outside MULTI");
-const NEEDS_ALL_GROUPS: CommandError<'static> = CommandError::Text(
-    "CROSSSLOT a transaction cannot flush several Raft groups: send this command outside MULTI",
-);
 const UNSUPPORTED: CommandError<'static> = CommandError::Text("ERR Command not allowed inside a transaction");
 
 /// The state between the first WATCH or MULTI of a connection and its EXEC.
@@ -48,8 +46,8 @@ pub struct Transaction {
     watches: Vec<Rc<Watch>>,
     /// Whether a WATCH was rejected. EXEC then fails as if a key had changed.
     lost_watch: bool,
-    /// The slot of the first key that was watched or queued.
-    slot: Option<Slot>,
+    /// The slots of the keys that were watched or queued.
+    span: Span,
     held_bytes: usize,
 }
 
@@ -57,14 +55,30 @@ pub struct Transaction {
 #[derive(Debug)]
 pub struct Watch {
     keyspace: Keyspace,
+    parts: Vec<WatchedPart>,
+}
+
+/// The keys of a WATCH that belong to one group.
+#[derive(Debug, Default)]
+pub(crate) struct WatchedPart {
     keys: Vec<Vec<u8>>,
     /// The snapshot and whether each key existed in it. `None` if the read failed.
     seen: OnceCell<Option<(Timestamp, Vec<bool>)>>,
 }
 
 impl Watch {
-    /// Records the group's reply.
-    pub fn observe(&self, reply: Reply<'_>) {
+    pub(crate) fn parts(&self) -> &[WatchedPart] {
+        &self.parts
+    }
+
+    /// Records the reply of the group of a part.
+    pub fn observe(&self, part: u32, reply: Reply<'_>) {
+        self.parts[part as usize].observe(reply);
+    }
+}
+
+impl WatchedPart {
+    fn observe(&self, reply: Reply<'_>) {
         let decode = || {
             let Reply::Nested(array) = reply else { return None };
             let mut items = array_items(array)?;
@@ -103,9 +117,8 @@ impl Transaction {
         self.is_aborted
     }
 
-    /// The slot that decides which group executes the transaction.
-    pub fn slot(&self) -> Slot {
-        self.slot.unwrap_or(Slot(0))
+    pub(crate) const fn span(&self) -> Span {
+        self.span
     }
 
     /// MULTI.
@@ -116,11 +129,11 @@ impl Transaction {
 
     /// Makes EXEC fail, because a queued command was rejected. Frees everything.
     pub fn abort(&mut self) {
-        *self = Self { queue: Some(Vec::new()), is_aborted: true, slot: self.slot, ..Self::default() };
+        *self = Self { queue: Some(Vec::new()), is_aborted: true, ..Self::default() };
     }
 
-    /// Makes EXEC reply with a null array, because a WATCH has failed. Forgets the watched keys and
-    /// their slot: client libraries reuse such a connection without sending UNWATCH.
+    /// Makes EXEC reply with a null array, because a WATCH has failed. Forgets the watched keys,
+    /// because client libraries reuse such a connection without sending UNWATCH.
     pub fn lose_watch(&mut self) {
         if !self.is_open() {
             *self = Self { lost_watch: true, ..Self::default() };
@@ -129,7 +142,11 @@ impl Transaction {
 
     /// Whether a WATCH has failed, here or in its group.
     fn has_lost_watch(&mut self) -> bool {
-        if self.watches.last().is_some_and(|watch| watch.seen.get() == Some(&None)) {
+        if self
+            .watches
+            .last()
+            .is_some_and(|watch| watch.parts.iter().any(|part| part.seen.get() == Some(&None)))
+        {
             self.lose_watch();
         }
         self.lost_watch
@@ -138,7 +155,7 @@ impl Transaction {
     /// Whether the reply to a WATCH is outstanding. No other command may start then: a read could
     /// overtake the WATCH and return a value that is older than the watched one.
     pub fn awaits_watch(&self) -> bool {
-        self.watches.last().is_some_and(|watch| watch.seen.get().is_none())
+        self.watches.last().is_some_and(|watch| watch.parts.iter().any(|part| part.seen.get().is_none()))
     }
 
     fn hold(&mut self, bytes: usize) -> Result<(), CommandError<'static>> {
@@ -147,29 +164,24 @@ impl Transaction {
         Ok(())
     }
 
-    /// Adds a key. All keys must have one slot, unless one group owns every slot.
-    fn claim(&mut self, key: Key<'_>, has_one_group: bool) -> Result<(), CommandError<'static>> {
-        let is_same = *self.slot.get_or_insert(key.slot()) == key.slot();
-        if is_same || has_one_group { Ok(()) } else { Err(CommandError::CrossSlot) }
-    }
-
     /// Begins to watch the keys of a WATCH request. Returns `None` if EXEC will fail anyway.
     pub fn watch(
         &mut self,
         request: &Request<'_>,
         database: u8,
-        has_one_group: bool,
+        place_of: impl Fn(Slot) -> u32,
     ) -> Result<Option<Rc<Watch>>, CommandError<'static>> {
         if self.has_lost_watch() {
             return Ok(None);
         }
-        request.args(1).try_for_each(|key| self.claim(Key::new(key), has_one_group))?;
         self.hold(request.args(1).map(|key| key.len() + OVERHEAD_BYTES).sum())?;
-        let watch = Rc::new(Watch {
-            keyspace: Keyspace::of_database(database),
-            keys: request.args(1).map(<[u8]>::to_vec).collect(),
-            seen: OnceCell::new(),
-        });
+        let mut parts = BTreeMap::<u32, WatchedPart>::new();
+        for key in request.args(1).map(Key::new) {
+            self.span.add(key);
+            parts.entry(place_of(key.slot())).or_default().keys.push(key.bytes().to_vec());
+        }
+        let parts = parts.into_values().collect();
+        let watch = Rc::new(Watch { keyspace: Keyspace::of_database(database), parts });
         self.watches.push(watch.clone());
         Ok(Some(watch))
     }
@@ -180,20 +192,13 @@ impl Transaction {
         command: CommandId,
         request: &Request<'_>,
         action: Option<&Action<'_>>,
-        has_one_group: bool,
     ) -> Result<(), CommandError<'static>> {
-        let mut claimed = Ok(());
-        let mut claim = |key| claimed = claimed.and(self.claim(key, has_one_group));
+        let mut claim = |key| self.span.add(key);
         match action {
             Some(Action::Write(write)) => write.for_each_key(claim),
             Some(Action::Read(read)) => read.for_each_key(claim),
             Some(Action::Keyed(keyed)) => keyed.keys().for_each(claim),
-            Some(Action::Operation(operation))
-                if !has_one_group && operation.as_operation().has_pattern() =>
-            {
-                return Err(CommandError::PATTERN_ACROSS_GROUPS);
-            }
-            Some(Action::Operation(operation)) => operation.as_operation().for_each_key(claim),
+            Some(Action::Operation(operation)) => self.span.add_operation(operation.as_operation()),
             Some(Action::Blocking(blocking)) => blocking.operation.as_operation().for_each_key(claim),
             Some(Action::BitField(field)) => claim(field.key),
             Some(Action::Restore(restore)) => match restore.value() {
@@ -210,13 +215,12 @@ impl Transaction {
             }
             Some(Action::Judge { key, .. }) => claim(*key),
             Some(Action::BetweenDatabases(command)) => command.keys().into_iter().for_each(claim),
-            Some(Action::FlushAll | Action::FlushDb) if !has_one_group => return Err(NEEDS_ALL_GROUPS),
+            Some(Action::FlushAll | Action::FlushDb) => self.span = Span::ALL,
             Some(Action::PubSub(ask)) if ask.is_query() => {}
             Some(Action::Local(local)) if has_no_effect(*local) => {}
-            Some(Action::FlushAll | Action::FlushDb | Action::Transaction(_)) | None => {}
+            Some(Action::Transaction(_)) | None => {}
             Some(_) => return Err(UNSUPPORTED),
         }
-        claimed?;
         // EXEC will discard it anyway.
         if self.is_aborted {
             return Ok(());
@@ -237,9 +241,11 @@ impl Transaction {
     /// What every WATCH saw. `None` if one of them failed.
     fn watched(&self) -> Option<Vec<Watched<'_>>> {
         let mut watched = Vec::new();
-        for watch in &self.watches {
-            let (at, existed) = watch.seen.get()?.as_ref()?;
-            watched.extend(watch.keys().zip(existed).map(|(key, &existed)| Watched {
+        for (watch, part) in
+            self.watches.iter().flat_map(|watch| watch.parts.iter().map(move |part| (watch, part)))
+        {
+            let (at, existed) = part.seen.get()?.as_ref()?;
+            watched.extend(part.keys().zip(existed).map(|(key, &existed)| Watched {
                 keyspace: watch.keyspace,
                 key,
                 at: *at,
@@ -340,15 +346,7 @@ impl Block {
             Action::Operation(operation) => (operation, Source::Group(command)),
             Action::Blocking(blocking) => (blocking.operation, Source::Group(command)),
             Action::FlushAll | Action::FlushDb => write(Command::FlushAll),
-            Action::Keyed(keyed) => {
-                let items: Vec<&[u8]> = (0..keyed.len()).flat_map(|index| keyed.items(index)).collect();
-                let items = List::new(&items);
-                keyed
-                    .write(items)
-                    .map(write)
-                    .or_else(|| keyed.read(items).map(read))
-                    .expect("it is one of them")
-            }
+            Action::Keyed(keyed) => (keyed.operation(), Source::Group(command)),
             Action::BitField(field) if field.writes => {
                 write(Command::BitField { key: field.key, fields: &field.packed() })
             }

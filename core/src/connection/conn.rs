@@ -214,6 +214,8 @@ pub struct Connection {
 pub(crate) struct Fence {
     /// The database that an outstanding EXEC has selected, once it has succeeded.
     pub selected: Option<Rc<Cell<Option<u8>>>>,
+    /// Whether only jobs of the coordinator are outstanding, so that further jobs may follow them.
+    pub admits_jobs: bool,
 }
 
 /// One of 64 bits, by which a connection remembers a group.

@@ -48,7 +48,7 @@ pub enum Shape {
     Random(Random),
     /// Bytes of every core, rendered by whoever asked.
     Cores(Report),
-    /// WATCH: the connection keeps what the group saw.
+    /// WATCH: the connection keeps what each group saw.
     Watch(Rc<Watch>),
     /// EXEC: the group's replies are merged with those of local commands.
     Exec(ReplyPlan),
@@ -275,7 +275,7 @@ impl Gathering {
     /// The command, if the reply is a translation of a single one, which need not be stored.
     pub(crate) const fn translated_command(&self) -> Option<CommandId> {
         match self.shape {
-            Shape::Judge(_) | Shape::Watch(_) | Shape::Exec(_) => Some(self.command),
+            Shape::Judge(_) | Shape::Exec(_) => Some(self.command),
             _ => None,
         }
     }
@@ -295,10 +295,8 @@ impl Gathering {
 
     /// Takes that single reply. It must be called even if the client gets no reply.
     pub(crate) fn observe(&self, reply: Reply<'_>) {
-        match &self.shape {
-            Shape::Watch(watch) => watch.observe(reply),
-            Shape::Exec(plan) => plan.observe(reply),
-            _ => {}
+        if let Shape::Exec(plan) = &self.shape {
+            plan.observe(reply);
         }
     }
 
@@ -314,6 +312,9 @@ impl Gathering {
 
     /// Takes a part that is one reply, or the head of one.
     pub fn part(&mut self, part: u32, reply: Reply<'_>) -> Step {
+        if let Shape::Watch(watch) = &self.shape {
+            watch.observe(part, reply);
+        }
         match (reply, &mut self.shape) {
             (Reply::Int(number), _) => self.sum = self.sum.saturating_add(number),
             (Reply::Error(error), _) => drop(self.error.get_or_insert(error)),
@@ -391,8 +392,8 @@ impl Gathering {
         match &self.shape {
             Shape::Sum | Shape::Count | Shape::Slot { keys: None, .. } => encoder.integer(self.sum),
             Shape::Judge(verdict) => verdict.encode(self.sum > 0, encoder),
-            Shape::AllOk | Shape::Cores(_) => encoder.ok(),
-            Shape::Watch(_) | Shape::Exec(_) => unreachable!("their reply is translated"),
+            Shape::AllOk | Shape::Cores(_) | Shape::Watch(_) => encoder.ok(),
+            Shape::Exec(_) => unreachable!("its reply is translated"),
             Shape::Random(random) => match random.picked() {
                 Some((at, end)) => encoder.raw(&self.pages[at..end]),
                 None => encoder.null(),

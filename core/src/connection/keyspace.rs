@@ -17,7 +17,7 @@ use crate::command::{CommandError, CommandId};
 pub const PAGE_ROWS: u32 = 4096;
 
 impl Sender<'_> {
-    fn scope(&self, conn: ConnId) -> impl Iterator<Item = usize> + '_ {
+    pub fn scope(&self, conn: ConnId) -> impl Iterator<Item = usize> + '_ {
         self.cluster.scope(self.connections.router.conns.get(conn).and_then(|conn| conn.session.local.port()))
     }
 
@@ -147,7 +147,7 @@ impl Sender<'_> {
         }
     }
 
-    /// FLUSHDB, or FLUSHALL if `is_all`.
+    /// FLUSHDB, or FLUSHALL if `is_all`. Each group flushes by itself.
     pub fn flush(&mut self, conn: ConnId, command: CommandId, is_all: bool) {
         if self.refuse_if_cut_off(conn) {
             return;

@@ -16,7 +16,9 @@ mod remote;
 mod reports;
 mod room;
 
-use pinion_shard::{Change, Copies, CoreId, Interest, Milestone, Replies, Reply, ReplyError, ReplyTo};
+use pinion_shard::{
+    Change, Copies, CoreId, Interest, Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo,
+};
 
 use super::allowance::Allowance;
 use super::conn::{Connection, Conns, LONG_BYTES, Passed, Place, Sketch};
@@ -117,6 +119,8 @@ pub struct ReplyRouter {
     pub counted: Vec<(u32, Option<Copies>)>,
     /// What became of the blocking requests of this core's clients.
     pub(super) parked_outcomes: Vec<(ConnId, Outcome)>,
+    /// The replies to the coordinator's requests, by ticket.
+    pub(crate) coordinated: Vec<(u32, OwnedReply)>,
     /// What was counted.
     pub counters: Counters,
     /// The same by command.
@@ -172,6 +176,7 @@ impl ReplyRouter {
             next_pages: Vec::new(),
             counted: Vec::new(),
             parked_outcomes: Vec::new(),
+            coordinated: Vec::new(),
             counters: Counters::default(),
             tally: Tally::default(),
             open: None,
@@ -343,7 +348,11 @@ impl ReplyRouter {
                 gathering.element(part, open.next, reply);
                 self.gathered_bytes += gathering.held_bytes() - before;
             }
-            Waiter::Census { .. } | Waiter::Parked { .. } | Waiter::Attempt { .. } | Waiter::Answered => {
+            Waiter::Census { .. }
+            | Waiter::Coordinator { .. }
+            | Waiter::Parked { .. }
+            | Waiter::Attempt { .. }
+            | Waiter::Answered => {
                 unreachable!("such a waiter opens no array")
             }
         }
@@ -370,7 +379,11 @@ impl ReplyRouter {
                 };
                 self.finish(open.waiter, open.flight, head);
             }
-            Waiter::Census { .. } | Waiter::Parked { .. } | Waiter::Attempt { .. } | Waiter::Answered => {
+            Waiter::Census { .. }
+            | Waiter::Coordinator { .. }
+            | Waiter::Parked { .. }
+            | Waiter::Attempt { .. }
+            | Waiter::Answered => {
                 unreachable!("such a waiter opens no array")
             }
         }
@@ -418,6 +431,10 @@ impl ReplyRouter {
             Waiter::Census { place } => {
                 let copies = if let Reply::Bulk(bytes) = reply { Copies::from_bytes(bytes) } else { None };
                 self.counted.push((place, copies));
+                self.flights.release(flight);
+            }
+            Waiter::Coordinator { ticket } => {
+                self.coordinated.push((ticket, reply.into()));
                 self.flights.release(flight);
             }
             Waiter::Parked { conn, place, command } => {

@@ -7,7 +7,7 @@ use super::gathering::{Elements, Shape};
 use super::waiter::Waiter;
 use crate::ConnId;
 use crate::cluster::route::Route;
-use crate::command::{CommandId, Crossing, Keyed, KeyedKind, Verdict, crossing};
+use crate::command::{CommandId, Keyed, KeyedKind, Verdict};
 
 /// Lists of up to this many items need no allocation.
 const INLINE_ITEMS: usize = 32;
@@ -20,24 +20,17 @@ impl Sender<'_> {
         self.read(conn, self.cluster.routes.of_key(&key), &read, Waiter::Part { gathering, part: 0 });
     }
 
-    pub fn keyed(&mut self, conn: ConnId, command: CommandId, keyed: &Keyed<'_>) {
-        let groups = self.cluster.routes.groups().len();
-        let slot = match crossing(keyed, groups) {
-            Ok(Crossing::One(slot)) => Some(slot),
-            Ok(Crossing::Many) if groups == 1 => Some(pinion_shard::Slot(0)),
-            Ok(Crossing::Many) => None,
-            Err(error) => return self.connections.refuse(conn, &error),
-        };
-        let Some(slot) = slot else { return self.split(conn, command, keyed) };
-        let route = self.cluster.routes.of_slot(slot);
+    /// Sends a command whose keys all belong to one group.
+    pub fn keyed(&mut self, conn: ConnId, command: CommandId, route: Route, keyed: &Keyed<'_>) {
         let waiter = self.connections.take_place(conn, command);
         self.with_items(keyed, 0..keyed.len(), |sender, items| {
             sender.part(conn, route, keyed, items, waiter)
         });
     }
 
-    /// Sends the keys of each group to it, and puts the replies together.
-    fn split(&mut self, conn: ConnId, command: CommandId, keyed: &Keyed<'_>) {
+    /// Sends the keys of each group to it, and puts the replies together. That is not atomic, so it is
+    /// used only until the cluster has transactions.
+    pub fn split(&mut self, conn: ConnId, command: CommandId, keyed: &Keyed<'_>) {
         let mut parts: Vec<(Route, Vec<u32>)> = Vec::new();
         for (index, key) in (0..).zip(keyed.keys()) {
             let route = self.cluster.routes.of_key(&key);
@@ -45,12 +38,6 @@ impl Sender<'_> {
                 Some((_, indices)) => indices.push(index),
                 None => parts.push((route, vec![index])),
             }
-        }
-        if let [(route, _)] = parts[..] {
-            let waiter = self.connections.take_place(conn, command);
-            return self.with_items(keyed, 0..keyed.len(), |sender, items| {
-                sender.part(conn, route, keyed, items, waiter);
-            });
         }
         let shape = match keyed.kind {
             KeyedKind::MGet => {

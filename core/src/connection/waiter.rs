@@ -47,6 +47,11 @@ pub enum Waiter {
         /// Its flight there.
         flight: u32,
     },
+    /// A task of the coordinator.
+    Coordinator {
+        /// The ticket of its request.
+        ticket: u32,
+    },
     /// The reply was already delivered.
     Answered,
 }

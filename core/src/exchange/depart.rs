@@ -132,8 +132,12 @@ impl Departure {
         flights: &mut Flights<W>,
         spare: &mut Spare,
     ) -> Written {
-        let fits =
-            |builder: &BatchBuilder| builder.takes_operations() && builder.has_room(operation.bytes().len());
+        // A leader accepts or refuses each record of a transaction by itself.
+        let fits = |builder: &BatchBuilder| {
+            builder.takes_operations()
+                && builder.has_room(operation.bytes().len())
+                && !operation.is_transaction_message()
+        };
         let batch = self.open_batch(target, fits, flights, spare);
         let index = batch.builder.push_operation(operation);
         batch.join(index, waiter, flights)

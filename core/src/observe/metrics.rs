@@ -142,6 +142,14 @@ counters! {
     pubsub_shard_channels,
     /// Keyspace events or batches of messages dropped at a full queue.
     pubsub_drops,
+    /// Commands, MULTI blocks and scripts that the coordinator has answered.
+    transactions,
+    /// Lock requests that found a key taken.
+    transaction_conflicts,
+    /// Runs of those commands that had no effect.
+    transaction_retries,
+    /// Prepared transactions that a group has resolved without their coordinator.
+    transaction_recoveries,
     /// Clients with CLIENT TRACKING on, now.
     tracking_clients,
     /// Keys in the tracking table, now.
@@ -193,6 +201,10 @@ impl Counters {
         subtract(|of| &mut of.denied_keys);
         subtract(|of| &mut of.denied_channels);
         subtract(|of| &mut of.pubsub_drops);
+        subtract(|of| &mut of.transactions);
+        subtract(|of| &mut of.transaction_conflicts);
+        subtract(|of| &mut of.transaction_retries);
+        subtract(|of| &mut of.transaction_recoveries);
         counted
     }
 }

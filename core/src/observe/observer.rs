@@ -9,7 +9,7 @@ use pinion_wal::disk::{SYNC_KINDS, SyncKind, SyncTimes};
 
 use super::clock::{TurnClock, nanos};
 use super::metrics::{Counters, Pace};
-use super::series::{FOLLOWER_PARTS, Name, Series, TOTAL};
+use super::series::{FOLLOWER_PARTS, Name, Series, TOTAL, TRANSACTION_STAGES};
 use super::slow::Slow;
 use super::spikes::{Event, Spikes};
 use super::spread::Spread;
@@ -52,6 +52,8 @@ pub struct Observer {
     unsent: Spread,
     /// Network time and disk time of followers, in ticks.
     followers: [Spread; 2],
+    /// The steps of transactions across groups, in ticks.
+    transactions: [Spread; TRANSACTION_STAGES.len()],
     /// Rates of commands, received bytes and sent bytes.
     pace: Pace<3>,
 }
@@ -71,6 +73,7 @@ impl Observer {
             syncs: Syncs::default(),
             unsent: Spread::default(),
             followers: Default::default(),
+            transactions: Default::default(),
             pace: Pace::default(),
         }
     }
@@ -141,6 +144,14 @@ impl Observer {
         }
     }
 
+    /// Records durations of the [`TRANSACTION_STAGES`], in nanoseconds.
+    pub fn note_transactions(&mut self, took: [Vec<u64>; TRANSACTION_STAGES.len()], clock: &TurnClock) {
+        for (spread, took) in self.transactions.iter_mut().zip(took).filter(|_| clock.tracking) {
+            took.iter()
+                .for_each(|nanos| spread.record(nanos.saturating_mul(clock.ticks.per_micro()) / 1_000));
+        }
+    }
+
     /// Samples the counters for [`Observer::rates`].
     pub fn sample_rates(&mut self, counters: &Counters, clock: &TurnClock) {
         self.pace.follow(clock.now.mono, paced(counters));
@@ -158,6 +169,7 @@ impl Observer {
         self.syncs.by_kind = Default::default();
         self.unsent.reset();
         self.followers = Default::default();
+        self.transactions = Default::default();
         tally.reset_spreads();
     }
 
@@ -183,6 +195,9 @@ impl Observer {
             .iter()
             .zip(&self.followers)
             .for_each(|(part, spread)| put(Name::Follower(part), spread));
+        for (stage, spread) in TRANSACTION_STAGES.iter().zip(&self.transactions) {
+            put(Name::Transaction(stage), spread);
+        }
         put(Name::Unsent, &self.unsent);
         series
     }

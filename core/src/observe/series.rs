@@ -9,6 +9,7 @@
 //! | `sync/KIND` | of durable writes, of syncs of files and directories, from submission to completion |
 //! | `follower/network` | of the ways of an entry to a follower and of its answer back, with the waits for a turn at both ends; told by leaders, of answers that came before the entry was applied |
 //! | `follower/disk` | in which these entries waited for the disk of the follower |
+//! | `transaction/STEP` | in which a batch of transactions waited for its locks, its prepares or its commit |
 //! | `client/unsent` | in which a client took nothing of what it was sent, up to when it did |
 
 use std::fmt;
@@ -36,6 +37,8 @@ pub enum Name {
     Follower(&'static str),
     /// Clients that take nothing.
     Unsent,
+    /// One of the [`TRANSACTION_STAGES`].
+    Transaction(&'static str),
 }
 
 fn stage_name(stage: usize) -> &'static str {
@@ -51,12 +54,16 @@ impl fmt::Display for Name {
             Self::Sync(kind) => write!(f, "sync/{}", kind.name()),
             Self::Follower(part) => write!(f, "follower/{part}"),
             Self::Unsent => f.write_str("client/unsent"),
+            Self::Transaction(stage) => write!(f, "transaction/{stage}"),
         }
     }
 }
 
 /// What the time consists of in which a follower confirms an entry.
 pub const FOLLOWER_PARTS: [&str; 2] = ["network", "disk"];
+
+/// The steps of a transaction across groups that wait for other groups.
+pub const TRANSACTION_STAGES: [&str; 3] = ["lock", "prepare", "commit"];
 
 /// The stage behind the last.
 pub const TOTAL: usize = STAGE_COUNT;
@@ -217,7 +224,9 @@ mod tests {
             "client/unsent",
         ];
         assert_eq!(names.map(|name| name.to_string()), expected);
-        let of_family = |name: &&str| FAMILIES.contains(&name.split('/').next().unwrap_or_default());
+        let of_family = |name: &&str| {
+            crate::command::latency_families().any(|family| name.split('/').next() == Some(family))
+        };
         assert!(expected.iter().all(of_family));
     }
 

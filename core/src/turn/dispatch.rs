@@ -6,7 +6,7 @@
 
 use pinion_shard::members::Level;
 use pinion_shard::operation::keyspace::RestoreString;
-use pinion_shard::operation::{Encode, Operation};
+use pinion_shard::operation::{Encode, OperationBuf};
 use pinion_shard::{Command, Key, Read, Slot, TypeFilter};
 
 use super::Core;
@@ -18,7 +18,7 @@ use crate::cluster::route::{key_of_read, key_of_write};
 use crate::command::transaction::Transaction;
 use crate::command::{
     Action, BetweenDatabases, Blocking, ClientAsk, CommandError, CommandId, Databases, Kind, Label, Report,
-    Restore, lookup, resolve,
+    Restore, Span, lookup, resolve,
 };
 use crate::connection::conn::Connection;
 use crate::connection::gathering::ScanQuery;
@@ -75,11 +75,7 @@ fn slot_of(action: &Action<'_>) -> Option<Slot> {
         Action::BitField(field) => Some(field.key.slot()),
         Action::Restore(restore) => Some(restore.key.slot()),
         Action::Judge { key, .. } => Some(key.slot()),
-        Action::Keyed(keyed) => {
-            let mut slots = keyed.keys().map(|key| key.slot());
-            let first = slots.next()?;
-            slots.all(|slot| slot == first).then_some(first)
-        }
+        Action::Keyed(keyed) => Span::of_keys(keyed.keys()).only_slot(),
         _ => None,
     }
 }
@@ -91,9 +87,12 @@ impl<O: Owner> Server for Core<O> {
     }
 
     fn dispatch(&mut self, conn: ConnId, request: Request<'_>) -> Flow {
-        let Some(connection) = self.connections.router.conns.get(conn) else { return Flow::Next };
+        let Some(mut connection) = self.connections.router.conns.get(conn) else { return Flow::Next };
         if connection.fence.is_some() {
-            return self.dispatch_after_fence(conn, request);
+            if !self.may_pass_fence(conn, request) {
+                return Flow::Wait;
+            }
+            connection = self.connections.router.conns.get(conn).expect("it was just found");
         }
         if connection.transaction.as_deref().is_some_and(Transaction::awaits_watch)
             && !(crate::planted::is("read-overtakes-watch") && request.name() == b"GET")
@@ -135,9 +134,14 @@ impl<O: Owner> Core<O> {
     }
 
     #[cold]
-    fn dispatch_after_fence(&mut self, conn: ConnId, request: Request<'_>) -> Flow {
-        let may_begin = self.connections.router.conns.get_mut(conn).is_some_and(Connection::pass_fence);
-        if may_begin { self.dispatch(conn, request) } else { Flow::Wait }
+    fn may_pass_fence(&mut self, conn: ConnId, request: Request<'_>) -> bool {
+        self.connections.router.conns.get_mut(conn).is_some_and(Connection::pass_fence)
+            || self.connections.router.conns.get(conn).is_some_and(|connection| {
+                connection.fence.as_ref().is_some_and(|fence| fence.admits_jobs)
+                    && self
+                        .resolve(connection, request)
+                        .is_ok_and(|(_, action)| self.follows_jobs(conn, &action))
+            })
     }
 
     pub(super) fn databases(&self, conn: ConnId) -> Databases {
@@ -192,34 +196,35 @@ impl<O: Owner> Core<O> {
         }
     }
 
-    /// The slot of an operation, whose keys must have one slot unless there is one group. `None` if the
-    /// command has been refused or redirected.
-    fn admit(&mut self, conn: ConnId, operation: Operation<'_>) -> Option<Slot> {
-        let (mut slot, mut crosses) = (None, false);
-        operation.for_each_key(|key| crosses |= *slot.get_or_insert(key.slot()) != key.slot());
-        let slot = slot.expect("the operation of a command has a key");
-        let crossing =
-            if crosses && !self.cluster.routes.is_single() { Err(CommandError::CrossSlot) } else { Ok(()) };
-        if let Err(error) = crossing.and_then(|()| self.check_level()) {
+    /// Returns false if an operation of one group has been refused or redirected.
+    fn admit(&mut self, conn: ConnId, span: Span) -> bool {
+        if let Err(error) = self.check_level() {
             self.connections.refuse(conn, &error);
-            return None;
+            return false;
         }
-        (!self.redirect(conn, slot)).then_some(slot)
+        !self.redirect_span(conn, span)
     }
 
-    /// Sends an operation to the group of its keys.
-    fn operation(&mut self, conn: ConnId, command: CommandId, operation: Operation<'_>) {
-        if let Some(slot) = self.admit(conn, operation) {
-            let waiter = self.connections.take_place(conn, command);
-            self.sender().operation(conn, slot, operation, waiter);
+    /// Sends an operation to the group of its keys, or else to the coordinator.
+    fn operation(&mut self, conn: ConnId, command: CommandId, operation: OperationBuf) -> Flow {
+        let span = Span::of_operation(operation.as_operation());
+        if self.is_spread(span) {
+            return self.coordinate(conn, command, |core| core.job_of(conn, operation));
         }
+        if self.admit(conn, span) {
+            let waiter = self.connections.take_place(conn, command);
+            self.sender().operation(conn, span.first(), operation.as_operation(), waiter);
+        }
+        Flow::Next
     }
 
     #[inline(never)]
     fn block(&mut self, conn: ConnId, command: CommandId, blocking: Blocking) {
-        if let Some(slot) = self.admit(conn, blocking.operation.as_operation()) {
-            let route = self.cluster.routes.of_slot(slot);
-            self.sender().block(conn, command, route, blocking);
+        let span = Span::of_operation(blocking.operation.as_operation());
+        match self.cluster.routes.owner_of(span.slots()) {
+            Some(route) if self.admit(conn, span) => self.sender().block(conn, command, route, blocking),
+            Some(_) => {}
+            None => self.connections.refuse(conn, &CommandError::CrossSlot),
         }
     }
 
@@ -248,6 +253,11 @@ impl<O: Owner> Core<O> {
         let Some(text) = self.cluster.redirection(slot, port) else { return false };
         self.connections.answer(conn, |encoder| encoder.error(text.as_bytes()));
         true
+    }
+
+    /// The same for keys that have one slot. Any node takes those with several.
+    pub(super) fn redirect_span(&mut self, conn: ConnId, span: Span) -> bool {
+        span.only_slot().is_some_and(|slot| self.redirect(conn, slot))
     }
 
     /// Carries out a command that nothing holds back.
@@ -309,7 +319,13 @@ impl<O: Owner> Core<O> {
                 let waiter = self.connections.take_place(conn, command);
                 self.sender().read(conn, route, &read, waiter);
             }
-            Action::Keyed(keyed) => self.sender().keyed(conn, command, &keyed),
+            Action::Keyed(keyed) => match self.cluster.routes.owner_of(Span::of_keys(keyed.keys()).slots()) {
+                Some(route) => self.sender().keyed(conn, command, route, &keyed),
+                None if keyed.kind.splits() && !self.has_transactions() => {
+                    self.sender().split(conn, command, &keyed)
+                }
+                None => return self.coordinate(conn, command, |core| core.job_of(conn, keyed.operation())),
+            },
             Action::BitField(field) => {
                 let (key, fields) = (field.key, &field.packed());
                 let route = self.cluster.routes.of_key(&key);
@@ -327,8 +343,7 @@ impl<O: Owner> Core<O> {
                     let set = Command::Set { key, value: &value, when, expire, get: false };
                     // Only the operation reports the event `restore` instead of `set`.
                     if self.live.notifications.classes.is_on() && self.check_level().is_ok() {
-                        self.operation(conn, command, RestoreString { command: set }.encode().as_operation());
-                        return Flow::Next;
+                        return self.operation(conn, command, RestoreString { command: set }.encode());
                     }
                     let waiter = self.connections.take_place(conn, command);
                     let route = self.cluster.routes.of_key(&key);
@@ -354,8 +369,8 @@ impl<O: Owner> Core<O> {
                 let Self { connections, exchange, cluster, random, .. } = self;
                 Sender { connections, exchange, cluster }.random_key(conn, command, random);
             }
-            Action::FlushAll => self.sender().flush(conn, command, true),
-            Action::FlushDb => self.sender().flush(conn, command, false),
+            Action::FlushAll => return self.flush(conn, command, true),
+            Action::FlushDb => return self.flush(conn, command, false),
             Action::BetweenDatabases(between) => {
                 return self.between_databases(conn, command, &between, request);
             }
@@ -373,11 +388,6 @@ impl<O: Owner> Core<O> {
                 return Flow::Wait;
             }
             Action::Report(report) => self.admin().report(conn, command, report, request),
-            Action::Operation(operation)
-                if operation.as_operation().has_pattern() && !self.cluster.routes.is_single() =>
-            {
-                self.connections.refuse(conn, &CommandError::PATTERN_ACROSS_GROUPS);
-            }
             Action::Operation(_) if command == DUMP && self.admin().has_only_strings() => {
                 return self.act(
                     conn,
@@ -389,7 +399,7 @@ impl<O: Owner> Core<O> {
             Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
                 return Flow::Wait;
             }
-            Action::Operation(operation) => self.operation(conn, command, operation.as_operation()),
+            Action::Operation(operation) => return self.operation(conn, command, operation),
             Action::Blocking(blocking) => self.block(conn, command, *blocking),
             Action::Transaction(ask) => return self.transaction(conn, ask, request),
             Action::PubSub(ask) => return self.pubsub(conn, ask, request),

@@ -55,7 +55,7 @@ impl<O: Owner> Core<O> {
         }
         let Some(began) = self.shutdown.began else { return };
         let stopping_nanos = self.clock.now.mono.nanos_since(began);
-        let answered = self.in_flight() == 0 && self.conns().is_empty();
+        let answered = self.in_flight() == 0 && self.conns().is_empty() && self.coordinator.is_idle();
         if answered && !std::mem::replace(&mut self.shutdown.quiet, true) {
             // The groups become idle only if expiry stops writing to the log.
             self.owner.set_reaping(false);

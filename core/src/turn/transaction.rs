@@ -1,5 +1,6 @@
 //! Dispatches MULTI, EXEC, DISCARD, WATCH and UNWATCH, and queues the commands in between.
 
+use pinion_shard::Key;
 use pinion_shard::operation::keyspace::Watch;
 use pinion_shard::operation::{Encode, Sequence};
 
@@ -8,7 +9,7 @@ use crate::ConnId;
 use crate::acl::Denied;
 use crate::cluster::owner::Owner;
 use crate::command::transaction::{Block, Execution, Transaction};
-use crate::command::{Action, CommandError, CommandId, Label, Local, TransactionAsk, lookup};
+use crate::command::{Action, CommandError, CommandId, Label, Local, Span, TransactionAsk, lookup};
 use crate::connection::Flow;
 use crate::connection::conn::Fence;
 use crate::connection::gathering::Shape;
@@ -36,6 +37,9 @@ impl<O: Owner> Core<O> {
             (TransactionAsk::Exec, false) => "ERR EXEC without MULTI",
             (TransactionAsk::Discard, false) => "ERR DISCARD without MULTI",
             (TransactionAsk::Exec, true) => {
+                if transaction.is_some_and(|open| self.needs_coordinator(open)) && self.must_delay_job(conn) {
+                    return Flow::Wait;
+                }
                 self.exec(conn);
                 return Flow::Next;
             }
@@ -65,9 +69,7 @@ impl<O: Owner> Core<O> {
         action: Option<&Action<'_>>,
         request: &Request<'_>,
     ) {
-        let has_one_group = self.cluster.routes.is_single();
-        let queue =
-            |transaction: &mut Transaction| transaction.queue(command, request, action, has_one_group);
+        let queue = |transaction: &mut Transaction| transaction.queue(command, request, action);
         match self.connections.grow_transaction(conn, queue) {
             Ok(()) => self.connections.answer(conn, |encoder| encoder.simple("QUEUED")),
             Err(error) => self.connections.refuse(conn, &error),
@@ -99,10 +101,11 @@ impl<O: Owner> Core<O> {
     }
 
     fn watch(&mut self, conn: ConnId, request: &Request<'_>) {
-        let (has_one_group, database) = (self.cluster.routes.is_single(), self.databases(conn).selected);
+        let (routes, database) = (&self.cluster.routes, self.databases(conn).selected);
         let watch = self.check_level().and_then(|()| {
-            self.connections
-                .grow_transaction(conn, |transaction| transaction.watch(request, database, has_one_group))
+            self.connections.grow_transaction(conn, |transaction| {
+                transaction.watch(request, database, |slot| routes.place_of(slot))
+            })
         });
         let watch = match watch {
             Ok(Some(watch)) => watch,
@@ -112,13 +115,16 @@ impl<O: Owner> Core<O> {
                 return self.connections.refuse(conn, &error);
             }
         };
-        let slot = watch.keys().next().expect("the arity allows no WATCH without a key").slot();
-        if self.redirect(conn, slot) {
+        if self.redirect_span(conn, Span::of_keys(request.args(1).map(Key::new))) {
             return self.connections.change_transaction(conn, Transaction::lose_watch);
         }
-        let operation = Watch { keys: Sequence::pack(watch.keys(), &mut Vec::new()) }.encode();
-        let gathering = self.connections.gather(conn, WATCH, Shape::Watch(watch), 1);
-        self.sender().operation(conn, slot, operation.as_operation(), Waiter::Part { gathering, part: 0 });
+        let gathering =
+            self.connections.gather(conn, WATCH, Shape::Watch(watch.clone()), watch.parts().len());
+        for (part, watched) in (0..).zip(watch.parts()) {
+            let operation = Watch { keys: Sequence::pack(watched.keys(), &mut Vec::new()) }.encode();
+            let slot = Span::of_keys(watched.keys().take(1)).first();
+            self.sender().operation(conn, slot, operation.as_operation(), Waiter::Part { gathering, part });
+        }
     }
 
     fn exec(&mut self, conn: ConnId) {
@@ -137,7 +143,9 @@ impl<O: Owner> Core<O> {
         if let Ok(Execution::Local(plan) | Execution::Remote(_, plan)) = &execution {
             // A later PUBLISH must not overtake those of the transaction.
             let selected = plan.selected();
-            connection.fence = (selected.is_some() || plan.has_deferred()).then_some(Fence { selected });
+            if selected.is_some() || plan.has_deferred() {
+                connection.fence = Some(Fence { selected, admits_jobs: false });
+            }
         }
         match execution {
             Err(cause) => return self.abort_exec(conn, &cause),
@@ -153,11 +161,18 @@ impl<O: Owner> Core<O> {
                 plan.encode_items(std::iter::empty(), &mut Encoder::new(&mut reply, connection.protocol()));
                 self.connections.answer_encoded(conn, &reply);
             }
+            Ok(Execution::Remote(operation, plan)) if self.needs_coordinator(&transaction) => {
+                if self.refuse_job(conn, EXEC) {
+                    return;
+                }
+                let gathering = self.connections.gather(conn, EXEC, Shape::Exec(plan), 1);
+                self.submit_job(conn, self.job_of(conn, operation), Waiter::Part { gathering, part: 0 });
+            }
             Ok(Execution::Remote(operation, plan)) => {
                 if let Err(error) = self.check_level() {
                     return self.connections.refuse(conn, &error);
                 }
-                if self.redirect(conn, transaction.slot()) {
+                if self.redirect_span(conn, transaction.span()) {
                     return;
                 }
                 let operation = operation.as_operation();
@@ -165,7 +180,7 @@ impl<O: Owner> Core<O> {
                 let gathering = self.connections.gather(conn, EXEC, Shape::Exec(plan), 1);
                 self.sender().operation(
                     conn,
-                    transaction.slot(),
+                    transaction.span().first(),
                     operation,
                     Waiter::Part { gathering, part: 0 },
                 );

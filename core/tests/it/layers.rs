@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The layers, lowest first. Parts in one layer may import each other.
-const LAYERS: [&[&str]; 16] = [
+const LAYERS: [&[&str]; 17] = [
     &["planted"],
     &["protocol"],
     &["budget"],
@@ -16,6 +16,7 @@ const LAYERS: [&[&str]; 16] = [
     &["host"],
     &["cluster"],
     &["exchange"],
+    &["coordinator"],
     &["connection"],
     &["pubsub"],
     &["settings"],

@@ -18,6 +18,7 @@ mod queues;
 mod recovery;
 mod stages;
 mod topology;
+mod transactions;
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_shard::limits::{ELECTION_TICKS, TICK_MS};

@@ -38,7 +38,7 @@ pub enum Change<'a> {
         /// Its class.
         class: Class,
         /// Its name, such as `set`.
-        name: &'static str,
+        name: &'a str,
         /// The database of the key.
         database: u8,
         /// The key.
@@ -147,7 +147,7 @@ impl Journal {
     ) {
         let new = (self.current.new_keys && write == Write::Put && !existed).then_some(&(Class::New, "new"));
         for &(class, name) in new.into_iter().chain(single_row_events(command, write)) {
-            self.events.push(Event { class, name, database, key: key.to_vec() });
+            self.events.push(Event { class, name: name.into(), database, key: key.to_vec() });
         }
     }
 
@@ -166,7 +166,7 @@ impl Journal {
             out.changed(Change::Flush);
         }
         for Event { class, name, database, key } in std::mem::take(&mut self.events) {
-            out.changed(Change::Event { class, name, database, key: &key });
+            out.changed(Change::Event { class, name: &name, database, key: &key });
         }
     }
 }

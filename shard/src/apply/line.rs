@@ -295,16 +295,16 @@ impl Launcher {
             return Progress::Deferred;
         }
         let reservation = self.pool.reserve(APPLY_FETCHED_BYTES_MAX);
-        match Tx::run_now(store.context(&item.env), Some(reservation), program) {
+        match Tx::run_now(&store.tree, store.context(&item.env), Some(reservation), program) {
             Ok(outcome) => Progress::Executed(outcome),
             Err(Interrupt::NeedsTask) => self.spawn(store, data, item, APPLY_FETCHED_BYTES_MAX),
-            Err(Interrupt::NoRoom | Interrupt::Failed(_)) => Progress::Deferred,
+            Err(_) => Progress::Deferred,
         }
     }
 
     /// Runs a program as a task, which gives up when the queue holds more than `limit_bytes`.
     fn spawn(&self, store: &Store, data: &Bytes, item: &Item, limit_bytes: usize) -> Progress {
-        let tx = Tx::pinned(store.context(&item.env), Some(self.pool.reserve(limit_bytes)));
+        let tx = Tx::pinned(&store.tree, store.context(&item.env), Some(self.pool.reserve(limit_bytes)));
         let (data, item, shared) = (data.clone(), item.clone(), self.shared.clone());
         shared.running.update(|tasks| tasks + 1);
         Progress::Running(store.spawner.spawn_join(Class::Apply, async move {
@@ -355,6 +355,7 @@ impl Queued {
                         Progress::Deferred
                     }
                     Some(Err(Interrupt::Failed(failure))) => return Err(failure.into()),
+                    Some(Err(Interrupt::Aborted(_))) => unreachable!("only a session is aborted"),
                 },
                 Progress::Executed(mut outcome) | Progress::Writing(mut outcome) => {
                     if store.write_some(&mut outcome, env) {

@@ -8,6 +8,7 @@ use super::marks::{FlushMarks, Mark};
 use crate::encoding::digest::Digest;
 use crate::membership::configuration::Configuration;
 use crate::membership::members::Level;
+use crate::transaction::records::Records;
 use crate::{RangeId, SLOT_COUNT, Slot, Timestamp, planted};
 
 const VERSION: u16 = 1;
@@ -23,7 +24,9 @@ const HOLLOW: u16 = 8;
 const SPANNED: u16 = 16;
 /// Added to the version when the group has been founded but owns no range.
 const EMPTIED: u16 = 32;
-const VERSION_MAX: u16 = VERSION + WITHIN + COPIED + CONFIGURED + HOLLOW + SPANNED + EMPTIED;
+/// Added to the version when the records of transactions follow the configuration.
+const TRANSACTIONS: u16 = 64;
+const VERSION_MAX: u16 = VERSION + WITHIN + COPIED + CONFIGURED + HOLLOW + SPANNED + EMPTIED + TRANSACTIONS;
 
 /// The replicated state of a group besides its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,6 +53,7 @@ pub struct State {
     pub copied: bool,
     /// Of a boundary: the replica has moved to another node, and nothing is left here but the configuration.
     pub hollow: bool,
+    pub(crate) transactions: Records,
     marks: FlushMarks,
     owned: Vec<Owned>,
     /// Whether the group has ever owned a range.
@@ -181,7 +185,9 @@ impl State {
         let mut out = Vec::with_capacity(128);
         let more = |flag, more| if flag { more } else { 0 };
         let is_spanned = self.has_spanned_marks();
+        let has_transactions = self.transactions != Records::default();
         let version = VERSION
+            + more(has_transactions, TRANSACTIONS)
             + more(is_spanned, SPANNED)
             + more(self.is_founded && self.owned.is_empty(), EMPTIED)
             + more(self.within_entry, WITHIN)
@@ -219,6 +225,9 @@ impl State {
         let configuration = self.configuration.as_ref().map(Configuration::encode).unwrap_or_default();
         put_count(&mut out, configuration.len());
         out.extend_from_slice(&configuration);
+        if has_transactions {
+            self.transactions.encode(&mut out);
+        }
         out.into()
     }
 
@@ -276,6 +285,9 @@ impl State {
             state.configuration = Some(Configuration::decode(configuration)?);
         }
         *rest = behind;
+        if flags & TRANSACTIONS != 0 {
+            state.transactions = Records::decode(rest).ok()?;
+        }
         Some(state)
     }
 }

@@ -157,7 +157,6 @@ impl Store {
     /// The context of a logged program.
     pub fn context(&self, env: &Env) -> Context {
         Context {
-            tree: self.tree.clone(),
             spawner: self.spawner.clone(),
             marks: self.state.marks().clone(),
             safe_point: self.state.safe_point,
@@ -266,10 +265,11 @@ impl Store {
             answer(redirect);
             return Ok(Performed::Done);
         }
-        let mut outcome = match Tx::run_now(self.context(env), None, program) {
+        let mut outcome = match Tx::run_now(&self.tree, self.context(env), None, program) {
             Ok(outcome) => outcome,
             Err(Interrupt::NeedsTask | Interrupt::NoRoom) => return Ok(Performed::NeedsTask),
             Err(Interrupt::Failed(failure)) => return Err(failure.into()),
+            Err(Interrupt::Aborted(_)) => unreachable!("only a session is aborted"),
         };
         // A program on the stack writes few rows, so they are written at once.
         while !self.write_some(&mut outcome, env) {}
@@ -297,6 +297,9 @@ impl Store {
             let cell = cell.as_deref().map_or(Cell::Tombstone, Cell::Inline);
             self.write(&row, Tree::hash(&row), env.at, cell);
             cost_bytes += ROW_COST_BYTES + row.len() + cell.bytes().len();
+        }
+        if let Some(update) = outcome.update.take_if(|_| outcome.writes.is_empty()) {
+            self.state.transactions.update(*update);
         }
         outcome.writes.is_empty()
     }

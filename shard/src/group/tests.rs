@@ -112,7 +112,7 @@ fn no_read_looks_below_the_safe_point() {
     group.last_place = Place::Entry { base: last.at, last };
     let mut builder = BatchBuilder::default();
     builder.push(&Command::IncrBy { key: Key::new(b"k"), delta: 1 });
-    group.submit(builder.finish(Kind::Commands, Origin::default()), Mono(0));
+    group.enqueue(builder.finish(Kind::Commands, Origin::default()), Mono(0));
     let (read, to) =
         (Read::Get { key: Key::new(b"k") }, ReplyTo { core: crate::CoreId(0), slot: 0, index: 0 });
     for (number, placed) in [(0, Some(group.last_place)), (1, None)] {
@@ -176,7 +176,7 @@ fn a_batch_outlives_a_leadership_that_ended_unnoticed() {
     });
     let mut builder = BatchBuilder::default();
     builder.push(&Command::IncrBy { key: Key::new(b"k"), delta: 1 });
-    group.submit(builder.finish(Kind::Commands, Origin::default()), Mono(0));
+    group.enqueue(builder.finish(Kind::Commands, Origin::default()), Mono(0));
     group.node.step(message(MessageType::MsgHeartbeat, 9)).expect("another leader");
     assert!(!group.node.is_leader() && group.leads_ready(), "it was not noticed yet");
 
@@ -209,7 +209,14 @@ fn a_key_that_one_read_saw_expired_is_not_found_by_the_next() {
         let mut group = Group::new(GroupId(16), leader(), Configuration::default(), machine);
         (group.stranded, group.ready_since) = (true, Some(Mono(0)));
         let (index, time_ms) = (LogIndex(4), 100);
-        group.proposed.push_back(Proposed { index, bytes: 0, time_ms, sent: None, is_stable: false });
+        group.proposed.push_back(Proposed {
+            index,
+            first_batch: None,
+            bytes: 0,
+            time_ms,
+            sent: None,
+            is_stable: false,
+        });
         let last = LogIndex(if is_batch { 4 } else { 3 });
         let last = Point { index: last, at: Timestamp(last.0 * 100), time_ms };
         group.last_place = Place::Entry { base: last.at, last };
@@ -219,14 +226,14 @@ fn a_key_that_one_read_saw_expired_is_not_found_by_the_next() {
         let mut out = |_, reply: Reply<'_>| replies.push(OwnedReply::from(reply));
         let to = ReplyTo { core: crate::CoreId(0), slot: 0, index: 0 };
         let read = group.machine.apply.prepare(Read::Get { key });
-        group.read(&read, to, After::Nothing, &moment, time_ms, &mut out);
+        group.read_now(&read, to, After::Nothing, &moment, time_ms, &mut out);
         fetched.set_here(true);
         if is_refused {
             let mut builder = BatchBuilder::default();
             builder.push(&Command::IncrBy { key: Key::new(b"other"), delta: 1 });
-            group.submit(builder.finish(Kind::Commands, Origin::default()), Mono(0));
+            group.enqueue(builder.finish(Kind::Commands, Origin::default()), Mono(0));
         }
-        group.read(&read, to, after, &moment, 200, &mut out);
+        group.read_now(&read, to, after, &moment, 200, &mut out);
         group.refuse_pending(Mono(1), ReplyError::Overloaded, &mut nobody);
         control(&mut group.machine, &Control::SafePoint { at: 100 });
         group.publish(&moment, 200, &mut out);

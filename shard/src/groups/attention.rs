@@ -73,6 +73,8 @@ pub(super) struct Attention {
     pub busy: Places,
     /// Their election clocks tick, if other nodes have replicas of them. Who falls asleep leaves with the next tick.
     pub awake: Places,
+    /// They lead, and have prepared or decided transactions.
+    pub transacting: Places,
     /// When the others have to see to something by themselves. An entry counts if it is that of [`Member::alarm`].
     alarms: BinaryHeap<Reverse<(Mono, usize)>>,
     /// Their leader is another one than was told.

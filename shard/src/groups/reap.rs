@@ -164,20 +164,20 @@ impl Groups {
     }
 
     fn propose_reap(&mut self, at: usize, database: u8, keys: &[Vec<u8>]) -> bool {
-        if database == 0 {
+        let mut batch = BatchBuilder::default().in_keyspace(Keyspace::of_database(database));
+        let kind = if database == 0 {
             // This form needs no feature level.
             let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
-            return self.propose_control(at, &Control::Reap { keys: List::new(&keys) });
-        }
-        let mut batch = BatchBuilder::default().in_keyspace(Keyspace::of_database(database));
-        let reap =
-            Reap { keys: Sequence::pack(keys.iter().map(|key| Key::new(key)), &mut Vec::new()) }.encode();
-        batch.push_operation(reap.as_operation());
+            batch.push_control(&Control::Reap { keys: List::new(&keys) });
+            Kind::Control
+        } else {
+            let mut packed = Vec::new();
+            let reap = Reap { keys: Sequence::pack(keys.iter().map(|key| Key::new(key)), &mut packed) };
+            batch.push_operation(reap.encode().as_operation());
+            Kind::Maintenance
+        };
         let moment =
             super::moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
-        self.members[at]
-            .group
-            .propose_maintenance(batch.finish(Kind::Maintenance, Origin::default()), &moment)
-            .is_some()
+        self.members[at].group.propose_maintenance(batch.finish(kind, Origin::default()), &moment).is_some()
     }
 }

@@ -37,7 +37,10 @@ impl ReplyRouter {
                 let gathering = self.gatherings.get_mut(gathering);
                 (gathering.has_items(), gathering.elements_of(part))
             }
-            Waiter::Census { .. } | Waiter::Parked { .. } | Waiter::Attempt { .. } => {
+            Waiter::Census { .. }
+            | Waiter::Coordinator { .. }
+            | Waiter::Parked { .. }
+            | Waiter::Attempt { .. } => {
                 return !matches!(reply, Reply::Array(_) | Reply::Page { .. });
             }
             Waiter::Conn { .. } | Waiter::Answered => (false, None),

@@ -69,7 +69,11 @@ impl ReplyRouter {
         match waiter {
             Waiter::Conn { conn, .. } => Some(conn),
             Waiter::Part { gathering, .. } => Some(self.gatherings.get_mut(gathering).conn),
-            Waiter::Census { .. } | Waiter::Parked { .. } | Waiter::Attempt { .. } | Waiter::Answered => None,
+            Waiter::Census { .. }
+            | Waiter::Coordinator { .. }
+            | Waiter::Parked { .. }
+            | Waiter::Attempt { .. }
+            | Waiter::Answered => None,
         }
     }
 

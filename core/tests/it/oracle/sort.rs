@@ -140,20 +140,21 @@ fn a_stored_sort_sees_earlier_writes_to_the_keys_of_its_pattern() {
 }
 
 #[test]
-fn patterns_are_refused_with_several_groups() {
-    const REFUSED: &str = "ERR BY and GET patterns of SORT need a server with one data group";
+fn patterns_read_keys_of_other_groups() {
     check(
         &mut node(4),
         &[
             ("rpush {a}list 2 1", "2"),
             ("sort {a}list get # get fixed", "[1 nil 2 nil]"),
             ("sort {a}list by nosort store {a}target", "2"),
-            ("sort {a}list store b", "CROSSSLOT"),
-            ("sort {a}list by w_*", REFUSED),
-            ("sort_ro {a}list get w_*", REFUSED),
+            ("sort {a}list store b", "2"),
+            ("mset w_1 20 w_2 10", "OK"),
+            ("sort {a}list by w_*", "[2 1]"),
+            ("sort_ro {a}list get w_*", "[20 10]"),
             ("multi", "OK"),
-            ("sort {a}list get w_* store {a}target", REFUSED),
-            ("exec", "EXECABORT"),
+            ("sort {a}list get w_* store {a}target", "QUEUED"),
+            ("exec", "[2]"),
+            ("lrange {a}target 0 -1", "[20 10]"),
         ],
     );
 }

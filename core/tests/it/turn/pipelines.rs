@@ -124,19 +124,6 @@ pub fn step(
     }
 }
 
-/// Writes over several slots are refused by slot, whatever the groups; with one group they are allowed.
-#[test]
-fn writes_over_several_slots_depend_on_slots_alone() {
-    let crossing = "-CROSSSLOT Keys in request don't hash to the same slot\r\n";
-    for (groups, expected) in [(1, "+OK\r\n"), (2, crossing), (8, crossing)] {
-        let mut host = memory_node(seed(3), 2, groups, World::default(), |_| {});
-        let client = host.connect(0);
-        expect(&mut host, client, &words("MSET a 1 b 2"), expected);
-        expect(&mut host, client, &words("MSET {t}a 1 {t}b 2"), "+OK\r\n");
-        expect(&mut host, client, &words("MGET {t}a {t}b"), "*2\r\n$1\r\n1\r\n$1\r\n2\r\n");
-    }
-}
-
 /// A scan over all groups meets every key once; a count counts them; FLUSHALL forgets them on all cores.
 #[test]
 fn scan_count_and_flush_go_over_all_groups() {

@@ -36,7 +36,6 @@ impl Clients {
 }
 
 const ABORTED: &str = "-EXECABORT Transaction discarded because of previous errors.";
-const CROSS_SLOT: &str = "-CROSSSLOT Keys in request don't hash to the same slot";
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
 #[test]
@@ -90,13 +89,7 @@ fn a_transaction_that_cannot_be_served_executes_nothing() {
             "-ERR hash field exceeds maximum allowed size (32768 bytes)",
         ),
         (format!("SET {{a}}{long} v").as_str(), "-ERR key exceeds maximum allowed size (32768 bytes)"),
-        ("MOVE b 1", CROSS_SLOT),
-        ("SET b 1", CROSS_SLOT),
         ("DBSIZE", "-ERR Command not allowed inside a transaction"),
-        (
-            "FLUSHALL",
-            "-CROSSSLOT a transaction cannot flush several Raft groups: send this command outside MULTI",
-        ),
         ("GET", "-ERR wrong number of arguments for 'get' command"),
     ] {
         let pipeline = format!("MULTI, SET a 1, {command}, INCR {{a}}n, EXEC");
@@ -107,9 +100,14 @@ fn a_transaction_that_cannot_be_served_executes_nothing() {
     let pipeline = "MULTI, SET a 1, SETRANGE {a}s 20000000 x, EXEC, EXISTS a";
     node.check(0, pipeline, &format!("+OK +QUEUED +QUEUED {too_long} :0"));
     // A client that ignores the error of its WATCH must not commit without the guard.
-    node.check(0, "WATCH a b, MULTI, SET a 1, EXEC, EXISTS a", &format!("{CROSS_SLOT} +OK +QUEUED *-1 :0"));
+    let too_long = "-ERR key exceeds maximum allowed size (32768 bytes)";
+    node.check(
+        0,
+        &format!("WATCH a {long}, MULTI, SET a 1, EXEC, EXISTS a"),
+        &format!("{too_long} +OK +QUEUED *-1 :0"),
+    );
     // A connection pool may hand the connection on without UNWATCH.
-    node.check(0, "WATCH a b, MULTI, SET c 1, EXEC", &format!("{CROSS_SLOT} +OK +QUEUED *-1"));
+    node.check(0, &format!("WATCH a {long}, MULTI, SET c 1, EXEC"), &format!("{too_long} +OK +QUEUED *-1"));
     node.check(0, "MULTI, SET c 1, EXEC", "+OK +QUEUED *1 +OK");
 }
 

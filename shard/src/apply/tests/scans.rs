@@ -64,7 +64,7 @@ fn a_scan_merges_its_range_with_the_writes_of_its_transaction_in_both_directions
     let (mut replica, mut rng) = (layered(1 << 20), fastrand::Rng::with_seed(seeds::seed(1)));
     let (at, keyspace) = (Timestamp(10_000), REDIS_KEYSPACE);
     let env = Env { at, time_ms: 0, time_shift_ms: 0, keyspace, level: EXEC_LEVEL };
-    let mut tx = Tx::pinned(replica.apply.context(&env), None);
+    let mut tx = Tx::pinned(replica.apply.tree(), replica.apply.context(&env), None);
     replica.finish(async move {
         let elements = tx.elements(Key::new(b"h"), Timestamp(200));
         let rows = async |tx: &mut Tx, from: &[u8], to: Option<&[u8]>, is_reverse: bool| {

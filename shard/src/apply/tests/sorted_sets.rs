@@ -77,8 +77,12 @@ fn element_rows(replica: &mut Replica) -> Vec<(Vec<u8>, Vec<u8>)> {
 fn writes(replica: &Replica, operation: &OperationBuf) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
     let at = Timestamp(100 * replica.next_index().0);
     let env = Env { at, time_ms: 0, time_shift_ms: 0, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL };
-    let outcome =
-        Tx::run_now(replica.apply.context(&env), None, Program::Operation(operation.as_operation()));
+    let outcome = Tx::run_now(
+        replica.apply.tree(),
+        replica.apply.context(&env),
+        None,
+        Program::Operation(operation.as_operation()),
+    );
     let mut writes = outcome.expect("the rows are in memory").writes;
     std::iter::from_fn(|| writes.pop()).collect()
 }

@@ -47,7 +47,7 @@ pub trait Argument<'a>: Copy + Debug {
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>));
 }
 
-pub(super) fn take_array<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], Malformed> {
+pub(crate) fn take_array<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], Malformed> {
     let (array, rest) = input.split_first_chunk().ok_or(Malformed)?;
     *input = rest;
     Ok(*array)

@@ -40,7 +40,7 @@ macro_rules! operations {
         /// A decoded operation of this family.
         #[derive(Clone, Copy, Debug)]
         #[allow(clippy::enum_variant_names, reason = "operations are named after their commands")]
-        pub(super) enum Decoded<'a> {
+        pub(crate) enum Decoded<'a> {
             $($name($name<'a>),)*
         }
 

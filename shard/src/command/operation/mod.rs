@@ -21,6 +21,7 @@
 //! | 10 | [`blocking`] | the attempts of blocking commands |
 //! | 11 | [`sort`] | SORT |
 //! | 12 | [`payload`] | DUMP and RESTORE of collections |
+//! | 13 | [`transaction`] | the messages of transactions across groups |
 
 #[macro_use]
 mod declare;
@@ -40,8 +41,9 @@ pub mod set;
 pub mod sort;
 pub mod sorted_set;
 pub mod stream;
+pub mod transaction;
 
-use argument::take_array;
+pub(crate) use argument::take_array;
 pub use argument::{Argument, Piece, Sequence};
 use exec::Exec;
 
@@ -61,6 +63,7 @@ families! {
     Geo: geo,
     Stream: stream,
     Blocking: blocking,
+    Transaction: transaction,
 }
 
 /// The typed arguments of an operation.
@@ -233,6 +236,6 @@ impl<'a> Program<'a> {
             Self::Read(read) => read.visit(&mut visit),
             Self::Reap(keys) => keys.keys().map(Piece::Key).for_each(visit),
         }
-        is_keyspace_wide
+        is_keyspace_wide || matches!(self, Self::Operation(operation) if operation.is_transaction_message())
     }
 }

@@ -239,7 +239,7 @@ impl Apply {
         self.lookups().transactions.update(|count| count + 1);
         let seed = at.0 ^ self.lookups().transactions.get().rotate_left(32);
         let context = || tx::Context { is_logged: false, seed, ..self.context(&env) };
-        match Tx::run_now(context(), None, program) {
+        match Tx::run_now(self.tree(), context(), None, program) {
             Ok(outcome) => match flat_items(read, &outcome.reply) {
                 Some((count, items)) => {
                     std::iter::once(Reply::Array(count)).chain(items).for_each(|item| out.reply(to, item))
@@ -249,7 +249,10 @@ impl Apply {
             Err(Interrupt::Failed(failure)) => return Some(PendingRead::failed(failure)),
             Err(_) => {
                 let reservation = self.lookups().read_pool.reserve(READ_TASK_BYTES_MAX);
-                return Some(PendingRead::transaction(Tx::pinned(context(), Some(reservation)), read));
+                return Some(PendingRead::transaction(
+                    Tx::pinned(self.tree(), context(), Some(reservation)),
+                    read,
+                ));
             }
         }
         None

@@ -7,6 +7,7 @@ use std::ops::Bound;
 
 use pinion_lsm::{Cursor, KeyRange, OwnedCell, Row};
 
+use super::remote::Pages;
 use super::{Done, Interrupt, Source, Tx};
 use crate::encoding::key::{element_prefix, prefix_end};
 use crate::limits::{TX_PACE_ROW_BYTES, TX_STACK_SCAN_BYTES_MAX};
@@ -20,6 +21,9 @@ pub(crate) struct Elements {
 }
 
 impl Elements {
+    /// The rows of all collections. Their names are whole row keys.
+    pub(super) const ALL: Self = Self { generation: Timestamp::ZERO, prefix: Vec::new() };
+
     pub const fn generation(&self) -> Timestamp {
         self.generation
     }
@@ -40,9 +44,15 @@ pub(crate) struct Scan {
     /// The first row of a reverse scan's range, or the row after a forward scan's range.
     end: Vec<u8>,
     /// `None` when the tree has no more rows.
-    cursor: Option<Box<Cursor>>,
+    cursor: Option<Reader>,
     /// The next row of the tree, if it was read already.
     stored: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+/// Reads the stored rows of a scan.
+enum Reader {
+    Tree(Box<Cursor>),
+    Leader(Box<Pages>),
 }
 
 impl Tx {
@@ -108,8 +118,11 @@ impl Tx {
         let range = KeyRange { from: &from, to: Some(&to) };
         let cursor = match &self.source {
             _ if self.is_new(elements) || from >= to => None,
-            Source::Memory => Some(Box::new(self.context.tree.cursor(range, self.context.visible_at()))),
-            Source::Pinned(view) => Some(Box::new(view.cursor(range))),
+            Source::Memory(tree) => {
+                Some(Reader::Tree(Box::new(tree.cursor(range, self.context.visible_at()))))
+            }
+            Source::Pinned(_, view) => Some(Reader::Tree(Box::new(view.cursor(range)))),
+            Source::Remote(_) => Some(Reader::Leader(Box::new(Pages::new(&from, &to)))),
         };
         let (position, end) =
             if is_reverse { (Bound::Excluded(to), from) } else { (Bound::Included(from), to) };
@@ -153,12 +166,15 @@ impl Scan {
     async fn read_stored(&mut self, tx: &Tx) -> Done {
         let (None, Some(cursor)) = (&self.stored, &mut self.cursor) else { return Ok(()) };
         let (is_reverse, own) = (self.is_reverse, |row: Row<'_>| (row.key.to_vec(), row.value.to_vec()));
-        self.stored = match tx.source {
-            Source::Memory if tx.processed_bytes > TX_STACK_SCAN_BYTES_MAX => {
+        self.stored = match (cursor, &tx.source) {
+            (Reader::Leader(pages), _) => Box::pin(pages.next(tx, is_reverse)).await?,
+            (_, Source::Memory(_)) if tx.processed_bytes > TX_STACK_SCAN_BYTES_MAX => {
                 return Err(Interrupt::NeedsTask.into());
             }
-            Source::Memory => cursor.try_step(is_reverse).ok_or(Interrupt::NeedsTask)??.map(own),
-            Source::Pinned(_) => {
+            (Reader::Tree(cursor), Source::Memory(_)) => {
+                cursor.try_step(is_reverse).ok_or(Interrupt::NeedsTask)??.map(own)
+            }
+            (Reader::Tree(cursor), _) => {
                 // Boxed, because the future of a disk read would make every program's future large.
                 let step = async move { if is_reverse { cursor.prev().await } else { cursor.next().await } };
                 Box::pin(step).await?.map(own)

@@ -1,5 +1,6 @@
 //! The events that commands report for keyspace notifications.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::{Done, Need, Tx};
@@ -34,7 +35,7 @@ pub enum Class {
 pub(crate) struct Event {
     pub class: Class,
     /// The name that Redis gives the event, such as `lpush` or `del`.
-    pub name: &'static str,
+    pub name: Cow<'static, str>,
     pub database: u8,
     pub key: Vec<u8>,
 }
@@ -44,7 +45,7 @@ impl Tx {
     pub fn notify(&mut self, class: Class, name: &'static str, key: Key<'_>) {
         if self.context.notifies {
             let database = self.context.env.keyspace.id;
-            self.events.push(Event { class, name, database, key: key.bytes().to_vec() });
+            self.events.push(Event { class, name: name.into(), database, key: key.bytes().to_vec() });
         }
     }
 
@@ -55,14 +56,14 @@ impl Tx {
         for event in std::mem::take(&mut self.events) {
             let key = Key::new(&event.key);
             self.select(Keyspace::of_database(event.database));
-            let remains = !matches!(event.name, "del" | "expired" | "rename_from" | "move_from");
+            let remains = !matches!(&*event.name, "del" | "expired" | "rename_from" | "move_from");
             let existed = match exists.insert((event.database, event.key.clone()), remains) {
                 Some(existed) => existed,
                 None => !remains || self.find(key, Need::Head).await?.live()?.is_some(),
             };
             if remains && !existed {
                 // The two events of RENAME and MOVE stay together.
-                let source = self.events.pop_if(|_| matches!(event.name, "rename_to" | "move_to"));
+                let source = self.events.pop_if(|_| matches!(&*event.name, "rename_to" | "move_to"));
                 self.notify(Class::New, "new", key);
                 self.events.extend(source);
             }

@@ -5,7 +5,8 @@
 //! therefore be abandoned and run again at any point.
 //!
 //! A program first runs on the caller's stack ([`Tx::run_now`]). If it needs the disk or is long,
-//! the caller runs it again as a task over a pinned view ([`Tx::pinned`]).
+//! the caller runs it again as a task over a pinned view ([`Tx::pinned`]). A program with keys in
+//! several groups runs in a [`session`], which fetches its rows from their leaders.
 //!
 //! | invariant | reason |
 //! |---|---|
@@ -14,11 +15,14 @@
 //! | the overlay holds one version of a row | all writes share one timestamp (T13) |
 //! | a program on the stack never suspends | its future is dropped after one poll |
 
+pub(crate) mod effects;
 mod elements;
 mod events;
 mod overlay;
+mod remote;
 mod reservation;
 mod rows;
+pub(crate) mod session;
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -41,12 +45,13 @@ use crate::command::operation::Program;
 use crate::encoding::part::Part;
 use crate::encoding::row::RowError;
 use crate::limits::{ExecLimits, TX_PACE_ROW_BYTES, TX_PACE_ROWS, TX_STACK_ROWS_MAX};
+use crate::transaction::Abort;
+use crate::transaction::records::Update;
 use crate::{Keyspace, ReadFailure, Reply, ReplyError, Timestamp};
 
-/// What a transaction reads, and when it runs.
+/// When and how a transaction runs.
 #[derive(Clone)]
 pub(crate) struct Context {
-    pub tree: Tree,
     pub spawner: Spawner,
     pub marks: FlushMarks,
     pub safe_point: Timestamp,
@@ -92,6 +97,8 @@ pub(crate) enum Interrupt {
     NoRoom,
     /// A row cannot be read.
     Failed(ReadFailure),
+    /// The job of a session cannot go on.
+    Aborted(Abort),
 }
 
 impl Stop {
@@ -135,6 +142,8 @@ pub(crate) struct Outcome {
     pub reply: Vec<u8>,
     pub removed: Removed,
     pub events: Vec<Event>,
+    /// What it does to the open transactions of the group.
+    pub update: Option<Box<Update>>,
     /// Released when the outcome is dropped.
     _reservation: Option<Reservation>,
 }
@@ -151,9 +160,11 @@ pub(crate) struct Removed {
 /// Where rows come from.
 enum Source {
     /// Whatever the tree has in memory.
-    Memory,
+    Memory(Tree),
     /// A pinned view of the tree, which may wait for the disk.
-    Pinned(View),
+    Pinned(Tree, View),
+    /// The leaders of other groups.
+    Remote(Box<remote::Remote>),
 }
 
 /// A point to which a failed command returns.
@@ -193,6 +204,7 @@ pub(crate) struct Tx {
     lookups: [u64; 2],
     pub removed: Removed,
     events: Vec<Event>,
+    update: Option<Box<Update>>,
 }
 
 impl Tx {
@@ -214,16 +226,18 @@ impl Tx {
             lookups: [0; 2],
             removed: Removed::default(),
             events: Vec::new(),
+            update: None,
         }
     }
 
     /// Runs a program on the stack, over the rows in memory.
     pub fn run_now(
+        tree: &Tree,
         context: Context,
         reservation: Option<Reservation>,
         program: Program<'_>,
     ) -> Result<Outcome, Interrupt> {
-        let run = pin!(Self::new(context, Source::Memory, reservation).run(program));
+        let run = pin!(Self::new(context, Source::Memory(tree.clone()), reservation).run(program));
         match run.poll(&mut std::task::Context::from_waker(Waker::noop())) {
             Poll::Ready(outcome) => outcome,
             Poll::Pending => unreachable!("a transaction over memory never suspends"),
@@ -231,9 +245,9 @@ impl Tx {
     }
 
     /// Creates a transaction over the tree as it is now. Call [`Tx::run`] from a task.
-    pub fn pinned(context: Context, reservation: Option<Reservation>) -> Self {
-        let view = context.tree.view(context.visible_at());
-        Self::new(context, Source::Pinned(view), reservation)
+    pub fn pinned(tree: &Tree, context: Context, reservation: Option<Reservation>) -> Self {
+        let view = tree.view(context.visible_at());
+        Self::new(context, Source::Pinned(tree.clone(), view), reservation)
     }
 
     /// Runs a program. A program that fails writes nothing and replies with its error.
@@ -265,14 +279,14 @@ impl Tx {
         if !self.context.is_logged {
             self.context.lookups.add(self.lookups);
         }
-        let Self { overlay: writes, reply, removed, events, reservation, .. } = self;
-        Ok(Outcome { writes, reply, removed, events, _reservation: reservation })
+        let Self { overlay: writes, reply, removed, events, update, reservation, .. } = self;
+        Ok(Outcome { writes, reply, removed, events, update, _reservation: reservation })
     }
 
     /// Replaces all effects by an error.
     #[cold]
     fn fail(&mut self, error: Part<'_>) {
-        (self.overlay, self.reply, self.removed, self.events) = Default::default();
+        (self.overlay, self.reply, self.removed, self.events, self.update) = Default::default();
         error.put(&mut self.reply);
     }
 
@@ -375,8 +389,9 @@ impl Tx {
             return Err(Stop::Limit(ReplyError::TransactionTooLarge));
         }
         match self.source {
-            Source::Memory if self.rows > TX_STACK_ROWS_MAX => return Err(Interrupt::NeedsTask.into()),
-            Source::Pinned(_) if self.rows.is_multiple_of(TX_PACE_ROWS) => self.context.spawner.pace().await,
+            Source::Memory(_) if self.rows > TX_STACK_ROWS_MAX => return Err(Interrupt::NeedsTask.into()),
+            Source::Memory(_) => {}
+            _ if self.rows.is_multiple_of(TX_PACE_ROWS) => self.context.spawner.pace().await,
             _ => {}
         }
         Ok(())
@@ -392,7 +407,7 @@ impl Tx {
 
     /// Prepares a long computation over `bytes` of memory, and returns the spawner to pace it with.
     pub async fn long_work(&mut self, bytes: usize) -> Done<Spawner> {
-        self.view()?;
+        self.need_task()?;
         self.processed_bytes += bytes;
         // A logged command must not be refused for the load of one replica.
         if self.context.is_logged { self.reserve(bytes) } else { self.take_turn().await }?;
@@ -407,10 +422,14 @@ impl Tx {
         Ok(())
     }
 
-    fn view(&self) -> Done<&View> {
+    fn need_task(&self) -> Done {
+        if matches!(self.source, Source::Memory(_)) { Err(Interrupt::NeedsTask.into()) } else { Ok(()) }
+    }
+
+    fn tree(&self) -> &Tree {
         match &self.source {
-            Source::Memory => Err(Interrupt::NeedsTask.into()),
-            Source::Pinned(view) => Ok(view),
+            Source::Memory(tree) | Source::Pinned(tree, _) => tree,
+            Source::Remote(_) => unreachable!("a session has no tree"),
         }
     }
 

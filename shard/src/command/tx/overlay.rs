@@ -8,6 +8,9 @@ use crate::Keyspace;
 /// A row's new cell, or `None` for a deletion.
 type Write = Option<Vec<u8>>;
 
+/// The earlier content of rows. `None` means that the overlay did not have the row.
+type Undo = BTreeMap<Vec<u8>, Option<Write>>;
+
 /// The writes of a transaction, with an undo log for its current command.
 #[derive(Default)]
 pub(crate) struct Overlay {
@@ -15,7 +18,9 @@ pub(crate) struct Overlay {
     /// The databases that the transaction flushes before it writes `rows`. `None` stands for all.
     flushes: BTreeSet<Option<u8>>,
     /// The earlier content of each row that changed since the savepoint. `None` without a savepoint.
-    undo: Option<BTreeMap<Vec<u8>, Option<Write>>>,
+    undo: Option<Undo>,
+    /// The same since the current job of a session began.
+    job_undo: Option<Undo>,
 }
 
 impl Overlay {
@@ -36,6 +41,9 @@ impl Overlay {
     }
 
     pub(super) fn insert(&mut self, row: Vec<u8>, cell: Write) {
+        if let Some(undo) = self.job_undo.as_mut().filter(|undo| !undo.contains_key(&row)) {
+            undo.insert(row.clone(), self.rows.get(&row).cloned());
+        }
         match &mut self.undo {
             Some(undo) => _ = undo.entry(row.clone()).or_insert(self.rows.insert(row, cell)),
             None => drop(self.rows.insert(row, cell)),
@@ -49,6 +57,9 @@ impl Overlay {
         {
             let row = row.to_vec();
             let earlier = self.rows.remove(&row);
+            if let Some(undo) = &mut self.job_undo {
+                undo.entry(row.clone()).or_insert_with(|| earlier.clone());
+            }
             if let Some(undo) = &mut self.undo {
                 undo.entry(row).or_insert(earlier);
             }
@@ -74,7 +85,23 @@ impl Overlay {
 
     /// Undoes every change since the savepoint.
     pub(super) fn roll_back(&mut self) {
-        for (row, earlier) in self.undo.take().into_iter().flatten() {
+        let undo = self.undo.take();
+        self.restore(undo);
+    }
+
+    pub(super) fn begin_job(&mut self) {
+        self.job_undo = Some(Undo::new());
+    }
+
+    /// Undoes every change of the current job. A job that flushes is the only one of its session.
+    pub(super) fn roll_back_job(&mut self) {
+        let undo = self.job_undo.take();
+        self.restore(undo);
+        (self.undo, self.flushes) = Default::default();
+    }
+
+    fn restore(&mut self, undo: Option<Undo>) {
+        for (row, earlier) in undo.into_iter().flatten() {
             match earlier {
                 Some(cell) => self.rows.insert(row, cell),
                 None => self.rows.remove(&row),

@@ -5,18 +5,27 @@ use pinion_wal::task::{Class, Join};
 
 use super::{Done, Source, Tx};
 use crate::encoding::row::{DEADLINE_BYTES, HEAD_BYTES_MAX, Row};
-use crate::limits::READ_ROWS_IN_FLIGHT;
+use crate::limits::{FETCH_AHEAD_ROWS, READ_ROWS_IN_FLIGHT};
 use crate::{Key, RowKey, RowKind, Timestamp};
 
 /// The newest version of a row, if there is one.
 pub(super) type Version = Option<Stored>;
 
+#[derive(Clone)]
 pub(super) struct Stored {
-    at: Timestamp,
+    pub at: Timestamp,
     /// The cell, or as much of it as was asked for.
     pub cell: OwnedCell,
     /// The length of the whole cell.
-    bytes: usize,
+    pub bytes: usize,
+}
+
+impl Stored {
+    /// Copies at most `bytes_max` bytes of a cell.
+    fn copy(at: Timestamp, cell: Cell<'_>, bytes_max: usize) -> Self {
+        let Cell::Inline(whole) = cell else { return (at, OwnedCell::Tombstone).into() };
+        Self { at, cell: Cell::Inline(&whole[..whole.len().min(bytes_max)]).to_owned(), bytes: whole.len() }
+    }
 }
 
 impl From<(Timestamp, OwnedCell)> for Stored {
@@ -92,31 +101,29 @@ impl Tx {
         key.row(self.context.env.keyspace, RowKind::Metadata)
     }
 
+    /// The version of a row that this transaction has written or flushed.
+    #[inline]
+    fn written(&self, row: &[u8], bytes_max: usize) -> Option<Version> {
+        let Some(cell) = self.overlay.get(row) else { return self.overlay.flushes(row).then_some(None) };
+        Some(Some(Stored::copy(self.context.env.at, cell.map_or(Cell::Tombstone, Cell::Inline), bytes_max)))
+    }
+
     /// Returns a row from the overlay or from memory, or else the disk read that finds it. It copies
     /// at most `bytes_max` bytes of the cell.
     fn peek(&self, row: &[u8], bytes_max: usize) -> Done<Result<Version, Probe>> {
-        let own = |at, cell: Cell<'_>| match cell {
-            Cell::Inline(whole) => {
-                let cell = Cell::Inline(&whole[..whole.len().min(bytes_max)]).to_owned();
-                Stored { at, cell, bytes: whole.len() }
-            }
-            Cell::Tombstone => (at, OwnedCell::Tombstone).into(),
-        };
-        if let Some(cell) = self.overlay.get(row) {
-            return Ok(Ok(Some(own(self.context.env.at, cell.map_or(Cell::Tombstone, Cell::Inline)))));
+        if let Some(version) = self.written(row, bytes_max) {
+            return Ok(Ok(version));
         }
-        if self.overlay.flushes(row) {
-            return Ok(Ok(None));
-        }
+        let own = |at, cell: Cell<'_>| Stored::copy(at, cell, bytes_max);
         let hash = Tree::hash(row);
         let got = match &self.source {
-            Source::Memory => self.context.tree.get(row, hash, self.context.visible_at(), own),
-            Source::Pinned(view) => view.get(row, hash, own),
+            Source::Pinned(_, view) => view.get(row, hash, own),
+            _ => self.tree().get(row, hash, self.context.visible_at(), own),
         };
         match got {
             Get::Found(version) => Ok(Ok(Some(version))),
             Get::Absent => Ok(Ok(None)),
-            Get::OnDisk(probe) => self.view().map(|_| Err(probe)),
+            Get::OnDisk(probe) => self.need_task().map(|()| Err(probe)),
         }
     }
 
@@ -133,14 +140,27 @@ impl Tx {
     /// Reads the newest visible version of any row.
     pub(super) async fn version(&mut self, row: &[u8], bytes_max: usize) -> Done<Version> {
         self.pace().await?;
+        if matches!(self.source, Source::Remote(_)) {
+            return Box::pin(self.remote_version(row, bytes_max)).await;
+        }
         match self.peek(row, bytes_max)? {
             Ok(version) => Ok(version),
             Err(probe) => {
                 // Boxed, because the future of a disk read would make every program's future large.
-                let version = Box::pin(self.context.tree.read(probe)).await?;
+                let version = Box::pin(self.tree().read(probe)).await?;
                 self.fetched(version)
             }
         }
+    }
+
+    async fn remote_version(&mut self, row: &[u8], bytes_max: usize) -> Done<Version> {
+        if let Some(version) = self.written(row, bytes_max) {
+            return Ok(version);
+        }
+        let Source::Remote(remote) = &mut self.source else { unreachable!("the caller has checked it") };
+        let version;
+        (version, self.context.safe_point) = remote.version(row, bytes_max, self.context.env.time_ms).await?;
+        Ok(version)
     }
 
     fn found(&mut self, key: &Key<'_>, version: Version) -> Found {
@@ -164,6 +184,9 @@ impl Tx {
         need: Need,
         mut each: impl FnMut(&mut Self, Key<'k>, &Found) -> Done,
     ) -> Done {
+        if matches!(self.source, Source::Remote(_)) {
+            return Box::pin(self.find_each_remotely(&mut keys, need, &mut each)).await;
+        }
         let mut window = std::collections::VecDeque::new();
         loop {
             // Rows in memory are handled at once, unless they have to wait for an earlier one.
@@ -186,12 +209,34 @@ impl Tx {
         }
     }
 
+    async fn find_each_remotely<'k>(
+        &mut self,
+        keys: &mut dyn Iterator<Item = Key<'k>>,
+        need: Need,
+        each: &mut dyn FnMut(&mut Self, Key<'k>, &Found) -> Done,
+    ) -> Done {
+        loop {
+            let window: Vec<Key<'k>> = keys.take(FETCH_AHEAD_ROWS / 4).collect();
+            if window.is_empty() {
+                return Ok(());
+            }
+            let rows: Vec<RowKey> = window.iter().map(|key| self.metadata_row(key)).collect();
+            if let Source::Remote(remote) = &mut self.source {
+                remote.fetch_ahead(&rows).await?;
+            }
+            for key in window {
+                let found = self.find(key, need).await?;
+                each(self, key, &found)?;
+            }
+        }
+    }
+
     fn look_up(&self, key: &Key<'_>, need: Need) -> Done<Lookup> {
         Ok(match self.peek(&self.metadata_row(key), need.cell_bytes())? {
             Ok(version) => Lookup::Ready(version),
             Err(probe) => {
                 let class = if self.context.is_logged { Class::Apply } else { Class::Client };
-                let tree = self.context.tree.clone();
+                let tree = self.tree().clone();
                 Lookup::Reading(self.context.spawner.spawn_join(class, async move { tree.read(probe).await }))
             }
         })

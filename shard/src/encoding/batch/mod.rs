@@ -20,7 +20,7 @@ mod header;
 mod tests;
 
 pub use header::{EXEC_LEVEL, HEADER_BYTES, Header, Kind, MAGIC, Origin, SCHEMA_ID, Stamp};
-use header::{core, count, get, kind, node, slot};
+use header::{core, count, get, keyspace_kind, kind, node, slot};
 
 /// Why bytes are no batch that this replica can execute. Either way it halts: it never skips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -102,6 +102,13 @@ impl BatchBuf {
     #[must_use]
     pub fn kind(&self) -> Kind {
         Kind::decode(get!(self.bytes, kind)).expect("the header was checked or encoded here")
+    }
+
+    /// Whether it holds a record of a transaction across groups.
+    #[must_use]
+    #[inline]
+    pub fn is_record(&self) -> bool {
+        get!(self.bytes, keyspace_kind) == crate::transaction::RECORD_KEYSPACE.kind
     }
 
     /// Where replies go.

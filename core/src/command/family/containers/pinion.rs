@@ -1,8 +1,8 @@
 //! PINION.
 
-use crate::command::FAMILIES;
 use crate::command::action::{Action, Report};
 use crate::command::error::CommandError;
+use crate::command::latency_families;
 use crate::command::parse::few_names;
 use crate::command::table::{EMPTY, Spec};
 use crate::resp::{Request, parse_i64};
@@ -149,7 +149,7 @@ fn groups(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
 
 /// PINION LATENCY [family ...].
 fn latency(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
-    let known = |asked: &[u8]| FAMILIES.iter().any(|family| asked.eq_ignore_ascii_case(family.as_bytes()));
+    let known = |asked: &[u8]| latency_families().any(|family| asked.eq_ignore_ascii_case(family.as_bytes()));
     if few_names(&request)?.all(known) {
         Ok(Action::Report(Report::Latency))
     } else {

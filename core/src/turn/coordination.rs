@@ -1,0 +1,225 @@
+//! Passes commands with keys in several groups to the coordinator, and connects it to the exchange.
+
+use pinion_shard::members::Level;
+use pinion_shard::operation::keyspace::Write;
+use pinion_shard::operation::{Encode, OperationBuf};
+use pinion_shard::part::reply_of;
+use pinion_shard::transaction::{Footprint, RECORD_KEYSPACE, Request};
+use pinion_shard::{ALL_DATABASES, Command, Keyspace, Read, Reply, ReplyError};
+use pinion_wal::Mono;
+use pinion_wal::task::Class;
+
+use super::transaction::is_queued;
+use super::{Core, TASK_MICROS};
+use crate::ConnId;
+use crate::cluster::owner::Owner;
+use crate::cluster::peers::leaders::place_of;
+use crate::command::transaction::Transaction;
+use crate::command::{Action, CommandError, CommandId, Span, TransactionAsk, encode};
+use crate::connection::Flow;
+use crate::connection::conn::{After, Fence};
+use crate::connection::waiter::Waiter;
+use crate::coordinator::{Finished, Job, Rules};
+
+/// The most round trips to the groups of this core that the coordinator makes in one turn.
+const ROUNDS_MAX: usize = 256;
+
+impl<O: Owner> Core<O> {
+    /// Whether the commands that could always be split among groups run as transactions instead.
+    pub(super) fn has_transactions(&self) -> bool {
+        self.owner.members().is_some_and(|members| members.level >= Level::OPERATIONS)
+    }
+
+    pub(super) fn is_spread(&self, span: Span) -> bool {
+        self.cluster.routes.owner_of(span.slots()).is_none()
+    }
+
+    /// Whether an action may begin while jobs of its connection are outstanding.
+    pub(super) fn follows_jobs(&self, conn: ConnId, action: &Action<'_>) -> bool {
+        let transaction = self.connections.transaction(conn).filter(|transaction| transaction.is_open());
+        match (action, transaction) {
+            (Action::Transaction(TransactionAsk::Multi), _) => true,
+            (Action::Transaction(TransactionAsk::Exec), Some(open)) => self.needs_coordinator(open),
+            (_, Some(_)) => is_queued(action),
+            (Action::Keyed(keyed), _) => {
+                self.is_spread(Span::of_keys(keyed.keys())) && self.has_transactions()
+            }
+            (Action::Operation(operation), _) => self.is_spread(Span::of_operation(operation.as_operation())),
+            _ => false,
+        }
+    }
+
+    pub(super) fn needs_coordinator(&self, transaction: &Transaction) -> bool {
+        self.is_spread(transaction.span())
+    }
+
+    /// Whether a job must wait for the earlier commands of its connection. Only other jobs keep their
+    /// order with it by themselves.
+    pub(super) fn must_delay_job(&self, conn: ConnId) -> bool {
+        let connection = self.connections.router.conns.get(conn).expect("a command comes from a connection");
+        let follows_jobs = connection.fence.as_ref().is_some_and(|fence| fence.admits_jobs);
+        !connection.ring.is_empty() && (!follows_jobs || self.coordinator.is_full())
+    }
+
+    /// Answers the current command with an error if no job can begin. Returns whether it did.
+    pub(super) fn refuse_job(&mut self, conn: ConnId, command: CommandId) -> bool {
+        if let Err(error) = self.check_level() {
+            self.connections.refuse(conn, &error);
+        } else if self.cluster.is_cut_off() {
+            self.connections.refuse(conn, &CommandError::Text("CLUSTERDOWN The cluster is down"));
+        } else if self.coordinator.is_full() {
+            self.connections
+                .answer(conn, |encoder| encode(command, Reply::Error(ReplyError::Overloaded), encoder));
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// The job of an operation in the selected database.
+    pub(super) fn job_of(&self, conn: ConnId, operation: OperationBuf) -> Job {
+        Job::of_operation(
+            &self.coordinator.link,
+            Keyspace::of_database(self.databases(conn).selected),
+            operation,
+        )
+    }
+
+    /// Runs the current command as a job.
+    #[inline(never)]
+    pub(super) fn coordinate(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        job: impl FnOnce(&Self) -> Job,
+    ) -> Flow {
+        if self.must_delay_job(conn) {
+            return Flow::Wait;
+        }
+        if !self.refuse_job(conn, command) {
+            let waiter = self.connections.take_place(conn, command);
+            self.submit_job(conn, job(self), waiter);
+        }
+        Flow::Next
+    }
+
+    /// Queues a job. Until it is answered, only further jobs of its connection may begin.
+    pub(super) fn submit_job(&mut self, conn: ConnId, job: Job, waiter: Waiter) {
+        self.connections.portion().take_unpacked(job.bytes);
+        let router = &mut self.connections.router;
+        // Which groups it writes to shows only when it runs.
+        let writes = (!job.is_shared).then(|| self.cluster.routes.groups()[0].group);
+        let flight = router.flights.start(writes);
+        router.flights.join(flight, waiter);
+        router.counters.writes += u64::from(writes.is_some());
+        if writes.is_none() {
+            router.counters.reads += 1;
+            router.reader(conn);
+        }
+        let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
+        connection.fence.get_or_insert(Fence { admits_jobs: true, ..Fence::default() });
+        if let Some(group) = writes {
+            connection.wrote(group, 0, flight, 0);
+            connection.lanes = u64::MAX;
+        }
+        self.coordinator.submit(job, conn, flight);
+    }
+
+    /// FLUSHDB, or FLUSHALL if `is_all`.
+    pub(super) fn flush(&mut self, conn: ConnId, command: CommandId, is_all: bool) -> Flow {
+        let places: Vec<usize> = self.sender().scope(conn).collect();
+        if places.len() < 2 || !self.has_transactions() {
+            self.sender().flush(conn, command, is_all);
+            return Flow::Next;
+        }
+        self.coordinate(conn, command, |core| {
+            let keyspace =
+                if is_all { ALL_DATABASES } else { Keyspace::of_database(core.databases(conn).selected) };
+            let mut declared = Footprint::default();
+            declared.add_flush(places.iter().map(|&place| core.cluster.routes.groups()[place].group));
+            let flush = Write { command: Command::FlushAll }.encode();
+            Job { declared, ..Job::of_operation(&core.coordinator.link, keyspace, flush) }
+        })
+    }
+
+    #[inline]
+    fn has_coordination(&self) -> bool {
+        !self.coordinator.is_idle() || self.owner.has_open_transactions()
+    }
+
+    /// When the coordinator needs its next turn.
+    #[inline]
+    pub(super) fn next_coordination(&self) -> Option<Mono> {
+        if !self.has_coordination() {
+            return None;
+        }
+        let replies = (!self.connections.router.coordinated.is_empty()).then_some(Mono(0));
+        let recovers = self.owner.has_open_transactions() && !self.shutdown.has_begun();
+        let recovery = recovers.then(|| self.coordinator.recovery.next_look());
+        let next = [replies, recovery, self.coordinator.next_deadline()].into_iter().flatten().min();
+        next.map(|next| next.max(self.clock.now.mono))
+    }
+
+    /// Lets the coordinator go on, before the requests of this turn are sent.
+    #[inline]
+    pub(super) fn run_coordinator(&mut self) {
+        if self.has_coordination() {
+            self.run_rounds();
+        }
+    }
+
+    /// The groups of this core answer reads at once, so a job can make many round trips in one turn.
+    #[inline(never)]
+    fn run_rounds(&mut self) {
+        let (link, now, ticks) = (self.coordinator.link.clone(), self.clock.now, self.clock.ticks.clone());
+        link.tick(pinion_shard::Now { mono: now.mono, wall_ms: now.wall_ms });
+        if self.coordinator.recovery.next_look() <= now.mono && !self.shutdown.has_begun() {
+            self.coordinator.recovery.look(&link, self.owner.open_transactions());
+        }
+        let rules = Rules { timeout_ms: 10_000, notifies: self.live.notifications.classes.is_on() };
+        let end = ticks.now() + TASK_MICROS * ticks.per_micro();
+        for _ in 0..ROUNDS_MAX {
+            let router = &mut self.connections.router;
+            router.coordinated.drain(..).for_each(|(ticket, reply)| link.answer(ticket, reply));
+            self.coordinator.start_batches(rules);
+            self.tasks.run(Class::Client, TASK_MICROS);
+            let finished = self.coordinator.finish_batches(&mut router.counters);
+            for Finished { flight, reply } in &finished {
+                router.deliver(
+                    *flight,
+                    0,
+                    reply.as_ref().map_or_else(|&error| Reply::Error(error), |parts| reply_of(parts)),
+                );
+            }
+            link.take_requests().into_iter().for_each(|request| self.send_request(&request));
+            self.exchange().execute_reads();
+            if self.connections.router.coordinated.is_empty() && finished.is_empty() || ticks.now() >= end {
+                break;
+            }
+        }
+        let (statistics, counters) = (link.take_statistics(), &mut self.connections.router.counters);
+        counters.transaction_conflicts += statistics.conflicts;
+        counters.transaction_recoveries += statistics.recoveries;
+        self.observer.note_transactions(
+            [statistics.lock_nanos, statistics.prepare_nanos, statistics.commit_nanos],
+            &self.clock,
+        );
+    }
+
+    fn send_request(&mut self, &Request { group, database, ref operation, ticket }: &Request) {
+        let Self { exchange, cluster, connections, coordinator, .. } = self;
+        // The group may come from a record that another node has logged.
+        let Some(&route) = place_of(group).and_then(|place| cluster.routes.groups().get(place)) else {
+            return coordinator.link.answer(ticket, Reply::Error(ReplyError::TryAgain).into());
+        };
+        let (operation, waiter) = (operation.as_operation(), Waiter::Coordinator { ticket });
+        let flights = &mut connections.router.flights;
+        if operation.writes() {
+            exchange.operate(cluster, route, RECORD_KEYSPACE, operation, waiter, flights);
+        } else {
+            let (read, mut buffer) = (Read::Operation { operation }, Vec::new());
+            let read = if database == 0 { read } else { read.in_database(database, &mut buffer) };
+            exchange.read(cluster, route, &read, After::Nothing, waiter, flights);
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! The coordinator's side of a [transaction across groups](crate::transaction).
+//!
+//! A session runs *jobs* one after the other on one [`Tx`], and commits them together. A job is a
+//! command, a MULTI block or a script. All jobs see one time, which is fixed when the session opens.
+//!
+//! Sessions cannot deadlock. A session waits for a running one only while it opens, and it then
+//! takes its groups in ascending order. Any other lock request waits only for sessions that commit.
+
+use pinion_wal::Mono;
+
+use super::remote::Remote;
+use super::{Context, Interrupt, Pool, Removed, Source, Stop, Tx};
+use crate::command::execute::Env;
+use crate::encoding::batch::EXEC_LEVEL;
+use crate::limits::SESSION_BYTES_MAX;
+use crate::operation::transaction::{Grant, Release};
+use crate::operation::{Operation, Program};
+use crate::transaction::commit::Ballot;
+use crate::transaction::{Abort, Footprint, Link};
+use crate::{Keyspace, REDIS_KEYSPACE, ReplyError, Timestamp};
+
+/// What kind of session to open.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms {
+    /// Whether it only reads, and names all its keys ahead. Other such sessions may then share them.
+    pub is_shared: bool,
+    /// Whether it has one job, which may use as much memory as a command.
+    pub is_alone: bool,
+    /// Whether the participants report keyspace events.
+    pub notifies: bool,
+    /// Its locks end if a participant hears nothing for this many milliseconds.
+    pub lease_ms: u64,
+}
+
+/// The locks, reads and writes of one attempt at a transaction. Dropping it releases the locks.
+pub struct Session {
+    tx: Tx,
+    is_shared: bool,
+    may_flush: bool,
+    /// The written bytes, the events and the removed bytes before the current job.
+    before_job: [usize; 3],
+}
+
+/// Locks the declared keys: first in all groups at once, and after a conflict one group at a time.
+async fn lock_declared(link: &Link, declared: &Footprint, terms: Terms) -> Result<(Remote, Grant), Abort> {
+    let mut remote = Remote::new(link, terms.is_shared, terms.lease_ms);
+    if declared.groups.is_empty() {
+        // Any group can tell the time. Another attempt asks another one.
+        let (mut nothing, turn) = (Footprint::default(), usize::from(remote.id[remote.id.len() - 1]));
+        nothing.groups.insert(link.groups()[turn % link.groups().len()], Some(Default::default()));
+        return remote.lock(&nothing, true).await.map(|grant| (remote, grant));
+    }
+    match remote.lock(declared, declared.groups.len() == 1).await {
+        Err(Abort::Conflict(_)) => drop(remote),
+        result => return result.map(|grant| (remote, grant)),
+    }
+    let (mut remote, mut first) = (Remote::new(link, terms.is_shared, terms.lease_ms), None);
+    for (&group, keys) in &declared.groups {
+        let one = Footprint { groups: [(group, keys.clone())].into(), flushes: false };
+        let grant = remote.lock(&one, true).await?;
+        let first = first.get_or_insert(grant);
+        first.time_ms = first.time_ms.max(grant.time_ms);
+    }
+    Ok((remote, first.expect("there is a group")))
+}
+
+impl Session {
+    /// Locks the declared keys.
+    ///
+    /// # Errors
+    /// [`Abort::Unavailable`] if a group cannot grant its locks.
+    pub async fn open(link: &Link, declared: &Footprint, terms: Terms) -> Result<Self, Abort> {
+        let begun = link.now();
+        let (mut remote, grant) = lock_declared(link, declared, terms).await?;
+        let Grant { timestamp: at, time_ms, time_shift_ms } = grant;
+        remote.fix_time();
+        let waited = link.now().nanos_since(begun);
+        link.count(|statistics| statistics.lock_nanos.push(waited));
+        let context = Context {
+            spawner: link.spawner().clone(),
+            marks: Default::default(),
+            safe_point: Timestamp::ZERO,
+            env: Env { at, time_ms, time_shift_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL },
+            is_logged: true,
+            seed: xxhash_rust::xxh3::xxh3_64(&remote.id),
+            notifies: terms.notifies,
+            notifies_new_keys: false,
+            lookups: Default::default(),
+        };
+        let reservation = (!terms.is_alone).then(|| Pool::new(0).reserve(SESSION_BYTES_MAX));
+        let tx = Tx::new(context, Source::Remote(Box::new(remote)), reservation);
+        Ok(Self { tx, is_shared: terms.is_shared, may_flush: declared.flushes, before_job: [0; 3] })
+    }
+
+    fn remote(&mut self) -> &mut Remote {
+        let Source::Remote(remote) = &mut self.tx.source else { unreachable!("a session has remote rows") };
+        remote
+    }
+
+    /// The Unix time by which the session judges expiry, in milliseconds.
+    #[must_use]
+    pub const fn time_ms(&self) -> u64 {
+        self.tx.context.env.time_ms.saturating_sub_signed(self.tx.context.env.time_shift_ms)
+    }
+
+    /// Begins a job. The limits on work apply to each job anew.
+    pub fn begin_job(&mut self) {
+        let tx = &mut self.tx;
+        tx.overlay.begin_job();
+        (tx.processed_bytes, tx.element_bytes, tx.rows) = (0, 0, 0);
+        self.before_job = [tx.written_bytes, tx.events.len(), tx.removed.bytes];
+    }
+
+    /// Ends a job, and undoes its writes unless it `succeeded`. Returns the keys that it has used or asked for.
+    pub fn end_job(&mut self, succeeded: bool) -> Footprint {
+        if !succeeded {
+            let ([written_bytes, events, bytes], tx) = (self.before_job, &mut self.tx);
+            tx.overlay.roll_back_job();
+            tx.events.truncate(events);
+            (tx.written_bytes, tx.removed) = (written_bytes, Removed { bytes, expired_keys: 0 });
+        }
+        std::mem::take(&mut self.remote().touched)
+    }
+
+    /// Runs an operation of the current job, and locks its keys if necessary. Returns its reply as
+    /// [parts](crate::part). If the reply is an error, the operation has written nothing.
+    ///
+    /// # Errors
+    /// Why the job must end at once.
+    pub async fn run(&mut self, keyspace: Keyspace, operation: Operation<'_>) -> Result<Vec<u8>, Abort> {
+        if self.is_shared && operation.writes() {
+            return Err(Abort::Refused(ReplyError::ReadOnly));
+        }
+        let mut keys = Footprint::default();
+        if keys.add_operation(&self.remote().link, keyspace, operation) && !self.may_flush {
+            return Err(Abort::Flushes);
+        }
+        self.remote().lock_missing(keys).await?;
+        let tx = &mut self.tx;
+        tx.select(keyspace);
+        (tx.reply, tx.value_bytes) = Default::default();
+        let savepoint = tx.savepoint();
+        let result = match tx.pace().await {
+            Ok(()) => Program::Operation(operation).run(tx).await,
+            stop => stop,
+        };
+        match tx.conclude(&savepoint, result) {
+            Ok(()) => Ok(std::mem::take(&mut tx.reply)),
+            Err(Stop::Interrupt(Interrupt::Aborted(abort))) => Err(abort),
+            Err(Stop::Interrupt(Interrupt::NoRoom)) => Err(Abort::NeedsRoom),
+            Err(Stop::Limit(error) | Stop::Error(error)) => Err(Abort::Refused(error)),
+            Err(Stop::Interrupt(_) | Stop::Failure(_)) => Err(Abort::Refused(ReplyError::Corrupt)),
+        }
+    }
+
+    /// Commits the jobs that have succeeded. If the primary's reply is lost, it asks for the outcome
+    /// `until` then. No reply of a job may be used before this has succeeded.
+    ///
+    /// # Errors
+    /// [`Abort::Unknown`], or why no job has an effect.
+    pub async fn commit(mut self, until: Mono) -> Result<(), Abort> {
+        let Env { at: started, time_ms, .. } = self.tx.context.env;
+        let Remote { link, id, locked, .. } = self.remote();
+        let (link, id, locked) = (&link.clone(), *id, std::mem::take(locked));
+        let shares = self.tx.take_shares(link, &locked).await;
+        if !shares.is_empty() {
+            return Ballot { link, id, started, time_ms, locked: &locked, shares }.commit(until).await;
+        }
+        // Nothing is logged. Each leader confirms under its lease that the locks have held until now.
+        let time_ms = if self.remote().saw_expiry { time_ms } else { 0 };
+        let (mut lookups, mut answers) = (self.tx.lookups, Vec::new());
+        for group in link.end(&id) {
+            let [misses, hits] = std::mem::take(&mut lookups);
+            answers.push((group, link.ask(group, &Release { id: &id, time_ms, hits, misses })));
+        }
+        for (group, answer) in answers.into_iter().filter(|(group, _)| locked.touches(*group)) {
+            answer.await.map_err(|error| Abort::Unavailable(group, error))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,95 @@
+//! The keys that a request or a lock claims.
+
+use rustc_hash::FxHashSet;
+
+use crate::operation::Program;
+use crate::{Control, Kind, Read, batches};
+
+/// A set of keys, each named by its position.
+#[derive(Debug, Default)]
+pub(super) enum KeySet {
+    #[default]
+    Empty,
+    One(u64),
+    Many(FxHashSet<u64>),
+    All,
+}
+
+impl KeySet {
+    /// `None` stands for all keys.
+    pub fn of_positions(positions: Option<impl Iterator<Item = u64>>) -> Self {
+        let Some(positions) = positions else { return Self::All };
+        let mut keys = Self::Empty;
+        positions.for_each(|position| keys.insert(position));
+        keys
+    }
+
+    pub fn of_read(read: &Read<'_>) -> Self {
+        let mut keys = Self::Empty;
+        match *read {
+            Read::Scan { .. } | Read::DbSize { .. } | Read::InSlot { .. } => keys = Self::All,
+            Read::Operation { operation } => keys.add(Program::Operation(operation)),
+            _ => read.for_each_key(|key| keys.insert(key.position().0)),
+        }
+        keys
+    }
+
+    /// The keys of all batches in an entry.
+    pub fn of_entry(entry: &[u8]) -> Self {
+        let mut keys = Self::Empty;
+        for batch in batches(entry).flatten() {
+            match batch.header.kind {
+                Kind::Commands => {
+                    batch.commands().flatten().for_each(|write| keys.add(Program::Command(write)))
+                }
+                Kind::Operations | Kind::Maintenance => {
+                    batch.operations().flatten().for_each(|write| keys.add(Program::Operation(write)));
+                }
+                Kind::Control => {
+                    for control in batch.controls().flatten() {
+                        if let Control::Reap { keys: expired } = control {
+                            keys.add(Program::Reap(expired));
+                        }
+                    }
+                }
+            }
+        }
+        keys
+    }
+
+    fn add(&mut self, program: Program<'_>) {
+        if program.for_each_key(|key| self.insert(key.position().0)) {
+            *self = Self::All;
+        }
+    }
+
+    fn insert(&mut self, position: u64) {
+        match self {
+            Self::Empty => *self = Self::One(position),
+            Self::One(known) if *known != position => {
+                *self = Self::Many([*known, position].into_iter().collect())
+            }
+            Self::Many(known) => _ = known.insert(position),
+            Self::One(_) | Self::All => {}
+        }
+    }
+
+    pub fn merge(&mut self, other: Self) {
+        match other {
+            Self::Empty => {}
+            Self::One(position) => self.insert(position),
+            Self::Many(positions) => positions.into_iter().for_each(|position| self.insert(position)),
+            Self::All => *self = Self::All,
+        }
+    }
+
+    pub fn overlaps(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Empty, _) | (_, Self::Empty) => false,
+            (Self::All, _) | (_, Self::All) => true,
+            (Self::One(one), Self::One(other)) => one == other,
+            (Self::One(one), Self::Many(many)) | (Self::Many(many), Self::One(one)) => many.contains(one),
+            (Self::Many(many), Self::Many(others)) => !many.is_disjoint(others),
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! How the gate handles the messages and records of transactions.
+
+use pinion_wal::{LogIndex, Mono};
+
+use super::{Claim, KeySet, Stage};
+use crate::command::read::Prepared;
+use crate::group::{After, Group, Moment, refuse};
+use crate::limits::{GATE_SHUT_MS, LOCK_LEASE_MS_MAX, LOCKS_MAX, OPEN_TRANSACTIONS_MAX};
+use crate::operation::transaction::{
+    Commit, Decoded, Fetch, FetchRange, Grant, Lock, Outcome, Prepare, Release, Renew, Resolve, Verdict,
+};
+use crate::transaction::{Standing, TransactionId};
+use crate::{Batch, BatchBuf, Kind, Replies, Reply, ReplyError, ReplyTo, ScanPosition, Timestamp, planted};
+
+/// A `Lock` that waits.
+#[derive(Clone, Copy)]
+pub(super) struct Request {
+    pub to: ReplyTo,
+    pub since: Mono,
+    is_first: bool,
+    wants_timestamp: bool,
+    lease_ms: u64,
+}
+
+impl Claim {
+    fn is_granted_to(&self, id: Option<TransactionId>) -> bool {
+        self.owner == id && matches!(self.stage, Stage::Granted { .. })
+    }
+}
+
+impl Group {
+    /// Extends the lease of a running transaction. Returns its claim, unless it has lost its locks.
+    fn renew(&mut self, id: &TransactionId, now: Mono) -> Option<&mut Claim> {
+        let claim = self.gate.claims.iter_mut().find(|claim| claim.is_granted_to(Some(*id)))?;
+        if let Stage::Granted { until, lease_ms } = &mut claim.stage {
+            *until = now.plus_millis(*lease_ms);
+        }
+        Some(claim)
+    }
+
+    /// Ends the locks of a transaction that has logged nothing.
+    fn unlock(&mut self, id: &TransactionId, out: &mut impl Replies) {
+        let is_own = |claim: &Claim| claim.owner == Some(*id) && !matches!(claim.stage, Stage::Logged { .. });
+        self.gate.refuse_where(is_own, ReplyError::TryAgain, out);
+    }
+
+    pub(super) fn take_message(
+        &mut self,
+        message: Decoded<'_>,
+        (read, to): (&Prepared<'_>, ReplyTo),
+        moment: &Moment<'_>,
+        time_ms: u64,
+        out: &mut impl Replies,
+    ) {
+        let (now, refusal) = (moment.mono, Reply::Error(ReplyError::TryAgain));
+        match message {
+            Decoded::Lock(lock) => self.request_lock(&lock, to, moment, time_ms, out),
+            Decoded::Renew(Renew { id }) => out.reply(to, self.renew(id, now).map_or(refusal, |_| Reply::Ok)),
+            Decoded::Fetch(Fetch { id, .. }) | Decoded::FetchRange(FetchRange { id, .. }) => {
+                let is_requested = |claim: &&mut Claim| claim.owner == Some(*id) && claim.since().is_some();
+                if let Some(claim) = self.gate.claims.iter_mut().rfind(is_requested) {
+                    self.gate.held_bytes += claim.attach(read, to, After::Nothing);
+                } else if self.renew(id, now).is_some() {
+                    self.read_now(read, to, After::Nothing, moment, time_ms, out);
+                } else {
+                    out.reply(to, refusal);
+                }
+            }
+            Decoded::Release(Release { id, time_ms: judged_ms, .. }) => {
+                let has_held = self.renew(id, now).is_some();
+                self.unlock(id, out);
+                if !has_held {
+                    return out.reply(to, refusal);
+                }
+                // Until earlier entries are applied, reads judge expiry by their earlier time.
+                let after = if judged_ms > 0 { After::Proposed } else { After::Nothing };
+                self.served_time_ms = self.served_time_ms.max(judged_ms);
+                // As a read, it is answered only under the lease of this term.
+                self.read_now(read, to, after, moment, time_ms, out);
+            }
+            Decoded::Outcome(Outcome { id, started }) => {
+                self.admit(moment, time_ms, out);
+                let knows = self.gate.is_restored && self.may_read(now);
+                out.reply(to, if knows { self.verdict(id, Timestamp(started)).reply() } else { refusal });
+            }
+            Decoded::Prepare(_) | Decoded::Commit(_) | Decoded::Resolve(_) | Decoded::Forget(_) => {
+                out.reply(to, refusal);
+            }
+        }
+    }
+
+    fn verdict(&self, id: &TransactionId, started: Timestamp) -> Verdict {
+        let transactions = &self.machine.apply.state().transactions;
+        match transactions.open.get(id) {
+            Some(Standing::Committed { at, .. }) => Verdict::Committed(*at),
+            _ if self.gate.claims.iter().any(|claim| claim.owner == Some(*id)) => Verdict::Undecided,
+            _ if transactions.forgotten >= started => Verdict::Forgotten,
+            _ => Verdict::Aborted,
+        }
+    }
+
+    fn request_lock(
+        &mut self,
+        lock: &Lock<'_>,
+        to: ReplyTo,
+        moment: &Moment<'_>,
+        time_ms: u64,
+        out: &mut impl Replies,
+    ) {
+        let Lock { id, positions, is_shared, is_first, waits, wants_timestamp, lease_ms } = *lock;
+        let (now, state) = (moment.mono, self.machine.apply.state());
+        let mut slots = positions.iter().flat_map(|all| all.iter()).map(|at| ScanPosition(at).slot());
+        if let Some(slot) = slots.find(|&slot| state.is_founded() && !state.owns(slot)) {
+            return out.reply(to, Reply::Error(ReplyError::Moved { slot: slot.0 }));
+        }
+        if self.gate.claims.iter().filter(|claim| claim.owner.is_some()).count() >= LOCKS_MAX {
+            return out.reply(to, Reply::Error(ReplyError::Overloaded));
+        }
+        self.gate.shut_until = now.plus_millis(GATE_SHUT_MS);
+        if std::mem::take(&mut self.gate.is_open) {
+            // The keys of the writes in flight are unknown.
+            let stage = Stage::Logged { batch: self.last_batch(), index: self.node.last().index };
+            self.gate.push(Claim::new(KeySet::All, false, None, stage));
+        }
+        self.renew(id, now);
+        self.admit(moment, time_ms, out);
+        let request =
+            Request { to, since: now, is_first, wants_timestamp, lease_ms: lease_ms.min(LOCK_LEASE_MS_MAX) };
+        let keys = KeySet::of_positions(positions.map(|positions| positions.iter()));
+        let claim = Claim::new(keys, is_shared, Some(*id), Stage::Requested(request));
+        let may_deadlock =
+            |other: &Claim| !matches!(other.stage, Stage::Logged { .. }) && other.conflicts(&claim);
+        if !waits && self.gate.claims.iter().any(may_deadlock) {
+            return out.reply(to, Reply::Nil);
+        }
+        self.gate.push(claim);
+        self.admit(moment, time_ms, out);
+    }
+
+    /// Grants a lock that no earlier claim conflicts with. Returns whether its claim stays, or
+    /// `None` if it must wait for the lease or the oracle.
+    pub(super) fn grant(
+        &mut self,
+        request: Request,
+        claim: &mut Claim,
+        earlier: &mut [Claim],
+        moment: &Moment<'_>,
+        time_ms: u64,
+        out: &mut impl Replies,
+    ) -> Option<bool> {
+        let holder = earlier.iter_mut().find(|other| other.is_granted_to(claim.owner));
+        let lost = (!request.is_first && holder.is_none()).then_some(ReplyError::TryAgain);
+        // Without disk space or a clock, no timestamp will come.
+        if let Some(error) =
+            lost.or(moment.refuse.filter(|_| request.wants_timestamp && !moment.word.issues(moment.mono)))
+        {
+            claim.refuse(error, out);
+            return Some(false);
+        }
+        if !(self.may_read(moment.mono) && self.knows_enough(request.since, moment)) {
+            moment.fetched.want(1);
+            return None;
+        }
+        let (timestamp, issued_ms) = match request.wants_timestamp {
+            true => self.take_stamps(moment, 1, request.since).ok()?,
+            false => (Timestamp::ZERO, 0),
+        };
+        let state = self.machine.apply.state();
+        let times = [time_ms, issued_ms, state.time_ms, self.last_time_ms, self.served_time_ms];
+        let time_ms = times.into_iter().fold(0, u64::max);
+        let grant = Grant { timestamp, time_ms, time_shift_ms: state.time_shift_ms() };
+        out.reply(request.to, Reply::Bulk(&grant.encode()));
+        let Request { lease_ms, .. } = request;
+        claim.stage = Stage::Granted { until: moment.mono.plus_millis(lease_ms), lease_ms };
+        Some(holder.map(|holder| holder.keys.merge(std::mem::take(&mut claim.keys))).is_none())
+    }
+
+    /// Takes a batch with one record. It passes every claim, because others wait for it.
+    #[inline(never)]
+    pub(in crate::group) fn submit_record(&mut self, batch: BatchBuf, now: Mono, out: &mut impl Replies) {
+        let split = Batch::split(batch.as_bytes()).ok().map(|(batch, _)| batch);
+        let split = split.filter(|batch| batch.header.kind == Kind::Operations && batch.header.count == 1);
+        let record = split.and_then(|batch| batch.operations().next()?.ok()?.transaction_message());
+        let verdict = match record {
+            Some(Decoded::Prepare(Prepare { id, time_ms, .. })) => {
+                self.log_locks(id, time_ms, "late-prepare-accepted")
+            }
+            Some(Decoded::Commit(Commit { id, time_ms, .. })) => {
+                self.log_locks(id, time_ms, "commit-in-another-term")
+            }
+            // A `Prepare` that comes after its rollback finds no locks (T9).
+            Some(Decoded::Resolve(Resolve { id, .. })) => {
+                self.unlock(id, out);
+                Ok(())
+            }
+            Some(Decoded::Forget(_)) => Ok(()),
+            _ => Err(ReplyError::TryAgain),
+        };
+        match verdict {
+            Ok(()) => self.enqueue(batch, now),
+            Err(error) => refuse(&batch, error, out),
+        }
+    }
+
+    /// Makes the locks of a transaction depend on the next batch alone. They no longer time out.
+    fn log_locks(
+        &mut self,
+        id: &TransactionId,
+        time_ms: u64,
+        planted_bug: &'static str,
+    ) -> Result<(), ReplyError> {
+        if self.machine.apply.state().transactions.open.len() >= OPEN_TRANSACTIONS_MAX {
+            return Err(ReplyError::Overloaded);
+        }
+        match self.gate.claims.iter_mut().find(|claim| claim.is_granted_to(Some(*id)) && !claim.is_shared) {
+            Some(claim) => claim.stage = Stage::Logged { batch: self.next_batch, index: LogIndex(0) },
+            None if planted::is(planted_bug) => {}
+            None => return Err(ReplyError::TryAgain),
+        }
+        // What the transaction has found expired stays so.
+        self.served_time_ms = self.served_time_ms.max(time_ms);
+        Ok(())
+    }
+}

@@ -1,0 +1,358 @@
+//! The gate of a leader: it holds the locks of [transactions](crate::transaction), and holds back
+//! the batches and reads that conflict with them.
+//!
+//! Everything that wants keys is a *claim*, and claims stand in the order of their arrival. A claim
+//! goes ahead when no earlier one conflicts with it, so nothing starves. Batches and reads never
+//! conflict with each other, but those of one core keep their order.
+//!
+//! | invariant | reason |
+//! |---|---|
+//! | a write waits here, before it is stamped | in apply it would wait for a `Resolve` behind it |
+//! | a lock is granted after earlier writes to its keys are applied | its rows must not change |
+//! | locks that are not prepared end with the term, or with their lease | the coordinator may be dead |
+//! | `Prepare` and `Commit` pass only while their locks hold, and are logged in that term | T9 |
+//! | a new leader lets nothing pass before it has the prepared locks | T11 |
+//!
+//! While no transaction is about, the gate is open and looks at nothing.
+
+mod keys;
+mod locks;
+
+use pinion_wal::{LogIndex, Mono};
+
+use super::waiting::BatchNumber;
+use super::{After, Group, Moment, refuse};
+use crate::command::read::Prepared;
+use crate::transaction::{Standing, TransactionId};
+use crate::{BatchBuf, CoreId, FIRST_DATA_GROUP, Read, Replies, Reply, ReplyError, ReplyTo, planted};
+use keys::KeySet;
+use locks::Request;
+
+/// What a waiting claim counts against the budget of proposals, besides its bytes.
+const CLAIM_BYTES: usize = 128;
+/// Stands for the origin of the batches that the leader makes by itself.
+const LEADER: CoreId = CoreId(u16::MAX);
+/// At most this many of those wait.
+const OWN_BATCHES_MAX: usize = 2;
+
+/// See the module page.
+#[derive(Default)]
+pub(super) struct Gate {
+    /// Whether requests pass unseen.
+    pub is_open: bool,
+    /// Whether the claims include the prepared transactions of this term.
+    is_restored: bool,
+    /// The gate stays shut until then, so that the next lock need not wait for unknown writes.
+    shut_until: Mono,
+    claims: Vec<Claim>,
+    held_bytes: usize,
+}
+
+struct Claim {
+    keys: KeySet,
+    /// Whether it only reads.
+    is_shared: bool,
+    /// The transaction, if it is a lock.
+    owner: Option<TransactionId>,
+    stage: Stage,
+    /// The reads that follow when it goes ahead.
+    reads: Vec<HeldRead>,
+    bytes: usize,
+}
+
+enum Stage {
+    /// A batch, or only reads, from one core.
+    Held { origin: CoreId, since: Mono, batch: Option<BatchBuf> },
+    /// A lock that is not granted yet.
+    Requested(Request),
+    /// The locks of a running transaction.
+    Granted { until: Mono, lease_ms: u64 },
+    /// It lasts until this batch and this entry are applied, and then as long as its owner is prepared.
+    Logged { batch: BatchNumber, index: LogIndex },
+}
+
+struct HeldRead {
+    archive: Vec<u8>,
+    to: ReplyTo,
+    after: After,
+}
+
+impl Claim {
+    const fn new(keys: KeySet, is_shared: bool, owner: Option<TransactionId>, stage: Stage) -> Self {
+        Self { keys, is_shared, owner, stage, reads: Vec::new(), bytes: CLAIM_BYTES }
+    }
+
+    fn conflicts(&self, later: &Self) -> bool {
+        self.owner != later.owner && !(self.is_shared && later.is_shared) && self.keys.overlaps(&later.keys)
+    }
+
+    fn is_held_from(&self, core: CoreId) -> bool {
+        matches!(self.stage, Stage::Held { origin, .. } if origin == core)
+    }
+
+    /// When it began to wait, if somebody waits for it.
+    const fn since(&self) -> Option<Mono> {
+        match self.stage {
+            Stage::Held { since, .. } | Stage::Requested(Request { since, .. }) => Some(since),
+            Stage::Granted { .. } | Stage::Logged { .. } => None,
+        }
+    }
+
+    /// Keeps a read, and returns its size.
+    fn attach(&mut self, read: &Prepared<'_>, to: ReplyTo, after: After) -> usize {
+        let mut archive = Vec::new();
+        read.whole(&mut Vec::new()).archive(&mut archive);
+        let bytes = archive.len() + size_of::<HeldRead>();
+        self.reads.push(HeldRead { archive, to, after });
+        self.bytes += bytes;
+        bytes
+    }
+
+    /// Answers everybody who waits for it.
+    fn refuse(&mut self, error: ReplyError, out: &mut impl Replies) {
+        match &self.stage {
+            Stage::Held { batch: Some(batch), .. } => refuse(batch, error, out),
+            Stage::Requested(request) => out.reply(request.to, Reply::Error(error)),
+            _ => {}
+        }
+        self.reads.drain(..).for_each(|read| out.reply(read.to, Reply::Error(error)));
+    }
+}
+
+impl Gate {
+    /// Only data groups have transactions.
+    pub fn new(group: crate::GroupId) -> Self {
+        Self { is_open: group < FIRST_DATA_GROUP, ..Self::default() }
+    }
+
+    pub const fn is_empty(&self) -> bool {
+        self.claims.is_empty()
+    }
+
+    /// The bytes of what waits.
+    pub const fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    /// When the first waiting claim came.
+    pub fn oldest(&self) -> Option<Mono> {
+        self.claims.iter().find_map(Claim::since)
+    }
+
+    /// When the first lease ends.
+    pub fn next_expiry(&self) -> Option<Mono> {
+        let end =
+            |claim: &Claim| if let Stage::Granted { until, .. } = claim.stage { Some(until) } else { None };
+        self.claims.iter().filter_map(end).min()
+    }
+
+    fn push(&mut self, claim: Claim) {
+        self.held_bytes += claim.since().map_or(0, |_| claim.bytes);
+        self.claims.push(claim);
+    }
+
+    /// Removes the claims that `is_doomed` selects, and answers those who wait for them.
+    fn refuse_where(
+        &mut self,
+        is_doomed: impl Fn(&Claim) -> bool,
+        error: ReplyError,
+        out: &mut impl Replies,
+    ) {
+        self.claims.extract_if(.., |claim| is_doomed(claim)).for_each(|mut claim| claim.refuse(error, out));
+        self.recount();
+    }
+
+    fn recount(&mut self) {
+        let waiting = self.claims.iter().filter(|claim| claim.since().is_some());
+        self.held_bytes = waiting.map(|claim| claim.bytes).sum();
+    }
+}
+
+impl Group {
+    /// Holds a batch until [`Group::admit`], because reads that belong to it may follow.
+    #[inline(never)]
+    pub(super) fn hold_batch(&mut self, origin: CoreId, batch: BatchBuf, since: Mono) {
+        let (keys, bytes) = (KeySet::of_entry(batch.as_bytes()), batch.as_bytes().len() + CLAIM_BYTES);
+        let stage = Stage::Held { origin, since, batch: Some(batch) };
+        self.turned_away = false;
+        self.gate.push(Claim { bytes, ..Claim::new(keys, false, None, stage) });
+    }
+
+    /// Answers a read at once, or holds it until [`Group::admit`].
+    #[inline(never)]
+    pub(super) fn read_through_gate(
+        &mut self,
+        read: &Prepared<'_>,
+        to: ReplyTo,
+        after: After,
+        moment: &Moment<'_>,
+        time_ms: u64,
+        out: &mut impl Replies,
+    ) {
+        if let Some(error) = self.standing_error().or_else(|| self.elsewhere()) {
+            return out.reply(to, Reply::Error(error));
+        }
+        if let Read::Operation { operation } = read.read()
+            && let Some(message) = operation.transaction_message()
+        {
+            return self.take_message(message, (read, to), moment, time_ms, out);
+        }
+        let keys = if planted::is("read-passes-lock") { KeySet::Empty } else { KeySet::of_read(read.read()) };
+        let mut claim =
+            Claim::new(keys, true, None, Stage::Held { origin: to.core, since: moment.mono, batch: None });
+        let is_ready =
+            self.gate.is_restored && self.may_read(moment.mono) && self.knows_enough(moment.mono, moment);
+        let is_behind = |earlier: &Claim| earlier.is_held_from(to.core) || earlier.conflicts(&claim);
+        if after == After::Nothing && is_ready && !self.gate.claims.iter().any(is_behind) {
+            return self.read_now(read, to, after, moment, time_ms, out);
+        }
+        let after = if self.turned_away && after != After::Nothing { After::Proposed } else { after };
+        // A read that follows a batch must stay with it. Other reads join only to keep the claims few.
+        if let Some(last) = self.gate.claims.last_mut().filter(|last| last.is_held_from(to.core)) {
+            last.keys.merge(claim.keys);
+            self.gate.held_bytes += last.attach(read, to, after);
+        } else {
+            claim.attach(read, to, after);
+            self.gate.push(claim);
+        }
+    }
+
+    /// Whether a transaction may hold or want a key of a batch.
+    pub(super) fn is_locked(&self, batch: &BatchBuf) -> bool {
+        !self.gate.is_open && {
+            let keys = KeySet::of_entry(batch.as_bytes());
+            let is_lock = |claim: &Claim| claim.owner.is_some() && claim.keys.overlaps(&keys);
+            !self.gate.is_restored || self.gate.claims.iter().any(is_lock)
+        }
+    }
+
+    /// Holds a batch of the leader itself, unless too many are waiting. Returns whether it did.
+    pub(super) fn hold_own_batch(&mut self, batch: BatchBuf, since: Mono) -> bool {
+        let has_room =
+            self.gate.claims.iter().filter(|claim| claim.is_held_from(LEADER)).count() < OWN_BATCHES_MAX;
+        if has_room {
+            self.hold_batch(LEADER, batch, since);
+        }
+        has_room
+    }
+
+    /// Makes later locks wait for an entry that the leader has proposed by itself.
+    pub(super) fn claim_own_entry(&mut self, entry: &[u8], index: LogIndex) {
+        if !self.gate.is_open {
+            let stage = Stage::Logged { batch: BatchNumber(0), index };
+            self.gate.push(Claim::new(KeySet::of_entry(entry), false, None, stage));
+        }
+    }
+
+    /// Ends all locks, because the term has changed. Batches and reads stay only if `keeps_requests`.
+    pub fn reset_gate(&mut self, keeps_requests: bool, error: ReplyError, out: &mut impl Replies) {
+        let is_kept = |claim: &Claim| keeps_requests && matches!(claim.stage, Stage::Held { .. });
+        self.gate.refuse_where(|claim| !is_kept(claim), error, out);
+        (self.gate.is_open, self.gate.is_restored) = (self.id < FIRST_DATA_GROUP, false);
+    }
+
+    /// Lets every claim go ahead that can, and ends those that are over.
+    #[inline]
+    pub fn admit(&mut self, moment: &Moment<'_>, time_ms: u64, out: &mut impl Replies) {
+        if !self.gate.is_open {
+            self.advance_claims(moment, time_ms, out);
+        }
+    }
+
+    #[inline(never)]
+    fn advance_claims(&mut self, moment: &Moment<'_>, time_ms: u64, out: &mut impl Replies) {
+        if let Some(error) = self.standing_error().or_else(|| self.elsewhere()) {
+            return self.reset_gate(false, error, out);
+        }
+        // Reads that have already passed must be served before a lock is granted.
+        self.publish(moment, time_ms, out);
+        if !self.gate.is_restored && (self.leads_ready() || self.may_read(moment.mono)) {
+            self.restore_prepared();
+        }
+        let (mut claims, mut kept) = (std::mem::take(&mut self.gate.claims), 0);
+        for at in 0..claims.len() {
+            let (earlier, rest) = claims.split_at_mut(at);
+            if self.advance_claim(&mut rest[0], &mut earlier[..kept], moment, time_ms, out) {
+                claims.swap(kept, at);
+                kept += 1;
+            }
+        }
+        claims.truncate(kept);
+        let gate = &mut self.gate;
+        gate.is_open = gate.is_restored && claims.is_empty() && moment.mono >= gate.shut_until;
+        gate.claims = claims;
+        gate.recount();
+    }
+
+    fn restore_prepared(&mut self) {
+        let open = self.machine.apply.state().transactions.open.iter();
+        let prepared = open.filter_map(|(id, standing)| {
+            let Standing::Prepared { positions, .. } = standing else { return None };
+            let keys = KeySet::of_positions(positions.as_ref().map(|positions| positions.iter().copied()));
+            Some(Claim::new(
+                keys,
+                false,
+                Some(*id),
+                Stage::Logged { batch: BatchNumber(0), index: LogIndex(0) },
+            ))
+        });
+        self.gate.claims.splice(..0, prepared.filter(|_| !planted::is("prepared-locks-forgotten")));
+        self.gate.is_restored = true;
+    }
+
+    /// Returns whether the claim stays.
+    fn advance_claim(
+        &mut self,
+        claim: &mut Claim,
+        earlier: &mut [Claim],
+        moment: &Moment<'_>,
+        time_ms: u64,
+        out: &mut impl Replies,
+    ) -> bool {
+        let is_free = claim.since().is_some()
+            && self.gate.is_restored
+            && !earlier.iter().any(|other| other.conflicts(claim));
+        let stays = match claim.stage {
+            Stage::Granted { until, .. } => return moment.mono < until,
+            Stage::Logged { batch, index } => {
+                let transactions = &self.machine.apply.state().transactions;
+                let is_prepared = claim.owner.is_some_and(|id| transactions.is_prepared(&id));
+                return is_prepared || !self.has_applied(batch, index);
+            }
+            Stage::Held { origin, ref mut batch, .. }
+                if is_free && !earlier.iter().any(|other| other.is_held_from(origin)) =>
+            {
+                batch.take().into_iter().for_each(|batch| self.enqueue(batch, moment.mono));
+                claim.stage = Stage::Logged { batch: self.last_batch(), index: LogIndex(0) };
+                Some(true)
+            }
+            Stage::Requested(request) if is_free => self.grant(request, claim, earlier, moment, time_ms, out),
+            Stage::Held { .. } | Stage::Requested(_) => None,
+        };
+        let Some(stays) = stays else {
+            let is_overdue =
+                claim.since().is_some_and(|since| since.plus_millis(moment.wait_ms_max) < moment.mono);
+            if is_overdue {
+                claim.refuse(ReplyError::TryAgain, out);
+            }
+            return !is_overdue;
+        };
+        for HeldRead { archive, to, after } in std::mem::take(&mut claim.reads) {
+            let read = self.machine.apply.prepare(Read::open(&archive).expect("it was archived here"));
+            self.read_now(&read, to, after, moment, time_ms, out);
+        }
+        // A read that still waits may be judged by the time of a batch before it.
+        stays && (claim.owner.is_some() || !claim.is_shared || !self.waiting.is_empty())
+    }
+
+    const fn last_batch(&self) -> BatchNumber {
+        BatchNumber(self.next_batch.0 - 1)
+    }
+
+    /// Whether a batch and all before it are applied or refused, and an entry is applied.
+    fn has_applied(&self, batch: BatchNumber, index: LogIndex) -> bool {
+        let proposed = self.proposed.iter().find_map(|proposed| proposed.first_batch);
+        let oldest = proposed.or(self.pending.front().map(|pending| pending.number));
+        oldest.is_none_or(|oldest| oldest > batch) && self.machine.applied().index >= index
+    }
+}

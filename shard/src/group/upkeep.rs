@@ -1,0 +1,46 @@
+//! The entries that a leader proposes by itself.
+
+use pinion_wal::Mono;
+
+use super::{Group, Moment};
+use crate::groups::control_batch;
+use crate::{BatchBuf, Control, RangeId, Stamp, Timestamp};
+
+impl Group {
+    /// A timestamp for a control of the leader itself.
+    pub fn stamps_for_control(&self, moment: &Moment<'_>) -> Option<(Timestamp, u64)> {
+        if !self.leads_ready() {
+            return None;
+        }
+        self.take_stamps(moment, 1, Mono(0)).ok()
+    }
+
+    /// The highest timestamp proposed here.
+    pub const fn proposed_to(&self) -> Timestamp {
+        self.last_stamp
+    }
+
+    /// Proposes a control at `base`. Answers whether it was proposed.
+    pub fn propose_control(&mut self, control: &Control<'_>, base: Timestamp, time_ms: u64) -> bool {
+        let time_ms = time_ms.max(self.last_time_ms).max(self.served_time_ms);
+        let entry = control_batch(control, self.id, base, time_ms);
+        self.propose_entry(entry.into(), None, base.plus(1), time_ms).is_ok()
+    }
+
+    /// Proposes a batch that changes keys. If a transaction has locked one of them, the batch waits in
+    /// the gate. Returns the last timestamp proposed so far, unless the batch was dropped.
+    pub fn propose_maintenance(&mut self, mut batch: BatchBuf, moment: &Moment<'_>) -> Option<Timestamp> {
+        if !self.leads_ready() || batch.kind().level() > self.configuration.members.level {
+            return None;
+        }
+        if self.is_locked(&batch) {
+            return self.hold_own_batch(batch, moment.mono).then_some(self.last_stamp);
+        }
+        let count = u64::from(batch.count());
+        let (base, time_ms) = self.take_stamps(moment, count, Mono(0)).ok()?;
+        batch.stamp(&Stamp { base, time_ms, range: RangeId(u64::from(self.id.0)), range_version: 1 });
+        self.propose_entry(batch.into_bytes().into(), None, base.plus(count), time_ms).ok()?;
+        self.written = true;
+        Some(self.last_stamp)
+    }
+}

@@ -1,0 +1,35 @@
+//! Lists the open transactions of the groups that a core leads.
+
+use super::Groups;
+use crate::transaction::Open;
+
+impl Groups {
+    /// Keeps track of whether a group leads and has open transactions.
+    #[inline]
+    pub(super) fn note_transactions(&mut self, at: usize) {
+        let group = &self.members[at].group;
+        let has_some = !group.machine.apply.state().transactions.open.is_empty() && group.leads_ready();
+        if has_some {
+            self.attention.transacting.insert(at);
+        } else if self.attention.transacting.has(at) {
+            self.attention.transacting.retain(|other| other != at);
+        }
+    }
+
+    /// Whether [`Groups::open_transactions`] has any.
+    #[must_use]
+    pub const fn has_open_transactions(&self) -> bool {
+        !self.attention.transacting.is_empty()
+    }
+
+    /// The transactions that are prepared or decided in the groups that this core leads.
+    #[must_use]
+    pub fn open_transactions(&self) -> Vec<Open> {
+        let groups = self.attention.transacting.iter().map(|at| &self.members[at].group);
+        let open = groups.flat_map(|group| {
+            let open = group.machine.apply.state().transactions.open.iter();
+            open.map(|(id, standing)| Open { group: group.id, id: *id, standing: standing.clone() })
+        });
+        open.collect()
+    }
+}

@@ -1,0 +1,292 @@
+//! The mailbox between the tasks of a coordinator and its core.
+//!
+//! Tasks leave requests here and await their answers. The core takes the requests, sends them to
+//! the leaders, and brings back exactly one reply for each.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+use pinion_wal::Mono;
+use pinion_wal::task::{Class, Spawner};
+use rustc_hash::FxHashMap;
+
+use super::TransactionId;
+use crate::limits::{FORGET_MS, LOCK_RENEWAL_MS};
+use crate::operation::transaction::{Forget, Renew};
+use crate::operation::{Encode, OperationBuf, Sequence};
+use crate::{GroupId, NodeId, Now, OwnedReply, Reply, ReplyError, Slot};
+
+/// An operation for the leader of a group. One that writes is a record of a transaction, and needs a
+/// batch of its own in the [`RECORD_KEYSPACE`](super::RECORD_KEYSPACE). It must not be sent twice.
+#[derive(Debug)]
+pub struct Request {
+    /// The group.
+    pub group: GroupId,
+    /// The database of a read.
+    pub database: u8,
+    /// What the leader does.
+    pub operation: OperationBuf,
+    /// Pass it to [`Link::answer`].
+    pub ticket: u32,
+}
+
+/// What a coordinator has counted since the last call of [`Link::take_statistics`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Statistics {
+    /// Lock requests that found a key taken.
+    pub conflicts: u64,
+    /// Transactions of other coordinators, or abandoned ones, that it has resolved in a group.
+    pub recoveries: u64,
+    /// How long each session waited for its declared locks, in nanoseconds.
+    pub lock_nanos: Vec<u64>,
+    /// How long each round of prepares took.
+    pub prepare_nanos: Vec<u64>,
+    /// How long each commit took.
+    pub commit_nanos: Vec<u64>,
+}
+
+#[derive(Default)]
+struct Mailbox {
+    reply: Cell<Option<OwnedReply>>,
+    waker: Cell<Option<Waker>>,
+}
+
+impl Mailbox {
+    fn fill(&self, reply: OwnedReply) {
+        self.reply.set(Some(reply));
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+/// The reply to a request that is already on its way. Dropping it discards the reply.
+pub struct Answer(Rc<Mailbox>);
+
+impl Future for Answer {
+    type Output = Result<OwnedReply, ReplyError>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        match self.0.reply.take() {
+            Some(OwnedReply::Plain(Reply::Error(error))) => Poll::Ready(Err(error)),
+            Some(reply) => Poll::Ready(Ok(reply)),
+            None => {
+                self.0.waker.set(Some(context.waker().clone()));
+                Poll::Pending
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+struct State {
+    now: Now,
+    outgoing: Vec<Request>,
+    awaited: FxHashMap<u32, Rc<Mailbox>>,
+    last_ticket: u32,
+    timers: BTreeMap<(Mono, u32), Rc<Mailbox>>,
+    /// Tells this start of the core from others. It is chosen for the first transaction.
+    incarnation: Option<u64>,
+    last_number: u64,
+    /// The groups in which each open session has asked for locks.
+    sessions: BTreeMap<TransactionId, BTreeSet<GroupId>>,
+    next_renewal: Mono,
+    /// The decisions that their primaries need not keep.
+    obsolete: BTreeMap<GroupId, Vec<TransactionId>>,
+    next_forgetting: Mono,
+    statistics: Statistics,
+}
+
+struct Shared {
+    node: NodeId,
+    seed: u64,
+    spawner: Spawner,
+    group_of: Box<dyn Fn(Slot) -> GroupId>,
+    groups: Vec<GroupId>,
+    tasks: Cell<usize>,
+    state: RefCell<State>,
+}
+
+/// The mailbox of one coordinator. Clones share it.
+#[derive(Clone)]
+pub struct Link(Rc<Shared>);
+
+impl Link {
+    /// `seed` must differ between the cores of a node, and between its starts.
+    pub fn new(
+        node: NodeId,
+        seed: u64,
+        spawner: Spawner,
+        groups: Vec<GroupId>,
+        group_of: impl Fn(Slot) -> GroupId + 'static,
+    ) -> Self {
+        let (group_of, tasks, state) = (Box::new(group_of), Cell::new(0), RefCell::default());
+        Self(Rc::new(Shared { node, seed, spawner, group_of, groups, tasks, state }))
+    }
+
+    /// The group that owns a slot.
+    #[must_use]
+    pub fn group_of(&self, slot: Slot) -> GroupId {
+        (self.0.group_of)(slot)
+    }
+
+    /// All data groups.
+    #[must_use]
+    pub fn groups(&self) -> &[GroupId] {
+        &self.0.groups
+    }
+
+    /// The time of the last [`Link::tick`].
+    #[must_use]
+    pub fn now(&self) -> Mono {
+        self.0.state.borrow().now.mono
+    }
+
+    /// Runs a task that keeps the link from being [idle](Link::is_idle).
+    pub fn spawn(&self, work: impl Future<Output = ()> + 'static) {
+        let link = self.clone();
+        self.0.tasks.update(|tasks| tasks + 1);
+        self.0.spawner.spawn(Class::Client, async move {
+            work.await;
+            link.0.tasks.update(|tasks| tasks - 1);
+        });
+    }
+
+    /// Lets other tasks run if this one has used up its time.
+    pub async fn pace(&self) {
+        self.0.spawner.pace().await;
+    }
+
+    pub(crate) fn spawner(&self) -> &Spawner {
+        &self.0.spawner
+    }
+
+    /// Sends an operation that only reads. It takes no lock, and waits for those of others.
+    #[must_use]
+    pub fn read(&self, group: GroupId, database: u8, operation: OperationBuf) -> Answer {
+        let (state, mailbox) = (&mut *self.0.state.borrow_mut(), Rc::<Mailbox>::default());
+        state.last_ticket = state.last_ticket.wrapping_add(1);
+        state.awaited.insert(state.last_ticket, mailbox.clone());
+        state.outgoing.push(Request { group, database, operation, ticket: state.last_ticket });
+        Answer(mailbox)
+    }
+
+    /// Sends a message of the protocol.
+    pub(crate) fn ask(&self, group: GroupId, message: &impl Encode) -> Answer {
+        self.read(group, 0, message.encode())
+    }
+
+    /// Waits for some milliseconds.
+    pub async fn pause(&self, millis: u64) {
+        let mailbox = Rc::<Mailbox>::default();
+        {
+            let state = &mut *self.0.state.borrow_mut();
+            state.last_ticket = state.last_ticket.wrapping_add(1);
+            state.timers.insert((state.now.mono.plus_millis(millis), state.last_ticket), mailbox.clone());
+        }
+        let _ = Answer(mailbox).await;
+    }
+
+    /// Begins a session and returns its id.
+    pub(crate) fn begin(&self) -> TransactionId {
+        let state = &mut *self.0.state.borrow_mut();
+        let Now { mono, wall_ms } = state.now;
+        let incarnation = *state.incarnation.get_or_insert(self.0.seed ^ mono.0 ^ wall_ms.rotate_left(32));
+        state.last_number += 1;
+        if state.sessions.is_empty() {
+            state.next_renewal = mono.plus_millis(LOCK_RENEWAL_MS);
+        }
+        let words = [self.0.node.0, incarnation, state.last_number].map(u64::to_be_bytes);
+        let id = words.as_flattened().try_into().expect("three words have 24 bytes");
+        state.sessions.insert(id, BTreeSet::new());
+        id
+    }
+
+    /// Renews the locks of a session in a group from now on.
+    pub(crate) fn enlist(&self, id: &TransactionId, group: GroupId) {
+        self.0.state.borrow_mut().sessions.get_mut(id).map(|groups| groups.insert(group));
+    }
+
+    /// Ends a session. Returns the groups in which it has asked for locks.
+    pub(crate) fn end(&self, id: &TransactionId) -> BTreeSet<GroupId> {
+        self.0.state.borrow_mut().sessions.remove(id).unwrap_or_default()
+    }
+
+    /// Tells a primary soon that nobody will ask for a decision any more.
+    pub(crate) fn forget(&self, primary: GroupId, id: TransactionId) {
+        let state = &mut *self.0.state.borrow_mut();
+        if state.obsolete.is_empty() {
+            state.next_forgetting = state.now.mono.plus_millis(FORGET_MS);
+        }
+        state.obsolete.entry(primary).or_default().push(id);
+    }
+
+    pub(crate) fn count(&self, change: impl FnOnce(&mut Statistics)) {
+        change(&mut self.0.state.borrow_mut().statistics);
+    }
+
+    /// Returns what was counted, and counts from zero.
+    #[must_use]
+    pub fn take_statistics(&self) -> Statistics {
+        std::mem::take(&mut self.0.state.borrow_mut().statistics)
+    }
+
+    /// Advances the time. Call it once per turn, unless the link is idle.
+    pub fn tick(&self, now: Now) {
+        let mut state = self.0.state.borrow_mut();
+        state.now = now;
+        while let Some(timer) = state.timers.first_entry().filter(|timer| timer.key().0 <= now.mono) {
+            timer.remove().fill(OwnedReply::Plain(Reply::Ok));
+        }
+        let (mut sessions, mut obsolete) = Default::default();
+        if state.next_renewal <= now.mono {
+            (sessions, state.next_renewal) = (state.sessions.clone(), now.mono.plus_millis(LOCK_RENEWAL_MS));
+        }
+        if state.next_forgetting <= now.mono {
+            obsolete = std::mem::take(&mut state.obsolete);
+        }
+        drop(state);
+        for (id, groups) in sessions {
+            groups.into_iter().for_each(|group| drop(self.ask(group, &Renew { id: &id })));
+        }
+        // If this is lost, recovery forgets the decisions later.
+        for (primary, ids) in obsolete {
+            let mut packed = Vec::new();
+            drop(self.ask(primary, &Forget { ids: Sequence::pack(&ids, &mut packed), is_awaited: false }));
+        }
+    }
+
+    /// When [`Link::tick`] has something to do, or requests wait to be taken.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Mono> {
+        let state = self.0.state.borrow();
+        let deadlines = [
+            (!state.outgoing.is_empty()).then_some(Mono(0)),
+            state.timers.first_key_value().map(|((at, _), _)| *at),
+            (!state.sessions.is_empty()).then_some(state.next_renewal),
+            (!state.obsolete.is_empty()).then_some(state.next_forgetting),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Takes the requests that tasks have left.
+    #[must_use]
+    pub fn take_requests(&self) -> Vec<Request> {
+        std::mem::take(&mut self.0.state.borrow_mut().outgoing)
+    }
+
+    /// Delivers the reply to a request.
+    pub fn answer(&self, ticket: u32, reply: OwnedReply) {
+        let mailbox = self.0.state.borrow_mut().awaited.remove(&ticket);
+        mailbox.expect("a request is answered once").fill(reply);
+    }
+
+    /// Whether no task runs, and nothing is to be sent or awaited.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        let state = self.0.state.borrow();
+        self.0.tasks.get() == 0 && state.awaited.is_empty() && state.obsolete.is_empty()
+    }
+}

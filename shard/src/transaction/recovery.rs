@@ -1,0 +1,69 @@
+//! Finishes the transactions that their coordinator has left open.
+//!
+//! The core of each leader does this for its own groups. Every step may be repeated, and may run
+//! beside a coordinator that is only slow.
+
+use std::collections::BTreeMap;
+
+use pinion_wal::Mono;
+
+use super::commit::resolve;
+use super::{Link, Open, Standing, TransactionId};
+use crate::GroupId;
+use crate::limits::{DECISION_KEPT_MS, PREPARED_PATIENCE_MS, RECOVERY_LOOK_MS};
+use crate::operation::Sequence;
+use crate::operation::transaction::{Forget, Outcome, Verdict};
+
+/// Watches the open transactions of the groups that a core leads.
+#[derive(Debug, Default)]
+pub struct Recovery {
+    /// When each transaction is attended to, if it is still open.
+    due: BTreeMap<(GroupId, TransactionId), Mono>,
+    next_look: Mono,
+}
+
+impl Recovery {
+    /// When to call [`Recovery::look`], as long as a transaction is open.
+    #[must_use]
+    pub const fn next_look(&self) -> Mono {
+        self.next_look
+    }
+
+    /// Attends to the transactions that have been open for long.
+    pub fn look(&mut self, link: &Link, open: Vec<Open>) {
+        let (now, earlier) = (link.now(), std::mem::take(&mut self.due));
+        self.next_look = now.plus_millis(RECOVERY_LOOK_MS);
+        for open in open {
+            let is_prepared = matches!(open.standing, Standing::Prepared { .. });
+            let later = now.plus_millis(if is_prepared { PREPARED_PATIENCE_MS } else { DECISION_KEPT_MS });
+            let due = earlier.get(&(open.group, open.id)).copied().unwrap_or(later);
+            self.due.insert((open.group, open.id), if due <= now { later } else { due });
+            if due <= now {
+                link.spawn(recover(link.clone(), open));
+            }
+        }
+    }
+}
+
+async fn recover(link: Link, Open { group, id, standing }: Open) {
+    match standing {
+        Standing::Prepared { primary, .. } => {
+            // A primary keeps its decision until this group has resolved it.
+            let reply = link.ask(primary, &Outcome { id: &id, started: u64::MAX }).await;
+            let committed = match reply.map(|reply| Verdict::of(&reply)) {
+                Ok(Verdict::Committed(at)) => Some(at),
+                Ok(Verdict::Aborted) => None,
+                _ => return,
+            };
+            if resolve(&link, &id, &mut vec![group], committed).await {
+                link.count(|statistics| statistics.recoveries += 1);
+            }
+        }
+        Standing::Committed { at, mut secondaries } => {
+            if resolve(&link, &id, &mut secondaries, Some(at)).await {
+                let mut packed = Vec::new();
+                drop(link.ask(group, &Forget { ids: Sequence::pack([&id], &mut packed), is_awaited: true }));
+            }
+        }
+    }
+}
