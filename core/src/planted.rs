@@ -6,6 +6,7 @@
 //! | `read-overtakes-watch` | a GET does not wait for the WATCH before it |
 //! | `blocked-served-in-reverse` | the newest blocked client of a round is attempted first |
 //! | `blocked-client-not-recalled` | the leader keeps the request of a client that has stopped waiting |
+//! | `timed-out-waiter-drops-element` | a blocked pop whose attempt succeeds after its timeout replies with a null |
 //! | `message-delivered-twice` | a message of requests reaches another core twice |
 //! | `reply-out-of-turn` | the reply of a later command leaves before that of an earlier one |
 //! | `directory-not-locked` | a server uses a data directory without locking it |

@@ -28,6 +28,8 @@
 //! | `key-order-ignored` | a command starts before an earlier one with the same key has retired |
 //! | `barrier-ignored` | commands start before an earlier FLUSHALL has retired |
 //! | `stale-key-count` | DBSIZE reuses the count of a segment that was written since |
+//! | `popped-member-stays` | SPOP leaves the member in a large set |
+//! | `entry-delivered-twice` | XREADGROUP moves its group past only the first entry that it delivers |
 //! | `watch-ignored` | EXEC runs although a watched key has changed |
 //! | `garbage-released-before-flush` | compactions drop tombstones that a replayed EXEC still looks at |
 //! | `missed-wake-of-a-fetch` | a row that was read asks for no run of what waits for it |

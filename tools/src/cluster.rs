@@ -10,6 +10,7 @@ pub mod site;
 pub mod status;
 pub mod survey;
 pub mod upkeep;
+pub mod workloads;
 
 use clap::Subcommand;
 

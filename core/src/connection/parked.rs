@@ -242,5 +242,8 @@ impl Sender<'_> {
             (None, _) => Some(client.until.map_or(client.quiet_until, |until| until.min(client.quiet_until))),
         };
         parked.set_alarm(conn, alarm);
+        if planted::is("timed-out-waiter-drops-element") && parked.clients[&conn].end == Some(End::Timeout) {
+            self.connections.go_on(conn);
+        }
     }
 }

@@ -14,7 +14,6 @@ mod levels;
 mod names;
 mod placement;
 mod pubsub;
-mod queues;
 mod recovery;
 mod stages;
 mod topology;

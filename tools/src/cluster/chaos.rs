@@ -1,7 +1,8 @@
 //! A cluster of real processes under load, broken on purpose ([`super::faults`]).
 //!
 //! Clients write, read and count in keys that they share. In the end everything that they were answered must be explained by one order of
-//! all operations on each key ([`linear`]), and every node must know the last of it.
+//! all operations on each key ([`linear`]), and every node must know the last of it. Further clients run the queue and
+//! transaction [`workloads`].
 #![expect(clippy::disallowed_methods, reason = "breaks processes in real time")]
 
 use std::fmt;
@@ -17,13 +18,14 @@ use pinion_wal::disk::sim::Image;
 
 use super::faults::{Counts, Plan, Realm};
 use super::network::{self, Network};
-use super::nodes;
-use super::site::{PATIENCE, START, Site};
+use super::site::{REQUEST_PATIENCE, START, Site};
+use super::{nodes, workloads};
 use crate::client::{Client, Value};
 use crate::power::disk::{self, Disk};
 use crate::process::Running;
 use crate::sim::linear::{Act, Increment, Operation, check_counter, check_register};
 use crate::sim::session::number_of;
+use crate::sim::{self, workload};
 
 /// Keys of each kind.
 const KEYS: usize = 16;
@@ -63,15 +65,17 @@ pub struct Report {
     refused: u64,
     unknown: u64,
     faults: Counts,
+    workloads: Vec<(workload::Kind, sim::Counts)>,
     longest: Duration,
     longest_of_a_key: Duration,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { operations, refused, unknown, faults, longest, longest_of_a_key } = self;
+        let Self { operations, refused, unknown, faults, workloads, longest, longest_of_a_key } = self;
         write!(f, "{operations} operations were answered, {refused} refused, of {unknown} nobody knows; ")?;
         faults.iter().try_for_each(|(name, count)| write!(f, "{count} x {name}; "))?;
+        workloads.iter().try_for_each(|(kind, counts)| write!(f, "{kind:?}: {counts}; "))?;
         let (longest, of_a_key) = (longest.as_secs_f64(), longest_of_a_key.as_secs_f64());
         write!(
             f,
@@ -112,9 +116,11 @@ pub fn run(options: &Options) -> Result<Report, String> {
     nodes.zip(&mut running).try_for_each(|(node, running)| site.wait_for(node, running)).map_err(text)?;
     let plan = Plan::new(&site, &realms, running, options.seed);
     let breaking = || plan.carry_out(Duration::from_secs(options.seconds));
-    let ((_running, faults), report) =
-        under_load(&site, options.clients, options.seed, 0..site.servers.len(), breaking)?;
-    Ok(Report { faults, ..report })
+    let all = || 0..site.servers.len();
+    let work = || workloads::run(&site, all(), options.seed, breaking);
+    let (((_running, faults), workloads), report) =
+        under_load(&site, options.clients, options.seed, all(), work)?;
+    Ok(Report { faults, workloads, ..report })
 }
 
 /// Does `work` while clients ask all nodes of a site, and judges what they were answered, and what the nodes `left` say in the end.
@@ -210,7 +216,7 @@ impl<'a> Shared<'a> {
     fn ask_on(&self, seed: u64) -> Result<(), String> {
         let mut rng = fastrand::Rng::with_seed(seed);
         while !self.over.load(Ordering::Relaxed) {
-            let patience = if rng.bool() { PATIENCE } else { HASTE };
+            let patience = if rng.bool() { REQUEST_PATIENCE } else { HASTE };
             let Ok(mut client) = self.site.connect(rng.usize(..self.site.servers.len()), patience) else {
                 std::thread::sleep(Duration::from_millis(50));
                 continue;
@@ -352,7 +358,10 @@ fn longest_pause(answers: &mut [u64]) -> Duration {
 fn read(site: &Site, node: usize, key: &str) -> Result<Value, String> {
     let end = Instant::now() + START;
     while Instant::now() < end {
-        match site.connect(node, PATIENCE).and_then(|mut client| client.call(&[b"GET", key.as_bytes()])) {
+        match site
+            .connect(node, REQUEST_PATIENCE)
+            .and_then(|mut client| client.call(&[b"GET", key.as_bytes()]))
+        {
             Ok(value @ Value::Bulk(_)) => return Ok(value),
             _ => std::thread::sleep(Duration::from_millis(50)),
         }

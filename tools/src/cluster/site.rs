@@ -14,6 +14,8 @@ use crate::process::{Running, Server};
 
 /// No answer takes longer while nothing is broken.
 pub const PATIENCE: Duration = Duration::from_secs(5);
+/// Longer than the request timeout, within which a server answers even while its cluster is broken.
+pub const REQUEST_PATIENCE: Duration = Duration::from_secs(15);
 /// The nodes have so long to start, and to agree in the end.
 pub const START: Duration = Duration::from_secs(180);
 

@@ -2,6 +2,7 @@
 
 use clap::{Args, Parser, Subcommand};
 
+use super::workload::Kind;
 use crate::crash_points;
 
 /// What `pinion-sim` is told.
@@ -36,6 +37,9 @@ pub struct Seeds {
     /// reordered
     #[arg(long, conflicts_with = "cluster", help_heading = "Simulation")]
     pub groups: bool,
+    /// Skip the seeds that do not run this workload
+    #[arg(long, value_enum, requires = "cluster", help_heading = "Seeds")]
+    pub workload: Option<Kind>,
     /// First run the seeds that failed in the past
     #[arg(long, help_heading = "Seeds")]
     pub broken_first: bool,

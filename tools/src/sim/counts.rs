@@ -33,6 +33,12 @@ impl Counts {
         *self.0.entry(kind).or_default() += count;
     }
 
+    /// How often a kind happened.
+    #[must_use]
+    pub fn get(&self, kind: &str) -> u64 {
+        self.0.get(kind).copied().unwrap_or(0)
+    }
+
     /// Adds others.
     pub fn join(&mut self, others: &Self) {
         others.0.iter().for_each(|(kind, count)| self.add(kind, *count));

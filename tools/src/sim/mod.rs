@@ -13,11 +13,13 @@
 pub mod arguments;
 pub mod broken;
 pub mod campaign;
+mod connection;
 mod counts;
 mod damage;
 mod disturb;
 mod life;
 pub mod linear;
+mod load;
 mod node;
 pub mod nodes;
 mod patient;
@@ -25,6 +27,7 @@ pub mod session;
 #[cfg(test)]
 mod tests;
 mod watch;
+pub mod workload;
 
 use std::fmt;
 use std::hash::Hasher;
@@ -36,6 +39,7 @@ use pinion_wal::disk::sim::{Faults, PATTERNS, SimDisk};
 pub use counts::{Counts, EVERY_KIND};
 use disturb::{Disturbances, WallClock};
 use life::{Ending, Life};
+pub use load::workload_of;
 pub use node::RealNode;
 use session::{Histories, Mix, Session};
 

@@ -7,6 +7,8 @@
 //!
 //! Half of the registers are written and read by transactions over a string and a hash. Half of the counters are hash fields.
 //! Clients increment a counter either with one command or with WATCH, a read and a transaction.
+//!
+//! Most seeds also run one [workload](super::workload) of queues or transactions.
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_shard::Timestamp;
@@ -15,7 +17,10 @@ use pinion_shard::limits::{CLOCK_DRIFT_PERCENT_MAX, MEMBERS_MAX};
 use pinion_shard::placement::VoterSet;
 use pinion_wal::Mono;
 
+use super::Counts;
+use super::connection::{ANSWER_MS_MAX, Connection, Polled, parse};
 use super::linear::{self, Act, Increment, Operation};
+use super::load::{Load, workload_of};
 use super::patient::Patient;
 use super::session::{number_of, shared_key};
 use super::watch::Watch;
@@ -26,8 +31,6 @@ use crate::torture::mirror::{self, Requests};
 const KEYS: usize = 4;
 /// Clients at a time.
 const CLIENTS: usize = 12;
-/// A command that was not answered after this virtual time never is, in milliseconds. Later pauses of its node come on top.
-const ANSWER_MS_MAX: u64 = 12_000;
 /// When nothing is wrong any more, all nodes agree within this virtual time, in milliseconds.
 const HEALED_MS: u64 = 30_000;
 /// Virtual time between two commands of all clients, in microseconds.
@@ -72,34 +75,13 @@ fn read_counter(requests: Requests, key: usize) -> Requests {
     on_counter(requests, key, ["GET", "HGET"], None)
 }
 
-/// The first `count` replies in `input` and their length, once all have arrived.
-fn parse(input: &[u8], count: usize) -> Result<Option<(Vec<Value>, usize)>, String> {
-    let (mut replies, mut at) = (Vec::new(), 0);
-    while replies.len() < count {
-        let Some((reply, length)) = Value::parse(&input[at..]).map_err(|error| error.to_string())? else {
-            return Ok(None);
-        };
-        replies.push(reply);
-        at += length;
-    }
-    Ok(Some((replies, at)))
-}
-
-struct Client {
-    line: ClusterClient,
-    input: Vec<u8>,
-    /// Since when, and for how long its node had stood still by then.
-    asked: Option<(Asked, Mono, u64)>,
-    /// The number of replies that it waits for.
-    replies: usize,
-}
-
 struct Run {
     patient: Patient,
     watch: Watch,
     turn_micros: u64,
     rng: fastrand::Rng,
-    clients: Vec<Client>,
+    clients: Vec<Connection<Asked>>,
+    load: Option<Load>,
     registers: Vec<Vec<Operation>>,
     counters: Vec<Vec<Increment>>,
     next_value: u64,
@@ -160,6 +142,11 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
 /// # Errors
 /// The first broken promise.
 pub fn run(plan: &Plan) -> Result<Report, String> {
+    run_with_coverage(plan).map(|(report, _)| report)
+}
+
+/// Runs a cluster, and also returns what its workload covered.
+pub(super) fn run_with_coverage(plan: &Plan) -> Result<(Report, Counts), String> {
     let mut rng = fastrand::Rng::with_seed(plan.seed ^ 0x6e6f_6465);
     let mut run = Run {
         patient: found(plan, &mut rng),
@@ -167,6 +154,7 @@ pub fn run(plan: &Plan) -> Result<Report, String> {
         turn_micros: TURN_MICROS[rng.usize(..TURN_MICROS.len())],
         rng,
         clients: Vec::new(),
+        load: workload_of(plan.seed).map(|kind| Load::new(kind, plan.seed)),
         registers: vec![Vec::new(); KEYS],
         counters: vec![Vec::new(); KEYS],
         next_value: 1,
@@ -180,16 +168,23 @@ pub fn run(plan: &Plan) -> Result<Report, String> {
         run.patient.end_due(run.patient.cluster.now());
         disturber.disturb(&mut run.patient, run.report.done, &mut run.report)?;
         let are_silent = are_silent(plan.seed, run.patient.cluster.now());
-        run.go_on(!are_silent && run.report.operations < plan.operations_max)?;
+        run.receive()?;
+        if !are_silent && run.report.operations < plan.operations_max {
+            run.ask(run.patient.cluster.now());
+            if let Some(load) = &mut run.load {
+                load.begin(&mut run.patient, disturber.next_due(), &mut run.report);
+            }
+        }
         run.pass_moment()?;
     }
     run.heal()?;
+    let coverage = run.audit()?;
     run.judge()?;
     run.report.damaged = run.patient.damaged;
     run.report.snapshots = run.patient.cluster.snapshots();
     run.report.read_back = run.watch.judge.read_back();
     run.report.hash = run.patient.cluster.event_hash();
-    Ok(run.report.ended())
+    Ok((run.report.ended(), coverage))
 }
 
 impl Run {
@@ -199,49 +194,24 @@ impl Run {
             .pass_moment(self.turn_micros, |cluster, node, core| self.watch.turned(cluster, node, core))
     }
 
-    /// Takes what clients were answered, and lets them ask more if they shall.
-    fn go_on(&mut self, asks: bool) -> Result<(), String> {
+    /// Handles the replies that clients have received.
+    fn receive(&mut self) -> Result<(), String> {
         let now = self.patient.cluster.now();
         for at in (0..self.clients.len()).rev() {
-            let client = &mut self.clients[at];
-            let patience_ms = ANSWER_MS_MAX + self.patient.paused_ms[client.line.node];
-            let is_overdue = client
-                .asked
-                .is_some_and(|(_, since, paused_ms)| now > since.plus_millis(patience_ms - paused_ms));
-            match self.patient.cluster.take_received(client.line) {
-                Some(bytes) if bytes.is_empty() && client.input.is_empty() && !is_overdue => continue,
-                Some(bytes) => client.input.extend(bytes),
-                None => {
-                    // Whether what it asked was done, nobody knows.
-                    self.clients.swap_remove(at);
-                    continue;
-                }
-            }
-            if let Some((replies, length)) = parse(&client.input, client.replies)? {
-                client.input.drain(..length);
-                client.replies = 1;
-                let (asked, ..) =
-                    client.asked.take().ok_or_else(|| format!("nobody asked for {replies:?}"))?;
-                match (asked, replies.as_slice()) {
+            match self.clients[at].poll(&mut self.patient)? {
+                Polled::Nothing => {}
+                Polled::Closed => _ = self.clients.swap_remove(at),
+                Polled::Answered(asked, replies) => match (asked, replies.as_slice()) {
                     (Asked::Watched(key), replies) => self.swap(at, key, replies, now)?,
                     // A watched counter has changed, so the transaction had no effect.
                     (Asked::Swap(key, number, _), [.., Value::Array(steps)]) if steps.is_empty() => {
                         self.counters[key][number].begun = u64::MAX;
                     }
                     _ => self.answered(asked, &mirror::outcome(&replies)?, now)?,
-                }
-            } else if let Some((asked, since, _)) = client.asked.filter(|_| is_overdue) {
-                let line = client.line;
-                return Err(format!(
-                    "{asked:?} was not answered within {ANSWER_MS_MAX} ms, asked of {line:?} at {since:?}: {}",
-                    self.describe()
-                ));
+                },
             }
         }
-        if asks {
-            self.ask(now);
-        }
-        Ok(())
+        self.load.iter_mut().try_for_each(|load| load.receive(&mut self.patient, &mut self.report))
     }
 
     fn ask(&mut self, now: Mono) {
@@ -250,15 +220,10 @@ impl Run {
         }
         self.next_ask = now.plus_micros(self.rng.u64(..ASK_MICROS_MAX));
         let node = self.rng.usize(..self.patient.cluster.count());
-        if self.clients.len() < CLIENTS
-            && let Some(running) = self.patient.cluster.node(node)
-        {
-            let core = self.rng.usize(..running.machines().count());
-            let line = self.patient.cluster.connect(node, core);
-            self.clients.push(Client { line, input: Vec::new(), asked: None, replies: 1 });
+        if self.clients.len() < CLIENTS {
+            self.clients.extend(Connection::open(&mut self.patient, node, &mut self.rng));
         }
-        let idle: Vec<usize> =
-            (0..self.clients.len()).filter(|&at| self.clients[at].asked.is_none()).collect();
+        let idle: Vec<usize> = (0..self.clients.len()).filter(|&at| self.clients[at].is_idle()).collect();
         let Some(&at) = idle.get(self.rng.usize(..idle.len().max(1))) else { return };
         let key = self.rng.usize(..KEYS);
         let (requests, asked) = match self.rng.u8(..9) {
@@ -279,14 +244,7 @@ impl Run {
             }
         };
         self.report.operations += 1;
-        self.send(at, &requests, asked, now);
-    }
-
-    fn send(&mut self, at: usize, requests: &Requests, asked: Asked, now: Mono) {
-        let client = &mut self.clients[at];
-        client.asked = Some((asked, now, self.patient.paused_ms[client.line.node]));
-        client.replies = requests.replies;
-        self.patient.cluster.send(client.line, &requests.bytes);
+        self.clients[at].send(&mut self.patient, &requests, asked);
     }
 
     fn begin_increment(&mut self, key: usize, now: Mono) -> usize {
@@ -299,13 +257,13 @@ impl Run {
     /// The transaction is sent even if the WATCH has failed. The server must then refuse to commit it.
     fn swap(&mut self, at: usize, key: usize, replies: &[Value], now: Mono) -> Result<(), String> {
         let Some(read @ Value::Bulk(_)) = replies.last() else {
-            self.send(at, &Requests::of(&[b"UNWATCH"]), Asked::Unwatched, now);
+            self.clients[at].send(&mut self.patient, &Requests::of(&[b"UNWATCH"]), Asked::Unwatched);
             return replies.iter().try_for_each(|reply| self.answered(Asked::Unwatched, reply, now));
         };
         let sum = number_of(read)? as i64 + 1;
         let set = on_counter(Requests::of(&[b"MULTI"]), key, ["SET", "HSET"], Some(&sum.to_string()));
         let asked = Asked::Swap(key, self.begin_increment(key, now), sum);
-        self.send(at, &set.and(&[b"EXEC"]), asked, now);
+        self.clients[at].send(&mut self.patient, &set.and(&[b"EXEC"]), asked);
         Ok(())
     }
 
@@ -373,8 +331,9 @@ impl Run {
         self.patient.heal();
         let end = self.patient.cluster.now().plus_millis(HEALED_MS);
         loop {
-            self.go_on(false)?;
-            let answered = self.clients.iter().all(|client| client.asked.is_none());
+            self.receive()?;
+            let answered =
+                self.clients.iter().all(Connection::is_idle) && self.load.iter().all(Load::is_idle);
             if answered && self.patient.cluster.is_whole() && self.patient.cluster.serves() && self.agree() {
                 return Ok(());
             }
@@ -382,19 +341,25 @@ impl Run {
                 return Err(format!(
                     "no agreement after {HEALED_MS} ms without faults: answered {answered}, serves {}, {}",
                     self.patient.cluster.serves(),
-                    self.describe()
+                    self.patient.describe()
                 ));
             }
             self.pass_moment()?;
         }
     }
 
-    fn describe(&self) -> String {
-        let node = |node: usize| {
-            let Some(node) = self.patient.cluster.node(node) else { return "down".to_owned() };
-            node.machines().map(|core| core.owner().describe()).collect::<Vec<_>>().join(", ")
-        };
-        (0..self.patient.cluster.count()).map(node).collect::<Vec<_>>().join("; ")
+    /// Reads the final state of the workload, and checks its history.
+    fn audit(&mut self) -> Result<Counts, String> {
+        let Some(mut load) = self.load.take() else { return Ok(Counts::default()) };
+        let end = self.patient.cluster.now().plus_millis(HEALED_MS);
+        while !load.audit(&mut self.patient, &mut self.report) {
+            if self.patient.cluster.now() > end {
+                return Err(format!("the final state cannot be read: {}", self.patient.describe()));
+            }
+            self.pass_moment()?;
+            load.receive(&mut self.patient, &mut self.report)?;
+        }
+        load.check()
     }
 
     /// Whether all members run and have the same rows.

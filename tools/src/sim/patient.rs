@@ -56,6 +56,15 @@ impl Patient {
         }
     }
 
+    /// The state of the groups on every node.
+    pub fn describe(&self) -> String {
+        let node = |node: usize| {
+            let Some(node) = self.cluster.node(node) else { return "down".to_owned() };
+            node.machines().map(|core| core.owner().describe()).collect::<Vec<_>>().join(", ")
+        };
+        (0..self.cluster.count()).map(node).collect::<Vec<_>>().join("; ")
+    }
+
     /// Ends every fault.
     pub fn heal(&mut self) {
         self.cluster.mend();

@@ -1,6 +1,7 @@
 use pinion_wal::seeds::{Seeds, seed};
 
 use super::campaign::Clusters;
+use super::workload::Kind;
 use super::*;
 
 /// D1: what was acknowledged is there after every crash, what was not is there whole or not at all, and reads are
@@ -91,4 +92,67 @@ fn two_checkers_accept_the_histories_of_clusters() {
     for seed in Seeds::new(12).iter() {
         nodes::run(&nodes::draw(seed)).unwrap_or_else(|broken| panic!("--cluster, seed {seed}: {broken}"));
     }
+}
+
+/// The first cluster seeds that run a workload.
+fn seeds_of(kind: Kind) -> impl Iterator<Item = u64> {
+    (1..).filter(move |&seed| workload_of(seed) == Some(kind))
+}
+
+/// Runs the first seeds of a workload, and requires that each situation occurs at least so often.
+fn assert_covers(kind: Kind, situations: &[(&str, u64)]) {
+    let mut total = Counts::default();
+    for seed in seeds_of(kind).take(3) {
+        let outcome = nodes::run_with_coverage(&nodes::draw(seed));
+        total.join(&outcome.unwrap_or_else(|anomaly| panic!("--cluster, seed {seed}: {anomaly}")).1);
+    }
+    println!("{total}");
+    assert!(total.get("calls") > total.get("done") + total.get("refused"), "no unknown outcome: {total}");
+    for &(situation, least) in situations {
+        assert!(total.get(situation) >= least, "{situation} is too rare: {total}");
+    }
+}
+
+/// Requires that one of the first seeds of a workload reports a planted bug as one of these anomalies.
+#[cfg(debug_assertions)]
+fn assert_workload_catches(kind: Kind, bug: &str, anomalies: &[&str]) {
+    pinion_wal::planted::plant(bug);
+    let run = |seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?));
+    let is_expected = |(_, report): &(u64, String)| anomalies.iter().any(|anomaly| report.contains(anomaly));
+    let caught = seeds_of(kind).take(40).filter_map(run).find(is_expected);
+    pinion_wal::planted::plant("");
+    let (seed, report) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
+    println!("{bug}: seed {seed}: {report}");
+}
+
+/// Q1: on inline and large collections of every type.
+#[test]
+fn queues_neither_lose_nor_repeat_elements_under_faults() {
+    let large = ["large_lists", "large_sets", "large_sorted_sets"].map(|name| (name, 1));
+    assert_covers(Kind::Queues, &[&large[..], &[("done", 400), ("empty_pops", 20)]].concat());
+}
+
+/// Q1: the checker notices an element that is lost or delivered twice.
+#[cfg(debug_assertions)]
+#[test]
+fn lost_and_repeated_elements_are_caught() {
+    assert_workload_catches(Kind::Queues, "timed-out-waiter-drops-element", &["elements were lost"]);
+    assert_workload_catches(Kind::Queues, "popped-member-stays", &["delivered twice"]);
+    assert_workload_catches(Kind::Queues, "entry-delivered-twice", &["delivered twice"]);
+}
+
+#[test]
+fn appends_are_strictly_serializable_under_faults() {
+    assert_covers(Kind::Append, &[("done", 400), ("multi_key_writes", 100)]);
+}
+
+#[test]
+fn transfers_are_strictly_serializable_under_faults() {
+    assert_covers(Kind::Bank, &[("transfers", 100), ("watched_transfers", 20), ("aborted_transfers", 20)]);
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn a_transfer_that_ignores_its_watch_is_caught() {
+    assert_workload_catches(Kind::Bank, "watch-ignored", &["lost update"]);
 }

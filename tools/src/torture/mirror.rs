@@ -18,7 +18,7 @@ const FIELDS_MAX: usize = 12;
 const FIELD_BYTES: [usize; 3] = [16, 60, 700];
 
 /// Encoded commands that are sent together.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Requests {
     /// The commands.
     pub bytes: Vec<u8>,

@@ -46,6 +46,9 @@ impl ReplyRouter {
             if let Some((group, connection)) = self.flights.get(flight).writes.zip(self.conns.get_mut(conn)) {
                 connection.wrote(group, 0, flight, 0);
             }
+            let is_late = crate::planted::is("timed-out-waiter-drops-element")
+                && self.conns.get_mut(conn).is_some_and(|connection| connection.halt.is_none());
+            let reply = if is_late { Reply::Nil } else { reply };
             self.fill(conn, place, command, flight, value_bytes, |encoder| encode(command, reply, encoder));
         } else {
             self.flights.release(flight);

@@ -209,6 +209,7 @@ impl<'k> Set<'k> {
         let rank = tx.random_below(self.len() as u64);
         let member = self.nth(tx, rank).await?;
         match &mut self.body {
+            Body::Large(_) if crate::planted::is("popped-member-stays") => {}
             Body::Large(large) => remove_ranked(large, tx, &member, rank).await?,
             _ => _ = self.remove(tx, &member).await?,
         }

@@ -61,7 +61,9 @@ impl XReadGroup<'_> {
         let pending = Pending { consumer, delivered_ms: now_ms(tx), deliveries: 1 };
         let (mut next, mut len) = (Some(first), 0);
         while let Some(entry) = next {
-            group.advance(stream, entry.id);
+            if len == 0 || !crate::planted::is("entry-delivered-twice") {
+                group.advance(stream, entry.id);
+            }
             reply_entry(tx, stream, entry).await?;
             if !self.no_ack {
                 group.set_pending(tx, entry.id, pending).await?;
