@@ -11,6 +11,8 @@ use crate::slab::prefetch;
 
 /// Keys of a leaf.
 const LEAF: usize = 64;
+/// The step of the first pass over keys with equal prefixes.
+const STRIDE: usize = LEAF.isqrt();
 /// Leaves of a branch.
 const BRANCH: usize = 256;
 
@@ -232,7 +234,13 @@ impl Leaf {
     /// The number of keys before the probe.
     fn position(&self, probe: &Probe<'_>) -> usize {
         let mut at = self.prefixes[..self.len].partition_point(|&prefix| prefix < probe.prefix);
-        while at < self.len && probe.is_after(self.prefixes[at], self.refs[at]) {
+        // The rows of a collection share their prefix, and each comparison then reads an entry.
+        // Unlike a binary search, two linear passes let the CPU overlap those reads.
+        let is_before = |at: usize| at < self.len && probe.is_after(self.prefixes[at], self.refs[at]);
+        while is_before(at + STRIDE - 1) {
+            at += STRIDE;
+        }
+        while is_before(at) {
             at += 1;
         }
         at

@@ -166,7 +166,9 @@ impl Index {
         let line = &self.prefixes[start.min(self.len())..(start + SAMPLE).min(self.len())];
         let mut low = start + line.iter().filter(|&&prefix| prefix < wanted).count();
         if self.prefixes.get(low).is_some_and(|&prefix| prefix == wanted) {
-            let mut high = low + self.prefixes[low..].partition_point(|&prefix| prefix == wanted);
+            // The samples bound the equal prefixes loosely, but they are in the CPU cache already.
+            let lines = self.samples.partition_point(|&prefix| prefix <= wanted) + 1;
+            let mut high = (lines * SAMPLE).min(self.len());
             while low < high {
                 let middle = low.midpoint(high);
                 if self.key(middle) < key { low = middle + 1 } else { high = middle }

@@ -150,7 +150,8 @@ impl Directory {
         if self.heads[low] != wanted {
             return low;
         }
-        low + self.partitions[low..last].partition_point(|partition| *partition.extent.max < *key)
+        let high = self.heads[..last].partition_point(|&head| head <= wanted);
+        low + self.partitions[low..high].partition_point(|partition| *partition.extent.max < *key)
     }
 
     /// The partition to which the byte at `offset` belongs.

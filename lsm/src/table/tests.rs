@@ -336,6 +336,29 @@ pub(super) fn with_table<R>(bytes: &[u8], info: TableInfo, with: impl AsyncFnOnc
     })
 }
 
+/// Within a collection, keys share their first 8 bytes, so only whole keys tell its blocks apart.
+#[test]
+fn seeks_find_blocks_and_partitions_within_collections_of_any_size() {
+    let key = |size: u8, row: u8| [[size; 12].as_slice(), &[row]].concat();
+    let ends: Vec<_> = (1..=30).flat_map(|size| (0..size).map(move |row| key(size, 2 * row + 1))).collect();
+    let extent = |min: &[u8], max: &[u8]| {
+        let end = Handle { offset: ends.len() as u64, bytes: 1 };
+        Extent { start: 0, filter: end, index: end, min: min.to_vec(), max: max.to_vec() }
+    };
+    let mut builder = IndexBuilder::default();
+    builder.begin(&ends[0]);
+    (0..).zip(&ends).for_each(|(offset, end)| builder.add(Handle { offset, bytes: 1 }, end));
+    let whole = extent(&ends[0], &ends[ends.len() - 1]);
+    let index = super::index::Index::parse(&builder.finish(), &whole).expect("an index");
+    let extents = ends.iter().map(|end| extent(end, end)).collect();
+    let directory = super::partition::Directory::new(ORIGIN.tree, ORIGIN, extents);
+    let keys = (1..=30).flat_map(|size| (0..=2 * size).map(move |row| key(size, row)));
+    for wanted in keys.filter(|wanted| (&whole.min..=&whole.max).contains(&wanted)) {
+        let expected = ends.partition_point(|end| *end < wanted);
+        assert_eq!((index.seek(&wanted), directory.seek(&wanted)), (Some(expected), expected), "{wanted:?}");
+    }
+}
+
 /// O4: what takes long for a large table is done in parts, between which others have their turn.
 #[test]
 fn a_large_table_is_ended_and_its_index_parsed_in_parts() {
