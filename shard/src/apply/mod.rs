@@ -20,6 +20,7 @@ mod in_flight;
 mod journal;
 mod line;
 mod marks;
+mod prefetch;
 mod state;
 mod store;
 #[cfg(test)]
@@ -48,6 +49,7 @@ use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timesta
 use decode::{Item, Reading, Work};
 use line::{Line, Retired};
 pub(crate) use marks::FlushMarks;
+pub(crate) use prefetch::Prefetch;
 pub(crate) use store::{Garbage, Place, live};
 use store::{Performed, Store};
 
@@ -611,12 +613,29 @@ impl Apply {
             }
             *slot = Some(Opened { item, work, place });
         }
+        let mut others = 0;
         for opened in window[..opened].iter().flatten() {
-            if let Some(place) = &opened.place {
-                self.tree().prefetch_put(&place.row, place.hash);
+            match &opened.place {
+                Some(place) => self.tree().prefetch_put(&place.row, place.hash),
+                None => others += 1,
             }
         }
+        if others > 1 {
+            self.prefetch_operations(&window[..opened]);
+        }
         Ok(opened)
+    }
+
+    /// Prefetches the first rows of the operations in a window.
+    #[inline(never)]
+    fn prefetch_operations(&self, window: &[Option<Opened<'_>>]) {
+        let mut prefetches = [const { None }; PREFETCH_COMMANDS];
+        for (opened, prefetch) in window.iter().flatten().zip(&mut prefetches) {
+            if let Work::Program(Program::Operation(operation)) = opened.work {
+                *prefetch = Prefetch::of_operation(self.tree(), opened.item.env.keyspace, operation);
+            }
+        }
+        while prefetches.iter_mut().flatten().fold(false, |any, each| each.advance(self.tree()) | any) {}
     }
 
     #[inline]

@@ -262,6 +262,13 @@ impl RowKey {
         Self(Repr::Heap(bytes))
     }
 
+    /// The key of an element row of the collection whose metadata row this is.
+    pub(crate) fn element(&self, generation: Timestamp, name: &[u8]) -> Self {
+        let mut bytes = [&self[..self.len() - 1], &generation.0.to_be_bytes(), name].concat();
+        bytes[0] |= ELEMENTS;
+        Self(Repr::Heap(bytes))
+    }
+
     /// The encoded bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {

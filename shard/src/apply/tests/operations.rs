@@ -1,6 +1,7 @@
 //! Directed tests of operations: large hashes, MULTI blocks and WATCH.
 
 mod field_expiry;
+mod prefetch;
 mod sets;
 
 use std::collections::{BTreeMap, BTreeSet};

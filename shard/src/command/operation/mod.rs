@@ -45,6 +45,7 @@ pub mod transaction;
 
 pub(crate) use argument::take_array;
 pub use argument::{Argument, Piece, Sequence};
+pub(crate) use dictionary::entry_name_of;
 use exec::Exec;
 
 use crate::command::tx::{Done, Tx};
@@ -159,6 +160,23 @@ impl<'a> Operation<'a> {
             self.visit(&mut |piece| found |= matches!(piece, Piece::Pattern(_)));
         }
         found
+    }
+
+    /// The first key of an operation on a collection. For a hash, set or sorted set, also the first
+    /// byte string among its arguments, which is nearly always a member of that key.
+    pub(crate) fn first_key_and_member(&self) -> Option<(Key<'a>, Option<&'a [u8]>)> {
+        let has_members = match self.0[0] {
+            hash::FAMILY | set::FAMILY | sorted_set::FAMILY => true,
+            list::FAMILY | stream::FAMILY => false,
+            _ => return None,
+        };
+        let (mut first_key, mut member) = (None, None);
+        self.visit(&mut |piece| match piece {
+            Piece::Key(key) if first_key.is_none() => first_key = Some(key),
+            Piece::Bytes(bytes) if has_members && member.is_none() => member = Some(bytes),
+            _ => {}
+        });
+        Some((first_key?, member))
     }
 
     /// Passes each key of the operation to `each`, including repetitions.

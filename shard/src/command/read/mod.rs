@@ -12,13 +12,13 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use pinion_lsm::{Get, Hint, Probe};
+use pinion_lsm::{Get, Probe};
 
 pub use glob::glob_matches;
 use page::Page;
 pub(crate) use subsequence::longest_common_subsequence;
 
-use crate::apply::{Apply, Place, live};
+use crate::apply::{Apply, Prefetch, live};
 use crate::command::execute::number::parse_int;
 use crate::command::execute::{Env, as_string, bits, fields};
 use crate::command::operation::Program;
@@ -37,8 +37,7 @@ use crate::{Key, ObjectField, Read, Replies, Reply, ReplyError, ReplyTo, Timesta
 pub struct Prepared<'a> {
     read: Read<'a>,
     database: u8,
-    place: Option<Place>,
-    hint: Hint,
+    prefetch: Option<Prefetch<'a>>,
 }
 
 impl<'a> Prepared<'a> {
@@ -124,20 +123,20 @@ impl Apply {
     #[inline]
     pub fn prepare<'a>(&self, read: Read<'a>) -> Prepared<'a> {
         let (database, read) = read.split_database();
-        // EXPIRETIME needs the time shift, which only a transaction context has.
-        let key = if matches!(read, Read::Ttl { absolute: true, .. }) { None } else { read.single_key() };
-        let place = key.map(|key| Place::new(Keyspace::of_database(database), &key));
-        if let Some(place) = &place {
-            self.tree().prefetch_slot(place.hash);
-        }
-        Prepared { read, database, place, hint: Hint::default() }
+        let keyspace = Keyspace::of_database(database);
+        let prefetch = match read {
+            // EXPIRETIME needs the time shift, which only a transaction context has.
+            Read::Ttl { absolute: true, .. } => None,
+            Read::Operation { operation } => Prefetch::of_operation(self.tree(), keyspace, operation),
+            _ => read.single_key().map(|key| Prefetch::of_key(self.tree(), keyspace, &key)),
+        };
+        Prepared { read, database, prefetch }
     }
 
     /// Asks for the next memory that a read will look at; answers whether it will look at more.
     #[inline]
     pub fn touch(&self, prepared: &mut Prepared<'_>) -> bool {
-        let Some(place) = &prepared.place else { return false };
-        self.tree().prefetch_next(&place.row, place.hash, &mut prepared.hint)
+        prepared.prefetch.as_mut().is_some_and(|prefetch| prefetch.advance(self.tree()))
     }
 
     /// Answers a read at `at`, judging expiry by `time_ms`; or gives it back as a future when the disk must be asked.
@@ -153,7 +152,7 @@ impl Apply {
         out: &mut impl Replies,
     ) -> Option<PendingRead> {
         debug_assert!(at <= self.published() && at >= self.state().safe_point);
-        if let (Some(place), Some(key)) = (&prepared.place, prepared.read.single_key()) {
+        if let (Some(Prefetch { place, .. }), Some(key)) = (&prepared.prefetch, prepared.read.single_key()) {
             if !self.state().owns(key.slot()) {
                 out.reply(to, Reply::Error(ReplyError::Moved { slot: key.slot().0 }));
                 return None;

@@ -20,7 +20,7 @@ mod entries;
 mod inline;
 mod ranks;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 pub(super) use entries::{Entries, Entry, Page};
 pub(super) use inline::Inline;
 pub(super) use ranks::{draw_ranks, sample_size};
@@ -42,6 +42,11 @@ pub(super) fn position_of(field: &[u8]) -> u64 {
 
 fn entry_name(position: u64, field: &[u8]) -> Vec<u8> {
     [&[ENTRY_ROW], &position.to_be_bytes()[8 - POSITION_BYTES..], field].concat()
+}
+
+/// The name of the entry row of a field.
+pub(crate) fn entry_name_of(field: &[u8]) -> Vec<u8> {
+    entry_name(position_of(field), field)
 }
 
 /// The name of an index row.
@@ -142,10 +147,13 @@ impl Large {
     }
 
     pub async fn get(&self, tx: &mut Tx, field: &[u8]) -> Done<Option<Stored>> {
-        let name = entry_name(position_of(field), field);
-        let Some(cell) = tx.element(&self.elements, &name).await? else { return Ok(None) };
+        let Some(mut cell) = tx.element(&self.elements, &entry_name_of(field)).await? else {
+            return Ok(None);
+        };
         let (index_key, value) = split_cell(&cell)?;
-        Ok(Some(Stored { index_key, value: cell.slice(cell.len() - value.len()..) }))
+        // Unlike `slice`, this allocates no reference count.
+        cell.advance(cell.len() - value.len());
+        Ok(Some(Stored { index_key, value: cell }))
     }
 
     /// Writes an entry row. `old_bytes` is the length of the value that it replaces.
@@ -163,7 +171,7 @@ impl Large {
             None => [&[0], value].concat(),
             Some(index_key) => [&[1][..], &index_key.to_le_bytes(), value].concat(),
         };
-        tx.put_element(&self.elements, &entry_name(position_of(field), field), cell)
+        tx.put_element(&self.elements, &entry_name_of(field), cell)
     }
 
     /// Deletes an entry row that exists and whose value has `old_bytes`.
@@ -171,7 +179,7 @@ impl Large {
         self.len -= 1;
         self.bytes -= (field.len() + old_bytes) as u64;
         tx.removed.bytes += old_bytes;
-        tx.delete_element(&self.elements, &entry_name(position_of(field), field))
+        tx.delete_element(&self.elements, &entry_name_of(field))
     }
 
     /// The entries from `position` on, without those whose index key is below `index_key_min`.

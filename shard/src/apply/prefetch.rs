@@ -1,0 +1,66 @@
+//! Prefetches the rows of a batch of commands in rounds, so that their cache misses overlap.
+//!
+//! A command on a collection reads its metadata row, and then often the row of one member. The key
+//! of that row contains the generation, so its prefetch begins when the metadata row has arrived.
+//! A prefetch never reads the disk, and a wrong guess affects no result.
+
+use pinion_lsm::{Get, Hint, Tree};
+
+use super::Place;
+use crate::command::operation::{Operation, entry_name_of};
+use crate::encoding::row::Row;
+use crate::{Key, Keyspace, Timestamp};
+
+/// The progress of one command's prefetch.
+pub(crate) struct Prefetch<'a> {
+    /// The metadata row, and later the member's row.
+    pub place: Place,
+    hint: Hint,
+    /// Whether all memory of `place` has been requested.
+    is_requested: bool,
+    /// The member whose row comes next.
+    member: Option<&'a [u8]>,
+}
+
+impl<'a> Prefetch<'a> {
+    /// Begins to prefetch the metadata row of a key.
+    #[inline]
+    pub fn of_key(tree: &Tree, keyspace: Keyspace, key: &Key<'_>) -> Self {
+        Self::of_place(tree, Place::new(keyspace, key))
+    }
+
+    /// Begins to prefetch the first rows of an operation, if it works on a collection.
+    #[inline(never)]
+    pub fn of_operation(tree: &Tree, keyspace: Keyspace, operation: Operation<'a>) -> Option<Self> {
+        let (key, member) = operation.first_key_and_member()?;
+        Some(Self { member, ..Self::of_key(tree, keyspace, &key) })
+    }
+
+    #[inline]
+    fn of_place(tree: &Tree, place: Place) -> Self {
+        tree.prefetch_slot(place.hash);
+        Self { place, hint: Hint::default(), is_requested: false, member: None }
+    }
+
+    /// Requests the next memory. Returns true if another round would request more.
+    #[inline]
+    pub fn advance(&mut self, tree: &Tree) -> bool {
+        if self.is_requested {
+            return self.member.take().is_some_and(|member| self.begin_member(tree, member));
+        }
+        self.is_requested = !tree.prefetch_next(&self.place.row, self.place.hash, &mut self.hint);
+        !self.is_requested || self.member.is_some()
+    }
+
+    /// Returns false if the collection has no element rows, or if its metadata row is not in memory.
+    #[inline(never)]
+    fn begin_member(&mut self, tree: &Tree, member: &[u8]) -> bool {
+        let Place { row, hash } = &self.place;
+        let found =
+            tree.get(row, *hash, Timestamp::MAX, |_, cell| Row::decode(cell.bytes()).ok()?.generation);
+        let Get::Found(Some(generation)) = found else { return false };
+        let row = row.element(generation, &entry_name_of(member));
+        *self = Self::of_place(tree, Place { hash: Tree::hash(&row), row });
+        true
+    }
+}
