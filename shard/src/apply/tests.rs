@@ -1,5 +1,6 @@
 mod census;
 mod hash_model;
+mod large;
 mod lists;
 mod model;
 mod operations;

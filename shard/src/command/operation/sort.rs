@@ -12,7 +12,7 @@ use super::list::{End, List};
 use super::set::{Members, Set};
 use super::sorted_set::{SortedSet, parse_score};
 use super::{Argument, Piece, Sequence};
-use crate::command::tx::{Class, Done, Need, Stop, Tx};
+use crate::command::tx::{Class, Done, Gradual, Need, Stop, Tx};
 use crate::encoding::part::Part;
 use crate::limits::{FIELD_BYTES_MAX, KEY_BYTES_MAX};
 use crate::{Key, Malformed, ReplyError, ValueType};
@@ -259,7 +259,7 @@ async fn select(
     mut order: Order<'_>,
     stores: bool,
     memory: &mut Memory,
-) -> Done<Vec<Vec<u8>>> {
+) -> Done<Gradual<Vec<Vec<u8>>>> {
     let (kind, set) = (tx.find(key, Need::Head).await?.live()?.map(|row| row.kind), &mut None);
     let (len, source) = match kind {
         Some(ValueType::Set) => {
@@ -281,7 +281,7 @@ async fn select(
     };
     let [start, end] =
         [order.offset, order.offset.saturating_add(order.count)].map(|at| at.min(len as u64) as usize);
-    let mut selected = Vec::new();
+    let mut selected = tx.gradual::<Vec<_>>();
     if !order.sorts {
         let mut elements = Elements { source, wanted: start..end, is_reverse: order.is_descending };
         while let Some(element) = elements.next(tx).await? {
@@ -292,7 +292,7 @@ async fn select(
         return Ok(selected);
     }
     let (mut elements, mut heap) =
-        (Elements { source, wanted: 0..len, is_reverse: false }, BinaryHeap::new());
+        (Elements { source, wanted: 0..len, is_reverse: false }, tx.gradual::<BinaryHeap<Weighted>>());
     // Every weight must be valid, even if the window is empty.
     let kept = if start < end { end } else { 0 };
     while let Some(element) = elements.next(tx).await? {
@@ -324,10 +324,10 @@ fn outputs<'a>(gets: Sequence<'a, Pattern<'a>>) -> impl Iterator<Item = Pattern<
 
 async fn sort(tx: &mut Tx, Sort { key, order, gets }: Sort<'_>) -> Done {
     Box::pin(async {
-        let selected = select(tx, key, order, false, &mut Memory::default()).await?;
+        let mut selected = select(tx, key, order, false, &mut Memory::default()).await?;
         let len = u32::try_from(selected.len()).ok().and_then(|len| len.checked_mul(gets.count().max(1)));
         tx.reply(Part::Array(len.ok_or(Stop::Limit(ReplyError::AnswerTooLong))?))?;
-        for element in selected.into_iter().rev() {
+        while let Some(element) = selected.pop() {
             for pattern in outputs(gets) {
                 let value = pattern.look_up(tx, &element).await?;
                 tx.reply(value.as_deref())?;
@@ -341,8 +341,9 @@ async fn sort(tx: &mut Tx, Sort { key, order, gets }: Sort<'_>) -> Done {
 async fn store(tx: &mut Tx, SortStore { key, order, gets, target }: SortStore<'_>) -> Done {
     Box::pin(async {
         // All reads come first, because the source or a pattern may name the target.
-        let (mut memory, mut values) = (Memory::default(), Vec::new());
-        for element in select(tx, key, order, true, &mut memory).await?.into_iter().rev() {
+        let (mut memory, mut values) = (Memory::default(), tx.gradual::<Vec<_>>());
+        let mut selected = select(tx, key, order, true, &mut memory).await?;
+        while let Some(element) = selected.pop() {
             memory.release(element.len());
             for pattern in outputs(gets) {
                 let value = pattern.look_up(tx, &element).await?.unwrap_or_default();
@@ -351,7 +352,7 @@ async fn store(tx: &mut Tx, SortStore { key, order, gets, target }: SortStore<'_
             }
         }
         let mut list = List::new(target, None);
-        for value in values {
+        for value in values.into_items() {
             tx.pace_bytes(value.len()).await?;
             list.push(tx, End::Right, &value).await?;
         }

@@ -69,6 +69,19 @@ impl Tx {
         elements
     }
 
+    /// Discards the element rows that this transaction has written for a key.
+    pub async fn discard_elements(&mut self, key: Key<'_>) -> Done {
+        let prefix = self.elements(key, self.context.env.at).prefix;
+        while let Some((row, _)) =
+            self.overlay.first_from(Bound::Included(&prefix)).filter(|(row, _)| row.starts_with(&prefix))
+        {
+            let row = row.to_vec();
+            self.overlay.clear_prefix(&row);
+            self.pace().await?;
+        }
+        Ok(())
+    }
+
     /// Whether this transaction began the generation, so that the tree has none of its rows.
     fn is_new(&self, elements: &Elements) -> bool {
         self.context.is_logged && elements.generation == self.context.env.at

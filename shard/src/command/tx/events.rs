@@ -52,6 +52,8 @@ impl Tx {
     /// Inserts `new` before each event that creates its key. It runs after the program, so its
     /// reads count toward no limit.
     pub(super) async fn notify_new_keys(&mut self) -> Done {
+        // Replicas differ in whether they run this, so it must not reach the limit on work.
+        self.limits.command_work_bytes_max = usize::MAX;
         let (writes, mut exists) = (std::mem::take(&mut self.overlay), BTreeMap::new());
         for event in std::mem::take(&mut self.events) {
             let key = Key::new(&event.key);

@@ -18,6 +18,7 @@
 pub(crate) mod effects;
 mod elements;
 mod events;
+mod gradual;
 mod overlay;
 mod remote;
 mod reservation;
@@ -35,6 +36,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) use elements::{Elements, Scan};
 pub use events::Class;
 pub(crate) use events::{Event, single_row_events};
+pub(crate) use gradual::Gradual;
 pub(crate) use overlay::Overlay;
 pub(crate) use reservation::{Pool, Reservation};
 pub(crate) use rows::Need;
@@ -211,9 +213,9 @@ impl Tx {
     fn new(context: Context, source: Source, reservation: Option<Reservation>) -> Self {
         Self {
             limits: ExecLimits::at(context.env.level),
+            overlay: Overlay::new(&context.spawner),
             context,
             source,
-            overlay: Overlay::default(),
             reply: Vec::new(),
             reservation,
             turn: None,
@@ -301,6 +303,11 @@ impl Tx {
 
     pub const fn limits(&self) -> &ExecLimits {
         &self.limits
+    }
+
+    #[cfg(test)]
+    pub const fn limits_mut(&mut self) -> &mut ExecLimits {
+        &mut self.limits
     }
 
     /// Begins a command whose failure must not undo earlier commands. Savepoints do not nest.

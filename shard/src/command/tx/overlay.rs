@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use pinion_wal::task::Spawner;
+
+use super::gradual::release;
 use crate::Keyspace;
 
 /// A row's new cell, or `None` for a deletion.
@@ -14,6 +17,8 @@ type Undo = BTreeMap<Vec<u8>, Option<Write>>;
 /// The writes of a transaction, with an undo log for its current command.
 #[derive(Default)]
 pub(crate) struct Overlay {
+    /// Frees large maps gradually.
+    spawner: Option<Spawner>,
     rows: BTreeMap<Vec<u8>, Write>,
     /// The databases that the transaction flushes before it writes `rows`. `None` stands for all.
     flushes: BTreeSet<Option<u8>>,
@@ -21,9 +26,31 @@ pub(crate) struct Overlay {
     undo: Option<Undo>,
     /// The same since the current job of a session began.
     job_undo: Option<Undo>,
+    /// Whether the current job began without rows. It then needs no undo log.
+    is_first_job: bool,
+}
+
+impl Drop for Overlay {
+    fn drop(&mut self) {
+        discard(self.spawner.as_ref(), Some(std::mem::take(&mut self.rows)));
+        discard(self.spawner.as_ref(), self.undo.take());
+        discard(self.spawner.as_ref(), self.job_undo.take());
+    }
+}
+
+fn discard<T: 'static>(spawner: Option<&Spawner>, rows: Option<BTreeMap<Vec<u8>, T>>) {
+    if let Some((spawner, rows)) = spawner.zip(rows.filter(|rows| !rows.is_empty())) {
+        release(spawner, rows.into_iter());
+    }
 }
 
 impl Overlay {
+    pub(super) fn new(spawner: &Spawner) -> Self {
+        let mut overlay = Self::default();
+        overlay.spawner = Some(spawner.clone());
+        overlay
+    }
+
     pub(super) fn get(&self, row: &[u8]) -> Option<Option<&[u8]>> {
         self.rows.get(row).map(Option::as_deref)
     }
@@ -68,7 +95,7 @@ impl Overlay {
 
     /// Records a flush of one database or of all, and discards the writes there. This cannot be undone.
     pub(super) fn flush(&mut self, database: Option<u8>) {
-        self.undo = None;
+        discard(self.spawner.as_ref(), self.undo.take());
         Keyspace::flushed_prefixes(database).iter().for_each(|prefix| self.clear_prefix(prefix));
         self.flushes.insert(database);
     }
@@ -80,7 +107,7 @@ impl Overlay {
     }
 
     pub(super) fn savepoint(&mut self) {
-        self.undo.get_or_insert_default().clear();
+        discard(self.spawner.as_ref(), self.undo.replace(BTreeMap::new()));
     }
 
     /// Undoes every change since the savepoint.
@@ -90,14 +117,20 @@ impl Overlay {
     }
 
     pub(super) fn begin_job(&mut self) {
-        self.job_undo = Some(Undo::new());
+        discard(self.spawner.as_ref(), self.job_undo.take());
+        self.is_first_job = self.rows.is_empty();
+        self.job_undo = (!self.is_first_job).then(Undo::new);
     }
 
     /// Undoes every change of the current job. A job that flushes is the only one of its session.
     pub(super) fn roll_back_job(&mut self) {
         let undo = self.job_undo.take();
         self.restore(undo);
-        (self.undo, self.flushes) = Default::default();
+        if self.is_first_job {
+            discard(self.spawner.as_ref(), Some(std::mem::take(&mut self.rows)));
+        }
+        discard(self.spawner.as_ref(), self.undo.take());
+        self.flushes.clear();
     }
 
     fn restore(&mut self, undo: Option<Undo>) {
@@ -127,6 +160,19 @@ impl Overlay {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_job_leaves_only_the_rows_of_successful_ones() {
+        let mut overlay = Overlay::default();
+        for (row, succeeds) in [("a", false), ("b", true), ("c", false), ("d", true)] {
+            overlay.begin_job();
+            overlay.insert(row.into(), None);
+            if !succeeds {
+                overlay.roll_back_job();
+            }
+        }
+        assert_eq!(overlay.rows.keys().collect::<Vec<_>>(), [b"b", b"d"]);
+    }
 
     #[test]
     fn a_rollback_restores_overwritten_new_and_cleared_rows() {

@@ -2,13 +2,13 @@
 
 mod grid;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 
 pub use grid::{Point, Shape};
 
 use super::sorted_set::{Held, Members, SortedSet};
 use super::{Argument, Piece};
-use crate::command::tx::{Done, Stop, Tx};
+use crate::command::tx::{Done, Gradual, Stop, Tx};
 use crate::encoding::part::Part;
 use crate::{Key, Malformed};
 
@@ -111,12 +111,12 @@ async fn find(
     tx: &mut Tx,
     key: Key<'_>,
     search: Search<'_>,
-) -> Done<impl ExactSizeIterator<Item = Match> + use<>> {
+) -> Done<Gradual<btree_map::IntoIter<(u64, u64), Match>>> {
     let (mut set, center) = open(tx, key, &search).await?;
     let (count, takes_any) = search.limit.unwrap_or((u64::MAX, false));
     // COUNT without ANY asks for the nearest members.
     let is_descending = search.is_descending.or(search.limit.filter(|_| !takes_any).map(|_| false));
-    let (mut matches, mut found, mut held) = (BTreeMap::new(), 0, Held::default());
+    let (mut matches, mut found, mut held) = (tx.gradual::<BTreeMap<_, _>>(), 0, Held::default());
     'cells: for cell in search.shape.cells(center) {
         let start = set.count_below(tx, cell.start, false).await?;
         for rank in start..set.len() {
@@ -146,7 +146,7 @@ async fn find(
             }
         }
     }
-    Ok(matches.into_values())
+    Ok(matches.into_items())
 }
 
 /// Appends a distance with 4 decimals.
@@ -170,7 +170,7 @@ async fn geosearch(tx: &mut Tx, arguments: GeoSearch<'_>) -> Done {
     let matches = Box::pin(find(tx, key, search)).await?;
     let extras = u32::from(with_distance) + u32::from(with_score) + u32::from(with_point);
     tx.reply(Part::array(matches.len()))?;
-    for Match { member, score, distance } in matches {
+    for (_, Match { member, score, distance }) in matches {
         tx.pace().await?;
         if extras > 0 {
             tx.reply(Part::Array(1 + extras))?;
@@ -193,7 +193,7 @@ async fn geosearchstore(tx: &mut Tx, arguments: GeoSearchStore<'_>) -> Done {
     let GeoSearchStore { destination, key, search, stores_distance, is_radius } = arguments;
     let matches = Box::pin(find(tx, key, search)).await?;
     let entries =
-        matches.map(|found| (if stores_distance { found.distance } else { found.score }, found.member));
+        matches.map(|(_, found)| (if stores_distance { found.distance } else { found.score }, found.member));
     let event = if is_radius { "georadiusstore" } else { "geosearchstore" };
     Box::pin(SortedSet::store(tx, destination, entries, event)).await
 }

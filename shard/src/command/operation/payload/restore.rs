@@ -62,8 +62,7 @@ pub(super) async fn restore(tx: &mut Tx, arguments: Restore<'_>) -> Done {
     }
     let Builder { tx, collection, .. } = builder;
     if expiry_ms.is_some_and(|expiry_ms| expiry_ms <= env.time_ms) || !collection.save(tx).await? {
-        // This discards the element rows that were written above.
-        tx.new_elements(key);
+        tx.discard_elements(key).await?;
         if existed {
             tx.notify(Class::Generic, "del", key);
         }

@@ -8,7 +8,7 @@ use super::storage::Held;
 use super::{Inputs, SortedSet, ZCombine, ZCombineStore, ZInterCard, ZRefuse};
 use crate::command::operation::set::Set;
 use crate::command::operation::{Argument, Piece};
-use crate::command::tx::{Done, Need, Stop, Tx};
+use crate::command::tx::{Done, Gradual, Need, Stop, Tx};
 use crate::{Key, Malformed, ValueType};
 
 /// What an open input holds besides its metadata row. Limits must not depend on `size_of`.
@@ -181,11 +181,15 @@ async fn filter(
 }
 
 /// The result in order, by sort key. The scores are kept apart, because a reply shows a negative zero.
-async fn combine(tx: &mut Tx, inputs: Inputs<'_>, combination: Combination) -> Done<BTreeMap<Vec<u8>, f64>> {
-    let (mut result, mut held) = (BTreeMap::new(), Held::default());
+async fn combine(
+    tx: &mut Tx,
+    inputs: Inputs<'_>,
+    combination: Combination,
+) -> Done<Gradual<BTreeMap<Vec<u8>, f64>>> {
+    let (mut result, mut held) = (tx.gradual::<BTreeMap<_, _>>(), Held::default());
     let mut inputs = open(tx, inputs, combination, &mut held).await?;
     if let Combination::Union(aggregate) = combination {
-        let mut totals = BTreeMap::<Vec<u8>, f64>::new();
+        let mut totals = tx.gradual::<BTreeMap<Vec<u8>, f64>>();
         for (input, weight) in inputs {
             let add = async |tx: &mut Tx, score: f64, member: &[u8]| {
                 let score = or_zero(score * weight);
@@ -198,7 +202,7 @@ async fn combine(tx: &mut Tx, inputs: Inputs<'_>, combination: Combination) -> D
             };
             input.for_each(tx, add).await?;
         }
-        for (member, score) in totals {
+        for (member, score) in totals.into_items() {
             tx.pace().await?;
             result.insert(sort_key(score, &member), score);
         }
@@ -222,7 +226,7 @@ pub(super) async fn zcombine(
 ) -> Done {
     let (result, listing) = (Box::pin(combine(tx, inputs, combination)).await?, Listing::new(with_scores));
     listing.begin(tx, result.len() as u64)?;
-    for (key, score) in result {
+    for (key, score) in result.into_items() {
         tx.pace().await?;
         listing.entry(tx, score, &key[SCORE_BYTES..])?;
     }
@@ -237,7 +241,7 @@ pub(super) async fn zcombinestore(tx: &mut Tx, arguments: ZCombineStore<'_>) -> 
         Combination::Difference => "zdiffstore",
     };
     let result = Box::pin(combine(tx, inputs, combination)).await?;
-    let entries = result.into_iter().map(|(key, score)| (score, key[SCORE_BYTES..].to_vec()));
+    let entries = result.into_items().map(|(key, score)| (score, key[SCORE_BYTES..].to_vec()));
     Box::pin(SortedSet::store(tx, destination, entries, event)).await
 }
 

@@ -195,13 +195,13 @@ pub(super) async fn zrangestore(tx: &mut Tx, arguments: ZRangeStore<'_>) -> Done
     let ZRangeStore { destination, key, span, is_reverse, limit } = arguments;
     let mut set = SortedSet::open(tx, key).await?;
     // The destination may be the source, so all members are read first.
-    let (mut entries, mut held) = (Vec::new(), Held::default());
+    let (mut entries, mut held) = (tx.gradual::<Vec<_>>(), Held::default());
     for rank in set.ranks(tx, span, is_reverse, limit).await? {
         let (score, member) = set.at(tx, rank).await?;
         held.add(tx, member.len())?;
         entries.push((score, member.to_vec()));
     }
-    Box::pin(SortedSet::store(tx, destination, entries, "zrangestore")).await
+    Box::pin(SortedSet::store(tx, destination, entries.into_items(), "zrangestore")).await
 }
 
 pub(super) async fn zremrange(tx: &mut Tx, ZRemRange { key, span }: ZRemRange<'_>) -> Done {

@@ -14,7 +14,7 @@ use super::index::Index;
 use super::page::Page;
 use super::score::{SCORE_BYTES, sort_key, split_sort_key};
 use crate::command::operation::dictionary::{self, Entries, Head, inconsistent};
-use crate::command::tx::{Class, Done, Need, Stop, Tx};
+use crate::command::tx::{Class, Done, Gradual, Need, Stop, Tx};
 use crate::{Key, ReplyError, ValueType};
 
 /// What an entry of a map in memory costs besides its key.
@@ -41,7 +41,7 @@ struct Large {
     index: Index,
     /// Sort keys to insert into the index (true) or to remove from it. They are applied in order,
     /// so that a command with many members writes each page about once.
-    changes: BTreeMap<Vec<u8>, bool>,
+    changes: Gradual<BTreeMap<Vec<u8>, bool>>,
 }
 
 /// The memory that a command holds besides its reply and its writes.
@@ -80,10 +80,11 @@ impl<'k> SortedSet<'k> {
 
     /// Fails with WRONGTYPE if the key holds another type.
     pub async fn open(tx: &mut Tx, key: Key<'k>) -> Done<Self> {
+        let changes = tx.gradual();
         let decode = |members: Option<dictionary::Large>, rest: &[u8]| match members {
             None => Page::decode(rest.to_vec(), SCORE_BYTES).map(Body::Inline),
             Some(members) => Index::open(members.elements.clone(), rest)
-                .map(|index| Body::Large(Large { members, index, changes: BTreeMap::new() })),
+                .map(|index| Body::Large(Large { members, index, changes })),
         };
         let (head, body) = Head::open(tx, key, ValueType::SortedSet, decode).await?;
         Ok(Self { head, body: body.unwrap_or(Body::Inline(Page::default())) })
@@ -130,7 +131,7 @@ impl<'k> SortedSet<'k> {
         if page.bytes().len() > usize::from(tx.limits().inline_bytes_max) {
             let members = dictionary::Large::new(tx, self.head.key);
             let mut large =
-                Large { index: Index::new(members.elements.clone()), members, changes: BTreeMap::new() };
+                Large { index: Index::new(members.elements.clone()), members, changes: tx.gradual() };
             for key in page.items() {
                 large.change(tx, &key[SCORE_BYTES..], None, Some(key.to_vec()))?;
             }
@@ -163,7 +164,7 @@ impl<'k> SortedSet<'k> {
         let (len, removed) = (self.len(), ranks.end - ranks.start);
         let rebuilds = removed == len || removed >= REBUILD_REMOVED_MIN.max(2 * (len - removed));
         // A new generation may reuse the rows of the old one, so all members are read first.
-        let (mut entries, mut held) = (Vec::new(), Held::default());
+        let (mut entries, mut held) = (tx.gradual::<Vec<_>>(), Held::default());
         for rank in if rebuilds { (0..ranks.start).chain(ranks.end..len) } else { ranks.chain(0..0) } {
             let (score, member) = self.at(tx, rank).await?;
             held.add(tx, member.len())?;
@@ -172,7 +173,7 @@ impl<'k> SortedSet<'k> {
         if rebuilds {
             self.body = Body::Inline(Page::default());
         }
-        for (score, member) in entries {
+        for (score, member) in entries.into_items() {
             tx.pace().await?;
             self.change(tx, &member, (!rebuilds).then_some(score), rebuilds.then_some(score))?;
         }
@@ -227,7 +228,7 @@ impl<'k> SortedSet<'k> {
 
 impl Large {
     async fn save(mut self, tx: &mut Tx, head: Head<'_>) -> Done {
-        for (key, is_insert) in self.changes {
+        for (key, is_insert) in self.changes.into_items() {
             tx.pace().await?;
             if is_insert { self.index.insert(tx, &key).await } else { self.index.remove(tx, &key).await }?;
         }

@@ -193,6 +193,11 @@ impl Group {
         std::mem::take(&mut self.consumers).into_values().try_for_each(|mut consumer| consumer.save(tx))
     }
 
+    /// Makes room for another open consumer. Unchanged consumers write nothing, so a read may do this too.
+    fn make_room(&mut self, tx: &mut Tx) -> Done {
+        if self.consumers.len() < OPEN_CONSUMERS_MAX { Ok(()) } else { self.close_consumers(tx) }
+    }
+
     /// Records that the first entry after `last_id` is delivered.
     pub fn advance(&mut self, stream: &Stream<'_>, id: Id) {
         match self.entries_read {
@@ -221,10 +226,7 @@ impl Group {
 
     pub async fn consumer(&mut self, tx: &mut Tx, number: u64) -> Done<&mut Consumer> {
         if !self.consumers.contains_key(&number) {
-            // Unchanged consumers write nothing, so a read may do this too.
-            if self.consumers.len() >= OPEN_CONSUMERS_MAX {
-                self.close_consumers(tx)?;
-            }
+            self.make_room(tx)?;
             let pending = Tree::open(tx, &self.rows, number, Kind::Leaf).await?;
             let mut name = pending.header();
             let seen_ms = take_number(&mut name).ok_or_else(|| RowError::of(pending.header()))?;
@@ -246,6 +248,7 @@ impl Group {
 
     /// Adds a consumer whose name is not taken.
     pub async fn add_consumer(&mut self, tx: &mut Tx, name: &[u8], seen_ms: u64) -> Done<u64> {
+        self.make_room(tx)?;
         let (number, mut directory) = (self.rows.allocate(), self.consumers(tx).await?.tree);
         directory.set(tx, name, &encode_numbers(&[number])).await?;
         directory.save(tx)?;
