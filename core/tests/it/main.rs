@@ -1,5 +1,6 @@
 //! Integration tests of the core.
 
+mod compatibility;
 mod fuzz_config;
 mod fuzz_resp;
 mod layers;
