@@ -1,5 +1,6 @@
 //! The encoding of operations. Logs contain these bytes, so they must never change.
 
+use pinion_shard::operation::blocking::{BLMPop, BLMove, BXRead, BXReadGroup, BZMPop};
 use pinion_shard::operation::exec::{Exec, Watched};
 use pinion_shard::operation::hash::{HDel, HGet, HIncrBy, HIncrByFloat, HRandField, HScan, HSet, HSetNx};
 use pinion_shard::operation::hyperloglog::{PfAdd, PfDebug, PfMerge};
@@ -8,6 +9,7 @@ use pinion_shard::operation::list::{End, LInsert, LMPop, LMove, LRem, LSet, LTri
 use pinion_shard::operation::payload::Restore;
 use pinion_shard::operation::reclaim::Reclaim;
 use pinion_shard::operation::sort::{Order, Pattern, SortStore};
+use pinion_shard::operation::stream::{Id, Position};
 use pinion_shard::operation::{Encode, Operation, OperationBuf, Sequence};
 use pinion_shard::{Key, Keyspace, Timestamp};
 
@@ -24,6 +26,10 @@ fn samples() -> Vec<OperationBuf> {
         ),
         steps: Sequence::pack([(Keyspace::of_database(4), get.as_operation())], &mut steps),
     };
+    let (mut keys, mut sources) = (Vec::new(), Vec::new());
+    let keys = Sequence::pack([key], &mut keys);
+    let positions = [Position::After(Id { ms: 5, sequence: 6 }), Position::End, Position::Undelivered];
+    let sources = Sequence::pack(positions.map(|position| (key, position)), &mut sources);
     vec![
         exec.encode(),
         Transfer { from: key, to: Key::new(b"t"), database: 2, replace: false, remove: true }.encode(),
@@ -62,6 +68,13 @@ fn samples() -> Vec<OperationBuf> {
         PfAdd { key, elements: fields }.encode(),
         PfMerge { target: Key::new(b"t"), sources: Sequence::pack([key], &mut Vec::new()) }.encode(),
         PfDebug { key, subcommand: value }.encode(),
+        BLMPop { keys, end: End::Right, count: Some(2), is_retry: false }.encode(),
+        BLMove { source: key, target: Key::new(b"t"), from: End::Left, to: End::Right, is_retry: true }
+            .encode(),
+        BZMPop { keys, is_max: true, count: None, is_retry: true }.encode(),
+        BXReadGroup { sources, group: b"g", consumer: b"c", count: 3, no_ack: true, is_retry: false }
+            .encode(),
+        BXRead { sources, count: 4, is_retry: true }.encode(),
     ]
 }
 
