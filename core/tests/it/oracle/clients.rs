@@ -1,24 +1,10 @@
 //! What clients ask about each other, and do to each other, of two real servers.
 
-use std::process::Command;
-
 use super::process::{Scratch, Server};
 use super::wire::{Connection, Peer, Value};
 
 fn request(line: &str) -> Vec<Vec<u8>> {
     line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
-}
-
-fn pinion(scratch: &Scratch) -> Server {
-    Server::start(|address| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pinion"));
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("PINION_")) {
-            command.env_remove(name);
-        }
-        command.arg("--data-dir").arg(scratch.path().join("data"));
-        command.args(["--port", &address.port().to_string(), "--groups", "2"]);
-        command
-    })
 }
 
 /// The names of the fields of each line: most values are each server's own. Those of 7.2 are left out.
@@ -58,7 +44,7 @@ fn wait_alone(peer: &mut Connection) {
 fn clients_are_answered_about_each_other_as_by_the_oracle() {
     let Some(redis) = Server::redis(&[]) else { return };
     let scratch = Scratch::new("clients");
-    let pinion = pinion(&scratch);
+    let pinion = Server::pinion(&scratch, &["--groups", "2"]);
     let mut pair =
         [redis.address, pinion.address].map(|address| Connection::open(address).expect("it answers"));
     pair.iter_mut().for_each(wait_alone);
@@ -89,7 +75,7 @@ fn clients_are_answered_about_each_other_as_by_the_oracle() {
 fn monitors_see_what_those_of_the_oracle_see() {
     let Some(redis) = Server::redis(&[]) else { return };
     let scratch = Scratch::new("monitor");
-    let pinion = pinion(&scratch);
+    let pinion = Server::pinion(&scratch, &["--groups", "2"]);
     let lines: [&[&[u8]]; 12] = [
         &[b"SET", b"k", b"\0\n\"\\ \xff\x07\x08\t\r~\x7f"],
         &[b"get", b"k"],

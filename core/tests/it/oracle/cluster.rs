@@ -1,7 +1,5 @@
 //! CLUSTER of a server in cluster mode, against an oracle in cluster mode that serves all slots.
 
-use std::process::Command;
-
 use super::process::{Scratch, Server};
 use super::wire::{Connection, Peer, Value};
 
@@ -54,15 +52,7 @@ fn cluster_answers_have_the_shape_of_those_of_the_oracle() {
     let scratch = Scratch::new("cluster");
     let dir = scratch.path().display().to_string();
     let Some(redis) = Server::redis(&["--cluster-enabled", "yes", "--dir", &dir]) else { return };
-    let pinion = Server::start(|address| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pinion"));
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("PINION_")) {
-            command.env_remove(name);
-        }
-        command.arg("--data-dir").arg(scratch.path().join("data")).args(["--cluster-enabled", "yes"]);
-        command.args(["--port", &address.port().to_string(), "--groups", "4"]);
-        command
-    });
+    let pinion = Server::pinion(&scratch, &["--cluster-enabled", "yes", "--groups", "4"]);
     let mut oracle = Connection::open(redis.address).expect("it answers");
     let mut server = Connection::open(pinion.address).expect("it answers");
     oracle.ask(&request("CLUSTER ADDSLOTSRANGE 0 16383"));
@@ -135,12 +125,7 @@ fn cluster_answers_have_the_shape_of_those_of_the_oracle() {
 fn without_cluster_mode_its_commands_are_refused_as_by_the_oracle() {
     let Some(redis) = Server::redis(&[]) else { return };
     let scratch = Scratch::new("no-cluster");
-    let pinion = Server::start(|address| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pinion"));
-        command.arg("--data-dir").arg(scratch.path().join("data"));
-        command.args(["--port", &address.port().to_string(), "--groups", "1"]);
-        command
-    });
+    let pinion = Server::pinion(&scratch, &["--groups", "1"]);
     let mut oracle = Connection::open(redis.address).expect("it answers");
     let mut server = Connection::open(pinion.address).expect("it answers");
     for line in [

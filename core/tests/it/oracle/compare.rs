@@ -1,8 +1,8 @@
 //! What may differ between two servers, and what must not.
 
-use pinion_core::command::{Action, find};
+use pinion_core::command::{Action, Spec, find};
 use pinion_core::dump;
-use pinion_core::resp::{Arguments, Limits, Next, Parser, parse_i64};
+use pinion_core::resp::{Arguments, Limits, Next, Parser, Request, parse_i64};
 use pinion_shard::rdb::{self, Format};
 
 use super::clients::fields;
@@ -74,15 +74,26 @@ pub(super) fn checks_types_first(reply: &Value) -> bool {
     matches!(reply, Value::Error(text) if text == "ERR The specified keys must contain string values")
 }
 
-/// Whether a command may block for more than a millisecond. A changed argument can become its timeout.
-fn waits_long(words: &[Vec<u8>]) -> bool {
+/// Calls `inspect` with the table entry of a command, if there is one and the arity is right.
+pub(super) fn parsed<T>(
+    words: &[Vec<u8>],
+    inspect: impl FnOnce(&'static Spec, Request<'_>) -> T,
+) -> Option<T> {
     let (bytes, mut arguments) = (super::wire::request(words), Arguments::new());
     let Next::Request { request, .. } = Parser::new().next(&bytes, &mut arguments, &Limits::default()) else {
-        return false;
+        panic!("no request: {}", shown(words))
     };
-    let action =
-        find(request).ok().filter(|(_, spec)| spec.takes(words.len())).map(|(_, spec)| (spec.parse)(request));
-    matches!(action, Some(Ok(Action::Blocking(blocking))) if blocking.timeout_ms != 1)
+    let (_, spec) = find(request).ok().filter(|(_, spec)| spec.takes(words.len()))?;
+    Some(inspect(spec, request))
+}
+
+/// Whether a command may block for more than a millisecond. A changed argument can become its timeout.
+pub(super) fn waits_long(words: &[Vec<u8>]) -> bool {
+    let waits = parsed(words, |spec, request| {
+        spec.has_flag("blocking")
+            && matches!((spec.parse)(request), Ok(Action::Blocking(blocking)) if blocking.timeout_ms != 1)
+    });
+    waits == Some(true)
 }
 
 /// Whether the replies may differ as a whole: what containers and settings there are.
@@ -107,6 +118,7 @@ pub(super) fn differs_by_design(request: &[Vec<u8>]) -> bool {
             request.len() == 2
                 || parse_i64(&word(request, 2)).is_some_and(|count| (1..100_000).contains(&count))
         }
+        b"sort" | b"sort_ro" => super::sort::is_unpredictable(request),
         [b'x', ..] => super::streams::is_unpredictable(request),
         // Its entries have addresses and ages.
         b"acl" => subcommand == b"log" && request.len() == 2 || subcommand == b"dryrun" && unknown_here,

@@ -1,20 +1,28 @@
 //! Two servers are told the same, command by command and in pipelines, and must answer the same.
+//!
+//! A run consists of rounds, and most rounds focus on one command family. In each round Pinion is
+//! flushed or restarted once, and then all keys of all databases are compared.
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
-use pinion_core::command::{Action, find, key_uses};
-use pinion_core::resp::{Arguments, Limits, Next, Parser};
+use pinion_core::command::{Action, Spec, key_uses};
+use pinion_core::resp;
 use pinion_shard::Key;
 use pinion_wal::seeds;
 
-use super::compare::{checks_types_first, comparable, differs_by_design, shown, word};
+use super::compare::{checks_types_first, comparable, differs_by_design, parsed, shown, word};
 use super::generate::{Generator, Request};
 use super::hashes;
+use super::interruption::{Interruption, database, forget_session};
 use super::process::Server;
+use super::restore::words;
 use super::wire::{Connection, Peer, Value, request};
 
 /// A time that was counted from the arrival of a command may differ by as much as the round has taken, which no expiry outlives, and by this.
 const ROUNDING_MS: i64 = 1_000;
+/// After a restart, Pinion's expiry time is up to this far ahead, and waits for the wall clock.
+pub(super) const RESTART_MS: i64 = 3_000;
 /// By so much more if a server runs on virtual time.
 const VIRTUAL_MS: i64 = 600_000;
 /// Absolute times are drawn from these, in seconds since 1970: they must be equal.
@@ -29,8 +37,11 @@ const FILTERS: [&str; 7] = [
     "type hash",
     "match *1* type STRING",
 ];
-/// Commands between two comparisons of all keys.
-const COMMANDS_PER_SCAN: u64 = 500;
+/// A round has about 900 commands.
+pub(super) const PIPELINES_PER_ROUND: usize = 63;
+/// About one round of each family.
+pub(super) const COMMANDS_DEFAULT: u64 = 9_000;
+const DATABASES: u64 = 16;
 /// Pipelines up to so many bytes are sent byte by byte now and then.
 const BYTES_ALONE_MAX: usize = 2_000;
 
@@ -38,61 +49,126 @@ const BYTES_ALONE_MAX: usize = 2_000;
 #[expect(clippy::disallowed_methods, reason = "real servers have real clocks")]
 pub(super) fn differential(mut pair: [&mut dyn Peer; 2], seed: u64, commands: u64) -> Result<(), String> {
     let mut generator = Generator::new(seed);
-    let (mut number, mut round) = (0, seed as usize % 1_000);
-    let slack_ms = ROUNDING_MS + VIRTUAL_MS * i64::from(pair.iter().any(|peer| peer.is_simulated()));
-    for connection in &mut pair {
-        // Redis then ends a stream node only by its number of entries, as Pinion does.
-        connection.ask(&["config", "set", "stream-node-max-bytes", "0"].map(Vec::from));
-    }
+    let (mut number, mut round, mut restarted) = (0, 0, None);
+    let is_simulated = pair.iter().any(|peer| peer.is_simulated());
+    let slack_ms = ROUNDING_MS + RESTART_MS + VIRTUAL_MS * i64::from(is_simulated);
+    // Redis then ends a stream node only by its number of entries, as Pinion does.
+    tell(&mut pair, "config set stream-node-max-bytes 0");
     while number < commands {
-        generator.begin_round(round);
-        round += 1;
-        let begun = std::time::Instant::now();
-        let hello =
-            vec![b"hello".to_vec(), if generator.below(2) == 0 { b"2".to_vec() } else { b"3".to_vec() }];
-        for connection in &mut pair {
-            connection.ask(&hello);
-        }
-        for _ in 0..COMMANDS_PER_SCAN.div_ceil(8) {
-            let pipeline = pipeline(&mut generator);
-            let bytes: Vec<u8> = pipeline.iter().flat_map(|command| request(command)).collect();
-            for piece in pieces(&mut generator, &bytes) {
-                for connection in &mut pair {
-                    connection.send(piece);
+        generator.begin_round(seed as usize % 1_000 + round);
+        let begun = Instant::now();
+        let slack_ms = || slack_ms + begun.elapsed().as_millis() as i64;
+        let hello = format!("hello {}", 2 + generator.below(2));
+        tell(&mut pair, &hello);
+        let interrupted_at = PIPELINES_PER_ROUND / 4 + generator.below(PIPELINES_PER_ROUND / 2);
+        for at in 0..PIPELINES_PER_ROUND {
+            if at == interrupted_at {
+                let interruption = Interruption::of_round(round);
+                interrupt(&mut pair, interruption, slack_ms).map_err(|difference| {
+                    format!("seed {seed}, after {number} commands and a {interruption:?}: {difference}")
+                })?;
+                tell(&mut pair, &hello);
+                if interruption.restarts() && !is_simulated {
+                    restarted = Some(Instant::now());
                 }
             }
-            let mut queued = Vec::new();
-            for command in &pipeline {
-                let replies = pair.each_mut().map(|peer| peer.reply());
-                let slack_ms = slack_ms + begun.elapsed().as_millis() as i64;
-                compare(command, replies, &mut queued, slack_ms).map_err(|difference| {
-                    let pipeline: Vec<String> =
-                        pipeline.iter().map(|command| format!("{:.100}", shown(command))).collect();
-                    format!("seed {seed}, about command {number}: {difference}\nin\n{}", pipeline.join("\n"))
-                })?;
-                number += 1;
-            }
+            let pipeline = pipeline(&mut generator);
+            run(&mut pair, &mut generator, &pipeline, slack_ms)
+                .map_err(|difference| format!("seed {seed}, after {number} commands: {difference}"))?;
+            number += pipeline.len() as u64;
         }
-        let filter = FILTERS[generator.below(FILTERS.len())];
-        let [left, right] = pair.each_mut().map(|peer| keys(&mut **peer, filter));
-        if left != right {
-            return Err(format!(
-                "seed {seed}, after {number} commands: scan {filter}: {left:?} and {right:?}"
-            ));
-        }
-        let [left, right] = pair.each_mut().map(|peer| keys(&mut **peer, ""));
-        if left != right {
-            return Err(format!("seed {seed}, after {number} commands: keys {left:?} and {right:?}"));
-        }
-        let keys: Vec<Vec<u8>> = left.into_iter().map(Value::into_bytes).collect();
-        exchange(&mut pair, &keys)?;
-        lapse(&mut pair, &keys[..generator.below(keys.len() + 1)]);
+        let time_moves = restarted.is_none_or(|at| at.elapsed().as_millis() > RESTART_MS as u128);
+        end_round(&mut pair, &mut generator, time_moves)
+            .map_err(|difference| format!("seed {seed}, after {number} commands: {difference}"))?;
+        round += 1;
+    }
+    println!("seed {seed}: {number} commands and {round} flushes or restarts without a difference");
+    Ok(())
+}
+
+fn tell(pair: &mut [&mut dyn Peer; 2], command: &str) {
+    for peer in pair {
+        peer.ask(&words(command));
+    }
+}
+
+/// Sends a pipeline to both servers and compares the replies.
+fn run(
+    pair: &mut [&mut dyn Peer; 2],
+    generator: &mut Generator,
+    pipeline: &[Request],
+    slack_ms: impl Fn() -> i64,
+) -> Result<(), String> {
+    let bytes: Vec<u8> = pipeline.iter().flat_map(|command| request(command)).collect();
+    for piece in pieces(generator, &bytes) {
+        pair.iter_mut().for_each(|peer| peer.send(piece));
+    }
+    let mut queued = Vec::new();
+    for command in pipeline {
+        let replies = pair.each_mut().map(|peer| peer.reply());
+        compare(command, replies, &mut queued, slack_ms()).map_err(|difference| {
+            let lines: Vec<String> =
+                pipeline.iter().map(|command| format!("{:.100}", shown(command))).collect();
+            format!("{difference}\nin\n{}", lines.join("\n"))
+        })?;
     }
     Ok(())
 }
 
+/// Flushes or restarts Pinion, and compares the content and the deadline of every key.
+fn interrupt(
+    pair: &mut [&mut dyn Peer; 2],
+    interruption: Interruption,
+    slack_ms: impl Fn() -> i64,
+) -> Result<(), String> {
+    let selected = database(pair[0]);
+    for peer in pair.iter_mut() {
+        peer.interrupt(interruption);
+        forget_session(&mut **peer);
+    }
+    for database in 0..DATABASES {
+        tell(pair, &format!("select {database}"));
+        for key in common_keys(pair, "")? {
+            compare_value(pair, &key)?;
+            let deadline = vec![b"pexpiretime".to_vec(), key];
+            compare(&deadline, pair.each_mut().map(|peer| peer.ask(&deadline)), &mut Vec::new(), slack_ms())?;
+        }
+    }
+    tell(pair, &format!("select {selected}"));
+    Ok(())
+}
+
+/// Compares and exchanges all keys of the selected database, and then removes some of them.
+fn end_round(
+    pair: &mut [&mut dyn Peer; 2],
+    generator: &mut Generator,
+    time_moves: bool,
+) -> Result<(), String> {
+    common_keys(pair, FILTERS[generator.below(FILTERS.len())])?;
+    let keys = common_keys(pair, "")?;
+    exchange(pair, &keys)?;
+    let removed = &keys[..generator.below(keys.len() + 1)];
+    for peer in pair {
+        if time_moves {
+            lapse(&mut **peer, removed);
+        } else {
+            peer.ask(&[&[b"del".to_vec()], removed].concat());
+        }
+    }
+    Ok(())
+}
+
+/// The keys that pass a filter, which must be the same on both servers.
+fn common_keys(pair: &mut [&mut dyn Peer; 2], filter: &str) -> Result<Vec<Vec<u8>>, String> {
+    let [left, right] = pair.each_mut().map(|peer| keys(&mut **peer, filter));
+    if left != right {
+        return Err(format!("scan {filter}: {left:?} and {right:?}"));
+    }
+    Ok(left.into_iter().map(Value::into_bytes).collect())
+}
+
 /// Compares the replies to one command. `queued` holds the commands of the open transaction.
-fn compare<'c>(
+pub(super) fn compare<'c>(
     command: &'c Request,
     replies: [Value; 2],
     queued: &mut Vec<&'c Request>,
@@ -120,8 +196,8 @@ fn compare<'c>(
     }
 }
 
-fn pipeline(generator: &mut Generator) -> Vec<Request> {
-    let mut pipeline = generator.stream_burst();
+pub(super) fn pipeline(generator: &mut Generator) -> Vec<Request> {
+    let mut pipeline = [generator.stream_burst(), generator.refill()].concat();
     for _ in 0..1 + generator.below(16) {
         if generator.below(24) == 0 {
             pipeline.extend(generator.transaction().into_iter().filter(is_comparable));
@@ -137,11 +213,14 @@ fn pipeline(generator: &mut Generator) -> Vec<Request> {
             pipeline.push(vec![b"exists".to_vec(), command[2].clone()]);
         }
         pipeline.extend(super::hyperloglogs::count_a_copy(&command).into_iter().filter(is_comparable));
-        if is_comparable(&command) && !super::streams::may_wait(&command) {
+        if is_comparable(&command) {
             pipeline.push(command);
         }
     }
     pipeline
+        .into_iter()
+        .flat_map(|command| super::sort::prelude(&command).into_iter().chain([command]))
+        .collect()
 }
 
 /// The bytes as they are sent: mostly at once, sometimes in a few pieces, now and then every byte alone.
@@ -161,19 +240,18 @@ fn pieces<'b>(generator: &mut Generator, bytes: &'b [u8]) -> Vec<&'b [u8]> {
 }
 
 /// Whether Pinion serves a command as Redis does. Also checks an operation against the command table.
-fn is_comparable(command: &Request) -> bool {
-    let (bytes, mut arguments) = (request(command), Arguments::new());
-    let Next::Request { request, .. } = Parser::new().next(&bytes, &mut arguments, &Limits::default()) else {
-        panic!("no request: {}", shown(command))
-    };
-    let Some((_, spec)) = find(request).ok().filter(|(_, spec)| spec.takes(command.len())) else {
-        return !differs_by_design(command);
-    };
+pub(super) fn is_comparable(command: &Request) -> bool {
+    parsed(command, |spec, request| has_routable_keys(command, spec, request)) != Some(false)
+        && !differs_by_design(command)
+}
+
+/// Whether Pinion accepts the keys together. Those of a blocking command must be in one group.
+fn has_routable_keys(command: &Request, spec: &Spec, request: resp::Request<'_>) -> bool {
     let keys: BTreeSet<&[u8]> = key_uses(spec, &request).iter().map(|(at, _)| request.arg(*at)).collect();
-    let operation = match (spec.parse)(request) {
-        Ok(Action::Blocking(blocking)) => Some(blocking.operation),
-        Ok(Action::Operation(operation)) => Some(operation),
-        _ => None,
+    let (operation, may_span) = match (spec.parse)(request) {
+        Ok(Action::Blocking(blocking)) => (Some(blocking.operation), false),
+        Ok(Action::Operation(operation)) => (Some(operation), true),
+        _ => (None, true),
     };
     if let Some(operation) = operation {
         let operation = operation.as_operation();
@@ -181,9 +259,8 @@ fn is_comparable(command: &Request) -> bool {
             .for_each_key(|key| assert!(keys.contains(key.bytes()), "ACLs miss a key of {}", shown(command)));
         assert!(!operation.writes() || !spec.has_flag("readonly"), "{}", shown(command));
     }
-    let may_span = ["mget", "del", "unlink", "exists", "touch", "watch"].contains(&spec.name);
     let slots: BTreeSet<_> = keys.iter().map(|key| Key::new(key).slot()).collect();
-    (may_span || slots.len() <= 1) && !differs_by_design(command)
+    may_span || slots.len() <= 1
 }
 
 fn same(command: &Request, left: &Value, right: &Value, slack_ms: i64) -> bool {
@@ -192,6 +269,11 @@ fn same(command: &Request, left: &Value, right: &Value, slack_ms: i64) -> bool {
         (b"pexpiretime", Value::Int(at), _) if ABSOLUTE.contains(&(at / 1000)) => left == right,
         (b"ttl" | b"expiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, slack_ms / 1000),
         (b"pttl" | b"pexpiretime", Value::Int(left), Value::Int(right)) => near(*left, *right, slack_ms),
+        (b"httl" | b"hpttl" | b"hexpiretime" | b"hpexpiretime", Value::Array(left), Value::Array(right)) => {
+            let of_key = vec![command[0][1..].to_vec()];
+            let is_same = |(left, right)| same(&of_key, left, right, slack_ms);
+            left.len() == right.len() && left.iter().zip(right).all(is_same)
+        }
         // The order of keys is each server's own: whole scans are compared.
         (b"scan" | b"hscan" | b"sscan" | b"zscan", Value::Array(left), Value::Array(right)) => {
             left.len() == right.len()
@@ -222,25 +304,31 @@ fn keys(connection: &mut dyn Peer, filter: &str) -> BTreeSet<Value> {
     }
 }
 
-/// Compares the whole content of a collection.
-type Compare = fn(&mut [&mut dyn Peer; 2], &[u8]) -> Result<(), String>;
+/// Compares the type and the whole value of a key.
+fn compare_value(pair: &mut [&mut dyn Peer; 2], key: &[u8]) -> Result<(), String> {
+    let mut ask_both = |name: &str| {
+        let [left, right] = pair.each_mut().map(|peer| peer.ask(&[name.into(), key.to_vec()]));
+        if left == right {
+            Ok(left)
+        } else {
+            Err(format!("{name} '{}': {left:?} and {right:?}", key.escape_ascii()))
+        }
+    };
+    let Value::Simple(kind) = ask_both("type")? else { panic!("no type") };
+    match kind.as_str() {
+        "hash" => hashes::compare(pair, key),
+        "list" => super::lists::compare(pair, key),
+        "set" => super::sets::compare(pair, key),
+        "zset" => super::sorted_sets::compare(pair, key),
+        "stream" => super::streams::compare(pair, key),
+        _ => ask_both("get").map(drop),
+    }
+}
 
-/// Each server restores what the other one dumps. Collections are compared before and after that.
+/// Each server restores what the other one dumps. The values are compared before and after that.
 pub(super) fn exchange(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) -> Result<(), String> {
     for key in keys {
-        let Value::Simple(kind) = pair[0].ask(&[b"type".to_vec(), key.clone()]) else { panic!("no type") };
-        #[rustfmt::skip]
-        let compare: Option<Compare> = match kind.as_str() {
-            "hash" => Some(hashes::compare),
-            "list" => Some(super::lists::compare),
-            "set" => Some(super::sets::compare),
-            "zset" => Some(super::sorted_sets::compare),
-            "stream" => Some(super::streams::compare),
-            _ => None,
-        };
-        if let Some(compare) = compare {
-            compare(pair, key)?;
-        }
+        compare_value(pair, key)?;
         let [left, right] = pair.each_mut().map(|peer| peer.ask(&[b"dump".to_vec(), key.clone()]));
         for (peer, payload) in pair.iter_mut().zip([right, left]) {
             let payload = payload.into_bytes();
@@ -250,26 +338,18 @@ pub(super) fn exchange(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) -> Resul
                 return Err(format!("{}: {reply:?}", shown(&restore)));
             }
         }
-        if let Some(compare) = compare {
-            compare(pair, key).map_err(|difference| format!("after RESTORE: {difference}"))?;
-        }
-        let [left, right] = pair.each_mut().map(|peer| peer.ask(&[b"get".to_vec(), key.clone()]));
-        if left != right {
-            return Err(format!("'{}' became {left:?} and {right:?}", key.escape_ascii()));
-        }
+        compare_value(pair, key).map_err(|difference| format!("after RESTORE: {difference}"))?;
     }
     Ok(())
 }
 
 /// The time of these keys runs out, on every core: their rows may be there for longer.
-fn lapse(pair: &mut [&mut dyn Peer; 2], keys: &[Vec<u8>]) {
-    for peer in pair {
-        for key in keys {
-            peer.ask(&[b"pexpire".to_vec(), key.clone(), b"2".to_vec()]);
-        }
-        for key in keys {
-            while peer.ask(&[b"exists".to_vec(), key.clone()]) != Value::Int(0) {}
-        }
+fn lapse(peer: &mut dyn Peer, keys: &[Vec<u8>]) {
+    for key in keys {
+        peer.ask(&[b"pexpire".to_vec(), key.clone(), b"2".to_vec()]);
+    }
+    for key in keys {
+        while peer.ask(&[b"exists".to_vec(), key.clone()]) != Value::Int(0) {}
     }
 }
 

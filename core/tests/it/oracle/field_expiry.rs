@@ -1,9 +1,17 @@
 //! The hash-field expiry commands, which the reference server lacks. The replies are those of Redis 7.4.
 
 use pinion_core::host::sim::NodeOptions;
+use pinion_wal::seeds;
 
+use super::differential::{RESTART_MS, compare, exchange};
+use super::generate::Generator;
+use super::interruption::Interruption;
+use super::process::Server;
+use super::served::Served;
 use super::simulated::Simulated;
-use super::wire::{Peer, Value};
+use super::wire::{Connection, Peer, Value};
+
+const COMMANDS_PER_ROUND: u64 = 300;
 
 const TRANSCRIPT: &str = "\
 hexpire h 100 fields 2 a b => [-2 -2]
@@ -64,5 +72,29 @@ fn field_expiry_commands_give_the_recorded_replies() {
         let (command, expected) = line.split_once(" => ").expect("a command and its reply");
         let words: Vec<_> = command.split(' ').map(Vec::from).collect();
         assert_eq!(text(node.ask(&words)), expected, "{command}");
+    }
+}
+
+#[test]
+fn random_field_expiry_commands_match_redis_7_4() {
+    let Some(program) = std::env::var_os("PINION_REDIS_7_4") else {
+        return println!("skipped: PINION_REDIS_7_4 does not name a redis-server 7.4");
+    };
+    let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_COMMANDS", 3_000));
+    let redis = Server::redis_at(program.as_ref(), &[]);
+    let mut redis = Connection::open(redis.address).expect("it answers");
+    let mut pair: [&mut dyn Peer; 2] = [&mut redis, &mut Served::start("field-expiry", &[])];
+    let mut generator = Generator::new(seed);
+    for round in 0..count.div_ceil(COMMANDS_PER_ROUND) as usize {
+        for _ in 0..COMMANDS_PER_ROUND {
+            let command = generator.on_expiring_fields();
+            let replies = pair.each_mut().map(|peer| peer.ask(&command));
+            let result = compare(&command, replies, &mut Vec::new(), 3 * RESTART_MS);
+            assert_eq!(result, Ok(()), "seed {seed}, round {round}");
+        }
+        pair[1].interrupt(Interruption::of_round(round));
+        let Value::Array(keys) = pair[0].ask(&["keys", "*1"].map(Vec::from)) else { panic!("no keys") };
+        let keys: Vec<_> = keys.into_iter().map(Value::into_bytes).collect();
+        assert_eq!(exchange(&mut pair, &keys), Ok(()), "seed {seed}, round {round}");
     }
 }

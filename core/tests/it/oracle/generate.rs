@@ -8,6 +8,7 @@ mod hyperloglogs;
 mod lists;
 mod server;
 mod sets;
+mod sort;
 mod sorted_sets;
 mod streams;
 mod transactions;
@@ -42,6 +43,7 @@ const FAMILIES: &[Family] = &[
     Generator::geo,
     Generator::stream,
     Generator::blocking,
+    Generator::sort,
 ];
 
 /// The longest duration that is drawn and has an end, in milliseconds.
@@ -132,6 +134,16 @@ impl Generator {
         self.focus = FAMILIES.get(turn % (FAMILIES.len() + 1)).copied();
     }
 
+    /// Now and then, two commands that replace a key with a large collection of the round's family.
+    /// Otherwise few collections would outgrow the inline form before they are removed.
+    pub(super) fn refill(&mut self) -> Vec<Request> {
+        let Some(family) = self.focus.filter(|_| self.one_in(6)) else { return Vec::new() };
+        let adds = ["geoadd", "hset", "rpush", "sadd", "zadd"].map(str::as_bytes);
+        let is_large = |command: &Request| command.len() > 100 && adds.contains(&&command[0][..]);
+        let add = std::iter::repeat_with(|| family(self)).take(100).find(is_large);
+        add.map_or(Vec::new(), |add| vec![vec![b"del".to_vec(), add[1].clone()], add])
+    }
+
     pub(super) fn below(&mut self, bound: usize) -> usize {
         self.rng.usize(0..bound)
     }
@@ -148,9 +160,9 @@ impl Generator {
         if self.keeps_to_one_slot { self.near_key() } else { self.of(KEYS) }
     }
 
-    /// Keys of one slot.
+    /// Keys that mostly share a slot.
     fn near_key(&mut self) -> Vec<u8> {
-        self.of(&KEYS[..4])
+        if self.keeps_to_one_slot || !self.one_in(8) { self.of(&KEYS[..4]) } else { self.of(KEYS) }
     }
 
     fn value(&mut self) -> Vec<u8> {
@@ -193,7 +205,8 @@ impl Generator {
                 "-9223372036854775808",
                 "9223372036854775",
             ]),
-            _ => (self.rng.i64(1000..1_000_000) * unit).to_string().into_bytes(),
+            // The range is wide, so that GT and LT practically never compare deadlines seconds apart.
+            _ => (self.rng.i64(1000..1_000_000_000) * unit).to_string().into_bytes(),
         }
     }
 
@@ -241,7 +254,8 @@ impl Generator {
     fn well_formed(&mut self) -> Request {
         let name = |name: &str| name.as_bytes().to_vec();
         match (self.focus, self.rng.u8(0..64)) {
-            (Some(family), 4..) => return family(self),
+            (Some(family), 8..) => return family(self),
+            (Some(_), 4..) => return self.on_any_type(),
             (Some(_), 0 | 1) => return vec![name("del"), self.key()],
             _ => {}
         }
@@ -305,6 +319,18 @@ impl Generator {
                 self.of(WORDS),
                 self.of(NUMBERS),
             ],
+        }
+    }
+
+    /// A command that works on a key of any type.
+    fn on_any_type(&mut self) -> Request {
+        match self.rng.u8(0..12) {
+            0..=2 => self.transfer(),
+            3..=5 => self.expire(),
+            6 => self.many(&["unlink", "exists", "touch"]),
+            7 => vec![b"object".to_vec(), self.of(&["encoding", "refcount", "idletime"]), self.key()],
+            8 => self.serialized(),
+            _ => vec![self.of(&["type", "persist", "ttl", "pttl", "expiretime", "pexpiretime"]), self.key()],
         }
     }
 

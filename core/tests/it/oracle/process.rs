@@ -62,14 +62,46 @@ impl Server {
             println!("NOT RUN: the oracle is 7.0.15, here is {version}");
             return None;
         }
-        Some(Server::start(|address| {
-            let mut command = Command::new(REDIS);
+        Some(Server::redis_at(Path::new(REDIS), arguments))
+    }
+
+    /// A Redis server of any version.
+    pub(super) fn redis_at(program: &Path, arguments: &[&str]) -> Server {
+        Server::start(|address| {
+            let mut command = Command::new(program);
+            // SORT ALPHA follows the locale.
+            command.env("LC_ALL", "C");
             command.args(["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--daemonize", "no"]);
             // Redis ends the timeouts of blocking commands only on the ticks of this timer.
             command.args(["--hz", "500"]);
             command.args(["--port", &address.port().to_string()]).args(arguments);
             command
-        }))
+        })
+    }
+
+    /// Pinion, with its data in `scratch`. `PINION_ORACLE_SERVER` can name another build of it.
+    pub(super) fn pinion(scratch: &Scratch, flags: &[&str]) -> Server {
+        let program = std::env::var_os("PINION_ORACLE_SERVER").unwrap_or(env!("CARGO_BIN_EXE_pinion").into());
+        Server::start(|address| {
+            let mut command = Command::new(&program);
+            let is_setting = |name: &String| name.starts_with("PINION_") && name != "PINION_PLANTED";
+            for name in std::env::vars().map(|(name, _)| name).filter(is_setting) {
+                command.env_remove(name);
+            }
+            command.arg("--data-dir").arg(scratch.path().join("data"));
+            command.args(["--port", &address.port().to_string()]).args(flags);
+            command
+        })
+    }
+
+    /// Sends SIGKILL.
+    pub(super) fn kill(&mut self) {
+        self.child.kill().expect("it runs");
+    }
+
+    /// Waits for the end of the process, and returns whether it succeeded.
+    pub(super) fn wait(&mut self) -> bool {
+        self.child.wait().expect("it is our child").success()
     }
 
     /// Starts a server on a free port and waits until it answers.

@@ -1,31 +1,55 @@
 //! The server itself, over its sockets and disks, against the oracle.
 
-use std::process::Command;
-
 use pinion_wal::seeds;
 
-use super::differential::differential;
+use super::differential::{COMMANDS_DEFAULT, differential};
+use super::interruption::{Interruption, write_tables};
 use super::process::{Scratch, Server};
-use super::wire::{Connection, Peer, Value};
+use super::wire::{Connection, Peer, Value, request};
+
+/// A Pinion process that can be restarted, and a connection to it.
+pub(super) struct Served {
+    pub(super) server: Server,
+    connection: Connection,
+    flags: &'static [&'static str],
+    scratch: Scratch,
+}
+
+impl Served {
+    pub(super) fn start(name: &str, flags: &'static [&'static str]) -> Self {
+        let scratch = Scratch::new(name);
+        let server = Server::pinion(&scratch, flags);
+        Self { connection: Connection::open(server.address).expect("it answers"), server, flags, scratch }
+    }
+}
+
+impl Peer for Served {
+    fn send(&mut self, bytes: &[u8]) {
+        self.connection.send(bytes);
+    }
+
+    fn reply(&mut self) -> Value {
+        self.connection.reply()
+    }
+
+    fn interrupt(&mut self, interruption: Interruption) {
+        match interruption {
+            Interruption::Flush | Interruption::Compact => return write_tables(self, interruption),
+            Interruption::Stop => self.send(&request(&[b"shutdown".to_vec()])),
+            Interruption::Kill => self.server.kill(),
+        }
+        assert_eq!(self.server.wait(), interruption == Interruption::Stop, "exit status");
+        self.server = Server::pinion(&self.scratch, self.flags);
+        self.connection = Connection::open(self.server.address).expect("it answers");
+    }
+}
 
 #[test]
 fn the_server_answers_as_the_oracle() {
     let Some(redis) = Server::redis(&[]) else { return };
-    let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_COMMANDS", 4_000));
-    let scratch = Scratch::new("served");
-    let pinion = Server::start(|address| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pinion"));
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("PINION_")) {
-            command.env_remove(name);
-        }
-        command
-            .arg("--data-dir")
-            .arg(scratch.path().join("data"))
-            .args(["--port", &address.port().to_string()]);
-        command
-    });
+    let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_COMMANDS", COMMANDS_DEFAULT));
     let mut oracle = Connection::open(redis.address).expect("it answers");
-    let mut server = Connection::open(pinion.address).expect("it answers");
+    let mut server = Served::start("served", &[]);
     if let Err(difference) = differential([&mut oracle, &mut server], seed, count) {
         panic!("{difference}");
     }
@@ -42,8 +66,10 @@ fn every_command_of_the_oracle_is_served_or_comes_later() {
     for name in &names {
         let Value::Bulk(name) = name else { panic!("names are bulks") };
         let text = String::from_utf8_lossy(name).to_ascii_lowercase();
-        // Subcommands answer with their container.
-        if text.contains('|') {
+        // The compatibility page lists only whole commands as missing.
+        if let Some((container, _)) = text.split_once('|') {
+            let served = lookup(container.as_bytes()).map(|command| command.spec().subcommands);
+            assert!(served.is_none_or(|served| served.iter().any(|spec| spec.name == text)), "{text}");
             continue;
         }
         let later = LATER.binary_search(&&*text).is_ok();

@@ -3,30 +3,44 @@
 use std::io::ErrorKind;
 
 use pinion_core::host::sim::{ClientId, Node, NodeOptions};
-use pinion_wal::disk::sim::{Faults, SimDisk};
+use pinion_core::resp::parse_i64;
+use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
 use pinion_wal::seeds;
 
-use super::differential::differential;
+use super::differential::{COMMANDS_DEFAULT, differential};
+use super::interruption::{Interruption, write_tables};
 use super::process::Server;
 use super::wire::{Connection, Peer, Value};
 
 /// Virtual time within which every reply comes.
 const MILLIS: u64 = 10_000;
 
+/// A restarted node was down for this long, so that its expiry time does not stand still.
+const DOWNTIME_MS: u64 = 4_000;
+
 /// A client of a simulated node.
 pub(super) struct Simulated {
-    node: Node,
+    /// Absent only during a restart.
+    node: Option<Node>,
+    options: NodeOptions,
     client: ClientId,
     received: Vec<u8>,
 }
 
 impl Simulated {
     pub(super) fn start(options: &NodeOptions) -> Simulated {
-        let disk = SimDisk::new(options.seed, Faults::default());
+        Self::start_on(SimDisk::new(options.seed, Faults::default()), options)
+    }
+
+    fn start_on(disk: SimDisk, options: &NodeOptions) -> Simulated {
         let mut node = Node::start(disk, options).map_err(|failed| failed.1).expect("the node starts");
         assert!(node.run_until(MILLIS, |node| node.serves()), "the node does not serve");
         let client = node.connect(0);
-        Simulated { node, client, received: Vec::new() }
+        Simulated { node: Some(node), options: options.clone(), client, received: Vec::new() }
+    }
+
+    fn node(&mut self) -> &mut Node {
+        self.node.as_mut().expect("the node is up")
     }
 }
 
@@ -35,8 +49,30 @@ impl Peer for Simulated {
         true
     }
 
+    fn interrupt(&mut self, interruption: Interruption) {
+        if !interruption.restarts() {
+            return write_tables(self, interruption);
+        }
+        let Value::Array(time) = self.ask(&[b"time".to_vec()]) else { panic!("no time") };
+        let seconds = parse_i64(&time[0].clone().into_bytes()).expect("a number") as u64;
+        self.options.world.wall_ms = seconds * 1_000 + DOWNTIME_MS;
+        let mut node = self.node.take().expect("the node is up");
+        node.check();
+        if interruption == Interruption::Stop {
+            let cores = usize::from(self.options.cores);
+            node.stop();
+            assert!(node.run_until(MILLIS, |node| (0..cores).all(|core| node.exit(core).is_some())));
+        }
+        *self = Self::start_on(node.crash_with(Pattern::RandomHalf), &self.options);
+    }
+
+    fn pause(&mut self) {
+        self.node().run_until(1, |_| false);
+    }
+
     fn send(&mut self, bytes: &[u8]) {
-        self.node.send(self.client, bytes);
+        let client = self.client;
+        self.node().send(client, bytes);
     }
 
     fn reply(&mut self) -> Value {
@@ -50,10 +86,11 @@ impl Peer for Simulated {
                 }
                 Err(error) => assert_eq!(error.kind(), ErrorKind::UnexpectedEof),
             }
-            let client = self.client;
-            let came = self.node.run_until(MILLIS, |node| !node.received(client).is_empty());
-            assert!(came, "no reply comes; the node ended: {:?}", self.node.any_exit());
-            self.received.extend(self.node.take_received(client));
+            let (client, node) = (self.client, self.node());
+            let came = node.run_until(MILLIS, |node| !node.received(client).is_empty());
+            assert!(came, "no reply comes; the node ended: {:?}", node.any_exit());
+            let received = node.take_received(client);
+            self.received.extend(received);
         }
     }
 }
@@ -66,7 +103,7 @@ fn wall_ms() -> u64 {
 
 fn compare(cores: u16, groups: u32) {
     let Some(redis) = Server::redis(&[]) else { return };
-    let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_COMMANDS", 4_000));
+    let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_COMMANDS", COMMANDS_DEFAULT));
     let mut options = NodeOptions::small(cores, groups, seed);
     options.world.wall_ms = wall_ms();
     let mut oracle = Connection::open(redis.address).expect("it answers");
@@ -74,7 +111,7 @@ fn compare(cores: u16, groups: u32) {
     if let Err(difference) = differential([&mut oracle, &mut node], seed, count) {
         panic!("{difference}");
     }
-    node.node.check();
+    node.node().check();
 }
 
 #[test]

@@ -3,6 +3,9 @@
 use pinion_core::host::sim::NodeOptions;
 use pinion_wal::seeds;
 
+use super::compare::word;
+use super::generate::Request;
+use super::interruption::Interruption;
 use super::process::Server;
 use super::restore::{ask, text, words};
 use super::simulated::Simulated;
@@ -40,6 +43,27 @@ const OPTIONS: &[&str] = &[
 ];
 const INVALID: &[&str] = &["limit 1", "limit a 1", "limit 1 b", "by", "get", "store", "foo"];
 
+/// The keys that the differential test fills for sorting. Their elements have no zero bytes.
+pub(super) const LIST_KEY: &str = "{a}sortlist";
+pub(super) const SET_KEY: &str = "{a}sortset";
+pub(super) const SORTED_SET_KEY: &str = "{a}sortzset";
+
+/// Whether the differential test cannot compare this SORT.
+pub(super) fn is_unpredictable(command: &[Vec<u8>]) -> bool {
+    let has = |option: &str| command.iter().any(|word| word.eq_ignore_ascii_case(option.as_bytes()));
+    let is_on = |keys: &[&str]| keys.iter().any(|key| key.as_bytes() == word(command, 1));
+    // A set has no order of its own, and ALPHA in Redis compares only up to a zero byte. STORE avoids both.
+    let is_unordered = has("by") && !is_on(&[LIST_KEY, SORTED_SET_KEY])
+        || has("alpha") && !is_on(&[LIST_KEY, SET_KEY, SORTED_SET_KEY]);
+    has("*") || is_unordered && !has("store")
+}
+
+/// A read that must precede a SORT. SORT in Redis does not clear `errno`, so one overflow would fail
+/// later sorts. Parsing a weight clears it.
+pub(super) fn prelude(command: &[Vec<u8>]) -> Option<Request> {
+    word(command, 0).starts_with(b"sort").then(|| words("zunion 1 {a}absent weights 1"))
+}
+
 fn node(groups: u32) -> Simulated {
     Simulated::start(&NodeOptions::small(2, groups, seeds::seed(1)))
 }
@@ -54,12 +78,14 @@ fn check(node: &mut Simulated, transcript: &[(&str, &str)]) {
 #[test]
 fn random_sorts_match_the_reference_server() {
     let Some(redis) = Server::redis(&[]) else { return };
-    let (mut redis, mut node) = (Connection::open(redis.address).expect("it answers"), node(1));
     let (seed, mut sorted) = (seeds::seed(1), 0);
+    let (mut redis, mut node) =
+        (Connection::open(redis.address).expect("it answers"), node(1 + 3 * (seed % 2) as u32));
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut both = |line: &str| {
-        // SORT in Redis does not clear `errno`, so one overflow would fail later sorts. Parsing a float does.
-        redis.ask(&words("incrbyfloat errno 0.5"));
+        if let Some(read) = prelude(&words(line)) {
+            redis.ask(&read);
+        }
         let (left, right) = (redis.ask(&words(line)), node.ask(&words(line)));
         assert_eq!(left, right, "seed {seed}: {line}");
         text(left)
@@ -137,6 +163,8 @@ fn a_stored_sort_sees_earlier_writes_to_the_keys_of_its_pattern() {
     ];
     node.send(&pipeline.iter().flat_map(|line| request(&words(line))).collect::<Vec<u8>>());
     assert_eq!(pipeline.map(|_| text(node.reply())), ["301", "1", "2", "0", "[1 2]", "[a b]"]);
+    node.interrupt(Interruption::Kill);
+    assert_eq!(ask(node, "lrange target 0 -1"), "[1 2]", "the replay sees other rows");
 }
 
 #[test]

@@ -80,13 +80,6 @@ pub(super) fn is_unpredictable(request: &[Vec<u8>]) -> bool {
     }
 }
 
-/// Whether a request has a valid BLOCK option, so that it may wait outside a transaction.
-pub(super) fn may_wait(request: &[Vec<u8>]) -> bool {
-    let is_timeout =
-        |pair: &[Vec<u8>]| word(pair, 0) == b"block" && parse_i64(&pair[1]).is_some_and(|ms| ms >= 0);
-    word(request, 0).starts_with(b"xread") && request.windows(2).any(is_timeout)
-}
-
 /// Compares all entries, groups, consumers and pending entries.
 pub(super) fn compare(pair: &mut [&mut dyn Peer; 2], key: &[u8]) -> Result<(), String> {
     let request = [&b"xinfo"[..], b"stream", key, b"full", b"count", b"0"].map(Vec::from);

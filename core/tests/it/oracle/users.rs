@@ -4,7 +4,7 @@ use pinion_core::command::{TABLE, lookup};
 use pinion_core::host::sim::NodeOptions;
 use pinion_wal::seeds;
 
-use super::compare::shown;
+use super::compare::{shown, waits_long};
 use super::generate::{Generator, Request};
 use super::process::Server;
 use super::simulated::Simulated;
@@ -207,7 +207,7 @@ fn random_users_may_do_what_they_may_at_the_oracle() {
         for _ in 0..20 {
             let command = generator.command();
             // Where DEBUG is allowed it may sleep for ever.
-            if !is_served(&command) || command[0].eq_ignore_ascii_case(b"debug") {
+            if !is_served(&command) || command[0].eq_ignore_ascii_case(b"debug") || waits_long(&command) {
                 continue;
             }
             let [theirs, ours] = both(&command);

@@ -6,6 +6,8 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
+use super::interruption::Interruption;
+
 /// One reply.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Value {
@@ -121,6 +123,14 @@ pub(super) trait Peer {
     /// Whether its time is not that of this machine.
     fn is_simulated(&self) -> bool {
         false
+    }
+
+    /// Flushes or restarts Pinion. The reference server ignores this.
+    fn interrupt(&mut self, _: Interruption) {}
+
+    /// Lets a millisecond pass.
+    fn pause(&mut self) {
+        std::thread::park_timeout(Duration::from_millis(1));
     }
 
     /// The reply to one request.

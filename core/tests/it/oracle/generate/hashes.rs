@@ -22,6 +22,43 @@ impl Generator {
         [vec![name, self.key()], arguments].concat()
     }
 
+    /// A hash-field expiry command of Redis 7.4. No deadline passes during a test.
+    fn field_expiry(&mut self) -> Request {
+        let (name, time) = match self.rng.u8(0..10) {
+            0 => ("hexpire", self.field_time(1_000..1_000_000_000)),
+            1 => ("hpexpire", self.field_time(1_000_000..1_000_000_000_000)),
+            2 => ("hexpireat", self.field_time(4_000_000_000..4_000_000_005)),
+            3 => ("hpexpireat", self.field_time(4_000_000_000_000..4_000_000_005_000)),
+            4 => ("hpersist", Vec::new()),
+            _ => (["httl", "hpttl", "hexpiretime", "hpexpiretime"][self.below(4)], Vec::new()),
+        };
+        let fields = self.field_names();
+        let count = if self.one_in(20) { self.number() } else { fields.len().to_string().into_bytes() };
+        [vec![name.into(), self.near_key()], time, vec![b"FIELDS".to_vec(), count], fields].concat()
+    }
+
+    fn field_time(&mut self, range: std::ops::Range<i64>) -> Request {
+        let time = match self.one_in(8) {
+            true => self.of(&["0", "0", "-1", "a", "9223372036854775807"]),
+            false => self.rng.i64(range).to_string().into_bytes(),
+        };
+        [vec![time], self.some_of(&["nx", "XX", "gt", "LT"], 1)].concat()
+    }
+
+    /// A command on a hash whose fields may have deadlines.
+    pub(in super::super) fn on_expiring_fields(&mut self) -> Request {
+        self.keeps_to_one_slot = true;
+        match self.rng.u8(0..40) {
+            0 => self.many(&["del", "exists"]),
+            1 => vec![self.of(&["rename", "copy"]), self.near_key(), self.near_key()],
+            // Redis 7.4 is stricter about the arguments of these two.
+            2..20 => std::iter::repeat_with(|| self.hash())
+                .find(|command| command[0] != b"hscan" && command[0] != b"hrandfield")
+                .expect("it never ends"),
+            _ => self.field_expiry(),
+        }
+    }
+
     fn field(&mut self) -> Vec<u8> {
         if self.one_in(4) { format!("many:{}", self.below(150)).into_bytes() } else { self.of(FIELDS) }
     }

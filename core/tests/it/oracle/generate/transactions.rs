@@ -1,4 +1,4 @@
-//! Transactions on the keys of one slot.
+//! Transactions. Half of them keep to one slot, so that one group executes them alone.
 
 use super::{Generator, Request};
 
@@ -13,6 +13,7 @@ fn words(line: &str) -> Request {
 impl Generator {
     /// Commands that begin and end outside a transaction, with no key watched.
     pub(in super::super) fn transaction(&mut self) -> Vec<Request> {
+        self.keeps_to_one_slot = self.one_in(2);
         let mut commands = Vec::new();
         for _ in 0..self.below(3) {
             let keys: Request = (0..1 + self.below(2)).map(|_| self.near_key()).collect();
@@ -32,7 +33,7 @@ impl Generator {
                     && !UNWATCHED_IN_REDIS.contains(&&command[0][..])
             };
             let count = self.below(3);
-            commands.extend(std::iter::repeat_with(|| self.in_one_slot()).filter(is_exact).take(count));
+            commands.extend(std::iter::repeat_with(|| self.keyed_command()).filter(is_exact).take(count));
         }
         if self.one_in(10) {
             commands.push(self.of_lines(&["unwatch", "exec", "discard", "watch", "unwatch x", "multi x"]));
@@ -43,10 +44,11 @@ impl Generator {
                 0 => self.of_lines(&["nosuch", "get", "hset {a}1 f", "discard x"]),
                 1 | 2 => self.of_lines(&["multi", "watch {a}1", "unwatch", "ping", "echo x", "select 0"]),
                 3 | 4 => [words("select"), vec![self.database()]].concat(),
-                _ => self.in_one_slot(),
+                _ => self.keyed_command(),
             });
         }
         commands.push(words(if self.one_in(10) { "discard" } else { "exec" }));
+        self.keeps_to_one_slot = false;
         commands
     }
 
@@ -54,12 +56,13 @@ impl Generator {
         words(lines[self.below(lines.len())])
     }
 
-    /// A command whose keys are all in the slot of the transaction.
-    fn in_one_slot(&mut self) -> Request {
-        self.keeps_to_one_slot = true;
+    /// A command with a key, which a transaction can queue.
+    fn keyed_command(&mut self) -> Request {
         let has_key = |command: &Request| {
             let place = match &command[0][..] {
-                b"bitop" | b"object" | b"lmpop" | b"pfdebug" | b"xgroup" | b"xinfo" => 2,
+                b"bitop" | b"object" | b"pfdebug" | b"xgroup" | b"xinfo" => 2,
+                b"lmpop" | b"zmpop" | b"sintercard" | b"zintercard" | b"zunion" | b"zinter" | b"zdiff" => 2,
+                b"blmpop" | b"bzmpop" => 3,
                 b"xread" | b"xreadgroup" => {
                     command.iter().position(|word| word == b"STREAMS").map_or(0, |at| at + 1)
                 }
@@ -69,10 +72,8 @@ impl Generator {
             let is_refused = command[0] == b"setrange" && command[2].len() >= 9;
             command[0] != b"keys"
                 && !is_refused
-                && command.get(place).is_some_and(|key| key.starts_with(b"{a}"))
+                && command.get(place).is_some_and(|key| key.starts_with(b"{a}") || key == b"b" || key == b"c")
         };
-        let command = std::iter::repeat_with(|| self.well_formed()).find(has_key).expect("it never ends");
-        self.keeps_to_one_slot = false;
-        command
+        std::iter::repeat_with(|| self.well_formed()).find(has_key).expect("it never ends")
     }
 }
