@@ -155,6 +155,11 @@ fn is_served(request: &Request) -> bool {
     if spec.name == "pfmerge" && request.len() == 2 {
         return false;
     }
+    // Nor does it in an XREADGROUP that lacks the GROUP option, if STREAMS comes before argument 4.
+    let is_streams = |word: &Vec<u8>| word.eq_ignore_ascii_case(b"streams");
+    if spec.name == "xreadgroup" && !request.iter().skip(4).any(is_streams) {
+        return false;
+    }
     let named = |name: &Vec<u8>| {
         spec.subcommands.iter().any(|sub| sub.short_name().as_bytes().eq_ignore_ascii_case(name))
     };
