@@ -20,7 +20,7 @@ pub mod route;
 mod scope;
 mod topology;
 
-use pinion_shard::{CoreId, NodeId, Slot};
+use pinion_shard::{CoreId, GroupId, NodeId, Slot};
 use pinion_wal::Mono;
 
 use health::{Condition, Health, View};
@@ -115,6 +115,11 @@ impl Cluster {
         let over_tls = self.topology_over_tls.as_ref().filter(|_| is_tls).map(|(_, topology)| topology);
         let topology = over_tls.or(self.topology.as_ref());
         topology.is_none_or(|topology| topology.is_own(self.routes.slots_of(place).start))
+    }
+
+    /// Whether requests for a data group are refused with CLUSTERDOWN. Never outside cluster mode.
+    pub fn is_down(&self, group: GroupId) -> bool {
+        peers::leaders::place_of(group).is_some_and(|place| self.health.is_down(place))
     }
 
     /// The least number of other nodes that store every acknowledged write.

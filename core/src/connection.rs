@@ -50,6 +50,7 @@ use rustc_hash::FxHashMap;
 
 use crate::ConnId;
 use crate::budget::ledger::Budgets;
+use crate::exchange::retry::Retries;
 use crate::mesh::publish::Seen;
 use crate::observe::TurnClock;
 use blocking::Blocked;
@@ -159,7 +160,15 @@ impl Connections {
         let counted_bytes = self.counted_input_bytes();
         let bytes_of = |conn| self.router.conns.get(conn).map_or(0, conn::Connection::input_bytes);
         self.intake.partial_commands.follow(counted_bytes, bytes_of);
-        input_bytes + self.router.unsent_bytes() + self.subscriptions.bytes + self.trackers.bytes()
+        input_bytes
+            + self.router.unsent_bytes()
+            + self.subscriptions.bytes
+            + self.trackers.bytes()
+            + self.retry_bytes()
+    }
+
+    fn retry_bytes(&self) -> usize {
+        self.router.flights.retries().map_or(0, Retries::bytes)
     }
 
     /// Whether replies arrived that the next turn must follow up.
@@ -174,7 +183,8 @@ impl Connections {
         let holds_shared_memory =
             self.router.takes_from_siblings() || self.intake.partial_commands.borrower().is_some();
         let pressure = holds_shared_memory.then(|| self.now.mono.plus_millis(settle::LOOK_MILLIS));
-        [self.timeouts.next_look(), self.next_halt_end(), self.parked.next_deadline(), pressure]
+        let retry = self.router.flights.retries().and_then(Retries::next_deadline);
+        [self.timeouts.next_look(), self.next_halt_end(), self.parked.next_deadline(), pressure, retry]
             .into_iter()
             .flatten()
             .min()

@@ -17,6 +17,7 @@
 //! | `forward` | exchanges requests with other nodes |
 //! | `execute` | executes requests on the groups of this core |
 //! | `parking` | holds blocking requests until an attempt answers them |
+//! | `retry` | sends requests again after a leader change |
 //! | `responder` | returns replies to other cores and nodes |
 
 pub mod depart;
@@ -26,6 +27,7 @@ mod forward;
 pub mod message;
 pub mod parking;
 mod responder;
+pub mod retry;
 
 use pinion_shard::operation::Operation;
 use pinion_shard::{Command, CoreId, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo};
@@ -195,7 +197,12 @@ impl Exchange {
         flights: &mut Flights<W>,
     ) {
         let destination = self.destination(cluster, route);
-        self.departures[destination].push_read(route.group, read, after, recipient, flights);
+        let joined = self.departures[destination].push_read(route.group, read, after, recipient, flights);
+        if let Some(retries) = flights.retries_mut()
+            && recipient.is_retried()
+        {
+            retries.keep_read(joined, route.group, read, after, None);
+        }
     }
 
     /// The index in `departures` of the core or node that leads a group.
@@ -236,9 +243,12 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     /// Sends the queued operations to other cores and nodes. `parsed` is the tick count at which
     /// the caller finished queuing. [`Context::execute_own`] executes those for this core.
     pub fn send(&mut self, parsed: u64, outbox: &mut Outbox) {
+        self.resend_reads();
         for flight in self.state.departures.iter().flat_map(Departure::flights) {
             self.collector.flights().get_mut(flight).trail.mark(Stage::Parse, parsed);
         }
+        self.keep_batches();
+        self.resend_batches();
         for index in 0..self.state.departures.len() {
             let Exchange { node, core, cores, departures, spare, .. } = self.state;
             if index == usize::from(core.0) || departures[index].is_empty() {

@@ -7,6 +7,9 @@
 //! | `blocked-served-in-reverse` | the newest blocked client of a round is attempted first |
 //! | `blocked-client-not-recalled` | the leader keeps the request of a client that has stopped waiting |
 //! | `timed-out-waiter-drops-element` | a blocked pop whose attempt succeeds after its timeout replies with a null |
+//! | `read-misses-retried-write` | a read is answered although an earlier write of its connection waits for a retry |
+//! | `retried-read-sees-later-write` | a write does not wait for its connection's unanswered read of the same key |
+//! | `lost-pop-not-inquired` | a blocked pop whose reply was lost is simply attempted again |
 //! | `message-delivered-twice` | a message of requests reaches another core twice |
 //! | `reply-out-of-turn` | the reply of a later command leaves before that of an earlier one |
 //! | `directory-not-locked` | a server uses a data directory without locking it |

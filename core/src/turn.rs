@@ -23,6 +23,7 @@
 //! | `transaction` | MULTI, EXEC and WATCH |
 //! | `coordination` | commands with keys in several groups |
 //! | `pubsub` | pub/sub commands and CLIENT TRACKING |
+//! | `retry` | delays commands that a retry would reorder or fail |
 //! | `shutdown` | stops the core gracefully |
 //! | `figures`, `reporter` | supply the admin port with this core's metrics |
 
@@ -33,6 +34,7 @@ mod figures;
 mod pubsub;
 mod released;
 pub(crate) mod reporter;
+mod retry;
 mod shutdown;
 mod transaction;
 
@@ -56,6 +58,7 @@ use crate::connection::conn::Conns;
 use crate::connection::router::{Record, ReplyRouter};
 use crate::connection::{Connections, Sender};
 use crate::coordinator::Coordinator;
+use crate::exchange::retry::Retries;
 use crate::exchange::{self, Exchange, message};
 use crate::host::{Machine, Now};
 use crate::mesh::publish::Seen;
@@ -68,6 +71,7 @@ use crate::observe::stalls::Stall;
 use crate::observe::{Observer, TurnClock};
 use crate::pubsub::Bus;
 use crate::{Inbox, Outbox, planted};
+use retry::LevelWait;
 use shutdown::Shutdown;
 
 pub use crate::settings::Settings;
@@ -109,6 +113,7 @@ pub struct Core<O> {
     account: Account,
     observer: Observer,
     shutdown: Shutdown,
+    level_wait: LevelWait,
     /// The tasks that the groups spawn.
     tasks: Tasks,
     /// The duration of the last turn. The next background slice may take as long.
@@ -144,10 +149,19 @@ impl<O: Owner> Core<O> {
         let (seed, own_routes) = (seed_of(&settings.run_id, core), routes.clone());
         let groups = routes.groups().iter().map(|route| route.group).collect();
         let link = Link::new(node, seed, tasks.spawner(), groups, move |slot| own_routes.of_slot(slot).group);
+        let mut connections =
+            Connections::new(core, cores, budgets, value_bytes_max, settings.traffic.seen());
+        if neighbours.is_some() {
+            let session = u128::from(seed) << 64 | u128::from(node.0);
+            connections
+                .router
+                .flights
+                .enable_retries(Retries::new(session, budgets.proposals.lease().bytes()));
+        }
         Self {
             coordinator: Coordinator::new(link),
             clock: TurnClock::new(ticks, live.latency_tracking),
-            connections: Connections::new(core, cores, budgets, value_bytes_max, settings.traffic.seen()),
+            connections,
             exchange: Exchange::new(node, core, cores, neighbours),
             bus: Bus::new(node, core, cores, settings.memory_bytes_max, settings.audience.seen()),
             cluster: Cluster::new(node, core, port, routes, settings.cluster.as_ref(), neighbours),
@@ -164,6 +178,7 @@ impl<O: Owner> Core<O> {
                 Spikes::new(live.latency_monitor_millis),
             ),
             shutdown: Shutdown::default(),
+            level_wait: LevelWait::default(),
             tasks,
             turn_micros: 0,
             random: fastrand::Rng::with_seed(seed),
@@ -301,6 +316,8 @@ impl<O: Owner> Core<O> {
         self.connections.router.fill_histograms(&mut self.observer.stages);
         self.connections.router.counters.turns += 1;
         self.connections.begin_turn(&self.clock);
+        let timeout_ms = self.live.request_timeout_ms;
+        self.exchange().begin_retries(timeout_ms);
         if self.exchange().refresh_leaders() {
             self.connections.set_quorum_copies(self.cluster.quorum_copies());
             self.bus().follow_leaders();
@@ -415,6 +432,7 @@ impl<O: Owner> Core<O> {
             self.admin.counts.next_deadline(),
             self.bus.next_deadline(self.clock.now.mono),
             self.shutdown.deadline(),
+            self.level_wait.next_deadline(self.clock.now.mono),
         ];
         for at in deadlines.into_iter().flatten() {
             outbox.wake_at(at);

@@ -57,7 +57,8 @@ pub use command::{
 pub use directory::layout::Layout;
 pub use encoding::archive::{List, ListIter};
 pub use encoding::batch::{
-    Batch, BatchBuf, BatchBuilder, BatchError, HEADER_BYTES, Header, Kind, MAGIC, Origin, Stamp, batches,
+    Batch, BatchBuf, BatchBuilder, BatchError, HEADER_BYTES, Header, Identity, Kind, MAGIC, Origin, Role,
+    Stamp, batches,
 };
 pub use encoding::digest::Digest;
 pub use encoding::key::{

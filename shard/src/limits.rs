@@ -137,6 +137,15 @@ pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// How long a write waits for a timestamp, and a read for its group to be ready, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 2_000;
 
+/// The sessions that a group remembers. Each run of each core that writes to it is one.
+pub(crate) const SESSIONS_MAX: usize = 4_096;
+/// Bytes of replies that the groups of a core keep for retries. Each group has an equal share.
+pub const REPLY_CACHE_BYTES_MAX: usize = 16 << 20;
+/// The least share of a group.
+pub(crate) const REPLY_CACHE_BYTES_MIN: usize = 4 << 10;
+
+const _: () = assert!(SESSIONS_MAX > 2 * MEMBERS_MAX * CORES_MAX as usize);
+
 /// Commands that a group executes at a time before others get their turn.
 pub const APPLY_COMMANDS_MAX: usize = 4_096;
 /// Bytes of rows that it writes at a time; the last command may exceed it.

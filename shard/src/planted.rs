@@ -39,6 +39,8 @@
 //! | `lagging-learner-promoted` | a learner gets a vote whatever it lacks |
 //! | `two-changes-at-a-time` | a change of the replicas is proposed while another one is under way |
 //! | `lease-across-a-configuration` | who voted alone keeps its lease without end when others vote as well |
+//! | `retry-applied-twice` | a group executes a second copy of a batch |
+//! | `retry-overtaken` | a group executes a batch whose unanswered predecessor it has not executed |
 //! | `admission-without-bound` | batches are taken whatever the group holds |
 //! | `read-only-participant-not-validated` | a group that a transaction only read logs no `Prepare` |
 //! | `late-prepare-accepted` | a `Prepare` is logged although its locks have ended |

@@ -8,8 +8,8 @@ use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::placement::{Order, Refusal};
 use pinion_shard::transaction::Open;
 use pinion_shard::{
-    After, BatchBuf, CATALOG_GROUP, CoreId, Counting, GroupId, Groups, Led, LogIndex, NodeId, NotReset,
-    Prepared, RangeLoad, Read, ReplicaStatus, Replies, ReplyError, ReplyTo, Standing, Unchanged,
+    After, BatchBuf, CATALOG_GROUP, CLOCK_GROUP, CoreId, Counting, GroupId, Groups, Led, LogIndex, NodeId,
+    NotReset, Prepared, RangeLoad, Read, ReplicaStatus, Replies, ReplyError, ReplyTo, Standing, Unchanged,
 };
 use pinion_wal::Mono;
 
@@ -82,6 +82,11 @@ pub trait Owner {
 
     /// Who belongs to the cluster, if there is one.
     fn members(&self) -> Option<&Arc<Members>> {
+        None
+    }
+
+    /// The oracle's time according to the last applied ceiling, if this core has the timestamp group.
+    fn ceiling_time_ms(&self) -> Option<u64> {
         None
     }
 
@@ -294,6 +299,10 @@ impl Owner for Groups {
 
     fn members(&self) -> Option<&Arc<Members>> {
         Some(self.cluster_members())
+    }
+
+    fn ceiling_time_ms(&self) -> Option<u64> {
+        self.machine(CLOCK_GROUP).map(|clock| clock.state().ceiling_time_ms)
     }
 
     fn catalog_voters(&self) -> Option<Vec<u64>> {

@@ -4,6 +4,7 @@
 //! for one group go to the same node.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use pinion_shard::{CoreId, GroupId, Led, NodeId, Term};
 use pinion_wal::Mono;
@@ -31,6 +32,8 @@ pub struct Peering {
     pub leaders: Arc<Leaders>,
     /// The version of `leaders` that `led` reflects. `None` forces a refresh.
     version: Option<u64>,
+    /// The time of the newest ceiling, and when this core first saw it.
+    ceiling: Option<(u64, Mono)>,
 }
 
 impl Peering {
@@ -42,6 +45,7 @@ impl Peering {
             led: Vec::new(),
             leaders: neighbours.leaders.clone(),
             version: None,
+            ceiling: None,
         }
     }
 
@@ -90,6 +94,19 @@ impl Peering {
         for (group, led) in owner.take_leaders() {
             leaders.note(group, led);
         }
+        if let Some(time_ms) =
+            owner.ceiling_time_ms().filter(|&ms| ms > leaders.ceiling_time_ms.load(Relaxed))
+        {
+            leaders.ceiling_time_ms.store(time_ms, Relaxed);
+        }
+    }
+
+    /// An estimate of the oracle's time that does not depend on this node's wall clock.
+    pub fn oracle_time_ms(&mut self, now: Mono) -> u64 {
+        let newest_ms = self.leaders.ceiling_time_ms.load(Relaxed);
+        self.ceiling.take_if(|(time_ms, _)| *time_ms != newest_ms);
+        let (time_ms, seen_at) = *self.ceiling.get_or_insert((newest_ms, now));
+        time_ms + now.nanos_since(seen_at) / 1_000_000
     }
 
     /// How many other nodes have every write that was answered, at least.

@@ -50,6 +50,11 @@ impl Routes {
         u32::from(self.by_slot[usize::from(slot.0)])
     }
 
+    /// The route of a data group.
+    pub(crate) fn of_group(&self, group: GroupId) -> Route {
+        self.groups[super::peers::leaders::place_of(group).expect("it is a data group")]
+    }
+
     /// The owner of a key.
     #[must_use]
     pub fn of_key(&self, key: &Key<'_>) -> Route {

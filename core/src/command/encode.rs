@@ -152,7 +152,7 @@ fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>
         | ReplyError::Corrupt
         | ReplyError::TablesDamaged => "IOERR",
         ReplyError::DeadlinePassed => "TIMEOUT",
-        ReplyError::Unknown => "UNKNOWN",
+        ReplyError::Unknown | ReplyError::ReplyLost => "UNKNOWN",
     };
     encoder.error(format!("{code} {error}").as_bytes());
 }

@@ -57,7 +57,17 @@ impl Connections {
         self.blocked.pause = pause;
         self.monitors.monitored = !self.monitors.traffic.monitors.is_empty();
         self.monitors.directed = self.monitors.monitored || pause.is_some();
-        // Those whom the new one concerns, too, are held back again.
+        self.resume_paused();
+    }
+
+    /// Holds the next command of a client back until [`Connections::resume_paused`].
+    pub fn pause_client(&mut self, conn: ConnId) -> Flow {
+        self.halt(conn, Halt::Paused);
+        Flow::Wait
+    }
+
+    /// Dispatches the held commands again. Those that still must wait are held back again.
+    pub fn resume_paused(&mut self) {
         let held = self.router.conns.iter().filter(|conn| conn.halt == Some(Halt::Paused));
         for conn in held.map(|conn| conn.id).collect::<Vec<_>>() {
             self.go_on(conn);
@@ -93,8 +103,7 @@ impl Connections {
         if may_end_it || (pause.writes_only && !writes) {
             return None;
         }
-        self.halt(conn, Halt::Paused);
-        Some(Flow::Wait)
+        Some(self.pause_client(conn))
     }
 
     /// WAIT: what was written before is answered before, and then has the copies of a majority; for more the leaders are asked.

@@ -24,11 +24,13 @@
 //! A connection ends in steps: no more is parsed; what is owed is answered and sent; the host closes; it is forgotten.
 
 mod arrivals;
+mod reads;
 mod ring;
 mod session;
 mod table;
 
 pub use arrivals::Arrivals;
+pub(crate) use reads::PendingReads;
 pub use ring::{Passed, Place, ReplyRing, Sketch};
 pub use session::Session;
 pub use table::Conns;
@@ -201,6 +203,8 @@ pub struct Connection {
     /// The [lanes](lane) of all groups that it ever wrote to.
     pub lanes: u64,
     written: Vec<Written>,
+    /// Its unanswered reads, on a member of a cluster.
+    pub(crate) reads: PendingReads,
     /// What MULTI has queued and WATCH has seen.
     pub(crate) transaction: Option<Box<Transaction>>,
     /// Set if the next command must wait until every earlier one is answered.
@@ -263,6 +267,7 @@ impl Connection {
             listed: false,
             lanes: 0,
             written: Vec::new(),
+            reads: PendingReads::default(),
             transaction: None,
             fence: None,
             subscribed: None,

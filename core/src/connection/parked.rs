@@ -3,13 +3,16 @@
 //! The [leader](crate::exchange::parking) holds the request and attempts it. This side sends it again
 //! whenever it comes back unanswered. A timeout, CLIENT UNBLOCK or a disconnect only recalls the
 //! request. The client is answered when the leader has replied, so that no element is dropped.
+//!
+//! If the leader's reply is lost, the request is *in doubt*. This side then sends an
+//! [inquiry](Role::Inquiry) in its place, until it learns whether an attempt succeeded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pinion_shard::{Reply, ReplyError};
+use pinion_shard::{Identity, Reply, ReplyError, Role};
 use pinion_wal::Mono;
 
-use super::conn::{Halt, Place};
+use super::conn::{Halt, Phase, Place};
 use super::waiter::Waiter;
 use super::{Connections, Sender};
 use crate::cluster::route::Route;
@@ -48,6 +51,10 @@ pub enum Outcome {
     Returned(Returned),
     /// The group could not attempt it.
     Refused,
+    /// An attempt may have succeeded.
+    InDoubt,
+    /// An inquiry has shown that none did.
+    TookNothing,
 }
 
 struct Client {
@@ -63,10 +70,19 @@ struct Client {
     end: Option<End>,
     /// Where the request is, while its reply is outstanding.
     sent: Option<Sent>,
-    was_refused: bool,
+    /// Since when no attempt is known to have run.
+    failing_since: Option<Mono>,
+    /// The identity with which it was last sent. It is that of an inquiry while the request is in doubt.
+    identity: Option<Identity>,
     /// The next message about the request leaves no sooner.
     quiet_until: Mono,
     alarm: Option<Mono>,
+}
+
+impl Client {
+    fn is_in_doubt(&self) -> bool {
+        self.identity.is_some_and(|identity| identity.role == Role::Inquiry)
+    }
 }
 
 fn park(blocking: &Blocking, database: u8, ticket: u64) -> Park<'_> {
@@ -77,7 +93,7 @@ fn park(blocking: &Blocking, database: u8, ticket: u64) -> Park<'_> {
         Awaited::GroupEntries(name) => (Supply::GroupEntries, &name[..]),
     };
     let (operation, key_count) = (blocking.operation.as_operation(), blocking.key_count);
-    Park { operation, database, ticket, supply, consumer_group, key_count }
+    Park { operation, database, ticket, supply, consumer_group, key_count, identity: None }
 }
 
 /// The clients of one core that are in a blocking command.
@@ -122,11 +138,13 @@ impl Connections {
 
     /// Answers a client whose request is not with a leader.
     fn answer_unserved(&mut self, conn: ConnId, end: End) {
-        let Client { place, command, was_refused, .. } = self.parked.clients[&conn];
+        let Client { place, command, failing_since, .. } = self.parked.clients[&conn];
+        let is_in_doubt = self.parked.clients[&conn].is_in_doubt();
         let flight = self.own_flight();
         self.router.answer_place(conn, place, flight, |encoder| match end {
+            _ if is_in_doubt => encode(command, Reply::Error(ReplyError::Unknown), encoder),
             // A null would claim that the keys were empty.
-            End::Timeout if !was_refused => encoder.null_array(),
+            End::Timeout if failing_since.is_none() => encoder.null_array(),
             End::Timeout | End::Closed => encode(command, Reply::Error(ReplyError::TryAgain), encoder),
             End::Unblocked => encoder.error(b"UNBLOCKED client unblocked via CLIENT UNBLOCK"),
         });
@@ -167,7 +185,8 @@ impl Sender<'_> {
             until,
             end: None,
             sent: None,
-            was_refused: false,
+            failing_since: None,
+            identity: None,
             quiet_until: Mono(0),
             alarm: None,
         };
@@ -185,9 +204,15 @@ impl Sender<'_> {
         for (conn, outcome) in std::mem::take(&mut self.connections.router.parked_outcomes) {
             self.connections.router.flights.unpark();
             let client = self.connections.parked.clients.get_mut(&conn).expect("it stays until its reply");
-            (client.sent, client.was_refused) = (None, matches!(outcome, Outcome::Refused));
+            let now = self.connections.now.mono;
+            client.sent = None;
             match outcome {
                 Outcome::Answered => {
+                    if let Some((retries, identity)) =
+                        self.connections.router.flights.retries_mut().zip(client.identity)
+                    {
+                        retries.note_received(client.route.group, &identity);
+                    }
                     self.connections.leave_parking(conn);
                     continue;
                 }
@@ -197,8 +222,19 @@ impl Sender<'_> {
                         client.quiet_until = Mono(0);
                     }
                     (client.blocking.operation, client.ticket) = (operation, ticket);
+                    if !client.is_in_doubt() {
+                        client.failing_since = None;
+                    }
                 }
-                Outcome::Refused => {}
+                Outcome::Refused => _ = client.failing_since.get_or_insert(now),
+                Outcome::InDoubt => {
+                    let inquiry =
+                        client.identity.map(|identity| Identity { role: Role::Inquiry, ..identity });
+                    client.identity = inquiry.filter(|_| !planted::is("lost-pop-not-inquired"));
+                    client.failing_since = Some(now);
+                    self.connections.router.counters.requests_retried += 1;
+                }
+                Outcome::TookNothing => (client.identity, client.quiet_until) = (None, now),
             }
             self.advance(conn);
         }
@@ -217,8 +253,18 @@ impl Sender<'_> {
             (client.end, client.quiet_until) = (Some(End::Timeout), now);
         }
         let may_send = client.quiet_until <= now;
+        let retries = router.flights.retries().zip(client.failing_since);
+        let has_time = retries.is_some_and(|(retries, since)| !retries.is_overdue(since));
+        let is_there = router.conns.get(conn).is_some_and(|it| it.phase == Phase::Open && !it.ended);
         match (client.sent, client.end) {
-            (None, Some(end)) => return self.connections.answer_unserved(conn, end),
+            (None, _) if client.is_in_doubt() && !has_time => {
+                router.counters.retries_given_up += 1;
+                return self.connections.answer_unserved(conn, End::Timeout);
+            }
+            // A client whose time is up during a failover gets one more attempt.
+            (None, Some(end)) if !(client.is_in_doubt() || end == End::Timeout && has_time && is_there) => {
+                return self.connections.answer_unserved(conn, end);
+            }
             // A recall is repeated, because a full link drops it.
             (Some(sent), Some(_)) if may_send => {
                 if !planted::is("blocked-client-not-recalled") {
@@ -226,9 +272,16 @@ impl Sender<'_> {
                 }
                 client.quiet_until = now.plus_millis(RESEND_MILLIS);
             }
-            (None, None) if may_send => {
-                let waiter = Waiter::Parked { conn, place: client.place, command: client.command };
-                let park = park(&client.blocking, client.database, client.ticket);
+            (None, _) if may_send => {
+                if !client.is_in_doubt() && client.blocking.operation.as_operation().writes() {
+                    let retries = router.flights.retries_mut();
+                    client.identity =
+                        retries.and_then(|retries| retries.identify_attempts(client.route.group));
+                }
+                let Client { place, command, identity, .. } = *client;
+                let waiter =
+                    Waiter::Parked { conn, place, command, role: identity.map(|identity| identity.role) };
+                let park = Park { identity, ..park(&client.blocking, client.database, client.ticket) };
                 client.sent =
                     Some(self.exchange.park(self.cluster, client.route, &park, waiter, &mut router.flights));
                 client.quiet_until = now.plus_millis(RESEND_MILLIS);
@@ -238,8 +291,10 @@ impl Sender<'_> {
         }
         let alarm = match (client.sent, client.end) {
             (Some(_), None) => client.until,
-            (Some(_), Some(_)) => Some(client.quiet_until),
-            (None, _) => Some(client.until.map_or(client.quiet_until, |until| until.min(client.quiet_until))),
+            (_, Some(_)) => Some(client.quiet_until),
+            (None, None) => {
+                Some(client.until.map_or(client.quiet_until, |until| until.min(client.quiet_until)))
+            }
         };
         parked.set_alarm(conn, alarm);
         if planted::is("timed-out-waiter-drops-element") && parked.clients[&conn].end == Some(End::Timeout) {

@@ -14,6 +14,7 @@ mod parked;
 mod record;
 mod remote;
 mod reports;
+mod retry;
 mod room;
 
 use pinion_shard::{
@@ -295,6 +296,9 @@ impl ReplyRouter {
         }
         let waiter = self.flights.answer(flight, index);
         self.responder.note_answered(flight);
+        if self.flights.retries().is_some() && self.drop_for_retry(flight, index, waiter, reply) {
+            return;
+        }
         let (head, len) = match (reply, waiter) {
             (Reply::Array(len), _) => (HeadKind::Array, len),
             (Reply::Page { cursor, count }, Waiter::Part { gathering, .. })
@@ -352,6 +356,7 @@ impl ReplyRouter {
             | Waiter::Coordinator { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
+            | Waiter::Discarded
             | Waiter::Answered => {
                 unreachable!("such a waiter opens no array")
             }
@@ -359,6 +364,9 @@ impl ReplyRouter {
     }
 
     fn close(&mut self, open: &Open) {
+        if open.waiter == Waiter::Discarded {
+            return;
+        }
         if let Some(error) = open.refused {
             self.scratch = Vec::new();
             self.counters.replies_refused += 1;
@@ -383,6 +391,7 @@ impl ReplyRouter {
             | Waiter::Coordinator { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
+            | Waiter::Discarded
             | Waiter::Answered => {
                 unreachable!("such a waiter opens no array")
             }
@@ -437,13 +446,13 @@ impl ReplyRouter {
                 self.coordinated.push((ticket, reply.into()));
                 self.flights.release(flight);
             }
-            Waiter::Parked { conn, place, command } => {
-                self.finish_parked((conn, place, command), flight, reply, bytes)
+            Waiter::Parked { conn, place, command, role } => {
+                self.finish_parked((conn, place, command), role, flight, reply, bytes)
             }
             Waiter::Attempt { core, flight: slot } => {
                 self.finish_attempt(ReplyTo { core, slot, index: 0 }, flight, reply)
             }
-            Waiter::Answered => unreachable!("an answered waiter is not answered again"),
+            Waiter::Answered | Waiter::Discarded => unreachable!("an answered waiter is not answered again"),
         }
     }
 
@@ -640,6 +649,10 @@ impl Replies for ReplyRouter {
 
     fn replicated(&mut self, network_nanos: u64, disk_nanos: u64) {
         self.replicated.push([network_nanos, disk_nanos]);
+    }
+
+    fn duplicate(&mut self) {
+        self.counters.duplicate_writes += 1;
     }
 
     fn interest(&self) -> Interest {

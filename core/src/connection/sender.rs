@@ -73,7 +73,13 @@ impl Sender<'_> {
             _ if planted::is("read-forgets-own-write") => After::Nothing,
             after => after,
         };
-        match connection.session.client.database {
+        let database = connection.session.client.database;
+        if router.flights.retries().is_some()
+            && let Some(connection) = router.conns.get_mut(conn)
+        {
+            connection.reads.note(read, &connection.ring);
+        }
+        match database {
             0 => self.exchange.read(self.cluster, route, read, after, waiter, &mut router.flights),
             database => self.read_in(database, route, read, after, waiter),
         }

@@ -1,6 +1,6 @@
 //! The recipients of the replies that the exchange collects.
 
-use pinion_shard::CoreId;
+use pinion_shard::{CoreId, Role};
 
 use super::conn::Place;
 use crate::ConnId;
@@ -39,6 +39,8 @@ pub enum Waiter {
         place: Place,
         /// The command.
         command: CommandId,
+        /// The role of the request's identity, if it has one.
+        role: Option<Role>,
     },
     /// An attempt at a blocking request that a group of this core holds.
     Attempt {
@@ -54,8 +56,15 @@ pub enum Waiter {
     },
     /// The reply was already delivered.
     Answered,
+    /// The same, and a retry of its batch brings the reply again.
+    Discarded,
 }
 
 impl Recipient for Waiter {
     const ANSWERED: Self = Self::Answered;
+    const DISCARDED: Self = Self::Discarded;
+
+    fn is_retried(self) -> bool {
+        matches!(self, Self::Conn { .. } | Self::Part { .. })
+    }
 }

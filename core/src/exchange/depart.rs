@@ -4,7 +4,7 @@
 //! write of the same turn is stored after the batch of that write.
 
 use pinion_shard::operation::Operation;
-use pinion_shard::{BatchBuilder, Command, CoreId, GroupId, Keyspace, NodeId, Origin, Read};
+use pinion_shard::{BatchBuf, BatchBuilder, Command, CoreId, GroupId, Keyspace, NodeId, Origin, Read};
 
 use super::flight::{Flights, Recipient};
 use super::message::{self, ReadAfter};
@@ -38,9 +38,16 @@ pub struct OpenBatch {
     pub builder: BatchBuilder,
     /// Reads that wait for some of its commands, as items of a message.
     pub after: Vec<u8>,
+    /// Takes the place of `builder` once the batch takes no more commands.
+    pub(super) finished: Option<BatchBuf>,
 }
 
 impl OpenBatch {
+    /// Takes the batch out, with replies addressed to `core` of `node`.
+    pub(super) fn finish(&mut self, node: NodeId, core: CoreId) -> BatchBuf {
+        self.finished.take().unwrap_or_else(|| self.builder.take(Origin { node, core, slot: self.flight }))
+    }
+
     /// Registers the recipient of the reply to command `index`.
     #[inline]
     fn join<W: Recipient>(&self, index: u32, waiter: W, flights: &mut Flights<W>) -> Written {
@@ -118,7 +125,8 @@ impl Departure {
         flights: &mut Flights<W>,
         spare: &mut Spare,
     ) -> Written {
-        let batch = self.open_batch(target, |builder| builder.has_room(argument_bytes), flights, spare);
+        let batch =
+            self.open_batch(target, |builder| builder.has_room(argument_bytes), waiter, flights, spare);
         let index = batch.builder.push(command);
         batch.join(index, waiter, flights)
     }
@@ -138,9 +146,15 @@ impl Departure {
                 && builder.has_room(operation.bytes().len())
                 && !operation.is_transaction_message()
         };
-        let batch = self.open_batch(target, fits, flights, spare);
+        let batch = self.open_batch(target, fits, waiter, flights, spare);
         let index = batch.builder.push_operation(operation);
         batch.join(index, waiter, flights)
+    }
+
+    /// Adds a batch that takes no more commands. Its recipients wait in `flight`.
+    pub(super) fn push_finished(&mut self, group: GroupId, flight: u32, batch: BatchBuf) {
+        let (builder, after) = (BatchBuilder::reuse(Vec::new()), Vec::new());
+        self.batches.push(OpenBatch { group, flight, builder, after, finished: Some(batch) });
     }
 
     /// Returns the group's last batch if it has the keyspace and the next write `fits`, or else a new batch.
@@ -149,23 +163,30 @@ impl Departure {
         &mut self,
         (group, keyspace): (GroupId, Keyspace),
         fits: impl Fn(&BatchBuilder) -> bool,
+        waiter: W,
         flights: &mut Flights<W>,
         spare: &mut Spare,
     ) -> &mut OpenBatch {
         let open = self.batches.iter().rposition(|batch| batch.group == group);
-        let fits = |OpenBatch { builder, .. }: &OpenBatch| {
-            builder.keyspace() == keyspace && builder.len() < BATCH_BYTES_SOFT_MAX && fits(builder)
+        let fits = |OpenBatch { builder, finished, .. }: &OpenBatch| {
+            finished.is_none()
+                && builder.keyspace() == keyspace
+                && builder.len() < BATCH_BYTES_SOFT_MAX
+                && fits(builder)
         };
         let place = open.filter(|&place| fits(&self.batches[place])).unwrap_or_else(|| {
             let flight = flights.start(Some(group));
+            if let Some(retries) = flights.retries_mut().filter(|_| waiter.is_retried()) {
+                retries.open_batch(group, flight);
+            }
             let builder = BatchBuilder::reuse(spare.take()).in_keyspace(keyspace);
-            self.batches.push(OpenBatch { group, flight, builder, after: spare.take() });
+            self.batches.push(OpenBatch { group, flight, builder, after: spare.take(), finished: None });
             self.batches.len() - 1
         });
         &mut self.batches[place]
     }
 
-    /// Adds a read for `waiter`.
+    /// Adds a read for `waiter`. Returns its flight and its index there.
     pub fn push_read<W: Recipient>(
         &mut self,
         group: GroupId,
@@ -173,7 +194,7 @@ impl Departure {
         after: After,
         waiter: W,
         flights: &mut Flights<W>,
-    ) {
+    ) -> (u32, u32) {
         let flight = *self.read_flight.get_or_insert_with(|| flights.start(None));
         let index = flights.join(flight, waiter);
         let (items, after) = match after {
@@ -186,6 +207,7 @@ impl Departure {
             }
         };
         message::put_read(items, group, flight, index, after, read);
+        (flight, index)
     }
 
     /// The flights of this departure.
@@ -205,10 +227,8 @@ impl Departure {
         out.extend_from_slice(&self.reads);
         self.reads.clear();
         self.read_flight = None;
-        for batch in self.batches.drain(..) {
-            let origin = Origin { node, core, slot: batch.flight };
-            let kind = batch.builder.client_kind();
-            let bytes = batch.builder.finish(kind, origin);
+        for mut batch in self.batches.drain(..) {
+            let bytes = batch.finish(node, core);
             message::put_batch(out, batch.group, bytes.as_bytes());
             out.extend_from_slice(&batch.after);
             spare.give(bytes.into_bytes());

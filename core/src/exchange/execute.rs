@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use pinion_shard::{BatchBuf, CoreId, GroupId, Origin, Read, Reply, ReplyTo};
+use pinion_shard::{BatchBuf, CoreId, GroupId, Read, Reply, ReplyTo};
 
 use super::depart::OpenBatch;
 use super::message::{Item, Items, ReadAfter};
@@ -175,11 +175,8 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     }
 
     fn submit_own(&mut self, batch: &mut OpenBatch, is_attempt: bool) {
-        let builder = std::mem::replace(&mut batch.builder, pinion_shard::BatchBuilder::reuse(Vec::new()));
-        let origin = Origin { node: self.state.node, core: self.state.core, slot: batch.flight };
         self.collector.counters().batches += 1;
-        let kind = builder.client_kind();
-        let finished = builder.finish(kind, origin);
+        let finished = batch.finish(self.state.node, self.state.core);
         // An attempt must not call for another one at its own keys.
         if !is_attempt {
             self.state.parked.note_batch(batch.group, finished.as_bytes());

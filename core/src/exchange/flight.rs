@@ -6,14 +6,21 @@
 
 use std::fmt::Debug;
 
+use pinion_shard::Reply;
 use pinion_wal::{GroupId, Mono};
 
-use crate::observe::stages::Trail;
+use super::retry::Retries;
+use crate::observe::stages::{Stage, Trail};
 
 /// Identifies the recipient of one reply. The caller of the exchange defines its meaning.
 pub trait Recipient: Copy + PartialEq + Debug {
     /// Takes the place of a recipient whose reply has arrived.
     const ANSWERED: Self;
+    /// Takes the place of an answered recipient when its batch is sent again.
+    const DISCARDED: Self;
+
+    /// Whether the exchange retries its request. All recipients of one batch must agree.
+    fn is_retried(self) -> bool;
 }
 
 /// Requests that travel together, and their recipients.
@@ -62,6 +69,8 @@ pub struct Flights<W> {
     /// Replies that have not left.
     held: usize,
     held_max: usize,
+    /// `None` on a standalone node.
+    retries: Option<Box<Retries<W>>>,
 }
 
 impl<W: Recipient> Default for Flights<W> {
@@ -74,7 +83,53 @@ impl<W: Recipient> Flights<W> {
     /// No flights. The core is crowded once `held_max` replies are awaited.
     #[must_use]
     pub const fn new(held_max: usize) -> Self {
-        Self { slots: Vec::new(), free: Vec::new(), held: 0, held_max }
+        Self { slots: Vec::new(), free: Vec::new(), held: 0, held_max, retries: None }
+    }
+
+    /// From now on, requests are retried.
+    pub(crate) fn enable_retries(&mut self, retries: Retries<W>) {
+        self.retries = Some(Box::new(retries));
+    }
+
+    #[inline]
+    pub(crate) fn retries(&self) -> Option<&Retries<W>> {
+        self.retries.as_deref()
+    }
+
+    #[inline]
+    pub(crate) fn retries_mut(&mut self) -> Option<&mut Retries<W>> {
+        self.retries.as_deref_mut()
+    }
+
+    /// Returns true if a reply is not for `waiter`: the request is sent again, or was answered before.
+    /// Call it after [`Flights::answer`].
+    pub(crate) fn screen(&mut self, flight: u32, index: u32, waiter: W, reply: Reply<'_>) -> bool {
+        let is_withheld =
+            self.retries_mut().is_some_and(|retries| retries.screen(flight, index, waiter, reply));
+        if waiter == W::DISCARDED {
+            self.release(flight);
+        }
+        is_withheld || waiter == W::DISCARDED
+    }
+
+    /// Makes the recipients whose replies were withheld wait again.
+    pub(super) fn restore(&mut self, flight: u32, withheld: impl IntoIterator<Item = (u32, W)>) {
+        for (index, waiter) in withheld {
+            self.slots[flight as usize].waiters[index as usize] = waiter;
+        }
+    }
+
+    /// Prepares a flight for another copy of its batch, which is answered in full.
+    pub(super) fn relaunch(&mut self, flight: u32) {
+        let flight = &mut self.slots[flight as usize];
+        for waiter in flight.waiters.iter_mut().filter(|waiter| **waiter == W::ANSWERED) {
+            *waiter = W::DISCARDED;
+            flight.held += 1;
+            self.held += 1;
+        }
+        let parsed = std::mem::take(&mut flight.trail).marks()[Stage::Parse as usize];
+        flight.trail.mark(Stage::Parse, parsed);
+        (flight.asked, flight.due) = (None, None);
     }
 
     /// Whether so many replies are awaited, with those that are put together elsewhere, that connections shall not add many.
@@ -208,6 +263,9 @@ impl<W: Recipient> Flights<W> {
         if flight.held == 0 {
             flight.waiters.clear();
             self.free.push(slot);
+            if let Some(retries) = &mut self.retries {
+                retries.end_flight(slot);
+            }
         }
     }
 
@@ -234,6 +292,7 @@ impl<W: Recipient> Flights<W> {
     /// When it does not.
     pub fn check(&self) {
         assert_eq!(self.slots.iter().map(|flight| flight.held as usize).sum::<usize>(), self.held);
+        self.retries().into_iter().for_each(Retries::check);
     }
 }
 
@@ -243,6 +302,11 @@ mod tests {
 
     impl Recipient for u32 {
         const ANSWERED: Self = Self::MAX;
+        const DISCARDED: Self = Self::MAX - 1;
+
+        fn is_retried(self) -> bool {
+            false
+        }
     }
 
     const WAITER: u32 = 2;

@@ -5,7 +5,7 @@
 //! one that went to a new leader.
 //!
 //! When a link closes, its requests fail: reads with `TryAgain`, and writes with `Unknown`, because
-//! they may have executed. The link to an unresponsive node closes early if it loses a leadership.
+//! they may have executed. [`Retries`] then sends them again. The link to an unresponsive node closes early if it loses a leadership.
 
 use pinion_shard::peer::Frame;
 use pinion_shard::{
@@ -15,6 +15,7 @@ use pinion_wal::Mono;
 
 use super::message::{self, Item, Items, Nonsense};
 use super::parking::{Parking, Returned};
+use super::retry::Retries;
 use super::{Collector, Context};
 use crate::budget::ledger::OVERDRAFT_BYTES_MAX;
 use crate::cluster::owner::Owner;
@@ -109,6 +110,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         });
         if has_changed {
             self.follow_leaders();
+            self.collector.flights().retries_mut().into_iter().for_each(Retries::wake);
         }
         has_changed
     }

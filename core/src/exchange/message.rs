@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | 1 requests | 1 read | group u32, flight u32, number u32, after u32, length u32, rkyv archive of a `Read` |
 //! | | 2 batch | group u32, length u32, the batch as it will stand in the log |
-//! | | 5 parking | group u32, flight u32, then 0 recall, 1 leave, or 2 park: database u8, supply u8, ticket u64, keys u32, consumer group and operation, each with its length |
+//! | | 5 parking | group u32, flight u32, then 0 recall, 1 leave, or 2 park: database u8, supply u8, ticket u64, keys u32, consumer group and operation, each with its length; then 0, or 1 and an identity: session u128, role u8, number u64, distance u32, deadline u64 |
 //! | 2 replies | 3 trail | flight u32, eight marks u64; between nodes their ages in nanoseconds |
 //! | | 4 reply | flight u32, number u32, tag u8, then by tag: number u64, length u32 and bytes, or nothing |
 //! | 3 question | | gathering u32, part u32, subject u8, bytes to the end: what else is asked |
@@ -25,7 +25,7 @@
 //! between nodes: those are checked ([`Items::next_checked`]).
 
 use pinion_shard::operation::Operation;
-use pinion_shard::{CoreId, GroupId, Read, Reply, ReplyError};
+use pinion_shard::{CoreId, GroupId, Identity, Read, Reply, ReplyError, Role};
 
 use super::parking::{Park, Parking, Supply};
 pub use crate::cluster::owner::ReadAfter;
@@ -377,10 +377,21 @@ impl<'a> Items<'a> {
                 key_count: self.u32()?,
                 consumer_group: self.bytes()?,
                 operation: Operation::open(self.bytes()?).ok()?,
+                identity: if self.u8()? == 0 { None } else { Some(self.identity()?) },
             }),
             _ => return None,
         };
         Some(Item::Parking { group, flight, parking })
+    }
+
+    fn identity(&mut self) -> Option<Identity> {
+        Some(Identity {
+            session: u128::from_le_bytes(*self.take(16)?.first_chunk()?),
+            role: Role::decode(self.u8()?)?,
+            number: self.u64()?,
+            distance: self.u32()?,
+            deadline_ms: self.u64()?,
+        })
     }
 
     fn trail(&mut self) -> Option<Item<'a>> {
@@ -489,6 +500,14 @@ pub fn put_parking(out: &mut Vec<u8>, group: GroupId, flight: u32, parking: &Par
             put(out, park.key_count);
             put_bytes(out, park.consumer_group);
             put_bytes(out, park.operation.bytes());
+            out.push(park.identity.is_some().into());
+            if let Some(Identity { session, role, number, distance, deadline_ms }) = park.identity {
+                out.extend(session.to_le_bytes());
+                out.push(role as u8);
+                out.extend(number.to_le_bytes());
+                put(out, distance);
+                out.extend(deadline_ms.to_le_bytes());
+            }
         }
     }
 }

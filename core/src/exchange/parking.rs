@@ -16,7 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pinion_shard::operation::{Argument, Operation, OperationBuf};
 use pinion_shard::part::{Part, parts};
-use pinion_shard::{Batch, CoreId, GroupId, Keyspace, Kind, Read, Reply, ReplyError, ReplyTo, Term};
+use pinion_shard::{
+    Batch, BatchBuilder, CoreId, GroupId, Identity, Keyspace, Kind, Origin, Read, Reply, ReplyError, ReplyTo,
+    Term,
+};
 use pinion_wal::Mono;
 
 use super::depart::After;
@@ -69,6 +72,8 @@ pub struct Park<'a> {
     pub consumer_group: &'a [u8],
     /// It waits for this many of the operation's first keys.
     pub key_count: u32,
+    /// The identity of its attempts, if they write and the sender is a member of a cluster.
+    pub identity: Option<Identity>,
 }
 
 impl Park<'_> {
@@ -328,7 +333,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         {
             self.send_back(requester, false);
         }
-        let Exchange { parked, departures, spare, core, .. } = self.state;
+        let Exchange { parked, departures, spare, node, core, .. } = self.state;
         let (departure, flights) = (&mut departures[usize::from(core.0)], self.collector.flights());
         for group in std::mem::take(&mut parked.stirred) {
             let Some((_, queues)) = parked.groups.get_mut(&group) else { continue };
@@ -340,9 +345,18 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 let request = queues.get_mut(requester).expect("a round consists of requests");
                 let (operation, recipient) =
                     (request.operation.as_operation(), C::attempt(reply_to(requester)));
-                if operation.writes() {
-                    let target = (group, Keyspace::of_database(request.database));
-                    departure.push_operation(target, operation, recipient, flights, spare);
+                let keyspace = Keyspace::of_database(request.database);
+                if let Some(identity) = request.identity.filter(|_| operation.writes()) {
+                    let (slot, mut builder) =
+                        (flights.start(Some(group)), BatchBuilder::reuse(spare.take()).in_keyspace(keyspace));
+                    flights.join(slot, recipient);
+                    builder.push_operation(operation);
+                    let mut batch =
+                        builder.finish(Kind::Operations, Origin { node: *node, core: *core, slot });
+                    batch.identify(&identity);
+                    departure.push_finished(group, slot, batch);
+                } else if operation.writes() {
+                    departure.push_operation((group, keyspace), operation, recipient, flights, spare);
                 } else {
                     let (read, mut buffer) = (Read::Operation { operation }, Vec::new());
                     let read = match request.database {

@@ -88,6 +88,14 @@ counters! {
     unsent_bytes,
     /// Requests to sibling cores.
     requests_forwarded,
+    /// Requests that were sent again after a failure.
+    requests_retried,
+    /// Requests that failed in spite of retries.
+    retries_given_up,
+    /// Retried writes that a group answered without executing them again.
+    duplicate_writes,
+    /// Bytes of unanswered requests that are kept for retries, now.
+    retry_bytes,
     /// Bytes of unflushed rows, now.
     memtable_bytes,
     /// Bytes of cached blocks, now.
@@ -193,6 +201,9 @@ impl Counters {
         subtract(|of| &mut of.turns_stalled);
         subtract(|of| &mut of.turns);
         subtract(|of| &mut of.requests_forwarded);
+        subtract(|of| &mut of.requests_retried);
+        subtract(|of| &mut of.retries_given_up);
+        subtract(|of| &mut of.duplicate_writes);
         subtract(|of| &mut of.keyspace_hits);
         subtract(|of| &mut of.keyspace_misses);
         subtract(|of| &mut of.expired_keys);

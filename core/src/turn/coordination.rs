@@ -176,7 +176,10 @@ impl<O: Owner> Core<O> {
         if self.coordinator.recovery.next_look() <= now.mono && !self.shutdown.has_begun() {
             self.coordinator.recovery.look(&link, self.owner.open_transactions());
         }
-        let rules = Rules { timeout_ms: 10_000, notifies: self.live.notifications.classes.is_on() };
+        let rules = Rules {
+            timeout_ms: self.live.request_timeout_ms,
+            notifies: self.live.notifications.classes.is_on(),
+        };
         let end = ticks.now() + TASK_MICROS * ticks.per_micro();
         for _ in 0..ROUNDS_MAX {
             let router = &mut self.connections.router;

@@ -101,6 +101,11 @@ impl<O: Owner> Server for Core<O> {
         }
         match self.resolve(connection, request) {
             Ok((command, action)) => {
+                if self.cluster.peering.is_some()
+                    && let Some(flow) = self.delay(conn, command, &action, &request)
+                {
+                    return flow;
+                }
                 if self.connections.may_hold_back()
                     && let Some(flow) = self.connections.hold_back(conn, command, &action)
                 {

@@ -47,6 +47,7 @@ impl<O: Owner> Core<O> {
         }
         self.sender().count_copies();
         self.connections.end_waits();
+        self.end_level_wait();
         self.sender().follow_parked();
         intake::resume_backlog(self);
         self.sender().ask_next_pages();

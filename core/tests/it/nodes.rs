@@ -15,6 +15,7 @@ mod names;
 mod placement;
 mod pubsub;
 mod recovery;
+mod retries;
 mod stages;
 mod topology;
 mod transactions;

@@ -10,7 +10,9 @@ use crate::command::execute::Env;
 use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Operation, Program};
 use crate::encoding::batch::HEADER_BYTES;
-use crate::{Batch, BatchError, Command, Control, Header, Kind, LogIndex, ReplyTo, Term, Timestamp};
+use crate::{
+    Batch, BatchError, Command, Control, Header, Identity, Kind, LogIndex, ReplyTo, Term, Timestamp,
+};
 
 /// An entry that is being decoded.
 pub(super) struct Reading {
@@ -49,6 +51,8 @@ pub(super) struct Item {
     pub late: bool,
     /// Whether this replica reports its changes.
     pub is_reported: bool,
+    /// Whether its batch has an [`Identity`].
+    pub is_identified: bool,
 }
 
 /// A decoded item.
@@ -61,6 +65,11 @@ pub(super) enum Work<'d> {
 }
 
 impl Item {
+    /// The identity of its batch. `data` is its entry.
+    pub fn identity(&self, data: &[u8]) -> Option<Identity> {
+        self.is_identified.then(|| Identity::read(&data[self.batch_at..])).flatten()
+    }
+
     /// Decodes the item. `data` is its entry.
     #[inline]
     pub fn open<'d>(&self, data: &'d [u8]) -> Result<Work<'d>, BatchError> {
@@ -139,6 +148,7 @@ impl Reading {
             to: (self.answer && kind.is_answered()).then(|| header.origin.reply_to(index)),
             late: header.deadline_ms != 0 && header.stamp.time_ms > header.deadline_ms,
             is_reported: self.answer,
+            is_identified: header.client_id != 0,
         }))
     }
 

@@ -18,6 +18,7 @@ use rustc_hash::FxHashMap;
 
 use super::decode::{Item, Work};
 use super::halt::{Halt, HaltCause};
+use super::reply_cache::ReplyCache;
 use super::store::{Performed, Place, Store};
 use crate::command::execute::Footprint;
 use crate::command::operation::Program;
@@ -237,6 +238,7 @@ impl Line {
     pub fn retire(
         &mut self,
         store: &mut Store,
+        replies: &mut ReplyCache,
         may_write: bool,
         out: &mut impl Replies,
     ) -> Result<Option<Retired>, Halt> {
@@ -244,7 +246,9 @@ impl Line {
             let index = front.entry;
             let is_begun = matches!(front.progress, Progress::Writing(_));
             if !(may_write || is_begun || front.item.kind == Kind::Control)
-                || !front.finish(store, &self.launcher, out).map_err(|cause| Halt { index, cause })?
+                || !front
+                    .finish(store, replies, &self.launcher, out)
+                    .map_err(|cause| Halt { index, cause })?
             {
                 return Ok(None);
             }
@@ -326,12 +330,23 @@ impl Queued {
     fn finish(
         &mut self,
         store: &mut Store,
+        replies: &mut ReplyCache,
         launcher: &Launcher,
         out: &mut impl Replies,
     ) -> Result<bool, HaltCause> {
         store.journal.begin(&self.item, out);
+        // A task that started early must end, even if its command turns out to be a duplicate.
+        if matches!(&self.progress, Progress::Running(task) if !task.is_finished()) {
+            return Ok(false);
+        }
+        if self.item.is_identified && !replies.admit(&mut store.state.sessions, &self.data, &self.item, out) {
+            return Ok(true);
+        }
         let (to, env) = (self.item.to, &self.item.env);
-        let mut answer = |reply: Reply<'_>| to.into_iter().for_each(|to| out.reply(to, reply));
+        let mut answer = |reply: Reply<'_>| {
+            replies.keep(&self.data, &self.item, reply);
+            to.into_iter().for_each(|to| out.reply(to, reply));
+        };
         loop {
             self.progress = match std::mem::replace(&mut self.progress, Progress::Deferred) {
                 Progress::Ready | Progress::Deferred => {

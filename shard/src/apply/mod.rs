@@ -21,6 +21,8 @@ mod journal;
 mod line;
 mod marks;
 mod prefetch;
+mod reply_cache;
+mod sessions;
 mod state;
 mod store;
 #[cfg(test)]
@@ -44,12 +46,13 @@ use crate::census::{Census, Snapshot};
 use crate::command::execute::Env;
 use crate::command::operation::Program;
 use crate::command::tx::{Context, Pool};
-use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS};
+use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, REPLY_CACHE_BYTES_MIN};
 use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timestamp};
 use decode::{Item, Reading, Work};
 use line::{Line, Retired};
 pub(crate) use marks::FlushMarks;
 pub(crate) use prefetch::Prefetch;
+use reply_cache::ReplyCache;
 pub(crate) use store::{Garbage, Place, live};
 use store::{Performed, Store};
 
@@ -154,6 +157,7 @@ pub struct Apply {
     room_bytes: usize,
     halted: Option<Halt>,
     in_flight: InFlight,
+    replies: ReplyCache,
 }
 
 impl Apply {
@@ -172,6 +176,7 @@ impl Apply {
         Ok(Self {
             published: state.last,
             published_time_ms: state.time_ms,
+            replies: ReplyCache::new(&state.sessions),
             store: Store::open(tree, state, spawner),
             submitted: VecDeque::new(),
             submitted_bytes: 0,
@@ -194,8 +199,14 @@ impl Apply {
         let mut reopened = Self::open(self.tree().clone(), boundary, lanes, self.spawner().clone())?;
         reopened.store.lookups = self.lookups().clone();
         reopened.store.garbage = self.store.garbage;
+        reopened.replies.bytes_max = self.replies.bytes_max;
         reopened.census().borrow_mut().set_bytes_max(self.census().borrow().bytes_max());
         Ok(reopened)
+    }
+
+    /// Limits the bytes of the replies that are kept for retries.
+    pub(crate) fn set_reply_bytes_max(&mut self, bytes: usize) {
+        self.replies.bytes_max = bytes.max(REPLY_CACHE_BYTES_MIN);
     }
 
     /// Lets entries wait that were not begun, or go on again.
@@ -487,7 +498,7 @@ impl Apply {
     fn retire(&mut self, out: &mut impl Replies) -> Result<(), Halt> {
         loop {
             let may_write = self.may_write();
-            match self.line.retire(&mut self.store, may_write, out)? {
+            match self.line.retire(&mut self.store, &mut self.replies, may_write, out)? {
                 Some(Retired::Command(entry, item)) => {
                     self.publish(entry, &item);
                     self.store.journal.end(out);
@@ -648,7 +659,14 @@ impl Apply {
     ) -> Result<(), HaltCause> {
         let Opened { item, work, place } = opened;
         self.store.journal.begin(&item, out);
+        if item.is_identified && !self.replies.admit(&mut self.store.state.sessions, data, &item, out) {
+            self.publish(entry, &item);
+            return Ok(());
+        }
         let answer = |reply: Reply<'_>| {
+            if item.is_identified {
+                self.replies.keep(data, &item, reply);
+            }
             if let Some(to) = item.to {
                 out.reply(to, reply);
             }

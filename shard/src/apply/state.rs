@@ -5,6 +5,7 @@
 use bytes::Bytes;
 
 use super::marks::{FlushMarks, Mark};
+use super::sessions::Sessions;
 use crate::encoding::digest::Digest;
 use crate::membership::configuration::Configuration;
 use crate::membership::members::Level;
@@ -26,7 +27,10 @@ const SPANNED: u16 = 16;
 const EMPTIED: u16 = 32;
 /// Added to the version when the records of transactions follow the configuration.
 const TRANSACTIONS: u16 = 64;
-const VERSION_MAX: u16 = VERSION + WITHIN + COPIED + CONFIGURED + HOLLOW + SPANNED + EMPTIED + TRANSACTIONS;
+/// Added to the version when the sessions follow.
+const SESSIONS: u16 = 128;
+const VERSION_MAX: u16 =
+    VERSION + WITHIN + COPIED + CONFIGURED + HOLLOW + SPANNED + EMPTIED + TRANSACTIONS + SESSIONS;
 
 /// The replicated state of a group besides its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,6 +58,7 @@ pub struct State {
     /// Of a boundary: the replica has moved to another node, and nothing is left here but the configuration.
     pub hollow: bool,
     pub(crate) transactions: Records,
+    pub(super) sessions: Sessions,
     marks: FlushMarks,
     owned: Vec<Owned>,
     /// Whether the group has ever owned a range.
@@ -193,6 +198,7 @@ impl State {
             + more(self.within_entry, WITHIN)
             + more(self.copied, COPIED)
             + more(self.hollow, HOLLOW)
+            + more(!self.sessions.is_empty(), SESSIONS)
             + more(self.configuration.is_some(), CONFIGURED);
         out.extend_from_slice(&version.to_le_bytes());
         let words = [
@@ -227,6 +233,9 @@ impl State {
         out.extend_from_slice(&configuration);
         if has_transactions {
             self.transactions.encode(&mut out);
+        }
+        if !self.sessions.is_empty() {
+            self.sessions.encode(&mut out);
         }
         out.into()
     }
@@ -288,16 +297,19 @@ impl State {
         if flags & TRANSACTIONS != 0 {
             state.transactions = Records::decode(rest).ok()?;
         }
+        if flags & SESSIONS != 0 {
+            state.sessions = Sessions::decode(rest)?;
+        }
         Some(state)
     }
 }
 
-fn put_count(out: &mut Vec<u8>, count: usize) {
+pub(super) fn put_count(out: &mut Vec<u8>, count: usize) {
     let count = u32::try_from(count).expect("a handful");
     out.extend_from_slice(&count.to_le_bytes());
 }
 
-fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (head, behind) = rest.split_first_chunk()?;
     *rest = behind;
     Some(*head)

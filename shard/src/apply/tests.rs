@@ -6,6 +6,7 @@ mod model;
 mod operations;
 mod random;
 mod replica;
+mod retries;
 mod scans;
 mod sorted_sets;
 mod streams;

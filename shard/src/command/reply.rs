@@ -30,7 +30,7 @@ pub enum Reply<'a> {
     Nested(&'a [u8]),
 }
 
-/// Why a command was not carried out. None of them changed a row, except `Unknown`, which may have.
+/// Why a command was not carried out. None of them changed a row, except `Unknown` and `ReplyLost`, which may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
     /// The key holds another type.
@@ -127,11 +127,14 @@ pub enum ReplyError {
     /// A command or a MULTI block exceeds the write limit or the work limit. It wrote nothing.
     #[error("the command or transaction would write more than 128 MiB or process more than 1 GiB: split it")]
     TransactionTooLarge,
+    /// A retry found that the command may have been executed, and no reply to it.
+    #[error("the reply was lost in a failover, so the outcome is not known")]
+    ReplyLost,
 }
 
 /// The errors without a field, in the order of their codes. Codes travel between nodes, so new
 /// errors are appended.
-const BY_CODE: [ReplyError; 27] = [
+const BY_CODE: [ReplyError; 28] = [
     ReplyError::WrongType,
     ReplyError::NotAnInteger,
     ReplyError::NotAFloat,
@@ -159,6 +162,7 @@ const BY_CODE: [ReplyError; 27] = [
     ReplyError::FieldNotAFloat,
     ReplyError::NotStrings,
     ReplyError::TransactionTooLarge,
+    ReplyError::ReplyLost,
 ];
 /// The code of `Moved` is this plus the slot.
 const MOVED_CODE: u32 = 1 << 16;
@@ -223,6 +227,9 @@ pub trait Replies {
     /// Hears that a follower has confirmed an entry that is still waited for: how long the ways there and back took, with the waits
     /// for a turn at both ends, and how long its disk did.
     fn replicated(&mut self, _network_nanos: u64, _disk_nanos: u64) {}
+
+    /// Hears that the next reply is to a retried command that was not executed again.
+    fn duplicate(&mut self) {}
 
     /// The changes that it wants to hear of.
     fn interest(&self) -> crate::Interest {

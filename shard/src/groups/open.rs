@@ -311,6 +311,7 @@ impl Opening<'_> {
             .map_err(|error| OpenError::State { group: id, error })?;
         let groups = self.layout.groups.len().div_ceil(self.layout.cores.into());
         apply.census().borrow_mut().set_bytes_max(options.census_bytes_max / groups);
+        apply.set_reply_bytes_max(crate::limits::REPLY_CACHE_BYTES_MAX / groups);
         let is_hollow = apply.state().hollow;
         let lack = lack.or_else(|| is_hollow.then(String::new));
         let is_alone = lack.is_none() && self.is_alone(id, apply.state(), &found);

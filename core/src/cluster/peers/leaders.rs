@@ -22,6 +22,8 @@ pub struct Leaders {
     met: Mutex<Vec<Endpoint>>,
     /// Raised after every change.
     version: AtomicU64,
+    /// The oracle's time according to the last ceiling that this node has applied.
+    pub(crate) ceiling_time_ms: AtomicU64,
 }
 
 /// The place of a data group among all.
@@ -39,6 +41,7 @@ impl Leaders {
             clock: Mutex::default(),
             met: Mutex::default(),
             version: AtomicU64::new(0),
+            ceiling_time_ms: AtomicU64::new(0),
         }
     }
 

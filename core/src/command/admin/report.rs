@@ -306,6 +306,7 @@ pub fn counters(
     Counters {
         connections: router.conns.len() as u64,
         unsent_bytes: router.unsent_bytes() as u64,
+        retry_bytes: router.flights.retries().map_or(0, |retries| retries.bytes() as u64),
         memtable_bytes: owner.memtable_bytes,
         cache_bytes: owner.cache_bytes,
         log_bytes: owner.log_bytes,

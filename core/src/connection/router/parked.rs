@@ -1,6 +1,6 @@
 //! Routes the replies that concern blocking requests.
 
-use pinion_shard::{Replies, Reply, ReplyError, ReplyTo};
+use pinion_shard::{Replies, Reply, ReplyError, ReplyTo, Role};
 
 use super::ReplyRouter;
 use crate::ConnId;
@@ -31,14 +31,29 @@ impl ReplyRouter {
     pub(super) fn finish_parked(
         &mut self,
         (conn, place, command): (ConnId, Place, CommandId),
+        role: Option<Role>,
         flight: u32,
         reply: Reply<'_>,
         value_bytes: usize,
     ) {
-        let outcome = match reply {
-            Reply::Error(ReplyError::TryAgain | ReplyError::Overloaded | ReplyError::Moved { .. }) => {
-                Outcome::Refused
+        let reply = match (role, reply) {
+            (Some(Role::Inquiry), Reply::Error(ReplyError::DeadlinePassed)) => {
+                Reply::Error(ReplyError::ReplyLost)
             }
+            _ => reply,
+        };
+        let outcome = match reply {
+            Reply::Error(ReplyError::ReplyLost) => Outcome::Answered,
+            Reply::Ok if role == Some(Role::Inquiry) => Outcome::TookNothing,
+            // The reply of a successful attempt is no error, so this is a failure of the inquiry.
+            Reply::Error(_) if role == Some(Role::Inquiry) => Outcome::Refused,
+            Reply::Error(ReplyError::Unknown) if role.is_some() => Outcome::InDoubt,
+            Reply::Error(
+                ReplyError::TryAgain
+                | ReplyError::Overloaded
+                | ReplyError::Moved { .. }
+                | ReplyError::DeadlinePassed,
+            ) => Outcome::Refused,
             _ => Returned::of(reply).map_or(Outcome::Answered, Outcome::Returned),
         };
         if matches!(outcome, Outcome::Answered) {

@@ -40,7 +40,8 @@ impl ReplyRouter {
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
             | Waiter::Parked { .. }
-            | Waiter::Attempt { .. } => {
+            | Waiter::Attempt { .. }
+            | Waiter::Discarded => {
                 return !matches!(reply, Reply::Array(_) | Reply::Page { .. });
             }
             Waiter::Conn { .. } | Waiter::Answered => (false, None),

@@ -73,6 +73,7 @@ impl ReplyRouter {
             | Waiter::Coordinator { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
+            | Waiter::Discarded
             | Waiter::Answered => None,
         }
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use pinion_shard::operation::{OperationBuf, Piece};
-use pinion_shard::{Command, CoreId, Key};
+use pinion_shard::{Command, CoreId, Identity, Key};
 use pinion_wal::Mono;
 
 use super::{Park, Supply};
@@ -38,6 +38,7 @@ pub(super) enum State {
 pub(super) struct Request {
     pub operation: OperationBuf,
     pub database: u8,
+    pub identity: Option<Identity>,
     /// Its place in line. Lower tickets are served first.
     pub ticket: u64,
     /// When it goes back to its sender.
@@ -84,7 +85,7 @@ impl Queues {
     }
 
     pub fn insert(&mut self, requester: Requester, park: &Park<'_>, until: Mono) {
-        let Park { operation, database, ticket, supply, consumer_group, key_count } = *park;
+        let Park { operation, database, ticket, supply, consumer_group, key_count, identity } = *park;
         let mut queues = Vec::new();
         operation.for_each_key(|key| {
             if queues.len() < key_count as usize {
@@ -98,7 +99,8 @@ impl Queues {
             }
         });
         let (bytes, operation) = (park.held_bytes(), operation.into());
-        let request = Request { operation, database, ticket, until, state: State::New, bytes, queues };
+        let request =
+            Request { operation, database, identity, ticket, until, state: State::New, bytes, queues };
         self.requests.insert(requester, request);
         self.new.insert(requester);
     }

@@ -64,6 +64,8 @@ pub struct NodeOptions {
     pub listed: Vec<usize>,
     /// Whether its configuration gives the nodes by host name.
     pub uses_names: bool,
+    /// Its `request-timeout`, in milliseconds.
+    pub request_timeout_ms: u64,
 }
 
 impl NodeOptions {
@@ -98,6 +100,7 @@ impl NodeOptions {
             level: Level::OWN,
             listed: Vec::new(),
             uses_names: false,
+            request_timeout_ms: 5_000,
         }
     }
 
@@ -185,12 +188,8 @@ impl Node {
 }
 
 /// The settings that CONFIG SET can change on a simulated node, with their defaults.
-const LIVE_SETTINGS: [(&str, &str); 4] = [
-    ("notify-keyspace-events", ""),
-    ("request-timeout", "10000"),
-    ("timeout", "0"),
-    ("tracking-table-max-keys", "1000000"),
-];
+const LIVE_SETTINGS: [(&str, &str); 3] =
+    [("notify-keyspace-events", ""), ("timeout", "0"), ("tracking-table-max-keys", "1000000")];
 
 type Opened = (Disk, SimTicks, Vec<Core<Groups>>);
 
@@ -199,14 +198,18 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     let layout =
         run_until(&disk, sim, None, layout_for(&disk, options)).map_err(|_| StartError::Stalled)??;
     let mut settings = Settings::new(CoreId(0), options.cores, layout.node);
+    settings.run_id = format!("{:040x}", options.seed);
     settings.cluster = options.cluster.clone();
     settings.users = Published::new(Users::new(options.password.as_deref()));
     settings.debug = options.debug;
+    let timeout = ("request-timeout".to_owned(), options.request_timeout_ms.to_string());
+    let shown = LIVE_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let spreads_leaderships = options.shard.spreads_leaderships;
     settings.live = Published::new(Live {
         spreads_leaderships,
+        request_timeout_ms: options.request_timeout_ms,
         disk_bytes_per_second: options.rows.disk_bytes_per_second,
-        shown: LIVE_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        shown: shown.into_iter().chain([timeout]).collect(),
         ..Live::default()
     });
     settings.neighbours = (!options.listed.is_empty()).then(|| {

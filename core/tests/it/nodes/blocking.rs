@@ -205,7 +205,7 @@ fn a_waiter_survives_a_transfer_and_the_waiters_of_a_crashed_node_take_nothing()
 }
 
 #[test]
-fn when_the_leader_crashes_a_reader_keeps_waiting_and_a_pop_has_an_unknown_outcome() {
+fn when_the_leader_crashes_a_reader_and_a_pop_keep_waiting() {
     let mut cluster = spread(308);
     let key = keys_led(&mut cluster, 0).remove(0);
     let mut clients = Clients { cluster, cores: 1, named: BTreeMap::new() };
@@ -213,6 +213,8 @@ fn when_the_leader_crashes_a_reader_keeps_waiting_and_a_pop_has_an_unknown_outco
         .run(&format!("x: PING => +PONG\n reader: XREAD BLOCK 0 STREAMS {key} $\n pop: BLPOP {{{key}}}l 0"));
     clients.cluster.crash(0, Pattern::Nothing);
     clients.wait(MILLIS);
-    clients.run("pop: => -UNKNOWN the outcome is not known");
+    let pusher = clients.cluster.connect(1, 0);
+    assert_eq!(settled(&mut clients.cluster, pusher, &format!("RPUSH {{{key}}}l e")), ":1\r\n");
+    clients.run(&format!("pop: => {{{key}}}l e"));
     clients.run(&format!("reader:\n pop: XADD {key} 1-0 f v => 1-0\n reader: => {key} 1-0 f v"));
 }

@@ -26,6 +26,7 @@ fn a_core_that_stands_still_beside_the_one_that_speaks_is_given_up() {
 fn nothing_is_forwarded_for_a_while_to_a_leader_whose_connections_keep_ending() {
     let mut cluster = spread(141);
     let (client, set) = (cluster.connect(0, 0), format!("SET {} v", keys_led(&mut cluster, 1)[0]));
+    assert_eq!(settled(&mut cluster, client, "CONFIG SET request-timeout 1"), "+OK\r\n");
     let replies = [(); 4].map(|()| {
         cluster.cut(0, 1, 20);
         cluster.send(client, &words(&set));

@@ -86,12 +86,8 @@ fn writes_go_on_within_two_election_timeouts_of_a_silent_loss() {
     }
 }
 
-/// Sets a key. One request may have left for a node that was lost before anybody knew.
 fn set(cluster: &mut Cluster, client: ClusterClient, key: &str) {
-    let line = format!("SET {key} v");
-    let reply = settled(cluster, client, &line);
-    let reply = if reply.starts_with("-UNKNOWN") { settled(cluster, client, &line) } else { reply };
-    assert_eq!(reply, "+OK\r\n");
+    assert_eq!(answer(cluster, client, &format!("SET {key} v")).expect("its node runs"), "+OK\r\n");
 }
 
 /// S9: a node whose disk is slow gives away what it leads within a second, and gets nothing back until its disk is quick again.

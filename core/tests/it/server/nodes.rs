@@ -110,6 +110,7 @@ fn a_member_without_a_majority_says_so() {
     let port = admin::admin_of(&servers[0]);
     eventually(|| admin::path(port, "/readyz").1.contains("have not served since the start"));
     let mut client = servers[0].connect();
+    assert_eq!(client.ask(&["CONFIG", "SET", "request-timeout", "100"]), "OK");
     assert!(client.ask(&["GET", "key"]).starts_with("TRYAGAIN"));
     servers[1] = nodes.start(1, &cpus);
     assert_eq!(settled(&mut client, &["GET", "key"]), "value");

@@ -116,9 +116,9 @@ pub struct Header {
     pub origin: Origin,
     /// Not to be executed after this `time_ms`; 0: no deadline.
     pub deadline_ms: u64,
-    /// The client that numbers its writes, or 0.
+    /// The session that numbers its batches, or 0. See [`Identity`](super::Identity).
     pub client_id: u128,
-    /// The number of its write.
+    /// The number of the batch in that session.
     pub client_sequence: u64,
     /// Bytes of the body.
     pub body_bytes: u32,
@@ -147,6 +147,7 @@ fields! {
     key_id: u32 = 12;
     keyspace_kind: u8 = 16;
     keyspace_id: u8 = 17;
+    role: u8 = 18;
     count: u32 = 20;
     range: u64 = 24;
     range_version: u64 = 32;
@@ -161,6 +162,7 @@ fields! {
     client_sequence: u64 = 112;
     body_bytes: u32 = 120;
     body_crc: u32 = 124;
+    distance: u32 = 128;
     header_crc: u32 = 132;
 }
 
@@ -180,7 +182,7 @@ macro_rules! get {
     }};
 }
 
-pub(super) use get;
+pub(super) use {get, put};
 
 impl Header {
     /// The bytes of this header, its crc included.
@@ -230,6 +232,7 @@ impl Header {
         known("exec level", header.exec_level.into(), 1..=EXEC_LEVEL.into())?;
         known("flags", header.flags.into(), 0..=0)?;
         known("key id", header.key_id.into(), 0..=0)?;
+        known("role", get!(bytes, role).into(), 0..=super::Role::Inquiry as u64)?;
         Ok(header)
     }
 
@@ -282,7 +285,7 @@ impl Origin {
     }
 }
 
-fn renew_crc(header: &mut [u8]) {
+pub(super) fn renew_crc(header: &mut [u8]) {
     let crc = crc32c::crc32c(&header[..header_crc::AT]);
     put!(header, header_crc, crc);
 }

@@ -16,11 +16,13 @@ use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::{CoreId, Malformed, NodeId};
 
 mod header;
+mod identity;
 #[cfg(test)]
 mod tests;
 
 pub use header::{EXEC_LEVEL, HEADER_BYTES, Header, Kind, MAGIC, Origin, SCHEMA_ID, Stamp};
 use header::{core, count, get, keyspace_kind, kind, node, slot};
+pub use identity::{Identity, Role};
 
 /// Why bytes are no batch that this replica can execute. Either way it halts: it never skips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,7 +74,7 @@ pub enum BatchError {
 }
 
 /// A batch that was encoded here, not yet stamped.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchBuf {
     bytes: Vec<u8>,
 }
@@ -90,6 +92,11 @@ impl BatchBuf {
     /// Writes the owner's stamp into the header.
     pub fn stamp(&mut self, stamp: &Stamp) {
         stamp.write(&mut self.bytes);
+    }
+
+    /// Writes the origin's identity into the header.
+    pub fn identify(&mut self, identity: &Identity) {
+        identity.write(&mut self.bytes);
     }
 
     /// How many commands there are.
@@ -243,6 +250,13 @@ impl BatchBuilder {
         self.bytes[at..at + 4].copy_from_slice(&len.to_le_bytes());
         self.count += 1;
         self.count - 1
+    }
+
+    /// Finishes a client's batch in place. The builder must not be used again.
+    #[must_use]
+    pub fn take(&mut self, origin: Origin) -> BatchBuf {
+        let kind = self.client_kind();
+        Self { bytes: std::mem::take(&mut self.bytes), ..*self }.finish(kind, origin)
     }
 
     /// Writes the header.

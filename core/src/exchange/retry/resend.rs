@@ -1,0 +1,111 @@
+//! The steps of a turn that keep new requests, send waiting ones and fail overdue ones.
+
+use pinion_shard::members::Level;
+use pinion_shard::{GroupId, Read, Reply, ReplyError};
+
+use super::reads::{Due, WithheldRead};
+use super::writes::BatchCopy;
+use super::{IDENTITY_MARGIN_MS, Retries, Terms};
+use crate::cluster::owner::Owner;
+use crate::exchange::depart::After;
+use crate::exchange::message::{Item, Items};
+use crate::exchange::{Collector, Context};
+
+/// One turn sends about this many bytes of waiting batches.
+const TURN_BYTES_MAX: usize = 4 << 20;
+
+impl<O: Owner, C: Collector> Context<'_, O, C> {
+    fn retries(&mut self) -> &mut Retries<C::Recipient> {
+        self.collector.flights().retries_mut().expect("only a member retries")
+    }
+
+    /// Takes over the time, the feature level and `request-timeout` at the start of a turn.
+    pub fn begin_retries(&mut self, timeout_ms: u64) {
+        let (Some(peering), now) = (&mut self.cluster.peering, self.clock.now.mono) else { return };
+        let has_identities = self.owner.members().is_some_and(|members| members.level >= Level::OPERATIONS);
+        let deadline_ms =
+            has_identities.then(|| peering.oracle_time_ms(now) + timeout_ms + IDENTITY_MARGIN_MS);
+        let terms = &mut self.retries().terms;
+        *terms = Terms { now, timeout_ms, deadline_ms, ..*terms };
+    }
+
+    /// Queues the withheld reads that are due, and fails those that are overdue.
+    pub(in crate::exchange) fn resend_reads(&mut self) {
+        let Some(retries) = self.collector.flights().retries_mut() else { return };
+        for (withheld, due) in retries.take_due_reads(|group| self.cluster.is_down(group)) {
+            let WithheldRead { flight, index, recipient, .. } = withheld;
+            let Due::Again(group, archive, age) = due else {
+                self.collector.counters().retries_given_up += 1;
+                self.collector.flights().restore(flight, [(index, recipient)]);
+                self.collector.deliver(flight, index, Reply::Error(ReplyError::TryAgain));
+                continue;
+            };
+            self.collector.counters().requests_retried += 1;
+            let (read, destination) =
+                (Read::open(&archive).expect("it was archived here"), self.destination_of(group));
+            let flights = self.collector.flights();
+            let joined = self.state.departures[destination].push_read(
+                group,
+                &read,
+                After::Nothing,
+                recipient,
+                flights,
+            );
+            flights.release(flight);
+            self.retries().keep_read(joined, group, &read, After::Nothing, Some(age));
+        }
+    }
+
+    /// Keeps this turn's batches. Those of a stalled stream stay here, and so do the reads that follow them.
+    pub(in crate::exchange) fn keep_batches(&mut self) {
+        let (node, core) = (self.state.node, self.state.core);
+        let Some(retries) = self.collector.flights().retries_mut() else { return };
+        let mut reads = Vec::new();
+        for (destination, departure) in self.state.departures.iter_mut().enumerate() {
+            departure.batches.retain_mut(|open| {
+                let mut batch = open.finish(node, core);
+                let may_leave = retries.keep_batch(open.flight, &mut batch, destination);
+                open.finished = Some(batch);
+                if !may_leave {
+                    reads.append(&mut open.after);
+                }
+                may_leave
+            });
+        }
+        for item in Items::of(&reads) {
+            let Item::Read { flight, index, .. } = item else { unreachable!("only reads follow a batch") };
+            self.collector.deliver(flight, index, Reply::Error(ReplyError::TryAgain));
+        }
+    }
+
+    /// Queues the waiting batches that are due, and fails those that are overdue.
+    pub(in crate::exchange) fn resend_batches(&mut self) {
+        let Some(Retries { stalled, streams, terms, .. }) = self.collector.flights().retries_mut() else {
+            return;
+        };
+        let is_due = |group: &GroupId| streams[group].due().is_some_and(|due| due <= terms.now);
+        let mut room_bytes = TURN_BYTES_MAX;
+        for group in stalled.iter().copied().filter(is_due).collect::<Vec<_>>() {
+            let is_hopeless = self.cluster.is_down(group);
+            while let Some((batch, error)) = self.retries().next_given_up(group, is_hopeless) {
+                self.collector.flights().restore(batch.flight, batch.withheld);
+                self.collector.counters().retries_given_up +=
+                    self.collector.flights().awaited(batch.flight).len() as u64;
+                self.collector.give_up(batch.flight, error);
+            }
+            let destination = self.destination_of(group);
+            for BatchCopy { flight, bytes, withheld } in
+                self.retries().take_copies(group, destination, &mut room_bytes)
+            {
+                self.collector.counters().requests_retried += withheld.len() as u64;
+                self.collector.flights().restore(flight, withheld);
+                self.collector.flights().relaunch(flight);
+                self.state.departures[destination].push_finished(group, flight, bytes);
+            }
+        }
+    }
+
+    fn destination_of(&mut self, group: GroupId) -> usize {
+        self.state.destination(self.cluster, self.cluster.routes.of_group(group))
+    }
+}

@@ -1,0 +1,275 @@
+//! The unanswered batches of one core for one group.
+//!
+//! After a failure the stream *stalls*: new batches wait until every copy in flight is answered, and
+//! then all are sent again in order.
+//!
+//! | invariant | reason |
+//! |---|---|
+//! | a batch has at most one copy in flight | each reply belongs to a known copy |
+//! | only the oldest batch is given up | a later batch waits for its direct predecessor |
+//! | a batch in doubt keeps its deadline | the group remembers it until then |
+//! | a batch without an identity is sent again only if it and all later ones were refused | nothing else keeps it from applying twice or out of order |
+
+use std::collections::VecDeque;
+
+use pinion_shard::{BatchBuf, GroupId, Identity, Reply, ReplyError, Role};
+use pinion_wal::Mono;
+
+use super::{Recipient, Retries, Terms};
+
+/// Whether a refusal of a batch comes from a fault that a retry is unlikely to outlast.
+const fn is_lasting(error: ReplyError) -> bool {
+    use ReplyError::{Damaged, NoClock, NoSpace, Poisoned, ReadOnly, TablesDamaged};
+    matches!(error, NoSpace | ReadOnly | Poisoned | Damaged | NoClock | TablesDamaged)
+}
+
+pub(super) struct KeptBatch<W> {
+    number: u64,
+    pub flight: u32,
+    since: Mono,
+    /// `None` until the end of the turn that fills it.
+    bytes: Option<BatchBuf>,
+    /// The replies that the copy in flight still owes.
+    outstanding: u32,
+    /// The deadline of the last copy, if that had an identity.
+    deadline_ms: Option<u64>,
+    /// Whether a copy may have been executed.
+    is_in_doubt: bool,
+    /// Why the last copy failed.
+    error: ReplyError,
+    /// The commands whose errors were withheld.
+    pub withheld: Vec<(u32, W)>,
+}
+
+impl<W> KeptBatch<W> {
+    fn len(&self) -> usize {
+        self.bytes.as_ref().map_or(0, |bytes| bytes.as_bytes().len())
+    }
+}
+
+pub(super) struct Stream<W> {
+    batches: VecDeque<KeptBatch<W>>,
+    /// The number of the last batch.
+    last: u64,
+    /// The number of the last batch of an earlier turn.
+    pub finished: u64,
+    /// The number of copies in flight, and where all of them went.
+    in_flight: usize,
+    destination: usize,
+    /// Whether nothing is sent until no copy is in flight.
+    must_drain: bool,
+    pub not_before: Mono,
+    /// How often waiting batches were sent.
+    pub passes: u64,
+    /// The last batch without an identity that was not refused.
+    unrefused: u64,
+}
+
+impl<W> Default for Stream<W> {
+    fn default() -> Self {
+        Self {
+            batches: VecDeque::new(),
+            last: 0,
+            finished: 0,
+            in_flight: 0,
+            destination: 0,
+            must_drain: false,
+            not_before: Mono(0),
+            passes: 0,
+            unrefused: 0,
+        }
+    }
+}
+
+impl<W> Stream<W> {
+    fn position(&self, number: u64) -> usize {
+        self.batches.binary_search_by_key(&number, |batch| batch.number).expect("the batch is kept")
+    }
+
+    /// Whether every batch up to `number` is answered or given up.
+    pub fn is_settled(&self, number: u64) -> bool {
+        self.batches.front().is_none_or(|oldest| oldest.number > number)
+    }
+
+    /// When a stalled stream may go on. `None` while it waits for replies.
+    pub fn due(&self) -> Option<Mono> {
+        (!self.must_drain || self.in_flight == 0).then_some(self.not_before)
+    }
+
+    /// Whether batches may go to `destination` now. If others are in flight elsewhere, the stream drains first.
+    fn may_go_to(&mut self, destination: usize) -> bool {
+        self.must_drain = self.in_flight > 0 && (self.must_drain || self.destination != destination);
+        if !self.must_drain {
+            self.destination = destination;
+        }
+        !self.must_drain
+    }
+
+    /// Notes that `copy` of the batch at position `at` leaves, and gives it its identity.
+    fn depart(&mut self, at: usize, copy: &mut BatchBuf, terms: &Terms) {
+        let oldest = self.batches[0].number;
+        let batch = &mut self.batches[at];
+        if !batch.is_in_doubt {
+            batch.deadline_ms = terms.deadline_ms;
+        }
+        if let Some(deadline_ms) = batch.deadline_ms {
+            let (session, number) = (terms.session, batch.number);
+            let distance = u32::try_from(number - oldest).unwrap_or(u32::MAX);
+            copy.identify(&Identity { session, role: Role::Writes, number, distance, deadline_ms });
+        }
+        batch.outstanding = copy.count();
+        self.in_flight += 1;
+    }
+
+    /// The error with which the oldest batch is given up, if it is.
+    fn final_error(&self, terms: &Terms, is_hopeless: bool) -> Option<ReplyError> {
+        let oldest = self.batches.front().filter(|_| self.in_flight == 0)?;
+        let is_late = oldest.error == ReplyError::DeadlinePassed;
+        let is_over = is_hopeless || terms.is_overdue(oldest.since);
+        if oldest.is_in_doubt {
+            return (is_over || is_late).then_some(ReplyError::Unknown);
+        }
+        let is_over = is_over || is_lasting(oldest.error) || oldest.number <= self.unrefused;
+        is_over.then_some(if is_late { ReplyError::TryAgain } else { oldest.error })
+    }
+
+    /// Asserts the invariants, and returns the kept bytes.
+    pub fn check(&self, is_stalled: bool) -> usize {
+        let in_flight = self.batches.iter().filter(|batch| batch.outstanding > 0).count();
+        assert_eq!(in_flight, self.in_flight, "copies in flight are counted wrongly");
+        assert!(is_stalled || in_flight == self.batches.len(), "a batch is forgotten");
+        self.batches.iter().map(KeptBatch::len).sum()
+    }
+}
+
+impl<W: Recipient> Retries<W> {
+    /// Numbers the batch that begins in `flight`.
+    pub(in crate::exchange) fn open_batch(&mut self, group: GroupId, flight: u32) {
+        let stream = self.streams.entry(group).or_default();
+        stream.last += 1;
+        let number = stream.last;
+        stream.batches.push_back(KeptBatch {
+            number,
+            flight,
+            since: self.terms.now,
+            bytes: None,
+            outstanding: 0,
+            deadline_ms: None,
+            is_in_doubt: false,
+            error: ReplyError::TryAgain,
+            withheld: Vec::new(),
+        });
+        self.kept(flight).batch = Some((group, number));
+    }
+
+    /// Keeps a copy of the finished batch of `flight`. Returns false if the batch must not leave yet.
+    pub(super) fn keep_batch(&mut self, flight: u32, batch: &mut BatchBuf, destination: usize) -> bool {
+        let Some((group, number)) = self.kept(flight).batch else { return true };
+        let stream = self.streams.get_mut(&group).expect("the batch is kept");
+        let at = stream.position(number);
+        (stream.finished, stream.batches[at].bytes) = (number, Some(batch.clone()));
+        self.bytes += batch.as_bytes().len();
+        let may_leave = !self.stalled.contains(&group) && stream.may_go_to(destination);
+        if may_leave {
+            stream.depart(at, batch, &self.terms);
+        } else {
+            self.stalled.insert(group);
+        }
+        may_leave
+    }
+
+    pub(super) fn screen_write(
+        &mut self,
+        (group, number): (GroupId, u64),
+        flight: u32,
+        command: (u32, W),
+        reply: Reply<'_>,
+    ) -> bool {
+        let stream = self.streams.get_mut(&group).expect("the batch is kept");
+        let at = stream.position(number);
+        let batch = &mut stream.batches[at];
+        let is_identified = batch.deadline_ms.is_some();
+        let failure = match reply {
+            Reply::Error(error @ (ReplyError::TryAgain | ReplyError::Overloaded)) => Some(error),
+            Reply::Error(error @ (ReplyError::Unknown | ReplyError::DeadlinePassed)) if is_identified => {
+                Some(error)
+            }
+            Reply::Error(error) if is_identified && is_lasting(error) => Some(error),
+            _ => None,
+        };
+        if failure.is_none() && !is_identified {
+            stream.unrefused = stream.unrefused.max(number);
+        }
+        let failure = failure.filter(|_| command.1 != W::DISCARDED);
+        if let Some(error) = failure {
+            batch.withheld.push(command);
+            (batch.error, batch.is_in_doubt) = (error, batch.is_in_doubt || error == ReplyError::Unknown);
+            if !std::mem::replace(&mut stream.must_drain, true) {
+                stream.not_before = self.terms.retry_at(batch.since);
+            }
+            self.stalled.insert(group);
+        }
+        batch.outstanding -= 1;
+        if batch.outstanding == 0 {
+            stream.in_flight -= 1;
+            if batch.withheld.is_empty() {
+                self.bytes -= batch.len();
+                stream.batches.remove(at);
+                self.kept(flight).batch = None;
+            }
+        }
+        failure.is_some()
+    }
+
+    /// Removes the oldest batch of a group if it is given up. Returns it with its error.
+    pub(super) fn next_given_up(
+        &mut self,
+        group: GroupId,
+        is_hopeless: bool,
+    ) -> Option<(KeptBatch<W>, ReplyError)> {
+        let stream = self.streams.get_mut(&group)?;
+        let error = stream.final_error(&self.terms, is_hopeless)?;
+        let batch = stream.batches.pop_front()?;
+        self.bytes -= batch.len();
+        self.kept(batch.flight).batch = None;
+        Some((batch, error))
+    }
+
+    /// Takes copies of a group's waiting batches, in order, until `room_bytes` is used up.
+    pub(super) fn take_copies(
+        &mut self,
+        group: GroupId,
+        destination: usize,
+        room_bytes: &mut usize,
+    ) -> Vec<BatchCopy<W>> {
+        let (stream, mut copies) = (self.streams.get_mut(&group).expect("it is stalled"), Vec::new());
+        if *room_bytes == 0 || !stream.may_go_to(destination) {
+            return copies;
+        }
+        stream.passes += 1;
+        for at in 0..stream.batches.len() {
+            let batch = &mut stream.batches[at];
+            if batch.outstanding > 0 {
+                continue;
+            }
+            if *room_bytes == 0 {
+                return copies;
+            }
+            *room_bytes = room_bytes.saturating_sub(batch.len());
+            let mut bytes = batch.bytes.clone().expect("it was finished in this turn or before");
+            let (flight, withheld) = (batch.flight, std::mem::take(&mut batch.withheld));
+            stream.depart(at, &mut bytes, &self.terms);
+            copies.push(BatchCopy { flight, bytes, withheld });
+        }
+        self.stalled.remove(&group);
+        copies
+    }
+}
+
+/// A batch that leaves again, or after it has waited.
+pub(super) struct BatchCopy<W> {
+    pub flight: u32,
+    pub bytes: BatchBuf,
+    /// The commands whose errors were withheld.
+    pub withheld: Vec<(u32, W)>,
+}

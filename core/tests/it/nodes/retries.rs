@@ -1,0 +1,284 @@
+//! Retries inside the server: the clients of a live node see a pause, and each write applies once.
+
+use pinion_shard::CLOCK_GROUP;
+use pinion_shard::members::Level;
+use pinion_wal::seeds::Seeds;
+
+use super::leadership::{groups, keys_led, slow_disk, spread};
+use super::*;
+
+/// A key whose leader also has the oracle, and a client of the next node.
+struct Scene {
+    cluster: Cluster,
+    client: ClusterClient,
+    leader: usize,
+    key: String,
+}
+
+impl Scene {
+    fn of(mut cluster: Cluster) -> Self {
+        let has_oracle = |node: &usize| groups(&mut cluster, *node).leads(CLOCK_GROUP).is_some();
+        let leader = (0..3).find(has_oracle).expect("the cluster serves");
+        let (client, key) = (cluster.connect((leader + 1) % 3, 0), keys_led(&mut cluster, leader).remove(0));
+        let mut scene = Self { cluster, client, leader, key };
+        scene.send("DEL $k");
+        scene.expect(":0");
+        scene
+    }
+
+    /// Sends commands that semicolons separate, and lets 10 ms pass. `$k` stands for the key.
+    fn send(&mut self, commands: &str) {
+        let bytes: Vec<u8> = commands.replace("$k", &self.key).split("; ").flat_map(words).collect();
+        self.cluster.send(self.client, &bytes);
+        self.wait(10);
+    }
+
+    fn wait(&mut self, millis: u64) {
+        // Time jumps to the next event. The end of a cut that affects nothing is such an event.
+        let end = self.cluster.now().plus_millis(millis);
+        self.cluster.cut(0, 0, millis);
+        self.cluster.run_until(millis, |cluster| cluster.now() >= end);
+    }
+
+    /// Waits for replies, and compares the first word of each line that is not a length.
+    #[track_caller]
+    fn expect(&mut self, expected: &str) {
+        let (expected, mut text, mut found) = (expected.replace("$k", &self.key), String::new(), Vec::new());
+        self.cluster.run_until(MILLIS, |cluster| {
+            let bytes = cluster.take_received(self.client).expect("its node runs");
+            text += str::from_utf8(&bytes).expect("it is text");
+            let lines = text.lines().filter(|line| !line.starts_with(['*', '$']) || line.ends_with("-1"));
+            found = lines.filter_map(|line| line.split(' ').next()).map(str::to_owned).collect();
+            text.ends_with('\n') && found.len() >= expected.split(' ').count()
+        });
+        assert_eq!(found.join(" "), expected);
+    }
+
+    /// From now on, the leader's replies do not reach the client's node.
+    fn delay_replies(&mut self) {
+        self.cluster.cut(self.leader, self.client.node, 100);
+    }
+
+    /// Drops the delayed replies, with the leader's connections or with the leader.
+    fn lose_replies(&mut self, kills_leader: bool) {
+        if kills_leader {
+            self.cluster.crash(self.leader, Pattern::Nothing)
+        } else {
+            self.cluster.reset(self.leader)
+        }
+    }
+
+    /// Runs a command on the third node.
+    fn elsewhere(&mut self, command: &str) -> String {
+        let client = self.cluster.connect((self.leader + 2) % 3, 0);
+        answer(&mut self.cluster, client, &command.replace("$k", &self.key)).expect("its node runs")
+    }
+
+    fn duplicates(&self) -> u64 {
+        let cores = (0..3).filter_map(|node| self.cluster.node(node)).flat_map(|node| node.machines());
+        cores.map(|core| core.counted().duplicate_writes).sum()
+    }
+}
+
+/// T10: the old or the new leader answers a retry with the replies of the first execution.
+#[test]
+fn a_write_whose_reply_was_lost_applies_once() {
+    for kills_leader in [false, true] {
+        let mut scene = Scene::of(spread(400));
+        scene.delay_replies();
+        scene.send("INCR $k; INCR $k; RPUSH {$k}l a b; LPOP {$k}l 2");
+        scene.wait(20);
+        assert_eq!(scene.elsewhere("INCR $k"), ":3\r\n");
+        scene.lose_replies(kills_leader);
+        scene.send("INCR $k");
+        scene.expect(":1 :2 :2 a b :4");
+        assert_eq!(scene.duplicates(), 4);
+        let counters = scene.cluster.node_mut(scene.client.node).expect("it runs").machine_mut(0).counters();
+        assert!(counters.requests_retried >= 4 && counters.retry_bytes == 0, "{counters:?}");
+    }
+}
+
+/// The leader refuses a large write for lack of memory, and accepts the commands after it.
+fn refuse_a_write_before(commands: &str) -> Scene {
+    let mut scene = Scene::of(spread(401));
+    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 60));
+    groups(&mut scene.cluster, scene.leader).set_proposal_bytes_max(2_000);
+    scene.delay_replies();
+    scene.send("APPEND $k a");
+    scene.send(&format!("APPEND $k {}", "b".repeat(3_000)));
+    scene.send(commands);
+    scene
+}
+
+/// O8
+#[test]
+fn a_write_does_not_overtake_one_that_is_retried() {
+    refuse_a_write_before("APPEND $k c").expect(":1 :3001 :3002");
+}
+
+/// O8
+#[test]
+fn a_read_sees_an_earlier_write_that_is_retried() {
+    refuse_a_write_before("STRLEN $k; MGET {$k}1 {$k}2").expect(":1 :3001 :3001 $-1 $-1");
+}
+
+/// O8
+#[test]
+fn a_retried_read_sees_no_later_write_of_its_connection() {
+    let mut scene = Scene::of(spread(402));
+    scene.send("SET $k old; GET $k");
+    scene.expect("+OK old");
+    scene.delay_replies();
+    scene.send("GET $k; SET $k new; GET $k");
+    scene.wait(20);
+    scene.lose_replies(false);
+    scene.expect("old +OK new");
+}
+
+/// O8: the client gets the element that the leader popped for it, and takes no second one.
+#[test]
+fn a_blocked_pop_whose_reply_was_lost_gets_its_element() {
+    for kills_leader in [false, true] {
+        let mut scene = Scene::of(spread(403));
+        scene.send("BLPOP $k 0");
+        scene.wait(50);
+        scene.delay_replies();
+        assert_eq!(scene.elsewhere("RPUSH $k first second"), ":2\r\n");
+        scene.lose_replies(kills_leader);
+        scene.send("LRANGE $k 0 -1");
+        scene.expect("$k first second");
+    }
+}
+
+#[test]
+fn a_blocked_pop_whose_time_ends_during_an_election_gets_a_null() {
+    let mut scene = Scene::of(spread(404));
+    scene.send("BLPOP $k 0.2");
+    scene.wait(50);
+    scene.lose_replies(true);
+    scene.expect("*-1");
+}
+
+#[test]
+fn the_error_at_the_timeout_says_whether_the_write_may_have_applied() {
+    let mut scene = Scene::of(spread(405));
+    scene.send("CONFIG SET request-timeout 300");
+    scene.delay_replies();
+    scene.send("INCR $k");
+    let others = [scene.leader, (scene.leader + 2) % 3];
+    others.into_iter().for_each(|node| scene.cluster.crash(node, Pattern::Everything));
+    let begun = scene.cluster.now();
+    scene.expect("+OK -UNKNOWN");
+    scene.send("INCRBY $k 10; GET $k");
+    scene.expect("-TRYAGAIN -TRYAGAIN");
+    let millis = scene.cluster.now().nanos_since(begun) / 1_000_000;
+    assert!((500..5_500).contains(&millis), "{millis} ms");
+    others.into_iter().for_each(|node| scene.cluster.restart(node));
+    scene.send("CONFIG SET request-timeout 10000; GET $k");
+    scene.expect("+OK 1");
+}
+
+/// M1: the released version ignores identities, so a write in doubt is not sent again.
+#[test]
+fn below_feature_level_1_only_refused_writes_are_retried() {
+    let old = NodeOptions { level: Level(0), ..NodeOptions::small(1, 6, seed(406)) };
+    let mut cluster = Cluster::start(vec![old; 3]);
+    cluster.run_until(MILLIS, |_| false);
+    let mut scene = Scene::of(cluster);
+    scene.delay_replies();
+    scene.send("INCR $k");
+    scene.wait(20);
+    scene.lose_replies(true);
+    scene.expect("-UNKNOWN");
+    scene.send("INCR $k");
+    scene.send("INCR $k; GET $k");
+    scene.expect(":2 :3 3");
+}
+
+/// O8
+#[test]
+fn a_new_cluster_answers_its_first_commands_without_an_error() {
+    let mut cluster = Cluster::start(vec![NodeOptions::small(2, 4, seed(407)); 3]);
+    let (client, others) = (cluster.connect(0, 0), [1, 2].map(|node| cluster.connect(node, 1)));
+    cluster.send(others[0], &words("HSET h f v"));
+    cluster.send(others[1], &words("GET absent"));
+    let mut scene = Scene { cluster, client, leader: 0, key: "k".to_owned() };
+    (0..300).for_each(|_| scene.send("INCR $k"));
+    scene.expect(&(1..=300).map(|sum| format!(":{sum}")).collect::<Vec<_>>().join(" "));
+    let replies = others.map(|other| scene.cluster.take_received(other).expect("its node runs"));
+    assert_eq!(replies, [&b":1\r\n"[..], b"$-1\r\n"]);
+}
+
+/// Drains any node, breaks or cuts links, or kills or restarts one of the nodes 1 and 2.
+fn disturb(cluster: &mut Cluster, rng: &mut fastrand::Rng) {
+    if let Some(down) = (1..3).find(|&node| cluster.node(node).is_none()) {
+        return cluster.restart(down);
+    }
+    let node = rng.usize(..3);
+    match rng.u8(..4) {
+        0 => (0..3).for_each(|other| groups(cluster, other).set_leading(other == node, true)),
+        1 => cluster.crash(rng.usize(1..3), Pattern::Nothing),
+        2 => cluster.reset(node),
+        _ => (0..3).filter(|&to| to != node).for_each(|to| cluster.cut(node, to, rng.u64(50..1_500))),
+    }
+}
+
+/// T10, O8: each client of node 0 gets exactly the replies that a single server would give.
+#[test]
+fn pipelines_see_no_error_through_kills_drains_and_cut_links() {
+    for seed in Seeds::new(2).iter() {
+        let options = NodeOptions { request_timeout_ms: 10_000, ..NodeOptions::small(2, 4, seed) };
+        let (mut cluster, mut rng) = (Cluster::start(vec![options; 3]), fastrand::Rng::with_seed(seed));
+        cluster.run_until(3_000, |_| false);
+        let mut clients: Vec<_> = (0..6).map(|at| (cluster.connect(0, at % 2), 0, String::new())).collect();
+        for step in 1..=1_200 {
+            if step % 100 == 0 {
+                disturb(&mut cluster, &mut rng);
+            }
+            let at = rng.usize(..clients.len());
+            let (client, sum, expected) = &mut clients[at];
+            for _ in 0..rng.usize(1..5) {
+                let (command, reply) = match rng.u8(..12) {
+                    0 if *sum > 0 => (format!("GET {at}"), format!("${}\r\n{sum}", format!("{sum}").len())),
+                    1 => (
+                        format!("RPUSH {{{at}}}l x; BLPOP {{{at}}}l 0"),
+                        format!(":1\r\n*2\r\n$4\r\n{{{at}}}l\r\n$1\r\nx"),
+                    ),
+                    _ => {
+                        *sum += 1;
+                        (format!("INCR {at}"), format!(":{sum}"))
+                    }
+                };
+                cluster.send(*client, &command.split("; ").flat_map(words).collect::<Vec<_>>());
+                *expected += &format!("{reply}\r\n");
+            }
+            cluster.run_until(8, |_| false);
+            cluster.node(0).expect("it runs").check();
+        }
+        cluster.run_until(MILLIS, |_| false);
+        for (client, _, expected) in clients {
+            let received =
+                String::from_utf8(cluster.take_received(client).expect("its node runs")).expect("it is text");
+            let differs =
+                received.lines().zip(expected.lines()).find(|(received, expected)| received != expected);
+            assert_eq!((differs, received.len()), (None, expected.len()), "seed {seed}");
+        }
+        let counters: Vec<_> =
+            cluster.node(0).expect("it runs").machines().map(|core| core.counters()).collect();
+        assert!(counters.iter().all(|it| it.requests_retried > 0 && it.retry_bytes == 0), "{counters:?}");
+    }
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn bugs_in_retries_are_caught() {
+    for (bug, test) in [
+        ("retry-applied-twice", "a_write_whose_reply_was_lost_applies_once"),
+        ("retry-overtaken", "a_write_does_not_overtake_one_that_is_retried"),
+        ("read-misses-retried-write", "a_read_sees_an_earlier_write_that_is_retried"),
+        ("retried-read-sees-later-write", "a_retried_read_sees_no_later_write_of_its_connection"),
+        ("lost-pop-not-inquired", "a_blocked_pop_whose_reply_was_lost_gets_its_element"),
+    ] {
+        pinion_core::planted::assert_caught(bug, &[&format!("nodes::retries::{test}")]);
+    }
+}

@@ -1,0 +1,164 @@
+//! The recent replies of identified batches, so that any replica can answer a retry when it leads.
+//!
+//! The cache is not replicated state: it decides what a retry is answered, never what is executed.
+//! A reply leaves when its session has acknowledged it, or when the cache is full.
+
+use std::collections::BTreeMap;
+
+use super::decode::Item;
+use super::sessions::{Sessions, Verdict};
+use crate::encoding::part::{Part, parts, put_reply, reply_of};
+use crate::limits::{REPLY_CACHE_BYTES_MAX, SESSIONS_MAX};
+use crate::{Identity, Replies, Reply, ReplyError, Role, Timestamp};
+
+/// The estimated memory of an entry without its replies.
+const ENTRY_BYTES: usize = 160;
+
+/// The session, whether it is a blocking request, and the number.
+type Key = (u128, bool, u64);
+
+fn key_of(identity: &Identity) -> Key {
+    (identity.session, identity.role != Role::Writes, identity.number)
+}
+
+/// The replies of one batch.
+#[derive(Default)]
+struct Entry {
+    /// The timestamp of the last one.
+    at: Timestamp,
+    encoded: Vec<u8>,
+    /// Where each one ends. An empty one is missing.
+    ends: Vec<u32>,
+}
+
+impl Entry {
+    const fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.encoded.capacity() + self.ends.capacity() * size_of::<u32>()
+    }
+
+    fn get(&self, index: usize) -> Option<Reply<'_>> {
+        let end = *self.ends.get(index)?;
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
+        (start < end).then(|| reply_of(&self.encoded[start as usize..end as usize]))
+    }
+}
+
+/// The replies that one replica keeps.
+pub(super) struct ReplyCache {
+    entries: BTreeMap<Key, Entry>,
+    /// By session: a blocking request up to this number may have succeeded although it has no entry.
+    missing: BTreeMap<u128, u64>,
+    bytes: usize,
+    pub bytes_max: usize,
+}
+
+impl ReplyCache {
+    /// An empty cache for a replica that starts with these sessions.
+    pub fn new(sessions: &Sessions) -> Self {
+        let missing = sessions.attempted().collect();
+        Self { entries: BTreeMap::new(), missing, bytes: 0, bytes_max: REPLY_CACHE_BYTES_MAX }
+    }
+
+    /// Returns whether the next command to retire is to be executed. If not, answers it. `data` is its entry.
+    #[inline(never)]
+    pub fn admit(
+        &mut self,
+        sessions: &mut Sessions,
+        data: &[u8],
+        item: &Item,
+        out: &mut impl Replies,
+    ) -> bool {
+        let Some(identity) = item.identity(data) else { return true };
+        let base = Timestamp(item.env.at.0 - u64::from(item.number));
+        let verdict = sessions.judge(&identity, base, item.env.time_ms);
+        match (verdict, item.to) {
+            (Verdict::Execute, _) if item.number == 0 => {
+                self.acknowledge(&identity);
+                if self.missing.len() > 2 * SESSIONS_MAX {
+                    self.missing.retain(|session, _| sessions.contains(*session));
+                }
+            }
+            (Verdict::Execute, _) | (_, None) => {}
+            (Verdict::Refuse(error), Some(to)) => out.reply(to, Reply::Error(error)),
+            (Verdict::Recall, Some(to)) => {
+                let reply = self.recall(&identity, item.number);
+                if identity.role == Role::Writes || reply != Reply::Ok {
+                    out.duplicate();
+                }
+                out.reply(to, reply);
+            }
+        }
+        verdict == Verdict::Execute
+    }
+
+    fn recall(&self, identity: &Identity, index: u32) -> Reply<'_> {
+        let kept = self.entries.get(&key_of(identity)).and_then(|entry| entry.get(index as usize));
+        let missing = self.missing.get(&identity.session).copied().unwrap_or(0);
+        let took_nothing = identity.role == Role::Inquiry && identity.number > missing;
+        kept.unwrap_or(if took_nothing { Reply::Ok } else { Reply::Error(ReplyError::ReplyLost) })
+    }
+
+    /// Drops the replies that the session has received.
+    fn acknowledge(&mut self, identity: &Identity) {
+        let (session, earlier) = (identity.session, identity.number.saturating_sub(identity.distance.into()));
+        let received = match identity.role {
+            Role::Writes => (session, false, 0)..(session, false, earlier),
+            Role::Attempt if identity.distance > 0 => (session, true, earlier)..(session, true, earlier + 1),
+            Role::Attempt | Role::Inquiry => return,
+        };
+        self.bytes -=
+            self.entries.extract_if(received, |_, _| true).map(|(_, old)| old.bytes()).sum::<usize>();
+    }
+
+    /// Keeps the reply of an executed command. `data` is its entry.
+    #[inline(never)]
+    pub fn keep(&mut self, data: &[u8], item: &Item, reply: Reply<'_>) {
+        let Some(identity) = item.identity(data) else { return };
+        let (reply_bytes, took_nothing) = match reply {
+            Reply::Nested(bytes) => (bytes.len(), matches!(parts(bytes).next(), Some(Part::Blocked(_)))),
+            Reply::Bulk(bytes) => (bytes.len(), false),
+            reply => (0, matches!(reply, Reply::Error(_))),
+        };
+        if identity.role == Role::Attempt && took_nothing {
+            return;
+        }
+        let key = key_of(&identity);
+        if reply_bytes > self.bytes_max / 4 {
+            return self.note_missing(key);
+        }
+        let entry = self.entries.entry(key).or_insert_with(|| {
+            self.bytes += ENTRY_BYTES;
+            Entry::default()
+        });
+        let before = entry.bytes();
+        entry.ends.resize(item.number as usize, entry.encoded.len() as u32);
+        put_reply(reply, &mut entry.encoded);
+        entry.ends.push(entry.encoded.len() as u32);
+        entry.at = item.env.at;
+        self.bytes += entry.bytes() - before;
+        if self.bytes > self.bytes_max {
+            self.evict();
+        }
+    }
+
+    fn note_missing(&mut self, (session, is_blocking, number): Key) {
+        if is_blocking {
+            let missing = self.missing.entry(session).or_default();
+            *missing = number.max(*missing);
+        }
+    }
+
+    /// Drops the oldest entries until a quarter of the cache is free.
+    #[cold]
+    fn evict(&mut self) {
+        let mut by_age: Vec<_> = self.entries.iter().map(|(key, entry)| (entry.at, *key)).collect();
+        by_age.sort_unstable();
+        for (_, key) in by_age {
+            if self.bytes <= self.bytes_max / 4 * 3 {
+                return;
+            }
+            self.bytes -= self.entries.remove(&key).map_or(0, |entry| entry.bytes());
+            self.note_missing(key);
+        }
+    }
+}
