@@ -42,8 +42,16 @@ const KEY_BYTES: usize = 128;
 /// A run of a [`Program`]. It returns the reply, as [parts](pinion_shard::part).
 pub type Run<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, Abort>> + 'a>>;
 
+/// What a [`Program`] does before its batch locks anything.
+pub type Preparation<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+
 /// What a job does. It may run several times, and only its last run has an effect.
 pub trait Program {
+    /// Precedes each run. Only here may it read without locks: such a read waits for the locks of all sessions.
+    fn prepare<'a>(&'a self, _: &'a Link) -> Option<Preparation<'a>> {
+        None
+    }
+
     /// Runs it. After an error of the session, it must return that error at once.
     fn run<'a>(&'a self, session: &'a mut Session, link: &'a Link) -> Run<'a>;
 }

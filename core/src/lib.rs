@@ -17,6 +17,7 @@
 //! | [`cluster`] | peers, membership, the slot map |
 //! | `exchange` | sends operations to group leaders and collects typed replies |
 //! | `coordinator` | batches the commands that need a transaction across groups |
+//! | `script` | Lua scripts and functions, as jobs of the coordinator |
 //! | `connection` | client input, reply order, backpressure, timeouts |
 //! | `pubsub` | delivers messages, keyspace events and invalidations across cores and nodes |
 //! | `command::admin` | handlers of INFO, CLIENT, ACL, CLUSTER and the like |
@@ -41,6 +42,7 @@ mod observe;
 pub mod planted;
 mod protocol;
 mod pubsub;
+mod script;
 mod settings;
 pub mod turn;
 

@@ -10,6 +10,8 @@
 //! | `read-misses-retried-write` | a read is answered although an earlier write of its connection waits for a retry |
 //! | `retried-read-sees-later-write` | a write does not wait for its connection's unanswered read of the same key |
 //! | `lost-pop-not-inquired` | a blocked pop whose reply was lost is simply attempted again |
+//! | `halted-script-keeps-writes` | a script that exceeds a limit or is killed is not undone |
+//! | `script-cache-unchecked` | a core validates its cache of scripts only once |
 //! | `message-delivered-twice` | a message of requests reaches another core twice |
 //! | `reply-out-of-turn` | the reply of a later command leaves before that of an earlier one |
 //! | `directory-not-locked` | a server uses a data directory without locking it |

@@ -16,6 +16,7 @@ use crate::connection::clients::Traffic;
 use crate::mesh::publish::Published;
 use crate::observe::vitals::Vitals;
 use crate::pubsub::Audience;
+use crate::script::Busy;
 
 /// What a core is told at its start. The same on all cores, but for `core`.
 #[derive(Clone, Debug)]
@@ -68,6 +69,8 @@ pub struct Settings {
     pub traffic: Published<Traffic>,
     /// The cores that have subscribers or tracking clients; shared likewise.
     pub audience: Published<Audience>,
+    /// The long-running scripts; shared likewise.
+    pub busy_scripts: Busy,
 }
 
 impl Settings {
@@ -99,6 +102,7 @@ impl Settings {
             live: Published::new(Live::default()),
             traffic: Published::new(Traffic::default()),
             audience: Published::default(),
+            busy_scripts: Busy::default(),
         }
     }
 }

@@ -22,6 +22,7 @@
 //! | `dispatch` | routes one command to the exchange or to an admin handler |
 //! | `transaction` | MULTI, EXEC and WATCH |
 //! | `coordination` | commands with keys in several groups |
+//! | `script` | scripts and functions |
 //! | `pubsub` | pub/sub commands and CLIENT TRACKING |
 //! | `retry` | delays commands that a retry would reorder or fail |
 //! | `shutdown` | stops the core gracefully |
@@ -35,6 +36,7 @@ mod pubsub;
 mod released;
 pub(crate) mod reporter;
 mod retry;
+mod script;
 mod shutdown;
 mod transaction;
 
@@ -70,6 +72,7 @@ use crate::observe::stages::Stages;
 use crate::observe::stalls::Stall;
 use crate::observe::{Observer, TurnClock};
 use crate::pubsub::Bus;
+use crate::script::Scripts;
 use crate::{Inbox, Outbox, planted};
 use retry::LevelWait;
 use shutdown::Shutdown;
@@ -104,6 +107,7 @@ pub struct Core<O> {
     connections: Connections,
     exchange: Exchange,
     coordinator: Coordinator,
+    scripts: Rc<Scripts>,
     bus: Bus,
     cluster: Cluster,
     /// The Raft groups of this core.
@@ -160,6 +164,7 @@ impl<O: Owner> Core<O> {
         }
         Self {
             coordinator: Coordinator::new(link),
+            scripts: Rc::new(Scripts::new(settings.busy_scripts.clone())),
             clock: TurnClock::new(ticks, live.latency_tracking),
             connections,
             exchange: Exchange::new(node, core, cores, neighbours),

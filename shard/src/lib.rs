@@ -62,8 +62,8 @@ pub use encoding::batch::{
 };
 pub use encoding::digest::Digest;
 pub use encoding::key::{
-    ALL_DATABASES, Key, Keyspace, REDIS_KEYSPACE, RowKey, RowKind, RowParts, SYSTEM_KEYSPACE, ScanPosition,
-    decode_element, decode_row, position_of,
+    ALL_DATABASES, Key, Keyspace, REDIS_KEYSPACE, RowKey, RowKind, RowParts, SYSTEM_DATABASE,
+    SYSTEM_KEYSPACE, ScanPosition, decode_element, decode_row, position_of,
 };
 pub use encoding::row::{Row, RowError, ValueType};
 pub use encoding::slot::{SLOT_COUNT, crc16};

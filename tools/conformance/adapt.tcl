@@ -14,8 +14,6 @@ proc adapt {name old new} {
 
 # Units set up redis-server's storage (save, appendonly, …) before they begin; a server without such a setting is as it is.
 adapt run_external_server_test {r config set $param $val} {catch {r config set $param $val}}
-# Scripts are forgotten between units; a server without them has none.
-adapt run_external_server_test {r function flush} {catch {r function flush}}
 # A test that fails inside MULTI leaves the transaction open, and the commands of the next test would be queued.
 # This comes before the next adaptation, because Pinion rejects CLIENT UNPAUSE inside MULTI.
 adapt test {incr ::num_failed} {if {[regexp -nocase {\mr multi\M} $code]} {catch {r discard}}; incr ::num_failed}
@@ -65,8 +63,14 @@ skip {needs a Redis replica} {setup replication for following tests} {publish me
 skip {needs lazy expiry or eviction} {Tracking gets notification of lazy expired keys} \
     {Tracking invalidation message is not interleaved with multiple keys response} \
     {Tracking invalidation message of eviction keys should be before response}
-# This one needs scripts. When it fails, it leaves tracking on for a connection that does not expect pushes.
-skip {needs scripts} {Invalid keys should not be tracked for scripts in NOLOOP mode}
+# CLIENT PAUSE WRITE holds every script that is not sent with an _RO command, so these tests would wait for ever.
+skip {needs scripts that pass a pause by their flags} {Test RO scripts are not blocked by pause RO} \
+    {Test read-only scripts in mutli-exec are not blocked by pause RO}
+# This one expects a script's reads to be tracked. When it fails, it leaves tracking on for a connection that does not expect pushes.
+skip {needs tracking inside scripts} {Invalid keys should not be tracked for scripts in NOLOOP mode}
+# These tests wait until a long script makes the server answer BUSY. In Pinion, other clients go on beside a script.
+skip {needs a server that a script blocks} {Timedout *} {FUNCTION - test function kill} {FUNCTION - test * kill not working on *} \
+    {*and script timeout} {SHUTDOWN NOSAVE can kill a timedout script anyway}
 # This one shapes Redis's hash table with a child process and DEBUG HTSTATS-KEY.
 skip {needs Redis's hash table and fork} {SRANDMEMBER with a dict containing long chain}
 

@@ -80,6 +80,8 @@ pub enum Action<'a> {
     BetweenDatabases(BetweenDatabases<'a>),
     /// An operation that waits until it has something to return.
     Blocking(Box<super::Blocking>),
+    /// A command on scripts or functions.
+    Script(super::ScriptAsk),
 }
 
 impl Action<'_> {
@@ -472,6 +474,10 @@ pub enum Local {
     ClientCaching,
     /// PUBSUB HELP.
     PubSubHelp,
+    /// SCRIPT HELP.
+    ScriptHelp,
+    /// FUNCTION HELP.
+    FunctionHelp,
 }
 
 /// Answered by whoever knows all cores, or all of the connection.

@@ -18,6 +18,7 @@ mod hyperloglog;
 mod list;
 mod pubsub;
 mod restore;
+mod script;
 mod server;
 mod set;
 pub(super) mod sort;
@@ -30,6 +31,8 @@ pub use bitfield::BitField;
 pub use database::BetweenDatabases;
 pub(crate) use database::Databases;
 pub use restore::Restore;
+pub(crate) use script::NO_SCRIPT;
+pub use script::{Callee, ScriptAsk};
 
 use super::table::{EMPTY, Spec};
 
@@ -54,6 +57,7 @@ const FAMILIES: &[&[Spec]] = &[
     blocking::ROWS,
     pubsub::ROWS,
     stream::ROWS,
+    script::ROWS,
 ];
 
 /// Count of commands, subcommands not included.

@@ -190,6 +190,8 @@ pub fn answer(
         Local::SlowlogHelp => help::write("SLOWLOG", help::SLOWLOG, &mut encoder),
         Local::PinionHelp => help::write_from_table("pinion", &mut encoder),
         Local::PubSubHelp => help::write_from_table("pubsub", &mut encoder),
+        Local::ScriptHelp => help::write_from_table("script", &mut encoder),
+        Local::FunctionHelp => help::write_from_table("function", &mut encoder),
         Local::XGroupHelp => help::write_from_table("xgroup", &mut encoder),
         Local::XInfoHelp => help::write_from_table("xinfo", &mut encoder),
         Local::ConfigHelp => help::write("CONFIG", help::CONFIG, &mut encoder),

@@ -4,6 +4,8 @@
 //! A transaction is all or nothing. If a command cannot be queued, because it is invalid or
 //! exceeds a limit, EXEC discards the whole transaction.
 
+mod script;
+
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,8 +13,10 @@ use std::rc::Rc;
 use pinion_shard::operation::exec::{Exec, Watched};
 use pinion_shard::operation::keyspace::{Query, RestoreString, Write};
 use pinion_shard::operation::{Encode, OperationBuf, Sequence};
-use pinion_shard::part::array_items;
+use pinion_shard::part::{Part, array_items, parts};
 use pinion_shard::{ALL_DATABASES, Command, Key, Keyspace, Read, Reply, ReplyError, Slot, Timestamp};
+
+pub use script::Step;
 
 use super::{Absent, Action, CommandError, CommandId, Local, PubSubAsk, Restore, Span, Verdict, encode};
 use crate::protocol::resp::limits::REQUEST_BYTES_MAX;
@@ -43,6 +47,8 @@ pub struct Transaction {
     is_aborted: bool,
     /// Whether a queued command writes.
     writes: bool,
+    /// Whether a queued command concerns scripts or functions.
+    has_scripts: bool,
     watches: Vec<Rc<Watch>>,
     /// Whether a WATCH was rejected. EXEC then fails as if a key had changed.
     lost_watch: bool,
@@ -111,6 +117,10 @@ impl Transaction {
 
     pub const fn writes(&self) -> bool {
         self.writes
+    }
+
+    pub const fn has_scripts(&self) -> bool {
+        self.has_scripts
     }
 
     pub const fn is_aborted(&self) -> bool {
@@ -216,6 +226,9 @@ impl Transaction {
             Some(Action::Judge { key, .. }) => claim(*key),
             Some(Action::BetweenDatabases(command)) => command.keys().into_iter().for_each(claim),
             Some(Action::FlushAll | Action::FlushDb) => self.span = Span::ALL,
+            Some(Action::Script(ask)) => {
+                (self.has_scripts, self.writes) = (true, self.writes || ask.writes())
+            }
             Some(Action::PubSub(ask)) if ask.is_query() => {}
             Some(Action::Local(local)) if has_no_effect(*local) => {}
             Some(Action::Transaction(_)) | None => {}
@@ -258,7 +271,7 @@ impl Transaction {
 
 /// Whether a local command only replies, so that it can be answered before the transaction commits.
 /// The effect of SELECT is put off until then.
-const fn has_no_effect(local: Local) -> bool {
+pub(crate) const fn has_no_effect(local: Local) -> bool {
     use Local as L;
     matches!(local, L::Ping | L::Echo | L::Select | L::Time | L::LastSave | L::Role | L::Lolwut | L::Done)
         || matches!(local, L::Command | L::CommandCount | L::CommandInfo | L::CommandList | L::CommandDocs)
@@ -269,7 +282,7 @@ const fn has_no_effect(local: Local) -> bool {
 
 /// Where the reply to one queued command comes from.
 #[derive(Debug)]
-enum Source {
+pub(crate) enum Source {
     /// It is encoded already.
     Local(Vec<u8>),
     /// The next reply of the group.
@@ -278,12 +291,18 @@ enum Source {
     Verdict(CommandId, Box<Verdict>),
     /// A pub/sub command, which runs after the commit. Its reply then takes its place.
     Deferred(PubSubAsk, OwnedRequest),
+    /// The next reply of the job, which a script has encoded. Its messages are known after the commit.
+    Script(Vec<OwnedRequest>),
 }
 
 /// How the group's reply becomes the reply to EXEC.
 #[derive(Debug, Default)]
 pub struct ReplyPlan {
     sources: Vec<Source>,
+    /// Whether the reply is that of the only source, and no array.
+    is_bare: bool,
+    /// Whether the messages of scripts were taken from the reply.
+    has_messages: bool,
     local_bytes: usize,
     /// The database that the transaction ends in, if it has changed. The cell receives it on success.
     selection: Option<(u8, Rc<Cell<Option<u8>>>)>,
@@ -292,7 +311,7 @@ pub struct ReplyPlan {
 /// Builds the operation and the reply plan of an EXEC.
 #[derive(Default)]
 pub struct Block {
-    steps: Vec<(Keyspace, OperationBuf)>,
+    steps: Vec<Step>,
     plan: ReplyPlan,
     bytes: usize,
 }
@@ -305,6 +324,56 @@ pub enum Execution {
     Local(ReplyPlan),
     /// Send the operation to the group.
     Remote(OperationBuf, ReplyPlan),
+    /// Run steps that include a script, if this EXEC without steps finds the watched keys unchanged.
+    Scripts(Option<OperationBuf>, Vec<Step>, ReplyPlan),
+}
+
+/// The operation of a command on the keys of a database, with its keyspace and the source of its reply.
+pub(crate) fn step_of(
+    database: u8,
+    command: CommandId,
+    action: Action<'_>,
+) -> Result<(Keyspace, OperationBuf, Source), CommandError<'static>> {
+    let write = |write: Command<'_>| (Write { command: write }.encode(), Source::Group(command));
+    let read = |read: Read<'_>| (Query { read }.encode(), Source::Group(command));
+    let judge = |key, verdict| (read(Read::Type { key }).0, Source::Verdict(command, Box::new(verdict)));
+    let keyspace =
+        if matches!(action, Action::FlushAll) { ALL_DATABASES } else { Keyspace::of_database(database) };
+    let (step, source) = match action {
+        Action::Write(command) => write(command),
+        Action::Read(query) => read(query),
+        Action::Operation(operation) => (operation, Source::Group(command)),
+        Action::Blocking(blocking) => (blocking.operation, Source::Group(command)),
+        Action::FlushAll | Action::FlushDb => write(Command::FlushAll),
+        Action::Keyed(keyed) => (keyed.operation(), Source::Group(command)),
+        Action::BitField(field) if field.writes => {
+            write(Command::BitField { key: field.key, fields: &field.packed() })
+        }
+        Action::BitField(field) => read(Read::BitField { key: field.key, fields: &field.packed() }),
+        Action::Restore(restore @ Restore { key, when, expire, .. }) => match restore.value() {
+            Ok(value) => {
+                let set = Command::Set { key, value: &value, when, expire, get: false };
+                (RestoreString { command: set }.encode(), Source::Group(command))
+            }
+            Err(verdict) => judge(key, verdict),
+        },
+        Action::Judge { key, verdict } => judge(key, verdict),
+        _ => return Err(UNSUPPORTED),
+    };
+    Ok((keyspace, step, source))
+}
+
+impl Source {
+    /// Writes the reply. `next` gives the next reply of the group.
+    pub(crate) fn encode<'r>(&self, next: impl FnOnce() -> Reply<'r>, encoder: &mut Encoder<'_>) {
+        match self {
+            Self::Local(encoded) => encoder.raw(encoded),
+            Self::Deferred(..) => unreachable!("it runs before EXEC is answered"),
+            Self::Group(command) => encode(*command, next(), encoder),
+            Self::Verdict(command, verdict) => verdict.encode_for_type(*command, next(), encoder),
+            Self::Script(_) => encoder.raw(script::encoded_reply(next())),
+        }
+    }
 }
 
 impl Block {
@@ -335,34 +404,9 @@ impl Block {
         command: CommandId,
         action: Action<'_>,
     ) -> Result<(), CommandError<'static>> {
-        let write = |write: Command<'_>| (Write { command: write }.encode(), Source::Group(command));
-        let read = |read: Read<'_>| (Query { read }.encode(), Source::Group(command));
-        let judge = |key, verdict| (read(Read::Type { key }).0, Source::Verdict(command, Box::new(verdict)));
-        let keyspace =
-            if matches!(action, Action::FlushAll) { ALL_DATABASES } else { Keyspace::of_database(database) };
-        let (step, source) = match action {
-            Action::Write(command) => write(command),
-            Action::Read(query) => read(query),
-            Action::Operation(operation) => (operation, Source::Group(command)),
-            Action::Blocking(blocking) => (blocking.operation, Source::Group(command)),
-            Action::FlushAll | Action::FlushDb => write(Command::FlushAll),
-            Action::Keyed(keyed) => (keyed.operation(), Source::Group(command)),
-            Action::BitField(field) if field.writes => {
-                write(Command::BitField { key: field.key, fields: &field.packed() })
-            }
-            Action::BitField(field) => read(Read::BitField { key: field.key, fields: &field.packed() }),
-            Action::Restore(restore @ Restore { key, when, expire, .. }) => match restore.value() {
-                Ok(value) => {
-                    let set = Command::Set { key, value: &value, when, expire, get: false };
-                    (RestoreString { command: set }.encode(), Source::Group(command))
-                }
-                Err(verdict) => judge(key, verdict),
-            },
-            Action::Judge { key, verdict } => judge(key, verdict),
-            _ => return Err(UNSUPPORTED),
-        };
+        let (keyspace, step, source) = step_of(database, command, action)?;
         self.count(step.as_operation().bytes().len())?;
-        self.steps.push((keyspace, step));
+        self.steps.push(Step::Operation(keyspace, step));
         self.plan.sources.push(source);
         Ok(())
     }
@@ -379,15 +423,20 @@ impl Block {
             return Ok(Execution::Local(self.plan));
         }
         let (mut watches, mut steps) = (Vec::new(), Vec::new());
+        let (is_watched, has_scripts) =
+            (!watched.is_empty(), self.steps.iter().any(|step| step.operation().is_none()));
         let exec = Exec {
             watches: Sequence::pack(watched, &mut watches),
             steps: Sequence::pack(
-                self.steps.iter().map(|(keyspace, step)| (*keyspace, step.as_operation())),
+                self.steps.iter().filter(|_| !has_scripts).filter_map(Step::operation),
                 &mut steps,
             ),
         };
         let operation = exec.encode();
         self.count(watches.len())?;
+        if has_scripts {
+            return Ok(Execution::Scripts(is_watched.then_some(operation), self.steps, self.plan));
+        }
         Ok(Execution::Remote(operation, self.plan))
     }
 }
@@ -400,9 +449,13 @@ impl ReplyPlan {
 
     /// The pub/sub commands that have no reply yet.
     pub(crate) fn deferred(&self) -> impl Iterator<Item = (PubSubAsk, Request<'_>)> {
-        self.sources.iter().filter_map(|source| match source {
-            Source::Deferred(ask, request) => Some((*ask, request.as_request())),
-            _ => None,
+        self.sources.iter().flat_map(|source| {
+            let (queued, messages) = match source {
+                Source::Deferred(ask, request) => (Some((*ask, request.as_request())), &[][..]),
+                Source::Script(messages) => (None, &messages[..]),
+                _ => (None, &[][..]),
+            };
+            queued.into_iter().chain(messages.iter().map(script::publication))
         })
     }
 
@@ -411,11 +464,16 @@ impl ReplyPlan {
     }
 
     /// Takes the encoded replies to the pub/sub commands.
-    pub(crate) fn resolve_deferred(&mut self, replies: impl Iterator<Item = Vec<u8>>) {
-        let deferred = self.sources.iter_mut().filter(|source| matches!(source, Source::Deferred(..)));
-        for (source, reply) in deferred.zip(replies) {
-            self.local_bytes += reply.len();
-            *source = Source::Local(reply);
+    pub(crate) fn resolve_deferred(&mut self, mut replies: impl Iterator<Item = Vec<u8>>) {
+        for source in &mut self.sources {
+            if let Source::Script(messages) = source {
+                messages.drain(..).for_each(|_| drop(replies.next()));
+            } else if let Source::Deferred(..) = source
+                && let Some(reply) = replies.next()
+            {
+                self.local_bytes += reply.len();
+                *source = Source::Local(reply);
+            }
         }
     }
 
@@ -439,6 +497,10 @@ impl ReplyPlan {
     /// Writes the reply to EXEC, given the group's.
     pub fn encode(&self, exec: CommandId, reply: Reply<'_>, encoder: &mut Encoder<'_>) {
         match reply {
+            // A script has ended the whole job.
+            Reply::Nested(value) if matches!(parts(value).next(), Some(Part::Failure(_))) => {
+                encode(exec, reply, encoder)
+            }
             Reply::Nested(value) => match array_items(value) {
                 Some(items) => self.encode_items(items, encoder),
                 None => encoder.null_array(),
@@ -451,14 +513,9 @@ impl ReplyPlan {
     /// Writes the array of replies, given those of the steps.
     pub fn encode_items<'r>(&self, mut items: impl Iterator<Item = Reply<'r>>, encoder: &mut Encoder<'_>) {
         let mut next = || items.next().unwrap_or(Reply::Error(ReplyError::Unknown));
-        encoder.array(self.sources.len());
-        for source in &self.sources {
-            match source {
-                Source::Local(encoded) => encoder.raw(encoded),
-                Source::Deferred(..) => unreachable!("it runs before EXEC is answered"),
-                Source::Group(command) => encode(*command, next(), encoder),
-                Source::Verdict(command, verdict) => verdict.encode_for_type(*command, next(), encoder),
-            }
+        if !self.is_bare {
+            encoder.array(self.sources.len());
         }
+        self.sources.iter().for_each(|source| source.encode(&mut next, encoder));
     }
 }

@@ -215,7 +215,7 @@ pub const SETTINGS: &[Setting] = &[
     )
     .within(1, 16_384),
     setting("databases", Kind::Count, "N", "16", "Number of databases that clients can SELECT")
-        .within(1, 256),
+        .within(1, 255),
     setting(
         "bind",
         Kind::Addresses,

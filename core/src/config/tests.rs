@@ -86,7 +86,7 @@ fn errors_say_which_setting_from_where_and_what_was_expected() {
         (error(&[("memory", "1MiB")], &[], ""), ["--memory", "1MiB", "96MiB to 16GiB"]),
         (error(&[("memory", "64 GiB")], &[], ""), ["--memory", "64 GiB", "16GiB"]),
         (error(&[("bind", "db1:6379")], &[], ""), ["--bind", "db1:6379", "host names"]),
-        (error(&[("databases", "257")], &[], ""), ["--databases", "257", "1 to 256"]),
+        (error(&[("databases", "257")], &[], ""), ["--databases", "257", "1 to 255"]),
         (error(&[("cluster-announce-ip", "db1")], &[], ""), ["announce-ip", "db1", "announce-hostname"]),
         (error(&[("cluster-announce-hostname", "a b")], &[], ""), ["announce-hostname", "a b", "host name"]),
         (

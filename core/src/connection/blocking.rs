@@ -79,7 +79,9 @@ impl Connections {
     #[cold]
     pub fn hold_back(&mut self, conn: ConnId, command: CommandId, action: &Action<'_>) -> Option<Flow> {
         if self.is_monitor(conn) {
-            if command.spec().kind() == Kind::Local && !matches!(action, Action::Operation(_)) {
+            if command.spec().kind() == Kind::Local
+                && !matches!(action, Action::Operation(_) | Action::Script(_))
+            {
                 return None;
             }
             if let Some(connection) = self.router.conns.get_mut(conn) {
@@ -98,6 +100,7 @@ impl Connections {
             }
             // A container such as XGROUP has no flags of its own.
             Action::Operation(operation) => operation.as_operation().writes(),
+            Action::Script(ask) => ask.writes(),
             _ => command.spec().kind() == Kind::Write,
         };
         if may_end_it || (pause.writes_only && !writes) {

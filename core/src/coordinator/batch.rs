@@ -75,6 +75,9 @@ impl Batch {
     }
 
     async fn attempt(&self, link: &Link, verdicts: &mut [Verdict]) -> Result<(), Abort> {
+        for preparation in self.jobs.iter().filter_map(|(.., program)| program.prepare(link)) {
+            preparation.await;
+        }
         let mut session = Session::open(link, &self.declared, self.terms).await?;
         let end = link.now().plus_millis(RUN_MILLIS_MAX);
         // The connections with a job that must run again. Their later jobs wait for it.

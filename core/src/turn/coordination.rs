@@ -15,7 +15,7 @@ use crate::ConnId;
 use crate::cluster::owner::Owner;
 use crate::cluster::peers::leaders::place_of;
 use crate::command::transaction::Transaction;
-use crate::command::{Action, CommandError, CommandId, Span, TransactionAsk, encode};
+use crate::command::{Action, CommandError, CommandId, ScriptAsk, Span, TransactionAsk, encode};
 use crate::connection::Flow;
 use crate::connection::conn::{After, Fence};
 use crate::connection::waiter::Waiter;
@@ -41,6 +41,7 @@ impl<O: Owner> Core<O> {
             (Action::Transaction(TransactionAsk::Multi), _) => true,
             (Action::Transaction(TransactionAsk::Exec), Some(open)) => self.needs_coordinator(open),
             (_, Some(_)) => is_queued(action),
+            (Action::Script(ask), _) => !matches!(ask, ScriptAsk::Kill { .. }),
             (Action::Keyed(keyed), _) => {
                 self.is_spread(Span::of_keys(keyed.keys())) && self.has_transactions()
             }
@@ -50,7 +51,7 @@ impl<O: Owner> Core<O> {
     }
 
     pub(super) fn needs_coordinator(&self, transaction: &Transaction) -> bool {
-        self.is_spread(transaction.span())
+        transaction.has_scripts() || self.is_spread(transaction.span())
     }
 
     /// Whether a job must wait for the earlier commands of its connection. Only other jobs keep their
@@ -200,6 +201,7 @@ impl<O: Owner> Core<O> {
                 break;
             }
         }
+        self.note_script_denials();
         let (statistics, counters) = (link.take_statistics(), &mut self.connections.router.counters);
         counters.transaction_conflicts += statistics.conflicts;
         counters.transaction_recoveries += statistics.recoveries;

@@ -408,6 +408,7 @@ impl<O: Owner> Core<O> {
             Action::Blocking(blocking) => self.block(conn, command, *blocking),
             Action::Transaction(ask) => return self.transaction(conn, ask, request),
             Action::PubSub(ask) => return self.pubsub(conn, ask, request),
+            Action::Script(ask) => return self.script(conn, command, ask, request),
             Action::Chore(chore) => self.admin().chore(conn, command, chore),
         }
         Flow::Next

@@ -8,7 +8,7 @@ use super::Core;
 use crate::ConnId;
 use crate::acl::Denied;
 use crate::cluster::owner::Owner;
-use crate::command::transaction::{Block, Execution, Transaction};
+use crate::command::transaction::{Block, Execution, Step, Transaction};
 use crate::command::{Action, CommandError, CommandId, Label, Local, Span, TransactionAsk, lookup};
 use crate::connection::Flow;
 use crate::connection::conn::Fence;
@@ -140,7 +140,9 @@ impl<O: Owner> Core<O> {
         let selected = std::mem::replace(&mut connection.session.client.database, database);
         block.iter_mut().filter(|_| selected != database).for_each(|block| block.select(selected));
         let execution = block.and_then(|block| block.finish(&transaction));
-        if let Ok(Execution::Local(plan) | Execution::Remote(_, plan)) = &execution {
+        if let Ok(Execution::Local(plan) | Execution::Remote(_, plan) | Execution::Scripts(.., plan)) =
+            &execution
+        {
             // A later PUBLISH must not overtake those of the transaction.
             let selected = plan.selected();
             if selected.is_some() || plan.has_deferred() {
@@ -160,6 +162,9 @@ impl<O: Owner> Core<O> {
                 plan.succeed();
                 plan.encode_items(std::iter::empty(), &mut Encoder::new(&mut reply, connection.protocol()));
                 self.connections.answer_encoded(conn, &reply);
+            }
+            Ok(Execution::Scripts(watches, steps, plan)) => {
+                self.submit_scripts(conn, EXEC, watches, steps, plan)
             }
             Ok(Execution::Remote(operation, plan)) if self.needs_coordinator(&transaction) => {
                 if self.refuse_job(conn, EXEC) {
@@ -218,6 +223,10 @@ impl<O: Owner> Core<O> {
                 Ok((_, Action::Local(local))) => {
                     // No command that may be queued closes the connection.
                     let _ = self.admin().answer_local(conn, local, &request, &mut reply);
+                }
+                Ok((_, Action::Script(ask))) => {
+                    block.push_script(Step::script(ask, &request, databases.selected));
+                    continue;
                 }
                 Ok((_, Action::PubSub(ask))) => {
                     self.bus().admit()?;

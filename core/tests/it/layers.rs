@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The layers, lowest first. Parts in one layer may import each other.
-const LAYERS: [&[&str]; 17] = [
+const LAYERS: [&[&str]; 18] = [
     &["planted"],
     &["protocol"],
     &["budget"],
@@ -17,6 +17,7 @@ const LAYERS: [&[&str]; 17] = [
     &["cluster"],
     &["exchange"],
     &["coordinator"],
+    &["script"],
     &["connection"],
     &["pubsub"],
     &["settings"],

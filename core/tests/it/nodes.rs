@@ -16,6 +16,7 @@ mod placement;
 mod pubsub;
 mod recovery;
 mod retries;
+mod scripts;
 mod stages;
 mod topology;
 mod transactions;

@@ -21,6 +21,7 @@ mod process;
 mod pubsub;
 mod recorded;
 mod restore;
+mod scripts;
 mod served;
 mod session;
 mod sets;

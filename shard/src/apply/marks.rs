@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
-use crate::{Slot, Timestamp};
+use crate::{SYSTEM_DATABASE, Slot, Timestamp};
 
 /// One flush of one span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub at: Timestamp,
-    /// `None` stands for all databases.
+    /// `None` stands for all databases of clients.
     pub database: Option<u8>,
     pub first: Slot,
     /// Inclusive.
@@ -21,7 +21,8 @@ pub(crate) struct Mark {
 
 impl Mark {
     fn covers(&self, database: Option<u8>, first: Slot, last: Slot) -> bool {
-        (self.database.is_none() || self.database == database) && self.first <= first && last <= self.last
+        let is_included = self.database.is_none() && database != Some(SYSTEM_DATABASE);
+        (is_included || self.database == database) && self.first <= first && last <= self.last
     }
 }
 

@@ -403,8 +403,10 @@ impl Store {
         let first_row =
             |owned: &Owned| ScanPosition(u64::from(owned.first.0) << 48).first_row(REDIS_KEYSPACE);
         let guards: BTreeSet<_> = self.state.owned().iter().map(first_row).collect();
-        let elements = REDIS_KEYSPACE.elements().prefix();
-        self.tree.set_guards(guards.iter().skip(1).map(|guard| &guard[..]).chain([&elements[..]]));
+        let (system, elements) =
+            (Keyspace::of_database(crate::SYSTEM_DATABASE).prefix(), REDIS_KEYSPACE.elements().prefix());
+        self.tree
+            .set_guards(guards.iter().skip(1).map(|guard| &guard[..]).chain([&system[..], &elements[..]]));
     }
 }
 

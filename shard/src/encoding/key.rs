@@ -31,6 +31,10 @@ pub const ALL_DATABASES: Keyspace = Keyspace { kind: 2, id: 0 };
 /// The keyspace of a group's own rows (catalog, clock): kind 0.
 pub const SYSTEM_KEYSPACE: Keyspace = Keyspace { kind: 0, id: 0 };
 
+/// The database of the server's own keys, such as stored scripts. Clients cannot select it. Its rows have
+/// kind 3, so FLUSHALL, key counts, expiry, garbage collection and tracking do not see them.
+pub const SYSTEM_DATABASE: u8 = u8::MAX;
+
 /// Bytes before the escaped key.
 pub const PREFIX_BYTES: usize = 10;
 /// Bytes after the escaped key.
@@ -52,7 +56,7 @@ impl Keyspace {
     /// The keyspace of a Redis database.
     #[must_use]
     pub const fn of_database(database: u8) -> Self {
-        Self { kind: REDIS_KEYSPACE.kind, id: database }
+        Self { kind: if database == SYSTEM_DATABASE { 3 } else { REDIS_KEYSPACE.kind }, id: database }
     }
 
     /// The database that a flush in this keyspace deletes. `None` stands for all of them.

@@ -237,7 +237,7 @@ pub(super) fn get_keys<'a>(request: &Request<'a>, flags: bool, encoder: &mut Enc
         return Err(CommandError::Text("ERR Invalid number of arguments specified for command"));
     };
     let keys = key_uses(spec, &asked);
-    if keys.is_empty() && spec.movable.is_some() {
+    if keys.is_empty() && spec.movable.is_some() && !spec.has_flag("no_mandatory_keys") {
         return Err(CommandError::Text("ERR Invalid arguments specified for command"));
     }
     encoder.array(keys.len());

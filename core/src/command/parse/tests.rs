@@ -225,8 +225,8 @@ fn refusals_in_the_words_of_the_oracle() {
     refused("foo", "ERR unknown command 'foo', with args beginning with: ");
     refused("foo a 'b c'", "ERR unknown command 'foo', with args beginning with: 'a' 'b c' ");
     let later = "is not served yet: COMMAND LIST names the supported commands";
-    refused("EVAL s 0", &format!("ERR 'eval' {later}"));
-    refused("fCall f 0", &format!("ERR 'fcall' {later}"));
+    refused("MODULE LIST", &format!("ERR 'module' {later}"));
+    refused("pSync 1 0", &format!("ERR 'psync' {later}"));
     let (long, cut) = ("a".repeat(200), "a".repeat(128));
     refused(
         &format!("{long} {long} b"),
@@ -307,7 +307,8 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
     use crate::command::Kind;
     let rows = TABLE.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
     let mut parsed = 0;
-    for spec in rows {
+    // What a script does shows only when it runs.
+    for spec in rows.filter(|spec| spec.group != "scripting") {
         let mut words: Vec<&str> = spec.name.split('|').collect();
         let fill = if spec.name == "scan" { "0" } else { "1" };
         words.resize((spec.arity.unsigned_abs() as usize).max(words.len()), fill);
@@ -354,7 +355,7 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                 Action::BitField(_) => Kind::Read,
                 Action::Restore(_) => Kind::Write,
                 // The arguments are invalid, so the action does not show the kind.
-                Action::Judge { .. } => spec.kind(),
+                Action::Judge { .. } | Action::Script(_) => spec.kind(),
                 // With invalid arguments, a geo command becomes a read that reports the error.
                 Action::Operation(_) if spec.group == "geo" => spec.kind(),
                 Action::Operation(ref operation) if operation.as_operation().writes() => Kind::Write,

@@ -118,7 +118,7 @@ impl ReplyRouter {
     /// Passes a committed EXEC to the bus if it has pub/sub commands. Returns whether it did.
     pub(super) fn defer_exec(&mut self, gathering: u32, flight: u32, reply: Reply<'_>) -> bool {
         let Reply::Nested(reply) = reply else { return false };
-        let defers = self.gatherings.get_mut(gathering).plan().is_some_and(|plan| plan.has_deferred())
+        let defers = self.gatherings.get_mut(gathering).plan().is_some_and(|plan| plan.defers(reply))
             && array_items(reply).is_some();
         if defers {
             self.feed.committed.push(Committed { gathering, flight, reply: reply.to_vec() });

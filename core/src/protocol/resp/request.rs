@@ -57,6 +57,16 @@ impl From<&Request<'_>> for OwnedRequest {
 }
 
 impl OwnedRequest {
+    /// The request whose arguments are `bytes`, cut at `ends`. There must be an argument.
+    pub(crate) fn from_parts(bytes: Vec<u8>, ends: &[usize]) -> Self {
+        let mut start = 0;
+        let span = |&end: &usize| {
+            let start = std::mem::replace(&mut start, end);
+            Span::new(start, end - start)
+        };
+        Self { spans: ends.iter().map(span).collect(), bytes: bytes.into() }
+    }
+
     /// Borrows the request.
     pub fn as_request(&self) -> Request<'_> {
         Request::new(&self.bytes, &self.spans)

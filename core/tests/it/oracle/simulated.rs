@@ -96,7 +96,7 @@ impl Peer for Simulated {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the node starts at the oracle's time")]
-fn wall_ms() -> u64 {
+pub(super) fn wall_ms() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.expect("it is later than 1970").as_millis() as u64
 }

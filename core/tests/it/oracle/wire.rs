@@ -61,6 +61,8 @@ impl Value {
             b':' => Value::Int(number()),
             b',' => Value::Double(string()),
             b'_' => Value::Null,
+            // Only scripts reply with booleans and big numbers.
+            b'#' | b'(' => Value::Simple(String::from_utf8_lossy(line).into_owned()),
             b'$' if number() < 0 => Value::NullBulk,
             b'*' if number() < 0 => Value::NullArray,
             b'$' => Value::Bulk(bytes(from, number() as usize)?),

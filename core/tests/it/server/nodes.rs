@@ -3,6 +3,7 @@
 mod large;
 mod names;
 mod repair;
+mod scripts;
 mod tls;
 
 use super::*;

@@ -40,6 +40,7 @@ use pinion_shard::{ClusterId, NodeId};
 pub use pinion_wal::seeds::seed;
 use pinion_wal::task::Tasks;
 
+pub use databases::roomy;
 use memory::MemoryGroups;
 
 pub type Host = SimHost<Core<MemoryGroups>>;

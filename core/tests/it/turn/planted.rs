@@ -64,6 +64,14 @@ fn bugs_of_a_server_are_caught() {
         ("read-overtakes-watch", "turn::transactions::a_read_after_watch_never_returns_an_older_value"),
         ("blocked-served-in-reverse", "nodes::blocking::waiters_are_served_in_the_order_in_which_they_came"),
         ("blocked-client-not-recalled", "nodes::blocking::a_client_that_has_stopped_waiting_takes_nothing"),
+        (
+            "halted-script-keeps-writes",
+            "nodes::scripts::a_script_beyond_a_limit_is_undone_with_its_transaction",
+        ),
+        (
+            "script-cache-unchecked",
+            "nodes::scripts::scripts_and_functions_are_known_on_every_node_until_they_are_removed",
+        ),
         ("groups-from-the-flags", "server::later_flags_do_not_reinterpret_the_groups"),
         ("directory-not-locked", "server::a_directory_has_one_server"),
         ("overload-is-final", "turn::pressure::overload_is_answered_in_place_with_a_typed_error"),

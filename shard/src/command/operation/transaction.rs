@@ -6,7 +6,7 @@
 use super::{Argument, Operation, Piece, Sequence, take_array};
 use crate::command::tx::effects::Effects;
 use crate::command::tx::{Done, Tx};
-use crate::encoding::key::{PREFIX_BYTES, REDIS_KEYSPACE};
+use crate::encoding::key::{Keyspace, PREFIX_BYTES};
 use crate::encoding::part::Part;
 use crate::transaction::records::{Update, group_id};
 use crate::transaction::{Standing, TransactionId};
@@ -93,8 +93,9 @@ impl<'a> Argument<'a> for RowName<'a> {
 
     fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
         let row = <&[u8]>::take(input)?;
-        let [kind, ..] = take_array::<PREFIX_BYTES>(&mut { row })?;
-        let is_known = [REDIS_KEYSPACE.kind, REDIS_KEYSPACE.elements().kind].contains(&kind);
+        let [kind, database, ..] = take_array::<PREFIX_BYTES>(&mut { row })?;
+        let keyspace = Keyspace::of_database(database);
+        let is_known = [keyspace.kind, keyspace.elements().kind].contains(&kind);
         if is_known { Ok(Self(row)) } else { Err(Malformed) }
     }
 

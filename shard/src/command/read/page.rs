@@ -17,6 +17,21 @@ const ROWS_PER_PACE: u32 = 32;
 /// The most rows that one page of a count reads, whatever it is asked for.
 const COUNTED_ROWS_MAX: u32 = 1 << 15;
 
+impl TypeFilter {
+    pub(crate) fn accepts(self, found: ValueType) -> bool {
+        match self {
+            Self::Any => true,
+            Self::String => found == ValueType::String,
+            Self::Hash => found == ValueType::Hash,
+            Self::List => found == ValueType::List,
+            Self::Set => found == ValueType::Set,
+            Self::SortedSet => found == ValueType::SortedSet,
+            Self::Stream => found == ValueType::Stream,
+            Self::Other => false,
+        }
+    }
+}
+
 /// A page whose rows are pinned.
 pub(super) struct Page {
     snapshot: Snapshot,
@@ -45,17 +60,7 @@ impl Page {
     ) -> Result<OwnedReply, ReadFailure> {
         let mut keys = Vec::new();
         let wanted = |raw: &[u8], found: ValueType| {
-            let typed = match kind {
-                TypeFilter::Any => true,
-                TypeFilter::String => found == ValueType::String,
-                TypeFilter::Hash => found == ValueType::Hash,
-                TypeFilter::List => found == ValueType::List,
-                TypeFilter::Set => found == ValueType::Set,
-                TypeFilter::SortedSet => found == ValueType::SortedSet,
-                TypeFilter::Stream => found == ValueType::Stream,
-                TypeFilter::Other => false,
-            };
-            typed && (pattern.is_empty() || glob_matches(pattern, raw))
+            kind.accepts(found) && (pattern.is_empty() || glob_matches(pattern, raw))
         };
         let visit = |raw: &mut Vec<u8>, found| {
             let bytes = raw.len();

@@ -43,7 +43,7 @@ pub(crate) struct Event {
 impl Tx {
     /// Reports an event. A command that fails reports none. Events never affect rows or replies.
     pub fn notify(&mut self, class: Class, name: &'static str, key: Key<'_>) {
-        if self.context.notifies {
+        if self.context.notifies && self.context.env.keyspace.id != crate::SYSTEM_DATABASE {
             let database = self.context.env.keyspace.id;
             self.events.push(Event { class, name: name.into(), database, key: key.bytes().to_vec() });
         }

@@ -449,7 +449,9 @@ impl Tx {
 
     /// Counts a key for the keyspace hits and misses of INFO.
     pub const fn count_lookup(&mut self, found: bool) {
-        self.lookups[found as usize] += 1;
+        if self.context.env.keyspace.id != crate::SYSTEM_DATABASE {
+            self.lookups[found as usize] += 1;
+        }
     }
 
     fn write(&mut self, row: Vec<u8>, cell: Option<Vec<u8>>) -> Done {

@@ -103,6 +103,7 @@ impl Overlay {
     /// Whether the transaction flushes the database of a row.
     pub(super) fn flushes(&self, row: &[u8]) -> bool {
         !self.flushes.is_empty()
+            && row.get(1) != Some(&crate::SYSTEM_DATABASE)
             && [None, row.get(1).copied()].iter().any(|scope| self.flushes.contains(scope))
     }
 

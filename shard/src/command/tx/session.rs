@@ -6,6 +6,8 @@
 //! Sessions cannot deadlock. A session waits for a running one only while it opens, and it then
 //! takes its groups in ascending order. Any other lock request waits only for sessions that commit.
 
+mod scan;
+
 use pinion_wal::Mono;
 
 use super::remote::Remote;
@@ -64,6 +66,15 @@ async fn lock_declared(link: &Link, declared: &Footprint, terms: Terms) -> Resul
     Ok((remote, first.expect("there is a group")))
 }
 
+fn abort_of(stop: Stop) -> Abort {
+    match stop {
+        Stop::Interrupt(Interrupt::Aborted(abort)) => abort,
+        Stop::Interrupt(Interrupt::NoRoom) => Abort::NeedsRoom,
+        Stop::Limit(error) | Stop::Error(error) => Abort::Refused(error),
+        Stop::Interrupt(_) | Stop::Failure(_) => Abort::Refused(ReplyError::Corrupt),
+    }
+}
+
 impl Session {
     /// Locks the declared keys.
     ///
@@ -101,6 +112,12 @@ impl Session {
     #[must_use]
     pub const fn time_ms(&self) -> u64 {
         self.tx.context.env.time_ms.saturating_sub_signed(self.tx.context.env.time_shift_ms)
+    }
+
+    /// Whether it has one job.
+    #[must_use]
+    pub const fn is_alone(&self) -> bool {
+        self.tx.reservation.is_none()
     }
 
     /// Begins a job. The limits on work apply to each job anew.
@@ -144,13 +161,7 @@ impl Session {
             Ok(()) => Program::Operation(operation).run(tx).await,
             stop => stop,
         };
-        match tx.conclude(&savepoint, result) {
-            Ok(()) => Ok(std::mem::take(&mut tx.reply)),
-            Err(Stop::Interrupt(Interrupt::Aborted(abort))) => Err(abort),
-            Err(Stop::Interrupt(Interrupt::NoRoom)) => Err(Abort::NeedsRoom),
-            Err(Stop::Limit(error) | Stop::Error(error)) => Err(Abort::Refused(error)),
-            Err(Stop::Interrupt(_) | Stop::Failure(_)) => Err(Abort::Refused(ReplyError::Corrupt)),
-        }
+        tx.conclude(&savepoint, result).map(|()| std::mem::take(&mut tx.reply)).map_err(abort_of)
     }
 
     /// Commits the jobs that have succeeded. If the primary's reply is lost, it asks for the outcome

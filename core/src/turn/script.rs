@@ -1,0 +1,76 @@
+//! Dispatches the commands on scripts and functions.
+
+use pinion_shard::Key;
+use pinion_shard::operation::OperationBuf;
+
+use super::Core;
+use crate::ConnId;
+use crate::cluster::owner::Owner;
+use crate::command::transaction::{ReplyPlan, Step};
+use crate::command::{CommandId, ScriptAsk, Span};
+use crate::connection::Flow;
+use crate::connection::gathering::Shape;
+use crate::connection::waiter::Waiter;
+use crate::protocol::resp::Request;
+use crate::script::{self, Caller};
+
+impl<O: Owner> Core<O> {
+    #[inline(never)]
+    pub(super) fn script(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        ask: ScriptAsk,
+        request: Request<'_>,
+    ) -> Flow {
+        match ask {
+            ScriptAsk::Kill { functions } => {
+                self.connections.answer(conn, |encoder| self.scripts.busy.kill(functions, encoder));
+                return Flow::Next;
+            }
+            _ if self.must_delay_job(conn) => return Flow::Wait,
+            ScriptAsk::Run { key_count, .. }
+                if self.redirect_span(conn, Span::of_keys(request.args(3).take(key_count).map(Key::new))) =>
+            {
+                return Flow::Next;
+            }
+            _ => {}
+        }
+        let step = Step::script(ask, &request, self.databases(conn).selected);
+        self.submit_scripts(conn, command, None, vec![step], ReplyPlan::of_script());
+        Flow::Next
+    }
+
+    /// Queues the job of steps that include a script, unless no job can begin.
+    pub(super) fn submit_scripts(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        watches: Option<OperationBuf>,
+        steps: Vec<Step>,
+        plan: ReplyPlan,
+    ) {
+        if self.refuse_job(conn, command) {
+            return;
+        }
+        let connection = self.connections.router.conns.get(conn).expect("a command comes from a connection");
+        let caller = Caller {
+            conn,
+            identity: connection.session.client.identity.clone(),
+            protocol: connection.protocol(),
+            databases: self.databases(conn),
+            is_out_of_memory: self.account.out_of_memory,
+            seed: self.random.u64(..),
+        };
+        let job = script::job(&self.scripts, &self.coordinator.link, caller, watches, steps);
+        let gathering = self.connections.gather(conn, command, Shape::Exec(plan), 1);
+        self.submit_job(conn, job, Waiter::Part { gathering, part: 0 });
+    }
+
+    /// Adds the commands that scripts were denied to the ACL log.
+    pub(super) fn note_script_denials(&mut self) {
+        for (conn, denied, object) in self.scripts.denials.take() {
+            self.admin().note_denial(conn, denied.into(), &object, None);
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Scripts on a cluster: atomic across groups, stored for all nodes, and limited.
+
+use super::*;
+use crate::turn::{request, roomy};
+
+const TRANSFER: &str = "
+    local from, to = 'account:' .. ARGV[1], 'account:' .. ARGV[2]
+    redis.call('decrby', from, 3) redis.call('incrby', to, 3)
+    local sum = 0
+    for i = 0, 7 do sum = sum + (redis.call('get', 'account:' .. i) or 0) end
+    redis.call('incr', KEYS[1])
+    return sum";
+
+/// The digest of `return 1`.
+const ONE: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+
+fn start_alone(default: u64, cores: u16) -> Cluster {
+    let mut cluster = Cluster::start(vec![roomy(cores, 4, seed(default))]);
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
+    cluster.run_until(1_000, |_| false);
+    cluster
+}
+
+fn send(cluster: &mut Cluster, client: ClusterClient, args: &[&str]) {
+    cluster.send(client, &request(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>()));
+}
+
+/// Waits for this many lines of replies.
+fn lines(cluster: &mut Cluster, client: ClusterClient, count: usize) -> String {
+    let mut replies = String::new();
+    let is_done = cluster.run_until(60 * MILLIS, |cluster| {
+        replies += &String::from_utf8_lossy(&cluster.take_received(client).expect("it is connected"));
+        replies.matches("\r\n").count() >= count
+    });
+    assert!(is_done, "only {replies:?} has come");
+    replies
+}
+
+fn ask(cluster: &mut Cluster, client: ClusterClient, args: &[&str]) -> String {
+    send(cluster, client, args);
+    lines(cluster, client, 1)
+}
+
+fn eval(cluster: &mut Cluster, client: ClusterClient, script: &str) -> String {
+    ask(cluster, client, &["EVAL", script, "0"])
+}
+
+#[test]
+fn concurrent_scripts_on_undeclared_keys_are_atomic_and_publish_once() {
+    let mut cluster = start(900, 2, 6);
+    let clients = [(0, 0), (0, 1), (1, 0), (2, 1)].map(|(node, core)| cluster.connect(node, core));
+    let subscriber = cluster.connect(1, 1);
+    answer(&mut cluster, subscriber, "SUBSCRIBE c");
+    let script = format!("redis.call('publish', 'c', 'moved') {TRANSFER}");
+    for round in 0..20 {
+        for (number, &client) in clients.iter().enumerate() {
+            let [from, to] = [round + number, 3 * round + 1].map(|account| (account % 8).to_string());
+            send(&mut cluster, client, &["EVAL", &script, "1", &format!("count:{number}"), &from, &to]);
+        }
+        cluster.run_until(3, |_| false);
+    }
+    for (number, client) in clients.into_iter().enumerate() {
+        assert_eq!(lines(&mut cluster, client, 20), ":0\r\n".repeat(20));
+        assert_eq!(answer(&mut cluster, client, &format!("INCR count:{number}")).unwrap(), ":21\r\n");
+    }
+    cluster.run_until(100, |_| false);
+    assert_eq!(lines(&mut cluster, subscriber, 1).matches("moved").count(), 80);
+}
+
+#[test]
+fn scripts_and_functions_are_known_on_every_node_until_they_are_removed() {
+    let mut cluster = start(901, 1, 4);
+    let library =
+        |value| format!("#!lua name=l\nredis.register_function('f', function() return {value} end)");
+    let first = cluster.connect(0, 0);
+    eval(&mut cluster, first, "return 1");
+    ask(&mut cluster, first, &["FUNCTION", "LOAD", &library(2)]);
+    assert_eq!(ask(&mut cluster, first, &["FLUSHALL"]), "+OK\r\n");
+    for node in 0..3 {
+        cluster.crash(node, Pattern::Nothing);
+        cluster.restart(node);
+        assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
+        cluster.run_until(2_000, |_| false);
+    }
+    let clients = [0, 1, 2].map(|node| cluster.connect(node, 0));
+    for client in clients {
+        assert_eq!(settled(&mut cluster, client, &format!("EVALSHA {ONE} 0")), ":1\r\n");
+        assert_eq!(settled(&mut cluster, client, "FCALL f 0"), ":2\r\n");
+        assert_eq!(settled(&mut cluster, client, "DBSIZE"), ":0\r\n");
+        assert!(!settled(&mut cluster, client, "INFO keyspace").contains("keys="));
+    }
+    ask(&mut cluster, clients[1], &["FUNCTION", "LOAD", "REPLACE", &library(3)]);
+    clients.into_iter().for_each(|client| assert_eq!(settled(&mut cluster, client, "FCALL f 0"), ":3\r\n"));
+    assert_eq!(ask(&mut cluster, clients[2], &["SCRIPT", "FLUSH"]), "+OK\r\n");
+    for client in clients {
+        assert!(settled(&mut cluster, client, &format!("EVALSHA {ONE} 0")).starts_with("-NOSCRIPT"));
+    }
+}
+
+#[test]
+fn a_script_beyond_a_limit_is_undone_with_its_transaction() {
+    let mut cluster = start(902, 1, 4);
+    let [client, subscriber] = [0, 1].map(|node| cluster.connect(node, 0));
+    answer(&mut cluster, subscriber, "SUBSCRIBE c");
+    let script =
+        "redis.call('mset', 'a', 1, 'b', 1) redis.call('publish', 'c', 'm') pcall(string.rep, 'x', 2^30)";
+    assert!(eval(&mut cluster, client, script).starts_with("-TOOLONG the script exceeded 128 MiB"));
+    for args in
+        [&["MULTI"][..], &["SET", "c", "1"], &["PUBLISH", "c", "m"], &["EVAL", script, "0"], &["EXEC"]]
+    {
+        send(&mut cluster, client, args);
+    }
+    assert!(lines(&mut cluster, client, 5).contains("+QUEUED\r\n-TOOLONG"));
+    assert_eq!(answer(&mut cluster, client, "EXISTS a b c").unwrap(), ":0\r\n");
+    assert_eq!(cluster.take_received(subscriber).unwrap(), b"");
+}
+
+#[test]
+fn dependent_reads_take_linear_time() {
+    let mut cluster = start_alone(904, 2);
+    let client = cluster.connect(0, 0);
+    for first in (0..10_000).step_by(1_000) {
+        let pairs: String = (first..first + 1_000).map(|link| format!(" link:{link} {}", link + 1)).collect();
+        assert_eq!(answer(&mut cluster, client, &format!("MSET{pairs}")).unwrap(), "+OK\r\n");
+    }
+    let begun = cluster.now();
+    let script = "local at = 0 for i = 1, 10000 do at = redis.call('get', 'link:' .. at) end return at + 0";
+    assert_eq!(eval(&mut cluster, client, script), ":10000\r\n");
+    // Each read takes a round trip between the cores, and perhaps a read of the disk.
+    let took_micros = cluster.now().nanos_since(begun) / 1_000;
+    println!("10,000 reads took {took_micros} microseconds");
+    assert!(took_micros < 10_000 * 500);
+}
+
+#[test]
+fn the_oldest_scripts_make_room_for_new_ones() {
+    let mut cluster = start_alone(905, 1);
+    let client = cluster.connect(0, 0);
+    assert!(eval(&mut cluster, client, &" ".repeat((1 << 20) + 1)).starts_with("-TOOLONG"));
+    (1..=10_000)
+        .for_each(|number| send(&mut cluster, client, &["SCRIPT", "LOAD", &format!("return {number}")]));
+    lines(&mut cluster, client, 20_000);
+    assert_eq!(ask(&mut cluster, client, &["SCRIPT", "EXISTS", ONE]), "*1\r\n:1\r\n");
+    eval(&mut cluster, client, "return 0");
+    assert_eq!(ask(&mut cluster, client, &["SCRIPT", "EXISTS", ONE]), "*1\r\n:0\r\n");
+    assert_eq!(ask(&mut cluster, client, &["SCRIPT", "FLUSH"]), "+OK\r\n");
+}
