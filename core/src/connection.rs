@@ -66,6 +66,7 @@ use tracking::Trackers;
 
 pub use intake::Flow;
 pub use keyspace::PAGE_ROWS;
+pub use parked::DueAttempt;
 pub use sender::Sender;
 pub use tracking::Redirected;
 

@@ -12,13 +12,14 @@
 
 mod batch;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
 
 use pinion_shard::limits::{LOCK_LEASE_MS, LOCK_LEASE_MS_MAX, TRANSACTION_PAUSE_MS};
 use pinion_shard::operation::OperationBuf;
+use pinion_shard::part::Part;
 use pinion_shard::transaction::{Abort, Footprint, Link, Recovery, Session};
 use pinion_shard::{GroupId, Keyspace, ReplyError};
 use pinion_wal::Mono;
@@ -62,6 +63,24 @@ impl Program for (Keyspace, OperationBuf) {
     }
 }
 
+/// An attempt of a blocking command. It takes nothing once it is cancelled.
+struct Attempt {
+    keyspace: Keyspace,
+    operation: OperationBuf,
+    is_cancelled: Rc<Cell<bool>>,
+}
+
+impl Program for Attempt {
+    fn run<'a>(&'a self, session: &'a mut Session, _: &'a Link) -> Run<'a> {
+        let (operation, mut blocked) = (self.operation.as_operation(), Vec::new());
+        if !self.is_cancelled.get() {
+            return Box::pin(session.run(self.keyspace, operation));
+        }
+        Part::Blocked(operation.bytes()).put(&mut blocked);
+        Box::pin(std::future::ready(Ok(blocked)))
+    }
+}
+
 /// A program with what is known of it in advance.
 pub struct Job {
     pub program: Rc<dyn Program>,
@@ -74,6 +93,17 @@ pub struct Job {
 }
 
 impl Job {
+    /// The job of an attempt of a blocking command.
+    pub fn of_attempt(
+        link: &Link,
+        keyspace: Keyspace,
+        operation: OperationBuf,
+        is_cancelled: Rc<Cell<bool>>,
+    ) -> Self {
+        let job = Self::of_operation(link, keyspace, operation.clone());
+        Self { program: Rc::new(Attempt { keyspace, operation, is_cancelled }), ..job }
+    }
+
     /// The job of one operation. A flush in it covers all groups.
     pub fn of_operation(link: &Link, keyspace: Keyspace, operation: OperationBuf) -> Self {
         let (mut declared, borrowed) = (Footprint::default(), operation.as_operation());

@@ -10,6 +10,7 @@
 //! * [`log`], [`table`] and [`offline`]: the files of a server that is not running, dumped and verified.
 //! * [`discard`]: giving up the damaged records of a server that is not running.
 //! * [`recover`]: forced recovery of a cluster from one stopped node.
+//! * [`locks`]: the locks that transactions hold.
 //! * [`reset_time`]: making expiry time equal to the wall clock.
 //! * [`programs`]: completions and man pages of all programs.
 //! * [`profile`]: where the CPU of a running server goes, as a flame graph.
@@ -26,6 +27,7 @@ pub mod crash_points;
 pub mod discard;
 pub mod doctor;
 pub mod latency;
+pub mod locks;
 pub mod log;
 pub mod login;
 pub mod offline;

@@ -7,8 +7,8 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use pinion_bench::arguments::{Headings, parse_with_headings};
 use pinion_tools::cluster::{chaos, upkeep};
 use pinion_tools::{
-    cluster, discard, doctor, latency, log, power, profile, programs, recover, reset_time, status, storage,
-    storm, table, torture,
+    cluster, discard, doctor, latency, locks, log, power, profile, programs, recover, reset_time, status,
+    storage, storm, table, torture,
 };
 
 #[derive(Parser)]
@@ -34,6 +34,8 @@ enum Command {
     Storm(storm::Options),
     /// Show LSM levels, amplification, cache hit rates, scrubbing and damage
     Storage(storage::Options),
+    /// List the old locks of transactions on all nodes, with their owners
+    Locks(locks::Options),
     /// Inspect, change or restart a cluster, or start a local one
     #[command(subcommand)]
     Cluster(cluster::Job),
@@ -68,7 +70,7 @@ enum Command {
 }
 
 const HEADINGS: Headings<'_> = &[
-    ("Inspect a running server", &["status", "latency", "storage", "profile"]),
+    ("Inspect a running server", &["status", "latency", "storage", "locks", "profile"]),
     ("Manage a cluster", &["cluster", "node", "group", "reset-time"]),
     ("Inspect or repair a stopped server", &["log", "table", "discard", "recover"]),
     ("Test under faults", &["torture", "power-cut", "full-disk", "chaos", "storm"]),
@@ -86,6 +88,7 @@ fn main() -> ExitCode {
         Command::Profile(options) => profile::run(&options).map(|text| (text, true)),
         Command::Storm(options) => storm::run(&options),
         Command::Storage(options) => storage::run(&options).map(|text| (text, true)),
+        Command::Locks(options) => locks::run(&options),
         Command::Chaos(options) => chaos::run(&options).map(|report| (report.to_string(), true)),
         Command::Cluster(job) => cluster::run(&job),
         Command::Group(job) => upkeep::with_group(&job).map(|text| (text, true)),

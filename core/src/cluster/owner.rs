@@ -6,7 +6,7 @@ use std::sync::Arc;
 use pinion_shard::members::{Level, Members};
 use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::placement::{Order, Refusal};
-use pinion_shard::transaction::Open;
+use pinion_shard::transaction::{LockStatus, Open};
 use pinion_shard::{
     After, BatchBuf, CATALOG_GROUP, CLOCK_GROUP, CoreId, Counting, GroupId, Groups, Led, LogIndex, NodeId,
     NotReset, Prepared, RangeLoad, Read, ReplicaStatus, Replies, ReplyError, ReplyTo, Standing, Unchanged,
@@ -150,6 +150,11 @@ pub trait Owner {
     /// Starts a reset, as [`Groups::reset_expiry_time`]; `None`: the catalog does not live on this core.
     fn reset_expiry_time(&mut self) -> Option<Result<(), NotReset>> {
         None
+    }
+
+    /// The locks that transactions hold or await in the groups that this core leads.
+    fn locks(&self) -> Vec<LockStatus> {
+        Vec::new()
     }
 
     /// Whether [`Owner::open_transactions`] has any.
@@ -352,6 +357,10 @@ impl Owner for Groups {
 
     fn reset_expiry_time(&mut self) -> Option<Result<(), NotReset>> {
         self.standing(CATALOG_GROUP).is_some().then(|| Self::reset_expiry_time(self))
+    }
+
+    fn locks(&self) -> Vec<LockStatus> {
+        Self::locks(self)
     }
 
     fn has_open_transactions(&self) -> bool {

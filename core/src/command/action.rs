@@ -535,4 +535,6 @@ pub enum Report {
     MemoryDoctor,
     /// PINION COMPACT: start a full compaction on every core.
     Compact,
+    /// PINION LOCKS: the locks of transactions in the groups that this node leads.
+    Locks,
 }

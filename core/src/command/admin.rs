@@ -21,6 +21,7 @@ pub mod info;
 mod keyspace;
 mod listing;
 mod local;
+mod locks;
 pub mod memory;
 pub mod replicas;
 mod report;

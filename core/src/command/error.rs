@@ -129,9 +129,6 @@ impl CommandError<'_> {
                 let word = shortened(text(word), QUOTED_BYTES_MAX);
                 encoder.error(&[before.as_bytes(), word, behind.as_bytes()].concat());
             }
-            CommandError::Later("swapdb") => encoder.error(
-                b"ERR 'swapdb' is not served yet: use SELECT to switch databases, or MOVE for each key",
-            ),
             CommandError::Later(name) => {
                 let why = "COMMAND LIST names the supported commands";
                 encoder.error(format!("ERR '{name}' is not served yet: {why}").as_bytes());

@@ -224,8 +224,9 @@ impl Transaction {
                 return Err(*error);
             }
             Some(Action::Judge { key, .. }) => claim(*key),
+            Some(Action::BetweenDatabases(command)) if command.swaps() => self.span.needs_session = true,
             Some(Action::BetweenDatabases(command)) => command.keys().into_iter().for_each(claim),
-            Some(Action::FlushAll | Action::FlushDb) => self.span = Span::ALL,
+            Some(Action::FlushAll | Action::FlushDb) => self.span.add_all(),
             Some(Action::Script(ask)) => {
                 (self.has_scripts, self.writes) = (true, self.writes || ask.writes())
             }

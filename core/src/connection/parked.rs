@@ -7,6 +7,8 @@
 //! If the leader's reply is lost, the request is *in doubt*. This side then sends an
 //! [inquiry](Role::Inquiry) in its place, until it learns whether an attempt succeeded.
 
+mod spread;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use pinion_shard::{Identity, Reply, ReplyError, Role};
@@ -19,6 +21,9 @@ use crate::cluster::route::Route;
 use crate::command::{Awaited, Blocking, CommandError, CommandId, encode};
 use crate::exchange::parking::{Park, Returned, Sent, Supply};
 use crate::{ConnId, planted};
+use spread::Spread;
+
+pub use spread::{DueAttempt, Probed};
 
 /// The least time between two messages about one request.
 const RESEND_MILLIS: u64 = 20;
@@ -77,6 +82,8 @@ struct Client {
     /// The next message about the request leaves no sooner.
     quiet_until: Mono,
     alarm: Option<Mono>,
+    /// Set if its keys belong to several groups. `route`, `ticket` and `sent` then mean nothing.
+    spread: Option<Box<Spread>>,
 }
 
 impl Client {
@@ -102,6 +109,9 @@ pub struct ParkedClients {
     clients: BTreeMap<ConnId, Client>,
     /// When each client needs attention.
     alarms: BTreeSet<(Mono, ConnId)>,
+    due_attempts: Vec<DueAttempt>,
+    /// The last ticket of a client that waits in several groups.
+    last_ticket: u64,
     bytes: usize,
 }
 
@@ -154,7 +164,8 @@ impl Connections {
 
 impl Sender<'_> {
     /// Begins a blocking command. The connection runs no further command until it is answered.
-    pub fn block(&mut self, conn: ConnId, command: CommandId, route: Route, blocking: Blocking) {
+    /// `route` is that of the group of all its keys, if there is one.
+    pub fn block(&mut self, conn: ConnId, command: CommandId, route: Option<Route>, blocking: Blocking) {
         let Connections { router, parked, now, .. } = self.connections;
         let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
         let (database, has_ended) = (connection.session.client.database, connection.ended);
@@ -174,11 +185,17 @@ impl Sender<'_> {
         } else {
             &mut counters.reads
         } += 1;
+        let spread = route.is_none().then(|| {
+            // A leader numbers its tickets in the same way.
+            parked.last_ticket = (parked.last_ticket + 1).max(now.wall_ms << 16);
+            Box::new(Spread::new(&blocking, &self.cluster.routes, parked.last_ticket))
+        });
         let client = Client {
+            spread,
             blocking,
             command,
             place,
-            route,
+            route: route.unwrap_or(self.cluster.routes.groups()[0]),
             database,
             ticket: 0,
             bytes,
@@ -201,11 +218,15 @@ impl Sender<'_> {
 
     /// Handles the replies that came, and the clients whose alarm is due.
     pub fn follow_parked(&mut self) {
+        self.follow_probes();
         for (conn, outcome) in std::mem::take(&mut self.connections.router.parked_outcomes) {
             self.connections.router.flights.unpark();
             let client = self.connections.parked.clients.get_mut(&conn).expect("it stays until its reply");
             let now = self.connections.now.mono;
             client.sent = None;
+            if let Some(spread) = &mut client.spread {
+                spread.end_attempt(matches!(outcome, Outcome::Returned(_)));
+            }
             match outcome {
                 Outcome::Answered => {
                     if let Some((retries, identity)) =
@@ -213,6 +234,7 @@ impl Sender<'_> {
                     {
                         retries.note_received(client.route.group, &identity);
                     }
+                    self.recall_probes(conn);
                     self.connections.leave_parking(conn);
                     continue;
                 }
@@ -251,6 +273,9 @@ impl Sender<'_> {
         let (client, now) = (parked.clients.get_mut(&conn).expect("only parked clients advance"), now.mono);
         if client.end.is_none() && client.until.is_some_and(|until| until <= now) {
             (client.end, client.quiet_until) = (Some(End::Timeout), now);
+        }
+        if client.spread.is_some() {
+            return self.advance_spread(conn);
         }
         let may_send = client.quiet_until <= now;
         let retries = router.flights.retries().zip(client.failing_since);

@@ -24,7 +24,7 @@ use pinion_shard::{
 use super::allowance::Allowance;
 use super::conn::{Connection, Conns, LONG_BYTES, Passed, Place, Sketch};
 use super::gathering::{Gatherings, Step};
-use super::parked::Outcome;
+use super::parked::{Outcome, Probed};
 use super::portion::Made;
 use super::waiter::Waiter;
 use crate::budget::ledger::{Budgets, Transit};
@@ -120,6 +120,8 @@ pub struct ReplyRouter {
     pub counted: Vec<(u32, Option<Copies>)>,
     /// What became of the blocking requests of this core's clients.
     pub(super) parked_outcomes: Vec<(ConnId, Outcome)>,
+    /// The replies to probes, each with the fields of its waiter.
+    pub(super) probed: Vec<(ConnId, u32, u16, Probed)>,
     /// The replies to the coordinator's requests, by ticket.
     pub(crate) coordinated: Vec<(u32, OwnedReply)>,
     /// What was counted.
@@ -177,6 +179,7 @@ impl ReplyRouter {
             next_pages: Vec::new(),
             counted: Vec::new(),
             parked_outcomes: Vec::new(),
+            probed: Vec::new(),
             coordinated: Vec::new(),
             counters: Counters::default(),
             tally: Tally::default(),
@@ -354,6 +357,7 @@ impl ReplyRouter {
             }
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
+            | Waiter::Probe { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
             | Waiter::Discarded
@@ -389,6 +393,7 @@ impl ReplyRouter {
             }
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
+            | Waiter::Probe { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
             | Waiter::Discarded
@@ -440,6 +445,10 @@ impl ReplyRouter {
             Waiter::Census { place } => {
                 let copies = if let Reply::Bulk(bytes) = reply { Copies::from_bytes(bytes) } else { None };
                 self.counted.push((place, copies));
+                self.flights.release(flight);
+            }
+            Waiter::Probe { conn, wait, leg } => {
+                self.probed.push((conn, wait, leg, Probed::of(reply)));
                 self.flights.release(flight);
             }
             Waiter::Coordinator { ticket } => {

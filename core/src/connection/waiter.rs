@@ -49,6 +49,15 @@ pub enum Waiter {
         /// Its flight there.
         flight: u32,
     },
+    /// A blocked client that waits in several groups.
+    Probe {
+        /// The connection.
+        conn: ConnId,
+        /// Tells its waits apart.
+        wait: u32,
+        /// Which of its groups is asked.
+        leg: u16,
+    },
     /// A task of the coordinator.
     Coordinator {
         /// The ticket of its request.

@@ -120,6 +120,8 @@ pub enum Subject {
     Group,
     /// To compact all its replicas fully.
     Compact,
+    /// The locks in the groups that it leads.
+    Locks,
 }
 
 impl Subject {
@@ -150,6 +152,7 @@ impl Subject {
             22 => Self::Groups,
             23 => Self::Group,
             24 => Self::Compact,
+            25 => Self::Locks,
             _ => panic!("a sibling core asked an unknown question"),
         }
     }
@@ -729,6 +732,7 @@ mod tests {
             Subject::Groups,
             Subject::Group,
             Subject::Compact,
+            Subject::Locks,
         ] {
             let mut bytes = Vec::new();
             put_question(&mut bytes, 8, 1, subject, b"more");

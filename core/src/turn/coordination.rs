@@ -16,9 +16,9 @@ use crate::cluster::owner::Owner;
 use crate::cluster::peers::leaders::place_of;
 use crate::command::transaction::Transaction;
 use crate::command::{Action, CommandError, CommandId, ScriptAsk, Span, TransactionAsk, encode};
-use crate::connection::Flow;
 use crate::connection::conn::{After, Fence};
 use crate::connection::waiter::Waiter;
+use crate::connection::{DueAttempt, Flow};
 use crate::coordinator::{Finished, Job, Rules};
 
 /// The most round trips to the groups of this core that the coordinator makes in one turn.
@@ -31,7 +31,7 @@ impl<O: Owner> Core<O> {
     }
 
     pub(super) fn is_spread(&self, span: Span) -> bool {
-        self.cluster.routes.owner_of(span.slots()).is_none()
+        span.needs_session || self.cluster.routes.owner_of(span.slots()).is_none()
     }
 
     /// Whether an action may begin while jobs of its connection are outstanding.
@@ -107,11 +107,9 @@ impl<O: Owner> Core<O> {
     /// Queues a job. Until it is answered, only further jobs of its connection may begin.
     pub(super) fn submit_job(&mut self, conn: ConnId, job: Job, waiter: Waiter) {
         self.connections.portion().take_unpacked(job.bytes);
+        let flight = self.start_job(conn, job, waiter);
         let router = &mut self.connections.router;
-        // Which groups it writes to shows only when it runs.
-        let writes = (!job.is_shared).then(|| self.cluster.routes.groups()[0].group);
-        let flight = router.flights.start(writes);
-        router.flights.join(flight, waiter);
+        let writes = router.flights.get(flight).writes;
         router.counters.writes += u64::from(writes.is_some());
         if writes.is_none() {
             router.counters.reads += 1;
@@ -119,11 +117,34 @@ impl<O: Owner> Core<O> {
         }
         let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
         connection.fence.get_or_insert(Fence { admits_jobs: true, ..Fence::default() });
-        if let Some(group) = writes {
-            connection.wrote(group, 0, flight, 0);
+        writes.into_iter().for_each(|group| connection.wrote(group, 0, flight, 0));
+    }
+
+    /// Passes a job to the coordinator, and returns its flight.
+    fn start_job(&mut self, conn: ConnId, job: Job, waiter: Waiter) -> u32 {
+        let router = &mut self.connections.router;
+        // Which groups it writes to shows only when it runs. A later WAIT therefore covers all.
+        let flight = router.flights.start((!job.is_shared).then(|| self.cluster.routes.groups()[0].group));
+        router.flights.join(flight, waiter);
+        if let Some(connection) = router.conns.get_mut(conn).filter(|_| !job.is_shared) {
             connection.lanes = u64::MAX;
         }
         self.coordinator.submit(job, conn, flight);
+        flight
+    }
+
+    /// Starts the attempts of blocking commands over several groups.
+    #[cold]
+    fn start_attempts(&mut self, attempts: Vec<DueAttempt>) {
+        for DueAttempt { conn, waiter, database, operation, is_cancelled } in attempts {
+            let job = Job::of_attempt(
+                &self.coordinator.link,
+                Keyspace::of_database(database),
+                operation,
+                is_cancelled,
+            );
+            self.start_job(conn, job, waiter);
+        }
     }
 
     /// FLUSHDB, or FLUSHALL if `is_all`.
@@ -164,6 +185,10 @@ impl<O: Owner> Core<O> {
     /// Lets the coordinator go on, before the requests of this turn are sent.
     #[inline]
     pub(super) fn run_coordinator(&mut self) {
+        let attempts = self.connections.take_due_attempts();
+        if !attempts.is_empty() {
+            self.start_attempts(attempts);
+        }
         if self.has_coordination() {
             self.run_rounds();
         }

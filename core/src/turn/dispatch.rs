@@ -224,13 +224,19 @@ impl<O: Owner> Core<O> {
     }
 
     #[inline(never)]
-    fn block(&mut self, conn: ConnId, command: CommandId, blocking: Blocking) {
+    fn block(&mut self, conn: ConnId, command: CommandId, blocking: Blocking) -> Flow {
         let span = Span::of_operation(blocking.operation.as_operation());
-        match self.cluster.routes.owner_of(span.slots()) {
-            Some(route) if self.admit(conn, span) => self.sender().block(conn, command, route, blocking),
-            Some(_) => {}
-            None => self.connections.refuse(conn, &CommandError::CrossSlot),
+        let route = self.cluster.routes.owner_of(span.slots());
+        // Its first attempt is a job, which must follow the earlier commands.
+        if route.is_none() && self.connections.is_owed(conn) {
+            return Flow::Wait;
         }
+        let is_admitted =
+            if route.is_some() { self.admit(conn, span) } else { !self.refuse_job(conn, command) };
+        if is_admitted {
+            self.sender().block(conn, command, route, blocking);
+        }
+        Flow::Next
     }
 
     #[cold]
@@ -405,7 +411,7 @@ impl<O: Owner> Core<O> {
                 return Flow::Wait;
             }
             Action::Operation(operation) => return self.operation(conn, command, operation),
-            Action::Blocking(blocking) => self.block(conn, command, *blocking),
+            Action::Blocking(blocking) => return self.block(conn, command, *blocking),
             Action::Transaction(ask) => return self.transaction(conn, ask, request),
             Action::PubSub(ask) => return self.pubsub(conn, ask, request),
             Action::Script(ask) => return self.script(conn, command, ask, request),

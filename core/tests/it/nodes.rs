@@ -17,6 +17,7 @@ mod pubsub;
 mod recovery;
 mod retries;
 mod scripts;
+mod spread;
 mod stages;
 mod topology;
 mod transactions;

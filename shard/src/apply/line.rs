@@ -19,7 +19,7 @@ use rustc_hash::FxHashMap;
 use super::decode::{Item, Work};
 use super::halt::{Halt, HaltCause};
 use super::reply_cache::ReplyCache;
-use super::store::{Performed, Place, Store};
+use super::store::{Performed, Store};
 use crate::command::execute::Footprint;
 use crate::command::operation::Program;
 use crate::command::tx::{Interrupt, Outcome, Pool, Tx};
@@ -351,7 +351,7 @@ impl Queued {
             self.progress = match std::mem::replace(&mut self.progress, Progress::Deferred) {
                 Progress::Ready | Progress::Deferred => {
                     let work = self.item.open(&self.data)?;
-                    match store.perform(&work, Place::of(&work, env).as_ref(), env, &mut answer)? {
+                    match store.perform(&work, store.place_of(&work, env).as_ref(), env, &mut answer)? {
                         Performed::Done => return Ok(true),
                         Performed::NeedsTask => launcher.spawn(store, &self.data, &self.item, usize::MAX),
                     }

@@ -14,6 +14,7 @@
 //! | a command begins to write only while memtables have room | nothing else bounds what an entry writes |
 //! | each entry is the one after the last | commands are not idempotent |
 
+mod databases;
 mod decode;
 mod halt;
 mod in_flight;
@@ -48,6 +49,7 @@ use crate::command::operation::Program;
 use crate::command::tx::{Context, Pool};
 use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, REPLY_CACHE_BYTES_MIN};
 use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timestamp};
+pub(crate) use databases::DatabaseMap;
 use decode::{Item, Reading, Work};
 use line::{Line, Retired};
 pub(crate) use marks::FlushMarks;
@@ -618,7 +620,7 @@ impl Apply {
             let Some(item) = reading.next(&mut self.store.state)? else { break };
             opened += 1;
             let work = item.open(data)?;
-            let place = Place::of(&work, &item.env);
+            let place = self.store.place_of(&work, &item.env);
             if let Some(place) = &place {
                 self.tree().prefetch_slot(place.hash);
             }

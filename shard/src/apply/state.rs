@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 
+use super::DatabaseMap;
 use super::marks::{FlushMarks, Mark};
 use super::sessions::Sessions;
 use crate::encoding::digest::Digest;
@@ -29,8 +30,10 @@ const EMPTIED: u16 = 32;
 const TRANSACTIONS: u16 = 64;
 /// Added to the version when the sessions follow.
 const SESSIONS: u16 = 128;
+/// Added to the version when the database map comes last.
+const SWAPPED: u16 = 256;
 const VERSION_MAX: u16 =
-    VERSION + WITHIN + COPIED + CONFIGURED + HOLLOW + SPANNED + EMPTIED + TRANSACTIONS + SESSIONS;
+    VERSION + WITHIN + COPIED + CONFIGURED + HOLLOW + SPANNED + EMPTIED + TRANSACTIONS + SESSIONS + SWAPPED;
 
 /// The replicated state of a group besides its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,6 +62,7 @@ pub struct State {
     pub hollow: bool,
     pub(crate) transactions: Records,
     pub(super) sessions: Sessions,
+    pub(crate) databases: DatabaseMap,
     marks: FlushMarks,
     owned: Vec<Owned>,
     /// Whether the group has ever owned a range.
@@ -194,6 +198,7 @@ impl State {
         let version = VERSION
             + more(has_transactions, TRANSACTIONS)
             + more(is_spanned, SPANNED)
+            + more(!self.databases.is_identity(), SWAPPED)
             + more(self.is_founded && self.owned.is_empty(), EMPTIED)
             + more(self.within_entry, WITHIN)
             + more(self.copied, COPIED)
@@ -236,6 +241,9 @@ impl State {
         }
         if !self.sessions.is_empty() {
             self.sessions.encode(&mut out);
+        }
+        if !self.databases.is_identity() {
+            self.databases.encode(&mut out);
         }
         out.into()
     }
@@ -299,6 +307,9 @@ impl State {
         }
         if flags & SESSIONS != 0 {
             state.sessions = Sessions::decode(rest)?;
+        }
+        if flags & SWAPPED != 0 {
+            state.databases = DatabaseMap::decode(rest).ok()?;
         }
         Some(state)
     }

@@ -37,12 +37,10 @@ impl Place {
         Self { row, hash }
     }
 
-    /// The row of a single-row command.
+    /// The id of its database.
     #[inline]
-    pub(super) fn of(work: &Work<'_>, env: &Env) -> Option<Self> {
-        let Work::Program(Program::Command(command)) = work else { return None };
-        let Footprint::One { key, .. } = command.footprint() else { return None };
-        Some(Self::new(env.keyspace, &key))
+    pub fn database(&self) -> u8 {
+        self.row[1]
     }
 }
 
@@ -154,11 +152,20 @@ impl Store {
         store
     }
 
+    /// The row of a single-row command.
+    #[inline]
+    pub fn place_of(&self, work: &Work<'_>, env: &Env) -> Option<Place> {
+        let Work::Program(Program::Command(command)) = work else { return None };
+        let Footprint::One { key, .. } = command.footprint() else { return None };
+        Some(Place::new(self.state.databases.stored(env.keyspace), &key))
+    }
+
     /// The context of a logged program.
     pub fn context(&self, env: &Env) -> Context {
         Context {
             spawner: self.spawner.clone(),
             marks: self.state.marks().clone(),
+            databases: self.state.databases.clone(),
             safe_point: self.state.safe_point,
             // A control batch is in the system keyspace, but its only program, `Reap`, names Redis keys.
             env: if env.keyspace == SYSTEM_KEYSPACE {
@@ -184,7 +191,7 @@ impl Store {
     }
 
     /// Executes an item if memory holds all that it needs. Every earlier item must be retired.
-    /// `place` is [`Place::of`] the item.
+    /// `place` is [`Store::place_of`] the item.
     #[inline]
     pub fn perform(
         &mut self,
@@ -229,7 +236,7 @@ impl Store {
         let found = match reads {
             false => Get::Absent,
             true => tree.get(&place.row, place.hash, Timestamp::MAX, |at, cell| {
-                let floor = state.marks().floor(env.keyspace.id, key.slot(), Timestamp::MAX);
+                let floor = state.marks().floor(place.database(), key.slot(), Timestamp::MAX);
                 live(at, cell, floor, env.time_ms).map(&mut execute)
             }),
         };
@@ -283,6 +290,10 @@ impl Store {
         const ROW_COST_BYTES: usize = 512;
         while let Some(database) = outcome.writes.pop_flush() {
             self.flush(database, env.at, outcome.writes.is_empty());
+        }
+        if let Some(databases) = outcome.databases.take() {
+            self.state.databases = databases;
+            self.journal.note_flush();
         }
         self.journal.note_events(&mut outcome.events);
         let removed = std::mem::take(&mut outcome.removed);

@@ -19,7 +19,7 @@ use pinion_wal::Mono;
 use pinion_wal::task::{Class, Join, Spawner};
 
 use super::Groups;
-use crate::apply::FlushMarks;
+use crate::apply::{DatabaseMap, FlushMarks};
 use crate::command::operation::hash::{Deadlines, HReap};
 use crate::command::operation::reclaim::Reclaim;
 use crate::command::operation::stream::{GARBAGE_ROW, XSweep};
@@ -122,7 +122,17 @@ impl Groups {
         let (tree, snapshot) = (apply.tree().clone(), apply.published());
         let (view, marks, spawner) =
             (tree.view(snapshot), apply.state().marks().clone(), self.spawner.clone());
-        let sweeper = Sweeper { tree, view, snapshot, marks, spawner, time_ms, swept_ms: collector.swept_ms };
+        let databases = apply.state().databases.clone();
+        let sweeper = Sweeper {
+            tree,
+            view,
+            snapshot,
+            marks,
+            databases,
+            spawner,
+            time_ms,
+            swept_ms: collector.swept_ms,
+        };
         collector.pass = Some(self.spawner.spawn_join(Class::Background, sweeper.pass(from.clone())));
     }
 
@@ -174,6 +184,7 @@ struct Sweeper {
     view: View,
     snapshot: Timestamp,
     marks: FlushMarks,
+    databases: DatabaseMap,
     spawner: Spawner,
     time_ms: u64,
     /// Only fields that expired before this time hold the sweep at their hash.
@@ -210,9 +221,11 @@ impl Sweeper {
                 continue;
             };
             let keyspace = Keyspace::of_database(first.key[1]);
+            // Each operation checks its key again, so a swap before it is applied does no harm.
+            let named = Keyspace::of_database(self.databases.number_of(keyspace.id));
             if pass.batch.is_empty() {
-                pass.batch = pass.batch.in_keyspace(keyspace);
-            } else if pass.batch.keyspace() != keyspace {
+                pass.batch = pass.batch.in_keyspace(named);
+            } else if pass.batch.keyspace() != named {
                 break;
             }
             let (key, mut names) = (Key::new(&raw), vec![name.to_vec()]);

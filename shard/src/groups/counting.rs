@@ -7,6 +7,7 @@ use std::rc::Rc;
 use pinion_wal::task::{Class, Join};
 
 use super::Groups;
+use crate::apply::DatabaseMap;
 use crate::census::{Census, Point, Snapshot};
 use crate::limits::{COUNT_ROWS_MAX, EXACT_COUNT_KEYS_MAX, SURVEY_ROWS};
 use crate::{GroupId, KeyCount, KeyCounts};
@@ -18,6 +19,7 @@ const SURVEY_ROWS_MIN: usize = 64;
 pub struct Counting {
     shared: Rc<Shared>,
     task: Join<()>,
+    databases: DatabaseMap,
     slots: u32,
     time_ms: u64,
 }
@@ -44,7 +46,7 @@ impl Counting {
     pub fn counts(&self) -> KeyCounts {
         let mut counts = self.shared.estimates();
         counts.extend(self.shared.exact.borrow().iter());
-        counts
+        counts.into_iter().map(|(id, count)| (self.databases.number_of(id), count)).collect()
     }
 
     /// This node's time when it began, on the scale of the expiry times.
@@ -70,6 +72,7 @@ impl Groups {
     /// Begins to count the keys in the selected groups, as this core's replicas have applied them.
     pub fn count_keys(&mut self, is_selected: &dyn Fn(GroupId) -> bool) -> Counting {
         let (mut censuses, mut snapshots, mut slots) = (Vec::new(), Vec::new(), 0);
+        let mut databases = DatabaseMap::default();
         for at in 0..self.members.len() {
             let member = &mut self.members[at];
             if !member.keeps_keys() || member.group.outside.is_some() || !is_selected(member.group.id) {
@@ -77,6 +80,7 @@ impl Groups {
             }
             slots += self.layout.spec(member.group.id).map_or(0, |spec| spec.slots.len() as u32);
             let (apply, census) = (&member.group.machine.apply, member.group.machine.apply.census().clone());
+            databases = apply.state().databases.clone();
             let is_surveyed = census.borrow().is_surveyed();
             if is_surveyed && census.borrow().databases().next().is_none() {
                 continue;
@@ -96,7 +100,7 @@ impl Groups {
         let task = self.spawner.spawn_join(Class::Client, shared.clone().run(snapshots));
         // An idle follower does not know the oracle's time.
         let time_ms = self.now.wall_ms.saturating_add_signed(self.cluster_members().time_shift_ms);
-        Counting { shared, task, slots, time_ms }
+        Counting { shared, task, databases, slots, time_ms }
     }
 }
 

@@ -164,6 +164,8 @@ impl Groups {
     }
 
     fn propose_reap(&mut self, at: usize, database: u8, keys: &[Vec<u8>]) -> bool {
+        // If the database is swapped meanwhile, the entry only deletes other expired keys.
+        let database = self.members[at].group.machine.apply.state().databases.number_of(database);
         let mut batch = BatchBuilder::default().in_keyspace(Keyspace::of_database(database));
         let kind = if database == 0 {
             // This form needs no feature level.

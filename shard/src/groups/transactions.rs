@@ -1,7 +1,7 @@
-//! Lists the open transactions of the groups that a core leads.
+//! Lists the open transactions and the locks of the groups that a core leads.
 
 use super::Groups;
-use crate::transaction::Open;
+use crate::transaction::{LockStatus, Open};
 
 impl Groups {
     /// Keeps track of whether a group leads and has open transactions.
@@ -14,6 +14,12 @@ impl Groups {
         } else if self.attention.transacting.has(at) {
             self.attention.transacting.retain(|other| other != at);
         }
+    }
+
+    /// The locks that transactions hold or await in the groups that this core leads.
+    #[must_use]
+    pub fn locks(&self) -> Vec<LockStatus> {
+        self.busy().flat_map(|member| member.group.locks(self.now.mono)).collect()
     }
 
     /// Whether [`Groups::open_transactions`] has any.

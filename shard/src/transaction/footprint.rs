@@ -37,13 +37,13 @@ impl Footprint {
         self.insert(link.group_of(key.slot()), key.position().0, Some(key.row(keyspace, RowKind::Metadata)));
     }
 
-    /// Adds the keys that an operation names. Returns whether the operation flushes a database.
+    /// Adds the keys that an operation names. Returns whether the operation flushes or swaps databases.
     pub fn add_operation(&mut self, link: &Link, keyspace: Keyspace, operation: Operation<'_>) -> bool {
         let (mut reads, mut flushes) = (true, false);
         operation.visit(&mut |piece| match piece {
             Piece::Key(key) if reads => self.add_key(link, keyspace, key),
             Piece::Key(key) => self.insert(link.group_of(key.slot()), key.position().0, None),
-            Piece::Command(Command::FlushAll) => flushes = true,
+            Piece::Command(Command::FlushAll) | Piece::AllKeys => flushes = true,
             Piece::Command(Command::MSet { only_new: false, .. }) => reads = false,
             Piece::Name(_) => reads = true,
             _ => {}

@@ -32,7 +32,7 @@ pub use records::{Open, Standing};
 pub use recovery::Recovery;
 
 pub use crate::command::tx::session::{Session, Terms};
-use crate::{GroupId, Keyspace, ReplyError};
+use crate::{GroupId, Keyspace, ReplyError, Slot};
 
 /// Names one attempt at a transaction. It holds three big-endian `u64`: the coordinator's node, a
 /// number for its core and start, and a counter.
@@ -41,6 +41,23 @@ pub type TransactionId = [u8; 24];
 /// The keyspace of a batch that holds one record of a transaction. It has no rows.
 pub const RECORD_KEYSPACE: Keyspace = Keyspace { kind: 0x7f, id: 0 };
 
+/// The locks of one transaction in one group, for operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockStatus {
+    /// The group.
+    pub group: GroupId,
+    /// The transaction.
+    pub id: TransactionId,
+    /// `waiting`, `running`, `committing` or `prepared`.
+    pub state: &'static str,
+    /// The slots of the locked keys, one for each key. `None` if the whole group is locked.
+    pub slots: Option<Vec<Slot>>,
+    /// The group that decides, once the transaction is prepared.
+    pub primary: Option<GroupId>,
+    /// For how many milliseconds this leader has known the locks.
+    pub age_ms: u64,
+}
+
 /// Why a session cannot go on with a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Abort {
@@ -48,7 +65,7 @@ pub enum Abort {
     Conflict(GroupId),
     /// The job needs more memory than a shared session has. Run it again alone.
     NeedsRoom,
-    /// The job flushes a database. Run it again alone, with all groups.
+    /// The job flushes or swaps databases. Run it again alone, with all groups.
     Flushes,
     /// The job fails with this error, and has no effect.
     Refused(ReplyError),

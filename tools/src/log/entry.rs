@@ -133,6 +133,7 @@ fn operation(operation: Operation<'_>, whole: bool) -> Shown {
             words.push(key_text(key.bytes()));
         }
         Piece::Bytes(bytes) | Piece::Pattern(bytes) => words.push(cut(bytes, whole)),
+        Piece::AllKeys => {}
         Piece::Number(number) => words.push(number.to_string()),
         Piece::Command(wrapped) => words.push(format!("[{}]", command(&wrapped, whole).text())),
         Piece::Read(read) => words.push(format!("[{}]", variant(&format!("{read:?}")))),

@@ -15,6 +15,7 @@ use crate::command::admin::replicas;
 use crate::command::admin::slowness::Slowness;
 use crate::command::{CommandId, Report};
 use crate::connection::gathering::{Report as Kind, Shape};
+use crate::connection::report::Told;
 use crate::connection::router::ReplyRouter;
 use crate::exchange::message::{self, Subject};
 use crate::mesh::chore;
@@ -61,6 +62,7 @@ impl<O: Owner> Context<'_, O> {
                 let families = request.args(2).map(<[u8]>::to_ascii_lowercase).collect();
                 (Kind::Latency(families), Subject::Latency)
             }
+            Report::Locks => (Kind::Clients(Told::Lines), Subject::Locks),
             Report::Storage => (Kind::Storage, Subject::Storage),
             Report::Groups { first } => {
                 return self.ask_cores(
@@ -192,6 +194,7 @@ impl<O: Owner> Context<'_, O> {
                 sample(self.settings.core, &self.connections.router, self.observer, self.clock.now.mono)
                     .write(out)
             }
+            Subject::Locks => super::locks::write(self.owner.locks(), out),
             Subject::Storage => self.owner.storage().write(out),
             Subject::Groups => self.describe_groups(detail, out),
             Subject::Group => self.change_group(detail, out),

@@ -1,7 +1,7 @@
-//! Commands that name a database: MOVE, and COPY with the option DB.
+//! Commands that name a database: MOVE, SWAPDB, and COPY with the option DB.
 
 use pinion_shard::Key;
-use pinion_shard::operation::keyspace::Transfer;
+use pinion_shard::operation::keyspace::{SwapDb, Swapped, Transfer};
 
 use super::generic::{SAME_OBJECT, two_keys};
 use crate::command::action::{Action, KeyedKind};
@@ -10,21 +10,35 @@ use crate::command::parse::{Parsed, integer, is, key};
 use crate::command::table::{EMPTY, Keys, Spec};
 use crate::resp::Request;
 
-pub(super) const ROWS: &[Spec] = &[Spec {
-    name: "move",
-    arity: 3,
-    flags: "write fast",
-    categories: "@keyspace @write @fast",
-    keys: Keys::only("RW access update"),
-    group: "generic",
-    since: "1.0.0",
-    summary: "Moves a key to another database, unless it exists there",
-    complexity: "Two lookups, and one write for each field of a large hash",
-    parse: |request| {
-        key(&request).map(|_| Action::BetweenDatabases(BetweenDatabases { request, moves: true }))
+pub(super) const ROWS: &[Spec] = &[
+    Spec {
+        name: "move",
+        arity: 3,
+        flags: "write fast",
+        categories: "@keyspace @write @fast",
+        keys: Keys::only("RW access update"),
+        group: "generic",
+        since: "1.0.0",
+        summary: "Moves a key to another database, unless it exists there",
+        complexity: "Two lookups, and one write for each field of a large hash",
+        parse: |request| {
+            key(&request).map(|_| Action::BetweenDatabases(BetweenDatabases { request, kind: Between::Move }))
+        },
+        ..EMPTY
     },
-    ..EMPTY
-}];
+    Spec {
+        name: "swapdb",
+        arity: 3,
+        flags: "write fast",
+        categories: "@keyspace @write @fast @dangerous",
+        group: "server",
+        since: "4.0.0",
+        summary: "Exchanges the keys of two databases, for all clients",
+        complexity: "One transaction over all groups. No row is rewritten",
+        parse: |request| Ok(Action::BetweenDatabases(BetweenDatabases { request, kind: Between::Swap })),
+        ..EMPTY
+    },
+];
 
 /// What a command needs to know about databases.
 #[derive(Clone, Copy, Debug)]
@@ -59,31 +73,68 @@ const OUT_OF_RANGE: &str = "ERR DB index is out of range";
 #[derive(Clone, Copy, Debug)]
 pub struct BetweenDatabases<'a> {
     request: Request<'a>,
-    /// Whether it is MOVE.
-    moves: bool,
+    kind: Between,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Between {
+    Move,
+    Copy,
+    Swap,
 }
 
 impl<'a> BetweenDatabases<'a> {
     /// COPY with the option DB.
     pub(super) const fn copy(request: Request<'a>) -> Self {
-        Self { request, moves: false }
+        Self { request, kind: Between::Copy }
+    }
+
+    /// Whether it is SWAPDB, which has no keys.
+    pub(crate) fn swaps(&self) -> bool {
+        self.kind == Between::Swap
     }
 
     /// The source and the target.
     pub(crate) fn keys(&self) -> [Key<'a>; 2] {
-        [1, if self.moves { 1 } else { 2 }].map(|index| Key::new(self.request.arg(index)))
+        [1, if self.kind == Between::Move { 1 } else { 2 }].map(|index| Key::new(self.request.arg(index)))
     }
 
     /// Parses the remaining arguments, and returns the action that they stand for.
     pub(crate) fn resolve(&self, databases: Databases) -> Parsed<'a> {
-        let (database, replace) =
-            if self.moves { (self.move_target(databases)?, false) } else { self.copy_options(databases)? };
+        let (database, replace) = match self.kind {
+            Between::Move => (self.move_target(databases)?, false),
+            Between::Copy => self.copy_options(databases)?,
+            Between::Swap => return self.swap(databases),
+        };
         let [from, to] = self.keys();
         match database == databases.selected {
             true if from == to => Err(SAME_OBJECT),
             true => two_keys(KeyedKind::Copy { replace }, self.request),
-            false => Ok(Action::operation(&Transfer { from, to, database, replace, remove: self.moves })),
+            false => Ok(Action::operation(&Transfer {
+                from,
+                to,
+                database,
+                replace,
+                remove: self.kind == Between::Move,
+            })),
         }
+    }
+
+    fn swap(&self, databases: Databases) -> Parsed<'a> {
+        if databases.is_cluster {
+            return Err(CommandError::Text("ERR SWAPDB is not allowed in cluster mode"));
+        }
+        let [first, second] = [1, 2].map(|index| self.request.arg(index));
+        for (argument, error) in
+            [(first, "ERR invalid first DB index"), (second, "ERR invalid second DB index")]
+        {
+            integer(argument)
+                .ok()
+                .and_then(|number| i32::try_from(number).ok())
+                .ok_or(CommandError::Text(error))?;
+        }
+        let numbers = [databases.find(first, OUT_OF_RANGE)?, databases.find(second, OUT_OF_RANGE)?];
+        Ok(Action::operation(&SwapDb { databases: Swapped(&numbers) }))
     }
 
     fn move_target(&self, databases: Databases) -> Result<u8, CommandError<'static>> {

@@ -12,7 +12,7 @@ use crate::exchange::parking::Returned;
 impl ReplyRouter {
     /// Whether such replies wait for the next turn.
     pub(in crate::connection) const fn has_parked_replies(&self) -> bool {
-        !self.parked_outcomes.is_empty() || !self.responder.attempts.is_empty()
+        !self.parked_outcomes.is_empty() || !self.probed.is_empty() || !self.responder.attempts.is_empty()
     }
 
     /// Takes the result of an attempt on this core. If it answers the request, it goes on to `to`.

@@ -39,6 +39,7 @@ impl ReplyRouter {
             }
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
+            | Waiter::Probe { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
             | Waiter::Discarded => {

@@ -71,6 +71,7 @@ impl ReplyRouter {
             Waiter::Part { gathering, .. } => Some(self.gatherings.get_mut(gathering).conn),
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
+            | Waiter::Probe { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
             | Waiter::Discarded

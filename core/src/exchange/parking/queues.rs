@@ -132,7 +132,7 @@ impl Queues {
         let (mut names, mut arguments) = (BTreeSet::new(), 0);
         visit(&mut |piece| match piece {
             Piece::Key(key) => names.extend(self.names_of(key)),
-            Piece::Command(Command::FlushAll) => names.extend(self.queues.keys().cloned()),
+            Piece::Command(Command::FlushAll) | Piece::AllKeys => names.extend(self.queues.keys().cloned()),
             Piece::Bytes(_) => arguments += 1,
             _ => {}
         });

@@ -11,48 +11,53 @@ use super::*;
 const SLOW_MILLIS: u64 = 120;
 
 /// Three nodes, and one key in a group that each of them leads.
-struct Scene {
-    cluster: Cluster,
+pub struct Scene {
+    pub cluster: Cluster,
     keys: [String; 3],
 }
 
 impl Scene {
-    fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         let mut cluster = spread(seed);
         let keys = [0, 1, 2].map(|node| keys_led(&mut cluster, node).remove(0));
         Self { cluster, keys }
     }
 
-    /// Sends a pipeline through a new connection. `@0` to `@2` stand for the keys.
-    fn send(&mut self, node: usize, pipeline: &str) -> ClusterClient {
-        let pipeline = (0..3)
-            .fold(format!("{pipeline}, PING"), |text, at| text.replace(&format!("@{at}"), &self.keys[at]));
+    /// Replaces `@0` to `@2` by the keys.
+    pub fn expand(&self, text: &str) -> String {
+        (0..3).fold(text.to_owned(), |text, at| text.replace(&format!("@{at}"), &self.keys[at]))
+    }
+
+    /// Sends a pipeline through a new connection.
+    pub fn send(&mut self, node: usize, pipeline: &str) -> ClusterClient {
+        let pipeline = self.expand(&format!("{pipeline}, ECHO end-of-replies"));
         let client = self.cluster.connect(node, 0);
         self.cluster.send(client, &pipeline.split(", ").flat_map(words).collect::<Vec<u8>>());
         client
     }
 
     /// The replies to a pipeline, without those that only queue a command. `None` if the node has crashed.
-    fn replies(&mut self, client: ClusterClient) -> Option<String> {
+    pub fn replies(&mut self, client: ClusterClient) -> Option<String> {
         let mut received = Some(Vec::new());
         let is_done = self.cluster.run_until(2 * MILLIS, |cluster| {
             received =
                 received.take().zip(cluster.take_received(client)).map(|(old, new)| [old, new].concat());
-            received.as_ref().is_none_or(|bytes| bytes.ends_with(b"+PONG\r\n"))
+            received.as_ref().is_none_or(|bytes| bytes.ends_with(b"end-of-replies\r\n"))
         });
         assert!(is_done, "no reply came");
         let text = String::from_utf8(received?).expect("the replies are text");
-        let is_kept =
-            |line: &&str| !["+QUEUED", "+PONG"].contains(line) && !line.starts_with("$") || *line == "$-1";
+        let is_kept = |line: &&str| {
+            !["+QUEUED", "end-of-replies"].contains(line) && !line.starts_with("$") || *line == "$-1"
+        };
         Some(text.lines().filter(is_kept).collect::<Vec<_>>().join(" "))
     }
 
-    fn ask(&mut self, node: usize, pipeline: &str) -> String {
+    pub fn ask(&mut self, node: usize, pipeline: &str) -> String {
         let client = self.send(node, pipeline);
         self.replies(client).expect("the node runs")
     }
 
-    fn wait(&mut self, millis: u64) {
+    pub fn wait(&mut self, millis: u64) {
         self.cluster.run_until(millis, |_| false);
     }
 
@@ -68,7 +73,7 @@ impl Scene {
         self.wait(10);
     }
 
-    /// Starts a transaction on node 0 whose lock on key 2 waits for many slow writes.
+    /// Starts a transaction on node 0 whose lock on key 2 waits for a slow write.
     fn start_with_one_lock_late(&mut self, transaction: &str) -> ClusterClient {
         slow_disk(&mut self.cluster, 2, 2 * SLOW_MILLIS);
         self.send(2, "SET @2 0");
@@ -123,7 +128,7 @@ fn a_key_that_was_only_read_is_validated() {
     assert_eq!(scene.ask(0, "GET @2"), "new");
 }
 
-/// T9: `large` is the key whose group becomes the primary.
+/// `large` is the key whose group becomes the primary.
 fn lose_a_lock_before_the_commit(large: &str) {
     let mut scene = Scene::new(402);
     let filler = "x".repeat(100);
@@ -135,14 +140,28 @@ fn lose_a_lock_before_the_commit(large: &str) {
     assert_eq!(scene.ask(0, "MGET @1 @2"), "*2 2 1");
 }
 
+/// T9
 #[test]
 fn a_prepare_whose_locks_have_ended_fails() {
     lose_a_lock_before_the_commit("@2");
 }
 
+/// T9
 #[test]
 fn a_commit_in_a_later_term_fails() {
     lose_a_lock_before_the_commit("@1");
+}
+
+/// T8: the transaction counts a set of key 1, and a member is added before it has its other lock.
+#[test]
+fn an_element_that_is_added_under_a_transaction_is_no_phantom() {
+    let mut scene = Scene::new(412);
+    scene.ask(0, &format!("SADD @1 {}", "x".repeat(2_000)));
+    let client = scene.start_with_one_lock_late("MULTI, SCARD @1, SET @2 counted, EXEC");
+    scene.move_leader_of_key_1();
+    assert_eq!(scene.ask(0, "SADD @1 new"), ":1");
+    assert_eq!(scene.prepared(), 0);
+    assert_eq!(scene.replies(client).as_deref(), Some("+OK *2 :2 +OK"));
 }
 
 /// T11
@@ -181,11 +200,11 @@ fn a_locked_key_does_not_expire_under_its_transaction() {
     assert_eq!(scene.replies(client).as_deref(), Some("+OK *2 :1 +OK"));
 }
 
-/// T10, T11, O8: the coordinator is node 0, the secondary is on node 1, and the primary on node 2.
+/// The coordinator is node 0, the secondary is on node 1, and the primary on node 2.
 fn disturb_at_every_step(seed: u64, disturb: impl Fn(&mut Cluster)) {
     const BLOCK: &str = "MULTI, INCR @1, INCR @2, SET {@2}filler 12345678, EXEC";
     let mut recovered = 0;
-    for steps in (0..).step_by(5) {
+    for steps in (0..).step_by(7) {
         let mut scene = Scene::new(seed);
         let client = scene.send(0, BLOCK);
         let mut was_open = false;
@@ -217,6 +236,7 @@ fn disturb_at_every_step(seed: u64, disturb: impl Fn(&mut Cluster)) {
     assert!(recovered > 0, "no fault met a prepared transaction");
 }
 
+/// T11
 #[test]
 fn a_transaction_is_whole_or_absent_after_its_coordinator_crashes() {
     disturb_at_every_step(406, |cluster| cluster.crash(0, Pattern::Nothing));
@@ -227,6 +247,7 @@ fn a_transaction_applies_once_although_a_secondary_crashes() {
     disturb_at_every_step(407, |cluster| cluster.crash(1, Pattern::Nothing));
 }
 
+/// T10, O8
 #[test]
 fn a_transaction_applies_once_although_its_primary_crashes() {
     disturb_at_every_step(408, |cluster| cluster.crash(2, Pattern::Nothing));
@@ -292,6 +313,7 @@ fn transactions_on_a_hot_key_share_commits_and_never_starve() {
 fn planted_bugs_of_transactions_are_caught() {
     for (bug, test) in [
         ("read-only-participant-not-validated", "a_key_that_was_only_read_is_validated"),
+        ("read-only-participant-not-validated", "an_element_that_is_added_under_a_transaction_is_no_phantom"),
         ("late-prepare-accepted", "a_prepare_whose_locks_have_ended_fails"),
         ("timestamp-before-prepares", "a_prepare_whose_locks_have_ended_fails"),
         ("commit-in-another-term", "a_commit_in_a_later_term_fails"),

@@ -425,6 +425,9 @@ impl Generator {
     }
 
     fn transfer(&mut self) -> Request {
+        if self.one_in(12) {
+            return vec![b"swapdb".to_vec(), self.database(), self.database()];
+        }
         if self.one_in(4) {
             return vec![b"move".to_vec(), self.key(), self.database()];
         }

@@ -4,7 +4,7 @@ use pinion_core::command::{TABLE, lookup};
 use pinion_core::host::sim::NodeOptions;
 use pinion_wal::seeds;
 
-use super::compare::{shown, waits_long};
+use super::compare::{parsed, shown, waits_long};
 use super::generate::{Generator, Request};
 use super::process::Server;
 use super::simulated::Simulated;
@@ -155,9 +155,9 @@ fn is_served(request: &Request) -> bool {
     if spec.name == "pfmerge" && request.len() == 2 {
         return false;
     }
-    // Nor does it in an XREADGROUP that lacks the GROUP option, if STREAMS comes before argument 4.
-    let is_streams = |word: &Vec<u8>| word.eq_ignore_ascii_case(b"streams");
-    if spec.name == "xreadgroup" && !request.iter().skip(4).any(is_streams) {
+    // Nor does it in some invalid commands whose key positions depend on other arguments.
+    if parsed(request, |spec, request| spec.movable.is_some() && (spec.parse)(request).is_err()) == Some(true)
+    {
         return false;
     }
     let named = |name: &Vec<u8>| {

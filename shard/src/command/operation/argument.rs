@@ -25,6 +25,8 @@ pub enum Piece<'a> {
     Key(Key<'a>),
     /// A pattern of SORT. The operation may read any key through it.
     Pattern(&'a [u8]),
+    /// The operation may change every key.
+    AllKeys,
     /// Any other byte string.
     Bytes(&'a [u8]),
     /// A number, or a flag as 0 or 1.

@@ -6,7 +6,7 @@
 use super::list::{self, End, LMove};
 use super::sorted_set::{self, ZMPop};
 use super::stream::{Position, Sources, XRead, XReadGroup};
-use super::{Encode, Sequence};
+use super::{Encode, Operation, OperationBuf, Sequence};
 use crate::command::tx::{Done, Need, Stop, Tx};
 use crate::encoding::part::Part;
 use crate::{Key, ReplyError, ValueType};
@@ -29,6 +29,51 @@ operations! {
     } => bxreadgroup;
     /// XREAD with BLOCK.
     read 5 BXRead { sources: Sources<'a>, count: u64, is_retry: bool } => bxread;
+    /// Replies OK if one of the keys holds a list, or else a sorted set.
+    read 6 ProbeElements { keys: Sequence<'a, Key<'a>>, is_list: bool } => probe_elements;
+    /// Replies like XREADGROUP of one entry, but delivers nothing.
+    read 7 ProbeGroup { sources: Sources<'a>, group: &'a [u8] } => probe_group;
+}
+
+impl<'a> Operation<'a> {
+    /// For an attempt with keys in several groups: a read that stops being blocked when the attempt
+    /// may succeed through one of the selected keys. `None` if the attempt waits for none of them.
+    #[must_use]
+    pub fn probe(&self, is_selected: impl Fn(Key<'_>) -> bool) -> Option<OperationBuf> {
+        let super::Decoded::Step(super::Step::Blocking(attempt)) = self.decode() else { return None };
+        let (mut packed, mut source) = (Vec::new(), Vec::new());
+        let (keys, is_list) = match attempt {
+            Decoded::BLMPop(BLMPop { keys, .. }) => (keys.iter().collect::<Vec<_>>(), true),
+            Decoded::BLMove(BLMove { source, .. }) => (vec![source], true),
+            Decoded::BZMPop(BZMPop { keys, .. }) => (keys.iter().collect(), false),
+            Decoded::BXRead(BXRead { sources, .. }) | Decoded::BXReadGroup(BXReadGroup { sources, .. }) => {
+                let sources =
+                    Sequence::pack(sources.iter().filter(|(key, _)| is_selected(*key)), &mut source);
+                return (sources.count() > 0).then(|| match attempt {
+                    Decoded::BXReadGroup(BXReadGroup { group, .. }) => ProbeGroup { sources, group }.encode(),
+                    _ => BXRead { sources, count: 1, is_retry: true }.encode(),
+                });
+            }
+            Decoded::ProbeElements(_) | Decoded::ProbeGroup(_) => return None,
+        };
+        let keys = Sequence::pack(keys.into_iter().filter(|key| is_selected(*key)), &mut packed);
+        (keys.count() > 0).then(|| ProbeElements { keys, is_list }.encode())
+    }
+}
+
+async fn probe_elements(tx: &mut Tx, probe: ProbeElements<'_>) -> Done {
+    let wanted = if probe.is_list { ValueType::List } else { ValueType::SortedSet };
+    match first_of(tx, probe.keys.iter(), wanted, true).await? {
+        Some(_) => tx.reply(Part::Ok),
+        None => block(tx, &probe),
+    }
+}
+
+/// A read is not logged, so what the delivery writes is discarded.
+async fn probe_group(tx: &mut Tx, probe: ProbeGroup<'_>) -> Done {
+    let read =
+        XReadGroup { sources: probe.sources, group: probe.group, consumer: b"", count: 1, no_ack: true };
+    if Box::pin(read.deliver(tx)).await? { Ok(()) } else { block(tx, &probe) }
 }
 
 fn block(tx: &mut Tx, next: &impl Encode) -> Done {

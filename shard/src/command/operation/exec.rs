@@ -89,9 +89,11 @@ impl Watched<'_> {
         tx.select(self.keyspace);
         let found = tx.find(self.key, Need::Head).await?;
         let was_written = found.written_at().is_some_and(|at| at > self.at);
-        // Expiry and FLUSHALL remove a key without writing a version.
+        // Expiry, FLUSHALL and SWAPDB remove a key without writing a version.
         let has_vanished = self.existed && found.live()?.is_none();
         let is_unknown = !self.existed && self.at < tx.context().safe_point;
-        Ok(was_written || has_vanished || is_unknown)
+        let was_swapped =
+            tx.context().databases.swapped_at(self.keyspace.id) > self.at && found.live()?.is_some();
+        Ok(was_written || has_vanished || is_unknown || was_swapped)
     }
 }

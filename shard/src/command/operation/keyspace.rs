@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Sequence;
+use super::{Argument, Piece, Sequence};
 use crate::command::execute::bits::combine;
 use crate::command::execute::{Footprint, Write as RowWrite, as_string, execute_one};
 use crate::command::read::{longest_common_subsequence, tell_one};
@@ -13,7 +13,7 @@ use crate::command::tx::{Class, Done, Need, Stop, Tx, single_row_events};
 use crate::encoding::part::Part;
 use crate::encoding::row::Row;
 use crate::limits::BITOP_BYTES_MAX;
-use crate::{BitOp, Command, Key, Keyspace, List, Read, ReplyError, ValueType, planted};
+use crate::{BitOp, Command, Key, Keyspace, List, Malformed, Read, ReplyError, ValueType, planted};
 
 operations! {
     family 1;
@@ -31,6 +31,34 @@ operations! {
     write 5 Reap { keys: Sequence<'a, Key<'a>> } => reap;
     /// RESTORE of a string. It differs from `Write` only in its keyspace event.
     write 16 RestoreString { command: Command<'a> } => restore_string;
+    /// SWAPDB.
+    write 17 SwapDb { databases: Swapped<'a> } => swap_db;
+}
+
+/// The numbers of two databases.
+#[derive(Clone, Copy, Debug)]
+pub struct Swapped<'a>(pub &'a [u8; 2]);
+
+impl<'a> Argument<'a> for Swapped<'a> {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(self.0);
+    }
+
+    fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
+        let (numbers, rest) = input.split_first_chunk().ok_or(Malformed)?;
+        *input = rest;
+        Ok(Self(numbers))
+    }
+
+    fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        self.0.map(|number| Piece::Number(number.into())).into_iter().chain([Piece::AllKeys]).for_each(each);
+    }
+}
+
+async fn swap_db(tx: &mut Tx, SwapDb { databases: Swapped(&[first, second]) }: SwapDb<'_>) -> Done {
+    tx.pace().await?;
+    tx.swap_databases(first, second)?;
+    tx.reply(Part::Ok)
 }
 
 async fn write(tx: &mut Tx, Write { command }: Write<'_>) -> Done {

@@ -152,7 +152,14 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Whether the operation reads keys that it does not name. Only a group that owns every slot can run it.
+    /// Whether it is SWAPDB, which only a session can run.
+    #[must_use]
+    pub fn swaps_databases(&self) -> bool {
+        self.0.starts_with(&keyspace::SwapDb::OPCODE)
+    }
+
+    /// Whether the operation reads keys that it does not name. Only a session, or a group that owns
+    /// every slot, can run it.
     #[must_use]
     pub fn has_pattern(&self) -> bool {
         let mut found = false;
@@ -245,7 +252,7 @@ impl<'a> Program<'a> {
         let mut is_keyspace_wide = false;
         let mut visit = |piece| match piece {
             Piece::Key(key) => each(key),
-            Piece::Command(Command::FlushAll) | Piece::Pattern(_) => is_keyspace_wide = true,
+            Piece::Command(Command::FlushAll) | Piece::Pattern(_) | Piece::AllKeys => is_keyspace_wide = true,
             _ => {}
         };
         match self {

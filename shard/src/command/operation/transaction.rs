@@ -4,6 +4,7 @@
 //! refuses the others unless the transaction still holds its locks.
 
 use super::{Argument, Operation, Piece, Sequence, take_array};
+use crate::apply::DatabaseMap;
 use crate::command::tx::effects::Effects;
 use crate::command::tx::{Done, Tx};
 use crate::encoding::key::{Keyspace, PREFIX_BYTES};
@@ -103,25 +104,32 @@ impl<'a> Argument<'a> for RowName<'a> {
 }
 
 /// The reply to a `Lock`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Grant {
     /// A timestamp that nobody else uses, if one was wanted.
     pub timestamp: Timestamp,
     /// The oracle's time. The group has judged no expiry by a later one.
     pub time_ms: u64,
     pub time_shift_ms: i64,
+    pub databases: DatabaseMap,
 }
 
 impl Grant {
-    pub fn encode(self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(24);
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(32);
         ((self.timestamp.0, self.time_ms), self.time_shift_ms).put(&mut bytes);
+        self.databases.encode(&mut bytes);
         bytes
     }
 
     pub fn decode(mut bytes: &[u8]) -> Result<Self, Malformed> {
         let ((timestamp, time_ms), time_shift_ms) = Argument::take(&mut bytes)?;
-        Ok(Self { timestamp: Timestamp(timestamp), time_ms, time_shift_ms })
+        Ok(Self {
+            timestamp: Timestamp(timestamp),
+            time_ms,
+            time_shift_ms,
+            databases: DatabaseMap::decode(&mut bytes)?,
+        })
     }
 }
 
@@ -188,14 +196,14 @@ async fn prepare(tx: &mut Tx, prepare: Prepare<'_>) -> Done {
 }
 
 async fn commit(tx: &mut Tx, Commit { id, secondaries, effects, .. }: Commit<'_>) -> Done {
-    Box::pin(tx.apply_effects(effects)).await?;
     let (at, secondaries) = (tx.context().env.at, secondaries.iter().map(group_id).collect());
+    Box::pin(tx.apply_effects(effects, at)).await?;
     tx.update_records(Update::Insert(*id, Standing::Committed { at, secondaries }));
     tx.reply(at.0.cast_signed())
 }
 
 async fn resolve(tx: &mut Tx, Resolve { id, committed }: Resolve<'_>) -> Done {
-    Box::pin(tx.resolve_effects(id, committed.is_some())).await?;
+    Box::pin(tx.resolve_effects(id, committed.map(Timestamp))).await?;
     tx.update_records(Update::Remove { ids: vec![*id], is_awaited: false });
     tx.reply(Part::Ok)
 }

@@ -123,7 +123,7 @@ impl Apply {
     #[inline]
     pub fn prepare<'a>(&self, read: Read<'a>) -> Prepared<'a> {
         let (database, read) = read.split_database();
-        let keyspace = Keyspace::of_database(database);
+        let keyspace = self.state().databases.stored(Keyspace::of_database(database));
         let prefetch = match read {
             // EXPIRETIME needs the time shift, which only a transaction context has.
             Read::Ttl { absolute: true, .. } => None,
@@ -157,7 +157,7 @@ impl Apply {
                 out.reply(to, Reply::Error(ReplyError::Moved { slot: key.slot().0 }));
                 return None;
             }
-            let floor = self.state().marks().floor(prepared.database, key.slot(), at);
+            let floor = self.state().marks().floor(place.database(), key.slot(), at);
             let mut failed = None;
             let got = self.tree().get(&place.row, place.hash, at, |version, cell| {
                 match live(version, cell, floor, time_ms) {
@@ -196,7 +196,8 @@ impl Apply {
         to: ReplyTo,
         out: &mut impl Replies,
     ) -> Option<PendingRead> {
-        let page = |cursor| Page::new(self.snapshot(at), prepared.database, cursor, time_ms);
+        let database = self.state().databases.id_of(prepared.database);
+        let page = |cursor| Page::new(self.snapshot(at), database, cursor, time_ms);
         match prepared.read {
             Read::Scan { cursor, count, pattern, kind } => {
                 let (page, pattern) = (page(cursor), pattern.to_vec());

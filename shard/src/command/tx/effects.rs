@@ -8,17 +8,20 @@ use std::collections::BTreeMap;
 
 use pinion_lsm::OwnedCell;
 
-use super::{Class, Done, Event, Tx};
+use super::{Class, Done, Event, Source, Tx};
 use crate::encoding::key::is_element;
 use crate::encoding::row::RowError;
 use crate::operation::transaction::RowName;
 use crate::operation::{Argument, Piece, Sequence};
 use crate::transaction::records::Update;
 use crate::transaction::{Footprint, Link, TransactionId};
-use crate::{Command, GroupId, Key, Malformed, RowKind, SYSTEM_KEYSPACE, decode_row};
+use crate::{GroupId, Key, Malformed, ReplyError, RowKind, SYSTEM_KEYSPACE, Timestamp, decode_row};
 
 /// The size of a chunk of prepared effects. Only the last chunk is shorter.
 const CHUNK_BYTES: usize = 1 << 20;
+
+/// In a session, this stands for the timestamp of its own swaps.
+const UNCOMMITTED: Timestamp = Timestamp::MAX;
 
 /// The classes of events, in the order of their codes.
 const CLASSES: [Class; 9] = [
@@ -41,6 +44,8 @@ type EncodedEvent<'a> = ((u8, u8), (&'a [u8], &'a [u8]));
 pub struct Effects<'a> {
     /// The databases that it flushes first. `None` stands for all.
     flushes: Sequence<'a, Option<u8>>,
+    /// The databases that it swaps, each with its new id.
+    swaps: Sequence<'a, (u8, u8)>,
     /// The new cell of each row, or `None` for a deletion.
     rows: Sequence<'a, (RowName<'a>, Option<&'a [u8]>)>,
     events: Sequence<'a, EncodedEvent<'a>>,
@@ -50,17 +55,17 @@ pub struct Effects<'a> {
 
 impl<'a> Argument<'a> for Effects<'a> {
     fn put(&self, out: &mut Vec<u8>) {
-        ((self.flushes, self.rows), (self.events, self.removed_bytes)).put(out);
+        (((self.flushes, self.swaps), self.rows), (self.events, self.removed_bytes)).put(out);
     }
 
     fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
-        let ((flushes, rows), (events, removed_bytes)) = Argument::take(input)?;
-        Ok(Self { flushes, rows, events, removed_bytes })
+        let (((flushes, swaps), rows), (events, removed_bytes)) = Argument::take(input)?;
+        Ok(Self { flushes, swaps, rows, events, removed_bytes })
     }
 
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
-        if self.flushes.count() > 0 {
-            each(Piece::Command(Command::FlushAll));
+        if self.flushes.count() + self.swaps.count() > 0 {
+            each(Piece::AllKeys);
         }
         [Piece::Name("Rows"), Piece::Number(self.rows.count().into())].into_iter().for_each(each);
     }
@@ -70,6 +75,7 @@ impl<'a> Argument<'a> for Effects<'a> {
 #[derive(Default)]
 pub(crate) struct Share {
     flushes: Vec<Option<u8>>,
+    swaps: Vec<(u8, u8)>,
     rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// The keys whose metadata rows are among those.
     keys: Vec<Vec<u8>>,
@@ -89,7 +95,7 @@ impl Share {
         &self,
         encode: impl for<'a> FnOnce(Sequence<'a, Key<'a>>, Effects<'a>) -> R,
     ) -> R {
-        let [keys, flushes, rows, events] = &mut <[Vec<u8>; 4]>::default();
+        let [keys, flushes, swaps, rows, events] = &mut <[Vec<u8>; 5]>::default();
         let written = self.rows.iter().map(|(row, cell)| (RowName(row), cell.as_deref()));
         let reported = self.events.iter().map(|Event { class, name, database, key }| {
             let code = CLASSES.iter().position(|known| known == class).expect("every class is listed");
@@ -97,6 +103,7 @@ impl Share {
         });
         let effects = Effects {
             flushes: Sequence::pack(self.flushes.iter().copied(), flushes),
+            swaps: Sequence::pack(self.swaps.iter().copied(), swaps),
             rows: Sequence::pack(written, rows),
             events: Sequence::pack(reported, events),
             removed_bytes: self.removed_bytes,
@@ -110,11 +117,16 @@ fn chunk_name(id: &TransactionId, number: usize) -> Vec<u8> {
 }
 
 impl Tx {
-    /// Divides the writes among the groups. A flush goes to every group in `locked`.
+    /// Divides the writes among the groups. A flush or a swap goes to every group in `locked`.
     pub(super) async fn take_shares(&mut self, link: &Link, locked: &Footprint) -> BTreeMap<GroupId, Share> {
         let mut shares = BTreeMap::<GroupId, Share>::new();
         while let Some(database) = self.overlay.pop_flush() {
             locked.groups.keys().for_each(|&group| shares.entry(group).or_default().flushes.push(database));
+        }
+        let swapped =
+            self.context.databases.entries().filter(|&(.., at)| at == UNCOMMITTED && self.has_swapped);
+        for (number, id, _) in swapped {
+            locked.groups.keys().for_each(|&group| shares.entry(group).or_default().swaps.push((number, id)));
         }
         let (mut keys, mut rows) = (0, 0_usize);
         while let Some((row, cell)) = self.overlay.pop() {
@@ -146,8 +158,25 @@ impl Tx {
         self.update = Some(Box::new(update));
     }
 
-    /// Performs effects.
-    pub async fn apply_effects(&mut self, effects: Effects<'_>) -> Done {
+    /// Exchanges two databases. Only a session may do so, because all groups must agree.
+    pub fn swap_databases(&mut self, first: u8, second: u8) -> Done {
+        if !matches!(self.source, Source::Remote(_)) {
+            return Err(ReplyError::TryAgain.into());
+        }
+        let map = &mut self.context.databases;
+        if first != second {
+            for (number, id) in [(first, map.id_of(second)), (second, map.id_of(first))] {
+                map.set(number, id, UNCOMMITTED);
+            }
+            self.has_swapped = true;
+        }
+        Ok(())
+    }
+
+    /// Performs the effects of a transaction that has committed `at` this timestamp.
+    pub async fn apply_effects(&mut self, effects: Effects<'_>, at: Timestamp) -> Done {
+        effects.swaps.iter().for_each(|(number, id)| self.context.databases.set(number, id, at));
+        self.has_swapped = effects.swaps.count() > 0;
         effects.flushes.iter().for_each(|database| self.overlay.flush(database));
         for (RowName(row), cell) in effects.rows.iter() {
             self.pace_bytes(cell.map_or(0, <[u8]>::len)).await?;
@@ -164,7 +193,7 @@ impl Tx {
 
     /// Keeps effects until [`Tx::resolve_effects`].
     pub async fn store_effects(&mut self, id: &TransactionId, effects: Effects<'_>) -> Done {
-        if effects.flushes.count() + effects.rows.count() == 0 {
+        if effects.flushes.count() + effects.swaps.count() + effects.rows.count() == 0 {
             return Ok(());
         }
         let mut encoded = Vec::new();
@@ -181,7 +210,7 @@ impl Tx {
     }
 
     /// Deletes the stored effects of a transaction, if there are any, and performs them if it has committed.
-    pub async fn resolve_effects(&mut self, id: &TransactionId, is_committed: bool) -> Done {
+    pub async fn resolve_effects(&mut self, id: &TransactionId, committed: Option<Timestamp>) -> Done {
         let mut encoded = Vec::new();
         for number in 0.. {
             let row = Key::new(&chunk_name(id, number)).row(SYSTEM_KEYSPACE, RowKind::Metadata);
@@ -195,9 +224,7 @@ impl Tx {
             }
         }
         self.removed.bytes += encoded.len();
-        if encoded.is_empty() || !is_committed {
-            return Ok(());
-        }
-        self.apply_effects(Effects::take(&mut &encoded[..]).map_err(|_| RowError::of(&encoded))?).await
+        let Some(at) = committed.filter(|_| !encoded.is_empty()) else { return Ok(()) };
+        self.apply_effects(Effects::take(&mut &encoded[..]).map_err(|_| RowError::of(&encoded))?, at).await
     }
 }

@@ -58,7 +58,7 @@ enum Reader {
 impl Tx {
     /// The element rows that a metadata row refers to.
     pub fn elements(&self, key: Key<'_>, generation: Timestamp) -> Elements {
-        Elements { generation, prefix: element_prefix(self.context.env.keyspace, &key, generation) }
+        Elements { generation, prefix: element_prefix(self.keyspace(), &key, generation) }
     }
 
     /// Begins an empty generation of element rows for a key.

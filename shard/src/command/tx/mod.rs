@@ -41,7 +41,7 @@ pub(crate) use overlay::Overlay;
 pub(crate) use reservation::{Pool, Reservation};
 pub(crate) use rows::Need;
 
-use crate::apply::{FlushMarks, Lookups};
+use crate::apply::{DatabaseMap, FlushMarks, Lookups};
 use crate::command::execute::Env;
 use crate::command::operation::Program;
 use crate::encoding::part::Part;
@@ -56,6 +56,7 @@ use crate::{Keyspace, ReadFailure, Reply, ReplyError, Timestamp};
 pub(crate) struct Context {
     pub spawner: Spawner,
     pub marks: FlushMarks,
+    pub databases: DatabaseMap,
     pub safe_point: Timestamp,
     /// `env.at` is the timestamp of the writes, or the snapshot timestamp of a read.
     pub env: Env,
@@ -146,6 +147,8 @@ pub(crate) struct Outcome {
     pub events: Vec<Event>,
     /// What it does to the open transactions of the group.
     pub update: Option<Box<Update>>,
+    /// The new database map, if it has changed.
+    pub databases: Option<DatabaseMap>,
     /// Released when the outcome is dropped.
     _reservation: Option<Reservation>,
 }
@@ -207,6 +210,8 @@ pub(crate) struct Tx {
     pub removed: Removed,
     events: Vec<Event>,
     update: Option<Box<Update>>,
+    /// Whether it has changed the database map of its context.
+    has_swapped: bool,
 }
 
 impl Tx {
@@ -229,6 +234,7 @@ impl Tx {
             removed: Removed::default(),
             events: Vec::new(),
             update: None,
+            has_swapped: false,
         }
     }
 
@@ -281,14 +287,16 @@ impl Tx {
         if !self.context.is_logged {
             self.context.lookups.add(self.lookups);
         }
+        let databases = self.has_swapped.then(|| self.context.databases.clone());
         let Self { overlay: writes, reply, removed, events, update, reservation, .. } = self;
-        Ok(Outcome { writes, reply, removed, events, update, _reservation: reservation })
+        Ok(Outcome { writes, reply, removed, events, update, databases, _reservation: reservation })
     }
 
     /// Replaces all effects by an error.
     #[cold]
     fn fail(&mut self, error: Part<'_>) {
         (self.overlay, self.reply, self.removed, self.events, self.update) = Default::default();
+        self.has_swapped = false;
         error.put(&mut self.reply);
     }
 
@@ -299,6 +307,12 @@ impl Tx {
     /// Makes the following keys those of another keyspace. Returns the one selected before.
     pub const fn select(&mut self, keyspace: Keyspace) -> Keyspace {
         std::mem::replace(&mut self.context.env.keyspace, keyspace)
+    }
+
+    /// The keyspace that holds the rows of the selected one.
+    #[inline]
+    fn keyspace(&self) -> Keyspace {
+        self.context.databases.stored(self.context.env.keyspace)
     }
 
     pub const fn limits(&self) -> &ExecLimits {

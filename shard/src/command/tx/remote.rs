@@ -10,6 +10,7 @@ use rustc_hash::FxHashMap;
 
 use super::rows::{Stored, Version};
 use super::{Done, Elements, Interrupt, Source, Stop, Tx};
+use crate::apply::DatabaseMap;
 use crate::encoding::key::is_element;
 use crate::encoding::part::Part;
 use crate::limits::{FETCH_AHEAD_BYTES, FETCH_AHEAD_ROWS, FETCHED_BYTES_MAX, LOCKED_KEYS_MAX};
@@ -49,6 +50,8 @@ pub(super) struct Remote {
     is_shared: bool,
     lease_ms: u64,
     pub locked: Footprint,
+    /// The map of the first grant.
+    pub databases: Option<DatabaseMap>,
     /// The keys that the current job has used or asked for.
     pub touched: Footprint,
     /// Keys that were locked after the session had chosen its time, each with the later time of its grant.
@@ -89,6 +92,7 @@ impl Remote {
             is_shared,
             lease_ms,
             locked: Footprint::default(),
+            databases: None,
             touched: Footprint::default(),
             late: FxHashMap::default(),
             saw_expiry: false,
@@ -120,7 +124,7 @@ impl Remote {
             room -= rows.len();
             self.ask_for_rows(group, &rows, &mut fetches);
         }
-        let mut latest = Grant { timestamp: Timestamp::ZERO, time_ms: 0, time_shift_ms: 0 };
+        let mut latest = Grant::default();
         let mut failure = None;
         // Every reply is awaited, so that `locked` says which locks the session holds.
         for (group, keys, answer) in locks {
@@ -132,6 +136,10 @@ impl Remote {
                     (latest.time_ms, latest.time_shift_ms) =
                         (time_ms.max(grant.time_ms), grant.time_shift_ms);
                     self.note_locked(group, keys.as_ref().map(|keys| keys.keys().copied()), grant.time_ms);
+                    // A session without a lock does not keep SWAPDB away.
+                    if *self.databases.get_or_insert_with(|| grant.databases.clone()) != grant.databases {
+                        failure.get_or_insert(Abort::Conflict(group));
+                    }
                 }
                 Err(conflict @ Abort::Conflict(_)) => {
                     link.count(|statistics| statistics.conflicts += 1);

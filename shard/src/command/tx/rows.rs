@@ -98,7 +98,7 @@ enum Lookup {
 
 impl Tx {
     fn metadata_row(&self, key: &Key<'_>) -> RowKey {
-        key.row(self.context.env.keyspace, RowKind::Metadata)
+        key.row(self.keyspace(), RowKind::Metadata)
     }
 
     /// The version of a row that this transaction has written or flushed.
@@ -165,7 +165,7 @@ impl Tx {
 
     fn found(&mut self, key: &Key<'_>, version: Version) -> Found {
         let env = &self.context.env;
-        let floor = self.context.marks.floor(env.keyspace.id, key.slot(), self.context.visible_at());
+        let floor = self.context.marks.floor(self.keyspace().id, key.slot(), self.context.visible_at());
         self.processed_bytes += version.as_ref().filter(|row| row.at >= floor).map_or(0, |row| row.bytes);
         Found { version, floor, time_ms: env.time_ms }
     }
@@ -261,6 +261,6 @@ impl Tx {
 
     /// Deletes the group's keys in the selected keyspace. The command must not fail afterwards.
     pub fn flush_database(&mut self) {
-        self.overlay.flush(self.context.env.keyspace.flush_scope());
+        self.overlay.flush(self.keyspace().flush_scope());
     }
 }

@@ -60,8 +60,8 @@ async fn lock_declared(link: &Link, declared: &Footprint, terms: Terms) -> Resul
     for (&group, keys) in &declared.groups {
         let one = Footprint { groups: [(group, keys.clone())].into(), flushes: false };
         let grant = remote.lock(&one, true).await?;
-        let first = first.get_or_insert(grant);
-        first.time_ms = first.time_ms.max(grant.time_ms);
+        let (time_ms, first) = (grant.time_ms, first.get_or_insert(grant));
+        first.time_ms = first.time_ms.max(time_ms);
     }
     Ok((remote, first.expect("there is a group")))
 }
@@ -83,13 +83,14 @@ impl Session {
     pub async fn open(link: &Link, declared: &Footprint, terms: Terms) -> Result<Self, Abort> {
         let begun = link.now();
         let (mut remote, grant) = lock_declared(link, declared, terms).await?;
-        let Grant { timestamp: at, time_ms, time_shift_ms } = grant;
+        let Grant { timestamp: at, time_ms, time_shift_ms, .. } = grant;
         remote.fix_time();
         let waited = link.now().nanos_since(begun);
         link.count(|statistics| statistics.lock_nanos.push(waited));
         let context = Context {
             spawner: link.spawner().clone(),
             marks: Default::default(),
+            databases: remote.databases.clone().unwrap_or_default(),
             safe_point: Timestamp::ZERO,
             env: Env { at, time_ms, time_shift_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL },
             is_logged: true,
@@ -134,6 +135,7 @@ impl Session {
             let ([written_bytes, events, bytes], tx) = (self.before_job, &mut self.tx);
             tx.overlay.roll_back_job();
             tx.events.truncate(events);
+            tx.has_swapped = false;
             (tx.written_bytes, tx.removed) = (written_bytes, Removed { bytes, expired_keys: 0 });
         }
         std::mem::take(&mut self.remote().touched)

@@ -3,7 +3,7 @@
 use rustc_hash::FxHashSet;
 
 use crate::operation::Program;
-use crate::{Control, Kind, Read, batches};
+use crate::{Control, Kind, Read, ScanPosition, Slot, batches};
 
 /// A set of keys, each named by its position.
 #[derive(Debug, Default)]
@@ -72,6 +72,18 @@ impl KeySet {
             Self::Many(known) => _ = known.insert(position),
             Self::One(_) | Self::All => {}
         }
+    }
+
+    /// The slot of each key, in order. `None` for all keys.
+    pub fn slots(&self) -> Option<Vec<Slot>> {
+        let mut positions: Vec<u64> = match self {
+            Self::Empty => Vec::new(),
+            Self::One(position) => vec![*position],
+            Self::Many(positions) => positions.iter().copied().collect(),
+            Self::All => return None,
+        };
+        positions.sort_unstable();
+        Some(positions.into_iter().map(|position| ScanPosition(position).slot()).collect())
     }
 
     pub fn merge(&mut self, other: Self) {

@@ -9,7 +9,7 @@ use crate::limits::{GATE_SHUT_MS, LOCK_LEASE_MS_MAX, LOCKS_MAX, OPEN_TRANSACTION
 use crate::operation::transaction::{
     Commit, Decoded, Fetch, FetchRange, Grant, Lock, Outcome, Prepare, Release, Renew, Resolve, Verdict,
 };
-use crate::transaction::{Standing, TransactionId};
+use crate::transaction::{LockStatus, Standing, TransactionId};
 use crate::{Batch, BatchBuf, Kind, Replies, Reply, ReplyError, ReplyTo, ScanPosition, Timestamp, planted};
 
 /// A `Lock` that waits.
@@ -29,6 +29,22 @@ impl Claim {
 }
 
 impl Group {
+    /// The locks that transactions hold or await, oldest first.
+    pub fn locks(&self, now: Mono) -> impl Iterator<Item = LockStatus> {
+        self.gate.claims.iter().filter_map(move |claim| {
+            let id = claim.owner?;
+            let (state, primary) = match (&claim.stage, self.machine.apply.state().transactions.open.get(&id))
+            {
+                (_, Some(Standing::Prepared { primary, .. })) => ("prepared", Some(*primary)),
+                (Stage::Logged { .. }, _) => ("committing", None),
+                (Stage::Granted { .. }, _) => ("running", None),
+                _ => ("waiting", None),
+            };
+            let age_ms = now.nanos_since(claim.locked_at) / 1_000_000;
+            Some(LockStatus { group: self.id, id, state, slots: claim.keys.slots(), primary, age_ms })
+        })
+    }
+
     /// Extends the lease of a running transaction. Returns its claim, unless it has lost its locks.
     fn renew(&mut self, id: &TransactionId, now: Mono) -> Option<&mut Claim> {
         let claim = self.gate.claims.iter_mut().find(|claim| claim.is_granted_to(Some(*id)))?;
@@ -127,7 +143,8 @@ impl Group {
         let request =
             Request { to, since: now, is_first, wants_timestamp, lease_ms: lease_ms.min(LOCK_LEASE_MS_MAX) };
         let keys = KeySet::of_positions(positions.map(|positions| positions.iter()));
-        let claim = Claim::new(keys, is_shared, Some(*id), Stage::Requested(request));
+        let claim =
+            Claim { locked_at: now, ..Claim::new(keys, is_shared, Some(*id), Stage::Requested(request)) };
         let may_deadlock =
             |other: &Claim| !matches!(other.stage, Stage::Logged { .. }) && other.conflicts(&claim);
         if !waits && self.gate.claims.iter().any(may_deadlock) {
@@ -168,7 +185,12 @@ impl Group {
         let state = self.machine.apply.state();
         let times = [time_ms, issued_ms, state.time_ms, self.last_time_ms, self.served_time_ms];
         let time_ms = times.into_iter().fold(0, u64::max);
-        let grant = Grant { timestamp, time_ms, time_shift_ms: state.time_shift_ms() };
+        let grant = Grant {
+            timestamp,
+            time_ms,
+            time_shift_ms: state.time_shift_ms(),
+            databases: state.databases.clone(),
+        };
         out.reply(request.to, Reply::Bulk(&grant.encode()));
         let Request { lease_ms, .. } = request;
         claim.stage = Stage::Granted { until: moment.mono.plus_millis(lease_ms), lease_ms };

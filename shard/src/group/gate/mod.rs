@@ -54,6 +54,8 @@ struct Claim {
     is_shared: bool,
     /// The transaction, if it is a lock.
     owner: Option<TransactionId>,
+    /// When the locks of its owner began here.
+    locked_at: Mono,
     stage: Stage,
     /// The reads that follow when it goes ahead.
     reads: Vec<HeldRead>,
@@ -79,7 +81,7 @@ struct HeldRead {
 
 impl Claim {
     const fn new(keys: KeySet, is_shared: bool, owner: Option<TransactionId>, stage: Stage) -> Self {
-        Self { keys, is_shared, owner, stage, reads: Vec::new(), bytes: CLAIM_BYTES }
+        Self { keys, is_shared, owner, locked_at: Mono(0), stage, reads: Vec::new(), bytes: CLAIM_BYTES }
     }
 
     fn conflicts(&self, later: &Self) -> bool {
@@ -267,7 +269,7 @@ impl Group {
         // Reads that have already passed must be served before a lock is granted.
         self.publish(moment, time_ms, out);
         if !self.gate.is_restored && (self.leads_ready() || self.may_read(moment.mono)) {
-            self.restore_prepared();
+            self.restore_prepared(moment.mono);
         }
         let (mut claims, mut kept) = (std::mem::take(&mut self.gate.claims), 0);
         for at in 0..claims.len() {
@@ -284,17 +286,13 @@ impl Group {
         gate.recount();
     }
 
-    fn restore_prepared(&mut self) {
+    fn restore_prepared(&mut self, now: Mono) {
         let open = self.machine.apply.state().transactions.open.iter();
         let prepared = open.filter_map(|(id, standing)| {
             let Standing::Prepared { positions, .. } = standing else { return None };
             let keys = KeySet::of_positions(positions.as_ref().map(|positions| positions.iter().copied()));
-            Some(Claim::new(
-                keys,
-                false,
-                Some(*id),
-                Stage::Logged { batch: BatchNumber(0), index: LogIndex(0) },
-            ))
+            let stage = Stage::Logged { batch: BatchNumber(0), index: LogIndex(0) };
+            Some(Claim { locked_at: now, ..Claim::new(keys, false, Some(*id), stage) })
         });
         self.gate.claims.splice(..0, prepared.filter(|_| !planted::is("prepared-locks-forgotten")));
         self.gate.is_restored = true;

@@ -83,6 +83,19 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         ..EMPTY
     },
     Spec {
+        name: "pinion|locks",
+        arity: 2,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "0.1.0",
+        summary: "The locks of transactions in the groups that this node leads, with their owners",
+        complexity: "O(N) where N is the number of locked keys",
+        parse: |_| Ok(Action::Report(Report::Locks)),
+        ..EMPTY
+    },
+    Spec {
         name: "pinion|reset-time",
         arity: 2,
         flags: "admin loading stale",
