@@ -11,6 +11,7 @@
 //! | jobs that a failed group has stopped wait in a lane of their own | the others go on |
 
 mod batch;
+mod once;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use rustc_hash::FxHashMap;
 use crate::ConnId;
 use crate::observe::metrics::Counters;
 use batch::{Batch, Ended, Verdict};
+pub use once::Once;
 
 /// The batches of one lane that may run at the same time.
 const LANE_BATCHES_MAX: usize = 4;

@@ -130,6 +130,8 @@ pub enum TransactionAsk {
     Watch,
     /// UNWATCH.
     Unwatch,
+    /// PINION ONCE, with the number of the transaction. The client's name is argument 2.
+    Once(u64),
 }
 
 /// A request with any number of keys, which may lie in several groups.

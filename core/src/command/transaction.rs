@@ -18,7 +18,9 @@ use pinion_shard::{ALL_DATABASES, Command, Key, Keyspace, Read, Reply, ReplyErro
 
 pub use script::Step;
 
-use super::{Absent, Action, CommandError, CommandId, Local, PubSubAsk, Restore, Span, Verdict, encode};
+use super::{
+    Absent, Action, CommandError, CommandId, Local, PubSubAsk, Restore, Span, TransactionAsk, Verdict, encode,
+};
 use crate::protocol::resp::limits::REQUEST_BYTES_MAX;
 use crate::protocol::resp::{Encoder, OwnedRequest, Request};
 
@@ -49,6 +51,8 @@ pub struct Transaction {
     writes: bool,
     /// Whether a queued command concerns scripts or functions.
     has_scripts: bool,
+    /// The client name and the number that PINION ONCE has given.
+    numbering: Option<(Vec<u8>, u64)>,
     watches: Vec<Rc<Watch>>,
     /// Whether a WATCH was rejected. EXEC then fails as if a key had changed.
     lost_watch: bool,
@@ -121,6 +125,23 @@ impl Transaction {
 
     pub const fn has_scripts(&self) -> bool {
         self.has_scripts
+    }
+
+    pub fn numbering(&self) -> Option<(&[u8], u64)> {
+        self.numbering.as_ref().map(|(name, number)| (&name[..], *number))
+    }
+
+    /// A checksum of the queued commands, if they begin in `database`.
+    pub fn checksum(&self, database: u8) -> u32 {
+        self.requests().fold(database.into(), |sum, request| {
+            let sum = crc32c::crc32c_append(sum, &(request.len() as u64).to_le_bytes());
+            request.args(0).fold(sum, |sum, argument| {
+                crc32c::crc32c_append(
+                    crc32c::crc32c_append(sum, &(argument.len() as u64).to_le_bytes()),
+                    argument,
+                )
+            })
+        })
     }
 
     pub const fn is_aborted(&self) -> bool {
@@ -232,6 +253,12 @@ impl Transaction {
             }
             Some(Action::PubSub(ask)) if ask.is_query() => {}
             Some(Action::Local(local)) if has_no_effect(*local) => {}
+            Some(Action::Transaction(TransactionAsk::Once(number))) => {
+                if self.numbering.replace((request.arg(2).to_vec(), *number)).is_some() {
+                    return Err(CommandError::Text("ERR PINION ONCE may appear only once in a transaction"));
+                }
+                self.span.needs_session = true;
+            }
             Some(Action::Transaction(_)) | None => {}
             Some(_) => return Err(UNSUPPORTED),
         }

@@ -23,10 +23,12 @@ const KEPT_MS: u64 = 24 * 3_600_000;
 /// A longer reply is not kept.
 const REPLY_BYTES_MAX: usize = 64 << 10;
 
-const OUTDATED: &[u8] = b"ERR this client has already committed a higher number: number each new transaction higher";
+const OUTDATED: &[u8] =
+    b"ERR this client has already committed a higher number: number each new transaction higher";
 const OTHER_COMMANDS: &[u8] =
     b"ERR this client has already committed other commands with this number: use the next number";
-const REPLY_LOST: &[u8] = b"ERR this transaction has already committed, but its reply was too long to be kept";
+const REPLY_LOST: &[u8] =
+    b"ERR this transaction has already committed, but its reply was too long to be kept";
 
 /// The user and the name, then the number and the checksum of the last transaction, then its time and its reply.
 type Receipt<'a> = ((&'a [u8], &'a [u8]), ((u64, u64), (u64, Option<&'a [u8]>)));
@@ -50,9 +52,14 @@ struct Guarded {
 impl Once {
     /// Makes the job of a MULTI block answer from the receipt if it has already committed.
     pub fn guard(self, link: &Link, mut job: Job) -> Job {
-        let bucket = format!("once:{}", crc32c::crc32c_append(crc32c::crc32c(&self.user), &self.name) % BUCKETS);
+        let bucket =
+            format!("once:{}", crc32c::crc32c_append(crc32c::crc32c(&self.user), &self.name) % BUCKETS);
         job.declared.add_key(link, KEYSPACE, Key::new(bucket.as_bytes()));
-        Job { program: Rc::new(Guarded { once: self, bucket, program: job.program }), is_shared: false, ..job }
+        Job {
+            program: Rc::new(Guarded { once: self, bucket, program: job.program }),
+            is_shared: false,
+            ..job
+        }
     }
 }
 
@@ -92,7 +99,8 @@ impl Guarded {
             let kept = Some(&reply[..]).filter(|reply| reply.len() <= REPLY_BYTES_MAX);
             let (own, mut value) = ((client, ((*number, *checksum), (now_ms, kept))), Vec::new());
             Sequence::pack(receipts.into_iter().chain([own]), &mut Vec::new()).put(&mut value);
-            let command = Command::Set { key, value: &value, when: SetWhen::Always, expire: Expire::Clear, get: false };
+            let command =
+                Command::Set { key, value: &value, when: SetWhen::Always, expire: Expire::Clear, get: false };
             session.run(KEYSPACE, Write { command }.encode().as_operation()).await?;
         }
         Ok(reply)

@@ -9,8 +9,7 @@ use crate::cluster::owner::Owner;
 use crate::command::transaction::{ReplyPlan, Step};
 use crate::command::{CommandId, ScriptAsk, Span};
 use crate::connection::Flow;
-use crate::connection::gathering::Shape;
-use crate::connection::waiter::Waiter;
+use crate::coordinator::Job;
 use crate::protocol::resp::Request;
 use crate::script::{self, Caller};
 
@@ -37,22 +36,18 @@ impl<O: Owner> Core<O> {
             _ => {}
         }
         let step = Step::script(ask, &request, self.databases(conn).selected);
-        self.submit_scripts(conn, command, None, vec![step], ReplyPlan::of_script());
+        let job = self.script_job(conn, None, vec![step]);
+        self.submit_block(conn, command, job, ReplyPlan::of_script());
         Flow::Next
     }
 
-    /// Queues the job of steps that include a script, unless no job can begin.
-    pub(super) fn submit_scripts(
+    /// The job of steps that include a script.
+    pub(super) fn script_job(
         &mut self,
         conn: ConnId,
-        command: CommandId,
         watches: Option<OperationBuf>,
         steps: Vec<Step>,
-        plan: ReplyPlan,
-    ) {
-        if self.refuse_job(conn, command) {
-            return;
-        }
+    ) -> Job {
         let connection = self.connections.router.conns.get(conn).expect("a command comes from a connection");
         let caller = Caller {
             conn,
@@ -62,9 +57,7 @@ impl<O: Owner> Core<O> {
             is_out_of_memory: self.account.out_of_memory,
             seed: self.random.u64(..),
         };
-        let job = script::job(&self.scripts, &self.coordinator.link, caller, watches, steps);
-        let gathering = self.connections.gather(conn, command, Shape::Exec(plan), 1);
-        self.submit_job(conn, job, Waiter::Part { gathering, part: 0 });
+        script::job(&self.scripts, &self.coordinator.link, caller, watches, steps)
     }
 
     /// Adds the commands that scripts were denied to the ACL log.

@@ -8,12 +8,13 @@ use super::Core;
 use crate::ConnId;
 use crate::acl::Denied;
 use crate::cluster::owner::Owner;
-use crate::command::transaction::{Block, Execution, Step, Transaction};
+use crate::command::transaction::{Block, Execution, ReplyPlan, Step, Transaction};
 use crate::command::{Action, CommandError, CommandId, Label, Local, Span, TransactionAsk, lookup};
 use crate::connection::Flow;
 use crate::connection::conn::Fence;
 use crate::connection::gathering::Shape;
 use crate::connection::waiter::Waiter;
+use crate::coordinator::{Job, Once};
 use crate::protocol::resp::{Encoder, Request};
 
 const EXEC: CommandId = CommandId::named("exec").expect("it is in the table");
@@ -22,7 +23,7 @@ const WATCH: CommandId = CommandId::named("watch").expect("it is in the table");
 /// Whether MULTI queues this action. The others run at once.
 pub(super) fn is_queued(action: &Action<'_>) -> bool {
     match action {
-        Action::Transaction(ask) => *ask == TransactionAsk::Unwatch,
+        Action::Transaction(ask) => matches!(ask, TransactionAsk::Unwatch | TransactionAsk::Once(_)),
         Action::Local(local) => !matches!(local, Local::Quit | Local::Reset),
         _ => true,
     }
@@ -36,6 +37,7 @@ impl<O: Owner> Core<O> {
             (TransactionAsk::Watch, true) => "ERR WATCH inside MULTI is not allowed",
             (TransactionAsk::Exec, false) => "ERR EXEC without MULTI",
             (TransactionAsk::Discard, false) => "ERR DISCARD without MULTI",
+            (TransactionAsk::Once(_), _) => "ERR PINION ONCE works only inside MULTI",
             (TransactionAsk::Exec, true) => {
                 if transaction.is_some_and(|open| self.needs_coordinator(open)) && self.must_delay_job(conn) {
                     return Flow::Wait;
@@ -149,6 +151,16 @@ impl<O: Owner> Core<O> {
                 connection.fence = Some(Fence { selected, admits_jobs: false });
             }
         }
+        let once = transaction.numbering().map(|(name, number)| Once {
+            user: connection.session.client.identity.user().name().to_vec(),
+            name: name.to_vec(),
+            number,
+            checksum: transaction.checksum(database).into(),
+        });
+        let guarded = |core: &Self, job| match once {
+            Some(once) => once.guard(&core.coordinator.link, job),
+            None => job,
+        };
         match execution {
             Err(cause) => return self.abort_exec(conn, &cause),
             Ok(Execution::Conflict) => return self.connections.answer(conn, |encoder| encoder.null_array()),
@@ -164,14 +176,11 @@ impl<O: Owner> Core<O> {
                 self.connections.answer_encoded(conn, &reply);
             }
             Ok(Execution::Scripts(watches, steps, plan)) => {
-                self.submit_scripts(conn, EXEC, watches, steps, plan)
+                let job = self.script_job(conn, watches, steps);
+                self.submit_block(conn, EXEC, guarded(self, job), plan);
             }
             Ok(Execution::Remote(operation, plan)) if self.needs_coordinator(&transaction) => {
-                if self.refuse_job(conn, EXEC) {
-                    return;
-                }
-                let gathering = self.connections.gather(conn, EXEC, Shape::Exec(plan), 1);
-                self.submit_job(conn, self.job_of(conn, operation), Waiter::Part { gathering, part: 0 });
+                self.submit_block(conn, EXEC, guarded(self, self.job_of(conn, operation)), plan);
             }
             Ok(Execution::Remote(operation, plan)) => {
                 if let Err(error) = self.check_level() {
@@ -199,6 +208,14 @@ impl<O: Owner> Core<O> {
         }
     }
 
+    /// Queues the job of a MULTI block or a script, unless no job can begin.
+    pub(super) fn submit_block(&mut self, conn: ConnId, command: CommandId, job: Job, plan: ReplyPlan) {
+        if !self.refuse_job(conn, command) {
+            let gathering = self.connections.gather(conn, command, Shape::Exec(plan), 1);
+            self.submit_job(conn, job, Waiter::Part { gathering, part: 0 });
+        }
+    }
+
     /// Resolves the queued commands again, because permissions and free memory may have changed.
     fn build(&mut self, conn: ConnId, transaction: &Transaction) -> Result<Block, CommandError<'static>> {
         let mut block = Block::default();
@@ -218,7 +235,7 @@ impl<O: Owner> Core<O> {
                     self.note_denial(conn, name, denied, &request);
                 }
                 Err(error) => error.encode(&mut encoder),
-                // UNWATCH has no effect here: EXEC checks the keys first.
+                // UNWATCH has no effect here: EXEC checks the keys first. PINION ONCE wraps the whole block.
                 Ok((_, Action::Transaction(_))) => encoder.ok(),
                 Ok((_, Action::Local(local))) => {
                     // No command that may be queued closes the connection.
@@ -247,7 +264,8 @@ impl<O: Owner> Core<O> {
 /// Whether a command that was refused with `label` is still queued. Redis reports invalid
 /// arguments only when it executes a command.
 pub(super) fn fails_at_exec(label: Label, error: &CommandError<'_>) -> bool {
-    !label.is_rejected() && !error.is_limitation() && label.spec().is_some_and(|spec| spec.name != "watch")
+    let may_fail_late = label.spec().is_some_and(|spec| !matches!(spec.name, "watch" | "pinion|once"));
+    !label.is_rejected() && !error.is_limitation() && may_fail_late
 }
 
 const fn changed_permissions(denied: Denied) -> &'static [u8] {

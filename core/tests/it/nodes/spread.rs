@@ -81,6 +81,8 @@ fn swapdb_exchanges_databases_in_all_groups_for_good() {
         info.contains("db1:keys=3,expires=0") && info.contains("db2:keys=1,") && !info.contains("db0"),
         "{info}"
     );
+    let scripted = "EVAL redis.call(unpack(ARGV));return(redis.call('dbsize')) 0 SWAPDB 0 1";
+    assert_eq!(scene.ask(1, &format!("{scripted}, GET @0, {scripted}")), ":3 a :0");
     assert_eq!(
         scene.ask(2, "SELECT 2, FLUSHDB, SELECT 1, DBSIZE, SWAPDB 0 16"),
         "+OK +OK +OK :3 -ERR DB index is out of range"
@@ -102,6 +104,10 @@ fn a_numbered_transaction_applies_once_across_reconnects() {
         }
         scene.cluster.restart(0);
         scene.wait(MILLIS);
+    }
+    let scripted = "MULTI, PINION ONCE other 1, EVAL return(redis.call('incr',KEYS[1])) 1 @2, EXEC";
+    for node in [0, 1] {
+        assert_eq!(scene.ask(node, scripted), "+OK *2 +OK :1");
     }
     assert_eq!(scene.ask(1, &format!("FLUSHALL, {}, GET @1", block(2))), "+OK +OK *2 +OK :2 $-1");
     for (pipeline, error) in [

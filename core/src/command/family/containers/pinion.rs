@@ -1,6 +1,6 @@
 //! PINION.
 
-use crate::command::action::{Action, Report};
+use crate::command::action::{Action, Report, TransactionAsk};
 use crate::command::error::CommandError;
 use crate::command::latency_families;
 use crate::command::parse::few_names;
@@ -93,6 +93,18 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         summary: "The locks of transactions in the groups that this node leads, with their owners",
         complexity: "O(N) where N is the number of locked keys",
         parse: |_| Ok(Action::Report(Report::Locks)),
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion|once",
+        arity: 4,
+        flags: "noscript fast",
+        categories: "@fast @transaction",
+        group: "transactions",
+        since: "0.1.0",
+        summary: "Number this MULTI block, so that it applies once however often the named client sends it",
+        complexity: "O(1)",
+        parse: once,
         ..EMPTY
     },
     Spec {
@@ -196,4 +208,14 @@ fn stages(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
         }
         Some(_) => Err(CommandError::Syntax),
     }
+}
+
+/// PINION ONCE name number
+fn once(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
+    if request.arg(2).len() > 256 {
+        return Err(CommandError::Text("ERR the name exceeds 256 bytes: use a shorter one"));
+    }
+    let number = parse_i64(request.arg(3)).and_then(|number| u64::try_from(number).ok());
+    let number = number.ok_or(CommandError::Text("ERR the number must be an integer from 0 to 2^63 - 1"))?;
+    Ok(Action::Transaction(TransactionAsk::Once(number)))
 }

@@ -25,7 +25,7 @@ impl Session {
         self.remote().link.groups().iter().for_each(|&group| all.add_group(group));
         self.remote().lock_missing(all).await?;
         self.tx.select(keyspace);
-        let (next, stored) = self.stored_keys(keyspace, cursor, count, pattern).await.map_err(abort_of)?;
+        let (next, stored) = self.stored_keys(cursor, count, pattern).await.map_err(abort_of)?;
         let mut live = Vec::new();
         let found = self.tx.find_each(stored.iter().map(|key| Key::new(key)), Need::Head, |_, key, found| {
             live.extend(found.live()?.filter(|row| kind.accepts(row.kind)).map(|_| key.bytes().to_vec()));
@@ -36,13 +36,8 @@ impl Session {
     }
 
     /// The next cursor, and the matching keys that have a row. They may be expired or flushed.
-    async fn stored_keys(
-        &mut self,
-        keyspace: Keyspace,
-        cursor: u64,
-        count: usize,
-        pattern: &[u8],
-    ) -> Done<(u64, Vec<Vec<u8>>)> {
+    async fn stored_keys(&mut self, cursor: u64, count: usize, pattern: &[u8]) -> Done<(u64, Vec<Vec<u8>>)> {
+        let keyspace = self.tx.keyspace();
         let (link, mut from) = (self.remote().link.clone(), ScanPosition::of_cursor(cursor));
         let (mut keys, mut seen, mut bytes, mut last) = (Vec::new(), 0, 0, None);
         while from.slot().0 < SLOT_COUNT {
