@@ -41,6 +41,10 @@ pub const CLASSES: [Class; 5] = [Class::Raft, Class::Client, Class::Apply, Class
 /// what they write would never be compacted.
 const FLUSHES_IN_A_ROW: u32 = 3;
 
+/// After this many slices of reads or of writes that used all their time, a less urgent class gets one.
+/// A long read would otherwise hold up every write and flush of its core.
+const FULL_SLICES_MAX: u32 = 3;
+
 /// A slice of a task, of whatever class, ends at the first [`Spawner::pace`] after this many microseconds.
 pub const SLICE_MICROS: u64 = 50;
 
@@ -53,6 +57,8 @@ pub struct Tasks {
     ready: [VecDeque<usize>; CLASSES.len()],
     /// Slices of flushes since the background had its turn, counted while it waits.
     flushes: u32,
+    /// For each class, the slices that used all their time since it last gave way.
+    full_slices: [u32; CLASSES.len()],
     woken: Arc<Woken>,
     shared: Rc<Shared>,
 }
@@ -113,8 +119,8 @@ impl Tasks {
             slice_end: Cell::new(0),
             alone: alone::Alone::default(),
         });
-        let (slots, free, ready, woken) = Default::default();
-        Self { slots, free, ready, flushes: 0, woken, shared }
+        let (slots, free, ready, full_slices, woken) = Default::default();
+        Self { slots, free, ready, flushes: 0, full_slices, woken, shared }
     }
 
     /// A handle that adds tasks.
@@ -144,7 +150,11 @@ impl Tasks {
             self.collect();
             let Some(slot) = self.next_ready(class) else { return false };
             self.poll(slot, &*ticks, end);
-            if ticks.now() >= end {
+            let (now, polled) = (ticks.now(), self.slots[slot].class);
+            if now >= self.shared.slice_end.get() && matches!(polled, Class::Client | Class::Apply) {
+                self.full_slices[polled as usize] = self.full_slices[polled as usize].saturating_add(1);
+            }
+            if now >= end {
                 self.collect();
                 return self.ready[..=class as usize].iter().any(|queue| !queue.is_empty());
             }
@@ -189,7 +199,14 @@ impl Tasks {
     }
 
     fn next_ready(&mut self, class: Class) -> Option<usize> {
-        let next = self.ready[..=class as usize].iter().position(|queue| !queue.is_empty())?;
+        let mut waiting = (0..=class as usize).filter(|&class| !self.ready[class].is_empty());
+        let mut next = waiting.next()?;
+        while self.full_slices[next] >= FULL_SLICES_MAX
+            && let Some(later) = waiting.next()
+        {
+            self.full_slices[next] = 0;
+            next = later;
+        }
         let background = &mut self.ready[Class::Background as usize];
         if next == Class::Flush as usize && class == Class::Background && !background.is_empty() {
             self.flushes += 1;
@@ -382,6 +399,27 @@ mod tests {
         tasks.run_all();
         assert_eq!(*seen.borrow(), [0, 1, 2, 3]);
         assert!(tasks.is_empty());
+    }
+
+    #[test]
+    fn a_long_read_starves_neither_writes_nor_flushes() {
+        let mut tasks = tasks();
+        let seen = Rc::new(RefCell::new(Vec::new()));
+        for class in [Class::Client, Class::Apply, Class::Flush] {
+            let (seen, spawner) = (seen.clone(), tasks.spawner());
+            tasks.spawner().spawn(class, async move {
+                for _ in 0..100 * SLICE_MICROS {
+                    seen.borrow_mut().push(class);
+                    spawner.pace().await;
+                }
+            });
+        }
+        tasks.run_all();
+        let seen = seen.borrow();
+        let share = |class| seen[..32 * SLICE_MICROS as usize].iter().filter(|seen| **seen == class).count();
+        let slices =
+            [Class::Client, Class::Apply, Class::Flush].map(|class| share(class) as u64 / SLICE_MICROS);
+        assert_eq!(slices, [24, 6, 2]);
     }
 
     /// O4: flushes go before compactions, and never keep them from their turn.
