@@ -66,8 +66,9 @@ skip {needs lazy expiry or eviction} {Tracking gets notification of lazy expired
 # CLIENT PAUSE WRITE holds every script that is not sent with an _RO command, so these tests would wait for ever.
 skip {needs scripts that pass a pause by their flags} {Test RO scripts are not blocked by pause RO} \
     {Test read-only scripts in mutli-exec are not blocked by pause RO}
-# This one expects a script's reads to be tracked. When it fails, it leaves tracking on for a connection that does not expect pushes.
-skip {needs tracking inside scripts} {Invalid keys should not be tracked for scripts in NOLOOP mode}
+# Pinion tracks the declared keys of every script, also if it reads none. The further invalidations would confuse later tests.
+skip {needs tracking of only those scripts that read} {Invalid keys should not be tracked for scripts in NOLOOP mode} \
+    {Tracking only occurs for scripts when a command calls a read-only command}
 # These tests wait until a long script makes the server answer BUSY. In Pinion, other clients go on beside a script.
 skip {needs a server that a script blocks} {Timedout *} {FUNCTION - test function kill} {FUNCTION - test * kill not working on *} \
     {*and script timeout} {SHUTDOWN NOSAVE can kill a timedout script anyway}

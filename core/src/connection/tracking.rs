@@ -93,7 +93,9 @@ impl Trackers {
 
     /// Remembers the keys of a request if it only reads.
     fn remember_read(&mut self, command: CommandId, request: &Request<'_>, conn: ConnId) {
-        if let Some(spec) = Label::of(command, request).spec().filter(|spec| spec.has_flag("readonly")) {
+        // What a script reads shows only when it runs, so all its declared keys count as read.
+        let spec = Label::of(command, request).spec();
+        if let Some(spec) = spec.filter(|spec| spec.has_flag("readonly") || spec.group == "scripting") {
             self.clients.get_mut(&conn).expect("its tracking is on").may_cache = true;
             key_uses(spec, request).into_iter().for_each(|(at, _)| self.remember(request.arg(at), conn));
         }

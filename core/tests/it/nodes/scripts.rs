@@ -116,6 +116,18 @@ fn a_script_beyond_a_limit_is_undone_with_its_transaction() {
 }
 
 #[test]
+fn a_tracking_client_learns_of_changes_to_the_keys_of_its_script() {
+    let mut cluster = start(903, 1, 2);
+    let [reader, writer] = [0, 1].map(|node| cluster.connect(node, 0));
+    for line in ["HELLO 3", "CLIENT TRACKING ON"] {
+        answer(&mut cluster, reader, line);
+    }
+    assert_eq!(ask(&mut cluster, reader, &["EVAL", "return redis.call('get', KEYS[1])", "1", "k"]), "_\r\n");
+    assert_eq!(eval(&mut cluster, writer, "return redis.call('incr', 'k')"), ":1\r\n");
+    assert_eq!(lines(&mut cluster, reader, 6), ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n");
+}
+
+#[test]
 fn dependent_reads_take_linear_time() {
     let mut cluster = start_alone(904, 2);
     let client = cluster.connect(0, 0);

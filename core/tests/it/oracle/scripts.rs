@@ -166,6 +166,7 @@ fn scripts_in_transactions_and_on_the_keyspace_behave_as_in_redis() {
         dbsize
         eval¦redis.call('flushall') return {redis.call('keys', '*'), redis.call('set', 'y', 1)}¦0
         keys¦*
+        eval¦return {redis.call('swapdb', 0, 1), redis.call('exists', 'y')}¦0
         fcall¦f¦0",
     );
     pair.finish();
