@@ -15,6 +15,8 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 START_SECONDS_MAX = 60
 # Bytes that data and libraries of a run may take.
 SCRATCH_BYTES_MIN = 6 << 30
+# Each port is tried once. Linux gives ports from 32768 up to outgoing connections, which keep a server from binding them.
+_PORTS = iter(random.sample(range(10000, 20000), 10000))
 
 # Whoever ends a run ends its servers too, and leaves no data behind.
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
@@ -41,7 +43,7 @@ def scratch():
 def free_port():
     """A port that nobody has at the moment; the bus of redis-server's cluster mode takes the one 10,000 above."""
     while True:
-        port = random.randrange(20000, 50000)
+        port = next(_PORTS)
         if all(_is_free(candidate) for candidate in (port, port + 10000)):
             return port
 
