@@ -2,6 +2,9 @@
 //!
 //! Its clients have their own random numbers, so they change neither the fault plan nor the choices of the
 //! register clients.
+//!
+//! A transaction takes a few milliseconds, and the planned faults seldom hit one while the cluster is still
+//! available. So operations begin in bursts, and many bursts are interrupted by a brief fault of their own.
 
 use std::fmt;
 
@@ -17,20 +20,27 @@ use super::{Counts, broken};
 const CLIENTS: usize = 24;
 /// Operations begin in bursts of up to this many, so that they conflict.
 const BURST_MAX: usize = 4;
-/// The longest time between two bursts, in microseconds.
-const PAUSE_MICROS_MAX: u64 = 100_000;
-/// From this many milliseconds before a fault, the pauses are short. The fault then interrupts operations.
-const RUSH_MS: u64 = 10;
-const RUSH_PAUSE_MICROS_MAX: u64 = 5_000;
-/// After one of this many bursts, a client disconnects without waiting for its reply.
-const BURSTS_PER_DISCONNECT: u32 = 40;
+/// One of this many replies is followed at once by another operation, which must see its effect.
+const REPLIES_PER_SEQUEL: u8 = 4;
+/// The longest pause between two bursts in microseconds: before the first planned fault, and after it.
+const CALM_PAUSE_MICROS_MAX: u64 = 100_000;
+const PAUSE_MICROS_MAX: u64 = 400_000;
+/// From this many microseconds before a planned fault, no pause is longer than that.
+const RUSH_MICROS: u64 = 5_000;
+/// A burst is interrupted within this many steps of the simulation.
+const INTERRUPTION_STEPS_MAX: u8 = 10;
 
 /// The workload that a cluster seed runs beside its registers and counters.
 #[must_use]
 pub fn workload_of(seed: u64) -> Option<Kind> {
     // The seed's other choices depend on its remainders modulo 3 and 8.
-    let kinds = [None, Some(Kind::Queues), Some(Kind::Append), Some(Kind::Bank), Some(Kind::Append)];
-    kinds[(seed % 5) as usize].filter(|_| !broken::needs_idle_groups(seed))
+    let kind = match seed % 13 {
+        1 => Kind::Queues,
+        2 | 5 => Kind::Append,
+        4 => Kind::Bank,
+        _ => return None,
+    };
+    (!broken::needs_idle_groups(seed)).then_some(kind)
 }
 
 /// A call in flight. It shows its commands if it is never answered.
@@ -52,12 +62,24 @@ pub(super) struct Load {
     last_burst: Mono,
     /// The pause after that burst, as a fraction of the longest pause.
     pause: f64,
+    /// The steps until that burst is interrupted.
+    interruption: Option<u8>,
+    /// Whether an operation is to begin at once.
+    has_sequel: bool,
 }
 
 impl Load {
     pub fn new(kind: Kind, seed: u64) -> Self {
         let (workload, rng) = (Workload::new(kind, seed), fastrand::Rng::with_seed(seed ^ 0x6c6f_6164));
-        Self { workload, rng, clients: Vec::new(), last_burst: Mono(0), pause: 0.0 }
+        Self {
+            workload,
+            rng,
+            clients: Vec::new(),
+            last_burst: Mono(0),
+            pause: 0.0,
+            interruption: None,
+            has_sequel: false,
+        }
     }
 
     pub fn is_idle(&self) -> bool {
@@ -76,7 +98,10 @@ impl Load {
                     }
                     let done = self.workload.done();
                     let next = self.workload.resume(sent.0.id, &replies, patient.cluster.now().0)?;
-                    report.done += self.workload.done() - done;
+                    if self.workload.done() > done {
+                        report.done += 1;
+                        self.has_sequel |= self.rng.u8(..REPLIES_PER_SEQUEL) == 0;
+                    }
                     next.into_iter().for_each(|call| self.send(patient, at, call, report));
                 }
             }
@@ -84,29 +109,53 @@ impl Load {
         Ok(())
     }
 
-    /// Begins a burst of operations if one is due.
+    /// Begins the operations and the interruption that are due.
     pub fn begin(&mut self, patient: &mut Patient, next_fault: Mono, report: &mut Report) {
+        if std::mem::take(&mut self.has_sequel) {
+            self.begin_operation(patient, report);
+        }
+        if self.interruption == Some(0) {
+            self.interrupt(patient);
+        }
+        self.interruption = self.interruption.and_then(|steps| steps.checked_sub(1));
         let now = patient.cluster.now();
-        let longest =
-            if now.plus_millis(RUSH_MS) >= next_fault { RUSH_PAUSE_MICROS_MAX } else { PAUSE_MICROS_MAX };
+        let longest = match report.faults {
+            _ if now.plus_micros(RUSH_MICROS) >= next_fault => RUSH_MICROS,
+            0 => CALM_PAUSE_MICROS_MAX,
+            _ => PAUSE_MICROS_MAX,
+        };
         if now < self.last_burst.plus_micros((longest as f64 * self.pause) as u64) {
             return;
         }
         (self.last_burst, self.pause) = (now, self.rng.f64());
         for _ in 0..self.rng.usize(1..=BURST_MAX) {
-            if self.clients.len() < CLIENTS {
-                let node = self.rng.usize(..patient.cluster.count());
-                self.clients.extend(Connection::open(patient, node, &mut self.rng));
-            }
-            let idle: Vec<usize> = (0..self.clients.len()).filter(|&at| self.clients[at].is_idle()).collect();
-            if let Some(at) = self.rng.choice(idle) {
-                let call = self.workload.begin(now.0);
-                self.send(patient, at, call, report);
-            }
+            self.begin_operation(patient, report);
         }
-        let busy = self.clients.iter().position(|client| !client.is_idle());
-        if let Some(at) = busy.filter(|_| self.rng.u32(..BURSTS_PER_DISCONNECT) == 0) {
-            patient.cluster.vanish(self.clients.swap_remove(at).line);
+        self.interruption = Some(self.rng.u8(..INTERRUPTION_STEPS_MAX));
+    }
+
+    fn begin_operation(&mut self, patient: &mut Patient, report: &mut Report) {
+        if self.clients.len() < CLIENTS {
+            let node = self.rng.usize(..patient.cluster.count());
+            self.clients.extend(Connection::open(patient, node, &mut self.rng));
+        }
+        let idle: Vec<usize> = (0..self.clients.len()).filter(|&at| self.clients[at].is_idle()).collect();
+        if let Some(at) = self.rng.choice(idle) {
+            let call = self.workload.begin(patient.cluster.now().0);
+            self.send(patient, at, call, report);
+        }
+    }
+
+    /// Moves leaderships, breaks the links of a node, disconnects a waiting client, or does nothing.
+    fn interrupt(&mut self, patient: &mut Patient) {
+        match self.rng.u8(..32) {
+            0..12 => (0..2).for_each(|_| _ = patient.hand_over(self.rng.u16(..).into())),
+            12..14 => patient.cluster.reset(self.rng.usize(..patient.cluster.count())),
+            14 => {
+                let busy = self.clients.iter().position(|client| !client.is_idle());
+                busy.into_iter().for_each(|at| patient.cluster.vanish(self.clients.swap_remove(at).line));
+            }
+            _ => {}
         }
     }
 

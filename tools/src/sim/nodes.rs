@@ -8,7 +8,7 @@
 //! Half of the registers are written and read by transactions over a string and a hash. Half of the counters are hash fields.
 //! Clients increment a counter either with one command or with WATCH, a read and a transaction.
 //!
-//! Most seeds also run one [workload](super::workload) of queues or transactions.
+//! Four of 13 seeds also run one [workload](super::workload) of queues or transactions.
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_shard::Timestamp;
@@ -35,6 +35,8 @@ const CLIENTS: usize = 12;
 const HEALED_MS: u64 = 30_000;
 /// Virtual time between two commands of all clients, in microseconds.
 const ASK_MICROS_MAX: u64 = 20_000;
+/// Beside a workload, that time is this many times as long, so that the seed costs about the same.
+const THINNING: u64 = 4;
 /// What happens within so many microseconds comes in one turn: a turn takes its time. Each seed has one of them, from idle cores to busy ones.
 const TURN_MICROS: [u64; 3] = [100, 500, 2_000];
 /// The wall clock of a node is so wrong at most when it starts first, in milliseconds.
@@ -218,7 +220,8 @@ impl Run {
         if now < self.next_ask {
             return;
         }
-        self.next_ask = now.plus_micros(self.rng.u64(..ASK_MICROS_MAX));
+        let thinning = if self.load.is_some() { THINNING } else { 1 };
+        self.next_ask = now.plus_micros(thinning * self.rng.u64(..ASK_MICROS_MAX));
         let node = self.rng.usize(..self.patient.cluster.count());
         if self.clients.len() < CLIENTS {
             self.clients.extend(Connection::open(&mut self.patient, node, &mut self.rng));

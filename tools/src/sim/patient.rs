@@ -163,7 +163,7 @@ impl Patient {
     }
 
     /// The leadership of a data group is handed over to whoever keeps up. Answers by whom, if that has begun.
-    fn hand_over(&mut self, number: usize) -> Option<usize> {
+    pub fn hand_over(&mut self, number: usize) -> Option<usize> {
         self.with_a_group(number, Groups::hand_over)
     }
 

@@ -119,17 +119,17 @@ fn assert_workload_catches(kind: Kind, bug: &str, anomalies: &[&str]) {
     pinion_wal::planted::plant(bug);
     let run = |seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?));
     let is_expected = |(_, report): &(u64, String)| anomalies.iter().any(|anomaly| report.contains(anomaly));
-    let caught = seeds_of(kind).take(40).filter_map(run).find(is_expected);
+    let caught = seeds_of(kind).take(100).filter_map(run).find(is_expected);
     pinion_wal::planted::plant("");
     let (seed, report) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
     println!("{bug}: seed {seed}: {report}");
 }
 
-/// Q1: on inline and large collections of every type.
+/// Q1: on streams, and on both forms of the other collections.
 #[test]
 fn queues_neither_lose_nor_repeat_elements_under_faults() {
     let large = ["large_lists", "large_sets", "large_sorted_sets"].map(|name| (name, 1));
-    assert_covers(Kind::Queues, &[&large[..], &[("done", 400), ("empty_pops", 20)]].concat());
+    assert_covers(Kind::Queues, &[&large[..], &[("done", 200), ("empty_pops", 20)]].concat());
 }
 
 /// Q1: the checker notices an element that is lost or delivered twice.
@@ -141,18 +141,42 @@ fn lost_and_repeated_elements_are_caught() {
     assert_workload_catches(Kind::Queues, "entry-delivered-twice", &["delivered twice"]);
 }
 
+/// T9, T11: no transaction is half applied, and no lock outlasts the faults.
 #[test]
 fn appends_are_strictly_serializable_under_faults() {
-    assert_covers(Kind::Append, &[("done", 400), ("multi_key_writes", 100)]);
+    assert_covers(Kind::Append, &[("done", 200), ("multi_key_writes", 50)]);
 }
 
+/// T10, T11: every acknowledged transfer is applied exactly once, and as a whole.
 #[test]
 fn transfers_are_strictly_serializable_under_faults() {
-    assert_covers(Kind::Bank, &[("transfers", 100), ("watched_transfers", 20), ("aborted_transfers", 20)]);
+    assert_covers(Kind::Bank, &[("transfers", 50), ("watched_transfers", 10), ("aborted_transfers", 10)]);
 }
 
 #[cfg(debug_assertions)]
 #[test]
 fn a_transfer_that_ignores_its_watch_is_caught() {
     assert_workload_catches(Kind::Bank, "watch-ignored", &["lost update"]);
+}
+
+/// T9, T11: the simulator finds bugs in the commit protocol and in the locks of transactions across groups.
+#[cfg(debug_assertions)]
+#[test]
+fn transaction_bugs_are_caught() {
+    for bug in [
+        "read-passes-lock",
+        "timestamp-before-prepares",
+        "commit-in-another-term",
+        "prepared-locks-forgotten",
+        "late-prepare-accepted",
+    ] {
+        assert_workload_catches(Kind::Append, bug, &["Append: "]);
+    }
+}
+
+/// T10: the simulator finds a retry that is applied twice.
+#[cfg(debug_assertions)]
+#[test]
+fn a_repeated_append_is_caught() {
+    assert_workload_catches(Kind::Append, "retry-applied-twice", &["duplicate append"]);
 }

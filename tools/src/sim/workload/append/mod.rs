@@ -51,7 +51,7 @@ pub(super) struct Append {
 }
 
 fn name_of(key: usize) -> String {
-    format!("{{t}}append:{key}")
+    format!("append:{key}")
 }
 
 impl Append {

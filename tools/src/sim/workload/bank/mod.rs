@@ -65,7 +65,7 @@ impl Bank {
 
     fn call(&mut self, form: Form, steps: Vec<Step>, now: u64) -> Call {
         let id = self.transactions.len();
-        let name = |step: &Step| format!("{{t}}bank{}:{}", self.prefix, step.account);
+        let name = |step: &Step| format!("bank{}:{}", self.prefix, step.account);
         let names = steps.iter().map(name).collect::<Vec<_>>().join(" ");
         let commands = steps.iter().map(|step| match step.change {
             Some(change) => format!("INCRBY {} {}", name(step), VERSION_UNIT + change),

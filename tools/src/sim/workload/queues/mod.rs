@@ -16,6 +16,12 @@ use crate::torture::mirror::Requests;
 
 /// A queue is replaced after this many operations.
 const USES_MAX: usize = 32;
+/// The most elements of one push or pop.
+const COUNT_MAX: usize = 3;
+/// The most entries of one push to a stream of small entries. Such a stream fills several blocks.
+const ENTRIES_MAX: usize = 20;
+/// The elements of one queue all have one of these sizes.
+const ELEMENT_BYTES: [usize; 4] = [16, 120, 300, 700];
 /// A larger collection is stored in element rows.
 const INLINE_BYTES_MAX: usize = 1 << 10;
 /// The shortest timeouts race with the first attempt. The longest outlasts a request's stay at the leader.
@@ -76,7 +82,7 @@ impl Queues {
             of_type,
             key: format!("{{queue:{}}}", self.queues.len()),
             push_percent: [30, 45, 65][rng.usize(..3)],
-            element_bytes: [16, 120, 300, 700][rng.usize(..4)],
+            element_bytes: ELEMENT_BYTES[rng.usize(..ELEMENT_BYTES.len())],
             history: History { is_ordered: of_type != Type::Set, ..History::default() },
         });
         self.queues.len() - 1
@@ -105,19 +111,20 @@ impl Model for Queues {
             }
         };
         let queue = &mut self.queues[index];
-        let (action, line) = if rng.u8(..100) < queue.push_percent {
+        let (action, requests) = if rng.u8(..100) < queue.push_percent {
             let first = self.next_element;
-            self.next_element += if of_type == Type::Stream { 1 } else { rng.u64(1..=3) };
+            let is_bulk = of_type == Type::Stream && queue.element_bytes == ELEMENT_BYTES[0];
+            self.next_element += rng.usize(1..=if is_bulk { ENTRIES_MAX } else { COUNT_MAX }) as u64;
             let push = Push { span: Span::new(now), elements: first..self.next_element };
-            let line = queue.push_command(&push);
+            let requests = queue.push_requests(&push);
             queue.history.pushes.push(push);
-            (Action::Push(queue.history.pushes.len() - 1), line)
+            (Action::Push(queue.history.pushes.len() - 1), requests)
         } else {
             let (line, count, is_recorded) = queue.pop_command(rng);
             queue.history.pops.push(Pop::new(Span::new(now), count, is_recorded));
-            (Action::Pop(queue.history.pops.len() - 1), line)
+            (Action::Pop(queue.history.pops.len() - 1), requests([line]))
         };
-        self.call(index, action, requests([line]))
+        self.call(index, action, requests)
     }
 
     fn audit(&mut self, _: u64) -> Option<Call> {
@@ -131,7 +138,7 @@ impl Model for Queues {
             Type::Stream => vec![
                 format!("XREADGROUP GROUP group {AUDITOR} STREAMS {key} >"),
                 format!("XRANGE {key} - +"),
-                format!("XPENDING {key} group - + {USES_MAX}"),
+                format!("XPENDING {key} group - + {}", USES_MAX * ENTRIES_MAX),
             ],
         });
         Some(self.call(index, Action::Audit, requests))
@@ -217,19 +224,24 @@ impl Queue {
         strings_in(reply).into_iter().filter(|text| text.starts_with('e')).map(parse).collect()
     }
 
-    fn push_command(&self, push: &Push) -> String {
+    fn push_requests(&self, push: &Push) -> Requests {
         let argument = |element| match self.of_type {
             Type::List | Type::Set => format!(" {}", self.text_of(element)),
             Type::SortedSet => format!(" {element} {}", self.text_of(element)),
             Type::Stream => format!(" * field {}", self.text_of(element)),
         };
         let name = ["RPUSH", "ZADD", "SADD", "XADD"][self.of_type as usize];
-        format!("{name} {}{}", self.key, push.elements.clone().map(argument).collect::<String>())
+        let command = |arguments: String| format!("{name} {}{arguments}", self.key);
+        let arguments = push.elements.clone().map(argument);
+        if self.of_type == Type::Stream && push.elements.clone().count() > 1 {
+            return multi(arguments.map(command));
+        }
+        requests([command(arguments.collect())])
     }
 
     /// A random pop, the most elements that it takes, and whether the server keeps a record of them.
     fn pop_command(&self, rng: &mut fastrand::Rng) -> (String, usize, bool) {
-        let (key, count) = (&self.key, rng.usize(1..=3));
+        let (key, count) = (&self.key, rng.usize(1..=COUNT_MAX));
         let millis = TIMEOUTS_MS[rng.usize(..TIMEOUTS_MS.len())];
         let seconds = f64::from(millis) / 1_000.0;
         let read = format!("XREADGROUP GROUP group consumer{} COUNT {count}", rng.u8(..3));
