@@ -51,7 +51,7 @@ impl fmt::Debug for Sent {
         let text = String::from_utf8_lossy(&self.0.requests.bytes);
         text.lines()
             .filter(|line| !line.starts_with(['*', '$']))
-            .try_for_each(|word| write!(f, "{word:.24} "))
+            .try_for_each(|word| write!(f, "{word:.32} "))
     }
 }
 

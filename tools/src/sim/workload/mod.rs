@@ -220,6 +220,21 @@ fn multi(lines: impl IntoIterator<Item = String>) -> Requests {
     requests(["MULTI".to_owned()].into_iter().chain(lines).chain(["EXEC".to_owned()]))
 }
 
+/// Encodes commands as a script that declares none of their keys. It replies like a MULTI block.
+fn script(lines: impl IntoIterator<Item = String>) -> Requests {
+    const SCRIPT: &str = "\
+        local replies = {}
+        for index, line in ipairs(ARGV) do
+            local words = {}
+            for word in string.gmatch(line, '%S+') do table.insert(words, word) end
+            replies[index] = redis.call(unpack(words))
+        end
+        return replies";
+    let lines: Vec<String> = lines.into_iter().collect();
+    let words = ["EVAL", SCRIPT, "0"].into_iter().chain(lines.iter().map(String::as_str));
+    Requests::of(&words.map(str::as_bytes).collect::<Vec<_>>())
+}
+
 /// The replies to the `count` steps of a transaction. A single step may be a plain command.
 fn step_replies(reply: &Value, count: usize, is_plain: bool) -> Result<&[Value], String> {
     match reply {

@@ -1,13 +1,13 @@
 //! The list-append workload: transactions append unique elements to keys and read whole keys.
 //!
-//! Half of the keys are lists and half are strings. Plain commands, MGET and MULTI blocks use the same keys,
-//! and one key is hot. A key is replaced after a few dozen uses, which keeps the reads short. MSET writes the
-//! first element of new strings.
+//! Half of the keys are lists and half are strings. Plain commands, MGET, MULTI blocks and scripts use the
+//! same keys, and one key is hot. A key is replaced after a few dozen uses, which keeps the reads short.
+//! MSET writes the first element of new strings.
 
 mod history;
 
 use self::history::{Step, Transaction};
-use super::{Call, Model, Resumed, Span, Status, multi, requests, step_replies};
+use super::{Call, Model, Resumed, Span, Status, multi, requests, script, step_replies};
 use crate::client::Value;
 use crate::sim::Counts;
 
@@ -35,6 +35,7 @@ enum Form {
     Mget,
     Mset,
     Multi,
+    Script,
     /// A MULTI block that reads the final state.
     Audit,
 }
@@ -119,6 +120,7 @@ impl Append {
         let commands = steps.iter().map(|step| self.command_of(step));
         let arguments = || steps.iter().map(|step| self.arguments_of(step)).collect::<Vec<_>>().join(" ");
         let requests = match form {
+            Form::Script => script(commands),
             Form::Plain => requests(commands),
             Form::Mget => requests([format!("MGET {}", arguments())]),
             Form::Mset => requests([format!("MSET {}", arguments())]),
@@ -156,6 +158,7 @@ impl Key {
 impl Model for Append {
     fn begin(&mut self, rng: &mut fastrand::Rng, now: u64) -> Call {
         let count = rng.usize(2..=4);
+        let block = if rng.u8(..4) == 0 { Form::Script } else { Form::Multi };
         let (form, steps) = match rng.u8(..32) {
             0..6 => (Form::Plain, vec![self.draw_step(rng, true)]),
             6..10 => (Form::Plain, vec![self.draw_step(rng, false)]),
@@ -168,15 +171,15 @@ impl Model for Append {
                 };
                 (Form::Mset, (0..count).map(create).collect())
             }
-            14..17 => (Form::Multi, (0..count).map(|_| self.draw_step(rng, false)).collect()),
+            14..17 => (block, (0..count).map(|_| self.draw_step(rng, false)).collect()),
             // Two of these can form a write skew.
-            17..23 => (Form::Multi, vec![self.draw_step(rng, false), self.draw_step(rng, true)]),
+            17..23 => (block, vec![self.draw_step(rng, false), self.draw_step(rng, true)]),
             _ => {
                 let step = |_| {
                     let appends = rng.u8(..3) > 0;
                     self.draw_step(rng, appends)
                 };
-                (Form::Multi, (0..count).map(step).collect())
+                (block, (0..count).map(step).collect())
             }
         };
         self.call(form, steps, now)

@@ -3,14 +3,14 @@
 //! An account is one integer that holds its balance and counts its writes. So every reply reveals a version,
 //! and the history can be checked for strict serializability as well as for the total.
 //!
-//! A transfer is either a MULTI block of INCRBY commands, or WATCH, MGET and a MULTI block that overwrites the
-//! accounts. Some transfers also read a third account. Plain GET and INCRBY commands use the same accounts,
-//! and one account is hot.
+//! A transfer is either INCRBY commands in a MULTI block or script, or WATCH, MGET and a MULTI block that
+//! overwrites the accounts. Some transfers also read a third account. Plain GET and INCRBY commands use the
+//! same accounts, and one account is hot.
 
 mod history;
 
 use self::history::{ACCOUNTS, State, Step, Transaction};
-use super::{Call, Model, Resumed, Span, Status, multi, requests, step_replies};
+use super::{Call, Model, Resumed, Span, Status, multi, requests, script, step_replies};
 use crate::client::Value;
 use crate::sim::Counts;
 
@@ -23,6 +23,7 @@ enum Form {
     Plain,
     Mget,
     Multi,
+    Script,
     /// WATCH and MGET. The client then moves this amount from the first account to the second.
     Watch(i64),
     /// The MULTI block after a WATCH. Its steps are the watched reads and the writes that it computed.
@@ -75,6 +76,7 @@ impl Bank {
             .iter()
             .filter_map(|step| Some(format!("{} {}", name(step), encode(step.change.and(step.state)?))));
         let requests = match form {
+            Form::Script => script(commands),
             Form::Plain => requests(commands),
             Form::Mget | Form::Audit => requests([format!("MGET {names}")]),
             Form::Multi => multi(commands),
@@ -96,12 +98,13 @@ impl Model for Bank {
         rng.shuffle(&mut accounts[kept..]);
         let mut steps = reads(accounts);
         let (amount, involved) = (rng.i64(-100..=100), rng.usize(2..=3));
+        let block = if rng.u8(..4) == 0 { Form::Script } else { Form::Multi };
         let (form, count, changes) = match rng.u8(..16) {
             0..2 => (Form::Plain, 1, vec![]),
             2..4 => (Form::Plain, 1, vec![0]),
             4..6 => (Form::Mget, ACCOUNTS, vec![]),
-            6 => (Form::Multi, ACCOUNTS, vec![]),
-            7..12 => (Form::Multi, involved, vec![-amount, amount]),
+            6 => (block, ACCOUNTS, vec![]),
+            7..12 => (block, involved, vec![-amount, amount]),
             _ => (Form::Watch(amount), involved, vec![]),
         };
         steps.truncate(count);
