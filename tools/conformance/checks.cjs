@@ -131,7 +131,9 @@ const checks = {
 };
 const of_a_cluster = {
   async "keys of several slots"(client) {
-    await assert.rejects(client.mset(["a", "1", "b", "2"]), /CROSSSLOT|All keys in the pipeline/);
+    const [node] = await client.masters();
+    assert.equal(await node.call("MSET", "a", "1", "b", "2"), "OK");
+    assert.deepEqual([await client.get("a"), await client.get("b")], ["1", "2"]);
   },
   async "who owns a slot"(client) {
     const [node] = await client.masters();
