@@ -205,10 +205,10 @@ impl Group {
         let record = split.and_then(|batch| batch.operations().next()?.ok()?.transaction_message());
         let verdict = match record {
             Some(Decoded::Prepare(Prepare { id, time_ms, .. })) => {
-                self.log_locks(id, time_ms, "late-prepare-accepted")
+                self.log_locks(id, time_ms, planted::is("late-prepare-accepted"))
             }
             Some(Decoded::Commit(Commit { id, time_ms, .. })) => {
-                self.log_locks(id, time_ms, "commit-in-another-term")
+                self.log_locks(id, time_ms, planted::is("commit-in-another-term"))
             }
             // A `Prepare` that comes after its rollback finds no locks (T9).
             Some(Decoded::Resolve(Resolve { id, .. })) => {
@@ -229,14 +229,14 @@ impl Group {
         &mut self,
         id: &TransactionId,
         time_ms: u64,
-        planted_bug: &'static str,
+        has_planted_bug: bool,
     ) -> Result<(), ReplyError> {
         if self.machine.apply.state().transactions.open.len() >= OPEN_TRANSACTIONS_MAX {
             return Err(ReplyError::Overloaded);
         }
         match self.gate.claims.iter_mut().find(|claim| claim.is_granted_to(Some(*id)) && !claim.is_shared) {
             Some(claim) => claim.stage = Stage::Logged { batch: self.next_batch, index: LogIndex(0) },
-            None if planted::is(planted_bug) => {}
+            None if has_planted_bug => {}
             None => return Err(ReplyError::TryAgain),
         }
         // What the transaction has found expired stays so.
