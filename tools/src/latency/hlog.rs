@@ -1,6 +1,6 @@
 //! Intervals as HDR logs: the format of HdrHistogram's interval logs, its histograms in V2 and base64.
 //!
-//! One log a core. Each interval has a line for every series of stages, syncs and followers, with the name of the series as its tag.
+//! One log a core. Each interval has a line for every series of stages, syncs, followers and transactions, with the name of the series as its tag.
 //! Durations are in nanoseconds; the column of maxima is in milliseconds, as HdrHistogram's tools expect it.
 
 use std::io::Write;
@@ -46,7 +46,7 @@ pub fn add<W: Write>(
     lasted: Duration,
 ) -> Result<(), String> {
     for (name, durations) in &core.series {
-        if !["stage/", "sync/", "follower/"].iter().any(|family| name.starts_with(family)) {
+        if !["stage/", "sync/", "follower/", "transaction/"].iter().any(|family| name.starts_with(family)) {
             continue;
         }
         let tag = Tag::new(name).ok_or_else(|| format!("{name} is no name for a tag"))?;

@@ -166,6 +166,12 @@ impl Interval {
         self.family("follower", &pinion_core::series::FOLLOWER_PARTS)
     }
 
+    /// How long transactions across groups waited in each step, if there were any.
+    #[must_use]
+    pub fn transactions(&self) -> Vec<Line> {
+        self.family("transaction", &pinion_core::series::TRANSACTION_STAGES)
+    }
+
     fn family(&self, family: &str, names: &[&str]) -> Vec<Line> {
         let of = |name: &&str| self.all(&format!("{family}/{name}"));
         let whole = names.iter().map(|name| of(name).sum).sum();

@@ -147,6 +147,16 @@ fn the_table_has_everything() {
 }
 
 #[test]
+fn the_table_shows_the_steps_of_transactions_if_there_were_any() {
+    let (before, mut after) = looks();
+    assert!(!text::table(&Interval::between(&before, &after)).contains("transaction"));
+    after.cores[0].series.insert("transaction/prepare".to_owned(), durations(&[(300_000, 7)]));
+    let table = text::table(&Interval::between(&before, &after));
+    let prepare = table.lines().skip_while(|line| !line.starts_with("transaction")).nth(1);
+    assert_eq!(prepare.map(|line| line.split_whitespace().take(2).collect()), Some(vec!["prepare", "7"]));
+}
+
+#[test]
 fn json_has_the_same_figures() {
     let (before, after) = looks();
     let text = text::json(&Interval::between(&before, &after));

@@ -102,9 +102,10 @@ pub fn table(interval: &Interval) -> String {
     }
     put("command", &interval.commands());
     put("sync", &interval.syncs());
-    let followers = interval.followers();
-    if !followers.is_empty() {
-        put("follower", &followers);
+    for (family, lines) in [("follower", interval.followers()), ("transaction", interval.transactions())] {
+        if !lines.is_empty() {
+            put(family, &lines);
+        }
     }
     let _ = writeln!(out, "{:<18}{:>10}{:>18}", "stall", "longest", "on each core");
     for (class, counts, longest) in interval.stalls() {

@@ -104,9 +104,10 @@ pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, standing:
     let (stages, commands, syncs) = (interval.stages(), interval.commands(), interval.syncs());
     let height = |lines: usize, more: usize| Constraint::Length((lines + more) as u16);
     let untaken = if interval.untaken.is_empty() { 0 } else { interval.untaken.len().min(8) + 2 };
-    let followers = interval.followers();
-    let abroad = if followers.is_empty() { 0 } else { followers.len() + 3 };
-    let middle = (interval.stalls().len() + 2).max(interval.cores.len() + 3) + abroad;
+    let (followers, transactions) = (interval.followers(), interval.transactions());
+    let [abroad, steps] =
+        [&followers, &transactions].map(|lines| if lines.is_empty() { 0 } else { lines.len() + 3 });
+    let middle = (interval.stalls().len() + 2).max(interval.cores.len() + 3) + abroad + steps;
     let areas = Layout::vertical([
         Constraint::Length(1),
         height(stages.len(), 3),
@@ -123,12 +124,17 @@ pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, standing:
     frame.render_widget(Paragraph::new(title), top);
     durations(frame, stage_area, " stages of all requests ", 10, &stages);
     let [left, right] = Layout::horizontal([Constraint::Length(68), Constraint::Min(30)]).areas(middle);
-    let [core_area, sync_area, follower_area] =
-        Layout::vertical([height(interval.cores.len(), 3), Constraint::Fill(1), height(abroad, 0)])
-            .areas(left);
+    let [core_area, sync_area, follower_area, transaction_area] = Layout::vertical([
+        height(interval.cores.len(), 3),
+        Constraint::Fill(1),
+        height(abroad, 0),
+        height(steps, 0),
+    ])
+    .areas(left);
     cores(frame, core_area, interval);
     times(frame, sync_area, " syncs of the disk ", &syncs);
     times(frame, follower_area, " entries on their way to followers ", &followers);
+    times(frame, transaction_area, " steps of transactions across groups ", &transactions);
     stalls(frame, right, interval);
     if untaken > 0 {
         clients(frame, client_area, interval);

@@ -8,6 +8,7 @@ use pinion_tools::cluster::chaos::under_load;
 use pinion_tools::cluster::nodes::Options;
 use pinion_tools::cluster::site::{PATIENCE, START, Site};
 use pinion_tools::cluster::survey::{Contact, Survey, within};
+use pinion_tools::cluster::workloads;
 use pinion_tools::login::Login;
 use pinion_tools::process::Running;
 
@@ -228,6 +229,43 @@ fn all_nodes_are_restarted_under_load() {
         assert!(output.status.success(), "{output:?}");
         restarted
     });
+}
+
+/// O8, T10: the clients of node 0 run transfers, appends and queues, and every call succeeds.
+#[test]
+fn transactions_see_no_error_while_the_other_nodes_are_drained_restarted_and_killed() {
+    let Some(nodes) = Nodes::new(6, 3) else { return };
+    let mut running = nodes.start(0..3, &["--request-timeout", "14000"]);
+    let become_whole = || within(START.as_secs(), || nodes.ask(0, &["cluster", "status"])).map(drop);
+    become_whole().expect("the cluster forms");
+    let judged = workloads::run(&nodes.site, 0..1, 1, || {
+        for node in 1..3 {
+            for is_killed in [false, true] {
+                within(START.as_secs(), || nodes.ask(0, &["group", "transfer", "16", &nodes.address(node)]))?;
+                if is_killed {
+                    running.remove(node).kill().expect("it runs");
+                } else {
+                    nodes.ask(node, &["node", "drain"])?;
+                    assert!(running.remove(node).stop(START).expect("it stops").success());
+                }
+                running.splice(node..node, nodes.start(node..node + 1, &[]));
+                within(START.as_secs(), || nodes.ask(node, &["node", "resume"]))?;
+                become_whole()?;
+            }
+        }
+        Ok(())
+    });
+    let ((), counts) = judged.unwrap_or_else(|why| panic!("{why}; the logs are in {}", nodes.dir.display()));
+    for (kind, counts) in counts {
+        assert!(counts.get("done") > 100, "{kind:?}: {counts:?}");
+        assert_eq!(counts.get("done"), counts.get("calls"), "{kind:?}: {counts:?}");
+    }
+    assert_eq!(
+        nodes.ask(0, &["locks", "--older-than", "30000"]).as_deref(),
+        Ok("no lock is older than 30000 ms\n")
+    );
+    drop(running);
+    let _ = std::fs::remove_dir_all(&nodes.dir);
 }
 
 /// M2, D1: of four nodes three have each group. Replicas are added, promoted, removed and moved, also back to where they were.
