@@ -338,6 +338,13 @@ impl Queued {
             Abort::Unavailable(group, error) => {
                 let is_transient =
                     matches!(error, ReplyError::TryAgain | ReplyError::Overloaded | ReplyError::Moved { .. });
+                // The damaged row may belong to another job.
+                if matches!(error, ReplyError::Corrupt | ReplyError::TablesDamaged)
+                    && self.lane != Lane::Alone
+                {
+                    self.lane = Lane::Alone;
+                    return None;
+                }
                 if !is_transient || self.until.is_none_or(|until| until <= now) {
                     return Some(Err(if is_transient { ReplyError::TryAgain } else { error }));
                 }

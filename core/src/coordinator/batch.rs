@@ -66,7 +66,7 @@ impl Batch {
         };
         let mut verdicts: Vec<Verdict> = self.jobs.iter().map(unrun).collect();
         if let Err(abort) = self.attempt(link, &mut verdicts).await {
-            // A job that has written nothing need not share the doubt of the others.
+            // A job that has failed or was not run need not share the doubt of the others.
             let is_affected =
                 |verdict: &&mut Verdict| abort != Abort::Unknown || matches!(verdict.result, Some(Ok(_)));
             verdicts.iter_mut().filter(is_affected).for_each(|verdict| verdict.result = Some(Err(abort)));

@@ -2,8 +2,10 @@
 //!
 //! Commands, log entries and events name a database by its *number*. Row keys, flush marks and the
 //! census use its *id*. The two are equal until the database is swapped. A swap is a transaction over
-//! all groups, so they all have the same map.
+//! all groups. Ids never leave their group: in the row keys of a session, a database has the number that it
+//! had before the session's own swaps. So groups may have different maps, as they do after a forced recovery.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -46,6 +48,23 @@ impl DatabaseMap {
     #[inline]
     pub fn stored(&self, named: Keyspace) -> Keyspace {
         if named.kind == REDIS_KEYSPACE.kind { Keyspace { id: self.id_of(named.id), ..named } } else { named }
+    }
+
+    /// The key under which this group stores a row of a session.
+    pub fn stored_row<'r>(&self, row: &'r [u8]) -> Cow<'r, [u8]> {
+        match *row {
+            [kind, number, ref rest @ ..] if self.id_of(number) != number => {
+                [&[kind, self.id_of(number)], rest].concat().into()
+            }
+            _ => row.into(),
+        }
+    }
+
+    /// Adopts the later swap times of another map, but not its ids.
+    pub fn note_swap_times(&mut self, other: &Self) {
+        for (number, _, at) in other.entries() {
+            self.set(number, self.id_of(number), at.max(self.swapped_at(number)));
+        }
     }
 
     /// When a database was last swapped.

@@ -232,8 +232,8 @@ impl Sweeper {
             let (prefix, mut value_bytes) = (element_prefix(keyspace, &key, generation), first.value.len());
             from = prefix_end(&prefix);
             bytes += first.key.len() + first.value.len();
-            // Compaction drops flushed rows by itself.
-            let is_flushed = generation < self.marks.floor(keyspace.id, key.slot(), self.snapshot);
+            // Compaction drops flushed rows by itself. A generation can be older than a flush in its own transaction.
+            let is_flushed = first.at < self.marks.floor(keyspace.id, key.slot(), self.snapshot);
             let used =
                 if is_flushed { Use::Referenced } else { self.use_of(keyspace, &key, generation).await? };
             if let Use::Expiring(deadlines, hash_bytes) = used {

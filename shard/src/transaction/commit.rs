@@ -41,7 +41,7 @@ impl Ballot<'_> {
         let has_keys =
             |group: &GroupId| self.locked.groups[group].as_ref().is_none_or(|keys| !keys.is_empty());
         let secondaries = self.locked.groups.keys().copied().filter(|&group| group != primary);
-        let secondaries: Vec<GroupId> = secondaries.filter(has_keys).filter(validates).collect();
+        let mut secondaries: Vec<GroupId> = secondaries.filter(has_keys).filter(validates).collect();
         let prepares: Vec<_> = secondaries.iter().map(|&group| self.prepare_record(group, primary)).collect();
         let commit = self.commit_record(primary, &secondaries);
         if prepares
@@ -51,6 +51,7 @@ impl Ballot<'_> {
         {
             return Err(Abort::Refused(ReplyError::TransactionTooLarge));
         }
+        let changes_databases = self.shares[&primary].changes_databases();
         drop(self.shares);
 
         let begun = link.now();
@@ -77,6 +78,10 @@ impl Ballot<'_> {
             statistics.prepare_nanos.extend((!secondaries.is_empty()).then(|| prepared.nanos_since(begun)));
             statistics.commit_nanos.push(ended.nanos_since(prepared));
         });
+        // INFO does not wait for locks, and must not count the keys of a flush that was acknowledged.
+        if changes_databases {
+            resolve(link, &id, &mut secondaries, verdict.ok()).await;
+        }
         link.spawn(finish(link.clone(), id, primary, secondaries, verdict.ok()));
         verdict.map(drop).map_err(|error| Abort::Unavailable(primary, error))
     }

@@ -6,6 +6,8 @@ mod small;
 
 use pinion_lsm::{Boundary, Cache, Engine, FlushState, TreeId};
 use pinion_shard::crash::{SimNode, SimOptions};
+use pinion_shard::operation::Encode;
+use pinion_shard::operation::transaction::Lock;
 use pinion_shard::{
     After, BatchBuf, BatchBuilder, CLOCK_GROUP, Command, CoreId, Expire, GroupId, Groups, Key, Kind, NodeId,
     Options, Origin, OwnedReply, Read, Reply, ReplyError, ReplyTo, SetWhen, Standing, Timestamp,
@@ -89,7 +91,29 @@ fn ask(node: &mut SimNode, key: &str) -> Option<OwnedReply> {
 }
 
 fn ask_of(node: &mut SimNode, group: GroupId, key: &str) -> Option<OwnedReply> {
-    node.read(group, &get(key), to(u32::MAX, 0), After::Nothing);
+    await_read(node, group, &get(key))
+}
+
+fn grants_a_shared_lock(node: &mut SimNode) -> bool {
+    let (id, positions, lease_ms) = (&[1; 24], None, 10);
+    let lock = Lock {
+        id,
+        positions,
+        is_shared: true,
+        is_first: true,
+        waits: true,
+        wants_timestamp: false,
+        lease_ms,
+    };
+    let lock = lock.encode();
+    matches!(
+        await_read(node, GROUP, &Read::Operation { operation: lock.as_operation() }),
+        Some(OwnedReply::Bulk(_))
+    )
+}
+
+fn await_read(node: &mut SimNode, group: GroupId, read: &Read<'_>) -> Option<OwnedReply> {
+    node.read(group, read, to(u32::MAX, 0), After::Nothing);
     for _ in 0..1_000 {
         if let Some(reply) = node.take_reply(to(u32::MAX, 0)) {
             return Some(reply);
@@ -421,6 +445,7 @@ fn a_full_disk_is_started_on_again_and_again() {
         assert!(node.run_ready(), "round {round}: {}", node.describe());
         assert_eq!(ask(&mut node, "kept"), bulk("v"), "round {round}");
         assert_eq!(ask(&mut node, "mortal"), nil(), "round {round}: what had expired is back");
+        assert!(grants_a_shared_lock(&mut node), "round {round}: a read of several groups would fail");
         sleeps_for(&mut node, 40_000);
     }
     assert_eq!(write(&mut node, 4_000, &[("k", "v")]), error(ReplyError::NoSpace));

@@ -155,6 +155,36 @@ fn a_cluster_is_recovered_from_one_node_and_grows_back() {
     let _ = std::fs::remove_dir_all(&dir);
 }
 
+/// An emptied group has forgotten the swap, so its database map differs from that of the others.
+#[test]
+fn transactions_work_after_a_swap_and_the_loss_of_a_group() {
+    let Some(program) = built::program("pinion") else { return };
+    let (dir, port) = (oracle::fresh_dir("recover-swapped"), free_port().expect("a port is free"));
+    let arguments = ["--memory", "128MiB", "--groups", "4"].map(Into::into).into();
+    let server = Server { program, data_dir: dir.join("data"), port, arguments };
+    let cpu = pinion_core::pin::available()[0].to_string();
+    let site = Site { servers: vec![(server, cpu, dir.join("log"))], network: None, disk: None };
+    let mut running = start(&site, &[0], &[]);
+    call(&mut site.connect(0, START).expect("it serves"), "SWAPDB 0 1");
+    assert!(running.remove(0).stop(START).expect("it stops").success());
+    let data = dir.join("data").display().to_string();
+    pinionctl(&["recover", &data, "--empty-groups", "17", "--yes"]).expect("it recovers");
+
+    let running = start(&site, &[0], &[]);
+    replace_all(&site, 0, "", "plain");
+    let mut client = site.connect(0, START).expect("it serves");
+    let keys = (0..KEYS).map(|key| format!("key:{key}")).collect::<Vec<_>>();
+    assert_eq!(call(&mut client, &format!("EXISTS {}", keys.join(" "))), KEYS.to_string());
+    call(&mut client, &format!("MSET {} together", keys.join(" together ")));
+    replace_all(&site, 0, "together", "swapped");
+    call(&mut client, "SWAPDB 0 2");
+    replace_all(&site, 0, "", "other");
+    call(&mut client, "SWAPDB 2 0");
+    replace_all(&site, 0, "swapped", "last");
+    kill(running);
+    let _ = std::fs::remove_dir_all(&dir);
+}
+
 /// T6, O7: the wrong start is simulated, because a test cannot set this machine's clock.
 #[test]
 fn a_server_that_was_started_a_day_ahead_is_reported_and_reset() {

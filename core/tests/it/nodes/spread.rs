@@ -123,6 +123,35 @@ fn a_numbered_transaction_applies_once_across_reconnects() {
 }
 
 #[test]
+fn a_collection_that_is_created_with_a_flush_is_swept() {
+    let mut scene = Scene::new(425);
+    let large = "x".repeat(2_000);
+    scene.ask(0, &format!("MULTI, FLUSHALL, HSET @1 f {large} g 1, EXEC, HPEXPIRE @1 100 FIELDS 1 g"));
+    let watcher = scene.send(0, "WATCH @1");
+    scene.replies(watcher);
+    scene.wait(70_000);
+    // Only the reclamation of the field changes the key.
+    scene.cluster.send(
+        watcher,
+        &["MULTI", "HLEN @1", "EXEC", "ECHO end-of-replies"].map(|line| words(&scene.expand(line))).concat(),
+    );
+    assert_eq!(scene.replies(watcher).as_deref(), Some("+OK *-1"));
+}
+
+#[test]
+fn a_read_passes_one_that_waits_for_another_key() {
+    let mut scene = Scene::new(426);
+    slow_disk(&mut scene.cluster, 2, 240);
+    scene.send(0, "MSET @1 1 @2 longer");
+    scene.wait(100);
+    let (waiting, begun) = (scene.send(1, "GET @1"), scene.cluster.now());
+    scene.wait(5);
+    assert_eq!(scene.ask(1, "GET {@1}other"), "$-1");
+    assert!(scene.cluster.now() < begun.plus_millis(50), "it has waited for the lock");
+    assert_eq!(scene.replies(waiting).as_deref(), Some("1"));
+}
+
+#[test]
 fn an_operator_sees_who_holds_a_lock() {
     let mut scene = Scene::new(424);
     slow_disk(&mut scene.cluster, 2, 240);

@@ -39,12 +39,12 @@ const CLASSES: [Class; 9] = [
 /// The class, the database, the name and the key of an event.
 type EncodedEvent<'a> = ((u8, u8), (&'a [u8], &'a [u8]));
 
-/// What a transaction does to one group.
+/// What a transaction does to one group. Flushes and rows name a database by its number before the swaps.
 #[derive(Clone, Copy, Debug)]
 pub struct Effects<'a> {
     /// The databases that it flushes first. `None` stands for all.
     flushes: Sequence<'a, Option<u8>>,
-    /// The databases that it swaps, each with its new id.
+    /// The databases that it swaps, each with the number that its rows had before.
     swaps: Sequence<'a, (u8, u8)>,
     /// The new cell of each row, or `None` for a deletion.
     rows: Sequence<'a, (RowName<'a>, Option<&'a [u8]>)>,
@@ -88,6 +88,11 @@ impl Share {
     /// The size of its rows.
     pub const fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Whether it flushes or swaps databases.
+    pub const fn changes_databases(&self) -> bool {
+        !self.flushes.is_empty() || !self.swaps.is_empty()
     }
 
     /// Passes its keys and its effects to `encode`.
@@ -175,12 +180,16 @@ impl Tx {
 
     /// Performs the effects of a transaction that has committed `at` this timestamp.
     pub async fn apply_effects(&mut self, effects: Effects<'_>, at: Timestamp) -> Done {
-        effects.swaps.iter().for_each(|(number, id)| self.context.databases.set(number, id, at));
+        let before = self.context.databases.clone();
+        effects
+            .swaps
+            .iter()
+            .for_each(|(number, old)| self.context.databases.set(number, before.id_of(old), at));
         self.has_swapped = effects.swaps.count() > 0;
-        effects.flushes.iter().for_each(|database| self.overlay.flush(database));
+        effects.flushes.iter().for_each(|database| self.overlay.flush(database.map(|old| before.id_of(old))));
         for (RowName(row), cell) in effects.rows.iter() {
             self.pace_bytes(cell.map_or(0, <[u8]>::len)).await?;
-            self.write(row.to_vec(), cell.map(<[u8]>::to_vec))?;
+            self.write(before.stored_row(row).into_owned(), cell.map(<[u8]>::to_vec))?;
         }
         self.removed.bytes += effects.removed_bytes as usize;
         for ((code, database), (name, key)) in effects.events.iter().filter(|_| self.context.notifies) {

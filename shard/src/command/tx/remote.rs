@@ -50,8 +50,8 @@ pub(super) struct Remote {
     is_shared: bool,
     lease_ms: u64,
     pub locked: Footprint,
-    /// The map of the first grant.
-    pub databases: Option<DatabaseMap>,
+    /// When each database was last swapped, according to the grants. It maps each number to itself.
+    pub databases: DatabaseMap,
     /// The keys that the current job has used or asked for.
     pub touched: Footprint,
     /// Keys that were locked after the session had chosen its time, each with the later time of its grant.
@@ -92,7 +92,7 @@ impl Remote {
             is_shared,
             lease_ms,
             locked: Footprint::default(),
-            databases: None,
+            databases: DatabaseMap::default(),
             touched: Footprint::default(),
             late: FxHashMap::default(),
             saw_expiry: false,
@@ -136,10 +136,7 @@ impl Remote {
                     (latest.time_ms, latest.time_shift_ms) =
                         (time_ms.max(grant.time_ms), grant.time_shift_ms);
                     self.note_locked(group, keys.as_ref().map(|keys| keys.keys().copied()), grant.time_ms);
-                    // A session without a lock does not keep SWAPDB away.
-                    if *self.databases.get_or_insert_with(|| grant.databases.clone()) != grant.databases {
-                        failure.get_or_insert(Abort::Conflict(group));
-                    }
+                    self.databases.note_swap_times(&grant.databases);
                 }
                 Err(conflict @ Abort::Conflict(_)) => {
                     link.count(|statistics| statistics.conflicts += 1);
@@ -333,6 +330,7 @@ impl Tx {
         let mut reply = Vec::new();
         self.context.safe_point.0.put(&mut reply);
         for RowName(row) in rows.iter() {
+            let row = &*self.context.databases.stored_row(row);
             let floor = self.context.marks.floor(row[1], position(row).slot(), self.context.visible_at());
             let stored = self.version(row, bytes_max).await?;
             let version: EncodedVersion<'_> = stored.as_ref().map(|Stored { at, cell, bytes }| match cell {
@@ -351,14 +349,17 @@ impl Tx {
         &mut self,
         FetchRange { from, to, is_reverse, count, .. }: FetchRange<'_>,
     ) -> Done {
-        let mut scan = self.scan_range(&Elements::ALL, from, Some(to), is_reverse)?;
+        let [first, after] = [from, to].map(|row| self.context.databases.stored_row(row));
+        let mut scan = self.scan_range(&Elements::ALL, &first, Some(&after), is_reverse)?;
         let (mut reply, mut left) = (Vec::new(), count.min(*PAGE_ROWS.end()));
         let has_more = loop {
             if left == 0 || reply.len() >= PAGE_BYTES {
                 break true;
             }
             let Some((row, cell)) = scan.next(self).await? else { break false };
-            (row, &cell[..]).put(&mut reply);
+            // The session knows the database by its number.
+            let named = [&from[..2], &row[2..]].concat();
+            (&named[..], &cell[..]).put(&mut reply);
             left -= 1;
         };
         has_more.put(&mut reply);

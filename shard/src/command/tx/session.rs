@@ -90,7 +90,7 @@ impl Session {
         let context = Context {
             spawner: link.spawner().clone(),
             marks: Default::default(),
-            databases: remote.databases.clone().unwrap_or_default(),
+            databases: remote.databases.clone(),
             safe_point: Timestamp::ZERO,
             env: Env { at, time_ms, time_shift_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL },
             is_logged: true,

@@ -135,7 +135,8 @@ impl Group {
         self.gate.shut_until = now.plus_millis(GATE_SHUT_MS);
         if std::mem::take(&mut self.gate.is_open) {
             // The keys of the writes in flight are unknown.
-            let stage = Stage::Logged { batch: self.last_batch(), index: self.node.last().index };
+            let index = self.proposed.back().map_or(LogIndex(0), |last| last.index);
+            let stage = Stage::Logged { batch: self.last_batch(), index };
             self.gate.push(Claim::new(KeySet::All, false, None, stage));
         }
         self.renew(id, now);

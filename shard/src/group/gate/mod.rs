@@ -3,7 +3,7 @@
 //!
 //! Everything that wants keys is a *claim*, and claims stand in the order of their arrival. A claim
 //! goes ahead when no earlier one conflicts with it, so nothing starves. Batches and reads never
-//! conflict with each other, but those of one core keep their order.
+//! conflict with each other, but the batches of one core keep their order, and so do its reads of one key.
 //!
 //! | invariant | reason |
 //! |---|---|
@@ -204,8 +204,12 @@ impl Group {
             Claim::new(keys, true, None, Stage::Held { origin: to.core, since: moment.mono, batch: None });
         let is_ready =
             self.gate.is_restored && self.may_read(moment.mono) && self.knows_enough(moment.mono, moment);
-        let is_behind = |earlier: &Claim| earlier.is_held_from(to.core) || earlier.conflicts(&claim);
+        let is_behind = |earlier: &Claim| {
+            earlier.conflicts(&claim) || earlier.is_held_from(to.core) && earlier.keys.overlaps(&claim.keys)
+        };
+        // Its connection has no write here, so only the claims on its own keys matter.
         if after == After::Nothing && is_ready && !self.gate.claims.iter().any(is_behind) {
+            self.gate.is_open = self.gate.is_empty() && moment.mono >= self.gate.shut_until;
             return self.read_now(read, to, after, moment, time_ms, out);
         }
         let after = if self.turned_away && after != After::Nothing { After::Proposed } else { after };
@@ -307,9 +311,11 @@ impl Group {
         time_ms: u64,
         out: &mut impl Replies,
     ) -> bool {
-        let is_free = claim.since().is_some()
-            && self.gate.is_restored
-            && !earlier.iter().any(|other| other.conflicts(claim));
+        let blocks = |other: &Claim| {
+            matches!(claim.stage, Stage::Held { origin, .. } if other.is_held_from(origin))
+                || other.conflicts(claim)
+        };
+        let is_free = claim.since().is_some() && self.gate.is_restored && !earlier.iter().any(blocks);
         let stays = match claim.stage {
             Stage::Granted { until, .. } => return moment.mono < until,
             Stage::Logged { batch, index } => {
@@ -317,9 +323,7 @@ impl Group {
                 let is_prepared = claim.owner.is_some_and(|id| transactions.is_prepared(&id));
                 return is_prepared || !self.has_applied(batch, index);
             }
-            Stage::Held { origin, ref mut batch, .. }
-                if is_free && !earlier.iter().any(|other| other.is_held_from(origin)) =>
-            {
+            Stage::Held { ref mut batch, .. } if is_free => {
                 batch.take().into_iter().for_each(|batch| self.enqueue(batch, moment.mono));
                 claim.stage = Stage::Logged { batch: self.last_batch(), index: LogIndex(0) };
                 Some(true)
