@@ -388,7 +388,8 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                         | Action::Operation(_)
                         | Action::Blocking(_)
                         | Action::Transaction(crate::command::TransactionAsk::Watch)
-                )
+                ) && spec.name != "swapdb",
+                "{words:?}"
             );
             parsed += 1;
         });

@@ -24,6 +24,10 @@ const NOT_GENERATED: &[(&str, &str)] = &[
         "Redis 7.0 lacks them; field_expiry.rs compares them with Redis 7.4",
     ),
     ("spublish ssubscribe sunsubscribe", "they need several clients; pubsub.rs compares them"),
+    (
+        "eval eval_ro evalsha evalsha_ro fcall fcall_ro function|delete function|flush function|load function|restore",
+        "they need valid Lua; scripts.rs compares them",
+    ),
     ("object|freq", "it always fails without an LFU policy"),
 ];
 

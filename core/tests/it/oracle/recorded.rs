@@ -61,9 +61,7 @@ fn replay(peer: &mut dyn Peer, sequences: impl Iterator<Item = &'static str>) {
 fn pinion_gives_the_recorded_replies() {
     let mut options = NodeOptions::small(2, 6, seeds::seed(1));
     options.world.wall_ms = 1_700_000_000_000;
-    // Scripts are not supported.
-    let is_supported = |sequence: &&str| !sequence.contains("EVAL");
-    replay(&mut Simulated::start(&options), sequences().filter(is_supported));
+    replay(&mut Simulated::start(&options), sequences());
 }
 
 #[test]
