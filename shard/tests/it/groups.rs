@@ -576,7 +576,7 @@ fn a_group_whose_rows_are_damaged_refuses_alone() {
     images.push((with_state(&image, GroupId(17), &[1, 0, 7]), GroupId(17), "malformed; restore"));
     assert_eq!(images.len(), 7, "every tree has a manifest");
     // What a newer version wrote is no damage.
-    let newer = SimDisk::from_image(with_state(&image, GroupId(17), &[99, 0, 7]), 3, Faults::default());
+    let newer = SimDisk::from_image(with_state(&image, GroupId(17), &[0, 99, 7]), 3, Faults::default());
     let refused = SimNode::start(newer, options.clone()).err().expect("this version does not know it");
     assert!(refused.1.to_string().contains("open it with the version that wrote it"), "{}", refused.1);
     for (image, bad, says) in images {

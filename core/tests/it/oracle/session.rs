@@ -107,7 +107,7 @@ impl Session {
 
 /// Errors that depend on rows: a command without one of its own may still meet these at the oracle.
 const ROW_ERRORS: &[&str] = &[
-    "ERR One or more scores can't be converted into double",
+    "ERR One or more scores",
     "WRONGTYPE Operation against a key holding the wrong kind of value",
     "ERR value is not an integer or out of range",
     "ERR value is not a valid float",

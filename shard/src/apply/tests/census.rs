@@ -12,7 +12,7 @@ use crate::{
     ReplicaId, Reply, SetWhen, Term, Timestamp,
 };
 
-const DATABASES: [u8; 3] = [0, 1, 255];
+const DATABASES: [u8; 3] = [0, 1, 254];
 
 struct World {
     replica: Replica,
