@@ -27,7 +27,9 @@ const ROUNDS_MAX: usize = 256;
 impl<O: Owner> Core<O> {
     /// Whether the commands that could always be split among groups run as transactions instead.
     pub(super) fn has_transactions(&self) -> bool {
-        self.owner.members().is_some_and(|members| members.level >= Level::OPERATIONS)
+        // A node that is joining does not know the level yet, and other nodes may run transactions.
+        let may_be_joining = self.cluster.peering.is_some() && self.check_level().is_ok();
+        may_be_joining || self.owner.members().is_some_and(|members| members.level >= Level::OPERATIONS)
     }
 
     pub(super) fn is_spread(&self, span: Span) -> bool {

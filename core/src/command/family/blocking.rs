@@ -10,7 +10,7 @@ use super::list::{MOVE_KEYS, POPPED, end, lmove, multi_pop, rpoplpush};
 use crate::command::parse::{Parsed, is, key_at};
 use crate::command::table::{EMPTY, Keys, Spec};
 use crate::command::{Action, Awaited, CommandError, KeySpec, Movable, counted_keys};
-use crate::protocol::resp::Request;
+use crate::protocol::resp::{Request, parse_i64};
 
 /// All arguments but the timeout.
 const WAITED_KEYS: Option<Keys> = Some(Keys { first: 1, last: -2, step: 1, flags: POPPED, notes: "" });
@@ -130,6 +130,11 @@ pub(super) const ROWS: &[Spec] = &[
 
 /// Converts a timeout in seconds to milliseconds, rounding up.
 fn timeout_ms(word: &[u8]) -> Result<u64, CommandError<'static>> {
+    // Near the limit, a float cannot tell whole numbers apart.
+    if let Some(millis) = parse_i64(word).and_then(|seconds| u64::try_from(seconds.checked_mul(1_000)?).ok())
+    {
+        return Ok(millis);
+    }
     let seconds =
         parse_score(word).ok_or(CommandError::Text("ERR timeout is not a float or out of range"))?;
     let millis = seconds * 1_000.0;
