@@ -225,12 +225,12 @@ impl<O: Owner> Core<O> {
 
     #[inline(never)]
     fn block(&mut self, conn: ConnId, command: CommandId, blocking: Blocking) -> Flow {
-        let span = Span::of_operation(blocking.operation.as_operation());
-        let route = self.cluster.routes.owner_of(span.slots());
-        // Its first attempt is a job, which must follow the earlier commands.
-        if route.is_none() && self.connections.is_owed(conn) {
+        // Its attempts do not travel with the batches, and could overtake a command that waits for a lock.
+        if self.connections.is_owed(conn) {
             return Flow::Wait;
         }
+        let span = Span::of_operation(blocking.operation.as_operation());
+        let route = self.cluster.routes.owner_of(span.slots());
         let is_admitted =
             if route.is_some() { self.admit(conn, span) } else { !self.refuse_job(conn, command) };
         if is_admitted {

@@ -76,3 +76,22 @@ fn every_command_of_the_oracle_is_served_or_comes_later() {
         assert!(later != lookup(name).is_some(), "{text}");
     }
 }
+
+/// The RENAME waits for the lock of the MSET, which stays until its secondary is resolved.
+#[test]
+fn a_blocking_command_does_not_overtake_a_write_that_waits_for_a_lock() {
+    let mut server = Served::start("overtaking", &[]);
+    for tag in 0..100 {
+        let large = "x".repeat(200);
+        let lines = [
+            format!("SET {{{tag}}}from string"),
+            format!("MSET {{{tag}}}to 1 other {large}"),
+            format!("RENAME {{{tag}}}from {{{tag}}}to"),
+            format!("BLPOP {{{tag}}}from 0.001"),
+        ];
+        let encode = |line: &String| request(&line.split(' ').map(Vec::from).collect::<Vec<_>>());
+        server.send(&lines.iter().flat_map(encode).collect::<Vec<u8>>());
+        let replies = lines.map(|_| server.reply());
+        assert!(!replies.iter().any(|reply| matches!(reply, Value::Error(_))), "{replies:?}");
+    }
+}
