@@ -225,7 +225,7 @@ impl<O: Owner> Core<O> {
 
     #[inline(never)]
     fn block(&mut self, conn: ConnId, command: CommandId, blocking: Blocking) -> Flow {
-        // Its attempts do not travel with the batches, and could overtake a command that waits for a lock.
+        // Its attempts do not travel with the batches, and could overtake one that is locked out or retried.
         if self.connections.is_owed(conn) {
             return Flow::Wait;
         }

@@ -85,8 +85,7 @@ impl<O: Owner> Core<O> {
         reads.follow(&connection.ring, retries.disturbances());
         let must_wait = match access {
             Access::Nothing => return None,
-            // A blocking request does not travel with the batches, and could overtake one that is retried.
-            _ if is_owed && (retries.is_over_budget() || matches!(action, Action::Blocking(_))) => true,
+            _ if is_owed && retries.is_over_budget() => true,
             Access::Reads => reads.may_be_overtaken(retries.disturbances()),
             Access::Writes => conflicts(reads, action) && !planted::is("retried-read-sees-later-write"),
         };
