@@ -8,7 +8,6 @@ use std::time::Instant;
 
 use pinion_core::command::{Action, Spec, key_uses};
 use pinion_core::resp;
-use pinion_shard::Key;
 use pinion_wal::seeds;
 
 use super::compare::{checks_types_first, comparable, differs_by_design, parsed, shown, word};
@@ -241,26 +240,22 @@ fn pieces<'b>(generator: &mut Generator, bytes: &'b [u8]) -> Vec<&'b [u8]> {
 
 /// Whether Pinion serves a command as Redis does. Also checks an operation against the command table.
 pub(super) fn is_comparable(command: &Request) -> bool {
-    parsed(command, |spec, request| has_routable_keys(command, spec, request)) != Some(false)
-        && !differs_by_design(command)
+    parsed(command, |spec, request| check_operation(command, spec, request));
+    !differs_by_design(command)
 }
 
-/// Whether Pinion accepts the keys together. Those of a blocking command must be in one group.
-fn has_routable_keys(command: &Request, spec: &Spec, request: resp::Request<'_>) -> bool {
+/// Checks that the command table knows the keys of an operation, and whether it writes.
+fn check_operation(command: &Request, spec: &Spec, request: resp::Request<'_>) {
     let keys: BTreeSet<&[u8]> = key_uses(spec, &request).iter().map(|(at, _)| request.arg(*at)).collect();
-    let (operation, may_span) = match (spec.parse)(request) {
-        Ok(Action::Blocking(blocking)) => (Some(blocking.operation), false),
-        Ok(Action::Operation(operation)) => (Some(operation), true),
-        _ => (None, true),
+    let operation = match (spec.parse)(request) {
+        Ok(Action::Blocking(blocking)) => blocking.operation,
+        Ok(Action::Operation(operation)) => operation,
+        _ => return,
     };
-    if let Some(operation) = operation {
-        let operation = operation.as_operation();
-        operation
-            .for_each_key(|key| assert!(keys.contains(key.bytes()), "ACLs miss a key of {}", shown(command)));
-        assert!(!operation.writes() || !spec.has_flag("readonly"), "{}", shown(command));
-    }
-    let slots: BTreeSet<_> = keys.iter().map(|key| Key::new(key).slot()).collect();
-    may_span || slots.len() <= 1
+    let operation = operation.as_operation();
+    operation
+        .for_each_key(|key| assert!(keys.contains(key.bytes()), "ACLs miss a key of {}", shown(command)));
+    assert!(!operation.writes() || !spec.has_flag("readonly"), "{}", shown(command));
 }
 
 fn same(command: &Request, left: &Value, right: &Value, slack_ms: i64) -> bool {
