@@ -53,7 +53,7 @@ pub struct Observer {
     /// Network time and disk time of followers, in ticks.
     followers: [Spread; 2],
     /// The steps of transactions across groups, in ticks.
-    transactions: [Spread; TRANSACTION_STAGES.len()],
+    pub transactions: [Spread; TRANSACTION_STAGES.len()],
     /// Rates of commands, received bytes and sent bytes.
     pace: Pace<3>,
 }

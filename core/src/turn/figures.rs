@@ -32,6 +32,8 @@ impl<O: Owner> Core<O> {
                     figures.stages[place] = self.observer.stages.distribution(stage, per_micro);
                 }
                 figures.whole = self.observer.stages.whole_distribution(per_micro);
+                let steps = self.observer.transactions.each_ref();
+                figures.transaction_steps = steps.map(|step| Distribution::of_spread(step, per_micro));
                 *draw = Draw::Commands(0);
                 return false;
             }

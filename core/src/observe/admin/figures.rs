@@ -4,6 +4,8 @@ use hdrhistogram::Histogram;
 use pinion_shard::{RangeLoad, ReplicaStatus};
 
 use crate::observe::metrics::Counters;
+use crate::observe::series::TRANSACTION_STAGES;
+use crate::observe::spread::Spread;
 use crate::observe::stages::STAGE_COUNT;
 use crate::observe::stalls::CLASS_COUNT;
 use crate::observe::storage::Storage;
@@ -27,18 +29,28 @@ impl Distribution {
     /// What a histogram of ticks has counted. Exact to the histogram's own resolution (a hundredth).
     #[must_use]
     pub fn of(histogram: &Histogram<u64>, sum_ticks: u64, ticks_per_micro: u64) -> Self {
+        let buckets =
+            histogram.iter_recorded().map(|bucket| (bucket.value_iterated_to(), bucket.count_at_value()));
+        Self::of_buckets(buckets, sum_ticks, ticks_per_micro)
+    }
+
+    /// The same for a compact histogram, which is exact to a sixteenth.
+    pub(crate) fn of_spread(spread: &Spread, ticks_per_micro: u64) -> Self {
+        Self::of_buckets(spread.buckets(), spread.sum(), ticks_per_micro)
+    }
+
+    /// `buckets` has rising values in ticks, each with its count.
+    fn of_buckets(buckets: impl Iterator<Item = (u64, u64)>, sum_ticks: u64, ticks_per_micro: u64) -> Self {
         let ticks_per_micro = ticks_per_micro.max(1);
         let mut counts = [0; BOUNDS_MICROS.len() + 1];
-        let (mut at, mut total) = (0, 0);
-        for recorded in histogram.iter_recorded() {
-            let micros_before = recorded.value_iterated_to().saturating_sub(1) / ticks_per_micro;
+        let mut at = 0;
+        for (ticks, count) in buckets {
+            let micros_before = ticks.saturating_sub(1) / ticks_per_micro;
             while at < BOUNDS_MICROS.len() && micros_before >= BOUNDS_MICROS[at] {
                 at += 1;
             }
-            counts[at] += recorded.count_at_value();
-            total += recorded.count_at_value();
+            counts[at] += count;
         }
-        debug_assert_eq!(total, histogram.len());
         let sum_nanos = (u128::from(sum_ticks) * 1_000 / u128::from(ticks_per_micro)) as u64;
         Self { counts, sum_nanos }
     }
@@ -86,6 +98,8 @@ pub struct CoreFigures {
     pub stages: [Distribution; STAGE_COUNT],
     /// The whole path of its requests.
     pub whole: Distribution,
+    /// The steps of its transactions across groups: lock, prepare and commit.
+    pub transaction_steps: [Distribution; TRANSACTION_STAGES.len()],
     /// Its commands, in the order of the table.
     pub commands: Vec<CommandFigures>,
     /// Its errors, by code.

@@ -19,6 +19,7 @@ use super::labels::{CODES_MAX, COMMANDS_MAX, CORES_MAX, GROUPS_MAX, bounded};
 use super::{BOUNDS_MICROS, CoreFigures, Distribution};
 use crate::observe::metrics::Counters;
 use crate::observe::metrics::Kind::{self, Now, Total};
+use crate::observe::series::TRANSACTION_STAGES;
 use crate::observe::stages::STAGES;
 use crate::observe::stalls::CLASSES;
 
@@ -282,6 +283,16 @@ impl Scrape {
         let mut family = Family::of(encoder, "request", help, Some(&Unit::Seconds), MetricType::Histogram)?;
         for (core, durations) in self.by_core(|of| of.whole, |sum, more| sum.add(&more)) {
             family.distribution(&[("core", core)], &durations)?;
+        }
+        let help = "Time that a batch of transactions waited for its locks, its prepares or its commit";
+        let mut family =
+            Family::of(encoder, "transaction_step", help, Some(&Unit::Seconds), MetricType::Histogram)?;
+        for (place, step) in TRANSACTION_STAGES.into_iter().enumerate() {
+            for (core, durations) in
+                self.by_core(|of| of.transaction_steps[place], |sum, more| sum.add(&more))
+            {
+                family.distribution(&[("core", &core[..]), ("step", step)], &durations)?;
+            }
         }
         Ok(())
     }

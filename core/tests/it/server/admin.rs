@@ -63,6 +63,17 @@ fn load_is_counted_once_at_the_owner() {
         assert!(text.lines().any(|line| line.starts_with(metric)), "{metric} is missing: {text}");
     }
     assert_eq!(text.matches("# EOF").count(), 1);
+
+    // A transaction on one group locks and commits, and prepares nothing.
+    assert_eq!(sum(&text, "pinion_transaction_step_seconds_count"), 0);
+    assert_eq!(server.connect().ask(&["SCRIPT", "FLUSH"]), "OK");
+    let text = path(admin, "/metrics").1;
+    let steps = ["lock", "prepare", "commit"].map(|step| {
+        let lines: Vec<&str> =
+            text.lines().filter(|line| line.contains(&format!("step=\"{step}\""))).collect();
+        sum(&lines.join("\n"), "pinion_transaction_step_seconds_count")
+    });
+    assert_eq!(steps, [1, 0, 1]);
 }
 
 #[test]
