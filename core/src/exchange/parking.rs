@@ -34,6 +34,8 @@ use queues::{Queues, Requester, State};
 
 /// A leader holds a request this long. The sender then sends it again, with the same ticket.
 const PARK_MILLIS: u64 = 3_000;
+/// An answered probe holds back the requests behind it for at most this long.
+const RESERVE_MILLIS: u64 = 200;
 /// The limit on [`Park::held_bytes`] over all requests at one core. A further request gets one attempt.
 const PARKED_BYTES_MAX: usize = 64 << 20;
 
@@ -128,6 +130,20 @@ pub struct Sent {
     flight: u32,
 }
 
+impl Sent {
+    /// The reservation that an answered probe with this ticket has left. It can be recalled at any time.
+    #[must_use]
+    pub const fn reservation(self, ticket: u64) -> Self {
+        Self { flight: reservation_flight(ticket, self.group), ..self }
+    }
+}
+
+/// Names a reservation. No real flight has so high a number.
+const fn reservation_flight(ticket: u64, group: GroupId) -> u32 {
+    // A collision only costs a client its place.
+    (ticket as u32).wrapping_add(group.0.wrapping_mul(0x9e37_79b1)) | 1 << 31
+}
+
 /// The blocking requests that the groups of one core hold.
 #[derive(Default)]
 pub(super) struct Parked {
@@ -176,6 +192,26 @@ impl Parked {
         self.groups.get_mut(self.group_of.get(&requester)?).map(|(_, queues)| queues)
     }
 
+    /// Keeps the place of an answered request in line if it is a probe that was not recalled, and
+    /// removes it otherwise.
+    fn end_answered(&mut self, requester: Requester, now: Mono) {
+        let (group, until) = (self.group_of[&requester], now.plus_millis(RESERVE_MILLIS));
+        let (_, queues) = self.groups.get_mut(&group).expect("it holds the request");
+        queues.note_success(requester);
+        let request = queues.get_mut(requester).expect("a request stays during its attempt");
+        let (deadline, reservation) =
+            (request.until, (requester.0, reservation_flight(request.ticket, group)));
+        let may_reserve = deadline > Mono(0) && !self.is_closed && !self.group_of.contains_key(&reservation);
+        if may_reserve && queues.reserve(requester, reservation, until) {
+            self.group_of.remove(&requester);
+            self.deadlines.remove(&(deadline, requester));
+            self.group_of.insert(reservation, group);
+            self.deadlines.insert((until, reservation));
+        } else {
+            self.remove(requester);
+        }
+    }
+
     fn remove(&mut self, requester: Requester) -> Option<queues::Request> {
         let group = self.group_of.remove(&requester)?;
         let (_, queues) = self.groups.get_mut(&group)?;
@@ -185,6 +221,8 @@ impl Parked {
         }
         self.deadlines.remove(&(request.until, requester));
         self.bytes -= request.bytes;
+        // Requests may have been held back for it.
+        self.stirred.insert(group);
         Some(request)
     }
 }
@@ -277,6 +315,9 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             return;
         }
         let request = parked.remove(requester).expect("it was just found");
+        if request.state == State::Reserved {
+            return;
+        }
         let mut reply = Vec::new();
         Part::Blocked(request.operation.as_operation().bytes()).put(&mut reply);
         Part::Int(request.ticket.cast_signed()).put(&mut reply);
@@ -288,12 +329,11 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         for (to, failure) in std::mem::take(&mut self.collector.responder().attempts) {
             let (requester, parked) = ((to.core, to.slot), &mut self.state.parked);
             parked.stirred.insert(parked.group_of[&requester]);
-            let queues = parked.queues_of(requester).expect("a request stays during its attempt");
             let Some(Returned { operation, .. }) = failure else {
-                queues.note_success(requester);
-                parked.remove(requester);
+                parked.end_answered(requester, self.clock.now.mono);
                 continue;
             };
+            let queues = parked.queues_of(requester).expect("a request stays during its attempt");
             let request = queues.get_mut(requester).expect("a request stays during its attempt");
             // The sender repeats a read after any failure, so it must learn at once what `$` stood for.
             let has_news = request.operation != operation && !operation.as_operation().writes();

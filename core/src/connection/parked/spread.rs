@@ -2,6 +2,7 @@
 //!
 //! No single leader can attempt such a command, so each attempt is a job of the coordinator. Between
 //! attempts, each group holds a *probe*: a read that is answered when one of its keys has something.
+//! An answered probe keeps the client's place in line until the attempt has ended.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -54,6 +55,8 @@ pub struct DueAttempt {
 struct Leg {
     route: Route,
     sent: Option<Sent>,
+    /// What the last probe leaves with the leader if it is answered.
+    reservation: Option<Sent>,
     quiet_until: Mono,
 }
 
@@ -75,7 +78,7 @@ impl Spread {
         blocking.operation.as_operation().for_each_key(|key| {
             let route = routes.of_key(&key);
             if count < blocking.key_count && legs.iter().all(|leg| leg.route != route) {
-                legs.push(Leg { route, sent: None, quiet_until: Mono(0) });
+                legs.push(Leg { route, sent: None, reservation: None, quiet_until: Mono(0) });
             }
             count += 1;
         });
@@ -119,7 +122,9 @@ impl Sender<'_> {
     pub(super) fn recall_probes(&mut self, conn: ConnId) {
         let spread = self.connections.parked.clients.get(&conn).and_then(|client| client.spread.as_deref());
         let legs = spread.iter().flat_map(|spread| &spread.legs);
-        legs.filter_map(|leg| leg.sent).for_each(|sent| self.exchange.recall(sent));
+        legs.flat_map(|leg| [leg.sent, leg.reservation])
+            .flatten()
+            .for_each(|sent| self.exchange.recall(sent));
     }
 
     /// Begins an attempt, sends probes or answers the client, and sets its alarm.
@@ -172,8 +177,10 @@ impl Sender<'_> {
                     operation.for_each_key(|_| key_count += 1);
                     let park = Park { operation, key_count, ..park(blocking, *database, spread.ticket) };
                     let waiter = Waiter::Probe { conn, wait: spread.ticket as u32, leg: number };
-                    leg.sent =
-                        Some(self.exchange.park(self.cluster, leg.route, &park, waiter, &mut router.flights));
+                    leg.reservation.into_iter().for_each(|reservation| self.exchange.recall(reservation));
+                    let sent =
+                        self.exchange.park(self.cluster, leg.route, &park, waiter, &mut router.flights);
+                    (leg.sent, leg.reservation) = (Some(sent), Some(sent.reservation(spread.ticket)));
                     leg.quiet_until = now.plus_millis(RESEND_MILLIS);
                     router.flights.park();
                 }

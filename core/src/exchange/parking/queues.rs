@@ -3,6 +3,9 @@
 //! Requests that wait for the same thing share a queue. If the first of a queue finds nothing, so
 //! would the others. A round therefore attempts only as many as the latest writes may satisfy, plus
 //! one. If that last attempt succeeds too, the next round attempts twice as many.
+//!
+//! A *probe* only looks, and its sender then takes the element in a transaction. The requests behind
+//! a probe that take elements themselves are held back until it has failed or its sender is done.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -33,6 +36,8 @@ pub(super) enum State {
     Attempting,
     /// Its last attempt found nothing.
     Idle,
+    /// It is a probe that has been answered, and only keeps its place in line.
+    Reserved,
 }
 
 pub(super) struct Request {
@@ -46,6 +51,7 @@ pub(super) struct Request {
     pub state: State,
     /// The bytes that count against the limit.
     pub bytes: usize,
+    is_probe: bool,
     /// One queue for each key that it waits for.
     queues: Vec<Name>,
 }
@@ -65,7 +71,9 @@ pub(super) struct Queues {
     queues: BTreeMap<Name, Queue>,
     /// The queues that may call for attempts.
     due: BTreeSet<Name>,
+    /// The requests that are owed an attempt: new ones, and those that were held back.
     new: BTreeSet<Requester>,
+    reserved: BTreeSet<Requester>,
     /// The number of attempts in flight.
     attempting: usize,
     scratch: Name,
@@ -98,9 +106,19 @@ impl Queues {
                 queues.push(name);
             }
         });
+        let is_probe = supply != Supply::Entries && !operation.writes();
         let (bytes, operation) = (park.held_bytes(), operation.into());
-        let request =
-            Request { operation, database, identity, ticket, until, state: State::New, bytes, queues };
+        let request = Request {
+            operation,
+            database,
+            identity,
+            ticket,
+            until,
+            state: State::New,
+            bytes,
+            is_probe,
+            queues,
+        };
         self.requests.insert(requester, request);
         self.new.insert(requester);
     }
@@ -108,6 +126,7 @@ impl Queues {
     pub fn remove(&mut self, requester: Requester) -> Option<Request> {
         let request = self.requests.remove(&requester)?;
         self.new.remove(&requester);
+        self.reserved.remove(&requester);
         for name in &request.queues {
             if let Some(queue) = self.queues.get_mut(name)
                 && queue.members.remove(&(request.ticket, requester))
@@ -118,6 +137,22 @@ impl Queues {
             }
         }
         Some(request)
+    }
+
+    /// Gives an answered probe the name `reservation`, and keeps it in line `until` then. Returns false
+    /// for any other request.
+    pub fn reserve(&mut self, requester: Requester, reservation: Requester, until: Mono) -> bool {
+        if !self.requests[&requester].is_probe {
+            return false;
+        }
+        let request = self.requests.remove(&requester).expect("it was just found");
+        for name in &request.queues {
+            let queue = self.queues.get_mut(name).expect("a queue stays while it has members");
+            queue.members.remove(&(request.ticket, requester));
+            queue.members.insert((request.ticket, reservation));
+        }
+        self.requests.insert(reservation, Request { state: State::Reserved, until, ..request });
+        self.reserved.insert(reservation)
     }
 
     /// The queues of a key, in all databases.
@@ -182,6 +217,29 @@ impl Queues {
         }
     }
 
+    /// Returns the chosen requests that may be attempted now, in order. The others stay owed an attempt.
+    fn hold_back(&mut self, chosen: &BTreeSet<(u64, Requester)>) -> Vec<Requester> {
+        let mut line = chosen.clone();
+        line.extend(
+            self.reserved.iter().map(|reservation| (self.requests[reservation].ticket, *reservation)),
+        );
+        // The queues in which a probe, or a request that is held back, comes earlier.
+        let (mut probed, mut held, mut round) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        for (_, requester) in line {
+            let Request { queues, is_probe, state, .. } = &self.requests[&requester];
+            if *state == State::Reserved {
+                probed.extend(queues);
+            } else if queues.iter().any(|name| held.contains(name) || !is_probe && probed.contains(name)) {
+                held.extend(queues);
+                self.new.insert(requester);
+            } else {
+                probed.extend(queues.iter().filter(|_| *is_probe));
+                round.push(requester);
+            }
+        }
+        round
+    }
+
     /// Begins a round, unless one is in flight. Returns the requests to attempt, in order.
     pub fn begin_round(&mut self) -> Vec<Requester> {
         if self.attempting > 0 {
@@ -191,7 +249,8 @@ impl Queues {
         for name in std::mem::take(&mut self.due) {
             let queue = self.queues.get_mut(&name).expect("only existing queues are due");
             let count = std::mem::take(&mut queue.written) + queue.surplus;
-            chosen.extend(queue.members.iter().take(count));
+            let waiting = queue.members.iter().filter(|(_, member)| !self.reserved.contains(member));
+            chosen.extend(waiting.take(count));
             if std::mem::take(&mut queue.surplus) > 0 && count < queue.members.len() {
                 crowded.insert(name);
             }
@@ -203,13 +262,13 @@ impl Queues {
                 chosen.insert((request.ticket, requester));
             }
         }
-        let mut round: Vec<Requester> = chosen.iter().map(|(_, requester)| *requester).collect();
+        let mut round = self.hold_back(&chosen);
         // What BLMOVE pushes serves the first request that waits for its target, in the same round.
         let mut at = 0;
         while let Some(&requester) = round.get(at) {
             for name in self.targets(requester) {
                 let first = *self.queues[&name].members.first().expect("a queue has members");
-                if chosen.insert(first) {
+                if !self.reserved.contains(&first.1) && chosen.insert(first) {
                     round.push(first.1);
                 }
             }
