@@ -176,6 +176,8 @@ impl Connections {
     pub const fn has_follow_ups(&self) -> bool {
         !self.router.next_pages.is_empty()
             || !self.router.counted.is_empty()
+            || !self.router.outdated_reads.is_empty()
+            || self.router.feed.has_committed()
             || self.router.has_parked_replies()
     }
 

@@ -149,7 +149,7 @@ impl<O: Owner> Core<O> {
         let Settings { node, core, cores, port, value_bytes_max, protected, ref budgets, .. } = *settings;
         assert!(core.0 < cores, "core {core} of {cores}");
         let (live, neighbours) = (settings.live.seen(), settings.neighbours.as_ref());
-        admin::configure_groups(&mut owner, &live, cores);
+        admin::configure_groups(&mut owner, &live, &settings);
         let (seed, own_routes) = (seed_of(&settings.run_id, core), routes.clone());
         let groups = routes.groups().iter().map(|route| route.group).collect();
         let link = Link::new(node, seed, tasks.spawner(), groups, move |slot| own_routes.of_slot(slot).group);

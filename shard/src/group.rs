@@ -84,6 +84,7 @@ pub(crate) struct Moment<'a> {
     pub fetched: &'a Fetched,
     pub entry_bytes_max: usize,
     pub wait_ms_max: u64,
+    pub lock_wait_ms_max: u64,
     /// Why writes are refused now, if they are.
     pub refuse: Option<ReplyError>,
     /// No other node has anything of the groups, nor keeps the clock.
@@ -196,10 +197,10 @@ impl Group {
     /// When something of this group has waited too long.
     pub fn wait_deadline(&self, wait_ms_max: u64) -> Option<Mono> {
         let batch = self.pending.front().map(|pending| pending.since);
-        let oldest = [batch, self.waiting.oldest(), self.gate.oldest()].into_iter().flatten().min();
+        let oldest = [batch, self.waiting.oldest()].into_iter().flatten().min();
         // What has waited for exactly so long may wait on.
         let overdue = oldest.map(|oldest| Mono(oldest.plus_millis(wait_ms_max).0 + 1));
-        overdue.into_iter().chain(self.gate.next_expiry()).min()
+        overdue.into_iter().chain(self.gate.next_deadline(wait_ms_max)).min()
     }
 
     /// Whether this replica is sound, leads and has applied an entry of its own term, so that it may serve under a lease.

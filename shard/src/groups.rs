@@ -793,6 +793,7 @@ fn moment<'a>(
     mono: Mono,
     refuse: Option<ReplyError>,
 ) -> Moment<'a> {
-    let &Options { entry_bytes_max, wait_ms_max, .. } = options;
-    Moment { mono, word, fetched, entry_bytes_max, wait_ms_max, refuse, is_alone: !peers.has_company() }
+    let (&Options { entry_bytes_max, wait_ms_max, lock_wait_ms_max, .. }, is_alone) =
+        (options, !peers.has_company());
+    Moment { mono, word, fetched, entry_bytes_max, wait_ms_max, lock_wait_ms_max, refuse, is_alone }
 }

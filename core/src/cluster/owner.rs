@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use pinion_shard::members::{Level, Members};
+use pinion_shard::members::{Level, Members, Register};
 use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::placement::{Order, Refusal};
 use pinion_shard::transaction::{LockStatus, Open};
@@ -84,6 +84,14 @@ pub trait Owner {
     fn members(&self) -> Option<&Arc<Members>> {
         None
     }
+
+    /// What the cores of this node know about the cluster, if there is one.
+    fn register(&self) -> Option<&Arc<Register>> {
+        None
+    }
+
+    /// Sets how long a request waits for a lock, as [`Groups::set_lock_wait_ms_max`].
+    fn set_lock_wait_ms_max(&mut self, _millis: u64) {}
 
     /// The oracle's time according to the last applied ceiling, if this core has the timestamp group.
     fn ceiling_time_ms(&self) -> Option<u64> {
@@ -304,6 +312,14 @@ impl Owner for Groups {
 
     fn members(&self) -> Option<&Arc<Members>> {
         Some(self.cluster_members())
+    }
+
+    fn register(&self) -> Option<&Arc<Register>> {
+        Some(Self::register(self))
+    }
+
+    fn set_lock_wait_ms_max(&mut self, millis: u64) {
+        Self::set_lock_wait_ms_max(self, millis);
     }
 
     fn ceiling_time_ms(&self) -> Option<u64> {

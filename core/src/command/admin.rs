@@ -90,7 +90,7 @@ impl<O: Owner> Context<'_, O> {
             self.clock.tracking = self.live.latency_tracking;
             self.observer.slow.set_log(self.live.slowlog_above_micros, self.live.slowlog_max);
             self.observer.spikes.set_threshold(self.live.latency_monitor_millis);
-            configure_groups(self.owner, self.live, self.settings.cores);
+            configure_groups(self.owner, self.live, self.settings);
         }
         self.account.check_maxmemory(self.live.maxmemory, self.settings.buffer_bytes);
         self.connections.follow_timeout(&self.live.clients);
@@ -114,8 +114,10 @@ impl<O: Owner> Context<'_, O> {
 }
 
 /// Passes the run-time settings to the groups of one of `cores` cores.
-pub fn configure_groups(owner: &mut impl Owner, live: &Live, cores: u16) {
+pub fn configure_groups(owner: &mut impl Owner, live: &Live, settings: &Settings) {
+    // A member of a cluster sends a refused request again instead.
+    owner.set_lock_wait_ms_max(if settings.neighbours.is_none() { live.request_timeout_ms } else { 0 });
     owner.set_leading(live.is_drained, live.spreads_leaderships);
     owner.set_disk_bytes_per_second(live.disk_bytes_per_second);
-    owner.set_scrub_bytes_per_second(live.scrub_bytes_per_second.div_ceil(cores.into()));
+    owner.set_scrub_bytes_per_second(live.scrub_bytes_per_second.div_ceil(settings.cores.into()));
 }

@@ -19,7 +19,8 @@ use pinion_shard::{ALL_DATABASES, Command, Key, Keyspace, Read, Reply, ReplyErro
 pub use script::Step;
 
 use super::{
-    Absent, Action, CommandError, CommandId, Local, PubSubAsk, Restore, Span, TransactionAsk, Verdict, encode,
+    Absent, Action, CommandError, CommandId, Local, PubSubAsk, Report, Restore, Span, TransactionAsk,
+    Verdict, encode,
 };
 use crate::protocol::resp::limits::REQUEST_BYTES_MAX;
 use crate::protocol::resp::{Encoder, OwnedRequest, Request};
@@ -31,6 +32,8 @@ const BUILT_BYTES_MAX: usize = 48 << 20;
 const _: () = assert!(BUILT_BYTES_MAX < pinion_shard::limits::BATCH_BYTES_MAX - (1 << 20));
 /// The replies that EXEC makes without a group, such as those to PING, take at most this much.
 const LOCAL_BYTES_MAX: usize = 1 << 20;
+/// What the reply to an INFO counts against that limit.
+const INFO_BYTES: usize = 4 << 10;
 /// What a queued command or a watched key costs besides its bytes.
 const OVERHEAD_BYTES: usize = 96;
 
@@ -49,8 +52,9 @@ pub struct Transaction {
     is_aborted: bool,
     /// Whether a queued command writes.
     writes: bool,
-    /// Whether a queued command concerns scripts or functions.
+    /// Whether a queued command concerns scripts or functions, or lists keys.
     has_scripts: bool,
+    has_info: bool,
     /// The client name and the number that PINION ONCE has given.
     numbering: Option<(Vec<u8>, u64)>,
     watches: Vec<Rc<Watch>>,
@@ -125,6 +129,10 @@ impl Transaction {
 
     pub const fn has_scripts(&self) -> bool {
         self.has_scripts
+    }
+
+    pub const fn has_info(&self) -> bool {
+        self.has_info
     }
 
     pub fn numbering(&self) -> Option<(&[u8], u64)> {
@@ -251,6 +259,8 @@ impl Transaction {
             Some(Action::Script(ask)) => {
                 (self.has_scripts, self.writes) = (true, self.writes || ask.writes())
             }
+            Some(action) if lists_keys(action) => self.has_scripts = true,
+            Some(Action::Report(Report::Info)) => self.has_info = true,
             Some(Action::PubSub(ask)) if ask.is_query() => {}
             Some(Action::Local(local)) if has_no_effect(*local) => {}
             Some(Action::Transaction(TransactionAsk::Once(number))) => {
@@ -297,6 +307,11 @@ impl Transaction {
     }
 }
 
+/// Whether it is KEYS, SCAN, DBSIZE or RANDOMKEY.
+pub(crate) const fn lists_keys(action: &Action<'_>) -> bool {
+    matches!(action, Action::Keys { .. } | Action::Scan { .. } | Action::DbSize | Action::RandomKey)
+}
+
 /// Whether a local command only replies, so that it can be answered before the transaction commits.
 /// The effect of SELECT is put off until then.
 pub(crate) const fn has_no_effect(local: Local) -> bool {
@@ -319,6 +334,8 @@ pub(crate) enum Source {
     Verdict(CommandId, Box<Verdict>),
     /// A pub/sub command, which runs after the commit. Its reply then takes its place.
     Deferred(PubSubAsk, OwnedRequest),
+    /// An INFO, which runs after the commit too.
+    Info(OwnedRequest),
     /// The next reply of the job, which a script has encoded. Its messages are known after the commit.
     Script(Vec<OwnedRequest>),
 }
@@ -396,7 +413,7 @@ impl Source {
     pub(crate) fn encode<'r>(&self, next: impl FnOnce() -> Reply<'r>, encoder: &mut Encoder<'_>) {
         match self {
             Self::Local(encoded) => encoder.raw(encoded),
-            Self::Deferred(..) => unreachable!("it runs before EXEC is answered"),
+            Self::Deferred(..) | Self::Info(_) => unreachable!("it runs before EXEC is answered"),
             Self::Group(command) => encode(*command, next(), encoder),
             Self::Verdict(command, verdict) => verdict.encode_for_type(*command, next(), encoder),
             Self::Script(_) => encoder.raw(script::encoded_reply(next())),
@@ -412,11 +429,20 @@ impl Block {
 
     /// Adds a command whose reply is known.
     pub fn push_reply(&mut self, encoded: Vec<u8>) -> Result<(), CommandError<'static>> {
-        self.plan.local_bytes += encoded.len();
+        self.push_local(encoded.len(), Source::Local(encoded))
+    }
+
+    /// Adds an INFO. It runs only if the transaction commits.
+    pub fn push_info(&mut self, request: &Request<'_>) -> Result<(), CommandError<'static>> {
+        self.push_local(INFO_BYTES, Source::Info(request.into()))
+    }
+
+    fn push_local(&mut self, bytes: usize, source: Source) -> Result<(), CommandError<'static>> {
+        self.plan.local_bytes += bytes;
         if self.plan.local_bytes > LOCAL_BYTES_MAX {
             return Err(LOCAL_TOO_LONG);
         }
-        self.plan.sources.push(Source::Local(encoded));
+        self.plan.sources.push(source);
         Ok(())
     }
 
@@ -447,7 +473,7 @@ impl Block {
     /// Combines the commands with the watched keys of `transaction`.
     pub fn finish(mut self, transaction: &Transaction) -> Result<Execution, CommandError<'static>> {
         let Some(watched) = transaction.watched() else { return Ok(Execution::Conflict) };
-        if watched.is_empty() && self.steps.is_empty() {
+        if watched.is_empty() && self.steps.is_empty() && transaction.numbering.is_none() {
             return Ok(Execution::Local(self.plan));
         }
         let (mut watches, mut steps) = (Vec::new(), Vec::new());
@@ -488,7 +514,23 @@ impl ReplyPlan {
     }
 
     pub(crate) fn has_deferred(&self) -> bool {
-        self.deferred().next().is_some()
+        self.deferred().next().is_some() || self.next_info().is_some()
+    }
+
+    /// The first INFO that has no reply yet.
+    pub(crate) fn next_info(&self) -> Option<Request<'_>> {
+        self.sources.iter().find_map(|source| match source {
+            Source::Info(request) => Some(request.as_request()),
+            _ => None,
+        })
+    }
+
+    /// Takes the encoded reply to that INFO.
+    pub(crate) fn resolve_info(&mut self, reply: Vec<u8>) {
+        if let Some(source) = self.sources.iter_mut().find(|source| matches!(source, Source::Info(_))) {
+            self.local_bytes = self.local_bytes - INFO_BYTES + reply.len();
+            *source = Source::Local(reply);
+        }
     }
 
     /// Takes the encoded replies to the pub/sub commands.

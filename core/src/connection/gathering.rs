@@ -1,8 +1,11 @@
 //! Scatter-gather requests: replies that combine the replies of several groups or cores.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use pinion_shard::limits::{PAGE_BYTES_MAX, READ_BYTES_MAX};
+use pinion_shard::members::{Level, Register};
+use pinion_shard::operation::OperationBuf;
 use pinion_shard::{Read, Reply, ReplyError, ScanPosition, Slot, TypeFilter};
 
 pub use super::report::Report;
@@ -10,6 +13,8 @@ use crate::ConnId;
 use crate::command::transaction::{ReplyPlan, Watch};
 use crate::command::{CommandId, Verdict, encode};
 use crate::connection::conn::Place;
+use crate::connection::router::Committed;
+use crate::connection::waiter::Waiter;
 use crate::protocol::resp::{Encoder, Protocol};
 
 /// How the parts become one reply.
@@ -52,6 +57,15 @@ pub enum Shape {
     Watch(Rc<Watch>),
     /// EXEC: the group's replies are merged with those of local commands.
     Exec(ReplyPlan),
+}
+
+/// An MGET or EXISTS that was split among groups below feature level 1.
+#[derive(Debug)]
+pub(crate) struct SplitRead {
+    /// Shows the level in force before any reply arrives that a transaction has affected.
+    pub register: Arc<Register>,
+    pub database: u8,
+    pub operation: OperationBuf,
 }
 
 /// The options of a SCAN.
@@ -144,6 +158,9 @@ pub struct Gathering {
     pub place: Place,
     /// Lets a SCAN go on with the next group.
     pub(crate) query: Option<ScanQuery>,
+    pub(crate) split_read: Option<Box<SplitRead>>,
+    /// The EXEC that receives the reply, if this is an INFO inside MULTI.
+    pub(crate) exec: Option<Box<Committed>>,
     command: CommandId,
     shape: Shape,
     protocol: Protocol,
@@ -184,6 +201,8 @@ impl Gathering {
             conn,
             place,
             query: None,
+            split_read: None,
+            exec: None,
             command,
             shape,
             protocol,
@@ -239,6 +258,12 @@ impl Gathering {
             }
             _ => Read::DbSize { cursor, count: rows },
         }
+    }
+
+    /// Takes a split read and the recipient of its reply, if transactions have begun meanwhile.
+    pub(crate) fn take_outdated_read(&mut self) -> Option<(Waiter, SplitRead)> {
+        let read = self.split_read.take_if(|read| read.register.level() >= Level::OPERATIONS)?;
+        Some((Waiter::Conn { conn: self.conn, place: self.place, command: self.command }, *read))
     }
 
     /// Sets where a SCAN goes on after the group that it reads next.

@@ -23,7 +23,7 @@ use pinion_shard::{
 
 use super::allowance::Allowance;
 use super::conn::{Connection, Conns, LONG_BYTES, Passed, Place, Sketch};
-use super::gathering::{Gatherings, Step};
+use super::gathering::{Gatherings, SplitRead, Step};
 use super::parked::{Outcome, Probed};
 use super::portion::Made;
 use super::waiter::Waiter;
@@ -124,6 +124,8 @@ pub struct ReplyRouter {
     pub(super) probed: Vec<(ConnId, u32, u16, Probed)>,
     /// The replies to the coordinator's requests, by ticket.
     pub(crate) coordinated: Vec<(u32, OwnedReply)>,
+    /// Split reads that must run again as transactions.
+    pub(crate) outdated_reads: Vec<(ConnId, Waiter, SplitRead)>,
     /// What was counted.
     pub counters: Counters,
     /// The same by command.
@@ -181,6 +183,7 @@ impl ReplyRouter {
             parked_outcomes: Vec::new(),
             probed: Vec::new(),
             coordinated: Vec::new(),
+            outdated_reads: Vec::new(),
             counters: Counters::default(),
             tally: Tally::default(),
             open: None,
@@ -488,8 +491,12 @@ impl ReplyRouter {
                 self.next_pages.push(NextPage { gathering, part, cursor });
             }
             Step::Whole => {
-                let whole = self.gatherings.remove(gathering);
+                let mut whole = self.gatherings.remove(gathering);
                 self.gathered_bytes -= whole.held_bytes();
+                if let Some((waiter, read)) = whole.take_outdated_read() {
+                    self.outdated_reads.push((whole.conn, waiter, read));
+                    return self.flights.release(flight);
+                }
                 self.fill_counted(whole.conn, whole.place, flight, |encoder| whole.encode(encoder));
             }
         }

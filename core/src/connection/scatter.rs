@@ -29,8 +29,8 @@ impl Sender<'_> {
     }
 
     /// Sends the keys of each group to it, and puts the replies together. That is not atomic, so it is
-    /// used only until the cluster has transactions.
-    pub fn split(&mut self, conn: ConnId, command: CommandId, keyed: &Keyed<'_>) {
+    /// used only until the cluster has transactions. Returns the gathering.
+    pub fn split(&mut self, conn: ConnId, command: CommandId, keyed: &Keyed<'_>) -> u32 {
         let mut parts: Vec<(Route, Vec<u32>)> = Vec::new();
         for (index, key) in (0..).zip(keyed.keys()) {
             let route = self.cluster.routes.of_key(&key);
@@ -52,6 +52,7 @@ impl Sender<'_> {
             let indices = indices.into_iter().map(|index| index as usize);
             self.with_items(keyed, indices, |sender, items| sender.part(conn, route, keyed, items, waiter));
         }
+        gathering
     }
 
     fn with_items<'a>(

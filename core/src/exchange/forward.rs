@@ -147,6 +147,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
 
     /// Sends this turn's Raft frames and replies to other nodes, and maintains the links.
     pub fn flush_peers(&mut self, outbox: &mut Outbox) {
+        self.announce_level();
         let Some(peering) = &mut self.cluster.peering else { return };
         let (now, per_micro) = (self.clock.ticks.now(), self.clock.ticks.per_micro());
         peering.follow_groups(self.owner, self.clock.now.mono);
@@ -167,6 +168,13 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         self.take_news(outbox);
         let now = self.clock.counter();
         self.collector.mark_answered(now, now);
+    }
+
+    /// Call it before replies leave. A node then knows the feature level before it sees an effect of it.
+    fn announce_level(&mut self) {
+        if let (Some(peering), Some(register)) = (&mut self.cluster.peering, self.owner.register()) {
+            peering.links.announce_level(register.level());
+        }
     }
 
     /// Closes the links to all other nodes.
@@ -204,6 +212,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 News::Bus(from, body) => self.collector.take_bus_packet(from, &body),
                 News::Left(guest) => self.forget_guest(guest, outbox),
                 News::Up => self.forget_leaders(),
+                News::Level(level) => self.owner.register().iter().for_each(|known| known.note_level(level)),
                 News::Met(addresses) => {
                     if let Some(peering) = &self.cluster.peering {
                         peering.leaders.meet(&addresses);
@@ -377,6 +386,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
 
     /// Sends replies to a guest of this core.
     pub fn reply_to_remote(&mut self, guest: CoreId, items: &[u8]) {
+        self.announce_level();
         if let Some(peering) = &mut self.cluster.peering {
             send_replies(&mut peering.links, guest, items);
         }

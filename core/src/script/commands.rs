@@ -7,7 +7,7 @@ use pinion_shard::{Keyspace, ReplyError, TypeFilter};
 use super::convert::REPLY_BYTES_MAX;
 use super::{Caller, Scripts};
 use crate::acl::{Denied, Users};
-use crate::command::transaction::{has_no_effect, step_of};
+use crate::command::transaction::{has_no_effect, lists_keys, step_of};
 use crate::command::{
     Action, Client, CommandError, CommandId, Databases, Local, PubSubAsk, Server, answer, find, resolve,
 };
@@ -19,6 +19,8 @@ const MESSAGES_BYTES_MAX: usize = 16 << 20;
 const DENIALS_MAX: usize = 128;
 /// KEYS and DBSIZE read this many keys at a time.
 const PAGE_KEYS: usize = 1024;
+/// Inside MULTI they read at most this many pages, because all groups are locked meanwhile.
+const QUEUED_PAGES_MAX: usize = 64;
 
 /// The state of one run of a script, outside Lua.
 pub struct Commands<'a> {
@@ -159,11 +161,8 @@ impl Commands<'_> {
                 return Ok(self.answer(local, &request, protocol, session.time_ms()));
             }
             Ok((_, Action::PubSub(PubSubAsk::Publish(_)))) => self.publish(&request, encoder),
-            Ok((
-                _,
-                action @ (Action::Keys { .. } | Action::Scan { .. } | Action::DbSize | Action::RandomKey),
-            )) => {
-                Box::pin(self.list_keys(session, action, encoder)).await?;
+            Ok((_, action)) if lists_keys(&action) => {
+                Box::pin(self.list_keys(session, action, usize::MAX, encoder)).await?;
             }
             Ok((command, action)) => match step_of(self.database, command, action) {
                 Ok((keyspace, operation, source)) => {
@@ -199,13 +198,33 @@ impl Commands<'_> {
         encoder.integer(0);
     }
 
-    /// KEYS, SCAN, DBSIZE or RANDOMKEY.
+    /// KEYS, SCAN, DBSIZE or RANDOMKEY inside MULTI. Returns the encoded reply, or `None` if there are too many keys.
+    pub async fn list_queued(
+        &mut self,
+        session: &mut Session,
+        request: Request<'_>,
+    ) -> Result<Option<Vec<u8>>, Abort> {
+        let mut reply = Vec::new();
+        let encoder = &mut Encoder::new(&mut reply, self.caller.protocol);
+        match resolve(request, &self.caller.identity) {
+            Ok((_, action)) => {
+                Ok(self.list_keys(session, action, QUEUED_PAGES_MAX, encoder).await?.then_some(reply))
+            }
+            Err(error) => {
+                error.encode(encoder);
+                Ok(Some(reply))
+            }
+        }
+    }
+
+    /// KEYS, SCAN, DBSIZE or RANDOMKEY. Returns false, without a reply, if it needs more than `pages_max` pages.
     async fn list_keys(
         &mut self,
         session: &mut Session,
         action: Action<'_>,
+        pages_max: usize,
         encoder: &mut Encoder<'_>,
-    ) -> Result<(), Abort> {
+    ) -> Result<bool, Abort> {
         let keyspace = Keyspace::of_database(self.database);
         let put_all = |keys: &[Vec<u8>], encoder: &mut Encoder<'_>| {
             encoder.array(keys.len());
@@ -219,7 +238,7 @@ impl Commands<'_> {
                 encoder.array(2);
                 encoder.bulk_integer(next.cast_signed());
                 put_all(&keys, encoder);
-                return Ok(());
+                return Ok(true);
             }
             Action::Keys { pattern, kind } => (0, pattern, kind),
             Action::RandomKey => (self.random.u64(1..1 << 53), &b""[..], TypeFilter::Any),
@@ -227,7 +246,7 @@ impl Commands<'_> {
         };
         let is_random = matches!(action, Action::RandomKey);
         let (mut keys, mut count, mut bytes, mut wraps) = (Vec::new(), 0, 0, is_random);
-        loop {
+        for pages in 1.. {
             let page;
             (cursor, page) =
                 session.scan(keyspace, cursor, if is_random { 16 } else { PAGE_KEYS }, pattern, kind).await?;
@@ -242,6 +261,9 @@ impl Commands<'_> {
             if (is_random && count > 0) || (cursor == 0 && !std::mem::take(&mut wraps)) {
                 break;
             }
+            if pages >= pages_max && !is_random {
+                return Ok(false);
+            }
         }
         match action {
             Action::DbSize => encoder.integer(count as i64),
@@ -249,6 +271,6 @@ impl Commands<'_> {
             Action::RandomKey => encoder.bulk(&keys[self.random.usize(..keys.len())]),
             _ => put_all(&keys, encoder),
         }
-        Ok(())
+        Ok(true)
     }
 }

@@ -1,4 +1,4 @@
-//! The job of a command on scripts, or of a MULTI block that has one.
+//! The job of a command on scripts, or of a MULTI block that has one or lists keys.
 //!
 //! It replies like EXEC, with an array of the replies of its steps. The reply of a script step is an
 //! array too: the encoded reply, and then the arguments of each PUBLISH.
@@ -29,6 +29,8 @@ const SHARED_STEPS_MAX: u64 = 4_000_000;
 const SHARED_BYTES_MAX: usize = 32 << 20;
 /// The steps for loading one library.
 const LOAD_STEPS_MAX: u64 = 20_000_000;
+
+const TOO_MANY_KEYS: &str = "TOOLONG KEYS and DBSIZE read at most 65536 keys inside MULTI, so the transaction was undone: send them outside MULTI";
 
 /// Why a step has no reply of its own.
 enum Stop {
@@ -96,6 +98,10 @@ pub fn job(
             Step::Operation(keyspace, operation) => {
                 declare(&mut declared, *keyspace, operation.as_operation())
             }
+            Step::Listing { request, .. } => {
+                script_bytes += request.bytes();
+                link.groups().iter().for_each(|&group| declared.add_group(group));
+            }
             Step::Script { ask, request, database } => {
                 script_bytes += request.bytes();
                 is_writer |= *ask == ScriptAsk::Flush || ask.changes_libraries();
@@ -153,13 +159,13 @@ impl ScriptJob {
         let mut out = Vec::new();
         Part::Array(self.steps.len() as u32).put(&mut out);
         for (number, (step, wanted)) in (0..).zip(&self.steps) {
-            let (ask, request, database) = match step {
+            let database = match step {
                 Step::Operation(keyspace, operation) => {
                     out.extend(session.run(*keyspace, operation.as_operation()).await?);
                     check_reply(&out, session)?;
                     continue;
                 }
-                Step::Script { ask, request, database } => (*ask, request, *database),
+                Step::Script { database, .. } | Step::Listing { database, .. } => *database,
             };
             let commands = Commands {
                 scripts: &self.scripts,
@@ -172,7 +178,7 @@ impl ScriptJob {
                 message_count: 0,
             };
             let mut runner = Runner { job: self, session: &mut *session, link, commands };
-            let reply = match runner.step(ask, request, *wanted).await {
+            let reply = match runner.step(step, *wanted).await {
                 Ok(reply) => reply,
                 Err(Stop::Failed(text)) => runner.encoded(|encoder| encoder.error(&text)),
                 Err(Stop::Aborted(abort)) => return Err(abort),
@@ -220,12 +226,15 @@ impl Runner<'_> {
     }
 
     /// Returns the encoded reply.
-    async fn step(
-        &mut self,
-        ask: ScriptAsk,
-        request: &Rc<OwnedRequest>,
-        wanted: Option<Wanted>,
-    ) -> Result<Vec<u8>, Stop> {
+    async fn step(&mut self, step: &Step, wanted: Option<Wanted>) -> Result<Vec<u8>, Stop> {
+        let (ask, request) = match step {
+            Step::Script { ask, request, .. } => (*ask, request),
+            Step::Listing { request, .. } => {
+                let reply = Box::pin(self.commands.list_queued(self.session, request.as_request())).await?;
+                return reply.ok_or(Stop::Ended(TOO_MANY_KEYS));
+            }
+            Step::Operation(..) => unreachable!("the session runs it"),
+        };
         match ask {
             ScriptAsk::Run { callee: Callee::Function, is_read_only, key_count } => {
                 self.call_function(request.clone(), is_read_only, key_count).await

@@ -1,6 +1,5 @@
 //! Passes commands with keys in several groups to the coordinator, and connects it to the exchange.
 
-use pinion_shard::members::Level;
 use pinion_shard::operation::keyspace::Write;
 use pinion_shard::operation::{Encode, OperationBuf};
 use pinion_shard::part::reply_of;
@@ -15,8 +14,9 @@ use crate::ConnId;
 use crate::cluster::owner::Owner;
 use crate::cluster::peers::leaders::place_of;
 use crate::command::transaction::Transaction;
-use crate::command::{Action, CommandError, CommandId, ScriptAsk, Span, TransactionAsk, encode};
+use crate::command::{Action, CommandError, CommandId, Keyed, ScriptAsk, Span, TransactionAsk, encode};
 use crate::connection::conn::{After, Fence};
+use crate::connection::gathering::SplitRead;
 use crate::connection::waiter::Waiter;
 use crate::connection::{DueAttempt, Flow};
 use crate::coordinator::{Finished, Job, Rules};
@@ -24,12 +24,51 @@ use crate::coordinator::{Finished, Job, Rules};
 /// The most round trips to the groups of this core that the coordinator makes in one turn.
 const ROUNDS_MAX: usize = 256;
 
+const ISOLATED: CommandError<'static> =
+    CommandError::Text("TRYAGAIN this node cannot reach a majority of the cluster: try another node");
+
 impl<O: Owner> Core<O> {
     /// Whether the commands that could always be split among groups run as transactions instead.
     pub(super) fn has_transactions(&self) -> bool {
         // A node that is joining does not know the level yet, and other nodes may run transactions.
         let may_be_joining = self.cluster.peering.is_some() && self.check_level().is_ok();
-        may_be_joining || self.owner.members().is_some_and(|members| members.level >= Level::OPERATIONS)
+        may_be_joining || self.has_operations()
+    }
+
+    /// Refuses a write that would be split, if this node may have missed the start of transactions.
+    /// Returns whether it did.
+    fn refuse_split_write(&mut self, conn: ConnId) -> bool {
+        let is_isolated =
+            self.cluster.peering.as_ref().is_some_and(|peering| !peering.links.reaches_majority());
+        if is_isolated {
+            self.connections.refuse(conn, &ISOLATED);
+        }
+        is_isolated
+    }
+
+    /// Runs MGET, EXISTS or DEL in each group separately, because the cluster has no transactions yet.
+    #[cold]
+    pub(super) fn split(&mut self, conn: ConnId, command: CommandId, keyed: &Keyed<'_>) {
+        if keyed.kind.writes() && self.refuse_split_write(conn) {
+            return;
+        }
+        let gathering = self.sender().split(conn, command, keyed);
+        // Only a member keeps the later writes of a connection back until its reads are answered.
+        let may_repeat = !keyed.kind.writes() && self.cluster.peering.is_some();
+        if let Some(register) = self.owner.register().filter(|_| may_repeat).cloned() {
+            let (database, operation) = (self.databases(conn).selected, keyed.operation());
+            let read = Box::new(SplitRead { register, database, operation });
+            self.connections.router.gatherings.get_mut(gathering).split_read = Some(read);
+        }
+    }
+
+    /// Runs split reads again as jobs, because they may have seen a part of a transaction.
+    #[cold]
+    fn repeat_split_reads(&mut self) {
+        for (conn, waiter, read) in std::mem::take(&mut self.connections.router.outdated_reads) {
+            let keyspace = Keyspace::of_database(read.database);
+            self.start_job(conn, Job::of_operation(&self.coordinator.link, keyspace, read.operation), waiter);
+        }
     }
 
     pub(super) fn is_spread(&self, span: Span) -> bool {
@@ -153,7 +192,9 @@ impl<O: Owner> Core<O> {
     pub(super) fn flush(&mut self, conn: ConnId, command: CommandId, is_all: bool) -> Flow {
         let places: Vec<usize> = self.sender().scope(conn).collect();
         if places.len() < 2 || !self.has_transactions() {
-            self.sender().flush(conn, command, is_all);
+            if places.len() < 2 || self.cluster.is_cut_off() || !self.refuse_split_write(conn) {
+                self.sender().flush(conn, command, is_all);
+            }
             return Flow::Next;
         }
         self.coordinate(conn, command, |core| {
@@ -190,6 +231,9 @@ impl<O: Owner> Core<O> {
         let attempts = self.connections.take_due_attempts();
         if !attempts.is_empty() {
             self.start_attempts(attempts);
+        }
+        if !self.connections.router.outdated_reads.is_empty() {
+            self.repeat_split_reads();
         }
         if self.has_coordination() {
             self.run_rounds();

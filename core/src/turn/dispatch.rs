@@ -190,15 +190,16 @@ impl<O: Owner> Core<O> {
         self.admin().note_denial(conn, denied.into(), object, None);
     }
 
+    /// Whether feature level 1 is known to be in force.
+    pub(super) fn has_operations(&self) -> bool {
+        self.owner.register().is_some_and(|register| register.level() >= Level::OPERATIONS)
+    }
+
     /// Fails while another member may be unable to decode operations (M1). On a lone node they
     /// wait in their group instead, because the level rises right after the start.
     pub(super) fn check_level(&self) -> Result<(), CommandError<'static>> {
-        match self.owner.members() {
-            Some(members) if members.level < Level::OPERATIONS && members.replicas.len() > 1 => {
-                Err(LEVEL_TOO_LOW)
-            }
-            _ => Ok(()),
-        }
+        let has_peers = || self.owner.members().is_some_and(|members| members.replicas.len() > 1);
+        if !self.has_operations() && has_peers() { Err(LEVEL_TOO_LOW) } else { Ok(()) }
     }
 
     /// Returns false if an operation of one group has been refused or redirected.
@@ -332,9 +333,7 @@ impl<O: Owner> Core<O> {
             }
             Action::Keyed(keyed) => match self.cluster.routes.owner_of(Span::of_keys(keyed.keys()).slots()) {
                 Some(route) => self.sender().keyed(conn, command, route, &keyed),
-                None if keyed.kind.splits() && !self.has_transactions() => {
-                    self.sender().split(conn, command, &keyed)
-                }
+                None if keyed.kind.splits() && !self.has_transactions() => self.split(conn, command, &keyed),
                 None => return self.coordinate(conn, command, |core| core.job_of(conn, keyed.operation())),
             },
             Action::BitField(field) => {

@@ -8,10 +8,10 @@ use super::Core;
 use crate::ConnId;
 use crate::acl::Denied;
 use crate::cluster::owner::Owner;
-use crate::command::transaction::{Block, Execution, ReplyPlan, Step, Transaction};
-use crate::command::{Action, CommandError, CommandId, Label, Local, Span, TransactionAsk, lookup};
+use crate::command::transaction::{Block, Execution, ReplyPlan, Step, Transaction, lists_keys};
+use crate::command::{Action, CommandError, CommandId, Label, Local, Report, Span, TransactionAsk, lookup};
 use crate::connection::Flow;
-use crate::connection::conn::Fence;
+use crate::connection::conn::{Connection, Fence};
 use crate::connection::gathering::Shape;
 use crate::connection::waiter::Waiter;
 use crate::coordinator::{Job, Once};
@@ -40,6 +40,12 @@ impl<O: Owner> Core<O> {
             (TransactionAsk::Once(_), _) => "ERR PINION ONCE works only inside MULTI",
             (TransactionAsk::Exec, true) => {
                 if transaction.is_some_and(|open| self.needs_coordinator(open)) && self.must_delay_job(conn) {
+                    return Flow::Wait;
+                }
+                // The key counts of INFO must include the connection's earlier writes.
+                if transaction.is_some_and(Transaction::has_info)
+                    && self.connections.router.conns.get(conn).is_some_and(Connection::awaits_writes)
+                {
                     return Flow::Wait;
                 }
                 self.exec(conn);
@@ -243,6 +249,17 @@ impl<O: Owner> Core<O> {
                 }
                 Ok((_, Action::Script(ask))) => {
                     block.push_script(Step::script(ask, &request, databases.selected));
+                    continue;
+                }
+                Ok((_, action)) if lists_keys(&action) => {
+                    block.push_script(Step::Listing {
+                        request: (&request).into(),
+                        database: databases.selected,
+                    });
+                    continue;
+                }
+                Ok((_, Action::Report(Report::Info))) => {
+                    block.push_info(&request)?;
                     continue;
                 }
                 Ok((_, Action::PubSub(ask))) => {

@@ -97,7 +97,16 @@ fn write_a_key(machine: &mut Machine) {
 }
 
 fn moment<'a>(mono: Mono, word: &'a Word, fetched: &'a Fetched) -> Moment<'a> {
-    Moment { mono, word, fetched, entry_bytes_max: 1 << 20, wait_ms_max: 2_000, refuse: None, is_alone: true }
+    Moment {
+        mono,
+        word,
+        fetched,
+        entry_bytes_max: 1 << 20,
+        wait_ms_max: 2_000,
+        lock_wait_ms_max: 0,
+        refuse: None,
+        is_alone: true,
+    }
 }
 
 /// One that has waited for so long is refused. One behind a refused batch is not, however old the batch before that is.

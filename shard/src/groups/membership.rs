@@ -265,6 +265,7 @@ impl Groups {
         let HardState { term: voted_in, vote, .. } = group.node.stored_hard_state();
         let known = pinion_wal::HardState { term: Term(voted_in), vote, commit: index };
         member.configured = self.wal.append_hard_state(group.id, known);
+        self.peers.register.note_level(next.members.level);
         if group.id == CATALOG_GROUP {
             self.peers.register.publish(&next.members);
         }

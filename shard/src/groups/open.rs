@@ -135,6 +135,7 @@ impl Groups {
         if let Some(catalog) = catalog {
             register.publish(&catalog.group.configuration.members);
         }
+        members.iter().for_each(|member| register.note_level(member.group.configuration.members.level));
         let mut peers = Peers::new(now.mono, register, seed);
         let is_alone = |Member { group, .. }: &Member| {
             group.configuration.is_alone(layout.replica()) && !group.lacks_rows()

@@ -30,6 +30,8 @@ pub struct Options {
     pub snapshot_bytes_per_second: u64,
     /// How long a write waits for a timestamp, and a read for its group, in milliseconds.
     pub wait_ms_max: u64,
+    /// How long a read or write waits for the locks of transactions, if that is longer.
+    pub lock_wait_ms_max: u64,
     /// How often a group that was written to moves its safe point, in milliseconds. A read may wait so long to begin; one that
     /// has begun keeps its rows. Flushes write every later version: the longer this is, the more.
     pub safe_point_ms: u64,
@@ -63,6 +65,7 @@ impl Default for Options {
             piece_bytes: 256 << 10,
             snapshot_bytes_per_second: 0,
             wait_ms_max: WAIT_MS_MAX,
+            lock_wait_ms_max: 0,
             safe_point_ms: 1_000,
             spreads_leaderships: true,
             is_drained: false,

@@ -1,6 +1,9 @@
 //! Lists the open transactions and the locks of the groups that a core leads.
 
+use std::sync::Arc;
+
 use super::Groups;
+use crate::members::Register;
 use crate::transaction::{LockStatus, Open};
 
 impl Groups {
@@ -14,6 +17,17 @@ impl Groups {
         } else if self.attention.transacting.has(at) {
             self.attention.transacting.retain(|other| other != at);
         }
+    }
+
+    /// What the cores of this node know about the cluster, including whether it has transactions.
+    #[must_use]
+    pub const fn register(&self) -> &Arc<Register> {
+        &self.peers.register
+    }
+
+    /// Changes [`Options::lock_wait_ms_max`](crate::Options::lock_wait_ms_max).
+    pub const fn set_lock_wait_ms_max(&mut self, millis: u64) {
+        self.options.lock_wait_ms_max = millis;
     }
 
     /// The locks that transactions hold or await in the groups that this core leads.

@@ -1,7 +1,7 @@
 //! Who belongs to a cluster, as the catalog group has it, and as the cores of a node tell one another.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::consensus::peer::Pulse;
@@ -54,6 +54,7 @@ impl Members {
 pub struct Register {
     version: AtomicU64,
     members: Mutex<Arc<Members>>,
+    level: AtomicU16,
     /// How often each core of another node was heard.
     pulses: Mutex<BTreeMap<Pulse, u64>>,
 }
@@ -64,6 +65,7 @@ impl Register {
     pub fn new(members: Members) -> Self {
         Self {
             version: AtomicU64::new(members.version),
+            level: AtomicU16::new(members.level.0),
             members: Mutex::new(Arc::new(members)),
             pulses: Mutex::default(),
         }
@@ -71,11 +73,23 @@ impl Register {
 
     /// Replaces an older list.
     pub fn publish(&self, members: &Members) {
+        self.note_level(members.level);
         let mut known = self.members.lock().unwrap_or_else(PoisonError::into_inner);
         if known.version < members.version {
             *known = Arc::new(members.clone());
             self.version.store(members.version, Ordering::Release);
         }
+    }
+
+    /// Notes that a level is in force. Any group or node may show that before the list does.
+    pub fn note_level(&self, level: Level) {
+        self.level.fetch_max(level.0, Ordering::AcqRel);
+    }
+
+    /// The highest level that is known to be in force. No group of this node has a higher one.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        Level(self.level.load(Ordering::Acquire))
     }
 
     /// A core of another member is alive. What was heard of an earlier start of it is forgotten.

@@ -77,6 +77,8 @@ pub enum News {
     MetNames(Vec<Endpoint>),
     /// A node that is no member wants them changed: [`Links::answer_change`] tells how that stands.
     Change(CoreId, u64, Level, Change),
+    /// Another node knows that this level is in force.
+    Level(Level),
     /// A packet of the pub/sub bus.
     Bus(BusPeer, Bytes),
 }
@@ -172,6 +174,8 @@ enum Whose {
 #[derive(Debug)]
 pub struct Links {
     own: Card,
+    /// The level in force that the guests were told of.
+    announced: Level,
     peers: Vec<Peer>,
     guests: Vec<Guest>,
     /// Numbers are used again only after all others.
@@ -194,6 +198,7 @@ impl Links {
         Self {
             peers: others.map(|address| Peer::new(address, Known::Configured)).collect(),
             own,
+            announced: Level(0),
             guests: Vec::new(),
             last_number: 0,
             next_look: Mono(0),
@@ -602,7 +607,7 @@ impl Links {
             (Kind::Refusal, State::Greeting(_)) => return Err(String::from_utf8_lossy(&body).into_owned()),
             (Kind::Replies, State::Up(..)) => news.push(News::Replies(place, body)),
             (Kind::Bus, State::Up(..)) => news.push(News::Bus(BusPeer::Link(place), body)),
-            (Kind::Pong, State::Up(..)) => {}
+            (Kind::Pong, State::Up(..)) => news.extend(levels::announced(&body).map(News::Level)),
             _ => return Err(Broken::Kind(kind as u8).to_string()),
         }
         Ok(())
@@ -655,6 +660,7 @@ impl Links {
                 }
                 let from = (card.node, card.core);
                 guest.from = Some(from);
+                guest.announce(self.announced);
                 // The other core has given up the connection that it had before.
                 for (at, other) in self.guests.iter_mut().enumerate() {
                     other.stream.is_over |= at != place && other.from == Some(from);

@@ -36,7 +36,30 @@ const fn numbers(figures: &StageFigures) -> [u64; FIGURES.len()] {
     [count, sum_nanos, p50_nanos, p99_nanos, p999_nanos, max_nanos]
 }
 
+fn sections_of(info: &Request<'_>) -> Vec<Vec<u8>> {
+    info.args(1).map(<[u8]>::to_ascii_lowercase).collect()
+}
+
 impl<O: Owner> Context<'_, O> {
+    /// What every core is asked for an INFO: the subject, and the groups whose keys it counts.
+    fn info_question(&self, conn: ConnId, sections: &[Vec<u8>]) -> (Subject, Vec<u8>) {
+        let subject = if info::needs_commands(sections) { Subject::Tally } else { Subject::Counters };
+        (subject, if info::needs_keys(sections) { self.counted_groups(conn) } else { Vec::new() })
+    }
+
+    /// Begins the next INFO of each EXEC that has committed.
+    fn begin_queued_infos(&mut self) {
+        for exec in std::mem::take(&mut self.connections.router.feed.wanting_info) {
+            let whole = self.connections.router.gatherings.get_mut(exec.gathering);
+            let conn = whole.conn;
+            let sections =
+                sections_of(&whole.plan().and_then(|plan| plan.next_info()).expect("it wants one"));
+            let (subject, scope) = self.info_question(conn, &sections);
+            let gathering = self.connections.router.gather_for_exec(exec, Kind::Info(sections));
+            self.ask_cores_for(gathering, subject, &scope);
+        }
+    }
+
     pub fn report(&mut self, conn: ConnId, command: CommandId, report: Report, request: Request<'_>) {
         let (kind, subject) = match report {
             Report::Stages => (Kind::Stages, Subject::Stages),
@@ -46,10 +69,8 @@ impl<O: Owner> Context<'_, O> {
             Report::Save { says } => (Kind::Said(says), Subject::Flush),
             Report::ResetStatistics => (Kind::Done, Subject::ResetStatistics),
             Report::Info => {
-                let sections: Vec<Vec<u8>> = request.args(1).map(<[u8]>::to_ascii_lowercase).collect();
-                let subject =
-                    if info::needs_commands(&sections) { Subject::Tally } else { Subject::Counters };
-                let scope = if info::needs_keys(&sections) { self.counted_groups(conn) } else { Vec::new() };
+                let sections = sections_of(&request);
+                let (subject, scope) = self.info_question(conn, &sections);
                 return self.ask_cores(conn, command, Kind::Info(sections), subject, &scope);
             }
             Report::SlowlogGet { count } => (Kind::Slowness(Slowness::Log { count }), Subject::SlowLog),
@@ -100,6 +121,10 @@ impl<O: Owner> Context<'_, O> {
         self.connections.portion().take_report();
         let gathering =
             self.connections.gather(conn, command, Shape::Cores(kind), self.settings.cores.into());
+        self.ask_cores_for(gathering, subject, detail);
+    }
+
+    fn ask_cores_for(&mut self, gathering: u32, subject: Subject, detail: &[u8]) {
         let own = u32::from(self.settings.core.0);
         if !self.begin_long_answer(self.settings.core, gathering, own, subject, detail) {
             let mut answer = Vec::new();
@@ -119,6 +144,9 @@ impl<O: Owner> Context<'_, O> {
 
     /// Sends the questions of this turn.
     pub fn ask(&mut self, outbox: &mut crate::Outbox) {
+        if !self.connections.router.feed.wanting_info.is_empty() {
+            self.begin_queued_infos();
+        }
         for (ticket, chore) in self.state.chores.drain(..) {
             outbox.chore(ticket, chore);
         }

@@ -15,7 +15,16 @@ use crate::protocol::resp::{OwnedRequest, Request};
 /// A command of a block that needs the keys.
 pub enum Step {
     Operation(Keyspace, OperationBuf),
-    Script { ask: ScriptAsk, request: Rc<OwnedRequest>, database: u8 },
+    Script {
+        ask: ScriptAsk,
+        request: Rc<OwnedRequest>,
+        database: u8,
+    },
+    /// KEYS, SCAN, DBSIZE or RANDOMKEY. It runs, and replies, like a script with that one call.
+    Listing {
+        request: OwnedRequest,
+        database: u8,
+    },
 }
 
 impl Step {
@@ -33,7 +42,7 @@ impl Step {
 }
 
 impl Block {
-    /// Adds a [`Step::Script`].
+    /// Adds a [`Step::Script`] or a [`Step::Listing`].
     pub fn push_script(&mut self, step: Step) {
         self.steps.push(step);
         self.plan.sources.push(Source::Script(Vec::new()));
@@ -60,14 +69,13 @@ impl ReplyPlan {
         Self { sources: vec![Source::Script(Vec::new())], is_bare: true, ..Self::default() }
     }
 
-    /// Takes the messages of scripts from the reply of the block. Returns whether a pub/sub command has yet to run.
+    /// Takes the messages of scripts from the reply of the block. Returns whether a command has yet to run.
     pub(crate) fn defers(&mut self, reply: &[u8]) -> bool {
         let is_script = |source: &Source| matches!(source, Source::Script(_));
         if !std::mem::replace(&mut self.has_messages, true) && self.sources.iter().any(is_script) {
-            let steps = self
-                .sources
-                .iter_mut()
-                .filter(|source| !matches!(source, Source::Local(_) | Source::Deferred(..)));
+            let steps = self.sources.iter_mut().filter(|source| {
+                !matches!(source, Source::Local(_) | Source::Deferred(..) | Source::Info(_))
+            });
             for (source, reply) in steps.zip(array_items(reply).into_iter().flatten()) {
                 let (Source::Script(messages), mut arguments) = (source, strings(reply).skip(1)) else {
                     continue;

@@ -17,7 +17,8 @@ use crate::protocol::bus::{Item, Items, Packet, Space};
 /// The bytes of events, and of changed keys, that one turn collects.
 const TURN_BYTES_MAX: usize = 8 << 20;
 
-/// An EXEC that has committed, and whose pub/sub commands have yet to run.
+/// An EXEC that has committed, and whose INFO or pub/sub commands have yet to run.
+#[derive(Debug)]
 pub struct Committed {
     pub gathering: u32,
     /// The flight of the group's reply. It is held until the client is answered.
@@ -38,11 +39,25 @@ pub struct Feed {
     /// The writer of the next key, if `changes` does not name it yet.
     writer: Option<Item<'static>>,
     pub committed: Vec<Committed>,
+    /// The same for EXECs that need an INFO first.
+    pub wanting_info: Vec<Committed>,
     /// Packets from other nodes.
     pub packets: Vec<(BusPeer, Vec<u8>)>,
 }
 
+impl Feed {
+    pub const fn has_committed(&self) -> bool {
+        !self.committed.is_empty() || !self.wanting_info.is_empty()
+    }
+}
+
 impl ReplyRouter {
+    fn queue_committed(&mut self, committed: Committed) {
+        let plan = self.gatherings.get_mut(committed.gathering).plan();
+        let wants_info = plan.is_some_and(|plan| plan.next_info().is_some());
+        if wants_info { &mut self.feed.wanting_info } else { &mut self.feed.committed }.push(committed);
+    }
+
     /// Takes a change from a group of this core.
     pub(super) fn note_change(&mut self, change: Change<'_>) {
         match change {
@@ -115,26 +130,26 @@ impl ReplyRouter {
         self.feed.packets.push((from, packet));
     }
 
-    /// Passes a committed EXEC to the bus if it has pub/sub commands. Returns whether it did.
+    /// Queues a committed EXEC if it has INFO or pub/sub commands. Returns whether it did.
     pub(super) fn defer_exec(&mut self, gathering: u32, flight: u32, reply: Reply<'_>) -> bool {
         let Reply::Nested(reply) = reply else { return false };
         let defers = self.gatherings.get_mut(gathering).plan().is_some_and(|plan| plan.defers(reply))
             && array_items(reply).is_some();
         if defers {
-            self.feed.committed.push(Committed { gathering, flight, reply: reply.to_vec() });
+            self.queue_committed(Committed { gathering, flight, reply: reply.to_vec() });
         }
         defers
     }
 
-    /// Passes an EXEC to the bus that has pub/sub commands and needs no group.
+    /// The same for an EXEC that needs no group.
     pub(crate) fn commit_without_keys(&mut self, gathering: u32) {
         let (flight, mut reply) = (self.flights.start(None), Vec::new());
         self.flights.hold(flight);
         Part::Array(0).put(&mut reply);
-        self.feed.committed.push(Committed { gathering, flight, reply });
+        self.queue_committed(Committed { gathering, flight, reply });
     }
 
-    /// Answers an EXEC whose pub/sub commands have their replies.
+    /// Answers an EXEC, or queues it again if further commands have yet to run.
     pub(crate) fn finish_exec(&mut self, Committed { gathering, flight, reply }: &Committed) {
         self.finish(Waiter::Part { gathering: *gathering, part: 0 }, *flight, Reply::Nested(reply));
     }

@@ -1,13 +1,31 @@
 //! Collects the answers of all cores to an admin command, within the reply memory budget.
 
-use super::{ReplyRouter, Waiter, refuse};
+use super::{Committed, ReplyRouter, Waiter, refuse};
+use crate::command::CommandId;
 use crate::connection::conn::UNSENT_BYTES_CROWDED;
-use crate::connection::gathering::{Report, Step};
+use crate::connection::gathering::{Gathering, Report, Shape, Step};
+use crate::protocol::resp::{Encoder, Protocol};
 
 /// Reports up to this length are not refused to who takes what is sent: they tell why others are.
 const SHORT_REPORT_BYTES: usize = 16 << 10;
 
 impl ReplyRouter {
+    /// Begins a report of all cores whose reply goes into that of an EXEC. Returns its gathering.
+    pub(crate) fn gather_for_exec(&mut self, exec: Committed, report: Report) -> u32 {
+        const INFO: CommandId = CommandId::named("info").expect("it is in the table");
+        let Gathering { conn, place, .. } = *self.gatherings.get_mut(exec.gathering);
+        let mut gathering =
+            Gathering::new(conn, place, INFO, Protocol::Resp2, Shape::Cores(report), self.cores.into());
+        gathering.exec = Some(Box::new(exec));
+        self.gatherings.insert(gathering)
+    }
+
+    fn finish_for_exec(&mut self, exec: &Committed, flight: u32, encoded: Vec<u8>) {
+        self.gatherings.get_mut(exec.gathering).plan().expect("it is an EXEC").resolve_info(encoded);
+        self.flights.release(flight);
+        self.finish_exec(exec);
+    }
+
     /// Takes the answer of a core to a question.
     pub fn deliver_answer(&mut self, gathering: u32, part: u32, bytes: &[u8]) {
         let has_room = bytes.len() <= SHORT_REPORT_BYTES
@@ -31,6 +49,9 @@ impl ReplyRouter {
     /// Fills the place of a report that was put together elsewhere.
     pub fn finish_report(&mut self, gathering: u32, flight: u32, encoded: &[u8]) {
         let whole = self.gatherings.remove(gathering);
+        if let Some(exec) = &whole.exec {
+            return self.finish_for_exec(exec, flight, encoded.to_vec());
+        }
         let taken = self
             .conns
             .get(whole.conn)
@@ -47,6 +68,11 @@ impl ReplyRouter {
     pub fn refuse_report(&mut self, gathering: u32, flight: u32) {
         let whole = self.gatherings.remove(gathering);
         self.counters.replies_refused += 1;
+        if let Some(exec) = &whole.exec {
+            let mut encoded = Vec::new();
+            refuse(&mut Encoder::new(&mut encoded, Protocol::Resp2));
+            return self.finish_for_exec(exec, flight, encoded);
+        }
         self.fill_counted(whole.conn, whole.place, flight, refuse);
     }
 }

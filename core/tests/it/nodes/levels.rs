@@ -1,10 +1,11 @@
 //! Nodes whose programs differ.
 
 use pinion_core::peers::card::{Card, Change};
-use pinion_shard::CATALOG_GROUP;
 use pinion_shard::members::Level;
+use pinion_shard::{CATALOG_GROUP, CLOCK_GROUP};
 
 use super::admission::greet;
+use super::leadership::keys_led;
 use super::*;
 
 fn restart_with(cluster: &mut Cluster, node: usize, level: u16) {
@@ -99,4 +100,92 @@ fn a_level_is_in_force_only_when_all_have_it() {
     assert!(
         cluster.run_until(4 * MILLIS, |cluster| cluster.node(last).is_some() && in_force(cluster) == [1; 3])
     );
+}
+
+fn transactions(cluster: &Cluster, node: usize) -> u64 {
+    cluster.node(node).expect("it runs").machines().map(|core| core.counted().transactions).sum()
+}
+
+/// A new cluster that stays at level 0, because its last node is down. Returns it with the node that leads
+/// the catalog, and a node that has given up waiting for the level. That one leads no system group, if possible.
+fn start_without_level(default: u64, count: usize) -> (Cluster, usize, usize) {
+    let mut cluster = Cluster::start(vec![NodeOptions::small(1, 6, seed(default)); count]);
+    cluster.crash(count - 1, Pattern::Nothing);
+    cluster.run_until(MILLIS, |_| false);
+    let leads = |node, group| groups(&cluster, node).leads(group).is_some();
+    let leader = (0..count - 1).find(|&node| leads(node, CATALOG_GROUP)).expect("it has a leader");
+    let others = (0..count - 1).filter(|&node| node != leader);
+    let other = others.min_by_key(|&node| leads(node, CLOCK_GROUP)).expect("two nodes run");
+    let client = cluster.connect(other, 0);
+    assert_eq!(settled(&mut cluster, client, "EXISTS a b c d"), ":0\r\n");
+    assert_eq!(transactions(&cluster, other), 0);
+    (cluster, leader, other)
+}
+
+/// Starts the last node, and runs until only the catalog's leader knows of level 1.
+fn raise_level(cluster: &mut Cluster, leader: usize) {
+    cluster.restart(cluster.count() - 1);
+    assert!(cluster.run_until(MILLIS, |cluster| in_force(cluster) != [0; 3]));
+    assert_eq!(in_force(cluster), [0, 1, 2].map(|node| u16::from(node == leader)));
+}
+
+#[test]
+fn a_split_read_does_not_show_half_of_the_first_transaction() {
+    let (mut cluster, leader, other) = start_without_level(99, 4);
+    let third = 3 - leader - other;
+    let [near, far] = [leader, third].map(|node| keys_led(&mut cluster, node).remove(0));
+    let [reader, writer] = [other, leader].map(|node| cluster.connect(node, 0));
+    raise_level(&mut cluster, leader);
+    cluster.cut(other, third, MILLIS);
+    cluster.send(reader, &words(&format!("MGET {near} {far}")));
+    cluster.run_until(20, |_| false);
+    assert_eq!(settled(&mut cluster, writer, &format!("MSET {near} 1 {far} 1")), "+OK\r\n");
+    assert_eq!(cluster.take_received(reader), Some(Vec::new()));
+    cluster.mend();
+    cluster.run_until(3_000, |_| false);
+    let reply = cluster.take_received(reader).expect("its node runs");
+    assert_eq!(String::from_utf8_lossy(&reply), "*2\r\n$1\r\n1\r\n$1\r\n1\r\n");
+}
+
+#[test]
+fn a_node_that_misses_the_catalog_learns_the_level_from_others() {
+    let (mut cluster, leader, other) = start_without_level(100, 3);
+    raise_level(&mut cluster, leader);
+    cluster.cut(leader, other, 4 * MILLIS);
+    assert!(cluster.run_until(2 * MILLIS, |cluster| keys_led(cluster, 2).len() >= 2));
+    let (keys, client) = (keys_led(&mut cluster, 2).join(" "), cluster.connect(other, 0));
+    assert_eq!(settled(&mut cluster, client, &format!("DEL {keys}")), ":0\r\n");
+    assert_eq!((in_force(&cluster)[other], transactions(&cluster, other)), (0, 1));
+}
+
+#[test]
+fn an_isolated_node_splits_no_write() {
+    let (mut cluster, leader, other) = start_without_level(101, 3);
+    cluster.cut(leader, other, 4 * MILLIS);
+    cluster.run_until(3_000, |_| false);
+    let client = cluster.connect(other, 0);
+    for command in ["DEL a b c d", "FLUSHALL"] {
+        let reply = answer(&mut cluster, client, command).expect("its node runs");
+        assert!(reply.starts_with("-TRYAGAIN this node cannot reach a majority"), "{reply}");
+    }
+}
+
+/// Its first member list is a placeholder at level 0.
+#[test]
+fn a_joining_node_splits_no_command() {
+    let mut cluster = start(102, 1, 4);
+    let joined = cluster.join().expect("there is room");
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.node(joined).is_some()));
+    assert_eq!(groups(&cluster, joined).register().level(), Level(0));
+    let clients = ["EXISTS", "DEL"].map(|name| {
+        let client = cluster.connect(joined, 0);
+        cluster.send(client, &words(&format!("{name} a b c d")));
+        client
+    });
+    cluster.run_until(3_000, |_| false);
+    assert_eq!(
+        clients.map(|client| cluster.take_received(client)),
+        [(); 2].map(|()| Some(b":0\r\n".to_vec()))
+    );
+    assert_eq!(transactions(&cluster, joined), 2);
 }

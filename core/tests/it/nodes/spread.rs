@@ -56,6 +56,67 @@ fn blocked_clients_keep_their_order_and_wait_through_a_crash() {
     assert_eq!(scene.ask(1, "LRANGE @2 0 -1"), "*1 d");
 }
 
+/// O8
+#[test]
+fn a_client_that_waits_in_several_groups_keeps_its_place_in_line() {
+    let mut scene = Scene::new(427);
+    scene.ask(0, "XGROUP CREATE {@2}s g $ MKSTREAM, XGROUP CREATE {@1}s g $ MKSTREAM");
+    for (one, several, push) in [
+        ("BLPOP @2 0", "BLPOP @1 @2 0", "RPUSH @2 value#"),
+        ("BZPOPMIN @2 0", "BZPOPMIN @2 @1 0", "ZADD @2 1 value#"),
+        (
+            "XREADGROUP GROUP g c BLOCK 0 STREAMS {@2}s >",
+            "XREADGROUP GROUP g c BLOCK 0 STREAMS {@1}s {@2}s > >",
+            "XADD {@2}s * f value#",
+        ),
+    ] {
+        let clients = [(2, one), (0, several), (2, one), (1, several), (0, one)].map(|(node, command)| {
+            scene.wait(30);
+            scene.send(node, command)
+        });
+        scene.wait(30);
+        for (number, client) in clients.into_iter().enumerate() {
+            scene.ask(1, &push.replace('#', &number.to_string()));
+            let pushed = scene.cluster.now();
+            let reply = scene.replies(client).expect("the node runs");
+            assert!(reply.contains(&format!("value{number}")), "{reply}");
+            assert!(scene.cluster.now() < pushed.plus_millis(100), "a reservation was left");
+        }
+    }
+}
+
+#[test]
+fn a_client_whose_node_is_cut_off_does_not_block_those_behind_it() {
+    let mut scene = Scene::new(428);
+    scene.send(0, "BLPOP @1 @2 0");
+    scene.wait(30);
+    let later = scene.send(2, "BLPOP @2 0");
+    scene.wait(30);
+    scene.cluster.cut(2, 0, 500);
+    let pushed = scene.cluster.now();
+    scene.ask(2, "RPUSH @2 a");
+    assert_eq!(scene.replies(later), Some(scene.expand("*2 @2 a")));
+    assert!(scene.cluster.now() < pushed.plus_millis(450));
+}
+
+#[test]
+fn a_block_lists_keys_and_reports_info() {
+    let mut scene = Scene::new(429);
+    let block = "MULTI, DBSIZE, SET @1 b, DBSIZE, KEYS @1, FLUSHDB, RANDOMKEY, SET @2 c, SCAN 0, SELECT 1, DBSIZE, EXEC";
+    let expected = scene.expand("+OK +OK *10 :1 +OK :2 *1 @1 +OK $-1 +OK *2 0 *1 @2 +OK :0");
+    assert_eq!(scene.ask(0, &format!("SET @0 a, {block}")), expected);
+    for (block, before, after) in [
+        ("INFO keyspace", "*1", ""),
+        ("GET @2, INFO keyspace, PUBLISH c m, PING", "*4 c", ":0 +PONG"),
+        ("INFO nothing, INFO keyspace, DBSIZE", "*3", ":1"),
+    ] {
+        let replies = scene.ask(1, &format!("MULTI, {block}, EXEC"));
+        let (head, tail) = replies.split_once("db0:keys=1,").unwrap_or_else(|| panic!("{replies}"));
+        assert!(head.starts_with(&format!("+OK {before}")) && tail.ends_with(after), "{replies}");
+    }
+    assert_eq!(scene.ask(1, "WATCH @2, DEL @2, MULTI, INFO, DBSIZE, EXEC"), "+OK :1 +OK *-1");
+}
+
 #[test]
 fn swapdb_exchanges_databases_in_all_groups_for_good() {
     let mut scene = Scene::new(422);
@@ -109,9 +170,12 @@ fn a_numbered_transaction_applies_once_across_reconnects() {
     for node in [0, 1] {
         assert_eq!(scene.ask(node, scripted), "+OK *2 +OK :1");
     }
+    let keyless = |number: u64| format!("MULTI, PINION ONCE idle {number}, PING, EXEC");
+    assert_eq!(scene.ask(1, &[keyless(2), keyless(2)].join(", ")), "+OK *2 +OK +PONG +OK *2 +OK +PONG");
     assert_eq!(scene.ask(1, &format!("FLUSHALL, {}, GET @1", block(2))), "+OK +OK *2 +OK :2 $-1");
     for (pipeline, error) in [
         (&*block(1), "a higher number"),
+        (&*keyless(1), "a higher number"),
         ("MULTI, PINION ONCE worker 2, DECR @1, EXEC", "other commands"),
         ("MULTI, PINION ONCE worker 3, PINION ONCE worker 4, INCR @1, EXEC", "only once"),
         ("MULTI, PINION ONCE worker x, INCR @1, EXEC", "EXECABORT"),

@@ -1,7 +1,7 @@
 //! Transactions and hashes on real groups, with several clients and cores.
 
 use pinion_core::host::sim::{Node, NodeOptions};
-use pinion_wal::disk::sim::Pattern;
+use pinion_wal::disk::sim::{Faults, Pattern};
 
 use super::node::{fresh, start};
 use super::*;
@@ -89,7 +89,7 @@ fn a_transaction_that_cannot_be_served_executes_nothing() {
             "-ERR hash field exceeds maximum allowed size (32768 bytes)",
         ),
         (format!("SET {{a}}{long} v").as_str(), "-ERR key exceeds maximum allowed size (32768 bytes)"),
-        ("DBSIZE", "-ERR Command not allowed inside a transaction"),
+        ("SLOWLOG RESET", "-ERR Command not allowed inside a transaction"),
         ("GET", "-ERR wrong number of arguments for 'get' command"),
     ] {
         let pipeline = format!("MULTI, SET a 1, {command}, INCR {{a}}n, EXEC");
@@ -213,4 +213,36 @@ fn large_hashes_survive_rename_copy_and_a_crash() {
     let mut node = Clients::of(start(node.node.crash_with(Pattern::Nothing), &options));
     node.check(1, "HLEN {h}a, HLEN {h}b, HLEN {h}c", ":1 :499 :500");
     node.check(1, "HGET {h}a field:7, HGET {h}b field:7, HGET {h}c field:7", "$-1 $-1 $1 7");
+}
+
+#[test]
+fn a_write_waits_for_a_lock_until_the_request_timeout() {
+    for (timeout_ms, reply) in [(9_000, ":2\r\n"), (2_100, "-TRYAGAIN")] {
+        let mut node = Clients::new(4);
+        node.check(0, &format!("CONFIG SET request-timeout {timeout_ms}, MSET a 0 b 0"), "+OK +OK");
+        let Clients { mut node, clients: [locker, writer] } = node;
+        node.run_until(100, |_| false);
+        let faults = Faults { slow_ppm: 1_000_000, slow_micros: 900_000, ..Faults::default() };
+        node.disk_mut().expect("it has a disk").set_faults(faults);
+        // The group of `a` is the secondary, so its lock lasts for three writes to the disk.
+        node.send(locker, &words("MSET a 1 b longer"));
+        node.run_until(50, |_| false);
+        node.send(writer, &words("INCR a"));
+        assert!(!node.run_until(2_050, |node| !node.received(writer).is_empty()), "it has not waited");
+        node.run_until(MILLIS, |node| node.received(writer).ends_with(b"\r\n"));
+        let received = String::from_utf8_lossy(node.received(writer)).into_owned();
+        assert!(received.starts_with(reply), "{received}");
+    }
+}
+
+#[test]
+fn a_block_that_counts_too_many_keys_executes_nothing() {
+    let mut node = Clients::new(4);
+    let pairs: String = (0..66_000).map(|key| format!(" {{a}}{key} v")).collect();
+    let too_long = "-TOOLONG KEYS and DBSIZE read at most 65536 keys inside MULTI, so the transaction was undone: send them outside MULTI";
+    node.check(
+        0,
+        &format!("MULTI, MSET{pairs}, DBSIZE, EXEC, DBSIZE"),
+        &format!("+OK +QUEUED +QUEUED {too_long} :0"),
+    );
 }

@@ -46,6 +46,8 @@ pub(super) struct Gate {
     shut_until: Mono,
     claims: Vec<Claim>,
     held_bytes: usize,
+    /// How long a batch or read may wait, if that is longer than usual.
+    held_ms_max: u64,
 }
 
 struct Claim {
@@ -100,6 +102,16 @@ impl Claim {
         }
     }
 
+    /// When its lease ends, or it has waited too long.
+    fn deadline(&self, wait_ms_max: u64, held_ms_max: u64) -> Option<Mono> {
+        match self.stage {
+            Stage::Held { since, .. } => Some(since.plus_millis(wait_ms_max.max(held_ms_max))),
+            Stage::Requested(Request { since, .. }) => Some(since.plus_millis(wait_ms_max)),
+            Stage::Granted { until, .. } => Some(until),
+            Stage::Logged { .. } => None,
+        }
+    }
+
     /// Keeps a read, and returns its size.
     fn attach(&mut self, read: &Prepared<'_>, to: ReplyTo, after: After) -> usize {
         let mut archive = Vec::new();
@@ -136,16 +148,9 @@ impl Gate {
         self.held_bytes
     }
 
-    /// When the first waiting claim came.
-    pub fn oldest(&self) -> Option<Mono> {
-        self.claims.iter().find_map(Claim::since)
-    }
-
-    /// When the first lease ends.
-    pub fn next_expiry(&self) -> Option<Mono> {
-        let end =
-            |claim: &Claim| if let Stage::Granted { until, .. } = claim.stage { Some(until) } else { None };
-        self.claims.iter().filter_map(end).min()
+    /// When the first lease ends, or the first claim has waited too long.
+    pub fn next_deadline(&self, wait_ms_max: u64) -> Option<Mono> {
+        self.claims.iter().filter_map(|claim| claim.deadline(wait_ms_max, self.held_ms_max)).min()
     }
 
     fn push(&mut self, claim: Claim) {
@@ -275,6 +280,9 @@ impl Group {
         if !self.gate.is_restored && (self.leads_ready() || self.may_read(moment.mono)) {
             self.restore_prepared(moment.mono);
         }
+        // On a full disk, no lock will end soon.
+        let is_well = self.gate.is_restored && moment.refuse.is_none();
+        self.gate.held_ms_max = if is_well { moment.lock_wait_ms_max } else { 0 };
         let (mut claims, mut kept) = (std::mem::take(&mut self.gate.claims), 0);
         for at in 0..claims.len() {
             let (earlier, rest) = claims.split_at_mut(at);
@@ -333,7 +341,7 @@ impl Group {
         };
         let Some(stays) = stays else {
             let is_overdue =
-                claim.since().is_some_and(|since| since.plus_millis(moment.wait_ms_max) < moment.mono);
+                claim.deadline(moment.wait_ms_max, self.gate.held_ms_max).is_some_and(|at| at <= moment.mono);
             if is_overdue {
                 claim.refuse(ReplyError::TryAgain, out);
             }

@@ -270,6 +270,7 @@ impl Groups {
         let founded = || self.layout.first_configuration(group.id);
         group.configuration = apply.state().configuration.clone().unwrap_or_else(founded);
         group.node.restart(point, group.configuration.to_raft());
+        self.peers.register.note_level(group.configuration.members.level);
         if group.id == CATALOG_GROUP {
             self.peers.register.publish(&group.configuration.members);
         }

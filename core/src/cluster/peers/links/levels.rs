@@ -5,13 +5,44 @@ use pinion_shard::limits::{HEARTBEAT_TICKS, TICK_MS};
 use pinion_shard::members::Level;
 use pinion_wal::Mono;
 
-use super::{Links, State};
+use super::{Guest, Kind, Links, State, packet};
 use crate::planted;
 
 /// While a level waits to come in force, nodes are asked so often whether they are there, in milliseconds.
 pub const HEARTBEAT_MS: u64 = HEARTBEAT_TICKS as u64 * TICK_MS;
 
+/// The level in the body of a pong, if it has one.
+pub(super) fn announced(body: &[u8]) -> Option<Level> {
+    body.first_chunk().map(|level| Level(u16::from_le_bytes(*level)))
+}
+
+impl Guest {
+    /// Sends the level in force in a pong. Older programs ignore its body.
+    pub(super) fn announce(&mut self, level: Level) {
+        if level > Level(0) {
+            packet::put(&mut self.stream.out, Kind::Pong, |out| out.extend(level.0.to_le_bytes()));
+        }
+    }
+}
+
 impl Links {
+    /// Tells all guests, present and future, that a level is in force. Later replies arrive after that.
+    pub fn announce_level(&mut self, level: Level) {
+        if level > self.announced {
+            self.announced = level;
+            self.guests
+                .iter_mut()
+                .filter(|guest| guest.from.is_some())
+                .for_each(|guest| guest.announce(level));
+        }
+    }
+
+    /// Whether this node and those that it is connected to are a majority of the members.
+    pub(crate) fn reaches_majority(&self) -> bool {
+        let is_reached = |node: &&u64| **node == self.own.node || self.place_of(NodeId(**node)).is_some();
+        2 * self.own.members.iter().filter(is_reached).count() > self.own.members.len()
+    }
+
     /// Whether this node has a level that is not in force.
     #[must_use]
     pub const fn is_ahead(&self) -> bool {
