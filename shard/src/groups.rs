@@ -29,6 +29,7 @@ mod sleep;
 mod snapshots;
 mod status;
 mod time;
+mod traffic;
 mod transactions;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -152,6 +153,7 @@ pub struct Groups {
     snapshots_taken: u64,
     /// What people were not told yet of repairs, disks and clocks.
     remarks: Vec<String>,
+    sampling: traffic::Sampling,
     options: Options,
 }
 
@@ -162,6 +164,7 @@ impl Groups {
         assert!(now.mono >= self.now.mono, "time never goes back");
         self.now = now;
         self.read_time();
+        self.roll_samples();
         self.engine.tick(now.mono);
         self.engine.note_log_bytes(self.wal.metrics().flush_bytes);
         self.look_at_members();
@@ -181,6 +184,9 @@ impl Groups {
         let full = !self.admits(batch.as_bytes().len())
             && !batch.is_record()
             && !planted::is("admission-without-bound");
+        if !full {
+            self.sample_batch(at, &batch);
+        }
         let member = &mut self.members[at];
         let error = refuse.or(full.then_some(ReplyError::Overloaded));
         match error {
@@ -249,6 +255,7 @@ impl Groups {
         if self.stopped.is_some() {
             return out.reply(to, Reply::Error(ReplyError::Poisoned));
         }
+        self.sample_read(at, read);
         let moment = moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
         let member = &mut self.members[at];
         member.group.read(read, to, after, &moment, self.time_ms, out);
@@ -288,6 +295,7 @@ impl Groups {
         if self.stopped.is_some() {
             return out.reply(to, Reply::Error(ReplyError::Poisoned));
         }
+        self.sample_read(position, read);
         let moment = moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
         self.members[position].group.read_snapshot(
             &read.whole(&mut Vec::new()),
@@ -389,6 +397,7 @@ impl Groups {
                 self.next_alarm().filter(|_| writable),
                 self.wal.next_deadline(),
                 self.engine.next_deadline(),
+                self.sampling.next_deadline(),
                 late,
             ])
             .flatten()
@@ -453,18 +462,6 @@ impl Groups {
     #[must_use]
     pub const fn core(&self) -> CoreId {
         self.core
-    }
-
-    /// The oracle's time as this core knows it, in milliseconds since 1970.
-    #[must_use]
-    pub const fn time_ms(&self) -> u64 {
-        self.time_ms
-    }
-
-    /// How far the wall clock is ahead of the oracle's time, in milliseconds; `None` on cores without the oracle.
-    #[must_use]
-    pub fn clock_gap_ms(&self) -> Option<i64> {
-        self.oracle.as_ref().map(Oracle::gap_ms)
     }
 
     /// The timestamp word of the node.

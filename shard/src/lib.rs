@@ -15,6 +15,7 @@
 //! | `group` | one replica of one group |
 //! | `groups` | all groups of a core, over one log and one engine |
 //! | `transaction` | transactions across groups |
+//! | `traffic` | samples the load by slot, and keeps its history |
 //! | `directory` | the data directory |
 //! | `simulation` | test harnesses |
 
@@ -33,6 +34,7 @@ mod membership;
 pub mod planted;
 #[cfg(feature = "harness")]
 mod simulation;
+pub mod traffic;
 pub mod transaction;
 
 pub use command::{operation, read};

@@ -67,6 +67,12 @@ impl Selector {
         self.keys.as_ref().is_none_or(|patterns| patterns.get(&b"*"[..]).is_some_and(|allows| allows.reads))
     }
 
+    /// Whether it allows reading this key.
+    pub(super) fn reads_key(&self, name: &[u8]) -> bool {
+        let permits = |(pattern, allows): (&Vec<u8>, &Use)| allows.reads && glob_matches(pattern, name);
+        self.keys.as_ref().is_none_or(|patterns| patterns.iter().any(permits))
+    }
+
     /// Follows one rule.
     ///
     /// # Errors

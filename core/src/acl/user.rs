@@ -188,6 +188,14 @@ impl User {
             .any(|selector| selector.allows_channel(name, is_pattern))
     }
 
+    /// Whether any of its selectors allows reading a key. `None` stands for a key of unknown name.
+    pub(crate) fn may_read_key(&self, name: Option<&[u8]>) -> bool {
+        let allows = |selector: &Selector| {
+            selector.reads_all_keys() || name.is_some_and(|name| selector.reads_key(name))
+        };
+        allows(&self.root) || self.selectors.iter().any(allows)
+    }
+
     /// Whether one selector allows both the request and reading every key.
     #[must_use]
     pub fn may_read_all_keys(&self, command: CommandId, spec: &Spec, request: &Request<'_>) -> bool {

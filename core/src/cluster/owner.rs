@@ -6,6 +6,7 @@ use std::sync::Arc;
 use pinion_shard::members::{Level, Members, Register};
 use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::placement::{Order, Refusal};
+use pinion_shard::traffic::HeatMap;
 use pinion_shard::transaction::{LockStatus, Open};
 use pinion_shard::{
     After, BatchBuf, CATALOG_GROUP, CLOCK_GROUP, CoreId, Counting, GroupId, Groups, Led, LogIndex, NodeId,
@@ -163,6 +164,11 @@ pub trait Owner {
     /// The locks that transactions hold or await in the groups that this core leads.
     fn locks(&self) -> Vec<LockStatus> {
         Vec::new()
+    }
+
+    /// The recent load of this core, as [`Groups::heat_map`].
+    fn heat_map(&self, column_ms: u64, columns: usize) -> HeatMap {
+        HeatMap::new(column_ms, columns)
     }
 
     /// Whether [`Owner::open_transactions`] has any.
@@ -377,6 +383,10 @@ impl Owner for Groups {
 
     fn locks(&self) -> Vec<LockStatus> {
         Self::locks(self)
+    }
+
+    fn heat_map(&self, column_ms: u64, columns: usize) -> HeatMap {
+        Self::heat_map(self, column_ms, columns)
     }
 
     fn has_open_transactions(&self) -> bool {

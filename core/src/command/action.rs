@@ -539,4 +539,20 @@ pub enum Report {
     Compact,
     /// PINION LOCKS: the locks of transactions in the groups that this node leads.
     Locks,
+    /// PINION KEYVIZ: the recent load of this node by time and slot, with its hottest keys.
+    HeatMap(Grid),
+}
+
+/// The time axis of a heat map, which ends now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grid {
+    /// The length of a column in milliseconds.
+    pub column_ms: u32,
+    /// The number of columns.
+    pub columns: u32,
+}
+
+impl Grid {
+    /// The largest number of columns.
+    pub const COLUMNS_MAX: u32 = 120;
 }

@@ -12,6 +12,7 @@
 //! | `users` | ACL |
 //! | `cluster`, `replicas` | CLUSTER, PINION GROUPS, PINION GROUP |
 //! | `slowness`, `spikes`, `watching` | SLOWLOG, LATENCY, PINION LATENCY |
+//! | `keyviz` | PINION KEYVIZ |
 //! | `debug` | DEBUG |
 
 mod clients;
@@ -19,6 +20,7 @@ mod cluster;
 mod debug;
 pub mod info;
 mod keyspace;
+mod keyviz;
 mod listing;
 mod local;
 mod locks;

@@ -38,7 +38,7 @@ mod verdict;
 
 pub use crate::protocol::bus::Space;
 pub use action::{
-    AclAsk, Action, ClientAsk, ClusterAsk, Keyed, KeyedKind, LatencyAsk, Local, PubSubAsk, Report,
+    AclAsk, Action, ClientAsk, ClusterAsk, Grid, Keyed, KeyedKind, LatencyAsk, Local, PubSubAsk, Report,
     TransactionAsk,
 };
 pub use blocking::{Awaited, Blocking};

@@ -1,6 +1,6 @@
 //! The kinds of replies that are built from the answers of all cores.
 
-use crate::command::LatencyAsk;
+use crate::command::{Grid, LatencyAsk};
 
 /// What is made of the answers of all cores.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +42,8 @@ pub enum Report {
     MemoryStats,
     /// MEMORY DOCTOR.
     MemoryDoctor,
+    /// PINION KEYVIZ.
+    HeatMap(Grid),
 }
 
 /// How the answers of all cores about their clients become one reply.

@@ -122,6 +122,8 @@ pub enum Subject {
     Compact,
     /// The locks in the groups that it leads.
     Locks,
+    /// The history of its load.
+    HeatMap,
 }
 
 impl Subject {
@@ -153,6 +155,7 @@ impl Subject {
             23 => Self::Group,
             24 => Self::Compact,
             25 => Self::Locks,
+            26 => Self::HeatMap,
             _ => panic!("a sibling core asked an unknown question"),
         }
     }
@@ -733,6 +736,7 @@ mod tests {
             Subject::Group,
             Subject::Compact,
             Subject::Locks,
+            Subject::HeatMap,
         ] {
             let mut bytes = Vec::new();
             put_question(&mut bytes, 8, 1, subject, b"more");

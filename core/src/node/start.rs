@@ -438,6 +438,7 @@ impl Node {
             register: self.register.clone(),
             seed: self.seed ^ u64::from(core.0) << 48,
             options: pinion_shard::Options {
+                stores_load_history: true,
                 replay_bytes_max: self.row_bytes,
                 laggard_bytes_max: self.laggard_bytes,
                 census_bytes_max: (self.settings.memory_bytes_max / 64) as usize

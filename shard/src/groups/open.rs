@@ -147,6 +147,7 @@ impl Groups {
             peers.get_company(now.mono);
             remove_leftovers(&disk, &ids).await;
         }
+        let sampling = super::traffic::Sampling::open(&disk, core, layout.cores, &options).await;
         let mut groups = Self {
             core,
             layout: Rc::new(layout),
@@ -174,6 +175,7 @@ impl Groups {
             rewrote_at: 0,
             snapshots_taken: 0,
             remarks: Vec::new(),
+            sampling,
             options,
         };
         let clock = groups.standing(CLOCK_GROUP);

@@ -35,6 +35,10 @@ pub struct Options {
     /// How often a group that was written to moves its safe point, in milliseconds. A read may wait so long to begin; one that
     /// has begun keeps its rows. Flushes write every later version: the longer this is, the more.
     pub safe_point_ms: u64,
+    /// The length of a window of [load samples](crate::traffic), in milliseconds.
+    pub load_window_ms: u64,
+    /// Whether the history of the load is kept in a file. A server sets it.
+    pub stores_load_history: bool,
     /// Whether leaders hand their leadership over to the voters that shall have it.
     pub spreads_leaderships: bool,
     /// Whether this node leads nothing that another one can lead.
@@ -67,6 +71,8 @@ impl Default for Options {
             wait_ms_max: WAIT_MS_MAX,
             lock_wait_ms_max: 0,
             safe_point_ms: 1_000,
+            load_window_ms: 2_000,
+            stores_load_history: false,
             spreads_leaderships: true,
             is_drained: false,
             reap_ms: 30_000,

@@ -26,7 +26,7 @@
 //! was taken under the wrong time would be held for the whole offset.
 
 use super::Groups;
-use crate::clock::{OFFSET_MS_MAX, Stored, shift_to};
+use crate::clock::{OFFSET_MS_MAX, Oracle, Stored, shift_to};
 use crate::membership::members::Level;
 use crate::{CLOCK_GROUP, Now};
 
@@ -49,6 +49,18 @@ pub enum NotReset {
 }
 
 impl Groups {
+    /// The oracle's time as this core knows it, in milliseconds since 1970.
+    #[must_use]
+    pub const fn time_ms(&self) -> u64 {
+        self.time_ms
+    }
+
+    /// How far the wall clock is ahead of the oracle's time, in milliseconds; `None` on cores without the oracle.
+    #[must_use]
+    pub fn clock_gap_ms(&self) -> Option<i64> {
+        self.oracle.as_ref().map(Oracle::gap_ms)
+    }
+
     /// How far expiry time is ahead of this node's wall clock, in milliseconds. It is negative when
     /// expiry time is behind. `None` on a core without the clock group, and while no oracle is heard.
     #[must_use]

@@ -84,6 +84,7 @@ impl<O: Owner> Context<'_, O> {
                 (Kind::Latency(families), Subject::Latency)
             }
             Report::Locks => (Kind::Clients(Told::Lines), Subject::Locks),
+            Report::HeatMap(grid) => return self.ask_heat_map(conn, command, grid),
             Report::Storage => (Kind::Storage, Subject::Storage),
             Report::Groups { first } => {
                 return self.ask_cores(
@@ -223,6 +224,7 @@ impl<O: Owner> Context<'_, O> {
                     .write(out)
             }
             Subject::Locks => super::locks::write(self.owner.locks(), out),
+            Subject::HeatMap => self.describe_heat_map(detail, out),
             Subject::Storage => self.owner.storage().write(out),
             Subject::Groups => self.describe_groups(detail, out),
             Subject::Group => self.change_group(detail, out),
@@ -285,6 +287,7 @@ impl<O: Owner> Context<'_, O> {
                 }
                 Kind::Clients(told) => told.encode(&answers, &mut encoder),
                 Kind::Stages => encode_stages(&answers, &mut encoder),
+                Kind::HeatMap(grid) => self.encode_heat_map(grid, conn, &answers, &mut encoder),
                 Kind::Storage => storage::encode(&answers, &mut encoder),
                 Kind::Groups(first) => self.encode_groups(first, conn, &answers, &mut encoder),
                 Kind::Group => replicas::encode_change(&answers, &mut encoder),

@@ -22,6 +22,7 @@ mod space;
 mod spikes;
 mod stages;
 mod storage;
+mod traffic;
 mod transactions;
 mod untaken;
 mod users;

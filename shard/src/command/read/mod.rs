@@ -47,6 +47,10 @@ impl<'a> Prepared<'a> {
         &self.read
     }
 
+    pub(crate) const fn database(&self) -> u8 {
+        self.database
+    }
+
     /// The read as it was given to [`Apply::prepare`].
     pub(crate) fn whole<'b>(&'b self, buffer: &'b mut Vec<u8>) -> Read<'b> {
         if self.database == 0 { self.read } else { self.read.in_database(self.database, buffer) }

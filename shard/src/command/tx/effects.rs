@@ -53,6 +53,13 @@ pub struct Effects<'a> {
     removed_bytes: u64,
 }
 
+impl<'a> Effects<'a> {
+    /// The rows that it writes or deletes.
+    pub(crate) fn row_names(&self) -> impl Iterator<Item = RowName<'a>> {
+        self.rows.iter().map(|(row, _)| row)
+    }
+}
+
 impl<'a> Argument<'a> for Effects<'a> {
     fn put(&self, out: &mut Vec<u8>) {
         (((self.flushes, self.swaps), self.rows), (self.events, self.removed_bytes)).put(out);

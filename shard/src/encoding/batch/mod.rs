@@ -364,6 +364,11 @@ impl<'a> Batch<'a> {
         self.bodies(Operation::open)
     }
 
+    /// The encoded commands, controls or operations in order.
+    pub(crate) fn archives(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.bodies(Ok).map_while(Result::ok)
+    }
+
     fn bodies<T, F>(self, open: F) -> impl Iterator<Item = Result<T, BatchError>> + use<'a, T, F>
     where
         F: Fn(&'a [u8]) -> Result<T, Malformed>,

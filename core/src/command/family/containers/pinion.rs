@@ -1,6 +1,6 @@
 //! PINION.
 
-use crate::command::action::{Action, Report, TransactionAsk};
+use crate::command::action::{Action, Grid, Report, TransactionAsk};
 use crate::command::error::CommandError;
 use crate::command::latency_families;
 use crate::command::parse::few_names;
@@ -67,6 +67,19 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         summary: "List the subcommands",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(crate::command::Local::PinionHelp)),
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion|keyviz",
+        arity: 4,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "0.1.0",
+        summary: "Reads and writes by slot and the hottest keys, for a number of columns of some milliseconds each",
+        complexity: "O(N) where N is the number of columns",
+        parse: keyviz,
         ..EMPTY
     },
     Spec {
@@ -170,6 +183,19 @@ fn groups(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
         return Err(CommandError::Syntax);
     }
     Ok(Action::Report(Report::Groups { first: request.get(2).map_or(Ok(0), group)? }))
+}
+
+/// PINION KEYVIZ columns milliseconds.
+fn keyviz(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
+    let number = |at| parse_i64(request.arg(at)).and_then(|number| u32::try_from(number).ok());
+    match (number(2), number(3)) {
+        (Some(columns @ 1..=Grid::COLUMNS_MAX), Some(column_ms @ 1..)) => {
+            Ok(Action::Report(Report::HeatMap(Grid { column_ms, columns })))
+        }
+        _ => Err(CommandError::Text(
+            "ERR PINION KEYVIZ takes 1 to 120 columns, and then 1 to 4294967295 milliseconds for each",
+        )),
+    }
 }
 
 /// PINION LATENCY [family ...].
