@@ -137,6 +137,9 @@ fn a_split_read_does_not_show_half_of_the_first_transaction() {
     let [reader, writer] = [other, leader].map(|node| cluster.connect(node, 0));
     raise_level(&mut cluster, leader);
     cluster.cut(other, third, MILLIS);
+    // The reader's node learns of the level only after it has split the read.
+    cluster.cut(leader, other, 10);
+    cluster.cut(third, other, 10);
     cluster.send(reader, &words(&format!("MGET {near} {far}")));
     cluster.run_until(20, |_| false);
     assert_eq!(settled(&mut cluster, writer, &format!("MSET {near} 1 {far} 1")), "+OK\r\n");
@@ -170,18 +173,29 @@ fn an_isolated_node_splits_no_write() {
     }
 }
 
-/// Its first member list is a placeholder at level 0.
+/// Its first member list names only the founder, at level 0.
 #[test]
 fn a_joining_node_splits_no_command() {
-    let mut cluster = start(102, 1, 4);
+    let mut cluster = Cluster::start(vec![NodeOptions::small(1, 4, seed(102))]);
+    assert!(cluster.run_until(MILLIS, |cluster| groups(cluster, 0).register().level() == Level(1)));
     let joined = cluster.join().expect("there is room");
     assert!(cluster.run_until(MILLIS, |cluster| cluster.node(joined).is_some()));
     assert_eq!(groups(&cluster, joined).register().level(), Level(0));
+    cluster.cut(0, joined, 50);
     let clients = ["EXISTS", "DEL"].map(|name| {
         let client = cluster.connect(joined, 0);
         cluster.send(client, &words(&format!("{name} a b c d")));
         client
     });
+    // The founder announces the level before it sends any entry.
+    assert!(cluster.run_until(MILLIS, |cluster| groups(cluster, joined).register().level() == Level(1)));
+    assert!(
+        groups(&cluster, joined).ids().all(|id| groups(&cluster, joined).replica(id).is_none_or(|own| own
+            .last()
+            .index
+            .0
+            == 0))
+    );
     cluster.run_until(3_000, |_| false);
     assert_eq!(
         clients.map(|client| cluster.take_received(client)),
