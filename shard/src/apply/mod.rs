@@ -202,6 +202,7 @@ impl Apply {
         reopened.store.lookups = self.lookups().clone();
         reopened.store.garbage = self.store.garbage;
         reopened.replies.bytes_max = self.replies.bytes_max;
+        reopened.replies.pool.clone_from(&self.replies.pool);
         reopened.census().borrow_mut().set_bytes_max(self.census().borrow().bytes_max());
         Ok(reopened)
     }
@@ -209,6 +210,11 @@ impl Apply {
     /// Limits the bytes of the replies that are kept for retries.
     pub(crate) fn set_reply_bytes_max(&mut self, bytes: usize) {
         self.replies.bytes_max = bytes.max(REPLY_CACHE_BYTES_MIN);
+    }
+
+    /// Lets it keep more replies while the other users of `pool` keep few. Call it before any entry is applied.
+    pub(crate) fn share_reply_bytes(&mut self, pool: Rc<std::cell::Cell<usize>>) {
+        self.replies.pool = Some(pool);
     }
 
     /// Lets entries wait that were not begun, or go on again.

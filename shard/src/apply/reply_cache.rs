@@ -3,7 +3,9 @@
 //! The cache is not replicated state: it decides what a retry is answered, never what is executed.
 //! A reply leaves when its session has acknowledged it, or when the cache is full.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use super::decode::Item;
 use super::sessions::{Sessions, Verdict};
@@ -49,14 +51,35 @@ pub(super) struct ReplyCache {
     /// By session: a blocking request up to this number may have succeeded although it has no entry.
     missing: BTreeMap<u128, u64>,
     bytes: usize,
+    /// It may always hold this much.
     pub bytes_max: usize,
+    /// The bytes of all caches of the core. A cache may use what the others leave of [`REPLY_CACHE_BYTES_MAX`].
+    pub pool: Option<Rc<Cell<usize>>>,
+}
+
+impl Drop for ReplyCache {
+    fn drop(&mut self) {
+        self.set_bytes(0);
+    }
 }
 
 impl ReplyCache {
     /// An empty cache for a replica that starts with these sessions.
     pub fn new(sessions: &Sessions) -> Self {
         let missing = sessions.attempted().collect();
-        Self { entries: BTreeMap::new(), missing, bytes: 0, bytes_max: REPLY_CACHE_BYTES_MAX }
+        Self { entries: BTreeMap::new(), missing, bytes: 0, bytes_max: REPLY_CACHE_BYTES_MAX, pool: None }
+    }
+
+    fn set_bytes(&mut self, bytes: usize) {
+        self.pool.iter().for_each(|pool| pool.set(pool.get() - self.bytes + bytes));
+        self.bytes = bytes;
+    }
+
+    /// The bytes that it may hold now.
+    fn room_bytes(&self) -> usize {
+        let left =
+            self.pool.as_ref().map(|pool| REPLY_CACHE_BYTES_MAX.saturating_sub(pool.get() - self.bytes));
+        self.bytes_max.max(left.unwrap_or(0))
     }
 
     /// Returns whether the next command to retire is to be executed. If not, answers it. `data` is its entry.
@@ -106,8 +129,8 @@ impl ReplyCache {
             Role::Attempt if identity.distance > 0 => (session, true, earlier)..(session, true, earlier + 1),
             Role::Attempt | Role::Inquiry => return,
         };
-        self.bytes -=
-            self.entries.extract_if(received, |_, _| true).map(|(_, old)| old.bytes()).sum::<usize>();
+        let freed: usize = self.entries.extract_if(received, |_, _| true).map(|(_, old)| old.bytes()).sum();
+        self.set_bytes(self.bytes - freed);
     }
 
     /// Keeps the reply of an executed command. `data` is its entry.
@@ -122,12 +145,12 @@ impl ReplyCache {
         if identity.role == Role::Attempt && took_nothing {
             return;
         }
-        let key = key_of(&identity);
-        if reply_bytes > self.bytes_max / 4 {
+        let (key, room_bytes, mut bytes) = (key_of(&identity), self.room_bytes(), self.bytes);
+        if reply_bytes > room_bytes / 4 {
             return self.note_missing(key);
         }
         let entry = self.entries.entry(key).or_insert_with(|| {
-            self.bytes += ENTRY_BYTES;
+            bytes += ENTRY_BYTES;
             Entry::default()
         });
         let before = entry.bytes();
@@ -135,9 +158,10 @@ impl ReplyCache {
         put_reply(reply, &mut entry.encoded);
         entry.ends.push(entry.encoded.len() as u32);
         entry.at = item.env.at;
-        self.bytes += entry.bytes() - before;
-        if self.bytes > self.bytes_max {
-            self.evict();
+        bytes += entry.bytes() - before;
+        self.set_bytes(bytes);
+        if bytes > room_bytes {
+            self.evict(room_bytes);
         }
     }
 
@@ -150,14 +174,15 @@ impl ReplyCache {
 
     /// Drops the oldest entries until a quarter of the cache is free.
     #[cold]
-    fn evict(&mut self) {
+    fn evict(&mut self, room_bytes: usize) {
         let mut by_age: Vec<_> = self.entries.iter().map(|(key, entry)| (entry.at, *key)).collect();
         by_age.sort_unstable();
         for (_, key) in by_age {
-            if self.bytes <= self.bytes_max / 4 * 3 {
+            if self.bytes <= room_bytes / 4 * 3 {
                 return;
             }
-            self.bytes -= self.entries.remove(&key).map_or(0, |entry| entry.bytes());
+            let freed = self.entries.remove(&key).map_or(0, |entry| entry.bytes());
+            self.set_bytes(self.bytes - freed);
             self.note_missing(key);
         }
     }

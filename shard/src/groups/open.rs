@@ -84,6 +84,7 @@ impl Groups {
             late: &late,
             seal: memtable_bytes_max / 2 / ids.len().max(1),
             seed,
+            reply_bytes: Rc::default(),
         };
         let whole = |id| recovered.groups.get(id).is_some_and(|found| found.lost.is_none());
         let concerns_nobody = ids.iter().all(whole);
@@ -219,6 +220,8 @@ struct Opening<'a> {
     /// See [`Memtables`].
     seal: usize,
     seed: u64,
+    /// The bytes in the reply caches of all groups.
+    reply_bytes: Rc<std::cell::Cell<usize>>,
 }
 
 impl Opening<'_> {
@@ -315,6 +318,7 @@ impl Opening<'_> {
         let groups = self.layout.groups.len().div_ceil(self.layout.cores.into());
         apply.census().borrow_mut().set_bytes_max(options.census_bytes_max / groups);
         apply.set_reply_bytes_max(crate::limits::REPLY_CACHE_BYTES_MAX / groups);
+        apply.share_reply_bytes(self.reply_bytes.clone());
         let is_hollow = apply.state().hollow;
         let lack = lack.or_else(|| is_hollow.then(String::new));
         let is_alone = lack.is_none() && self.is_alone(id, apply.state(), &found);

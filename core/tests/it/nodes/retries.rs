@@ -98,6 +98,21 @@ fn a_write_whose_reply_was_lost_applies_once() {
     }
 }
 
+#[test]
+fn a_group_keeps_a_large_reply_in_the_memory_that_others_leave() {
+    let mut cluster = start(409, 1, 48);
+    cluster.run_until(MILLIS, |_| false);
+    let mut scene = Scene::of(cluster);
+    scene.send("SETRANGE $k 99999 x");
+    scene.expect(":100000");
+    scene.delay_replies();
+    scene.send("GETDEL $k");
+    scene.wait(20);
+    scene.lose_replies(false);
+    scene.expect(&format!("{}x", "\0".repeat(99_999)));
+    assert_eq!(scene.duplicates(), 1);
+}
+
 /// The leader refuses a large write for lack of memory, and accepts the commands after it.
 fn refuse_a_write_before(commands: &str) -> Scene {
     let mut scene = Scene::of(spread(401));
