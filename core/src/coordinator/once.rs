@@ -26,7 +26,7 @@ const REPLY_BYTES_MAX: usize = 64 << 10;
 const OUTDATED: &[u8] =
     b"ERR this client has already committed a higher number: number each new transaction higher";
 const OTHER_COMMANDS: &[u8] =
-    b"ERR this client has already committed other commands with this number: use the next number";
+    b"ERR this client has already committed this number, with other commands, permissions or HELLO: use the next number";
 const REPLY_LOST: &[u8] =
     b"ERR this transaction has already committed, but its reply was too long to be kept";
 
@@ -39,7 +39,7 @@ pub struct Once {
     pub user: Vec<u8>,
     pub name: Vec<u8>,
     pub number: u64,
-    /// A checksum of the commands.
+    /// A checksum of the commands, and of the form of their reply.
     pub checksum: u64,
 }
 

@@ -148,9 +148,13 @@ impl<O: Owner> Core<O> {
         let selected = std::mem::replace(&mut connection.session.client.database, database);
         block.iter_mut().filter(|_| selected != database).for_each(|block| block.select(selected));
         let execution = block.and_then(|block| block.finish(&transaction));
+        let mut plan_checksum = 0;
         if let Ok(Execution::Local(plan) | Execution::Remote(_, plan) | Execution::Scripts(.., plan)) =
             &execution
         {
+            if transaction.numbering().is_some() {
+                plan_checksum = plan.checksum(connection.protocol());
+            }
             // A later PUBLISH must not overtake those of the transaction.
             let selected = plan.selected();
             if selected.is_some() || plan.has_deferred() {
@@ -161,7 +165,7 @@ impl<O: Owner> Core<O> {
             user: connection.session.client.identity.user().name().to_vec(),
             name: name.to_vec(),
             number,
-            checksum: transaction.checksum(database).into(),
+            checksum: u64::from(plan_checksum) << 32 | u64::from(transaction.checksum(database)),
         });
         let guarded = |core: &Self, job| match once {
             Some(once) => once.guard(&core.coordinator.link, job),

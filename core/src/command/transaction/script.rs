@@ -10,7 +10,7 @@ use pinion_shard::{Keyspace, Reply};
 
 use super::{Block, ReplyPlan, Source};
 use crate::command::{PubSubAsk, ScriptAsk, Space};
-use crate::protocol::resp::{OwnedRequest, Request};
+use crate::protocol::resp::{OwnedRequest, Protocol, Request};
 
 /// A command of a block that needs the keys.
 pub enum Step {
@@ -55,7 +55,7 @@ fn strings(reply: Reply<'_>) -> impl Iterator<Item = &[u8]> {
 }
 
 pub(super) fn encoded_reply(reply: Reply<'_>) -> &[u8] {
-    strings(reply).next().expect("a job of this core has made the reply")
+    strings(reply).next().unwrap_or(b"-ERR the kept reply belongs to other commands\r\n")
 }
 
 pub(super) fn publication(request: &OwnedRequest) -> (PubSubAsk, Request<'_>) {
@@ -67,6 +67,20 @@ impl ReplyPlan {
     /// The plan of a script outside MULTI.
     pub fn of_script() -> Self {
         Self { sources: vec![Source::Script(Vec::new())], is_bare: true, ..Self::default() }
+    }
+
+    /// A checksum of what it expects from a job. It may decode the kept reply of a plan with the same one.
+    pub fn checksum(&self, protocol: Protocol) -> u32 {
+        self.sources.iter().fold(0, |sum, source| {
+            let kind = match source {
+                Source::Local(_) | Source::Deferred(..) | Source::Info(_) => 0,
+                Source::Group(_) => 1,
+                Source::Verdict(..) => 2,
+                // A script has already encoded its reply.
+                Source::Script(_) => 3 + u8::from(protocol == Protocol::Resp3),
+            };
+            crc32c::crc32c_append(sum, &[kind])
+        })
     }
 
     /// Takes the messages of scripts from the reply of the block. Returns whether a command has yet to run.

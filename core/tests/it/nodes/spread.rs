@@ -187,6 +187,28 @@ fn a_numbered_transaction_applies_once_across_reconnects() {
 }
 
 #[test]
+fn a_repeat_that_would_misread_the_kept_reply_is_refused() {
+    let mut scene = Scene::new(430);
+    let block = "MULTI, PINION ONCE w 1, APPEND @1 xyz, EVAL return(7) 0";
+    scene.ask(0, "ACL SETUSER u on nopass ~* +@all");
+    // The permission changes between the queuing and the EXEC.
+    let client = scene.cluster.connect(0, 0);
+    let queued = scene.expand(&format!("AUTH u x, {block}"));
+    scene.cluster.send(client, &queued.split(", ").flat_map(words).collect::<Vec<u8>>());
+    scene.wait(10);
+    scene.ask(0, "ACL SETUSER u -append");
+    scene.cluster.send(client, &["EXEC", "ECHO end-of-replies"].map(words).concat());
+    assert!(
+        scene.replies(client).is_some_and(|replies| replies.contains("NOPERM") && replies.ends_with(":7"))
+    );
+    let repeated = scene.ask(0, &format!("ACL SETUSER u +append, AUTH u x, {block}, EXEC, EXISTS @1"));
+    assert!(repeated.contains("already committed") && repeated.ends_with(":0"), "{repeated}");
+
+    assert!(scene.ask(0, &format!("HELLO 3, {block}, EXEC")).ends_with(":3 :7"));
+    assert!(scene.ask(0, &format!("{block}, EXEC")).contains("already committed"));
+}
+
+#[test]
 fn a_collection_that_is_created_with_a_flush_is_swept() {
     let mut scene = Scene::new(425);
     let large = "x".repeat(2_000);
