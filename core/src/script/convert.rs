@@ -1,6 +1,6 @@
 //! Converts the replies of commands to Lua values, and the result of a script to a reply.
 
-use super::engine::{Done, Error, Lua, Type, put_number, take_number};
+use super::engine::{Done, Halt, Lua, Type, put_number, take_number};
 use super::library::{DEPTH_MAX, until_zero};
 use crate::protocol::resp::{Encoder, Protocol, parse_i64};
 
@@ -127,7 +127,7 @@ impl Writer {
             _ => self.encoder().null(),
         }
         if self.out.len() > REPLY_BYTES_MAX {
-            return Err(Error::Plain("TOOLONG the reply of the script would exceed 64 MiB: return less"));
+            return lua.halt(Halt::Reply);
         }
         lua.charge_bytes(64 + self.out.len() - std::mem::replace(&mut self.charged_bytes, self.out.len()))
     }

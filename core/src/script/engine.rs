@@ -15,6 +15,7 @@ use std::rc::Rc;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult};
 
+use meter::Meter;
 pub use meter::{Halt, MEMORY_BYTES_MAX, STEPS_MAX};
 pub use number::{put_number, take_number, truncate};
 pub use stack::{Done, Error, Lua, Native, Return, Slot, Standard, Type};
@@ -100,7 +101,7 @@ impl Engine {
                 shared.meter.begin(steps_max);
             }
             // A cancelled run leaves its garbage to the next one.
-            let _ = state.enter(Some(yielder), |lua| clean(lua, had_large_values));
+            let _ = state.enter(Some(yielder), |lua| clean(lua, &shared.meter, had_large_values));
             (halt.map_or(Ok(result), Err), state)
         });
         Run { engine: self, shared, coroutine: Some(coroutine) }
@@ -108,10 +109,12 @@ impl Engine {
 }
 
 /// Releases the values of a run, so that an idle state is small.
-fn clean(lua: &mut Lua<'_>, had_large_values: bool) -> Done {
+fn clean(lua: &mut Lua<'_>, meter: &Meter, had_large_values: bool) -> Done {
     library::reset(lua);
-    if lua.used_bytes() > 2 * IDLE_BYTES_MAX || (lua.has_large_values() && !had_large_values) {
+    let slows_hook = meter.has_long_strings() || (lua.has_large_values() && !had_large_values);
+    if slows_hook || lua.used_bytes() > 2 * IDLE_BYTES_MAX {
         lua.collect_garbage()?;
+        meter.forget_strings();
         if lua.used_bytes() > IDLE_BYTES_MAX {
             lua.push_table(0);
             lua.set_slot(Slot::Compiled);

@@ -23,13 +23,19 @@ use crate::command::{Callee, NO_SCRIPT, ScriptAsk};
 use crate::coordinator::{Job, Preparation, Program, Run};
 use crate::protocol::resp::{Encoder, OwnedRequest};
 
-/// A script that exceeds either bound starts again in a session of its own. There it holds no locks of
-/// other jobs, and it can be killed. A core runs one such session at a time.
+/// A script that exceeds one of these bounds starts again in a session of its own. There it holds no
+/// locks of other jobs, and it can be killed. A core runs one such session at a time.
+const SHARED_MILLIS_MAX: u64 = 1_000;
 const SHARED_STEPS_MAX: u64 = 4_000_000;
 const SHARED_BYTES_MAX: usize = 32 << 20;
+/// Any script can be killed after this long.
+const KILLABLE_MILLIS: u64 = 100;
+/// A step can take milliseconds, so steps alone do not end every endless script.
+const RUN_MILLIS_MAX: u64 = 30_000;
 /// The steps for loading one library.
 const LOAD_STEPS_MAX: u64 = 20_000_000;
 
+const TOO_SLOW: &str = "TOOLONG the script exceeded 30 seconds and was undone: split its work";
 const TOO_MANY_KEYS: &str = "TOOLONG KEYS and DBSIZE read at most 65536 keys inside MULTI, so the transaction was undone: send them outside MULTI";
 
 /// Why a step has no reply of its own.
@@ -58,6 +64,7 @@ impl From<Halt> for Stop {
         Self::Ended(match halt {
             Halt::Steps => "TOOLONG the script exceeded 250 million steps and was undone: split its work",
             Halt::Memory => "TOOLONG the script exceeded 128 MiB of memory and was undone: split its work",
+            Halt::Reply => "TOOLONG the reply of the script exceeded 64 MiB, so it was undone: return less",
             Halt::Cancelled => "ERR Script killed by user with SCRIPT KILL...",
         })
     }
@@ -267,7 +274,7 @@ impl Runner<'_> {
     ) -> Result<T, Stop> {
         let scripts = &*self.job.scripts;
         let mut run = scripts.engine.start(self.commands.random.u64(..), steps_max, task);
-        let (mut answer, mut running) = (Vec::new(), None);
+        let (mut answer, mut running, begun) = (Vec::new(), None, self.link.now());
         loop {
             answer = match run.resume(answer) {
                 Progress::Ask(Ask::Call(request, protocol)) => {
@@ -283,14 +290,18 @@ impl Runner<'_> {
                 }
                 Progress::Done(result) => return Ok(result??),
             };
-            let (steps, bytes) = run.usage();
-            if steps > SHARED_STEPS_MAX || bytes > SHARED_BYTES_MAX {
-                if !self.session.is_alone() {
-                    return Err(Abort::NeedsRoom.into());
-                }
-                if running.get_or_insert_with(|| scripts.busy.enter(is_function)).is_killed() {
-                    return Err(Halt::Cancelled.into());
-                }
+            let ((steps, bytes), millis) = (run.usage(), self.link.now().nanos_since(begun) / 1_000_000);
+            let is_long = steps > SHARED_STEPS_MAX || bytes > SHARED_BYTES_MAX || millis > SHARED_MILLIS_MAX;
+            if (is_long || millis > KILLABLE_MILLIS)
+                && running.get_or_insert_with(|| scripts.busy.enter(is_function)).is_killed()
+            {
+                return Err(Halt::Cancelled.into());
+            }
+            if is_long && !self.session.is_alone() {
+                return Err(Abort::NeedsRoom.into());
+            }
+            if millis > RUN_MILLIS_MAX {
+                return Err(Stop::Ended(TOO_SLOW));
             }
         }
     }

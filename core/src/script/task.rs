@@ -139,7 +139,6 @@ fn reply(lua: &mut Lua<'_>, result: Done, name: &[u8], protocol: Protocol) -> Ve
             }
             (text, None) => text,
         },
-        Err(Error::Plain(text)) => text.into(),
         // The caller learns the reason from the engine.
         Err(_) => Vec::new(),
     };

@@ -101,6 +101,36 @@ fn instructions_on_large_strings_pause_more_often() {
 }
 
 #[test]
+fn every_comparison_of_long_strings_can_pause() {
+    let body = "local a = string.rep('x', 9e6) local b = a .. 'y' for i = 1, 20 do local c = a < b end";
+    for script in [body.to_owned(), format!("coroutine.wrap(function() {body} end)()")] {
+        let (_, without_loop) = run(&Engine::default(), STEPS, &script.replace("20", "0"));
+        assert!(run(&Engine::default(), STEPS, &script).1 >= without_loop + 20, "{script}");
+    }
+}
+
+#[test]
+fn no_shared_function_keeps_an_environment() {
+    let engine = Engine::default();
+    for name in ["foreach", "foreachi"] {
+        let change = format!(
+            "pcall(setfenv, table.{name}, {{mark = 1}})
+            table.{name}({{1}}, function() for level = 2, 5 do pcall(setfenv, level, {{mark = 1}}) end end)"
+        );
+        reply(&engine, &change);
+        let look =
+            format!("return table.{name}({{1}}, function() return rawget(getfenv(2), 'mark') or 0 end)");
+        assert_eq!(reply(&engine, &look), ":0\r\n", "{name}");
+    }
+}
+
+#[test]
+fn a_reply_beyond_the_limit_halts_the_script() {
+    let script = "local s = string.rep('x', 2^24) return {s, s, s, s, s}";
+    assert_eq!(run(&Engine::default(), STEPS, script).0, Err(Halt::Reply));
+}
+
+#[test]
 fn memory_is_limited_and_garbage_is_collected_in_time() {
     let engine = Engine::default();
     for script in [

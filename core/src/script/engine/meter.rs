@@ -14,6 +14,8 @@ const PAUSE_STEPS_MAX: usize = 1024;
 /// One instruction can copy or compare the largest string. The steps between two chances to pause
 /// are limited so that together they process at most this many bytes.
 const PAUSE_BYTES_MAX: usize = 256 << 20;
+/// The same for comparing strings, which is much slower if they have many zero bytes.
+const COMPARED_BYTES_MAX: usize = 16 << 20;
 /// Instructions between two calls of the hook.
 const HOOK_STEPS_MAX: usize = 128;
 /// Lua cannot recover from every failed allocation, so smaller ones succeed even above the limit.
@@ -29,6 +31,8 @@ pub enum Halt {
     Steps,
     /// It exceeded [`MEMORY_BYTES_MAX`].
     Memory,
+    /// Its reply is too long.
+    Reply,
     /// Its caller dropped it.
     Cancelled,
 }
@@ -45,6 +49,8 @@ pub(super) struct Meter {
     collect_at: Cell<usize>,
     /// An upper bound on the size of a live allocation.
     largest_bytes: Cell<usize>,
+    /// The same for the strings that runs have made. A string is never resized.
+    largest_string_bytes: Cell<usize>,
     halt: Cell<Option<Halt>>,
 }
 
@@ -88,12 +94,23 @@ impl Meter {
     }
 
     fn pause_steps(&self) -> usize {
-        (PAUSE_BYTES_MAX / self.largest_bytes.get().max(1)).clamp(2, PAUSE_STEPS_MAX)
+        let comparisons = COMPARED_BYTES_MAX / self.largest_string_bytes.get().max(1);
+        (PAUSE_BYTES_MAX / self.largest_bytes.get().max(1)).min(comparisons).clamp(1, PAUSE_STEPS_MAX)
     }
 
     /// Whether a single instruction may take long.
     pub fn has_large_values(&self) -> bool {
-        self.pause_steps() < PAUSE_STEPS_MAX
+        self.largest_bytes.get() > PAUSE_BYTES_MAX / PAUSE_STEPS_MAX
+    }
+
+    /// Whether a string makes the hook run more often than usual.
+    pub fn has_long_strings(&self) -> bool {
+        self.largest_string_bytes.get() > COMPARED_BYTES_MAX / HOOK_STEPS_MAX
+    }
+
+    /// Notes that the values of all earlier runs have been freed.
+    pub fn forget_strings(&self) {
+        self.largest_string_bytes.set(0);
     }
 
     /// The number of instructions after which the hook must run.
@@ -127,6 +144,9 @@ impl Meter {
         self.used_bytes.set(used);
         self.count((new - old) / (4 * STEP_BYTES));
         self.largest_bytes.set(self.largest_bytes.get().max(new));
+        if old == 0 {
+            self.largest_string_bytes.set(self.largest_string_bytes.get().max(new));
+        }
         if new >= REFUSABLE_BYTES_MIN || used > MEMORY_BYTES_MAX { Growth::Urgent } else { Growth::Granted }
     }
 
@@ -140,6 +160,7 @@ impl Meter {
         let growth = live.min(MEMORY_BYTES_MAX.saturating_sub(live) / 2);
         self.collect_at.set(live + growth.max(GARBAGE_BYTES_MIN));
         self.largest_bytes.set(self.largest_bytes.get().min(live));
+        self.largest_string_bytes.set(self.largest_string_bytes.get().min(live));
     }
 }
 

@@ -17,7 +17,7 @@ use std::ptr;
 use mlua_sys as ffi;
 
 use super::meter::{Held, STEP_BYTES};
-use super::state::{PAYLOAD, Shared, trampoline};
+use super::state::{PAYLOAD, Shared, set_hook, trampoline};
 use super::{Ask, Context};
 
 /// The parser gets its text in pieces of this size, and can pause between them.
@@ -139,6 +139,12 @@ impl<'a> Lua<'a> {
     #[inline]
     pub fn charge_bytes(&self, bytes: usize) -> Done {
         self.charge(1 + bytes / STEP_BYTES)
+    }
+
+    /// Ends the script.
+    pub fn halt(&self, reason: super::Halt) -> Done {
+        self.shared.meter.stop(reason);
+        self.shared.check_halt()
     }
 
     /// Counts a buffer outside the Lua heap against the memory limit.
@@ -504,11 +510,15 @@ impl<'a> Lua<'a> {
     }
 
     /// Grows the stack of a coroutine by `count` slots. If `coroutine.resume` did that and the
-    /// allocation failed, Lua would end the process.
+    /// allocation failed, Lua would end the process. Also makes the hook run at its first instruction.
     pub fn prepare_resume(&self, coroutine: i32, count: i32) {
         if self.type_of(coroutine) == Type::Thread {
             // SAFETY: the slot holds a thread, and the allocator refuses nothing.
-            unsafe { ffi::lua_checkstack(ffi::lua_tothread(self.state, coroutine), count) };
+            unsafe {
+                let thread = ffi::lua_tothread(self.state, coroutine);
+                ffi::lua_checkstack(thread, count);
+                set_hook(thread, 1);
+            }
         }
     }
 

@@ -22,6 +22,9 @@ use super::{Ask, Context};
 
 type Yielder = corosensei::Yielder<Vec<u8>, Ask>;
 
+/// After a large allocation, only the main thread runs the hook at once. So a coroutine runs it this often.
+const COROUTINE_HOOK_STEPS: c_int = 2;
+
 /// What the functions of one state share. The allocator's user data points to it.
 #[derive(Default)]
 pub(super) struct Shared {
@@ -108,7 +111,7 @@ unsafe fn shared_of<'a>(state: *mut ffi::lua_State) -> &'a Shared {
 
 /// # Safety
 /// `state` must be a live thread.
-unsafe fn set_hook(state: *mut ffi::lua_State, steps: c_int) {
+pub(super) unsafe fn set_hook(state: *mut ffi::lua_State, steps: c_int) {
     // SAFETY: the call only stores its arguments, so it is allowed at any time.
     unsafe { ffi::lua_sethook(state, Some(hook), ffi::LUA_MASKCOUNT, steps) };
 }
@@ -161,8 +164,10 @@ unsafe extern "C-unwind" fn hook(state: *mut ffi::lua_State, _: *mut ffi::lua_De
         shared.is_in_lua.set(false);
         let is_halted = Lua::new(state, shared).charge(steps as usize).is_err();
         shared.is_in_lua.set(true);
-        if steps != shared.meter.hook_steps() {
-            set_hook(state, shared.meter.hook_steps());
+        let most = if state == shared.main.get() { c_int::MAX } else { COROUTINE_HOOK_STEPS };
+        let next = shared.meter.hook_steps().min(most);
+        if steps != next {
+            set_hook(state, next);
         }
         if is_halted {
             ffi::lua_pushnil(state);

@@ -162,7 +162,7 @@ pub fn push_coroutine(lua: &mut Lua<'_>) {
     lua.set_field(-2, "wrap");
 }
 
-/// A coroutine that ends before its first call of the hook has run at most this many instructions.
+/// The cost of switching to a coroutine.
 const RESUME_STEPS: usize = 128;
 
 fn resume(lua: &Lua<'_>, coroutine: i32) -> Done<Return> {

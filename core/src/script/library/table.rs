@@ -7,20 +7,21 @@ use crate::script::engine::{Done, Error, Lua, Return, Slot, Standard, Type};
 const UNPAUSED_SORT_MAX: usize = 256;
 
 /// Functions whose instructions the hook counts. The chunk returns `foreach`, `foreachi`, and a
-/// function that turns any order of `sort` into a Lua function.
+/// function that turns any order of `sort` into a Lua function. Each loop runs in a new closure,
+/// because a visitor can change the environment of its caller.
 const COUNTED: &str = "
 local next = ...
-return function(items, visit)
+return function(items, visit) return (function()
     for key, value in next, items do
         local result = visit(key, value)
         if result ~= nil then return result end
     end
-end, function(items, visit)
+end)() end, function(items, visit) return (function()
     for index = 1, #items do
         local result = visit(index, items[index])
         if result ~= nil then return result end
     end
-end, function(is_less)
+end)() end, function(is_less)
     if is_less then return function(a, b) return is_less(a, b) end end
     return function(a, b) return a < b end
 end";
@@ -40,9 +41,20 @@ pub fn push(lua: &mut Lua<'_>) {
     lua.call(1, None, None).expect("the chunk only defines functions");
     lua.get_field(table, "sort");
     lua.push_closure(sort);
-    for name in ["sort", "foreachi", "foreach"] {
+    lua.set_field(table, "sort");
+    for name in ["foreachi", "foreach"] {
+        lua.push_nil();
+        lua.push_closure(call_payload);
         lua.set_field(table, name);
     }
+}
+
+/// Hides a Lua function that all scripts share, so that `setfenv` cannot reach it.
+fn call_payload(lua: &mut Lua<'_>) -> Done<Return> {
+    lua.truncate(2);
+    lua.push_payload();
+    lua.insert(1);
+    lua.call(lua.top() - 1, None, None).map(|()| Return::Values(lua.top()))
 }
 
 fn writable_len(lua: &mut Lua<'_>) -> Done<i32> {

@@ -116,6 +116,22 @@ fn a_script_beyond_a_limit_is_undone_with_its_transaction() {
 }
 
 #[test]
+fn an_endless_script_of_slow_steps_can_be_killed_and_ends_by_itself() {
+    let mut cluster = super::leadership::spread(906);
+    let [client, other] = [0; 2].map(|node| cluster.connect(node, 0));
+    // Each call asks the other nodes, over slow links.
+    cluster.narrow(100_000);
+    let script = "redis.call('set', 'k', 1) for i = 1, 1e9 do redis.call('get', i) end";
+    send(&mut cluster, client, &["EVAL", script, "0"]);
+    cluster.run_until(600, |_| false);
+    assert_eq!(ask(&mut cluster, other, &["SCRIPT", "KILL"]), "+OK\r\n");
+    assert!(lines(&mut cluster, client, 1).starts_with("-ERR Script killed"));
+    let reply = eval(&mut cluster, client, script);
+    assert!(reply.starts_with("-TOOLONG the script exceeded 30 seconds"), "{reply}");
+    assert_eq!(ask(&mut cluster, other, &["EXISTS", "k"]), ":0\r\n");
+}
+
+#[test]
 fn a_tracking_client_learns_of_changes_to_the_keys_of_its_script() {
     let mut cluster = start(903, 1, 2);
     let [reader, writer] = [0, 1].map(|node| cluster.connect(node, 0));

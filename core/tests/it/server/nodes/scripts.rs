@@ -27,7 +27,8 @@ fn a_runaway_script_leaves_its_node_serving_and_has_no_effect() {
         }
         running.join().expect("it is answered")
     });
-    assert!(reply.starts_with("TOOLONG the script exceeded 250 million steps"), "{reply}");
+    // On a slow machine, it exceeds its time before its steps.
+    assert!(reply.starts_with("TOOLONG the script exceeded"), "{reply}");
     assert!(rounds > 5, "only {rounds} rounds ran beside it");
     assert_eq!(remote.ask(&["EXISTS", "written"]), "0");
 }
