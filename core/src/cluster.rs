@@ -36,6 +36,7 @@ pub(crate) struct Cluster {
     /// `None` on a standalone node.
     pub peering: Option<Box<Peering>>,
     node: NodeId,
+    core: CoreId,
     /// The client port.
     port: u16,
     /// `None` unless cluster mode is on.
@@ -57,21 +58,43 @@ impl Cluster {
         advertising: Option<&Advertising>,
         neighbours: Option<&Neighbours>,
     ) -> Self {
-        let topology = advertising.map(|advertising| Topology::new(advertising, node, core, port, &routes));
-        let topology_over_tls = advertising
-            .and_then(Advertising::over_tls)
-            .map(|(advertising, port)| (port, Topology::new(&advertising, node, core, port, &routes)));
-        let peering = neighbours.map(|neighbours| Box::new(Peering::new(neighbours, core)));
-        Self {
+        let peering = neighbours.map(|neighbours| Box::new(Peering::new(neighbours, core, routes.clone())));
+        let mut cluster = Self {
             routes,
             peering,
             node,
             port,
             advertising: advertising.cloned(),
             health: Box::default(),
-            topology,
-            topology_over_tls,
+            core,
+            topology: None,
+            topology_over_tls: None,
+        };
+        cluster.map_own_slots();
+        cluster
+    }
+
+    /// Makes the slot maps of a node that leads all groups.
+    fn map_own_slots(&mut self) {
+        let map = |advertising: &Advertising, port| {
+            Topology::new(advertising, self.node, self.core, port, &self.routes)
+        };
+        let over_tls = self.advertising.as_ref().and_then(Advertising::over_tls);
+        self.topology_over_tls = over_tls.map(|(advertising, port)| (port, map(&advertising, port)));
+        self.topology = self.advertising.as_ref().map(|advertising| map(advertising, self.port));
+    }
+
+    /// Takes other routes, and returns the earlier ones. Call [`Cluster::refresh`] next.
+    pub fn reroute(&mut self, routes: Routes) -> Routes {
+        let earlier = std::mem::replace(&mut self.routes, routes);
+        let earlier_places = self.routes.groups().iter().map(|route| earlier.find(route.group));
+        self.health.reroute(earlier_places, self.routes.version());
+        match &mut self.peering {
+            Some(peering) => peering.invalidate(),
+            None if !self.routes.has_ranges_of(&earlier) => self.map_own_slots(),
+            None => {}
         }
+        earlier
     }
 
     /// Whether cluster mode is on.
@@ -98,7 +121,7 @@ impl Cluster {
             return Some("CLUSTERDOWN The cluster is down".to_owned());
         }
         let peering = self.peering.as_ref()?;
-        let leader = peering.links.cards().nth(peering.led.get(place)?.away?)??;
+        let leader = peering.links.cards().nth(peering.led().get(place)?.away?)??;
         let over_tls = self.topology_over_tls.as_ref().is_some_and(|(tls_port, _)| Some(*tls_port) == port);
         let address = leader.client_address(over_tls)?;
         let prefers_ip = self.advertising.as_ref()?.announce.prefers_ip;
@@ -119,7 +142,7 @@ impl Cluster {
 
     /// Whether requests for a data group are refused with CLUSTERDOWN. Never outside cluster mode.
     pub fn is_down(&self, group: GroupId) -> bool {
-        peers::leaders::place_of(group).is_some_and(|place| self.health.is_down(place))
+        self.routes.find(group).is_some_and(|place| self.health.is_down(place))
     }
 
     /// The least number of other nodes that store every acknowledged write.
@@ -130,7 +153,7 @@ impl Cluster {
     /// Updates the leader view and the slot maps, as [`Peering::refresh`].
     pub fn refresh(&mut self, now: Mono, owes_replies: impl FnMut(usize) -> bool) -> bool {
         let Some(peering) = &mut self.peering else { return false };
-        let changed = peering.refresh(now, owes_replies);
+        let changed = peering.refresh(now, &self.routes, owes_replies);
         if self.topology.is_some() && (changed || self.health.is_due(now)) {
             let (own, links) = (self.node, &peering.links);
             let members = links.members();
@@ -138,7 +161,11 @@ impl Cluster {
             let reached: Vec<u64> = others.chain([own.0]).collect();
             let view =
                 View { now, own, members, members_version: links.members_version(), reached: &reached };
-            self.health.observe(peering.led.iter().map(|place| &place.led), &peering.leaders.clock(), &view);
+            self.health.observe(
+                peering.led().iter().map(|place| &place.led),
+                &peering.leaders.clock(),
+                &view,
+            );
             self.topology = self.nodes_told(false);
             if let Some(port) = self.topology_over_tls.as_ref().map(|(port, _)| *port) {
                 self.topology_over_tls = self.nodes_told(true).map(|topology| (port, topology));
@@ -161,7 +188,7 @@ impl Cluster {
             let card = peering.cards().find(|card| card.node == node.0)?;
             Some((card.client_address(over_tls)?, card.client_host_name.as_ref()))
         };
-        let places = || 0..peering.led.len();
+        let places = || 0..peering.led().len();
         let primaries: Vec<NodeId> = places()
             .map(|place| self.health.primary(place).filter(|node| contact(*node).is_some()).unwrap_or(own))
             .collect();
@@ -172,7 +199,7 @@ impl Cluster {
                 None => (None, 0, None),
             };
             let led = places().filter(|&place| primaries[place] == node);
-            let copied = places().filter(|&place| peering.led[place].led.voters.contains(&node.0));
+            let copied = places().filter(|&place| peering.led()[place].led.voters.contains(&node.0));
             let slots = |place| self.routes.slots_of(place);
             Advertised::node(advertising.cluster, node, ip, port, led.flat_map(slots))
                 .copying(copied.flat_map(slots))

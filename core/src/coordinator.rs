@@ -21,7 +21,7 @@ use std::rc::Rc;
 use pinion_shard::limits::{LOCK_LEASE_MS, LOCK_LEASE_MS_MAX, TRANSACTION_PAUSE_MS};
 use pinion_shard::operation::OperationBuf;
 use pinion_shard::part::Part;
-use pinion_shard::transaction::{Abort, Footprint, Link, Recovery, Session};
+use pinion_shard::transaction::{Abort, Footprint, Link, Ranges, Recovery, Session};
 use pinion_shard::{GroupId, Keyspace, ReplyError};
 use pinion_wal::Mono;
 use rustc_hash::FxHashMap;
@@ -226,6 +226,17 @@ impl Coordinator {
         self.next_start = self.next_start.into_iter().chain(opens_at).min();
     }
 
+    /// Lets all further attempts use other ranges.
+    pub fn follow_ranges(&mut self, ranges: Rc<dyn Ranges>) {
+        let link = self.link.with_ranges(ranges);
+        for queued in self.queue.values_mut() {
+            queued.job.declared.regroup(&self.link, &link);
+            queued.not_before = Mono(0);
+        }
+        self.next_start = (!self.queue.is_empty()).then_some(Mono(0));
+        self.link = link;
+    }
+
     /// Starts batches for the jobs that may run.
     pub fn start_batches(&mut self, rules: Rules) {
         let now = self.link.now();
@@ -264,7 +275,7 @@ impl Coordinator {
             let (link, ended) = (self.link.clone(), self.ended.clone());
             self.link.spawn(async move {
                 let verdicts = batch.run(&link).await;
-                ended.borrow_mut().push(Ended { lane, begun: now, verdicts });
+                ended.borrow_mut().push(Ended { lane, begun: now, verdicts, link });
             });
         }
     }
@@ -272,10 +283,15 @@ impl Coordinator {
     /// Takes the results of batches. Returns the jobs that have ended, and queues the others again.
     pub fn finish_batches(&mut self, counters: &mut Counters) -> Vec<Finished> {
         let (mut finished, now) = (Vec::new(), self.link.now());
-        for Ended { lane, begun, verdicts } in self.ended.take() {
+        for Ended { lane, begun, verdicts, link } in self.ended.take() {
             let at = self.running.iter().position(|running| *running == (lane, begun));
             self.running.remove(at.expect("a batch runs until it has ended"));
-            for verdict in verdicts {
+            for mut verdict in verdicts {
+                let conflicts = self.queue.get(&verdict.number).map_or(0, |queued| queued.conflicts);
+                if let (Some(Err(Abort::Conflict(group))), CONFLICTS_MAX..) = (&verdict.result, conflicts) {
+                    verdict.touched.add_group(*group);
+                }
+                verdict.touched.regroup(&link, &self.link);
                 let number = verdict.number;
                 let queued = self.queue.get_mut(&number).expect("a job stays while it runs");
                 counters.transaction_retries += u64::from(matches!(verdict.result, Some(Err(_))));
@@ -322,12 +338,7 @@ impl Queued {
         match abort {
             Abort::Refused(error) => return Some(Err(error)),
             Abort::Unknown => return Some(Err(ReplyError::Unknown)),
-            Abort::Conflict(group) => {
-                self.conflicts += 1;
-                if self.conflicts > CONFLICTS_MAX {
-                    declared.add_group(group);
-                }
-            }
+            Abort::Conflict(_) => self.conflicts += 1,
             Abort::NeedsRoom => self.lane = Lane::Alone,
             Abort::Flushes => {
                 declared.add_flush(link.groups().iter().copied());

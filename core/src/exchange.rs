@@ -156,7 +156,7 @@ impl Exchange {
         let destination = self.destination(cluster, route);
         let bytes = argument_bytes(command);
         self.departures[destination].push_write(
-            (route.group, keyspace),
+            ((route.group, cluster.routes.epoch_of(route.group)), keyspace),
             command,
             bytes,
             recipient,
@@ -177,7 +177,7 @@ impl Exchange {
     ) -> Written {
         let destination = self.destination(cluster, route);
         self.departures[destination].push_operation(
-            (route.group, keyspace),
+            ((route.group, cluster.routes.epoch_of(route.group)), keyspace),
             operation,
             recipient,
             flights,
@@ -196,12 +196,33 @@ impl Exchange {
         recipient: W,
         flights: &mut Flights<W>,
     ) {
-        let destination = self.destination(cluster, route);
-        let joined = self.departures[destination].push_read(route.group, read, after, recipient, flights);
+        self.read_in_epoch(
+            cluster,
+            (route, cluster.routes.epoch_of(route.group)),
+            read,
+            after,
+            recipient,
+            flights,
+        );
+    }
+
+    /// Like [`Exchange::read`], for a caller that has chosen the group by routes of its own.
+    #[inline]
+    pub fn read_in_epoch<W: Recipient>(
+        &mut self,
+        cluster: &Cluster,
+        (route, epoch): (Route, u64),
+        read: &Read<'_>,
+        after: After,
+        recipient: W,
+        flights: &mut Flights<W>,
+    ) {
+        let (destination, target) = (self.destination(cluster, route), (route.group, epoch));
+        let joined = self.departures[destination].push_read(target, read, after, recipient, flights);
         if let Some(retries) = flights.retries_mut()
             && recipient.is_retried()
         {
-            retries.keep_read(joined, route.group, read, after, None);
+            retries.keep_read(joined, target, read, after, None);
         }
     }
 

@@ -24,6 +24,7 @@
 //! | `coordination` | commands with keys in several groups |
 //! | `script` | scripts and functions |
 //! | `pubsub` | pub/sub commands and CLIENT TRACKING |
+//! | `ranges` | new routes, and requests that old ones have misled |
 //! | `retry` | delays commands that a retry would reorder or fail |
 //! | `shutdown` | stops the core gracefully |
 //! | `figures`, `reporter` | supply the admin port with this core's metrics |
@@ -33,6 +34,7 @@ mod dispatch;
 mod events;
 mod figures;
 mod pubsub;
+mod ranges;
 mod released;
 pub(crate) mod reporter;
 mod retry;
@@ -53,7 +55,7 @@ use crate::acl::{Access, Passwords};
 use crate::budget::Account;
 use crate::cluster::Cluster;
 use crate::cluster::owner::Owner;
-use crate::cluster::route::Routes;
+use crate::cluster::route::{Owners, Routes};
 use crate::command::admin::{self, Admin};
 use crate::config::Live;
 use crate::connection::conn::Conns;
@@ -110,6 +112,8 @@ pub struct Core<O> {
     scripts: Rc<Scripts>,
     bus: Bus,
     cluster: Cluster,
+    /// The count of the owner's catalog changes that the routes reflect.
+    catalog_changes: u64,
     /// The Raft groups of this core.
     owner: O,
     admin: Admin,
@@ -150,9 +154,8 @@ impl<O: Owner> Core<O> {
         assert!(core.0 < cores, "core {core} of {cores}");
         let (live, neighbours) = (settings.live.seen(), settings.neighbours.as_ref());
         admin::configure_groups(&mut owner, &live, &settings);
-        let (seed, own_routes) = (seed_of(&settings.run_id, core), routes.clone());
-        let groups = routes.groups().iter().map(|route| route.group).collect();
-        let link = Link::new(node, seed, tasks.spawner(), groups, move |slot| own_routes.of_slot(slot).group);
+        let seed = seed_of(&settings.run_id, core);
+        let link = Link::new(node, seed, tasks.spawner(), Owners::of(&routes));
         let mut connections =
             Connections::new(core, cores, budgets, value_bytes_max, settings.traffic.seen());
         if neighbours.is_some() {
@@ -170,6 +173,7 @@ impl<O: Owner> Core<O> {
             exchange: Exchange::new(node, core, cores, neighbours),
             bus: Bus::new(node, core, cores, settings.memory_bytes_max, settings.audience.seen()),
             cluster: Cluster::new(node, core, port, routes, settings.cluster.as_ref(), neighbours),
+            catalog_changes: 0,
             owner,
             admin: Admin::default(),
             access: Access::new(
@@ -323,12 +327,17 @@ impl<O: Owner> Core<O> {
         self.connections.begin_turn(&self.clock);
         let timeout_ms = self.live.request_timeout_ms;
         self.exchange().begin_retries(timeout_ms);
+        self.follow_leaders();
+        self.bus().begin_turn();
+        self.observer.note_away(inbox.away(), &self.clock);
+    }
+
+    #[inline]
+    fn follow_leaders(&mut self) {
         if self.exchange().refresh_leaders() {
             self.connections.set_quorum_copies(self.cluster.quorum_copies());
             self.bus().follow_leaders();
         }
-        self.bus().begin_turn();
-        self.observer.note_away(inbox.away(), &self.clock);
     }
 
     /// Phase 0.
@@ -337,6 +346,7 @@ impl<O: Owner> Core<O> {
         self.tasks.run(Class::Apply, TASK_MICROS);
         self.owner.begin(self.clock.now, &mut self.connections.router);
         self.connections.router.mark_answered(begun, self.clock.counter());
+        self.follow_catalog();
     }
 
     /// Phases 3 and 4.
@@ -370,6 +380,7 @@ impl<O: Owner> Core<O> {
         self.exchange().mark_proposed(ended);
         self.connections.router.mark_answered(begun, ended);
         let ready = self.tasks.run(Class::Apply, TASK_MICROS);
+        self.wake_siblings(outbox);
         self.bus().flush(outbox);
         if self.cluster.peering.is_some() {
             for took in self.connections.router.replicated.drain(..) {
@@ -378,6 +389,15 @@ impl<O: Owner> Core<O> {
             self.exchange().flush_peers(outbox);
         }
         ready
+    }
+
+    #[inline]
+    fn wake_siblings(&mut self, outbox: &mut Outbox) {
+        while let Some(core) = self.owner.next_to_wake() {
+            let mut message = outbox.buffer();
+            message::put_nudge(&mut message);
+            outbox.message(core, message);
+        }
     }
 
     /// Phase 6. Returns whether input waits that could be parsed at once.
@@ -432,6 +452,7 @@ impl<O: Owner> Core<O> {
             self.connections.next_deadline(),
             self.exchange.next_deadline(),
             self.next_coordination(),
+            self.next_rerun(),
             self.cluster.next_deadline(),
             self.account.next_deadline(),
             self.admin.counts.next_deadline(),
@@ -489,11 +510,7 @@ impl<O: Owner> Machine for Core<O> {
             .map_or(BACKGROUND_MICROS, |further| BEHIND_MICROS << further);
         let owed = std::mem::take(&mut self.turn_micros).min(most);
         let left = self.tasks.run(Class::Background, owed.max(BACKGROUND_MICROS_MIN));
-        while let Some(core) = self.owner.next_to_wake() {
-            let mut message = outbox.buffer();
-            message::put_nudge(&mut message);
-            outbox.message(core, message);
-        }
+        self.wake_siblings(outbox);
         self.follow_reservations();
         let stalled = self.observer.note_work(Stall::Background, begun, self.clock.counter(), &self.clock);
         self.connections.router.counters.turns_stalled += u64::from(stalled);

@@ -345,6 +345,18 @@ pub enum Control<'a> {
     },
     /// Changes nothing. A new leader writes one.
     Nothing,
+    /// Changes the catalog. It needs feature level 1.
+    Catalog {
+        /// The delta, as JSON.
+        #[rkyv(with = Raw)]
+        delta: &'a [u8],
+    },
+    /// A step of a hand-over, alone in its entry. It needs feature level 1.
+    HandOver {
+        /// The step, as JSON.
+        #[rkyv(with = Raw)]
+        step: &'a [u8],
+    },
 }
 
 /// The condition of a SET.
@@ -724,6 +736,8 @@ impl<'a> Control<'a> {
                 Self::PutRow { key: key.key(archive)?, value: value.bytes(archive)? }
             }
             ArchivedControl::Nothing => Self::Nothing,
+            ArchivedControl::Catalog { delta } => Self::Catalog { delta: delta.bytes(archive)? },
+            ArchivedControl::HandOver { step } => Self::HandOver { step: step.bytes(archive)? },
         })
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod archive;
 pub(crate) mod batch;
 pub(crate) mod digest;
+pub(crate) mod displaced;
 pub(crate) mod key;
 pub mod part;
 pub mod rdb;

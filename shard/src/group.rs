@@ -437,6 +437,9 @@ impl Group {
         if let Some(error) = self.standing_error().or_else(|| self.elsewhere()) {
             return out.reply(to, Reply::Error(error));
         }
+        if !self.machine.apply.state().tenure.serves(read.epoch) {
+            return gate::displace(read, to, out);
+        }
         let waits = after != After::Nothing && !(self.pending.is_empty() && self.proposed.is_empty());
         if !waits && self.may_read(now) && self.knows_enough(now, moment) {
             return self.read_at(read, to, self.machine.apply.published(), time_ms, out);
@@ -469,6 +472,9 @@ impl Group {
         self.load.reads += 1;
         if let Some(error) = self.standing_error().or_else(|| self.elsewhere()) {
             return out.reply(to, Reply::Error(error));
+        }
+        if !self.machine.apply.state().tenure.serves(0) {
+            return out.reply(to, Reply::Error(crate::Displaced::REFUSAL));
         }
         self.raise_served(at);
         let (batch, published) = (BatchNumber(self.next_batch.0 - 1), self.machine.apply.published());
@@ -533,7 +539,8 @@ impl Group {
         let mut next = base;
         let range = RangeId(u64::from(self.id.0));
         for pending in self.pending.iter_mut().take(batches) {
-            pending.batch.stamp(&Stamp { base: next, time_ms, range, range_version: 1 });
+            let range_version = pending.batch.epoch();
+            pending.batch.stamp(&Stamp { base: next, time_ms, range, range_version });
             let count = u64::from(pending.batch.count());
             let last = Point { index, at: Timestamp(next.0 + count - 1), time_ms };
             self.last_place = Place::Entry { base: next, last };

@@ -11,17 +11,22 @@
 //! | the log of a group is dropped only below what its tables hold durably | D1 |
 
 mod attention;
+mod catalog;
+mod checkpoints;
 mod collect;
 mod counting;
 mod duties;
 mod error;
+mod jobs;
 mod laggards;
 mod leadership;
+mod lifecycle;
 mod membership;
 mod open;
 mod options;
 mod outside;
 mod peers;
+mod ready;
 mod reap;
 mod reclaim;
 mod repair;
@@ -33,26 +38,21 @@ mod traffic;
 mod transactions;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
 use std::sync::Arc;
 
 use pinion_lsm::{Engine, FlushState};
 use pinion_wal::disk::{Cause, Disk};
 use pinion_wal::task::Spawner;
-use pinion_wal::{EntryRef, HardState, Mono, Position, Wal};
-use raft::eraftpb::{EntryType, Message};
+use pinion_wal::{Mono, Position, Wal};
+use raft::eraftpb::Message;
 
-use crate::apply::{Committed, Halt};
 use crate::clock::{Fetched, Oracle, Word};
 use crate::command::read::Prepared;
-use crate::consensus::node::Ready;
 use crate::directory::layout::Layout;
 use crate::group::{After, Group, Late, Moment, Standing};
-use crate::limits::APPLY_COMMANDS_MAX;
 use crate::planted;
 use crate::{
-    BatchBuf, CLOCK_GROUP, CoreId, GroupId, LogIndex, Now, Read, Replies, Reply, ReplyError, ReplyTo, Term,
-    Timestamp,
+    BatchBuf, CoreId, GroupId, LogIndex, Now, Read, Replies, Reply, ReplyError, ReplyTo, Term, Timestamp,
 };
 
 use attention::Attention;
@@ -101,6 +101,7 @@ struct Member {
     alarm: Option<Mono>,
     sleep: sleep::Sleep,
     used: leadership::Used,
+    part: jobs::Part,
 }
 
 impl Member {
@@ -119,7 +120,7 @@ impl Member {
 /// All groups of one core. See the module page.
 pub struct Groups {
     core: CoreId,
-    layout: Rc<Layout>,
+    layout: Arc<Layout>,
     disk: Disk,
     wal: Wal,
     engine: Engine,
@@ -139,6 +140,8 @@ pub struct Groups {
     /// Timestamps of an oracle on another node.
     fetched: Fetched,
     peers: peers::Peers,
+    view: catalog::View,
+    errand: lifecycle::Errand,
     now: Now,
     /// The newest oracle time this core was granted.
     time_ms: u64,
@@ -168,6 +171,7 @@ impl Groups {
         self.engine.tick(now.mono);
         self.engine.note_log_bytes(self.wal.metrics().flush_bytes);
         self.look_at_members();
+        self.look_at_board();
         self.tick(out);
         self.collect_stable();
         self.settle(out);
@@ -336,12 +340,14 @@ impl Groups {
         }
         self.oversee_clock();
         self.serve_laggards();
+        self.oversee_ranges(out);
         self.settle(out);
         self.oversee_taken();
         self.oversee_space();
         self.wal.flush(self.now.mono, true);
         self.collect_stable();
         self.settle(out);
+        self.publish_catalog();
         self.ask_for_time();
         self.late.deliver(out);
         self.look_away();
@@ -357,7 +363,7 @@ impl Groups {
     /// full, they come to read.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.stopped.is_some() || self.unready().next().is_none()
+        self.stopped.is_some() || (self.unready().next().is_none() && self.catalog().is_some())
     }
 
     /// When [`Groups::turn`] has something to do, if nothing else happens.
@@ -393,6 +399,7 @@ impl Groups {
                 timeless,
                 self.peers.next_tick(),
                 self.next_snapshot_deadline(),
+                self.next_look_at_ranges(),
                 oracle,
                 self.next_alarm().filter(|_| writable),
                 self.wal.next_deadline(),
@@ -602,6 +609,7 @@ impl Groups {
         if !moment.is_alone {
             group.tell_milestones(moment.mono, out);
         }
+        self.note_hand_over(at);
         self.note_transactions(at);
     }
 
@@ -623,144 +631,6 @@ impl Groups {
         }
         let full = tree.metrics().trouble.is_some_and(|error| error.cause == Cause::NoSpace);
         full.then_some(ReplyError::NoSpace)
-    }
-
-    /// Takes what Raft has ready: logs the entries, applies what is committed.
-    fn apply(&mut self, at: usize, out: &mut impl Replies) {
-        loop {
-            let mut progressed = false;
-            while let Some(mut ready) = self.members[at].group.node.ready() {
-                progressed = true;
-                self.wake(at);
-                self.log_ready(at, &mut ready);
-                if let Err(halt) = self.commit(at, ready) {
-                    return self.halt(at, halt.to_string(), out);
-                }
-            }
-            let group = &mut self.members[at].group;
-            group.notice_leadership(out);
-            let before = group.machine.applied().index;
-            let more = match group.machine.apply.run(APPLY_COMMANDS_MAX, out) {
-                Ok(more) => more,
-                Err(halt) => return self.repair_or_halt(at, &halt, out),
-            };
-            let applied = group.machine.applied().index;
-            if applied > before {
-                group.node.applied(applied);
-                progressed = true;
-            }
-            // No replica will ask for what all of them have.
-            let common = group.node.common();
-            group.node.drop_to(applied.min(common));
-            if more {
-                // In the next turn: what an entry writes takes time.
-                self.mark(at);
-            }
-            if !progressed {
-                return;
-            }
-        }
-    }
-
-    fn log_ready(&mut self, at: usize, ready: &mut Ready) {
-        self.hasten_heartbeats(at, ready);
-        self.post(at, std::mem::take(&mut ready.messages));
-        let messages = std::mem::take(&mut ready.messages_when_stable);
-        let member = &mut self.members[at];
-        let id = member.group.id;
-        let mut position = None;
-        let commit = member.group.node.committed();
-        if let Some(hard_state) = &ready.hard_state {
-            // A crash may leave this record without the entries: those that they replace were not committed.
-            let before = ready.entries.first().map_or(commit, |first| commit.min(LogIndex(first.index - 1)));
-            let hard_state = HardState { term: Term(hard_state.term), vote: hard_state.vote, commit: before };
-            if !planted::is("vote-not-persisted") {
-                member.voted = self.wal.append_hard_state(id, hard_state);
-                position = Some(member.voted);
-            }
-        }
-        if !ready.entries.is_empty() {
-            let entries: Vec<EntryRef<'_>> = ready
-                .entries
-                .iter()
-                .map(|entry| EntryRef {
-                    index: LogIndex(entry.index),
-                    term: Term(entry.term),
-                    kind: entry.entry_type as u8,
-                    data: &entry.data,
-                })
-                .collect();
-            position = Some(self.wal.append_entries(id, commit, &entries));
-        }
-        match position {
-            _ if planted::is("report-before-stable") => {
-                member.group.node.persisted(ready.number);
-                self.post(at, messages);
-            }
-            None if member.flights == 0 => {
-                member.group.node.persisted(ready.number);
-                self.post(at, messages);
-            }
-            position => {
-                let position = position.unwrap_or_else(|| self.wal.appended());
-                member.flights += 1;
-                self.flights.push_back(Flight {
-                    position,
-                    member: at,
-                    ready: ready.number,
-                    since: self.now.mono,
-                    messages,
-                });
-            }
-        }
-    }
-
-    /// Hands what is committed to the pipeline. What it cannot take halts it; what follows is then owed an answer only.
-    fn commit(&mut self, at: usize, ready: Ready) -> Result<(), Halt> {
-        let mut taken = Ok(());
-        for entry in ready.committed {
-            let (index, term) = (LogIndex(entry.index), Term(entry.term));
-            if entry.entry_type != EntryType::EntryNormal {
-                taken = self.configure(at, index, term, &entry.data);
-                continue;
-            }
-            let group = &mut self.members[at].group;
-            let answer = group.answers(term);
-            taken = group.machine.apply.submit(Committed { index, term, data: entry.data, answer });
-        }
-        taken
-    }
-
-    fn halt(&mut self, at: usize, text: String, out: &mut impl Replies) {
-        let group = &mut self.members[at].group;
-        assert_eq!(group.standing, Standing::Sound, "a group halts once");
-        self.halted.push(group.id);
-        group.standing = Standing::Halted(text);
-        // Nobody reads it any more, and the others of the core need the room.
-        group.machine.forget_rows(ReplyError::ReadOnly);
-        group.lease.step_down();
-        if group.id == CLOCK_GROUP && !self.peers.has_company() {
-            self.word.forsake();
-        }
-        self.abandon(at, out);
-        self.mark(at);
-    }
-
-    /// Answers what a halted group has in flight: what is committed by now, and in later turns what will be.
-    fn abandon(&mut self, at: usize, out: &mut impl Replies) {
-        if self.members[at].group.machine.apply.halted().is_none() {
-            return;
-        }
-        while let Some(mut ready) = self.members[at].group.node.ready() {
-            self.log_ready(at, &mut ready);
-            // The pipeline has halted: whatever is handed to it is answered below.
-            drop(self.commit(at, ready));
-        }
-        self.members[at].group.abandon(out);
-        if self.peers.has_company() {
-            // It does not hear any more what becomes of the others.
-            self.members[at].group.resign(out);
-        }
     }
 
     /// A failed write or sync: nothing is acknowledged any more, and no timestamp issued.

@@ -11,6 +11,7 @@
 //! | `census` | counts keys and finds those that have expired |
 //! | `consensus` | Raft, leases and messages between nodes |
 //! | `membership` | the nodes of the cluster and the replicas of each group |
+//! | `catalog` | which group owns which slots, and the jobs that change that |
 //! | `clock` | the timestamp oracle |
 //! | `group` | one replica of one group |
 //! | `groups` | all groups of a core, over one log and one engine |
@@ -20,6 +21,7 @@
 //! | `simulation` | test harnesses |
 
 pub mod apply;
+pub mod catalog;
 mod census;
 pub mod clock;
 mod command;
@@ -63,6 +65,7 @@ pub use encoding::batch::{
     Stamp, batches,
 };
 pub use encoding::digest::Digest;
+pub use encoding::displaced::Displaced;
 pub use encoding::key::{
     ALL_DATABASES, Key, Keyspace, REDIS_KEYSPACE, RowKey, RowKind, RowParts, SYSTEM_DATABASE,
     SYSTEM_KEYSPACE, ScanPosition, decode_element, decode_row, position_of,

@@ -350,3 +350,23 @@ pub(crate) const RECOVERY_LOOK_MS: u64 = 100;
 pub(crate) const PREPARED_PATIENCE_MS: u64 = 200;
 /// A primary keeps a decision for a silent coordinator for this many milliseconds.
 pub(crate) const DECISION_KEPT_MS: u64 = 60_000;
+
+/// Jobs that run at the same time.
+pub const JOBS_MAX: usize = 256;
+/// Ended jobs that the catalog keeps, for operators.
+pub const ENDED_JOBS_KEPT: usize = 64;
+/// Characters of the reason of a job.
+pub const REASON_CHARS_MAX: usize = 200;
+/// Notes that wait for the catalog's leader. Further ones are dropped, and their senders repeat them.
+pub(crate) const NOTES_MAX: usize = 4_096;
+/// A hand-over is abandoned if its source has been fenced for this many milliseconds.
+pub const FENCED_MS_MAX: u64 = 5_000;
+/// It is also abandoned if its groups have been in place for this long without a fence.
+pub const UNFENCED_MS_MAX: u64 = 60_000;
+/// A replica waits this many milliseconds for the checkpoint of a hand-over. Then it goes on without.
+pub(crate) const CHECKPOINT_WAIT_MS: u64 = 2_000;
+/// A step of a hand-over waits this many milliseconds for the locks of transactions. It then lets
+/// requests pass for as long, and tries again.
+pub(crate) const SEIZE_MS: u64 = 500;
+/// A group without slots is retired after this many milliseconds. Until then it answers retries.
+pub const LINGER_MS: u64 = 30_000;

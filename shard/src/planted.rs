@@ -48,6 +48,12 @@
 //! | `timestamp-before-prepares` | a `Commit` is stamped and logged before the prepares are acknowledged |
 //! | `read-passes-lock` | a read does not wait for the transaction that has locked its key |
 //! | `prepared-locks-forgotten` | a new leader does not restore the locks of prepared transactions |
+//! | `write-behind-the-fence` | a fenced group still executes writes, which its checkpoint lacks |
+//! | `prepare-left-behind` | a group is fenced although it has a prepared transaction |
+//! | `adopted-without-floor` | the target of a hand-over may stamp below the timestamps of the source |
+//! | `flush-marks-left-behind` | the target of a hand-over adopts rows without the flushes that hide them |
+//! | `checkpoint-removed-early` | the checkpoint of a hand-over is removed before the target's tables hold its rows |
+//! | `old-catalog-followed` | after a restart, a node creates a retired group again by an old catalog |
 
 pub use pinion_wal::planted::is;
 #[cfg(debug_assertions)]

@@ -106,6 +106,8 @@ pub(super) struct Health {
     has_majority: bool,
     /// Rises with every election and every change of the members.
     generation: u64,
+    /// The version of the catalog.
+    catalog_version: u64,
     due: Option<Mono>,
 }
 
@@ -128,9 +130,19 @@ impl Health {
         self.nodes = observed.collect();
         self.nodes.sort_unstable_by_key(|(node, _)| *node);
         self.has_majority = view.reaches_majority_of(view.members);
-        self.generation = view.members_version + self.groups.iter().map(|group| group.term).sum::<u64>();
+        // A merge takes the term of a group out of the sum, so a change of the catalog counts for more.
+        let terms: u64 = self.groups.iter().map(|group| group.term).sum();
+        self.generation = view.members_version + terms + (self.catalog_version << 16);
         let groups = self.groups.iter().chain([&self.timestamps]).map(|group| &group.timer);
         self.due = groups.chain(self.nodes.iter().map(|(_, timer)| timer)).filter_map(Timer::due).min();
+    }
+
+    /// Follows the groups to their new places. `earlier` has the former place of each.
+    pub fn reroute(&mut self, earlier: impl Iterator<Item = Option<usize>>, catalog_version: u64) {
+        self.groups = earlier
+            .map(|place| place.and_then(|place| self.groups.get(place).copied()).unwrap_or_default())
+            .collect();
+        self.catalog_version = catalog_version;
     }
 
     /// Whether a suspicion has lasted long enough that [`Health::observe`] would turn it into a failure.

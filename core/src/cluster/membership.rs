@@ -4,7 +4,7 @@
 //! if a group could lose its quorum without it.
 
 use pinion_shard::members::Level;
-use pinion_shard::{CATALOG_GROUP, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, Unchanged};
+use pinion_shard::{CATALOG_GROUP, CoreId, GroupId, NodeId, Unchanged};
 
 use super::Cluster;
 use super::owner::Owner;
@@ -70,7 +70,7 @@ impl Peering {
             let is_known = led.by.is_some() && led.is_settled;
             !is_shown && (!is_known || depend(&led.voters))
         };
-        (FIRST_DATA_GROUP.0..).zip(&self.led).find(|(_, place)| needs(place)).map(|(group, _)| GroupId(group))
+        self.groups().find(|(_, place)| needs(place)).map(|(group, _)| group)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use pinion_shard::catalog::{self, Catalog};
 use pinion_shard::members::{Level, Members, Register};
 use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::placement::{Order, Refusal};
@@ -14,6 +15,7 @@ use pinion_shard::{
 };
 use pinion_wal::Mono;
 
+use super::route::Routes;
 use crate::host::Now;
 use crate::observe::storage::Storage;
 
@@ -44,6 +46,27 @@ pub trait Owner {
 
     /// What is answered to a read that could not be prepared.
     fn absence(&self, group: GroupId) -> ReplyError;
+
+    /// Lets the group answer a read only in this epoch.
+    fn expect_epoch(&self, _read: &mut Self::Prepared<'_>, _epoch: u64) {}
+
+    /// The newest catalog that this core has seen.
+    fn catalog(&self) -> Option<&Arc<Catalog>> {
+        None
+    }
+
+    /// The current routes, if they may have changed since the call that left `seen`.
+    fn changed_routes(&self, _seen: &mut u64) -> Option<Routes> {
+        None
+    }
+
+    /// Asks for a job, as [`Groups::request`].
+    ///
+    /// # Errors
+    /// If the request does not fit the catalog.
+    fn request(&mut self, _request: catalog::Request, _reason: &str) -> Result<(), catalog::Refusal> {
+        Err(catalog::Refusal::Level)
+    }
 
     /// Asks for the next memory that a read needs; answers whether it needs more.
     fn touch(&self, group: GroupId, read: &mut Self::Prepared<'_>) -> bool;
@@ -210,7 +233,7 @@ pub trait Owner {
     /// A turn took so many microseconds: a core that is busy does no compactions for others.
     fn note_work(&mut self, _micros: u64) {}
 
-    /// A sibling that was lent a compaction, or whose own is done.
+    /// A sibling that was lent a compaction, whose own is done, or that has to read the catalog.
     fn next_to_wake(&mut self) -> Option<CoreId> {
         None
     }
@@ -260,6 +283,24 @@ impl Owner for Groups {
 
     fn absence(&self, group: GroupId) -> ReplyError {
         Self::absence(self, group)
+    }
+
+    fn expect_epoch(&self, read: &mut Prepared<'_>, epoch: u64) {
+        read.expect_epoch(epoch);
+    }
+
+    fn catalog(&self) -> Option<&Arc<Catalog>> {
+        Self::catalog(self)
+    }
+
+    #[inline]
+    fn changed_routes(&self, seen: &mut u64) -> Option<Routes> {
+        let has_changed = std::mem::replace(seen, self.catalog_changes()) != *seen;
+        Self::catalog(self).filter(|_| has_changed).map(|catalog| Routes::new(catalog, self.layout()))
+    }
+
+    fn request(&mut self, request: catalog::Request, reason: &str) -> Result<(), catalog::Refusal> {
+        Self::request(self, request, reason)
     }
 
     fn touch(&self, group: GroupId, read: &mut Prepared<'_>) -> bool {
@@ -436,7 +477,7 @@ impl Owner for Groups {
     }
 
     fn next_to_wake(&mut self) -> Option<CoreId> {
-        self.engine().next_to_wake().map(|core| CoreId(core as u16))
+        Self::next_to_wake(self).or_else(|| self.engine().next_to_wake().map(|core| CoreId(core as u16)))
     }
 
     fn backlog(&self) -> pinion_lsm::Backlog {

@@ -10,9 +10,10 @@ use pinion_shard::{CoreId, GroupId, Led, NodeId, Term};
 use pinion_wal::Mono;
 
 use super::owner::Owner;
-use super::peers::leaders::{Leaders, place_of};
+use super::peers::leaders::Leaders;
 use super::peers::links::Links;
 use super::peers::{Neighbours, PLACES_MAX};
+use super::route::Routes;
 use crate::protocol::card::{Card, PROTOCOL_OF_COPIES};
 
 /// The leader of a data group.
@@ -26,8 +27,9 @@ pub struct Place {
 /// The links and the leader view of one core.
 pub struct Peering {
     pub links: Links,
-    /// The leader of each data group, as of this turn.
-    pub led: Vec<Place>,
+    /// The leader of each group in `routes`, as of this turn.
+    led: Vec<Place>,
+    routes: Routes,
     /// The leaders as all cores of this node report them.
     pub leaders: Arc<Leaders>,
     /// The version of `leaders` that `led` reflects. `None` forces a refresh.
@@ -37,12 +39,13 @@ pub struct Peering {
 }
 
 impl Peering {
-    pub fn new(neighbours: &Neighbours, core: CoreId) -> Self {
+    pub fn new(neighbours: &Neighbours, core: CoreId, routes: Routes) -> Self {
         let own = Card { core: core.0, ..neighbours.card.clone() };
         Self {
             links: Links::new(own, &neighbours.addresses, neighbours.unsent_bytes_max)
                 .holding_back_from(neighbours.ahead_bytes_max),
             led: Vec::new(),
+            routes,
             leaders: neighbours.leaders.clone(),
             version: None,
             ceiling: None,
@@ -53,16 +56,24 @@ impl Peering {
     ///
     /// `owes_replies` is called with the link of each node that lost a leadership. If it returns
     /// true, the link is closed early when that node is unresponsive.
-    pub(super) fn refresh(&mut self, now: Mono, mut owes_replies: impl FnMut(usize) -> bool) -> bool {
+    pub(super) fn refresh(
+        &mut self,
+        now: Mono,
+        routes: &Routes,
+        mut owes_replies: impl FnMut(usize) -> bool,
+    ) -> bool {
         let version = self.leaders.version();
         if self.version.replace(version) == Some(version) {
             return false;
         }
+        let earlier = std::mem::replace(&mut self.routes, routes.clone());
         let Self { links, leaders, led, .. } = self;
         links.meet_endpoints(&leaders.met_endpoints(), now);
-        let all = leaders.all();
+        let all = leaders.of(routes);
         let mut deposed = [false; PLACES_MAX];
-        let changed = led.iter().zip(&all).filter(|(before, led)| before.led.by != led.by);
+        let leader_of = |group| all[routes.find(group)?].by;
+        let changed =
+            led.iter().zip(earlier.all()).filter(|(before, route)| before.led.by != leader_of(route.group));
         changed.filter_map(|(before, _)| before.away).for_each(|place| deposed[place] = true);
         for place in (0..PLACES_MAX).filter(|&place| deposed[place] && owes_replies(place)) {
             links.depose(place, now);
@@ -71,6 +82,22 @@ impl Peering {
         let away = |led: &Led| led.by.and_then(|node| links.place_of(node));
         led.extend(all.into_iter().map(|led| Place { led, away: away(&led) }));
         true
+    }
+
+    /// The leaders of the groups that own slots, by place. Empty before the first turn.
+    pub fn led(&self) -> &[Place] {
+        self.led.get(..self.routes.groups().len()).unwrap_or_default()
+    }
+
+    /// The leader of a data group.
+    #[inline]
+    pub fn leader_of(&self, group: GroupId) -> Option<&Place> {
+        self.led.get(self.routes.find(group)?)
+    }
+
+    /// All data groups with their leaders.
+    pub fn groups(&self) -> impl Iterator<Item = (GroupId, &Place)> {
+        self.routes.all().iter().map(|route| route.group).zip(&self.led)
     }
 
     /// Makes the next turn refresh the view.
@@ -111,7 +138,7 @@ impl Peering {
 
     /// How many other nodes have every write that was answered, at least.
     pub fn copies(&self) -> usize {
-        self.led.iter().map(|place| place.led.copies).min().unwrap_or(0)
+        self.led().iter().map(|place| place.led.copies).min().unwrap_or(0)
     }
 
     /// Whether the leader of the data group in `place` knows what WAIT asks.
@@ -127,7 +154,6 @@ impl Peering {
 
     /// Whether a group is led in `term` by `node`.
     pub fn is_led(&self, group: GroupId, node: NodeId, term: Term) -> bool {
-        let place = place_of(group).and_then(|place| self.led.get(place));
-        place.is_some_and(|place| (place.led.by, place.led.term) == (Some(node), term))
+        self.leader_of(group).is_some_and(|place| (place.led.by, place.led.term) == (Some(node), term))
     }
 }

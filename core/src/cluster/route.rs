@@ -1,7 +1,13 @@
 //! From a key to the group that owns it and the core that group lives on.
 
+use std::ops::Range;
+use std::sync::Arc;
+
+use pinion_shard::catalog::Catalog;
 use pinion_shard::layout::Layout;
-use pinion_shard::{Command, CoreId, GroupId, Key, Read, SLOT_COUNT, Slot};
+use pinion_shard::transaction::Ranges;
+use pinion_shard::{Command, CoreId, FIRST_DATA_GROUP, GroupId, Key, Read, SLOT_COUNT, Slot};
+use rustc_hash::FxHashMap;
 
 /// Where a group lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,36 +18,97 @@ pub struct Route {
     pub core: CoreId,
 }
 
-/// The routes of a node: a published snapshot, the same on all of its cores.
+/// The routes of a node, as one version of the catalog has them. Clones share their memory.
+///
+/// A *place* is the position of a group in these routes. It means nothing in other routes.
 #[derive(Clone, Debug)]
 pub struct Routes {
-    /// Per slot, the place of its group in `groups`.
-    by_slot: Vec<u16>,
-    groups: Vec<Route>,
-    /// Per group, the first slot behind it.
-    ends: Vec<u16>,
+    /// Per slot, the place of its group.
+    by_slot: Arc<[u16]>,
+    /// The groups that own slots, in the order of their slots, and then the others.
+    all: Arc<[Route]>,
+    /// The epoch of each.
+    epochs: Arc<[u64]>,
+    /// The number of groups that own slots, and the slot after the range of each.
+    ranges: usize,
+    ends: Arc<[u16]>,
+    places: Arc<FxHashMap<GroupId, usize>>,
+    /// The version of the catalog, and the first group id that it has not given out.
+    version: u64,
+    next_group: GroupId,
 }
 
 impl Routes {
-    /// The routes of a layout.
+    /// The routes that a layout was founded with.
     #[must_use]
     pub fn of(layout: &Layout) -> Self {
-        let mut by_slot = vec![0; usize::from(SLOT_COUNT)];
-        for (place, spec) in layout.groups.iter().enumerate() {
-            for slot in spec.slots.clone() {
-                by_slot[usize::from(slot)] =
-                    u16::try_from(place).expect("groups are at most as many as slots");
-            }
+        Self::new(&Catalog::founded(layout), layout)
+    }
+
+    /// The routes of a catalog, on the cores of a layout.
+    #[must_use]
+    pub fn new(catalog: &Catalog, layout: &Layout) -> Self {
+        let mut records = catalog.ranges();
+        let (ranges, mut by_slot) = (records.len(), vec![0; usize::from(SLOT_COUNT)]);
+        for (place, (_, record)) in (0..).zip(&records) {
+            by_slot[record.slots.start.into()..record.slots.end.into()].fill(place);
         }
-        let groups = layout.groups.iter().map(|spec| Route { group: spec.id, core: spec.core }).collect();
-        let ends = layout.groups.iter().map(|spec| spec.slots.end).collect();
-        Self { by_slot, groups, ends }
+        let ends = records.iter().map(|(_, record)| record.slots.end).collect();
+        let others = catalog.groups.iter().filter(|(_, record)| record.slots.is_empty());
+        records.extend(others.map(|(id, record)| (GroupId(*id), record)));
+        Self {
+            by_slot: by_slot.into(),
+            all: records.iter().map(|&(group, _)| Route { group, core: layout.core_of(group) }).collect(),
+            epochs: records.iter().map(|(_, record)| record.epoch).collect(),
+            ranges,
+            ends,
+            places: Arc::new(records.iter().map(|(group, _)| *group).zip(0..).collect()),
+            version: catalog.version,
+            next_group: GroupId(catalog.next_group),
+        }
+    }
+
+    /// The version of their catalog.
+    pub(crate) const fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Whether each slot has the same group, core and epoch in both.
+    pub(crate) fn has_ranges_of(&self, other: &Self) -> bool {
+        self.groups() == other.groups() && self.epochs[..self.ranges] == other.epochs[..other.ranges]
+    }
+
+    /// The place of a data group, with slots or without.
+    #[inline]
+    pub(crate) fn find(&self, group: GroupId) -> Option<usize> {
+        // That is where a group stands as long as no range before it has changed.
+        let founded = group.0.wrapping_sub(FIRST_DATA_GROUP.0) as usize;
+        match self.all.get(founded) {
+            Some(route) if route.group == group => Some(founded),
+            _ => self.places.get(&group).copied(),
+        }
+    }
+
+    /// The epoch that a request to a group carries.
+    #[inline]
+    pub(crate) fn epoch_of(&self, group: GroupId) -> u64 {
+        self.find(group).map_or(0, |place| self.epochs[place])
+    }
+
+    /// Whether a group has existed, and is gone for ever.
+    pub(crate) fn is_retired(&self, group: GroupId) -> bool {
+        (FIRST_DATA_GROUP..self.next_group).contains(&group) && self.find(group).is_none()
+    }
+
+    /// [`Routes::groups`], followed by the data groups without slots.
+    pub(crate) fn all(&self) -> &[Route] {
+        &self.all
     }
 
     /// The owner of a slot.
     #[must_use]
     pub fn of_slot(&self, slot: Slot) -> Route {
-        self.groups[usize::from(self.by_slot[usize::from(slot.0)])]
+        self.all[usize::from(self.by_slot[usize::from(slot.0)])]
     }
 
     /// The place of the group that owns a slot, among [`Routes::groups`].
@@ -50,9 +117,9 @@ impl Routes {
         u32::from(self.by_slot[usize::from(slot.0)])
     }
 
-    /// The route of a data group.
+    /// The route of a data group. Core 0 refuses the requests for one that is not known.
     pub(crate) fn of_group(&self, group: GroupId) -> Route {
-        self.groups[super::peers::leaders::place_of(group).expect("it is a data group")]
+        self.find(group).map_or(Route { group, core: CoreId(0) }, |place| self.all[place])
     }
 
     /// The owner of a key.
@@ -66,21 +133,21 @@ impl Routes {
         Some(self.of_slot(*slots.start())).filter(|&route| route == self.of_slot(*slots.end()))
     }
 
-    /// All data groups, in the order of their slots.
+    /// The groups that own slots, in the order of their slots.
     #[must_use]
     pub fn groups(&self) -> &[Route] {
-        &self.groups
+        &self.all[..self.ranges]
     }
 
     /// Whether there is one data group only: then commands may name keys of several slots, as on a single Redis.
     #[must_use]
     pub const fn is_single(&self) -> bool {
-        self.groups.len() == 1
+        self.ranges == 1
     }
 
     /// The slots of the group at a place in [`Routes::groups`].
     #[must_use]
-    pub fn slots_of(&self, place: usize) -> std::ops::Range<u16> {
+    pub fn slots_of(&self, place: usize) -> Range<u16> {
         let start = if place == 0 { 0 } else { self.ends[place - 1] };
         start..self.ends[place]
     }
@@ -90,6 +157,34 @@ impl Routes {
     pub fn cursor_after(&self, slot: Slot) -> u64 {
         let end = self.ends[usize::from(self.by_slot[usize::from(slot.0)])];
         if end >= SLOT_COUNT { 0 } else { u64::from(end) << 48 }
+    }
+}
+
+/// Routes as a coordinator uses them.
+pub(crate) struct Owners {
+    routes: Routes,
+    groups: Vec<GroupId>,
+}
+
+impl Owners {
+    pub fn of(routes: &Routes) -> std::rc::Rc<Self> {
+        Self { routes: routes.clone(), groups: routes.groups().iter().map(|route| route.group).collect() }
+            .into()
+    }
+}
+
+impl Ranges for Owners {
+    fn group_of(&self, slot: Slot) -> GroupId {
+        self.routes.of_slot(slot).group
+    }
+
+    fn groups(&self) -> &[GroupId] {
+        &self.groups
+    }
+
+    fn range_of(&self, group: GroupId) -> Option<(Range<u16>, u64)> {
+        let place = self.routes.find(group).filter(|place| *place < self.routes.ranges)?;
+        Some((self.routes.slots_of(place), self.routes.epochs[place]))
     }
 }
 

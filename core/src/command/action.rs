@@ -539,6 +539,10 @@ pub enum Report {
     Compact,
     /// PINION LOCKS: the locks of transactions in the groups that this node leads.
     Locks,
+    /// PINION CATALOG: the groups, their ranges and the jobs.
+    Catalog,
+    /// PINION JOB: asks for a job.
+    Job,
     /// PINION KEYVIZ: the recent load of this node by time and slot, with its hottest keys.
     HeatMap(Grid),
 }

@@ -15,6 +15,7 @@
 //! | `keyviz` | PINION KEYVIZ |
 //! | `debug` | DEBUG |
 
+mod catalog;
 mod clients;
 mod cluster;
 mod debug;

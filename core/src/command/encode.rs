@@ -93,6 +93,7 @@ fn encode_part(command: CommandId, part: Part<'_>, encoder: &mut Encoder<'_>) {
         // Inside MULTI, a blocking command does not wait.
         Part::Blocked(_) if command.is("blmove") || command.is("brpoplpush") => encoder.null(),
         Part::Blocked(_) => encoder.null_array(),
+        Part::Displaced(_) => encode(command, Reply::Error(ReplyError::TryAgain), encoder),
     }
 }
 

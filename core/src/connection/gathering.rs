@@ -7,9 +7,11 @@ use pinion_shard::limits::{PAGE_BYTES_MAX, READ_BYTES_MAX};
 use pinion_shard::members::{Level, Register};
 use pinion_shard::operation::OperationBuf;
 use pinion_shard::{Read, Reply, ReplyError, ScanPosition, Slot, TypeFilter};
+use pinion_wal::Mono;
 
 pub use super::report::Report;
 use crate::ConnId;
+use crate::cluster::route::Routes;
 use crate::command::transaction::{ReplyPlan, Watch};
 use crate::command::{CommandId, Verdict, encode};
 use crate::connection::conn::Place;
@@ -66,6 +68,16 @@ pub(crate) struct SplitRead {
     pub register: Arc<Register>,
     pub database: u8,
     pub operation: OperationBuf,
+}
+
+/// What a read of many pages needs when ranges change.
+#[derive(Debug)]
+pub(crate) struct Paging {
+    /// Its parts are places in these routes, and its pages carry their epochs.
+    pub routes: Routes,
+    /// The position at which it begins, if it has a single part.
+    pub start: Option<u64>,
+    pub since: Mono,
 }
 
 /// The options of a SCAN.
@@ -161,6 +173,8 @@ pub struct Gathering {
     pub(crate) split_read: Option<Box<SplitRead>>,
     /// The EXEC that receives the reply, if this is an INFO inside MULTI.
     pub(crate) exec: Option<Box<Committed>>,
+    /// Set if it is made of pages.
+    pub(crate) paging: Option<Box<Paging>>,
     command: CommandId,
     shape: Shape,
     protocol: Protocol,
@@ -203,6 +217,7 @@ impl Gathering {
             query: None,
             split_read: None,
             exec: None,
+            paging: None,
             command,
             shape,
             protocol,
@@ -264,6 +279,19 @@ impl Gathering {
     pub(crate) fn take_outdated_read(&mut self) -> Option<(Waiter, SplitRead)> {
         let read = self.split_read.take_if(|read| read.register.level() >= Level::OPERATIONS)?;
         Some((Waiter::Conn { conn: self.conn, place: self.place, command: self.command }, *read))
+    }
+
+    /// Whether a group has refused one of its pages for their epoch.
+    pub(crate) const fn is_displaced(&self) -> bool {
+        self.paging.is_some() && matches!(self.error, Some(ReplyError::Moved { .. }))
+    }
+
+    /// Forgets all pages, and waits for so many parts anew.
+    pub(crate) fn restart(&mut self, parts: u32) {
+        (self.missing, self.sum, self.error, self.pages, self.page_items) = (parts, 0, None, Vec::new(), 0);
+        if let (Shape::Random(random), Some(paging)) = (&mut self.shape, &self.paging) {
+            *random = Random::new(paging.routes.groups().len(), random.pick);
+        }
     }
 
     /// Sets where a SCAN goes on after the group that it reads next.

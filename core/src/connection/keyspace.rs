@@ -8,7 +8,7 @@ use pinion_shard::{ALL_DATABASES, Command, Read, SLOT_COUNT, ScanPosition, TypeF
 
 use super::Sender;
 use super::conn::{After, Fence};
-use super::gathering::{Random, ScanQuery, Shape, random_page};
+use super::gathering::{Paging, Random, ScanQuery, Shape, random_page};
 use super::waiter::Waiter;
 use crate::ConnId;
 use crate::command::{CommandError, CommandId};
@@ -30,12 +30,39 @@ impl Sender<'_> {
         is_cut_off
     }
 
-    /// Begins a reply that is made of pages.
-    pub fn gather_pages(&mut self, conn: ConnId, command: CommandId, shape: Shape, parts: usize) -> u32 {
+    /// Begins a reply that is made of pages. `start` is where it begins, unless it has a part for each group.
+    pub fn gather_pages(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        shape: Shape,
+        start: Option<u64>,
+    ) -> u32 {
+        let parts = if start.is_some() { 1 } else { self.scope(conn).count() };
         let connection =
             self.connections.router.conns.get_mut(conn).expect("a command comes from a connection");
         connection.fence = Some(Fence::default());
-        self.connections.gather(conn, command, shape, parts)
+        let gathering = self.connections.gather(conn, command, shape, parts);
+        let paging = Paging { routes: self.cluster.routes.clone(), start, since: self.connections.now.mono };
+        self.connections.router.gatherings.get_mut(gathering).paging = Some(Box::new(paging));
+        gathering
+    }
+
+    /// Begins a displaced read of many pages anew, unless it began more than `timeout_ms` ago.
+    pub fn restart_pages(&mut self, conn: ConnId, (gathering, flight): (u32, u32), timeout_ms: u64) {
+        let (routes, scope): (_, Vec<usize>) = (&self.cluster.routes, self.scope(conn).collect());
+        let is_awaited = self.connections.router.conns.get(conn).is_some();
+        let whole = self.connections.router.gatherings.get_mut(gathering);
+        let paging = whole.paging.as_deref_mut().expect("only pages are restarted");
+        paging.routes = routes.clone();
+        let pages = match paging.start {
+            _ if !is_awaited || paging.since.plus_millis(timeout_ms) <= self.connections.now.mono => {
+                Vec::new()
+            }
+            Some(position) => vec![(routes.place_of(ScanPosition(position).slot()), position)],
+            None => scope.into_iter().map(|place| (place as u32, 0)).collect(),
+        };
+        self.connections.router.restart_pages(gathering, flight, pages);
     }
 
     /// The first position in the scope from `position` on. `None` if there is none.
@@ -71,7 +98,7 @@ impl Sender<'_> {
             });
         };
         let shape = Shape::Scan { next_range: self.next_range(conn, position) };
-        let gathering = self.gather_pages(conn, command, shape, 1);
+        let gathering = self.gather_pages(conn, command, shape, Some(position));
         let route = self.cluster.routes.of_slot(ScanPosition(position).slot());
         self.read(conn, route, &query.page(position, 0), Waiter::Part { gathering, part: 0 });
         self.connections.router.gatherings.get_mut(gathering).query = Some(query);
@@ -92,7 +119,7 @@ impl Sender<'_> {
                 Read::Scan { cursor: 0, count: PAGE_ROWS, pattern, kind },
             ),
         };
-        let gathering = self.gather_pages(conn, command, shape, places.len());
+        let gathering = self.gather_pages(conn, command, shape, None);
         for place in places {
             self.read(
                 conn,
@@ -113,7 +140,7 @@ impl Sender<'_> {
             return self.connections.answer(conn, |encoder| encoder.null());
         }
         let random = Random::new(routes.groups().len(), rng.u64(..));
-        let gathering = self.gather_pages(conn, command, Shape::Random(random), places.len());
+        let gathering = self.gather_pages(conn, command, Shape::Random(random), None);
         for place in places {
             let position = u64::from(rng.u16(routes.slots_of(place))) << 48 | rng.u64(..1 << 48);
             let waiter = Waiter::Part { gathering, part: place as u32 };
@@ -125,11 +152,15 @@ impl Sender<'_> {
     pub fn ask_next_pages(&mut self) {
         for page in std::mem::take(&mut self.connections.router.next_pages) {
             let gathering = self.connections.router.gatherings.get_mut(page.gathering);
-            let (conn, mut route) = (gathering.conn, self.cluster.routes.groups()[page.part as usize]);
+            let (conn, routes) = (gathering.conn, &gathering.paging.as_ref().expect("it has pages").routes);
+            let mut route = routes.groups()[page.part as usize];
+            let mut epoch = routes.epoch_of(route.group);
+            // A SCAN goes by positions, which hold in any routes.
             if gathering.query.is_some() {
                 let next_range = self.next_range(conn, page.cursor);
                 self.connections.router.gatherings.get_mut(page.gathering).set_next_range(next_range);
                 route = self.cluster.routes.of_slot(ScanPosition(page.cursor).slot());
+                epoch = self.cluster.routes.epoch_of(route.group);
             }
             // A connection that is gone asks no more, but its gathering ends only with its last page.
             let (database, after) = match self.connections.router.conns.get(conn) {
@@ -143,7 +174,14 @@ impl Sender<'_> {
             let read = router.gatherings.get_mut(page.gathering).page(page.cursor, PAGE_ROWS);
             let read = if database == 0 { read } else { read.in_database(database, &mut buffer) };
             let waiter = Waiter::Part { gathering: page.gathering, part: page.part };
-            self.exchange.read(self.cluster, route, &read, after, waiter, &mut router.flights);
+            self.exchange.read_in_epoch(
+                self.cluster,
+                (route, epoch),
+                &read,
+                after,
+                waiter,
+                &mut router.flights,
+            );
         }
     }
 

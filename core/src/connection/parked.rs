@@ -11,14 +11,15 @@ mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pinion_shard::limits::FENCED_MS_MAX;
 use pinion_shard::{Identity, Reply, ReplyError, Role};
 use pinion_wal::Mono;
 
 use super::conn::{Halt, Phase, Place};
 use super::waiter::Waiter;
 use super::{Connections, Sender};
-use crate::cluster::route::Route;
-use crate::command::{Awaited, Blocking, CommandError, CommandId, encode};
+use crate::cluster::route::{Route, Routes};
+use crate::command::{Awaited, Blocking, CommandError, CommandId, Span, encode};
 use crate::exchange::parking::{Park, Returned, Sent, Supply};
 use crate::{ConnId, planted};
 use spread::Spread;
@@ -56,6 +57,8 @@ pub enum Outcome {
     Returned(Returned),
     /// The group could not attempt it.
     Refused,
+    /// The group is handing a range over, or has done so.
+    Displaced,
     /// An attempt may have succeeded.
     InDoubt,
     /// An inquiry has shown that none did.
@@ -82,6 +85,10 @@ struct Client {
     /// The next message about the request leaves no sooner.
     quiet_until: Mono,
     alarm: Option<Mono>,
+    /// Whether ranges have changed since `route` or `spread` was chosen.
+    is_misrouted: bool,
+    /// Whether its last refusal came from a hand-over.
+    is_displaced: bool,
     /// Set if its keys belong to several groups. `route`, `ticket` and `sent` then mean nothing.
     spread: Option<Box<Spread>>,
 }
@@ -126,6 +133,21 @@ impl ParkedClients {
             self.alarms.remove(&(before, conn));
         }
         self.alarms.extend(alarm.map(|at| (at, conn)));
+    }
+
+    /// Lets every client choose its groups again.
+    pub(super) fn follow_ranges(&mut self) {
+        for conn in self.clients.keys().copied().collect::<Vec<_>>() {
+            self.clients.entry(conn).and_modify(|client| client.is_misrouted = true);
+            self.set_alarm(conn, Some(Mono(0)));
+        }
+    }
+
+    /// The state of a client that waits in several groups.
+    fn spread(&mut self, blocking: &Blocking, routes: &Routes, wall_ms: u64) -> Box<Spread> {
+        // A leader numbers its tickets in the same way.
+        self.last_ticket = (self.last_ticket + 1).max(wall_ms << 16);
+        Box::new(Spread::new(blocking, routes, self.last_ticket))
     }
 
     /// Ends the wait of a client, unless an attempt answers it first. Returns whether it was waiting.
@@ -185,11 +207,7 @@ impl Sender<'_> {
         } else {
             &mut counters.reads
         } += 1;
-        let spread = route.is_none().then(|| {
-            // A leader numbers its tickets in the same way.
-            parked.last_ticket = (parked.last_ticket + 1).max(now.wall_ms << 16);
-            Box::new(Spread::new(&blocking, &self.cluster.routes, parked.last_ticket))
-        });
+        let spread = route.is_none().then(|| parked.spread(&blocking, &self.cluster.routes, now.wall_ms));
         let client = Client {
             spread,
             blocking,
@@ -206,6 +224,8 @@ impl Sender<'_> {
             identity: None,
             quiet_until: Mono(0),
             alarm: None,
+            is_misrouted: false,
+            is_displaced: false,
         };
         parked.bytes += bytes;
         parked.clients.insert(conn, client);
@@ -248,7 +268,10 @@ impl Sender<'_> {
                         client.failing_since = None;
                     }
                 }
-                Outcome::Refused => _ = client.failing_since.get_or_insert(now),
+                Outcome::Refused | Outcome::Displaced => {
+                    client.is_displaced = matches!(outcome, Outcome::Displaced);
+                    client.failing_since.get_or_insert(now);
+                }
                 Outcome::InDoubt => {
                     let inquiry =
                         client.identity.map(|identity| Identity { role: Role::Inquiry, ..identity });
@@ -267,8 +290,29 @@ impl Sender<'_> {
         }
     }
 
+    /// Chooses the groups of a client again, as soon as no attempt of it can be running.
+    fn reroute(&mut self, conn: ConnId) {
+        let client = &self.connections.parked.clients[&conn];
+        let may_run = client.sent.is_some()
+            || client.is_in_doubt()
+            || client.spread.as_deref().is_some_and(Spread::is_attempting);
+        if !client.is_misrouted || may_run {
+            return;
+        }
+        self.recall_probes(conn);
+        let (Connections { parked, now, .. }, routes) = (&mut *self.connections, &self.cluster.routes);
+        let mut client = parked.clients.remove(&conn).expect("it was just found");
+        let route = routes.owner_of(Span::of_operation(client.blocking.operation.as_operation()).slots());
+        client.spread = route.is_none().then(|| parked.spread(&client.blocking, routes, now.wall_ms));
+        (client.route, client.is_misrouted, client.quiet_until) =
+            (route.unwrap_or(client.route), false, Mono(0));
+        client.identity = None;
+        parked.clients.insert(conn, client);
+    }
+
     /// Sends, recalls or answers the request of a client, and sets its alarm.
     fn advance(&mut self, conn: ConnId) {
+        self.reroute(conn);
         let Connections { router, parked, now, .. } = self.connections;
         let (client, now) = (parked.clients.get_mut(&conn).expect("only parked clients advance"), now.mono);
         if client.end.is_none() && client.until.is_some_and(|until| until <= now) {
@@ -279,7 +323,9 @@ impl Sender<'_> {
         }
         let may_send = client.quiet_until <= now;
         let retries = router.flights.retries().zip(client.failing_since);
-        let has_time = retries.is_some_and(|(retries, since)| !retries.is_overdue(since));
+        let is_paused = |since: Mono| client.is_displaced && now < since.plus_millis(2 * FENCED_MS_MAX);
+        let has_time = retries.is_some_and(|(retries, since)| !retries.is_overdue(since))
+            || client.failing_since.is_some_and(is_paused);
         let is_there = router.conns.get(conn).is_some_and(|it| it.phase == Phase::Open && !it.ended);
         match (client.sent, client.end) {
             (None, _) if client.is_in_doubt() && !has_time => {

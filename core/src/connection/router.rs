@@ -9,6 +9,7 @@
 //! becomes a retryable error when the core cannot reserve memory for it.
 
 mod collect;
+mod displaced;
 mod feed;
 mod parked;
 mod record;
@@ -18,7 +19,7 @@ mod retry;
 mod room;
 
 use pinion_shard::{
-    Change, Copies, CoreId, Interest, Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo,
+    Change, Copies, CoreId, Displaced, Interest, Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo,
 };
 
 use super::allowance::Allowance;
@@ -35,9 +36,11 @@ use crate::observe::metrics::Counters;
 use crate::observe::tally::Tally;
 use crate::protocol::resp::Encoder;
 use crate::{ConnId, Outbox};
+use displaced::Displacements;
 use feed::Feed;
 use record::{Measured, Run};
 
+pub(crate) use displaced::Rerun;
 pub(crate) use feed::Committed;
 pub use record::Record;
 
@@ -126,6 +129,8 @@ pub struct ReplyRouter {
     pub(crate) coordinated: Vec<(u32, OwnedReply)>,
     /// Split reads that must run again as transactions.
     pub(crate) outdated_reads: Vec<(ConnId, Waiter, SplitRead)>,
+    /// The requests that came back because their routes were outdated.
+    displaced: Displacements,
     /// What was counted.
     pub counters: Counters,
     /// The same by command.
@@ -184,6 +189,7 @@ impl ReplyRouter {
             probed: Vec::new(),
             coordinated: Vec::new(),
             outdated_reads: Vec::new(),
+            displaced: Displacements::default(),
             counters: Counters::default(),
             tally: Tally::default(),
             open: None,
@@ -409,6 +415,9 @@ impl ReplyRouter {
     fn finish(&mut self, waiter: Waiter, flight: u32, reply: Reply<'_>) {
         let (reply, bytes) = match reply {
             Reply::Bulk(bytes) => (reply, bytes.len()),
+            Reply::Nested(_) if let Some(request) = Displaced::of(reply) => {
+                return self.displace(waiter, flight, request);
+            }
             Reply::Nested(bytes) => {
                 self.note_nested(waiter, bytes.len());
                 (reply, bytes.len())
@@ -490,6 +499,7 @@ impl ReplyRouter {
                 self.flights.release(flight);
                 self.next_pages.push(NextPage { gathering, part, cursor });
             }
+            Step::Whole if self.displace_pages(gathering, flight) => {}
             Step::Whole => {
                 let mut whole = self.gatherings.remove(gathering);
                 self.gathered_bytes -= whole.held_bytes();

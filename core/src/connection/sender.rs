@@ -93,3 +93,17 @@ impl Sender<'_> {
         self.exchange.read(self.cluster, route, &read, after, waiter, &mut self.connections.router.flights);
     }
 }
+
+impl Sender<'_> {
+    /// Ranges have changed. A connection sends nothing by the new routes until everything that it
+    /// sent by the old ones is answered.
+    pub fn follow_ranges(&mut self) {
+        for connection in self.connections.router.conns.iter_mut().filter(|it| !it.ring.is_empty()) {
+            if !planted::is("displaced-request-overtaken") {
+                connection.fence.get_or_insert_default();
+            }
+        }
+        self.wait_for_all_groups();
+        self.connections.parked.follow_ranges();
+    }
+}

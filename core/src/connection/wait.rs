@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use pinion_shard::limits::MEMBERS_MAX;
-use pinion_shard::{Copies, FIRST_DATA_GROUP, LogIndex, Read};
+use pinion_shard::{Copies, FIRST_DATA_GROUP, GroupId, LogIndex, Read};
 use pinion_wal::Mono;
 
 use super::conn::{After, lane};
@@ -74,8 +74,9 @@ pub struct Census {
     /// When the next round begins, and the pause behind it.
     due: Mono,
     pause_micros: u64,
-    /// By data group.
-    groups: Vec<Counted>,
+    groups: BTreeMap<GroupId, Counted>,
+    /// The group that answers for a client that has written nothing, if ranges have changed.
+    any_group: Option<GroupId>,
     /// By lane: the least of its groups.
     lanes: BTreeMap<u64, [Round; MEMBERS_MAX]>,
 }
@@ -104,13 +105,24 @@ impl Connections {
     pub fn count_copies_for(&mut self, conn: ConnId, wanted: i64) {
         let Some(connection) = self.router.conns.get(conn) else { return };
         // Who wrote nothing hears of the replicas of some group.
-        let lanes = if connection.lanes == 0 { lane(FIRST_DATA_GROUP) } else { connection.lanes };
+        let any_group = self.blocked.census.any_group.unwrap_or(FIRST_DATA_GROUP);
+        let lanes = if connection.lanes == 0 { lane(any_group) } else { connection.lanes };
         self.blocked.census.waits.insert(conn, Wait { wanted, lanes, first: None });
         (self.blocked.census.due, self.blocked.census.pause_micros) = (self.now.mono, PAUSE_MICROS.0);
     }
 }
 
 impl Sender<'_> {
+    /// Ranges have changed, so what a client wrote may be in any group.
+    pub(super) fn wait_for_all_groups(&mut self) {
+        let (census, routes) = (&mut self.connections.blocked.census, &self.cluster.routes);
+        census.any_group = Some(routes.groups()[0].group);
+        census.groups.retain(|group, counted| counted.asked.is_some() || routes.find(*group).is_some());
+        census.waits.values_mut().for_each(|wait| wait.lanes = u64::MAX);
+        let writers = self.connections.router.conns.iter_mut().filter(|connection| connection.lanes != 0);
+        writers.for_each(|connection| connection.lanes = u64::MAX);
+    }
+
     /// Takes the answers of leaders, lets those go on who have enough, and asks again when it is time. Once a turn.
     pub fn count_copies(&mut self) {
         if !self.connections.router.counted.is_empty() {
@@ -124,13 +136,14 @@ impl Sender<'_> {
     fn hear_copies(&mut self) {
         let census = &mut self.connections.blocked.census;
         for (place, copies) in self.connections.router.counted.drain(..) {
-            let group = &mut census.groups[place as usize];
+            let group = census.groups.get_mut(&GroupId(place)).expect("it was asked");
             let round = group.asked.take().expect("a question is answered once");
             let Some(Copies { committed, held }) = copies else { continue };
             group.reaches.iter_mut().zip(held).for_each(|(reach, held)| reach.hear(round, committed, held));
         }
         census.lanes.clear();
-        for (route, Counted { reaches, .. }) in self.cluster.routes.groups().iter().zip(&census.groups) {
+        for route in self.cluster.routes.groups() {
+            let reaches = &census.groups.entry(route.group).or_default().reaches;
             let least = census.lanes.entry(lane(route.group)).or_insert([Round::MAX; MEMBERS_MAX]);
             least.iter_mut().zip(reaches).for_each(|(least, reach)| *least = reach.round.min(*least));
         }
@@ -154,15 +167,14 @@ impl Sender<'_> {
         }
         census.due = self.connections.now.mono.plus_micros(census.pause_micros);
         census.pause_micros = (2 * census.pause_micros).min(PAUSE_MICROS.1);
-        census.groups.resize(self.cluster.routes.groups().len(), Counted::default());
         for place in 0..self.cluster.routes.groups().len() {
             let route = self.cluster.routes.groups()[place];
-            let is_due = lane(route.group) & lanes != 0
-                && self.connections.blocked.census.groups[place].asked.is_none();
+            let Census { groups, round, .. } = &mut self.connections.blocked.census;
+            let asked = &mut groups.entry(route.group).or_default().asked;
+            let is_due = lane(route.group) & lanes != 0 && asked.is_none();
             if is_due && self.cluster.peering.as_ref().is_some_and(|peering| peering.tells_copies(place)) {
-                self.connections.blocked.census.groups[place].asked =
-                    Some(self.connections.blocked.census.round);
-                let waiter = Waiter::Census { place: place as u32 };
+                *asked = Some(*round);
+                let waiter = Waiter::Census { place: route.group.0 };
                 let flights = &mut self.connections.router.flights;
                 self.exchange.read(self.cluster, route, &Read::Copies, After::Nothing, waiter, flights);
             }

@@ -28,7 +28,7 @@ pub enum Waiter {
     },
     /// All clients in WAIT.
     Census {
-        /// Which data group was asked for its copies.
+        /// The id of the data group that was asked for its copies.
         place: u32,
     },
     /// A client in a blocking command. The reply may be one that it does not see.

@@ -38,6 +38,8 @@ pub(super) struct Ended {
     pub lane: Lane,
     pub begun: Mono,
     pub verdicts: Vec<Verdict>,
+    /// It has the ranges that the batch has used.
+    pub link: Link,
 }
 
 impl Batch {

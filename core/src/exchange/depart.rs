@@ -28,6 +28,9 @@ pub enum After {
     },
 }
 
+/// A group, with the epoch in which the sender knows it. In epoch 0 it checks only that it owns the keys.
+pub type Target = (GroupId, u64);
+
 /// A batch in the making.
 pub struct OpenBatch {
     /// Its group.
@@ -118,7 +121,7 @@ impl Departure {
     /// Adds a write for `waiter`.
     pub fn push_write<W: Recipient>(
         &mut self,
-        target: (GroupId, Keyspace),
+        target: (Target, Keyspace),
         command: &Command<'_>,
         argument_bytes: usize,
         waiter: W,
@@ -134,7 +137,7 @@ impl Departure {
     /// Adds an operation that writes, for `waiter`.
     pub fn push_operation<W: Recipient>(
         &mut self,
-        target: (GroupId, Keyspace),
+        target: (Target, Keyspace),
         operation: Operation<'_>,
         waiter: W,
         flights: &mut Flights<W>,
@@ -161,7 +164,7 @@ impl Departure {
     #[inline]
     fn open_batch<W: Recipient>(
         &mut self,
-        (group, keyspace): (GroupId, Keyspace),
+        ((group, epoch), keyspace): (Target, Keyspace),
         fits: impl Fn(&BatchBuilder) -> bool,
         waiter: W,
         flights: &mut Flights<W>,
@@ -179,7 +182,7 @@ impl Departure {
             if let Some(retries) = flights.retries_mut().filter(|_| waiter.is_retried()) {
                 retries.open_batch(group, flight);
             }
-            let builder = BatchBuilder::reuse(spare.take()).in_keyspace(keyspace);
+            let builder = BatchBuilder::reuse(spare.take()).in_keyspace(keyspace).in_epoch(epoch);
             self.batches.push(OpenBatch { group, flight, builder, after: spare.take(), finished: None });
             self.batches.len() - 1
         });
@@ -189,7 +192,7 @@ impl Departure {
     /// Adds a read for `waiter`. Returns its flight and its index there.
     pub fn push_read<W: Recipient>(
         &mut self,
-        group: GroupId,
+        target: Target,
         read: &Read<'_>,
         after: After,
         waiter: W,
@@ -206,7 +209,7 @@ impl Departure {
                 (&mut batch.after, ReadAfter::Batch(position))
             }
         };
-        message::put_read(items, group, flight, index, after, read);
+        message::put_read_in_epoch(items, target, (flight, index), after, read);
         (flight, index)
     }
 
@@ -250,7 +253,7 @@ mod tests {
     fn a_read_stands_behind_the_batch_it_waits_for() {
         let (mut departure, mut flights, mut spare) =
             (Departure::default(), Flights::default(), Spare::default());
-        let (group, key) = (GroupId(16), Key::new(b"k"));
+        let (group, key) = ((GroupId(16), 1), Key::new(b"k"));
         let set =
             |value| Command::Set { key, value, when: SetWhen::Always, expire: Expire::Clear, get: false };
         let get = Read::Get { key };

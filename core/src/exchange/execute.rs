@@ -33,6 +33,7 @@ const WINDOW: usize = 16;
 #[derive(Clone, Copy)]
 struct Waiting<'a> {
     group: GroupId,
+    epoch: u64,
     to: ReplyTo,
     after: ReadAfter,
     read: Read<'a>,
@@ -196,7 +197,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                     self.state.executor.foreign_scans +=
                         usize::from(from != self.state.core && is_scan(&read.split_database().1));
                     let to = ReplyTo { core: from, slot: flight, index };
-                    window.reads[window.len] = Some(Waiting { group, to, after, read });
+                    window.reads[window.len] = Some(Waiting { group, epoch: items.epoch(), to, after, read });
                     window.len += 1;
                     if window.len == WINDOW {
                         self.read_window(&mut window);
@@ -232,6 +233,9 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let mut prepared: [Option<O::Prepared<'_>>; WINDOW] = std::array::from_fn(|_| None);
         for (waiting, prepared) in reads.iter().flatten().zip(&mut prepared) {
             *prepared = self.owner.prepare(waiting.group, waiting.read);
+            if let Some(prepared) = prepared {
+                self.owner.expect_epoch(prepared, waiting.epoch);
+            }
         }
         let mut round = || {
             let reads = reads.iter().flatten().zip(&mut prepared);

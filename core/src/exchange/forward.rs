@@ -21,7 +21,6 @@ use crate::budget::ledger::OVERDRAFT_BYTES_MAX;
 use crate::cluster::owner::Owner;
 use crate::cluster::peering::{Peering, Place};
 use crate::cluster::peers::breaker::Breaker;
-use crate::cluster::peers::leaders::place_of;
 use crate::cluster::peers::links::{Links, News};
 use crate::cluster::peers::{Neighbours, PLACES_MAX, host_of};
 use crate::{Event, Inbox, Outbox};
@@ -63,7 +62,7 @@ impl Forwarder {
 
     /// The link over which this turn forwards requests for `group`. `None`: they stay on this node.
     pub fn link_for(&mut self, group: GroupId, peering: &Peering) -> Option<usize> {
-        let Place { led, away } = peering.led.get(place_of(group)?)?;
+        let Place { led, away } = peering.leader_of(group)?;
         let away = away.filter(|&away| !self.breakers[away].is_open(group, led.term, self.now))?;
         if !self.asked[away].contains(&group) {
             self.asked[away].push(group);
@@ -71,14 +70,15 @@ impl Forwarder {
         Some(away)
     }
 
-    fn tell_breakers(&mut self, led: &[Place]) {
+    fn tell_breakers(&mut self, peering: &Peering) {
         for (place, has_replied) in self.outcomes.drain(..) {
             if has_replied {
                 self.breakers[place].succeeded();
             } else {
-                let there = (FIRST_DATA_GROUP.0..).zip(led).filter(|(_, it)| it.away == Some(place));
-                self.breakers[place]
-                    .failed(there.map(|(group, it)| (GroupId(group), it.led.term)).collect(), self.now);
+                let there = peering.groups().filter(|(_, it)| it.away == Some(place));
+                let mut led: Vec<_> = there.map(|(group, it)| (group, it.led.term)).collect();
+                led.sort_unstable();
+                self.breakers[place].failed(led, self.now);
             }
         }
     }
@@ -92,7 +92,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let (forwarder, flights, now) =
             (&mut self.state.forwarder, self.collector.flights(), self.clock.now.mono);
         forwarder.now = now;
-        forwarder.tell_breakers(&peering.led);
+        forwarder.tell_breakers(peering);
         if forwarder.due.is_some_and(|due| due <= now) {
             let first = flights.first_due();
             forwarder.due = first.map(|(due, _)| due);
@@ -122,13 +122,12 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let flights: Vec<u32> = departure.flights().collect();
         let mut items = self.state.spare.take();
         departure.into_items(&mut items, self.state.node, self.state.core, &mut self.state.spare);
-        let Peering { links, led, .. } = &mut **peering;
         let groups = std::mem::take(&mut self.state.forwarder.asked[place]);
-        let left = links.requests(place, items.len(), |out| {
+        let term_of = |group| (group, peering.leader_of(group).map_or(0, |place| place.led.term.0));
+        let groups: Vec<(GroupId, u64)> = groups.into_iter().map(term_of).collect();
+        let left = peering.links.requests(place, items.len(), |out| {
             out.extend(u16::try_from(groups.len()).expect("groups are few").to_le_bytes());
-            for group in groups {
-                let term =
-                    place_of(group).and_then(|place| led.get(place)).map_or(0, |place| place.led.term.0);
+            for (group, term) in groups {
                 out.extend(group.0.to_le_bytes());
                 out.extend(term.to_le_bytes());
             }
@@ -266,8 +265,12 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             else {
                 return Err(Nonsense);
             };
-            let route =
-                place_of(group).and_then(|place| self.cluster.routes.groups().get(place)).ok_or(Nonsense)?;
+            // The sender's catalog may be older or newer. It then names a term, which is refused.
+            let is_known = self.cluster.routes.find(group).is_some();
+            if !is_known && (group < FIRST_DATA_GROUP || !(refused.contains(&group) || item.is_recall())) {
+                return Err(Nonsense);
+            }
+            let route = self.cluster.routes.of_group(group);
             let known = by_core.iter().position(|(core, _)| *core == route.core);
             let at = known.unwrap_or_else(|| {
                 by_core.push((route.core, Vec::new()));

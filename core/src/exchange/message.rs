@@ -6,6 +6,7 @@
 //! | kind | item | bytes |
 //! |---|---|---|
 //! | 1 requests | 1 read | group u32, flight u32, number u32, after u32, length u32, rkyv archive of a `Read` |
+//! | | 6 read in an epoch | epoch u64, then as 1. Item 1 stands for the first epoch |
 //! | | 2 batch | group u32, length u32, the batch as it will stand in the log |
 //! | | 5 parking | group u32, flight u32, then 0 recall, 1 leave, or 2 park: database u8, supply u8, ticket u64, keys u32, consumer group and operation, each with its length; then 0, or 1 and an identity: session u128, role u8, number u64, distance u32, deadline u64 |
 //! | 2 replies | 3 trail | flight u32, eight marks u64; between nodes their ages in nanoseconds |
@@ -24,6 +25,7 @@
 //! behind that batch. Sender and receiver are cores of one process, so a malformed message is an error of ours. Items also travel
 //! between nodes: those are checked ([`Items::next_checked`]).
 
+use pinion_shard::catalog::FIRST_EPOCH;
 use pinion_shard::operation::Operation;
 use pinion_shard::{CoreId, GroupId, Identity, Read, Reply, ReplyError, Role};
 
@@ -48,6 +50,7 @@ const BATCH: u8 = 2;
 const TRAIL: u8 = 3;
 const REPLY: u8 = 4;
 const PARKING: u8 = 5;
+const READ_IN_EPOCH: u8 = 6;
 
 impl ReadAfter {
     const fn encode(self) -> u32 {
@@ -210,7 +213,7 @@ impl<'a> Message<'a> {
     /// When it is malformed.
     #[must_use]
     pub fn open(bytes: &'a [u8]) -> Self {
-        Self::read(Items { rest: bytes }).expect("a sibling core sends whole messages")
+        Self::read(Items::of(bytes)).expect("a sibling core sends whole messages")
     }
 
     fn read(mut items: Items<'a>) -> Option<Self> {
@@ -286,17 +289,29 @@ pub enum Item<'a> {
     },
 }
 
+impl Item<'_> {
+    pub(crate) const fn is_recall(&self) -> bool {
+        matches!(self, Self::Parking { parking: Parking::Recall, .. })
+    }
+}
+
 /// The items of a message.
 #[derive(Clone)]
 pub struct Items<'a> {
     rest: &'a [u8],
+    epoch: u64,
 }
 
 impl<'a> Items<'a> {
     /// The items in a buffer of items alone (see [`put_read`]).
     #[must_use]
     pub const fn of(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
+        Self { rest: bytes, epoch: FIRST_EPOCH }
+    }
+
+    /// The epoch of its group that the sender of the last read knew.
+    pub(crate) const fn epoch(&self) -> u64 {
+        self.epoch
     }
 
     /// The bytes of the items that are left.
@@ -354,7 +369,10 @@ impl<'a> Items<'a> {
 
     fn item(&mut self) -> Option<Item<'a>> {
         match self.u8()? {
-            READ => self.read(),
+            tag @ (READ | READ_IN_EPOCH) => {
+                self.epoch = if tag == READ { FIRST_EPOCH } else { self.u64()? };
+                self.read()
+            }
             BATCH => Some(Item::Batch { group: GroupId(self.u32()?), bytes: self.bytes()? }),
             TRAIL => self.trail(),
             REPLY => self.reply(),
@@ -475,7 +493,24 @@ pub fn put_read(
     after: ReadAfter,
     read: &Read<'_>,
 ) {
-    out.push(READ);
+    put_read_in_epoch(out, (group, FIRST_EPOCH), (flight, index), after, read);
+}
+
+/// Appends a read that its group answers only in this epoch.
+#[inline]
+pub(crate) fn put_read_in_epoch(
+    out: &mut Vec<u8>,
+    (group, epoch): (GroupId, u64),
+    (flight, index): (u32, u32),
+    after: ReadAfter,
+    read: &Read<'_>,
+) {
+    if epoch == FIRST_EPOCH {
+        out.push(READ);
+    } else {
+        out.push(READ_IN_EPOCH);
+        out.extend_from_slice(&epoch.to_le_bytes());
+    }
     for number in [group.0, flight, index, after.encode(), 0] {
         put(out, number);
     }

@@ -27,8 +27,7 @@ use super::flight::{Flights, Recipient};
 use super::{Collector, Context, Exchange, message};
 use crate::cluster::Cluster;
 use crate::cluster::owner::Owner;
-use crate::cluster::peers::leaders::place_of;
-use crate::cluster::route::Route;
+use crate::cluster::route::{Route, Routes};
 use crate::planted;
 use queues::{Queues, Requester, State};
 
@@ -106,9 +105,9 @@ pub struct Returned {
 }
 
 impl Returned {
-    /// Whether a reply is one of these. It is small or already counted, so it is never dropped for memory.
+    /// Whether a reply is one of these, or a displaced request. It is small or already counted, so it is never dropped for memory.
     pub(super) fn is(reply: Reply<'_>) -> bool {
-        matches!(reply, Reply::Nested(bytes) if matches!(parts(bytes).next(), Some(Part::Blocked(_))))
+        matches!(reply, Reply::Nested(bytes) if matches!(parts(bytes).next(), Some(Part::Blocked(_) | Part::Displaced(_))))
     }
 
     /// Decodes a reply that says that nothing was available.
@@ -279,7 +278,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     }
 
     fn term_of(&self, group: GroupId) -> Term {
-        let place = self.cluster.peering.as_ref().and_then(|peering| peering.led.get(place_of(group)?));
+        let place = self.cluster.peering.as_ref().and_then(|peering| peering.leader_of(group));
         place.map_or(Term(0), |place| place.led.term)
     }
 
@@ -350,6 +349,13 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         self.send_back_where(|context, group, term| context.term_of(group) != term);
     }
 
+    /// Returns the requests of groups whose range may differ from that in `earlier`.
+    pub fn follow_ranges(&mut self, earlier: &Routes) {
+        self.send_back_where(|context, group, _| {
+            context.cluster.routes.epoch_of(group) != earlier.epoch_of(group)
+        });
+    }
+
     /// Returns all requests, because the core stops.
     pub fn stop_parking(&mut self) {
         self.state.parked.is_closed = true;
@@ -396,14 +402,14 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                     batch.identify(&identity);
                     departure.push_finished(group, slot, batch);
                 } else if operation.writes() {
-                    departure.push_operation((group, keyspace), operation, recipient, flights, spare);
+                    departure.push_operation(((group, 0), keyspace), operation, recipient, flights, spare);
                 } else {
                     let (read, mut buffer) = (Read::Operation { operation }, Vec::new());
                     let read = match request.database {
                         0 => read,
                         database => read.in_database(database, &mut buffer),
                     };
-                    departure.push_read(group, &read, After::Earlier, recipient, flights);
+                    departure.push_read((group, 0), &read, After::Earlier, recipient, flights);
                 }
             }
         }

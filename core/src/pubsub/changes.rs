@@ -31,7 +31,7 @@ impl Context<'_> {
     /// the view of the leaders was refreshed, before any read is sent.
     pub fn follow_leaders(&mut self) {
         let Some(peering) = &self.cluster.peering else { return };
-        let leaders = peering.led.iter().map(|place| (place.led.by, place.led.term));
+        let leaders = peering.led().iter().map(|place| (place.led.by, place.led.term));
         if !leaders.clone().eq(self.bus.leaders.iter().copied()) {
             self.bus.leaders = leaders.collect();
             self.connections.invalidate_all(false);

@@ -12,7 +12,6 @@ use super::transaction::is_queued;
 use super::{Core, TASK_MICROS};
 use crate::ConnId;
 use crate::cluster::owner::Owner;
-use crate::cluster::peers::leaders::place_of;
 use crate::command::transaction::Transaction;
 use crate::command::{Action, CommandError, CommandId, Keyed, ScriptAsk, Span, TransactionAsk, encode};
 use crate::connection::conn::{After, Fence};
@@ -162,7 +161,7 @@ impl<O: Owner> Core<O> {
     }
 
     /// Passes a job to the coordinator, and returns its flight.
-    fn start_job(&mut self, conn: ConnId, job: Job, waiter: Waiter) -> u32 {
+    pub(super) fn start_job(&mut self, conn: ConnId, job: Job, waiter: Waiter) -> u32 {
         let router = &mut self.connections.router;
         // Which groups it writes to shows only when it runs. A later WAIT therefore covers all.
         let flight = router.flights.start((!job.is_shared).then(|| self.cluster.routes.groups()[0].group));
@@ -197,14 +196,17 @@ impl<O: Owner> Core<O> {
             }
             return Flow::Next;
         }
-        self.coordinate(conn, command, |core| {
-            let keyspace =
-                if is_all { ALL_DATABASES } else { Keyspace::of_database(core.databases(conn).selected) };
-            let mut declared = Footprint::default();
-            declared.add_flush(places.iter().map(|&place| core.cluster.routes.groups()[place].group));
-            let flush = Write { command: Command::FlushAll }.encode();
-            Job { declared, ..Job::of_operation(&core.coordinator.link, keyspace, flush) }
-        })
+        let keyspace =
+            if is_all { ALL_DATABASES } else { Keyspace::of_database(self.databases(conn).selected) };
+        self.coordinate(conn, command, |core| core.flush_job(keyspace, &places))
+    }
+
+    /// The job that flushes the groups at these places.
+    pub(super) fn flush_job(&self, keyspace: Keyspace, places: &[usize]) -> Job {
+        let mut declared = Footprint::default();
+        declared.add_flush(places.iter().map(|&place| self.cluster.routes.groups()[place].group));
+        let flush = Write { command: Command::FlushAll }.encode();
+        Job { declared, ..Job::of_operation(&self.coordinator.link, keyspace, flush) }
     }
 
     #[inline]
@@ -234,6 +236,9 @@ impl<O: Owner> Core<O> {
         }
         if !self.connections.router.outdated_reads.is_empty() {
             self.repeat_split_reads();
+        }
+        if self.connections.router.has_displaced() {
+            self.rerun_displaced();
         }
         if self.has_coordination() {
             self.run_rounds();
@@ -282,10 +287,16 @@ impl<O: Owner> Core<O> {
         );
     }
 
-    fn send_request(&mut self, &Request { group, database, ref operation, ticket }: &Request) {
+    fn send_request(
+        &mut self,
+        request @ &Request { group, epoch, database, ref operation, ticket }: &Request,
+    ) {
         let Self { exchange, cluster, connections, coordinator, .. } = self;
         // The group may come from a record that another node has logged.
-        let Some(&route) = place_of(group).and_then(|place| cluster.routes.groups().get(place)) else {
+        if cluster.routes.is_retired(group) {
+            return coordinator.link.answer(ticket, request.reply_of_retired_group());
+        }
+        let Some(route) = cluster.routes.find(group).map(|place| cluster.routes.all()[place]) else {
             return coordinator.link.answer(ticket, Reply::Error(ReplyError::TryAgain).into());
         };
         let (operation, waiter) = (operation.as_operation(), Waiter::Coordinator { ticket });
@@ -295,7 +306,7 @@ impl<O: Owner> Core<O> {
         } else {
             let (read, mut buffer) = (Read::Operation { operation }, Vec::new());
             let read = if database == 0 { read } else { read.in_database(database, &mut buffer) };
-            exchange.read(cluster, route, &read, After::Nothing, waiter, flights);
+            exchange.read_in_epoch(cluster, (route, epoch), &read, After::Nothing, waiter, flights);
         }
     }
 }

@@ -8,6 +8,7 @@ pub use crate::connection::{gathering, portion};
 pub mod depart {
     pub use crate::exchange::depart::{BATCH_BYTES_SOFT_MAX, Departure, OpenBatch, Spare, Written};
 
+    use pinion_shard::catalog::FIRST_EPOCH;
     use pinion_shard::{Command, GroupId, REDIS_KEYSPACE, Read};
 
     use super::flight::{Flights, Waiter};
@@ -24,7 +25,14 @@ pub mod depart {
             flights: &mut Flights,
             spare: &mut Spare,
         ) -> Written {
-            self.push_write((group, REDIS_KEYSPACE), command, argument_bytes, waiter, flights, spare)
+            self.push_write(
+                ((group, FIRST_EPOCH), REDIS_KEYSPACE),
+                command,
+                argument_bytes,
+                waiter,
+                flights,
+                spare,
+            )
         }
 
         /// [`Departure::push_read`] for a client's waiter.
@@ -36,7 +44,7 @@ pub mod depart {
             waiter: Waiter,
             flights: &mut Flights,
         ) {
-            self.push_read(group, read, after, waiter, flights);
+            self.push_read((group, FIRST_EPOCH), read, after, waiter, flights);
         }
     }
 }

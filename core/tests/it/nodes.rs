@@ -14,6 +14,7 @@ mod levels;
 mod names;
 mod placement;
 mod pubsub;
+mod ranges;
 mod recovery;
 mod retries;
 mod scripts;

@@ -349,7 +349,7 @@ impl Source {
 
     async fn pass_excised(&mut self, way: Way) -> Result<(), ReadError> {
         while let Some(key) = self.key()
-            && let Some(span) = self.excised.iter().map(|it| &it.span).find(|span| span.covers(key))
+            && let Some(span) = self.excised.iter().find_map(|excision| excision.span_of(key))
         {
             match (way, &span.to) {
                 (Way::Forward, Some(to)) => self.rows.seek(to).await?,

@@ -22,9 +22,34 @@ use crate::version::Version;
 /// What an entry of the log took out of a tree.
 #[derive(Clone, Debug)]
 pub(super) struct Excision {
-    pub span: Span,
-    /// What is there since, all of it within the span.
+    /// They do not overlap, and none is empty.
+    spans: Vec<Span>,
+    /// What is there since, all of it within the spans.
     pub instead: Rc<Version>,
+}
+
+impl Excision {
+    pub fn new(mut spans: Vec<Span>, instead: Version) -> Self {
+        spans.retain(|span| !span.ends_before(&span.from));
+        Self { spans, instead: Rc::new(instead) }
+    }
+
+    pub fn span_of(&self, key: &[u8]) -> Option<&Span> {
+        self.spans.iter().find(|span| span.covers(key))
+    }
+
+    pub fn covers(&self, key: &[u8]) -> bool {
+        self.span_of(key).is_some()
+    }
+
+    /// What is left of a table; none if no span touches it.
+    fn cut(&self, table: &TableInfo) -> Option<Vec<TableInfo>> {
+        self.spans.iter().any(|span| span.cut(table).is_some()).then(|| {
+            self.spans.iter().fold(vec![table.clone()], |parts, span| {
+                parts.into_iter().flat_map(|part| span.cut(&part).unwrap_or_else(|| vec![part])).collect()
+            })
+        })
+    }
 }
 
 /// Keys from `from` (inclusive) up to `to` (exclusive; all if none).
@@ -87,14 +112,28 @@ impl Tree {
     /// # Panics
     /// When `boundary` does not lie behind the previous one: a replay would leave the entry out.
     pub fn excise(&self, range: KeyRange<'_>, boundary: Boundary) {
-        self.replace(Excision { span: Span::new(range), instead: Rc::new(Version::new([])) }, boundary);
+        self.excise_all(&[range], boundary);
+    }
+
+    /// Like [`Tree::excise`], for several ranges that do not overlap.
+    pub fn excise_all(&self, ranges: &[KeyRange<'_>], boundary: Boundary) {
+        let spans = ranges.iter().copied().map(Span::new).collect();
+        self.replace(Excision::new(spans, Version::new([])), boundary);
+    }
+
+    /// The bytes of the tables that are only a part of their file. Each counts with the whole file,
+    /// here and in all other sizes, until a compaction replaces it.
+    #[must_use]
+    pub fn cut_bytes(&self) -> u64 {
+        let version = self.shared.version();
+        let parts = version.tables().map(|(_, table)| &table.info).filter(|info| info.part.is_some());
+        parts.map(|info| info.bytes + info.blob_bytes()).sum()
     }
 
     pub(super) fn replace(&self, excision: Excision, boundary: Boundary) {
         let previous = self.shared.sealed_boundary();
         assert!(boundary.index > previous, "excised at {}, sealed at {previous}", boundary.index);
-        let is_empty = excision.span.ends_before(&excision.span.from);
-        self.seal_without((!is_empty).then(|| Rc::new(excision)), boundary);
+        self.seal_without((!excision.spans.is_empty()).then(|| Rc::new(excision)), boundary);
     }
 }
 
@@ -102,16 +141,15 @@ impl TreeShared {
     /// The tables that lose keys to `excision`, and what comes for them: the parts that stay, under new numbers, since who still
     /// merges the whole ones must not install the result; and what is there instead.
     pub(super) fn cut(&self, excision: &Excision) -> (Vec<FileNumber>, Vec<(usize, Rc<Table>)>) {
-        let Excision { span, instead } = excision;
         let (mut removed, mut parts) = (Vec::new(), Vec::new());
         for (level, table) in self.version.borrow().tables() {
-            let Some(left) = span.cut(&table.info) else { continue };
+            let Some(left) = excision.cut(&table.info) else { continue };
             removed.push(table.info.number);
             let part =
                 |info| (level, table.sibling(TableInfo { number: self.progress.take_number(), ..info }));
             parts.extend(left.into_iter().map(part));
         }
-        for (level, table) in instead.tables() {
+        for (level, table) in excision.instead.tables() {
             table.keep_files();
             parts.push((level, table.clone()));
         }

@@ -53,8 +53,43 @@ impl Tree {
         source: TreeId,
         range: KeyRange<'_>,
     ) -> Result<Ingestion, CheckpointError> {
-        let span = Span::new(range);
-        let (boundary, found) = self.shared.verified(dir, source, &span).await?;
+        let (boundary, spans, found) = self.shared.clipped(dir, source, |_| vec![Span::new(range)]).await?;
+        let (engine, refused) = (&self.shared.engine, |error: crate::ReadError| refusal(dir, error.into()));
+        for table in found.by_file().into_values() {
+            table.verify(engine, IoClass::Snapshot).await.map_err(refused)?;
+        }
+        for file in found.blob_files().into_values() {
+            file.verify(engine, IoClass::Snapshot).await.map_err(refused)?;
+        }
+        self.link_all(dir, (boundary, spans), &found).await
+    }
+
+    /// Like [`Tree::ingest`], for a checkpoint that was made on this disk. No row is read, so the time
+    /// does not depend on the size. Reads and the scrubber find damage as in any other table.
+    ///
+    /// `ranges_of` names the first key and the end of each range, given the boundary of the checkpoint.
+    /// The ranges must not overlap.
+    ///
+    /// # Errors
+    /// See [`CheckpointError`]: nothing was changed then.
+    pub async fn ingest_local(
+        &self,
+        dir: &str,
+        source: TreeId,
+        ranges_of: impl FnOnce(&Boundary) -> Vec<(Vec<u8>, Vec<u8>)>,
+    ) -> Result<Ingestion, CheckpointError> {
+        let span = |(from, to)| Span { from, to: Some(to) };
+        let spans_of = |boundary: &Boundary| ranges_of(boundary).into_iter().map(span).collect();
+        let (boundary, spans, found) = self.shared.clipped(dir, source, spans_of).await?;
+        self.link_all(dir, (boundary, spans), &found).await
+    }
+
+    async fn link_all(
+        &self,
+        dir: &str,
+        (boundary, spans): (Boundary, Vec<Span>),
+        found: &Version,
+    ) -> Result<Ingestion, CheckpointError> {
         let mut blobs = BTreeMap::new();
         for (number, file) in found.blob_files() {
             blobs.insert(number, self.shared.link_blobs(&format!("{dir}/{}", file.path()), file.info).await?);
@@ -71,7 +106,7 @@ impl Tree {
             let (file, blobs) = (own.info.file, own.info.blobs.clone());
             (level, own.sibling(TableInfo { number, file, blobs, ..table.info.clone() }))
         });
-        let excision = Excision { span, instead: Rc::new(Version::new(tables)) };
+        let excision = Excision::new(spans, Version::new(tables));
         Ok(Ingestion { tree: self.clone(), excision, boundary })
     }
 }
@@ -103,36 +138,38 @@ impl Ingestion {
     }
 }
 
+fn refusal(dir: &str, error: OpenError) -> CheckpointError {
+    match error {
+        OpenError::Disk(error) => error.into(),
+        cause => CheckpointError::Unreadable { dir: dir.to_owned(), cause },
+    }
+}
+
 impl TreeShared {
-    /// How far the checkpoint `dir` reaches, and what it has in `span`, every file of it verified.
-    async fn verified(
+    /// How far the checkpoint `dir` reaches, the spans that follow from that, and its tables within them.
+    async fn clipped(
         &self,
         dir: &str,
         source: TreeId,
-        span: &Span,
-    ) -> Result<(Boundary, Version), CheckpointError> {
-        let refused = |error| match error {
-            OpenError::Disk(error) => error.into(),
-            cause => CheckpointError::Unreadable { dir: dir.to_owned(), cause },
-        };
+        spans_of: impl FnOnce(&Boundary) -> Vec<Span>,
+    ) -> Result<(Boundary, Vec<Span>, Version), CheckpointError> {
         let disk = self.disk_for_checkpoints()?.within(dir);
         let loaded = Manifest::load(&disk, source).await;
         let mut state = loaded.map_err(|error| unreadable(dir, source, error))?.state;
-        let clipped =
-            |(number, (level, info)): (_, (_, TableInfo))| Some((number, (level, span.clip(&info)?)));
-        state.tables = state.tables.into_iter().filter_map(clipped).collect();
+        let spans = spans_of(&state.boundary);
+        let parts = state
+            .tables
+            .values()
+            .flat_map(|(level, info)| spans.iter().filter_map(move |span| Some((*level, span.clip(info)?))));
+        // One table may yield several parts, and each needs a number of its own.
+        let numbered = (state.next_number..).map(FileNumber).zip(parts);
+        state.tables =
+            numbered.map(|(number, (level, info))| (number, (level, TableInfo { number, ..info }))).collect();
         state.drop_blobs();
         // What is damaged there is told by the error alone.
         let reads = Rc::new(Reads::new(Rc::default()));
         let opened = open_tables(&disk, &self.engine.cache, source, &state, &reads).await;
-        let found = opened.map_err(refused)?;
-        for table in found.by_file().into_values() {
-            table.verify(&self.engine, IoClass::Snapshot).await.map_err(|error| refused(error.into()))?;
-        }
-        for file in found.blob_files().into_values() {
-            file.verify(&self.engine, IoClass::Snapshot).await.map_err(|error| refused(error.into()))?;
-        }
-        Ok((state.boundary, found))
+        Ok((state.boundary, spans, opened.map_err(|error| refusal(dir, error))?))
     }
 
     /// Gives a table file of which `info` tells a name in the directory of this tree, where `blobs` are those that it knows by other

@@ -12,7 +12,7 @@ use pinion_wal::disk::{DiskError, OpKind};
 use pinion_wal::task::Class;
 
 use super::author::Author;
-use super::excise::{Excision, Span};
+use super::excise::Excision;
 use super::output::Output;
 use super::written::Written;
 use super::{Sealed, TreeShared};
@@ -79,7 +79,7 @@ impl TreeShared {
 
     async fn flush(self: &Rc<Self>, sealed: Sealed) -> Result<Result<(), Poison>, DiskError> {
         let Sealed { memtable, boundary, excised } = sealed;
-        let written = match self.write_flush(&memtable, excised.as_deref().map(|it| &it.span)).await {
+        let written = match self.write_flush(&memtable, excised.as_deref()).await {
             Ok(written) => written,
             Err(error) => return self.retried_or_final(error).map(Err),
         };
@@ -117,7 +117,7 @@ impl TreeShared {
     async fn write_flush(
         &self,
         memtable: &Rc<Memtable>,
-        excised: Option<&Span>,
+        excised: Option<&Excision>,
     ) -> Result<Written, DiskError> {
         let cuts = Cuts::new(self.engine.options.table_bytes, self.version.borrow().ends_below(0));
         let author = Author { engine: &self.engine, progress: &self.progress, is_flush: true };
@@ -129,7 +129,7 @@ impl TreeShared {
     async fn write_memtable(
         &self,
         memtable: &Rc<Memtable>,
-        excised: Option<&Span>,
+        excised: Option<&Excision>,
         output: &mut Output<'_>,
     ) -> Result<(), DiskError> {
         let rules = self.drop_rules();
@@ -144,7 +144,7 @@ impl TreeShared {
             }
             prefetched -= 1;
             self.forget_row(&key);
-            if excised.is_some_and(|span| span.covers(&key))
+            if excised.is_some_and(|excision| excision.covers(&key))
                 && !pinion_wal::planted::is("excised-rows-flushed")
             {
                 walk.next();

@@ -396,7 +396,7 @@ impl Tree {
     /// When the disk fails or a block is damaged: this read has no answer.
     pub async fn read(&self, probe: Probe) -> Result<Option<(Timestamp, OwnedCell)>, ReadError> {
         let Probe { key, hash, at, version, excised } = probe;
-        let excision = excised.iter().find(|excision| excision.span.covers(&key));
+        let excision = excised.iter().find(|excision| excision.covers(&key));
         let asked =
             Asked { key: &key, hash, at, version: excision.map_or(&version, |excision| &excision.instead) };
         for table in asked.version.candidates(&key, at) {

@@ -83,7 +83,7 @@ impl Memtables {
             return Ok(found);
         }
         for sealed in &self.sealed {
-            if let Some(excision) = sealed.excised.as_ref().filter(|excision| excision.span.covers(key)) {
+            if let Some(excision) = sealed.excised.as_ref().filter(|excision| excision.covers(key)) {
                 return Err(Some(&excision.instead));
             }
             if let Some(found) = sealed.memtable.get(key, hash, at, &mut with) {

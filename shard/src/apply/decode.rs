@@ -31,6 +31,8 @@ pub(super) struct Reading {
     at: usize,
     /// That of the state when the current batch began.
     time_shift_ms: i64,
+    /// See [`Item::is_displaced`].
+    is_displaced: bool,
 }
 
 /// A command within its entry.
@@ -49,6 +51,8 @@ pub(super) struct Item {
     pub to: Option<ReplyTo>,
     /// Its deadline passed before it was stamped.
     pub late: bool,
+    /// The group is fenced, or its origin has routed it by another epoch.
+    pub is_displaced: bool,
     /// Whether this replica reports its changes.
     pub is_reported: bool,
     /// Whether its batch has an [`Identity`].
@@ -62,6 +66,8 @@ pub(super) enum Work<'d> {
     Control(Control<'d>),
     /// The deadline passed, so nothing is executed.
     Late,
+    /// It is not executed, and goes back to its origin.
+    Displaced(Program<'d>),
 }
 
 impl Item {
@@ -85,7 +91,10 @@ impl Item {
                 control => Work::Control(control),
             }),
         };
-        work.map_err(|_| BatchError::Malformed { index: self.number })
+        match work {
+            Ok(Work::Program(program)) if self.is_displaced => Ok(Work::Displaced(program)),
+            work => work.map_err(|_| BatchError::Malformed { index: self.number }),
+        }
     }
 }
 
@@ -111,6 +120,7 @@ impl Reading {
             next: 0,
             at: 0,
             time_shift_ms: 0,
+            is_displaced: false,
         }
     }
 
@@ -147,6 +157,7 @@ impl Reading {
             },
             to: (self.answer && kind.is_answered()).then(|| header.origin.reply_to(index)),
             late: header.deadline_ms != 0 && header.stamp.time_ms > header.deadline_ms,
+            is_displaced: self.is_displaced,
             is_reported: self.answer,
             is_identified: header.client_id != 0,
         }))
@@ -159,6 +170,7 @@ impl Reading {
         (self.batch_at, self.next) = (item.batch_at, item.number);
         self.at = item.span.start - wrapper_bytes - 4;
         self.batch = Some(batch.header);
+        self.is_displaced = state.tenure.displaces(&batch.header);
         state.last = last_of(&batch.header);
         state.time_ms = batch.header.stamp.time_ms;
     }
@@ -226,6 +238,7 @@ impl Reading {
         state.last = last_of(&header);
         state.time_ms = stamp.time_ms;
         self.time_shift_ms = state.time_shift_ms();
+        self.is_displaced = state.tenure.displaces(&header);
         self.batch_at = self.at;
         self.at += HEADER_BYTES;
         self.next = 0;

@@ -19,7 +19,10 @@ impl Halt {
     /// Whether the same entry could be executed on the rows of another replica.
     #[must_use]
     pub const fn is_of_damaged_rows(&self) -> bool {
-        matches!(self.cause, HaltCause::Read(ReadError::Disk(_) | ReadError::Corruption(_)))
+        matches!(
+            self.cause,
+            HaltCause::RowsMissing | HaltCause::Read(ReadError::Disk(_) | ReadError::Corruption(_))
+        )
     }
 }
 
@@ -50,6 +53,12 @@ pub enum HaltCause {
     /// It changes the replicas of its group in a way that no leader proposes.
     #[error("the replicas that it names cannot follow those that the group has")]
     Configuration,
+    /// It changes the catalog or a range in a way that this version does not know.
+    #[error("it changes the catalog or a range in a way that this version does not know")]
+    UnknownControl,
+    /// It adopts a range, and this node lacks the checkpoint with its rows.
+    #[error("it adopts a range, and this node has no usable checkpoint of it")]
+    RowsMissing,
     /// A row that it must read cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),

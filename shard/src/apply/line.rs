@@ -226,7 +226,7 @@ impl Line {
                 }
             }),
             Work::Control(_) => true,
-            Work::Late => false,
+            Work::Late | Work::Displaced(_) => false,
         };
         if (is_barrier || keys > APPLY_TRACKED_KEYS_MAX) && !planted::is("barrier-ignored") {
             (self.barrier, after) = (number, number - 1);

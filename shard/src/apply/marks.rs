@@ -4,6 +4,7 @@
 //! strictly older than it. A transaction can therefore flush and write at one timestamp. Marks follow slots
 //! and not groups, so they stay correct when a range is split or rows arrive from another group.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::{SYSTEM_DATABASE, Slot, Timestamp};
@@ -42,6 +43,36 @@ impl FlushMarks {
     pub fn span_floor(&self, database: Option<u8>, first: Slot, last: Slot, at: Timestamp) -> Timestamp {
         let newest = self.0.iter().rev().find(|mark| mark.at <= at && mark.covers(database, first, last));
         newest.map_or(Timestamp::ZERO, |mark| mark.at)
+    }
+
+    /// The lowest floor among the slots from `first` to `last`. Several marks may cover them together.
+    pub fn least_floor(&self, database: Option<u8>, first: Slot, last: Slot, at: Timestamp) -> Timestamp {
+        let edges = self.0.iter().flat_map(|mark| [mark.first, Slot(mark.last.0 + 1)]);
+        let starts = edges.filter(|edge| (first..=last).contains(edge)).chain([first]);
+        starts.map(|slot| self.span_floor(database, slot, slot, at)).min().unwrap_or_default()
+    }
+
+    /// Keeps only what covers these slots.
+    pub fn clip(&mut self, slots: &Range<u16>) {
+        Arc::make_mut(&mut self.0).retain_mut(|mark| {
+            let (first, end) = (mark.first.0.max(slots.start), (mark.last.0 + 1).min(slots.end));
+            (mark.first, mark.last) = (Slot(first), Slot(end.saturating_sub(1)));
+            first < end
+        });
+    }
+
+    /// Adds the marks of other slots. The two halves of a mark that was split become one again.
+    pub fn join(&mut self, other: &Self) {
+        let marks = Arc::make_mut(&mut self.0);
+        marks.extend(other.all());
+        marks.sort_by_key(|mark| (mark.at, mark.database, mark.first));
+        marks.dedup_by(|next, mark| {
+            let is_same = (mark.at, mark.database, mark.last.0 + 1) == (next.at, next.database, next.first.0);
+            if is_same {
+                mark.last = next.last;
+            }
+            is_same
+        });
     }
 
     pub fn all(&self) -> &[Mark] {

@@ -17,6 +17,7 @@
 mod databases;
 mod decode;
 mod halt;
+mod hand_over;
 mod in_flight;
 mod journal;
 mod line;
@@ -26,6 +27,7 @@ mod reply_cache;
 mod sessions;
 mod state;
 mod store;
+mod tenure;
 #[cfg(test)]
 mod tests;
 
@@ -51,12 +53,14 @@ use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, REPLY_CACHE_BYTE
 use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timestamp};
 pub(crate) use databases::DatabaseMap;
 use decode::{Item, Reading, Work};
+pub(crate) use hand_over::{Awaited, Step, ingest};
 use line::{Line, Retired};
 pub(crate) use marks::FlushMarks;
 pub(crate) use prefetch::Prefetch;
 use reply_cache::ReplyCache;
 pub(crate) use store::{Garbage, Place, live};
 use store::{Performed, Store};
+pub(crate) use tenure::Fence;
 
 /// An entry that is committed and stable.
 #[derive(Clone, Debug)]
@@ -125,6 +129,8 @@ enum Waiting {
     Entry(Committed),
     /// The configuration of the group from this entry on.
     Configuration(LogIndex, Term, Configuration),
+    /// An entry that is a step of a hand-over.
+    Step(Committed, Box<Step>),
 }
 
 /// Whether entries that were submitted are begun.
@@ -397,7 +403,10 @@ impl Apply {
         }
         next?;
         self.submitted_bytes += entry.data.len();
-        self.submitted.push_back(Waiting::Entry(entry));
+        self.submitted.push_back(match Step::of_entry(&entry.data) {
+            Some(step) => Waiting::Step(entry, Box::new(step)),
+            None => Waiting::Entry(entry),
+        });
         Ok(())
     }
 
@@ -557,6 +566,7 @@ impl Apply {
             self.reading = Some(reading);
         } else if self.line.is_empty() {
             self.applied = (index, reading.term);
+            self.end_step();
         } else {
             self.line.end(index, reading.term);
         }
@@ -567,16 +577,16 @@ impl Apply {
         if let Some(reading) = self.reading.take() {
             return Some(reading);
         }
-        // A configuration changes the state at once, so everything before it must have retired.
-        let is_early =
-            matches!(self.submitted.front(), Some(Waiting::Configuration(..))) && !self.line.is_empty();
+        // A configuration or a step changes the state at once, so everything before it must have retired.
+        let is_early = matches!(self.submitted.front(), Some(Waiting::Configuration(..) | Waiting::Step(..)))
+            && (!self.line.is_empty() || self.awaited().is_some());
         if self.sealing || self.is_held() || is_early {
             return None;
         }
         let next = self.submitted.pop_front()?;
         let executed = self.executed.take();
         match next {
-            Waiting::Entry(entry) => {
+            Waiting::Entry(entry) | Waiting::Step(entry, _) => {
                 self.submitted_bytes -= entry.data.len();
                 Some(Reading::new(entry, executed))
             }

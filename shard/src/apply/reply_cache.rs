@@ -138,7 +138,9 @@ impl ReplyCache {
     pub fn keep(&mut self, data: &[u8], item: &Item, reply: Reply<'_>) {
         let Some(identity) = item.identity(data) else { return };
         let (reply_bytes, took_nothing) = match reply {
-            Reply::Nested(bytes) => (bytes.len(), matches!(parts(bytes).next(), Some(Part::Blocked(_)))),
+            Reply::Nested(bytes) => {
+                (bytes.len(), matches!(parts(bytes).next(), Some(Part::Blocked(_) | Part::Displaced(_))))
+            }
             Reply::Bulk(bytes) => (bytes.len(), false),
             reply => (0, matches!(reply, Reply::Error(_))),
         };

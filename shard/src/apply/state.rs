@@ -2,11 +2,18 @@
 //!
 //! `FORMAT.md` gives its encoding. The manifest that holds it has the checksum.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::DatabaseMap;
 use super::marks::{FlushMarks, Mark};
 use super::sessions::Sessions;
+use super::tenure::Tenure;
+use crate::catalog::Catalog;
 use crate::encoding::digest::Digest;
 use crate::membership::configuration::Configuration;
 use crate::membership::members::Level;
@@ -30,10 +37,13 @@ const EMPTIED: u16 = 32;
 const TRANSACTIONS: u16 = 64;
 /// Added to the version when the sessions follow.
 const SESSIONS: u16 = 128;
-/// Added to the version when the database map comes last.
+/// Added to the version when the database map follows.
 const SWAPPED: u16 = 256;
-const VERSION_MAX: u16 =
-    VERSION + WITHIN + COPIED + CONFIGURED + HOLLOW + SPANNED + EMPTIED + TRANSACTIONS + SESSIONS + SWAPPED;
+/// Added to the version when the tenure follows.
+const TENURE: u16 = 512;
+/// Added to the version when the catalog comes last.
+const CATALOG: u16 = 1024;
+const VERSION_MAX: u16 = VERSION + (2 * CATALOG - 1);
 
 /// The replicated state of a group besides its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,7 +73,10 @@ pub struct State {
     pub(crate) transactions: Records,
     pub(super) sessions: Sessions,
     pub(crate) databases: DatabaseMap,
-    marks: FlushMarks,
+    pub(crate) tenure: Tenure,
+    /// Of group 0, after the first change of the catalog.
+    pub(crate) catalog: Option<Arc<Catalog>>,
+    pub(super) marks: FlushMarks,
     owned: Vec<Owned>,
     /// Whether the group has ever owned a range.
     is_founded: bool,
@@ -114,7 +127,7 @@ impl State {
 
     /// The same for any database. `None` stands for all of them.
     pub(crate) fn floor(&self, database: Option<u8>, at: Timestamp) -> Timestamp {
-        let floors = self.spans().map(|(first, last)| self.marks.span_floor(database, first, last, at));
+        let floors = self.spans().map(|(first, last)| self.marks.least_floor(database, first, last, at));
         floors.min().unwrap_or_default()
     }
 
@@ -150,6 +163,27 @@ impl State {
     #[must_use]
     pub fn owned(&self) -> &[Owned] {
         &self.owned
+    }
+
+    /// The slots from the first that the group owns to the last.
+    #[must_use]
+    pub fn slots(&self) -> Range<u16> {
+        let first = self.owned.iter().map(|owned| owned.first.0).min().unwrap_or(0);
+        first..self.owned.iter().map(|owned| owned.last.0 + 1).max().unwrap_or(0)
+    }
+
+    /// The epoch that a request must carry.
+    #[must_use]
+    pub const fn epoch(&self) -> u64 {
+        self.tenure.epoch
+    }
+
+    /// Makes `slots` the only range of a group, in a new epoch.
+    pub(super) fn own_only(&mut self, range: RangeId, epoch: u64, slots: &Range<u16>) {
+        let owned = || Owned { range, version: epoch, first: Slot(slots.start), last: Slot(slots.end - 1) };
+        self.owned = (!slots.is_empty()).then(owned).into_iter().collect();
+        (self.is_founded, self.tenure.epoch, self.tenure.fence) = (true, epoch, None);
+        self.marks.clip(slots);
     }
 
     /// Records a flush of one database, or of all, in every range that the group owns.
@@ -198,6 +232,8 @@ impl State {
         let version = VERSION
             + more(has_transactions, TRANSACTIONS)
             + more(is_spanned, SPANNED)
+            + more(self.tenure != Tenure::default(), TENURE)
+            + more(self.catalog.is_some(), CATALOG)
             + more(!self.databases.is_identity(), SWAPPED)
             + more(self.is_founded && self.owned.is_empty(), EMPTIED)
             + more(self.within_entry, WITHIN)
@@ -244,6 +280,12 @@ impl State {
         }
         if !self.databases.is_identity() {
             self.databases.encode(&mut out);
+        }
+        if self.tenure != Tenure::default() {
+            put_json(&mut out, &self.tenure);
+        }
+        if let Some(catalog) = &self.catalog {
+            put_json(&mut out, &**catalog);
         }
         out.into()
     }
@@ -311,8 +353,25 @@ impl State {
         if flags & SWAPPED != 0 {
             state.databases = DatabaseMap::decode(rest).ok()?;
         }
+        if flags & TENURE != 0 {
+            state.tenure = take_json(rest)?;
+        }
+        if flags & CATALOG != 0 {
+            state.catalog = Some(Arc::new(take_json(rest)?));
+        }
         Some(state)
     }
+}
+
+fn put_json(out: &mut Vec<u8>, value: &impl Serialize) {
+    let json = crate::catalog::to_json(value);
+    put_count(out, json.len());
+    out.extend(json);
+}
+
+fn take_json<T: DeserializeOwned>(rest: &mut &[u8]) -> Option<T> {
+    let len = take(rest).map(u32::from_le_bytes)?;
+    serde_json::from_slice(rest.split_off(..len as usize)?).ok()
 }
 
 pub(super) fn put_count(out: &mut Vec<u8>, count: usize) {

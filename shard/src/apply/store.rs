@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use pinion_lsm::{Cell, Get, KeyRange, Tree};
 use pinion_wal::planted;
@@ -10,13 +11,16 @@ use pinion_wal::task::Spawner;
 
 use super::decode::Work;
 use super::halt::HaltCause;
+use super::hand_over::Handing;
 use super::journal::Journal;
 use super::state::Owned;
 use super::{Lookups, State};
+use crate::catalog::Delta;
 use crate::census::Census;
 use crate::command::execute::{Env, Footprint, Write, execute_one};
 use crate::command::operation::Program;
 use crate::command::tx::{Context, Interrupt, Outcome, Tx};
+use crate::encoding::displaced::return_program;
 use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element, prefix_end};
 use crate::encoding::part::reply_of;
 use crate::encoding::row::{Row, RowError};
@@ -118,6 +122,9 @@ pub(super) struct Store {
     pub census: Rc<RefCell<Census>>,
     pub garbage: Garbage,
     pub journal: Journal,
+    pub handing: Handing,
+    /// The databases whose flushed rows the tree was told to drop. `None` stands for all.
+    flushed_scopes: BTreeSet<Option<u8>>,
     database_bytes: DatabaseBytes,
     /// Whether an element row was written since the garbage collector last looked.
     pub wrote_elements: bool,
@@ -136,6 +143,8 @@ impl Store {
             census: Rc::new(RefCell::new(Census::new(table_bytes > 0, state.last))),
             garbage: Garbage::default(),
             journal: Journal::default(),
+            handing: Handing::default(),
+            flushed_scopes: BTreeSet::new(),
             database_bytes: DatabaseBytes { by_database: Vec::new(), others: table_bytes },
             flushed: tree.flushed_index(),
             tree,
@@ -205,7 +214,8 @@ impl Store {
                 return self.single_row(command, place, env, answer);
             }
             (Work::Program(program), _) => return self.program(*program, env, answer),
-            (Work::Control(control), _) => self.control(control, env),
+            (Work::Control(control), _) => self.control(control, env)?,
+            (Work::Displaced(program), _) => return_program(env.keyspace, *program, answer),
             (Work::Late, _) => answer(Reply::Error(ReplyError::DeadlinePassed)),
         }
         Ok(Performed::Done)
@@ -338,6 +348,9 @@ impl Store {
         if cell == Cell::Tombstone {
             self.garbage.add(row.len() as u64, at);
         }
+        if row[1] != 0 {
+            self.state.tenure.databases.insert(row[1]);
+        }
         self.state.digest.add(row, at, cell);
         self.tree.put(row, hash, at, cell);
         let bytes = row.len() + cell.bytes().len();
@@ -345,13 +358,16 @@ impl Store {
         *self.database_bytes.of(row[1]) += bytes as u64;
     }
 
-    fn control(&mut self, control: &Control<'_>, env: &Env) {
+    fn control(&mut self, control: &Control<'_>, env: &Env) -> Result<(), HaltCause> {
         match *control {
             Control::Own { range, version, first_slot, last_slot } => {
                 let (first, last) = (Slot(first_slot), Slot(last_slot));
                 self.state.own(Owned { range: RangeId(range), version, first, last });
+                self.state.tenure.epoch = self.state.tenure.epoch.max(version);
                 self.follow_ranges();
             }
+            // The checkpoints of all replicas must keep the same tombstones.
+            Control::SafePoint { .. } if self.state.tenure.fence.is_some() => {}
             Control::SafePoint { at } => {
                 self.state.move_safe_point(Timestamp(at));
                 self.release_garbage();
@@ -367,7 +383,25 @@ impl Store {
             }
             Control::Reap { .. } => unreachable!("it is decoded as a program"),
             Control::Nothing => {}
+            Control::Catalog { delta } => {
+                let delta: Delta = serde_json::from_slice(delta).map_err(|_| HaltCause::UnknownControl)?;
+                delta.apply(Arc::make_mut(self.state.catalog.get_or_insert_default()));
+            }
+            Control::HandOver { step } => self.take_step(step)?,
         }
+        Ok(())
+    }
+
+    /// Withdraws what the tree was told about flushes, because it holds only for the current range.
+    /// Also forgets how large the databases are.
+    pub(super) fn forget_flushes(&mut self) {
+        for prefix in
+            std::mem::take(&mut self.flushed_scopes).into_iter().flat_map(Keyspace::flushed_prefixes)
+        {
+            self.tree.set_drop_below(&prefix, Timestamp::ZERO);
+        }
+        self.database_bytes = DatabaseBytes { by_database: Vec::new(), others: u64::from(u32::MAX) << 16 };
+        self.wrote_elements = true;
     }
 
     /// Calls `release_garbage` if a flush has finished since the last call.
@@ -384,7 +418,7 @@ impl Store {
     /// Logged commands read only the newest version of a row, so the applied safe point decides
     /// about older versions. WATCH also sees tombstones and flushed rows, so the flushed safe point
     /// decides about those.
-    fn release_garbage(&mut self) {
+    pub(super) fn release_garbage(&mut self) {
         let boundary = self.tree.flushed();
         let flushed = State::decode(&boundary.state).expect("it was decoded at open, or encoded since");
         let is_eager = planted::is("garbage-released-before-flush");
@@ -395,9 +429,12 @@ impl Store {
         let scopes: BTreeSet<_> = self.state.marks().all().iter().map(|mark| mark.database).collect();
         let mut withholds_flush = false;
         for database in scopes {
-            let floor = flushed.floor(database, horizon);
+            // The range may have changed since the flush.
+            let is_current = flushed.epoch() == self.state.epoch();
+            let floor = if is_current { flushed.floor(database, horizon) } else { Timestamp::ZERO };
             withholds_flush |= self.state.floor(database, self.state.safe_point) > floor;
             if floor > Timestamp::ZERO {
+                self.flushed_scopes.insert(database);
                 for prefix in Keyspace::flushed_prefixes(database) {
                     self.tree.set_drop_below(&prefix, Timestamp(floor.0 - 1));
                 }
@@ -409,7 +446,7 @@ impl Store {
 
     /// Tells the tree where the group's ranges begin in database 0, so that no table has metadata rows
     /// of two. No table has both metadata and element rows either, so that FLUSHALL can drop whole tables.
-    fn follow_ranges(&self) {
+    pub(super) fn follow_ranges(&self) {
         self.census.borrow_mut().own(self.state.owned());
         let first_row =
             |owned: &Owned| ScanPosition(u64::from(owned.first.0) << 48).first_row(REDIS_KEYSPACE);

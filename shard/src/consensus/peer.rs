@@ -64,7 +64,11 @@ impl Frame {
             | Said::Snapshot(Transfer { from, .. })
             | Said::Notice(Notice { from, .. })
             | Said::Rest(Rest { from, .. }) => from.node(),
-            Said::Ask(Ask { node, .. }) | Said::Pulse(Pulse { node, .. }) | Said::Seek(_, node) => *node,
+            Said::Ask(Ask { node, .. })
+            | Said::Pulse(Pulse { node, .. })
+            | Said::Seek(_, node)
+            | Said::Note(node, _) => *node,
+            Said::Staged { from, .. } => from.node(),
             Said::Grant(_) => return None,
         })
     }
@@ -78,10 +82,11 @@ impl Frame {
             | Said::Snapshot(Transfer { group, .. })
             | Said::Notice(Notice { group, .. })
             | Said::Seek(group, _)
+            | Said::Staged { group, .. }
             | Said::Rest(Rest { group, .. }) => layout.core_of(*group),
             Said::Heartbeats(_) => return None,
             Said::Ask(_) => layout.core_of(CLOCK_GROUP),
-            Said::Pulse(_) => layout.core_of(CATALOG_GROUP),
+            Said::Pulse(_) | Said::Note(..) => layout.core_of(CATALOG_GROUP),
             Said::Grant(grant) => grant.core,
         })
     }
@@ -139,6 +144,10 @@ pub(crate) enum Said {
     Notice(Notice),
     /// A member asks who leads a group.
     Seek(GroupId, NodeId),
+    /// From a node to the leader of the catalog: a [note](crate::catalog::board::Note), as JSON.
+    Note(NodeId, Bytes),
+    /// From a replica to its leader: the rows of a hand-over are durable here, and ready to be adopted.
+    Staged { group: GroupId, from: ReplicaId, job: u64 },
 }
 
 /// Who leads a group, and who has its replicas.
@@ -295,9 +304,10 @@ impl Said {
             | Self::Rest(_)
             | Self::Pulse(_)
             | Self::Notice(_)
+            | Self::Staged { .. }
             | Self::Seek(..) => Urgency::Heartbeat,
             Self::Snapshot(Transfer { part: Part::Bytes(..), .. }) => Urgency::Bulk,
-            Self::Snapshot(_) => Urgency::Append,
+            Self::Snapshot(_) | Self::Note(..) => Urgency::Append,
         }
     }
 }

@@ -4,10 +4,11 @@
 //! with it or are refused (M3). Only the number of cores may change: groups are then re-homed (M9).
 //!
 //! The data groups split the slots evenly, in order; the group at position `p` lives on core `p % cores`. Groups below
-//! [`FIRST_DATA_GROUP`] live on core 0.
+//! [`FIRST_DATA_GROUP`] live on core 0. Once a group is created or retired, [`Homes`] lists the groups of the node.
 
 mod file;
 mod format;
+mod homes;
 
 use std::ops::Range;
 
@@ -21,6 +22,7 @@ use crate::membership::placement::{Rule, VoterSet};
 pub use file::{FILE, LayoutError, load, open, store};
 pub(crate) use file::{load_for_recovery, store_for_recovery};
 pub use format::FormatError;
+pub use homes::{Home, Homes};
 
 /// The level of features that this version of the program can use.
 pub const FEATURE_LEVEL: u32 = 3;
@@ -96,7 +98,7 @@ pub struct Layout {
     /// A move of the groups to so many cores has begun and is not finished: any log may hold any of them. Equal to
     /// `cores` in a directory that is being founded: no log need hold any.
     pub moving_to: Option<u16>,
-    /// The data groups, by their slots.
+    /// The data groups that the cluster was founded with, by their slots. The [catalog](crate::catalog) has the current ranges.
     pub groups: Vec<GroupSpec>,
     /// The members with which the cluster was founded, by the ids of their replicas.
     pub founders: Vec<ReplicaId>,
@@ -104,6 +106,8 @@ pub struct Layout {
     pub replication_factor: Option<u8>,
     /// On which founders the data groups begin, in turn; without any they are spread evenly.
     pub placement: Vec<VoterSet>,
+    /// `None` while the node has just the groups that it was founded with.
+    pub homes: Option<Homes>,
 }
 
 impl Layout {
@@ -143,13 +147,14 @@ impl Layout {
             founders,
             replication_factor: *replication_factor,
             placement: placement.clone(),
+            homes: None,
         };
         layout.home_on(wanted.cores);
         layout.check();
         layout
     }
 
-    /// The data group that owns a slot.
+    /// The data group that owned a slot when the cluster was founded.
     #[must_use]
     pub fn group_of(&self, slot: Slot) -> &GroupSpec {
         let position = self.groups.partition_point(|group| group.slots.end <= slot.0);
@@ -159,10 +164,13 @@ impl Layout {
     /// The core that a group lives on.
     #[must_use]
     pub fn core_of(&self, group: GroupId) -> CoreId {
-        self.spec(group).map_or(CoreId(0), |spec| spec.core)
+        match &self.homes {
+            Some(homes) => homes.get(group).map_or(CoreId(0), |home| CoreId(home.core)),
+            None => self.spec(group).map_or(CoreId(0), |spec| spec.core),
+        }
     }
 
-    /// A data group.
+    /// A data group that the cluster was founded with.
     #[must_use]
     pub fn spec(&self, group: GroupId) -> Option<&GroupSpec> {
         let at = self.groups.binary_search_by_key(&group, |spec| spec.id).ok()?;
@@ -173,7 +181,7 @@ impl Layout {
     #[must_use]
     pub fn groups_on(&self, core: CoreId) -> Vec<GroupId> {
         let system = [GroupId(0), GroupId(1)].into_iter().filter(|_| core.0 == 0);
-        system.chain(self.groups.iter().filter(|spec| spec.core == core).map(|spec| spec.id)).collect()
+        system.chain(self.data_groups().into_iter().filter(|group| self.core_of(*group) == core)).collect()
     }
 
     /// The id of this node's replica of any group: the node, then the incarnation.
@@ -198,6 +206,9 @@ impl Layout {
     /// The configuration of a group when it was founded.
     #[must_use]
     pub fn first_configuration(&self, group: GroupId) -> Configuration {
+        if let Some(voters) = self.homes.as_ref().and_then(|homes| homes.get(group)?.founding.as_ref()) {
+            return homes::first_configuration(voters);
+        }
         let position = group.0.checked_sub(FIRST_DATA_GROUP.0);
         match position.and_then(|position| (position as usize).checked_rem(self.placement.len())) {
             Some(turn) => self.placement[turn].found(&self.founders),
@@ -232,7 +243,10 @@ impl Layout {
     /// Homes the groups on `cores` cores.
     pub fn home_on(&mut self, cores: u16) {
         assert!((1..=CORES_MAX).contains(&cores));
-        self.cores = cores;
+        let is_changed = std::mem::replace(&mut self.cores, cores) != cores;
+        for homes in self.homes.iter_mut().filter(|_| is_changed) {
+            homes.groups.iter_mut().zip((0..cores).cycle()).for_each(|(home, core)| home.core = core);
+        }
         for (position, group) in self.groups.iter_mut().enumerate() {
             let core = position % usize::from(cores);
             group.core = CoreId(u16::try_from(core).expect("below the number of cores"));
@@ -247,6 +261,7 @@ impl Layout {
         assert!(self.node.0 > 0 && self.node.0 < 1 << 48 && self.incarnation > 0);
         assert!(!self.founders.is_empty() && self.founders.is_sorted_by(|a, b| a < b));
         assert!(self.placement.iter().all(|set| set.fits(self.founders.len())));
+        assert!(self.homes.as_ref().is_none_or(|homes| homes.fit(self.cores)));
         let mut next_slot = 0;
         let mut next_id = FIRST_DATA_GROUP;
         for group in &self.groups {

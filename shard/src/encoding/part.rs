@@ -19,6 +19,7 @@
 //! | 14, `u32` | that many entries follow |
 //! | 15 | an entry: a name and a value follow |
 //! | 16, `u32`, that many bytes | nothing is available; the operation to attempt next |
+//! | 17, `u32`, that many bytes | the request was not executed; its keyspace and operation |
 //!
 //! Numbers are little endian. Parts travel between nodes, but are never stored. Tags above 4 occur
 //! only in replies to operations.
@@ -62,6 +63,8 @@ pub enum Part<'a> {
     Entry,
     /// A blocking command has found nothing. Its next attempt is this encoded operation.
     Blocked(&'a [u8]),
+    /// The request was routed by an outdated epoch, and comes back. See [`Displaced`](crate::Displaced).
+    Displaced(&'a [u8]),
 }
 
 impl<'a> Part<'a> {
@@ -101,6 +104,7 @@ impl<'a> Part<'a> {
             Self::Entries(count) => counted(14, count, b""),
             Self::Entry => out.push(15),
             Self::Blocked(operation) => counted(16, len(operation), operation),
+            Self::Displaced(request) => counted(17, len(request), request),
         }
     }
 
@@ -129,6 +133,7 @@ impl<'a> Part<'a> {
             14 => Self::Entries(count(bytes)?),
             15 => Self::Entry,
             16 => Self::Blocked(counted(bytes)?),
+            17 => Self::Displaced(counted(bytes)?),
             _ => return None,
         })
     }

@@ -7,6 +7,7 @@ use std::collections::BinaryHeap;
 use pinion_wal::Mono;
 
 use super::{Groups, Led, Member};
+use crate::catalog::GroupRecord;
 use crate::group::Standing;
 use crate::{FIRST_DATA_GROUP, GroupId, Replies};
 
@@ -56,6 +57,11 @@ impl Places {
         });
     }
 
+    /// Gives each another place, or takes it out.
+    fn renumber(&mut self, place_of: impl Fn(usize) -> Option<usize>) {
+        std::mem::take(self).iter().filter_map(place_of).for_each(|at| self.insert(at));
+    }
+
     /// Takes all out, by their places, whatever the order in which they came. `out` is empty before.
     pub fn take_into(&mut self, out: &mut Vec<usize>) {
         std::mem::swap(&mut self.listed, out);
@@ -75,12 +81,26 @@ pub(super) struct Attention {
     pub awake: Places,
     /// They lead, and have prepared or decided transactions.
     pub transacting: Places,
+    /// They take part in a job, or wait to be retired.
+    pub moving: Places,
     /// When the others have to see to something by themselves. An entry counts if it is that of [`Member::alarm`].
     alarms: BinaryHeap<Reverse<(Mono, usize)>>,
     /// Their leader is another one than was told.
     led: Places,
     /// Memory for the list of those that are being settled.
     spare: Vec<usize>,
+}
+
+impl Attention {
+    /// Follows the members to their new places.
+    pub fn renumber(&mut self, place_of: &impl Fn(usize) -> Option<usize>) {
+        let Self { dirty, busy, awake, transacting, moving, alarms, led, spare: _ } = self;
+        [dirty, busy, awake, transacting, moving, led]
+            .into_iter()
+            .for_each(|places| places.renumber(place_of));
+        *alarms =
+            alarms.drain().filter_map(|Reverse((due, at))| Some(Reverse((due, place_of(at)?)))).collect();
+    }
 }
 
 impl Groups {
@@ -93,7 +113,11 @@ impl Groups {
     pub(super) fn unready(&self) -> impl Iterator<Item = &Member> {
         let (timeless, full) = (self.word.is_forsaken(), self.wal.writable().is_err());
         let is_ready = move |Member { group, duties, .. }: &Member| {
-            if group.outside.is_some() {
+            // A group without slots serves nobody.
+            let is_empty = |record: &GroupRecord| record.slots.is_empty();
+            if group.outside.is_some()
+                || self.catalog().and_then(|it| it.groups.get(&group.id.0)).is_some_and(is_empty)
+            {
                 return true;
             }
             if group.node.follows() && !group.lacks_rows() {

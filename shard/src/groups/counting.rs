@@ -78,7 +78,7 @@ impl Groups {
             if !member.keeps_keys() || member.group.outside.is_some() || !is_selected(member.group.id) {
                 continue;
             }
-            slots += self.layout.spec(member.group.id).map_or(0, |spec| spec.slots.len() as u32);
+            slots += member.group.machine.apply.state().slots().len() as u32;
             let (apply, census) = (&member.group.machine.apply, member.group.machine.apply.census().clone());
             databases = apply.state().databases.clone();
             let is_surveyed = census.borrow().is_surveyed();

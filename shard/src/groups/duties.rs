@@ -4,9 +4,9 @@
 use pinion_wal::Mono;
 
 use super::{Groups, Member};
+use crate::catalog::GroupRecord;
 use crate::clock::Stored;
 use crate::consensus::storage::LogPoint;
-use crate::directory::layout::GroupSpec;
 use crate::group::Standing;
 use crate::limits::{HEARTBEAT_TICKS, TICK_MS, WATCH_HOLD_MS};
 use crate::{
@@ -134,8 +134,9 @@ impl Groups {
         }
         match member.duties.set_up {
             SetUp::Own if !member.group.has_proposed() => {
-                if let Some(spec) = self.layout.spec(id).cloned() {
-                    self.propose_control(at, &own(&spec));
+                let record = self.current_catalog().and_then(|catalog| catalog.groups.get(&id.0));
+                if let Some(own) = record.map(|record| own(id, record)) {
+                    self.propose_control(at, &own);
                 }
             }
             SetUp::Catalog => {
@@ -372,13 +373,10 @@ impl Groups {
     }
 }
 
-const fn own(spec: &GroupSpec) -> Control<'static> {
-    Control::Own {
-        range: spec.id.0 as u64,
-        version: 1,
-        first_slot: spec.slots.start,
-        last_slot: spec.slots.end - 1,
-    }
+/// The first entry of a group. One that was created at run time owns nothing until it adopts slots.
+fn own(id: GroupId, GroupRecord { slots, epoch, .. }: &GroupRecord) -> Control<'static> {
+    let (first_slot, last_slot) = if slots.is_empty() { (1, 0) } else { (slots.start, slots.end - 1) };
+    Control::Own { range: id.0.into(), version: *epoch, first_slot, last_slot }
 }
 
 /// A batch of one control, stamped.

@@ -38,6 +38,13 @@ struct Reading {
 }
 
 impl Laggards {
+    /// Follows the members to their new places.
+    pub fn renumber(&mut self, place_of: &impl Fn(usize) -> Option<usize>) {
+        let moves = |(at, _): &mut Laggard| place_of(*at).map(|place| *at = place).is_some();
+        self.waiting.retain_mut(moves);
+        self.reads.retain_mut(|reading| moves(&mut reading.laggard));
+    }
+
     /// Whether a read has ended since the last turn.
     pub fn have_news(&self) -> bool {
         self.reads.iter().any(|reading| reading.task.is_finished())

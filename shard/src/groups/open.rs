@@ -4,24 +4,26 @@
 //! built, as far as they are committed. Of the only voter everything that is stable is: nobody else can have another opinion.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 
-use pinion_lsm::{Boundary, Engine, FlushState, Poison, Tree, TreeId};
+use pinion_lsm::{Boundary, CheckpointError, Engine, FlushState, Poison, Tree, TreeId};
 use pinion_wal::disk::{Disk, DiskError};
 use pinion_wal::task::{Spawner, together};
 use pinion_wal::{HomeEpoch, LogId, Position, RecoveredGroup, Wal};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 
 use super::attention::Attention;
+use super::catalog::View;
 use super::duties::Duties;
+use super::jobs::Part;
 use super::laggards::Laggards;
 use super::leadership::Used;
+use super::lifecycle::Errand;
 use super::peers::{Led, Peers};
 use super::sleep::{Sleep, Sleepers};
 use super::snapshots::{Snapshots, remove_leftovers};
 use super::{Groups, Member, OpenError, Options};
-use crate::apply::{Apply, Committed, Halt, HaltCause, Lanes, State};
+use crate::apply::{Apply, Awaited, Committed, Halt, HaltCause, Lanes, State, ingest};
 use crate::clock::{Fetched, Grant, Oracle, Word};
 use crate::consensus::node::{Node, Start};
 use crate::consensus::storage::LogPoint;
@@ -71,7 +73,13 @@ impl Groups {
             .map_err(|error| OpenError::Log { log, error })?;
         options.wal = wal.options().clone();
         let ids = layout.groups_on(core);
-        if let Some(&group) = recovered.groups.keys().find(|group| !ids.contains(group)) {
+        let unsettled: Vec<_> = layout.unsettled().map(|home| GroupId(home.group)).collect();
+        for group in &unsettled {
+            if recovered.groups.remove(group).is_some() && wal.writable().is_ok() {
+                wal.release(*group);
+            }
+        }
+        if let Some(&group) = recovered.groups.keys().find(|group| ids.binary_search(group).is_err()) {
             return Err(OpenError::Stray { log, group });
         }
         let late = Late::default();
@@ -149,9 +157,11 @@ impl Groups {
             remove_leftovers(&disk, &ids).await;
         }
         let sampling = super::traffic::Sampling::open(&disk, core, layout.cores, &options).await;
+        // They are listed again at the next start if this fails.
+        let checkpoints = disk.list("").await.unwrap_or_default();
         let mut groups = Self {
             core,
-            layout: Rc::new(layout),
+            layout: Arc::new(layout),
             disk,
             wal,
             engine,
@@ -167,6 +177,8 @@ impl Groups {
             oracle,
             fetched: Fetched::new(seed.rotate_left(32) ^ u64::from(core.0)),
             peers,
+            view: View::default(),
+            errand: Errand::default(),
             now,
             time_ms: 0,
             time_known_at: None,
@@ -185,6 +197,7 @@ impl Groups {
         }
         lacks.iter().for_each(|(id, why)| groups.say_rows_lack(*id, why));
         groups.tell_the_time_before();
+        groups.open_board(&checkpoints);
         groups.campaign();
         Ok(groups)
     }
@@ -200,12 +213,34 @@ impl Groups {
     /// Lets every group campaign of which this replica is the only voter.
     fn campaign(&mut self) {
         for at in 0..self.members.len() {
-            let group = &mut self.members[at].group;
-            if group.standing == Standing::Sound && group.node.is_only_voter() {
-                group.node.campaign();
-            }
-            self.attention.awake.insert(at);
-            self.mark(at);
+            self.start(at);
+        }
+    }
+
+    /// Lets a replica that was just opened take part in its group.
+    pub(super) fn start(&mut self, at: usize) {
+        let group = &mut self.members[at].group;
+        if group.standing == Standing::Sound && group.node.is_only_voter() {
+            group.node.campaign();
+        }
+        self.attention.awake.insert(at);
+        self.mark(at);
+    }
+
+    /// Opens the replica of a group that has no entries yet.
+    pub(super) fn open_new(
+        &self,
+        id: GroupId,
+        layout: Arc<Layout>,
+    ) -> impl Future<Output = Result<Member, OpenError>> + use<> {
+        let (disk, spawner, engine) = (self.disk.clone(), self.spawner.clone(), self.engine.clone());
+        let (late, options, seed) = (self.late.clone(), self.options.clone(), self.peers.life);
+        async move {
+            let (disk, spawner, engine, late) = (&disk, &spawner, &engine, &late);
+            let opening = Opening { disk, layout: &layout, spawner, engine, late, seal: usize::MAX, seed };
+            let tree =
+                engine.open_tree(TreeId(id.0)).await.map_err(|error| OpenError::Rows { group: id, error })?;
+            Ok(opening.member(id, Ok(tree), fresh(), &options).await?.0)
         }
     }
 }
@@ -315,7 +350,8 @@ impl Opening<'_> {
         let lanes = Lanes::new(options.lanes).expect("a number of lanes that exists");
         let mut apply = Apply::open(tree, &boundary, lanes, self.spawner.clone())
             .map_err(|error| OpenError::State { group: id, error })?;
-        let groups = self.layout.groups.len().div_ceil(self.layout.cores.into());
+        let groups = self.layout.homes.as_ref().map_or(self.layout.groups.len(), |homes| homes.groups.len());
+        let groups = groups.div_ceil(self.layout.cores.into()).max(1);
         apply.census().borrow_mut().set_bytes_max(options.census_bytes_max / groups);
         apply.set_reply_bytes_max(crate::limits::REPLY_CACHE_BYTES_MAX / groups);
         apply.share_reply_bytes(self.reply_bytes.clone());
@@ -354,6 +390,7 @@ impl Opening<'_> {
             alarm: None,
             sleep: Sleep::Awake(0),
             used: Used::default(),
+            part: Part::default(),
         };
         Ok((member, lack.filter(|_| is_sound && !is_hollow)))
     }
@@ -573,6 +610,18 @@ async fn replay(
             }
         }
         apply.run(APPLY_COMMANDS_MAX, &mut nobody)?;
+        match apply.awaited() {
+            // A quorum has made its checkpoints, or the log would not release the rows.
+            Some(Awaited::Checkpoint) => apply.end_staging(),
+            Some(Awaited::Rows(checkpoint)) => match ingest(apply.tree().clone(), checkpoint).await {
+                Ok(ingestion) => apply.offer_rows(checkpoint.job, ingestion),
+                Err(CheckpointError::Disk(error) | CheckpointError::NoSpace(error)) => {
+                    return Err(Stuck::Full(error));
+                }
+                Err(_) => apply.stop(),
+            },
+            None => {}
+        }
         if behind.peek().is_none() && apply.is_idle() {
             // What stays in memory is little: groups that are replayed later need the room.
             let little = apply.tree().active_bytes() < memtables.seal;

@@ -53,6 +53,8 @@ pub struct Options {
     /// Bytes that the groups of the core may use together for samples of their keys. With few large
     /// values, the census may use as much again.
     pub census_bytes_max: usize,
+    /// How long a group without slots stays before it is retired, in milliseconds.
+    pub linger_ms: u64,
 }
 
 impl Default for Options {
@@ -79,6 +81,7 @@ impl Default for Options {
             reclaim_ms: 10_000,
             reclaim_bytes_min: 256 << 10,
             census_bytes_max: 4 << 20,
+            linger_ms: crate::limits::LINGER_MS,
         }
     }
 }

@@ -177,6 +177,8 @@ impl Groups {
             Said::Snapshot(transfer) => self.receive_transfer(transfer),
             Said::Notice(notice) => self.take_notice(notice, out),
             Said::Seek(group, by) => self.hear_seek(group, by),
+            Said::Note(_, note) => self.receive_note(&note),
+            Said::Staged { group, from, job } => self.hear_staged(group, from, job),
             Said::Rest(rest) => self.receive_rest(&rest, out),
             Said::Pulse(pulse) => self.peers.register.hear(pulse),
             Said::Grant(Grant { number, base, count, time_ms, .. }) => {

@@ -134,11 +134,11 @@ impl Groups {
 
     /// What clients asked of the ranges of this core, by group.
     pub fn loads(&self) -> impl Iterator<Item = RangeLoad> {
-        let ranges = self.layout.groups.iter();
-        ranges.filter_map(|spec| {
-            let load = self.member(spec.id)?.group.load;
-            Some(RangeLoad { group: spec.id, slots: spec.slots.clone(), load })
-        })
+        let load = |Member { group, .. }: &Member| {
+            let slots = self.catalog()?.groups.get(&group.id.0)?.slots.clone();
+            (!slots.is_empty()).then_some(RangeLoad { group: group.id, slots, load: group.load })
+        };
+        self.members.iter().filter_map(load)
     }
 
     /// Tables of all groups in which damage was found.

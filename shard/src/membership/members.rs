@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::catalog::board::Board;
 use crate::consensus::peer::Pulse;
 use crate::limits::CORES_MAX;
 use crate::{NodeId, ReplicaId};
@@ -57,6 +58,7 @@ pub struct Register {
     level: AtomicU16,
     /// How often each core of another node was heard.
     pulses: Mutex<BTreeMap<Pulse, u64>>,
+    pub(crate) board: Board,
 }
 
 impl Register {
@@ -68,6 +70,7 @@ impl Register {
             level: AtomicU16::new(members.level.0),
             members: Mutex::new(Arc::new(members)),
             pulses: Mutex::default(),
+            board: Board::default(),
         }
     }
 

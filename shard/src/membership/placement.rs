@@ -4,6 +4,7 @@
 //! at its own number; or where the founders were [told](VoterSet) to. Later a replica moves only to a member that is new, or from one that is gone, or on the word of an operator.
 
 use crate::limits::{MEMBERS_MAX, VOTERS_MIN};
+use crate::members::Level;
 use crate::{Configuration, GroupId, NodeId, ReplicaId};
 
 /// The replicas that a group shall have, each list rising.
@@ -123,7 +124,9 @@ impl Rule {
         }
         let is_new = |member: &ReplicaId| !now.members.replicas.contains(member);
         let seats: Vec<ReplicaId> = self.ring(members).take(count).collect();
-        let grows = !is_pinned && members.len() > now.members.replicas.len();
+        // A group that was created at run time learns of the members only now.
+        let is_young = now.members.version == 0 && now.members.level >= Level::OPERATIONS;
+        let grows = !is_pinned && !is_young && members.len() > now.members.replicas.len();
         let mut best: Vec<ReplicaId> = self.ring(members).collect();
         best.sort_by_key(|member| {
             (!(grows && is_new(member) && seats.contains(member)), !voters.contains(member), !is_new(member))

@@ -73,6 +73,21 @@ impl Footprint {
         }
     }
 
+    /// Assigns its keys to the groups of `link`, after they were assigned to those of `earlier`.
+    pub fn regroup(&mut self, earlier: &Link, link: &Link) {
+        if link.has_ranges_of(earlier) {
+            return;
+        }
+        for (group, keys) in std::mem::take(&mut self.groups) {
+            match keys {
+                Some(keys) => keys.into_iter().for_each(|(position, row)| {
+                    self.insert(link.group_of(ScanPosition(position).slot()), position, row);
+                }),
+                None => link.heirs_of(group, earlier).into_iter().for_each(|heir| self.add_group(heir)),
+            }
+        }
+    }
+
     /// Whether the transaction may flush its groups. It must then run alone.
     #[must_use]
     pub const fn flushes(&self) -> bool {

@@ -6,6 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -16,7 +17,7 @@ use rustc_hash::FxHashMap;
 
 use super::TransactionId;
 use crate::limits::{FORGET_MS, LOCK_RENEWAL_MS};
-use crate::operation::transaction::{Forget, Renew};
+use crate::operation::transaction::{Decoded, Forget, Outcome, Renew, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
 use crate::{GroupId, NodeId, Now, OwnedReply, Reply, ReplyError, Slot};
 
@@ -26,12 +27,28 @@ use crate::{GroupId, NodeId, Now, OwnedReply, Reply, ReplyError, Slot};
 pub struct Request {
     /// The group.
     pub group: GroupId,
+    /// The epoch of the group that the sender knows, or 0.
+    pub epoch: u64,
     /// The database of a read.
     pub database: u8,
     /// What the leader does.
     pub operation: OperationBuf,
     /// Pass it to [`Link::answer`].
     pub ticket: u32,
+}
+
+impl Request {
+    /// The reply of a group that is retired. It has finished with all its transactions.
+    #[must_use]
+    pub fn reply_of_retired_group(&self) -> OwnedReply {
+        OwnedReply::from(match self.operation.as_operation().transaction_message() {
+            // A secondary asks only as long as a decision would have been kept.
+            Some(Decoded::Outcome(Outcome { started: u64::MAX, .. })) => Verdict::Aborted.reply(),
+            Some(Decoded::Outcome(_)) => Verdict::Forgotten.reply(),
+            Some(Decoded::Resolve(_) | Decoded::Forget(_)) => Reply::Ok,
+            _ => Reply::Error(ReplyError::TryAgain),
+        })
+    }
 }
 
 /// What a coordinator has counted since the last call of [`Link::take_statistics`].
@@ -103,39 +120,59 @@ struct Shared {
     node: NodeId,
     seed: u64,
     spawner: Spawner,
-    group_of: Box<dyn Fn(Slot) -> GroupId>,
-    groups: Vec<GroupId>,
     tasks: Cell<usize>,
     state: RefCell<State>,
 }
 
-/// The mailbox of one coordinator. Clones share it.
+/// Which group owns which slots, as one version of the catalog has it.
+pub trait Ranges {
+    /// The group that owns a slot.
+    fn group_of(&self, slot: Slot) -> GroupId;
+
+    /// The groups that own slots.
+    fn groups(&self) -> &[GroupId];
+
+    /// The slots and the epoch of a group, if it owns any.
+    fn range_of(&self, group: GroupId) -> Option<(Range<u16>, u64)>;
+}
+
+/// The mailbox of one coordinator. Clones share it. Each keeps its ranges, so a session sees one version of them.
 #[derive(Clone)]
-pub struct Link(Rc<Shared>);
+pub struct Link(Rc<Shared>, Rc<dyn Ranges>);
 
 impl Link {
     /// `seed` must differ between the cores of a node, and between its starts.
-    pub fn new(
-        node: NodeId,
-        seed: u64,
-        spawner: Spawner,
-        groups: Vec<GroupId>,
-        group_of: impl Fn(Slot) -> GroupId + 'static,
-    ) -> Self {
-        let (group_of, tasks, state) = (Box::new(group_of), Cell::new(0), RefCell::default());
-        Self(Rc::new(Shared { node, seed, spawner, group_of, groups, tasks, state }))
+    pub fn new(node: NodeId, seed: u64, spawner: Spawner, ranges: Rc<dyn Ranges>) -> Self {
+        Self(Rc::new(Shared { node, seed, spawner, tasks: Cell::new(0), state: RefCell::default() }), ranges)
+    }
+
+    /// The same mailbox with other ranges.
+    #[must_use]
+    pub fn with_ranges(&self, ranges: Rc<dyn Ranges>) -> Self {
+        Self(self.0.clone(), ranges)
+    }
+
+    /// The groups that own a slot which `group` owned in the ranges of `earlier`.
+    pub(crate) fn heirs_of(&self, group: GroupId, earlier: &Self) -> BTreeSet<GroupId> {
+        let slots = earlier.1.range_of(group).map_or(0..0, |(slots, _)| slots);
+        slots.map(|slot| self.group_of(Slot(slot))).collect()
+    }
+
+    /// Whether it has the ranges of another link.
+    pub(crate) fn has_ranges_of(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.1, &other.1)
     }
 
     /// The group that owns a slot.
     #[must_use]
     pub fn group_of(&self, slot: Slot) -> GroupId {
-        (self.0.group_of)(slot)
+        self.1.group_of(slot)
     }
 
     /// All data groups.
     #[must_use]
     pub fn groups(&self) -> &[GroupId] {
-        &self.0.groups
+        self.1.groups()
     }
 
     /// The time of the last [`Link::tick`].
@@ -169,7 +206,8 @@ impl Link {
         let (state, mailbox) = (&mut *self.0.state.borrow_mut(), Rc::<Mailbox>::default());
         state.last_ticket = state.last_ticket.wrapping_add(1);
         state.awaited.insert(state.last_ticket, mailbox.clone());
-        state.outgoing.push(Request { group, database, operation, ticket: state.last_ticket });
+        let epoch = self.1.range_of(group).map_or(0, |(_, epoch)| epoch);
+        state.outgoing.push(Request { group, epoch, database, operation, ticket: state.last_ticket });
         Answer(mailbox)
     }
 

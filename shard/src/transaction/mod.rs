@@ -27,7 +27,7 @@ pub(crate) mod records;
 mod recovery;
 
 pub use footprint::Footprint;
-pub use link::{Answer, Link, Request, Statistics};
+pub use link::{Answer, Link, Ranges, Request, Statistics};
 pub use records::{Open, Standing};
 pub use recovery::Recovery;
 

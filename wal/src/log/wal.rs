@@ -278,6 +278,12 @@ impl Wal {
         self.appended
     }
 
+    /// Whether the log has records of a group, and has not released it.
+    #[must_use]
+    pub fn holds(&self, group: GroupId) -> bool {
+        self.groups.contains_key(&group)
+    }
+
     /// Removes a group that lives elsewhere now, or nowhere.
     pub fn release(&mut self, group: GroupId) -> Position {
         let header = self.next_header(group, RecordType::Release);

@@ -2,6 +2,7 @@
 //!
 //! The core that has a group writes what has changed; every core looks once in a turn, and routes by what it saw until the next one.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,13 +10,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use pinion_shard::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, Led};
 
 use super::PLACES_MAX;
+use crate::cluster::route::Routes;
 use crate::protocol::endpoint::Endpoint;
 
 /// See the module page.
 #[derive(Debug)]
 pub struct Leaders {
     /// By data group.
-    led: Mutex<Vec<Led>>,
+    led: Mutex<BTreeMap<GroupId, Led>>,
     /// Of the timestamp group.
     clock: Mutex<Led>,
     /// Where members are, as they or others said.
@@ -26,7 +28,7 @@ pub struct Leaders {
     pub(crate) ceiling_time_ms: AtomicU64,
 }
 
-/// The place of a data group among all.
+/// The position of a data group among those that the cluster was founded with.
 #[must_use]
 pub fn place_of(group: GroupId) -> Option<usize> {
     group.0.checked_sub(FIRST_DATA_GROUP.0).map(|place| place as usize)
@@ -37,7 +39,9 @@ impl Leaders {
     #[must_use]
     pub fn new(groups: usize) -> Self {
         Self {
-            led: Mutex::new(vec![Led::default(); groups]),
+            led: Mutex::new(
+                (FIRST_DATA_GROUP.0..).map(|id| (GroupId(id), Led::default())).take(groups).collect(),
+            ),
             clock: Mutex::default(),
             met: Mutex::default(),
             version: AtomicU64::new(0),
@@ -51,11 +55,19 @@ impl Leaders {
             *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = led;
             self.version.fetch_add(1, Ordering::Release);
         }
-        let Some(place) = place_of(group) else { return };
-        if let Some(known) = self.lock().get_mut(place) {
-            *known = led;
+        if group >= FIRST_DATA_GROUP {
+            self.lock().insert(group, led);
             self.version.fetch_add(1, Ordering::Release);
         }
+    }
+
+    /// Who leads each of the groups in these routes. Forgets the groups that are retired.
+    pub(crate) fn of(&self, routes: &Routes) -> Vec<Led> {
+        let mut led = self.lock();
+        if led.len() > routes.all().len() {
+            led.retain(|group, _| !routes.is_retired(*group));
+        }
+        routes.all().iter().map(|route| led.get(&route.group).copied().unwrap_or_default()).collect()
     }
 
     /// Notes where members are. Of very many the first are forgotten: they are known, or gone.
@@ -94,10 +106,10 @@ impl Leaders {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Who leads each data group, in their order.
+    /// Who leads each data group, by id.
     #[must_use]
     pub fn all(&self) -> Vec<Led> {
-        self.lock().clone()
+        self.lock().values().copied().collect()
     }
 
     /// Who leads the timestamp group.
@@ -106,7 +118,7 @@ impl Leaders {
         *self.clock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Led>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, Led>> {
         self.led.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

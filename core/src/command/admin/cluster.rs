@@ -45,7 +45,12 @@ impl<O: Owner> Context<'_, O> {
     fn slot_pages(&mut self, conn: ConnId, command: CommandId, slot: Slot, keys: Option<usize>) {
         let part = self.cluster.routes.place_of(slot);
         let route = self.cluster.routes.of_slot(slot);
-        let gathering = self.sender().gather_pages(conn, command, Shape::Slot { slot, keys }, 1);
+        let gathering = self.sender().gather_pages(
+            conn,
+            command,
+            Shape::Slot { slot, keys },
+            Some(u64::from(slot.0) << 48),
+        );
         let count = PAGE_ROWS.min(keys.map_or(PAGE_ROWS, |keys| u32::try_from(keys).unwrap_or(PAGE_ROWS)));
         let read =
             Read::InSlot { slot: slot.0, cursor: u64::from(slot.0) << 48, count, keys: keys.is_some() };

@@ -24,7 +24,7 @@ pub struct Question {
     pub from: CoreId,
     pub gathering: u32,
     pub part: u32,
-    /// One byte for each group: 1 if it is to be counted.
+    /// Each group that is to be counted, by ascending id: its id and its number of slots, as `u32`.
     pub scope: Vec<u8>,
     /// The answer so far.
     pub answer: Vec<u8>,
@@ -65,9 +65,11 @@ impl<O: Owner> Context<'_, O> {
     /// The groups that INFO covers for a client, as [`Question::scope`].
     pub(super) fn counted_groups(&self, conn: ConnId) -> Vec<u8> {
         let port = self.connections.router.conns.get(conn).and_then(|conn| conn.session.local.port());
-        let mut scope = vec![0; self.cluster.routes.groups().len()];
-        self.cluster.scope(port).for_each(|place| scope[place] = 1);
-        scope
+        let routes = &self.cluster.routes;
+        let range = |place: usize| [routes.groups()[place].group.0, routes.slots_of(place).len() as u32];
+        let mut scope: Vec<_> = self.cluster.scope(port).map(range).collect();
+        scope.sort_unstable();
+        scope.into_iter().flatten().flat_map(u32::to_le_bytes).collect()
     }
 
     /// Begins the next count, or answers the one that has ended.
@@ -79,8 +81,8 @@ impl<O: Owner> Context<'_, O> {
         let Some(Running { counting, questions, .. }) = self.state.counts.running.take() else {
             return self.begin_count();
         };
-        let places = questions[0].scope.iter().enumerate().filter(|(_, is_counted)| **is_counted == 1);
-        let wanted_slots = places.map(|(place, _)| self.cluster.routes.slots_of(place).len() as u64).sum();
+        let wanted_slots =
+            ranges_in(&questions[0].scope).iter().map(|range| u64::from(u32::from_le_bytes(range[1]))).sum();
         let counts = encode(counting.as_ref(), wanted_slots);
         for Question { from, gathering, part, mut answer, .. } in questions {
             answer.extend_from_slice(&counts);
@@ -101,13 +103,16 @@ impl<O: Owner> Context<'_, O> {
         let (questions, others): (Vec<_>, Vec<_>) =
             waiting.drain(..).partition(|question| question.scope == scope);
         *waiting = others.into();
-        let routes = self.cluster.routes.groups();
         let is_selected = |group: GroupId| {
-            routes.binary_search_by_key(&group, |route| route.group).is_ok_and(|place| scope[place] == 1)
+            ranges_in(&scope).binary_search_by_key(&group.0, |range| u32::from_le_bytes(range[0])).is_ok()
         };
         let deadline = self.clock.now.mono.plus_millis(COUNT_MS_MAX);
         *running = Some(Running { counting: self.owner.count_keys(&is_selected), deadline, questions });
     }
+}
+
+fn ranges_in(scope: &[u8]) -> &[[[u8; 4]; 2]] {
+    scope.as_chunks().0.as_chunks().0
 }
 
 /// The words of each database, then the slots counted, the slots wanted, and the number of databases.

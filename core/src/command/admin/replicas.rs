@@ -80,7 +80,7 @@ impl<O: Owner> Context<'_, O> {
             Some((card.node, Endpoint::Name(card.client_host_name.clone()?, port)))
         });
         let members = self.owner.members().into_iter().flat_map(|members| &members.replicas);
-        let last = self.cluster.routes.groups().last().map_or(0, |route| route.group.0);
+        let last = self.cluster.routes.all().iter().map(|route| route.group.0).max().unwrap_or(0);
         let status = NodeStatus {
             node: self.settings.node.0,
             run: self.settings.run_id.clone(),

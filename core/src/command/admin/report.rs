@@ -85,6 +85,8 @@ impl<O: Owner> Context<'_, O> {
             }
             Report::Locks => (Kind::Clients(Told::Lines), Subject::Locks),
             Report::HeatMap(grid) => return self.ask_heat_map(conn, command, grid),
+            Report::Catalog => return self.tell_catalog(conn),
+            Report::Job => return self.ask_for_job(conn, &request),
             Report::Storage => (Kind::Storage, Subject::Storage),
             Report::Groups { first } => {
                 return self.ask_cores(

@@ -326,6 +326,12 @@ impl ReplyRing {
         (self.sketches_left, self.next_sketch) = (0, 0);
     }
 
+    /// The places whose replies have not come, oldest first.
+    pub(crate) fn awaited_places(&self) -> impl Iterator<Item = Place> + '_ {
+        let awaited = (0..).zip(&self.entries).filter(|(_, entry)| entry.len == WAITING);
+        awaited.map(|(index, _)| Place(self.head.wrapping_add(index)))
+    }
+
     /// The bytes that are expected of each reply that has not come.
     pub fn awaited(&self) -> impl Iterator<Item = usize> + '_ {
         self.entries.iter().filter(|entry| entry.len == WAITING).map(|entry| entry.at)

@@ -85,6 +85,10 @@ impl Spread {
         Self { legs, ticket, wants_attempt: true, attempt: None, has_blocked: false }
     }
 
+    pub const fn is_attempting(&self) -> bool {
+        self.attempt.is_some()
+    }
+
     /// Notes the end of an attempt that has not answered the client.
     pub fn end_attempt(&mut self, has_blocked: bool) {
         self.attempt = None;

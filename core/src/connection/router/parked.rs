@@ -48,12 +48,10 @@ impl ReplyRouter {
             // The reply of a successful attempt is no error, so this is a failure of the inquiry.
             Reply::Error(_) if role == Some(Role::Inquiry) => Outcome::Refused,
             Reply::Error(ReplyError::Unknown) if role.is_some() => Outcome::InDoubt,
-            Reply::Error(
-                ReplyError::TryAgain
-                | ReplyError::Overloaded
-                | ReplyError::Moved { .. }
-                | ReplyError::DeadlinePassed,
-            ) => Outcome::Refused,
+            Reply::Error(ReplyError::Moved { .. }) => Outcome::Displaced,
+            Reply::Error(ReplyError::TryAgain | ReplyError::Overloaded | ReplyError::DeadlinePassed) => {
+                Outcome::Refused
+            }
             _ => Returned::of(reply).map_or(Outcome::Answered, Outcome::Returned),
         };
         if matches!(outcome, Outcome::Answered) {

@@ -10,7 +10,7 @@ use pinion_shard::{GroupId, Read, Reply, ReplyError};
 use pinion_wal::Mono;
 
 use super::{Recipient, Retries};
-use crate::exchange::depart::After;
+use crate::exchange::depart::{After, Target};
 use crate::planted;
 
 /// A flight keeps buffers up to this size for its next use.
@@ -26,6 +26,8 @@ pub(in crate::exchange) struct Age {
 #[derive(Clone)]
 struct KeptRead {
     group: GroupId,
+    /// A retry keeps it, because the writes before the read may have been displaced.
+    epoch: u64,
     archive: Range<usize>,
     age: Age,
     /// The last batch that it must see, and the passes of that stream when it left.
@@ -67,7 +69,7 @@ pub(super) struct WithheldRead<W> {
 /// A withheld read that is due.
 pub(super) enum Due {
     /// It leaves again, with this archive.
-    Again(GroupId, Vec<u8>, Age),
+    Again(Target, Vec<u8>, Age),
     GivenUp,
 }
 
@@ -76,7 +78,7 @@ impl<W: Recipient> Retries<W> {
     pub(in crate::exchange) fn keep_read(
         &mut self,
         (flight, index): (u32, u32),
-        group: GroupId,
+        (group, epoch): Target,
         read: &Read<'_>,
         after: After,
         age: Option<Age>,
@@ -95,7 +97,7 @@ impl<W: Recipient> Retries<W> {
         let archive = start..archives.len();
         let bytes = archive.len();
         reads.resize(index as usize, None);
-        reads.push(Some(KeptRead { group, archive, age, after }));
+        reads.push(Some(KeptRead { group, epoch, archive, age, after }));
         self.bytes += bytes;
     }
 
@@ -130,7 +132,7 @@ impl<W: Recipient> Retries<W> {
         let mut all = std::mem::take(&mut self.withheld_reads);
         all.sort_by_key(|withheld| withheld.read.age.number);
         for withheld in all {
-            let KeptRead { group, ref archive, age, after } = withheld.read;
+            let KeptRead { group, epoch, ref archive, age, after } = withheld.read;
             if terms.is_overdue(age.since) || is_hopeless(group) {
                 taken.push((withheld, Due::GivenUp));
             } else if blocked.contains(&group)
@@ -141,7 +143,7 @@ impl<W: Recipient> Retries<W> {
                 self.withheld_reads.push(withheld);
             } else {
                 let archive = self.kept(withheld.flight).reads.archives[archive.clone()].to_vec();
-                taken.push((withheld, Due::Again(group, archive, age)));
+                taken.push((withheld, Due::Again((group, epoch), archive, age)));
             }
         }
         taken

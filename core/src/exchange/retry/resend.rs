@@ -1,7 +1,7 @@
 //! The steps of a turn that keep new requests, send waiting ones and fail overdue ones.
 
 use pinion_shard::members::Level;
-use pinion_shard::{GroupId, Read, Reply, ReplyError};
+use pinion_shard::{Displaced, GroupId, Read, Reply, ReplyError};
 
 use super::reads::{Due, WithheldRead};
 use super::writes::BatchCopy;
@@ -34,7 +34,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let Some(retries) = self.collector.flights().retries_mut() else { return };
         for (withheld, due) in retries.take_due_reads(|group| self.cluster.is_down(group)) {
             let WithheldRead { flight, index, recipient, .. } = withheld;
-            let Due::Again(group, archive, age) = due else {
+            let Due::Again(target @ (group, _), archive, age) = due else {
                 self.collector.counters().retries_given_up += 1;
                 self.collector.flights().restore(flight, [(index, recipient)]);
                 self.collector.deliver(flight, index, Reply::Error(ReplyError::TryAgain));
@@ -43,16 +43,21 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             self.collector.counters().requests_retried += 1;
             let (read, destination) =
                 (Read::open(&archive).expect("it was archived here"), self.destination_of(group));
+            if self.cluster.routes.is_retired(group) {
+                self.collector.flights().restore(flight, [(index, recipient)]);
+                Displaced::return_read(read, |reply| self.collector.deliver(flight, index, reply));
+                continue;
+            }
             let flights = self.collector.flights();
             let joined = self.state.departures[destination].push_read(
-                group,
+                target,
                 &read,
                 After::Nothing,
                 recipient,
                 flights,
             );
             flights.release(flight);
-            self.retries().keep_read(joined, group, &read, After::Nothing, Some(age));
+            self.retries().keep_read(joined, target, &read, After::Nothing, Some(age));
         }
     }
 
@@ -86,9 +91,20 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let is_due = |group: &GroupId| streams[group].due().is_some_and(|due| due <= terms.now);
         let mut room_bytes = TURN_BYTES_MAX;
         for group in stalled.iter().copied().filter(is_due).collect::<Vec<_>>() {
-            let is_hopeless = self.cluster.is_down(group);
+            let is_retired = self.cluster.routes.is_retired(group);
+            let is_hopeless = is_retired || self.cluster.is_down(group);
             while let Some((batch, error)) = self.retries().next_given_up(group, is_hopeless) {
                 self.collector.flights().restore(batch.flight, batch.withheld);
+                // It was certainly not executed, and its keys have another group by now.
+                if let Some(bytes) = batch.bytes.filter(|_| is_retired && error == ReplyError::TryAgain) {
+                    let awaited = self.collector.flights().awaited(batch.flight);
+                    Displaced::return_batch(&bytes, |index, reply| {
+                        if awaited.binary_search(&index).is_ok() {
+                            self.collector.deliver(batch.flight, index, reply);
+                        }
+                    });
+                    continue;
+                }
                 self.collector.counters().retries_given_up +=
                     self.collector.flights().awaited(batch.flight).len() as u64;
                 self.collector.give_up(batch.flight, error);

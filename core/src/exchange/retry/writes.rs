@@ -28,7 +28,7 @@ pub(super) struct KeptBatch<W> {
     pub flight: u32,
     since: Mono,
     /// `None` until the end of the turn that fills it.
-    bytes: Option<BatchBuf>,
+    pub bytes: Option<BatchBuf>,
     /// The replies that the copy in flight still owes.
     outstanding: u32,
     /// The deadline of the last copy, if that had an identity.

@@ -23,6 +23,11 @@ impl Scene {
         Self { cluster, keys }
     }
 
+    /// Any cluster, with three keys of the caller's choice.
+    pub const fn of(cluster: Cluster, keys: [String; 3]) -> Self {
+        Self { cluster, keys }
+    }
+
     /// Replaces `@0` to `@2` by the keys.
     pub fn expand(&self, text: &str) -> String {
         (0..3).fold(text.to_owned(), |text, at| text.replace(&format!("@{at}"), &self.keys[at]))

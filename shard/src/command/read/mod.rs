@@ -38,6 +38,7 @@ pub struct Prepared<'a> {
     read: Read<'a>,
     database: u8,
     prefetch: Option<Prefetch<'a>>,
+    pub(crate) epoch: u64,
 }
 
 impl<'a> Prepared<'a> {
@@ -49,6 +50,11 @@ impl<'a> Prepared<'a> {
 
     pub(crate) const fn database(&self) -> u8 {
         self.database
+    }
+
+    /// Lets the group answer it only in this epoch.
+    pub const fn expect_epoch(&mut self, epoch: u64) {
+        self.epoch = epoch;
     }
 
     /// The read as it was given to [`Apply::prepare`].
@@ -134,7 +140,7 @@ impl Apply {
             Read::Operation { operation } => Prefetch::of_operation(self.tree(), keyspace, operation),
             _ => read.single_key().map(|key| Prefetch::of_key(self.tree(), keyspace, &key)),
         };
-        Prepared { read, database, prefetch }
+        Prepared { read, database, prefetch, epoch: 0 }
     }
 
     /// Asks for the next memory that a read will look at; answers whether it will look at more.

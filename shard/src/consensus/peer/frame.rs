@@ -49,6 +49,8 @@ const SPOILT: u8 = 11;
 const NOTICE: u8 = 12;
 const SEEK: u8 = 13;
 const HEARTBEATS: u8 = 14;
+const NOTE: u8 = 15;
+const STAGED: u8 = 16;
 
 /// The kinds of messages that travel, by their number in a frame.
 const MESSAGES: [MessageType; 9] = [
@@ -143,6 +145,14 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
                 &[],
                 &configuration.encode(),
             )
+        }
+        Said::Note(node, note) => {
+            let numbers = [node.0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+            frame(&Fields { kind: NOTE, numbers, ..Fields::default() }, &[], note)
+        }
+        Said::Staged { group, from, job } => {
+            let numbers = [from.0, *job, 0, 0, 0, 0, 0, 0, 0, 0];
+            frame(&Fields { kind: STAGED, place: group.0, numbers, ..Fields::default() }, &[], &[])
         }
         Said::Seek(group, node) => {
             let numbers = [node.0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -309,6 +319,8 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
         }
         NOTICE => decode_notice(GroupId(place), numbers, &frame[HEADER_BYTES..]).map(Said::Notice),
         HEARTBEATS => decode_heartbeats(numbers, &frame[HEADER_BYTES..]).map(Said::Heartbeats),
+        NOTE => Ok(Said::Note(NodeId(node), frame.slice(HEADER_BYTES..))),
+        STAGED => Ok(Said::Staged { group: GroupId(place), from: ReplicaId(node), job: number }),
         SEEK => Ok(Said::Seek(GroupId(place), NodeId(node))),
         PULSE => Ok(Said::Pulse(Pulse { node: NodeId(node), core: core()?, life: number })),
         _ => Err(FrameError::Value("kind")),

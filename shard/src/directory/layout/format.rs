@@ -5,7 +5,7 @@
 //! | 0 | 8 | `PINIONND` |
 //! | 8 | 4 | crc32c of everything from offset 12 to `length` |
 //! | 12 | 4 | `length`: bytes used, header included |
-//! | 16 | 2 | format version: 2 with a placement, else 1; plus 32768 during a forced recovery |
+//! | 16 | 2 | format version: 3 with homes, else 2 with a placement, else 1; plus 32768 during a forced recovery |
 //! | 18 | 2 | incarnation of the replicas |
 //! | 20 | 4 | feature level |
 //! | 24 | 16 | cluster id |
@@ -18,29 +18,34 @@
 //! | 56 | 8 each | data groups: id (4), first slot (2), slot after the last (2) |
 //! | | 1 each | those sets: a bit for each founder, the lowest for the lowest id |
 //! | | 8 each | up to `length`: the replicas with which every group was founded, but for that of this node; feature levels 2 and 3 |
+//! | | any, then 4 | version 3: the [homes](super::Homes) as JSON, and their length. The founders end before them |
 //!
 //! The file is padded with zeros to whole blocks.
 
 use pinion_wal::disk::BLOCK_BYTES;
 
-use super::{FEATURE_LEVEL, FEATURE_LEVEL_JOINED, GroupSpec, Layout};
+use super::{FEATURE_LEVEL, FEATURE_LEVEL_JOINED, GroupSpec, Homes, Layout};
 use crate::ids::{ClusterId, CoreId, GroupId, NodeId, ReplicaId};
 use crate::limits::{CORES_MAX, DATA_GROUPS_MAX, MEMBERS_MAX, VOTER_SETS_MAX};
 use crate::membership::placement::VoterSet;
 
 const MAGIC: [u8; 8] = *b"PINIONND";
 /// The newest. A file that needs nothing of it has the first, which older programs read.
-const VERSION: u16 = 2;
+const VERSION: u16 = 3;
 /// Added to the version during a forced recovery, so that older programs refuse the directory too.
 const RECOVERING: u16 = 0x8000;
 const HEADER_BYTES: usize = 56;
 const GROUP_BYTES: usize = 8;
 const FOUNDER_BYTES: usize = 8;
+/// A bound on the JSON of one home.
+const HOME_BYTES: usize = 256;
 
 /// Bytes of the largest file.
-pub(super) const BYTES_MAX: usize =
-    (HEADER_BYTES + GROUP_BYTES * DATA_GROUPS_MAX as usize + VOTER_SETS_MAX + FOUNDER_BYTES * MEMBERS_MAX)
-        .next_multiple_of(BLOCK_BYTES);
+pub(super) const BYTES_MAX: usize = (HEADER_BYTES
+    + (GROUP_BYTES + 2 * HOME_BYTES) * DATA_GROUPS_MAX as usize
+    + VOTER_SETS_MAX
+    + FOUNDER_BYTES * MEMBERS_MAX)
+    .next_multiple_of(BLOCK_BYTES);
 
 /// Why the bytes are no layout.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -85,7 +90,7 @@ pub(super) fn encode(layout: &Layout) -> Vec<u8> {
 }
 
 pub(super) fn encode_marked(layout: &Layout, is_recovering: bool) -> Vec<u8> {
-    let version = if layout.placement.is_empty() { 1 } else { VERSION };
+    let version = if layout.homes.is_some() { VERSION } else { 1 + u16::from(!layout.placement.is_empty()) };
     let mut out = Vec::with_capacity(BLOCK_BYTES);
     out.extend(MAGIC);
     out.extend([0; 8]);
@@ -109,6 +114,10 @@ pub(super) fn encode_marked(layout: &Layout, is_recovering: bool) -> Vec<u8> {
     out.extend(layout.placement.iter().map(|set| set.0));
     let others = layout.founders.iter().filter(|founder| **founder != layout.replica());
     out.extend(others.flat_map(|founder| founder.0.to_le_bytes()));
+    if let Some(json) = layout.homes.as_ref().map(crate::catalog::to_json) {
+        out.extend(&json);
+        out.extend(u32::try_from(json.len()).expect("a small file").to_le_bytes());
+    }
     let length = u32::try_from(out.len()).expect("a small file");
     out[12..16].copy_from_slice(&length.to_le_bytes());
     let crc = crc32c::crc32c(&out[12..]);
@@ -138,8 +147,11 @@ pub(super) fn decode_marked(bytes: &[u8]) -> Result<(Layout, bool), FormatError>
         return Err(FormatError::FeatureLevel { found: u32_at(bytes, 20), known: FEATURE_LEVEL });
     }
     let (groups, end) = decode_groups(bytes, length)?;
-    let (sets, founders) =
-        bytes[end..length].split_at_checked(bytes[55].into()).ok_or(FormatError::Value("placement"))?;
+    let (rest, homes) = match u16_at(bytes, 16) & !RECOVERING {
+        VERSION => split_homes(&bytes[end..length]).ok_or(FormatError::Value("list of homes"))?,
+        _ => (&bytes[end..length], None),
+    };
+    let (sets, founders) = rest.split_at_checked(bytes[55].into()).ok_or(FormatError::Value("placement"))?;
     let founders = decode_founders(founders)?;
     let mut layout = Layout {
         cluster: ClusterId(u128::from_le_bytes(array_at(bytes, 24))),
@@ -152,7 +164,11 @@ pub(super) fn decode_marked(bytes: &[u8]) -> Result<(Layout, bool), FormatError>
         founders,
         replication_factor: Some(bytes[54]).filter(|factor| *factor > 0),
         placement: sets.iter().copied().map(VoterSet).collect(),
+        homes,
     };
+    if layout.homes.as_ref().is_some_and(|homes| !homes.fit(layout.cores)) {
+        return Err(FormatError::Value("list of homes"));
+    }
     if usize::from(bytes[54]) > MEMBERS_MAX {
         return Err(FormatError::Value("replication factor"));
     }
@@ -176,6 +192,13 @@ pub(super) fn decode_marked(bytes: &[u8]) -> Result<(Layout, bool), FormatError>
     }
     layout.home_on(layout.cores);
     Ok((layout, u16_at(bytes, 16) & RECOVERING != 0))
+}
+
+/// The bytes before the homes, and the homes.
+fn split_homes(bytes: &[u8]) -> Option<(&[u8], Option<Homes>)> {
+    let (rest, len) = bytes.split_last_chunk()?;
+    let (rest, json) = rest.split_at(rest.len().checked_sub(u32::from_le_bytes(*len) as usize)?);
+    Some((rest, Some(serde_json::from_slice(json).ok()?)))
 }
 
 /// The groups, and where they end.

@@ -87,7 +87,7 @@ pub struct Stamp {
     pub time_ms: u64,
     /// The range that was routed to.
     pub range: RangeId,
-    /// Its version.
+    /// The epoch of the group that the origin knew, or 0 if the batch is valid in any.
     pub range_version: u64,
 }
 
@@ -185,6 +185,11 @@ macro_rules! get {
 pub(super) use {get, put};
 
 impl Header {
+    /// The kind that an encoded header names. Nothing is checked.
+    pub(crate) fn peek_kind(bytes: &[u8]) -> Option<Kind> {
+        Kind::decode(*bytes.get(kind::AT)?)
+    }
+
     /// The bytes of this header, its crc included.
     #[must_use]
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
@@ -291,6 +296,10 @@ pub(super) fn renew_crc(header: &mut [u8]) {
 }
 
 impl Stamp {
+    pub(super) fn epoch_in(header: &[u8]) -> u64 {
+        get!(header, range_version)
+    }
+
     /// Writes this stamp into an encoded header, in place, and renews the header's crc.
     ///
     /// # Panics

@@ -94,6 +94,12 @@ impl BatchBuf {
         stamp.write(&mut self.bytes);
     }
 
+    /// The epoch of its group that its origin knew. 0 if it names none.
+    #[must_use]
+    pub fn epoch(&self) -> u64 {
+        Stamp::epoch_in(&self.bytes)
+    }
+
     /// Writes the origin's identity into the header.
     pub fn identify(&mut self, identity: &Identity) {
         identity.write(&mut self.bytes);
@@ -146,6 +152,7 @@ pub struct BatchBuilder {
     holds_operations: bool,
     /// `None`: database 0, or the system keyspace for controls.
     keyspace: Option<Keyspace>,
+    epoch: u64,
 }
 
 impl Default for BatchBuilder {
@@ -160,7 +167,14 @@ impl BatchBuilder {
     pub fn reuse(mut bytes: Vec<u8>) -> Self {
         bytes.clear();
         bytes.resize(HEADER_BYTES, 0);
-        Self { bytes, count: 0, holds_operations: false, keyspace: None }
+        Self { bytes, count: 0, holds_operations: false, keyspace: None, epoch: 0 }
+    }
+
+    /// Lets the group execute the batch only in this epoch.
+    #[must_use]
+    pub const fn in_epoch(mut self, epoch: u64) -> Self {
+        self.epoch = epoch;
+        self
     }
 
     /// Chooses the keyspace of an empty batch.
@@ -280,7 +294,7 @@ impl BatchBuilder {
                 Kind::Control => SYSTEM_KEYSPACE,
             },
             count: self.count,
-            stamp: Stamp::default(),
+            stamp: Stamp { range_version: self.epoch, ..Stamp::default() },
             trace_id: 0,
             origin,
             deadline_ms: 0,

@@ -20,6 +20,7 @@ pub(super) struct Request {
     is_first: bool,
     wants_timestamp: bool,
     lease_ms: u64,
+    epoch: u64,
 }
 
 impl Claim {
@@ -32,7 +33,7 @@ impl Group {
     /// The locks that transactions hold or await, oldest first.
     pub fn locks(&self, now: Mono) -> impl Iterator<Item = LockStatus> {
         self.gate.claims.iter().filter_map(move |claim| {
-            let id = claim.owner?;
+            let id = claim.owner.filter(|id| *id != super::steps::OWNER)?;
             let (state, primary) = match (&claim.stage, self.machine.apply.state().transactions.open.get(&id))
             {
                 (_, Some(Standing::Prepared { primary, .. })) => ("prepared", Some(*primary)),
@@ -70,7 +71,7 @@ impl Group {
     ) {
         let (now, refusal) = (moment.mono, Reply::Error(ReplyError::TryAgain));
         match message {
-            Decoded::Lock(lock) => self.request_lock(&lock, to, moment, time_ms, out),
+            Decoded::Lock(lock) => self.request_lock(&lock, (to, read.epoch), moment, time_ms, out),
             Decoded::Renew(Renew { id }) => out.reply(to, self.renew(id, now).map_or(refusal, |_| Reply::Ok)),
             Decoded::Fetch(Fetch { id, .. }) | Decoded::FetchRange(FetchRange { id, .. }) => {
                 let is_requested = |claim: &&mut Claim| claim.owner == Some(*id) && claim.since().is_some();
@@ -115,10 +116,20 @@ impl Group {
         }
     }
 
+    pub(super) fn shut_gate(&mut self, now: Mono) {
+        self.gate.shut_until = now.plus_millis(GATE_SHUT_MS);
+        if std::mem::take(&mut self.gate.is_open) {
+            // The keys of the writes in flight are unknown.
+            let index = self.proposed.back().map_or(LogIndex(0), |last| last.index);
+            let stage = Stage::Logged { batch: self.last_batch(), index };
+            self.gate.push(Claim::new(KeySet::All, false, None, stage));
+        }
+    }
+
     fn request_lock(
         &mut self,
         lock: &Lock<'_>,
-        to: ReplyTo,
+        (to, epoch): (ReplyTo, u64),
         moment: &Moment<'_>,
         time_ms: u64,
         out: &mut impl Replies,
@@ -132,17 +143,11 @@ impl Group {
         if self.gate.claims.iter().filter(|claim| claim.owner.is_some()).count() >= LOCKS_MAX {
             return out.reply(to, Reply::Error(ReplyError::Overloaded));
         }
-        self.gate.shut_until = now.plus_millis(GATE_SHUT_MS);
-        if std::mem::take(&mut self.gate.is_open) {
-            // The keys of the writes in flight are unknown.
-            let index = self.proposed.back().map_or(LogIndex(0), |last| last.index);
-            let stage = Stage::Logged { batch: self.last_batch(), index };
-            self.gate.push(Claim::new(KeySet::All, false, None, stage));
-        }
+        self.shut_gate(now);
         self.renew(id, now);
         self.admit(moment, time_ms, out);
-        let request =
-            Request { to, since: now, is_first, wants_timestamp, lease_ms: lease_ms.min(LOCK_LEASE_MS_MAX) };
+        let lease_ms = lease_ms.min(LOCK_LEASE_MS_MAX);
+        let request = Request { to, since: now, is_first, wants_timestamp, lease_ms, epoch };
         let keys = KeySet::of_positions(positions.map(|positions| positions.iter()));
         let claim =
             Claim { locked_at: now, ..Claim::new(keys, is_shared, Some(*id), Stage::Requested(request)) };
@@ -168,6 +173,8 @@ impl Group {
     ) -> Option<bool> {
         let holder = earlier.iter_mut().find(|other| other.is_granted_to(claim.owner));
         let lost = (!request.is_first && holder.is_none()).then_some(ReplyError::TryAgain);
+        let is_outdated = !self.machine.apply.state().tenure.serves(request.epoch);
+        let lost = lost.or(is_outdated.then_some(crate::Displaced::REFUSAL));
         // Without disk space or a clock, no timestamp will come.
         if let Some(error) =
             lost.or(moment.refuse.filter(|_| request.wants_timestamp && !moment.word.issues(moment.mono)))

@@ -17,6 +17,7 @@
 
 mod keys;
 mod locks;
+mod steps;
 
 use pinion_wal::{LogIndex, Mono};
 
@@ -27,6 +28,7 @@ use crate::transaction::{Standing, TransactionId};
 use crate::{BatchBuf, CoreId, FIRST_DATA_GROUP, Read, Replies, Reply, ReplyError, ReplyTo, planted};
 use keys::KeySet;
 use locks::Request;
+pub(super) use steps::displace;
 
 /// What a waiting claim counts against the budget of proposals, besides its bytes.
 const CLAIM_BYTES: usize = 128;
@@ -77,6 +79,7 @@ enum Stage {
 
 struct HeldRead {
     archive: Vec<u8>,
+    epoch: u64,
     to: ReplyTo,
     after: After,
 }
@@ -117,7 +120,7 @@ impl Claim {
         let mut archive = Vec::new();
         read.whole(&mut Vec::new()).archive(&mut archive);
         let bytes = archive.len() + size_of::<HeldRead>();
-        self.reads.push(HeldRead { archive, to, after });
+        self.reads.push(HeldRead { archive, epoch: read.epoch, to, after });
         self.bytes += bytes;
         bytes
     }
@@ -347,8 +350,9 @@ impl Group {
             }
             return !is_overdue;
         };
-        for HeldRead { archive, to, after } in std::mem::take(&mut claim.reads) {
-            let read = self.machine.apply.prepare(Read::open(&archive).expect("it was archived here"));
+        for HeldRead { archive, epoch, to, after } in std::mem::take(&mut claim.reads) {
+            let mut read = self.machine.apply.prepare(Read::open(&archive).expect("it was archived here"));
+            read.expect_epoch(epoch);
             self.read_now(&read, to, after, moment, time_ms, out);
         }
         // A read that still waits may be judged by the time of a batch before it.

@@ -9,6 +9,19 @@ use crate::resp::{Request, parse_i64};
 
 pub(in crate::command::family) const PINION: &[Spec] = &[
     Spec {
+        name: "pinion|catalog",
+        arity: 2,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "0.1.0",
+        summary: "The groups of the cluster, their ranges and the jobs, as JSON",
+        complexity: "O(N) where N is the number of groups",
+        parse: |_| Ok(Action::Report(Report::Catalog)),
+        ..EMPTY
+    },
+    Spec {
         name: "pinion|compact",
         arity: 2,
         flags: "admin loading stale",
@@ -67,6 +80,18 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         summary: "List the subcommands",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(crate::command::Local::PinionHelp)),
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion|job",
+        arity: 5,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "0.1.0",
+        summary: "Ask for a split, a merge or a move, or abandon one",
+        complexity: "O(N) where N is the number of groups",
+        parse: |_| Ok(Action::Report(Report::Job)),
         ..EMPTY
     },
     Spec {

@@ -1,0 +1,119 @@
+//! What the cores of a node share about groups and ranges.
+//!
+//! A core that changes the board wakes the others. Each core reads the version once per turn.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, Progress, Request};
+use crate::Layout;
+use crate::limits::NOTES_MAX;
+
+const CHECKPOINT_PREFIX: &str = "handover-";
+
+/// A message to the leader of the catalog. It may be lost, so its sender repeats it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Note {
+    /// It is carried out only if the catalog still has this version.
+    Request {
+        version: u64,
+        request: Request,
+        reason: String,
+    },
+    Progress(Progress),
+}
+
+/// The rows of a fenced source, as a directory of hard links. The target's replica removes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Checkpoint {
+    pub job: u64,
+    pub source: u32,
+    pub target: u32,
+}
+
+impl Checkpoint {
+    pub fn dir(self) -> String {
+        format!("{CHECKPOINT_PREFIX}{:08}-{:08}-{:08}", self.job, self.source, self.target)
+    }
+
+    pub fn of_dir(name: &str) -> Option<Self> {
+        let (job, groups) = name.strip_prefix(CHECKPOINT_PREFIX)?.split_once('-')?;
+        let (source, target) = groups.split_once('-')?;
+        Some(Self { job: job.parse().ok()?, source: source.parse().ok()?, target: target.parse().ok()? })
+    }
+}
+
+/// The contents of the board.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Posted {
+    /// `None` until core 0 has opened group 0.
+    pub catalog: Option<Arc<Catalog>>,
+    /// `None` until the file `NODE` has been replaced.
+    pub layout: Option<Arc<Layout>>,
+    /// Whether a core is creating or retiring a group. Only that core may replace `NODE`.
+    pub is_editing: bool,
+    /// The checkpoints that are durable on this node.
+    pub checkpoints: BTreeSet<Checkpoint>,
+}
+
+/// See the module page.
+#[derive(Debug, Default)]
+pub(crate) struct Board {
+    version: AtomicU64,
+    posted: Mutex<Posted>,
+    /// The node that leads the catalog, or 0.
+    pub leader: AtomicU64,
+    has_notes: AtomicBool,
+    notes: Mutex<Vec<Note>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Board {
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    /// The contents, with their version.
+    pub fn read(&self) -> (u64, Posted) {
+        let posted = lock(&self.posted);
+        (self.version(), posted.clone())
+    }
+
+    /// Changes the contents. If `seen` is given, only as long as they have that version. Returns whether it did.
+    pub fn post(&self, seen: Option<u64>, change: impl FnOnce(&mut Posted)) -> bool {
+        let mut posted = lock(&self.posted);
+        let is_current = seen.is_none_or(|seen| seen == self.version());
+        if is_current {
+            change(&mut posted);
+            self.version.fetch_add(1, Ordering::Release);
+        }
+        is_current
+    }
+
+    /// Leaves a note for core 0.
+    pub fn leave(&self, note: Note) {
+        let mut notes = lock(&self.notes);
+        if notes.len() < NOTES_MAX && !notes.contains(&note) {
+            notes.push(note);
+        }
+        self.has_notes.store(true, Ordering::Release);
+    }
+
+    #[inline]
+    pub fn has_notes(&self) -> bool {
+        self.has_notes.load(Ordering::Acquire)
+    }
+
+    pub fn take_notes(&self) -> Vec<Note> {
+        let mut notes = lock(&self.notes);
+        self.has_notes.store(false, Ordering::Release);
+        std::mem::take(&mut notes)
+    }
+}

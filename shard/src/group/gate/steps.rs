@@ -1,0 +1,62 @@
+//! How the steps of a hand-over pass the gate.
+//!
+//! A step changes the epoch, so the leader first locks the whole group for it. Every request is then
+//! judged either before the step is proposed or after it is applied.
+
+use pinion_wal::Mono;
+
+use super::{BatchNumber, Claim, KeySet, Stage};
+use crate::apply::{State, Step};
+use crate::catalog::to_json;
+use crate::command::read::Prepared;
+use crate::group::{Group, Moment};
+use crate::limits::SEIZE_MS;
+use crate::transaction::TransactionId;
+use crate::{Control, Displaced, Replies, ReplyTo, planted};
+
+/// The owner of that lock. No transaction has this id.
+pub(super) const OWNER: TransactionId = [u8::MAX; 24];
+
+/// Returns a read to its origin.
+#[cold]
+pub(in crate::group) fn displace(read: &Prepared<'_>, to: ReplyTo, out: &mut impl Replies) {
+    Displaced::return_read(read.whole(&mut Vec::new()), |reply| out.reply(to, reply));
+}
+
+impl Group {
+    /// Whether a step waits for its lock, or to be applied.
+    pub fn is_seized(&self) -> bool {
+        self.gate.claims.iter().any(|claim| claim.owner == Some(OWNER))
+    }
+
+    /// Asks for the lock of a step. It ends by itself after [`SEIZE_MS`].
+    pub fn seize(&mut self, now: Mono) {
+        self.shut_gate(now);
+        let stage = Stage::Granted { until: now.plus_millis(SEIZE_MS), lease_ms: SEIZE_MS };
+        self.gate.push(Claim::new(KeySet::All, false, Some(OWNER), stage));
+    }
+
+    /// Proposes a step if its lock is held and nothing else is in flight. Its timestamp and its time
+    /// lie above those of `floor` (S6). Returns whether it did.
+    pub fn propose_step(&mut self, step: &Step, floor: Option<&State>, moment: &Moment<'_>) -> bool {
+        let is_own =
+            |claim: &Claim| claim.owner == Some(OWNER) && matches!(claim.stage, Stage::Granted { .. });
+        let Some(at) = self.gate.claims.iter().position(is_own) else { return false };
+        let is_first = at == 0 || planted::is("prepare-left-behind");
+        let is_quiet = self.pending.is_empty() && self.proposed.is_empty() && self.waiting.is_empty();
+        if !(is_first && is_quiet && self.gate.is_restored && self.node.takes_proposals()) {
+            return false;
+        }
+        if let Some(floor) = floor.filter(|_| !planted::is("adopted-without-floor")) {
+            self.raise_served(floor.last);
+            self.served_time_ms = self.served_time_ms.max(floor.time_ms);
+        }
+        let Some((base, time_ms)) = self.stamps_for_control(moment) else { return false };
+        let is_proposed = self.propose_control(&Control::HandOver { step: &to_json(step) }, base, time_ms);
+        if is_proposed {
+            self.gate.claims[at].stage =
+                Stage::Logged { batch: BatchNumber(0), index: self.node.last().index };
+        }
+        is_proposed
+    }
+}
