@@ -148,6 +148,8 @@ pub struct Groups {
     /// When that was.
     time_known_at: Option<Mono>,
     late: Late,
+    /// The bytes in the reply caches of all groups.
+    reply_bytes: std::rc::Rc<std::cell::Cell<usize>>,
     stopped: Option<Stopped>,
     /// In the order in which they halted.
     halted: Vec<GroupId>,

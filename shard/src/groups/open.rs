@@ -3,7 +3,9 @@
 //! For each group: its tables end at entry `b`; the entries `b + 1 ..` of the log are applied before the Raft node is
 //! built, as far as they are committed. Of the only voter everything that is stable is: nobody else can have another opinion.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use pinion_lsm::{Boundary, CheckpointError, Engine, FlushState, Poison, Tree, TreeId};
@@ -82,7 +84,7 @@ impl Groups {
         if let Some(&group) = recovered.groups.keys().find(|group| ids.binary_search(group).is_err()) {
             return Err(OpenError::Stray { log, group });
         }
-        let late = Late::default();
+        let (late, reply_bytes) = (Late::default(), Rc::default());
         let memtable_bytes_max = engine.memtable_bytes_max();
         let opening = Opening {
             disk: &disk,
@@ -92,7 +94,7 @@ impl Groups {
             late: &late,
             seal: memtable_bytes_max / 2 / ids.len().max(1),
             seed,
-            reply_bytes: Rc::default(),
+            reply_bytes: &reply_bytes,
         };
         let whole = |id| recovered.groups.get(id).is_some_and(|found| found.lost.is_none());
         let concerns_nobody = ids.iter().all(whole);
@@ -183,6 +185,7 @@ impl Groups {
             time_ms: 0,
             time_known_at: None,
             late,
+            reply_bytes,
             stopped: None,
             halted: Vec::new(),
             rewrote_at: 0,
@@ -235,9 +238,11 @@ impl Groups {
     ) -> impl Future<Output = Result<Member, OpenError>> + use<> {
         let (disk, spawner, engine) = (self.disk.clone(), self.spawner.clone(), self.engine.clone());
         let (late, options, seed) = (self.late.clone(), self.options.clone(), self.peers.life);
+        let reply_bytes = self.reply_bytes.clone();
         async move {
-            let (disk, spawner, engine, late) = (&disk, &spawner, &engine, &late);
-            let opening = Opening { disk, layout: &layout, spawner, engine, late, seal: usize::MAX, seed };
+            let (disk, spawner, engine, late, reply_bytes) = (&disk, &spawner, &engine, &late, &reply_bytes);
+            let opening =
+                Opening { disk, layout: &layout, spawner, engine, late, seal: usize::MAX, seed, reply_bytes };
             let tree =
                 engine.open_tree(TreeId(id.0)).await.map_err(|error| OpenError::Rows { group: id, error })?;
             Ok(opening.member(id, Ok(tree), fresh(), &options).await?.0)
@@ -256,7 +261,7 @@ struct Opening<'a> {
     seal: usize,
     seed: u64,
     /// The bytes in the reply caches of all groups.
-    reply_bytes: Rc<std::cell::Cell<usize>>,
+    reply_bytes: &'a Rc<Cell<usize>>,
 }
 
 impl Opening<'_> {
