@@ -100,8 +100,8 @@ impl Mix {
             let (name, weight) = split_weight(item)?;
             let (commands, naming) = shorthand(name.trim()).ok_or_else(|| {
                 format!(
-                    "{:?} in the mix {text:?} is none of get, set, del, incr, ping, insert, scan, rmw; give other \
-                     commands with --command",
+                    "{:?} in the mix {text:?} is none of get, set, del, incr, ping, insert, scan, rmw, transfer, \
+                     hot-transfer; give other commands with --command",
                     name.trim()
                 )
             })?;
@@ -215,6 +215,9 @@ impl Mix {
 
 /// The commands behind a name of a mix. A scan is an MGET of 1 to 100 keys in a row: keys are dense numbers, so a range of
 /// them is known without asking. A read-modify-write is a GET with the SET of the same key right behind it.
+///
+/// The slots of a transfer's two keys always lie in different halves of the slot range. A hot transfer
+/// credits the same key each time.
 const fn shorthand(name: &str) -> Option<(&'static [&'static str], Naming)> {
     Some(match name.as_bytes() {
         b"get" => (&["GET __key__"], Naming::Chosen),
@@ -225,6 +228,8 @@ const fn shorthand(name: &str) -> Option<(&'static [&'static str], Naming)> {
         b"insert" => (&["SET __key__ __value__"], Naming::Inserted),
         b"rmw" => (&["GET __key__", "SET __key__ __value__"], Naming::Chosen),
         b"scan" => (&["MGET __key__"], Naming::Scanned),
+        b"transfer" => (&["MULTI", "DECR source:__key__", "INCR target:__key__", "EXEC"], Naming::Chosen),
+        b"hot-transfer" => (&["MULTI", "DECR source:__key__", "INCR hot", "EXEC"], Naming::Chosen),
         _ => return None,
     })
 }
@@ -372,6 +377,17 @@ mod tests {
             let keys: Vec<u64> = text.split("key:").skip(1).filter_map(|k| k[..12].parse().ok()).collect();
             assert!(text.starts_with(&format!("*{}\r\n$4\r\nMGET\r\n", keys.len() + 1)) && replies == 1);
             assert!((1..=100).contains(&keys.len()) && keys.windows(2).all(|w| w[1] == w[0] + 1));
+        }
+    }
+
+    #[test]
+    fn a_transfer_spans_both_halves_of_the_slots() {
+        let mut mix = Mix::default();
+        mix.add_list("transfer").expect("sound");
+        for (text, replies) in sent(&mix, 10) {
+            let keys = text.lines().filter(|line| line.contains("key:"));
+            let halves: Vec<bool> = keys.map(|key| pinion_shard::Slot::of(key.as_bytes()).0 < 8192).collect();
+            assert!(replies == 4 && halves.len() == 2 && halves[0] != halves[1], "{text}");
         }
     }
 

@@ -81,7 +81,8 @@ pub struct Options {
     /// Operation to send, unless `--mix`, `--command` or `--preset` is given
     #[arg(long, value_enum, default_value = "get", conflicts_with_all = ["mix", "command", "preset"], help_heading = "Workload")]
     pub operation: Operation,
-    /// Weighted operations, such as get=90,set=10. Choose from get, set, del, incr, ping, insert, scan, rmw
+    /// Weighted operations, such as get=90,set=10. Choose from get, set, del, incr, ping, insert, scan, rmw,
+    /// transfer, hot-transfer
     #[arg(long, help_heading = "Workload")]
     pub mix: Option<String>,
     /// Any command, such as "SETRANGE __key__ 10 __value__=5%". The weight follows the last `=`. Repeat it
