@@ -25,6 +25,8 @@ adapt r {set level 0} {
     if {[regexp -nocase {^config set ((hash|list|set|zset)-max-\S+|list-compress-depth|hll-sparse-max-bytes|stream-node-max-entries) } \
             [join [lrange $args 0 3]]] && ![string match *introspection* $::curfile]} {return OK}
     if {[lrange $args 0 1] eq {debug quicklist-packed-threshold}} {return OK}
+    # An error here would end the block of scripting tests that it opens.
+    if {[lrange $args 0 1] eq {debug set-disable-deny-scripts}} {return OK}
     set level 0
 }
 
@@ -72,6 +74,17 @@ skip {needs tracking of only those scripts that read} {Invalid keys should not b
 # These tests wait until a long script makes the server answer BUSY. In Pinion, other clients go on beside a script.
 skip {needs a server that a script blocks} {Timedout *} {FUNCTION - test function kill} {FUNCTION - test * kill not working on *} \
     {*and script timeout} {SHUTDOWN NOSAVE can kill a timedout script anyway}
+# Scripts cannot call DEBUG. The first pattern leaves out the tests of malformed numbers, which do not call it.
+skip {needs DEBUG inside a script} {test RESP?/? [a-ln-z]* protocol parsing} {test RESP?/? map protocol parsing} \
+    {test resp3 attribute protocol parsing} {Script block the time during execution}
+# When this test fails, it leaves active expiry switched off.
+skip {needs DEBUG OBJECT of an expired key} {Script delete the expired key}
+# The suite reports a failure in this test's nested server block without the test's name.
+skip {needs a Redis replica} {INCRBYFLOAT: We can call scripts expanding *}
+# MONITOR shows a script, but not its commands, so these tests would wait for ever.
+skip {needs a script's commands in MONITOR} {MONITOR can log commands issued by *}
+# This test adds a million members in one script. When it fails, it leaves a latency threshold that disturbs later tests.
+skip {needs a script that writes more than 128 MiB} {LATENCY of expire events are correctly collected}
 # This one shapes Redis's hash table with a child process and DEBUG HTSTATS-KEY.
 skip {needs Redis's hash table and fork} {SRANDMEMBER with a dict containing long chain}
 
