@@ -58,7 +58,10 @@ fn run_seeds(options: &Seeds) -> Result<String, String> {
 /// The seeds that are asked for, behind those that once broke a promise in this `kind` of simulation if they are.
 fn seeds(options: &Seeds, kind: &str) -> Vec<u64> {
     let known = if options.broken_first { broken::seeds(kind) } else { Vec::new() };
-    let is_wanted = |seed: &u64| options.workload.is_none() || sim::workload_of(*seed) == options.workload;
+    let is_wanted = |seed: &u64| {
+        (options.workload.is_none() || sim::workload_of(*seed) == options.workload)
+            && (!options.ranges || sim::changes_ranges(*seed))
+    };
     known.into_iter().chain((options.first_seed..).filter(is_wanted).take(options.seeds as usize)).collect()
 }
 

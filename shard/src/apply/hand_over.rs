@@ -63,7 +63,7 @@ enum TreeChange {
 
 impl Step {
     /// The step that an entry consists of, if it is one.
-    pub(super) fn of_entry(entry: &[u8]) -> Option<Self> {
+    pub(crate) fn of_entry(entry: &[u8]) -> Option<Self> {
         Header::peek_kind(entry).filter(|kind| *kind == Kind::Control)?;
         let (batch, _) = Batch::split(entry).ok()?;
         let Control::HandOver { step } = batch.controls().next()?.ok()? else { return None };

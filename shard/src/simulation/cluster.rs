@@ -82,6 +82,8 @@ pub struct Report {
     pub faults: u64,
     /// Nodes that came, went or were replaced, and leaderships that were handed over.
     pub changes: u64,
+    /// Splits, merges and moves between cores that were completed.
+    pub hand_overs: u64,
     /// Snapshots that replicas took in.
     pub snapshots: u64,
     /// Entries that leaders read from their logs for others.
@@ -118,6 +120,7 @@ impl std::fmt::Display for Report {
             done,
             faults,
             changes,
+            hand_overs,
             snapshots,
             read_back,
             damaged,
@@ -126,7 +129,10 @@ impl std::fmt::Display for Report {
         } = self;
         write!(f, "seeds={seeds} with_{FAULTS_FULL}_faults={full} with_{CHANGES_FULL}_changes={changing} ")?;
         write!(f, "operations={operations} done={done} faults={faults} changes={changes} ")?;
-        write!(f, "snapshots={snapshots} read_back={read_back} tables_damaged={damaged} ")?;
+        write!(
+            f,
+            "hand_overs={hand_overs} snapshots={snapshots} read_back={read_back} tables_damaged={damaged} "
+        )?;
         write!(f, "damaged_refused={refused} hash={hash:016x}")
     }
 }
@@ -140,6 +146,7 @@ impl std::ops::AddAssign for Report {
         self.done += other.done;
         self.faults += other.faults;
         self.changes += other.changes;
+        self.hand_overs += other.hand_overs;
         self.snapshots += other.snapshots;
         self.read_back += other.read_back;
         self.damaged += other.damaged;

@@ -40,6 +40,9 @@ pub struct Seeds {
     /// Skip the seeds that do not run this workload
     #[arg(long, value_enum, requires = "cluster", help_heading = "Seeds")]
     pub workload: Option<Kind>,
+    /// Skip the seeds that do not split, merge and move ranges
+    #[arg(long, requires = "cluster", help_heading = "Seeds")]
+    pub ranges: bool,
     /// First run the seeds that failed in the past
     #[arg(long, help_heading = "Seeds")]
     pub broken_first: bool,

@@ -23,6 +23,7 @@ mod load;
 mod node;
 pub mod nodes;
 mod patient;
+mod reshape;
 pub mod session;
 #[cfg(test)]
 mod tests;
@@ -41,6 +42,7 @@ use disturb::{Disturbances, WallClock};
 use life::{Ending, Life};
 pub use load::workload_of;
 pub use node::RealNode;
+pub use reshape::changes_ranges;
 use session::{Histories, Mix, Session};
 
 /// Opens a node on a simulated disk: the seam between the simulator and what it simulates.

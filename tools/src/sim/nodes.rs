@@ -8,7 +8,8 @@
 //! Half of the registers are written and read by transactions over a string and a hash. Half of the counters are hash fields.
 //! Clients increment a counter either with one command or with WATCH, a read and a transaction.
 //!
-//! Four of 13 seeds also run one [workload](super::workload) of queues or transactions.
+//! Four of 13 seeds also run one [workload](super::workload) of queues or transactions. In two of
+//! seven seeds, ranges are split, merged and moved meanwhile.
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_shard::Timestamp;
@@ -22,6 +23,7 @@ use super::connection::{ANSWER_MS_MAX, Connection, Polled, parse};
 use super::linear::{self, Act, Increment, Operation};
 use super::load::{Load, workload_of};
 use super::patient::Patient;
+use super::reshape::{self, Reshaper, changes_ranges};
 use super::session::{number_of, shared_key};
 use super::watch::Watch;
 use crate::client::Value;
@@ -84,6 +86,7 @@ struct Run {
     rng: fastrand::Rng,
     clients: Vec<Connection<Asked>>,
     load: Option<Load>,
+    reshaper: Option<Reshaper>,
     registers: Vec<Vec<Operation>>,
     counters: Vec<Vec<Increment>>,
     next_value: u64,
@@ -119,6 +122,7 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
             (options.shard.reclaim_ms, options.shard.reclaim_bytes_min) = (300, 1);
         }
         options.shard.laggard_bytes_max = laggard_bytes_max;
+        options.shard.linger_ms = reshape::LINGER_MS;
         // About what the log takes, so that everything else waits for tokens.
         options.rows.disk_bytes_per_second = if plan.seed % 8 == 7 { 1 << 20 } else { 0 };
         if plan.seed % 2 == 1 {
@@ -157,6 +161,7 @@ pub(super) fn run_with_coverage(plan: &Plan) -> Result<(Report, Counts), String>
         rng,
         clients: Vec::new(),
         load: workload_of(plan.seed).map(|kind| Load::new(kind, plan.seed)),
+        reshaper: changes_ranges(plan.seed).then(|| Reshaper::new(plan.seed)),
         registers: vec![Vec::new(); KEYS],
         counters: vec![Vec::new(); KEYS],
         next_value: 1,
@@ -177,11 +182,18 @@ pub(super) fn run_with_coverage(plan: &Plan) -> Result<(Report, Counts), String>
                 load.begin(&mut run.patient, disturber.next_due(), &mut run.report);
             }
         }
+        run.reshaper.iter_mut().for_each(|reshaper| reshaper.step(&mut run.patient));
         run.pass_moment()?;
     }
     run.heal()?;
-    let coverage = run.audit()?;
+    let mut coverage = run.audit()?;
     run.judge()?;
+    if let Some(reshaper) = &mut run.reshaper {
+        reshaper.observe(&run.patient.cluster);
+        coverage.join(&reshaper.counts());
+        run.report.hand_overs =
+            ["splits", "merges", "moves_between_cores"].map(|kind| coverage.get(kind)).iter().sum();
+    }
     run.report.damaged = run.patient.damaged;
     run.report.snapshots = run.patient.cluster.snapshots();
     run.report.read_back = run.watch.judge.read_back();
@@ -337,13 +349,20 @@ impl Run {
             self.receive()?;
             let answered =
                 self.clients.iter().all(Connection::is_idle) && self.load.iter().all(Load::is_idle);
-            if answered && self.patient.cluster.is_whole() && self.patient.cluster.serves() && self.agree() {
+            let cluster = &self.patient.cluster;
+            if answered
+                && cluster.is_whole()
+                && cluster.serves()
+                && self.agree()
+                && reshape::is_settled(cluster)
+            {
                 return Ok(());
             }
             if self.patient.cluster.now() > end {
                 return Err(format!(
-                    "no agreement after {HEALED_MS} ms without faults: answered {answered}, serves {}, {}",
-                    self.patient.cluster.serves(),
+                    "no agreement after {HEALED_MS} ms without faults: answered {answered}, serves {}, {}, {}",
+                    cluster.serves(),
+                    reshape::describe(cluster),
                     self.patient.describe()
                 ));
             }

@@ -10,10 +10,13 @@
 //! | a lease | it rests on what a quorum has promised (`rounds`), and ends before a later leader serves |
 //! | an oracle | it issues nothing below the ceiling of an earlier one |
 //! | a read at a timestamp | its leader stamps nothing at or below that any more (T13) |
+//! | a slot | at most one group serves it at a time (S2) |
+//! | a hand-over | its target adopts the slots at a timestamp above the fence of its source (S6) |
 //!
 //! A replica is compared with others when something of it has changed.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use pinion_wal::Mono;
@@ -21,6 +24,7 @@ use pinion_wal::disk::sim::Pattern;
 
 use super::rounds::Rounds;
 use super::{Cluster, Place};
+use crate::apply::Step;
 use crate::clock::Word;
 use crate::consensus::storage::LogPoint;
 use crate::group::Group;
@@ -50,7 +54,7 @@ pub trait Nodes {
 #[derive(Default)]
 pub struct Judge {
     /// Of each core of each node after its last turn: how its groups stood, and the entries that it had read back.
-    views: BTreeMap<(usize, CoreId), (Vec<View>, u64)>,
+    views: BTreeMap<(usize, CoreId), (Vec<(GroupId, View)>, u64)>,
     read_back: u64,
     /// Who led each group in each term.
     pub(super) leaders: BTreeMap<(GroupId, Term), usize>,
@@ -59,6 +63,8 @@ pub struct Judge {
     ceilings: BTreeMap<Term, Timestamp>,
     /// The last timestamp at which each leader was read, and its last entry then.
     reads: BTreeMap<(GroupId, Term), (Timestamp, LogIndex)>,
+    /// The timestamp of the first fence that was logged for each job.
+    fences: BTreeMap<u64, Timestamp>,
     /// By group and index.
     committed: BTreeMap<GroupId, Vec<Committed>>,
     /// The timestamps of operations, by the numbers of their clients.
@@ -91,10 +97,12 @@ struct View {
     lease_end: Mono,
     voters: usize,
     hands_over: bool,
+    /// The first slot that it serves, and the end.
+    serves: (u16, u16),
 }
 
 impl View {
-    fn of(group: &Group) -> Self {
+    fn of(group: &Group, local: Mono) -> Self {
         let Group { node, machine, lease, .. } = group;
         let leads = node.is_leader();
         Self {
@@ -108,6 +116,7 @@ impl View {
             lease_end: if leads { lease.end() } else { Mono(0) },
             voters: group.configuration.voters.len(),
             hands_over: lease.was_transferred(),
+            serves: served(group, local).map_or((0, 0), |slots| (slots.start, slots.end)),
         }
     }
 }
@@ -163,9 +172,10 @@ fn check_leader(nodes: &(impl Nodes + ?Sized), at: usize, group: &Group, now: Mo
     let local = nodes.local(at, now);
     for there in (0..nodes.count()).filter(|there| *there != at) {
         let Some((core, other)) = group_of(nodes, there, group.id) else { continue };
-        let is_founder = core.layout().founders.contains(&other.node.replica());
-        let has_nothing = !is_founder && other.node.last().index == LogIndex(0);
-        if has_nothing && group.node.counts(other.node.replica()) {
+        let (layout, replica) = (core.layout(), other.node.replica());
+        let is_founder =
+            || layout.founders.contains(&replica) || layout.first_configuration(group.id).has(replica);
+        if other.node.last().index == LogIndex(0) && group.node.counts(replica) && !is_founder() {
             return Err(format!("node {there} votes and has nothing"));
         }
         let is_current = group.configuration.index >= other.configuration.index;
@@ -177,6 +187,31 @@ fn check_leader(nodes: &(impl Nodes + ?Sized), at: usize, group: &Group, now: Mo
         };
         if outlives(other, nodes.local(there, now), group) || outlives(group, local, other) {
             return Err(format!("reads are answered while a later leader serves, beside node {there}"));
+        }
+    }
+    Ok(())
+}
+
+/// The slots that a replica would answer reads of.
+fn served(group: &Group, local: Mono) -> Option<Range<u16>> {
+    let state = group.machine.apply.state();
+    let is_open = || group.holds_lease(local) && state.tenure.fence.is_none() && !group.is_seized();
+    (group.id >= FIRST_DATA_GROUP && group.leads_ready() && is_open()).then(|| state.slots())
+}
+
+/// Judges a replica that has begun to serve against the other groups.
+fn check_owner(
+    nodes: &(impl Nodes + ?Sized),
+    group: &Group,
+    own: &Range<u16>,
+    now: Mono,
+) -> Result<(), String> {
+    for there in 0..nodes.count() {
+        for other in nodes.cores(there).flat_map(Groups::all).filter(|other| other.id != group.id) {
+            let slots = served(other, nodes.local(there, now)).unwrap_or_default();
+            if slots.start.max(own.start) < slots.end.min(own.end) {
+                return Err(format!("slots have two owners: {own:?} here, {slots:?} in group {}", other.id));
+            }
         }
     }
     Ok(())
@@ -238,15 +273,27 @@ impl Judge {
             return Err(format!("a log is contradicted by a member, on node {at}: {}", core.describe()));
         }
         let (mut views, read_back) = std::mem::take(self.views.entry((at, core.core())).or_default());
-        views.resize_with(core.all().count(), View::default);
+        if !views.iter().map(|(id, _)| *id).eq(core.all().map(|group| group.id)) {
+            let known = BTreeMap::from_iter(views);
+            views = core
+                .all()
+                .map(|group| (group.id, known.get(&group.id).copied().unwrap_or_default()))
+                .collect();
+        }
         let local = nodes.local(at, now);
-        for (group, before) in core.all().zip(&mut views) {
-            let view = View::of(group);
+        for (group, (_, before)) in core.all().zip(&mut views) {
+            let view = View::of(group, local);
             if *before != view {
                 self.note(at, group, before, &view)
                     .and_then(|()| self.check_rounds(group, before, &view, [now, local]))
                     .and_then(|()| self.note_oracle(group, core.word(), local))
                     .and_then(|()| check_leader(nodes, at, group, now))
+                    .and_then(|()| match view.serves {
+                        (start, end) if view.serves != before.serves => {
+                            check_owner(nodes, group, &(start..end), now)
+                        }
+                        _ => Ok(()),
+                    })
                     .map_err(|what| format!("{what}: node {at}, group {}, {:?}", group.id, group.node))?;
                 *before = view;
             }
@@ -365,6 +412,7 @@ impl Judge {
             {
                 return Err(format!("entry {index} is stamped below a read"));
             }
+            self.note_step(entry)?;
             for batch in
                 batches(entry).map_while(Result::ok).filter(|batch| batch.header.kind == Kind::Commands)
             {
@@ -376,6 +424,23 @@ impl Judge {
                     }
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn note_step(&mut self, entry: &[u8]) -> Result<(), String> {
+        let (Some(step), Some(Ok(batch))) = (Step::of_entry(entry), batches(entry).next()) else {
+            return Ok(());
+        };
+        let stamp = batch.header.stamp.base;
+        match step {
+            Step::Fence(fence) => {
+                self.fences.entry(fence.job).and_modify(|first| *first = stamp.min(*first)).or_insert(stamp);
+            }
+            Step::Adopt { job, .. } if self.fences.get(&job).is_some_and(|fence| stamp <= *fence) => {
+                return Err(format!("the slots of job {job} are adopted at a timestamp below their fence"));
+            }
+            _ => {}
         }
         Ok(())
     }

@@ -1,0 +1,170 @@
+//! Splits, merges, moves and abandons ranges at random, beside the faults and the clients of a cluster seed.
+//!
+//! A hand-over takes a few milliseconds, and the planned faults seldom hit one. So many jobs are
+//! interrupted by a brief fault of their own.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use pinion_core::host::sim::Cluster;
+use pinion_shard::catalog::{Catalog, Phase, Request, Voters};
+use pinion_shard::cluster::{Fault, Subject};
+use pinion_shard::{FIRST_DATA_GROUP, Groups, SLOT_COUNT};
+use pinion_wal::Mono;
+use pinion_wal::disk::sim::PATTERNS;
+
+use super::patient::Patient;
+use super::{Counts, broken};
+
+/// How long a group without slots stays, in milliseconds.
+pub(super) const LINGER_MS: u64 = 1_500;
+/// The longest pause between two requests, in microseconds.
+const PAUSE_MICROS_MAX: u64 = 300_000;
+/// No group is created in a cluster that has so many.
+const GROUPS_MAX: usize = 16;
+/// A job is interrupted within this many steps of the simulation after it has begun to hand over.
+const INTERRUPTION_STEPS_MAX: u8 = 60;
+
+/// Whether the ranges of a cluster seed change.
+#[must_use]
+pub fn changes_ranges(seed: u64) -> bool {
+    // The seed's other choices depend on its remainders modulo 3, 8 and 13.
+    seed % 7 >= 5 && !broken::needs_idle_groups(seed)
+}
+
+pub(super) struct Reshaper {
+    rng: fastrand::Rng,
+    next_request: Mono,
+    /// The newest version of the catalog that was seen.
+    version: u64,
+    /// The kind and the last known phase of each job.
+    jobs: BTreeMap<u64, (&'static str, Phase)>,
+    /// A job, and the steps until it is interrupted.
+    interruption: Option<(u64, u8)>,
+}
+
+fn cores(cluster: &Cluster) -> impl Iterator<Item = &Groups> {
+    let nodes = cluster.belonging().filter_map(|node| cluster.node(node));
+    nodes.flat_map(|node| node.machines()).map(|core| core.owner())
+}
+
+fn newest(cluster: &Cluster) -> Option<&Arc<Catalog>> {
+    cores(cluster).filter_map(Groups::catalog).max_by_key(|catalog| catalog.version)
+}
+
+/// S2, S4: whether no job runs, and each node has just the groups of the catalog, with their ranges.
+pub(super) fn is_settled(cluster: &Cluster) -> bool {
+    let Some(catalog) = newest(cluster) else { return false };
+    let follows = |core: &Groups| {
+        let listed = core.layout().data_groups().into_iter().map(|id| id.0);
+        let has_range = |id: pinion_shard::GroupId| {
+            let (Some(record), Some(machine)) = (catalog.groups.get(&id.0), core.machine(id)) else {
+                return false;
+            };
+            let state = machine.state();
+            state.owned().is_empty() || (state.slots(), state.epoch()) == (record.slots.clone(), record.epoch)
+        };
+        listed.eq(catalog.groups.keys().copied())
+            && core.ids().filter(|id| *id >= FIRST_DATA_GROUP).all(has_range)
+    };
+    catalog.running().next().is_none()
+        && catalog.groups.len() == catalog.ranges().len()
+        && cores(cluster).all(follows)
+}
+
+/// The running jobs and the groups, for the report of a failure.
+pub(super) fn describe(cluster: &Cluster) -> String {
+    let jobs =
+        |catalog: &Arc<Catalog>| format!("{:?} {:?}", Vec::from_iter(catalog.running()), catalog.groups);
+    newest(cluster).map(jobs).unwrap_or_default()
+}
+
+impl Reshaper {
+    pub fn new(seed: u64) -> Self {
+        let rng = fastrand::Rng::with_seed(seed ^ 0x7261_6e67);
+        Self { rng, next_request: Mono(0), version: 0, jobs: BTreeMap::new(), interruption: None }
+    }
+
+    /// Sends the request and causes the interruption that are due.
+    pub fn step(&mut self, patient: &mut Patient) {
+        self.observe(&patient.cluster);
+        if let Some((job, 0)) = self.interruption {
+            self.interrupt(patient, job);
+        }
+        self.interruption = self.interruption.and_then(|(job, steps)| Some((job, steps.checked_sub(1)?)));
+        let now = patient.cluster.now();
+        if now >= self.next_request {
+            self.next_request = now.plus_micros(self.rng.u64(..PAUSE_MICROS_MAX));
+            let request = newest(&patient.cluster).and_then(|catalog| self.draw(catalog, &patient.cluster));
+            request.into_iter().for_each(|request| self.send(&mut patient.cluster, request));
+        }
+    }
+
+    /// Notes the phases of the jobs.
+    pub fn observe(&mut self, cluster: &Cluster) {
+        let Some(catalog) = newest(cluster).filter(|catalog| catalog.version > self.version) else { return };
+        self.version = catalog.version;
+        for (&id, job) in &catalog.jobs {
+            let kind = match job.request {
+                Request::Split { .. } => "splits",
+                Request::Merge { .. } => "merges",
+                Request::Rehome { .. } => "moves_between_cores",
+                _ => "moves_between_nodes",
+            };
+            let before = self.jobs.insert(id, (kind, job.phase)).map(|(_, phase)| phase);
+            if job.phase == Phase::Handing && before != Some(job.phase) {
+                self.interruption = Some((id, self.rng.u8(..INTERRUPTION_STEPS_MAX)));
+            }
+        }
+    }
+
+    /// How the jobs have ended.
+    pub fn counts(&self) -> Counts {
+        let mut counts = Counts::default();
+        for &(kind, phase) in self.jobs.values() {
+            counts.add(if phase == Phase::Done { kind } else { "abandoned" }, 1);
+        }
+        counts
+    }
+
+    fn draw(&mut self, catalog: &Catalog, cluster: &Cluster) -> Option<Request> {
+        let (group, range) = self.rng.choice(catalog.ranges())?;
+        let mut nodes: Vec<u64> = cores(cluster).map(|core| core.layout().node.0).collect();
+        nodes.dedup();
+        self.rng.shuffle(&mut nodes);
+        let has_room = catalog.groups.len() < GROUPS_MAX;
+        Some(match self.rng.u8(..16) {
+            0..5 if has_room => Request::Split { slot: self.rng.u16(1..SLOT_COUNT) },
+            5..7 if has_room => Request::Rehome { group: group.0, node: nodes[0], core: self.rng.u16(..2) },
+            // With fewer voters, the loss of a disk would be the loss of a majority.
+            7 if nodes.len() > 3 => {
+                nodes.truncate(self.rng.usize(3..=nodes.len()));
+                Request::Place { group: group.0, voters: Voters { nodes, is_pinned: false } }
+            }
+            8 => Request::Abandon { job: self.rng.choice(Vec::from_iter(catalog.running()))?.0 },
+            _ => Request::Merge { slot: range.slots.start, keeps_upper: self.rng.bool() },
+        })
+    }
+
+    /// The request may be refused or lost.
+    fn send(&mut self, cluster: &mut Cluster, request: Request) {
+        if let Some(node) = cluster.node_mut(self.rng.usize(..cluster.count())) {
+            _ = node.machine_mut(0).owner_mut().request(request, "simulation");
+        }
+    }
+
+    fn interrupt(&mut self, patient: &mut Patient, job: u64) {
+        let (count, millis) = (patient.cluster.count(), self.rng.u64(1..300));
+        let (node, pattern) = (self.rng.usize(..count), PATTERNS[self.rng.usize(..PATTERNS.len())]);
+        let crash = |node| Fault::Crash { node, pattern, away_ms: millis, halt: None };
+        match self.rng.u8(..32) {
+            0..4 => self.send(&mut patient.cluster, Request::Abandon { job }),
+            4..8 => (0..4).for_each(|_| _ = patient.hand_over(self.rng.u16(..).into())),
+            8..10 => patient.cluster.reset(node),
+            10..12 => _ = patient.suffer(Fault::CutOff { node, millis }),
+            12..14 => _ = patient.suffer(crash(node)),
+            14 => (0..count).for_each(|node| _ = patient.suffer(crash(node))),
+            _ => {}
+        }
+    }
+}
