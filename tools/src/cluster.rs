@@ -6,6 +6,7 @@ pub mod faults;
 pub mod members;
 pub mod network;
 pub mod nodes;
+mod reshape;
 pub mod site;
 pub mod status;
 pub mod survey;

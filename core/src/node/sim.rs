@@ -3,6 +3,7 @@
 mod cluster;
 mod joining;
 mod node;
+mod ranges;
 
 pub use cluster::{Cluster, ClusterClient};
 pub use node::{Node, NodeOptions, StartError};

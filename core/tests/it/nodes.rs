@@ -7,6 +7,7 @@ mod copies;
 mod disks;
 mod expiry_time;
 mod forwarding;
+mod hand_overs;
 mod keyspace;
 mod laggards;
 mod leadership;

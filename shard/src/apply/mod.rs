@@ -177,6 +177,7 @@ impl Apply {
         let mut state = State::decode(&boundary.state)?;
         let executed = std::mem::take(&mut state.within_entry).then_some(state.last);
         state.copied = false;
+        state.tenure.fence.take_if(|_| crate::planted::is("fence-lost-in-restart"));
         let mut applied = boundary.index;
         if pinion_wal::planted::is("replay-from-wrong-index") {
             applied.0 = applied.0.saturating_sub(1);

@@ -301,7 +301,7 @@ mod tests {
         (Catalog::founded(&layout), Members { replicas, level: Level::OPERATIONS, ..Members::default() })
     }
 
-    /// S2, S4: whatever is asked and reported, in any order, each slot has one owner.
+    /// S2: whatever is asked and reported, in any order, each slot has one owner.
     #[test]
     fn every_version_is_whole_and_follows_from_its_delta() {
         let ((mut catalog, members), mut rng) = (founded(), fastrand::Rng::with_seed(1));

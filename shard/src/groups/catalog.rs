@@ -64,8 +64,7 @@ impl Groups {
     /// The catalog, unless this node has acted on a newer one before it restarted.
     pub(super) fn current_catalog(&self) -> Option<&Arc<Catalog>> {
         let oldest = self.layout.homes.as_ref().map_or(0, |homes| homes.catalog_version);
-        self.catalog()
-            .filter(|catalog| catalog.version >= oldest || crate::planted::is("old-catalog-followed"))
+        self.catalog().filter(|catalog| catalog.version >= oldest)
     }
 
     pub(super) fn board(&self) -> &Board {

@@ -2,7 +2,7 @@
 //!
 //! Clients write, read and count in keys that they share. In the end everything that they were answered must be explained by one order of
 //! all operations on each key ([`linear`]), and every node must know the last of it. Further clients run the queue and
-//! transaction [`workloads`].
+//! transaction [`workloads`]. Ranges are split and merged all the while.
 #![expect(clippy::disallowed_methods, reason = "breaks processes in real time")]
 
 use std::fmt;
@@ -19,7 +19,7 @@ use pinion_wal::disk::sim::Image;
 use super::faults::{Counts, Plan, Realm};
 use super::network::{self, Network};
 use super::site::{REQUEST_PATIENCE, START, Site};
-use super::{nodes, workloads};
+use super::{nodes, reshape, workloads};
 use crate::client::{Client, Value};
 use crate::power::disk::{self, Disk};
 use crate::process::Running;
@@ -65,6 +65,7 @@ pub struct Report {
     refused: u64,
     unknown: u64,
     faults: Counts,
+    jobs: u64,
     workloads: Vec<(workload::Kind, sim::Counts)>,
     longest: Duration,
     longest_of_a_key: Duration,
@@ -72,9 +73,10 @@ pub struct Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { operations, refused, unknown, faults, workloads, longest, longest_of_a_key } = self;
+        let Self { operations, refused, unknown, faults, jobs, workloads, longest, longest_of_a_key } = self;
         write!(f, "{operations} operations were answered, {refused} refused, of {unknown} nobody knows; ")?;
         faults.iter().try_for_each(|(name, count)| write!(f, "{count} x {name}; "))?;
+        write!(f, "{jobs} splits and merges; ")?;
         workloads.iter().try_for_each(|(kind, counts)| write!(f, "{kind:?}: {counts}; "))?;
         let (longest, of_a_key) = (longest.as_secs_f64(), longest_of_a_key.as_secs_f64());
         write!(
@@ -115,12 +117,13 @@ pub fn run(options: &Options) -> Result<Report, String> {
         nodes.clone().map(|node| site.start(node, &[])).collect::<Result<_, _>>().map_err(text)?;
     nodes.zip(&mut running).try_for_each(|(node, running)| site.wait_for(node, running)).map_err(text)?;
     let plan = Plan::new(&site, &realms, running, options.seed);
-    let breaking = || plan.carry_out(Duration::from_secs(options.seconds));
+    let breaking =
+        || reshape::beside(&site, options.seed, || plan.carry_out(Duration::from_secs(options.seconds)));
     let all = || 0..site.servers.len();
     let work = || workloads::run(&site, all(), options.seed, breaking);
-    let (((_running, faults), workloads), report) =
+    let ((((_running, faults), jobs), workloads), report) =
         under_load(&site, options.clients, options.seed, all(), work)?;
-    Ok(Report { faults, workloads, ..report })
+    Ok(Report { faults, jobs, workloads, ..report })
 }
 
 /// Does `work` while clients ask all nodes of a site, and judges what they were answered, and what the nodes `left` say in the end.

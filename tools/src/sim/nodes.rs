@@ -354,7 +354,7 @@ impl Run {
                 && cluster.is_whole()
                 && cluster.serves()
                 && self.agree()
-                && reshape::is_settled(cluster)
+                && cluster.has_settled_ranges()
             {
                 return Ok(());
             }

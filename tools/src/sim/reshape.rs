@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pinion_core::host::sim::Cluster;
+use pinion_shard::SLOT_COUNT;
 use pinion_shard::catalog::{Catalog, Phase, Request, Voters};
 use pinion_shard::cluster::{Fault, Subject};
-use pinion_shard::{FIRST_DATA_GROUP, Groups, SLOT_COUNT};
 use pinion_wal::Mono;
 use pinion_wal::disk::sim::PATTERNS;
 
@@ -43,40 +43,11 @@ pub(super) struct Reshaper {
     interruption: Option<(u64, u8)>,
 }
 
-fn cores(cluster: &Cluster) -> impl Iterator<Item = &Groups> {
-    let nodes = cluster.belonging().filter_map(|node| cluster.node(node));
-    nodes.flat_map(|node| node.machines()).map(|core| core.owner())
-}
-
-fn newest(cluster: &Cluster) -> Option<&Arc<Catalog>> {
-    cores(cluster).filter_map(Groups::catalog).max_by_key(|catalog| catalog.version)
-}
-
-/// S2, S4: whether no job runs, and each node has just the groups of the catalog, with their ranges.
-pub(super) fn is_settled(cluster: &Cluster) -> bool {
-    let Some(catalog) = newest(cluster) else { return false };
-    let follows = |core: &Groups| {
-        let listed = core.layout().data_groups().into_iter().map(|id| id.0);
-        let has_range = |id: pinion_shard::GroupId| {
-            let (Some(record), Some(machine)) = (catalog.groups.get(&id.0), core.machine(id)) else {
-                return false;
-            };
-            let state = machine.state();
-            state.owned().is_empty() || (state.slots(), state.epoch()) == (record.slots.clone(), record.epoch)
-        };
-        listed.eq(catalog.groups.keys().copied())
-            && core.ids().filter(|id| *id >= FIRST_DATA_GROUP).all(has_range)
-    };
-    catalog.running().next().is_none()
-        && catalog.groups.len() == catalog.ranges().len()
-        && cores(cluster).all(follows)
-}
-
 /// The running jobs and the groups, for the report of a failure.
 pub(super) fn describe(cluster: &Cluster) -> String {
     let jobs =
         |catalog: &Arc<Catalog>| format!("{:?} {:?}", Vec::from_iter(catalog.running()), catalog.groups);
-    newest(cluster).map(jobs).unwrap_or_default()
+    cluster.catalog().map(jobs).unwrap_or_default()
 }
 
 impl Reshaper {
@@ -95,14 +66,16 @@ impl Reshaper {
         let now = patient.cluster.now();
         if now >= self.next_request {
             self.next_request = now.plus_micros(self.rng.u64(..PAUSE_MICROS_MAX));
-            let request = newest(&patient.cluster).and_then(|catalog| self.draw(catalog, &patient.cluster));
+            let request = patient.cluster.catalog().and_then(|catalog| self.draw(catalog, &patient.cluster));
             request.into_iter().for_each(|request| self.send(&mut patient.cluster, request));
         }
     }
 
     /// Notes the phases of the jobs.
     pub fn observe(&mut self, cluster: &Cluster) {
-        let Some(catalog) = newest(cluster).filter(|catalog| catalog.version > self.version) else { return };
+        let Some(catalog) = cluster.catalog().filter(|catalog| catalog.version > self.version) else {
+            return;
+        };
         self.version = catalog.version;
         for (&id, job) in &catalog.jobs {
             let kind = match job.request {
@@ -129,7 +102,7 @@ impl Reshaper {
 
     fn draw(&mut self, catalog: &Catalog, cluster: &Cluster) -> Option<Request> {
         let (group, range) = self.rng.choice(catalog.ranges())?;
-        let mut nodes: Vec<u64> = cores(cluster).map(|core| core.layout().node.0).collect();
+        let mut nodes: Vec<u64> = cluster.running_cores().map(|core| core.layout().node.0).collect();
         nodes.dedup();
         self.rng.shuffle(&mut nodes);
         let has_room = catalog.groups.len() < GROUPS_MAX;

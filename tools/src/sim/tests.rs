@@ -180,3 +180,40 @@ fn transaction_bugs_are_caught() {
 fn a_repeated_append_is_caught() {
     assert_workload_catches(Kind::Append, "retry-applied-twice", &["duplicate append"]);
 }
+
+/// The first cluster seeds that change ranges beside transactions.
+fn seeds_of_ranges() -> impl Iterator<Item = u64> {
+    seeds_of(Kind::Append).filter(|&seed| changes_ranges(seed))
+}
+
+/// S2, S7
+#[test]
+fn ranges_change_beside_faults_and_transactions() {
+    let mut total = Counts::default();
+    for seed in seeds_of_ranges().take(3) {
+        let outcome = nodes::run_with_coverage(&nodes::draw(seed));
+        total.join(&outcome.unwrap_or_else(|anomaly| panic!("--cluster, seed {seed}: {anomaly}")).1);
+    }
+    for situation in ["splits", "merges", "moves_between_cores", "abandoned", "multi_key_writes"] {
+        assert!(total.get(situation) >= 2, "{situation} is too rare: {total}");
+    }
+}
+
+/// S2, S6
+#[cfg(debug_assertions)]
+#[test]
+fn two_owners_and_a_missing_timestamp_floor_are_caught() {
+    for (bug, anomaly) in
+        [("fence-lost-in-restart", "two owners"), ("adopted-without-floor", "below their fence")]
+    {
+        pinion_wal::planted::plant(bug);
+        let run = |seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?));
+        let caught = (1..400)
+            .filter(|&seed| changes_ranges(seed))
+            .filter_map(run)
+            .find(|(_, report)| report.contains(anomaly));
+        pinion_wal::planted::plant("");
+        let (seed, report) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
+        println!("{bug}: seed {seed}: {report:.120}");
+    }
+}

@@ -71,7 +71,10 @@ impl Scene {
     /// Waits until a job has ended, and all running cores know that. Returns how.
     pub fn finish(&mut self, job: u64) -> Phase {
         let has_ended = |cluster: &mut Cluster| {
-            catalogs(cluster).all(|it| it.jobs.get(&job).is_some_and(|job| !job.is_running()))
+            cluster
+                .running_cores()
+                .filter_map(|core| core.catalog())
+                .all(|it| it.jobs.get(&job).is_some_and(|job| !job.is_running()))
         };
         assert!(
             self.cluster.run_until(4 * MILLIS, has_ended),
@@ -86,31 +89,10 @@ impl Scene {
         assert_eq!(self.finish(job), Phase::Done, "{request:?}");
     }
 
-    /// Waits until empty groups are retired. Then every node must have just the catalog's groups, each with its slots (S2).
+    /// Waits until no job runs and empty groups are retired (S2).
     pub fn check_settled(&mut self) {
-        self.wait(3 * LINGER_MS);
-        let is_settled = |cluster: &mut Cluster| {
-            let catalog = newest(cluster);
-            let agrees = |node: &pinion_core::host::sim::Node| {
-                let owners = node.machines().map(|core| core.owner());
-                let mut held: Vec<_> = owners
-                    .flat_map(|owner| owner.ids().filter_map(|id| Some((id, owner.machine(id)?.state()))))
-                    .collect();
-                held.retain(|(id, _)| *id >= pinion_shard::FIRST_DATA_GROUP);
-                held.sort_by_key(|(id, _)| *id);
-                held.len() == catalog.groups.len()
-                    && held.iter().zip(&catalog.groups).all(|((id, state), (listed, record))| {
-                        let is_outside = state.owned().is_empty();
-                        id.0 == *listed
-                            && (is_outside
-                                || (state.slots(), state.epoch()) == (record.slots.clone(), record.epoch))
-                    })
-            };
-            catalog.groups.len() == catalog.ranges().len()
-                && (0..cluster.count()).filter_map(|node| cluster.node(node)).all(agrees)
-        };
-        assert!(self.cluster.run_until(2 * MILLIS, is_settled), "{:?}", self.catalog());
-        assert!(self.catalog().is_whole());
+        let is_settled = self.cluster.run_until(3 * MILLIS, |cluster| cluster.has_settled_ranges());
+        assert!(is_settled && self.catalog().is_whole(), "{:?}", self.catalog());
     }
 
     pub fn restart_all(&mut self, pattern: Pattern) {
@@ -120,13 +102,8 @@ impl Scene {
     }
 }
 
-fn catalogs(cluster: &Cluster) -> impl Iterator<Item = &Arc<Catalog>> {
-    let cores = (0..cluster.count()).filter_map(|node| cluster.node(node)).flat_map(|node| node.machines());
-    cores.filter_map(|core| core.owner().catalog())
-}
-
 fn newest(cluster: &Cluster) -> Arc<Catalog> {
-    catalogs(cluster).max_by_key(|catalog| catalog.version).expect("a node runs").clone()
+    cluster.catalog().expect("a node runs").clone()
 }
 
 /// Fills several databases with keys of all kinds, and returns commands that read them with their replies.
@@ -159,9 +136,9 @@ pub fn sorted(replies: &str) -> String {
     words.join(" ")
 }
 
-/// S2, S3, S7
+/// S3, S7
 #[test]
-fn all_kinds_of_keys_survive_splits_merges_and_restarts() {
+pub fn all_kinds_of_keys_survive_splits_merges_and_restarts() {
     for nodes in [1, 3] {
         let mut scene = scene_of(options(500, nodes, 1));
         let (reads, expected) = fill(&mut scene);
@@ -189,9 +166,9 @@ fn all_kinds_of_keys_survive_splits_merges_and_restarts() {
     }
 }
 
-/// O8, S1: a deep pipeline sees no error, keeps its order, and each write applies once.
+/// O8, S1, S5: a deep pipeline sees no error, keeps its order, and each write applies once.
 #[test]
-fn pipelines_keep_their_order_through_hand_overs() {
+pub fn pipelines_keep_their_order_through_hand_overs() {
     for nodes in [1, 3] {
         let mut scene = scene_of(options(501, nodes, 1));
         let commands = scene

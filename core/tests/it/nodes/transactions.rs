@@ -96,7 +96,7 @@ impl Scene {
             .count()
     }
 
-    fn prepared(&mut self) -> usize {
+    pub fn prepared(&mut self) -> usize {
         self.open_transactions(|standing| matches!(standing, Standing::Prepared { .. }))
     }
 }

@@ -1,0 +1,141 @@
+//! The safety of hand-overs: crashes at every disk operation, prepared transactions, and planted bugs.
+
+use pinion_shard::catalog::{Phase, Request};
+use pinion_wal::disk::sim::{Faults, PATTERNS, SimDisk};
+
+use super::leadership::slow_disk;
+use super::ranges::{QUARTER, fill, merge, options, scene_of, sorted, split};
+use super::transactions::Scene;
+use super::*;
+
+impl Scene {
+    fn disk(&mut self) -> &mut SimDisk {
+        self.cluster.node_mut(0).and_then(|node| node.disk_mut()).expect("the node runs")
+    }
+
+    /// Runs a job beside increments until the disk halts, or nothing is left to do. Returns the last sum.
+    fn count_beside(&mut self, request: &Request) -> u64 {
+        let job = self.catalog().next_job;
+        let owner = self.cluster.node_mut(0).expect("the node runs").machine_mut(0).owner_mut();
+        owner.request(request.clone(), "test").expect("the request fits");
+        let (client, increment) = (self.cluster.connect(0, 1), words(&self.expand("INCR {@2}sum")));
+        let (mut sum, mut is_waiting) = (0, false);
+        loop {
+            let replies = self.cluster.take_received(client).expect("the node runs");
+            if !replies.is_empty() {
+                (sum, is_waiting) = (sum + 1, false);
+                assert_eq!(String::from_utf8_lossy(&replies), format!(":{sum}\r\n"));
+            }
+            let catalog = self.catalog();
+            let phase = catalog.jobs.get(&job).map(|job| job.phase);
+            if !is_waiting && matches!(phase, Some(Phase::Handing | Phase::Releasing)) {
+                is_waiting = true;
+                self.cluster.send(client, &increment);
+            }
+            let has_checkpoint = |disk: &mut SimDisk| {
+                disk.image().paths().iter().any(|(path, _)| path.starts_with("handover"))
+            };
+            if self.disk().halted()
+                || phase == Some(Phase::Done)
+                    && self.cluster.has_settled_ranges()
+                    && !has_checkpoint(self.disk())
+            {
+                return sum;
+            }
+            self.cluster.step();
+        }
+    }
+}
+
+/// Crashes a lone node after each disk operation of a job, from its request to the removal of what it leaves.
+fn crash_at_every_disk_operation(default: u64, groups: u32, request: &Request) {
+    let mut options = options(default, 1, groups);
+    options[0].shard.linger_ms = 0;
+    let mut scene = scene_of(options);
+    let (reads, expected) = fill(&mut scene);
+    scene.cluster.crash(0, Pattern::Everything);
+    let image = scene.cluster.disk_mut(0).expect("the node is down").image().clone();
+    let mut phases = std::collections::BTreeSet::new();
+    for point in 0.. {
+        *scene.cluster.disk_mut(0).expect("the node is down") =
+            SimDisk::from_image(image.clone(), seed(default), Faults::default());
+        scene.cluster.restart(0);
+        scene.ask(0, "SET {@2}sum 0");
+        let halt = scene.disk().completed() + point as u64;
+        scene.disk().halt_after(Some(halt));
+        let (job, sum) = (scene.catalog().next_job, scene.count_beside(request));
+        let is_last = !scene.disk().halted();
+        scene.cluster.crash(0, PATTERNS[point % PATTERNS.len()]);
+        scene.cluster.disk_mut(0).expect("the node is down").halt_after(None);
+        scene.cluster.restart(0);
+        let phase = scene.catalog().jobs.get(&job).map(|job| job.phase);
+        phases.extend(phase);
+        let found: u64 = scene.ask(0, "GET {@2}sum").parse().expect("the sum is there");
+        assert!(
+            (sum..=sum + 1).contains(&found),
+            "point {point}: {sum} was acknowledged, and {found} is there"
+        );
+        assert!(phase.is_none() || scene.finish(job) == Phase::Done, "point {point}");
+        scene.check_settled();
+        scene.ask(0, "DEL {@2}sum");
+        assert_eq!(sorted(&scene.ask(0, &reads)), expected, "point {point}");
+        scene.cluster.crash(0, Pattern::Nothing);
+        if is_last {
+            println!("{point} points");
+            break;
+        }
+    }
+    assert_eq!(
+        Vec::from_iter(phases),
+        [Phase::Planned, Phase::Placing, Phase::Handing, Phase::Releasing, Phase::Done]
+    );
+}
+
+/// S4
+#[test]
+fn a_split_survives_a_crash_at_every_disk_operation() {
+    crash_at_every_disk_operation(510, 1, &split(2 * QUARTER));
+}
+
+/// S4
+#[test]
+fn a_merge_survives_a_crash_at_every_disk_operation() {
+    crash_at_every_disk_operation(511, 2, &merge(2 * QUARTER));
+}
+
+/// S5: the source has prepared a write of a key that moves, and the primary is slow to decide.
+#[test]
+fn a_prepared_transaction_is_resolved_before_its_key_moves() {
+    let mut scene = Scene::new(512);
+    let slot = pinion_shard::Key::new(scene.expand("@1").as_bytes()).slot().0;
+    let job = scene.begin(&split(slot));
+    while scene.catalog().jobs[&job].phase < Phase::Placing {
+        scene.wait(1);
+    }
+    slow_disk(&mut scene.cluster, 2, 400);
+    let client = scene.send(0, "MULTI, INCR @1, SET @2 longer, EXEC");
+    scene.wait(250);
+    assert_eq!((scene.prepared(), scene.catalog().jobs[&job].phase), (1, Phase::Handing));
+    slow_disk(&mut scene.cluster, 2, 0);
+    assert_eq!(scene.replies(client).as_deref(), Some("+OK *2 :1 +OK"));
+    assert_eq!(scene.finish(job), Phase::Done);
+    assert_eq!(scene.ask(0, "MGET @1 @2"), "*2 1 longer");
+}
+
+/// The simulator finds the other planted bugs of hand-overs.
+#[cfg(debug_assertions)]
+#[test]
+fn planted_bugs_of_hand_overs_are_caught() {
+    let tests: [(&str, fn()); 5] = [
+        ("write-behind-the-fence", super::ranges::pipelines_keep_their_order_through_hand_overs),
+        ("displaced-request-overtaken", super::ranges::pipelines_keep_their_order_through_hand_overs),
+        ("flush-marks-left-behind", super::ranges::all_kinds_of_keys_survive_splits_merges_and_restarts),
+        ("prepare-left-behind", a_prepared_transaction_is_resolved_before_its_key_moves),
+        ("checkpoint-removed-early", a_split_survives_a_crash_at_every_disk_operation),
+    ];
+    let is_missed = |(bug, test): &(&str, fn())| {
+        pinion_wal::planted::plant(bug);
+        std::panic::catch_unwind(test).is_ok()
+    };
+    assert_eq!(Vec::from_iter(tests.into_iter().filter(is_missed).map(|(bug, _)| bug)), [""; 0]);
+}

@@ -1,0 +1,68 @@
+//! Splits and merges the ranges of real servers at random, beside the faults of `pinionctl chaos`.
+#![expect(clippy::disallowed_methods, reason = "asks real servers in real time")]
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use pinion_shard::SLOT_COUNT;
+use pinion_shard::catalog::{Catalog, Request};
+
+use super::site::{PATIENCE, START, Site};
+use super::survey::within;
+use crate::client::Client;
+
+/// The longest pause between two requests, in milliseconds.
+const PAUSE_MS_MAX: u64 = 1_000;
+/// No range is split in a cluster that has so many.
+const RANGES_MAX: usize = 8;
+
+fn catalog_at(site: &Site, node: usize) -> Option<(Client, Catalog)> {
+    let mut client = site.connect(node, PATIENCE).ok()?;
+    let catalog = serde_json::from_str(&client.call(&[b"PINION", b"CATALOG"]).ok()?.text()?).ok()?;
+    Some((client, catalog))
+}
+
+/// The request may be refused or lost.
+fn request_any(site: &Site, rng: &mut fastrand::Rng) -> Option<()> {
+    let (mut client, catalog) = catalog_at(site, rng.usize(..site.servers.len()))?;
+    let ranges = catalog.ranges();
+    let request = if rng.usize(1..=RANGES_MAX) >= ranges.len() {
+        Request::Split { slot: rng.u16(1..SLOT_COUNT) }
+    } else {
+        Request::Merge { slot: rng.choice(&ranges[1..])?.1.slots.start, keeps_upper: rng.bool() }
+    };
+    let (version, json) = (catalog.version.to_string(), serde_json::to_vec(&request).ok()?);
+    client.call(&[b"PINION", b"JOB", b"START", version.as_bytes(), &json]).ok().map(drop)
+}
+
+/// Runs `work` while ranges change. The cluster must be healthy when `work` returns. Returns the
+/// result of `work`, and the number of jobs.
+///
+/// # Errors
+/// The error of `work`, or a job that does not end.
+pub(super) fn beside<T>(
+    site: &Site,
+    seed: u64,
+    work: impl FnOnce() -> Result<T, String>,
+) -> Result<(T, u64), String> {
+    let (is_over, mut rng) = (AtomicBool::new(false), fastrand::Rng::with_seed(seed));
+    let result = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                std::thread::sleep(Duration::from_millis(rng.u64(..PAUSE_MS_MAX)));
+                request_any(site, &mut rng);
+            }
+        });
+        // The thread must stop even if `work` panics.
+        let result = catch_unwind(AssertUnwindSafe(work));
+        is_over.store(true, Ordering::Relaxed);
+        result.unwrap_or_else(|panic| resume_unwind(panic))
+    })?;
+    let jobs = within(START.as_secs(), || {
+        let (_, catalog) = catalog_at(site, 0).ok_or("node 1 does not show its catalog")?;
+        let running = catalog.running().next().map(|(id, job)| format!("job {id} does not end: {job:?}"));
+        running.map_or(Ok(catalog.next_job - pinion_shard::catalog::FIRST_EPOCH - 1), Err)
+    })?;
+    Ok((result, jobs))
+}
