@@ -59,7 +59,7 @@ impl Scene {
                 .expect("a node runs");
             let (version, json) =
                 (self.catalog().version, serde_json::to_string(request).expect("it is JSON"));
-            let client = self.cluster.connect(node, 1);
+            let client = self.cluster.connect(node, 0);
             self.cluster.send(client, &words(&format!("PINION JOB START {version} {json}")));
             if self.cluster.run_until(50, |cluster| is_done(&newest(cluster))) {
                 return;

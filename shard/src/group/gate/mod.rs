@@ -8,6 +8,7 @@
 //! | invariant | reason |
 //! |---|---|
 //! | a write waits here, before it is stamped | in apply it would wait for a `Resolve` behind it |
+//! | a held request stays behind a held batch on the same key | that batch may have woken a blocked client |
 //! | a lock is granted after earlier writes to its keys are applied | its rows must not change |
 //! | locks that are not prepared end with the term, or with their lease | the coordinator may be dead |
 //! | `Prepare` and `Commit` pass only while their locks hold, and are logged in that term | T9 |
@@ -323,7 +324,9 @@ impl Group {
         out: &mut impl Replies,
     ) -> bool {
         let blocks = |other: &Claim| {
-            matches!(claim.stage, Stage::Held { origin, .. } if other.is_held_from(origin))
+            let is_held_write = || matches!(other.stage, Stage::Held { batch: Some(_), .. });
+            matches!(claim.stage, Stage::Held { origin, .. }
+                if other.is_held_from(origin) || is_held_write() && other.keys.overlaps(&claim.keys))
                 || other.conflicts(claim)
         };
         let is_free = claim.since().is_some() && self.gate.is_restored && !earlier.iter().any(blocks);
