@@ -401,7 +401,7 @@ impl Groups {
                 timeless,
                 self.peers.next_tick(),
                 self.next_snapshot_deadline(),
-                self.next_look_at_ranges(),
+                self.next_look_at_ranges().filter(|_| self.stopped.is_none()),
                 oracle,
                 self.next_alarm().filter(|_| writable),
                 self.wal.next_deadline(),

@@ -201,8 +201,9 @@ impl Groups {
     }
 
     fn may_sleep(&self, at: usize) -> bool {
-        let Member { group, snapshots, .. } = &self.members[at];
+        let Member { group, snapshots, duties, .. } = &self.members[at];
         group.id >= FIRST_DATA_GROUP
+            && duties.is_set_up()
             && group.node.are_all_alike()
             && group.configuration.is_settled()
             && group.configuration.members.version == self.peers.members.version

@@ -35,6 +35,8 @@ const KEYS: usize = 4;
 const CLIENTS: usize = 12;
 /// When nothing is wrong any more, all nodes agree within this virtual time, in milliseconds.
 const HEALED_MS: u64 = 30_000;
+/// Then empty groups are retired within this time. One may keep a decision of a transaction for a minute.
+const RETIRED_MS: u64 = 90_000;
 /// Virtual time between two commands of all clients, in microseconds.
 const ASK_MICROS_MAX: u64 = 20_000;
 /// Beside a workload, that time is this many times as long, so that the seed costs about the same.
@@ -186,6 +188,7 @@ pub(super) fn run_with_coverage(plan: &Plan) -> Result<(Report, Counts), String>
         run.pass_moment()?;
     }
     run.heal()?;
+    run.wait_for_retirements()?;
     let mut coverage = run.audit()?;
     run.judge()?;
     if let Some(reshaper) = &mut run.reshaper {
@@ -350,11 +353,7 @@ impl Run {
             let answered =
                 self.clients.iter().all(Connection::is_idle) && self.load.iter().all(Load::is_idle);
             let cluster = &self.patient.cluster;
-            if answered
-                && cluster.is_whole()
-                && cluster.serves()
-                && self.agree()
-                && cluster.has_settled_ranges()
+            if answered && cluster.is_whole() && cluster.serves() && self.agree() && reshape::is_idle(cluster)
             {
                 return Ok(());
             }
@@ -368,6 +367,21 @@ impl Run {
             }
             self.pass_moment()?;
         }
+    }
+
+    /// Waits until every node has just the groups that own slots.
+    fn wait_for_retirements(&mut self) -> Result<(), String> {
+        let end = self.patient.cluster.now().plus_millis(RETIRED_MS);
+        while !self.patient.cluster.has_settled_ranges() {
+            if self.patient.cluster.now() > end {
+                let (catalog, groups) = (reshape::describe(&self.patient.cluster), self.patient.describe());
+                return Err(format!(
+                    "the groups do not follow the catalog after {RETIRED_MS} ms: {catalog}, {groups}"
+                ));
+            }
+            self.pass_moment()?;
+        }
+        Ok(())
     }
 
     /// Reads the final state of the workload, and checks its history.

@@ -43,6 +43,11 @@ pub(super) struct Reshaper {
     interruption: Option<(u64, u8)>,
 }
 
+/// Whether no job runs.
+pub(super) fn is_idle(cluster: &Cluster) -> bool {
+    cluster.catalog().is_some_and(|catalog| catalog.running().next().is_none())
+}
+
 /// The running jobs and the groups, for the report of a failure.
 pub(super) fn describe(cluster: &Cluster) -> String {
     let jobs =
