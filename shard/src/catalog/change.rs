@@ -93,7 +93,7 @@ pub enum Refusal {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Progress {
     /// The group whose nodes a hand-over uses has these voters.
-    Located { job: u64, voters: Voters },
+    Located { job: u64, voters: Voters, members_version: u64 },
     /// The target is ready to adopt.
     Placed { job: u64 },
     /// The target has logged its decision.
@@ -187,6 +187,7 @@ impl Catalog {
             source,
             phase: if voters.is_some() { Phase::Placing } else { Phase::Planned },
             voters,
+            members_version: None,
             hand_over,
             abandon: None,
             started_ms: now_ms,
@@ -226,14 +227,14 @@ impl Catalog {
     pub(crate) fn advance(&mut self, progress: Progress, now_ms: u64) {
         let Self { jobs, groups, .. } = self;
         match progress {
-            Progress::Located { job, voters } => {
+            Progress::Located { job, voters, members_version } => {
                 let Some(job) = jobs.get_mut(&job).filter(|job| job.phase == Phase::Planned) else { return };
                 for group in job.groups() {
                     let founding = Some(voters.clone());
                     let new = GroupRecord { slots: 0..0, epoch: FIRST_EPOCH, changed_ms: now_ms, founding };
                     groups.entry(group).or_insert(new);
                 }
-                job.voters = Some(voters);
+                (job.voters, job.members_version) = (Some(voters), Some(members_version));
                 job.enter(Phase::Placing, now_ms);
             }
             Progress::Placed { job } => {
@@ -276,6 +277,8 @@ impl Catalog {
                     (record.slots, record.epoch) = (super::joined(&record.slots, slots), id);
                 }
                 (Some(_), _, true) => record.epoch = id,
+                // It has never served, and may never have a leader that could report it as unused.
+                (Some(_), _, false) if record.slots.is_empty() => _ = self.groups.remove(&group),
                 _ => {}
             }
         }
@@ -324,7 +327,7 @@ mod tests {
                 }
                 3 => drop(catalog.request(&Request::Abandon { job }, "", &members, now_ms)),
                 4..8 => catalog.advance(Progress::Unused { group }, now_ms),
-                8..12 => catalog.advance(Progress::Located { job, voters }, now_ms),
+                8..12 => catalog.advance(Progress::Located { job, voters, members_version: 0 }, now_ms),
                 12..16 => catalog.advance(Progress::Placed { job }, now_ms),
                 16..20 => catalog.advance(Progress::Decided { job, is_adopted: rng.u8(..4) > 0 }, now_ms),
                 _ if matches!(phase, Phase::Releasing | Phase::Reverting) => {

@@ -78,6 +78,9 @@ pub struct Job {
     pub source: u32,
     /// Where the groups of the job must have their voters. `None` while it is [planned](Phase::Planned).
     pub voters: Option<Voters>,
+    /// The version of the list of members under which a hand-over has chosen these voters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub members_version: Option<u64>,
     /// `None` if only replicas move.
     pub hand_over: Option<HandOver>,
     /// How far it has come.

@@ -33,8 +33,8 @@ pub(super) struct Part {
     flushed_for: u64,
     /// What this leader is waiting for, and since when.
     waiting: Option<(Wait, Mono)>,
-    /// What it has reported last, and when.
-    reported: Option<(Progress, Mono)>,
+    /// What it has reported lately, and when.
+    reported: Vec<(Progress, Mono)>,
     /// When it last asked for the lock of a step, or proposed one that needs none.
     tried: Option<(Step, Mono)>,
 }
@@ -147,9 +147,9 @@ impl Groups {
 
     fn report(&mut self, at: usize, progress: Progress) {
         let (reported, now) = (&mut self.members[at].part.reported, self.now.mono);
-        reported.take_if(|(before, at)| *before != progress || now >= at.plus_millis(REPEAT_MS));
-        if reported.is_none() {
-            *reported = Some((progress.clone(), now));
+        reported.retain(|(_, at)| now < at.plus_millis(REPEAT_MS));
+        if reported.iter().all(|(before, _)| *before != progress) {
+            reported.push((progress.clone(), now));
             self.send_note(Note::Progress(progress));
         }
     }
@@ -170,7 +170,8 @@ impl Groups {
         let member = &self.members[at];
         let goal = Some(member.group.configuration.goal()).filter(|_| !self.is_changing(member))?;
         let nodes = goal.voters.iter().map(|voter| voter.node().0).collect();
-        Some(Progress::Located { job, voters: Voters { nodes, is_pinned: goal.is_pinned } })
+        let members_version = member.group.configuration.members.version;
+        Some(Progress::Located { job, voters: Voters { nodes, is_pinned: goal.is_pinned }, members_version })
     }
 
     /// Leads a group to the voters of its job. Returns whether it has them.
@@ -186,10 +187,12 @@ impl Groups {
         let voters: Vec<_> = replicas.filter(|replica| wanted.nodes.contains(&replica.node().0)).collect();
         // Only a move decides whether the scheduler may move the group again.
         let is_pinned = if job.hand_over.is_some() { goal.is_pinned } else { wanted.is_pinned };
-        if voters.len() < wanted.nodes.len() {
+        // Otherwise a hand-over would take away the voter that a growing cluster has just added.
+        let is_outdated = job.members_version.is_some_and(|version| version < now.members.version);
+        if is_outdated || voters.len() < wanted.nodes.len() {
             self.report(
                 at,
-                Progress::Stuck { job: id, why: "one of its nodes has left the cluster".to_owned() },
+                Progress::Stuck { job: id, why: "the members of the cluster have changed".to_owned() },
             );
             return false;
         }
