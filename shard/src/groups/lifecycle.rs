@@ -51,6 +51,15 @@ enum Stage {
     Finishing(Arc<Layout>, Join<Result<Option<Box<Member>>, String>>),
 }
 
+impl Errand {
+    /// The group that is being created or retired, and the last error.
+    pub fn describe(&self) -> impl Iterator<Item = String> {
+        let running =
+            self.running.as_ref().map(|it| format!("group {} is being created or retired", it.home.group));
+        running.into_iter().chain(Some(self.told.clone()).filter(|told| !told.is_empty()))
+    }
+}
+
 impl Groups {
     /// Returns when to look again, in milliseconds.
     pub(super) fn run_errand(&mut self, out: &mut impl Replies) -> Option<u64> {

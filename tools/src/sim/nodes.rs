@@ -450,8 +450,11 @@ impl Run {
                 Some(value) => return Ok(value),
                 None => {
                     return Err(format!(
-                        "{} is not answered when all is well",
-                        requests.bytes.escape_ascii()
+                        "{} is not answered on {line:?} when all is well: {} {}, {}",
+                        requests.bytes.escape_ascii(),
+                        input.escape_ascii(),
+                        reshape::describe(&self.patient.cluster),
+                        self.patient.describe()
                     ));
                 }
             }
