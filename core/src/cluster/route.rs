@@ -36,6 +36,8 @@ pub struct Routes {
     /// The version of the catalog, and the first group id that it has not given out.
     version: u64,
     next_group: GroupId,
+    /// The groups that jobs are about to create.
+    planned: Arc<[GroupId]>,
 }
 
 impl Routes {
@@ -56,6 +58,7 @@ impl Routes {
         let ends = records.iter().map(|(_, record)| record.slots.end).collect();
         let others = catalog.groups.iter().filter(|(_, record)| record.slots.is_empty());
         records.extend(others.map(|(id, record)| (GroupId(*id), record)));
+        let in_jobs = catalog.running().flat_map(|(_, job)| job.groups());
         Self {
             by_slot: by_slot.into(),
             all: records.iter().map(|&(group, _)| Route { group, core: layout.core_of(group) }).collect(),
@@ -65,6 +68,7 @@ impl Routes {
             places: Arc::new(records.iter().map(|(group, _)| *group).zip(0..).collect()),
             version: catalog.version,
             next_group: GroupId(catalog.next_group),
+            planned: in_jobs.filter(|id| !catalog.groups.contains_key(id)).map(GroupId).collect(),
         }
     }
 
@@ -97,7 +101,9 @@ impl Routes {
 
     /// Whether a group has existed, and is gone for ever.
     pub(crate) fn is_retired(&self, group: GroupId) -> bool {
-        (FIRST_DATA_GROUP..self.next_group).contains(&group) && self.find(group).is_none()
+        (FIRST_DATA_GROUP..self.next_group).contains(&group)
+            && self.find(group).is_none()
+            && !self.planned.contains(&group)
     }
 
     /// [`Routes::groups`], followed by the data groups without slots.

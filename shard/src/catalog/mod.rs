@@ -178,7 +178,10 @@ impl Catalog {
     /// Whether a group has existed, and is gone for ever.
     #[must_use]
     pub fn is_retired(&self, group: GroupId) -> bool {
-        (FIRST_DATA_GROUP.0..self.next_group).contains(&group.0) && !self.groups.contains_key(&group.0)
+        (FIRST_DATA_GROUP.0..self.next_group).contains(&group.0)
+            && !self.groups.contains_key(&group.0)
+            // A planned job has given the id to a group that has no record yet.
+            && self.job_of(group.0).is_none()
     }
 
     /// Whether every slot has exactly one owner.

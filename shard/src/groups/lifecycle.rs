@@ -11,6 +11,7 @@
 //! A group that a crash or an error leaves between steps 2 and 5 is retired, and then created again
 //! if the catalog has it. One core of a node does this at a time.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pinion_lsm::TreeId;
@@ -31,7 +32,8 @@ const PAUSE_MS: u64 = 1_000;
 pub(super) struct Errand {
     /// Whether the catalog or the layout has changed since nothing was left to do.
     pub is_wanted: bool,
-    not_before: Mono,
+    /// The groups whose last errand has failed, and when to try again. Others need not wait for them.
+    postponed: BTreeMap<u32, Mono>,
     /// The last error that people were told.
     told: String,
     running: Option<Running>,
@@ -66,7 +68,7 @@ impl Groups {
         if let Some(running) = self.errand.running.take() {
             let (group, verb) = (running.home.group, if running.is_creating { "created" } else { "retired" });
             if let Err(why) = self.go_on_with(running) {
-                self.errand.not_before = self.now.mono.plus_millis(PAUSE_MS);
+                self.errand.postponed.insert(group, self.now.mono.plus_millis(PAUSE_MS));
                 let line =
                     format!("group {group} cannot be {verb} here yet, and this node keeps trying: {why}");
                 if std::mem::replace(&mut self.errand.told, line.clone()) != line {
@@ -82,13 +84,14 @@ impl Groups {
         if !self.errand.is_wanted || self.view.posted.is_editing {
             return None;
         }
-        if self.now.mono < self.errand.not_before || self.wal.writable().is_err() {
+        if self.wal.writable().is_err() {
             return Some(PAUSE_MS / 10);
         }
+        self.errand.postponed.retain(|_, until| self.now.mono < *until);
         let catalog = self.current_catalog()?.clone();
         let Some((home, is_creating)) = self.next_errand(&catalog) else {
-            self.errand.is_wanted = false;
-            return None;
+            self.errand.is_wanted = !self.errand.postponed.is_empty();
+            return self.errand.is_wanted.then_some(PAUSE_MS / 10);
         };
         let group = GroupId(home.group);
         let is_stoppable = self.member(group).is_none_or(|member| member.flights == 0);
@@ -107,10 +110,11 @@ impl Groups {
         let unsettled =
             self.layout.unsettled().filter(|home| home.core == self.core.0).map(|home| home.group);
         let retired = self.layout.groups_on(self.core).into_iter().filter(|group| catalog.is_retired(*group));
-        if let Some(group) = unsettled.chain(retired.map(|group| group.0)).next() {
+        let is_due = |group: &u32| !self.errand.postponed.contains_key(group);
+        if let Some(group) = unsettled.chain(retired.map(|group| group.0)).find(is_due) {
             return Some((home(group, None), false));
         }
-        let is_missing = |group: u32| !self.layout.lists(GroupId(group));
+        let is_missing = |group: u32| !self.layout.lists(GroupId(group)) && is_due(&group);
         let (&group, record) = catalog.groups.iter().find(|(group, _)| is_missing(**group))?;
         (self.core_for(group, catalog) == self.core).then(|| (home(group, record.founding.clone()), true))
     }

@@ -44,6 +44,13 @@ pub(super) struct Copying {
     task: Join<Result<Ingestion, Abandoned>>,
 }
 
+impl Drop for Copying {
+    /// Otherwise the task of a retired group would wait for ever, and keep its tree open.
+    fn drop(&mut self) {
+        self.desk.give_up();
+    }
+}
+
 impl Takes {
     pub const fn rests(&self) -> bool {
         matches!(self, Self::Entering(..) | Self::Restarting(..))
