@@ -54,7 +54,7 @@ pub trait Nodes {
 #[derive(Default)]
 pub struct Judge {
     /// Of each core of each node after its last turn: how its groups stood, and the entries that it had read back.
-    views: BTreeMap<(usize, CoreId), (Vec<(GroupId, View)>, u64)>,
+    views: BTreeMap<(usize, CoreId), (Views, u64)>,
     read_back: u64,
     /// Who led each group in each term.
     pub(super) leaders: BTreeMap<(GroupId, Term), usize>,
@@ -72,6 +72,8 @@ pub struct Judge {
     /// Those of SETs, by their values.
     sets: BTreeMap<Vec<u8>, Timestamp>,
 }
+
+type Views = Vec<(GroupId, View)>;
 
 /// What is known of an entry that is committed.
 #[derive(Clone, Copy)]
