@@ -11,6 +11,8 @@
 //! * [`discard`]: giving up the damaged records of a server that is not running.
 //! * [`recover`]: forced recovery of a cluster from one stopped node.
 //! * [`locks`]: the locks that transactions hold.
+//! * [`keyviz`]: a heat map of the load, with the hottest keys.
+//! * [`ranges`]: splitting, merging and moving ranges, and the jobs that do it.
 //! * [`reset_time`]: making expiry time equal to the wall clock.
 //! * [`programs`]: completions and man pages of all programs.
 //! * [`profile`]: where the CPU of a running server goes, as a flame graph.
@@ -26,6 +28,7 @@ pub mod cluster;
 pub mod crash_points;
 pub mod discard;
 pub mod doctor;
+pub mod keyviz;
 pub mod latency;
 pub mod locks;
 pub mod log;
@@ -35,6 +38,7 @@ pub mod power;
 pub mod process;
 pub mod profile;
 pub mod programs;
+pub mod ranges;
 pub mod recover;
 pub mod reset_time;
 pub mod sim;

@@ -7,8 +7,8 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use pinion_bench::arguments::{Headings, parse_with_headings};
 use pinion_tools::cluster::{chaos, upkeep};
 use pinion_tools::{
-    cluster, discard, doctor, latency, locks, log, power, profile, programs, recover, reset_time, status,
-    storage, storm, table, torture,
+    cluster, discard, doctor, keyviz, latency, locks, log, power, profile, programs, ranges, recover,
+    reset_time, status, storage, storm, table, torture,
 };
 
 #[derive(Parser)]
@@ -36,12 +36,20 @@ enum Command {
     Storage(storage::Options),
     /// List the old locks of transactions on all nodes, with their owners
     Locks(locks::Options),
+    /// Draw the load of all nodes by slot and time as a heat map, and list the hottest keys
+    Keyviz(keyviz::Options),
     /// Inspect, change or restart a cluster, or start a local one
     #[command(subcommand)]
     Cluster(cluster::Job),
     /// Move the leadership or the replicas of one Raft group
     #[command(subcommand)]
     Group(upkeep::GroupJob),
+    /// List, split, merge or move ranges of slots
+    #[command(subcommand)]
+    Range(ranges::Command),
+    /// List the jobs that change ranges, or abandon one
+    #[command(subcommand)]
+    Job(ranges::jobs::Command),
     /// Drain a node, or let it lead again
     #[command(subcommand)]
     Node(upkeep::NodeJob),
@@ -70,8 +78,8 @@ enum Command {
 }
 
 const HEADINGS: Headings<'_> = &[
-    ("Inspect a running server", &["status", "latency", "storage", "locks", "profile"]),
-    ("Manage a cluster", &["cluster", "node", "group", "reset-time"]),
+    ("Inspect a running server", &["status", "latency", "storage", "locks", "keyviz", "profile"]),
+    ("Manage a cluster", &["cluster", "node", "group", "range", "job", "reset-time"]),
     ("Inspect or repair a stopped server", &["log", "table", "discard", "recover"]),
     ("Test under faults", &["torture", "power-cut", "full-disk", "chaos", "storm"]),
     ("Set up a machine", &["doctor", "completions", "man"]),
@@ -89,6 +97,9 @@ fn main() -> ExitCode {
         Command::Storm(options) => storm::run(&options),
         Command::Storage(options) => storage::run(&options).map(|text| (text, true)),
         Command::Locks(options) => locks::run(&options),
+        Command::Keyviz(options) => keyviz::run(&options),
+        Command::Range(command) => ranges::run(&command).map(|text| (text, true)),
+        Command::Job(command) => ranges::jobs::run(&command).map(|text| (text, true)),
         Command::Chaos(options) => chaos::run(&options).map(|report| (report.to_string(), true)),
         Command::Cluster(job) => cluster::run(&job),
         Command::Group(job) => upkeep::with_group(&job).map(|text| (text, true)),

@@ -48,6 +48,12 @@ pub struct Member {
     pub is_full: bool,
     /// Its replicas, by group.
     pub replicas: BTreeMap<u32, ReplicaStatus>,
+    /// The number of its cores.
+    #[serde(skip)]
+    pub cores: u16,
+    /// The core of each replica, by group.
+    #[serde(skip)]
+    pub homes: BTreeMap<u32, u16>,
 }
 
 /// See the module page. Nodes are asked one after the other, so they may disagree about what is changing.
@@ -82,7 +88,9 @@ impl Contact {
             let reply = reply.map_err(|error| format!("{address}: {error}"))?;
             let (node, cores) = read_page(&reply)
                 .ok_or_else(|| format!("{address}: PINION GROUPS was answered {reply:?}"))?;
-            for core in cores {
+            member.cores = cores.len() as u16;
+            for (core, number) in cores.into_iter().zip(0..) {
+                member.homes.extend(core.replicas.iter().map(|replica| (replica.group, number)));
                 member.declines.extend(core.declines);
                 member.is_full |= core.is_full;
                 member.replicas.extend(core.replicas.into_iter().map(|replica| (replica.group, replica)));

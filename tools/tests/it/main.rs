@@ -13,6 +13,7 @@ mod manual;
 mod oracle;
 mod packaging;
 mod promises;
+mod ranges;
 mod recover;
 mod storm;
 mod torture;

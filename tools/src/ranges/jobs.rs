@@ -1,0 +1,225 @@
+//! `pinionctl job`, and how a command starts a job and follows it to its end.
+//!
+//! A node only forwards a request to the catalog's leader, so the request can be lost. It names the
+//! version of the catalog that it was made for. The tool repeats it until the catalog shows its job.
+#![expect(clippy::disallowed_methods, reason = "waits for real servers")]
+
+use std::fmt::Write as _;
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use pinion_bench::text::say;
+use pinion_shard::catalog::{Catalog, Job, Phase, Request};
+
+use super::slots_text;
+use crate::client::Value;
+use crate::cluster::survey::{Contact, within};
+
+/// How long the tool waits for a leader, or for a node that has stopped answering.
+pub(super) const PATIENCE_SECONDS: u64 = 30;
+/// The pause between two looks at a running job.
+const POLL: Duration = Duration::from_millis(50);
+
+/// What is done with jobs.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the running jobs and those that ended recently
+    List(Listing),
+    /// End a job without changing any range, unless its slots are handed over already
+    Abandon {
+        /// The job, as shown by `pinionctl job list`
+        id: u64,
+        /// Whom to ask
+        #[command(flatten)]
+        waiting: Waiting,
+    },
+}
+
+/// Whom to ask for a list.
+#[derive(Clone, Debug, Args)]
+pub struct Listing {
+    /// Whom to ask
+    #[command(flatten)]
+    pub contact: Contact,
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Whom to ask, and how long to wait for a job.
+#[derive(Clone, Debug, Args)]
+pub struct Waiting {
+    /// Whom to ask
+    #[command(flatten)]
+    pub contact: Contact,
+    /// Stop waiting after this many seconds, and fail. The job goes on
+    #[arg(long)]
+    pub seconds: Option<u64>,
+}
+
+/// Runs the command. Returns the text to print.
+///
+/// # Errors
+/// Why it failed.
+pub fn run(command: &Command) -> Result<String, String> {
+    match command {
+        Command::List(Listing { contact, json: true }) => {
+            Ok(format!("{:#}", serde_json::json!(read_catalog(contact)?.jobs)))
+        }
+        Command::List(Listing { contact, .. }) => Ok(table(&read_catalog(contact)?)),
+        Command::Abandon { id, waiting } => {
+            let is_noted = |job: &&Job| job.abandon.is_some() && job.phase != Phase::Done;
+            let find = |catalog: &Catalog| catalog.jobs.get(id).filter(is_noted).map(|_| *id);
+            waiting.submit(&Request::Abandon { job: *id }, find)?;
+            match waiting.follow(*id)?.phase {
+                Phase::Abandoned => Ok(format!("job {id} was abandoned")),
+                _ => Err(format!("job {id} completed before it could be abandoned")),
+            }
+        }
+    }
+}
+
+/// Sends a command. The outer error is worth a retry, and the inner one is a refusal.
+fn call(contact: &Contact, command: &[&str]) -> Result<Result<Value, String>, String> {
+    let (address, words) = (&contact.address, Vec::from_iter(command.iter().map(|word| word.as_bytes())));
+    match contact.login.connect(address)?.call(&words).map_err(|error| format!("{address}: {error}"))? {
+        Value::Error(why) if why.starts_with("TRYAGAIN") => Err(why),
+        Value::Error(why) if why.starts_with("ERR unknown") => {
+            Ok(Err(format!("{address} has no catalog: upgrade it")))
+        }
+        Value::Error(why) => Ok(Err(why.strip_prefix("ERR ").unwrap_or(&why).to_owned())),
+        reply => Ok(Ok(reply)),
+    }
+}
+
+/// The newest catalog that the node knows. A wrong address fails at once.
+pub(crate) fn read_catalog(contact: &Contact) -> Result<Catalog, String> {
+    let text = within(PATIENCE_SECONDS, || match call(contact, &["PINION", "CATALOG"]) {
+        Err(why) if why.starts_with("TRYAGAIN") => Err(why),
+        outcome => Ok(outcome),
+    })???;
+    serde_json::from_str(&text.text().unwrap_or_default()).map_err(|error| {
+        format!("cannot read the catalog of {}: {error}. Use the pinionctl of its version", contact.address)
+    })
+}
+
+impl Waiting {
+    /// Starts a job, and waits until it is done.
+    pub(super) fn complete(&self, request: &Request) -> Result<String, String> {
+        let first = read_catalog(&self.contact)?.next_job;
+        let find = |catalog: &Catalog| {
+            catalog.jobs.range(first..).find(|(_, job)| job.request == *request).map(|(id, _)| *id)
+        };
+        let id = self.submit(request, find)?;
+        outcome(id, &self.follow(id)?)
+    }
+
+    /// Repeats a request until `find` sees its job.
+    fn submit(&self, request: &Request, find: impl Fn(&Catalog) -> Option<u64>) -> Result<u64, String> {
+        let json = serde_json::json!(request).to_string();
+        within(self.seconds.unwrap_or(PATIENCE_SECONDS).clamp(1, PATIENCE_SECONDS), || {
+            let catalog = read_catalog(&self.contact)?;
+            if let Some(id) = find(&catalog) {
+                return Ok(Ok(id));
+            }
+            match call(&self.contact, &["PINION", "JOB", "START", &catalog.version.to_string(), &json])? {
+                Ok(_) => {
+                    Err("the catalog's leader has not confirmed the request, and may still do so: check \
+                              `pinionctl cluster status` and `pinionctl job list`"
+                        .to_owned())
+                }
+                Err(refusal) => Ok(Err(refusal)),
+            }
+        })?
+    }
+
+    /// Prints each phase of a job, and returns the job when it has ended.
+    fn follow(&self, id: u64) -> Result<Job, String> {
+        let (begun, mut shown) = (Instant::now(), None);
+        let goes_on = |why: String| format!("{why}. Job {id} goes on: `pinionctl job list` shows it");
+        loop {
+            // A node that has restarted may know an older catalog for a moment.
+            let is_known = |catalog: &Catalog| id < catalog.next_job;
+            let read =
+                || Some(read_catalog(&self.contact)?).filter(is_known).ok_or("the node lags".to_owned());
+            let job = within(PATIENCE_SECONDS, read).map_err(goes_on)?.jobs.remove(&id);
+            let job =
+                job.ok_or_else(|| format!("job {id} has ended: `pinionctl range list` shows the result"))?;
+            if shown.is_none() {
+                say(format_args!("job {id}: {}", describe(&job)));
+            }
+            if !job.is_running() {
+                return Ok(job);
+            }
+            if shown.replace(job.phase) != Some(job.phase) {
+                let (name, meaning) = phase_text(job.phase);
+                say(format_args!("{:>7.1} s  {name}: {meaning}", begun.elapsed().as_secs_f64()));
+            }
+            if let Some(seconds) = self.seconds.filter(|seconds| begun.elapsed().as_secs() >= *seconds) {
+                return Err(goes_on(format!("stopped waiting after {seconds} s")));
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+}
+
+fn outcome(id: u64, job: &Job) -> Result<String, String> {
+    match job.phase {
+        Phase::Done => {
+            Ok(format!("job {id} is done after {} ms", job.changed_ms.saturating_sub(job.started_ms)))
+        }
+        _ => Err(format!("job {id} was abandoned: {}", job.abandon.as_deref().unwrap_or(REFUSED))),
+    }
+}
+
+/// The reason of a job that was abandoned without a request for that.
+const REFUSED: &str = "the receiving group refused the slots";
+
+/// The name of a phase, and what happens in it.
+const fn phase_text(phase: Phase) -> (&'static str, &'static str) {
+    match phase {
+        Phase::Planned => ("planned", "choosing the nodes"),
+        Phase::Placing => ("placing", "creating or moving replicas"),
+        Phase::Handing => ("handing", "handing the slots over"),
+        Phase::Releasing => ("releasing", "the old group drops the slots"),
+        Phase::Reverting => ("reverting", "undoing the job"),
+        Phase::Done => ("done", "complete"),
+        Phase::Abandoned => ("abandoned", "no range has changed"),
+    }
+}
+
+pub(super) fn nodes_text(nodes: &[u64]) -> String {
+    nodes.iter().map(|id| format!("{id:012x}")).collect::<Vec<_>>().join(",")
+}
+
+fn describe(job: &Job) -> String {
+    let source = job.source;
+    let what = match &job.request {
+        Request::Split { slot } => format!("split at slot {slot}"),
+        Request::Merge { slot, .. } => format!("merge at slot {slot}"),
+        Request::Place { voters, .. } => format!("move group {source} to {}", nodes_text(&voters.nodes)),
+        Request::Rehome { node, core, .. } => format!("move to core {core} of {node:012x}"),
+        other => serde_json::json!(other).to_string(),
+    };
+    match &job.hand_over {
+        Some(over) => {
+            format!("{what}, slots {} from group {source} to {}", slots_text(&over.slots), over.target)
+        }
+        None => what,
+    }
+}
+
+fn table(catalog: &Catalog) -> String {
+    if catalog.jobs.is_empty() {
+        return "no jobs".to_owned();
+    }
+    let mut text = "  job  phase      change (reason)\n".to_owned();
+    for (id, job) in &catalog.jobs {
+        let _ = write!(text, "{id:>5}  {:<9}  {} ({})", phase_text(job.phase).0, describe(job), job.reason);
+        if let Some(why) = job.abandon.as_ref().filter(|_| job.phase != Phase::Done) {
+            let _ = write!(text, "; given up: {why}");
+        }
+        text.push('\n');
+    }
+    text
+}
