@@ -93,7 +93,7 @@ impl Groups {
 
     #[cold]
     fn pick_read(&mut self, at: usize, read: &Prepared<'_>) {
-        let counts = self.serves_clients(at) && read.database() != SYSTEM_DATABASE;
+        let counts = self.serves_clients(at, read.epoch) && read.database() != SYSTEM_DATABASE;
         self.sampling.sampler.pick(1, |_| counts.then(|| Source::Read(*read.read())));
     }
 
@@ -101,14 +101,14 @@ impl Groups {
     #[inline]
     pub(super) fn sample_batch(&mut self, at: usize, batch: &BatchBuf) {
         if !self.sampling.sampler.skips(batch.count()) {
-            self.pick_writes(at, batch.as_bytes());
+            self.pick_writes(at, batch.epoch(), batch.as_bytes());
         }
     }
 
     #[cold]
-    fn pick_writes(&mut self, at: usize, bytes: &[u8]) {
+    fn pick_writes(&mut self, at: usize, epoch: u64, bytes: &[u8]) {
         let Ok((batch, _)) = Batch::split(bytes) else { return };
-        let counts = self.serves_clients(at)
+        let counts = self.serves_clients(at, epoch)
             && batch.header.keyspace != Keyspace::of_database(SYSTEM_DATABASE)
             && Identity::read(bytes).is_none_or(|identity| identity.role != Role::Inquiry);
         let mut archives = batch.archives();
@@ -122,9 +122,11 @@ impl Groups {
         });
     }
 
-    /// A replica that does not lead refuses the request, and the leader counts the retry.
-    fn serves_clients(&self, at: usize) -> bool {
+    /// A follower, or a group in another epoch, returns the request. Its retry is counted instead.
+    fn serves_clients(&self, at: usize, epoch: u64) -> bool {
         let group = &self.members[at].group;
-        group.id >= FIRST_DATA_GROUP && group.node.is_leader()
+        group.id >= FIRST_DATA_GROUP
+            && group.node.is_leader()
+            && group.machine.apply.state().tenure.serves(epoch)
     }
 }
