@@ -19,6 +19,8 @@ use crate::cluster::survey::Contact;
 
 const COLUMNS: usize = Grid::COLUMNS_MAX as usize;
 const KEYS_SHOWN: usize = 10;
+/// A key with a smaller share of the requests is not listed.
+const KEY_SHARE_MIN: f64 = 0.001;
 /// Units of time with their seconds, the largest first.
 const UNITS: [(char, u64); 4] = [('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
 const SECONDS_MAX: u64 = 30 * 86_400;
@@ -204,9 +206,10 @@ impl Heat {
     /// The table of the hottest keys with its header: share, reads, writes, slot and name.
     fn key_table(&self) -> Vec<[String; 5]> {
         let count = |key: &HotKey| self.show.count(key.reads, key.writes);
-        let mut keys: Vec<&HotKey> = self.keys.iter().filter(|key| count(key) > 0).collect();
-        keys.sort_by_key(|key| std::cmp::Reverse(count(key)));
         let total = self.total().max(1) as f64;
+        let is_hot = |key: &&HotKey| count(key) as f64 >= total * KEY_SHARE_MIN;
+        let mut keys: Vec<&HotKey> = self.keys.iter().filter(is_hot).collect();
+        keys.sort_by_key(|key| std::cmp::Reverse(count(key)));
         let row = |key: &HotKey| {
             let [reads, writes] =
                 [key.reads, key.writes].map(|count| pinion_bench::text::thousands(count as f64));
