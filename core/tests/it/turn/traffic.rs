@@ -67,6 +67,7 @@ fn every_path_is_sampled_once_by_key() {
     assert_eq!(keys.split("*5 ").count(), expected.len(), "{keys}");
 }
 
+/// O3.
 #[test]
 fn the_owning_core_reports_the_last_window() {
     let mut node = fresh(&options(2));
