@@ -121,7 +121,7 @@ impl Cluster {
             return Some("CLUSTERDOWN The cluster is down".to_owned());
         }
         let peering = self.peering.as_ref()?;
-        let leader = peering.links.cards().nth(peering.led().get(place)?.away?)??;
+        let leader = peering.links.card_at(peering.led().get(place)?.away?)?;
         let over_tls = self.topology_over_tls.as_ref().is_some_and(|(tls_port, _)| Some(*tls_port) == port);
         let address = leader.client_address(over_tls)?;
         let prefers_ip = self.advertising.as_ref()?.announce.prefers_ip;
@@ -184,8 +184,10 @@ impl Cluster {
         } else {
             announce.port.unwrap_or(self.port)
         };
+        let cards: std::collections::BTreeMap<u64, _> =
+            peering.cards().map(|card| (card.node, card)).collect();
         let contact = |node: NodeId| {
-            let card = peering.cards().find(|card| card.node == node.0)?;
+            let card = *cards.get(&node.0)?;
             Some((card.client_address(over_tls)?, card.client_host_name.as_ref()))
         };
         let places = || 0..peering.led().len();

@@ -34,8 +34,8 @@ use pinion_shard::{Command, CoreId, Keyspace, NodeId, Read, Replies, Reply, Repl
 
 use crate::cluster::Cluster;
 use crate::cluster::owner::Owner;
+use crate::cluster::peers::Neighbours;
 use crate::cluster::peers::links::BusPeer;
-use crate::cluster::peers::{Neighbours, PLACES_MAX};
 use crate::cluster::route::{Route, argument_bytes};
 use crate::observe::TurnClock;
 use crate::observe::metrics::Counters;
@@ -129,12 +129,11 @@ pub struct Exchange {
 
 impl Exchange {
     pub fn new(node: NodeId, core: CoreId, cores: u16, neighbours: Option<&Neighbours>) -> Self {
-        let links = if neighbours.is_some() { PLACES_MAX } else { 0 };
         Self {
             node,
             core,
             cores,
-            departures: (0..usize::from(cores) + links).map(|_| Departure::default()).collect(),
+            departures: (0..cores).map(|_| Departure::default()).collect(),
             spare: Spare::default(),
             executor: Executor::default(),
             forwarder: neighbours.map(Forwarder::new).unwrap_or_default(),

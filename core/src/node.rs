@@ -5,6 +5,7 @@
 //! nothing half-started.
 
 mod acl_file;
+mod address_book;
 mod allocator;
 mod calls;
 mod cgroup;

@@ -58,21 +58,19 @@ enum Source {
     Peer(BusPeer),
 }
 
-/// The state of the links to other nodes. Each field has one bit per link.
+/// The places of some links.
+type LinkSet = BTreeSet<usize>;
+
+/// The state of the links to other nodes. Every set is a part of `up`.
 #[derive(Default)]
 struct Peers {
-    up: u32,
+    up: LinkSet,
     /// They have missed a deadline, and are not waited for until they answer again.
-    late: u32,
+    late: LinkSet,
     /// They were asked for their changed keys.
-    tracked: u32,
+    tracked: LinkSet,
     /// They have the current version of the setting.
-    informed: u32,
-}
-
-/// The places of the links in a set of bits.
-fn places(links: u32) -> impl Iterator<Item = usize> {
-    (0..(u32::BITS - links.leading_zeros()) as usize).filter(move |place| links & 1 << place != 0)
+    informed: LinkSet,
 }
 
 /// One core's end of the bus.
@@ -222,17 +220,25 @@ impl Context<'_> {
     }
 
     fn follow_links(&mut self) {
-        let up = self.links().map_or(0, |links| links.bus_links());
-        let peers = &mut self.bus.peers;
-        let (lost, new) = (peers.up & !up, up & !peers.up);
-        *peers =
-            Peers { up, late: peers.late & up, tracked: peers.tracked & up, informed: peers.informed & up };
-        if lost != 0 {
-            self.connections.invalidate_all(false);
-            self.stop_awaiting(lost);
+        let Some(peering) = &self.cluster.peering else { return };
+        let (peers, mut new) = (&mut self.bus.peers, LinkSet::new());
+        if !peering.links.bus_links().eq(peers.up.iter().copied()) {
+            let up: LinkSet = peering.links.bus_links().collect();
+            let lost = &peers.up - &up;
+            new = &up - &peers.up;
+            *peers = Peers {
+                late: &peers.late & &up,
+                tracked: &peers.tracked & &up,
+                informed: &peers.informed & &up,
+                up,
+            };
+            if !lost.is_empty() {
+                self.connections.invalidate_all(false);
+                self.stop_awaiting(&lost);
+            }
         }
         self.send_setting();
-        self.track_peers(new);
+        self.track_peers(&new);
         self.expire_batches();
     }
 
@@ -302,8 +308,8 @@ impl Context<'_> {
     }
 
     /// Sends a packet that is small and rare, so that it needs no room.
-    fn send_control(&mut self, to: u32, packet: Packet<'_>) {
-        for place in places(to) {
+    fn send_control(&mut self, to: &LinkSet, packet: Packet<'_>) {
+        for &place in to {
             self.links()
                 .into_iter()
                 .for_each(|links| _ = links.send_bus(place, usize::MAX, &encoded(packet)));

@@ -15,6 +15,7 @@ mod followers;
 mod gate;
 pub(crate) mod load;
 mod machine;
+mod outsiders;
 #[cfg(test)]
 mod tests;
 mod upkeep;
@@ -40,6 +41,7 @@ use crate::{
 
 use gate::Gate;
 pub(crate) use machine::{Late, Machine};
+use outsiders::Outsiders;
 pub use waiting::After;
 use waiting::{BatchNumber, Place, Point, Wait, WaitingReads};
 
@@ -105,6 +107,7 @@ pub(crate) struct Group {
     pub outside: Option<Box<Notice>>,
     /// Ticks since a leader was heard, or asked for, by who has no vote.
     pub unheard_ticks: usize,
+    pub outsiders: Outsiders,
     pub lease: Lease,
     /// Nobody else votes, and the log has no room for what an election writes: nothing is proposed before, and everything that ever
     /// was is applied.
@@ -159,6 +162,7 @@ impl Group {
             overheard: None,
             outside: None,
             unheard_ticks: 0,
+            outsiders: Outsiders::default(),
             lease: Lease::default(),
             stranded: false,
             load: Load::default(),
@@ -346,7 +350,7 @@ impl Group {
 
     /// A follower has confirmed in `term` that this replica leads.
     pub fn confirm(&mut self, from: ReplicaId, term: Term, round: u64) {
-        if self.led_term != Some(term) {
+        if self.led_term != Some(term) || !self.node.counts(from) {
             return;
         }
         match self.confirmed.iter_mut().find(|(replica, _)| *replica == from) {

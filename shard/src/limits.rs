@@ -47,8 +47,12 @@ const _: () = assert!(2 * CEILING_RENEWAL_MS < CEILING_WINDOW_MS);
 pub const CORES_MAX: u16 = 256;
 /// Replicas of a group on other nodes.
 pub const PEERS_MAX: usize = 6;
-/// Nodes of a cluster.
+/// Voters of a group, replicas of a data group, and nodes that bootstrap a cluster together.
 pub const MEMBERS_MAX: usize = PEERS_MAX + 1;
+/// Nodes of a cluster. More than [`MEMBERS_MAX`] need feature level 1.
+pub const NODES_MAX: usize = 1_024;
+/// Voters of each system group in a [large](crate::members::Members::is_large) cluster.
+pub const SYSTEM_VOTERS: usize = 5;
 /// Voters of each data group, unless the first start says otherwise; also the fewest that it may say.
 pub const REPLICATION_FACTOR: u8 = 3;
 /// A group that an order has woken stays awake for so many ticks: the order comes again.
@@ -59,6 +63,8 @@ pub const VOTERS_MIN: usize = 2;
 pub const VOTER_SETS_MAX: usize = 64;
 /// A member without a replica that hears nothing of the leader asks for it every so many ticks.
 pub const SEEK_TICKS: usize = 5;
+/// In a large cluster, that interval doubles until it is this many times as long.
+pub(crate) const SEEK_BACKOFF_MAX: usize = 8;
 /// Data groups of a node: a slot is never cut.
 pub const DATA_GROUPS_MAX: u32 = 16_384;
 

@@ -20,7 +20,9 @@ fn main() -> ExitCode {
     let outcome = match &arguments.command {
         Some(Command::CrashPoints(options)) => crash_points::run(options),
         None if arguments.seeds.groups => run_clusters(&arguments.seeds, Clusters::Groups),
-        None if arguments.seeds.cluster => run_clusters(&arguments.seeds, Clusters::Nodes),
+        None if arguments.seeds.cluster => {
+            run_clusters(&arguments.seeds, arguments.seeds.nodes.map_or(Clusters::Nodes, Clusters::Sized))
+        }
         None => run_seeds(&arguments.seeds),
     };
     match outcome {
@@ -69,7 +71,7 @@ fn run_clusters(options: &Seeds, clusters: Clusters) -> Result<String, String> {
     if options.shrink || options.steps.is_some() {
         return run_plan(options, clusters);
     }
-    let flag = clusters.flag();
+    let flag = clusters.flags();
     let prepare = || {
         if let Some(bug) = &options.plant {
             plant(bug).expect("a bug was planted before");
@@ -85,7 +87,7 @@ fn run_clusters(options: &Seeds, clusters: Clusters) -> Result<String, String> {
         }
         Ok(_) => {}
     };
-    let seeds = seeds(options, flag);
+    let seeds = seeds(options, &flag);
     let begun = now();
     let outcome = campaign::run_all(clusters, &seeds, options.keep_going, prepare, each);
     let minutes = begun.elapsed().as_secs_f64() / 60.0;
@@ -116,7 +118,7 @@ fn run_plan(options: &Seeds, clusters: Clusters) -> Result<String, String> {
     };
     let steps: Vec<String> = kept.iter().map(usize::to_string).collect();
     let (flag, seed, steps, operations) =
-        (clusters.flag(), options.first_seed, steps.join(","), short.operations_max);
+        (clusters.flags(), options.first_seed, steps.join(","), short.operations_max);
     println!("{short}\n{failure}");
     Ok(format!("replay: pinion-sim {flag} --first-seed {seed} --operations {operations} --steps {steps}"))
 }

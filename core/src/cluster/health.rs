@@ -11,7 +11,7 @@
 //!
 //! Only a slot that cannot be served is refused with CLUSTERDOWN. The other slots keep serving.
 
-use pinion_shard::limits::{ELECTION_TICKS, MEMBERS_MAX, TICK_MS};
+use pinion_shard::limits::{ELECTION_TICKS, NODES_MAX, TICK_MS};
 use pinion_shard::{Led, NodeId};
 use pinion_wal::Mono;
 
@@ -180,11 +180,14 @@ impl Health {
     /// epoch exceeds all earlier ones. So the newer claim to a slot always has the higher epoch.
     pub fn epoch_of(&self, node: NodeId) -> u64 {
         let rank = self.nodes.partition_point(|(other, _)| *other <= node);
-        self.generation * (MEMBERS_MAX as u64 + 1) + rank as u64
+        self.generation * (NODES_MAX as u64 + 1) + rank as u64
     }
 
     fn timer_of(&self, node: NodeId) -> Timer {
-        self.nodes.iter().find(|(known, _)| *known == node).map(|(_, timer)| *timer).unwrap_or_default()
+        self.nodes
+            .binary_search_by_key(&node, |(known, _)| *known)
+            .map(|at| self.nodes[at].1)
+            .unwrap_or_default()
     }
 }
 

@@ -4,11 +4,11 @@
 //! if a group could lose its quorum without it.
 
 use pinion_shard::members::Level;
-use pinion_shard::{CATALOG_GROUP, CoreId, GroupId, NodeId, Unchanged};
+use pinion_shard::{CATALOG_GROUP, CLOCK_GROUP, CoreId, GroupId, Led, NodeId, Unchanged};
 
 use super::Cluster;
 use super::owner::Owner;
-use super::peering::{Peering, Place};
+use super::peering::Peering;
 use crate::protocol::card::Change;
 
 impl Cluster {
@@ -36,7 +36,11 @@ impl Cluster {
                 "group {group} may have no majority without node {gone:012x}: try again when `pinionctl cluster status` shows its other voters up; \
                  where only two vote, add a third first"
             )),
-            Change::Join(gone) => owner.admit(node, level, gone.map(NodeId)).or_else(refusal),
+            Change::Join(gone) => match owner.admit(node, level, gone.map(NodeId)) {
+                // The level is about to rise by itself, unless a member is known to lack it.
+                Err(Unchanged::FullAtLevel) if peering.links.may_all_have(Level::OPERATIONS) => Ok(()),
+                admitted => admitted.or_else(refusal),
+            },
             Change::Remove(gone) => owner.dismiss(NodeId(gone)).or_else(refusal),
         };
         peering.links.answer_change(guest, changed.err().as_deref());
@@ -60,17 +64,24 @@ impl Peering {
         };
         let is_lost = !is_there(&gone);
         // A node that seems lost may return and commit its own removal. The other nodes must be a majority before that is logged.
-        if (!is_lost && depend(&all)) || owner.catalog_voters().is_some_and(|voters| depend(&voters)) {
+        let may_all_vote = !members.is_large();
+        if (!is_lost && may_all_vote && depend(&all))
+            || owner.catalog_voters().is_some_and(|voters| depend(&voters))
+        {
             return Some(CATALOG_GROUP);
         }
-        let needs = |Place { led, .. }: &Place| {
+        let needs = |led: &Led| {
             // The catalog has a majority without the lost node. That proves the same only for a group with a voter on every member.
             let is_shown = is_lost && all.iter().all(|member| led.voters.contains(member));
             // Without a leader, this node does not know the group's voters.
             let is_known = led.by.is_some() && led.is_settled;
             !is_shown && (!is_known || depend(&led.voters))
         };
-        self.groups().find(|(_, place)| needs(place)).map(|(group, _)| group)
+        // The timestamp group chooses its own voters, which may differ from the catalog's.
+        if !may_all_vote && needs(&self.leaders.clock()) {
+            return Some(CLOCK_GROUP);
+        }
+        self.groups().find(|(_, place)| needs(&place.led)).map(|(group, _)| group)
     }
 }
 

@@ -10,9 +10,9 @@ use pinion_shard::{CoreId, GroupId, Led, NodeId, Term};
 use pinion_wal::Mono;
 
 use super::owner::Owner;
+use super::peers::Neighbours;
 use super::peers::leaders::Leaders;
 use super::peers::links::Links;
-use super::peers::{Neighbours, PLACES_MAX};
 use super::route::Routes;
 use crate::protocol::card::{Card, PROTOCOL_OF_COPIES};
 
@@ -68,14 +68,14 @@ impl Peering {
         }
         let earlier = std::mem::replace(&mut self.routes, routes.clone());
         let Self { links, leaders, led, .. } = self;
-        links.meet_endpoints(&leaders.met_endpoints(), now);
+        links.share_endpoints(leaders, now);
         let all = leaders.of(routes);
-        let mut deposed = [false; PLACES_MAX];
+        let mut deposed = vec![false; links.places()];
         let leader_of = |group| all[routes.find(group)?].by;
         let changed =
             led.iter().zip(earlier.all()).filter(|(before, route)| before.led.by != leader_of(route.group));
         changed.filter_map(|(before, _)| before.away).for_each(|place| deposed[place] = true);
-        for place in (0..PLACES_MAX).filter(|&place| deposed[place] && owes_replies(place)) {
+        for place in (0..deposed.len()).filter(|&place| deposed[place] && owes_replies(place)) {
             links.depose(place, now);
         }
         led.clear();
@@ -144,7 +144,7 @@ impl Peering {
     /// Whether the leader of the data group in `place` knows what WAIT asks.
     pub fn tells_copies(&self, place: usize) -> bool {
         let Some(away) = self.led.get(place).and_then(|place| place.away) else { return true };
-        self.links.cards().nth(away).flatten().is_some_and(|card| card.protocol >= PROTOCOL_OF_COPIES)
+        self.links.card_at(away).is_some_and(|card| card.protocol >= PROTOCOL_OF_COPIES)
     }
 
     /// What the other members said of themselves, as far as they were ever reached.

@@ -25,7 +25,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use pinion_shard::CoreId;
-use pinion_shard::limits::{CORES_MAX, PEERS_MAX};
+use pinion_shard::limits::{CORES_MAX, NODES_MAX};
 
 use card::Card;
 use leaders::Leaders;
@@ -54,8 +54,9 @@ pub struct Neighbours {
 const AHEAD_BYTES_MAX: usize = 1 << 20;
 /// [`Neighbours::unsent_bytes_max`], unless the memory says otherwise.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
-/// Other nodes that a core may know at a time: those in its configuration, and those that came later.
-pub const PLACES_MAX: usize = 2 * PEERS_MAX;
+/// Other nodes that a core may know at a time: those in its configuration, and those that came later. Nothing is allocated for
+/// nodes that it does not know.
+pub const PLACES_MAX: usize = 2 * NODES_MAX;
 
 impl Neighbours {
     /// The neighbours of a node that says `card` of itself.
@@ -97,8 +98,38 @@ const CORE_BITS: u32 = 8;
 
 const _: () = assert!(CORES_MAX as u32 == 1 << CORE_BITS);
 
-/// A core of another node that asks something of this one. It is named like a core of this node, and replies find it by that:
-/// the low bits are the core that it is connected to, the others its number there, from 1 on.
+/// The names of a node's guests. A guest is a core of another node that is connected to one of this node.
+///
+/// It is named like a core, and replies find it by that name. The ids above those of the cores are dealt to the
+/// cores in turn, so a node has 65,280 names however many cores it has.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GuestNames {
+    cores: u16,
+}
+
+impl GuestNames {
+    pub(crate) fn new(cores: u16) -> Self {
+        Self { cores: cores.max(1) }
+    }
+
+    /// How many names each core has.
+    pub(crate) const fn per_core(self) -> u16 {
+        (u16::MAX - CORES_MAX + 1) / self.cores
+    }
+
+    /// The name of a guest of `core`. `number` is below [`GuestNames::per_core`].
+    pub(crate) const fn name(self, core: CoreId, number: u16) -> CoreId {
+        CoreId(CORES_MAX + number * self.cores + core.0)
+    }
+
+    /// The core that a guest is connected to.
+    pub(crate) const fn host_of(self, guest: CoreId) -> CoreId {
+        CoreId((guest.0 - CORES_MAX) % self.cores)
+    }
+}
+
+/// The name of a guest on a node with [`CORES_MAX`] cores: the low bits are the core that it is connected to, the others
+/// its number there, from 1 on.
 #[must_use]
 pub const fn guest(core: CoreId, number: u8) -> CoreId {
     CoreId(core.0 | (number as u16) << CORE_BITS)
@@ -110,8 +141,26 @@ pub const fn is_guest(core: CoreId) -> bool {
     core.0 >> CORE_BITS > 0
 }
 
-/// The core that a guest is connected to.
+/// The core that a guest is connected to, on a node with [`CORES_MAX`] cores.
 #[must_use]
 pub const fn host_of(guest: CoreId) -> CoreId {
     CoreId(guest.0 & (CORES_MAX - 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn guest_names_are_distinct_and_lead_back_to_their_core() {
+        for cores in [1, 3, 48, CORES_MAX] {
+            let (names, mut seen) = (GuestNames::new(cores), std::collections::BTreeSet::new());
+            for core in (0..cores).map(CoreId) {
+                for name in (0..names.per_core()).map(|number| names.name(core, number)) {
+                    assert!(is_guest(name) && names.host_of(name) == core && seen.insert(name));
+                }
+            }
+            assert_eq!(seen.len(), 65_280);
+        }
+    }
 }

@@ -137,7 +137,7 @@ pub enum ConfigError {
         bind: IpAddr,
     },
     /// There are several nodes, and this one is none of them.
-    #[error("--nodes is set but --node is not: pass this node's own address with --node")]
+    #[error("--nodes or --join is set but --node is not: pass this node's own address with --node")]
     WhichNode,
     /// Anybody could change everything.
     #[error(

@@ -432,10 +432,10 @@ impl Given {
         let cluster = self.value("cluster-enabled", parse_bool)?.unwrap_or(false);
         let shared: [u64; 2] =
             [self.count("port")?.unwrap_or(PORT.into()), self.tls_port()?.map_or(0, u64::from)];
-        let cores = cores as u64;
+        let (cores, has_nodes) = (cores as u64, self.listed_nodes()?.is_some());
         self.value("core-ports", |text| {
             let first = parse_count(text, 0, 65_536 - cores)?;
-            if self.values.contains_key("nodes") {
+            if has_nodes {
                 return Err(
                     "no value together with --nodes: a cluster directs clients to nodes, not to cores"
                         .to_owned(),

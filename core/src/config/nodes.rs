@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use pinion_shard::limits::{MEMBERS_MAX, REPLICATION_FACTOR, VOTER_SETS_MAX};
+use pinion_shard::limits::{MEMBERS_MAX, NODES_MAX, REPLICATION_FACTOR, VOTER_SETS_MAX};
 use pinion_shard::placement::VoterSet;
 
 use super::values::parse_bool;
@@ -67,7 +67,7 @@ impl Given {
 
     /// The nodes that are named, if any are.
     pub(super) fn nodes(&self, cores: usize) -> Result<Option<Nodes>, ConfigError> {
-        let Some(all) = self.value("nodes", parse_nodes)? else { return Ok(None) };
+        let Some(all) = self.listed_nodes()? else { return Ok(None) };
         let exposed = self.value("nodes-exposed", parse_bool)?.unwrap_or(false);
         let expected = format!(
             "one of --nodes ({}), with a port followed by enough ports for {cores} cores",
@@ -100,6 +100,30 @@ impl Given {
         }))
     }
 
+    /// The nodes in `nodes`. A node that joins adds the member that `join` names, and itself.
+    pub(super) fn listed_nodes(&self) -> Result<Option<Vec<Endpoint>>, ConfigError> {
+        let listed = self.value("nodes", parse_nodes)?;
+        let contact = self.value("join", |text| Ok(parse_contact(text)))?.flatten();
+        if listed.is_none() && contact.is_none() {
+            return Ok(None);
+        }
+        let mut all = listed.unwrap_or_default();
+        if self.value("join", parse_join)?.flatten().is_some() {
+            let expected = "this node's peer address, like db4:7400, and another one than in --join";
+            let parse = |text: &str| {
+                let own = text.trim().parse().ok().filter(|own| Some(own) != contact.as_ref());
+                own.ok_or_else(|| expected.to_owned())
+            };
+            let own = self.value("node", parse)?;
+            for node in contact.into_iter().chain(own) {
+                if !all.contains(&node) {
+                    all.push(node);
+                }
+            }
+        }
+        Ok(Some(all))
+    }
+
     /// Fails if another machine may reach one of the peer ports.
     fn refuse_exposed(&self, nodes: &[Endpoint]) -> Result<(), ConfigError> {
         match nodes.iter().find(|node| !node.is_loopback()) {
@@ -122,7 +146,8 @@ impl Given {
 fn parse_placement(text: &str, all: &[Endpoint], voters: usize) -> Result<Vec<VoterSet>, String> {
     let parse = |word: &str| {
         let named: Vec<Endpoint> = word.split('+').map(|node| node.parse().ok()).collect::<Option<_>>()?;
-        Some(VoterSet::of(all, &named))
+        (all.len() <= MEMBERS_MAX)
+            .then(|| VoterSet::of(all, &named))
             .filter(|set| named.len() == voters && set.0.count_ones() as usize == voters)
     };
     let sets: Option<Vec<_>> = words(text).map(parse).collect();
@@ -146,12 +171,20 @@ fn parse_name(text: &str) -> Result<String, String> {
         .ok_or_else(|| "up to 64 ASCII characters without spaces, like shop-eu".to_owned())
 }
 
-/// "yes", "no", or the id of a member.
+/// The member that `join` names by its peer address, if it does.
+fn parse_contact(text: &str) -> Option<Endpoint> {
+    text.trim().parse().ok()
+}
+
+/// "yes", "no", the id of a member, or the peer address of one.
 fn parse_join(text: &str) -> Result<Option<Change>, String> {
     match (parse_bool(text), member_id(text.trim())) {
         (Ok(joins), _) => Ok(joins.then_some(Change::Join(None))),
         (_, Some(lost)) => Ok(Some(Change::Join(Some(lost)))),
-        _ => Err("yes, no, or the id of a member in 12 hexadecimal digits, like 0c5f8a90b3d1".to_owned()),
+        _ if parse_contact(text).is_some() => Ok(Some(Change::Join(None))),
+        _ => Err("yes, no, the peer address of a member, like db1:7400, or the id of a member in 12 \
+                  hexadecimal digits, like 0c5f8a90b3d1"
+            .to_owned()),
     }
 }
 
@@ -168,10 +201,10 @@ pub fn show_join(join: Option<Change>) -> String {
 fn parse_nodes(text: &str) -> Result<Vec<Endpoint>, String> {
     let nodes: Option<Vec<Endpoint>> = words(text).map(|word| word.parse().ok()).collect();
     let once = |nodes: &Vec<Endpoint>| (1..nodes.len()).all(|at| !nodes[..at].contains(&nodes[at]));
-    let possible = |nodes: &Vec<Endpoint>| (1..=MEMBERS_MAX).contains(&nodes.len()) && once(nodes);
+    let possible = |nodes: &Vec<Endpoint>| (1..=NODES_MAX).contains(&nodes.len()) && once(nodes);
     nodes.filter(possible).ok_or_else(|| {
         format!(
-            "1 to {MEMBERS_MAX} distinct host names or addresses with ports, like \"db1:7400 db2:7400 \
+            "1 to {NODES_MAX} distinct host names or addresses with ports, like \"db1:7400 db2:7400 \
              10.0.0.3:7400\""
         )
     })

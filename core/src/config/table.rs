@@ -382,8 +382,9 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Nodes,
         "LIST",
         "none, a single node",
-        "Peer addresses of all nodes, this one included, as host names or IP addresses with ports. It must \
-         be the same on every node at the first start. A node uses one port per core, starting at its own",
+        "Peer addresses of nodes, this one included, as host names or IP addresses with ports. Up to seven \
+         nodes with the same list create a cluster. Later, a few members are enough. A node uses one port per \
+         core, starting at its own",
     ),
     setting("node", Kind::Node, "HOST:PORT", "none", "This node's own address in the list of nodes"),
     setting(
@@ -412,10 +413,10 @@ pub const SETTINGS: &[Setting] = &[
     setting(
         "join",
         Kind::Text,
-        "yes|no|ID",
+        "yes|no|ID|HOST:PORT",
         "no",
-        "Join an existing cluster with an empty data directory: yes adds this node, and a member's id \
-         replaces that lost member. Ignored once the node is a member",
+        "Join an existing cluster with an empty data directory: a member's peer address adds this node, \
+         yes does so through the list of nodes, and a member's id replaces that lost member. Ignored once the node is a member",
     ),
     setting(
         "drained",

@@ -140,6 +140,20 @@ fn nodes_beyond_loopback_need_certificates_or_the_word() {
     }
 }
 
+#[test]
+fn a_node_that_joins_names_one_member() {
+    let (own, member) = (("node", "127.0.0.2:7400"), "127.0.0.1:7400");
+    for given in [&[own, ("join", member)][..], &[own, ("join", "yes"), ("nodes", member)]] {
+        let config = resolve(given, &[], "").expect("sound");
+        assert!(config.shown.contains(&("nodes", "127.0.0.1:7400 127.0.0.2:7400".to_owned())));
+        assert!(config.nodes.is_some_and(|nodes| nodes.join.is_some()));
+    }
+    assert!(error(&[("join", member)], &[], "").contains("--node is not"));
+    assert!(error(&[own, ("join", own.1)], &[], "").contains("another one than in --join"));
+    assert!(error(&[own, ("nodes", member)], &[], "").contains("one of --nodes"));
+    assert!(error(&[own, ("join", "10.0.0.1:7400")], &[], "").contains("--nodes-exposed yes"));
+}
+
 /// O6: a host name other than `localhost` may stand for any address.
 #[test]
 fn named_nodes_need_certificates_unless_they_are_localhost() {

@@ -20,9 +20,9 @@ use super::{Collector, Context};
 use crate::budget::ledger::OVERDRAFT_BYTES_MAX;
 use crate::cluster::owner::Owner;
 use crate::cluster::peering::{Peering, Place};
+use crate::cluster::peers::Neighbours;
 use crate::cluster::peers::breaker::Breaker;
 use crate::cluster::peers::links::{Links, News};
-use crate::cluster::peers::{Neighbours, PLACES_MAX, host_of};
 use crate::{Event, Inbox, Outbox};
 
 /// What a node owed when it lost a leadership is waited for so many milliseconds, also if it is heard: the core that has the request may
@@ -52,8 +52,6 @@ pub(super) struct Forwarder {
 impl Forwarder {
     pub fn new(neighbours: &Neighbours) -> Self {
         Self {
-            asked: vec![Vec::new(); PLACES_MAX],
-            breakers: vec![Breaker::default(); PLACES_MAX],
             reply_bytes_max: neighbours.unsent_bytes_max / 4 / neighbours.count().max(2)
                 + OVERDRAFT_BYTES_MAX,
             ..Self::default()
@@ -109,10 +107,19 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             owes_replies
         });
         if has_changed {
+            self.make_room_for_links();
             self.follow_leaders();
             self.collector.flights().retries_mut().into_iter().for_each(Retries::wake);
         }
         has_changed
+    }
+
+    /// Extends the state that is kept per link. Links are added only when the leader view changes.
+    fn make_room_for_links(&mut self) {
+        let links = self.cluster.peering.as_ref().map_or(0, |peering| peering.links.places());
+        self.state.forwarder.asked.resize_with(links, Vec::new);
+        self.state.forwarder.breakers.resize_with(links, Breaker::default);
+        self.state.departures.resize_with(usize::from(self.state.cores) + links, Default::default);
     }
 
     /// Sends this turn's requests over the link `place`.
@@ -154,12 +161,13 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let replies =
             self.collector.responder().take_guest_replies(room, |trail| trail.to_ages(now, per_micro));
         for (guest, items) in replies {
-            if host_of(guest) == self.state.core {
+            let host = peering.links.guest_names().host_of(guest);
+            if host == self.state.core {
                 send_replies(&mut peering.links, guest, &items);
             } else {
                 let mut message = outbox.buffer();
                 message::put_replies_to(&mut message, guest, &items);
-                outbox.message(host_of(guest), message);
+                outbox.message(host, message);
             }
         }
         peering.links.look(self.clock.now.mono, outbox, &mut self.state.forwarder.news);

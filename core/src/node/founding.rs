@@ -15,6 +15,7 @@ use std::sync::{Mutex, PoisonError};
 
 use pinion_shard::NodeId;
 use pinion_shard::layout::Founding;
+use pinion_shard::limits::MEMBERS_MAX;
 use pinion_shard::placement::VoterSet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -162,6 +163,13 @@ pub fn found(
     say: &mut dyn FnMut(&str),
 ) -> Result<Founding, FoundingError> {
     let own = &caller.own;
+    if own.listed().len() > MEMBERS_MAX {
+        return Err(FoundingError::Disagreement(format!(
+            "this data directory is new and --nodes lists {} nodes, but at most {MEMBERS_MAX} can create a \
+             cluster. Create it with fewer, and start the others with --join",
+            own.listed().len()
+        )));
+    }
     let listener = TcpListener::from(door.try_clone().map_err(system("cannot use the peer port"))?);
     let (is_over, greeted) = (AtomicBool::new(false), Mutex::new(None));
     let founding = std::thread::scope(|scope| {

@@ -39,7 +39,8 @@ pub fn join(
         }
         if round % ROUNDS_TOLD == 0 {
             say("joining the cluster: waiting for a majority of its members to agree. A replacement also \
-                 waits until every group has a leader without the lost member");
+                 waits until every group has a leader without the lost member, and an eighth node until the \
+                 cluster has feature level 1");
         }
         wait()?;
     }

@@ -5,5 +5,5 @@ mod joining;
 mod node;
 mod ranges;
 
-pub use cluster::{Cluster, ClusterClient};
+pub use cluster::{Cluster, ClusterClient, Traffic};
 pub use node::{Node, NodeOptions, StartError};

@@ -17,13 +17,15 @@ use pinion_wal::task::Tasks;
 use rustix::rand::{GetRandomFlags, getrandom};
 use tracing::{debug, error, info, warn};
 
+use super::address_book::AddressBook;
 use super::calls::Caller;
 use super::doors::Entrance;
 use super::limits::fit_clients;
 use super::troubles::{Seen, Troubles};
+use super::watch::watch_with;
 use super::{
     Directory, Load, NodeError, Reload, Supervisor, acl_file, allocator, doors, make_room_for, reload,
-    report_panics, watch,
+    report_panics,
 };
 use super::{founding, joining};
 use crate::acl::{Seed, Users};
@@ -159,6 +161,9 @@ fn serve(
             .announcing(Some(&config.announce.for_ports(config.has_plain_port())))
     });
     let (board, register) = (node.board.clone(), node.register.clone());
+    let mut address_book = node.settings.neighbours.as_ref().map(|neighbours| {
+        AddressBook::open(directory.path(), node.layout.cluster, neighbours.leaders.clone(), register.clone())
+    });
     let (layout, cores) = (node.layout.clone(), config.cpus.len());
     let (vitals, live) = (node.settings.vitals.clone(), node.settings.live.clone());
     let users = node.settings.users.clone();
@@ -191,6 +196,8 @@ fn serve(
         warn!(target: NODE, "{error}; the next start will accept clients only when all groups have leaders");
     }
     warn_of_a_wrong_list(config, &register);
+    let mut store_addresses = || address_book.iter_mut().for_each(AddressBook::update);
+    store_addresses();
     if names.len() > 1 {
         say(&format!("listening on {}", names.join(", ")));
     }
@@ -203,7 +210,7 @@ fn serve(
         directory.path().display()
     ));
     let mut reload = Reload::new(load, config.clone(), live, users).with_logs(logs.clone());
-    watch(signals, cores_running, &vitals, &mut reload, say)?;
+    watch_with(signals, cores_running, &vitals, &mut reload, say, &mut store_addresses)?;
     drop(socket_file);
     say("stopped");
     Ok(())
@@ -557,7 +564,7 @@ fn warn_of_a_wrong_list(config: &Config, register: &Register) {
     if members > 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.endpoints().len() == 1) {
         warn!(
             target: NODE,
-            "--nodes names only this node, but its cluster has {members}. List all members: otherwise a \
+            "--nodes names only this node, but its cluster has {members}. List other members too: otherwise a \
              start with an empty directory creates a second cluster while the others are down"
         );
     }
@@ -583,12 +590,16 @@ fn founding(
 ) -> Result<(Founding, Option<u32>), NodeError> {
     // 48 bits, and never zero.
     let drawn = NodeId(random_number()? >> 16 | 1);
+    // A single server gets one too, because it may grow into a cluster.
+    let replication_factor = replication_factor(config).or(Some(pinion_shard::limits::REPLICATION_FACTOR));
     let Some(nodes) = &config.nodes else {
         let cluster = u128::from(random_number()?) << 64 | u128::from(random_number()?);
-        return Ok((Founding::alone(ClusterId(cluster), drawn), config.groups));
+        return Ok((
+            Founding { replication_factor, ..Founding::alone(ClusterId(cluster), drawn) },
+            config.groups,
+        ));
     };
     let node = founding::identity(directory.path(), drawn)?;
-    let replication_factor = replication_factor(config).or(Some(pinion_shard::limits::REPLICATION_FACTOR));
     let alone = Founding { replication_factor, ..Founding::alone(ClusterId(1), node) };
     let layout = Layout::found(&Wanted { cores: count_of(config), groups: config.groups, founding: alone });
     let own =

@@ -35,6 +35,18 @@ pub fn watch(
     reload: &mut Reload<'_>,
     say: &mut dyn FnMut(&str),
 ) -> Result<(), NodeError> {
+    watch_with(signals, cores, vitals, reload, say, &mut || ())
+}
+
+/// Like [`watch`], and calls `upkeep` whenever it reads the vitals.
+pub(super) fn watch_with(
+    signals: &StopSignals,
+    cores: Cores,
+    vitals: &Vitals,
+    reload: &mut Reload<'_>,
+    say: &mut dyn FnMut(&str),
+    upkeep: &mut dyn FnMut(),
+) -> Result<(), NodeError> {
     let (mut asked, mut ended) = (false, 0);
     while ended < cores.count() {
         let mut polled = [
@@ -49,6 +61,7 @@ pub fn watch(
             }
         }
         look_at(vitals);
+        upkeep();
         reload.follow();
         cores.siblings().carry_out_chores(&mut |chore| {
             let answer = reload.carry_out(&chore);

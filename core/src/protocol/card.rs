@@ -5,7 +5,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use pinion_shard::limits::VOTER_SETS_MAX;
+use pinion_shard::limits::{MEMBERS_MAX, VOTER_SETS_MAX};
 use pinion_shard::members::{Level, Members};
 use pinion_shard::placement::VoterSet;
 use pinion_shard::{ClusterId, Layout, NodeId, ReplicaId};
@@ -26,6 +26,8 @@ const PROTOCOL_OF_PLACEMENT: u32 = 5;
 pub const PROTOCOL_OF_PARTS: u32 = 6;
 /// The first that has the packets of the pub/sub bus.
 pub const PROTOCOL_OF_BUS: u32 = 7;
+/// The most endpoints of other members that a node passes on in one message.
+pub(crate) const KNOWN_MAX: usize = 32;
 
 /// See the module page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +58,7 @@ pub struct Card {
     pub members_version: u64,
     /// The nodes that the cluster was founded with.
     pub founders: Vec<u64>,
-    /// Where other members are, as far as it knows.
+    /// Where other members are, as far as it knows. In a large cluster, only those whose ids follow its own.
     pub known: Vec<SocketAddr>,
     /// The same for members that have a host name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -223,12 +225,15 @@ impl Card {
         fits.then_some(card).ok_or_else(|| "its handshake message has an invalid placement".to_owned())
     }
 
-    /// The bytes of this card.
+    /// The bytes of this card. A list of nodes that is too long for a bootstrap is left out.
     ///
     /// # Panics
     /// Never: a card can be written.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
+        if self.nodes.len() + self.named_nodes.len() > MEMBERS_MAX {
+            return Self { nodes: Vec::new(), named_nodes: Vec::new(), ..self.clone() }.to_bytes();
+        }
         serde_json::to_vec(self).expect("a card is numbers and text")
     }
 
@@ -466,6 +471,24 @@ pub(crate) mod tests {
             assert!(objection.contains(why), "{objection}");
         }
         assert_eq!(Card::read(&own.to_bytes()), Ok(own));
+    }
+
+    #[test]
+    fn the_card_of_the_largest_cluster_fits_a_greeting() {
+        use pinion_shard::limits::NODES_MAX;
+        let longest: Endpoint = format!("{}:65535", vec!["n".repeat(62); 4].join(".")).parse().unwrap();
+        let ids = |count| vec![(1 << 48) - 1; count];
+        for listed in [MEMBERS_MAX, NODES_MAX] {
+            let large = Card {
+                members: ids(NODES_MAX),
+                founders: ids(MEMBERS_MAX),
+                known_names: vec![longest.clone(); KNOWN_MAX],
+                nodes: Vec::new(),
+                named_nodes: vec![longest.clone(); listed],
+                ..card(1)
+            };
+            assert!(large.to_bytes().len() < crate::protocol::packet::GREETING_BYTES_MAX * 3 / 4);
+        }
     }
 
     #[test]

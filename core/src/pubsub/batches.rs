@@ -6,7 +6,7 @@ use pinion_shard::{CoreId, glob_matches};
 use pinion_wal::Mono;
 
 use super::queries::Waiter;
-use super::{Bus, Context, encoded, places};
+use super::{Bus, Context, LinkSet, encoded};
 use crate::Outbox;
 use crate::protocol::bus::{Item, Items, Packet};
 
@@ -86,18 +86,18 @@ pub(super) struct Pending {
     results: Results,
     /// The siblings that have not answered.
     siblings: usize,
-    /// The links that have not answered, one bit each.
-    peers: u32,
+    /// The links that have not answered.
+    peers: LinkSet,
     deadline: Mono,
 }
 
 impl Bus {
     /// The deadline and the missing links of the oldest batch that waits for another node.
-    pub(super) fn first_awaiting_peers(&self) -> Option<(Mono, u32)> {
+    pub(super) fn first_awaiting_peers(&self) -> Option<(Mono, &LinkSet)> {
         self.pending
             .values()
-            .find(|pending| pending.peers != 0)
-            .map(|pending| (pending.deadline, pending.peers))
+            .find(|pending| !pending.peers.is_empty())
+            .map(|pending| (pending.deadline, &pending.peers))
     }
 
     const fn next_ticket(&mut self) -> u64 {
@@ -152,16 +152,16 @@ impl Context<'_> {
     }
 
     /// Sends a batch on the links whose queue is at most `quarters` full. Returns those links.
-    fn ask_peers(&mut self, ticket: u64, queries: Items<'_>, quarters: usize) -> u32 {
-        let Some(peering) = self.cluster.peering.as_mut().filter(|_| self.bus.peers.up != 0) else {
-            return 0;
+    fn ask_peers(&mut self, ticket: u64, queries: Items<'_>, quarters: usize) -> LinkSet {
+        let Some(peering) = self.cluster.peering.as_mut().filter(|_| !self.bus.peers.up.is_empty()) else {
+            return LinkSet::new();
         };
         let packet = encoded(Packet::Ask { ticket, is_foreign: true, queries });
         let bytes_max = peering.links.queue_bytes_max() / 4 * quarters;
-        let mut asked = 0;
-        for place in places(self.bus.peers.up) {
+        let mut asked = LinkSet::new();
+        for &place in &self.bus.peers.up {
             if peering.links.send_bus(place, bytes_max, &packet) {
-                asked |= 1 << place;
+                asked.insert(place);
             } else {
                 self.connections.router.counters.pubsub_drops += 1;
             }
@@ -184,8 +184,8 @@ impl Context<'_> {
         let (queries, bytes) = (Items(&batch.queries), batch.queries.len());
         let ask = Packet::Ask { ticket, is_foreign: false, queries };
         let siblings = self.ask_siblings(ask, bytes, batch.needs_all_cores, outbox);
-        let peers =
-            if batch.needs_peers { self.ask_peers(ticket, queries, 3) & !self.bus.peers.late } else { 0 };
+        let mut peers = if batch.needs_peers { self.ask_peers(ticket, queries, 3) } else { LinkSet::new() };
+        peers.retain(|place| !self.bus.peers.late.contains(place));
         self.bus.unanswered_bytes += bytes;
         let origin = Origin::Clients { waiters: batch.waiters, bytes, queries: batch.count };
         let results = self.evaluate(queries, false);
@@ -201,7 +201,10 @@ impl Context<'_> {
         let results = self.evaluate(queries, true);
         if ticket != 0 {
             let (origin, deadline) = (Origin::Guest(guest, its_ticket), self.clock.now.mono);
-            self.await_results(ticket, Pending { origin, results, siblings, peers: 0, deadline });
+            self.await_results(
+                ticket,
+                Pending { origin, results, siblings, peers: LinkSet::new(), deadline },
+            );
         }
     }
 
@@ -221,12 +224,12 @@ impl Context<'_> {
 
     /// Takes the answer that came on a link, or from a sibling.
     pub(super) fn take_answer(&mut self, link: Option<usize>, ticket: u64, results: Items<'_>) {
-        let bit = link.map_or(0, |place| 1 << place);
-        self.bus.peers.late &= !bit;
+        if let Some(place) = link {
+            self.bus.peers.late.remove(&place);
+        }
         let Some(mut pending) = self.bus.pending.remove(&ticket) else { return };
-        if link.is_none() || pending.peers & bit != 0 {
+        if link.is_none_or(|place| pending.peers.remove(&place)) {
             pending.siblings -= usize::from(link.is_none());
-            pending.peers &= !bit;
             pending.results.merge(results);
         }
         self.await_results(ticket, pending);
@@ -237,22 +240,23 @@ impl Context<'_> {
         while let Some((deadline, links)) = self.bus.first_awaiting_peers()
             && deadline <= self.clock.now.mono
         {
-            self.bus.peers.late |= links;
-            self.stop_awaiting(links);
+            let links = links.clone();
+            self.bus.peers.late.extend(&links);
+            self.stop_awaiting(&links);
         }
     }
 
     /// Completes batches without the answers of some links.
-    pub(super) fn stop_awaiting(&mut self, links: u32) {
+    pub(super) fn stop_awaiting(&mut self, links: &LinkSet) {
         for (ticket, mut pending) in std::mem::take(&mut self.bus.pending) {
-            pending.peers &= !links;
+            pending.peers.retain(|place| !links.contains(place));
             self.await_results(ticket, pending);
         }
     }
 
     /// Keeps a batch that lacks answers, and completes any other.
     fn await_results(&mut self, ticket: u64, pending: Pending) {
-        if pending.siblings > 0 || pending.peers != 0 {
+        if pending.siblings > 0 || !pending.peers.is_empty() {
             self.bus.pending.insert(ticket, pending);
             return;
         }

@@ -12,7 +12,7 @@
 
 use pinion_shard::CoreId;
 
-use super::Context;
+use super::{Context, LinkSet};
 use crate::Outbox;
 use crate::connection::{Connections, Redirected};
 use crate::protocol::bus::{Item, Items, Packet};
@@ -39,12 +39,18 @@ impl Context<'_> {
     }
 
     /// Starts or ends the changes of other nodes. The links in `new` have just come up.
-    pub(super) fn track_peers(&mut self, new: u32) {
-        let wanted = if self.has_trackers() { self.bus.peers.up } else { 0 };
-        let tracked = std::mem::replace(&mut self.bus.peers.tracked, wanted);
-        self.send_control(wanted & new, Packet::Track { is_on: true, flush: true });
-        self.send_control(wanted & !tracked & !new, Packet::Track { is_on: true, flush: false });
-        self.send_control(tracked & !wanted, Packet::Track { is_on: false, flush: false });
+    pub(super) fn track_peers(&mut self, new: &LinkSet) {
+        if !self.has_trackers() {
+            if !self.bus.peers.tracked.is_empty() {
+                let tracked = std::mem::take(&mut self.bus.peers.tracked);
+                self.send_control(&tracked, Packet::Track { is_on: false, flush: false });
+            }
+        } else if self.bus.peers.tracked.len() < self.bus.peers.up.len() {
+            let peers = &mut self.bus.peers;
+            let untracked = &peers.up - &std::mem::replace(&mut peers.tracked, peers.up.clone());
+            self.send_control(new, Packet::Track { is_on: true, flush: true });
+            self.send_control(&(&untracked - new), Packet::Track { is_on: true, flush: false });
+        }
     }
 
     /// Starts or ends the changes for a core of another node.

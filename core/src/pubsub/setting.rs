@@ -43,12 +43,12 @@ impl Context<'_> {
         }
         let Notifications { classes, version, is_new } = self.bus.setting;
         if std::mem::replace(&mut self.bus.informed_version, version) != version {
-            self.bus.peers.informed = 0;
+            self.bus.peers.informed.clear();
         }
-        if version != (0, 0) && !is_new {
+        if version != (0, 0) && !is_new && self.bus.peers.informed.len() < self.bus.peers.up.len() {
             let (peers, (time_ms, node)) = (&mut self.bus.peers, version);
-            let uninformed = peers.up & !std::mem::replace(&mut peers.informed, peers.up);
-            self.send_control(uninformed, Packet::Setting { classes: classes.0, time_ms, node });
+            let uninformed = &peers.up - &std::mem::replace(&mut peers.informed, peers.up.clone());
+            self.send_control(&uninformed, Packet::Setting { classes: classes.0, time_ms, node });
         }
     }
 }

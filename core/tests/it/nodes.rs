@@ -18,6 +18,7 @@ mod pubsub;
 mod ranges;
 mod recovery;
 mod retries;
+mod scale;
 mod scripts;
 mod spread;
 mod stages;

@@ -63,6 +63,7 @@ impl Frame {
             Said::Heartbeats(Heartbeats { from, .. })
             | Said::Snapshot(Transfer { from, .. })
             | Said::Notice(Notice { from, .. })
+            | Said::Receipt(Receipt { from, .. })
             | Said::Rest(Rest { from, .. }) => from.node(),
             Said::Ask(Ask { node, .. })
             | Said::Pulse(Pulse { node, .. })
@@ -81,6 +82,7 @@ impl Frame {
             Said::Raft { group, .. }
             | Said::Snapshot(Transfer { group, .. })
             | Said::Notice(Notice { group, .. })
+            | Said::Receipt(Receipt { group, .. })
             | Said::Seek(group, _)
             | Said::Staged { group, .. }
             | Said::Rest(Rest { group, .. }) => layout.core_of(*group),
@@ -142,6 +144,8 @@ pub(crate) enum Said {
     Pulse(Pulse),
     /// From a leader to a member without a replica.
     Notice(Notice),
+    /// The answer to a lasting notice.
+    Receipt(Receipt),
     /// A member asks who leads a group.
     Seek(GroupId, NodeId),
     /// From a node to the leader of the catalog: a [note](crate::catalog::board::Note), as JSON.
@@ -159,6 +163,18 @@ pub(crate) struct Notice {
     pub configuration: Configuration,
     /// An entry of this term and configuration that is committed, and that all replicas have, each with sound rows; 0: there is none yet.
     pub kept: LogPoint,
+    /// Whether it holds until another one replaces it. Otherwise it expires unless it is repeated.
+    pub is_lasting: bool,
+}
+
+/// A member without a replica acknowledges a lasting [`Notice`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Receipt {
+    pub group: GroupId,
+    pub from: ReplicaId,
+    pub term: Term,
+    /// The index of the notice's configuration.
+    pub configuration: LogIndex,
 }
 
 /// How the core of a follower fares.
@@ -305,6 +321,7 @@ impl Said {
             | Self::Pulse(_)
             | Self::Notice(_)
             | Self::Staged { .. }
+            | Self::Receipt(_)
             | Self::Seek(..) => Urgency::Heartbeat,
             Self::Snapshot(Transfer { part: Part::Bytes(..), .. }) => Urgency::Bulk,
             Self::Snapshot(_) | Self::Note(..) => Urgency::Append,

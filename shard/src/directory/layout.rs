@@ -15,7 +15,7 @@ use std::ops::Range;
 use crate::Configuration;
 use crate::SLOT_COUNT;
 use crate::ids::{ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, ReplicaId, Slot};
-use crate::limits::{CORES_MAX, DATA_GROUPS_MAX, MEMBERS_MAX};
+use crate::limits::{CORES_MAX, DATA_GROUPS_MAX, MEMBERS_MAX, NODES_MAX};
 use crate::membership::members::Members;
 use crate::membership::placement::{Rule, VoterSet};
 
@@ -196,11 +196,11 @@ impl Layout {
         Members { replicas: self.founders.clone(), ..Members::default() }
     }
 
-    /// How a group is placed. Those of the system have a voter on every member.
+    /// How a group is placed. Those of the system have a replica on every member.
     #[must_use]
     pub fn rule(&self, group: GroupId) -> Rule {
-        let factor = self.replication_factor.filter(|_| group >= FIRST_DATA_GROUP);
-        Rule { group, factor: factor.map_or(MEMBERS_MAX, usize::from) }
+        let factor = self.replication_factor.map_or(MEMBERS_MAX, usize::from);
+        Rule { group, factor: if group < FIRST_DATA_GROUP { NODES_MAX } else { factor } }
     }
 
     /// The configuration of a group when it was founded.

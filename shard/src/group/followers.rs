@@ -14,6 +14,11 @@ impl Group {
         self.configuration.succession(self.id).position(|voter| voter == own).unwrap_or(MEMBERS_MAX)
     }
 
+    /// Whether this replica has its final role. It has then had all that was committed when it was added (M5).
+    pub fn has_joined(&self) -> bool {
+        self.node.is_voter() || self.configuration.keeps_learning(self.node.replica())
+    }
+
     /// How a follower fared when it answered last in this term.
     pub fn condition_of(&self, replica: ReplicaId) -> Option<Condition> {
         self.conditions.iter().find(|(known, _)| *known == replica).map(|(_, (condition, _))| *condition)

@@ -121,8 +121,7 @@ impl Groups {
                 return true;
             }
             if group.node.follows() && !group.lacks_rows() {
-                // M5: who votes has had everything.
-                return group.node.is_voter() || group.configuration.keeps_learning(group.node.replica());
+                return group.has_joined();
             }
             let is_set_up = duties.is_set_up() || timeless || (full && group.knows_slots());
             group.standing_error().is_some() || (group.may_read(self.now.mono) && is_set_up)
@@ -140,8 +139,8 @@ impl Groups {
     pub fn leaderless(&self) -> Option<(GroupId, usize)> {
         let first = self.unready().next().filter(|_| self.peers.has_company())?;
         let count = self.unready().try_fold(0, |count, Member { group, .. }| {
-            // Every member votes in the system groups; of a data group it may have no replica.
-            let joins = group.id < FIRST_DATA_GROUP && !group.node.is_voter();
+            // Every member has a replica of the system groups; of a data group it may have none.
+            let joins = group.id < FIRST_DATA_GROUP && !group.has_joined();
             (!group.node.follows() && !joins).then_some(count + 1)
         })?;
         Some((first.group.id, count))

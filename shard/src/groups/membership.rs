@@ -13,7 +13,7 @@ use super::{Groups, Member};
 use crate::apply::{Halt, HaltCause};
 use crate::directory::layout::FIRST_INCARNATION;
 use crate::group::{Group, Standing};
-use crate::limits::{ATTENDED_TICKS, MEMBERS_MAX, TICK_MS};
+use crate::limits::{ATTENDED_TICKS, MEMBERS_MAX, NODES_MAX, TICK_MS};
 use crate::membership::configuration::Configuration;
 use crate::membership::members::{Level, Members};
 use crate::membership::placement::{Order, Refusal};
@@ -32,8 +32,11 @@ pub enum Unchanged {
     #[error("the last member stays")]
     Last,
     /// The cluster has as many as it can.
-    #[error("a cluster has {MEMBERS_MAX} nodes at most: take one out first")]
+    #[error("a cluster has {NODES_MAX} nodes at most: take one out first")]
     Full,
+    /// The cluster has as many as its feature level allows.
+    #[error("more than {MEMBERS_MAX} nodes need feature level 1: upgrade all members first")]
+    FullAtLevel,
     /// Who wants to join cannot do what the members may ask of it.
     #[error("level {} is in force in the cluster, and the new node lacks it: start it with a newer program", .0.0)]
     Level(Level),
@@ -79,8 +82,11 @@ impl Groups {
             if let Some(gone) = replaces {
                 members.take_out(gone)?;
             }
-            if members.replicas.len() >= MEMBERS_MAX {
+            if members.replicas.len() >= NODES_MAX {
                 return Err(Unchanged::Full);
+            }
+            if members.replicas.len() >= MEMBERS_MAX && members.level < Level::OPERATIONS {
+                return Err(Unchanged::FullAtLevel);
             }
             members.replicas.push(ReplicaId::new(node, FIRST_INCARNATION));
             members.replicas.sort_unstable();
@@ -218,9 +224,8 @@ impl Groups {
             return;
         }
         let Group { configuration, node, .. } = group;
-        let Some(next) = configuration
-            .next(&self.peers.members, self.layout.rule(group.id), |replica| group.has_caught_up(replica))
-        else {
+        let keeps_up = |replica| replica == node.replica() || group.has_caught_up(replica);
+        let Some(next) = configuration.next(&self.peers.members, self.layout.rule(group.id), keeps_up) else {
             return;
         };
         let stays = next.voters.contains(&self.layout.replica()) || !next.outgoing.is_empty();

@@ -3,16 +3,20 @@
 //! With its heartbeats a leader sends each of them a [notice](Notice); who misses these asks all members. They agree to the sleep of the group as
 //! followers do, so none sleeps on old news.
 //!
+//! In a [large](crate::members::Members::is_large) cluster that would be too many messages, and one absent member would keep all groups awake.
+//! There a leader that holds its lease sends *lasting* notices. A member without rows acknowledges one, and gets no more until the term or the
+//! configuration changes. It takes no part in the sleep of the group. The lease ensures that a deposed leader leaves no lasting notice behind.
+//!
 //! A replica that was taken out keeps its term, its vote and the end of its log for ever, and votes by them when it is asked: somebody who was
 //! away may still go by an old configuration. Its rows go when every replica of the new one has sound rows, and a log that reaches as far: then it is
 //! never needed as a leader. It is *hollow* from then on. Should the group come back, it [lacks rows](super::repair), and gets no vote before it has them.
 
 use super::Groups;
-use crate::consensus::peer::{Notice, Said};
+use crate::consensus::peer::{Notice, Outgoing, Receipt, Said};
 use crate::consensus::storage::LogPoint;
 use crate::group::{Group, Standing};
-use crate::limits::{ELECTION_TICKS, SEEK_TICKS};
-use crate::{CATALOG_GROUP, Configuration, GroupId, LogIndex, NodeId, Replies};
+use crate::limits::{ELECTION_TICKS, SEEK_BACKOFF_MAX, SEEK_TICKS};
+use crate::{CATALOG_GROUP, Configuration, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, Replies};
 
 impl Group {
     /// The newest configuration that this member has heard of.
@@ -30,16 +34,27 @@ impl Group {
         self.outside.is_some() || (self.is_hollow() && !self.node.hears_leader())
     }
 
+    /// Whether it has rows or entries of the group.
+    fn has_something(&self) -> bool {
+        let flushed = if self.is_hollow() { self.machine.apply.tree().flushed_index() } else { LogIndex(0) };
+        self.node.last().index > flushed
+    }
+
+    /// Whether it has a lasting notice, and will never be needed as a leader. It then runs no timer for the group.
+    pub(super) fn is_informed(&self) -> bool {
+        self.outside.as_ref().is_some_and(|notice| notice.is_lasting)
+            && (self.standing != Standing::Sound || !self.has_something())
+    }
+
     /// The notice by which its rows and entries may go, if it has any.
     pub(super) fn may_hollow_out(&self) -> Option<&Notice> {
         let (notice, last) = (self.outside.as_deref()?, self.node.last());
         let flushed = self.machine.apply.tree().flushed_index();
-        let has_something = last.index > if self.is_hollow() { flushed } else { LogIndex(0) };
         let is_covered = (notice.kept.term, notice.kept.index) >= (last.term, last.index)
             && notice.kept.index >= self.node.committed();
         let may_change =
             self.standing == Standing::Sound && !self.node.is_leader() && notice.kept.index > flushed;
-        (has_something && is_covered && may_change).then_some(notice)
+        (self.has_something() && is_covered && may_change).then_some(notice)
     }
 
     /// Of a leader: see [`Notice::kept`].
@@ -57,21 +72,28 @@ impl Group {
 impl Groups {
     /// Tells the members without a replica of a group that it leads here.
     pub(super) fn give_notice(&mut self, at: usize) {
-        let (member, from) = (&self.members[at], self.layout.replica());
-        let (group, configuration) = (&member.group, &member.group.configuration);
-        for to in configuration
-            .other_members(from)
-            .filter(|member| !configuration.has(*member) && group.node.is_leader())
-        {
-            let kept = group.kept().filter(|_| !member.needs_repair()).unwrap_or_default();
-            let notice = Notice {
-                group: group.id,
-                from,
-                term: group.node.term(),
-                configuration: configuration.clone(),
-                kept,
-            };
-            self.peers.outgoing.push(Said::Notice(notice).to(to.node()));
+        let member = &mut self.members[at];
+        let (needs_repair, group) = (member.needs_repair(), &mut member.group);
+        let term = group.node.term();
+        if !group.node.is_leader() || group.outsiders.uninformed(term, &group.configuration).is_empty() {
+            return;
+        }
+        let notice = Notice {
+            group: group.id,
+            from: group.node.replica(),
+            term,
+            configuration: group.configuration.clone(),
+            kept: group.kept().filter(|_| !needs_repair).unwrap_or_default(),
+            is_lasting: group.configuration.members.is_large() && group.holds_lease(self.now.mono),
+        };
+        let encoded = Said::Notice(notice).to(self.layout.node);
+        let uninformed = group.outsiders.uninformed(term, &group.configuration).iter();
+        self.peers.outgoing.extend(uninformed.map(|to| Outgoing { to: to.node(), ..encoded.clone() }));
+    }
+
+    pub(super) fn take_receipt(&mut self, Receipt { group, from, term, configuration }: Receipt) {
+        if let Some(at) = self.position_of(group) {
+            self.members[at].group.outsiders.acknowledge(from, term, configuration);
         }
     }
 
@@ -82,7 +104,8 @@ impl Groups {
         if group == CATALOG_GROUP && !catalog.configuration.members.has(node) {
             let (from, term, configuration) =
                 (catalog.node.replica(), catalog.node.term(), catalog.configuration.clone());
-            let notice = Notice { group, from, term, configuration, kept: LogPoint::default() };
+            let notice =
+                Notice { group, from, term, configuration, kept: LogPoint::default(), is_lasting: false };
             self.peers.outgoing.push(Said::Notice(notice).to(node));
         }
     }
@@ -106,7 +129,17 @@ impl Groups {
             group.node.hear_of(notice.term);
             group.notice_leadership(out);
         }
+        let leader = notice.from.node();
+        let receipt = Receipt {
+            group: group.id,
+            from: own,
+            term: notice.term,
+            configuration: notice.configuration.index,
+        };
         (group.outside, group.unheard_ticks) = (Some(Box::new(notice)), 0);
+        if group.is_informed() {
+            self.peers.outgoing.push(Said::Receipt(receipt).to(leader));
+        }
         self.rouse(at);
         self.mark(at);
         self.hollow_out(at);
@@ -117,6 +150,11 @@ impl Groups {
         self.tell_if_removed(group, by);
         let leads = |at: &usize| self.members[*at].group.node.is_leader() && self.peers.members.has(by);
         if let Some(at) = self.position_of(group).filter(leads) {
+            let Group { configuration, outsiders, .. } = &mut self.members[at].group;
+            let seeker = configuration.members.replicas.iter().find(|member| member.node() == by);
+            if let Some(&seeker) = seeker.filter(|seeker| !configuration.has(**seeker)) {
+                outsiders.inform_again(seeker);
+            }
             self.wake(at);
         }
     }
@@ -125,13 +163,17 @@ impl Groups {
     pub(super) fn look_for_leader(&mut self, at: usize) {
         let group = &mut self.members[at].group;
         let campaigns = group.node.is_voter() && !group.lacks_rows();
-        if group.outside.is_none() && (campaigns || group.node.hears_leader()) {
+        if group.is_informed() || (group.outside.is_none() && (campaigns || group.node.hears_leader())) {
             return;
         }
         group.unheard_ticks += 1;
-        if group.unheard_ticks.is_multiple_of(SEEK_TICKS) {
-            let (own, members) =
-                (self.layout.node, self.peers.members.replicas.iter().map(|replica| replica.node()));
+        let (round, is_large) = (group.unheard_ticks / SEEK_TICKS, self.peers.members.is_large());
+        let is_due = !is_large || round.is_power_of_two() || round.is_multiple_of(SEEK_BACKOFF_MAX);
+        if is_due && group.unheard_ticks.is_multiple_of(SEEK_TICKS) {
+            // System groups never sleep, so their learners only need to hear whether they were removed.
+            let asks_voters = is_large && group.id < FIRST_DATA_GROUP;
+            let asked = if asks_voters { &group.configuration.voters } else { &self.peers.members.replicas };
+            let (own, members) = (self.layout.node, asked.iter().map(|replica| replica.node()));
             self.peers
                 .outgoing
                 .extend(members.filter(|node| *node != own).map(|node| Said::Seek(group.id, own).to(node)));

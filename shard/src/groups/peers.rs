@@ -176,6 +176,7 @@ impl Groups {
             Said::Ask(ask) => self.answer_ask(ask),
             Said::Snapshot(transfer) => self.receive_transfer(transfer),
             Said::Notice(notice) => self.take_notice(notice, out),
+            Said::Receipt(receipt) => self.take_receipt(receipt),
             Said::Seek(group, by) => self.hear_seek(group, by),
             Said::Note(_, note) => self.receive_note(&note),
             Said::Staged { group, from, job } => self.hear_staged(group, from, job),
@@ -459,10 +460,9 @@ impl Groups {
             let own = self.layout.node;
             let others =
                 self.peers.members.replicas.iter().map(|replica| replica.node()).filter(|node| *node != own);
-            let others: Vec<NodeId> = others.collect();
+            let any = || others.clone().nth(number as usize % others.clone().count().max(1));
             let known = Some(NodeId(self.word.keeper())).filter(|keeper| keeper.0 != 0);
-            let Some(keeper) = known.or_else(|| others.get(number as usize % others.len().max(1)).copied())
-            else {
+            let Some(keeper) = known.or_else(any) else {
                 return;
             };
             let ask = Ask { node: self.layout.node, core: self.core, number, count };

@@ -4,8 +4,10 @@
 //! 1. A leader that was left alone for a while, and whose followers have everything, asks them to [rest](crate::peer::Rest). Its clock stands
 //!    for a few ticks, until they can have answered: a heartbeat would wake them again.
 //! 2. Who is like it agrees, and stops its election clock. From then on it trusts the *pulse* of the core that leads: one frame for each
-//!    node, however many groups sleep.
+//!    node that has agreed, however many groups sleep.
 //! 3. When all have agreed, the leader sleeps, too.
+//!
+//! In a large cluster only the replicas are asked. The other members have [lasting notices](super::outside), and sleep by themselves.
 //!
 //! Whatever Raft has to say or to write wakes a replica, and so does a read that waits for a lease. A leader that wakes sends heartbeats, a
 //! follower that somebody else has woken tells its leader. Who misses the pulse for an election timeout wakes by itself.
@@ -14,11 +16,13 @@
 //! Terms, votes and entries are what they were. Leases end by the time whether their groups sleep or not (L1), and who sleeps gives nobody a
 //! vote earlier than if it were awake: its clock stands while the pulse is heard.
 
+use std::collections::BTreeSet;
+
 use super::{Groups, Member};
 use crate::consensus::peer::{Pulse, Rest, Said};
 use crate::group::Standing;
 use crate::limits::{ASK_TICKS, ELECTION_TICKS, HEARTBEAT_TICKS, REST_TICKS};
-use crate::{FIRST_DATA_GROUP, ReplicaId, Replies};
+use crate::{Configuration, FIRST_DATA_GROUP, ReplicaId, Replies};
 
 /// Whether a group sleeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,11 +35,13 @@ pub(super) enum Sleep {
     Leading,
     /// It follows whoever has this pulse.
     Following(Pulse),
+    /// It has no replica, and a lasting notice.
+    Informed,
 }
 
 impl Sleep {
     pub const fn is_asleep(&self) -> bool {
-        matches!(self, Self::Leading | Self::Following(_))
+        matches!(self, Self::Leading | Self::Following(_) | Self::Informed)
     }
 
     /// Whether it sends no heartbeats for now, because it waits for agreement.
@@ -59,7 +65,15 @@ pub(super) struct Sleepers {
     trusted: Vec<Trusted>,
     /// Groups that sleep and are led here.
     led: usize,
+    /// The members that have agreed to the sleep of one of them.
+    listeners: BTreeSet<ReplicaId>,
     ticks: usize,
+}
+
+/// The members that must agree before the group of a `leader` sleeps.
+fn asked_to_rest(configuration: &Configuration, leader: ReplicaId) -> impl Iterator<Item = ReplicaId> {
+    let asks_all = !configuration.members.is_large();
+    configuration.other_members(leader).filter(move |member| asks_all || configuration.has(*member))
 }
 
 impl Groups {
@@ -76,6 +90,9 @@ impl Groups {
         }
         let was = std::mem::replace(&mut self.members[at].sleep, Sleep::Awake(0));
         self.sleepers.led -= usize::from(was == Sleep::Leading);
+        if self.sleepers.led == 0 {
+            self.sleepers.listeners.clear();
+        }
         if let Sleep::Following(pulse) = was {
             // Else who is woken by a campaign, just before it misses the pulse itself, refuses its vote for a whole timeout.
             let trusted = self.sleepers.trusted.iter().find(|trusted| trusted.pulse == pulse);
@@ -166,7 +183,8 @@ impl Groups {
             return;
         }
         agreed.push(rest.from);
-        if group.configuration.other_members(self.layout.replica()).all(|other| agreed.contains(&other)) {
+        if asked_to_rest(&group.configuration, self.layout.replica()).all(|other| agreed.contains(&other)) {
+            self.sleepers.listeners.extend(agreed.iter());
             *sleep = Sleep::Leading;
             self.sleepers.led += 1;
         }
@@ -179,6 +197,10 @@ impl Groups {
         let member = &mut self.members[at];
         // Most requests come and are answered between two ticks.
         let is_used = member.used.count(&member.group);
+        let is_idle = !is_busy && member.group.standing == Standing::Sound && member.snapshots.are_over();
+        if is_idle && member.group.is_informed() && !member.group.node.is_leader() {
+            member.sleep = Sleep::Informed;
+        }
         let (Sleep::Awake(ticks) | Sleep::Asking(ticks, _)) = &mut member.sleep else { return };
         *ticks += 1;
         if is_used || !may_sleep {
@@ -193,7 +215,7 @@ impl Groups {
         if !group.configuration.others(from).all(|voter| group.has_heard(voter, self.now.mono)) {
             return;
         }
-        for to in group.configuration.other_members(from) {
+        for to in asked_to_rest(&group.configuration, from) {
             let rest = Rest { group: group.id, from, to, term, last, pulse, agrees: false };
             self.peers.outgoing.push(Said::Rest(rest).to(to.node()));
         }
@@ -208,6 +230,8 @@ impl Groups {
             && group.configuration.is_settled()
             && group.configuration.members.version == self.peers.members.version
             && group.configuration.members.level == self.peers.members.level
+            && (!group.configuration.members.is_large()
+                || group.outsiders.are_informed(group.node.term(), group.configuration.index))
             && snapshots.are_over()
             && self.shall_lead(at)
     }
@@ -216,9 +240,8 @@ impl Groups {
     pub(super) fn keep_pulse(&mut self) {
         self.sleepers.ticks += 1;
         if self.sleepers.led > 0 && self.sleepers.ticks.is_multiple_of(HEARTBEAT_TICKS) {
-            let (pulse, own) = (self.pulse(), self.layout.node);
-            let nodes = self.peers.members.replicas.iter().map(|replica| replica.node());
-            let pulses = nodes.filter(|node| *node != own).map(|node| Said::Pulse(pulse).to(node));
+            let pulse = Said::Pulse(self.pulse());
+            let pulses = self.sleepers.listeners.iter().map(|listener| pulse.to(listener.node()));
             self.peers.outgoing.extend(pulses);
         }
         let register = &self.peers.register;

@@ -74,9 +74,13 @@ impl Groups {
     /// # Errors
     /// Why nothing was started.
     pub fn reset_expiry_time(&mut self) -> Result<(), NotReset> {
-        let voters = self.catalog_voters().ok_or(NotReset::Later)?.len();
+        // The wall clocks that count are those of the clock group's voters.
+        let clock = &self.catalog_voters().and(self.member(CLOCK_GROUP)).ok_or(NotReset::Later)?.group;
+        let (voters, votes) = (clock.configuration.voters.len(), clock.node.is_voter());
         let time_ms = self.oracle_time_ms().filter(|_| self.wal.writable().is_ok()).ok_or(NotReset::Later)?;
-        self.peers.walls.note(self.layout.node, self.now);
+        if votes {
+            self.peers.walls.note(self.layout.node, self.now);
+        }
         if !self.peers.walls.are_a_majority(voters) {
             return Err(NotReset::Later);
         }

@@ -10,15 +10,18 @@
 //! Each step is an entry of a kind of its own that holds the whole configuration behind it, in force when it is committed; there is one at a time (M4). Whoever
 //! leads goes on from the last one. The rule of joint configurations is that of section 4.3 of Ongaro's thesis.
 //!
+//! A group without a placement has a replica on every member. In a [large](Members::is_large) cluster, [`SYSTEM_VOTERS`] of them vote and the
+//! others are learners. The leader keeps the voters that it has, and fills a vacancy with a learner that keeps up.
+//!
 //! Encoding, little endian: `u64` version of the members; then the members, the voters, the voters of the configuration that is being
 //! left and the learners, each as `u8` count and so many `u64` replicas, rising. What follows is left out when all of it is 0: `u64` index, `u16` level,
 //! `u64` preferred leader, `u8` flags (1: an operator chose the leader, 2: the placement), and the voters and learners of the placement as lists.
-//! An `i64` time shift follows unless it is 0.
+//! An `i64` time shift follows unless it is 0. A count of 255 or more is stored as the byte 255 and a `u16`.
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
 
-use crate::limits::MEMBERS_MAX;
+use crate::limits::{MEMBERS_MAX, NODES_MAX, SYSTEM_VOTERS};
 use crate::membership::members::{Level, Members};
 use crate::membership::placement::{Placement, Rule};
 use crate::{GroupId, LogIndex, ReplicaId, planted};
@@ -30,7 +33,7 @@ pub struct Configuration {
     pub index: LogIndex,
     /// The nodes of the cluster.
     pub members: Members,
-    /// Which of them shall have replicas in the end; `None`: all shall vote.
+    /// Which of them shall have replicas in the end; `None`: all of them.
     pub placement: Option<Placement>,
     /// Who votes.
     pub voters: Vec<ReplicaId>,
@@ -72,8 +75,27 @@ impl Configuration {
     /// The replicas that the group shall have.
     #[must_use]
     pub fn goal(&self) -> Placement {
-        let everywhere = || Placement { voters: self.members.replicas.clone(), ..Placement::default() };
-        self.placement.clone().unwrap_or_else(everywhere)
+        self.goal_given(|_| false)
+    }
+
+    /// The same, for a leader that knows which replicas keep up.
+    fn goal_given(&self, keeps_up: impl Fn(ReplicaId) -> bool) -> Placement {
+        if let Some(placement) = &self.placement {
+            return placement.clone();
+        }
+        let mut voters = self.members.replicas.clone();
+        if !self.members.is_large() {
+            return Placement { voters, ..Placement::default() };
+        }
+        voters.sort_by_cached_key(|member| (!self.voters.contains(member), !keeps_up(*member)));
+        // A voter is demoted only if all that remain keep up. Otherwise they might have no quorum.
+        let present = voters.partition_point(|member| self.voters.contains(member));
+        let may_demote = keeps_up(voters[SYSTEM_VOTERS - 1]);
+        let mut learners =
+            voters.split_off(if may_demote { SYSTEM_VOTERS } else { present.max(SYSTEM_VOTERS) });
+        voters.sort_unstable();
+        learners.sort_unstable();
+        Placement { voters, learners, is_pinned: false }
     }
 
     /// Whether it has them, and no others.
@@ -82,6 +104,13 @@ impl Configuration {
         self.outgoing.is_empty()
             && match &self.placement {
                 Some(goal) => self.voters == goal.voters && self.learners == goal.learners,
+                None if self.members.is_large() => {
+                    let is_member = |voter| self.members.replicas.binary_search(voter).is_ok();
+                    let others = self.members.replicas.iter().filter(|member| !self.voters.contains(member));
+                    self.voters.len() == SYSTEM_VOTERS
+                        && self.voters.iter().all(is_member)
+                        && others.eq(&self.learners)
+                }
                 None => self.voters == self.members.replicas && self.learners.is_empty(),
             }
     }
@@ -95,7 +124,10 @@ impl Configuration {
     /// Whether a replica shall stay without a vote.
     #[must_use]
     pub fn keeps_learning(&self, replica: ReplicaId) -> bool {
-        self.placement.as_ref().is_some_and(|goal| goal.learners.contains(&replica))
+        match &self.placement {
+            Some(goal) => goal.learners.contains(&replica),
+            None => self.members.is_large() && self.learners.contains(&replica),
+        }
     }
 
     /// The members beside one, with a replica or without.
@@ -139,14 +171,23 @@ impl Configuration {
     #[must_use]
     pub fn next(&self, wanted: &Members, rule: Rule, keeps_up: impl Fn(ReplicaId) -> bool) -> Option<Self> {
         if !self.outgoing.is_empty() {
-            return Some(Self { outgoing: Vec::new(), ..self.clone() });
+            // A demoted voter becomes a learner at once, so that it never misses an entry.
+            let is_demoted = |voter: &&ReplicaId| {
+                self.placement.is_none()
+                    && !self.voters.contains(voter)
+                    && self.members.replicas.contains(voter)
+            };
+            let mut learners = self.learners.clone();
+            learners.extend(self.outgoing.iter().filter(is_demoted));
+            learners.sort_unstable();
+            return Some(Self { outgoing: Vec::new(), learners, ..self.clone() });
         }
         let level = wanted.level.max(self.members.level);
         let mut next = self.clone();
         if wanted.version > self.members.version {
             (next.members, next.placement) = (wanted.clone(), rule.place(self, &wanted.replicas));
         }
-        let goal = next.goal();
+        let goal = next.goal_given(&keeps_up);
         let (voters, new): (Vec<ReplicaId>, Vec<ReplicaId>) =
             goal.voters.iter().partition(|replica| self.voters.contains(replica));
         // M1: who is no member any more was not asked for its level, and may still vote here.
@@ -170,6 +211,7 @@ impl Configuration {
             next.voters.sort_unstable();
         }
         next.learners = [lagging, goal.learners].concat();
+        next.learners.retain(|learner| !next.outgoing.contains(learner));
         next.learners.sort_unstable();
         (next != *self).then_some(next)
     }
@@ -182,7 +224,11 @@ impl Configuration {
     pub fn encode(&self) -> Bytes {
         let mut out = self.members.version.to_le_bytes().to_vec();
         let put = |out: &mut Vec<u8>, list: &[ReplicaId]| {
-            out.push(u8::try_from(list.len()).expect("a group has few replicas"));
+            let count = u16::try_from(list.len()).expect("the nodes of a cluster are limited");
+            out.push(u8::try_from(count).unwrap_or(LONG_LIST));
+            if count >= LONG_LIST.into() {
+                out.extend(count.to_le_bytes());
+            }
             out.extend(list.iter().flat_map(|replica| replica.0.to_le_bytes()));
         };
         for list in [&self.members.replicas, &self.voters, &self.outgoing, &self.learners] {
@@ -211,7 +257,8 @@ impl Configuration {
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let rest = &mut bytes;
         let version = u64::from_le_bytes(take(rest)?);
-        let (replicas, voters, outgoing, learners) = (list(rest)?, list(rest)?, list(rest)?, list(rest)?);
+        let (replicas, voters) = (list(rest, NODES_MAX)?, list(rest, MEMBERS_MAX)?);
+        let (outgoing, learners) = (list(rest, MEMBERS_MAX)?, list(rest, NODES_MAX)?);
         if rest.is_empty() {
             *rest = &EMPTY_TAIL;
         }
@@ -220,7 +267,11 @@ impl Configuration {
         let (preferred, [flags]) = (u64::from_le_bytes(take(rest)?), take(rest)?);
         let preference = (preferred > 0)
             .then_some(Preference { replica: ReplicaId(preferred), is_pinned: flags & 1 != 0 });
-        let placement = Placement { voters: list(rest)?, learners: list(rest)?, is_pinned: flags & 2 != 0 };
+        let placement = Placement {
+            voters: list(rest, MEMBERS_MAX)?,
+            learners: list(rest, MEMBERS_MAX)?,
+            is_pinned: flags & 2 != 0,
+        };
         let time_shift_ms = if rest.is_empty() { 0 } else { i64::from_le_bytes(take(rest)?) };
         let members = Members { version, replicas, level, time_shift_ms };
         if flags > 3 || !rest.is_empty() {
@@ -250,16 +301,21 @@ impl Configuration {
 
 /// The end of an encoding that says nothing.
 const EMPTY_TAIL: [u8; 21] = [0; 21];
+/// In place of a count: the count follows as a `u16`.
+const LONG_LIST: u8 = u8::MAX;
 
 fn take<const BYTES: usize>(rest: &mut &[u8]) -> Option<[u8; BYTES]> {
     rest.split_off(..BYTES)?.try_into().ok()
 }
 
-fn list(rest: &mut &[u8]) -> Option<Vec<ReplicaId>> {
-    let [count] = take(rest)?;
+fn list(rest: &mut &[u8], count_max: usize) -> Option<Vec<ReplicaId>> {
+    let count = match take(rest)? {
+        [LONG_LIST] => u16::from_le_bytes(take(rest)?),
+        [count] => count.into(),
+    };
     let replicas: Vec<_> =
         (0..count).map(|_| take(rest).map(u64::from_le_bytes).map(ReplicaId)).collect::<Option<_>>()?;
-    let is_sound = replicas.len() <= MEMBERS_MAX && replicas.is_sorted_by(|a, b| a < b);
+    let is_sound = replicas.len() <= count_max && replicas.is_sorted_by(|a, b| a < b);
     (is_sound && replicas.first().is_none_or(|first| first.0 > 0)).then_some(replicas)
 }
 
@@ -270,8 +326,10 @@ pub(crate) fn changes(from: &ConfState, to: &ConfState) -> Option<Vec<ConfChange
     }
     let (is_joint, gets_joint) = (!from.voters_outgoing.is_empty(), !to.voters_outgoing.is_empty());
     if is_joint {
-        // Nothing else leads out of it.
-        return (from.voters == to.voters && !gets_joint).then(|| vec![ConfChangeV2::default()]);
+        // Only an empty change leaves it. Demoted voters are added as learners afterwards.
+        let left = ConfState { voters_outgoing: Vec::new(), ..from.clone() };
+        let added = changes(&left, to).filter(|_| !gets_joint)?;
+        return Some([vec![ConfChangeV2::default()], added].concat());
     }
     let kept = if gets_joint { &to.voters_outgoing } else { &to.voters };
     if from.voters != *kept {
@@ -284,9 +342,9 @@ pub(crate) fn changes(from: &ConfState, to: &ConfState) -> Option<Vec<ConfChange
             change
         }
     };
-    let is_gone = |id: &&u64| !to.voters.contains(id) && !to.learners.contains(id);
+    let is_gone = |id: &&u64| !to.voters.contains(id) && to.learners.binary_search(id).is_err();
     let voters = to.voters.iter().filter(|id| !from.voters.contains(id));
-    let learners = to.learners.iter().filter(|id| !from.learners.contains(id));
+    let learners = to.learners.iter().filter(|id| from.learners.binary_search(id).is_err());
     let changes = voters
         .map(change(ConfChangeType::AddNode))
         .chain(learners.map(change(ConfChangeType::AddLearnerNode)))
@@ -306,7 +364,7 @@ pub(crate) fn changes(from: &ConfState, to: &ConfState) -> Option<Vec<ConfChange
 mod tests {
     use super::*;
 
-    const EVERYWHERE: Rule = Rule { group: GroupId(0), factor: MEMBERS_MAX };
+    const EVERYWHERE: Rule = Rule { group: GroupId(0), factor: NODES_MAX };
 
     fn replicas(ids: &[u64]) -> Vec<ReplicaId> {
         ids.iter().map(|&id| ReplicaId(id)).collect()
@@ -358,6 +416,52 @@ mod tests {
         // One of them is replaced itself before it voted.
         let next = learns.next(&members(2, &[1, 4, 6]), EVERYWHERE, |_| false).expect("another learner");
         assert_eq!((next.voters, next.learners), (replicas(&[1, 2, 3]), replicas(&[4, 6])));
+    }
+
+    /// M2: the eighth member leaves five voters, and a learner replaces a voter that was removed.
+    #[test]
+    fn a_large_cluster_has_five_system_voters() {
+        let seven = Configuration::founded(&replicas(&[1, 2, 3, 4, 5, 6, 7]));
+        let nine = members(1, &[1, 2, 3, 4, 5, 6, 7, 8, 9]);
+        assert_eq!(steps(seven.clone(), &nine), ["12345/1234567/89", "12345//6789"]);
+        let large = Configuration {
+            members: nine,
+            voters: replicas(&[1, 2, 3, 4, 5]),
+            learners: replicas(&[6, 7, 8, 9]),
+            ..seven
+        };
+        let eight = members(2, &[1, 3, 4, 5, 6, 7, 8, 9]);
+        assert_eq!(steps(large.clone(), &eight), ["13456/12345/789", "13456//789"]);
+        assert_eq!(
+            steps(large.clone(), &members(2, &[1, 2, 3, 4, 5, 8, 9])),
+            ["1234589/12345/", "1234589//"]
+        );
+        let waits = large.next(&eight, EVERYWHERE, |_| false).expect("the list is new");
+        assert_eq!((&waits.voters, waits.is_settled()), (&large.voters, false));
+        let replaced = waits.next(&eight, EVERYWHERE, |replica| replica.0 == 8).expect("one keeps up");
+        assert_eq!(replaced.voters, replicas(&[1, 3, 4, 5, 8]));
+    }
+
+    #[test]
+    fn only_voters_that_keep_up_remain_when_others_are_demoted() {
+        let seven = Configuration::founded(&replicas(&[1, 2, 3, 4, 5, 6, 7]));
+        let eight = members(1, &[1, 2, 3, 4, 5, 6, 7, 8]);
+        let voters =
+            |down: u64| seven.next(&eight, EVERYWHERE, |it| it.0 > down).expect("the list is new").voters;
+        assert_eq!(voters(2), replicas(&[3, 4, 5, 6, 7]));
+        assert_eq!(voters(3), seven.voters);
+    }
+
+    #[test]
+    fn lists_are_read_up_to_the_node_limit() {
+        for count in [8, 254, 255, 256, 260, NODES_MAX, NODES_MAX + 1] {
+            let all: Vec<u64> = (1..=count as u64).collect();
+            let (voters, learners) = (replicas(&all[..5]), replicas(&all[5..]));
+            let large =
+                Configuration { members: members(1, &all), voters, learners, ..Configuration::default() };
+            assert!(large.is_settled());
+            assert_eq!(Configuration::decode(&large.encode()), (count <= NODES_MAX).then_some(large));
+        }
     }
 
     /// M1: a group that is late hears at once that a voter has left and that the others have a higher level.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::catalog::board::Board;
 use crate::consensus::peer::Pulse;
-use crate::limits::CORES_MAX;
+use crate::limits::{CORES_MAX, MEMBERS_MAX};
 use crate::{NodeId, ReplicaId};
 
 /// What nodes can do beyond what all of them always could. Each level includes those below; a cluster is founded at 0.
@@ -17,7 +17,7 @@ use crate::{NodeId, ReplicaId};
 pub struct Level(pub u16);
 
 impl Level {
-    /// Adds [operations](crate::operation): hashes and MULTI blocks.
+    /// Adds [operations](crate::operation): hashes and MULTI blocks. Allows [large](Members::is_large) clusters.
     pub const OPERATIONS: Self = Self(1);
     /// The highest that this program has.
     pub const OWN: Self = Self::OPERATIONS;
@@ -42,6 +42,12 @@ impl Members {
     #[must_use]
     pub fn has(&self, node: NodeId) -> bool {
         self.replicas.iter().any(|replica| replica.node() == node)
+    }
+
+    /// Whether the cluster has more members than a group can have voters.
+    #[must_use]
+    pub const fn is_large(&self) -> bool {
+        self.replicas.len() > MEMBERS_MAX
     }
 
     /// Whether the list has changed since the cluster was founded, and is not just this replica.

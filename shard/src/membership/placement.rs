@@ -92,8 +92,11 @@ pub enum Refusal {
     #[error("another change of the group is under way: wait for it, or remove the replica that it waits for")]
     Pending,
     /// Every node needs the catalog and the clock.
-    #[error("system groups have a voter on every member: change the members instead")]
+    #[error("system groups have a replica on every member: change the members instead")]
     System,
+    /// The group has as many replicas as it can.
+    #[error("a group has at most {MEMBERS_MAX} replicas: remove one first")]
+    TooMany,
     /// The node is not what the order takes it for.
     #[error("node {0:012x} {1}: name another one")]
     Node(u64, &'static str),
@@ -113,7 +116,7 @@ impl Rule {
         members.iter().copied().cycle().skip(self.group.0 as usize % members.len().max(1)).take(members.len())
     }
 
-    /// The placement among `members` of a group that was placed as `now` says; `None`: all of them vote.
+    /// The placement among `members` of a group that was placed as `now` says; `None`: all of them have a replica.
     #[must_use]
     pub fn place(self, now: &Configuration, members: &[ReplicaId]) -> Option<Placement> {
         let Placement { mut voters, mut learners, is_pinned } = now.goal();
@@ -122,7 +125,7 @@ impl Rule {
         if members.len() <= count && !is_pinned {
             return None;
         }
-        let is_new = |member: &ReplicaId| !now.members.replicas.contains(member);
+        let is_new = |member: &ReplicaId| now.members.replicas.binary_search(member).is_err();
         let seats: Vec<ReplicaId> = self.ring(members).take(count).collect();
         // A group that was created at run time learns of the members only now.
         let is_young = now.members.version == 0 && now.members.level >= Level::OPERATIONS;
@@ -172,6 +175,9 @@ impl Order {
             _ if !now.is_settled() => return Err(Refusal::Pending),
             Self::AddLearner(node) if now.has(member(node)?) => {
                 return Err(Refusal::Node(node.0, "has a replica already"));
+            }
+            Self::AddLearner(_) if voters.len() + learners.len() >= MEMBERS_MAX => {
+                return Err(Refusal::TooMany);
             }
             Self::AddLearner(node) => learners.push(member(node)?),
             Self::Promote(node) if keeps_up(find(&learners, node, "is no learner of the group")?) => {
@@ -282,5 +288,14 @@ mod tests {
         assert_eq!(Order::AddLearner(four).apply(&moves, |_| true), Err(Refusal::Pending));
         let undone = begin(&moves, Order::Remove(five));
         assert!(undone.is_settled() && undone.voters == founded.voters);
+    }
+
+    #[test]
+    fn a_data_group_gets_no_eighth_replica() {
+        let (rule, all) = (Rule { factor: MEMBERS_MAX, ..rule(16) }, replicas(&[1, 2, 3, 4, 5, 6, 7, 8]));
+        let members = Members { version: 1, replicas: all.clone(), ..Members::default() };
+        let full = settle(rule.found(&all[..7]), rule, &members);
+        let outsider = all.iter().find(|member| !full.has(**member)).expect("seven have a replica");
+        assert_eq!(Order::AddLearner(outsider.node()).apply(&full, |_| true), Err(Refusal::TooMany));
     }
 }

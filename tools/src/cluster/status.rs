@@ -81,7 +81,9 @@ fn groups(survey: &Survey, most: usize) -> String {
     groups.sort_by_cached_key(|&group| (survey.trouble(group).is_none(), Reverse(bytes(group))));
     let left_out = groups.split_off(most.min(groups.len()));
     groups.sort_unstable();
-    let mut text = "group  leader        on        term   committed     lag  lease      bytes\n".to_owned();
+    let width = survey.members.len().max(7);
+    let mut text =
+        format!("group  leader        {:<width$}   term   committed     lag  lease      bytes\n", "on");
     text.extend(groups.into_iter().map(|group| format!("{}\n", line(survey, group).trim_end())));
     if !left_out.is_empty() {
         let troubled = left_out.iter().filter(|group| survey.trouble(**group).is_some()).count();

@@ -15,6 +15,8 @@ pub enum Clusters {
     Groups,
     /// Whole nodes, with their clients and connections.
     Nodes,
+    /// The same, with so many nodes in every seed.
+    Sized(u16),
 }
 
 impl Clusters {
@@ -23,7 +25,16 @@ impl Clusters {
     pub const fn flag(self) -> &'static str {
         match self {
             Self::Groups => "--groups",
-            Self::Nodes => "--cluster",
+            Self::Nodes | Self::Sized(_) => "--cluster",
+        }
+    }
+
+    /// All flags that select them.
+    #[must_use]
+    pub fn flags(self) -> String {
+        match self {
+            Self::Sized(nodes) => format!("{} --nodes {nodes}", self.flag()),
+            Self::Groups | Self::Nodes => self.flag().to_owned(),
         }
     }
 
@@ -33,6 +44,7 @@ impl Clusters {
         match self {
             Self::Groups => Plan::draw(seed),
             Self::Nodes => nodes::draw(seed),
+            Self::Sized(nodes) => nodes::draw_sized(seed, nodes.into()),
         }
     }
 
@@ -43,7 +55,7 @@ impl Clusters {
     pub fn run(self, plan: &Plan) -> Result<Report, String> {
         let run = || match self {
             Self::Groups => cluster::run(plan),
-            Self::Nodes => nodes::run(plan),
+            Self::Nodes | Self::Sized(_) => nodes::run(plan),
         };
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str);

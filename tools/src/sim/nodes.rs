@@ -110,6 +110,12 @@ pub fn draw(seed: u64) -> Plan {
     Plan { size: Size { nodes, places: MEMBERS_MAX, groups, ..plan.size }, ..plan }
 }
 
+/// What a seed draws for a cluster of this size. Beyond seven, the nodes join while the first faults happen.
+pub(super) fn draw_sized(seed: u64, nodes: usize) -> Plan {
+    let plan = draw(seed);
+    Plan { size: Size { nodes, places: MEMBERS_MAX.max(nodes + 2), ..plan.size }, ..plan }
+}
+
 /// Founds the cluster of a plan, on one to four cores a node. In every other one no two clocks are alike.
 fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
     let cores_max = [1, 2, 2, 4][rng.usize(..4)];
@@ -135,14 +141,17 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
         }
         options
     };
-    let mut cluster = Cluster::start((0..plan.size.nodes).map(options).collect());
+    let mut cluster = Cluster::start((0..plan.size.nodes.min(MEMBERS_MAX)).map(options).collect());
+    while cluster.count() < plan.size.nodes {
+        cluster.join().expect("the size is within the limit");
+    }
     if rng.bool() {
         for node in 0..plan.size.nodes {
             cluster.set_clock(node, rng.i64(-SKEW_MS_MAX..=SKEW_MS_MAX));
             cluster.drift(node, rng.u64(100 - CLOCK_DRIFT_PERCENT_MAX..=100 + CLOCK_DRIFT_PERCENT_MAX));
         }
     }
-    Patient::new(cluster, cores_max, plan.seed)
+    Patient::new(cluster, plan.size.places.max(MEMBERS_MAX), cores_max, plan.seed)
 }
 
 /// Runs a cluster.

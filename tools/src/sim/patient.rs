@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use pinion_core::host::sim::Cluster;
 use pinion_shard::cluster::{Change, Fault, KEEPER, Subject, Trouble};
-use pinion_shard::limits::MEMBERS_MAX;
 use pinion_shard::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, Groups};
 use pinion_wal::Mono;
 use pinion_wal::disk::sim::{Faults, Pattern};
@@ -19,7 +18,9 @@ pub(super) struct Patient {
     /// Tables that were damaged.
     pub damaged: u64,
     /// By node: for how many milliseconds it was told to stand still, altogether.
-    pub paused_ms: [u64; MEMBERS_MAX],
+    pub paused_ms: Vec<u64>,
+    /// The cluster grows to so many nodes at most.
+    places: usize,
     rng: fastrand::Rng,
     /// A node comes back on so many cores at most.
     cores_max: u16,
@@ -30,7 +31,7 @@ pub(super) struct Patient {
     /// By node: when its disk is well again.
     ill: Vec<Option<(Trouble, Mono)>>,
     /// By node: the milliseconds in which its wall clock is still to stand still.
-    frozen: [Range<u64>; MEMBERS_MAX],
+    frozen: Vec<Range<u64>>,
 }
 
 /// How long bytes take when the network is well, in microseconds.
@@ -39,20 +40,21 @@ const DELAY_MICROS: u64 = 50;
 const MEMBERS_MIN: usize = 3;
 
 impl Patient {
-    pub fn new(cluster: Cluster, cores_max: u16, seed: u64) -> Self {
+    pub fn new(cluster: Cluster, places: usize, cores_max: u16, seed: u64) -> Self {
         let rng = fastrand::Rng::with_seed(seed ^ 0x7061_7469);
         Self {
             cluster,
             has_failed: false,
             harmed: None,
             damaged: 0,
-            paused_ms: [0; MEMBERS_MAX],
+            paused_ms: vec![0; places],
+            places,
             rng,
             cores_max,
             calm_at: Mono(u64::MAX),
-            back: vec![None; MEMBERS_MAX],
-            ill: vec![None; MEMBERS_MAX],
-            frozen: Default::default(),
+            back: vec![None; places],
+            ill: vec![None; places],
+            frozen: vec![0..0; places],
         }
     }
 
@@ -256,7 +258,8 @@ impl Subject for Patient {
             // Every other clock falls behind by standing still.
             Fault::SetClock { node, millis } if millis % 2 == -1 => {
                 let now_ms = self.cluster.now().0 / 1_000_000;
-                self.frozen[self.named(node)] = now_ms..now_ms + millis.unsigned_abs();
+                let node = self.named(node);
+                self.frozen[node] = now_ms..now_ms + millis.unsigned_abs();
             }
             Fault::SetClock { node, millis } => self.cluster.set_clock(self.named(node), millis),
             Fault::Drift { node, percent } => self.cluster.drift(self.named(node), percent),
@@ -290,7 +293,7 @@ impl Subject for Patient {
                 self.cluster.replace(node);
                 node
             }
-            Change::Join => match self.cluster.join() {
+            Change::Join => match (members.len() < self.places).then(|| self.cluster.join()).flatten() {
                 Some(node) => node,
                 None => return Ok(self.hand_over(0).is_some()),
             },

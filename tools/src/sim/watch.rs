@@ -1,9 +1,10 @@
 //! The [`Judge`] of groups, beside a cluster of whole nodes: it sees every turn of every core.
 
+use std::collections::BTreeMap;
+
 use pinion_core::host::sim::Cluster;
 use pinion_shard::Groups;
 use pinion_shard::cluster::{Judge, Nodes};
-use pinion_shard::limits::MEMBERS_MAX;
 use pinion_wal::Mono;
 
 /// Behind one of so many turns the groups of its core are read at a new timestamp.
@@ -14,7 +15,7 @@ const TURNS_PER_READ: u64 = 101;
 pub(super) struct Watch {
     pub judge: Judge,
     /// Of each node, as far as they were judged.
-    starts: [u32; MEMBERS_MAX],
+    starts: BTreeMap<usize, u32>,
     turns: u64,
 }
 
@@ -43,7 +44,7 @@ impl Watch {
             self.judge.overhear(&outgoing.frame.into(), now, node.now().mono);
         }
         let nodes = Whole(cluster);
-        if std::mem::replace(&mut self.starts[at], starts) != starts {
+        if self.starts.insert(at, starts) != Some(starts) {
             self.judge.started(&nodes, at)?;
         }
         let groups = nodes.cores(at).nth(core).expect("it has taken a turn");

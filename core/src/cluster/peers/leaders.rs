@@ -2,15 +2,17 @@
 //!
 //! The core that has a group writes what has changed; every core looks once in a turn, and routes by what it saw until the next one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use pinion_shard::limits::MEMBERS_MAX;
 use pinion_shard::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, Led};
 
 use super::PLACES_MAX;
 use crate::cluster::route::Routes;
+use crate::protocol::card::Card;
 use crate::protocol::endpoint::Endpoint;
 
 /// See the module page.
@@ -22,6 +24,10 @@ pub struct Leaders {
     clock: Mutex<Led>,
     /// Where members are, as they or others said.
     met: Mutex<Vec<Endpoint>>,
+    /// The members that the first core has reached, by id.
+    reached: Mutex<BTreeMap<u64, Endpoint>>,
+    /// How many members the cluster has had at most.
+    size: AtomicUsize,
     /// Raised after every change.
     version: AtomicU64,
     /// The oracle's time according to the last ceiling that this node has applied.
@@ -44,6 +50,8 @@ impl Leaders {
             ),
             clock: Mutex::default(),
             met: Mutex::default(),
+            reached: Mutex::default(),
+            size: AtomicUsize::new(MEMBERS_MAX),
             version: AtomicU64::new(0),
             ceiling_time_ms: AtomicU64::new(0),
         }
@@ -77,15 +85,34 @@ impl Leaders {
 
     /// Like [`Leaders::meet`], for members that may have host names.
     pub fn meet_endpoints(&self, endpoints: &[Endpoint]) {
-        let mut met = self.met.lock().unwrap_or_else(PoisonError::into_inner);
-        let new: Vec<Endpoint> =
-            endpoints.iter().filter(|endpoint| !met.contains(endpoint)).cloned().collect();
-        if !new.is_empty() {
-            met.extend(new);
-            let surplus = met.len().saturating_sub(PLACES_MAX);
-            met.drain(..surplus);
-            self.version.fetch_add(1, Ordering::Release);
+        if endpoints.is_empty() {
+            return;
         }
+        self.note_size(endpoints.len());
+        let (mut met, new) =
+            (self.met.lock().unwrap_or_else(PoisonError::into_inner), BTreeSet::from_iter(endpoints));
+        met.retain(|endpoint| !new.contains(endpoint));
+        met.extend(new.into_iter().cloned());
+        let surplus = met.len().saturating_sub(PLACES_MAX.min(2 * self.size.load(Ordering::Relaxed)));
+        met.drain(..surplus);
+        // Also if none is new: a core may have given up on one of them.
+        self.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// Makes room for the endpoints of a cluster with so many members.
+    pub(crate) fn note_size(&self, members: usize) {
+        self.size.fetch_max(members, Ordering::Relaxed);
+    }
+
+    /// Notes the members that the first core has reached.
+    pub(crate) fn note_reached<'a>(&self, cards: impl Iterator<Item = &'a Card>) {
+        let reached = cards.map(|card| (card.node, card.endpoint())).collect();
+        *self.reached.lock().unwrap_or_else(PoisonError::into_inner) = reached;
+    }
+
+    /// The endpoints of the members that were reached since the start, by id.
+    pub(crate) fn reached(&self) -> BTreeMap<u64, Endpoint> {
+        self.reached.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Where members are, as far as they were noted.

@@ -14,14 +14,17 @@
 //! | no heartbeat waits for a snapshot or a long entry | these leave in pieces (`stream`) |
 
 mod bus;
+mod discovery;
 mod levels;
 mod stream;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use pinion_shard::limits::MEMBERS_MAX;
 use pinion_shard::members::{Level, Members};
 use pinion_shard::peer::{Frame, Urgency};
 use pinion_shard::{CoreId, NodeId};
@@ -29,11 +32,12 @@ use pinion_wal::Mono;
 
 use super::card::{Card, Change, PROTOCOL_OF_PARTS};
 use super::packet::{self, BODY_BYTES_MAX, Broken, GREETING_BYTES_MAX, Kind};
-use super::{AHEAD_BYTES_MAX, PLACES_MAX, guest};
+use super::{AHEAD_BYTES_MAX, GuestNames, PLACES_MAX};
 use crate::budget::ledger::OVERDRAFT_BYTES_MAX;
 use crate::protocol::endpoint::Endpoint;
 use crate::{ConnId, Event, Inbox, Outbox};
 use bus::BusUse;
+use discovery::Lookup;
 use stream::Stream;
 
 pub use bus::BusPeer;
@@ -52,8 +56,10 @@ const DEPOSED_PONG_MS_MAX: u64 = 300;
 const AGAIN_MS: u64 = 200;
 /// A node that others told of, and that has not shown itself to be a member, is forgotten after so many milliseconds.
 const STRANGE_MS_MAX: u64 = 60_000;
-/// Connections from other nodes, at most.
+/// Connections from other nodes, at most, for every [`MEMBERS_MAX`] nodes that this core knows.
 const GUESTS_MAX: usize = 250;
+/// So many names of guests stay free, so that none is used again at once.
+const SPARE_NAMES: usize = 5;
 
 /// What came from other nodes, or of them.
 #[derive(Debug, PartialEq)]
@@ -179,7 +185,8 @@ pub struct Links {
     peers: Vec<Peer>,
     guests: Vec<Guest>,
     /// Numbers are used again only after all others.
-    last_number: u8,
+    last_number: u16,
+    lookup: Lookup,
     next_look: Mono,
     /// Bytes that all nodes together have not taken, at most: beyond its part of them, frames for one are dropped and requests refused.
     unsent_bytes_max: usize,
@@ -201,6 +208,7 @@ impl Links {
             announced: Level(0),
             guests: Vec::new(),
             last_number: 0,
+            lookup: Lookup::default(),
             next_look: Mono(0),
             unsent_bytes_max,
             ahead_bytes_max: AHEAD_BYTES_MAX,
@@ -217,8 +225,22 @@ impl Links {
 
     /// The other members' cards, as far as they are known, by their places.
     pub fn cards(&self) -> impl Iterator<Item = Option<&Card>> {
-        let is_member = |card: &&Card| self.own.members.contains(&card.node);
-        self.peers.iter().map(move |peer| peer.card.as_ref().filter(is_member))
+        (0..self.peers.len()).map(|place| self.card_at(place))
+    }
+
+    /// The card of the member in a place.
+    pub(crate) fn card_at(&self, place: usize) -> Option<&Card> {
+        self.peers.get(place).filter(|peer| self.is_member(peer))?.card.as_ref()
+    }
+
+    /// How many places there are. It never falls.
+    pub(crate) const fn places(&self) -> usize {
+        self.peers.len()
+    }
+
+    /// How this node names its guests.
+    pub(crate) fn guest_names(&self) -> GuestNames {
+        GuestNames::new(self.own.cores)
     }
 
     /// The members, as far as this node knows.
@@ -257,14 +279,12 @@ impl Links {
 
     /// What this node says of itself.
     fn card(&self, dialed: Option<Endpoint>) -> Vec<u8> {
-        let members = self.peers.iter().filter(|peer| self.is_member(peer));
-        let (known, known_names) =
-            Endpoint::split(&members.map(|peer| peer.address.clone()).collect::<Vec<_>>());
+        let (known, known_names) = Endpoint::split(&self.successors());
         Card { known, known_names, dialed, ..self.own.clone() }.to_bytes()
     }
 
     fn is_member(&self, peer: &Peer) -> bool {
-        peer.card.as_ref().is_some_and(|card| self.own.members.contains(&card.node))
+        peer.card.as_ref().is_some_and(|card| self.own.members.binary_search(&card.node).is_ok())
     }
 
     /// Takes note of where members are, so that this core connects to them as well.
@@ -274,11 +294,10 @@ impl Links {
 
     /// Like [`Links::meet`], for members that may have host names.
     pub fn meet_endpoints(&mut self, endpoints: &[Endpoint], now: Mono) {
-        let own = [self.own.endpoint(), self.own.address.into()];
-        for address in endpoints.iter().filter(|address| !own.contains(address)) {
-            if self.peers.iter().any(|peer| peer.address == *address && peer.known != Known::Gone) {
-                continue;
-            }
+        let others =
+            self.peers.iter().filter(|peer| peer.known != Known::Gone).map(|peer| peer.address.clone());
+        let mut known: BTreeSet<_> = others.chain([self.own.endpoint(), self.own.address.into()]).collect();
+        for address in endpoints.iter().filter(|address| known.insert((*address).clone())) {
             let peer = Peer::new(address.clone(), Known::Learned(now));
             match self.peers.iter().position(|peer| peer.known == Known::Gone) {
                 Some(free) => self.peers[free] = peer,
@@ -370,6 +389,7 @@ impl Links {
                 self.end(Whose::Peer(place), "it does not answer", now, outbox, news);
             }
         }
+        self.look_up_members(now);
         // On a slow way its pings come late: it would end the connection, and begin with these again, for ever.
         let is_unanswered = |guest: &&mut Guest| {
             guest.from.is_some() && guest.stream.heard_at >= guest.answered_at.plus_millis(PING_MS + LOOK_MS)
@@ -515,18 +535,19 @@ impl Links {
     }
 
     fn come(&mut self, conn: ConnId, now: Mono, outbox: &mut Outbox) {
-        if self.guests.len() >= GUESTS_MAX || self.stopped {
+        let (names, nodes) = (self.guest_names(), self.own.members.len().max(self.peers.len()).max(1));
+        let guests_max =
+            (GUESTS_MAX * nodes.div_ceil(MEMBERS_MAX)).min(usize::from(names.per_core()) - SPARE_NAMES);
+        if self.guests.len() >= guests_max || self.stopped {
             return outbox.close(conn);
         }
-        let is_free = |number: u8| {
-            let name = guest(CoreId(self.own.core), number);
-            number > 0 && self.guests.iter().all(|guest| guest.name != name)
+        let name = loop {
+            self.last_number = (self.last_number + 1) % names.per_core();
+            let name = names.name(CoreId(self.own.core), self.last_number);
+            if self.guests.iter().all(|guest| guest.name != name) {
+                break name;
+            }
         };
-        let following = (1..=u8::MAX).map(|ahead| self.last_number.wrapping_add(ahead));
-        let number =
-            following.into_iter().find(|&number| is_free(number)).expect("guests are fewer than numbers");
-        self.last_number = number;
-        let name = guest(CoreId(self.own.core), number);
         self.guests.push(Guest {
             stream: Stream::new(conn, now),
             name,
@@ -593,6 +614,7 @@ impl Links {
                 }
                 peer.state = State::Up(stream, now.plus_millis(PING_MS));
                 peer.missed = false;
+                self.lookup.note(&card);
                 met(&card.known_endpoints(), news);
                 // A node that has changed its endpoint is no longer at the former one.
                 for former in self.peers.iter_mut().filter(|peer| !matches!(peer.state, State::Up(..))) {
@@ -608,6 +630,7 @@ impl Links {
             (Kind::Replies, State::Up(..)) => news.push(News::Replies(place, body)),
             (Kind::Bus, State::Up(..)) => news.push(News::Bus(BusPeer::Link(place), body)),
             (Kind::Pong, State::Up(..)) => news.extend(levels::announced(&body).map(News::Level)),
+            (Kind::Endpoints, State::Up(..)) => met(&discovery::read_answer(&body)?, news),
             _ => return Err(Broken::Kind(kind as u8).to_string()),
         }
         Ok(())
@@ -681,7 +704,8 @@ impl Links {
                 guest.bus = guest.bus.max(BusUse::Queries);
                 news.push(News::Bus(BusPeer::Guest(guest.name), body));
             }
-            (Kind::Ping, Some(_)) => guest.pong(),
+            (Kind::Ping, Some(_)) if body.is_empty() => guest.pong(),
+            (Kind::Ping, Some(_)) => self.answer_lookup(place, &body),
             _ => return Err(Broken::Kind(kind as u8).to_string()),
         }
         Ok(())

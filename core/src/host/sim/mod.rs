@@ -26,7 +26,7 @@ use crate::protocol::endpoint::{Endpoint, HostName};
 use crate::{Action, ConnId, CoreId, Event, Exit, Inbox, Outbox, ReceiveEnd};
 
 // Released paths of types that are built on top of this host.
-pub use crate::node::sim::{Cluster, ClusterClient, Node, NodeOptions, StartError};
+pub use crate::node::sim::{Cluster, ClusterClient, Node, NodeOptions, StartError, Traffic};
 
 pub use ticks::SimTicks;
 pub use wire::ClientId;

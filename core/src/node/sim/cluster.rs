@@ -3,6 +3,8 @@
 //! What a node sends to another arrives in order, in pieces, after a while, as over TCP. Between nodes that are cut off from each other,
 //! or one from the other, it stays where it is. A node that has crashed takes its connections with it.
 
+use std::collections::BTreeMap;
+
 use pinion_shard::limits::MEMBERS_MAX;
 use pinion_shard::members::Level;
 use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
@@ -64,11 +66,13 @@ impl Member {
 pub struct Cluster {
     pub(super) members: Vec<Member>,
     /// Until when nothing comes from one node to another.
-    cuts: [[Mono; MEMBERS_MAX]; MEMBERS_MAX],
+    cuts: BTreeMap<(usize, usize), Mono>,
     /// When the next of these ends.
     mends_at: Mono,
-    /// The node to which the host name of each node resolves, if any.
-    names: [Option<usize>; MEMBERS_MAX],
+    /// The nodes whose host names resolve to another node, or to none.
+    names: BTreeMap<usize, Option<usize>>,
+    /// What the network has carried.
+    traffic: Traffic,
     /// Behind bytes from one node to another nothing comes for so long, for each of them.
     byte_nanos: u64,
     pub(super) now: Mono,
@@ -81,6 +85,15 @@ pub struct Cluster {
     snapshots: u64,
     /// Turns since time has passed.
     turns: u32,
+}
+
+/// What the nodes of a [`Cluster`] have done since it was started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Bytes that they sent to each other.
+    pub bytes: u64,
+    /// How often a connection between two of them had something to deliver.
+    pub deliveries: u64,
 }
 
 /// No moment has so many turns, unless one follows the other without end.
@@ -100,9 +113,10 @@ impl Cluster {
         });
         let mut cluster = Self {
             members: members.collect(),
-            cuts: Default::default(),
+            cuts: BTreeMap::new(),
             mends_at: NEVER,
-            names: std::array::from_fn(Some),
+            names: BTreeMap::new(),
+            traffic: Traffic::default(),
             byte_nanos: 0,
             now: Mono(1_000),
             rng: fastrand::Rng::with_seed(seed),
@@ -138,6 +152,12 @@ impl Cluster {
     pub fn event_hash(&self) -> u64 {
         let running = self.members.iter().filter_map(|member| member.node.as_ref());
         running.fold(self.hash, |hash, node| hash.rotate_left(1) ^ node.event_hash())
+    }
+
+    /// What the network between the nodes has carried.
+    #[must_use]
+    pub const fn traffic(&self) -> Traffic {
+        self.traffic
     }
 
     /// Snapshots that replicas took in.
@@ -184,8 +204,10 @@ impl Cluster {
     /// # Panics
     /// When it runs, or cannot be opened.
     pub fn restart(&mut self, node: usize) {
-        // Whoever runs the cluster keeps the list of nodes in their configurations up to date.
-        self.members[node].options.listed = self.belonging().collect();
+        // Whoever runs the cluster keeps the list of nodes in their configurations up to date. In a large one it names a few.
+        let listed =
+            self.belonging().enumerate().filter(|&(rank, other)| rank < MEMBERS_MAX || other == node);
+        self.members[node].options.listed = listed.map(|(_, other)| other).collect();
         let member = &mut self.members[node];
         let disk = member.disk.take().expect("it is down");
         member.starts += 1;
@@ -216,8 +238,8 @@ impl Cluster {
     }
 
     /// From now on the host name of `node` resolves to the address of the node `to`, or to none.
-    pub const fn point_name(&mut self, node: usize, to: Option<usize>) {
-        self.names[node] = to;
+    pub fn point_name(&mut self, node: usize, to: Option<usize>) {
+        self.names.insert(node, to);
     }
 
     /// Ends a node as a crash does. Of what was not synced, `pattern` is left.
@@ -261,8 +283,9 @@ impl Cluster {
 
     /// Lets nothing come from one node to another for so long.
     pub fn cut(&mut self, from: usize, to: usize, millis: u64) {
-        self.cuts[from][to] = self.now.plus_millis(millis);
-        self.mends_at = self.mends_at.min(self.cuts[from][to]);
+        let until = self.now.plus_millis(millis);
+        self.cuts.insert((from, to), until);
+        self.mends_at = self.mends_at.min(until);
     }
 
     /// From now on a way between two nodes takes so long for each byte; 0: it has no limit.
@@ -272,12 +295,12 @@ impl Cluster {
 
     /// Lets everything come through from now on.
     pub fn mend(&mut self) {
-        self.cuts.iter_mut().flatten().for_each(|until| *until = Mono(0));
+        self.cuts.clear();
         self.mends_at = self.now;
     }
 
     fn comes_through(&self, from: usize, to: usize) -> bool {
-        self.now >= self.cuts[from][to]
+        self.cuts.get(&(from, to)).is_none_or(|until| self.now >= *until)
     }
 
     /// Whether two nodes hear each other.
@@ -420,8 +443,8 @@ impl Cluster {
         self.now = if runs { next.max(earliest).max(self.now) } else { self.now.plus_millis(1) };
         self.turns = 0;
         if self.now >= self.mends_at {
-            let lasting = self.cuts.iter().flatten().filter(|until| **until > self.now);
-            self.mends_at = lasting.copied().min().unwrap_or(NEVER);
+            self.cuts.retain(|_, until| *until > self.now);
+            self.mends_at = self.cuts.values().copied().min().unwrap_or(NEVER);
             (0..self.members.len()).for_each(|node| self.carry(node));
         }
         self.go_on_asking();
@@ -430,9 +453,10 @@ impl Cluster {
 
     /// Lets a node that runs reach those that it wants to connect to.
     fn connect_nodes(&mut self, from: usize) {
+        let count = self.members.len();
         let dials = self.members[from].node.as_mut().expect("it runs").resolve_dials(|name| {
-            let node = (0..MEMBERS_MAX).find(|&node| name_of(node) == *name)?;
-            Some(address_of(self.names[node]?).ip())
+            let node = (0..count).find(|&node| name_of(node) == *name)?;
+            Some(address_of(self.names.get(&node).copied().unwrap_or(Some(node))?).ip())
         });
         for (core, ticket, address) in dials {
             let to = (0..self.members.len()).find(|&to| address_of(to).ip() == address.ip());
@@ -455,22 +479,24 @@ impl Cluster {
 
     /// Carries what a node has sent to others, and that connections have ended.
     fn carry(&mut self, from: usize) {
-        let mut busy_nanos = [0; MEMBERS_MAX];
+        let mut busy_nanos: BTreeMap<usize, u64> = BTreeMap::new();
         for at in (0..self.members[from].pipes.len()).rev() {
             let Member { node: Some(node), pipes, broken, .. } = &mut self.members[from] else { break };
             let (own, other) = pipes[at];
-            if self.now < self.cuts[from][other.node] {
+            if self.cuts.get(&(from, other.node)).is_some_and(|until| self.now < *until) {
                 continue;
             }
             if !node.received(own).is_empty() {
                 let bytes = node.take_received(own);
-                busy_nanos[other.node] += bytes.len() as u64 * self.byte_nanos;
+                *busy_nanos.entry(other.node).or_default() += bytes.len() as u64 * self.byte_nanos;
+                self.traffic.bytes += bytes.len() as u64;
+                self.traffic.deliveries += 1;
                 self.send(other, &bytes);
             } else if node.is_closed(own) {
                 broken.push(pipes.swap_remove(at).1);
             }
         }
-        for (to, nanos) in busy_nanos.into_iter().enumerate().filter(|(_, nanos)| *nanos > 0) {
+        for (to, nanos) in busy_nanos.into_iter().filter(|(_, nanos)| *nanos > 0) {
             self.cut(from, to, nanos.div_ceil(1_000_000));
         }
         for at in (0..self.members[from].broken.len()).rev() {

@@ -1,8 +1,9 @@
 //! Simulated nodes that join a cluster, are taken out of it, or come in the place of one that has lost its disk, as [`crate::node`] lets real
 //! ones.
 
+use pinion_shard::CATALOG_GROUP;
 use pinion_shard::layout::Layout;
-use pinion_shard::limits::MEMBERS_MAX;
+use pinion_shard::limits::{MEMBERS_MAX, NODES_MAX};
 use pinion_wal::Mono;
 use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
 
@@ -33,7 +34,7 @@ impl Cluster {
     /// One more node asks to join, where one was taken out or at a new place. Answers where; `None`: the cluster is full.
     pub fn join(&mut self) -> Option<usize> {
         let node = self.members.iter().position(|member| !member.belongs).unwrap_or(self.members.len());
-        if node == MEMBERS_MAX {
+        if node == NODES_MAX {
             return None;
         }
         if node < self.members.len() {
@@ -129,12 +130,19 @@ impl Cluster {
     /// Tells a member what is wanted.
     fn greet(&mut self, at: usize, change: Change) -> Option<ClusterClient> {
         // Who is to be taken out may lead the catalog.
-        let to = self.rng.choice(self.belonging().chain([at]).collect::<Vec<_>>())?;
+        let any = self.rng.choice(self.belonging().chain([at]).collect::<Vec<_>>())?;
+        // A real node asks all members in each round. Among many, chance would take too long to find the leader.
+        let term =
+            |node: &usize| self.node(*node)?.machines().find_map(|core| core.owner().leads(CATALOG_GROUP));
+        let leader = (0..self.count())
+            .filter(|node| self.count() > MEMBERS_MAX && term(node).is_some())
+            .max_by_key(term);
+        let to = leader.unwrap_or(any);
         let (start, hears) = (self.members[to].starts, self.hear(at, to));
         let client = self.node_mut(to).filter(|_| hears)?.let_in(0);
         let line = ClusterClient { node: to, start, client };
         let options = &self.members[at].options;
-        let nodes = self.belonging().map(address_of).collect();
+        let nodes = self.belonging().take(MEMBERS_MAX).map(address_of).collect();
         let card = Card {
             cluster: None,
             placement: Vec::new(),

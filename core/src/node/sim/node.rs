@@ -107,7 +107,9 @@ impl NodeOptions {
     /// Who the node is.
     #[must_use]
     pub fn id(&self) -> NodeId {
-        NodeId(self.member.0 as u64 + 1 + self.predecessors * PEERS_MAX as u64 * 2)
+        // Places are numbered in blocks, which keeps the ids of a small cluster short.
+        let (place, block) = (self.member.0 as u64, 2 * PEERS_MAX as u64);
+        NodeId(((place / block) << 24) + place % block + 1 + self.predecessors * block)
     }
 }
 
@@ -261,8 +263,8 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
 
 /// Where the first core of a simulated node listens to the others.
 pub(super) fn address_of(node: usize) -> SocketAddr {
-    let last = u8::try_from(node + 1).expect("a cluster has few nodes");
-    SocketAddr::from((Ipv4Addr::new(10, 0, 0, last), PORT))
+    let [high, low] = u16::try_from(node + 1).expect("the nodes of a cluster are limited").to_be_bytes();
+    SocketAddr::from((Ipv4Addr::new(10, 0, high, low), PORT))
 }
 
 /// That port of the others.

@@ -141,6 +141,28 @@ fn groups_without_a_replica_are_named_and_become_empty() {
     increment_all(&mut cluster, client, |slot| if slot < 6554 { 1 } else { 2 });
 }
 
+#[test]
+fn a_learner_of_the_system_groups_can_be_recovered() {
+    let mut cluster = super::scale::grown(169, 8, 1, 8);
+    let client = cluster.connect(7, 0);
+    increment_all(&mut cluster, client, |_| 1);
+    cluster.run_until(1_000, |_| false);
+    assert!(groups(&mut cluster, 7).statuses(GroupId(0)..GroupId(2)).all(|status| status.learns));
+    crash_all(&mut cluster);
+    let (image, plan, _) = recovered(cluster.disk_mut(7).expect("it is down").image(), &[]);
+    assert_eq!(plan.former_members().count(), 7);
+    assert!(plan.groups.iter().any(|group| group.holding == Holding::Voter), "{plan:?}");
+    *cluster.disk_mut(7).expect("it is down") = disk_of(&image);
+    cluster.restart(7);
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
+    let (client, lost) = (cluster.connect(7, 0), plan.lost_slots());
+    increment_all(
+        &mut cluster,
+        client,
+        |slot| if lost.iter().any(|slots| slots.contains(&slot)) { 1 } else { 2 },
+    );
+}
+
 /// D5: after a crash at any disk operation, the directory is unchanged, refused or recovered. A rerun loses nothing.
 #[test]
 fn a_recovery_can_be_interrupted_anywhere() {

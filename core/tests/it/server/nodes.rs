@@ -1,5 +1,6 @@
 //! Clusters of real processes.
 
+mod growth;
 mod large;
 mod names;
 mod repair;

@@ -7,7 +7,7 @@ use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::{
-    Ask, Beat, Condition, Grant, Heartbeats, Notice, Part, Piece, Pulse, Rest, Role, Said, Snapshot,
+    Ask, Beat, Condition, Grant, Heartbeats, Notice, Part, Piece, Pulse, Receipt, Rest, Role, Said, Snapshot,
     Transfer, is_answer,
 };
 use crate::consensus::storage::LogPoint;
@@ -51,6 +51,7 @@ const SEEK: u8 = 13;
 const HEARTBEATS: u8 = 14;
 const NOTE: u8 = 15;
 const STAGED: u8 = 16;
+const RECEIPT: u8 = 20;
 
 /// The kinds of messages that travel, by their number in a frame.
 const MESSAGES: [MessageType; 9] = [
@@ -138,8 +139,8 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
             let numbers = [from.0, to.0, term.0, last.0, node.0, core.0.into(), *life, 0, 0, 0];
             frame(&Fields { kind, place: group.0, numbers, ..Fields::default() }, &[], &[])
         }
-        Said::Notice(Notice { group, from, term, configuration, kept }) => {
-            let numbers = [from.0, term.0, kept.index.0, kept.term.0, 0, 0, 0, 0, 0, 0];
+        Said::Notice(Notice { group, from, term, configuration, kept, is_lasting }) => {
+            let numbers = [from.0, term.0, kept.index.0, kept.term.0, (*is_lasting).into(), 0, 0, 0, 0, 0];
             frame(
                 &Fields { kind: NOTICE, place: group.0, numbers, ..Fields::default() },
                 &[],
@@ -153,6 +154,10 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
         Said::Staged { group, from, job } => {
             let numbers = [from.0, *job, 0, 0, 0, 0, 0, 0, 0, 0];
             frame(&Fields { kind: STAGED, place: group.0, numbers, ..Fields::default() }, &[], &[])
+        }
+        Said::Receipt(Receipt { group, from, term, configuration }) => {
+            let numbers = [from.0, term.0, configuration.0, 0, 0, 0, 0, 0, 0, 0];
+            frame(&Fields { kind: RECEIPT, place: group.0, numbers, ..Fields::default() }, &[], &[])
         }
         Said::Seek(group, node) => {
             let numbers = [node.0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -318,6 +323,12 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
             }))
         }
         NOTICE => decode_notice(GroupId(place), numbers, &frame[HEADER_BYTES..]).map(Said::Notice),
+        RECEIPT => Ok(Said::Receipt(Receipt {
+            group: GroupId(place),
+            from: ReplicaId(numbers[0]),
+            term: Term(numbers[1]),
+            configuration: LogIndex(numbers[2]),
+        })),
         HEARTBEATS => decode_heartbeats(numbers, &frame[HEADER_BYTES..]).map(Said::Heartbeats),
         NOTE => Ok(Said::Note(NodeId(node), frame.slice(HEADER_BYTES..))),
         STAGED => Ok(Said::Staged { group: GroupId(place), from: ReplicaId(node), job: number }),
@@ -328,10 +339,17 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
 }
 
 fn decode_notice(group: GroupId, numbers: [u64; 10], data: &[u8]) -> Result<Notice, FrameError> {
-    let [from, term, kept_index, kept_term, ..] = numbers;
+    let [from, term, kept_index, kept_term, lasting, ..] = numbers;
     let configuration = Configuration::decode(data).ok_or(FrameError::Value("configuration"))?;
     let kept = LogPoint { index: LogIndex(kept_index), term: Term(kept_term) };
-    Ok(Notice { group, from: ReplicaId(from), term: Term(term), configuration, kept })
+    Ok(Notice {
+        group,
+        from: ReplicaId(from),
+        term: Term(term),
+        configuration,
+        kept,
+        is_lasting: lasting != 0,
+    })
 }
 
 fn decode_transfer(
@@ -463,7 +481,14 @@ mod tests {
         let configuration = Rule { group: GroupId(17), factor: 1 }.found(&[ReplicaId(1), ReplicaId(2)]);
         let configuration = Configuration { index: LogIndex(4), ..configuration };
         let kept = LogPoint { index: LogIndex(6), term: Term(8) };
-        Notice { group: GroupId(17), from: ReplicaId(2), term: Term(8), configuration, kept }
+        Notice {
+            group: GroupId(17),
+            from: ReplicaId(2),
+            term: Term(8),
+            configuration,
+            kept,
+            is_lasting: false,
+        }
     }
 
     #[test]
@@ -476,6 +501,15 @@ mod tests {
             assert_eq!(decode(&frame.into()), Ok(said));
         }
         assert_eq!(text, include_str!("../../../testdata/frames.hex"));
+    }
+
+    #[test]
+    fn lasting_notices_and_receipts_come_back() {
+        let receipt =
+            Receipt { group: GroupId(17), from: ReplicaId(2), term: Term(8), configuration: LogIndex(4) };
+        for said in [Said::Notice(Notice { is_lasting: true, ..notice() }), Said::Receipt(receipt)] {
+            assert_eq!(decode(&encode(&said).into()), Ok(said));
+        }
     }
 
     /// D3: what is damaged on its way is refused, and nothing that a peer says makes this node panic.

@@ -30,8 +30,8 @@ pub(super) enum BusUse {
 }
 
 impl Links {
-    /// The links that can carry the bus, as one bit per place.
-    pub(crate) fn bus_links(&self) -> u32 {
+    /// The places of the links that can carry the bus, ascending.
+    pub(crate) fn bus_links(&self) -> impl Iterator<Item = usize> {
         let carries = |(_, peer): &(usize, &super::Peer)| {
             matches!(peer.state, State::Up(..))
                 && peer
@@ -39,7 +39,7 @@ impl Links {
                     .as_ref()
                     .is_some_and(|card| self.own.protocol_with(card) >= Some(PROTOCOL_OF_BUS))
         };
-        self.peers.iter().enumerate().filter(carries).fold(0, |links, (place, _)| links | 1 << place)
+        self.peers.iter().enumerate().filter(carries).map(|(place, _)| place)
     }
 
     /// The bytes that may wait on one link.
@@ -80,5 +80,3 @@ impl Links {
         self.guests.iter().filter(|guest| guest.bus == BusUse::Changes).map(|guest| guest.name)
     }
 }
-
-const _: () = assert!(super::PLACES_MAX <= u32::BITS as usize);

@@ -62,6 +62,11 @@ impl Links {
         peer.card.as_ref().filter(|_| is_fresh).map(|card| Level(card.level))
     }
 
+    /// Whether no member is known to lack a level.
+    pub(crate) fn may_all_have(&self, level: Level) -> bool {
+        self.cards().flatten().chain([&self.own]).all(|card| card.level >= level.0)
+    }
+
     /// Ends the connections of a node that came back with an older program while a level came in force. The next greeting tells why.
     pub(super) fn leave_who_lacks_the_level(&mut self) {
         for peer in &mut self.peers {

@@ -1,4 +1,5 @@
 use super::*;
+use crate::cluster::peers::guest;
 use crate::host::outbox::Action;
 use crate::protocol::card::tests::card;
 use crate::protocol::packet::Packets;
@@ -214,5 +215,33 @@ fn a_hello_for_another_endpoint_is_refused_and_replaces_no_link() {
             matches!(outbox.drain().next(), Some(Action::Send(_, bytes)) if bytes.ends_with(why.as_bytes()))
         );
         assert!(matches!(&links.guests[..], [first] if first.from == Some((2, 0)) && !first.stream.is_over));
+    }
+}
+
+#[test]
+fn a_member_that_was_never_reached_is_looked_up() {
+    let (mut asking, mut outbox, mut news) = (connected(), Outbox::new(), Vec::new());
+    asking.peers.truncate(1);
+    asking.look_up_members(Mono(0));
+    asking.flush(&mut outbox);
+    let [ids] = &bodies(&mut outbox)[..] else { panic!("one ping leaves") };
+    let mut asked = connected();
+    asked.come(ConnId { slot: 9, generation: 0 }, Mono(0), &mut outbox);
+    asked.guests[0].from = Some((2, 0));
+    asked.guest_says(0, Kind::Ping, ids.clone(), &mut outbox, &mut news).expect("it is sound");
+    asked.flush(&mut outbox);
+    let answer = bodies(&mut outbox).remove(0);
+    asking.peer_says(0, Kind::Endpoints, answer, Mono(0), &mut news).expect("it is sound");
+    assert_eq!(news, [News::Met(vec![card(3).address])]);
+    asked.look_up_members(Mono(0));
+    assert_eq!(sent(&mut asked), [], "it has reached all members");
+}
+
+#[test]
+fn a_core_takes_more_guests_as_its_cluster_grows() {
+    for (members, expected) in [(7, 250), (1_024, 1_100)] {
+        let mut links = Links::new(Card { members: (1..=members).collect(), ..card(1) }, &[], SHARE);
+        (0..1_100).for_each(|slot| links.come(ConnId { slot, generation: 0 }, Mono(0), &mut Outbox::new()));
+        assert_eq!(links.guests.iter().map(|guest| guest.name).collect::<BTreeSet<_>>().len(), expected);
     }
 }

@@ -1,0 +1,83 @@
+//! A single server that grows beyond seven nodes.
+
+use super::*;
+
+const KEYS: usize = 30;
+
+/// The replicas of a server with one core.
+fn replicas(server: &Server) -> Vec<serde_json::Value> {
+    let mut client = server.connect();
+    client.send(&["PINION", "GROUPS", "0"]);
+    let [_count, _node, core] = [(); 3].map(|()| client.receive().expect("it answers"));
+    let core: serde_json::Value = serde_json::from_str(&core).expect("it is JSON");
+    core["replicas"].as_array().expect("they are a list").clone()
+}
+
+fn set_all(server: &Server, before: &str, after: &str) {
+    let mut client = server.connect();
+    for key in (0..KEYS).map(|key| format!("key:{key}")) {
+        assert_eq!(settled(&mut client, &["GET", &key]), before, "{key}");
+        assert_eq!(settled(&mut client, &["SET", &key, after]), "OK");
+    }
+}
+
+/// M2, M5, D1: a server that began without a peer port grows to nine nodes, each of which names one member. The
+/// cluster survives two kills, and a node finds it again without the member that it named.
+#[test]
+fn a_single_server_grows_to_nine_nodes() {
+    let Some(cpus) = cpus(1) else { return };
+    let first = &addresses(20)[0];
+    let addresses: Vec<String> = (1..=9).map(|node| first.replace(".1:", &format!(".{node}:"))).collect();
+    let scratches: Vec<Scratch> = (1..=9).map(|node| Scratch::new(&format!("nine-{node}"))).collect();
+    let start = |node: usize, more: &[&str]| {
+        Server::start(&scratches[node], &[&["--cores", &cpus, "--memory", "128MiB"], more].concat())
+    };
+    let join =
+        |node: usize, member: usize| start(node, &["--node", &addresses[node], "--join", &addresses[member]]);
+    set_all(&start(0, &[]), "(nil)", "alone");
+    let mut servers = vec![start(0, &["--node", first, "--nodes", first]), join(1, 0)];
+    std::thread::scope(|scope| {
+        let joining: Vec<_> = (2..9).map(|node| scope.spawn(move || join(node, node % 2))).collect();
+        servers.extend(joining.into_iter().map(|thread| thread.join().expect("it starts")));
+    });
+    // Two system groups, and four data groups.
+    eventually(|| {
+        servers.iter().for_each(follow);
+        let all: Vec<_> = servers.iter().map(replicas).collect();
+        let count = |group: usize, role| all.iter().filter(|replicas| replicas[group][role] == true).count();
+        (0..6)
+            .map(|group| (count(group, "votes"), count(group, "learns")))
+            .eq([(5, 4), (5, 4)].into_iter().chain([(3, 0); 4]))
+    });
+    set_all(&servers[8], "alone", "nine");
+
+    // The first node votes in both system groups, and node 8 has named it.
+    let votes =
+        |node: usize| replicas(&servers[node])[2..].iter().map(|it| it["votes"] == true).collect::<Vec<_>>();
+    let shares_no_group =
+        |node: &usize| votes(0).into_iter().zip(votes(*node)).all(|(one, other)| !(one && other));
+    let second = (1..8).find(shares_no_group).expect("four groups leave room for one");
+    let stored = || std::fs::read_to_string(scratches[8].path().join("data/PEERS")).unwrap_or_default();
+    eventually(|| addresses[..8].iter().all(|address| stored().contains(address)));
+    [0, second].into_iter().for_each(|node| servers[node].kill());
+    set_all(&servers[8], "nine", "seven");
+
+    // No node remembers another one now, except by the file.
+    servers.iter_mut().for_each(Server::kill);
+    let restarted: Vec<Server> = std::thread::scope(|scope| {
+        let starting: Vec<_> =
+            (1..9).filter(|node| *node != second).map(|node| scope.spawn(move || join(node, 0))).collect();
+        starting.into_iter().map(|thread| thread.join().expect("it starts")).collect()
+    });
+    set_all(&restarted[0], "seven", "again");
+}
+
+#[test]
+fn eight_nodes_do_not_create_a_cluster_together() {
+    let Some(cpus) = cpus(1) else { return };
+    let (own, scratch) = (&addresses(21)[0], Scratch::new("eight"));
+    let list: Vec<String> = (1..=8).map(|node| own.replace(".1:", &format!(".{node}:"))).collect();
+    let flags = ["--cores", &cpus, "--memory", "128MiB", "--nodes", &list.join(" "), "--node", own];
+    let (code, said) = outcome(pinion(&scratch).args(flags));
+    assert!(code == Some(1) && said.contains("at most 7") && said.contains("--join"), "{said}");
+}
