@@ -120,7 +120,7 @@ fn surveys(held: &Held) -> Vec<Survey> {
 
 /// The groups of which no log has everything.
 fn suspects(layout: &Layout, surveys: &[Survey]) -> Vec<GroupId> {
-    let all = [CATALOG_GROUP, CLOCK_GROUP].into_iter().chain(layout.groups.iter().map(|spec| spec.id));
+    let all = [CATALOG_GROUP, CLOCK_GROUP].into_iter().chain(layout.data_groups());
     let is_whole = |group: &GroupId| {
         surveys.iter().filter_map(|survey| survey.groups().get(group)).any(|found| found.lost.is_none())
     };

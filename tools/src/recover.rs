@@ -174,10 +174,25 @@ fn describe(plan: &Plan) -> String {
         let (slots, last) = (show_slots(slots), if group.holding.is_lost() { 0 } else { last.0 });
         let _ = writeln!(text, "{id:<6} {slots:<12} {last:>10} {unconfirmed:>11}  {}", condition(group));
     }
+    for (GroupId(id), slots) in &plan.new_groups {
+        let _ = writeln!(text, "{id:<6} {:<12} {:>10} {:>11}  new group", show_slots(slots), "-", "-");
+    }
+    let jobs: Vec<String> = plan.ended_jobs().map(|job| job.to_string()).collect();
+    if !jobs.is_empty() {
+        let _ = writeln!(text, "\nThese jobs end, and leave the ranges above: {}.", jobs.join(", "));
+    }
     text += "\nWhat may be lost:\n";
     let lost: Vec<String> = plan.lost_slots().iter().map(show_slots).collect();
     if !lost.is_empty() {
         let _ = writeln!(text, "- ALL KEYS in the slots {}. These slots will be empty.", lost.join(", "));
+    }
+    let outdated: Vec<String> = plan.outdated_slots.iter().map(show_slots).collect();
+    if !outdated.is_empty() {
+        let _ = writeln!(
+            text,
+            "- All writes to the slots {} since a split, merge or move that this node did not finish.",
+            outdated.join(", ")
+        );
     }
     text += "- Every write that did not reach this node, even if it was acknowledged.\n";
     if plan.groups.iter().any(|group| group.are_tables_damaged) {
@@ -189,8 +204,8 @@ fn describe(plan: &Plan) -> String {
             stopped. If a majority of them runs, it goes on serving its own data.\n"
 }
 
-fn show_slots(slots: &std::ops::Range<u16>) -> String {
-    format!("{}-{}", slots.start, slots.end - 1)
+pub(crate) fn show_slots(slots: &std::ops::Range<u16>) -> String {
+    if slots.is_empty() { "none".to_owned() } else { format!("{}-{}", slots.start, slots.end - 1) }
 }
 
 fn condition(group: &GroupPlan) -> String {
@@ -198,6 +213,7 @@ fn condition(group: &GroupPlan) -> String {
         Holding::Voter => "voter",
         Holding::Learner => "learner, may be far behind",
         Holding::Moving => "was being moved, may be far behind",
+        Holding::NoReplica if group.slots.is_empty() => return "no replica on this node".to_owned(),
         Holding::NoReplica => return "LOST: no replica on this node".to_owned(),
         Holding::Unreadable => return "LOST: its files are damaged or missing".to_owned(),
         Holding::Emptied => return "LOST: named in --empty-groups".to_owned(),

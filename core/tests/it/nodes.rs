@@ -17,6 +17,7 @@ mod placement;
 mod pubsub;
 mod ranges;
 mod recovery;
+mod recovery_ranges;
 mod retries;
 mod scale;
 mod scripts;

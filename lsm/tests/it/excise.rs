@@ -64,6 +64,46 @@ fn a_file_goes_with_its_last_part_and_reader() {
     assert_eq!((boundary.index, tree.metrics().level_tables.iter().sum()), (LogIndex(6), 0));
 }
 
+/// D8: the ranges leave tables and the memtable in one edit. They may touch, be empty, and come in any order.
+#[test]
+fn several_ranges_are_excised_together() {
+    let mut world = sim(Faults::default());
+    let (tree, _) = world.open().unwrap();
+    fill(&tree, 1, 1);
+    world.run();
+    for key in (0..200).map(key) {
+        tree.put(&key, pinion_lsm::hash_of(&key), Timestamp(200), pinion_lsm::Cell::Inline(b"new"));
+    }
+    let ends = [([0xa0], [0xc0]), ([0x20], [0x40]), ([0x70], [0x70]), ([0x40], [0x50])];
+    let ranges: Vec<_> = ends.iter().map(|(from, to)| KeyRange { from, to: Some(to) }).collect();
+    tree.excise_all(&ranges, Boundary { index: LogIndex(2), ..Boundary::default() });
+    let check = |world: &mut World<SimDisk>, tree: &Tree| {
+        let is_left = |byte: u8| !matches!(byte, 0x20..0x50 | 0xa0..0xc0);
+        assert_left(world, tree, 1, is_left);
+        let mut cursor = tree.cursor(KeyRange::default(), Timestamp(200));
+        let found = world.wait(async move {
+            let mut keys = Vec::new();
+            while let Some(row) = cursor.next().await.unwrap() {
+                assert_eq!(row.at, Timestamp(200));
+                keys.push(row.key.to_vec());
+            }
+            keys
+        });
+        let mut left: Vec<_> =
+            (0..200).map(|number| key(number).to_vec()).filter(|key| is_left(key[0])).collect();
+        left.sort();
+        assert_eq!(found, left);
+    };
+    check(&mut world, &tree);
+    world.run();
+    check(&mut world, &tree);
+    let image = world.driver.crashed(Pattern::Nothing, 1);
+    let mut world = World::new(SimDisk::from_image(image, 2, Faults::default()));
+    let (tree, boundary) = world.open().unwrap();
+    assert_eq!(boundary.index, LogIndex(2));
+    check(&mut world, &tree);
+}
+
 /// Tables need not be readable to be cut, so damage in them does not hold up the log.
 #[test]
 fn an_excision_reads_no_table() {

@@ -98,6 +98,41 @@ fn tables_of_another_tree_take_the_place_of_a_range() {
     assert_eq!(world.get(&tree, &key(7), 9), Ok(expected(7, 9)));
 }
 
+/// D8: one table gives a part to each range. The rows between the ranges stay, and all versions come along.
+#[test]
+fn several_ranges_of_a_local_checkpoint_enter_together() {
+    let (mut world, tree) = prepared();
+    let written = tree.metrics().work.flush_bytes;
+    let ranges_of = |boundary: &Boundary| {
+        assert_eq!(boundary.index, LogIndex(3));
+        vec![(vec![0xa0], vec![0xc0]), (vec![0x20], vec![0x40]), (vec![0x40], vec![0x50])]
+    };
+    let ingestion = world.wait(tree.ingest_local("copy", OTHER, ranges_of)).unwrap();
+    ingestion.enter(Boundary { index: LogIndex(6), ..Boundary::default() });
+    let check = |world: &mut World<SimDisk>, tree: &Tree| {
+        for (number, at) in (0..200).flat_map(|number| [1, 3, 7].map(|at| (number, at))) {
+            let value = match key(number)[0] {
+                0x20..0x50 | 0xa0..0xc0 => expected(number, at.min(3)),
+                _ => expected(number, 5).filter(|_| at >= 5),
+            };
+            assert_eq!(world.get(tree, &key(number), at), Ok(value), "key {number} at {at}");
+        }
+    };
+    check(&mut world, &tree);
+    world.run();
+    assert_eq!((tree.flushed().index, tree.metrics().work.flush_bytes), (LogIndex(6), written));
+    let mut image = world.driver.crashed(Pattern::Nothing, 1);
+    image
+        .paths()
+        .iter()
+        .filter(|(path, _)| path.starts_with("copy"))
+        .for_each(|(path, _)| image.remove(path));
+    let mut world = World::new(SimDisk::from_image(image, 2, Faults::default()));
+    let (tree, _) = world.open().unwrap();
+    check(&mut world, &tree);
+    assert_eq!(world.wait(tree.verify()), Ok(()));
+}
+
 /// What is wrong after a crash with a checkpoint that came here file by file, and that nobody synced before it was ingested.
 pub fn loss_of_a_copied_checkpoint() -> Option<String> {
     let (mut world, tree) = prepared();

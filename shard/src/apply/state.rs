@@ -178,8 +178,20 @@ impl State {
         self.tenure.epoch
     }
 
+    /// The job that has stopped the group, the group that is to take slots over, and those slots.
+    #[must_use]
+    pub fn fence(&self) -> Option<(u64, u32, Range<u16>)> {
+        self.tenure.fence.as_ref().map(|fence| (fence.job, fence.target, fence.slots.clone()))
+    }
+
+    /// Of group 0: the catalog, unless it is still the one that the cluster was founded with.
+    #[must_use]
+    pub fn catalog(&self) -> Option<&Catalog> {
+        self.catalog.as_deref()
+    }
+
     /// Makes `slots` the only range of a group, in a new epoch.
-    pub(super) fn own_only(&mut self, range: RangeId, epoch: u64, slots: &Range<u16>) {
+    pub(crate) fn own_only(&mut self, range: RangeId, epoch: u64, slots: &Range<u16>) {
         let owned = || Owned { range, version: epoch, first: Slot(slots.start), last: Slot(slots.end - 1) };
         self.owned = (!slots.is_empty()).then(owned).into_iter().collect();
         (self.is_founded, self.tenure.epoch, self.tenure.fence) = (true, epoch, None);

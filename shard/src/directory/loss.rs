@@ -6,7 +6,10 @@
 //! Everything is appended before the acceptance itself, and what is appended first is stable first: a crash leaves the group
 //! lost as it was, or accepted. It can be tried again.
 //!
-//! Not so in a cluster: a replica that has forgotten a vote or an entry could elect a leader that lacks acknowledged writes. Its node is
+//! A group that would forget a split or a merge is refused, and so is a catalog that would. Two groups could own a slot
+//! afterwards. A [forced recovery](crate::recovery) repairs such a directory.
+//!
+//! No loss is accepted in a cluster: a replica that has forgotten a vote or an entry could elect a leader that lacks acknowledged writes. Its node is
 //! replaced by one with another id, which learns everything before it votes.
 
 use std::fmt;
@@ -17,6 +20,7 @@ use pinion_wal::{Damage, HardState, HomeEpoch, LogId, LogIndex, Recovered, Recov
 
 use crate::apply::State;
 use crate::directory::rehome::log_ids;
+use crate::recovery::fits_ranges;
 use crate::{CATALOG_GROUP, CLOCK_GROUP, GroupId, Layout, NodeId};
 
 /// What was given up.
@@ -56,7 +60,9 @@ impl fmt::Display for Accepted {
 #[derive(Debug, thiserror::Error)]
 pub enum LossError {
     /// There is no such group.
-    #[error("--accept-loss names group {group}, but this directory has the groups 0, 1 and 16 to {last}")]
+    #[error(
+        "--accept-loss names group {group}, which this directory does not have: name 0, 1, or one of the groups from 16 to {last} that `pinionctl table manifest` lists"
+    )]
     NoGroup {
         /// The group.
         group: GroupId,
@@ -70,6 +76,14 @@ pub enum LossError {
         group: GroupId,
         /// This node.
         node: NodeId,
+    },
+    /// What is left of the group does not fit the ranges of the others.
+    #[error(
+        "no loss of group {group} is accepted: it may have lost a split, merge or move of a range, so slots could have two owners or none. Restore the whole data directory, or run `pinionctl recover`, which shows what is lost and repairs the ranges"
+    )]
+    Ranges {
+        /// The group.
+        group: GroupId,
     },
     /// Nothing of the group is lost, or its loss was accepted before.
     #[error(
@@ -124,7 +138,7 @@ pub enum LossError {
 /// something stay as they are. `engine` serves to look at the rows; its tasks need not run.
 ///
 /// # Errors
-/// When the group has lost nothing or has replicas elsewhere, or the disk fails.
+/// When the group has lost nothing, has replicas elsewhere or would forget a change of ranges, or the disk fails.
 pub async fn accept_loss(
     disk: &Disk,
     engine: &Engine,
@@ -132,10 +146,9 @@ pub async fn accept_loss(
     group: GroupId,
     options: &pinion_wal::Options,
 ) -> Result<Accepted, LossError> {
-    let last = layout.groups.last().map_or(CLOCK_GROUP, |spec| spec.id);
-    let exists =
-        [CATALOG_GROUP, CLOCK_GROUP].contains(&group) || layout.groups.iter().any(|spec| spec.id == group);
-    if !exists {
+    let data_groups = layout.data_groups();
+    if ![CATALOG_GROUP, CLOCK_GROUP].contains(&group) && !data_groups.contains(&group) {
+        let last = data_groups.last().copied().unwrap_or(CLOCK_GROUP);
         return Err(LossError::NoGroup { group, last });
     }
     if layout.is_being_founded() {
@@ -145,9 +158,9 @@ pub async fn accept_loss(
         return Err(LossError::Replicated { group, node: layout.node });
     }
     let home = home(disk, layout, group, options).await?;
-    let Home { log, mut wal, mut recovered } = home;
-    let found = recovered.groups.remove(&group);
-    let first = found.as_ref().map_or(LogIndex(1), |found| found.first);
+    let Home { log, mut wal, recovered } = home;
+    let found = recovered.groups.get(&group);
+    let first = found.map_or(LogIndex(1), |found| found.first);
     let (tree, rows) = match engine.open_tree_behind(TreeId(group.0), first).await {
         Ok(opened) => opened,
         Err(pinion_lsm::OpenError::Behind { rows, first, .. }) => {
@@ -156,7 +169,11 @@ pub async fn accept_loss(
         Err(error) => return Err(LossError::Rows { group, error }),
     };
     drop(tree);
-    let accepted = match &found {
+    if group != CLOCK_GROUP && !fits_ranges(disk, layout, group, (log, &recovered), options).await? {
+        wal.close().await?;
+        return Err(LossError::Ranges { group });
+    }
+    let accepted = match found {
         Some(found) => keep(&mut wal, group, &rows, found)?,
         None => {
             found_anew(&mut wal, group, &rows);
@@ -182,14 +199,16 @@ pub(crate) fn replacement(node: NodeId) -> String {
 /// joined it has copied tables that were flushed for that. Those of a few other groups are asked as well, for its own may be damaged.
 pub(crate) async fn is_replicated(disk: &Disk, layout: &Layout, group: GroupId) -> Result<bool, DiskError> {
     const DATA_GROUPS_ASKED: usize = 4;
-    let others = layout.groups.iter().take(DATA_GROUPS_ASKED).map(|spec| spec.id);
+    let others = layout.data_groups().into_iter().take(DATA_GROUPS_ASKED);
     for group in [group, CATALOG_GROUP, CLOCK_GROUP].into_iter().chain(others) {
         let state = match pinion_lsm::copy::boundary(disk, TreeId(group.0)).await {
             Err(pinion_lsm::OpenError::Disk(error)) if error.cause != Cause::NotFound => return Err(error),
             boundary => boundary.ok().and_then(|boundary| State::decode(&boundary.state).ok()),
         };
         let configuration = state.and_then(|state| state.configuration);
-        if !configuration.map_or(layout.began_alone(), |known| known.is_alone(layout.replica())) {
+        let began_alone =
+            || layout.began_alone() && layout.first_configuration(group).is_alone(layout.replica());
+        if !configuration.map_or_else(began_alone, |known| known.is_alone(layout.replica())) {
             return Ok(true);
         }
     }

@@ -4,9 +4,11 @@
 //! and [`recover`] rewrites the directory:
 //!
 //! 1. It marks the file `NODE`. From then on no server opens the directory.
-//! 2. For each group, it applies the whole log to the tables. It flushes them with a configuration
+//! 2. It makes the checkpoints that fenced groups have not made yet.
+//! 3. For each group, it applies the whole log to the tables. It flushes them with a configuration
 //!    whose only member is this node, and then restarts the group's log after them.
-//! 3. It replaces `NODE` with one that has a new cluster id and this node as the only founder.
+//! 4. It gives each slot to the group or checkpoint with its newest rows, and writes a matching catalog.
+//! 5. It replaces `NODE` with one that has a new cluster id and this node as the only founder.
 //!
 //! | invariant | reason |
 //! |---|---|
@@ -17,32 +19,41 @@
 //! | timestamps and batch times stay above all that are stored (T3) | the clock group comes last, and its ceiling is raised above every group's state |
 //! | former members and this node refuse each other (M8) | the handshake compares cluster ids on both sides, whoever has a majority |
 //! | a node that joins later never sees a former member | no old entry remains, so it starts from a snapshot |
+//! | every slot has one owner, and no job runs (S2) | the catalog is rebuilt from the states that step 3 has left |
 //! | all groups follow the catalog's next change | all get the same member list, with a version above any that they knew |
 //!
 //! Writes that only other nodes received are lost, and the tail may contain writes that were never
-//! acknowledged. Groups can be cut at different times. A group without a usable replica becomes
-//! empty. A log or tree that cannot be opened is renamed to `lost-*`, not deleted. So are damaged
+//! acknowledged. Groups can be cut at different times. Slots without a usable replica become empty.
+//! A log, tree or checkpoint that cannot be opened is renamed to `lost-*`, not deleted. So are damaged
 //! tables of the catalog and the clock group. Table files that a manifest has lost are linked there.
 //!
 //! The rejected alternative is to append a configuration entry to each log and let the server replay
 //! it. A new node could then replay the old configurations from the start of the log, and no valid
 //! membership change leads to them.
 
+mod forecast;
+mod owners;
 mod replica;
 mod rewrite;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-use pinion_lsm::{Cache, Engine};
+use pinion_lsm::{Cache, CheckpointError, Engine};
 use pinion_wal::disk::{Disk, DiskError, Driver, run_until};
 use pinion_wal::task::{Spawner, Tasks};
 use pinion_wal::{LogId, Recovered, Ticks, Wal};
 
 use super::layout::{self, Layout, LayoutError};
-use crate::apply::{Halt, StateError};
+use crate::apply::{Halt, State, StateError};
+use crate::catalog::Catalog;
+use crate::catalog::board::Checkpoint;
 use crate::membership::members::{Level, Members};
 use crate::{CoreId, GroupId, LogIndex, NodeId};
+pub(crate) use forecast::fits_ranges;
+use forecast::{Course, Forecast};
+use owners::Assignment;
 use replica::Replica;
 pub use rewrite::recover;
 
@@ -87,7 +98,7 @@ impl Holding {
 pub struct GroupPlan {
     /// The group.
     pub group: GroupId,
-    /// Its slots.
+    /// Its slots after the recovery. A group without any is retired later.
     pub slots: Range<u16>,
     /// What the node has of it.
     pub holding: Holding,
@@ -110,8 +121,17 @@ pub struct Plan {
     pub is_resumed: bool,
     /// The expiry time of the newest batch that the node has, in milliseconds since 1970.
     pub newest_ms: Option<u64>,
-    /// The data groups, in order.
+    /// The data groups of the node, by id.
     pub groups: Vec<GroupPlan>,
+    /// The groups that are created for slots which none of those can take.
+    pub new_groups: Vec<(GroupId, Range<u16>)>,
+    /// The slots whose rows are from before a split, merge or move that the node knows of.
+    pub outdated_slots: Vec<Range<u16>>,
+    lost_slots: Vec<Range<u16>>,
+    /// The newest catalog that the node has.
+    catalog: Catalog,
+    /// See [`Forecast::fences`].
+    fences: Vec<(Checkpoint, LogIndex)>,
     /// The newest member list that any group knows.
     members: Members,
 }
@@ -125,14 +145,12 @@ impl Plan {
     /// The slots whose keys are all lost, with adjacent ranges joined.
     #[must_use]
     pub fn lost_slots(&self) -> Vec<Range<u16>> {
-        let mut lost: Vec<Range<u16>> = Vec::new();
-        for GroupPlan { slots, .. } in self.groups.iter().filter(|group| group.holding.is_lost()) {
-            match lost.last_mut() {
-                Some(last) if last.end == slots.start => last.end = slots.end,
-                _ => lost.push(slots.clone()),
-            }
-        }
-        lost
+        self.lost_slots.clone()
+    }
+
+    /// The running jobs, which the recovery ends.
+    pub fn ended_jobs(&self) -> impl Iterator<Item = u64> {
+        self.catalog.running().map(|(id, _)| id)
     }
 }
 
@@ -165,6 +183,9 @@ pub enum RecoveryError {
     /// Tables cannot be read, for another reason than damage.
     #[error("tables of group {0}: {1}")]
     Read(GroupId, pinion_lsm::ReadError),
+    /// Rows cannot be linked from one group into another.
+    #[error("rows of group {0}: {1}")]
+    Checkpoint(GroupId, CheckpointError),
     /// A newer program wrote the state of a group.
     #[error("tables of group {0}: {1}")]
     State(GroupId, StateError),
@@ -201,10 +222,12 @@ pub fn plan(driver: &mut dyn Driver, options: &Options) -> Result<Option<Plan>, 
     if layout.moving_to.is_some() {
         return Err(RecoveryError::Rehoming);
     }
-    if let Some(group) = options.emptied.iter().find(|group| layout.spec(**group).is_none()) {
+    let data_groups = layout.data_groups();
+    if let Some(group) = options.emptied.iter().find(|group| !data_groups.contains(group)) {
         return Err(RecoveryError::NoGroup(*group));
     }
     let (mut groups, mut members, mut newest_ms) = (Vec::new(), layout.first_members(), 0);
+    let (mut courses, mut level) = (BTreeMap::new(), members.level);
     let mut is_alone = layout.began_alone() && !is_resumed;
     for core in (0..layout.cores).map(CoreId) {
         let mut recovered = Recovered::default();
@@ -221,22 +244,48 @@ pub fn plan(driver: &mut dyn Driver, options: &Options) -> Result<Option<Plan>, 
             // The tables of an emptied group are not opened, so it is not whole.
             is_alone &= replica.is_whole() && configuration.is_alone(layout.replica());
             newest_ms = newest_ms.max(replica.newest_ms());
-            if let Some(spec) = layout.spec(group) {
-                groups.push(directory.run(None, replica.plan(spec, &configuration, layout.replica()))?);
+            if data_groups.contains(&group) {
+                groups.push(directory.run(None, replica.plan(group, &configuration, layout.replica()))?);
             }
+            courses.insert(group, Course::new(replica.state.clone(), replica.tail));
             // A group takes the level and the time shift of a list later than the list itself.
             let known = configuration.members;
+            level = level.max(known.level);
             if (known.version, known.level) > (members.version, members.level) {
-                members = Members { level: known.level.max(members.level), ..known };
+                members = known;
             }
         }
     }
-    if members.level > Level::OWN {
-        return Err(RecoveryError::Level(members.level));
+    if level > Level::OWN {
+        return Err(RecoveryError::Level(level));
     }
+    let Forecast { inventory, fences, stops } = Forecast::new(&layout, courses, directory.checkpoints()?);
+    if is_alone && stops.is_empty() {
+        return Ok(None);
+    }
+    let Assignment { catalog, lost, outdated, .. } = inventory.assign(&layout, &options.emptied);
+    members.level = if catalog.version > 0 { level.max(Level::OPERATIONS) } else { level };
     groups.sort_by_key(|plan: &GroupPlan| plan.group);
-    let newest_ms = (newest_ms > 0).then(|| newest_ms.saturating_sub_signed(members.time_shift_ms));
-    Ok((!is_alone).then_some(Plan { layout, is_resumed, newest_ms, groups, members }))
+    for plan in &mut groups {
+        plan.slots = catalog.groups[&plan.group.0].slots.clone();
+        if let Some(stop) = stops.get(&plan.group) {
+            plan.unconfirmed = plan.unconfirmed.saturating_sub(plan.last.next().0 - stop.0);
+            (plan.last, plan.is_log_damaged) = (LogIndex(stop.0 - 1), true);
+        }
+    }
+    let ranges = catalog.ranges().into_iter().map(|(group, record)| (group, record.slots.clone()));
+    Ok(Some(Plan {
+        is_resumed,
+        newest_ms: (newest_ms > 0).then(|| newest_ms.saturating_sub_signed(members.time_shift_ms)),
+        groups,
+        new_groups: ranges.filter(|(group, _)| !data_groups.contains(group)).collect(),
+        outdated_slots: outdated,
+        lost_slots: lost,
+        catalog: inventory.catalog,
+        fences,
+        members,
+        layout,
+    }))
 }
 
 /// A data directory that nobody else uses.
@@ -278,10 +327,25 @@ impl Directory<'_> {
     }
 
     fn workspace(&self) -> Workspace {
+        self.workspace_on(self.disk.clone())
+    }
+
+    fn workspace_on(&self, disk: Disk) -> Workspace {
         let tasks = Tasks::new(Rc::new(Untimed));
-        let engine =
-            Engine::new(self.disk.clone(), tasks.spawner(), Cache::new(0), self.options.rows.clone());
+        let engine = Engine::new(disk, tasks.spawner(), Cache::new(0), self.options.rows.clone());
         Workspace { engine, spawner: tasks.spawner(), tasks }
+    }
+
+    /// The checkpoints whose tables can be opened, with the state of their source.
+    fn checkpoints(&mut self) -> Result<BTreeMap<Checkpoint, State>, RecoveryError> {
+        let (disk, mut usable) = (self.disk.clone(), BTreeMap::new());
+        for (checkpoint, state) in self.run(None, forecast::read_checkpoints(&disk))? {
+            let workspace = self.workspace_on(disk.within(&checkpoint.dir()));
+            let tables =
+                self.run(None, replica::open_tables(&workspace.engine, GroupId(checkpoint.source)))?;
+            usable.extend(tables.map(|_| (checkpoint, state)));
+        }
+        Ok(usable)
     }
 
     /// Opens the log of a core. Returns `None` if it is too damaged for that.

@@ -146,8 +146,20 @@ fn control(control: &Control<'_>, whole: bool) -> Shown {
     match control {
         Control::Reap { keys } => shown(name, &keys.keys().collect::<Vec<_>>(), &[], String::new(), whole),
         Control::PutRow { key, value } => shown(name, &[*key], &[value], String::new(), whole),
+        Control::Catalog { delta: json } | Control::HandOver { step: json } => {
+            shown(name, &[], &[], json_text(json), whole)
+        }
         other => shown(name, &[], &[], cut_debug(&format!("{other:?}"), whole), whole),
     }
+}
+
+/// The JSON of a control, without the encoded state that an adoption carries.
+fn json_text(json: &[u8]) -> String {
+    let Ok(mut value) = serde_json::from_slice::<Value>(json) else { return key_text(json) };
+    if let Some(adopt) = value.get_mut("Adopt").and_then(Value::as_object_mut) {
+        adopt.remove("state");
+    }
+    value.to_string()
 }
 
 /// What has neither keys nor values of its own kind, as the code prints it.

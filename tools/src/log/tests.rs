@@ -75,6 +75,15 @@ fn dump(path: &std::path::Path, change: impl FnOnce(&mut Dump)) -> String {
 }
 
 #[test]
+fn steps_of_hand_overs_are_shown_as_json() {
+    let mut builder = BatchBuilder::default();
+    builder.push_control(&pinion_shard::Control::HandOver { step: br#"{"Adopt":{"job":2,"state":[1,0]}}"# });
+    let data = builder.finish(Kind::Control, Origin::default()).into_bytes();
+    let batches = entry::open(&data, false).expect("it is a batch");
+    assert_eq!(batches[0].1[0].text(), r#"HandOver ({"Adopt":{"job":2}})"#);
+}
+
+#[test]
 fn a_dump_shows_records_with_their_place_keys_and_cut_values() {
     let path = make("dump");
     let text = dump(&path, |_| {});

@@ -2,6 +2,7 @@
 //!
 //! The bytes are decoded by the rows' own crate ([`pinion_lsm::survey`]); here is only what people see of them.
 
+mod ranges;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,7 @@ use pinion_shard::{decode_element, decode_row};
 use serde_json::{Value, json};
 
 use crate::offline::{Held, Mapped};
+use ranges::Tenure;
 
 /// Of a value as much is shown, unless all of it is asked for.
 const VALUE_BYTES_SHOWN: usize = 32;
@@ -81,7 +83,13 @@ pub fn run(job: &Job, out: &mut dyn Write) -> Result<bool, String> {
     };
     let (mut good, mut dumped) = (true, 0);
     let mut verdict = Verdict::default();
+    let layout = ranges::layout(&target.root);
     for tree in target.trees(&held)? {
+        // The server was creating or deleting it, so any part may be missing.
+        if layout.iter().flat_map(|layout| layout.unsettled()).any(|home| home.group == tree.0) {
+            verdict.unused.push(survey::dir_name(tree));
+            continue;
+        }
         let described = match describe(&held, tree) {
             Ok(described) => described,
             Err(error) => {
@@ -90,7 +98,9 @@ pub fn run(job: &Job, out: &mut dyn Write) -> Result<bool, String> {
             }
         };
         match job {
-            Job::Manifest(look) => drop(say(&shown(&described, look.json))),
+            Job::Manifest(look) => {
+                say(&shown(&described, &Tenure::of(&described, layout.as_ref()), look.json));
+            }
             Job::Verify(_) => verdict.tree(&held, &described, target.table)?,
             Job::Dump(dump) => {
                 for table in
@@ -100,6 +110,17 @@ pub fn run(job: &Job, out: &mut dyn Write) -> Result<bool, String> {
                     dumped += 1;
                 }
             }
+        }
+    }
+    for name in
+        held.names("")?.into_iter().filter(|name| target.tree.is_none() && name.starts_with("handover-"))
+    {
+        match job {
+            Job::Verify(_) => verdict.checkpoint(&target.root, &name)?,
+            Job::Manifest(look) if !look.json => {
+                say(&format!("{name}: a checkpoint of a split, merge or move. Name it to see its tables"));
+            }
+            _ => {}
         }
     }
     good &= verdict.damage.is_empty();
@@ -293,7 +314,7 @@ fn rows(
     Ok(good)
 }
 
-fn shown(described: &Described, json: bool) -> String {
+fn shown(described: &Described, tenure: &Tenure, json: bool) -> String {
     let Described { tree, manifest, edits, torn, boundary, next_number, tables, blobs } = described;
     if json {
         let table = |t: &DescribedTable| {
@@ -305,7 +326,7 @@ fn shown(described: &Described, json: bool) -> String {
         let all = json!({
             "group": tree.0, "manifest": manifest, "edits": edits, "torn": torn, "index": boundary.index.0,
             "term": boundary.term.0, "state_bytes": boundary.state.len(), "next_number": next_number,
-            "tables": tables.iter().map(table).collect::<Vec<_>>(),
+            "range": tenure.json(), "tables": tables.iter().map(table).collect::<Vec<_>>(),
             "blob_files": blobs.iter().map(|b| {
                 json!({"file": b.file, "bytes": b.bytes, "live_bytes": b.live_bytes})
             }).collect::<Vec<_>>(),
@@ -319,6 +340,7 @@ fn shown(described: &Described, json: bool) -> String {
         boundary.term,
         tables.len()
     );
+    text += &tenure.text();
     for t in tables {
         let _ = write!(
             text,
@@ -354,6 +376,19 @@ struct Verdict {
 }
 
 impl Verdict {
+    /// Verifies the checkpoint `name` in a data directory. A replay of the log may need it.
+    fn checkpoint(&mut self, root: &Path, name: &str) -> Result<(), String> {
+        let (held, mut own) = (Held::new(&root.join(name))?, Self::default());
+        for tree in held.names("")?.iter().filter_map(|name| survey::tree_named(name)) {
+            match describe(&held, tree) {
+                Ok(described) => own.tree(&held, &described, None)?,
+                Err(error) => own.damage.push(error),
+            }
+        }
+        self.damage.extend(own.damage.iter().map(|sentence| format!("{name}/{sentence}")));
+        Ok(())
+    }
+
     fn tree(&mut self, held: &Held, described: &Described, only: Option<u64>) -> Result<(), String> {
         self.trees += 1;
         let mut blobs = Blobs { held, open: None };

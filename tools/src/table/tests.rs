@@ -96,6 +96,23 @@ fn a_dump_shows_rows_and_a_manifest_its_tables() {
     let _ = std::fs::remove_dir_all(&path);
 }
 
+/// D3
+#[test]
+fn a_checkpoint_is_listed_and_verified() {
+    let (path, name) = (make("holder"), "handover-00000002-00000016-00000017");
+    std::fs::rename(make("checkpoint"), path.join(name)).expect("it is writable");
+    let (_, text) = output(&Job::Manifest(look(&path, false)));
+    assert!(
+        text.contains(&format!("{name}: a checkpoint")) && text.contains("slots none, epoch 1"),
+        "{text}"
+    );
+    assert!(output(&Job::Verify(look(&path, false))).0);
+    std::fs::remove_file(path.join(name).join("tree-00000016/CURRENT")).expect("it was there");
+    let (good, text) = output(&Job::Verify(look(&path, false)));
+    assert!(!good && text.contains(&format!("BAD     {name}/tree-00000016/CURRENT is missing")), "{text}");
+    let _ = std::fs::remove_dir_all(&path);
+}
+
 /// D3: no byte of any file can be flipped unseen; the sentence names file and byte, and what to do.
 #[test]
 fn every_flipped_byte_of_a_tree_is_found() {

@@ -13,21 +13,21 @@ use super::*;
 const KEYS: usize = 24;
 const NEW_CLUSTER: ClusterId = ClusterId(2);
 
-fn options(emptied: &[u32]) -> Options {
+pub fn options(emptied: &[u32]) -> Options {
     let node = NodeOptions::small(1, 1, 0);
     Options { wal: node.shard.wal, rows: node.rows, emptied: emptied.iter().copied().map(GroupId).collect() }
 }
 
-fn disk_of(image: &Image) -> SimDisk {
+pub fn disk_of(image: &Image) -> SimDisk {
     SimDisk::from_image(image.clone(), 1, Faults::default())
 }
 
-fn plan_of(image: &Image, emptied: &[u32]) -> Option<Plan> {
+pub fn plan_of(image: &Image, emptied: &[u32]) -> Option<Plan> {
     recovery::plan(&mut disk_of(image), &options(emptied)).expect("the disk works")
 }
 
 /// Plans and runs a recovery, and then cuts the power.
-fn recovered(image: &Image, emptied: &[u32]) -> (Image, Plan, Vec<(GroupId, Halt)>) {
+pub fn recovered(image: &Image, emptied: &[u32]) -> (Image, Plan, Vec<(GroupId, Halt)>) {
     let (mut disk, plan) = (disk_of(image), plan_of(image, emptied).expect("it belongs to a cluster"));
     let mut halts = Vec::new();
     let mut record = |group, halt: &Halt| {
@@ -41,7 +41,7 @@ fn recovered(image: &Image, emptied: &[u32]) -> (Image, Plan, Vec<(GroupId, Halt
 }
 
 /// Stops all nodes that run. Returns the disk of node 0.
-fn crash_all(cluster: &mut Cluster) -> Image {
+pub fn crash_all(cluster: &mut Cluster) -> Image {
     for node in 0..cluster.count() {
         if cluster.node(node).is_some() {
             cluster.crash(node, Pattern::Nothing);
@@ -50,7 +50,7 @@ fn crash_all(cluster: &mut Cluster) -> Image {
     cluster.disk_mut(0).expect("it is down").image().clone()
 }
 
-fn start_from(cluster: &mut Cluster, image: &Image) -> ClusterClient {
+pub fn start_from(cluster: &mut Cluster, image: &Image) -> ClusterClient {
     *cluster.disk_mut(0).expect("it is down") = disk_of(image);
     cluster.restart(0);
     let serves = cluster.run_until(MILLIS, |cluster| cluster.node(0).is_some_and(Node::serves));

@@ -248,6 +248,7 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Home;
     use super::super::tests::wanted;
     use super::*;
 
@@ -277,15 +278,81 @@ mod tests {
         assert_eq!(decode(&encode(&of_a_stranger)), Err(FormatError::Value("placement")));
     }
 
+    /// A founder of a cluster on 2 cores. Group 16 is retired, 17 is being retired, and 19 and 20 are new.
+    fn with_homes() -> Layout {
+        let mut wanted = wanted(2, Some(3));
+        wanted.founding.founders.extend([NodeId(2), NodeId(3)]);
+        wanted.founding.placement = vec![VoterSet(0b111)];
+        let founding = Some(crate::catalog::Voters { nodes: vec![1, 3], is_pinned: true });
+        let home = |group, is_live, founding| Some(Home { group, core: 1, is_live, founding });
+        Layout::found(&wanted)
+            .with_home(GroupId(20), home(20, false, founding.clone()), 9)
+            .with_home(GroupId(19), home(19, true, founding), 4)
+            .with_home(GroupId(17), home(17, false, None), 0)
+            .with_home(GroupId(16), None, 0)
+    }
+
+    #[test]
+    fn homes_round_trip_in_version_3() {
+        let layout = with_homes();
+        let bytes = encode(&layout);
+        assert_eq!((u16_at(&bytes, 16), decode(&bytes)), (3, Ok(layout.clone())));
+        assert_eq!(decode_marked(&encode_marked(&layout, true)), Ok((layout.clone(), true)));
+        assert_eq!(layout.homes.as_ref().map(|homes| homes.catalog_version), Some(9));
+        assert_eq!(
+            [0, 1].map(|core| layout.groups_on(CoreId(core)).last().copied()),
+            [18, 19].map(|id| Some(GroupId(id)))
+        );
+    }
+
+    #[test]
+    fn impossible_homes_are_refused_despite_their_checksum() {
+        let changes: [fn(&mut [Home]); 5] = [
+            |homes| homes[0].core = 2,
+            |homes| homes[0].group = 1,
+            |homes| homes[1].group = 17,
+            |homes| homes[2].founding.as_mut().unwrap().nodes.clear(),
+            |homes| homes[2].founding.as_mut().unwrap().nodes.reverse(),
+        ];
+        for change in changes {
+            let mut layout = with_homes();
+            change(&mut layout.homes.as_mut().unwrap().groups);
+            assert_eq!(decode(&encode(&layout)), Err(FormatError::Value("list of homes")), "{layout:?}");
+        }
+        // The last byte of the JSON, and the lowest and highest byte of its length.
+        for before_end in [5, 4, 1] {
+            let mut bytes = encode(&with_homes());
+            let length = u32_at(&bytes, 12) as usize;
+            bytes[length - before_end] ^= 1;
+            let crc = crc32c::crc32c(&bytes[12..length]);
+            bytes[8..12].copy_from_slice(&crc.to_le_bytes());
+            assert_eq!(decode(&bytes), Err(FormatError::Value("list of homes")), "{before_end}");
+        }
+    }
+
+    /// M9: a home that is not live needs a core too, which then deletes what is left of its group.
+    #[test]
+    fn all_homes_follow_a_change_of_the_core_count() {
+        for (cores, expected) in [(1, [0; 4]), (2, [1, 0, 1, 1]), (3, [0, 1, 2, 0])] {
+            let mut layout = with_homes();
+            layout.home_on(cores);
+            let layout = decode(&encode(&layout)).unwrap();
+            assert_eq!([17, 18, 19, 20].map(|id| layout.core_of(GroupId(id)).0), expected);
+            assert_eq!(layout.unsettled().map(|home| home.group).collect::<Vec<_>>(), [17, 20]);
+            assert_eq!(layout.data_groups(), [GroupId(18), GroupId(19)]);
+        }
+    }
+
     /// D3: no flipped bit goes unnoticed.
     #[test]
     fn every_flipped_bit_is_detected() {
-        let bytes = encode(&Layout::found(&wanted(2, Some(3))));
-        for bit in 0..bytes.len() * 8 {
-            let mut flipped = bytes.clone();
-            flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(decode(&flipped).is_err(), "bit {bit}");
+        for bytes in [Layout::found(&wanted(2, Some(3))), with_homes()].iter().map(encode) {
+            for bit in 0..bytes.len() * 8 {
+                let mut flipped = bytes.clone();
+                flipped[bit / 8] ^= 1 << (bit % 8);
+                assert!(decode(&flipped).is_err(), "bit {bit}");
+            }
+            assert!(decode(&bytes[..40]).is_err() && decode(&[]).is_err());
         }
-        assert!(decode(&bytes[..40]).is_err() && decode(&[]).is_err());
     }
 }

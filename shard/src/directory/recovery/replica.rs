@@ -6,7 +6,6 @@ use raft::eraftpb::EntryType;
 
 use super::{GroupPlan, Holding, Options, RecoveryError};
 use crate::apply::State;
-use crate::directory::layout::GroupSpec;
 use crate::{Configuration, GroupId, ReplicaId, batches};
 
 /// The usable parts of a replica.
@@ -80,7 +79,7 @@ impl<'l> Replica<'l> {
     /// Describes the replica of a data group. This reads all its tables.
     pub async fn plan(
         &self,
-        spec: &GroupSpec,
+        group: GroupId,
         configuration: &Configuration,
         own: ReplicaId,
     ) -> Result<GroupPlan, RecoveryError> {
@@ -94,11 +93,11 @@ impl<'l> Replica<'l> {
             true if configuration.has(own) => Holding::Voter,
             true => Holding::Moving,
         };
-        let are_tables_damaged = self.are_tables_damaged(spec.id).await?;
+        let are_tables_damaged = self.are_tables_damaged(group).await?;
         let committed = self.log.map(|log| log.commit).unwrap_or_default();
         Ok(GroupPlan {
-            group: spec.id,
-            slots: spec.slots.clone(),
+            group,
+            slots: self.state.slots(),
             holding,
             last: self.tail.last().map_or(self.boundary.index, |entry| entry.index),
             unconfirmed: self.tail.iter().filter(|entry| entry.index > committed).count() as u64,
@@ -127,7 +126,7 @@ pub(super) async fn open_tables(
 
 /// The entries after a boundary, if the log contains the boundary's entry. Otherwise they belong to
 /// another history, or some are missing in between.
-fn entries_after<'l>(log: &'l RecoveredGroup, boundary: &Boundary) -> Option<&'l [Entry]> {
+pub(super) fn entries_after<'l>(log: &'l RecoveredGroup, boundary: &Boundary) -> Option<&'l [Entry]> {
     let covered = usize::try_from(boundary.index.next().0.checked_sub(log.first.0)?).ok()?;
     let (before, after) = log.entries.split_at_checked(covered)?;
     (before.last().map_or(log.prev_term, |entry| entry.term) == boundary.term).then_some(after)

@@ -1,9 +1,13 @@
 //! The steps of a forced recovery that change the directory. The parent module has the safety argument.
 
+mod ranges;
+
+use std::collections::BTreeMap;
+
 use pinion_lsm::{Boundary, Engine, FlushState, OpenError, ReadError, Tree, TreeId};
 use pinion_wal::disk::{Disk, DiskError, Driver};
 use pinion_wal::task::Spawner;
-use pinion_wal::{HardState, HomeEpoch, LogId, RecoveredGroup, Wal};
+use pinion_wal::{Entry, HardState, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
 
 use super::replica::{Replica, open_tables};
 use super::{Directory, Options, Plan, RecoveryError, Workspace};
@@ -45,15 +49,19 @@ pub fn recover(
         configuration: Configuration { members, ..Configuration::founded(&own) },
         newest: Timestamp::ZERO,
         newest_ms: 0,
+        states: BTreeMap::new(),
         record_loss,
     };
     rewrite.directory.run(None, layout::store_for_recovery(&disk, layout))?;
+    let checkpoints = rewrite.stage(plan)?;
+    checkpoints.values().for_each(|state| rewrite.note_times(state));
     for core in (0..layout.cores).rev().map(CoreId) {
         let mut groups = layout.groups_on(core);
         // The clock group lives on core 0, and must see the state of all others.
         groups.sort_by_key(|group| *group == CLOCK_GROUP);
         rewrite.core(core, &groups)?;
     }
+    let layout = rewrite.settle_ranges(plan, checkpoints)?;
     rewrite.directory.run(None, layout::store(&disk, &layout.alone_in(cluster)))
 }
 
@@ -66,18 +74,26 @@ struct Rewrite<'a> {
     newest: Timestamp,
     /// Their highest batch time.
     newest_ms: u64,
+    /// Their states.
+    states: BTreeMap<GroupId, State>,
     record_loss: RecordLoss<'a>,
 }
 
 impl Rewrite<'_> {
+    /// Opens the log of a core, or a new one in the place of one that is too damaged.
+    fn log(&mut self, core: CoreId) -> Result<(Wal, Recovered), RecoveryError> {
+        let disk = self.directory.disk.clone();
+        loop {
+            match self.directory.open_log(core)? {
+                Some(opened) => return Ok(opened),
+                None => self.directory.run(None, set_aside(&disk, &format!("log-{:04}", core.0)))?,
+            }
+        }
+    }
+
     fn core(&mut self, core: CoreId, groups: &[GroupId]) -> Result<(), RecoveryError> {
         let (disk, log) = (self.directory.disk.clone(), LogId(core.0.into()));
-        let (mut wal, mut recovered) = loop {
-            match self.directory.open_log(core)? {
-                Some(opened) => break opened,
-                None => self.directory.run(None, set_aside(&disk, &format!("log-{:04}", log.0)))?,
-            }
-        };
+        let (mut wal, mut recovered) = self.log(core)?;
         for &group in groups {
             let found = recovered.groups.remove(&group).unwrap_or_else(fresh);
             let boundary = self.tables(group, &found)?;
@@ -105,8 +121,12 @@ impl Rewrite<'_> {
         })
     }
 
-    /// Moves all that is kept of a group into its tables, durably. Returns their boundary.
-    fn tables(&mut self, group: GroupId, log: &RecoveredGroup) -> Result<Boundary, RecoveryError> {
+    /// Opens what is kept of a group, and sets aside the tables that are not.
+    fn replica<'l>(
+        &mut self,
+        group: GroupId,
+        log: &'l RecoveredGroup,
+    ) -> Result<(Workspace, Replica<'l>, Tree), RecoveryError> {
         let (disk, options) = (self.directory.disk.clone(), self.directory.options);
         let name = format!("tree-{:08}", group.0);
         if !options.emptied.contains(&group) && self.has_lost_edits(group, log)? {
@@ -116,7 +136,7 @@ impl Rewrite<'_> {
         let mut replica =
             self.directory.run(None, Replica::open(&workspace.engine, group, Some(log), options))?;
         // Damaged tables cannot be copied, so no node could join. These groups hold no keys, and their
-        // state is rebuilt below. The server stores the catalog's only row again at its start.
+        // state is rebuilt below. The server stores the only row of group 0 again at its start.
         if group < FIRST_DATA_GROUP && self.directory.run(None, replica.are_tables_damaged(group))? {
             (replica.tree, replica.tail) = (None, &[]);
         }
@@ -128,30 +148,47 @@ impl Rewrite<'_> {
             self.directory.run(None, set_aside(&disk, &name))?;
             replica.tree = self.directory.run(None, open_tables(&workspace.engine, group))?.map(|it| it.0);
         };
+        Ok((workspace, replica, tree))
+    }
+
+    fn note_times(&mut self, state: &State) {
+        self.newest = self.newest.max(state.last);
+        self.newest_ms = self.newest_ms.max(state.time_ms);
+    }
+
+    /// Moves all that is kept of a group into its tables, durably. Returns their boundary.
+    fn tables(&mut self, group: GroupId, log: &RecoveredGroup) -> Result<Boundary, RecoveryError> {
+        let disk = self.directory.disk.clone();
+        let (mut workspace, replica, tree) = self.replica(group, log)?;
         let Workspace { engine, spawner, tasks } = &mut workspace;
         let tables = Tables { disk: &disk, engine, spawner, group, tree };
-        let (mut state, halt) = self.directory.run(Some(tasks), tables.apply(&replica))?;
+        let (mut state, _, halt) = self.directory.run(Some(tasks), tables.apply(replica.tail))?;
         if let Some(halt) = halt {
             (self.record_loss)(group, &halt).map_err(RecoveryError::Unrecorded)?;
         }
 
-        self.newest = self.newest.max(state.last);
-        self.newest_ms = self.newest_ms.max(state.time_ms);
+        self.note_times(&state);
         if group == CLOCK_GROUP {
             state.ceiling = state.ceiling.max(self.newest.plus(1));
             state.ceiling_time_ms = state.ceiling_time_ms.max(self.newest_ms);
         }
-        // The new term keeps a rerun from taking old entries for a continuation of these tables.
-        let (last, last_term) =
-            log.entries.last().map_or((log.first, log.prev_term), |entry| (entry.index, entry.term));
-        let index = last.max(replica.boundary.index).next();
-        let term = Term(last_term.max(log.hard_state.term).max(replica.boundary.term).0 + 1);
-        state.configuration = Some(Configuration { index, ..self.configuration.clone() });
-        (state.copied, state.hollow) = (true, false);
-        let boundary = Boundary { index, term, state: state.encode() };
+        self.states.insert(group, state.clone());
+        let boundary = self.boundary_after(log, &replica.boundary, state);
         tables.tree.seal(boundary.clone());
         self.directory.run(Some(tasks), tables.flushed())?;
         Ok(boundary)
+    }
+
+    /// A boundary after both the log and the tables of a group, at which this node is its only member.
+    fn boundary_after(&self, log: &RecoveredGroup, tables: &Boundary, mut state: State) -> Boundary {
+        // The new term keeps a rerun from taking old entries for a continuation of these tables.
+        let (last, last_term) =
+            log.entries.last().map_or((log.first, log.prev_term), |entry| (entry.index, entry.term));
+        let index = last.max(tables.index).next();
+        let term = Term(last_term.max(log.hard_state.term).max(tables.term).0 + 1);
+        state.configuration = Some(Configuration { index, ..self.configuration.clone() });
+        (state.copied, state.hollow) = (true, false);
+        Boundary { index, term, state: state.encode() }
     }
 }
 
@@ -166,17 +203,18 @@ struct Tables<'a> {
 
 impl Tables<'_> {
     /// Applies the tail of a replica, up to the first entry that damage keeps from being executed.
-    async fn apply(&self, replica: &Replica<'_>) -> Result<(State, Option<Halt>), RecoveryError> {
+    /// Returns the state, the last entry in it, and the reason for an early end.
+    async fn apply(&self, tail: &[Entry]) -> Result<(State, (LogIndex, Term), Option<Halt>), RecoveryError> {
         let mut halted: Option<Halt> = None;
         loop {
             let boundary = self.tree.flushed();
             let mut apply = Apply::open(self.tree.clone(), &boundary, Lanes::default(), self.spawner.clone())
                 .map_err(|error| RecoveryError::State(self.group, error))?;
             let end = halted.as_ref().map(|halt| halt.index);
-            let entries = replica.tail.iter().skip_while(|entry| entry.index <= boundary.index);
+            let entries = tail.iter().skip_while(|entry| entry.index <= boundary.index);
             let entries = entries.take_while(|entry| end.is_none_or(|end| entry.index < end));
             match replay_all(self.disk, self.engine, &mut apply, entries).await {
-                Ok(()) => return Ok((apply.state().clone(), halted)),
+                Ok(()) => return Ok((apply.state().clone(), apply.applied(), halted)),
                 Err(Stuck::Halted(halt)) => halted = Some(accept_halt(self.group, halt)?),
                 Err(Stuck::Full(error)) => return Err(error.into()),
                 Err(Stuck::Poisoned(poison)) => return Err(RecoveryError::Tables(self.group, poison.into())),
@@ -208,7 +246,7 @@ fn accept_halt(group: GroupId, halt: Halt) -> Result<Halt, RecoveryError> {
     match halt.cause {
         HaltCause::Read(ReadError::Disk(_) | ReadError::Unsupported { .. })
         | HaltCause::Batch(BatchError::Unknown { .. }) => Err(RecoveryError::Halted(group, halt)),
-        HaltCause::Read(ReadError::Corruption(_)) => Ok(halt),
+        HaltCause::Read(ReadError::Corruption(_)) | HaltCause::RowsMissing => Ok(halt),
         _ if group < FIRST_DATA_GROUP => Ok(halt),
         _ => Err(RecoveryError::Unexecutable(group, halt)),
     }
