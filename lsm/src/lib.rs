@@ -154,4 +154,4 @@ pub use table::survey;
 pub use tokens::{IoClass, SNAPSHOT_WAIT_MILLIS_MAX, TokenUse};
 pub use tree::checkpoint::remove_all;
 pub use tree::copy;
-pub use tree::{Cursor, FlushState, Get, Hint, Ingestion, KeyRange, Probe, Row, Tree, View};
+pub use tree::{Cursor, FlushState, Get, Hint, Ingestion, KeyRange, Probe, Row, Sizes, Tree, View};

@@ -30,6 +30,7 @@ mod ready;
 mod reap;
 mod reclaim;
 mod repair;
+mod scheduling;
 mod sleep;
 mod snapshots;
 mod status;
@@ -102,6 +103,7 @@ struct Member {
     sleep: sleep::Sleep,
     used: leadership::Used,
     part: jobs::Part,
+    reported: scheduling::Reported,
 }
 
 impl Member {
@@ -142,6 +144,7 @@ pub struct Groups {
     peers: peers::Peers,
     view: catalog::View,
     errand: lifecycle::Errand,
+    scheduling: scheduling::Scheduling,
     now: Now,
     /// The newest oracle time this core was granted.
     time_ms: u64,

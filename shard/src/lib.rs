@@ -15,6 +15,7 @@
 //! | `clock` | the timestamp oracle |
 //! | `group` | one replica of one group |
 //! | `groups` | all groups of a core, over one log and one engine |
+//! | `scheduler` | decides which ranges split, merge and move |
 //! | `transaction` | transactions across groups |
 //! | `traffic` | samples the load by slot, and keeps its history |
 //! | `directory` | the data directory |
@@ -34,6 +35,7 @@ mod ids;
 pub mod limits;
 mod membership;
 pub mod planted;
+pub mod scheduler;
 #[cfg(feature = "harness")]
 mod simulation;
 pub mod traffic;

@@ -7,6 +7,7 @@ pub mod members;
 pub mod network;
 pub mod nodes;
 mod reshape;
+pub mod scheduler;
 pub mod site;
 pub mod status;
 pub mod survey;
@@ -31,6 +32,12 @@ pub enum Job {
         #[command(flatten)]
         options: upkeep::Options,
     },
+    /// Show what the scheduler is doing and will do, and why
+    Plan(scheduler::PlanOptions),
+    /// Show or change the cluster-wide settings: the scheduler's, and the replication factor
+    Settings(scheduler::SettingsOptions),
+    /// Move all replicas off a node and wait for that, so that it can be removed
+    Decommission(scheduler::DecommissionOptions),
     /// List the members of a cluster
     Members(members::Options),
     /// Remove a member. Its replicas and leaderships move to other nodes
@@ -51,6 +58,9 @@ pub fn run(job: &Job) -> Result<(String, bool), String> {
     let text = match job {
         Job::Status(options) => return status::run(options),
         Job::Restart { with, options } => upkeep::restart(options, with),
+        Job::Plan(options) => scheduler::plan(options),
+        Job::Settings(options) => scheduler::settings(options),
+        Job::Decommission(options) => scheduler::decommission(options),
         Job::Demo(options) => demo::run(options),
         Job::Members(options) => members::show(options),
         Job::Remove { member, options } => members::remove(options, member),

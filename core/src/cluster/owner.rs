@@ -7,6 +7,7 @@ use pinion_shard::catalog::{self, Catalog};
 use pinion_shard::members::{Level, Members, Register};
 use pinion_shard::peer::{Frame, Outgoing};
 use pinion_shard::placement::{Order, Refusal};
+use pinion_shard::scheduler::Outlook;
 use pinion_shard::traffic::HeatMap;
 use pinion_shard::transaction::{LockStatus, Open};
 use pinion_shard::{
@@ -187,6 +188,11 @@ pub trait Owner {
     /// The locks that transactions hold or await in the groups that this core leads.
     fn locks(&self) -> Vec<LockStatus> {
         Vec::new()
+    }
+
+    /// The scheduler's plan, as [`Groups::outlook`].
+    fn outlook(&self) -> Option<Outlook> {
+        None
     }
 
     /// The recent load of this core, as [`Groups::heat_map`].
@@ -428,6 +434,10 @@ impl Owner for Groups {
 
     fn heat_map(&self, column_ms: u64, columns: usize) -> HeatMap {
         Self::heat_map(self, column_ms, columns)
+    }
+
+    fn outlook(&self) -> Option<Outlook> {
+        Self::outlook(self)
     }
 
     fn has_open_transactions(&self) -> bool {

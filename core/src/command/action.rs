@@ -545,6 +545,8 @@ pub enum Report {
     Job,
     /// PINION KEYVIZ: the recent load of this node by time and slot, with its hottest keys.
     HeatMap(Grid),
+    /// PINION PLAN: what the scheduler knows and intends. It is empty unless this node leads the catalog.
+    Plan,
 }
 
 /// The time axis of a heat map, which ends now.

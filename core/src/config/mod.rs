@@ -45,13 +45,14 @@ pub use redis::translate_arguments;
 pub use resources::Resources;
 pub use table::{Kind, OTHER_VARIABLES, SETTINGS, Setting};
 pub use tls::{TLS_FILES, TlsRules};
+pub use values::bytes as parse_size;
 
 pub use crate::protocol::endpoint::{Endpoint, HostName};
 use crate::protocol::text::excerpt;
 use crate::protocol::tls::{Files, NodeFiles};
 use crate::{logging, planted};
 use binds::{LOOPBACK, parse_binds, show_binds};
-use nodes::show_join;
+use nodes::{parse_name, show_join};
 use tls::{parse_auth, show_auth, show_path};
 use values::{parse_bool, parse_choice, parse_count, parse_groups, parse_memory, parse_micros, parse_mode};
 
@@ -163,6 +164,8 @@ pub struct Config {
     pub is_drained: bool,
     /// Whether it hands leaderships over so that they are spread.
     pub spreads_leaderships: bool,
+    /// The failure domain of this node, or nothing.
+    pub zone: String,
     /// Requests that take so many microseconds stand in the slow log; negative: none.
     pub slowlog_above_micros: i64,
     /// Entries of the slow log, at most.
@@ -359,6 +362,7 @@ impl Given {
             latency_tracking: self.value("latency-tracking", parse_bool)?.unwrap_or(true),
             is_drained: self.value("drained", parse_bool)?.unwrap_or(false),
             spreads_leaderships: self.value("spread-leaderships", parse_bool)?.unwrap_or(true),
+            zone: self.value("zone", parse_name)?.unwrap_or_default(),
             event_classes: self
                 .value(NOTIFY_KEYSPACE_EVENTS, |text| {
                     EventClasses::parse(text.trim_matches('"'))
@@ -558,6 +562,7 @@ impl Config {
             ("scrub-bytes-per-second", self.scrub_bytes_per_second.to_string()),
             ("slowlog-log-slower-than", self.slowlog_above_micros.to_string()),
             ("slowlog-max-len", self.slowlog_max.to_string()),
+            ("zone", self.zone.clone()),
             ("snapshot-bytes-per-second", self.snapshot_bytes_per_second.to_string()),
             ("tcp-backlog", self.backlog.to_string()),
             ("tcp-keepalive", self.clients.keepalive_secs.to_string()),

@@ -164,7 +164,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split([' ', ',', '\t', '\n']).filter(|word| !word.is_empty())
 }
 
-fn parse_name(text: &str) -> Result<String, String> {
+pub(super) fn parse_name(text: &str) -> Result<String, String> {
     let is_name = text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_graphic());
     is_name
         .then(|| text.to_owned())

@@ -399,9 +399,16 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Count,
         "N",
         "3",
-        "Number of replicas of each key. Fixed when the cluster is created",
+        "Number of replicas of each key in a new cluster. `pinionctl cluster settings` changes it later",
     )
     .within(pinion_shard::limits::REPLICATION_FACTOR as i64, pinion_shard::limits::MEMBERS_MAX as i64),
+    setting(
+        "zone",
+        Kind::Text,
+        "NAME",
+        "none",
+        "Rack or availability zone of this node. The replicas of a key are kept in different zones",
+    ),
     setting(
         "placement",
         Kind::Text,

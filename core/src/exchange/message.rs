@@ -127,6 +127,8 @@ pub enum Subject {
     Locks,
     /// The history of its load.
     HeatMap,
+    /// The plan of the scheduler, if it runs there.
+    Plan,
 }
 
 impl Subject {
@@ -159,6 +161,7 @@ impl Subject {
             24 => Self::Compact,
             25 => Self::Locks,
             26 => Self::HeatMap,
+            27 => Self::Plan,
             _ => panic!("a sibling core asked an unknown question"),
         }
     }
@@ -772,6 +775,7 @@ mod tests {
             Subject::Compact,
             Subject::Locks,
             Subject::HeatMap,
+            Subject::Plan,
         ] {
             let mut bytes = Vec::new();
             put_question(&mut bytes, 8, 1, subject, b"more");

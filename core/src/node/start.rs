@@ -309,7 +309,7 @@ impl Machine for Served {
         for line in self.core.owner_mut().take_remarks() {
             warn!(target: NODE, "{line}");
         }
-        for line in self.core.take_told() {
+        for line in self.core.take_told().into_iter().chain(self.core.owner_mut().take_decisions()) {
             info!(target: NODE, "{line}");
         }
         let counted = self.core.counted();
@@ -356,6 +356,7 @@ struct Node {
     laggard_bytes: usize,
     /// What a core copies from other nodes in a second.
     snapshot_bytes_per_second: u64,
+    zone: String,
     blob_bytes_min: u64,
     /// Where the admin port asks; `None`: there is none.
     board: Option<Arc<Board>>,
@@ -412,6 +413,7 @@ impl Node {
             row_bytes,
             laggard_bytes: ledger.bytes_per_core(Use::Nodes) / 2,
             snapshot_bytes_per_second: config.snapshot_bytes_per_second.div_ceil(cores.into()),
+            zone: config.zone.clone(),
             blob_bytes_min: config.blob_bytes_min,
             board: None,
         })
@@ -451,6 +453,7 @@ impl Node {
                 census_bytes_max: (self.settings.memory_bytes_max / 64) as usize
                     / usize::from(self.settings.cores),
                 snapshot_bytes_per_second: self.snapshot_bytes_per_second,
+                zone: self.zone.clone(),
                 ..options
             },
         };

@@ -20,6 +20,7 @@ mod recovery;
 mod recovery_ranges;
 mod retries;
 mod scale;
+mod scheduler;
 mod scripts;
 mod spread;
 mod stages;

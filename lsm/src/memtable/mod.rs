@@ -165,6 +165,12 @@ impl Memtable {
         self.inner.borrow().arena.row_bytes()
     }
 
+    /// About the bytes that the newest versions of its keys take.
+    pub fn newest_bytes(&self) -> u64 {
+        let inner = self.inner.borrow();
+        (inner.arena.row_bytes() as u64 * inner.stamp).checked_div(inner.rows as u64).unwrap_or(0)
+    }
+
     /// Versions held.
     #[cfg(test)]
     pub fn rows(&self) -> usize {

@@ -179,3 +179,32 @@ fn compactions_cut_tables_at_guards() {
         assert_eq!((tables(&tree), files(&world)), (left, left));
     }
 }
+
+/// The parts of a file count with their own bytes, and overwritten rows in memory count once.
+#[test]
+fn sizes_follow_ranges_and_excisions() {
+    let mut world = sim(Faults::default());
+    let (tree, _) = world.open().unwrap();
+    let put = |number: u32, at: u64| {
+        let (key, value) = (number.to_be_bytes(), number.to_le_bytes().repeat(10));
+        tree.put(&key, Tree::hash(&key), Timestamp(at), pinion_lsm::Cell::Inline(&value));
+    };
+    (0..4_000).for_each(|number| put(number, 1));
+    let once = tree.sizes().memory_bytes;
+    (0..4_000).for_each(|number| put(number, 2));
+    assert!(once > 160_000 && tree.sizes().memory_bytes.abs_diff(once) < once / 10);
+    tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+    world.run();
+    let whole = tree.table_bytes(KeyRange::default());
+    let percent = |world: &mut World<SimDisk>, from: u32| {
+        let sizes = tree.sizes();
+        let bytes = async move { sizes.table_bytes(KeyRange { from: &from.to_be_bytes(), to: None }).await };
+        world.wait(bytes) * 100 / whole
+    };
+    assert_eq!(percent(&mut world, 0), 100);
+    assert!((20..=32).contains(&percent(&mut world, 3_000)));
+    excise(&tree, &1_000_u32.to_be_bytes(), None, 2);
+    world.run();
+    assert!((20..=30).contains(&percent(&mut world, 0)));
+    assert_eq!(percent(&mut world, 1_000), 0);
+}

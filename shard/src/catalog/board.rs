@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{Catalog, Progress, Request};
 use crate::Layout;
 use crate::limits::NOTES_MAX;
+use crate::scheduler::report::{Mailbox, Report};
 
 const CHECKPOINT_PREFIX: &str = "handover-";
 
@@ -24,6 +25,9 @@ pub(crate) enum Note {
         reason: String,
     },
     Progress(Progress),
+    Report(Report),
+    /// From the scheduler to its own core: it has something to change.
+    Schedule,
 }
 
 /// The rows of a fenced source, as a directory of hard links. The target's replica removes it.
@@ -68,6 +72,7 @@ pub(crate) struct Board {
     pub leader: AtomicU64,
     has_notes: AtomicBool,
     notes: Mutex<Vec<Note>>,
+    pub mailbox: Mailbox,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -99,6 +104,9 @@ impl Board {
 
     /// Leaves a note for core 0.
     pub fn leave(&self, note: Note) {
+        if let Note::Report(report) = note {
+            return self.mailbox.leave(report);
+        }
         let mut notes = lock(&self.notes);
         if notes.len() < NOTES_MAX && !notes.contains(&note) {
             notes.push(note);

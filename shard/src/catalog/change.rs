@@ -2,9 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, FIRST_EPOCH, GroupRecord, HandOver, Job, Phase, Voters};
+use super::{Catalog, FIRST_EPOCH, GroupRecord, HandOver, Job, NodeRecord, Phase, Voters};
 use crate::limits::{DATA_GROUPS_MAX, ENDED_JOBS_KEPT, JOBS_MAX, MEMBERS_MAX, REASON_CHARS_MAX, VOTERS_MIN};
 use crate::members::{Level, Members};
+use crate::scheduler::Setting;
 use crate::{NodeId, SLOT_COUNT};
 
 /// What an operator or the scheduler asks of the catalog.
@@ -43,6 +44,20 @@ pub enum Request {
     Abandon {
         /// The job.
         job: u64,
+    },
+    /// Change a [cluster-wide setting](crate::scheduler::SETTINGS). This starts no job.
+    Set {
+        /// Its name.
+        name: String,
+        /// `None` restores the default.
+        value: Option<u64>,
+    },
+    /// Have the scheduler empty a node, or end that. This starts no job.
+    Decommission {
+        /// The node.
+        node: u64,
+        /// Whether it shall be emptied.
+        is_leaving: bool,
     },
 }
 
@@ -87,6 +102,19 @@ pub enum Refusal {
     /// The hand-over is committed.
     #[error("job {0} has handed its slots over and can only complete: wait for it")]
     TooLate(u64),
+    /// No cluster-wide setting has this name.
+    #[error("there is no such cluster-wide setting: `pinionctl cluster settings` lists them")]
+    Setting,
+    /// The value of a setting is out of range.
+    #[error("{name} must be from {min} to {max}: give another value")]
+    Value {
+        /// The setting.
+        name: &'static str,
+        /// Its lowest value.
+        min: u64,
+        /// Its highest value.
+        max: u64,
+    },
 }
 
 /// What the leader of a group reports. It repeats a report until the catalog shows it.
@@ -131,7 +159,8 @@ impl Job {
 }
 
 impl Catalog {
-    /// Carries out a request, without changing the version. Returns the job that it begins or concerns.
+    /// Carries out a request, without changing the version. Returns the job that it begins or
+    /// concerns, or 0.
     ///
     /// # Errors
     /// If the request does not fit this catalog. Nothing has changed then.
@@ -180,10 +209,18 @@ impl Catalog {
                 (group, None, to_new_group(slots_of(group)?))
             }
             Request::Abandon { job } => return self.abandon(job, reason, now_ms),
+            Request::Set { ref name, value } => return self.set(name, value).map(|()| 0),
+            Request::Decommission { node, is_leaving } => {
+                member(node)?;
+                self.nodes.entry(node).or_default().is_leaving = is_leaving;
+                self.nodes.retain(|_, record| *record != NodeRecord::default());
+                return Ok(0);
+            }
         };
         self.begin(Job {
             request: request.clone(),
             reason: reason.chars().take(REASON_CHARS_MAX).collect(),
+            kind: None,
             source,
             phase: if voters.is_some() { Phase::Placing } else { Phase::Planned },
             voters,
@@ -193,6 +230,16 @@ impl Catalog {
             started_ms: now_ms,
             changed_ms: now_ms,
         })
+    }
+
+    fn set(&mut self, name: &str, value: Option<u64>) -> Result<(), Refusal> {
+        let &Setting { name, min, max, .. } = Setting::named(name).ok_or(Refusal::Setting)?;
+        match value {
+            Some(value) if !(min..=max).contains(&value) => return Err(Refusal::Value { name, min, max }),
+            Some(value) => self.settings.insert(name.to_owned(), value),
+            None => self.settings.remove(name),
+        };
+        Ok(())
     }
 
     fn begin(&mut self, job: Job) -> Result<u64, Refusal> {
@@ -266,6 +313,13 @@ impl Catalog {
             return;
         };
         job.enter(if phase == Phase::Reverting { Phase::Abandoned } else { Phase::Done }, now_ms);
+        match (&job.request, job.phase, job.kind) {
+            (Request::Split { .. }, Phase::Done, None) => self.ranges_chosen += 1,
+            (Request::Merge { .. }, Phase::Done, None) => {
+                self.ranges_chosen = self.ranges_chosen.saturating_sub(1)
+            }
+            _ => {}
+        }
         for group in job.groups() {
             let Some(record) = self.groups.get_mut(&group) else { continue };
             record.changed_ms = now_ms;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, GroupRecord, Job};
+use super::{Catalog, GroupRecord, Job, NodeRecord};
 
 /// The changed entries of a map. `None` removes one.
 type Changes<K, V> = BTreeMap<K, Option<V>>;
@@ -19,6 +19,9 @@ pub(crate) struct Delta {
     next_job: u64,
     groups: Changes<u32, GroupRecord>,
     jobs: Changes<u64, Job>,
+    nodes: Changes<u64, NodeRecord>,
+    settings: Changes<String, u64>,
+    ranges_chosen: u32,
 }
 
 fn changes<K: Ord + Clone, V: PartialEq + Clone>(
@@ -47,6 +50,9 @@ impl Delta {
             next_job: new.next_job,
             groups: changes(&old.groups, &new.groups),
             jobs: changes(&old.jobs, &new.jobs),
+            nodes: changes(&old.nodes, &new.nodes),
+            settings: changes(&old.settings, &new.settings),
+            ranges_chosen: new.ranges_chosen,
         }
     }
 
@@ -57,6 +63,9 @@ impl Delta {
                 (self.version, self.next_group, self.next_job);
             apply(self.groups, &mut catalog.groups);
             apply(self.jobs, &mut catalog.jobs);
+            apply(self.nodes, &mut catalog.nodes);
+            apply(self.settings, &mut catalog.settings);
+            catalog.ranges_chosen = self.ranges_chosen;
         }
     }
 }

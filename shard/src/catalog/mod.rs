@@ -19,6 +19,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use crate::scheduler::Kind;
 use crate::{FIRST_DATA_GROUP, GroupId, Layout, SLOT_COUNT};
 
 pub(crate) use change::Progress;
@@ -41,6 +42,25 @@ pub struct Catalog {
     pub groups: BTreeMap<u32, GroupRecord>,
     /// The running jobs, and the most recent of those that have ended.
     pub jobs: BTreeMap<u64, Job>,
+    /// The members that have a zone or are being decommissioned.
+    #[serde(default)]
+    pub nodes: BTreeMap<u64, NodeRecord>,
+    /// The [cluster-wide settings](crate::scheduler::SETTINGS) that an operator has set.
+    #[serde(default)]
+    pub settings: BTreeMap<String, u64>,
+    /// The ranges of the first start, plus the splits and minus the merges of operators.
+    #[serde(default)]
+    pub ranges_chosen: u32,
+}
+
+/// What the scheduler must remember of a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeRecord {
+    /// The zone that it has last reported, or nothing.
+    pub zone: String,
+    /// Whether it is being decommissioned.
+    pub is_leaving: bool,
 }
 
 /// A data group.
@@ -74,6 +94,9 @@ pub struct Job {
     pub request: Request,
     /// Why, for people.
     pub reason: String,
+    /// The rule of the scheduler that started it. `None` if an operator did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<Kind>,
     /// The group whose replicas move, or that gives slots away.
     pub source: u32,
     /// Where the groups of the job must have their voters. `None` while it is [planned](Phase::Planned).
@@ -145,7 +168,8 @@ impl Catalog {
             next_group: layout.groups.last().map_or(FIRST_DATA_GROUP.0, |spec| spec.id.0 + 1),
             next_job: FIRST_EPOCH + 1,
             groups: layout.groups.iter().map(|spec| (spec.id.0, record(spec.slots.clone()))).collect(),
-            jobs: BTreeMap::new(),
+            ranges_chosen: layout.groups.len() as u32,
+            ..Self::default()
         }
     }
 

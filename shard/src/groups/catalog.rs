@@ -125,6 +125,7 @@ impl Groups {
         self.errand.is_wanted = true;
         self.view.next_look = Some(self.now.mono);
         let Some(catalog) = self.catalog().cloned() else { return };
+        self.scheduling.follow(&catalog);
         let in_jobs = catalog.running().flat_map(|(_, job)| job.groups());
         let empty = catalog.groups.iter().filter(|(_, record)| record.slots.is_empty()).map(|(id, _)| *id);
         let targets = self.view.posted.checkpoints.iter().map(|checkpoint| checkpoint.target);
@@ -145,9 +146,11 @@ impl Groups {
     }
 
     /// A note of a kind that this version does not know is dropped.
-    pub(super) fn receive_note(&self, json: &[u8]) {
-        if let Ok(note) = serde_json::from_slice(json) {
-            self.board().leave(note);
+    pub(super) fn receive_note(&mut self, json: &[u8]) {
+        match serde_json::from_slice(json) {
+            Ok(Note::Report(report)) => self.absorb_report(report),
+            Ok(note) => self.board().leave(note),
+            Err(_) => {}
         }
     }
 
@@ -158,6 +161,7 @@ impl Groups {
             let looks = [self.run_errand(out), self.sweep_checkpoints(), self.drive_jobs(out)];
             self.view.next_look = looks.into_iter().flatten().min().map(|ms| self.now.mono.plus_millis(ms));
         }
+        self.oversee_reports();
         if self.core == CoreId(0) {
             self.keep_catalog();
         }
@@ -168,7 +172,8 @@ impl Groups {
             return Some(self.now.mono);
         }
         let has_notes = self.core == CoreId(0) && self.board().has_notes();
-        self.view.next_look.into_iter().chain(has_notes.then(|| self.now.mono.plus_millis(POLL_MS))).min()
+        let notes = has_notes.then(|| self.now.mono.plus_millis(POLL_MS));
+        [self.view.next_look, notes, Some(self.scheduling.next_deadline())].into_iter().flatten().min()
     }
 
     /// Tells the other cores who leads the catalog. As that leader, logs what the notes change.
@@ -202,15 +207,19 @@ impl Groups {
         let before = logged.clone().unwrap_or_else(|| Arc::new(Catalog::founded(&self.layout)));
         let mut next = Catalog::clone(&before);
         let (mut requests, notes) = (0, self.board().take_notes());
+        let is_scheduling = notes.contains(&Note::Schedule);
         for note in notes {
             match note {
                 // A requester takes the next job id for that of its own job.
                 Note::Request { version, request, reason } if version == before.version && requests == 0 => {
                     requests += usize::from(next.request(&request, &reason, &members, time_ms).is_ok());
                 }
-                Note::Request { .. } => {}
+                Note::Request { .. } | Note::Report(_) | Note::Schedule => {}
                 Note::Progress(progress) => next.advance(progress, time_ms),
             }
+        }
+        if is_scheduling {
+            self.schedule(&mut next, time_ms);
         }
         if next != *before {
             assert!(next.is_whole(), "a slot has no owner, or two");

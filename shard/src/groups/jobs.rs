@@ -196,6 +196,10 @@ impl Groups {
             );
             return false;
         }
+        if job.kind.is_some() && goal.is_pinned && !wanted.is_pinned {
+            self.report(at, Progress::Stuck { job: id, why: "an operator has placed the group".to_owned() });
+            return false;
+        }
         if goal.voters == voters && goal.is_pinned == is_pinned {
             return now.is_settled();
         }

@@ -225,7 +225,8 @@ impl Groups {
         }
         let Group { configuration, node, .. } = group;
         let keeps_up = |replica| replica == node.replica() || group.has_caught_up(replica);
-        let Some(next) = configuration.next(&self.peers.members, self.layout.rule(group.id), keeps_up) else {
+        let (rule, shares) = (self.rule(group.id), !self.scheduler_fills_new_members());
+        let Some(next) = configuration.next_sharing(&self.peers.members, rule, shares, keeps_up) else {
             return;
         };
         let stays = next.voters.contains(&self.layout.replica()) || !next.outgoing.is_empty();

@@ -22,6 +22,7 @@ use super::laggards::Laggards;
 use super::leadership::Used;
 use super::lifecycle::Errand;
 use super::peers::{Led, Peers};
+use super::scheduling::{Reported, Scheduling};
 use super::sleep::{Sleep, Sleepers};
 use super::snapshots::{Snapshots, remove_leftovers};
 use super::{Groups, Member, OpenError, Options};
@@ -181,6 +182,7 @@ impl Groups {
             peers,
             view: View::default(),
             errand: Errand::default(),
+            scheduling: Scheduling::new(now.mono),
             now,
             time_ms: 0,
             time_known_at: None,
@@ -396,6 +398,7 @@ impl Opening<'_> {
             sleep: Sleep::Awake(0),
             used: Used::default(),
             part: Part::default(),
+            reported: Reported::default(),
         };
         Ok((member, lack.filter(|_| is_sound && !is_hollow)))
     }

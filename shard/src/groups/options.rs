@@ -43,6 +43,8 @@ pub struct Options {
     pub spreads_leaderships: bool,
     /// Whether this node leads nothing that another one can lead.
     pub is_drained: bool,
+    /// The failure domain of this node, or nothing.
+    pub zone: String,
     /// The longest rest between two searches of one segment for expired keys, and the rest between
     /// two sweeps of the garbage collector, in milliseconds.
     pub reap_ms: u64,
@@ -77,6 +79,7 @@ impl Default for Options {
             stores_load_history: false,
             spreads_leaderships: true,
             is_drained: false,
+            zone: String::new(),
             reap_ms: 30_000,
             reclaim_ms: 10_000,
             reclaim_bytes_min: 256 << 10,

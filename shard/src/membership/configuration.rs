@@ -170,6 +170,17 @@ impl Configuration {
     /// waits for a learner that does not keep up.
     #[must_use]
     pub fn next(&self, wanted: &Members, rule: Rule, keeps_up: impl Fn(ReplicaId) -> bool) -> Option<Self> {
+        self.next_sharing(wanted, rule, true, keeps_up)
+    }
+
+    /// As [`Configuration::next`], with [`Rule::place_sharing`].
+    pub(crate) fn next_sharing(
+        &self,
+        wanted: &Members,
+        rule: Rule,
+        shares: bool,
+        keeps_up: impl Fn(ReplicaId) -> bool,
+    ) -> Option<Self> {
         if !self.outgoing.is_empty() {
             // A demoted voter becomes a learner at once, so that it never misses an entry.
             let is_demoted = |voter: &&ReplicaId| {
@@ -185,7 +196,8 @@ impl Configuration {
         let level = wanted.level.max(self.members.level);
         let mut next = self.clone();
         if wanted.version > self.members.version {
-            (next.members, next.placement) = (wanted.clone(), rule.place(self, &wanted.replicas));
+            (next.members, next.placement) =
+                (wanted.clone(), rule.place_sharing(self, &wanted.replicas, shares));
         }
         let goal = next.goal_given(&keeps_up);
         let (voters, new): (Vec<ReplicaId>, Vec<ReplicaId>) =

@@ -1,7 +1,8 @@
 //! On which members a group has its replicas, when that is not on all of them.
 //!
 //! The members stand in a ring, by their ids. A data group is founded on as many of them in a row as the replication factor says, beginning
-//! at its own number; or where the founders were [told](VoterSet) to. Later a replica moves only to a member that is new, or from one that is gone, or on the word of an operator.
+//! at its own number; or where the founders were [told](VoterSet) to. Later a replica moves only to a member that is new, or from one that is gone, or on the word of an operator
+//! or the [scheduler](crate::scheduler).
 
 use crate::limits::{MEMBERS_MAX, VOTERS_MIN};
 use crate::members::Level;
@@ -119,6 +120,16 @@ impl Rule {
     /// The placement among `members` of a group that was placed as `now` says; `None`: all of them have a replica.
     #[must_use]
     pub fn place(self, now: &Configuration, members: &[ReplicaId]) -> Option<Placement> {
+        self.place_sharing(now, members, true)
+    }
+
+    /// As [`Rule::place`]. Unless `shares`, a new member takes no seat from one that remains.
+    pub(crate) fn place_sharing(
+        self,
+        now: &Configuration,
+        members: &[ReplicaId],
+        shares: bool,
+    ) -> Option<Placement> {
         let Placement { mut voters, mut learners, is_pinned } = now.goal();
         let is_pinned = is_pinned && voters.len() <= members.len();
         let count = if is_pinned { voters.len() } else { self.factor };
@@ -129,7 +140,7 @@ impl Rule {
         let seats: Vec<ReplicaId> = self.ring(members).take(count).collect();
         // A group that was created at run time learns of the members only now.
         let is_young = now.members.version == 0 && now.members.level >= Level::OPERATIONS;
-        let grows = !is_pinned && !is_young && members.len() > now.members.replicas.len();
+        let grows = shares && !is_pinned && !is_young && members.len() > now.members.replicas.len();
         let mut best: Vec<ReplicaId> = self.ring(members).collect();
         best.sort_by_key(|member| {
             (!(grows && is_new(member) && seats.contains(member)), !voters.contains(member), !is_new(member))

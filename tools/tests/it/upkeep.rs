@@ -299,3 +299,30 @@ fn replicas_are_moved_under_load() {
         nodes.see_writes(0)
     });
 }
+
+/// The scheduler empties a decommissioned node while clients write.
+#[test]
+fn a_node_is_decommissioned_under_load() {
+    let Some(nodes) = Nodes::new(9, 4) else { return };
+    nodes.under_load(nodes.start(0..4, &["--zone", "east"]), 0..4, |_| {
+        let refusal = nodes.ask(0, &["cluster", "settings", "report-interval", "1"]).expect_err("no unit");
+        assert!(refusal.contains("100ms to 10m"), "{refusal}");
+        within(START.as_secs(), || nodes.ask(0, &["cluster", "settings", "report-interval", "100ms"]))?;
+        nodes.ask(0, &["cluster", "settings", "free-bytes-min", "0"])?;
+        assert!(nodes.ask(1, &["cluster", "settings"])?.contains("split-bytes            1GiB  default"));
+        assert!(nodes.ask(1, &["cluster", "decommission", &nodes.address(3)])?.contains("holds no data"));
+        within(START.as_secs(), || {
+            let survey = nodes.survey(0)?;
+            let is_empty = survey.named(&nodes.address(3))?.replicas.range(16..).all(|(_, it)| !it.votes);
+            is_empty.then_some(()).ok_or("it still votes".to_owned())
+        })?;
+        let refusal = nodes.ask(1, &["cluster", "decommission", &nodes.address(2)]).expect_err("too few");
+        assert!(refusal.contains("2 nodes would remain"), "{refusal}");
+        let plan = nodes.ask(2, &["cluster", "plan"])?;
+        println!("{plan}");
+        assert!(plan.contains("east") && plan.contains("live, decommissioning"), "{plan}");
+        nodes.ask(0, &["cluster", "decommission", "--cancel", &nodes.address(3)])?;
+        assert!(!nodes.ask(0, &["cluster", "plan"])?.contains("decommissioning"));
+        Ok(())
+    });
+}

@@ -1,4 +1,4 @@
-//! PINION CATALOG and PINION JOB.
+//! PINION CATALOG, PINION JOB and PINION PLAN.
 
 use pinion_shard::catalog;
 
@@ -21,6 +21,12 @@ impl<O: Owner> Context<'_, O> {
             None => encoder.error(NOT_LOADED.as_bytes()),
         }
         self.connections.answer_encoded(conn, &reply);
+    }
+
+    pub(super) fn describe_plan(&self, out: &mut Vec<u8>) {
+        if let Some(outlook) = self.owner.outlook() {
+            serde_json::to_writer(out, &outlook).expect("it is numbers and text");
+        }
     }
 
     /// OK means that the request fits the catalog and was sent to its leader. The catalog shows whether it arrived.

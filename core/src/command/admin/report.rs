@@ -84,6 +84,7 @@ impl<O: Owner> Context<'_, O> {
                 (Kind::Latency(families), Subject::Latency)
             }
             Report::Locks => (Kind::Clients(Told::Lines), Subject::Locks),
+            Report::Plan => (Kind::Clients(Told::Lines), Subject::Plan),
             Report::HeatMap(grid) => return self.ask_heat_map(conn, command, grid),
             Report::Catalog => return self.tell_catalog(conn),
             Report::Job => return self.ask_for_job(conn, &request),
@@ -226,6 +227,7 @@ impl<O: Owner> Context<'_, O> {
                     .write(out)
             }
             Subject::Locks => super::locks::write(self.owner.locks(), out),
+            Subject::Plan => self.describe_plan(out),
             Subject::HeatMap => self.describe_heat_map(detail, out),
             Subject::Storage => self.owner.storage().write(out),
             Subject::Groups => self.describe_groups(detail, out),

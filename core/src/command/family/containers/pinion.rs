@@ -146,6 +146,19 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         ..EMPTY
     },
     Spec {
+        name: "pinion|plan",
+        arity: 2,
+        flags: "admin loading stale",
+        categories: "@admin @slow @dangerous",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "0.1.0",
+        summary: "What the scheduler intends, as JSON. Empty unless this node leads group 0",
+        complexity: "O(N) where N is the number of groups",
+        parse: |_| Ok(Action::Report(Report::Plan)),
+        ..EMPTY
+    },
+    Spec {
         name: "pinion|reset-time",
         arity: 2,
         flags: "admin loading stale",

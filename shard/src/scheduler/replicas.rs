@@ -1,0 +1,154 @@
+//! The moves that keep data safe: repair, zones and decommissioning.
+
+use super::Kind;
+use super::planner::Planner;
+use super::view::Range;
+
+/// The outcome of the search for a node that can take a replica.
+enum Target {
+    Found(usize),
+    /// The best nodes receive other replicas now.
+    Later,
+    Lacking,
+}
+
+impl Planner<'_> {
+    /// Whether a range can commit a change of its voters.
+    fn can_move(&self, index: usize) -> bool {
+        let range = &self.cluster.ranges[index];
+        let live = range.nodes().filter(|node| self.is_live(*node)).count();
+        !self.is_busy[index] && range.is_reported && live > range.voters.len() / 2
+    }
+
+    /// The fewest voters that a new one must share its zone with.
+    fn least_crowd(&self, range: &Range, from: Option<usize>) -> usize {
+        let zones = self.zones.iter().take(range.voters.len() + 1);
+        zones.map(|zone| self.crowd_in(range, from, *zone)).min().unwrap_or(0)
+    }
+
+    /// The lightest node with disk space, in the zone with the fewest other voters.
+    fn target(&self, range: &Range, from: Option<usize>) -> Target {
+        let ideal = (self.least_crowd(range, from), false);
+        let mut best = None;
+        for &(_, node) in &self.targets {
+            if range.has(node) || !self.has_room(node, range.bytes) {
+                continue;
+            }
+            let rank = (self.crowd(range, from, node), self.is_saturated(node));
+            if best.is_none_or(|(best, _)| rank < best) {
+                best = Some((rank, node));
+            }
+            if rank == ideal {
+                break;
+            }
+        }
+        match best {
+            Some(((_, false), node)) => Target::Found(node),
+            Some(_) => Target::Later,
+            None => Target::Lacking,
+        }
+    }
+
+    /// An operator's placement keeps its number of voters.
+    fn voters_wanted(&self, range: &Range) -> usize {
+        if range.is_pinned { range.voters.len() } else { self.cluster.replication_factor }
+    }
+
+    /// Takes a replica off a node that cannot keep it.
+    fn evacuate(&mut self, kind: Kind, index: usize, from: usize, state: &str) {
+        let range = &self.cluster.ranges[index];
+        let why = format!("{} is {state}", self.name(from));
+        if !self.may_start(kind) {
+            if self.settings.jobs[kind as usize] == 0 {
+                self.report_obstacle(format!("{why}, but {} is 0: raise it", kind.setting().name));
+            }
+        } else if range.voters.len() > self.voters_wanted(range) {
+            self.replace(kind, index, Some(from), None, &why);
+        } else {
+            match self.target(range, Some(from)) {
+                Target::Found(to) => self.replace(kind, index, Some(from), Some(to), &why),
+                Target::Later => {}
+                Target::Lacking => self.report_obstacle(format!(
+                    "{why}, and no other node can take its replicas: add a node or free disk space"
+                )),
+            }
+        }
+    }
+
+    pub(super) fn repair(&mut self) {
+        let ranges = &self.cluster.ranges;
+        for node in 0..self.accounts.len() {
+            if !self.is_dead(node) {
+                continue;
+            }
+            for index in self.accounts[node].ranges.clone() {
+                if self.can_move(index) {
+                    self.evacuate(Kind::Repair, index, node, "dead");
+                } else if !self.is_busy[index] {
+                    self.report_no_leader(&ranges[index]);
+                }
+            }
+        }
+        for (index, range) in ranges.iter().enumerate() {
+            let (has, wanted) = (range.voters.len(), self.voters_wanted(range));
+            if (has == wanted && range.is_settled) || !self.may_start(Kind::Repair) || !self.can_move(index) {
+                continue;
+            }
+            if !range.is_settled {
+                if let Some(&node) = range.joining.iter().find(|node| self.is_dead(**node)) {
+                    let why = format!("it waits for {}, which is dead", self.name(node));
+                    self.replace(Kind::Repair, index, None, None, &why);
+                }
+                continue;
+            }
+            let why = format!("it has {has} voters, and the replication factor is {wanted}");
+            if has > wanted {
+                let from = self.most_dispensable(range, range.nodes());
+                self.replace(Kind::Repair, index, from, None, &why);
+            } else if let Target::Found(to) = self.target(range, None) {
+                self.replace(Kind::Repair, index, None, Some(to), &why);
+            }
+        }
+    }
+
+    fn report_no_leader(&mut self, range: &Range) {
+        if range.nodes().filter(|node| self.is_live(*node)).count() <= range.voters.len() / 2 {
+            let group = range.group;
+            self.report_obstacle(format!("group {group} has no live majority: bring one of its nodes back"));
+        }
+    }
+
+    pub(super) fn spread_over_zones(&mut self) {
+        for (index, range) in self.cluster.ranges.iter().enumerate() {
+            let is_crowded = |node: &usize| {
+                let crowd = self.crowd(range, Some(*node), *node);
+                crowd > 0 && crowd > self.least_crowd(range, Some(*node))
+            };
+            let movable = range.nodes().filter(|node| range.pinned_leader != Some(*node));
+            let Some(from) = self.most_dispensable(range, movable.filter(is_crowded)) else { continue };
+            if range.is_pinned || !self.may_start(Kind::Zone) || !self.is_at_rest(index) {
+                continue;
+            }
+            let crowd = self.crowd(range, Some(from), from);
+            if let Target::Found(to) = self.target(range, Some(from))
+                && self.crowd(range, Some(from), to) < crowd
+            {
+                let why =
+                    format!("{} of its voters are in zone {}", crowd + 1, self.cluster.nodes[from].zone);
+                self.replace(Kind::Zone, index, Some(from), Some(to), &why);
+            }
+        }
+    }
+
+    pub(super) fn empty_leaving_nodes(&mut self) {
+        for node in (0..self.accounts.len()).filter(|node| self.cluster.nodes[*node].is_leaving) {
+            for index in self.accounts[node].ranges.clone() {
+                if self.can_move(index) {
+                    self.evacuate(Kind::Decommission, index, node, "being decommissioned");
+                } else if !self.is_busy[index] {
+                    self.report_no_leader(&self.cluster.ranges[index]);
+                }
+            }
+        }
+    }
+}
