@@ -232,3 +232,24 @@ fn redirects_and_slots_name_the_announced_endpoint() {
         }
     }
 }
+
+#[test]
+fn slot_maps_and_redirections_follow_merges_and_splits() {
+    use super::ranges::{QUARTER, merge, split};
+    let cluster = start_announcing(513, |_| Advertising::default());
+    let mut scene = super::transactions::Scene::of(cluster, Default::default());
+    let mut before = View::of(&mut scene.cluster);
+    for request in [merge(QUARTER), merge(2 * QUARTER), merge(3 * QUARTER), split(2 * QUARTER)] {
+        scene.run(&request);
+        let after = watch(&mut scene.cluster, 200).pop().expect("there is one");
+        assert!(after.is_ok() && after.epochs[0] > before.epochs[2], "{before:?} {after:?}");
+        for (group, primary) in after.primaries.iter().enumerate() {
+            let [reply] = told(&mut scene.cluster, [&format!("EXISTS {}", key_in(group))]);
+            assert_eq!(reply[0], if *primary == 0 { ":0" } else { "-MOVED" }, "{after:?}");
+        }
+        if request == merge(3 * QUARTER) {
+            assert_eq!(after.primaries, [after.primaries[0]; GROUPS]);
+        }
+        before = after;
+    }
+}
