@@ -10,7 +10,6 @@
 //! | `read-misses-retried-write` | a read is answered although an earlier write of its connection waits for a retry |
 //! | `retried-read-sees-later-write` | a write does not wait for its connection's unanswered read of the same key |
 //! | `lost-pop-not-inquired` | a blocked pop whose reply was lost is simply attempted again |
-//! | `displaced-request-overtaken` | a connection sends new requests before those that a hand-over has displaced run again |
 //! | `halted-script-keeps-writes` | a script that exceeds a limit or is killed is not undone |
 //! | `script-cache-unchecked` | a core validates its cache of scripts only once |
 //! | `message-delivered-twice` | a message of requests reaches another core twice |

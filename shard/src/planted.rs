@@ -52,7 +52,6 @@
 //! | `prepare-left-behind` | a group is fenced although it has a prepared transaction |
 //! | `adopted-without-floor` | the target of a hand-over may stamp below the timestamps of the source |
 //! | `flush-marks-left-behind` | the target of a hand-over adopts rows without the flushes that hide them |
-//! | `checkpoint-removed-early` | the checkpoint of a hand-over is removed before the target's tables hold its rows |
 //! | `fence-lost-in-restart` | a source serves again after a restart, although the target may have adopted its slots |
 
 pub use pinion_wal::planted::is;

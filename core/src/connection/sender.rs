@@ -99,9 +99,7 @@ impl Sender<'_> {
     /// sent by the old ones is answered.
     pub fn follow_ranges(&mut self) {
         for connection in self.connections.router.conns.iter_mut().filter(|it| !it.ring.is_empty()) {
-            if !planted::is("displaced-request-overtaken") {
-                connection.fence.get_or_insert_default();
-            }
+            connection.fence.get_or_insert_default();
         }
         self.wait_for_all_groups();
         self.connections.parked.follow_ranges();

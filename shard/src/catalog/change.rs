@@ -363,7 +363,7 @@ mod tests {
     fn every_version_is_whole_and_follows_from_its_delta() {
         let ((mut catalog, members), mut rng) = (founded(), fastrand::Rng::with_seed(1));
         let (mut follower, mut ends) = (Catalog::default(), [0; 2]);
-        for now_ms in 0..4_000 {
+        for now_ms in 0..7_000 {
             let (slot, group) = (rng.u16(..8) * 2048, rng.u32(16..=catalog.next_group));
             let running: Vec<_> = catalog.running().map(|(id, job)| (id, job.phase)).collect();
             let (job, phase) = rng.choice(running).unwrap_or((0, Phase::Done));

@@ -65,7 +65,7 @@ impl ReplyRouter {
     fn keep_displaced(&mut self, conn: ConnId, entry: Entry) {
         self.counters.requests_retried += 1;
         if let Some(connection) =
-            self.conns.get_mut(conn).filter(|_| !planted::is("displaced-request-overtaken"))
+            self.conns.get_mut(conn)
         {
             connection.fence.get_or_insert_default().admits_jobs = false;
         }

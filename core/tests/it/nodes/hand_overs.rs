@@ -54,6 +54,8 @@ fn crash_between_disk_operations(default: u64, groups: u32, request: &Request) {
     options[0].shard.linger_ms = 0;
     let mut scene = scene_of(options);
     let (reads, expected) = fill(&mut scene);
+    // A group that still holds the decision of a transaction would not be retired for a minute.
+    scene.wait(1_000);
     scene.cluster.crash(0, Pattern::Everything);
     let image = scene.cluster.disk_mut(0).expect("the node is down").image().clone();
     let mut phases = std::collections::BTreeSet::new();
@@ -125,12 +127,11 @@ fn a_prepared_transaction_is_resolved_before_its_key_moves() {
 #[cfg(debug_assertions)]
 #[test]
 fn planted_bugs_of_hand_overs_are_caught() {
-    let tests: [(&str, fn()); 5] = [
+    let tests: [(&str, fn()); 4] = [
         ("write-behind-the-fence", super::ranges::pipelines_keep_their_order_through_hand_overs),
-        ("displaced-request-overtaken", super::ranges::pipelines_keep_their_order_through_hand_overs),
         ("flush-marks-left-behind", super::ranges::all_kinds_of_keys_survive_splits_merges_and_restarts),
         ("prepare-left-behind", a_prepared_transaction_is_resolved_before_its_key_moves),
-        ("checkpoint-removed-early", a_split_survives_a_crash_between_disk_operations),
+        ("fence-lost-in-restart", a_split_survives_a_crash_between_disk_operations),
     ];
     let is_missed = |(bug, test): &(&str, fn())| {
         pinion_wal::planted::plant(bug);
