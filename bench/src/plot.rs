@@ -51,6 +51,8 @@ pub enum Scale {
     Percent,
     /// Pairs of runs, from 1.
     Pairs,
+    /// A plain number, from 0.
+    Count,
 }
 
 /// A named line.
@@ -134,7 +136,7 @@ impl Axis {
                 (below, above, marks)
             }
             Scale::Pairs => (low - 0.2, high + 0.2, (low as u32..=high as u32).map(f64::from).collect()),
-            Scale::Seconds | Scale::Rate | Scale::Percent => {
+            Scale::Seconds | Scale::Rate | Scale::Percent | Scale::Count => {
                 let step = round_step(high.max(1e-9) / 5.0);
                 let count = (high / step).ceil().max(1.0);
                 let to = if scale != Scale::Seconds { step * count } else { high.max(1e-9) };
@@ -180,6 +182,7 @@ impl Scale {
             Self::Rate if mark >= 1e3 => format!("{} k/s", (mark / 10.0).round() / 1e2),
             Self::Rate => format!("{mark:.0}/s"),
             Self::Percent => format!("{mark:.0} %"),
+            Self::Count => format!("{}", (mark * 100.0).round() / 100.0),
             Self::Pairs => format!("pair {mark:.0}"),
         }
     }

@@ -7,6 +7,7 @@ pub mod members;
 pub mod network;
 pub mod nodes;
 mod reshape;
+pub mod scaling;
 pub mod scheduler;
 pub mod site;
 pub mod status;
@@ -21,6 +22,8 @@ use clap::Subcommand;
 pub enum Job {
     /// Start a local cluster to try out. Ctrl-C stops it
     Demo(nodes::Options),
+    /// Watch a local cluster split, grow, repair and merge its ranges under load
+    DemoScaling(scaling::Options),
     /// Show nodes and groups with roles, lag, leases and sizes. Fails if a node or replica is missing
     Status(status::Options),
     /// Drain and restart one node at a time, waiting for a healthy cluster in between
@@ -62,6 +65,7 @@ pub fn run(job: &Job) -> Result<(String, bool), String> {
         Job::Settings(options) => scheduler::settings(options),
         Job::Decommission(options) => scheduler::decommission(options),
         Job::Demo(options) => demo::run(options),
+        Job::DemoScaling(options) => scaling::run(options),
         Job::Members(options) => members::show(options),
         Job::Remove { member, options } => members::remove(options, member),
     };

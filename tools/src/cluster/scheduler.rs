@@ -63,7 +63,7 @@ fn read<T: DeserializeOwned>(contact: &Contact, address: &str, subject: &str) ->
     parsed.ok_or_else(|| format!("{address}: PINION {subject} was answered {reply:?}"))
 }
 
-fn outlook(contact: &Contact) -> Result<Outlook, String> {
+pub(super) fn outlook(contact: &Contact) -> Result<Outlook, String> {
     let survey = contact.survey()?;
     let (leader, _) = survey
         .leader(CATALOG_GROUP.0)

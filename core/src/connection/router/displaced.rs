@@ -11,7 +11,7 @@ use pinion_shard::{Displaced, Keyspace, Reply, ReplyError};
 use pinion_wal::Mono;
 
 use super::{Place, ReplyRouter, Step, Waiter};
-use crate::{ConnId, planted};
+use crate::ConnId;
 
 /// A read of many pages begins again after this pause, in milliseconds.
 const PAUSE_MS: u64 = 5;
@@ -64,9 +64,7 @@ impl ReplyRouter {
 
     fn keep_displaced(&mut self, conn: ConnId, entry: Entry) {
         self.counters.requests_retried += 1;
-        if let Some(connection) =
-            self.conns.get_mut(conn)
-        {
+        if let Some(connection) = self.conns.get_mut(conn) {
             connection.fence.get_or_insert_default().admits_jobs = false;
         }
         let entries = self.displaced.0.entry(conn).or_default();

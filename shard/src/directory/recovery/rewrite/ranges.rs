@@ -142,6 +142,8 @@ impl Rewrite<'_> {
         for (id, record) in &mut catalog.groups {
             record.founding = layout.spec(GroupId(*id)).is_none().then(|| alone.clone());
         }
+        // The survivor must not stay marked for decommissioning.
+        catalog.nodes.clear();
         self.store_catalog(&layout, catalog)?;
         self.directory.run(None, remove_checkpoints(&disk))?;
         Ok(layout)
