@@ -79,6 +79,13 @@ fn may_replace(command: &Request) -> bool {
         || parsed(command, |spec, request| key_uses(spec, &request).len() > 1) == Some(true)
 }
 
+/// A documented difference: Pinion stores such a string, and publishes its events.
+fn restores_into_the_past(command: &Request) -> bool {
+    let is_past =
+        String::from_utf8_lossy(&word(command, 2)).parse().is_ok_and(|ms: u64| (1..1 << 40).contains(&ms));
+    word(command, 0).starts_with(b"restore") && word(command, 4) == b"absttl" && is_past
+}
+
 #[test]
 fn random_writes_publish_the_events_of_the_reference_server() {
     let Some(redis) = Server::redis(&[]) else { return };
@@ -95,7 +102,7 @@ fn random_writes_publish_the_events_of_the_reference_server() {
         let mut commands = generator.refill();
         while commands.len() < WRITES_PER_ROUND as usize {
             let command = generator.command();
-            if is_write(&command) && is_comparable(&command) {
+            if is_write(&command) && is_comparable(&command) && !restores_into_the_past(&command) {
                 commands.extend(super::sort::prelude(&command));
                 commands.push(command);
             }
