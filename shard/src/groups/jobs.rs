@@ -291,7 +291,10 @@ impl Groups {
         let is_aimed =
             |voters: &Voters| goal.voters.iter().map(|voter| voter.node().0).eq(voters.nodes.iter().copied());
         let is_sound = now.voters.iter().all(|voter| now.members.replicas.contains(voter));
-        if !is_adopted && goal.voters != now.voters && is_sound && job.voters.as_ref().is_some_and(is_aimed) {
+        // A group may be gaining a voter because the cluster has grown, and not because of its hand-over.
+        let is_growing = job.hand_over.is_some() && goal.voters.len() > now.voters.len();
+        let is_moving = goal.voters != now.voters && job.voters.as_ref().is_some_and(is_aimed);
+        if !is_adopted && is_moving && is_sound && !is_growing {
             if now.outgoing.is_empty() && group.node.takes_changes() {
                 goal.voters.clone_from(&now.voters);
                 self.aim_at(at, goal);

@@ -26,9 +26,10 @@ use timeline::{Timeline, spread};
 
 const NODES: u16 = 5;
 /// The defaults suit ranges of a gibibyte and failures of minutes. These suit a run of two minutes.
-const SETTINGS: [(&str, &str); 6] = [
+const SETTINGS: [(&str, &str); 7] = [
     ("split-bytes", "4MiB"),
     ("split-load", "4000"),
+    ("ranges-min", "1"),
     ("cooldown", "3s"),
     ("report-interval", "500ms"),
     ("dead-after", "5s"),
