@@ -251,6 +251,14 @@ impl Apply {
         self.halt(Halt { index: self.applied.0.next(), cause: HaltCause::RowsMissing });
     }
 
+    /// Withdraws what the tree was told about flushes. Call it before a snapshot replaces the rows: its range may
+    /// include slots that were not flushed.
+    pub(crate) fn forget_flushes(&mut self) {
+        // A table that is not followed yet would declare the flushes again.
+        self.store.follow_flushes();
+        self.store.forget_flushes();
+    }
+
     /// Counts the parts of files that a hand-over has left unused as garbage, so that they are reclaimed.
     pub(crate) fn note_cut_tables(&mut self) {
         let bytes = self.tree().cut_bytes() / 2;

@@ -53,6 +53,7 @@ impl Machine {
     pub fn forget_rows(&mut self, error: ReplyError) {
         std::mem::take(&mut self.forgotten).set(Some(error));
         self.apply.tree().forget_active();
+        self.apply.forget_flushes();
     }
 
     /// The last entry applied.
