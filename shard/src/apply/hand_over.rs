@@ -255,7 +255,7 @@ impl Apply {
     /// include slots that were not flushed.
     pub(crate) fn forget_flushes(&mut self) {
         // A table that is not followed yet would declare the flushes again.
-        self.store.follow_flushes();
+        self.follow_flushes();
         self.store.forget_flushes();
     }
 
