@@ -121,8 +121,9 @@ fn site_of(options: &Options) -> Result<Site, String> {
 
 /// Whether each range has its full number of voters on nodes that answer.
 fn is_replicated(survey: &Survey) -> bool {
-    let has_voters =
-        |group| survey.replicas(group).filter(|(_, replica)| replica.votes).count() >= REPLICATION_FACTOR;
+    let has_voters = |group| {
+        survey.replicas(group).filter(|(_, replica)| replica.votes).count() >= REPLICATION_FACTOR.into()
+    };
     survey.groups().into_iter().all(has_voters)
 }
 
