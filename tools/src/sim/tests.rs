@@ -199,7 +199,7 @@ fn ranges_change_beside_faults_and_transactions() {
     }
 }
 
-/// S2, S6
+/// S2, S4, S6
 #[cfg(debug_assertions)]
 #[test]
 fn two_owners_and_a_missing_timestamp_floor_are_caught() {

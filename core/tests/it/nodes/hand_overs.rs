@@ -127,11 +127,10 @@ fn a_prepared_transaction_is_resolved_before_its_key_moves() {
 #[cfg(debug_assertions)]
 #[test]
 fn planted_bugs_of_hand_overs_are_caught() {
-    let tests: [(&str, fn()); 4] = [
+    let tests: [(&str, fn()); 3] = [
         ("write-behind-the-fence", super::ranges::pipelines_keep_their_order_through_hand_overs),
         ("flush-marks-left-behind", super::ranges::all_kinds_of_keys_survive_splits_merges_and_restarts),
         ("prepare-left-behind", a_prepared_transaction_is_resolved_before_its_key_moves),
-        ("fence-lost-in-restart", a_split_survives_a_crash_between_disk_operations),
     ];
     let is_missed = |(bug, test): &(&str, fn())| {
         pinion_wal::planted::plant(bug);

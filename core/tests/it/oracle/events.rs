@@ -79,11 +79,13 @@ fn may_replace(command: &Request) -> bool {
         || parsed(command, |spec, request| key_uses(spec, &request).len() > 1) == Some(true)
 }
 
-/// A documented difference: Pinion stores such a string, and publishes its events.
-fn restores_into_the_past(command: &Request) -> bool {
+/// Whether the compatibility page lists other events for a command than those of Redis.
+fn has_other_events(command: &Request) -> bool {
+    let has_word = |wanted: &[u8]| command.iter().any(|word| word.eq_ignore_ascii_case(wanted));
     let is_past =
         String::from_utf8_lossy(&word(command, 2)).parse().is_ok_and(|ms: u64| (1..1 << 40).contains(&ms));
-    word(command, 0).starts_with(b"restore") && word(command, 4) == b"absttl" && is_past
+    word(command, 0).starts_with(b"restore") && has_word(b"absttl") && is_past
+        || word(command, 0) == b"bitfield" && has_word(b"fail")
 }
 
 #[test]
@@ -102,7 +104,7 @@ fn random_writes_publish_the_events_of_the_reference_server() {
         let mut commands = generator.refill();
         while commands.len() < WRITES_PER_ROUND as usize {
             let command = generator.command();
-            if is_write(&command) && is_comparable(&command) && !restores_into_the_past(&command) {
+            if is_write(&command) && is_comparable(&command) && !has_other_events(&command) {
                 commands.extend(super::sort::prelude(&command));
                 commands.push(command);
             }
