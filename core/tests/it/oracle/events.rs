@@ -82,9 +82,8 @@ fn may_replace(command: &Request) -> bool {
 /// Whether the compatibility page lists other events for a command than those of Redis.
 fn has_other_events(command: &Request) -> bool {
     let has_word = |wanted: &[u8]| command.iter().any(|word| word.eq_ignore_ascii_case(wanted));
-    let is_past =
-        String::from_utf8_lossy(&word(command, 2)).parse().is_ok_and(|ms: u64| (1..1 << 40).contains(&ms));
-    word(command, 0).starts_with(b"restore") && has_word(b"absttl") && is_past
+    // Such a time may have passed.
+    word(command, 0).starts_with(b"restore") && has_word(b"absttl") && word(command, 2) != b"0"
         || word(command, 0) == b"bitfield" && has_word(b"fail")
 }
 
