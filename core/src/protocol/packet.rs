@@ -15,7 +15,7 @@
 //! | 4 frame | a [frame](pinion_shard::peer::Frame) |
 //! | 5 requests | how many groups they are for, u16; of each the group u32 and the term u64 in which it is led; items of [`crate::message`] |
 //! | 6 replies | items of [`crate::message`] |
-//! | 7 ping | none, or the ids of members whose endpoints are wanted, u64 each. Who is there answers |
+//! | 7 ping | none, or the ids of members whose endpoints are wanted, u64 each. The receiver answers |
 //! | 8 pong | none, or the feature level in force, u16 |
 //! | 9 part | 0, or in the last part the kind of the whole, u8; the next bytes of a body. Whole packets may come between its parts |
 //! | 10 bus | a packet of the pub/sub bus; since protocol version 7 |
@@ -32,7 +32,7 @@ const PART: u8 = 9;
 
 /// Bytes of the longest body: a batch of the longest, and all that may stand beside it.
 pub const BODY_BYTES_MAX: usize = BATCH_BYTES_MAX + (16 << 20);
-/// The same before the other side has said who it is. A card lists the ids of all members.
+/// The same before the peer has identified itself. A card lists the ids of all members.
 pub const GREETING_BYTES_MAX: usize = 48 << 10;
 
 /// What a packet is. See the module page.

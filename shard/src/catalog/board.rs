@@ -63,7 +63,7 @@ pub(crate) struct Posted {
     pub checkpoints: BTreeSet<Checkpoint>,
 }
 
-/// See the module page.
+/// The state about ranges that the cores of a node share.
 #[derive(Debug, Default)]
 pub(crate) struct Board {
     version: AtomicU64,

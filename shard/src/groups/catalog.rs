@@ -176,7 +176,7 @@ impl Groups {
         [self.view.next_look, notes, Some(self.scheduling.next_deadline())].into_iter().flatten().min()
     }
 
-    /// Tells the other cores who leads the catalog. As that leader, logs what the notes change.
+    /// Tells the other cores which node leads the catalog. As that leader, logs what the notes change.
     fn keep_catalog(&mut self) {
         let first = self.members.first().filter(|member| member.group.id == CATALOG_GROUP);
         let leader = first.and_then(|member| member.group.node.leader()).map_or(0, |leader| leader.node().0);
@@ -210,7 +210,7 @@ impl Groups {
         let is_scheduling = notes.contains(&Note::Schedule);
         for note in notes {
             match note {
-                // A requester takes the next job id for that of its own job.
+                // One request per version, so that a repeated request cannot start a second job.
                 Note::Request { version, request, reason } if version == before.version && requests == 0 => {
                     requests += usize::from(next.request(&request, &reason, &members, time_ms).is_ok());
                 }

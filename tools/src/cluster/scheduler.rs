@@ -23,7 +23,7 @@ const ELECTION_SECONDS: u64 = 5;
 /// The flags of `cluster plan`.
 #[derive(Debug, Args)]
 pub struct PlanOptions {
-    /// Whom to ask
+    /// The node to ask
     #[command(flatten)]
     pub contact: Contact,
     /// Print one JSON object
@@ -38,7 +38,7 @@ pub struct SettingsOptions {
     pub name: Option<String>,
     /// Its new value, such as no, 5, 256MiB or 10m. `default` removes an earlier value
     pub value: Option<String>,
-    /// Whom to ask
+    /// The node to ask
     #[command(flatten)]
     pub options: upkeep::Options,
 }
@@ -51,7 +51,7 @@ pub struct DecommissionOptions {
     /// Let the node receive replicas again
     #[arg(long)]
     pub cancel: bool,
-    /// Whom to ask
+    /// The node to ask
     #[command(flatten)]
     pub options: upkeep::Options,
 }

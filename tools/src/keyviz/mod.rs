@@ -25,10 +25,10 @@ const KEY_SHARE_MIN: f64 = 0.001;
 const UNITS: [(char, u64); 4] = [('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
 const SECONDS_MAX: u64 = 30 * 86_400;
 
-/// Whom to ask, and what to draw.
+/// The node to ask, and what to draw.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Whom to ask
+    /// The node to ask
     #[command(flatten)]
     pub contact: Contact,
     /// How far to look back, such as 90s, 10m, 6h or 7d

@@ -29,16 +29,16 @@ pub enum Command {
     Abandon {
         /// The job, as shown by `pinionctl job list`
         id: u64,
-        /// Whom to ask
+        /// The node to ask
         #[command(flatten)]
         waiting: Waiting,
     },
 }
 
-/// Whom to ask for a list.
+/// The node to ask for a list.
 #[derive(Clone, Debug, Args)]
 pub struct Listing {
-    /// Whom to ask
+    /// The node to ask
     #[command(flatten)]
     pub contact: Contact,
     /// Print JSON
@@ -46,10 +46,10 @@ pub struct Listing {
     pub json: bool,
 }
 
-/// Whom to ask, and how long to wait for a job.
+/// The node to ask, and how long to wait for a job.
 #[derive(Clone, Debug, Args)]
 pub struct Waiting {
-    /// Whom to ask
+    /// The node to ask
     #[command(flatten)]
     pub contact: Contact,
     /// Stop waiting after this many seconds, and fail. The job goes on

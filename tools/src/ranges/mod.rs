@@ -33,7 +33,7 @@ pub struct Target {
     /// The slot, from 0 to 16383. `pinionctl range list` shows the boundaries
     #[arg(value_parser = value_parser!(u16).range(..i64::from(SLOT_COUNT)))]
     pub slot: u16,
-    /// Whom to ask
+    /// The node to ask
     #[command(flatten)]
     pub waiting: Waiting,
 }

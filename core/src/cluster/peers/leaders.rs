@@ -69,7 +69,7 @@ impl Leaders {
         }
     }
 
-    /// Who leads each of the groups in these routes. Forgets the groups that are retired.
+    /// The leader of each group in these routes. Forgets the groups that are retired.
     pub(crate) fn of(&self, routes: &Routes) -> Vec<Led> {
         let mut led = self.lock();
         if led.len() > routes.all().len() {
@@ -133,7 +133,7 @@ impl Leaders {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Who leads each data group, by id.
+    /// The leader of each data group, by id.
     #[must_use]
     pub fn all(&self) -> Vec<Led> {
         self.lock().values().copied().collect()

@@ -204,7 +204,7 @@ impl Cluster {
     /// # Panics
     /// When it runs, or cannot be opened.
     pub fn restart(&mut self, node: usize) {
-        // Whoever runs the cluster keeps the list of nodes in their configurations up to date. In a large one it names a few.
+        // The operator keeps the list of nodes in each configuration up to date. In a large cluster, it has only a few.
         let listed =
             self.belonging().enumerate().filter(|&(rank, other)| rank < MEMBERS_MAX || other == node);
         self.members[node].options.listed = listed.map(|(_, other)| other).collect();

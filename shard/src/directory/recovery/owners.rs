@@ -134,7 +134,7 @@ impl Inventory {
         })
     }
 
-    /// Decides who owns each slot, and where its rows come from.
+    /// Decides which group owns each slot, and where its rows come from.
     pub fn assign(&self, layout: &Layout, emptied: &[GroupId]) -> Assignment {
         let (best, (new_epoch, mut next_group)) = (self.winners(emptied), self.unused_ids(layout));
         let mut runs = runs(|slot| best[slot].1);
