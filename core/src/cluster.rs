@@ -145,6 +145,14 @@ impl Cluster {
         self.routes.find(group).is_some_and(|place| self.health.is_down(place))
     }
 
+    /// Whether this node is meant to keep a replica of a data group.
+    pub fn has_replica(&self, group: GroupId) -> bool {
+        let Some(peering) = &self.peering else { return false };
+        let has_own = |nodes: &[u64]| nodes.contains(&self.node.0);
+        has_own(peering.links.readers())
+            || peering.leader_of(group).is_some_and(|it| has_own(&it.led.voters) || has_own(&it.led.learners))
+    }
+
     /// The least number of other nodes that store every acknowledged write.
     pub fn quorum_copies(&self) -> usize {
         self.peering.as_ref().map_or(0, |peering| peering.copies())
@@ -159,8 +167,14 @@ impl Cluster {
             let members = links.members();
             let others = members.iter().copied().filter(|node| links.place_of(NodeId(*node)).is_some());
             let reached: Vec<u64> = others.chain([own.0]).collect();
-            let view =
-                View { now, own, members, members_version: links.members_version(), reached: &reached };
+            let view = View {
+                now,
+                own,
+                members,
+                readers: links.readers(),
+                members_version: links.members_version(),
+                reached: &reached,
+            };
             self.health.observe(
                 peering.led().iter().map(|place| &place.led),
                 &peering.leaders.clock(),

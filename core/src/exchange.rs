@@ -30,7 +30,7 @@ mod responder;
 pub mod retry;
 
 use pinion_shard::operation::Operation;
-use pinion_shard::{Command, CoreId, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo};
+use pinion_shard::{Command, CoreId, Freshness, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo};
 
 use crate::cluster::Cluster;
 use crate::cluster::owner::Owner;
@@ -222,6 +222,25 @@ impl Exchange {
             && recipient.is_retried()
         {
             retries.keep_read(joined, target, read, after, None);
+        }
+    }
+
+    /// Queues a read for this node's replica of a group. A retry goes to the leader.
+    pub fn read_on_replica<W: Recipient>(
+        &mut self,
+        cluster: &Cluster,
+        route: Route,
+        read: &Read<'_>,
+        freshness: Freshness,
+        recipient: W,
+        flights: &mut Flights<W>,
+    ) {
+        let target = (route.group, cluster.routes.epoch_of(route.group));
+        let departure = &mut self.departures[usize::from(route.core.0)];
+        message::put_freshness(&mut departure.reads, freshness);
+        let joined = departure.push_read(target, read, After::Nothing, recipient, flights);
+        if let Some(retries) = flights.retries_mut() {
+            retries.keep_read(joined, target, read, After::Nothing, None);
         }
     }
 

@@ -36,6 +36,7 @@ mod figures;
 mod pubsub;
 mod ranges;
 mod released;
+mod replica_reads;
 pub(crate) mod reporter;
 mod retry;
 mod script;

@@ -16,34 +16,36 @@ mod gate;
 pub(crate) mod load;
 mod machine;
 mod outsiders;
+mod propose;
+pub(crate) mod replica_reads;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod vouching;
 mod waiting;
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use pinion_wal::{GroupId, LogIndex, Mono, Term};
 
-use crate::clock::{Fetched, Issued, NoTime, Word};
+use crate::clock::{Fetched, Word};
 use crate::command::read::Prepared;
 use crate::consensus::lease::Lease;
-use crate::consensus::node::{Node, NotLeader, Unreachable};
+use crate::consensus::node::{Node, Unreachable};
 use crate::consensus::peer::{Condition, Notice};
 use crate::group::load::Load;
 use crate::groups::Led;
 use crate::membership::configuration::Configuration;
 use crate::{
-    BatchBuf, FIRST_DATA_GROUP, Header, Origin, RangeId, Read, ReplicaId, Replies, Reply, ReplyError,
-    ReplyTo, Stamp, Timestamp, batches, planted,
+    BatchBuf, FIRST_DATA_GROUP, Header, Origin, Read, ReplicaId, Replies, Reply, ReplyError, ReplyTo,
+    Timestamp, batches, planted,
 };
 
 use gate::Gate;
 pub(crate) use machine::{Late, Machine};
 use outsiders::Outsiders;
 pub use waiting::After;
-use waiting::{BatchNumber, Place, Point, Wait, WaitingReads};
+use waiting::{BatchNumber, Place, Wait, WaitingReads};
 
 /// How a group stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,6 +121,8 @@ pub(crate) struct Group {
     pending: VecDeque<Pending>,
     waiting: WaitingReads,
     gate: Gate,
+    pub replica_reads: replica_reads::ReplicaReads,
+    pub vouching: vouching::Vouching,
     /// The number that the next batch gets.
     next_batch: BatchNumber,
     /// The last batch that came was refused instead of getting a number.
@@ -170,6 +174,8 @@ impl Group {
             pending: VecDeque::new(),
             waiting: WaitingReads::default(),
             gate: Gate::new(id),
+            replica_reads: Default::default(),
+            vouching: Default::default(),
             next_batch: BatchNumber(1),
             turned_away: false,
             pending_bytes: 0,
@@ -190,12 +196,22 @@ impl Group {
 
     /// Bytes that wait or are in flight: what the budget of proposals counts.
     pub fn busy_bytes(&self) -> usize {
-        self.pending_bytes + self.proposed_bytes + self.waiting.bytes() + self.gate.held_bytes()
+        self.pending_bytes
+            + self.proposed_bytes
+            + self.waiting.bytes()
+            + self.gate.held_bytes()
+            + self.replica_reads.bytes()
     }
 
     /// Whether anything waits for a later turn of this group.
     pub fn is_waiting(&self) -> bool {
-        !self.pending.is_empty() || !self.waiting.is_empty() || !self.gate.is_empty()
+        !self.pending.is_empty() || !self.waiting.is_empty() || !self.gate.is_empty() || self.has_questions()
+    }
+
+    /// Whether a question about reads on replicas is to be asked or answered.
+    #[inline]
+    pub const fn has_questions(&self) -> bool {
+        !self.replica_reads.is_idle() || !self.vouching.is_empty()
     }
 
     /// When something of this group has waited too long.
@@ -204,7 +220,8 @@ impl Group {
         let oldest = [batch, self.waiting.oldest()].into_iter().flatten().min();
         // What has waited for exactly so long may wait on.
         let overdue = oldest.map(|oldest| Mono(oldest.plus_millis(wait_ms_max).0 + 1));
-        overdue.into_iter().chain(self.gate.next_deadline(wait_ms_max)).min()
+        let questions = [self.replica_reads.next_deadline(), self.vouching.next_deadline()];
+        [overdue, self.gate.next_deadline(wait_ms_max)].into_iter().chain(questions).flatten().min()
     }
 
     /// Whether this replica is sound, leads and has applied an entry of its own term, so that it may serve under a lease.
@@ -285,6 +302,7 @@ impl Group {
             self.give_up_proposed(out);
         }
         self.reset_gate(true, ReplyError::TryAgain, out);
+        self.replica_reads.forget_vouch();
         self.led_term = leads;
         self.ready_since = None;
         self.confirmed.clear();
@@ -488,153 +506,6 @@ impl Group {
         self.publish(moment, time_ms, out);
     }
 
-    /// Stamps and proposes what waits, as few entries as the limit allows. Refuses what has waited too long.
-    pub fn propose(&mut self, moment: &Moment<'_>, out: &mut impl Replies) {
-        if self.pending.is_empty() {
-            return;
-        }
-        if let Some(error) = self.standing_error().or_else(|| self.elsewhere()).or(moment.refuse) {
-            return self.refuse_pending(Mono(u64::MAX), error, out);
-        }
-        while !self.pending.is_empty() && self.leads_ready() && self.knows_slots() {
-            if self.propose_one(moment).is_err() {
-                break;
-            }
-        }
-        self.refuse_overdue(moment, ReplyError::TryAgain, out);
-    }
-
-    /// Refuses what has waited too long.
-    pub fn refuse_overdue(&mut self, moment: &Moment<'_>, error: ReplyError, out: &mut impl Replies) {
-        let limit = Mono(moment.mono.0.saturating_sub(moment.wait_ms_max * 1_000_000));
-        self.refuse_pending(limit, error, out);
-    }
-
-    /// Stamps what waits, up to the limit of an entry, and proposes it.
-    fn propose_one(&mut self, moment: &Moment<'_>) -> Result<(), Unready> {
-        // What is stamped is taken out of the queue: it must not be refused after that.
-        if !self.node.takes_proposals() || self.waits_for_level() {
-            return Err(Unready);
-        }
-        let mut bytes = 0;
-        let mut commands = 0;
-        let mut batches = 0;
-        // Timestamps that were fetched are no good for what came after they were asked for.
-        let issues = moment.word.issues(moment.mono);
-        let fits = |count, since| issues || moment.fetched.has(count, since);
-        let goes_out = |first: &Pending| fits(first.batch.count().into(), first.since);
-        let goes_out = self.pending.front().is_some_and(goes_out);
-        let mut since = Mono(0);
-        for pending in &self.pending {
-            let (more, count) = (pending.batch.as_bytes().len(), u64::from(pending.batch.count()));
-            // If not even the first goes out, all are counted: as many timestamps are asked for.
-            let is_last = goes_out && !fits(commands + count, pending.since);
-            if batches > 0 && (bytes + more > moment.entry_bytes_max || is_last || !self.allows(pending)) {
-                break;
-            }
-            since = since.max(pending.since);
-            bytes += more;
-            commands += count;
-            batches += 1;
-        }
-        let (base, time_ms) = self.take_stamps(moment, commands, since)?;
-        self.waiting.tell_time(time_ms);
-        let index = self.node.last().index.next();
-        let mut next = base;
-        let range = RangeId(u64::from(self.id.0));
-        for pending in self.pending.iter_mut().take(batches) {
-            let range_version = pending.batch.epoch();
-            pending.batch.stamp(&Stamp { base: next, time_ms, range, range_version });
-            let count = u64::from(pending.batch.count());
-            let last = Point { index, at: Timestamp(next.0 + count - 1), time_ms };
-            self.last_place = Place::Entry { base: next, last };
-            self.waiting.place(pending.number, self.last_place);
-            next = next.plus(count);
-        }
-        self.written = true;
-        let first_batch = self.pending.front().map(|pending| pending.number);
-        let entry = self.concatenate(batches, bytes);
-        self.propose_entry(entry, first_batch, next, time_ms)?;
-        Ok(())
-    }
-
-    /// Takes timestamps above everything proposed or served here.
-    fn take_stamps(&self, moment: &Moment<'_>, count: u64, since: Mono) -> Result<(Timestamp, u64), Unready> {
-        // What predecessors proposed is applied.
-        let state = self.machine.apply.state();
-        let floor = self.last_stamp.max(self.served).max(state.last);
-        // What was taken at or below the floor is discarded and fetched anew: the word has moved past it then.
-        for _ in 0..2 {
-            let issued = self.issue(moment, count, since)?;
-            if issued.base > floor || planted::is("stamp-below-served") {
-                let floor_ms = self.last_time_ms.max(self.served_time_ms).max(state.time_ms);
-                return Ok((issued.base, issued.time_ms.max(floor_ms)));
-            }
-        }
-        Err(Unready)
-    }
-
-    /// Timestamps of this node's oracle, or of another's that were asked for after the work came, and after this replica became ready.
-    fn issue(&self, moment: &Moment<'_>, count: u64, since: Mono) -> Result<Issued, NoTime> {
-        match moment.word.take(count, moment.mono) {
-            Err(NoTime::Lease) => {
-                moment.fetched.take(count, since.max(self.ready_since.unwrap_or(moment.mono)))
-            }
-            issued => issued,
-        }
-    }
-
-    /// Proposes bytes whose stamps end before `next`.
-    fn propose_entry(
-        &mut self,
-        entry: Bytes,
-        first_batch: Option<BatchNumber>,
-        next: Timestamp,
-        time_ms: u64,
-    ) -> Result<LogIndex, NotLeader> {
-        assert!(time_ms >= self.served_time_ms, "a read has seen expired what this would find");
-        let (bytes, own) = (entry.len(), first_batch.is_none().then(|| entry.clone()));
-        let index = self.node.propose(entry)?;
-        own.into_iter().for_each(|entry| self.claim_own_entry(&entry, index));
-        self.proposed.push_back(Proposed {
-            index,
-            first_batch,
-            bytes,
-            time_ms,
-            sent: None,
-            is_stable: false,
-        });
-        self.proposed_bytes += bytes;
-        self.last_stamp = Timestamp(next.0 - 1);
-        self.last_time_ms = time_ms;
-        Ok(index)
-    }
-
-    fn concatenate(&mut self, batches: usize, bytes: usize) -> Bytes {
-        self.pending_bytes -= bytes;
-        if batches == 1 {
-            let only = self.pending.pop_front().expect("counted above");
-            return only.batch.into_bytes().into();
-        }
-        let mut entry = Vec::with_capacity(bytes);
-        for pending in self.pending.drain(..batches) {
-            entry.extend_from_slice(pending.batch.as_bytes());
-        }
-        entry.into()
-    }
-
-    /// Refuses batches that came before `limit`.
-    pub fn refuse_pending(&mut self, limit: Mono, error: ReplyError, out: &mut impl Replies) {
-        while self.pending.front().is_some_and(|pending| pending.since < limit) {
-            let Some(Pending { number, batch, .. }) = self.pending.pop_front() else { return };
-            self.pending_bytes -= batch.as_bytes().len();
-            refuse(&batch, error, out);
-            let published = self.machine.apply.published();
-            self.last_place = self.last_place.refused_after().not_before(published, self.served_time_ms);
-            self.waiting.place(number, self.last_place);
-        }
-    }
-
     /// Whether clients have written since the last call.
     pub const fn take_written(&mut self) -> bool {
         std::mem::replace(&mut self.written, false)
@@ -648,6 +519,7 @@ impl Group {
     /// Gives up every read that waits.
     pub fn refuse_waiting(&mut self, error: ReplyError, out: &mut impl Replies) {
         self.reset_gate(false, error, out);
+        self.replica_reads.refuse(error, out);
         while let Some(to) = self.waiting.next_overdue(Mono(u64::MAX)) {
             out.reply(to, Reply::Error(error));
         }
@@ -755,21 +627,6 @@ impl Group {
         self.served = self.served.max(at);
         let time_ms = self.read_time(time_ms);
         self.machine.read(read, at, time_ms, to, out);
-    }
-}
-
-/// Nothing can be proposed now: there is no timestamp, or this replica does not lead.
-struct Unready;
-
-impl From<NoTime> for Unready {
-    fn from(_: NoTime) -> Self {
-        Self
-    }
-}
-
-impl From<NotLeader> for Unready {
-    fn from(_: NotLeader) -> Self {
-        Self
     }
 }
 

@@ -30,6 +30,7 @@ mod ready;
 mod reap;
 mod reclaim;
 mod repair;
+mod replica_reads;
 mod scheduling;
 mod sleep;
 mod snapshots;
@@ -142,6 +143,7 @@ pub struct Groups {
     /// Timestamps of an oracle on another node.
     fetched: Fetched,
     peers: peers::Peers,
+    questions: replica_reads::Questions,
     view: catalog::View,
     errand: lifecycle::Errand,
     scheduling: scheduling::Scheduling,
@@ -323,6 +325,9 @@ impl Groups {
         if now.mono > self.now.mono {
             self.begin(now, out);
         }
+        if !self.questions.tokens.is_empty() {
+            self.answer_tokens(out);
+        }
         if self.stopped.is_some() {
             return self.refuse_everything(out);
         }
@@ -397,7 +402,8 @@ impl Groups {
             self.busy().any(|member| member.group.machine.apply.is_stirred()) || self.laggards.have_news();
         let late =
             (stirred || !self.late.is_empty() || !self.attention.dirty.is_empty()).then_some(self.now.mono);
-        let timeless = self.waits_for_time().then(|| self.next_look_for_time());
+        let timeless =
+            (self.waits_for_time() || !self.questions.tokens.is_empty()).then(|| self.next_look_for_time());
         waits
             .chain([
                 starved,
@@ -500,6 +506,7 @@ impl Groups {
         self.flights.is_empty()
             && self.attention.dirty.is_empty()
             && self.late.is_empty()
+            && self.questions.tokens.is_empty()
             && self.busy().all(|m| m.group.busy_bytes() == 0 && !m.group.is_applying())
     }
 
@@ -578,9 +585,11 @@ impl Groups {
             group.admit(&moment, self.time_ms, out);
             group.propose(&moment, out);
             group.publish(&moment, self.time_ms, out);
+            self.attend_to_replica_reads(at, out);
             self.note_transactions(at);
             return self.abandon(at, out);
         }
+        self.members[at].group.commit_vouched();
         self.apply(at, out);
         if self.members[at].group.standing != Standing::Sound {
             return;
@@ -613,6 +622,9 @@ impl Groups {
         group.publish(&moment, self.time_ms, out);
         if !moment.is_alone {
             group.tell_milestones(moment.mono, out);
+            if group.has_questions() {
+                self.attend_to_replica_reads(at, out);
+            }
         }
         self.note_hand_over(at);
         self.note_transactions(at);

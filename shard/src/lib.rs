@@ -76,6 +76,7 @@ pub use encoding::row::{Row, RowError, ValueType};
 pub use encoding::slot::{SLOT_COUNT, crc16};
 pub use group::copies::Copies;
 pub use group::load::{Load, RangeLoad};
+pub use group::replica_reads::Freshness;
 pub use group::{After, Standing};
 pub use groups::{
     Counting, FollowerStatus, Groups, Led, NotReset, OpenError, Options, ReplicaStatus, Setup, Stopped,

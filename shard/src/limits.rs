@@ -376,3 +376,13 @@ pub(crate) const CHECKPOINT_WAIT_MS: u64 = 2_000;
 pub(crate) const SEIZE_MS: u64 = 500;
 /// A group without slots is retired after this many milliseconds. Until then it answers retries.
 pub const LINGER_MS: u64 = 30_000;
+
+/// A replica waits this many milliseconds for its leader's vouch, and to apply what that names. Its reads
+/// then go to the leader.
+pub const REPLICA_WAIT_MS: u64 = 250;
+/// A replica that serves reads asks again when its vouch is this many milliseconds old.
+pub(crate) const VOUCH_REFRESH_MS: u64 = 50;
+/// A vouch lists at most this many locked keys. Beyond that, all keys count as locked.
+pub(crate) const VOUCH_KEYS_MAX: usize = 1_024;
+/// The most read replicas of a cluster. A leader sends every entry to each of them.
+pub const READERS_MAX: usize = MEMBERS_MAX;

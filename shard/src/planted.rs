@@ -23,6 +23,9 @@
 //! | `vote-after-restart` | a replica gives its vote as soon as it has started, whatever lease it may have confirmed |
 //! | `left-over-timestamps-used` | timestamps that were fetched from another node stamp work that came later |
 //! | `read-before-own-entry` | reads are answered as soon as the lease holds |
+//! | `replica-reads-before-apply` | a replica serves reads before it has applied what its leader vouched for |
+//! | `replica-reads-newest-state` | a replica reads its newest state instead of the vouched one |
+//! | `replica-ignores-locks` | a replica serves keys that its leader has reported as locked |
 //! | `ownership-unchecked` | a group owns every slot |
 //! | `groups-from-the-flags` | the layout follows the flags of every start |
 //! | `key-order-ignored` | a command starts before an earlier one with the same key has retired |

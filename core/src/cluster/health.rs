@@ -57,6 +57,8 @@ pub(super) struct View<'a> {
     pub now: Mono,
     pub own: NodeId,
     pub members: &'a [u64],
+    /// Those of them that never vote.
+    pub readers: &'a [u64],
     pub members_version: u64,
     /// This node and those to which this core is connected.
     pub reached: &'a [u64],
@@ -64,7 +66,7 @@ pub(super) struct View<'a> {
 
 impl View<'_> {
     fn reaches_majority_of(&self, nodes: &[u64]) -> bool {
-        let nodes = || nodes.iter().filter(|node| **node > 0);
+        let nodes = || nodes.iter().filter(|node| **node > 0 && !self.readers.contains(node));
         nodes().filter(|node| self.reached.contains(node)).count() > nodes().count() / 2
     }
 }
@@ -207,7 +209,14 @@ mod tests {
         let mut health = Health::default();
         for now in [Mono(0), Mono(0).plus_millis(TIMEOUT_MS)] {
             assert_eq!((0..groups.len()).position(|place| health.is_down(place)), None);
-            let view = View { now, own: NodeId(1), members: &[1, 2, 3, 4, 5], members_version: 0, reached };
+            let view = View {
+                now,
+                own: NodeId(1),
+                members: &[1, 2, 3, 4, 5],
+                readers: &[],
+                members_version: 0,
+                reached,
+            };
             health.observe(groups.iter(), timestamps, &view);
         }
         health

@@ -26,6 +26,9 @@ impl Cluster {
         let needs = |gone: u64| peering.group_that_needs(NodeId(gone), owner, &is_there);
         let needed_by =
             if let Change::Join(Some(gone)) | Change::Remove(gone) = change { needs(gone) } else { None };
+        // The level rises by itself, unless a member is known to lack it.
+        let level_may_rise = owner.members().is_some_and(|members| members.level < Level::OPERATIONS)
+            && peering.links.may_all_have(Level::OPERATIONS);
         let changed = match change {
             Change::Join(Some(gone)) if is_there(&NodeId(gone)) => {
                 Err(format!("node {gone:012x} is still running: only a lost node can be replaced"))
@@ -37,8 +40,11 @@ impl Cluster {
                  where only two vote, add a third first"
             )),
             Change::Join(gone) => match owner.admit(node, level, gone.map(NodeId)) {
-                // The level is about to rise by itself, unless a member is known to lack it.
-                Err(Unchanged::FullAtLevel) if peering.links.may_all_have(Level::OPERATIONS) => Ok(()),
+                Err(Unchanged::FullAtLevel) if level_may_rise => Ok(()),
+                admitted => admitted.or_else(refusal),
+            },
+            Change::JoinAsReader => match owner.admit_reader(node, level) {
+                Err(Unchanged::Readers) if level_may_rise => Ok(()),
                 admitted => admitted.or_else(refusal),
             },
             Change::Remove(gone) => owner.dismiss(NodeId(gone)).or_else(refusal),

@@ -11,8 +11,9 @@ use pinion_shard::scheduler::Outlook;
 use pinion_shard::traffic::HeatMap;
 use pinion_shard::transaction::{LockStatus, Open};
 use pinion_shard::{
-    After, BatchBuf, CATALOG_GROUP, CLOCK_GROUP, CoreId, Counting, GroupId, Groups, Led, LogIndex, NodeId,
-    NotReset, Prepared, RangeLoad, Read, ReplicaStatus, Replies, ReplyError, ReplyTo, Standing, Unchanged,
+    After, BatchBuf, CATALOG_GROUP, CLOCK_GROUP, CoreId, Counting, Freshness, GroupId, Groups, Led, LogIndex,
+    NodeId, NotReset, Prepared, RangeLoad, Read, ReplicaStatus, Replies, Reply, ReplyError, ReplyTo,
+    Standing, Unchanged,
 };
 use pinion_wal::Mono;
 
@@ -81,6 +82,23 @@ pub trait Owner {
         after: ReadAfter,
         out: &mut impl Replies,
     );
+
+    /// Carries out a read on this node's replica, as [`Groups::read_on_replica`].
+    fn read_on_replica(
+        &mut self,
+        group: GroupId,
+        read: &Self::Prepared<'_>,
+        to: ReplyTo,
+        _freshness: Freshness,
+        out: &mut impl Replies,
+    ) {
+        self.read(group, read, to, ReadAfter::Nothing, out);
+    }
+
+    /// Answers with a session token, as [`Groups::issue_token`].
+    fn issue_token(&mut self, to: ReplyTo, out: &mut impl Replies) {
+        out.reply(to, Reply::Error(ReplyError::NoClock));
+    }
 
     /// Ends a turn: what was submitted is proposed and logged.
     fn turn(&mut self, now: Now, out: &mut impl Replies);
@@ -166,6 +184,14 @@ pub trait Owner {
     /// # Errors
     /// Why nothing was begun.
     fn admit(&mut self, _node: NodeId, _level: Level, _replaces: Option<NodeId>) -> Result<(), Unchanged> {
+        Err(Unchanged::Later)
+    }
+
+    /// Begins to take a read replica into the cluster, as [`Groups::admit_reader`].
+    ///
+    /// # Errors
+    /// Why nothing was begun.
+    fn admit_reader(&mut self, _node: NodeId, _level: Level) -> Result<(), Unchanged> {
         Err(Unchanged::Later)
     }
 
@@ -329,6 +355,22 @@ impl Owner for Groups {
         self.read_prepared(group, read, to, after, out);
     }
 
+    #[inline(never)]
+    fn read_on_replica(
+        &mut self,
+        group: GroupId,
+        read: &Prepared<'_>,
+        to: ReplyTo,
+        freshness: Freshness,
+        out: &mut impl Replies,
+    ) {
+        Self::read_on_replica(self, group, read, to, freshness, out);
+    }
+
+    fn issue_token(&mut self, to: ReplyTo, _: &mut impl Replies) {
+        Self::issue_token(self, to);
+    }
+
     fn turn(&mut self, now: Now, out: &mut impl Replies) {
         Self::turn(self, of_shard(now), out);
     }
@@ -414,6 +456,11 @@ impl Owner for Groups {
     fn admit(&mut self, node: NodeId, level: Level, replaces: Option<NodeId>) -> Result<(), Unchanged> {
         self.check_level(level)?;
         Self::admit(self, node, replaces)
+    }
+
+    fn admit_reader(&mut self, node: NodeId, level: Level) -> Result<(), Unchanged> {
+        self.check_level(level)?;
+        Self::admit_reader(self, node)
     }
 
     fn raise_level(&mut self, level_of: &dyn Fn(NodeId) -> Option<Level>) {

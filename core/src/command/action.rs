@@ -82,6 +82,8 @@ pub enum Action<'a> {
     Blocking(Box<super::Blocking>),
     /// A command on scripts or functions.
     Script(super::ScriptAsk),
+    /// A command on the read mode of the connection.
+    Reads(super::ReadsAsk),
 }
 
 impl Action<'_> {
@@ -295,10 +297,14 @@ pub enum ClusterAsk {
     FailureReports,
     /// CLUSTER HELP.
     Help,
-    /// READONLY, READWRITE, ASKING, CLUSTER SAVECONFIG: nothing needs to be done.
+    /// ASKING, CLUSTER SAVECONFIG: nothing needs to be done.
     Done,
     /// What would change slots or nodes.
     Refused,
+    /// READONLY.
+    ReadOnly,
+    /// READWRITE.
+    ReadWrite,
 }
 
 /// A subcommand of ACL.

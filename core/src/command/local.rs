@@ -40,6 +40,10 @@ pub struct Client {
     pub database: u8,
     /// Its options of CLIENT TRACKING, if that is on.
     pub tracking: Option<Box<Tracking>>,
+    /// The read mode that it has chosen. `None`: the setting `reads` applies.
+    pub reads: Option<super::ReadMode>,
+    /// The newest session token that it has presented.
+    pub token: u64,
 }
 
 /// Which replies a client wants: CLIENT REPLY.
@@ -82,6 +86,8 @@ impl Client {
             replies: Replies::On,
             database: 0,
             tracking: None,
+            reads: None,
+            token: 0,
         }
     }
 }

@@ -29,6 +29,7 @@ mod local;
 mod lookup;
 mod movable;
 mod parse;
+mod reads;
 mod span;
 mod table;
 mod tracking;
@@ -55,6 +56,7 @@ pub use local::{Client, Done, Replies, Server, acl_help, answer, cluster_help, d
 pub use lookup::{CommandId, lookup};
 pub use movable::{Begin, Extent, KeySpec, KeyUse, Movable, counted_keys};
 pub use parse::{find, resolve};
+pub use reads::{ReadMode, ReadsAsk};
 pub(crate) use span::Span;
 pub use table::{COUNT, Keys, Kind, Spec, TABLE};
 pub use tracking::Tracking;

@@ -114,6 +114,11 @@ impl Transaction {
         self.queue.is_some()
     }
 
+    /// Whether a WATCH is in force.
+    pub(crate) const fn is_watching(&self) -> bool {
+        !self.watches.is_empty()
+    }
+
     /// The number of queued commands, after MULTI.
     pub fn queued(&self) -> Option<usize> {
         self.queue.as_ref().map(Vec::len)

@@ -10,6 +10,7 @@ use super::{
     REQUEST_TIMEOUT_MS, REQUEST_TIMEOUT_MS_MAX, SETTINGS, SLOWLOG_ABOVE_MICROS, SLOWLOG_MAX, Setting,
     TlsRules,
 };
+use crate::command::ReadMode;
 use crate::observe::logging;
 
 /// What is in force. See the module page.
@@ -41,6 +42,8 @@ pub struct Live {
     pub latency_monitor_millis: u64,
     /// How long the server retries a request before it fails, in milliseconds.
     pub request_timeout_ms: u64,
+    /// The read mode of connections that have chosen none.
+    pub reads: ReadMode,
     /// The keyspace events that are published.
     pub notifications: Notifications,
     /// What clients that speak TLS are shown and asked for.
@@ -65,6 +68,7 @@ impl Default for Live {
             clients: ClientRules::default(),
             latency_monitor_millis: 0,
             request_timeout_ms: REQUEST_TIMEOUT_MS,
+            reads: ReadMode::Leader,
             notifications: Notifications::default(),
             tls: TlsRules::default(),
             shown: BTreeMap::new(),
@@ -172,6 +176,11 @@ impl Live {
                 self.request_timeout_ms = millis.map_err(|_| between(value, 1, REQUEST_TIMEOUT_MS_MAX))?;
                 self.request_timeout_ms.to_string()
             }
+            "reads" => {
+                let mode = ReadMode::parse(value);
+                self.reads = mode.ok_or_else(|| format!("argument must be {}", ReadMode::EXPECTED))?;
+                self.reads.to_string()
+            }
             NOTIFY_KEYSPACE_EVENTS => {
                 let classes = EventClasses::parse(value)?;
                 self.notifications = Notifications { classes, is_new: true, ..self.notifications };
@@ -228,6 +237,7 @@ mod tests {
             ("latency-monitor-threshold", "0"),
             ("latency-tracking", "yes"),
             ("request-timeout", "10000"),
+            ("reads", "leader"),
             ("notify-keyspace-events", ""),
             ("tracking-table-max-keys", "1000000"),
             ("drained", "no"),
@@ -290,6 +300,7 @@ mod tests {
             "latency-tracking" | "spread-leaderships" => "no",
             "drained" => "yes",
             "log-level" => "debug",
+            "reads" => "stale 7",
             "slowlog-log-slower-than" => "-1",
             "slowlog-max-len" | "acllog-max-len" => "0",
             "maxmemory" | "disk-bytes-per-second" | "scrub-bytes-per-second" => "1048576",

@@ -32,6 +32,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, Command};
 
+use crate::command::ReadMode;
+use crate::protocol::card::Change;
 pub use announce::Announce;
 pub use binds::{Bind, BindName};
 pub use clients::{ClientRules, OutputLimit, OutputLimits};
@@ -188,6 +190,8 @@ pub struct Config {
     pub latency_monitor_millis: u64,
     /// How long the server retries a request before it fails, in milliseconds.
     pub request_timeout_ms: u64,
+    /// The read mode of connections that have chosen none.
+    pub reads: ReadMode,
     /// The keyspace events that are published.
     pub event_classes: EventClasses,
     /// Groups whose losses are accepted by this start.
@@ -373,6 +377,15 @@ impl Given {
                 .value("latency-monitor-threshold", |text| parse_count(text, 0, i64::MAX as u64))?
                 .unwrap_or(0),
             request_timeout_ms: self.count("request-timeout")?.unwrap_or(REQUEST_TIMEOUT_MS),
+            reads: self
+                .value("reads", |text| {
+                    ReadMode::parse(text.trim_matches('"')).ok_or_else(|| ReadMode::EXPECTED.to_owned())
+                })?
+                .unwrap_or(if self.join()? == Some(Change::JoinAsReader) {
+                    ReadMode::Replica
+                } else {
+                    ReadMode::Leader
+                }),
             slowlog_above_micros: self
                 .value("slowlog-log-slower-than", parse_micros)?
                 .unwrap_or(SLOWLOG_ABOVE_MICROS),
@@ -531,6 +544,15 @@ impl Config {
             ),
             ("log-level", logging::name_of(self.logs.level).to_owned()),
             ("logfile", self.logs.file.as_ref().map(|path| path.display().to_string()).unwrap_or_default()),
+            (
+                "read-replica",
+                if self.nodes.as_ref().is_some_and(|nodes| nodes.join == Some(Change::JoinAsReader)) {
+                    "yes"
+                } else {
+                    "no"
+                }
+                .to_owned(),
+            ),
             ("join", self.nodes.as_ref().map(|nodes| show_join(nodes.join)).unwrap_or_default()),
             ("drained", if self.is_drained { "yes" } else { "no" }.to_owned()),
             ("spread-leaderships", if self.spreads_leaderships { "yes" } else { "no" }.to_owned()),
@@ -540,6 +562,7 @@ impl Config {
             ("latency-tracking", if self.latency_tracking { "yes" } else { "no" }.to_owned()),
             ("maxclients", self.clients.clients_max.to_string()),
             ("maxmemory", self.maxmemory.to_string()),
+            ("reads", self.reads.to_string()),
             ("request-timeout", self.request_timeout_ms.to_string()),
             ("memory", self.memory_bytes.to_string()),
             ("cluster-name", self.nodes.as_ref().map(|nodes| nodes.cluster_name.clone()).unwrap_or_default()),

@@ -96,8 +96,20 @@ impl Given {
             own_name: own.name().cloned(),
             cluster_name,
             replication_factor,
-            join: self.value("join", parse_join)?.flatten(),
+            join: self.join()?,
         }))
+    }
+
+    /// How this node joins a cluster, if it does.
+    pub(super) fn join(&self) -> Result<Option<Change>, ConfigError> {
+        let join = self.value("join", parse_join)?.flatten();
+        let is_reader = self.value("read-replica", |text| match parse_bool(text)? {
+            true if join != Some(Change::Join(None)) => {
+                Err("no, or yes together with --join and the peer address of a member".to_owned())
+            }
+            is_reader => Ok(is_reader),
+        })?;
+        Ok(if is_reader == Some(true) { Some(Change::JoinAsReader) } else { join })
     }
 
     /// The nodes in `nodes`. A node that joins adds the member that `join` names, and itself.
@@ -191,7 +203,7 @@ fn parse_join(text: &str) -> Result<Option<Change>, String> {
 /// What was read.
 pub fn show_join(join: Option<Change>) -> String {
     match join {
-        Some(Change::Join(None)) => "yes".to_owned(),
+        Some(Change::Join(None) | Change::JoinAsReader) => "yes".to_owned(),
         Some(Change::Join(Some(lost))) => format!("{lost:012x}"),
         _ => "no".to_owned(),
     }

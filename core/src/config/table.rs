@@ -270,6 +270,14 @@ pub const SETTINGS: &[Setting] = &[
     .counting("milliseconds")
     .reloads(),
     setting(
+        "reads",
+        Kind::Text,
+        "MODE",
+        "leader, or replica on a read replica",
+        "Which replica answers reads unless a connection chooses: leader, replica, session, or `stale MILLIS`",
+    )
+    .reloads(),
+    setting(
         "tcp-keepalive",
         Kind::Count,
         "SECONDS",
@@ -424,6 +432,13 @@ pub const SETTINGS: &[Setting] = &[
         "no",
         "Join an existing cluster with an empty data directory: a member's peer address adds this node, \
          yes does so through the list of nodes, and a member's id replaces that lost member. Ignored once the node is a member",
+    ),
+    setting(
+        "read-replica",
+        Kind::Bool,
+        "yes|no",
+        "no",
+        "Join as a read replica: a node that copies every group, serves reads and never votes. The role is fixed when the node joins",
     ),
     setting(
         "drained",

@@ -149,6 +149,7 @@ fn a_node_that_joins_names_one_member() {
         assert!(config.nodes.is_some_and(|nodes| nodes.join.is_some()));
     }
     assert!(error(&[("join", member)], &[], "").contains("--node is not"));
+    assert!(error(&[("read-replica", "yes")], &[], "").contains("together with --join"));
     assert!(error(&[own, ("join", own.1)], &[], "").contains("another one than in --join"));
     assert!(error(&[own, ("nodes", member)], &[], "").contains("one of --nodes"));
     assert!(error(&[own, ("join", "10.0.0.1:7400")], &[], "").contains("--nodes-exposed yes"));

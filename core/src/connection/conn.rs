@@ -25,12 +25,14 @@
 
 mod arrivals;
 mod reads;
+mod replica_reads;
 mod ring;
 mod session;
 mod table;
 
 pub use arrivals::Arrivals;
 pub(crate) use reads::PendingReads;
+pub(crate) use replica_reads::ReplicaReads;
 pub use ring::{Passed, Place, ReplyRing, Sketch};
 pub use session::Session;
 pub use table::Conns;
@@ -205,6 +207,8 @@ pub struct Connection {
     written: Vec<Written>,
     /// Its unanswered reads, on a member of a cluster.
     pub(crate) reads: PendingReads,
+    /// Set while its reads may go to replicas.
+    pub(crate) replica_reads: Option<Box<ReplicaReads>>,
     /// What MULTI has queued and WATCH has seen.
     pub(crate) transaction: Option<Box<Transaction>>,
     /// Set if the next command must wait until every earlier one is answered.
@@ -268,6 +272,7 @@ impl Connection {
             lanes: 0,
             written: Vec::new(),
             reads: PendingReads::default(),
+            replica_reads: None,
             transaction: None,
             fence: None,
             subscribed: None,

@@ -5,7 +5,7 @@
 //! for the batch that holds the connection's last write.
 
 use pinion_shard::operation::Operation;
-use pinion_shard::{Command, Keyspace, Read, Slot};
+use pinion_shard::{Command, Freshness, Keyspace, Read, Slot};
 
 use super::Connections;
 use super::conn::After;
@@ -83,6 +83,29 @@ impl Sender<'_> {
             0 => self.exchange.read(self.cluster, route, read, after, waiter, &mut router.flights),
             database => self.read_in(database, route, read, after, waiter),
         }
+    }
+
+    /// Queues a read for this node's replica. The connection must have no unanswered write in the group.
+    pub fn read_on_replica(
+        &mut self,
+        conn: ConnId,
+        route: Route,
+        read: &Read<'_>,
+        freshness: Freshness,
+        waiter: Waiter,
+    ) {
+        let router = &mut self.connections.router;
+        router.counters.reads += 1;
+        router.counters.replica_reads += 1;
+        router.reader(conn);
+        let Some(connection) = router.conns.get_mut(conn) else { return };
+        connection.reads.note(read, &connection.ring);
+        let mut buffer = Vec::new();
+        let read = match connection.session.client.database {
+            0 => *read,
+            database => read.in_database(database, &mut buffer),
+        };
+        self.exchange.read_on_replica(self.cluster, route, &read, freshness, waiter, &mut router.flights);
     }
 
     /// Queues a read in a database other than 0.

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use pinion_shard::{BatchBuf, CoreId, GroupId, Read, Reply, ReplyTo};
+use pinion_shard::{BatchBuf, CoreId, Freshness, GroupId, Read, Reply, ReplyTo};
 
 use super::depart::OpenBatch;
 use super::message::{Item, Items, ReadAfter};
@@ -36,6 +36,7 @@ struct Waiting<'a> {
     epoch: u64,
     to: ReplyTo,
     after: ReadAfter,
+    freshness: Option<Freshness>,
     read: Read<'a>,
 }
 
@@ -197,7 +198,8 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                     self.state.executor.foreign_scans +=
                         usize::from(from != self.state.core && is_scan(&read.split_database().1));
                     let to = ReplyTo { core: from, slot: flight, index };
-                    window.reads[window.len] = Some(Waiting { group, epoch: items.epoch(), to, after, read });
+                    let (epoch, freshness) = (items.epoch(), items.take_freshness());
+                    window.reads[window.len] = Some(Waiting { group, epoch, to, after, freshness, read });
                     window.len += 1;
                     if window.len == WINDOW {
                         self.read_window(&mut window);
@@ -246,9 +248,12 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         while round() {}
         for (waiting, prepared) in reads.iter().flatten().zip(&prepared) {
             let Waiting { group, to, after, .. } = *waiting;
-            match prepared {
-                Some(prepared) => self.owner.read(group, prepared, to, after, self.collector),
-                None => self.collector.reply(to, Reply::Error(self.owner.absence(group))),
+            match (prepared, waiting.freshness) {
+                (Some(prepared), None) => self.owner.read(group, prepared, to, after, self.collector),
+                (Some(prepared), Some(freshness)) => {
+                    self.owner.read_on_replica(group, prepared, to, freshness, self.collector);
+                }
+                (None, _) => self.collector.reply(to, Reply::Error(self.owner.absence(group))),
             }
         }
         window.len = 0;

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | 1 requests | 1 read | group u32, flight u32, number u32, after u32, length u32, rkyv archive of a `Read` |
 //! | | 6 read in an epoch | epoch u64, then as 1. Item 1 stands for the first epoch |
+//! | | 7 read on a replica | the `Freshness` as two u64, then item 1 or 6. It never leaves its node |
 //! | | 2 batch | group u32, length u32, the batch as it will stand in the log |
 //! | | 5 parking | group u32, flight u32, then 0 recall, 1 leave, or 2 park: database u8, supply u8, ticket u64, keys u32, consumer group and operation, each with its length; then 0, or 1 and an identity: session u128, role u8, number u64, distance u32, deadline u64 |
 //! | 2 replies | 3 trail | flight u32, eight marks u64; between nodes their ages in nanoseconds |
@@ -25,13 +26,17 @@
 //! behind that batch. Sender and receiver are cores of one process, so a malformed message is an error of ours. Items also travel
 //! between nodes: those are checked ([`Items::next_checked`]).
 
+mod subject;
+
 use pinion_shard::catalog::FIRST_EPOCH;
 use pinion_shard::operation::Operation;
-use pinion_shard::{CoreId, GroupId, Identity, Read, Reply, ReplyError, Role};
+use pinion_shard::{CoreId, Freshness, GroupId, Identity, Read, Reply, ReplyError, Role, Timestamp};
+use pinion_wal::Mono;
 
 use super::parking::{Park, Parking, Supply};
 pub use crate::cluster::owner::ReadAfter;
 use crate::observe::stages::{MARK_COUNT, Trail};
+pub use subject::Subject;
 
 const REQUESTS: u8 = 1;
 const REPLIES: u8 = 2;
@@ -51,6 +56,7 @@ const TRAIL: u8 = 3;
 const REPLY: u8 = 4;
 const PARKING: u8 = 5;
 const READ_IN_EPOCH: u8 = 6;
+const READ_ON_REPLICA: u8 = 7;
 
 impl ReadAfter {
     const fn encode(self) -> u32 {
@@ -66,103 +72,6 @@ impl ReadAfter {
             0 => Self::Nothing,
             1 => Self::Proposed,
             position => Self::Batch(position - 2),
-        }
-    }
-}
-
-/// What one core asks of another about itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subject {
-    /// Its stages, as text.
-    Stages,
-    /// Its counters.
-    Counters,
-    /// To forget its stages.
-    ResetStages,
-    /// To flush its memtables.
-    Flush,
-    /// Its counters, with those of every command.
-    Tally,
-    /// What its slow log keeps.
-    SlowLog,
-    /// To forget that.
-    ResetSlowLog,
-    /// Its slowest requests.
-    Slowest,
-    /// To forget them.
-    ResetSlowest,
-    /// All that it measured.
-    Latency,
-    /// To count from zero in INFO.
-    ResetStatistics,
-    /// What it refused to users.
-    Denials,
-    /// To forget that.
-    ResetDenials,
-    /// To look at what is published, which a core does before it is asked.
-    Look,
-    /// To look for what has expired.
-    Reap,
-    /// Not to.
-    ReapNothing,
-    /// The lines of its clients that a filter means.
-    Clients,
-    /// To end the connections that a filter means.
-    Kill,
-    /// To let a client wait no longer.
-    Unblock,
-    /// What took long.
-    Spikes,
-    /// To forget that.
-    ResetSpikes,
-    /// What its rows take and cost.
-    Storage,
-    /// How some of its replicas stand.
-    Groups,
-    /// To change a group.
-    Group,
-    /// To compact all its replicas fully.
-    Compact,
-    /// The locks in the groups that it leads.
-    Locks,
-    /// The history of its load.
-    HeatMap,
-    /// The plan of the scheduler, if it runs there.
-    Plan,
-}
-
-impl Subject {
-    const fn decode(code: u8) -> Self {
-        match code {
-            0 => Self::Stages,
-            1 => Self::Counters,
-            2 => Self::ResetStages,
-            3 => Self::Flush,
-            4 => Self::Tally,
-            5 => Self::SlowLog,
-            6 => Self::ResetSlowLog,
-            7 => Self::Slowest,
-            8 => Self::ResetSlowest,
-            9 => Self::Latency,
-            10 => Self::ResetStatistics,
-            11 => Self::Denials,
-            12 => Self::ResetDenials,
-            13 => Self::Look,
-            14 => Self::Reap,
-            15 => Self::ReapNothing,
-            16 => Self::Clients,
-            17 => Self::Kill,
-            18 => Self::Unblock,
-            19 => Self::Spikes,
-            20 => Self::ResetSpikes,
-            21 => Self::Storage,
-            22 => Self::Groups,
-            23 => Self::Group,
-            24 => Self::Compact,
-            25 => Self::Locks,
-            26 => Self::HeatMap,
-            27 => Self::Plan,
-            _ => panic!("a sibling core asked an unknown question"),
         }
     }
 }
@@ -303,18 +212,24 @@ impl Item<'_> {
 pub struct Items<'a> {
     rest: &'a [u8],
     epoch: u64,
+    freshness: Option<Freshness>,
 }
 
 impl<'a> Items<'a> {
     /// The items in a buffer of items alone (see [`put_read`]).
     #[must_use]
     pub const fn of(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes, epoch: FIRST_EPOCH }
+        Self { rest: bytes, epoch: FIRST_EPOCH, freshness: None }
     }
 
     /// The epoch of its group that the sender of the last read knew.
     pub(crate) const fn epoch(&self) -> u64 {
         self.epoch
+    }
+
+    /// Set if the last read is for this node's replica, whether or not that leads.
+    pub(crate) const fn take_freshness(&mut self) -> Option<Freshness> {
+        self.freshness.take()
     }
 
     /// The bytes of the items that are left.
@@ -339,6 +254,7 @@ impl<'a> Items<'a> {
             Item::Reply { reply: Reply::Nested(bytes), .. } if !pinion_shard::part::is_sound(bytes) => {
                 Err(Nonsense)
             }
+            _ if self.freshness.is_some() => Err(Nonsense),
             item => Ok(Some(item)),
         }
     }
@@ -376,6 +292,7 @@ impl<'a> Items<'a> {
                 self.epoch = if tag == READ { FIRST_EPOCH } else { self.u64()? };
                 self.read()
             }
+            READ_ON_REPLICA if self.freshness.is_none() => self.read_on_replica(),
             BATCH => Some(Item::Batch { group: GroupId(self.u32()?), bytes: self.bytes()? }),
             TRAIL => self.trail(),
             REPLY => self.reply(),
@@ -389,6 +306,12 @@ impl<'a> Items<'a> {
         let after = ReadAfter::decode(self.u32()?);
         let read = Read::open(self.bytes()?).ok()?;
         Some(Item::Read { group, flight, index, after, read })
+    }
+
+    #[inline(never)]
+    fn read_on_replica(&mut self) -> Option<Item<'a>> {
+        self.freshness = Some(Freshness { asked_since: Mono(self.u64()?), token: Timestamp(self.u64()?) });
+        self.item()
     }
 
     #[cold]
@@ -521,6 +444,12 @@ pub(crate) fn put_read_in_epoch(
     read.archive(out);
     let len = u32::try_from(out.len() - at).expect("limits bound every argument");
     out[at - 4..at].copy_from_slice(&len.to_le_bytes());
+}
+
+/// Makes the next read one for this node's replica.
+pub(crate) fn put_freshness(out: &mut Vec<u8>, Freshness { asked_since, token }: Freshness) {
+    out.push(READ_ON_REPLICA);
+    out.extend_from_slice([asked_since.0, token.0].map(u64::to_le_bytes).as_flattened());
 }
 
 /// Appends a batch.

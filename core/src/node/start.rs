@@ -463,8 +463,7 @@ impl Node {
         if groups.cluster_members().level > Level::OWN {
             return Err(CoreError::Level(groups.cluster_members().level));
         }
-        if self.settings.neighbours.is_none() && groups.cluster_members().replicas != [self.layout.replica()]
-        {
+        if self.settings.neighbours.is_none() && !groups.cluster_members().all().eq([self.layout.replica()]) {
             return Err(CoreError::Company);
         }
         for id in groups.ids() {
@@ -518,6 +517,7 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
         clients: ClientRules { clients_possible, ..config.clients.clone() },
         latency_monitor_millis: config.latency_monitor_millis,
         request_timeout_ms: config.request_timeout_ms,
+        reads: config.reads,
         notifications: Notifications { classes: config.event_classes, ..Notifications::default() },
         tls,
         shown: own.chain(fixed).map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
@@ -563,7 +563,7 @@ fn replication_factor(config: &Config) -> Option<u8> {
 /// A node that began alone and has kept its settings would found a second cluster, should it lose its directory.
 /// A node that was recovered and has kept its settings has no replicas, although they name other nodes.
 fn warn_of_a_wrong_list(config: &Config, register: &Register) {
-    let members = register.members().replicas.len();
+    let members = register.members().all().count();
     if members > 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.endpoints().len() == 1) {
         warn!(
             target: NODE,

@@ -88,6 +88,8 @@ counters! {
     unsent_bytes,
     /// Requests to sibling cores.
     requests_forwarded,
+    /// Reads that went to this node's replica, whether or not it led.
+    replica_reads,
     /// Requests that were sent again after a failure.
     requests_retried,
     /// Requests that failed in spite of retries.
@@ -201,6 +203,7 @@ impl Counters {
         subtract(|of| &mut of.turns_stalled);
         subtract(|of| &mut of.turns);
         subtract(|of| &mut of.requests_forwarded);
+        subtract(|of| &mut of.replica_reads);
         subtract(|of| &mut of.requests_retried);
         subtract(|of| &mut of.retries_given_up);
         subtract(|of| &mut of.duplicate_writes);

@@ -54,6 +54,9 @@ pub struct Card {
     pub node: u64,
     /// The members of the cluster, as far as it knows; none while it is being founded.
     pub members: Vec<u64>,
+    /// Those of them that are read replicas.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub readers: Vec<u64>,
     /// Rises whenever the members change.
     pub members_version: u64,
     /// The nodes that the cluster was founded with.
@@ -107,6 +110,8 @@ pub enum Change {
     Join(Option<u64>),
     /// That this member is none any more.
     Remove(u64),
+    /// To become a read replica. An older program cannot read this, so it never admits one as a voter.
+    JoinAsReader,
 }
 
 impl Card {
@@ -123,6 +128,7 @@ impl Card {
             cluster_name: String::new(),
             node: layout.node.0,
             members: nodes_of(&layout.founders),
+            readers: Vec::new(),
             members_version: 0,
             founders: nodes_of(&layout.founders),
             known: Vec::new(),
@@ -190,6 +196,7 @@ impl Card {
             cluster_name: String::new(),
             node: 0,
             members: Vec::new(),
+            readers: Vec::new(),
             members_version: 0,
             founders: Vec::new(),
             nodes,
@@ -316,7 +323,9 @@ impl Card {
     pub fn follow(&mut self, members: &Members) {
         self.members_version = members.version;
         self.level_in_force = members.level.0;
-        self.members = nodes_of(&members.replicas);
+        self.members = nodes_of(&members.all().collect::<Vec<_>>());
+        self.members.sort_unstable();
+        self.readers = nodes_of(&members.readers);
     }
 
     /// Why this node cannot be founded together with another, if so. M3: both lists are shown.
@@ -432,6 +441,7 @@ pub(crate) mod tests {
             cluster_name: String::new(),
             node,
             members: vec![1, 2, 3],
+            readers: Vec::new(),
             members_version: 0,
             founders: vec![1, 2, 3],
             known: Vec::new(),

@@ -307,11 +307,13 @@ impl<O: Owner> Core<O> {
     }
 
     fn act(&mut self, conn: ConnId, command: CommandId, action: Action<'_>, request: Request<'_>) -> Flow {
-        if self.cluster.redirects()
-            && let Some(slot) = slot_of(&action)
-            && self.redirect(conn, slot)
-        {
-            return Flow::Next;
+        if self.cluster.peering.is_some() {
+            if let Some(flow) = self.offer_to_replica(conn, command, &action) {
+                return flow;
+            }
+            if self.cluster.redirects() && slot_of(&action).is_some_and(|slot| self.redirect(conn, slot)) {
+                return Flow::Next;
+            }
         }
         match action {
             Action::Write(write) => {
@@ -414,6 +416,7 @@ impl<O: Owner> Core<O> {
             Action::Transaction(ask) => return self.transaction(conn, ask, request),
             Action::PubSub(ask) => return self.pubsub(conn, ask, request),
             Action::Script(ask) => return self.script(conn, command, ask, request),
+            Action::Reads(ask) => return self.reads(conn, command, ask),
             Action::Chore(chore) => self.admin().chore(conn, command, chore),
         }
         Flow::Next

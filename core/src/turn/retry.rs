@@ -33,13 +33,13 @@ impl LevelWait {
 
 /// What a command does to keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Access {
+pub(super) enum Access {
     Nothing,
     Reads,
     Writes,
 }
 
-fn access_of(action: &Action<'_>) -> Access {
+pub(super) fn access_of(action: &Action<'_>) -> Access {
     match action {
         Action::Read(_) | Action::Judge { .. } | Action::Transaction(TransactionAsk::Watch) => Access::Reads,
         Action::Scan { .. } | Action::DbSize | Action::Keys { .. } | Action::RandomKey => Access::Reads,
@@ -54,6 +54,7 @@ fn access_of(action: &Action<'_>) -> Access {
         | Action::Acl(_)
         | Action::Clients(_)
         | Action::Report(_)
+        | Action::Reads(_)
         | Action::Chore(_) => Access::Nothing,
         _ => Access::Writes,
     }

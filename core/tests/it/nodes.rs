@@ -18,6 +18,7 @@ mod pubsub;
 mod ranges;
 mod recovery;
 mod recovery_ranges;
+mod replica_reads;
 mod retries;
 mod scale;
 mod scheduler;

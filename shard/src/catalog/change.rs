@@ -84,6 +84,11 @@ pub enum Refusal {
     /// There is no such member.
     #[error("node {0:012x} is not a member: `pinionctl cluster status` shows the members")]
     Node(u64),
+    /// The member holds no voters.
+    #[error(
+        "node {0:012x} is a read replica, which never votes: name another node, or use `pinionctl cluster remove`"
+    )]
+    Reader(u64),
     /// The list of voters is impossible.
     #[error("a group needs {VOTERS_MIN} to {MEMBERS_MAX} distinct voters: name other nodes")]
     Voters,
@@ -174,7 +179,13 @@ impl Catalog {
         if members.level < Level::OPERATIONS {
             return Err(Refusal::Level);
         }
-        let member = |node: u64| if members.has(NodeId(node)) { Ok(()) } else { Err(Refusal::Node(node)) };
+        let member = |node: u64| match members.has(NodeId(node)) {
+            true if members.readers.iter().any(|reader| reader.node().0 == node) => {
+                Err(Refusal::Reader(node))
+            }
+            true => Ok(()),
+            false => Err(Refusal::Node(node)),
+        };
         let owner = |slot: u16| self.owner_of(slot).filter(|_| slot > 0).ok_or(Refusal::Slot(slot));
         let slots_of = |group: u32| {
             let slots = self.groups.get(&group).map(|record| record.slots.clone());

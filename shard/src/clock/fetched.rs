@@ -76,6 +76,11 @@ impl Fetched {
         self.range.get().map_or(Mono(0), |range| range.asked_at.plus_millis(TIME_AGE_MS_MAX))
     }
 
+    /// The highest timestamp that was fetched.
+    pub fn newest(&self) -> Timestamp {
+        Timestamp(self.range.get().map_or(0, |range| range.end.saturating_sub(1)))
+    }
+
     /// `count` more are needed.
     pub fn want(&self, count: u64) {
         self.wanted.set(self.wanted.get().saturating_add(count));

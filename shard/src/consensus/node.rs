@@ -98,6 +98,8 @@ pub struct Node {
     seen: Seen,
     /// Ticks in which no vote is given.
     silent_ticks: usize,
+    /// Followers hear of each commit at once until this entry is applied.
+    announced: Option<LogIndex>,
     /// Every voter has the entries up to here, as far as this one knows.
     common: LogIndex,
     /// What was committed at the last tick but one, and at the last.
@@ -176,6 +178,7 @@ impl Node {
             abstains: false,
             passed_over: Vec::new(),
             seen,
+            announced: None,
             silent_ticks: if start.restarted && !planted::is("vote-after-restart") {
                 ELECTION_TICKS
             } else {
@@ -501,6 +504,15 @@ impl Node {
     /// Reports that the state machine has applied everything up to `index`.
     pub fn applied(&mut self, index: LogIndex) {
         self.raw.advance_apply_to(index.0);
+        if self.announced.take_if(|announced| *announced <= index).is_some() {
+            self.raw.skip_bcast_commit(true);
+        }
+    }
+
+    /// Tells the followers as soon as the last entry is committed, and not with the next heartbeat.
+    pub(crate) fn announce_commit(&mut self) {
+        self.announced = Some(self.last().index);
+        self.raw.skip_bcast_commit(false);
     }
 
     /// Forgets entries up to `index`: they are applied, and durable in tables.
@@ -627,6 +639,13 @@ impl Node {
     pub fn is_quorum(&self, others: impl Iterator<Item = ReplicaId>) -> bool {
         let voters = others.map(|replica| replica.0).chain([self.raw.raft.id]).collect();
         self.raw.raft.prs().has_quorum(&voters)
+    }
+
+    /// Commits up to an entry that a leader has committed, if this log has it.
+    pub(crate) fn learn_commit(&mut self, committed: LogPoint) {
+        if self.follows() && self.raw.raft.raft_log.maybe_commit(committed.index.0, committed.term.0) {
+            self.settle(false);
+        }
     }
 
     /// Lets every follower hear that this replica leads.

@@ -6,6 +6,7 @@
 
 mod frame;
 mod heartbeats;
+mod vouch;
 
 use bytes::Bytes;
 use pinion_lsm::copy::ManifestFile;
@@ -19,6 +20,7 @@ use crate::{
 
 pub use frame::FrameError;
 pub(crate) use heartbeats::{Beat, Heartbeats, Role};
+pub(crate) use vouch::{Question, Vouch};
 
 /// A frame on its way to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +66,8 @@ impl Frame {
             | Said::Snapshot(Transfer { from, .. })
             | Said::Notice(Notice { from, .. })
             | Said::Receipt(Receipt { from, .. })
+            | Said::Question(Question { from, .. })
+            | Said::Vouch(Vouch { from, .. })
             | Said::Rest(Rest { from, .. }) => from.node(),
             Said::Ask(Ask { node, .. })
             | Said::Pulse(Pulse { node, .. })
@@ -83,6 +87,8 @@ impl Frame {
             | Said::Snapshot(Transfer { group, .. })
             | Said::Notice(Notice { group, .. })
             | Said::Receipt(Receipt { group, .. })
+            | Said::Question(Question { group, .. })
+            | Said::Vouch(Vouch { group, .. })
             | Said::Seek(group, _)
             | Said::Staged { group, .. }
             | Said::Rest(Rest { group, .. }) => layout.core_of(*group),
@@ -152,6 +158,10 @@ pub(crate) enum Said {
     Note(NodeId, Bytes),
     /// From a replica to its leader: the rows of a hand-over are durable here, and ready to be adopted.
     Staged { group: GroupId, from: ReplicaId, job: u64 },
+    /// From a replica that has reads to serve, to its leader.
+    Question(Question),
+    /// The leader's answer.
+    Vouch(Vouch),
 }
 
 /// Who leads a group, and who has its replicas.
@@ -322,6 +332,8 @@ impl Said {
             | Self::Notice(_)
             | Self::Staged { .. }
             | Self::Receipt(_)
+            | Self::Question(_)
+            | Self::Vouch(_)
             | Self::Seek(..) => Urgency::Heartbeat,
             Self::Snapshot(Transfer { part: Part::Bytes(..), .. }) => Urgency::Bulk,
             Self::Snapshot(_) | Self::Note(..) => Urgency::Append,

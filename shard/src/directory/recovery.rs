@@ -139,7 +139,7 @@ pub struct Plan {
 impl Plan {
     /// The members that are shut out.
     pub fn former_members(&self) -> impl Iterator<Item = NodeId> {
-        self.members.replicas.iter().map(|replica| replica.node()).filter(|node| *node != self.layout.node)
+        self.members.all().map(|replica| replica.node()).filter(|node| *node != self.layout.node)
     }
 
     /// The slots whose keys are all lost, with adjacent ranges joined.

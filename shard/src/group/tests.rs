@@ -7,7 +7,9 @@ use pinion_wal::disk::{Disk, block_on};
 use pinion_wal::task::Tasks;
 use raft::eraftpb::{ConfState, HardState, Message, MessageType};
 
+use super::waiting::Point;
 use super::*;
+use crate::Stamp;
 use crate::apply::{Apply, Lanes};
 use crate::clock::{Anchor, Grant, Rate};
 use crate::command::reply::OwnedReply;

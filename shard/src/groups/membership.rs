@@ -13,7 +13,7 @@ use super::{Groups, Member};
 use crate::apply::{Halt, HaltCause};
 use crate::directory::layout::FIRST_INCARNATION;
 use crate::group::{Group, Standing};
-use crate::limits::{ATTENDED_TICKS, MEMBERS_MAX, NODES_MAX, TICK_MS};
+use crate::limits::{ATTENDED_TICKS, MEMBERS_MAX, NODES_MAX, READERS_MAX, TICK_MS};
 use crate::membership::configuration::Configuration;
 use crate::membership::members::{Level, Members};
 use crate::membership::placement::{Order, Refusal};
@@ -40,6 +40,9 @@ pub enum Unchanged {
     /// Who wants to join cannot do what the members may ask of it.
     #[error("level {} is in force in the cluster, and the new node lacks it: start it with a newer program", .0.0)]
     Level(Level),
+    /// Another read replica is not possible.
+    #[error("a cluster has at most {READERS_MAX} read replicas, and none before all members are upgraded")]
+    Readers,
 }
 
 impl Groups {
@@ -82,7 +85,7 @@ impl Groups {
             if let Some(gone) = replaces {
                 members.take_out(gone)?;
             }
-            if members.replicas.len() >= NODES_MAX {
+            if members.all().count() >= NODES_MAX {
                 return Err(Unchanged::Full);
             }
             if members.replicas.len() >= MEMBERS_MAX && members.level < Level::OPERATIONS {
@@ -90,6 +93,27 @@ impl Groups {
             }
             members.replicas.push(ReplicaId::new(node, FIRST_INCARNATION));
             members.replicas.sort_unstable();
+            Ok(true)
+        })
+    }
+
+    /// Begins to take a node into the cluster as a read replica. As [`Groups::admit`].
+    ///
+    /// # Errors
+    /// Why nothing was begun.
+    pub fn admit_reader(&mut self, node: NodeId) -> Result<(), Unchanged> {
+        self.change_members(|members| {
+            if members.has(node) {
+                return Ok(false);
+            }
+            if members.all().count() >= NODES_MAX {
+                return Err(Unchanged::Full);
+            }
+            if members.readers.len() >= READERS_MAX || members.level < Level::OPERATIONS {
+                return Err(Unchanged::Readers);
+            }
+            members.readers.push(ReplicaId::new(node, FIRST_INCARNATION));
+            members.readers.sort_unstable();
             Ok(true)
         })
     }
@@ -103,10 +127,8 @@ impl Groups {
             if !members.has(node) {
                 return Ok(false);
             }
-            if members.replicas.len() == 1 {
-                return Err(Unchanged::Last);
-            }
-            members.take_out(node).map(|()| true)
+            members.take_out(node)?;
+            if members.replicas.is_empty() { Err(Unchanged::Last) } else { Ok(true) }
         })
     }
 
@@ -128,7 +150,7 @@ impl Groups {
         }
         // What cannot be begun now is asked for again.
         let _ = self.change_members(|members| {
-            let levels = members.replicas.iter().map(|replica| level_of(replica.node()).unwrap_or_default());
+            let levels = members.all().map(|replica| level_of(replica.node()).unwrap_or_default());
             let (before, of_all) = (members.level, levels.min().unwrap_or_default());
             members.level = before.max(of_all);
             Ok(members.level > before)
@@ -281,8 +303,12 @@ impl Groups {
 
 impl Members {
     fn take_out(&mut self, node: NodeId) -> Result<(), Unchanged> {
-        let place = self.replicas.iter().position(|replica| replica.node() == node);
-        self.replicas.remove(place.ok_or(Unchanged::Unknown(node.0))?);
+        if !self.has(node) {
+            return Err(Unchanged::Unknown(node.0));
+        }
+        for list in [&mut self.replicas, &mut self.readers] {
+            list.retain(|replica| replica.node() != node);
+        }
         Ok(())
     }
 }

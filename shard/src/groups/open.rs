@@ -171,6 +171,7 @@ impl Groups {
             spawner,
             attention: Attention::default(),
             laggards: Laggards::default(),
+            questions: super::replica_reads::Questions::new(seed),
             sleepers: Sleepers::default(),
             flights: std::collections::VecDeque::new(),
             member_ids: members.iter().map(|member| member.group.id).collect(),

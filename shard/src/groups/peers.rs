@@ -39,6 +39,8 @@ pub struct Led {
     pub voters: [u64; MEMBERS_MAX],
     /// Whether a majority of these is all that the group needs: they are known, and it is not on its way to others.
     pub is_settled: bool,
+    /// The nodes that an operator has made learners of this group; the other places have 0.
+    pub learners: [u64; MEMBERS_MAX],
 }
 
 /// What a core knows of other nodes.
@@ -128,6 +130,12 @@ impl Group {
         let configuration = self.known_configuration();
         let voters =
             std::array::from_fn(|place| configuration.voters.get(place).map_or(0, |voter| voter.node().0));
+        let mut kept = configuration
+            .placement
+            .iter()
+            .flat_map(|goal| &goal.learners)
+            .filter(|it| configuration.has(**it));
+        let learners = std::array::from_fn(|_| kept.next().map_or(0, |learner| learner.node().0));
         // The configuration may have gone with the rows.
         let copies = if self.lacks_rows() && !self.is_hollow() { 0 } else { configuration.copies() };
         Led {
@@ -136,6 +144,7 @@ impl Group {
             copies,
             voters,
             is_settled: configuration.outgoing.is_empty(),
+            learners,
         }
     }
 }
@@ -180,6 +189,8 @@ impl Groups {
             Said::Seek(group, by) => self.hear_seek(group, by),
             Said::Note(_, note) => self.receive_note(&note),
             Said::Staged { group, from, job } => self.hear_staged(group, from, job),
+            Said::Question(question) => self.hear_question(&question),
+            Said::Vouch(vouch) => self.hear_vouch(vouch),
             Said::Rest(rest) => self.receive_rest(&rest, out),
             Said::Pulse(pulse) => self.peers.register.hear(pulse),
             Said::Grant(Grant { number, base, count, time_ms, .. }) => {

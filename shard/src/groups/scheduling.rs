@@ -183,6 +183,10 @@ impl Groups {
     fn describe_leading(&mut self, at: usize, record: &GroupRecord) -> Option<(Leading, Measure)> {
         let (now, Member { group, reported, .. }) = (self.now.mono, &mut self.members[at]);
         let (before, since) = reported.counted.replace((group.load, now)).unwrap_or((group.load, now));
+        let replica_reads = std::mem::take(&mut group.vouching.reads);
+        let requests = (group.load.reads + group.load.writes).saturating_sub(before.reads + before.writes);
+        let own_median = if requests > 0 { self.load_median(record.slots.clone()) } else { None };
+        self.members[at].group.replica_reads.load_median = own_median;
         let (member, group) = (&self.members[at], &self.members[at].group);
         if !group.node.is_leader() || !member.keeps_keys() {
             return None;
@@ -191,7 +195,6 @@ impl Groups {
         let rate = |count: u64, before: u64| count.saturating_sub(before) * 1_000 / millis;
         let (configuration, goal) = (&group.configuration, group.configuration.goal());
         let node = |replica: &ReplicaId| replica.node().0;
-        let traffic = self.traffic(record.slots.clone());
         let leading = Leading {
             term: group.node.term().0,
             changed_ms: record.changed_ms,
@@ -200,18 +203,24 @@ impl Groups {
             is_settled: !self.is_changing(member),
             is_pinned: goal.is_pinned,
             pinned_leader: configuration.pinned().as_ref().map(node),
-            reads: rate(group.load.reads, before.reads),
+            reads: rate(group.load.reads.saturating_add(replica_reads), before.reads),
             writes: rate(group.load.writes, before.writes),
-            load_median: if traffic.hottest_permille > 500 {
-                Some(traffic.hottest_slot)
+            load_median: if replica_reads > requests {
+                group.vouching.load_median.filter(|slot| record.slots.contains(slot))
             } else {
-                traffic.median_slot
+                own_median
             },
             ..Leading::default()
         };
         let apply = &group.machine.apply;
         let databases = apply.census().borrow().databases().collect();
         Some((leading, Measure { sizes: apply.tree().sizes(), slots: record.slots.clone(), databases }))
+    }
+
+    /// The slot in which half of this core's load on `slots` is reached.
+    fn load_median(&self, slots: Range<u16>) -> Option<u16> {
+        let traffic = self.traffic(slots);
+        if traffic.hottest_permille > 500 { Some(traffic.hottest_slot) } else { traffic.median_slot }
     }
 
     /// Sends the groups of a page that have news. The last page of a round is sent in any case.

@@ -87,13 +87,20 @@ impl Groups {
     #[inline]
     pub(super) fn sample_read(&mut self, at: usize, read: &Prepared<'_>) {
         if !self.sampling.sampler.skips(1) {
-            self.pick_read(at, read);
+            self.pick_read(self.serves_clients(at, read.epoch), read);
+        }
+    }
+
+    /// Counts a read for a replica that does not lead.
+    pub(super) fn sample_replica_read(&mut self, read: &Prepared<'_>) {
+        if !self.sampling.sampler.skips(1) {
+            self.pick_read(true, read);
         }
     }
 
     #[cold]
-    fn pick_read(&mut self, at: usize, read: &Prepared<'_>) {
-        let counts = self.serves_clients(at, read.epoch) && read.database() != SYSTEM_DATABASE;
+    fn pick_read(&mut self, is_served: bool, read: &Prepared<'_>) {
+        let counts = is_served && read.database() != SYSTEM_DATABASE;
         self.sampling.sampler.pick(1, |_| counts.then(|| Source::Read(*read.read())));
     }
 

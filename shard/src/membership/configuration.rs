@@ -16,12 +16,12 @@
 //! Encoding, little endian: `u64` version of the members; then the members, the voters, the voters of the configuration that is being
 //! left and the learners, each as `u8` count and so many `u64` replicas, rising. What follows is left out when all of it is 0: `u64` index, `u16` level,
 //! `u64` preferred leader, `u8` flags (1: an operator chose the leader, 2: the placement), and the voters and learners of the placement as lists.
-//! An `i64` time shift follows unless it is 0. A count of 255 or more is stored as the byte 255 and a `u16`.
+//! An `i64` time shift and the list of read replicas follow. An empty list is left out, and then a shift of 0 too. A count of 255 or more is stored as the byte 255 and a `u16`.
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
 
-use crate::limits::{MEMBERS_MAX, NODES_MAX, SYSTEM_VOTERS};
+use crate::limits::{MEMBERS_MAX, NODES_MAX, READERS_MAX, SYSTEM_VOTERS};
 use crate::membership::members::{Level, Members};
 use crate::membership::placement::{Placement, Rule};
 use crate::{GroupId, LogIndex, ReplicaId, planted};
@@ -69,7 +69,7 @@ impl Configuration {
         self.voters == only
             && self.outgoing.is_empty()
             && self.learners.is_empty()
-            && self.members.replicas == only
+            && self.members.all().eq(only)
     }
 
     /// The replicas that the group shall have.
@@ -101,17 +101,20 @@ impl Configuration {
     /// Whether it has them, and no others.
     #[must_use]
     pub fn is_settled(&self) -> bool {
+        let readers = &self.members.readers;
+        let learners = self.learners.iter().filter(|learner| !readers.contains(learner));
         self.outgoing.is_empty()
+            && readers.iter().all(|reader| self.learners.contains(reader))
             && match &self.placement {
-                Some(goal) => self.voters == goal.voters && self.learners == goal.learners,
+                Some(goal) => self.voters == goal.voters && learners.eq(&goal.learners),
                 None if self.members.is_large() => {
                     let is_member = |voter| self.members.replicas.binary_search(voter).is_ok();
                     let others = self.members.replicas.iter().filter(|member| !self.voters.contains(member));
                     self.voters.len() == SYSTEM_VOTERS
                         && self.voters.iter().all(is_member)
-                        && others.eq(&self.learners)
+                        && others.eq(learners)
                 }
-                None => self.voters == self.members.replicas && self.learners.is_empty(),
+                None => self.voters == self.members.replicas && learners.count() == 0,
             }
     }
 
@@ -125,6 +128,7 @@ impl Configuration {
     #[must_use]
     pub fn keeps_learning(&self, replica: ReplicaId) -> bool {
         match &self.placement {
+            _ if self.members.readers.contains(&replica) => true,
             Some(goal) => goal.learners.contains(&replica),
             None => self.members.is_large() && self.learners.contains(&replica),
         }
@@ -132,7 +136,7 @@ impl Configuration {
 
     /// The members beside one, with a replica or without.
     pub fn other_members(&self, than: ReplicaId) -> impl Iterator<Item = ReplicaId> {
-        self.members.replicas.iter().copied().filter(move |member| *member != than)
+        self.members.all().filter(move |member| *member != than)
     }
 
     /// The voters beside a replica.
@@ -222,7 +226,7 @@ impl Configuration {
             next.outgoing = std::mem::replace(&mut next.voters, [voters, promoted, stand_ins].concat());
             next.voters.sort_unstable();
         }
-        next.learners = [lagging, goal.learners].concat();
+        next.learners = [lagging, goal.learners, next.members.readers.clone()].concat();
         next.learners.retain(|learner| !next.outgoing.contains(learner));
         next.learners.sort_unstable();
         (next != *self).then_some(next)
@@ -255,8 +259,11 @@ impl Configuration {
         );
         put(&mut out, &placement.voters);
         put(&mut out, &placement.learners);
-        if self.members.time_shift_ms != 0 {
+        if self.members.time_shift_ms != 0 || !self.members.readers.is_empty() {
             out.extend(self.members.time_shift_ms.to_le_bytes());
+        }
+        if !self.members.readers.is_empty() {
+            put(&mut out, &self.members.readers);
         }
         if out[head..] == EMPTY_TAIL {
             out.truncate(head);
@@ -285,7 +292,8 @@ impl Configuration {
             is_pinned: flags & 2 != 0,
         };
         let time_shift_ms = if rest.is_empty() { 0 } else { i64::from_le_bytes(take(rest)?) };
-        let members = Members { version, replicas, level, time_shift_ms };
+        let readers = if rest.is_empty() { Vec::new() } else { list(rest, READERS_MAX)? };
+        let members = Members { version, replicas, level, time_shift_ms, readers };
         if flags > 3 || !rest.is_empty() {
             return None;
         }
@@ -413,6 +421,17 @@ mod tests {
             None,
             "M3: an older list, or the same one, changes nothing"
         );
+    }
+
+    #[test]
+    fn a_read_replica_stays_a_learner_while_voters_come_and_go() {
+        let with_reader = |version, ids: &[u64]| Members { readers: replicas(&[2]), ..members(version, ids) };
+        let three = Configuration::founded(&replicas(&[1, 3, 4]));
+        assert_eq!(steps(three.clone(), &with_reader(1, &[1, 3, 4])), ["134//2"]);
+        let four = three.next(&with_reader(1, &[1, 3, 4]), EVERYWHERE, |_| true).expect("it has a learner");
+        assert_eq!(steps(four.clone(), &with_reader(2, &[1, 3])), ["13/134/2", "13//2"]);
+        assert_eq!(steps(four.clone(), &with_reader(2, &[1, 3, 5])), ["134//25", "135/134/2", "135//2"]);
+        assert_eq!(steps(four, &members(2, &[1, 3, 4])), ["134//"]);
     }
 
     /// M2: while a learner lacks much, nobody else gets or loses a vote.

@@ -28,23 +28,31 @@ impl Level {
 pub struct Members {
     /// Rises by one with every change; 0: as the cluster was founded.
     pub version: u64,
-    /// Their replicas of any group, rising.
+    /// The replicas of the members that may vote, rising.
     pub replicas: Vec<ReplicaId>,
     /// The level in force: all of them have said that they have it. It never falls.
     pub level: Level,
     /// The oracle's time minus expiry time, in milliseconds. It is 0 until an operator
     /// [resets expiry time](crate::Groups::reset_expiry_time), which needs [`Level::OPERATIONS`].
     pub time_shift_ms: i64,
+    /// The read replicas, rising. These members are learners of every group, and never vote. They
+    /// need [`Level::OPERATIONS`].
+    pub readers: Vec<ReplicaId>,
 }
 
 impl Members {
     /// Whether a node is a member.
     #[must_use]
     pub fn has(&self, node: NodeId) -> bool {
-        self.replicas.iter().any(|replica| replica.node() == node)
+        self.all().any(|replica| replica.node() == node)
     }
 
-    /// Whether the cluster has more members than a group can have voters.
+    /// The members that may vote, and then the read replicas.
+    pub fn all(&self) -> impl Iterator<Item = ReplicaId> + Clone {
+        self.replicas.iter().chain(&self.readers).copied()
+    }
+
+    /// Whether more members may vote than a group can have voters.
     #[must_use]
     pub const fn is_large(&self) -> bool {
         self.replicas.len() > MEMBERS_MAX
@@ -52,7 +60,7 @@ impl Members {
 
     /// Whether the list has changed since the cluster was founded, and is not just this replica.
     pub(crate) fn has_others_than(&self, replica: ReplicaId) -> bool {
-        self.version > 0 && self.replicas != [replica]
+        self.version > 0 && !self.all().eq([replica])
     }
 }
 

@@ -37,7 +37,7 @@ pub fn run(options: &Options) -> Result<(String, bool), String> {
             survey.members.iter().map(|member| (member.id, member)).collect();
         format!("{:#}", json!({ "trouble": trouble, "members": members }))
     } else {
-        let verdict = trouble.as_deref().unwrap_or(match survey.members.len() {
+        let verdict = trouble.as_deref().unwrap_or(match survey.voting_members() {
             2 => {
                 "both nodes answer, and all groups are healthy; losing either node stops the cluster, so add \
              a third"
@@ -63,7 +63,11 @@ fn nodes(survey: &Survey) -> String {
         let (leads, asleep) = (member.leaderships(), count(|it| it.sleeps));
         let bytes = human(replicas.values().map(|replica| replica.bytes).sum());
         let declines = Vec::from_iter(member.declines.iter().cloned()).join(", ");
-        let state = if declines.is_empty() { "up" } else { &declines };
+        let state = match (declines.is_empty(), member.is_reader) {
+            (true, true) => "up, read replica",
+            (true, false) => "up",
+            (false, _) => &declines,
+        };
         let _ = match member.silence {
             Some(_) => writeln!(text, "{id:012x}  {address:<21}  does not answer"),
             None => writeln!(

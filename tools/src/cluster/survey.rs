@@ -46,6 +46,8 @@ pub struct Member {
     pub declines: BTreeSet<String>,
     /// Whether a log of it has no room.
     pub is_full: bool,
+    /// Whether it is a read replica.
+    pub is_reader: bool,
     /// Its replicas, by group.
     pub replicas: BTreeMap<u32, ReplicaStatus>,
     /// The number of its cores.
@@ -127,6 +129,7 @@ impl Contact {
             Member { id, address: address.unwrap_or_default(), silence: Some(why), ..Member::default() }
         };
         let mut members: Vec<Member> = told.members.iter().copied().map(ask).collect();
+        members.iter_mut().for_each(|member| member.is_reader = told.readers.contains(&member.id));
         members.sort_by(|a, b| a.address.cmp(&b.address));
         Ok(Survey { members })
     }
@@ -148,6 +151,12 @@ impl Member {
 }
 
 impl Survey {
+    /// The number of members that are no read replicas.
+    #[must_use]
+    pub fn voting_members(&self) -> usize {
+        self.members.iter().filter(|member| !member.is_reader).count()
+    }
+
     /// All groups.
     #[must_use]
     pub fn groups(&self) -> BTreeSet<u32> {
@@ -190,7 +199,7 @@ impl Survey {
         };
         let behind = leader.followers.iter().find(|follower| follower.lag > 0 && !follower.is_prompt);
         let voters = 1 + leader.followers.iter().filter(|follower| follower.votes).count();
-        let are_few = voters < self.members.len().min(REPLICATION_FACTOR.into());
+        let are_few = voters < self.voting_members().min(REPLICATION_FACTOR.into());
         self.replicas(group)
             .filter(|(member, replica)| {
                 replica.leads || leader.followers.iter().any(|follower| follower.node == member.id)

@@ -81,6 +81,10 @@ impl Driver<'_> {
         let mut rng = fastrand::Rng::with_seed(seed);
         while !is_over.load(Ordering::Relaxed) {
             let Some(mut client) = self.connect(&mut rng) else { continue };
+            // Replica reads are linearizable too, so every checker applies to them.
+            if rng.bool() && client.call(&[b"PINION", b"READS", b"REPLICA"]).is_err() {
+                continue;
+            }
             for _ in 0..rng.usize(1..=OPERATIONS_MAX) {
                 std::thread::sleep(Duration::from_micros(rng.u64(..PAUSE_MICROS_MAX)));
                 let call = self.workload().begin(self.now());

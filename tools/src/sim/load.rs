@@ -38,6 +38,7 @@ pub fn workload_of(seed: u64) -> Option<Kind> {
         1 => Kind::Queues,
         2 | 5 => Kind::Append,
         4 => Kind::Bank,
+        7 => Kind::Reads,
         _ => return None,
     };
     (!broken::needs_idle_groups(seed)).then_some(kind)

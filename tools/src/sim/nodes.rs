@@ -8,9 +8,11 @@
 //! Half of the registers are written and read by transactions over a string and a hash. Half of the counters are hash fields.
 //! Clients increment a counter either with one command or with WATCH, a read and a transaction.
 //!
-//! Four of 13 seeds also run one [workload](super::workload) of queues or transactions. In two of
-//! seven seeds, ranges are split, merged and moved meanwhile.
+//! Five of 13 seeds also run one [workload](super::workload). In two of seven seeds, ranges are split,
+//! merged and moved meanwhile. In one of five, replicas serve the reads of all clients, and half
+//! of these clusters have a read replica.
 
+use pinion_core::command::ReadMode;
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_shard::Timestamp;
 use pinion_shard::cluster::{Disturber, Plan, Report, Size, agree, are_silent, replication_factor};
@@ -26,6 +28,7 @@ use super::patient::Patient;
 use super::reshape::{self, Reshaper, changes_ranges};
 use super::session::{number_of, shared_key};
 use super::watch::Watch;
+use super::workload::Kind;
 use crate::client::Value;
 use crate::torture::mirror::{self, Requests};
 
@@ -130,6 +133,9 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
             (options.shard.reclaim_ms, options.shard.reclaim_bytes_min) = (300, 1);
         }
         options.shard.laggard_bytes_max = laggard_bytes_max;
+        if plan.seed % 5 == 3 {
+            options.reads = ReadMode::Replica;
+        }
         options.shard.linger_ms = reshape::LINGER_MS;
         // About what the log takes, so that everything else waits for tokens.
         options.rows.disk_bytes_per_second = if plan.seed % 8 == 7 { 1 << 20 } else { 0 };
@@ -145,13 +151,20 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
     while cluster.count() < plan.size.nodes {
         cluster.join().expect("the size is within the limit");
     }
+    let has_reader =
+        plan.seed % 10 == 3 || (plan.seed.is_multiple_of(2) && workload_of(plan.seed) == Some(Kind::Reads));
+    let reader = (has_reader && (3..MEMBERS_MAX).contains(&plan.size.nodes))
+        .then(|| cluster.join_as_reader())
+        .flatten();
     if rng.bool() {
         for node in 0..plan.size.nodes {
             cluster.set_clock(node, rng.i64(-SKEW_MS_MAX..=SKEW_MS_MAX));
             cluster.drift(node, rng.u64(100 - CLOCK_DRIFT_PERCENT_MAX..=100 + CLOCK_DRIFT_PERCENT_MAX));
         }
     }
-    Patient::new(cluster, plan.size.places.max(MEMBERS_MAX), cores_max, plan.seed)
+    let mut patient = Patient::new(cluster, plan.size.places.max(MEMBERS_MAX), cores_max, plan.seed);
+    patient.reader = reader;
+    patient
 }
 
 /// Runs a cluster.

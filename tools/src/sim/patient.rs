@@ -15,6 +15,8 @@ pub(super) struct Patient {
     pub has_failed: bool,
     /// The node whose tables were damaged. Nobody may have noticed yet, so no other one loses anything until it is replaced.
     pub harmed: Option<usize>,
+    /// The read replica. It stays a member.
+    pub reader: Option<usize>,
     /// Tables that were damaged.
     pub damaged: u64,
     /// By node: for how many milliseconds it was told to stand still, altogether.
@@ -46,6 +48,7 @@ impl Patient {
             cluster,
             has_failed: false,
             harmed: None,
+            reader: None,
             damaged: 0,
             paused_ms: vec![0; places],
             places,
@@ -273,7 +276,8 @@ impl Subject for Patient {
     }
 
     fn begin(&mut self, change: Change) -> Result<bool, String> {
-        let members: Vec<usize> = self.cluster.belonging().collect();
+        let members: Vec<usize> =
+            self.cluster.belonging().filter(|node| Some(*node) != self.reader).collect();
         let member = |node: usize| members[node % members.len()];
         // With fewer a lost disk is a lost majority.
         let change = if members.len() < MEMBERS_MIN { Change::Join } else { change };
@@ -293,10 +297,13 @@ impl Subject for Patient {
                 self.cluster.replace(node);
                 node
             }
-            Change::Join => match (members.len() < self.places).then(|| self.cluster.join()).flatten() {
-                Some(node) => node,
-                None => return Ok(self.hand_over(0).is_some()),
-            },
+            Change::Join => {
+                match (self.cluster.belonging().count() < self.places).then(|| self.cluster.join()).flatten()
+                {
+                    Some(node) => node,
+                    None => return Ok(self.hand_over(0).is_some()),
+                }
+            }
             Change::Move(number) => {
                 let moved = self.with_a_group(number, |groups, group| groups.move_any(group, number));
                 return Ok(moved.or_else(|| self.hand_over(number)).is_some());

@@ -181,6 +181,28 @@ fn a_repeated_append_is_caught() {
     assert_workload_catches(Kind::Append, "retry-applied-twice", &["duplicate append"]);
 }
 
+/// L3, L4
+#[test]
+fn replica_reads_keep_the_promises_of_their_modes_under_faults() {
+    let modes = ["replica_reads", "session_reads", "stale_reads"].map(|mode| (mode, 50));
+    assert_covers(Kind::Reads, &[&modes[..], &[("old_values", 10)]].concat());
+}
+
+/// L3, L4
+#[cfg(debug_assertions)]
+#[test]
+fn bugs_of_replica_reads_are_caught() {
+    for bug in [
+        "replica-reads-before-apply",
+        "replica-ignores-locks",
+        "stale-bound-ignored",
+        "session-forgets-its-writes",
+        "session-token-ignored",
+    ] {
+        assert_workload_catches(Kind::Reads, bug, &["stale value"]);
+    }
+}
+
 /// The first cluster seeds that change ranges beside transactions.
 fn seeds_of_ranges() -> impl Iterator<Item = u64> {
     seeds_of(Kind::Append).filter(|&seed| changes_ranges(seed))

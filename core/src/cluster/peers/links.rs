@@ -650,7 +650,9 @@ impl Links {
         match (kind, guest.from) {
             (Kind::Hello, None) => {
                 let card = Card::read(&body)?;
-                let misnamed = own.other_name(&card).filter(|_| matches!(card.change, Some(Change::Join(_))));
+                let misnamed = own
+                    .other_name(&card)
+                    .filter(|_| matches!(card.change, Some(Change::Join(_) | Change::JoinAsReader)));
                 if let Some(change) =
                     card.change.filter(|_| misnamed.is_none() && own.protocol_with(&card).is_some())
                 {

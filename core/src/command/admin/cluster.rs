@@ -8,7 +8,7 @@ use super::Context;
 use crate::ConnId;
 use crate::cluster::Topology;
 use crate::cluster::owner::Owner;
-use crate::command::{ClusterAsk, CommandError, CommandId, cluster_help};
+use crate::command::{ClusterAsk, CommandError, CommandId, ReadMode, cluster_help};
 use crate::connection::PAGE_ROWS;
 use crate::connection::gathering::Shape;
 use crate::connection::waiter::Waiter;
@@ -29,6 +29,18 @@ impl<O: Owner> Context<'_, O> {
         let slot = match ask {
             ClusterAsk::CountKeysInSlot => count_of(&request),
             ClusterAsk::GetKeysInSlot => keys_of(&request),
+            ClusterAsk::ReadOnly | ClusterAsk::ReadWrite => {
+                // READONLY keeps a default that already reads from replicas.
+                let reads = match self.live.reads {
+                    _ if ask == ClusterAsk::ReadWrite => ReadMode::Leader,
+                    ReadMode::Leader => ReadMode::Replica,
+                    default => default,
+                };
+                if let Some(connection) = self.connections.router.conns.get_mut(conn) {
+                    connection.session.client.reads = Some(reads);
+                }
+                return self.connections.answer(conn, |encoder| encoder.ok());
+            }
             _ => return self.tell(conn, ask, &request),
         };
         match slot {
@@ -96,6 +108,8 @@ fn write_short(ask: ClusterAsk, request: &Request<'_>, topology: &Topology, enco
         ClusterAsk::Slots
         | ClusterAsk::Shards
         | ClusterAsk::Nodes
+        | ClusterAsk::ReadOnly
+        | ClusterAsk::ReadWrite
         | ClusterAsk::CountKeysInSlot
         | ClusterAsk::GetKeysInSlot => unreachable!("{ask:?} is answered elsewhere"),
     }

@@ -228,6 +228,7 @@ fn stats(seen: &Seen<'_>) -> Vec<(&'static str, String)> {
         ("transaction_conflicts", counters.transaction_conflicts.to_string()),
         ("transaction_retries", counters.transaction_retries.to_string()),
         ("transaction_recoveries", counters.transaction_recoveries.to_string()),
+        ("replica_reads", counters.replica_reads.to_string()),
         ("requests_retried", counters.requests_retried.to_string()),
         ("retries_given_up", counters.retries_given_up.to_string()),
         ("duplicate_writes", counters.duplicate_writes.to_string()),

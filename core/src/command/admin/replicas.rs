@@ -39,6 +39,9 @@ pub struct NodeStatus {
     pub version: String,
     /// The members, each with where clients like the one who asks find it, if it is another one and has said so.
     pub members: Vec<(u64, Option<SocketAddr>)>,
+    /// Those of them that are read replicas.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub readers: Vec<u64>,
     /// The host names and ports of those members that announce a name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<(u64, Endpoint)>,
@@ -79,13 +82,15 @@ impl<O: Owner> Context<'_, O> {
             let port = card.client_address(over_tls)?.port();
             Some((card.node, Endpoint::Name(card.client_host_name.clone()?, port)))
         });
-        let members = self.owner.members().into_iter().flat_map(|members| &members.replicas);
+        let members = self.owner.members().into_iter().flat_map(|members| members.all());
+        let readers = self.owner.members().into_iter().flat_map(|members| &members.readers);
         let last = self.cluster.routes.all().iter().map(|route| route.group.0).max().unwrap_or(0);
         let status = NodeStatus {
             node: self.settings.node.0,
             run: self.settings.run_id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             members: members.map(|replica| (replica.node().0, address(replica.node().0))).collect(),
+            readers: readers.map(|reader| reader.node().0).collect(),
             names: names.collect(),
             next: first.checked_add(PAGE_GROUPS).filter(|next| *next <= last),
         };

@@ -26,7 +26,7 @@ pub(super) const ROWS: &[Spec] = &[
         since: "3.0.0",
         summary: "Enables read queries for a connection to a cluster replica node",
         complexity: "O(1)",
-        parse: |_| Ok(Action::Cluster(ClusterAsk::Done)),
+        parse: |_| Ok(Action::Cluster(ClusterAsk::ReadOnly)),
         ..EMPTY
     },
     Spec {
@@ -38,7 +38,7 @@ pub(super) const ROWS: &[Spec] = &[
         since: "3.0.0",
         summary: "Disables read queries for a connection to a cluster replica node",
         complexity: "O(1)",
-        parse: |_| Ok(Action::Cluster(ClusterAsk::Done)),
+        parse: |_| Ok(Action::Cluster(ClusterAsk::ReadWrite)),
         ..EMPTY
     },
     Spec {

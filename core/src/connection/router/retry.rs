@@ -17,6 +17,12 @@ impl ReplyRouter {
         if !self.flights.screen(flight, index, waiter, reply) {
             return false;
         }
+        // A retry goes to the leader, whose state may be newer than the replica's.
+        if let Waiter::Conn { conn, place, .. } = waiter
+            && let Some(state) = self.conns.get_mut(conn).and_then(|it| it.replica_reads.as_mut())
+        {
+            state.note(place, false);
+        }
         let len = match (reply, waiter) {
             (Reply::Array(len), _) => len,
             (Reply::Page { count, .. }, Waiter::Part { gathering, .. })

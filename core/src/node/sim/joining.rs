@@ -33,6 +33,15 @@ impl Cluster {
 
     /// One more node asks to join, where one was taken out or at a new place. Answers where; `None`: the cluster is full.
     pub fn join(&mut self) -> Option<usize> {
+        self.join_as(Change::Join(None))
+    }
+
+    /// The same for a read replica.
+    pub fn join_as_reader(&mut self) -> Option<usize> {
+        self.join_as(Change::JoinAsReader)
+    }
+
+    fn join_as(&mut self, change: Change) -> Option<usize> {
         let node = self.members.iter().position(|member| !member.belongs).unwrap_or(self.members.len());
         if node == NODES_MAX {
             return None;
@@ -44,7 +53,7 @@ impl Cluster {
             let options = NodeOptions { member: (node, like.member.1), predecessors: 0, ..like };
             self.members.push(Member::new(options, self.rng.u64(..)));
         }
-        self.request(node, Change::Join(None));
+        self.request(node, change);
         Some(node)
     }
 
@@ -55,7 +64,7 @@ impl Cluster {
 
     fn request(&mut self, node: usize, change: Change) {
         let member = &mut self.members[node];
-        member.belongs = matches!(change, Change::Join(_));
+        member.belongs = !matches!(change, Change::Remove(_));
         member.request = Some(Request { change, next: self.now, asked: None });
         self.changes += 1;
     }

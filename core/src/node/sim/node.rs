@@ -66,6 +66,8 @@ pub struct NodeOptions {
     pub uses_names: bool,
     /// Its `request-timeout`, in milliseconds.
     pub request_timeout_ms: u64,
+    /// Its setting `reads`.
+    pub reads: crate::command::ReadMode,
 }
 
 impl NodeOptions {
@@ -101,6 +103,7 @@ impl NodeOptions {
             listed: Vec::new(),
             uses_names: false,
             request_timeout_ms: 5_000,
+            reads: crate::command::ReadMode::Leader,
         }
     }
 
@@ -210,8 +213,9 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     settings.live = Published::new(Live {
         spreads_leaderships,
         request_timeout_ms: options.request_timeout_ms,
+        reads: options.reads,
         disk_bytes_per_second: options.rows.disk_bytes_per_second,
-        shown: shown.into_iter().chain([timeout]).collect(),
+        shown: shown.into_iter().chain([timeout, ("reads".to_owned(), options.reads.to_string())]).collect(),
         ..Live::default()
     });
     settings.neighbours = (!options.listed.is_empty()).then(|| {

@@ -125,6 +125,7 @@ const COUNTERS: &[Shown] = &[
         "expiry_time_behind_millis",
         "How far expiry time is behind the wall clock, on core 0",
     ),
+    (|of| of.replica_reads, Total, "replica_reads", "Reads that a read mode sent to the local replica"),
     (|of| of.requests_retried, Total, "requests_retried", "Requests sent again after a failure"),
     (|of| of.retries_given_up, Total, "retries_given_up", "Requests that failed in spite of retries"),
     (

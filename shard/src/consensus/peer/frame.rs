@@ -7,8 +7,8 @@ use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::{
-    Ask, Beat, Condition, Grant, Heartbeats, Notice, Part, Piece, Pulse, Receipt, Rest, Role, Said, Snapshot,
-    Transfer, is_answer,
+    Ask, Beat, Condition, Grant, Heartbeats, Notice, Part, Piece, Pulse, Question, Receipt, Rest, Role, Said,
+    Snapshot, Transfer, Vouch, is_answer,
 };
 use crate::consensus::storage::LogPoint;
 use crate::limits::{FRAME_ENTRIES_MAX, PIECE_BYTES_MAX};
@@ -51,6 +51,8 @@ const SEEK: u8 = 13;
 const HEARTBEATS: u8 = 14;
 const NOTE: u8 = 15;
 const STAGED: u8 = 16;
+const QUESTION: u8 = 17;
+const VOUCH: u8 = 18;
 const RECEIPT: u8 = 20;
 
 /// The kinds of messages that travel, by their number in a frame.
@@ -158,6 +160,14 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
         Said::Receipt(Receipt { group, from, term, configuration }) => {
             let numbers = [from.0, term.0, configuration.0, 0, 0, 0, 0, 0, 0, 0];
             frame(&Fields { kind: RECEIPT, place: group.0, numbers, ..Fields::default() }, &[], &[])
+        }
+        Said::Question(question) => {
+            let (place, numbers) = (question.group.0, question.encode());
+            frame(&Fields { kind: QUESTION, place, numbers, ..Fields::default() }, &[], &[])
+        }
+        Said::Vouch(vouch) => {
+            let (numbers, locked) = vouch.encode();
+            frame(&Fields { kind: VOUCH, place: vouch.group.0, numbers, ..Fields::default() }, &[], &locked)
         }
         Said::Seek(group, node) => {
             let numbers = [node.0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -332,6 +342,8 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
         HEARTBEATS => decode_heartbeats(numbers, &frame[HEADER_BYTES..]).map(Said::Heartbeats),
         NOTE => Ok(Said::Note(NodeId(node), frame.slice(HEADER_BYTES..))),
         STAGED => Ok(Said::Staged { group: GroupId(place), from: ReplicaId(node), job: number }),
+        QUESTION => Ok(Said::Question(Question::decode(GroupId(place), numbers))),
+        VOUCH => Vouch::decode(GroupId(place), numbers, &frame[HEADER_BYTES..]).map(Said::Vouch),
         SEEK => Ok(Said::Seek(GroupId(place), NodeId(node))),
         PULSE => Ok(Said::Pulse(Pulse { node: NodeId(node), core: core()?, life: number })),
         _ => Err(FrameError::Value("kind")),
@@ -508,6 +520,23 @@ mod tests {
         let receipt =
             Receipt { group: GroupId(17), from: ReplicaId(2), term: Term(8), configuration: LogIndex(4) };
         for said in [Said::Notice(Notice { is_lasting: true, ..notice() }), Said::Receipt(receipt)] {
+            assert_eq!(decode(&encode(&said).into()), Ok(said));
+        }
+    }
+
+    #[test]
+    fn questions_and_vouches_come_back() {
+        let (group, from, committed) =
+            (GroupId(17), ReplicaId(2), LogPoint { index: LogIndex(4), term: Term(5) });
+        let question =
+            |load_median| Said::Question(Question { group, from, number: 3, reads: 9, load_median });
+        let vouch = |locked| {
+            let (at, issued) = (Timestamp(6), Timestamp(7));
+            Said::Vouch(Vouch { group, from, number: 3, committed, at, time_ms: 8, epoch: 9, issued, locked })
+        };
+        for said in
+            [question(None), question(Some(0)), vouch(None), vouch(Some(vec![])), vouch(Some(vec![1, 2]))]
+        {
             assert_eq!(decode(&encode(&said).into()), Ok(said));
         }
     }

@@ -43,7 +43,12 @@ pub fn recover(
     let layout = &plan.layout;
     assert_ne!(cluster, layout.cluster, "the new id is what shuts the former members out");
     let (disk, own) = (Disk::new(), [layout.replica()]);
-    let members = Members { version: plan.members.version + 1, replicas: own.into(), ..plan.members };
+    let members = Members {
+        version: plan.members.version + 1,
+        replicas: own.into(),
+        readers: Vec::new(),
+        ..plan.members
+    };
     let mut rewrite = Rewrite {
         directory: Directory { disk: disk.clone(), driver, options },
         configuration: Configuration { members, ..Configuration::founded(&own) },

@@ -6,8 +6,8 @@ use crate::operation::Program;
 use crate::{Control, Kind, Read, ScanPosition, Slot, batches};
 
 /// A set of keys, each named by its position.
-#[derive(Debug, Default)]
-pub(super) enum KeySet {
+#[derive(Clone, Debug, Default)]
+pub(in crate::group) enum KeySet {
     #[default]
     Empty,
     One(u64),
@@ -74,8 +74,8 @@ impl KeySet {
         }
     }
 
-    /// The slot of each key, in order. `None` for all keys.
-    pub fn slots(&self) -> Option<Vec<Slot>> {
+    /// The position of each key, in order. `None` for all keys.
+    pub fn positions(&self) -> Option<Vec<u64>> {
         let mut positions: Vec<u64> = match self {
             Self::Empty => Vec::new(),
             Self::One(position) => vec![*position],
@@ -83,7 +83,12 @@ impl KeySet {
             Self::All => return None,
         };
         positions.sort_unstable();
-        Some(positions.into_iter().map(|position| ScanPosition(position).slot()).collect())
+        Some(positions)
+    }
+
+    /// The slot of each key, in order. `None` for all keys.
+    pub fn slots(&self) -> Option<Vec<Slot>> {
+        Some(self.positions()?.into_iter().map(|position| ScanPosition(position).slot()).collect())
     }
 
     pub fn merge(&mut self, other: Self) {

@@ -27,7 +27,7 @@ use super::{After, Group, Moment, refuse};
 use crate::command::read::Prepared;
 use crate::transaction::{Standing, TransactionId};
 use crate::{BatchBuf, CoreId, FIRST_DATA_GROUP, Read, Replies, Reply, ReplyError, ReplyTo, planted};
-use keys::KeySet;
+pub(super) use keys::KeySet;
 use locks::Request;
 pub(super) use steps::displace;
 
@@ -239,6 +239,16 @@ impl Group {
             let is_lock = |claim: &Claim| claim.owner.is_some() && claim.keys.overlaps(&keys);
             !self.gate.is_restored || self.gate.claims.iter().any(is_lock)
         }
+    }
+
+    /// The keys that transactions may be writing. `None` while this leader does not know them.
+    pub(super) fn locked_keys(&self) -> Option<KeySet> {
+        let is_held = |claim: &&Claim| {
+            claim.owner.is_some() && !claim.is_shared && !matches!(claim.stage, Stage::Requested(_))
+        };
+        let mut locked = KeySet::Empty;
+        self.gate.claims.iter().filter(is_held).for_each(|claim| locked.merge(claim.keys.clone()));
+        self.gate.is_restored.then_some(locked)
     }
 
     /// Holds a batch of the leader itself, unless too many are waiting. Returns whether it did.

@@ -13,6 +13,7 @@ mod append;
 mod bank;
 mod graph;
 mod queues;
+mod reads;
 
 use std::fmt;
 
@@ -29,11 +30,13 @@ pub enum Kind {
     Append,
     /// Transfers between accounts
     Bank,
+    /// Counters that are read from replicas, in every read mode
+    Reads,
 }
 
 impl Kind {
     /// Every workload.
-    pub const ALL: [Self; 3] = [Self::Queues, Self::Append, Self::Bank];
+    pub const ALL: [Self; 4] = [Self::Queues, Self::Append, Self::Bank, Self::Reads];
 }
 
 /// Requests that a client sends together.
@@ -81,6 +84,7 @@ impl Workload {
             Kind::Queues => Box::new(queues::Queues::default()),
             Kind::Append => Box::new(append::Append::new(&mut rng)),
             Kind::Bank => Box::new(bank::Bank::new(&mut rng)),
+            Kind::Reads => Box::new(reads::Reads::new(&mut rng)),
         };
         Self { kind, model, rng, now: 0, counts: Counts::default() }
     }

@@ -37,10 +37,16 @@ impl Links {
         }
     }
 
-    /// Whether this node and those that it is connected to are a majority of the members.
+    /// Whether this node and those that it is connected to are a majority of the members that may vote.
     pub(crate) fn reaches_majority(&self) -> bool {
         let is_reached = |node: &&u64| **node == self.own.node || self.place_of(NodeId(**node)).is_some();
-        2 * self.own.members.iter().filter(is_reached).count() > self.own.members.len()
+        let voting = || self.own.members.iter().filter(|member| !self.readers().contains(member));
+        2 * voting().filter(is_reached).count() > voting().count()
+    }
+
+    /// The members that are read replicas.
+    pub(crate) fn readers(&self) -> &[u64] {
+        &self.own.readers
     }
 
     /// Whether this node has a level that is not in force.

@@ -159,6 +159,18 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         ..EMPTY
     },
     Spec {
+        name: "pinion|reads",
+        arity: -2,
+        flags: "noscript loading stale fast",
+        categories: "@fast @connection",
+        group: "connection",
+        since: "0.1.0",
+        summary: "Show or choose which replica answers this connection's reads: LEADER, REPLICA, SESSION or STALE milliseconds",
+        complexity: "O(1)",
+        parse: crate::command::reads::reads,
+        ..EMPTY
+    },
+    Spec {
         name: "pinion|reset-time",
         arity: 2,
         flags: "admin loading stale",
@@ -207,6 +219,19 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         summary: "What rows take and cost, by core, level and group, and the damage that is known",
         complexity: "O(N) where N is the number of tables",
         parse: |_| Ok(Action::Report(Report::Storage)),
+        ..EMPTY
+    },
+    Spec {
+        name: "pinion|token",
+        arity: -2,
+        flags: "noscript fast",
+        categories: "@fast @connection",
+        tips: "nondeterministic_output",
+        group: "connection",
+        since: "0.1.0",
+        summary: "Get a session token, or make this connection's reads see everything before a given token",
+        complexity: "O(1)",
+        parse: crate::command::reads::token,
         ..EMPTY
     },
 ];

@@ -1,0 +1,109 @@
+//! Passes [reads on replicas](crate::group::replica_reads) and their frames to the groups of a core, and
+//! issues session tokens.
+
+use std::collections::VecDeque;
+
+use pinion_wal::Mono;
+
+use super::Groups;
+use super::sleep::Sleep;
+use crate::command::read::Prepared;
+use crate::consensus::peer::{Question, Said, Vouch};
+use crate::{After, Freshness, GroupId, Replies, Reply, ReplyError, ReplyTo};
+
+/// What the groups of a core share for reads on replicas.
+pub(super) struct Questions {
+    /// The number of the next question. It differs between starts, because old answers may still come.
+    next_number: u64,
+    /// The requests for session tokens, and when they came.
+    pub tokens: VecDeque<(ReplyTo, Mono)>,
+}
+
+impl Questions {
+    pub const fn new(seed: u64) -> Self {
+        Self { next_number: seed, tokens: VecDeque::new() }
+    }
+}
+
+impl Groups {
+    /// Answers a read from this node's replica, whether or not it leads. If the reply is
+    /// [`ReplyError::TryAgain`], ask the leader. The cluster must have feature level 1.
+    pub fn read_on_replica(
+        &mut self,
+        group: GroupId,
+        read: &Prepared<'_>,
+        to: ReplyTo,
+        freshness: Freshness,
+        out: &mut impl Replies,
+    ) {
+        let follows = |at: &usize| self.stopped.is_none() && self.members[*at].group.node.follows();
+        let Some(at) = self.position_of(group).filter(follows) else {
+            return self.read_prepared(group, read, to, After::Nothing, out);
+        };
+        if !self.members[at].keeps_keys() || self.members[at].group.outside.is_some() {
+            return out.reply(to, Reply::Error(ReplyError::TryAgain));
+        }
+        self.sample_replica_read(read);
+        let group = &mut self.members[at].group;
+        group.read_on_replica(read, to, freshness, self.now.mono, out);
+        if group.is_waiting() {
+            self.mark(at);
+        }
+    }
+
+    pub(super) fn hear_question(&mut self, question: &Question) {
+        let Some(at) = self.position_of(question.group) else { return };
+        if self.members[at].group.take_question(question, self.now.mono) {
+            self.wake(at);
+            self.members[at].sleep = Sleep::Awake(0);
+            self.mark(at);
+        }
+    }
+
+    pub(super) fn hear_vouch(&mut self, vouch: Vouch) {
+        if let Some(at) = self.position_of(vouch.group) {
+            self.members[at].group.take_vouch(vouch);
+            self.mark(at);
+        }
+    }
+
+    /// Lets a group ask, vouch and serve. Call it after the group has applied what it can.
+    #[inline(never)]
+    pub(super) fn attend_to_replica_reads(&mut self, at: usize, out: &mut impl Replies) {
+        let moment =
+            super::moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
+        let (member, outgoing) = (&mut self.members[at], &mut self.peers.outgoing);
+        if !member.keeps_keys() {
+            member.group.replica_reads.refuse(ReplyError::TryAgain, out);
+        }
+        member
+            .group
+            .vouch(&moment, self.time_ms, |to, vouch| outgoing.push(Said::Vouch(vouch).to(to.node())));
+        let number = self.questions.next_number;
+        if let Some((leader, question)) = member.group.serve_replica_reads(moment.mono, number, out) {
+            self.questions.next_number = number.wrapping_add(1);
+            outgoing.push(Said::Question(question).to(leader.node()));
+        }
+    }
+
+    /// Answers with a session token: the digits of a timestamp that the oracle issues after this call.
+    /// A [`Freshness`] with that token covers every write that was acknowledged before.
+    pub fn issue_token(&mut self, to: ReplyTo) {
+        self.questions.tokens.push_back((to, self.now.mono));
+    }
+
+    #[cold]
+    pub(super) fn answer_tokens(&mut self, out: &mut impl Replies) {
+        let now = self.now.mono;
+        self.questions.tokens.retain(|&(to, since)| {
+            match self.word.take(1, now).or_else(|_| self.fetched.take(1, since)) {
+                Ok(issued) => out.reply(to, Reply::Bulk(issued.base.0.to_string().as_bytes())),
+                Err(_) if now < since.plus_millis(self.options.wait_ms_max) && self.stopped.is_none() => {
+                    return true;
+                }
+                Err(_) => out.reply(to, Reply::Error(ReplyError::TryAgain)),
+            }
+            false
+        });
+    }
+}
