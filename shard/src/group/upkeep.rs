@@ -24,7 +24,12 @@ impl Group {
     pub fn propose_control(&mut self, control: &Control<'_>, base: Timestamp, time_ms: u64) -> bool {
         let time_ms = time_ms.max(self.last_time_ms).max(self.served_time_ms);
         let entry = control_batch(control, self.id, base, time_ms);
-        self.propose_entry(entry.into(), None, base.plus(1), time_ms).is_ok()
+        let is_proposed = self.propose_entry(entry.into(), None, base.plus(1), time_ms).is_ok();
+        // A range is paused until the other nodes have applied these.
+        if is_proposed && matches!(control, Control::HandOver { .. } | Control::Catalog { .. }) {
+            self.node.announce_commit();
+        }
+        is_proposed
     }
 
     /// Proposes a batch that changes keys. If a transaction has locked one of them, the batch waits in
