@@ -246,7 +246,7 @@ impl RowKey {
     fn encode(keyspace: Keyspace, key: &Key<'_>, kind: RowKind) -> Self {
         let (prefix, raw) = (prefix(keyspace, key.position()), key.bytes());
         let len = PREFIX_BYTES + raw.len() + SUFFIX_BYTES;
-        let plain = !raw.contains(&0);
+        let plain = !super::slot::holds(raw, 0);
         if plain && len <= INLINE_BYTES {
             let mut bytes = [0; INLINE_BYTES];
             bytes[..PREFIX_BYTES].copy_from_slice(&prefix);

@@ -38,9 +38,10 @@ const fn tables() -> [[u16; 256]; 8] {
 #[must_use]
 #[inline]
 pub fn crc16(bytes: &[u8]) -> u16 {
-    let mut crc = 0u16;
-    let mut chunks = bytes.chunks_exact(8);
-    for chunk in &mut chunks {
+    // The CRC starts at 0, so leading zeros change nothing. The bytes that fill no chunk therefore come first.
+    let (head, chunks) = bytes.as_rchunks::<8>();
+    let mut crc = head.iter().rev().zip(&TABLES).fold(0u16, |crc, (&byte, table)| crc ^ table[usize::from(byte)]);
+    for chunk in chunks {
         let [high, low] = crc.to_be_bytes();
         crc = TABLES[7][usize::from(chunk[0] ^ high)]
             ^ TABLES[6][usize::from(chunk[1] ^ low)]
@@ -50,9 +51,6 @@ pub fn crc16(bytes: &[u8]) -> u16 {
             ^ TABLES[2][usize::from(chunk[5])]
             ^ TABLES[1][usize::from(chunk[6])]
             ^ TABLES[0][usize::from(chunk[7])];
-    }
-    for &byte in chunks.remainder() {
-        crc = (crc << 8) ^ TABLES[0][usize::from((crc >> 8) as u8 ^ byte)];
     }
     crc
 }
@@ -65,9 +63,22 @@ impl Slot {
     }
 }
 
+/// Whether `bytes` contain `wanted`. For the short length of most keys it is faster than `contains`.
+#[inline]
+pub(super) fn holds(bytes: &[u8], wanted: u8) -> bool {
+    const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    let is_in = |word: &[u8; 8]| {
+        let differences = u64::from_ne_bytes(*word) ^ (ONES * u64::from(wanted));
+        differences.wrapping_sub(ONES) & !differences & ONES << 7 != 0
+    };
+    match bytes.last_chunk() {
+        Some(last) => is_in(last) || bytes.as_chunks().0.iter().any(is_in),
+        None => bytes.contains(&wanted),
+    }
+}
+
 fn hash_tag(key: &[u8]) -> Option<&[u8]> {
-    // Nearly no key has one, and this search looks at many bytes at once.
-    if !key.contains(&b'{') {
+    if !holds(key, b'{') {
         return None;
     }
     let open = key.iter().position(|&byte| byte == b'{')?;
@@ -96,6 +107,16 @@ mod tests {
         ];
         for (key, slot) in golden {
             assert_eq!(Slot::of(key), Slot(slot), "{}", String::from_utf8_lossy(key));
+        }
+    }
+
+    #[test]
+    fn a_byte_is_found_at_every_position() {
+        let mut rng = fastrand::Rng::with_seed(8);
+        for _ in 0..20_000 {
+            let bytes: Vec<u8> = (0..rng.usize(..40)).map(|_| rng.u8(..) & 0x8f).collect();
+            let wanted = rng.u8(..) & 0x8f;
+            assert_eq!(holds(&bytes, wanted), bytes.contains(&wanted), "{wanted} in {bytes:?}");
         }
     }
 

@@ -45,6 +45,11 @@ pub trait Argument<'a>: Copy + Debug {
     /// Decodes a value from the front of `input`.
     fn take(input: &mut &'a [u8]) -> Result<Self, Malformed>;
 
+    /// Checks the value at the front of `input` and passes over it. It fails exactly when `take` does.
+    fn skip(input: &mut &'a [u8]) -> Result<(), Malformed> {
+        Self::take(input).map(drop)
+    }
+
     /// Passes the pieces of the value to `each`.
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>));
 }
@@ -146,6 +151,10 @@ impl<'a> Argument<'a> for Key<'a> {
         <&[u8]>::take(input).map(Key::new)
     }
 
+    fn skip(input: &mut &'a [u8]) -> Result<(), Malformed> {
+        <&[u8]>::skip(input)
+    }
+
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
         each(Piece::Key(*self));
     }
@@ -206,6 +215,10 @@ impl<'a, A: Argument<'a>, B: Argument<'a>> Argument<'a> for (A, B) {
         Ok((A::take(input)?, B::take(input)?))
     }
 
+    fn skip(input: &mut &'a [u8]) -> Result<(), Malformed> {
+        A::skip(input).and_then(|()| B::skip(input))
+    }
+
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
         self.0.visit(each);
         self.1.visit(each);
@@ -259,7 +272,7 @@ impl<'a, T: Argument<'a>> Argument<'a> for Sequence<'a, T> {
         let count = u32::from_le_bytes(take_array(input)?);
         let start = *input;
         for _ in 0..count {
-            T::take(input)?;
+            T::skip(input)?;
         }
         Ok(Self { count, items: &start[..start.len() - input.len()], item: PhantomData })
     }

@@ -54,10 +54,19 @@ macro_rules! operations {
                 }
             }
 
-            pub const fn writes(&self) -> bool {
-                match self {
-                    $(Self::$name(_) => operations!(@writes $access),)*
+            /// Checks an operation like `take`, without hashing its keys.
+            pub fn skip(number: u8, input: &mut &'a [u8]) -> Result<(), $crate::Malformed> {
+                match number {
+                    $($number => {
+                        $(<$type as $crate::command::operation::Argument>::skip(input)?;)*
+                        Ok(())
+                    })*
+                    _ => Err($crate::Malformed),
                 }
+            }
+
+            pub const fn writes(number: u8) -> bool {
+                $((number == $number && operations!(@writes $access)) ||)* false
             }
 
             pub fn visit(&self, each: &mut dyn FnMut($crate::command::operation::Piece<'a>)) {
@@ -94,9 +103,17 @@ macro_rules! families {
                 }
             }
 
-            const fn writes(&self) -> bool {
-                match self {
-                    $(Self::$variant(operation) => operation.writes(),)*
+            fn skip([family, number]: [u8; 2], input: &mut &'a [u8]) -> Result<(), Malformed> {
+                match family {
+                    $($module::FAMILY => $module::Decoded::skip(number, input),)*
+                    _ => Err(Malformed),
+                }
+            }
+
+            const fn writes([family, number]: [u8; 2]) -> bool {
+                match family {
+                    $($module::FAMILY => $module::Decoded::writes(number),)*
+                    _ => false,
                 }
             }
 

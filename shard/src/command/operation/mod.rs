@@ -122,7 +122,12 @@ impl<'a> Decoded<'a> {
 impl<'a> Operation<'a> {
     /// Checks that `bytes` are exactly one operation that this version knows.
     pub fn open(bytes: &'a [u8]) -> Result<Self, Malformed> {
-        Decoded::open(bytes).map(|_| Self(bytes))
+        let mut rest = bytes;
+        match take_array(&mut rest)? {
+            Exec::OPCODE => _ = Exec::take(&mut rest)?,
+            opcode => Step::skip(opcode, &mut rest)?,
+        }
+        if rest.is_empty() { Ok(Self(bytes)) } else { Err(Malformed) }
     }
 
     /// The encoded operation.
@@ -138,9 +143,11 @@ impl<'a> Operation<'a> {
     /// Whether the operation may change rows, and must therefore be logged.
     #[must_use]
     pub fn writes(&self) -> bool {
-        match self.decode() {
-            Decoded::Exec(exec) => exec.steps.iter().any(|(_, step)| step.writes()),
-            Decoded::Step(step) => step.writes(),
+        match [self.0[0], self.0[1]] {
+            Exec::OPCODE => {
+                matches!(self.decode(), Decoded::Exec(exec) if exec.steps.iter().any(|(_, step)| step.writes()))
+            }
+            opcode => Step::writes(opcode),
         }
     }
 
@@ -211,7 +218,7 @@ impl<'a> Argument<'a> for Operation<'a> {
 
     fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
         let start = *input;
-        Step::take(take_array(input)?, input)?;
+        Step::skip(take_array(input)?, input)?;
         Ok(Self(&start[..start.len() - input.len()]))
     }
 
