@@ -61,7 +61,7 @@ impl Peering {
         owner: &impl Owner,
         is_there: &dyn Fn(&NodeId) -> bool,
     ) -> Option<GroupId> {
-        let members = owner.members().filter(|members| members.has(gone))?;
+        let members = owner.members().filter(|members| members.has(gone) && !members.is_reader(gone))?;
         let all: Vec<u64> = members.replicas.iter().map(|member| member.node().0).collect();
         let depend = |voters: &[u64]| {
             let known = || voters.iter().copied().filter(|voter| *voter > 0).map(NodeId);

@@ -50,10 +50,6 @@ impl Span {
         first..=last
     }
 
-    pub const fn has_keys(self) -> bool {
-        self.slots.is_some()
-    }
-
     pub fn first(self) -> Slot {
         *self.slots().start()
     }

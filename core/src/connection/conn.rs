@@ -32,7 +32,7 @@ mod table;
 
 pub use arrivals::Arrivals;
 pub(crate) use reads::PendingReads;
-pub(crate) use replica_reads::ReplicaReads;
+pub(crate) use replica_reads::{ReplicaReads, Way};
 pub use ring::{Passed, Place, ReplyRing, Sketch};
 pub use session::Session;
 pub use table::Conns;

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use pinion_shard::{BatchBuf, CoreId, Freshness, GroupId, Read, Reply, ReplyTo};
+use pinion_shard::{BatchBuf, CoreId, Freshness, GroupId, Read, Reply, ReplyError, ReplyTo};
 
 use super::depart::OpenBatch;
 use super::message::{Item, Items, ReadAfter};
@@ -253,7 +253,8 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 (Some(prepared), Some(freshness)) => {
                     self.owner.read_on_replica(group, prepared, to, freshness, self.collector);
                 }
-                (None, _) => self.collector.reply(to, Reply::Error(self.owner.absence(group))),
+                (None, Some(_)) => self.collector.reply(to, Reply::Error(ReplyError::TryAgain)),
+                (None, None) => self.collector.reply(to, Reply::Error(self.owner.absence(group))),
             }
         }
         window.len = 0;

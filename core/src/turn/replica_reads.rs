@@ -11,7 +11,7 @@ use crate::cluster::owner::Owner;
 use crate::command::transaction::Transaction;
 use crate::command::{Action, CommandId, ReadMode, ReadsAsk, Span};
 use crate::connection::Flow;
-use crate::connection::conn::{After, ReplicaReads};
+use crate::connection::conn::{After, ReplicaReads, Way};
 
 impl<O: Owner> Core<O> {
     /// PINION READS and PINION TOKEN.
@@ -88,7 +88,7 @@ impl<O: Owner> Core<O> {
         if let Some(connection) = connection
             && let Some(state) = &mut connection.replica_reads
         {
-            state.note(connection.ring.next_place(), false);
+            state.note(connection.ring.next_place(), Way::Leader);
         }
         flow
     }
@@ -96,24 +96,32 @@ impl<O: Owner> Core<O> {
     /// Sends a read of one group to the local replica, or to the leader if this node has none. It is never
     /// redirected, so a cluster client with an outdated list of replicas is served too.
     fn read_anywhere(&mut self, conn: ConnId, command: CommandId, read: &Read<'_>) -> Option<Flow> {
-        let mut span = Span::default();
-        match read {
-            Read::Operation { operation } => span.add_operation(*operation),
-            _ => read.for_each_key(|key| span.add(key)),
-        }
-        let route = self.cluster.routes.owner_of(span.slots()).filter(|_| span.has_keys())?;
+        let (mut span, mut keys) = (Span::default(), 0);
+        read.for_each_key(|key| {
+            span.add(key);
+            keys += 1;
+        });
+        let has_pattern = matches!(read, Read::Operation { operation } if operation.has_pattern());
+        let route = self.cluster.routes.owner_of(span.slots()).filter(|_| keys > 0 && !has_pattern)?;
         let (now, connection) = (self.clock.now.mono, self.connections.router.conns.get_mut(conn)?);
         let is_on_replica = self.cluster.has_replica(route.group)
             && connection.read_after(route.group, self.clock.turn) == After::Nothing;
         let (state, client) = (connection.replica_reads.as_mut()?, &connection.session.client);
-        // Two reads of one key that take different ways could see its values out of order.
-        if state.has_other_way(is_on_replica) && connection.reads.may_touch(|each| read.for_each_key(each)) {
-            return Some(Flow::Wait);
-        }
-        state.note(connection.ring.next_place(), is_on_replica);
         // An old value would escape a WATCH, or stay in the client's cache after its invalidation.
         let needs_latest = connection.transaction.as_deref().is_some_and(Transaction::is_watching)
             || client.tracking.is_some();
+        let way = match (is_on_replica, keys) {
+            (false, _) => Way::Leader,
+            (true, 1) => Way::Replica,
+            (true, _) => Way::ReplicaUnlessLocked,
+        };
+        if state.may_overtake(way) && connection.reads.may_touch(|each| read.for_each_key(each)) {
+            return Some(Flow::Wait);
+        }
+        state.note(connection.ring.next_place(), way);
+        if needs_latest && state.mode != ReadMode::Replica {
+            state.note(connection.ring.next_place(), Way::Leader);
+        }
         let freshness = if needs_latest { Freshness::LATEST } else { state.freshness(client.token, now) };
         self.connections.portion().take_read(read);
         let waiter = self.connections.take_place(conn, command);

@@ -180,9 +180,7 @@ impl Catalog {
             return Err(Refusal::Level);
         }
         let member = |node: u64| match members.has(NodeId(node)) {
-            true if members.readers.iter().any(|reader| reader.node().0 == node) => {
-                Err(Refusal::Reader(node))
-            }
+            true if members.is_reader(NodeId(node)) => Err(Refusal::Reader(node)),
             true => Ok(()),
             false => Err(Refusal::Node(node)),
         };

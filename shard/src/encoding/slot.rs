@@ -40,7 +40,8 @@ const fn tables() -> [[u16; 256]; 8] {
 pub fn crc16(bytes: &[u8]) -> u16 {
     // The CRC starts at 0, so leading zeros change nothing. The bytes that fill no chunk therefore come first.
     let (head, chunks) = bytes.as_rchunks::<8>();
-    let mut crc = head.iter().rev().zip(&TABLES).fold(0u16, |crc, (&byte, table)| crc ^ table[usize::from(byte)]);
+    let mut crc =
+        head.iter().rev().zip(&TABLES).fold(0u16, |crc, (&byte, table)| crc ^ table[usize::from(byte)]);
     for chunk in chunks {
         let [high, low] = crc.to_be_bytes();
         crc = TABLES[7][usize::from(chunk[0] ^ high)]

@@ -71,13 +71,26 @@ impl Machine {
         to: ReplyTo,
         out: &mut impl Replies,
     ) {
+        self.read_or(ReplyError::Corrupt, prepared, (at, time_ms), to, out);
+    }
+
+    /// The same, with the error for rows that cannot be read.
+    #[inline]
+    pub fn read_or(
+        &self,
+        failure: ReplyError,
+        prepared: &Prepared<'_>,
+        (at, time_ms): (Timestamp, u64),
+        to: ReplyTo,
+        out: &mut impl Replies,
+    ) {
         let Some(pending) = self.apply.read(prepared, at, time_ms, to, out) else { return };
         let (late, forgotten) = (self.late.clone(), self.forgotten.clone());
         self.spawner.spawn(Class::Client, async move {
             let answer = match (pending.await, forgotten.get()) {
                 // It may have looked at what was left.
                 (_, Some(error)) => Err(error),
-                (answer, None) => answer.map_err(|_| ReplyError::Corrupt),
+                (answer, None) => answer.map_err(|_| failure),
             };
             late.0.borrow_mut().push_back((to, answer));
         });

@@ -10,6 +10,7 @@
 //! | a key that the vouch lists as locked is not read | its transaction may be committed in another group |
 //! | the age of a vouch counts from its question, by the monotonic clock | delays and wrong wall clocks hide no staleness |
 //! | a replica that leads forgets its vouch | later reads must not fall behind those that it served as the leader (L4) |
+//! | so does one that installs a snapshot | the snapshot may lack versions above its own safe point |
 
 use std::ops::Range;
 
@@ -106,8 +107,10 @@ impl ReplicaReads {
         self.waiting.drain(..).for_each(|read| out.reply(read.to, Reply::Error(error)));
     }
 
-    pub(super) fn forget_vouch(&mut self) {
+    /// Forgets the vouches that it has received.
+    pub fn forget_vouch(&mut self) {
         self.current = None;
+        self.asked.iter_mut().for_each(|asked| asked.answer = None);
     }
 }
 
@@ -169,7 +172,7 @@ impl Group {
         let is_newest =
             planted::is("replica-reads-newest-state") || planted::is("replica-reads-before-apply");
         let at = if is_newest { self.machine.apply.published() } else { vouch.at };
-        self.machine.read(read, at, vouch.time_ms, to, out);
+        self.machine.read_or(ReplyError::TryAgain, read, (at, vouch.time_ms), to, out);
         self.load.reads += 1;
         self.replica_reads.unreported += 1;
     }

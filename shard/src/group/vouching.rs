@@ -7,10 +7,10 @@
 use pinion_wal::Mono;
 
 use super::{Group, Moment};
-use crate::ReplicaId;
 use crate::consensus::peer::{Question, Vouch};
 use crate::consensus::storage::LogPoint;
 use crate::limits::{REPLICA_WAIT_MS, VOUCH_KEYS_MAX};
+use crate::{ReplicaId, Timestamp};
 
 /// What the replicas have asked and told their leader.
 #[derive(Default)]
@@ -61,7 +61,9 @@ impl Group {
             self.vouching.questions.remove(0);
             let (at, tenure) = (self.machine.apply.published(), &self.machine.apply.state().tenure);
             let (epoch, is_fenced) = (tenure.epoch, tenure.fence.is_some());
-            let issued = moment.word.take(1, now).map_or(moment.fetched.newest(), |issued| issued.base);
+            // A timestamp that is taken now could be younger than the lease, if this turn was paused.
+            let before = |time_ms| Timestamp(Timestamp::from_millis(time_ms).0.saturating_sub(1));
+            let issued = moment.word.time_ms(now).map_or(moment.fetched.newest(), before);
             let vouch = Vouch {
                 group: self.id,
                 from: self.node.replica(),

@@ -43,6 +43,11 @@ pub enum Unchanged {
     /// Another read replica is not possible.
     #[error("a cluster has at most {READERS_MAX} read replicas, and none before all members are upgraded")]
     Readers,
+    /// Its replacement would vote.
+    #[error(
+        "node {0:012x} is a read replica: remove it with `pinionctl cluster remove`, and join with --read-replica yes"
+    )]
+    ReplacesReader(u64),
 }
 
 impl Groups {
@@ -83,6 +88,9 @@ impl Groups {
                 return Ok(false);
             }
             if let Some(gone) = replaces {
+                if members.is_reader(gone) {
+                    return Err(Unchanged::ReplacesReader(gone.0));
+                }
                 members.take_out(gone)?;
             }
             if members.all().count() >= NODES_MAX {

@@ -36,11 +36,12 @@ impl Groups {
         freshness: Freshness,
         out: &mut impl Replies,
     ) {
-        let follows = |at: &usize| self.stopped.is_none() && self.members[*at].group.node.follows();
+        let follows = |at: &usize| self.stopped.is_none() && !self.members[*at].group.node.is_leader();
         let Some(at) = self.position_of(group).filter(follows) else {
             return self.read_prepared(group, read, to, After::Nothing, out);
         };
-        if !self.members[at].keeps_keys() || self.members[at].group.outside.is_some() {
+        let member = &self.members[at];
+        if !member.keeps_keys() || member.needs_repair() || member.group.outside.is_some() {
             return out.reply(to, Reply::Error(ReplyError::TryAgain));
         }
         self.sample_replica_read(read);

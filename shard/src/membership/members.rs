@@ -47,6 +47,12 @@ impl Members {
         self.all().any(|replica| replica.node() == node)
     }
 
+    /// Whether a node is a read replica.
+    #[must_use]
+    pub fn is_reader(&self, node: NodeId) -> bool {
+        self.readers.iter().any(|reader| reader.node() == node)
+    }
+
     /// The members that may vote, and then the read replicas.
     pub fn all(&self) -> impl Iterator<Item = ReplicaId> + Clone {
         self.replicas.iter().chain(&self.readers).copied()

@@ -173,7 +173,10 @@ impl Order {
         let find = |list: &[ReplicaId], node: NodeId, lack| {
             list.iter().copied().find(|replica| replica.node() == node).ok_or(Refusal::Node(node.0, lack))
         };
-        let member = |node| find(&now.members.replicas, node, "is no member");
+        let member = |node| {
+            let lack = if now.members.is_reader(node) { "is a read replica" } else { "is no member" };
+            find(&now.members.replicas, node, lack)
+        };
         let Placement { mut voters, mut learners, .. } = now.goal();
         match self {
             // A replica that never catches up must not hold the group for ever: those who vote now stay.

@@ -156,7 +156,8 @@ pub fn with_node(job: &NodeJob) -> Result<String, String> {
     match job {
         NodeJob::Drain(options) => {
             let address = &options.contact.address;
-            if options.contact.member(address)?.1.members.len() == 1 {
+            let (_, told) = options.contact.member(address)?;
+            if told.members.len() == 1 + told.readers.len() && !told.readers.contains(&told.node) {
                 return Err(format!("{address} is a single node: no other node can lead"));
             }
             drain(options, address)?;

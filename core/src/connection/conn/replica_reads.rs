@@ -14,39 +14,49 @@ const SESSION_STALE_MS: u32 = 1_000;
 /// The state of a connection in one [`ReadMode`].
 pub struct ReplicaReads {
     pub mode: ReadMode,
-    /// Every reply that a leader gave to this connection had arrived by then, apart from `at_leader`.
+    /// A read of a session must see what the leaders had at this time.
     floor: Mono,
-    /// The newest unanswered command that a leader answers.
-    at_leader: Option<Place>,
-    /// The newest unanswered read that the local replica answers.
-    on_replica: Option<Place>,
+    /// The newest unanswered command of each [`Way`].
+    newest: [Option<Place>; 3],
+}
+
+/// Where a command is answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    /// At the leader, or from a state that is as new as the leader's.
+    Leader,
+    /// On the local replica.
+    Replica,
+    /// There too, unless one of its several keys is locked.
+    ReplicaUnlessLocked,
 }
 
 impl ReplicaReads {
     /// The connection must have no outstanding command.
     pub const fn new(mode: ReadMode, now: Mono) -> Self {
-        Self { mode, floor: now, at_leader: None, on_replica: None }
+        Self { mode, floor: now, newest: [None; 3] }
     }
 
     /// Forgets the commands whose replies have left `ring`.
     pub fn follow(&mut self, ring: &ReplyRing, now: Mono) {
-        let has_left = |place: &mut Place| place.is_before(ring.first_place());
-        if self.at_leader.is_some() && !planted::is("session-forgets-its-writes") {
+        if self.newest[Way::Leader as usize].is_some() && !planted::is("session-forgets-its-writes") {
             self.floor = now;
         }
-        self.at_leader.take_if(has_left);
-        self.on_replica.take_if(has_left);
+        for newest in &mut self.newest {
+            newest.take_if(|place| place.is_before(ring.first_place()));
+        }
     }
 
     /// Notes where the command at `place` goes.
-    pub fn note(&mut self, place: Place, is_on_replica: bool) {
-        let newest = if is_on_replica { &mut self.on_replica } else { &mut self.at_leader };
+    pub fn note(&mut self, place: Place, way: Way) {
+        let newest = &mut self.newest[way as usize];
         *newest = Some(newest.filter(|newest| place.is_before(*newest)).unwrap_or(place));
     }
 
-    /// Whether an unanswered command has taken the other way than a read would now.
-    pub const fn has_other_way(&self, is_on_replica: bool) -> bool {
-        if is_on_replica { self.at_leader.is_some() } else { self.on_replica.is_some() }
+    /// Whether a read that goes this way could overtake an unanswered command.
+    pub fn may_overtake(&self, way: Way) -> bool {
+        let [at_leader, on_replica, unless_locked] = self.newest.map(|newest| newest.is_some());
+        unless_locked || if way == Way::Leader { on_replica } else { at_leader }
     }
 
     /// How current the replica must be for a read that begins at `now`.

@@ -12,6 +12,7 @@ use pinion_wal::Mono;
 
 use super::{Place, ReplyRouter, Step, Waiter};
 use crate::ConnId;
+use crate::connection::conn::Way;
 
 /// A read of many pages begins again after this pause, in milliseconds.
 const PAUSE_MS: u64 = 5;
@@ -66,6 +67,7 @@ impl ReplyRouter {
         self.counters.requests_retried += 1;
         if let Some(connection) = self.conns.get_mut(conn) {
             connection.fence.get_or_insert_default().admits_jobs = false;
+            connection.replica_reads.iter_mut().for_each(|state| state.note(entry.place, Way::Leader));
         }
         let entries = self.displaced.0.entry(conn).or_default();
         entries.insert(entries.partition_point(|other| !entry.place.is_before(other.place)), entry);

@@ -3,6 +3,7 @@
 use pinion_shard::{Reply, ReplyError};
 
 use super::{HeadKind, Open, ReplyRouter, Waiter};
+use crate::connection::conn::Way;
 
 impl ReplyRouter {
     /// Returns true if `waiter` does not get this reply. The elements of an array are then dropped too.
@@ -21,7 +22,7 @@ impl ReplyRouter {
         if let Waiter::Conn { conn, place, .. } = waiter
             && let Some(state) = self.conns.get_mut(conn).and_then(|it| it.replica_reads.as_mut())
         {
-            state.note(place, false);
+            state.note(place, Way::Leader);
         }
         let len = match (reply, waiter) {
             (Reply::Array(len), _) => len,

@@ -157,6 +157,16 @@ fn a_stale_read_needs_no_leader_until_its_bound() {
 }
 
 #[test]
+fn a_follower_that_is_cut_off_serves_stale_reads_while_it_campaigns() {
+    let mut scene = Scene::new(567);
+    assert_eq!(scene.ask(0, "SET @0 old"), "+OK");
+    let reader = scene.reader(1, "STALE 10000");
+    scene.isolate(1, 5_000);
+    scene.pass(3_000);
+    assert_eq!(scene.timed(reader, "GET @0"), ("old".to_owned(), 0));
+}
+
+#[test]
 fn a_stale_read_never_mixes_two_databases() {
     let mut scene = Scene::new(557);
     assert_eq!(scene.ask(0, "SET @0 zero, SELECT 1, SET @0 first"), "+OK +OK +OK");
@@ -217,8 +227,10 @@ fn a_session_does_not_fall_behind_a_read_at_the_leader() {
     assert_eq!(scene.ask(0, "MSET @1 1 @2 longer"), "+OK");
     assert_eq!((scene.tell(session, "GET {@1}other"), scene.prepared()), ("$-1".to_owned(), 1));
     assert_eq!(scene.ask(1, "SET {@1}other 2"), "+OK");
-    assert_eq!(scene.tell(session, "MGET @1 {@1}other"), "*2 1 2");
-    assert_eq!(scene.tell(session, "GET {@1}other"), "2");
+    assert_eq!(scene.tell(session, "MGET @1 {@1}other, GET {@1}other"), "*2 1 2 2");
+    assert_eq!(scene.tell(session, "WATCH @2, GET {@1}other"), "+OK 2");
+    assert_eq!(scene.ask(1, "SET {@1}other 3"), "+OK");
+    assert_eq!(scene.tell(session, "GET {@1}other, UNWATCH, GET {@1}other"), "3 +OK 3");
 }
 
 #[test]

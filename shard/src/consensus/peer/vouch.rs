@@ -30,7 +30,7 @@ pub(crate) struct Vouch {
     /// The time to judge expiry by.
     pub time_ms: u64,
     pub epoch: u64,
-    /// The oracle had issued this timestamp by that moment.
+    /// Every token up to this timestamp was requested before that moment.
     pub issued: Timestamp,
     /// The positions of the keys that only the leader may serve. `None` stands for all keys.
     pub locked: Option<Vec<u64>>,

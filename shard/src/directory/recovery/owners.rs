@@ -53,8 +53,9 @@ pub(super) struct Assignment {
     pub outdated: Vec<Range<u16>>,
 }
 
-/// The epoch of a claim, whether it has reached the fence that ends that epoch, and whether it is in place.
-type Rank = (u64, bool, bool);
+/// The epoch of a claim, whether it has reached the fence that ends that epoch, whether it is in place, and
+/// whether it was not adopted. A source keeps slots in the epoch of an `Adopt` only if that never committed.
+type Rank = (u64, bool, bool, bool);
 
 /// The runs of consecutive slots with equal values.
 fn runs<T: Copy + PartialEq>(value_of: impl Fn(usize) -> T) -> Vec<(Range<u16>, T)> {
@@ -80,7 +81,9 @@ impl Inventory {
             record.slots.clone().for_each(|slot| best[usize::from(slot)].1 = Source::Nothing(group));
         }
         let mut claim = |slot: u16, state: &State, source| {
-            let rank = (state.epoch(), state.tenure.fence.is_some(), matches!(source, Source::Tables(_)));
+            let (epoch, is_in_place) = (state.epoch(), matches!(source, Source::Tables(_)));
+            let rank =
+                (epoch, state.tenure.fence.is_some(), is_in_place, state.tenure.decision != (epoch, true));
             if best[usize::from(slot)].0 < rank {
                 best[usize::from(slot)] = (rank, source);
             }
@@ -180,5 +183,32 @@ impl Inventory {
         assert!(catalog.is_whole(), "a slot has no owner, or two");
         let lost = slots_where(|slot| matches!(best[slot].1, Source::Nothing(_)));
         Assignment { catalog, sources, lost, outdated: self.outdated(&best) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RangeId;
+
+    /// The survivor has logged an `Adopt` that no quorum got, and then the source's return to service.
+    #[test]
+    fn a_source_that_has_resumed_wins_against_an_unconfirmed_adoption() {
+        let state = |slots, decision| {
+            let mut state = State::default();
+            state.own_only(RangeId(0), 7, &slots);
+            state.tenure.decision = decision;
+            state
+        };
+        let states =
+            [(GroupId(16), state(0..200, (7, true))), (GroupId(17), state(100..200, (0, false)))].into();
+        let inventory = Inventory {
+            catalog: Catalog::default(),
+            states,
+            checkpoints: BTreeMap::new(),
+            missed: Vec::new(),
+        };
+        let winners = inventory.winners(&[]);
+        assert_eq!([winners[99].1, winners[100].1], [16, 17].map(|group| Source::Tables(GroupId(group))));
     }
 }

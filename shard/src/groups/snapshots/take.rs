@@ -205,6 +205,7 @@ impl Groups {
             return;
         }
         state.copied = true;
+        member.group.replica_reads.forget_vouch();
         member.group.machine.forget_rows(ReplyError::TryAgain);
         ingestion.enter(Boundary { index: point.index, term: point.term, state: state.encode() });
         member.snapshots.takes = Takes::Entering(from, point);
