@@ -3,7 +3,11 @@
 //! An engine that has a compaction to do hires idle ones, and lends each a [`Job`]. They read files that never change, write new ones
 //! that no manifest names, and answer which these are. Only the owner of the tree makes them count.
 //!
+//! Idle engines also run pure computations for the others: see [`offload`].
+//!
 //! Invariants: an engine is hired by one other at a time; every loan is answered, unless the process ends.
+
+mod offload;
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -44,9 +48,10 @@ struct Seat {
     /// Whether it has compactions of its own.
     is_compacting: AtomicBool,
     busy_until: AtomicU64,
-    /// A loan has come, or the answer to one.
+    /// A loan or a job has come, or the answer to one.
     has_news: AtomicBool,
     loan: Mutex<Option<Arc<Loan>>>,
+    jobs: offload::Jobs,
 }
 
 /// A job in the hands of another engine.
@@ -92,18 +97,29 @@ pub(crate) struct Member {
     news: Signal,
     /// What it is doing for another.
     pub borrowed: RefCell<Option<Arc<Loan>>>,
+    /// Whether a task is running this engine's own offloadable jobs.
+    is_working: Cell<bool>,
+    /// Whether it takes no more jobs of other engines.
+    has_left: Cell<bool>,
 }
 
 impl Member {
     pub fn new(crew: Crew, number: usize) -> Self {
-        let (worked, to_wake, news, borrowed) = Default::default();
-        let member = Self { crew, number, worked, to_wake, news, borrowed };
+        let (worked, to_wake, news, borrowed, is_working, has_left) = Default::default();
+        let member = Self { crew, number, worked, to_wake, news, borrowed, is_working, has_left };
+        member.seat().jobs.is_free.store(true, Ordering::Release);
         member.seat().is_free.store(true, Ordering::Release);
         member
     }
 
     fn seat(&self) -> &Seat {
         &self.crew.0.seats[self.number]
+    }
+
+    /// The other engines with their numbers, beginning with the next one.
+    fn siblings(&self) -> impl Iterator<Item = (usize, &Seat)> {
+        let seats = &self.crew.0.seats;
+        (1..seats.len()).map(|step| (self.number + step) % seats.len()).map(|other| (other, &seats[other]))
     }
 
     pub fn clocks(&self) -> MutexGuard<'_, Clocks> {
@@ -134,9 +150,7 @@ impl Member {
 
     /// Idle engines, `count_max` at most.
     pub fn hire(&self, count_max: usize, now: Mono) -> Vec<Hired> {
-        let seats = &self.crew.0.seats;
-        let others = (1..seats.len()).map(|step| (self.number + step) % seats.len());
-        others.filter(|&other| seats[other].take(now)).take(count_max).map(Hired).collect()
+        self.siblings().filter(|(_, seat)| seat.take(now)).take(count_max).map(|(to, _)| Hired(to)).collect()
     }
 
     pub fn lend(&self, Hired(to): Hired, job: Job) -> Arc<Loan> {
@@ -157,14 +171,19 @@ impl Member {
         }
     }
 
-    /// Wakes tasks whose loans may be answered; a loan that has come is to be [answered](Self::answer).
-    pub fn take_news(&self) -> Option<Arc<Loan>> {
-        let seat = self.seat();
-        if !(seat.has_news.load(Ordering::Relaxed) && seat.has_news.swap(false, Ordering::Acquire)) {
-            return None;
+    /// Wakes the tasks that wait for other engines. Returns whether there is any news.
+    pub fn take_news(&self) -> bool {
+        let news = &self.seat().has_news;
+        let has_news = news.load(Ordering::Relaxed) && news.swap(false, Ordering::Acquire);
+        if has_news {
+            self.news.notify();
         }
-        self.news.notify();
-        let loan = locked(&seat.loan).take()?;
+        has_news
+    }
+
+    /// Takes the loan that has come, if there is one. It must be [answered](Self::answer).
+    pub fn take_loan(&self) -> Option<Arc<Loan>> {
+        let loan = locked(&self.seat().loan).take()?;
         self.borrowed.replace(Some(loan.clone()));
         Some(loan)
     }

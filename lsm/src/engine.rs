@@ -220,7 +220,11 @@ impl Engine {
         self.shared.cache.make_room_ahead();
         self.shared.follow_tokens(IoClass::Read, self.shared.cache.fetched_bytes());
         self.shared.scrub(now);
-        if let Some(loan) = self.shared.member().take_news() {
+        if !self.shared.member().take_news() {
+            return;
+        }
+        self.shared.follow_jobs();
+        if let Some(loan) = self.shared.member().take_loan() {
             let engine = self.shared.clone();
             self.shared.spawner.spawn(Class::Background, async move {
                 let files = loan.job.run_borrowed(&engine).await;
@@ -242,6 +246,19 @@ impl Engine {
     /// it does none for others, and leaves its own to those who are idle.
     pub fn note_work(&self, micros: u64) {
         self.shared.member().note_work(self.shared.timer.now(), micros);
+    }
+
+    /// The [jobs](Tree::offload) of this engine that other engines have finished.
+    #[must_use]
+    pub fn jobs_offloaded(&self) -> u64 {
+        self.shared.jobs_offloaded()
+    }
+
+    /// Refuses further [jobs](Tree::offload) of other engines, and returns true. While it has such a job, it
+    /// returns false and changes nothing. The engine's thread must not end before this has succeeded.
+    #[must_use]
+    pub fn stop_helping(&self) -> bool {
+        self.shared.stop_helping()
     }
 
     /// An engine of the crew whose [`Engine::tick`] is needed now. Ask until there is none whenever tasks have run.

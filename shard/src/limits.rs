@@ -71,6 +71,16 @@ pub const DATA_GROUPS_MAX: u32 = 16_384;
 const _: () = assert!(DATA_GROUPS_MAX <= crate::SLOT_COUNT as u32);
 /// Commands of a group that may be in flight between admission and publication.
 pub const APPLY_STEPS_MAX: usize = 1024;
+/// The default number of commands of a group that run at the same time.
+pub const APPLY_PARALLELISM: u32 = 64;
+/// A fold over this many bytes of elements or sketches is worth another core: it takes about 50 microseconds.
+pub(crate) const OFFLOAD_BYTES_MIN: usize = 64 << 10;
+/// The same for BITOP, which is much faster per byte.
+pub(crate) const OFFLOAD_BITOP_BYTES_MIN: usize = 512 << 10;
+/// A fold may yield after items of this many bytes.
+pub(crate) const OFFLOAD_STEP_BYTES: usize = 8 << 10;
+/// The commands of a group collect inputs for other cores while they hold fewer bytes of them.
+pub(crate) const OFFLOAD_HELD_BYTES_MAX: usize = 16 << 20;
 /// The commands in flight of a group may hold this many bytes of rows and replies. They may also
 /// span this many bytes of log entries. The oldest command always runs, whatever it holds.
 pub const APPLY_FETCHED_BYTES_MAX: usize = 16 << 20;

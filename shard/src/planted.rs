@@ -30,6 +30,8 @@
 //! | `groups-from-the-flags` | the layout follows the flags of every start |
 //! | `key-order-ignored` | a command starts before an earlier one with the same key has retired |
 //! | `barrier-ignored` | commands start before an earlier FLUSHALL has retired |
+//! | `retired-in-completion-order` | a finished command writes and replies before an earlier one that still runs |
+//! | `offloaded-items-reversed` | the inputs that waited for another core are folded last first |
 //! | `stale-key-count` | DBSIZE reuses the count of a segment that was written since |
 //! | `popped-member-stays` | SPOP leaves the member in a large set |
 //! | `entry-delivered-twice` | XREADGROUP moves its group past only the first entry that it delivers |

@@ -265,6 +265,11 @@ pub trait Owner {
     /// A turn took so many microseconds: a core that is busy does no compactions for others.
     fn note_work(&mut self, _micros: u64) {}
 
+    /// Refuses further jobs of sibling cores. Returns false while one is running here.
+    fn stop_helping(&mut self) -> bool {
+        true
+    }
+
     /// A sibling that was lent a compaction, whose own is done, or that has to read the catalog.
     fn next_to_wake(&mut self) -> Option<CoreId> {
         None
@@ -533,6 +538,10 @@ impl Owner for Groups {
         self.engine().note_work(micros);
     }
 
+    fn stop_helping(&mut self) -> bool {
+        self.engine().stop_helping()
+    }
+
     fn next_to_wake(&mut self) -> Option<CoreId> {
         Self::next_to_wake(self).or_else(|| self.engine().next_to_wake().map(|core| CoreId(core as u16)))
     }
@@ -596,6 +605,8 @@ impl Owner for Groups {
             no_space: self.log().writable().is_err(),
             lookups: self.lookups(),
             expired_keys: self.expired_keys(),
+            reads_overlapped: self.reads_overlapped(),
+            jobs_offloaded: self.engine().jobs_offloaded(),
             expiry_offset_ms: self.expiry_offset_ms().unwrap_or(0),
         }
     }
@@ -653,6 +664,10 @@ pub struct OwnerReport {
     pub lookups: (u64, u64),
     /// Keys that were reclaimed after their time.
     pub expired_keys: u64,
+    /// Disk reads of applied commands that overlapped another one of their group.
+    pub reads_overlapped: u64,
+    /// Computations that sibling cores finished for this core.
+    pub jobs_offloaded: u64,
     /// See [`Groups::expiry_offset_ms`]. It is 0 where the offset is unknown.
     pub expiry_offset_ms: i64,
 }

@@ -182,6 +182,8 @@ pub struct Config {
     pub scrub_bytes_per_second: u64,
     /// Bytes of snapshots that all cores together copy from other nodes in a second; 0: as many as they can.
     pub snapshot_bytes_per_second: u64,
+    /// The number of commands of one group that may run at the same time.
+    pub apply_parallelism: u32,
     /// Values of at least so many bytes go to blob files; 0: none does.
     pub blob_bytes_min: u64,
     /// Who may use DEBUG.
@@ -399,6 +401,9 @@ impl Given {
                 .value("scrub-bytes-per-second", parse_memory)?
                 .unwrap_or(SCRUB_BYTES_PER_SECOND),
             snapshot_bytes_per_second: self.value("snapshot-bytes-per-second", parse_memory)?.unwrap_or(0),
+            apply_parallelism: self
+                .count("apply-parallelism")?
+                .unwrap_or(pinion_shard::limits::APPLY_PARALLELISM),
             blob_bytes_min: self.value("blob-bytes-min", parse_memory)?.unwrap_or(BLOB_BYTES_MIN),
             debug: self.value("enable-debug-command", DebugAccess::parse)?.unwrap_or_default(),
             accept_losses: self.value("accept-loss", parse_groups)?.unwrap_or_default(),
@@ -528,6 +533,7 @@ impl Config {
             ("admin-port", self.admin.map(|at| at.port().to_string()).unwrap_or_default()),
             ("disk-bytes-per-second", self.disk_bytes_per_second.to_string()),
             ("bind", show_binds(&self.binds, &self.bind_names)),
+            ("apply-parallelism", self.apply_parallelism.to_string()),
             ("blob-bytes-min", self.blob_bytes_min.to_string()),
             ("client-output-buffer-limit", self.clients.output.to_string()),
             ("cluster-announce-ip", self.announced.map(|at| at.to_string()).unwrap_or_default()),

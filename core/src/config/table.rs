@@ -571,6 +571,15 @@ pub const SETTINGS: &[Setting] = &[
     )
     .reloads(),
     setting(
+        "apply-parallelism",
+        Kind::Count,
+        "N",
+        "64",
+        "Writes of one group that may read the disk or compute at the same time. With 1, a group applies \
+         with one disk read at a time and uses no other core",
+    )
+    .within(1, pinion_shard::limits::APPLY_STEPS_MAX as i64),
+    setting(
         "blob-bytes-min",
         Kind::Bytes,
         "BYTES",

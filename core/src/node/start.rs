@@ -357,6 +357,7 @@ struct Node {
     /// What a core copies from other nodes in a second.
     snapshot_bytes_per_second: u64,
     zone: String,
+    apply_parallelism: u32,
     blob_bytes_min: u64,
     /// Where the admin port asks; `None`: there is none.
     board: Option<Arc<Board>>,
@@ -414,6 +415,7 @@ impl Node {
             laggard_bytes: ledger.bytes_per_core(Use::Nodes) / 2,
             snapshot_bytes_per_second: config.snapshot_bytes_per_second.div_ceil(cores.into()),
             zone: config.zone.clone(),
+            apply_parallelism: config.apply_parallelism,
             blob_bytes_min: config.blob_bytes_min,
             board: None,
         })
@@ -448,6 +450,7 @@ impl Node {
             seed: self.seed ^ u64::from(core.0) << 48,
             options: pinion_shard::Options {
                 stores_load_history: true,
+                lanes: self.apply_parallelism,
                 replay_bytes_max: self.row_bytes,
                 laggard_bytes_max: self.laggard_bytes,
                 census_bytes_max: (self.settings.memory_bytes_max / 64) as usize

@@ -136,6 +136,10 @@ counters! {
     keyspace_misses,
     /// Keys that were reclaimed after their time.
     expired_keys,
+    /// Disk reads of applied commands that overlapped another one of their group.
+    apply_reads_overlapped,
+    /// Computations of heavy commands that sibling cores finished for this core.
+    jobs_offloaded,
     /// Attempts to log in that failed.
     denied_logins,
     /// Commands refused to users that may not run them.
@@ -207,6 +211,8 @@ impl Counters {
         subtract(|of| &mut of.requests_retried);
         subtract(|of| &mut of.retries_given_up);
         subtract(|of| &mut of.duplicate_writes);
+        subtract(|of| &mut of.apply_reads_overlapped);
+        subtract(|of| &mut of.jobs_offloaded);
         subtract(|of| &mut of.keyspace_hits);
         subtract(|of| &mut of.keyspace_misses);
         subtract(|of| &mut of.expired_keys);

@@ -3,7 +3,7 @@
 //! 1. The core drains its connections.
 //! 2. It tells its siblings that it is quiet: it will send no further request.
 //! 3. When all cores are quiet, it transfers its leaderships and closes its links.
-//! 4. It exits when its groups are idle, or after [`STOP_MILLIS_MAX`].
+//! 4. It exits when its groups are idle and it runs no job of a sibling, or after [`STOP_MILLIS_MAX`].
 
 use pinion_shard::CoreId;
 use pinion_wal::Mono;
@@ -73,7 +73,9 @@ impl<O: Owner> Core<O> {
         if over {
             self.exchange().leave_cluster(outbox);
         }
-        if (over && self.owner.is_idle()) || stopping_nanos >= STOP_MILLIS_MAX * 1_000_000 {
+        if (over && self.owner.is_idle() && self.owner.stop_helping())
+            || stopping_nanos >= STOP_MILLIS_MAX * 1_000_000
+        {
             outbox.finish(Exit::Stopped);
         }
     }

@@ -13,6 +13,7 @@ mod laggards;
 mod leadership;
 mod levels;
 mod names;
+mod parallel;
 mod placement;
 mod pubsub;
 mod ranges;

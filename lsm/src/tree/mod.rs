@@ -410,6 +410,18 @@ impl Tree {
         Ok(None)
     }
 
+    /// Whether another engine of the [`Crew`](crate::Crew) has little work of its own.
+    #[must_use]
+    pub fn has_idle_sibling(&self) -> bool {
+        self.shared.engine.has_idle_sibling()
+    }
+
+    /// Calls `step` until it returns a result: on idle engines of the [`Crew`](crate::Crew), or else in a task
+    /// of this engine. One call should take a few microseconds.
+    pub async fn offload<T: Send + 'static>(&self, step: impl FnMut() -> Option<T> + Send + 'static) -> T {
+        self.shared.engine.offload(step).await
+    }
+
     /// Reads every byte of every table and blob file and compares it with its checksum.
     ///
     /// # Errors

@@ -2,7 +2,8 @@
 //!
 //! A command may start early once every earlier command that shares a key with it has retired. It
 //! then runs in a [`Tx`], which changes nothing, so that the disk reads of independent commands
-//! overlap. Only the command at the front writes to the tree.
+//! overlap, and so do their computations on other cores. At most [`Lanes`] commands run at a time.
+//! Only the command at the front writes to the tree.
 //!
 //! Executing and writing out of order would save the buffering. But the memtable could then be
 //! sealed only with an empty queue, and the size of every write would have to be guessed ahead.
@@ -25,26 +26,31 @@ use crate::command::operation::Program;
 use crate::command::tx::{Interrupt, Outcome, Pool, Tx};
 use crate::encoding::part::reply_of;
 use crate::limits::{
-    APPLY_FETCHED_BYTES_MAX, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX, APPLY_TRACKED_KEYS_MAX,
+    APPLY_FETCHED_BYTES_MAX, APPLY_PARALLELISM, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX,
+    APPLY_TRACKED_KEYS_MAX,
 };
 use crate::{BatchError, Kind, LogIndex, ReadFailure, Replies, Reply, Term};
 
-/// Whether commands of a group may start before earlier ones have finished. With one lane they run
-/// strictly one after the other. With more, only commands that share a key wait for each other.
+/// The degree of parallelism: how many commands of a group may run at the same time. With one lane,
+/// a group applies with one disk read at a time and offloads nothing. No result depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lanes(u32);
 
 impl Lanes {
-    /// That many lanes: 1, 2, 4 or 8.
+    /// That many lanes, from 1 to [`APPLY_STEPS_MAX`].
     #[must_use]
     pub const fn new(count: u32) -> Option<Self> {
-        if matches!(count, 1 | 2 | 4 | 8) { Some(Self(count)) } else { None }
+        if count >= 1 && count as usize <= APPLY_STEPS_MAX { Some(Self(count)) } else { None }
+    }
+
+    pub(crate) const fn is_parallel(self) -> bool {
+        self.0 > 1
     }
 }
 
 impl Default for Lanes {
     fn default() -> Self {
-        Self(8)
+        Self(APPLY_PARALLELISM)
     }
 }
 
@@ -66,6 +72,12 @@ enum Step {
     Command(Queued),
     /// The end of an entry.
     End(LogIndex, Term),
+}
+
+impl Step {
+    fn is_running(&self) -> bool {
+        matches!(self, Self::Command(Queued { progress: Progress::Running(task), .. }) if !task.is_finished())
+    }
 }
 
 struct Queued {
@@ -114,7 +126,6 @@ struct Launcher {
 pub(super) struct Line {
     pub metrics: Metrics,
     steps: VecDeque<Step>,
-    starts_early: bool,
     /// Steps retired so far. Steps are numbered from 1, so the front has the next number.
     retired: u64,
     /// The number of the newest step with each key hash. Retired steps may linger.
@@ -129,11 +140,10 @@ pub(super) struct Line {
 }
 
 impl Line {
-    pub fn new(lanes: Lanes) -> Self {
+    pub fn new() -> Self {
         Self {
             metrics: Metrics::default(),
             steps: VecDeque::new(),
-            starts_early: lanes.0 > 1,
             retired: 0,
             newest_by_key: FxHashMap::default(),
             barrier: 0,
@@ -202,7 +212,7 @@ impl Line {
             {
                 Progress::Deferred
             }
-            Work::Program(_) if self.starts_early => Progress::Ready,
+            Work::Program(_) if store.lanes.is_parallel() => Progress::Ready,
             _ => Progress::Deferred,
         };
         self.queued_bytes += item.span.len();
@@ -242,6 +252,15 @@ impl Line {
         may_write: bool,
         out: &mut impl Replies,
     ) -> Result<Option<Retired>, Halt> {
+        if planted::is("retired-in-completion-order")
+            && self.steps.front().is_some_and(Step::is_running)
+            && matches!(
+                self.steps.get(1),
+                Some(Step::Command(Queued { progress: Progress::Executed(_), .. }))
+            )
+        {
+            self.steps.swap(0, 1);
+        }
         if let Some(Step::Command(front)) = self.steps.front_mut() {
             let index = front.entry;
             let is_begun = matches!(front.progress, Progress::Writing(_));
@@ -267,17 +286,19 @@ impl Line {
         }))
     }
 
-    /// Starts the commands that depend on no queued one, as far as memory allows.
+    /// Starts the commands that depend on no queued one, as far as lanes and memory allow.
     pub fn start_early(&mut self, store: &Store) {
         if !(self.launcher.shared.stirred.replace(false) | std::mem::take(&mut self.has_changed)) {
             return;
         }
+        // The front command always gets a lane.
+        let lanes = store.lanes.0 as usize - usize::from(!self.steps.front().is_some_and(Step::is_running));
         for step in self.steps.iter_mut().skip(1) {
             let Step::Command(queued) = step else { continue };
             if !matches!(queued.progress, Progress::Ready) || queued.after > self.retired {
                 continue;
             }
-            if !self.launcher.has_room() {
+            if self.launcher.shared.running.get() >= lanes || !self.launcher.has_room() {
                 return;
             }
             queued.progress = self.launcher.start_early(store, &queued.data, &queued.item);

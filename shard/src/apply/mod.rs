@@ -103,6 +103,12 @@ pub(crate) struct Lookups {
     pub watched_absent_key: Cell<bool>,
     /// The memory that read tasks hold.
     pub read_pool: Rc<Pool>,
+    /// The memory of inputs that wait for another core.
+    pub backlog_pool: Rc<Pool>,
+    /// Rows that logged commands are reading from the disk now.
+    pub reading: Cell<usize>,
+    /// Reads of such rows that began while another was in flight.
+    pub overlapped: Cell<u64>,
 }
 
 impl Lookups {
@@ -186,12 +192,12 @@ impl Apply {
             published: state.last,
             published_time_ms: state.time_ms,
             replies: ReplyCache::new(&state.sessions),
-            store: Store::open(tree, state, spawner),
+            store: Store::open(tree, state, lanes, spawner),
             submitted: VecDeque::new(),
             submitted_bytes: 0,
             last_submitted: applied,
             reading: None,
-            line: Line::new(lanes),
+            line: Line::new(),
             applied: (applied, boundary.term),
             published_of: if executed.is_some() { applied.next() } else { applied },
             sealing: false,
@@ -238,7 +244,7 @@ impl Apply {
 
     /// Forgets a halt and all that is in flight; executes and seals nothing any more. The entries after `submitted` are taken, and wait.
     pub(crate) fn give_up_rows(&mut self, submitted: LogIndex) {
-        self.line = Line::new(Lanes::default());
+        self.line = Line::new();
         (self.submitted, self.submitted_bytes, self.last_submitted) = (VecDeque::new(), 0, submitted);
         (self.reading, self.halted, self.sealing, self.intake) = (None, None, false, Intake::Rowless);
     }

@@ -14,7 +14,7 @@ use super::halt::HaltCause;
 use super::hand_over::Handing;
 use super::journal::Journal;
 use super::state::Owned;
-use super::{Lookups, State};
+use super::{Lanes, Lookups, State};
 use crate::catalog::Delta;
 use crate::census::Census;
 use crate::command::execute::{Env, Footprint, Write, execute_one};
@@ -115,6 +115,7 @@ impl DatabaseBytes {
 pub(super) struct Store {
     pub tree: Tree,
     pub state: State,
+    pub lanes: Lanes,
     pub spawner: Spawner,
     pub lookups: Rc<Lookups>,
     /// Bytes of rows written in the current run.
@@ -137,7 +138,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub fn open(tree: Tree, state: State, spawner: Spawner) -> Self {
+    pub fn open(tree: Tree, state: State, lanes: Lanes, spawner: Spawner) -> Self {
         let table_bytes = tree.table_bytes(KeyRange::default());
         let mut store = Self {
             census: Rc::new(RefCell::new(Census::new(table_bytes > 0, state.last))),
@@ -149,6 +150,7 @@ impl Store {
             flushed: tree.flushed_index(),
             tree,
             state,
+            lanes,
             spawner,
             lookups: Rc::default(),
             written_bytes: 0,
@@ -183,6 +185,7 @@ impl Store {
                 *env
             },
             is_logged: true,
+            lanes: self.lanes,
             seed: env.at.0,
             notifies: self.journal.interest().events,
             notifies_new_keys: self.journal.interest().new_keys,

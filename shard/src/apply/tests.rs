@@ -4,6 +4,7 @@ mod large;
 mod lists;
 mod model;
 mod operations;
+mod parallel;
 mod random;
 mod replica;
 mod retries;
@@ -392,7 +393,7 @@ fn rows_fetched_ahead_are_bounded_in_bytes() {
 /// O1: a command on many keys reads a bounded number of rows at a time.
 #[test]
 fn a_command_on_many_keys_holds_little_of_their_rows() {
-    let mut replica = Replica::open(1);
+    let mut replica = Replica::open(2);
     replica.execute(100, 0, &[set(b"large", &vec![7; 256 << 10])]);
     replica.flush();
     let keys = [b"large".as_slice(); 300];
@@ -409,7 +410,7 @@ fn a_command_on_many_keys_holds_little_of_their_rows() {
 /// Commands on different keys overlap their disk reads, and commands on one key keep their order.
 #[test]
 fn independent_commands_read_the_disk_at_the_same_time() {
-    let mut replica = Replica::open(4);
+    let mut replica = Replica::open(64);
     let names: Vec<_> = (0..250).map(|number: u8| [number]).collect();
     replica.execute(100, 0, &names.iter().map(|name| set(name, b"v")).collect::<Vec<_>>());
     replica.flush();

@@ -7,7 +7,7 @@ use crate::limits::{ENTRY_BYTES_MAX, WAIT_MS_MAX};
 pub struct Options {
     /// The log.
     pub wal: pinion_wal::Options,
-    /// Lanes of the apply pipeline of each group: 1, 2, 4 or 8.
+    /// The degree of parallelism of each group's apply pipeline: see [`Lanes`](crate::Lanes).
     pub lanes: u32,
     /// Batches of a turn are proposed as one entry up to this many bytes.
     pub entry_bytes_max: usize,
@@ -63,7 +63,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             wal: pinion_wal::Options::default(),
-            lanes: 4,
+            lanes: crate::limits::APPLY_PARALLELISM,
             entry_bytes_max: ENTRY_BYTES_MAX,
             append_bytes_max: ENTRY_BYTES_MAX,
             proposal_bytes_max: 128 << 20,

@@ -156,6 +156,12 @@ impl Groups {
         counts.fold((0, 0), |sum, (hits, misses)| (sum.0 + hits, sum.1 + misses))
     }
 
+    /// Disk reads of applied commands that began while another read of their group was in flight.
+    #[must_use]
+    pub fn reads_overlapped(&self) -> u64 {
+        self.members.iter().map(|member| member.group.machine.apply.lookups().overlapped.get()).sum()
+    }
+
     /// Keys of all groups that were reclaimed after their time.
     #[must_use]
     pub fn expired_keys(&self) -> u64 {

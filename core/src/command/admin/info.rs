@@ -232,6 +232,8 @@ fn stats(seen: &Seen<'_>) -> Vec<(&'static str, String)> {
         ("requests_retried", counters.requests_retried.to_string()),
         ("retries_given_up", counters.retries_given_up.to_string()),
         ("duplicate_writes", counters.duplicate_writes.to_string()),
+        ("apply_reads_overlapped", counters.apply_reads_overlapped.to_string()),
+        ("jobs_offloaded", counters.jobs_offloaded.to_string()),
         ("tracking_total_keys", counters.tracking_keys.to_string()),
         ("tracking_total_items", counters.tracking_items.to_string()),
         ("tracking_total_prefixes", counters.tracking_prefixes.to_string()),

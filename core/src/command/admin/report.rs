@@ -364,6 +364,8 @@ pub fn counters(
         keyspace_hits: owner.lookups.0,
         keyspace_misses: owner.lookups.1,
         expired_keys: owner.expired_keys,
+        apply_reads_overlapped: owner.reads_overlapped,
+        jobs_offloaded: owner.jobs_offloaded,
         commands_per_second,
         input_bytes_per_second,
         output_bytes_per_second,

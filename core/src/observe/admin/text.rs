@@ -138,6 +138,18 @@ const COUNTERS: &[Shown] = &[
     (|of| of.keyspace_hits, Total, "keyspace_hits", "Key lookups that found the key"),
     (|of| of.keyspace_misses, Total, "keyspace_misses", "Key lookups that did not find the key"),
     (|of| of.expired_keys, Total, "expired_keys", "Expired keys reclaimed"),
+    (
+        |of| of.apply_reads_overlapped,
+        Total,
+        "apply_reads_overlapped",
+        "Disk reads of applied writes that overlapped another read of their group",
+    ),
+    (
+        |of| of.jobs_offloaded,
+        Total,
+        "jobs_offloaded",
+        "Computations of heavy commands that idle cores finished for this core",
+    ),
     (|of| of.denied_logins, Total, "denied_logins", "Failed logins"),
     (|of| of.denied_commands, Total, "denied_commands", "Commands denied by ACL command rules"),
     (|of| of.denied_keys, Total, "denied_keys", "Commands denied by ACL key rules"),

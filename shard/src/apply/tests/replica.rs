@@ -17,6 +17,7 @@ use crate::{
 
 pub struct Replica {
     pub apply: Apply,
+    pub engine: Engine,
     disk: Disk,
     sim: SimDisk,
     tasks: Tasks,
@@ -24,7 +25,8 @@ pub struct Replica {
 }
 
 /// A counter that stands for ticks: one a reading.
-struct Counter(Cell<u64>);
+#[derive(Default)]
+pub struct Counter(Cell<u64>);
 
 impl Ticks for Counter {
     fn now(&self) -> u64 {
@@ -91,7 +93,8 @@ impl Replica {
         let mut tasks = Tasks::new(Rc::new(Counter(Cell::new(0))));
         let spawner = tasks.spawner();
         let engine = Engine::new(disk.clone(), spawner.clone(), Cache::new(cache_bytes), options);
-        let opening = spawner.spawn_join(Class::Raft, async move { engine.open_tree(TreeId(16)).await });
+        let opener = engine.clone();
+        let opening = spawner.spawn_join(Class::Raft, async move { opener.open_tree(TreeId(16)).await });
         let (tree, boundary) = loop {
             tasks.run_all();
             if let Some(opened) = opening.take() {
@@ -99,9 +102,9 @@ impl Replica {
             }
             drive(&mut sim, &disk);
         };
-        let lanes = Lanes::new(lanes).expect("1, 2, 4 or 8");
+        let lanes = Lanes::new(lanes).expect("it is in range");
         let apply = Apply::open(tree, &boundary, lanes, spawner).expect("this version wrote it");
-        Self { apply, disk, sim, tasks, replies: Vec::new() }
+        Self { apply, engine, disk, sim, tasks, replies: Vec::new() }
     }
 
     /// What its disk does from now on.

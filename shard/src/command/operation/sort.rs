@@ -1,7 +1,7 @@
 //! SORT and SORT_RO.
 //!
 //! The elements pass through a binary heap, so that every step is short and can be paced. The heap
-//! keeps only the elements up to the end of the LIMIT window.
+//! keeps only the elements up to the end of the LIMIT window. An idle core may do the heap's work.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -14,7 +14,7 @@ use super::sorted_set::{SortedSet, parse_score};
 use super::{Argument, Piece, Sequence};
 use crate::command::tx::{Class, Done, Gradual, Need, Stop, Tx};
 use crate::encoding::part::Part;
-use crate::limits::{FIELD_BYTES_MAX, KEY_BYTES_MAX};
+use crate::limits::{FIELD_BYTES_MAX, KEY_BYTES_MAX, OFFLOAD_BYTES_MIN};
 use crate::{Key, Malformed, ReplyError, ValueType};
 
 /// The memory that a held element or result takes besides its bytes.
@@ -158,8 +158,9 @@ impl Weighted {
         Ok(Self { number, text, element, is_descending: order.is_descending })
     }
 
+    /// The memory that it takes.
     fn bytes(&self) -> usize {
-        self.element.len() + self.text.as_ref().map_or(0, Vec::len)
+        OVERHEAD_BYTES + self.element.len() + self.text.as_ref().map_or(0, Vec::len)
     }
 }
 
@@ -194,7 +195,11 @@ struct Memory {
 
 impl Memory {
     fn hold(&mut self, tx: &mut Tx, bytes: usize) -> Done {
-        self.held += bytes + OVERHEAD_BYTES;
+        self.change(tx, (bytes + OVERHEAD_BYTES).cast_signed())
+    }
+
+    fn change(&mut self, tx: &mut Tx, bytes: isize) -> Done {
+        self.held = self.held.strict_add_signed(bytes);
         if self.held > tx.limits().written_bytes_max {
             return Err(Stop::Limit(ReplyError::TransactionTooLarge));
         }
@@ -295,26 +300,39 @@ async fn select(
         (Elements { source, wanted: 0..len, is_reverse: false }, tx.gradual::<BinaryHeap<Weighted>>());
     // Every weight must be valid, even if the window is empty.
     let kept = if start < end { end } else { 0 };
+    let sift = move |heap: &mut BinaryHeap<Weighted>, weighted: Weighted| {
+        if heap.len() == kept && heap.peek().is_none_or(|last| weighted >= *last) {
+            return 0;
+        }
+        let evicted = if heap.len() == kept { heap.pop() } else { None };
+        let growth = weighted.bytes().cast_signed() - evicted.map_or(0, |last| last.bytes().cast_signed());
+        heap.push(weighted);
+        growth
+    };
+    let mut backlog = tx.backlog(OFFLOAD_BYTES_MIN);
     while let Some(element) = elements.next(tx).await? {
         let weighted = Weighted::new(tx, &order, element).await?;
-        if heap.len() == kept {
-            if heap.peek().is_none_or(|last| weighted >= *last) {
-                continue;
-            }
-            memory.release(heap.pop().as_ref().map_or(0, Weighted::bytes));
-        }
-        memory.hold(tx, weighted.bytes())?;
-        heap.push(weighted);
+        let (bytes, room_bytes) = (weighted.bytes(), tx.limits().written_bytes_max - memory.held);
+        let growth = backlog.add(tx, (&mut *heap, room_bytes), (weighted, bytes), sift).await?;
+        memory.change(tx, growth)?;
     }
-    while let Some(weighted) = heap.pop() {
-        tx.pace_bytes(weighted.bytes()).await?;
-        memory.release(weighted.bytes());
-        if heap.len() >= start {
-            memory.hold(tx, weighted.element.len())?;
+    let growth = backlog.finish(tx, &mut *heap, sift).await?;
+    memory.change(tx, growth)?;
+    let (window, mut heap) = (heap.len().saturating_sub(start), std::mem::take(&mut *heap));
+    let last_first = std::iter::from_fn(move || heap.pop()).map(|weighted| {
+        let bytes = weighted.bytes();
+        (weighted, bytes)
+    });
+    let take = move |selected: &mut Vec<Vec<u8>>, weighted: Weighted| {
+        let mut growth = -weighted.bytes().cast_signed();
+        if selected.len() < window {
+            growth += (weighted.element.len() + OVERHEAD_BYTES).cast_signed();
             selected.push(weighted.element);
         }
-    }
-    Ok(selected)
+        growth
+    };
+    let growth = tx.fold(memory.held >= OFFLOAD_BYTES_MIN, &mut *selected, last_first, take).await?;
+    memory.change(tx, growth).map(|()| selected)
 }
 
 /// The GET patterns, or `#` if there are none.

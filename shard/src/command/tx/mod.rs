@@ -19,6 +19,7 @@ pub(crate) mod effects;
 mod elements;
 mod events;
 mod gradual;
+mod offload;
 mod overlay;
 mod remote;
 mod reservation;
@@ -41,7 +42,7 @@ pub(crate) use overlay::Overlay;
 pub(crate) use reservation::{Pool, Reservation};
 pub(crate) use rows::Need;
 
-use crate::apply::{DatabaseMap, FlushMarks, Lookups};
+use crate::apply::{DatabaseMap, FlushMarks, Lanes, Lookups};
 use crate::command::execute::Env;
 use crate::command::operation::Program;
 use crate::encoding::part::Part;
@@ -62,6 +63,7 @@ pub(crate) struct Context {
     pub env: Env,
     /// Whether every replica runs the program. A logged program reads the newest version of a row.
     pub is_logged: bool,
+    pub lanes: Lanes,
     /// Seeds random choices.
     pub seed: u64,
     /// Whether the outcome lists the [events](Tx::notify).

@@ -1,5 +1,6 @@
 //! Reading and writing the metadata rows of keys.
 
+use bytes::Bytes;
 use pinion_lsm::{Cell, Get, OwnedCell, Probe, ReadError, Tree};
 use pinion_wal::task::{Class, Join};
 
@@ -84,6 +85,14 @@ impl Found {
         }
     }
 
+    /// Turns a part of the row's value into owned bytes, without a copy.
+    pub fn share(&self, part: &[u8]) -> Bytes {
+        match &self.version {
+            Some(Stored { cell: OwnedCell::Inline(cell), .. }) => cell.slice_ref(part),
+            _ => Bytes::new(),
+        }
+    }
+
     /// The row, if the key exists.
     pub fn live(&self) -> Done<Option<Row<'_>>> {
         Ok(self.stored()?.filter(|row| !row.expired(self.time_ms)))
@@ -93,8 +102,10 @@ impl Found {
 /// A row that is in memory, or that a task is reading.
 enum Lookup {
     Ready(Version),
-    Reading(Join<Result<Option<(Timestamp, OwnedCell)>, ReadError>>),
+    Reading(Join<Fetched>),
 }
+
+type Fetched = Result<Option<(Timestamp, OwnedCell)>, ReadError>;
 
 impl Tx {
     fn metadata_row(&self, key: &Key<'_>) -> RowKey {
@@ -127,6 +138,19 @@ impl Tx {
         }
     }
 
+    /// Reads a row from the disk. The reads of logged commands count how often they overlap.
+    fn read(&self, probe: Probe) -> impl Future<Output = Fetched> + use<> {
+        let (tree, lookups) = (self.tree().clone(), self.context.lookups.clone());
+        let is_logged = self.context.is_logged;
+        async move {
+            lookups.overlapped.update(|reads| reads + u64::from(is_logged && lookups.reading.get() > 0));
+            lookups.reading.update(|reads| reads + usize::from(is_logged));
+            let fetched = tree.read(probe).await;
+            lookups.reading.update(|reads| reads - usize::from(is_logged));
+            fetched
+        }
+    }
+
     /// Accounts for a row that came from the disk.
     fn fetched(&mut self, row: Option<(Timestamp, OwnedCell)>) -> Done<Version> {
         let version = row.map(Stored::from);
@@ -147,7 +171,7 @@ impl Tx {
             Ok(version) => Ok(version),
             Err(probe) => {
                 // Boxed, because the future of a disk read would make every program's future large.
-                let version = Box::pin(self.tree().read(probe)).await?;
+                let version = Box::pin(self.read(probe)).await?;
                 self.fetched(version)
             }
         }
@@ -187,11 +211,13 @@ impl Tx {
         if matches!(self.source, Source::Remote(_)) {
             return Box::pin(self.find_each_remotely(&mut keys, need, &mut each)).await;
         }
+        let is_serial = self.context.is_logged && !self.context.lanes.is_parallel();
+        let reads_max = if is_serial { 1 } else { READ_ROWS_IN_FLIGHT };
         let mut window = std::collections::VecDeque::new();
         loop {
             // Rows in memory are handled at once, unless they have to wait for an earlier one.
             let is_waiting = matches!(window.front(), Some((_, Lookup::Reading(_))));
-            if (window.is_empty() || is_waiting && window.len() < READ_ROWS_IN_FLIGHT)
+            if (window.is_empty() || is_waiting && window.len() < reads_max)
                 && let Some(key) = keys.next()
             {
                 window.push_back((key, self.look_up(&key, need)?));
@@ -236,8 +262,7 @@ impl Tx {
             Ok(version) => Lookup::Ready(version),
             Err(probe) => {
                 let class = if self.context.is_logged { Class::Apply } else { Class::Client };
-                let tree = self.tree().clone();
-                Lookup::Reading(self.context.spawner.spawn_join(class, async move { tree.read(probe).await }))
+                Lookup::Reading(self.context.spawner.spawn_join(class, self.read(probe)))
             }
         })
     }

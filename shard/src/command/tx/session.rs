@@ -94,6 +94,7 @@ impl Session {
             safe_point: Timestamp::ZERO,
             env: Env { at, time_ms, time_shift_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL },
             is_logged: true,
+            lanes: Default::default(),
             seed: xxhash_rust::xxh3::xxh3_64(&remote.id),
             notifies: terms.notifies,
             notifies_new_keys: false,

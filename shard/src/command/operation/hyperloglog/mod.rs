@@ -4,8 +4,9 @@ mod estimate;
 mod sketch;
 mod sparse;
 
+use bytes::Bytes;
 pub use sketch::self_test;
-use sketch::{Corrupted, REGISTERS, SOUND_BYTES_MAX, Sketch, count_registers};
+use sketch::{Corrupted, REGISTERS, SOUND_BYTES_MAX, Sketch, count_registers, merge_dense};
 
 use super::Sequence;
 use crate::Key;
@@ -13,6 +14,7 @@ use crate::command::execute::as_string;
 use crate::command::tx::{Class, Done, Need, Stop, Tx};
 use crate::encoding::part::Part;
 use crate::encoding::row::Row;
+use crate::limits::OFFLOAD_BYTES_MIN;
 
 operations! {
     family 8;
@@ -54,18 +56,26 @@ fn commit(tx: &mut Tx, key: Key<'_>, old: Option<Row<'_>>, mut sketch: Sketch<'_
 }
 
 /// Merges the sketches of keys into `registers`. Returns whether any of them is dense.
-async fn merge(tx: &mut Tx, keys: Sequence<'_, Key<'_>>, registers: &mut [u8]) -> Done<bool> {
-    let mut has_dense = false;
-    // Boxed, because its window of reads would make every program's future large.
-    Box::pin(tx.find_each(keys.iter(), NEED, |tx, _, found| {
+async fn merge(tx: &mut Tx, keys: Sequence<'_, Key<'_>>, registers: &mut Vec<u8>) -> Done<bool> {
+    let (mut has_dense, mut backlog) = (false, tx.backlog(OFFLOAD_BYTES_MIN));
+    tx.find_each(keys.iter(), NEED, |tx, _, found| {
         let row = found.live()?;
         tx.count_lookup(row.is_some());
         let Some(sketch) = open(row)? else { return Ok(()) };
         has_dense |= sketch.is_dense();
+        // A sparse sketch may turn out to be corrupted, so it cannot wait.
+        if sketch.is_dense() && backlog.admit(tx, sketch.bytes().len())? {
+            backlog.push(found.share(sketch.bytes()), sketch.bytes().len());
+            return Ok(());
+        }
         Ok(sketch.merge_into(registers)?)
-    }))
+    })
     .await?;
-    Ok(has_dense)
+    let step = |registers: &mut Vec<u8>, dense: Bytes| {
+        merge_dense(&dense, registers);
+        0
+    };
+    backlog.finish(tx, registers, step).await.map(|_| has_dense)
 }
 
 async fn pfadd(tx: &mut Tx, PfAdd { key, elements }: PfAdd<'_>) -> Done {
@@ -87,7 +97,8 @@ async fn pfmerge(tx: &mut Tx, PfMerge { target, sources }: PfMerge<'_>) -> Done 
     let row = found.live()?;
     let mut sketch = open(row)?.unwrap_or_else(Sketch::empty);
     let (old, mut merged) = (sketch.registers()?, vec![0; REGISTERS]);
-    if merge(tx, sources, &mut merged).await? {
+    // Boxed, because its window of reads would make every program's future large.
+    if Box::pin(merge(tx, sources, &mut merged)).await? {
         sketch.make_dense()?;
     }
     for index in (0..REGISTERS).filter(|&index| merged[index] > old[index]) {
@@ -103,7 +114,7 @@ async fn pfmerge(tx: &mut Tx, PfMerge { target, sources }: PfMerge<'_>) -> Done 
 async fn pfcount(tx: &mut Tx, PfCount { keys }: PfCount<'_>) -> Done {
     let (1, Some(key)) = (keys.count(), keys.iter().next()) else {
         let mut registers = vec![0; REGISTERS];
-        merge(tx, keys, &mut registers).await?;
+        Box::pin(merge(tx, keys, &mut registers)).await?;
         return tx.reply(count_registers(registers));
     };
     let found = tx.find(key, NEED).await?;

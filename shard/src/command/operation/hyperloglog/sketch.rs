@@ -144,12 +144,7 @@ impl<'a> Sketch<'a> {
                 }
             });
         }
-        for (registers, &group) in registers.as_chunks_mut::<4>().0.iter_mut().zip(self.groups()) {
-            registers
-                .iter_mut()
-                .zip(unpack(group))
-                .for_each(|(register, value)| *register = value.max(*register));
-        }
+        merge_dense(&self.0, registers);
         Ok(())
     }
 
@@ -165,6 +160,17 @@ impl<'a> Sketch<'a> {
         let mut histogram: Histogram = [0; _];
         sparse::for_each_run(&self.0, |run, value| histogram[usize::from(value)] += run.len() as u32)?;
         Ok(estimate(&histogram))
+    }
+}
+
+/// Raises each of `registers` to the value that it has in the bytes of a dense sketch.
+pub(super) fn merge_dense(sketch: &[u8], registers: &mut [u8]) {
+    let groups = sketch[HEADER_BYTES..].as_chunks().0;
+    for (registers, &group) in registers.as_chunks_mut::<4>().0.iter_mut().zip(groups) {
+        registers
+            .iter_mut()
+            .zip(unpack(group))
+            .for_each(|(register, value)| *register = value.max(*register));
     }
 }
 

@@ -14,6 +14,7 @@ use crate::command::operation::dictionary::{Entries, position_of};
 use crate::command::operation::{Argument, Piece, Sequence};
 use crate::command::tx::{Class, Done, Need, Stop, Tx};
 use crate::encoding::part::Part;
+use crate::limits::OFFLOAD_BYTES_MIN;
 use crate::{Key, Malformed, ReplyError};
 
 /// The most memory that one command holds for its input sets.
@@ -137,24 +138,33 @@ async fn advance(tx: &mut Tx, streams: &mut [Entries<'_>], stream: usize, fronti
     Ok(())
 }
 
+/// Adds a member of a short set to the frontier. Returns the memory that it adds.
+fn enter(frontier: &mut Frontier, member: Vec<u8>) -> isize {
+    let (bytes, before) = (member.len() + MEMBER_OVERHEAD_BYTES, frontier.len());
+    frontier.entry((position_of(&member), member)).or_default();
+    ((frontier.len() - before) * bytes).cast_signed()
+}
+
 /// Passes on the union. Short sets enter the frontier whole, and the others one member at a time.
 async fn merge(tx: &mut Tx, sets: &[Set<'_>], mut held: Held, sink: Sink<'_>) -> Done {
-    let (mut frontier, mut streams) = (Frontier::new(), Vec::new());
-    for set in sets {
-        if !set.is_short() {
-            held.grow(tx, SHORT_BYTES_MAX as usize)?;
-            let stream = streams.len();
-            streams.push(set.entries(tx, 0)?);
-            advance(tx, &mut streams, stream, &mut frontier).await?;
-            continue;
-        }
+    let (mut frontier, mut streams, mut backlog) =
+        (Frontier::new(), Vec::new(), tx.backlog(OFFLOAD_BYTES_MIN));
+    for set in sets.iter().filter(|set| set.is_short()) {
         let mut members = set.members(tx)?;
         while let Some(member) = members.next(tx).await? {
             tx.pace().await?;
-            let (bytes, before) = (member.len() + MEMBER_OVERHEAD_BYTES, frontier.len());
-            frontier.entry((position_of(&member), member)).or_default();
-            held.grow(tx, (frontier.len() - before) * bytes)?;
+            let (bytes, room_bytes) = (member.len() + MEMBER_OVERHEAD_BYTES, INPUT_BYTES_MAX - held.0);
+            let growth = backlog.add(tx, (&mut frontier, room_bytes), (member, bytes), enter).await?;
+            held.grow(tx, growth.cast_unsigned())?;
         }
+    }
+    let growth = backlog.finish(tx, &mut frontier, enter).await?;
+    held.grow(tx, growth.cast_unsigned())?;
+    for set in sets.iter().filter(|set| !set.is_short()) {
+        held.grow(tx, SHORT_BYTES_MAX as usize)?;
+        let stream = streams.len();
+        streams.push(set.entries(tx, 0)?);
+        advance(tx, &mut streams, stream, &mut frontier).await?;
     }
     while let Some(((_, member), reached)) = frontier.pop_first() {
         tx.pace().await?;

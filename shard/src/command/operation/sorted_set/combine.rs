@@ -9,6 +9,7 @@ use super::{Inputs, SortedSet, ZCombine, ZCombineStore, ZInterCard, ZRefuse};
 use crate::command::operation::set::Set;
 use crate::command::operation::{Argument, Piece};
 use crate::command::tx::{Done, Gradual, Need, Stop, Tx};
+use crate::limits::OFFLOAD_BYTES_MIN;
 use crate::{Key, Malformed, ValueType};
 
 /// What an open input holds besides its metadata row. Limits must not depend on `size_of`.
@@ -180,44 +181,78 @@ async fn filter(
     Ok(Some(total))
 }
 
-/// The result in order, by sort key. The scores are kept apart, because a reply shows a negative zero.
-async fn combine(
+/// The members of a result by sort key. The scores are kept apart, because a reply shows a negative zero.
+type Ordered = BTreeMap<Vec<u8>, f64>;
+
+/// The memory that a member of a result takes.
+const fn member_bytes(member: &[u8]) -> usize {
+    Held::entry_bytes(SCORE_BYTES + member.len())
+}
+
+/// The score of each member in a union.
+async fn unite(
     tx: &mut Tx,
-    inputs: Inputs<'_>,
-    combination: Combination,
+    inputs: Vec<(Input<'_>, f64)>,
+    aggregate: Aggregate,
+    held: &mut Held,
 ) -> Done<Gradual<BTreeMap<Vec<u8>, f64>>> {
-    let (mut result, mut held) = (tx.gradual::<BTreeMap<_, _>>(), Held::default());
+    let step = move |totals: &mut BTreeMap<Vec<u8>, f64>, (member, score): (Vec<u8>, f64)| {
+        let (bytes, before) = (member_bytes(&member), totals.len());
+        totals.entry(member).and_modify(|total| *total = aggregate.apply(*total, score)).or_insert(score);
+        ((totals.len() - before) * bytes).cast_signed()
+    };
+    let (mut totals, mut backlog) = (tx.gradual::<BTreeMap<_, _>>(), tx.backlog(OFFLOAD_BYTES_MIN));
+    for (input, weight) in inputs {
+        let add = async |tx: &mut Tx, score: f64, member: &[u8]| {
+            let item = ((member.to_vec(), or_zero(score * weight)), member_bytes(member));
+            let room_bytes = tx.limits().written_bytes_max - held.bytes();
+            let growth = backlog.add(tx, (&mut *totals, room_bytes), item, step).await?;
+            held.grow(tx, growth.cast_unsigned()).map(|()| true)
+        };
+        input.for_each(tx, add).await?;
+    }
+    let growth = backlog.finish(tx, &mut *totals, step).await?;
+    held.grow(tx, growth.cast_unsigned()).map(|()| totals)
+}
+
+/// Orders distinct members by their scores.
+async fn order(
+    tx: &mut Tx,
+    members: impl Iterator<Item = (Vec<u8>, f64)> + Send + 'static,
+    held: &Held,
+) -> Done<Gradual<Ordered>> {
+    let sized = members.map(|(member, score)| {
+        let bytes = member_bytes(&member);
+        ((member, score), bytes)
+    });
+    let step = |result: &mut Ordered, (member, score): (Vec<u8>, f64)| {
+        result.insert(sort_key(score, &member), score);
+        0
+    };
+    let mut result = tx.gradual::<Ordered>();
+    tx.fold(held.bytes() >= OFFLOAD_BYTES_MIN, &mut *result, sized, step).await.map(|_| result)
+}
+
+async fn combine(tx: &mut Tx, inputs: Inputs<'_>, combination: Combination) -> Done<Gradual<Ordered>> {
+    let mut held = Held::default();
     let mut inputs = open(tx, inputs, combination, &mut held).await?;
     if let Combination::Union(aggregate) = combination {
-        let mut totals = tx.gradual::<BTreeMap<Vec<u8>, f64>>();
-        for (input, weight) in inputs {
-            let add = async |tx: &mut Tx, score: f64, member: &[u8]| {
-                let score = or_zero(score * weight);
-                if let Some(total) = totals.get_mut(member) {
-                    *total = aggregate.apply(*total, score);
-                    return Ok(true);
-                }
-                totals.insert(member.to_vec(), score);
-                held.add(tx, SCORE_BYTES + member.len()).map(|()| true)
-            };
-            input.for_each(tx, add).await?;
-        }
-        for (member, score) in totals.into_items() {
-            tx.pace().await?;
-            result.insert(sort_key(score, &member), score);
-        }
-    } else if !inputs.is_empty() {
+        let mut totals = unite(tx, inputs, aggregate, &mut held).await?;
+        return order(tx, std::mem::take(&mut *totals).into_iter(), &held).await;
+    }
+    let mut members = tx.gradual::<Vec<_>>();
+    if !inputs.is_empty() {
         let (first, weight) = inputs.remove(0);
         let add = async |tx: &mut Tx, score: f64, member: &[u8]| {
             if let Some(score) = filter(tx, &inputs, combination, or_zero(score * weight), member).await? {
                 held.add(tx, SCORE_BYTES + member.len())?;
-                result.insert(sort_key(score, member), score);
+                members.push((member.to_vec(), score));
             }
             Ok(true)
         };
         first.for_each(tx, add).await?;
     }
-    Ok(result)
+    order(tx, std::mem::take(&mut *members).into_iter(), &held).await
 }
 
 pub(super) async fn zcombine(

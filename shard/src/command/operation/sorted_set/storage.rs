@@ -51,11 +51,24 @@ pub(crate) struct Held(usize);
 impl Held {
     /// Accounts for an entry of `bytes`. A command may hold as much as it may write.
     pub fn add(&mut self, tx: &mut Tx, bytes: usize) -> Done {
-        self.0 += bytes + ENTRY_OVERHEAD_BYTES;
+        self.grow(tx, Self::entry_bytes(bytes))
+    }
+
+    /// The memory that an entry of `bytes` takes.
+    pub(super) const fn entry_bytes(bytes: usize) -> usize {
+        bytes + ENTRY_OVERHEAD_BYTES
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.0
+    }
+
+    pub(super) fn grow(&mut self, tx: &mut Tx, bytes: usize) -> Done {
+        self.0 += bytes;
         if self.0 > tx.limits().written_bytes_max {
             return Err(Stop::Limit(ReplyError::TransactionTooLarge));
         }
-        tx.reserve(bytes + ENTRY_OVERHEAD_BYTES)
+        tx.reserve(bytes)
     }
 
     /// Undoes a [`Held::add`].
