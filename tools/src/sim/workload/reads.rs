@@ -16,7 +16,7 @@ use crate::sim::Counts;
 use crate::torture::mirror::Requests;
 
 const COUNTERS: usize = 3;
-const VISIT_CALLS_MAX: u8 = 8;
+const VISIT_CALLS_MAX: u8 = 5;
 const SESSION_STALE_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
