@@ -471,6 +471,7 @@ impl<O: Owner> Machine for Core<O> {
     fn turn(&mut self, now: Now, inbox: &mut Inbox, outbox: &mut Outbox) {
         let from = self.clock.ticks.now();
         self.begin_turn(now, inbox);
+        self.connections.router.keep_large_buffers(outbox);
         self.begin_groups();
         let applied = self.clock.counter();
         self.take_in(inbox, outbox);

@@ -32,6 +32,7 @@ use crate::budget::ledger::{Budgets, Transit};
 use crate::command::{CommandId, encode};
 use crate::exchange::Responder;
 use crate::exchange::flight::Flights;
+use crate::host::outbox::LARGE_BUFFERS_MAX;
 use crate::observe::metrics::Counters;
 use crate::observe::tally::Tally;
 use crate::protocol::resp::Encoder;
@@ -159,6 +160,8 @@ pub struct ReplyRouter {
     pub(super) throttled: Vec<ConnId>,
     /// For connections that are answered next.
     buffers: Vec<Vec<u8>>,
+    /// For those of them that await many bytes.
+    large_buffers: Vec<Vec<u8>>,
     /// Whether replies had used up what could be leased for them when the last turn ended.
     full: bool,
     /// Whether a reply was refused for replies that clients do not take.
@@ -206,6 +209,7 @@ impl ReplyRouter {
             send_buffers: Allowance::new(budgets.send_buffers.lease()),
             throttled: Vec::new(),
             buffers: Vec::new(),
+            large_buffers: Vec::new(),
             full: false,
             pressed: false,
             transit: budgets.transit.clone(),
@@ -276,6 +280,15 @@ impl ReplyRouter {
     pub fn keep_buffer(&mut self, buffer: impl FnOnce() -> Vec<u8>) {
         if self.buffers.len() < BUFFERS_MAX {
             self.buffers.push(buffer());
+        }
+    }
+
+    /// Takes over large buffers whose bytes have been sent.
+    pub(crate) fn keep_large_buffers(&mut self, outbox: &mut Outbox) {
+        while self.large_buffers.len() < LARGE_BUFFERS_MAX
+            && let Some(buffer) = outbox.large_buffer()
+        {
+            self.large_buffers.push(buffer);
         }
     }
 
@@ -552,9 +565,10 @@ impl ReplyRouter {
         let Some(connection) = connection else { return self.flights.release(flight) };
         let protocol = connection.protocol();
         let before = connection.out.len() + connection.ring.early_bytes();
-        let Self { passed: left, counters, tally, buffers, .. } = self;
+        let Self { passed: left, counters, tally, buffers, large_buffers, .. } = self;
         if connection.out.capacity() == 0 {
-            connection.out = buffers.pop().unwrap_or_else(Outbox::fresh_buffer);
+            let large = large_buffers.pop_if(|_| connection.ring.awaited_bytes() >= LONG_BYTES);
+            connection.out = large.or_else(|| buffers.pop()).unwrap_or_else(Outbox::fresh_buffer);
         }
         let mut newest_bytes = 0;
         let expected = connection.ring.fill(

@@ -19,8 +19,12 @@ use crate::{ConnId, CoreId};
 
 /// Buffers kept for reuse; more are freed.
 const POOL_BUFFERS_MAX: usize = 256;
-/// A buffer that grew beyond this many bytes is freed instead of kept.
+/// A buffer that grew beyond this many bytes is not handed out by [`Outbox::buffer`].
 const POOLED_BUFFER_BYTES_MAX: usize = 16 << 10;
+/// A larger buffer is kept only for long replies, and only up to this many bytes.
+const LARGE_BUFFER_BYTES_MAX: usize = 512 << 10;
+/// The number of such buffers that are kept. Each would otherwise cost a page fault for every 4 KiB.
+pub(crate) const LARGE_BUFFERS_MAX: usize = 4;
 /// The least capacity of a fresh buffer, in bytes.
 const FRESH_BUFFER_BYTES: usize = 4 << 10;
 
@@ -67,6 +71,7 @@ pub enum Exit {
 pub struct Outbox {
     actions: Vec<Action>,
     pool: Vec<Vec<u8>>,
+    large_pool: Vec<Vec<u8>>,
     deadline: Option<Mono>,
     again: bool,
     background: bool,
@@ -93,11 +98,21 @@ impl Outbox {
 
     /// Gives a buffer back that was taken and not used, or used up.
     pub fn recycle(&mut self, mut buffer: Vec<u8>) {
-        let worth = buffer.capacity() > 0 && buffer.capacity() <= POOLED_BUFFER_BYTES_MAX;
-        if worth && self.pool.len() < POOL_BUFFERS_MAX {
+        let (pool, buffers_max) = match buffer.capacity() {
+            0 => return,
+            1..=POOLED_BUFFER_BYTES_MAX => (&mut self.pool, POOL_BUFFERS_MAX),
+            bytes if bytes <= LARGE_BUFFER_BYTES_MAX => (&mut self.large_pool, LARGE_BUFFERS_MAX),
+            _ => return,
+        };
+        if pool.len() < buffers_max {
             buffer.clear();
-            self.pool.push(buffer);
+            pool.push(buffer);
         }
+    }
+
+    /// An empty buffer that has held long replies, if there is one.
+    pub(crate) fn large_buffer(&mut self) -> Option<Vec<u8>> {
+        self.large_pool.pop()
     }
 
     /// Sends `buffer` on `conn`, after what was sent before. An empty buffer is recycled and answered by nothing.
@@ -243,6 +258,9 @@ mod tests {
         assert_eq!((again.as_ptr(), again.len()), (place, 0));
         outbox.recycle(Vec::with_capacity(POOLED_BUFFER_BYTES_MAX + 1));
         assert!(outbox.buffer().capacity() <= POOLED_BUFFER_BYTES_MAX);
+        outbox.recycle(Vec::with_capacity(LARGE_BUFFER_BYTES_MAX + 1));
+        let kept = [(); 2].map(|()| outbox.large_buffer().map(|buffer| buffer.capacity()));
+        assert_eq!(kept, [Some(POOLED_BUFFER_BYTES_MAX + 1), None]);
     }
 
     #[test]

@@ -238,6 +238,7 @@ impl<'a, T: Argument<'a>> Sequence<'a, T> {
     /// Encodes `items` into `buffer`, replacing its content.
     pub fn pack(items: impl IntoIterator<Item = T>, buffer: &'a mut Vec<u8>) -> Self {
         buffer.clear();
+        buffer.reserve(super::USUAL_BYTES);
         let count = items.into_iter().map(|item| item.put(buffer)).count();
         let count = u32::try_from(count).expect("limits bound every request");
         Self { count, items: buffer, item: PhantomData }

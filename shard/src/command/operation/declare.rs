@@ -69,12 +69,20 @@ macro_rules! operations {
                 $((number == $number && operations!(@writes $access)) ||)* false
             }
 
-            pub fn visit(&self, each: &mut dyn FnMut($crate::command::operation::Piece<'a>)) {
-                match self {
-                    $(Self::$name(arguments) => {
-                        each($crate::command::operation::Piece::Name(stringify!($name)));
-                        $($crate::command::operation::Argument::visit(&arguments.$field, each);)*
+            /// Decodes the arguments one by one, and passes their pieces to `each`.
+            pub fn visit(
+                number: u8,
+                input: &mut &'a [u8],
+                each: &mut dyn FnMut($crate::command::operation::Piece<'a>),
+            ) -> Result<(), $crate::Malformed> {
+                use $crate::command::operation::{Argument, Piece};
+                match number {
+                    $($number => {
+                        each(Piece::Name(stringify!($name)));
+                        $(Argument::visit(&<$type as Argument>::take(input)?, each);)*
+                        Ok(())
                     })*
+                    _ => Err($crate::Malformed),
                 }
             }
 
@@ -117,9 +125,14 @@ macro_rules! families {
                 }
             }
 
-            fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
-                match self {
-                    $(Self::$variant(operation) => operation.visit(each),)*
+            fn visit(
+                [family, number]: [u8; 2],
+                input: &mut &'a [u8],
+                each: &mut dyn FnMut(Piece<'a>),
+            ) -> Result<(), Malformed> {
+                match family {
+                    $($module::FAMILY => $module::Decoded::visit(number, input, each),)*
+                    _ => Err(Malformed),
                 }
             }
 

@@ -67,6 +67,10 @@ families! {
     Transaction: transaction,
 }
 
+const CHECKED: &str = "an operation is checked when it is created";
+/// Most operations, and most sequences of arguments, fit in this many bytes.
+const USUAL_BYTES: usize = 256;
+
 /// The typed arguments of an operation.
 pub trait Encode {
     /// Appends the opcode and the arguments.
@@ -74,7 +78,7 @@ pub trait Encode {
 
     /// Encodes the operation into a new buffer.
     fn encode(&self) -> OperationBuf {
-        let mut bytes = Vec::with_capacity(128);
+        let mut bytes = Vec::with_capacity(USUAL_BYTES);
         self.encode_into(&mut bytes);
         OperationBuf(bytes)
     }
@@ -137,26 +141,32 @@ impl<'a> Operation<'a> {
     }
 
     fn decode(&self) -> Decoded<'a> {
-        Decoded::open(self.0).expect("an operation is checked when it is created")
+        Decoded::open(self.0).expect(CHECKED)
+    }
+
+    /// The opcode and the arguments.
+    fn split(&self) -> ([u8; 2], &'a [u8]) {
+        self.0.split_first_chunk().map(|(opcode, arguments)| (*opcode, arguments)).expect(CHECKED)
     }
 
     /// Whether the operation may change rows, and must therefore be logged.
     #[must_use]
     pub fn writes(&self) -> bool {
-        match [self.0[0], self.0[1]] {
-            Exec::OPCODE => {
-                matches!(self.decode(), Decoded::Exec(exec) if exec.steps.iter().any(|(_, step)| step.writes()))
+        match self.split() {
+            (Exec::OPCODE, mut input) => {
+                Exec::take(&mut input).expect(CHECKED).steps.iter().any(|(_, step)| step.writes())
             }
-            opcode => Step::writes(opcode),
+            (opcode, _) => Step::writes(opcode),
         }
     }
 
     /// Passes the name and the arguments of the operation to `each`.
     pub fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
-        match self.decode() {
-            Decoded::Exec(exec) => exec.visit(each),
-            Decoded::Step(step) => step.visit(each),
-        }
+        let visited = match self.split() {
+            (Exec::OPCODE, mut input) => Exec::take(&mut input).map(|exec| exec.visit(each)),
+            (opcode, mut input) => Step::visit(opcode, &mut input, each),
+        };
+        visited.expect(CHECKED);
     }
 
     /// Whether it is SWAPDB, which only a session can run.
