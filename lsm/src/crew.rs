@@ -212,9 +212,12 @@ impl Seat {
         now.0 < self.busy_until.load(Ordering::Relaxed)
     }
 
+    fn is_idle(&self, now: Mono) -> bool {
+        !self.is_busy(now) && !self.is_compacting.load(Ordering::Relaxed)
+    }
+
     /// Hires it if it is idle.
     fn take(&self, now: Mono) -> bool {
-        let is_idle = !self.is_busy(now) && !self.is_compacting.load(Ordering::Relaxed);
-        is_idle && self.is_free.swap(false, Ordering::Acquire)
+        self.is_idle(now) && self.is_free.swap(false, Ordering::Acquire)
     }
 }

@@ -51,6 +51,7 @@ impl<O: Owner> Core<O> {
     /// Advances a stop. Ends the core when the stop is complete, or when its disk has failed.
     pub(super) fn end_if_over(&mut self, outbox: &mut Outbox) {
         if let Some(why) = self.owner.poisoned() {
+            self.owner.stop_helping();
             return outbox.finish(Exit::Poisoned(why));
         }
         let Some(began) = self.shutdown.began else { return };

@@ -42,6 +42,11 @@ pub(super) struct Jobs {
 }
 
 impl Seat {
+    /// Whether it has time for a sibling's job: it is idle, and compacts for no other engine.
+    fn has_time(&self, now: pinion_wal::Mono) -> bool {
+        self.is_idle(now) && self.is_free.load(Ordering::Relaxed)
+    }
+
     fn next_job(&self) -> Option<Job> {
         locked(&self.jobs.queue).pop_front()
     }
@@ -50,7 +55,7 @@ impl Seat {
 impl EngineShared {
     /// See [`Tree::has_idle_sibling`](crate::Tree::has_idle_sibling).
     pub fn has_idle_sibling(&self) -> bool {
-        self.member().siblings().any(|(_, seat)| !seat.is_busy(self.timer.now()))
+        self.member().siblings().any(|(_, seat)| seat.has_time(self.timer.now()))
     }
 
     pub fn jobs_offloaded(&self) -> u64 {
@@ -97,7 +102,7 @@ impl EngineShared {
         let (member, now) = (self.member(), self.timer.now());
         let mut queue = locked(&member.seat().jobs.queue);
         for (number, seat) in member.siblings() {
-            let hire = |_: &mut Job| !seat.is_busy(now) && seat.jobs.is_free.swap(false, Ordering::Acquire);
+            let hire = |_: &mut Job| seat.has_time(now) && seat.jobs.is_free.swap(false, Ordering::Acquire);
             if let Some(job) = queue.pop_front_if(hire) {
                 *locked(&seat.jobs.mailbox) = Some((member.number, job));
                 member.tell(number);
@@ -112,7 +117,7 @@ impl EngineShared {
     async fn work(self: Rc<Self>) {
         let member = self.member();
         while let Some(job) = member.seat().next_job() {
-            if self.run_quantum(member.seat(), job).await {
+            if self.run_quantum(member.seat(), job, || true).await {
                 member.news.notify();
             }
             self.dispatch();
@@ -124,19 +129,20 @@ impl EngineShared {
     async fn help(self: Rc<Self>, owner: usize, first: Job) {
         let (member, mut next) = (self.member(), Some(first));
         let seat = &member.crew.0.seats[owner];
+        let has_time = || member.seat().has_time(self.timer.now());
         while let Some(job) = next {
-            if self.run_quantum(seat, job).await {
+            if self.run_quantum(seat, job, has_time).await {
                 seat.jobs.offloaded.fetch_add(1, Ordering::Relaxed);
             }
-            next = if member.is_busy(self.timer.now()) { None } else { seat.next_job() };
+            next = if has_time() { seat.next_job() } else { None };
             member.seat().jobs.is_free.store(next.is_none(), Ordering::Release);
             member.tell(owner);
         }
     }
 
     /// Returns true if the job has ended. Otherwise the job is back in the queue of its owner.
-    async fn run_quantum(&self, owner: &Seat, mut job: Job) -> bool {
-        for _ in 0..QUANTUM_STEPS {
+    async fn run_quantum(&self, owner: &Seat, mut job: Job, has_time: impl Fn() -> bool) -> bool {
+        for _ in (0..QUANTUM_STEPS).take_while(|_| has_time()) {
             self.spawner.pace().await;
             if job() {
                 return true;

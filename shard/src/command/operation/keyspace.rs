@@ -251,14 +251,17 @@ async fn bit_op(tx: &mut Tx, op: BitOp, keys: List<'_>) -> Done {
     let target = keys.next().expect("the archive has a target");
     let (mut result, mut shortest, mut longest) = (Vec::new(), usize::MAX, 0);
     let mut backlog = tx.backlog(OFFLOAD_BITOP_BYTES_MIN);
-    let need = Need::Prefix(backlog.useful_bytes(tx).min(source_bytes_max + 1));
+    let useful_bytes = backlog.useful_bytes(tx);
+    let need = Need::Prefix(useful_bytes.min(source_bytes_max + 1));
     tx.find_each(keys, need, |tx, _, found| {
         let value = as_string(found.live()?)?.map_or(&[][..], |row| row.value);
         if value.len() > source_bytes_max {
             return Err(ReplyError::TooLongToCombine.into());
         }
         (shortest, longest) = (shortest.min(value.len()), longest.max(value.len()));
-        if value.len() < PART_BYTES || !backlog.admit(tx, value.len())? {
+        let waits = value.len() >= PART_BYTES && backlog.admit(tx, value.len())?;
+        assert!(value.len() < useful_bytes, "a value that may be cut short restarts the command");
+        if !waits {
             combine(op, &mut result, 0, value);
             return Ok(());
         }
@@ -268,7 +271,7 @@ async fn bit_op(tx: &mut Tx, op: BitOp, keys: List<'_>) -> Done {
         Ok(())
     })
     .await?;
-    tx.reserve(result.len())?;
+    tx.reserve(longest)?;
     result.reserve_exact(longest - result.len());
     let step = move |result: &mut Vec<u8>, (offset, part): (usize, Bytes)| {
         combine(op, result, offset, &part);

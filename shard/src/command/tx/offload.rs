@@ -9,6 +9,7 @@
 //! | an item waits only while it cannot exceed a limit | a limit is met at the same item on all replicas |
 //! | items wait only while a sibling is idle and memory allows | otherwise the owner folds each at once |
 
+use super::gradual::Gradual;
 use super::{Done, Reservation, Source, Tx};
 use crate::limits::{OFFLOAD_HELD_BYTES_MAX, OFFLOAD_STEP_BYTES};
 
@@ -18,9 +19,9 @@ pub(crate) trait Step<S, I>: Fn(&mut S, I) -> isize + Copy + Send + 'static {}
 impl<S, I, F: Fn(&mut S, I) -> isize + Copy + Send + 'static> Step<S, I> for F {}
 
 /// Items that wait to be folded in one job.
-pub(crate) struct Backlog<I> {
+pub(crate) struct Backlog<I: 'static> {
     /// Each item with its size.
-    items: Vec<(I, usize)>,
+    items: Gradual<Vec<(I, usize)>>,
     bytes: usize,
     /// A fold of fewer bytes is not worth a job.
     heavy_bytes: usize,
@@ -36,9 +37,9 @@ impl Tx {
     }
 
     /// Creates an empty backlog, which is offloaded if it reaches `heavy_bytes`.
-    pub fn backlog<I>(&self, heavy_bytes: usize) -> Backlog<I> {
+    pub fn backlog<I: 'static>(&self, heavy_bytes: usize) -> Backlog<I> {
         let reservation = self.may_offload().then(|| self.reserve_backlog());
-        Backlog { items: Vec::new(), bytes: 0, heavy_bytes, reservation }
+        Backlog { items: self.gradual(), bytes: 0, heavy_bytes, reservation }
     }
 
     fn reserve_backlog(&self) -> Reservation {
@@ -131,7 +132,7 @@ impl<I: Send + 'static> Backlog<I> {
         state: &mut S,
         step: impl Step<S, I>,
     ) -> Done<isize> {
-        let (mut items, bytes) = (std::mem::take(&mut self.items), std::mem::take(&mut self.bytes));
+        let (mut items, bytes) = (std::mem::take(&mut *self.items), std::mem::take(&mut self.bytes));
         if crate::planted::is("offloaded-items-reversed") {
             items.reverse();
         }

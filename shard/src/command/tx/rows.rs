@@ -89,7 +89,7 @@ impl Found {
     pub fn share(&self, part: &[u8]) -> Bytes {
         match &self.version {
             Some(Stored { cell: OwnedCell::Inline(cell), .. }) => cell.slice_ref(part),
-            _ => Bytes::new(),
+            _ => unreachable!("only a row has parts"),
         }
     }
 
