@@ -3,7 +3,7 @@
 use clap::{Args, Parser, Subcommand};
 
 use crate::text::say;
-use crate::{background, compare, cost, echo, load, log, storage, sweep, trace};
+use crate::{background, compare, cost, echo, load, log, peers, storage, sweep, trace};
 
 /// What `pinion-bench` is told.
 #[derive(Parser)]
@@ -28,6 +28,8 @@ pub enum Command {
     Sweep(Box<sweep::Options>),
     /// Run two servers alternately under the same load and print their ratios
     Compare(Box<compare::Options>),
+    /// Compare Pinion with Valkey, Redis, Kvrocks, etcd and PostgreSQL, and install those that are missing
+    Peers(Box<peers::Options>),
     /// Measure request latency with and without flushes and compactions
     Background(Box<background::Options>),
     /// Compare the CPU cost of this load generator with that of another one
@@ -49,7 +51,7 @@ impl Arguments {
     #[must_use]
     pub fn from_command_line() -> Self {
         let headings: Headings<'_> = &[
-            ("Load a server", &["load", "sweep", "compare", "background", "cost"]),
+            ("Load a server", &["load", "sweep", "compare", "peers", "background", "cost"]),
             ("Measure one component, without a server", &["storage", "log", "log-recovery", "cache", "echo"]),
         ];
         parse_with_headings(headings)

@@ -18,6 +18,7 @@ mod kept;
 pub mod load;
 pub mod log;
 pub mod machine;
+pub mod peers;
 pub mod plot;
 pub mod rows;
 pub mod storage;

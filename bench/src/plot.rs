@@ -2,6 +2,8 @@
 //!
 //! Axes are laid out here and not by the library: latencies need decades, percentiles need nines.
 
+pub(crate) mod bars;
+
 use hdrhistogram::Histogram;
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};

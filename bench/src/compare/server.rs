@@ -1,7 +1,7 @@
 //! One side of a comparison: a server at an address, or one that is started and ended here.
 
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -102,6 +102,16 @@ impl Server {
             std::thread::sleep(Duration::from_millis(10));
         }
         Ok(server)
+    }
+
+    /// Its process id, if that is known.
+    pub(crate) const fn process(&self) -> Option<u32> {
+        self.process
+    }
+
+    /// Its directory, if it was started here.
+    pub(crate) fn dir(&self) -> Option<&Path> {
+        self.dir.as_deref()
     }
 
     /// Nanoseconds of CPU it has used; `None` when its process is not known.

@@ -12,11 +12,24 @@ pub const KEY_BYTES: usize = 16;
 /// What stands before each request that a node takes over from another one (ASK).
 const ASKING: &[u8] = b"*1\r\n$6\r\nASKING\r\n";
 
+/// A key without its last three digits names a collection of 1,000 keys.
+const PREFIX_BYTES: usize = KEY_BYTES - 3;
+const RANDOM_BYTES: usize = 16;
+/// The placeholders of a command, each with its length. That of a value is added separately.
+const PLACEHOLDERS: [(&str, Part, usize); 4] = [
+    ("__key__", Part::Key, KEY_BYTES),
+    ("__prefix__", Part::Prefix, PREFIX_BYTES),
+    ("__random__", Part::Random, RANDOM_BYTES),
+    ("__value__", Part::Value, 0),
+];
+
 /// A part of a request.
 #[derive(Clone, Debug, PartialEq)]
 enum Part {
     Text(Vec<u8>),
     Key,
+    Prefix,
+    Random,
     /// The length of an argument: so many bytes and so many values.
     Length(usize, usize),
     Value,
@@ -41,6 +54,7 @@ struct Template {
     naming: Naming,
     /// Whether it has a key, and whether it has a value.
     draws: (bool, bool),
+    has_random: bool,
     /// The sum of the weights up to this one.
     until: f64,
 }
@@ -60,6 +74,8 @@ pub struct Choice {
     pub scan: u32,
     /// Whether further keys of that scan follow.
     pub more: bool,
+    /// Together with the key, it determines the random digits.
+    pub salt: u16,
 }
 
 impl Choice {
@@ -79,7 +95,8 @@ pub struct Mix {
 
 impl Mix {
     /// Adds `COMMAND ARGUMENT...`, optionally with `=WEIGHT` or `=WEIGHT%` at its end. `__key__` and `__value__` are
-    /// replaced wherever they stand; all of them in one request are the same.
+    /// replaced wherever they stand; all of them in one request are the same. `__prefix__` is the key
+    /// without its last three digits. Each `__random__` becomes 16 random digits of its own.
     ///
     /// # Errors
     /// A sentence that says what is wrong.
@@ -129,9 +146,11 @@ impl Mix {
 
     fn push_template(&mut self, command: String, requests: Vec<Vec<Part>>, naming: Naming, weight: f64) {
         let has = |part: &Part| requests.iter().flatten().any(|other| other == part);
-        let draws = (has(&Part::Key) || naming == Naming::Scanned, has(&Part::Value));
+        let has_random = has(&Part::Random);
+        let has_key = has(&Part::Key) || has(&Part::Prefix) || has_random || naming == Naming::Scanned;
+        let draws = (has_key, has(&Part::Value));
         let until = self.templates.last().map_or(0.0, |t| t.until) + weight;
-        self.templates.push(Template { command, requests, naming, draws, until });
+        self.templates.push(Template { command, requests, naming, draws, has_random, until });
     }
 
     /// Writes the lengths into the templates once and for all, where every value has `bytes`.
@@ -178,13 +197,15 @@ impl Mix {
         };
         let scanned = if template.naming == Naming::Scanned { rng.u64(1..=SCAN_KEYS_MAX) as u16 } else { 0 };
         let value_bytes = if template.draws.1 { sizes.choose(rng) as u32 } else { 0 };
-        Choice { template: place as u16, scanned, value_bytes, key, scan: 0, more: false }
+        let salt = if template.has_random { rng.u16(..) } else { 0 };
+        Choice { template: place as u16, scanned, value_bytes, key, scan: 0, more: false, salt }
     }
 
     /// Appends what a choice sends, and tells how many replies it brings. `values` is as long as the longest value.
     #[inline]
     pub fn write(&self, choice: Choice, asking: bool, values: &[u8], out: &mut Vec<u8>) -> u8 {
         let template = &self.templates[usize::from(choice.template)];
+        let mut digits = fastrand::Rng::with_seed(choice.key << 16 | u64::from(choice.salt));
         for parts in &template.requests {
             if asking {
                 out.extend_from_slice(ASKING);
@@ -193,6 +214,8 @@ impl Mix {
                 match part {
                     Part::Text(text) => out.extend_from_slice(text),
                     Part::Key => push_key(out, choice.key),
+                    Part::Prefix => out.extend_from_slice(&key_name(choice.key)[..PREFIX_BYTES]),
+                    Part::Random => push_digits(out, digits.u64(..)),
                     Part::Length(bytes, count) => {
                         let _ = write!(out, "${}\r\n", bytes + choice.value_bytes as usize * count);
                     }
@@ -260,25 +283,28 @@ fn compile(command: &str) -> Vec<Part> {
     let mut parts = Vec::new();
     append(&mut parts, format!("*{}\r\n", arguments.len()).as_bytes());
     for argument in arguments {
-        let values = argument.matches("__value__").count();
-        let keys = argument.matches("__key__").count();
-        let fixed = argument.len() - 9 * values - 7 * keys + KEY_BYTES * keys;
-        if values == 0 {
-            append(&mut parts, format!("${fixed}\r\n").as_bytes());
-        } else {
-            parts.push(Part::Length(fixed, values));
+        let (mut pieces, mut fixed, mut rest) = (Vec::new(), 0, argument);
+        while let Some(next) = rest.chars().next() {
+            let (text, part, bytes) = match PLACEHOLDERS.into_iter().find(|(name, ..)| rest.starts_with(name))
+            {
+                Some(placeholder) => placeholder,
+                None => {
+                    let text = &rest[..next.len_utf8()];
+                    (text, Part::Text(text.into()), text.len())
+                }
+            };
+            pieces.push(part);
+            fixed += bytes;
+            rest = &rest[text.len()..];
         }
-        for (i, piece) in argument.split("__value__").enumerate() {
-            if i > 0 {
-                parts.push(Part::Value);
-            }
-            for (j, piece) in piece.split("__key__").enumerate() {
-                if j > 0 {
-                    parts.push(Part::Key);
-                }
-                if !piece.is_empty() {
-                    append(&mut parts, piece.as_bytes());
-                }
+        match pieces.iter().filter(|piece| **piece == Part::Value).count() {
+            0 => append(&mut parts, format!("${fixed}\r\n").as_bytes()),
+            values => parts.push(Part::Length(fixed, values)),
+        }
+        for piece in pieces {
+            match piece {
+                Part::Text(text) => append(&mut parts, &text),
+                placeholder => parts.push(placeholder),
             }
         }
         append(&mut parts, b"\r\n");
@@ -312,6 +338,14 @@ pub fn key_name(key: u64) -> [u8; KEY_BYTES] {
 #[inline]
 fn push_key(out: &mut Vec<u8>, key: u64) {
     out.extend_from_slice(&key_name(key));
+}
+
+/// Appends [`RANDOM_BYTES`] digits from 0 to 7, each made of three bits.
+#[inline]
+fn push_digits(out: &mut Vec<u8>, bits: u64) {
+    for word in [bits, bits >> 4] {
+        out.extend_from_slice(&(word & 0x0707_0707_0707_0707 | 0x3030_3030_3030_3030).to_le_bytes());
+    }
 }
 
 #[cfg(test)]
@@ -353,6 +387,20 @@ mod tests {
         let mut mix = Mix::default();
         mix.add_list("insert").expect("sound");
         assert!(sent(&mix, 1)[0].0.contains("key:000000000010"), "ten keys exist already");
+    }
+
+    #[test]
+    fn a_prefix_names_a_collection_and_random_digits_differ() {
+        let mut mix = Mix::default();
+        mix.add_command("HSET h:__prefix__ __key__ __random____random__").expect("sound");
+        let mut numbers = std::collections::BTreeSet::new();
+        for (text, _) in sent(&mix, 30) {
+            let lines: Vec<&str> = text.lines().collect();
+            assert_eq!([lines[3], lines[4], lines[7]], ["$15", "h:key:000000000", "$32"]);
+            let (first, second) = lines[8].split_at(16);
+            numbers.extend([first, second].map(|digits| digits.parse::<u64>().expect("digits")));
+        }
+        assert_eq!(numbers.len(), 60, "the 10 keys repeat, but no number does");
     }
 
     #[test]

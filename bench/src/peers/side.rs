@@ -1,0 +1,216 @@
+//! One side of a row: its servers, and the client that loads them.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal};
+
+use super::programs::output;
+use super::rows::{CLIENT_CPU, Row};
+use super::table::Run;
+use crate::compare::server::Server;
+use crate::load::keys::Distribution;
+use crate::load::{self, Operation, Report};
+use crate::machine;
+
+const WARM_UP_SECONDS: f64 = 0.3;
+/// A server has finished its background work when it uses less CPU time than this in a second.
+const QUIET_NANOS: u64 = 50_000_000;
+const SETTLE_MAX: Duration = Duration::from_secs(900);
+/// The unit of the times in `/proc/PID/stat`.
+const TICK_NANOS: u64 = 10_000_000;
+
+/// The program that generates the load.
+pub enum Client {
+    /// The load generator of this crate.
+    Resp,
+    /// `pgbench` at this path.
+    Postgres(PathBuf),
+    /// `etcd-load` at this path.
+    Etcd(PathBuf),
+}
+
+/// One server, or one cluster.
+pub struct Side {
+    pub name: String,
+    pub servers: Vec<Server>,
+    pub client: Client,
+    /// The loads choose among this many keys.
+    pub keys: u64,
+}
+
+impl Side {
+    /// Suspends a single server, so that its background work takes no time from another side. A
+    /// cluster keeps running, because a pause would start elections.
+    pub fn suspend(&self) {
+        if self.servers.len() == 1 {
+            self.signal(Signal::STOP);
+        }
+    }
+
+    /// Measures one run of a row.
+    pub fn measure(&self, row: &Row, seconds: f64, seed: u64) -> Result<Run, String> {
+        self.signal(Signal::CONT);
+        let flags = load::Options { seconds, seed, ..row.load.clone() };
+        let run = match &self.client {
+            Client::Resp => self.run_resp(flags, row.reads),
+            Client::Postgres(pgbench) => self.run_postgres(pgbench, &flags),
+            Client::Etcd(client) => self.run_etcd(client, &flags),
+        };
+        self.suspend();
+        run
+    }
+
+    /// Runs a load on the first server. Any error reply fails it.
+    pub fn load(&self, flags: load::Options) -> Result<Report, String> {
+        let flags = load::Options { address: self.servers[0].address.clone(), keys: self.keys, ..flags };
+        let report = load::run(&flags).map_err(|e| e.to_string())?;
+        report.complaint().map_or(Ok(report), Err)
+    }
+
+    /// Runs a load once for every key, in order.
+    pub fn load_every_key(&self, flags: load::Options) -> Result<(), String> {
+        let distribution = Some(Distribution::Sequential);
+        self.load(load::Options { distribution, requests: Some(self.keys), ..flags }).map(drop)
+    }
+
+    /// Waits until the flushes and compactions have ended.
+    pub fn settle(&self) -> Result<(), String> {
+        let begun = Instant::now();
+        while begun.elapsed() < SETTLE_MAX {
+            let before = self.cpu_nanos();
+            std::thread::sleep(Duration::from_secs(1));
+            if self.cpu_nanos().saturating_sub(before) < QUIET_NANOS {
+                return Ok(());
+            }
+        }
+        Err(format!("{} is still busy after {} s without load", self.name, SETTLE_MAX.as_secs()))
+    }
+
+    /// The port of the first server.
+    pub fn port(&self) -> &str {
+        self.servers[0].address.rsplit(':').next().unwrap_or_default()
+    }
+
+    fn run_resp(&self, flags: load::Options, reads: bool) -> Result<Run, String> {
+        self.load(load::Options { seconds: WARM_UP_SECONDS, seed: !flags.seed, ..flags.clone() })?;
+        let before = self.cpu_nanos();
+        let report = self.load(flags)?;
+        if reads && report.tally().nils() > 0 {
+            return Err(format!("{} reads found nothing", report.tally().nils()));
+        }
+        let cpu_micros = self.cpu_micros_since(before, report.operations() as f64);
+        Ok(Run {
+            rate: report.rate(),
+            p50_micros: report.micros(0.5),
+            p99_micros: report.micros(0.99),
+            cpu_micros,
+        })
+    }
+
+    /// A transfer is one prepared UPDATE of both rows. It is repeated after a serialization failure.
+    fn run_postgres(&self, pgbench: &Path, flags: &load::Options) -> Result<Run, String> {
+        let keys = self.keys;
+        let is_hot = flags.mix.as_deref() == Some("hot-transfer");
+        let target = if is_hot { "0".to_owned() } else { format!(":source + {keys}") };
+        let script = self.servers[0].dir().expect("the server was started here").join("transfer.sql");
+        let text = format!(
+            "\\set source random(1, {keys})\n\\set target {target}\nUPDATE accounts SET balance = balance + \
+             CASE id WHEN :source THEN -1 ELSE 1 END WHERE id IN (:source, :target)\n"
+        );
+        std::fs::write(&script, text).map_err(|e| format!("{}: {e}", script.display()))?;
+        // The first second warms up the connections. The last one is not always reported.
+        let line = format!(
+            "-h 127.0.0.1 -p {} -U bench -n -c {} -M prepared --max-tries 0 -P 1 -T {} -f",
+            self.port(),
+            flags.connections,
+            flags.seconds.ceil() + 2.0
+        );
+        let before = self.cpu_nanos();
+        let text = output(on_client_cpu(pgbench).args(line.split(' ')).arg(script).arg("postgres"))?;
+        // The server counts the CPU time of a connection's process when it has reaped it.
+        std::thread::sleep(Duration::from_millis(200));
+        let rates: Vec<f64> = numbers_after(&text, " s, ").skip(1).collect();
+        let transfers = numbers_after(&text, "actually processed: ").next().filter(|_| !rates.is_empty());
+        let transfers = transfers.ok_or_else(|| format!("pgbench printed no rate: {text}"))?;
+        let rate = rates.iter().sum::<f64>() / rates.len() as f64;
+        let cpu_micros = self.cpu_micros_since(before, transfers);
+        Ok(Run { rate, p50_micros: f64::NAN, p99_micros: f64::NAN, cpu_micros })
+    }
+
+    fn run_etcd(&self, client: &Path, flags: &load::Options) -> Result<Run, String> {
+        let endpoints: Vec<&str> = self.servers.iter().map(|server| server.address.as_str()).collect();
+        // The client uses the first fifth as its warm-up.
+        let seconds = (flags.seconds * 1.25).ceil();
+        let line = format!(
+            "--endpoints {} --clients {} --operation {} --value {} --keys {} --seconds {seconds}",
+            endpoints.join(","),
+            flags.connections,
+            if flags.operation == Operation::Get { "get" } else { "put" },
+            flags.value_bytes,
+            self.keys
+        );
+        let before = self.cpu_nanos();
+        let text = output(on_client_cpu(client).args(line.split(' ')))?;
+        let number = |name| {
+            numbers_after(&text, name).next().ok_or_else(|| format!("etcd-load printed no {name}: {text}"))
+        };
+        let rate = number("rate=")?;
+        let cpu_micros = self.cpu_micros_since(before, rate * seconds);
+        Ok(Run { rate, p50_micros: number("p50_us=")?, p99_micros: number("p99_us=")?, cpu_micros })
+    }
+
+    /// The servers and their child processes. PostgreSQL has one child per connection.
+    fn processes(&self) -> Vec<u32> {
+        let mut processes = Vec::new();
+        for parent in self.servers.iter().filter_map(Server::process) {
+            let children = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"));
+            processes.push(parent);
+            processes.extend(
+                children.unwrap_or_default().split_whitespace().filter_map(|id| id.parse::<u32>().ok()),
+            );
+        }
+        processes
+    }
+
+    fn signal(&self, signal: Signal) {
+        for process in self.processes().into_iter().filter_map(|id| Pid::from_raw(id.cast_signed())) {
+            // A child may have exited meanwhile.
+            let _ = rustix::process::kill_process(process, signal);
+        }
+    }
+
+    /// The CPU time of all processes, including children that have exited.
+    fn cpu_nanos(&self) -> u64 {
+        let of = |process| {
+            let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+            let child_times = stat.rsplit_once(") ")?.1.split(' ').skip(13).take(2);
+            let ticks: u64 = child_times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+            Some(machine::cpu_nanos(process)? + ticks * TICK_NANOS)
+        };
+        self.processes().into_iter().filter_map(of).sum()
+    }
+
+    fn cpu_micros_since(&self, before: u64, requests: f64) -> f64 {
+        self.cpu_nanos().saturating_sub(before) as f64 / 1e3 / requests.max(1.0)
+    }
+}
+
+impl Drop for Side {
+    /// A suspended server could not handle the signal that ends it.
+    fn drop(&mut self) {
+        self.signal(Signal::CONT);
+    }
+}
+
+fn on_client_cpu(program: &Path) -> Command {
+    let mut command = Command::new("taskset");
+    command.arg("-c").arg(CLIENT_CPU.to_string()).arg(program);
+    command
+}
+
+/// The number that follows each occurrence of `mark`.
+fn numbers_after<'a>(text: &'a str, mark: &'a str) -> impl Iterator<Item = f64> + 'a {
+    text.split(mark).skip(1).filter_map(|rest| rest.split_whitespace().next()?.parse().ok())
+}

@@ -1,0 +1,157 @@
+//! Turns the runs of a row into a line of the table and a group of bars.
+
+use super::rows::{Row, Suite};
+use crate::compare::figures::{Metric, median};
+use crate::plot::bars::{self, Bar, Group};
+use crate::text::{duration, thousands};
+
+pub const HEADER: &str =
+    "| Workload | Pinion | Best peer | Ratio (spread) | Server CPU per request |\n|---|---|---|---|---|";
+
+/// The result of one run of one side.
+#[derive(Clone, Copy, Debug)]
+pub struct Run {
+    /// Requests per second.
+    pub rate: f64,
+    pub p50_micros: f64,
+    pub p99_micros: f64,
+    /// The servers' CPU time per request.
+    pub cpu_micros: f64,
+}
+
+/// The measure that a line of the table compares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Figure {
+    Rate,
+    P50,
+    P99,
+}
+
+impl Figure {
+    const fn of(self, run: &Run) -> f64 {
+        match self {
+            Self::Rate => run.rate,
+            Self::P50 => run.p50_micros,
+            Self::P99 => run.p99_micros,
+        }
+    }
+
+    fn show(self, value: f64) -> String {
+        match self {
+            Self::Rate if value >= 10_000.0 => format!("{}k/s", thousands(value / 1e3)),
+            Self::Rate => format!("{}/s", thousands(value)),
+            Self::P50 | Self::P99 => duration(value),
+        }
+    }
+}
+
+/// One figure of a row, with the runs of every side.
+pub struct Outcome {
+    pub suite: Suite,
+    title: String,
+    figure: Figure,
+    /// The name and the runs of Pinion, and then of each peer.
+    sides: Vec<(String, Vec<Run>)>,
+}
+
+impl Outcome {
+    pub fn new(row: &Row, figure: Figure, sides: Vec<(String, Vec<Run>)>) -> Self {
+        let title = match figure {
+            Figure::Rate => row.title.clone(),
+            Figure::P50 => format!("{}, p50", row.title),
+            Figure::P99 => format!("{}, p99", row.title),
+        };
+        Self { suite: row.suite, title, figure, sides }
+    }
+
+    fn values(&self, side: usize) -> Vec<f64> {
+        self.sides[side].1.iter().map(|run| self.figure.of(run)).collect()
+    }
+
+    fn median(&self, side: usize) -> f64 {
+        median(&self.values(side))
+    }
+
+    /// The peer with the highest median rate, or with the lowest median latency.
+    fn best_peer(&self) -> usize {
+        let score = |side: &usize| self.median(*side) * if self.figure == Figure::Rate { 1.0 } else { -1.0 };
+        (1..self.sides.len()).max_by(|a, b| score(a).total_cmp(&score(b))).expect("a row has a peer")
+    }
+
+    /// The median, lowest and highest ratio of Pinion's runs to the best peer's.
+    fn ratio(&self) -> (f64, f64, f64) {
+        Metric { name: String::new(), unit: "", a: self.values(0), b: self.values(self.best_peer()) }.ratio()
+    }
+
+    /// The line of the Markdown table.
+    pub fn line(&self) -> String {
+        let (best, (ratio, low, high)) = (self.best_peer(), self.ratio());
+        let cpu =
+            |side: usize| median(&self.sides[side].1.iter().map(|run| run.cpu_micros).collect::<Vec<_>>());
+        format!(
+            "| {}{} | {} | {}, {} | {ratio:.2} ({low:.2}–{high:.2}) | {} / {} |",
+            self.title,
+            if self.figure == Figure::Rate { "" } else { " (lower is better)" },
+            self.figure.show(self.median(0)),
+            self.figure.show(self.median(best)),
+            self.sides[best].0,
+            duration(cpu(0)),
+            duration(cpu(best)),
+        )
+    }
+
+    fn group(&self) -> Group {
+        let bar = |side: usize| {
+            let value = self.median(side);
+            Bar { name: self.sides[side].0.clone(), value, label: self.figure.show(value) }
+        };
+        let better = if self.figure == Figure::Rate { "higher" } else { "lower" };
+        Group {
+            title: self.title.clone(),
+            note: format!("{:.2}× the best peer; {better} is better", self.ratio().0),
+            bars: (0..self.sides.len()).map(bar).collect(),
+        }
+    }
+}
+
+/// The median of every side in every outcome, as an SVG document.
+pub fn chart(outcomes: &[Outcome]) -> Result<String, String> {
+    bars::draw(&outcomes.iter().map(Outcome::group).collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outcome(figure: Figure) -> Outcome {
+        let side = |name: &str, values: [f64; 3], cpu_micros| {
+            let run = |value| Run { rate: value * 1e3, p50_micros: value, p99_micros: 0.0, cpu_micros };
+            (name.to_owned(), values.map(run).to_vec())
+        };
+        // The first peer has the fastest single run, but the second has the higher median.
+        let sides = vec![
+            side("Pinion", [200.0, 300.0, 100.0], 1.0),
+            side("first", [50.0, 900.0, 40.0], 2.0),
+            side("second", [100.0, 100.0, 80.0], 3.0),
+        ];
+        Outcome::new(&super::super::rows::select(&[]).unwrap()[0], figure, sides)
+    }
+
+    #[test]
+    fn the_best_peer_has_the_highest_rate_or_the_lowest_latency() {
+        let rate = "| GET, P1 | 200k/s | 100k/s, second | 2.00 (1.25–3.00) | 1 µs / 3 µs |";
+        assert_eq!(outcome(Figure::Rate).line(), rate);
+        let latency =
+            "| GET, P1, p50 (lower is better) | 200 µs | 50 µs, first | 2.50 (0.33–4.00) | 1 µs / 2 µs |";
+        assert_eq!(outcome(Figure::P50).line(), latency);
+    }
+
+    #[test]
+    fn the_chart_shows_every_side_with_the_figures_of_the_table() {
+        let svg = chart(&[outcome(Figure::Rate), outcome(Figure::P50)]).unwrap();
+        for text in ["first", "second", "200k/s", "50k/s", "50 µs", "2.00× the best peer; higher", "2.50×"]
+        {
+            assert!(svg.contains(text), "{text} is missing in {svg}");
+        }
+    }
+}
