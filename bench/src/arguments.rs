@@ -3,7 +3,7 @@
 use clap::{Args, Parser, Subcommand};
 
 use crate::text::say;
-use crate::{background, compare, cost, echo, load, log, peers, storage, sweep, trace};
+use crate::{background, compare, cost, echo, explain, load, log, peers, storage, sweep, trace};
 
 /// What `pinion-bench` is told.
 #[derive(Parser)]
@@ -30,6 +30,8 @@ pub enum Command {
     Compare(Box<compare::Options>),
     /// Compare Pinion with Valkey, Redis, Kvrocks, etcd and PostgreSQL, and install those that are missing
     Peers(Box<peers::Options>),
+    /// Divide the latency of a load's slowest 1,000 operations into the server's stages and other waits
+    Explain(Box<explain::Options>),
     /// Measure request latency with and without flushes and compactions
     Background(Box<background::Options>),
     /// Compare the CPU cost of this load generator with that of another one
@@ -51,7 +53,7 @@ impl Arguments {
     #[must_use]
     pub fn from_command_line() -> Self {
         let headings: Headings<'_> = &[
-            ("Load a server", &["load", "sweep", "compare", "peers", "background", "cost"]),
+            ("Load a server", &["load", "sweep", "compare", "peers", "explain", "background", "cost"]),
             ("Measure one component, without a server", &["storage", "log", "log-recovery", "cache", "echo"]),
         ];
         parse_with_headings(headings)

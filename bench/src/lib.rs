@@ -14,6 +14,7 @@ pub mod compare;
 pub mod cost;
 pub mod cpus;
 pub mod echo;
+pub mod explain;
 mod kept;
 pub mod load;
 pub mod log;

@@ -2,7 +2,7 @@
 
 use pinion_bench::arguments::{Arguments, Command};
 use pinion_bench::text::say;
-use pinion_bench::{background, cached, compare, cost, echo, log, peers, storage, sweep};
+use pinion_bench::{background, cached, compare, cost, echo, explain, log, peers, storage, sweep};
 
 fn main() -> std::process::ExitCode {
     let outcome = match Arguments::from_command_line().command {
@@ -10,6 +10,7 @@ fn main() -> std::process::ExitCode {
         Command::Sweep(options) => sweep::run(&options).map(say).map_err(|e| e.to_string()),
         Command::Compare(options) => compare::run(&options).map(say).map_err(|e| e.to_string()),
         Command::Peers(options) => peers::run(&options),
+        Command::Explain(options) => explain::run(&options).map(say).map_err(|e| e.to_string()),
         Command::Background(options) => background::run(&options).map(say).map_err(|e| e.to_string()),
         Command::Cost(options) => cost::run(&options).map(say).map_err(|e| e.to_string()),
         Command::Echo(options) => echo::run(&options),

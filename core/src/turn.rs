@@ -323,7 +323,8 @@ impl<O: Owner> Core<O> {
         self.clock.begun_ticks = self.clock.counter();
         self.clock.now = now;
         self.clock.turn += 1;
-        self.connections.router.fill_histograms(&mut self.observer.stages);
+        let per_micro = self.clock.ticks.per_micro();
+        self.connections.router.finish_recording(&mut self.observer, inbox.sent_at_ticks(), per_micro);
         self.connections.router.counters.turns += 1;
         self.connections.begin_turn(&self.clock);
         let timeout_ms = self.live.request_timeout_ms;
@@ -415,13 +416,13 @@ impl<O: Owner> Core<O> {
         connections.check_timeouts(&live.clients);
         let more = connections.settle(&live.clients, outbox);
         let end = clock.counter();
-        let record = clock.tracking.then(|| Record {
+        let mut record = clock.tracking.then(|| Record {
             slow,
             spikes,
             ticks_per_micro: clock.ticks.per_micro(),
             wall_ms: clock.now.wall_ms,
         });
-        connections.router.record(record, end);
+        connections.router.measure(record.as_mut(), end);
         connections.end_own_flight();
         more
     }

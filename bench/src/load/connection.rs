@@ -18,6 +18,7 @@ use super::options::Target;
 use super::reply::{Reply, next_reply};
 use super::secure::Secure;
 use super::tally::Tally;
+use super::timing::Timer;
 
 /// Bytes read from the socket at once.
 const READ_BYTES: usize = 256 << 10;
@@ -62,6 +63,8 @@ pub struct Sent {
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     sent: Sent,
+    /// When a timed connection first offered it to the socket; 0 before that.
+    written: u64,
     replies: u8,
     nil: bool,
     failed: bool,
@@ -109,6 +112,7 @@ pub struct Receipt<'a> {
 pub struct Connection {
     socket: OwnedFd,
     secure: Option<Box<Secure>>,
+    timer: Option<Box<Timer>>,
     out: Vec<u8>,
     written: usize,
     pending: VecDeque<Pending>,
@@ -160,12 +164,19 @@ impl Connection {
         Ok(Self {
             socket,
             secure,
+            timer: None,
             out: Vec::new(),
             written: 0,
             pending: VecDeque::new(),
             rest: Vec::new(),
             redirection: None,
         })
+    }
+
+    /// From now on, offers every operation to the tally's list of the slowest.
+    pub fn time(&mut self, clock: Clock) -> io::Result<()> {
+        self.timer = Some(Box::new(Timer::new(&self.socket, clock)?));
+        Ok(())
     }
 
     /// The socket, to be waited for.
@@ -187,13 +198,17 @@ impl Connection {
     #[inline]
     pub fn push(&mut self, sent: Sent, asking: bool, mix: &Mix, values: &[u8]) {
         let replies = mix.write(sent.choice, asking, values, &mut self.out);
-        self.pending.push_back(Pending { sent, replies, nil: false, failed: false });
+        self.pending.push_back(Pending { sent, written: 0, replies, nil: false, failed: false });
     }
 
     /// Writes what the socket takes. What it does not take waits for the next reply.
     pub fn write(&mut self) -> io::Result<()> {
         if let Some(secure) = &mut self.secure {
             return secure.write(&mut self.out);
+        }
+        if let Some(timer) = &self.timer {
+            let now = timer.clock.now();
+            self.pending.iter_mut().rev().take_while(|it| it.written == 0).for_each(|it| it.written = now);
         }
         while self.written < self.out.len() {
             match send(&self.socket, &self.out[self.written..], SendFlags::NOSIGNAL) {
@@ -216,13 +231,13 @@ impl Connection {
         let now;
         if rest.is_empty() {
             input.clear();
-            read(&self.socket, self.secure.as_deref_mut(), input)?;
+            self.read(input)?;
             // One look at the clock for all that came at once.
             now = clock.now();
             let at = self.count(input, now, (tally, scans), redirected)?;
             rest.extend_from_slice(&input[at..]);
         } else {
-            read(&self.socket, self.secure.as_deref_mut(), &mut rest)?;
+            self.read(&mut rest)?;
             now = clock.now();
             let at = self.count(&rest, now, (tally, scans), redirected)?;
             rest.drain(..at);
@@ -272,8 +287,11 @@ impl Connection {
             if pending.replies > 0 {
                 continue;
             }
-            let Pending { sent, nil, failed, .. } = *pending;
+            let Pending { sent, written, nil, failed, .. } = *pending;
             self.pending.pop_front();
+            if let Some(timer) = &self.timer {
+                tally.slowest.offer(timer.finish(sent, written, now));
+            }
             match (self.redirection.take(), &mut redirected) {
                 (Some(redirection), Some(redirected)) if !failed => {
                     tally.redirected(redirection.once);
@@ -291,22 +309,28 @@ impl Connection {
         }
         Ok(at)
     }
-}
 
-/// Reads once, behind what is there.
-fn read(socket: &OwnedFd, secure: Option<&mut Secure>, bytes: &mut Vec<u8>) -> Result<(), LoadError> {
-    if bytes.len() >= REPLY_BYTES_MAX {
-        return Err(LoadError::Protocol(format!("it is longer than {REPLY_BYTES_MAX} bytes")));
-    }
-    let failed = |e: io::Error| LoadError::Connection("reading replies".into(), e);
-    if let Some(secure) = secure {
-        return secure.read(bytes).map_err(failed);
-    }
-    bytes.reserve(READ_BYTES);
-    match recv(socket, spare_capacity(bytes), RecvFlags::empty()) {
-        Ok((0, _)) => Err(failed(io::ErrorKind::UnexpectedEof.into())),
-        Ok(_) | Err(rustix::io::Errno::AGAIN) => Ok(()),
-        Err(e) => Err(failed(e.into())),
+    /// Reads once, behind what is there.
+    fn read(&mut self, bytes: &mut Vec<u8>) -> Result<(), LoadError> {
+        if bytes.len() >= REPLY_BYTES_MAX {
+            return Err(LoadError::Protocol(format!("it is longer than {REPLY_BYTES_MAX} bytes")));
+        }
+        let failed = |e: io::Error| LoadError::Connection("reading replies".into(), e);
+        if let Some(secure) = &mut self.secure {
+            return secure.read(bytes).map_err(failed);
+        }
+        bytes.reserve(READ_BYTES);
+        let read = match &mut self.timer {
+            Some(timer) => timer.read(&self.socket, bytes),
+            None => recv(&self.socket, spare_capacity(bytes), RecvFlags::empty())
+                .map(|(read, _)| read)
+                .map_err(Into::into),
+        };
+        match read {
+            Ok(0) => Err(failed(io::ErrorKind::UnexpectedEof.into())),
+            Err(e) if e.kind() != io::ErrorKind::WouldBlock => Err(failed(e)),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -166,7 +166,12 @@ impl<'a> Driver<'a> {
     }
 
     fn open(&mut self, target: &Target) -> Result<(), LoadError> {
-        let connection = Connection::open(target, &self.options.greeting())?;
+        let mut connection = Connection::open(target, &self.options.greeting())?;
+        if self.options.is_timed {
+            connection
+                .time(self.clock)
+                .map_err(|e| LoadError::Connection("timing a connection".into(), e))?;
+        }
         let data = epoll::EventData::new_u64(self.connections.len() as u64);
         epoll::add(&self.epoll, connection.socket(), data, epoll::EventFlags::IN).map_err(of_epoll)?;
         self.connections.push(connection);

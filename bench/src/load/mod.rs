@@ -34,6 +34,7 @@ pub mod tally;
 #[cfg(test)]
 mod tests;
 pub mod timeline;
+pub(crate) mod timing;
 pub mod value;
 pub mod values;
 

@@ -159,6 +159,9 @@ pub struct Options {
     /// Print progress to standard error every second
     #[arg(long, value_enum, default_value = "auto", default_missing_value = "always", num_args = 0..=1, require_equals = true, help_heading = "Output")]
     pub progress: Progress,
+    /// Whether the slowest operations are kept. It needs plain TCP connections
+    #[arg(skip)]
+    pub is_timed: bool,
 }
 
 impl Default for Options {

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
+use super::timing::Slowest;
+
 /// Kinds of errors told apart at most; further ones count as `other`.
 const ERROR_KINDS_MAX: usize = 64;
 /// Longer latencies count as this one, in nanoseconds.
@@ -23,12 +25,22 @@ pub struct Tally {
     errors: BTreeMap<String, u64>,
     moved: u64,
     asked: u64,
+    /// Empty unless the load [is timed](super::Options::is_timed).
+    pub(crate) slowest: Slowest,
 }
 
 impl Default for Tally {
     fn default() -> Self {
         let latency = Histogram::new_with_bounds(1, LATENCY_NANOS_MAX, 3).expect("the bounds are sound");
-        Self { latency, same: (0, 0), nils: 0, errors: BTreeMap::new(), moved: 0, asked: 0 }
+        Self {
+            latency,
+            same: (0, 0),
+            nils: 0,
+            errors: BTreeMap::new(),
+            moved: 0,
+            asked: 0,
+            slowest: Slowest::default(),
+        }
     }
 }
 
@@ -74,6 +86,7 @@ impl Tally {
         self.nils += other.nils;
         self.moved += other.moved;
         self.asked += other.asked;
+        other.slowest.iter().for_each(|timed| self.slowest.offer(timed));
         other.errors.iter().for_each(|(kind, count)| self.count_error(kind, *count));
     }
 
@@ -81,6 +94,7 @@ impl Tally {
     pub fn clear(&mut self) {
         self.latency.reset();
         self.errors.clear();
+        self.slowest = Slowest::default();
         (self.same, self.nils, self.moved, self.asked) = ((0, 0), 0, 0, 0);
     }
 

@@ -8,7 +8,7 @@ pub const FAMILIES: [&str; 6] = ["stage", "command", "stall", "sync", "follower"
 
 /// All families of durations. The released list above cannot grow.
 pub(crate) fn latency_families() -> impl Iterator<Item = &'static str> {
-    FAMILIES.into_iter().chain(["transaction"])
+    FAMILIES.into_iter().chain(["transaction", "socket"])
 }
 
 /// Where the labels of a command begin: its own, then those of its subcommands.

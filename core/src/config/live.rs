@@ -18,6 +18,8 @@ use crate::observe::logging;
 pub struct Live {
     /// Whether durations of requests are recorded; if not, they are only counted.
     pub latency_tracking: bool,
+    /// Whether the kernel reports when the input of clients arrived.
+    pub socket_timestamps: bool,
     /// Whether this node leads nothing that another one can lead.
     pub is_drained: bool,
     /// Whether it hands leaderships over so that they are spread.
@@ -56,6 +58,7 @@ impl Default for Live {
     fn default() -> Self {
         Self {
             latency_tracking: true,
+            socket_timestamps: false,
             is_drained: false,
             spreads_leaderships: true,
             log_level: logging::LEVEL,
@@ -158,6 +161,7 @@ impl Live {
         };
         let shown = match name {
             "latency-tracking" => switch(&mut self.latency_tracking)?,
+            "socket-timestamps" => switch(&mut self.socket_timestamps)?,
             "drained" => switch(&mut self.is_drained)?,
             "spread-leaderships" => switch(&mut self.spreads_leaderships)?,
             "log-level" => {
@@ -236,6 +240,7 @@ mod tests {
         let shown = [
             ("latency-monitor-threshold", "0"),
             ("latency-tracking", "yes"),
+            ("socket-timestamps", "no"),
             ("request-timeout", "10000"),
             ("reads", "leader"),
             ("notify-keyspace-events", ""),
@@ -298,7 +303,7 @@ mod tests {
     fn every_setting_that_is_said_to_reload_does() {
         let other = |name: &str| match name {
             "latency-tracking" | "spread-leaderships" => "no",
-            "drained" => "yes",
+            "drained" | "socket-timestamps" => "yes",
             "log-level" => "debug",
             "reads" => "stale 7",
             "slowlog-log-slower-than" => "-1",

@@ -162,6 +162,8 @@ pub struct Config {
     pub logs: logging::Options,
     /// Whether durations of requests are recorded.
     pub latency_tracking: bool,
+    /// Whether the kernel reports when the input of clients arrived.
+    pub socket_timestamps: bool,
     /// Whether this node leads nothing that another one can lead.
     pub is_drained: bool,
     /// Whether it hands leaderships over so that they are spread.
@@ -365,6 +367,7 @@ impl Given {
             nodes_tls: self.nodes_tls()?,
             admin: self.admin()?,
             logs: self.logs()?,
+            socket_timestamps: self.value("socket-timestamps", parse_bool)?.unwrap_or(false),
             latency_tracking: self.value("latency-tracking", parse_bool)?.unwrap_or(true),
             is_drained: self.value("drained", parse_bool)?.unwrap_or(false),
             spreads_leaderships: self.value("spread-leaderships", parse_bool)?.unwrap_or(true),
@@ -565,6 +568,7 @@ impl Config {
             (NOTIFY_KEYSPACE_EVENTS, self.event_classes.to_string()),
             ("tracking-table-max-keys", self.clients.tracked_keys_max.to_string()),
             ("latency-monitor-threshold", self.latency_monitor_millis.to_string()),
+            ("socket-timestamps", if self.socket_timestamps { "yes" } else { "no" }.to_owned()),
             ("latency-tracking", if self.latency_tracking { "yes" } else { "no" }.to_owned()),
             ("maxclients", self.clients.clients_max.to_string()),
             ("maxmemory", self.maxmemory.to_string()),

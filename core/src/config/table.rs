@@ -636,6 +636,14 @@ pub const SETTINGS: &[Setting] = &[
     )
     .reloads(),
     setting(
+        "socket-timestamps",
+        Kind::Bool,
+        "yes|no",
+        "no",
+        "Measure how long requests wait in their TCP sockets, with kernel receive timestamps",
+    )
+    .reloads(),
+    setting(
         "latency-monitor-threshold",
         Kind::Count,
         "MILLIS",

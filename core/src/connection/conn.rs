@@ -28,6 +28,7 @@ mod reads;
 mod replica_reads;
 mod ring;
 mod session;
+mod socket_waits;
 mod table;
 
 pub use arrivals::Arrivals;
@@ -35,6 +36,7 @@ pub(crate) use reads::PendingReads;
 pub(crate) use replica_reads::{ReplicaReads, Way};
 pub use ring::{Passed, Place, ReplyRing, Sketch};
 pub use session::Session;
+pub(crate) use socket_waits::SocketWaits;
 pub use table::Conns;
 
 pub use crate::exchange::depart::After;
@@ -154,6 +156,8 @@ pub struct Connection {
     pub(crate) discard_until: Option<Mono>,
     /// When `input` was read.
     pub arrivals: Arrivals,
+    /// How long it had waited before it was read.
+    pub(crate) socket_waits: SocketWaits,
     /// What is owed.
     pub ring: ReplyRing,
     /// To be sent at the end of the turn.
@@ -245,6 +249,7 @@ impl Connection {
             window_bytes: 0,
             discard_until: None,
             arrivals: Arrivals::default(),
+            socket_waits: SocketWaits::default(),
             ring: ReplyRing::default(),
             out: Vec::new(),
             unsent_bytes: 0,

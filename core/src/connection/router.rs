@@ -39,7 +39,7 @@ use crate::protocol::resp::Encoder;
 use crate::{ConnId, Outbox};
 use displaced::Displacements;
 use feed::Feed;
-use record::{Measured, Run};
+use record::{LastTurn, Measured, Run};
 
 pub(crate) use displaced::Rerun;
 pub(crate) use feed::Committed;
@@ -143,6 +143,7 @@ pub struct ReplyRouter {
     runs: Vec<Run>,
     /// Those of the last turn.
     measured: Vec<Measured>,
+    last_turn: LastTurn,
     /// What the ways to followers and their disks took in this turn, in nanoseconds.
     pub replicated: Vec<[u64; 2]>,
     /// Connections to which something happened in this turn.
@@ -200,6 +201,7 @@ impl ReplyRouter {
             passed: Vec::new(),
             runs: Vec::new(),
             measured: Vec::new(),
+            last_turn: LastTurn::default(),
             replicated: Vec::new(),
             listed: Vec::new(),
             unsent_bytes: 0,

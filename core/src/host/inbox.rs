@@ -27,8 +27,8 @@ pub struct Chunk {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
-    /// A buffer of the slab.
-    Slab(u16),
+    /// A buffer of the slab, and an offset in it.
+    Slab(u16, u16),
     /// An offset in `copied`.
     Copied(u32),
     /// An index in `messages`.
@@ -146,6 +146,8 @@ pub struct Inbox {
     copied: Vec<u8>,
     messages: Vec<Vec<u8>>,
     received_at_ticks: u64,
+    arrivals: Vec<(ConnId, u64)>,
+    sent_at_ticks: u64,
     away: Away,
 }
 
@@ -191,9 +193,9 @@ impl Inbox {
     pub fn bytes(&self, chunk: Chunk) -> &[u8] {
         let len = chunk.len as usize;
         match chunk.place {
-            Place::Slab(buffer) => {
+            Place::Slab(buffer, offset) => {
                 let slab = self.slab.as_ref().expect("a chunk of the slab was pushed by a host with one");
-                &slab.bytes(buffer)[..len]
+                &slab.bytes(buffer)[usize::from(offset)..][..len]
             }
             Place::Copied(offset) => &self.copied[offset as usize..][..len],
             Place::Message(index) => &self.messages[index as usize],
@@ -204,6 +206,29 @@ impl Inbox {
     #[must_use]
     pub const fn received_at_ticks(&self) -> u64 {
         self.received_at_ticks
+    }
+
+    /// For each receive of this turn that has a timestamp: its connection, and the time-stamp counter
+    /// when its bytes reached the socket.
+    #[must_use]
+    pub fn arrivals(&self) -> &[(ConnId, u64)] {
+        &self.arrivals
+    }
+
+    /// The time-stamp counter when the kernel had taken the sends of the last turn that had any.
+    #[must_use]
+    pub const fn sent_at_ticks(&self) -> u64 {
+        self.sent_at_ticks
+    }
+
+    /// For hosts: notes when the bytes of a receive reached the socket.
+    pub fn push_arrival(&mut self, conn: ConnId, ticks: u64) {
+        self.arrivals.push((conn, ticks));
+    }
+
+    /// For hosts: notes when the kernel had taken the sends of a turn.
+    pub const fn set_sent_at_ticks(&mut self, ticks: u64) {
+        self.sent_at_ticks = ticks;
     }
 
     /// What the host was about since the last turn: it notes it, the machine takes it.
@@ -251,9 +276,14 @@ impl Inbox {
 
     /// For hosts with a slab: `len` bytes arrived in `buffer`, which the host holds until [`Inbox::clear`].
     pub fn push_received_in_slab(&mut self, conn: ConnId, buffer: u16, len: u32) {
+        self.push_received_at_offset(conn, buffer, 0, len);
+    }
+
+    /// The same for bytes that start at `offset` in the buffer.
+    pub(crate) fn push_received_at_offset(&mut self, conn: ConnId, buffer: u16, offset: u16, len: u32) {
         assert!(len > 0, "an empty receive is an end, not a chunk");
         self.slab_used.push(buffer);
-        self.events.push(Event::Received { conn, chunk: Chunk { place: Place::Slab(buffer), len } });
+        self.events.push(Event::Received { conn, chunk: Chunk { place: Place::Slab(buffer, offset), len } });
     }
 
     /// For hosts: a message of a sibling core.
@@ -275,6 +305,7 @@ impl Inbox {
     /// For hosts: empties the inbox. The buffers of messages go to `message`, those of the slab to `buffer`.
     pub fn clear(&mut self, message: impl FnMut(Vec<u8>), mut buffer: impl FnMut(&mut Slab, u16)) {
         self.events.clear();
+        self.arrivals.clear();
         self.copied.clear();
         self.copied.shrink_to(COPIED_BYTES_KEPT);
         self.messages.drain(..).for_each(message);

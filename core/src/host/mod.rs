@@ -10,6 +10,7 @@ pub(crate) mod ids;
 pub(crate) mod inbox;
 pub(crate) mod outbox;
 pub mod pin;
+pub mod receive_time;
 pub mod resolver;
 pub mod sim;
 mod slab;

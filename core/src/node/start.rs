@@ -508,6 +508,7 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
     let own = config.shown.iter().map(|(name, value)| (*name, value.as_str()));
     Live {
         latency_tracking: config.latency_tracking,
+        socket_timestamps: config.socket_timestamps,
         is_drained: config.is_drained,
         spreads_leaderships: config.spreads_leaderships,
         log_level: config.logs.level,

@@ -9,7 +9,7 @@ use pinion_wal::disk::{SYNC_KINDS, SyncKind, SyncTimes};
 
 use super::clock::{TurnClock, nanos};
 use super::metrics::{Counters, Pace};
-use super::series::{FOLLOWER_PARTS, Name, Series, TOTAL, TRANSACTION_STAGES};
+use super::series::{FOLLOWER_PARTS, Name, SOCKET_WAITS, Series, TOTAL, TRANSACTION_STAGES};
 use super::slow::Slow;
 use super::spikes::{Event, Spikes};
 use super::spread::Spread;
@@ -54,6 +54,8 @@ pub struct Observer {
     followers: [Spread; 2],
     /// The steps of transactions across groups, in ticks.
     pub transactions: [Spread; TRANSACTION_STAGES.len()],
+    /// The waits before the first stage and after the last one, in ticks.
+    pub socket_waits: [Spread; SOCKET_WAITS.len()],
     /// Rates of commands, received bytes and sent bytes.
     pace: Pace<3>,
 }
@@ -74,6 +76,7 @@ impl Observer {
             unsent: Spread::default(),
             followers: Default::default(),
             transactions: Default::default(),
+            socket_waits: Default::default(),
             pace: Pace::default(),
         }
     }
@@ -170,6 +173,7 @@ impl Observer {
         self.unsent.reset();
         self.followers = Default::default();
         self.transactions = Default::default();
+        self.socket_waits = Default::default();
         tally.reset_spreads();
     }
 
@@ -197,6 +201,9 @@ impl Observer {
             .for_each(|(part, spread)| put(Name::Follower(part), spread));
         for (stage, spread) in TRANSACTION_STAGES.iter().zip(&self.transactions) {
             put(Name::Transaction(stage), spread);
+        }
+        for (wait, spread) in SOCKET_WAITS.iter().zip(&self.socket_waits) {
+            put(Name::Socket(wait), spread);
         }
         put(Name::Unsent, &self.unsent);
         series

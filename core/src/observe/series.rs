@@ -10,6 +10,8 @@
 //! | `follower/network` | of the ways of an entry to a follower and of its answer back, with the waits for a turn at both ends; told by leaders, of answers that came before the entry was applied |
 //! | `follower/disk` | in which these entries waited for the disk of the follower |
 //! | `transaction/STEP` | in which a batch of transactions waited for its locks, its prepares or its commit |
+//! | `socket/receive` | in which input waited in a client's socket, once per read; needs `socket-timestamps` |
+//! | `socket/send` | from the end of the stages until the kernel had taken all sends of that turn, once per reply |
 //! | `client/unsent` | in which a client took nothing of what it was sent, up to when it did |
 
 use std::fmt;
@@ -39,6 +41,8 @@ pub enum Name {
     Unsent,
     /// One of the [`TRANSACTION_STAGES`].
     Transaction(&'static str),
+    /// One of the [`SOCKET_WAITS`].
+    Socket(&'static str),
 }
 
 fn stage_name(stage: usize) -> &'static str {
@@ -55,6 +59,7 @@ impl fmt::Display for Name {
             Self::Follower(part) => write!(f, "follower/{part}"),
             Self::Unsent => f.write_str("client/unsent"),
             Self::Transaction(stage) => write!(f, "transaction/{stage}"),
+            Self::Socket(wait) => write!(f, "socket/{wait}"),
         }
     }
 }
@@ -64,6 +69,9 @@ pub const FOLLOWER_PARTS: [&str; 2] = ["network", "disk"];
 
 /// The steps of a transaction across groups that wait for other groups.
 pub const TRANSACTION_STAGES: [&str; 3] = ["lock", "prepare", "commit"];
+
+/// The waits of a request before its first stage and after its last one.
+pub const SOCKET_WAITS: [&str; 2] = ["receive", "send"];
 
 /// The stage behind the last.
 pub const TOTAL: usize = STAGE_COUNT;

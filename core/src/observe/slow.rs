@@ -1,7 +1,8 @@
 //! The requests that took longest, with their whole stage record.
 //!
 //! A core keeps the [`SLOWEST_MAX`] slowest since they were last forgotten, and the newest of those above a threshold, for
-//! SLOWLOG. Both are bounded: a record takes [`sketch::BYTES_MAX`] bytes of arguments at most, and about 300 more.
+//! SLOWLOG. The slowest are ranked with their socket waits, whereas SLOWLOG uses the stages only.
+//! Both are bounded: a record takes [`sketch::BYTES_MAX`] bytes of arguments at most, and about 300 more.
 
 pub mod sketch;
 
@@ -10,6 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use crate::command::Label;
+use crate::observe::series::SOCKET_WAITS;
 use crate::observe::stages::STAGE_COUNT;
 
 /// Requests of a core that are kept as its slowest.
@@ -30,6 +32,8 @@ pub struct Record {
     pub label: Label,
     /// How long it was in each stage, in nanoseconds.
     pub stage_nanos: [u64; STAGE_COUNT],
+    /// How long it waited before the first stage and after the last one, in nanoseconds.
+    pub socket_nanos: [u64; SOCKET_WAITS.len()],
     /// Its arguments, shortened, as [`sketch::write`] wrote them.
     pub sketch: Vec<u8>,
     /// The address of its client; empty: the connection was gone.
@@ -45,9 +49,15 @@ impl Record {
         self.stage_nanos.iter().sum()
     }
 
+    /// The sum of its stages and its socket waits, in nanoseconds.
+    #[must_use]
+    pub fn elapsed_nanos(&self) -> u64 {
+        self.whole_nanos() + self.socket_nanos.iter().sum::<u64>()
+    }
+
     fn write(&self, out: &mut Vec<u8>) {
         let numbers = [self.id, u64::from(self.core), self.wall_ms, self.label.code()];
-        for number in numbers.iter().chain(&self.stage_nanos) {
+        for number in numbers.iter().chain(&self.stage_nanos).chain(&self.socket_nanos) {
             out.extend_from_slice(&number.to_le_bytes());
         }
         for bytes in [&self.sketch[..], self.peer.as_bytes(), &self.name] {
@@ -60,9 +70,10 @@ impl Record {
         let (id, core, wall_ms) = (number(bytes), number(bytes) as u16, number(bytes));
         let label = Label::from_code(number(bytes));
         let stage_nanos = std::array::from_fn(|_| number(bytes));
+        let socket_nanos = std::array::from_fn(|_| number(bytes));
         let (sketch, peer, name) = (part(bytes), part(bytes), part(bytes));
         let peer = String::from_utf8_lossy(&peer).into_owned();
-        Self { id, core, wall_ms, label, stage_nanos, sketch, peer, name }
+        Self { id, core, wall_ms, label, stage_nanos, socket_nanos, sketch, peer, name }
     }
 }
 
@@ -183,8 +194,8 @@ impl Slow {
 
     /// Keeps a record, wherever it belongs.
     pub fn keep(&mut self, record: Record) {
-        let (nanos, id, record) = (record.whole_nanos(), record.id, Rc::new(record));
-        if self.is_logged(nanos) {
+        let (nanos, id, record) = (record.elapsed_nanos(), record.id, Rc::new(record));
+        if self.is_logged(record.whole_nanos()) {
             if self.log.len() == self.log_max {
                 self.log.pop_front();
             }
@@ -230,7 +241,7 @@ pub fn newest(mut records: Vec<Record>, count: usize) -> Vec<Record> {
 /// Puts the slowest of several cores in order, slowest first, and keeps `count` of them.
 #[must_use]
 pub fn slowest(mut records: Vec<Record>, count: usize) -> Vec<Record> {
-    records.sort_by_key(|record| (Reverse(record.whole_nanos()), record.id));
+    records.sort_by_key(|record| (Reverse(record.elapsed_nanos()), record.id));
     records.truncate(count);
     records
 }
@@ -248,6 +259,7 @@ mod tests {
             wall_ms: 1_000 + id,
             label: Label::NONE,
             stage_nanos,
+            socket_nanos: [id % 7, id % 11],
             sketch: vec![7; id as usize % 5],
             peer: if id.is_multiple_of(2) { "[::1]:7000" } else { "" }.to_owned(),
             name: b"name"[..id as usize % 5].to_vec(),
@@ -261,7 +273,7 @@ mod tests {
         let mut all = Vec::new();
         for _ in 0..2_000 {
             let record = record(slow.next_id(1, 3), rng.u64(..100_000));
-            if slow.wants(record.whole_nanos()) {
+            if slow.wants(record.elapsed_nanos()) {
                 slow.keep(record.clone());
             }
             all.push(record);

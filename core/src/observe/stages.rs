@@ -12,6 +12,8 @@
 //! | apply | its reply was produced; all the time of what asks every core, or waits for a file, counts here |
 //! | reply | the send that carries the reply was given to the host |
 //!
+//! The waits in the socket before and after these stages are [measured separately](crate::series::SOCKET_WAITS).
+//!
 //! The path begins when its last byte was taken from the kernel. A [`Trail`] holds one reading of the time-stamp
 //! counter per stage, shared by all requests that passed it together; a stage that a request did not pass (a read is not
 //! proposed) takes no time. Readings of two cores may differ by some ticks: each is clamped between its predecessor

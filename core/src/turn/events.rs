@@ -45,6 +45,9 @@ impl<O: Owner> Core<O> {
                 self.bus().take_peer_packets(outbox);
             }
         }
+        if self.live.socket_timestamps && self.clock.tracking {
+            self.connections.router.note_arrivals(inbox.arrivals(), received_ticks, &mut self.observer);
+        }
         self.sender().count_copies();
         self.connections.end_waits();
         self.end_level_wait();

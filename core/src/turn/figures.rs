@@ -34,6 +34,8 @@ impl<O: Owner> Core<O> {
                 figures.whole = self.observer.stages.whole_distribution(per_micro);
                 let steps = self.observer.transactions.each_ref();
                 figures.transaction_steps = steps.map(|step| Distribution::of_spread(step, per_micro));
+                let waits = self.observer.socket_waits.each_ref();
+                figures.socket_waits = waits.map(|wait| Distribution::of_spread(wait, per_micro));
                 *draw = Draw::Commands(0);
                 return false;
             }

@@ -172,6 +172,12 @@ impl Interval {
         self.family("transaction", &pinion_core::series::TRANSACTION_STAGES)
     }
 
+    /// How long requests waited before their first stage and after their last one.
+    #[must_use]
+    pub fn socket_waits(&self) -> Vec<Line> {
+        self.family("socket", &pinion_core::series::SOCKET_WAITS)
+    }
+
     fn family(&self, family: &str, names: &[&str]) -> Vec<Line> {
         let of = |name: &&str| self.all(&format!("{family}/{name}"));
         let whole = names.iter().map(|name| of(name).sum).sum();

@@ -39,7 +39,15 @@ fn slow_request(record: &Value) -> Option<String> {
         let Value::Int(nanos) = pair[1] else { return None };
         durations.push((pair[0].text()?, nanos));
     }
-    let (_, total) = durations.pop().filter(|(name, _)| name == "total")?;
+    let (_, mut total) = durations.pop().filter(|(name, _)| name == "total")?;
+    // Older servers report no socket waits.
+    if let Some(Value::Array(waits)) = field("socket_ns")
+        && let [_, Value::Int(receive), _, Value::Int(send)] = waits[..]
+    {
+        durations.insert(0, ("socket: receive".to_owned(), receive));
+        durations.push(("socket: send".to_owned(), send));
+        total += receive + send;
+    }
     let arguments: Vec<String> = arguments.iter().map(shown).collect();
     let mut out = format!(
         "{:>12.1} us  core {core}  {}  {}\n",
@@ -89,5 +97,11 @@ mod tests {
         assert_eq!(lines[0], "4.0 us  core 1  127.0.0.1:7  SET a\\nb");
         assert_eq!(lines[1..], ["3.0 us  75.0 %  persist", "1.0 us  25.0 %  reply"]);
         assert_eq!(slow_request(&Value::Int(1)), None);
+        let Value::Array(mut fields) = record else { unreachable!() };
+        let waits = vec![bulk("receive"), Value::Int(5_000), bulk("send"), Value::Int(1_000)];
+        fields.extend([bulk("socket_ns"), Value::Array(waits)]);
+        let lines = slow_request(&Value::Array(fields)).expect("it is a request");
+        let lines: Vec<_> = lines.lines().map(str::trim).collect();
+        assert_eq!([lines[1], lines[4]], ["5.0 us  50.0 %  socket: receive", "1.0 us  10.0 %  socket: send"]);
     }
 }

@@ -102,7 +102,11 @@ pub fn table(interval: &Interval) -> String {
     }
     put("command", &interval.commands());
     put("sync", &interval.syncs());
-    for (family, lines) in [("follower", interval.followers()), ("transaction", interval.transactions())] {
+    for (family, lines) in [
+        ("socket", interval.socket_waits()),
+        ("follower", interval.followers()),
+        ("transaction", interval.transactions()),
+    ] {
         if !lines.is_empty() {
             put(family, &lines);
         }

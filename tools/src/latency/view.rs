@@ -105,9 +105,10 @@ pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, standing:
     let height = |lines: usize, more: usize| Constraint::Length((lines + more) as u16);
     let untaken = if interval.untaken.is_empty() { 0 } else { interval.untaken.len().min(8) + 2 };
     let (followers, transactions) = (interval.followers(), interval.transactions());
-    let [abroad, steps] =
-        [&followers, &transactions].map(|lines| if lines.is_empty() { 0 } else { lines.len() + 3 });
-    let middle = (interval.stalls().len() + 2).max(interval.cores.len() + 3) + abroad + steps;
+    let sockets = interval.socket_waits();
+    let [waits, abroad, steps] =
+        [&sockets, &followers, &transactions].map(|lines| if lines.is_empty() { 0 } else { lines.len() + 3 });
+    let middle = (interval.stalls().len() + 2).max(interval.cores.len() + 3) + waits + abroad + steps;
     let areas = Layout::vertical([
         Constraint::Length(1),
         height(stages.len(), 3),
@@ -124,15 +125,17 @@ pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, standing:
     frame.render_widget(Paragraph::new(title), top);
     durations(frame, stage_area, " stages of all requests ", 10, &stages);
     let [left, right] = Layout::horizontal([Constraint::Length(68), Constraint::Min(30)]).areas(middle);
-    let [core_area, sync_area, follower_area, transaction_area] = Layout::vertical([
+    let [core_area, sync_area, socket_area, follower_area, transaction_area] = Layout::vertical([
         height(interval.cores.len(), 3),
         Constraint::Fill(1),
+        height(waits, 0),
         height(abroad, 0),
         height(steps, 0),
     ])
     .areas(left);
     cores(frame, core_area, interval);
     times(frame, sync_area, " syncs of the disk ", &syncs);
+    times(frame, socket_area, " waits in sockets, outside the stages ", &sockets);
     times(frame, follower_area, " entries on their way to followers ", &followers);
     times(frame, transaction_area, " steps of transactions across groups ", &transactions);
     stalls(frame, right, interval);

@@ -1,12 +1,14 @@
 //! Answers about the requests that took longest: SLOWLOG and PINION SLOWEST.
 //!
 //! `PINION SLOWEST [count]` answers, slowest first, an array per request: `["id", n, "time_ms", n, "core", n, "command",
-//! name, "client", address, "name", name, "arguments", [argument, …], "stages_ns", [stage, n, …, "total", n]]`, the nine
-//! stages in their order and then `total`, which is their exact sum.
+//! name, "client", address, "name", name, "arguments", [argument, …], "stages_ns", [stage, n, …, "total", n],
+//! "socket_ns", ["receive", n, "send", n]]`. `total` is the exact sum of the nine stages. The order of the requests
+//! counts the socket waits too.
 
 use super::Context;
 use crate::cluster::owner::Owner;
 pub use crate::connection::report::Slowness;
+use crate::observe::series::SOCKET_WAITS;
 use crate::observe::slow::{self, Record, sketch};
 use crate::observe::stages::STAGES;
 use crate::protocol::resp::Encoder;
@@ -49,7 +51,7 @@ fn encode_logged(record: &Record, encoder: &mut Encoder<'_>) {
 }
 
 fn encode_whole(record: &Record, encoder: &mut Encoder<'_>) {
-    encoder.array(16);
+    encoder.array(18);
     for (name, number) in [("id", record.id), ("time_ms", record.wall_ms), ("core", u64::from(record.core))] {
         encoder.bulk(name.as_bytes());
         encoder.integer(number as i64);
@@ -71,4 +73,10 @@ fn encode_whole(record: &Record, encoder: &mut Encoder<'_>) {
     }
     encoder.bulk(b"total");
     encoder.integer(record.whole_nanos() as i64);
+    encoder.bulk(b"socket_ns");
+    encoder.array(2 * SOCKET_WAITS.len());
+    for (wait, nanos) in SOCKET_WAITS.iter().zip(record.socket_nanos) {
+        encoder.bulk(wait.as_bytes());
+        encoder.integer(nanos as i64);
+    }
 }

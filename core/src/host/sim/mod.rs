@@ -429,9 +429,10 @@ impl<M: Machine> SimHost<M> {
         let inbox = &mut self.cores[wire.core].inbox;
         if !wire.paused && !wire.ended && wire.closing.is_none() {
             let most = || self.rng.usize(1..=self.world.receive_bytes_max);
-            if let Some(piece) = wire.arrive(self.now, most) {
+            if let Some((arrived, piece)) = wire.arrive(self.now, most) {
                 self.hash.write(&piece);
                 inbox.push_received(wire.conn, &piece);
+                inbox.push_arrival(wire.conn, arrived.0);
             } else if wire.finishing && wire.sending.is_empty() {
                 wire.ended = true;
                 inbox.push(Event::ReceiveEnded { conn: wire.conn, end: ReceiveEnd::Eof });

@@ -69,15 +69,15 @@ impl Wire {
         self.sending.push_back((due, bytes.to_vec()));
     }
 
-    /// The next piece that is due, of at most `most` bytes.
-    pub fn arrive(&mut self, now: Mono, most: impl FnOnce() -> usize) -> Option<Vec<u8>> {
-        let (_, mut bytes) = self.sending.pop_front_if(|(due, _)| *due <= now)?;
+    /// The next piece that is due, of at most `most` bytes, and the time at which it reached the socket.
+    pub fn arrive(&mut self, now: Mono, most: impl FnOnce() -> usize) -> Option<(Mono, Vec<u8>)> {
+        let (arrived, mut bytes) = self.sending.pop_front_if(|(due, _)| *due <= now)?;
         let most = most();
         if bytes.len() > most {
             let rest = bytes.split_off(most);
-            self.sending.push_front((now, rest));
+            self.sending.push_front((arrived, rest));
         }
-        Some(bytes)
+        Some((arrived, bytes))
     }
 
     /// The client takes the oldest send; answers whether there was one.

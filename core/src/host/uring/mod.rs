@@ -167,6 +167,8 @@ pub struct Uring {
     now_ticks: u64,
     /// The counter when what the host does between turns was looked at last.
     watched_ticks: u64,
+    /// Whether the last turn made sends that the kernel has not been given yet.
+    has_queued_sends: bool,
 }
 
 impl Uring {
@@ -214,6 +216,7 @@ impl Uring {
             now,
             now_ticks,
             watched_ticks: 0,
+            has_queued_sends: false,
         })
     }
 
@@ -312,6 +315,7 @@ impl Uring {
             }
             let sends = self.carry_out();
             self.courtesy.note_sends(sends);
+            self.has_queued_sends = sends > 0;
             self.net.push_long_sends(&mut self.ring);
             self.end_watch(Stall::CarryOut);
             if self.outbox.take_background() {
@@ -363,6 +367,8 @@ impl Uring {
     fn gather(&mut self) {
         self.begin_watch();
         self.net.begin(self.moment());
+        self.live.look();
+        self.net.wants_timestamps = self.live.socket_timestamps;
         self.net.tell_broken(&mut self.inbox);
         self.ring_completions();
         let Self { mesh, inbox, .. } = self;
@@ -373,6 +379,7 @@ impl Uring {
         self.handshake_due = self.net.shake_hands(&mut self.ring, &mut self.inbox);
         self.end_watch(Stall::CarryOut);
         self.inbox.set_received_at_ticks(self.watched_ticks);
+        self.net.report_arrivals(self.watched_ticks, self.ticks.per_micro(), &mut self.inbox);
     }
 
     /// What the host does from now on is to take no time.
@@ -673,6 +680,9 @@ impl Uring {
     fn enter_ring(&mut self, wait: Wait) {
         self.begin_watch();
         self.enter_kernel(wait);
+        if std::mem::take(&mut self.has_queued_sends) {
+            self.inbox.set_sent_at_ticks(self.ticks.now());
+        }
         if wait == Wait::No {
             self.end_watch(Stall::Enter);
         }

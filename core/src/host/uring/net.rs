@@ -6,10 +6,11 @@
 
 mod handshakes;
 mod secure;
+mod timed;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, IntoRawFd, OwnedFd};
 
 use io_uring::{opcode, types};
 use pinion_wal::Mono;
@@ -20,6 +21,7 @@ use super::ring::{Completion, RECEIVE_GROUP, Ring};
 use super::{Arrival, Token, TokenKind, Way};
 use crate::budget::ledger::Lease;
 use crate::config::TlsRules;
+use crate::host::receive_time;
 use crate::{Address, ConnId, Event, Inbox, Outbox, ReceiveEnd};
 
 /// A closed connection whose peer takes nothing of what is left for this time, in milliseconds, is dropped.
@@ -59,6 +61,10 @@ pub struct Net {
     secure: Secure,
     /// The time, as of the last look at completions.
     now: Mono,
+    /// The `socket-timestamps` setting.
+    pub wants_timestamps: bool,
+    /// The receives since [`Net::report_arrivals`], each with its timestamp.
+    arrivals: Vec<(ConnId, u64)>,
 }
 
 #[derive(Default)]
@@ -84,6 +90,10 @@ struct Conn {
     /// Bytes that the kernel has taken.
     given_bytes: u64,
     receive: Receive,
+    /// Whether it is a client's TCP connection. Only those get timestamps.
+    may_be_timed: bool,
+    /// Whether the receive in the kernel is a [timed] one.
+    is_timed: bool,
     /// The machine wants to receive.
     wanted: bool,
     /// The end of receiving was reported.
@@ -193,6 +203,8 @@ impl Net {
             send_bytes_max: if matches!(way, Way::Unix(_)) { SEND_BYTES_MAX_FILE } else { SEND_BYTES_MAX },
             given_bytes: 0,
             receive: Receive::Off,
+            may_be_timed: matches!(way, Way::Plain | Way::Tls),
+            is_timed: false,
             wanted: true,
             ended: false,
             sending: None,
@@ -323,28 +335,50 @@ impl Net {
         }
     }
 
+    /// Tells the machine when the received bytes arrived. `now_ticks` is the time-stamp counter.
+    pub fn report_arrivals(&mut self, now_ticks: u64, ticks_per_micro: u64, inbox: &mut Inbox) {
+        if self.arrivals.is_empty() {
+            return;
+        }
+        let now = receive_time::now();
+        for (conn, arrived) in self.arrivals.drain(..) {
+            let waited_ticks = now.saturating_sub(arrived).saturating_mul(ticks_per_micro) / 1_000;
+            inbox.push_arrival(conn, now_ticks.saturating_sub(waited_ticks));
+        }
+    }
+
     /// Bytes, or the end, of a connection.
-    pub fn received(&mut self, completion: Completion, ring: &mut Ring, inbox: &mut Inbox) {
+    pub fn received(&mut self, mut completion: Completion, ring: &mut Ring, inbox: &mut Inbox) {
         let conn = self.conn_of(completion.token);
-        let Self { slots, secure, starved, .. } = self;
+        let Self { slots, secure, starved, arrivals, wants_timestamps, .. } = self;
         let state = slots[conn.slot as usize].conn.as_mut();
         let state = state.expect("a connection stays until its receive has ended");
         let mut has_records = false;
         if !completion.more() {
             state.receive = Receive::Off;
         }
+        if state.is_timed != (*wants_timestamps && state.may_be_timed) {
+            // The setting has changed. The next receive follows it.
+            Self::cancel_receive(conn, state, ring);
+        }
         if let Some(buffer) = completion.buffer() {
             let slab = inbox.slab_mut().expect("the kernel uses buffers of the slab");
             // SAFETY: the kernel has completed the receive into this buffer and does not use it until it is lent again.
             unsafe { slab.take_back(buffer) };
+            let offset = if state.is_timed && completion.result > 0 { timed::HEADER_BYTES } else { 0 };
+            completion.result -= i32::from(offset);
+            if offset > 0 && completion.result > 0 {
+                arrivals.extend(timed::arrival(slab.bytes(buffer)).map(|nanos| (conn, nanos)));
+            }
             match u32::try_from(completion.result) {
                 Ok(len) if len > 0 && state.close == Close::No => match &mut state.tls {
-                    None => inbox.push_received_in_slab(conn, buffer, len),
+                    None => inbox.push_received_at_offset(conn, buffer, offset, len),
                     Some(tls) => {
                         // After its farewell a client has nothing to say.
                         has_records = !state.ended;
                         if has_records {
-                            tls.session.receive(&slab.bytes(buffer)[..len as usize], &mut secure.scratch);
+                            let records = &slab.bytes(buffer)[usize::from(offset)..][..len as usize];
+                            tls.session.receive(records, &mut secure.scratch);
                         }
                         ring.lend(slab, buffer);
                     }
@@ -451,11 +485,19 @@ impl Net {
     }
 
     fn arm(&mut self, conn: ConnId, ring: &mut Ring) {
+        let wants_timestamps = self.wants_timestamps;
         let Some(state) = self.get(conn) else { return };
         if state.receive != Receive::Off || !state.wanted || state.ended {
             return;
         }
         state.receive = Receive::Armed;
+        let is_timed = wants_timestamps && state.may_be_timed;
+        if std::mem::replace(&mut state.is_timed, is_timed) != is_timed {
+            receive_time::enable(state.socket.as_fd(), is_timed);
+        }
+        if is_timed {
+            return timed::arm(&state.socket, Token::conn(TokenKind::Receive, conn), ring);
+        }
         let entry = opcode::RecvMulti::new(types::Fd(state.socket.as_raw_fd()), RECEIVE_GROUP).build();
         super::ring::push_without_memory(ring, &entry, Token::conn(TokenKind::Receive, conn));
     }

@@ -4,7 +4,7 @@ use hdrhistogram::Histogram;
 use pinion_shard::{RangeLoad, ReplicaStatus};
 
 use crate::observe::metrics::Counters;
-use crate::observe::series::TRANSACTION_STAGES;
+use crate::observe::series::{SOCKET_WAITS, TRANSACTION_STAGES};
 use crate::observe::spread::Spread;
 use crate::observe::stages::STAGE_COUNT;
 use crate::observe::stalls::CLASS_COUNT;
@@ -100,6 +100,8 @@ pub struct CoreFigures {
     pub whole: Distribution,
     /// The steps of its transactions across groups: lock, prepare and commit.
     pub transaction_steps: [Distribution; TRANSACTION_STAGES.len()],
+    /// The waits of its requests before and after the stages: receive and send.
+    pub socket_waits: [Distribution; SOCKET_WAITS.len()],
     /// Its commands, in the order of the table.
     pub commands: Vec<CommandFigures>,
     /// Its errors, by code.

@@ -19,7 +19,7 @@ use super::labels::{CODES_MAX, COMMANDS_MAX, CORES_MAX, GROUPS_MAX, bounded};
 use super::{BOUNDS_MICROS, CoreFigures, Distribution};
 use crate::observe::metrics::Counters;
 use crate::observe::metrics::Kind::{self, Now, Total};
-use crate::observe::series::TRANSACTION_STAGES;
+use crate::observe::series::{SOCKET_WAITS, TRANSACTION_STAGES};
 use crate::observe::stages::STAGES;
 use crate::observe::stalls::CLASSES;
 
@@ -296,6 +296,14 @@ impl Scrape {
         let mut family = Family::of(encoder, "request", help, Some(&Unit::Seconds), MetricType::Histogram)?;
         for (core, durations) in self.by_core(|of| of.whole, |sum, more| sum.add(&more)) {
             family.distribution(&[("core", core)], &durations)?;
+        }
+        let help = "Time before the first stage (receive) and after the last one (send)";
+        let mut family =
+            Family::of(encoder, "socket_wait", help, Some(&Unit::Seconds), MetricType::Histogram)?;
+        for (place, wait) in SOCKET_WAITS.into_iter().enumerate() {
+            for (core, durations) in self.by_core(|of| of.socket_waits[place], |sum, more| sum.add(&more)) {
+                family.distribution(&[("core", &core[..]), ("direction", wait)], &durations)?;
+            }
         }
         let help = "Time that a batch of transactions waited for its locks, its prepares or its commit";
         let mut family =

@@ -75,9 +75,9 @@ fn slowest(client: &mut Client) -> Vec<(String, u64, u64)> {
     let count: usize = next().parse().expect("a count");
     let mut all = Vec::new();
     for _ in 0..count {
-        assert_eq!(next(), "16");
+        assert_eq!(next(), "18");
         let (mut key, mut stages) = (String::new(), Vec::new());
-        for _ in 0..8 {
+        for _ in 0..9 {
             match next().as_str() {
                 "arguments" => {
                     let arguments: Vec<String> =
@@ -89,6 +89,7 @@ fn slowest(client: &mut Client) -> Vec<(String, u64, u64)> {
                     stages =
                         values.skip(1).step_by(2).map(|nanos| nanos.parse().expect("a number")).collect();
                 }
+                "socket_ns" => (0..next().parse().expect("a count")).for_each(|_| drop(next())),
                 _ => drop(next()),
             }
         }
@@ -138,6 +139,72 @@ fn stages_name_what_clients_wait_for() {
         }
     }
     panic!("{:.1} % of what clients wait for has no name", least * 100.0);
+}
+
+/// The receive wait and the send wait of each of the slowest requests, in nanoseconds.
+fn socket_waits_of_slowest(client: &mut Client) -> Vec<[u64; 2]> {
+    client.send(&["PINION", "SLOWEST"]);
+    let mut next = || client.receive().expect("nothing of this is missing");
+    let count = next().parse().expect("a count");
+    let waits = |_| {
+        while next() != "socket_ns" {}
+        let fields: Vec<String> = (0..5).map(|_| next()).collect();
+        [2, 4].map(|at| fields[at].parse().expect("a number"))
+    };
+    (0..count).map(waits).collect()
+}
+
+/// The setting also reaches connections that are open, and switching it loses no bytes.
+#[test]
+fn the_kernel_reports_how_long_a_request_waited_for_a_stopped_server() {
+    use rustix::process::{Pid, Signal, kill_process};
+    const STOPPED: Duration = Duration::from_millis(200);
+    let scratch = Scratch::new("socket-wait");
+    let Some(cpus) = super::cpus(1) else { return };
+    let server = Server::start(&scratch, &["--cores", &cpus, "--memory", "256MiB"]);
+    let process = Pid::from_raw(server.process_id().cast_signed()).expect("the id is positive");
+    let is_stopped = || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", server.process_id())).expect("it runs");
+        let mut states =
+            threads.flatten().filter_map(|it| std::fs::read_to_string(it.path().join("stat")).ok());
+        states.all(|stat| stat.contains("(iou-") || stat.contains(") T "))
+    };
+    let mut client = server.connect();
+    let large: String = (0..20_000).map(|number| format!("{number},")).collect();
+    for setting in ["yes", "no", "yes"] {
+        assert_eq!(client.ask(&["CONFIG", "SET", "socket-timestamps", setting]), "OK");
+        assert_eq!(client.ask(&["SET", "large", &large]), "OK");
+        assert!(client.ask(&["GET", "large"]) == large, "the value changed");
+        // The kernel turns timestamps on in the background.
+        std::thread::sleep(Duration::from_millis(50));
+        assert_eq!(client.ask(&["PINION", "SLOWEST", "RESET"]), "OK");
+        assert_eq!(client.ask(&["PING"]), "PONG");
+        kill_process(process, Signal::STOP).expect("the server runs");
+        while !is_stopped() {
+            std::thread::yield_now();
+        }
+        let begun = Instant::now();
+        client.send(&["PING"]);
+        std::thread::sleep(STOPPED);
+        kill_process(process, Signal::CONT).expect("the server runs");
+        assert_eq!(client.receive().as_deref(), Some("PONG"));
+        let waited = begun.elapsed();
+        let waits = socket_waits_of_slowest(&mut client);
+        let longest =
+            waits.iter().map(|[receive, _]| Duration::from_nanos(*receive)).max().expect("requests");
+        if setting == "yes" {
+            assert!(STOPPED / 2 < longest && longest < 2 * waited, "{longest:?} of {waited:?}");
+        } else {
+            assert_eq!(longest, Duration::ZERO);
+        }
+        assert!(waits.iter().all(|[_, send]| *send > 0), "{waits:?}");
+    }
+    // A timed receive reports the end of the input.
+    let mut stream = TcpStream::connect(server.address).expect("it listens");
+    stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a socket has this option");
+    stream.write_all(b"PING\r\n").expect("it reads");
+    stream.shutdown(std::net::Shutdown::Write).expect("the socket is open");
+    assert_eq!(std::io::read_to_string(stream).expect("the server closes it"), "+PONG\r\n");
 }
 
 /// A client that reads nothing is named, and the others' requests are as fast as before.

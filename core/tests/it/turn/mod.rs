@@ -18,6 +18,7 @@ mod pubsub;
 mod random_key;
 mod scan;
 mod settings;
+mod socket_waits;
 mod space;
 mod spikes;
 mod stages;
