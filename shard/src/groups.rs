@@ -103,7 +103,7 @@ struct Member {
     alarm: Option<Mono>,
     sleep: sleep::Sleep,
     used: leadership::Used,
-    part: jobs::Part,
+    jobs: jobs::JobState,
     reported: scheduling::Reported,
 }
 
@@ -145,7 +145,7 @@ pub struct Groups {
     peers: peers::Peers,
     questions: replica_reads::Questions,
     view: catalog::View,
-    errand: lifecycle::Errand,
+    lifecycle: lifecycle::Lifecycle,
     scheduling: scheduling::Scheduling,
     now: Now,
     /// The newest oracle time this core was granted.

@@ -51,7 +51,7 @@ pub(super) struct Handing {
     /// The rows that are ready to be adopted, with their job.
     ingestion: Option<(u64, Ingestion)>,
     /// The last job whose checkpoint is made, or will not be.
-    staged: u64,
+    checkpointed: u64,
     /// How the tree changes at the end of the current entry.
     change: Option<TreeChange>,
 }
@@ -116,7 +116,7 @@ impl Store {
                 let checkpoint = Checkpoint { job, source, target: self.tree.id().0 };
                 self.adoptable(job, state).map(|_| Awaited::Rows(checkpoint))
             }
-            Step::Release { job, ref slots } if !slots.is_empty() && self.handing.staged < job => {
+            Step::Release { job, ref slots } if !slots.is_empty() && self.handing.checkpointed < job => {
                 self.state.tenure.fence.as_ref().map(|_| Awaited::Checkpoint)
             }
             _ => None,
@@ -235,14 +235,14 @@ impl Apply {
     }
 
     /// The fence whose checkpoint this replica has yet to make.
-    pub(crate) fn unstaged(&self) -> Option<&Fence> {
-        self.state().tenure.fence.as_ref().filter(|fence| fence.job > self.store.handing.staged)
+    pub(crate) fn fence_to_checkpoint(&self) -> Option<&Fence> {
+        self.state().tenure.fence.as_ref().filter(|fence| fence.job > self.store.handing.checkpointed)
     }
 
     /// Notes that the checkpoint of the current fence is made, or will not be. Its rows may then be released.
-    pub(crate) fn end_staging(&mut self) {
-        if let Some(job) = self.unstaged().map(|fence| fence.job) {
-            self.store.handing.staged = job;
+    pub(crate) fn end_checkpoint(&mut self) {
+        if let Some(job) = self.fence_to_checkpoint().map(|fence| fence.job) {
+            self.store.handing.checkpointed = job;
         }
     }
 

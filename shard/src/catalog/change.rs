@@ -32,7 +32,7 @@ pub enum Request {
         voters: Voters,
     },
     /// Move a range to another core of a node. A new group takes it over.
-    Rehome {
+    MoveToCore {
         /// The group that owns it.
         group: u32,
         /// The node.
@@ -213,7 +213,7 @@ impl Catalog {
                 }
                 (group, Some(voters), None)
             }
-            Request::Rehome { group, node, .. } => {
+            Request::MoveToCore { group, node, .. } => {
                 member(node)?;
                 (group, None, to_new_group(slots_of(group)?))
             }
@@ -385,9 +385,12 @@ mod tests {
                     &members,
                     now_ms,
                 )),
-                2 => {
-                    drop(catalog.request(&Request::Rehome { group, node: 1, core: 0 }, "", &members, now_ms))
-                }
+                2 => drop(catalog.request(
+                    &Request::MoveToCore { group, node: 1, core: 0 },
+                    "",
+                    &members,
+                    now_ms,
+                )),
                 3 => drop(catalog.request(&Request::Abandon { job }, "", &members, now_ms)),
                 4..8 => catalog.advance(Progress::Unused { group }, now_ms),
                 8..12 => catalog.advance(Progress::Located { job, voters, members_version: 0 }, now_ms),

@@ -122,7 +122,7 @@ impl Groups {
         if let Some(layout) = &self.view.posted.layout {
             self.layout = layout.clone();
         }
-        self.errand.is_wanted = true;
+        self.lifecycle.is_wanted = true;
         self.view.next_look = Some(self.now.mono);
         let Some(catalog) = self.catalog().cloned() else { return };
         self.scheduling.follow(&catalog);
@@ -158,7 +158,7 @@ impl Groups {
     #[inline]
     pub(super) fn oversee_ranges(&mut self, out: &mut impl Replies) {
         if self.view.next_look.is_some() {
-            let looks = [self.run_errand(out), self.sweep_checkpoints(), self.drive_jobs(out)];
+            let looks = [self.run_lifecycle(out), self.sweep_checkpoints(), self.drive_jobs(out)];
             self.view.next_look = looks.into_iter().flatten().min().map(|ms| self.now.mono.plus_millis(ms));
         }
         self.oversee_reports();

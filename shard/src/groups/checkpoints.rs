@@ -33,18 +33,18 @@ pub(super) struct Staging {
     making: Option<(Checkpoint, Join<Result<(), CheckpointError>>)>,
     linking: Option<(u64, Join<Result<Ingestion, CheckpointError>>)>,
     /// A job whose checkpoint cannot be used.
-    spoilt: u64,
+    unusable: u64,
     not_before: Mono,
     /// Since when the next entry waits.
     waiting: Option<(Awaited, Mono)>,
-    /// Of a leader: the last job that each follower has staged.
+    /// Of a leader: the last job whose checkpoint each follower has linked.
     staged: Vec<(ReplicaId, u64)>,
 }
 
 impl Member {
     /// Whether a quorum has the rows of a job on its disks, this leader included.
     pub(super) fn is_staged(&self, job: u64) -> bool {
-        let others = self.part.staging.staged.iter().filter(|(_, staged)| *staged == job);
+        let others = self.jobs.staging.staged.iter().filter(|(_, staged)| *staged == job);
         self.group.machine.apply.has_rows_of(job) && self.group.node.is_quorum(others.map(|(from, _)| *from))
     }
 }
@@ -68,23 +68,23 @@ impl Groups {
     pub(super) fn stage(&mut self, at: usize) -> Option<u64> {
         let made = self.collect_checkpoint(at);
         if !self.members[at].keeps_keys() {
-            self.members[at].part.staging.linking = None;
+            self.members[at].jobs.staging.linking = None;
             return made;
         }
         [made, self.make_checkpoint(at), self.link_rows(at), self.limit_wait(at)].into_iter().flatten().min()
     }
 
     fn collect_checkpoint(&mut self, at: usize) -> Option<u64> {
-        let Member { group, part, .. } = &mut self.members[at];
-        let (checkpoint, task) = part.staging.making.as_ref()?;
+        let Member { group, jobs, .. } = &mut self.members[at];
+        let (checkpoint, task) = jobs.staging.making.as_ref()?;
         let (checkpoint, Some(made)) = (*checkpoint, task.take()) else { return Some(POLL_MS) };
-        part.staging.making = None;
+        jobs.staging.making = None;
         if made.is_err() {
-            part.staging.not_before = self.now.mono.plus_millis(PAUSE_MS);
+            jobs.staging.not_before = self.now.mono.plus_millis(PAUSE_MS);
             return None;
         }
-        if group.machine.apply.unstaged().is_some_and(|fence| fence.job == checkpoint.job) {
-            group.machine.apply.end_staging();
+        if group.machine.apply.fence_to_checkpoint().is_some_and(|fence| fence.job == checkpoint.job) {
+            group.machine.apply.end_checkpoint();
         }
         self.post_on_board(false, |posted| _ = posted.checkpoints.insert(checkpoint));
         self.mark(at);
@@ -92,9 +92,9 @@ impl Groups {
     }
 
     fn make_checkpoint(&mut self, at: usize) -> Option<u64> {
-        let Member { group, part, .. } = &mut self.members[at];
-        let (apply, staging) = (&group.machine.apply, &mut part.staging);
-        let fence = apply.unstaged()?;
+        let Member { group, jobs, .. } = &mut self.members[at];
+        let (apply, staging) = (&group.machine.apply, &mut jobs.staging);
+        let fence = apply.fence_to_checkpoint()?;
         let checkpoint = Checkpoint { job: fence.job, source: group.id.0, target: fence.target };
         if staging.fenced.0 != fence.job {
             staging.fenced = (fence.job, apply.applied().0);
@@ -121,8 +121,8 @@ impl Groups {
 
     fn link_rows(&mut self, at: usize) -> Option<u64> {
         let (checkpoint, now) = (self.checkpoint_for(at), self.now.mono);
-        let Member { group, part, .. } = &mut self.members[at];
-        let (apply, staging) = (&mut group.machine.apply, &mut part.staging);
+        let Member { group, jobs, .. } = &mut self.members[at];
+        let (apply, staging) = (&mut group.machine.apply, &mut jobs.staging);
         if let Some((job, task)) = &staging.linking {
             let (job, Some(linked)) = (*job, task.take()) else { return Some(POLL_MS) };
             staging.linking = None;
@@ -131,12 +131,12 @@ impl Groups {
                 Err(CheckpointError::Disk(_) | CheckpointError::NoSpace(_)) => {
                     staging.not_before = now.plus_millis(PAUSE_MS)
                 }
-                Err(_) => staging.spoilt = job,
+                Err(_) => staging.unusable = job,
             }
             self.mark(at);
             return Some(0);
         }
-        let checkpoint = checkpoint.filter(|checkpoint| checkpoint.job != staging.spoilt)?;
+        let checkpoint = checkpoint.filter(|checkpoint| checkpoint.job != staging.unusable)?;
         if now < staging.not_before {
             return Some(REPEAT_MS);
         }
@@ -157,15 +157,15 @@ impl Groups {
     /// Ends the wait of an entry for a checkpoint that does not come.
     fn limit_wait(&mut self, at: usize) -> Option<u64> {
         let (checkpoint, now) = (self.checkpoint_for(at), self.now.mono);
-        let Member { group, part, .. } = &mut self.members[at];
-        let (apply, staging) = (&mut group.machine.apply, &mut part.staging);
+        let Member { group, jobs, .. } = &mut self.members[at];
+        let (apply, staging) = (&mut group.machine.apply, &mut jobs.staging);
         let awaited = apply.awaited();
         staging.waiting.take_if(|(before, _)| Some(*before) != awaited);
         let (awaited, since) = *staging.waiting.get_or_insert((awaited?, now));
         if now >= since.plus_millis(CHECKPOINT_WAIT_MS) {
             match awaited {
-                Awaited::Checkpoint => apply.end_staging(),
-                Awaited::Rows(it) if checkpoint.is_none() || staging.spoilt == it.job => apply.stop(),
+                Awaited::Checkpoint => apply.end_checkpoint(),
+                Awaited::Rows(it) if checkpoint.is_none() || staging.unusable == it.job => apply.stop(),
                 Awaited::Rows(_) => return Some(PAUSE_MS),
             }
             self.mark(at);
@@ -175,9 +175,9 @@ impl Groups {
 
     pub(super) fn hear_staged(&mut self, group: GroupId, from: ReplicaId, job: u64) {
         let Some(at) = self.position_of(group) else { return };
-        let Member { group, part, .. } = &mut self.members[at];
-        part.staging.staged.retain(|(other, _)| *other != from && group.configuration.has(*other));
-        part.staging.staged.push((from, job));
+        let Member { group, jobs, .. } = &mut self.members[at];
+        jobs.staging.staged.retain(|(other, _)| *other != from && group.configuration.has(*other));
+        jobs.staging.staged.push((from, job));
     }
 
     fn is_needed(&self, Checkpoint { job, target, .. }: Checkpoint) -> bool {

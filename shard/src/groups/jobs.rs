@@ -12,7 +12,7 @@ use super::{Groups, Member};
 use crate::apply::{Fence, State, Step};
 use crate::catalog::board::Note;
 use crate::catalog::{FIRST_EPOCH, HandOver, Job, Phase, Progress, Voters, to_json};
-use crate::limits::{ELECTION_TICKS, FENCED_MS_MAX, SEIZE_MS, UNFENCED_MS_MAX};
+use crate::limits::{ELECTION_TICKS, FENCED_MS_MAX, STEP_LOCK_MS, UNFENCED_MS_MAX};
 use crate::placement::Placement;
 use crate::{Configuration, Control, Replies};
 
@@ -23,7 +23,7 @@ const LINGER_LOOK_MS: u64 = 500;
 
 /// What a replica remembers of its part in jobs.
 #[derive(Default)]
-pub(super) struct Part {
+pub(super) struct JobState {
     pub staging: Staging,
     /// The epoch that its background work belongs to, if that is not the first.
     epoch: u64,
@@ -47,7 +47,7 @@ enum Wait {
     Retirement,
 }
 
-impl Part {
+impl JobState {
     fn waited_ms(&mut self, wait: Wait, now: Mono) -> u64 {
         self.waiting.take_if(|(before, _)| *before != wait);
         now.nanos_since(self.waiting.get_or_insert((wait, now)).1) / 1_000_000
@@ -55,7 +55,7 @@ impl Part {
 
     /// Whether a step may be tried now. After a try, requests get as much time as it may have taken.
     fn tries(&mut self, step: &Step, now: Mono) -> bool {
-        self.tried.take_if(|(tried, at)| tried != step || now >= at.plus_millis(2 * SEIZE_MS));
+        self.tried.take_if(|(tried, at)| tried != step || now >= at.plus_millis(2 * STEP_LOCK_MS));
         self.tried.is_none() && self.tried.replace((step.clone(), now)).is_none()
     }
 }
@@ -64,9 +64,9 @@ impl Groups {
     /// Attends to a replica from now on if what it has applied calls for that.
     #[inline]
     pub(super) fn note_hand_over(&mut self, at: usize) {
-        let Member { group, part, .. } = &self.members[at];
+        let Member { group, jobs, .. } = &self.members[at];
         let (apply, tenure) = (&group.machine.apply, &group.machine.apply.state().tenure);
-        if tenure.epoch != part.epoch.max(FIRST_EPOCH) || tenure.fence.is_some() || apply.awaited().is_some()
+        if tenure.epoch != jobs.epoch.max(FIRST_EPOCH) || tenure.fence.is_some() || apply.awaited().is_some()
         {
             self.attention.moving.insert(at);
             let soon = self.now.mono.plus_millis(POLL_MS);
@@ -92,16 +92,16 @@ impl Groups {
     fn follow_epoch(&mut self, at: usize) -> Option<u64> {
         let member = &mut self.members[at];
         let epoch = member.group.machine.apply.state().epoch();
-        if std::mem::replace(&mut member.part.epoch, epoch).max(FIRST_EPOCH) != epoch {
+        if std::mem::replace(&mut member.jobs.epoch, epoch).max(FIRST_EPOCH) != epoch {
             (member.sweep, member.collector) = Default::default();
-            member.part.is_cut = true;
+            member.jobs.is_cut = true;
         }
-        if member.part.is_cut && !member.is_sealing() {
-            member.part.is_cut = false;
+        if member.jobs.is_cut && !member.is_sealing() {
+            member.jobs.is_cut = false;
             member.group.machine.apply.note_cut_tables();
             self.mark(at);
         }
-        self.members[at].part.is_cut.then_some(REPEAT_MS)
+        self.members[at].jobs.is_cut.then_some(REPEAT_MS)
     }
 
     fn drive(&mut self, at: usize, out: &mut impl Replies) -> Option<u64> {
@@ -112,13 +112,13 @@ impl Groups {
             return Some(LINGER_LOOK_MS);
         };
         let member = &mut self.members[at];
-        if job.phase == Phase::Handing && job.source == group && member.part.flushed_for < id {
+        if job.phase == Phase::Handing && job.source == group && member.jobs.flushed_for < id {
             // Less is left to flush under the fence.
-            member.part.flushed_for = id;
+            member.jobs.flushed_for = id;
             self.request_seal(at);
         }
         if !self.members[at].may_propose() || self.wal.writable().is_err() {
-            self.members[at].part.waiting = None;
+            self.members[at].jobs.waiting = None;
             return Some(REPEAT_MS);
         }
         // Only a group that is awake knows which replicas answer.
@@ -138,7 +138,7 @@ impl Groups {
             _ => None,
         };
         progress.into_iter().for_each(|progress| self.report(at, progress));
-        Some(if self.members[at].group.is_seized() || job.phase == Phase::Handing {
+        Some(if self.members[at].group.is_locked_for_step() || job.phase == Phase::Handing {
             POLL_MS
         } else {
             REPEAT_MS
@@ -146,7 +146,7 @@ impl Groups {
     }
 
     fn report(&mut self, at: usize, progress: Progress) {
-        let (reported, now) = (&mut self.members[at].part.reported, self.now.mono);
+        let (reported, now) = (&mut self.members[at].jobs.reported, self.now.mono);
         reported.retain(|(_, at)| now < at.plus_millis(REPEAT_MS));
         if reported.iter().all(|(before, _)| *before != progress) {
             reported.push((progress.clone(), now));
@@ -156,8 +156,8 @@ impl Groups {
 
     /// A group without slots stays while requests may be retried at it, and while it holds decisions.
     fn linger(&mut self, at: usize) {
-        let Member { group, part, .. } = &mut self.members[at];
-        let has_waited = part.waited_ms(Wait::Retirement, self.now.mono) >= self.options.linger_ms;
+        let Member { group, jobs, .. } = &mut self.members[at];
+        let has_waited = jobs.waited_ms(Wait::Retirement, self.now.mono) >= self.options.linger_ms;
         let state = group.machine.apply.state();
         if has_waited && group.leads_ready() && state.transactions.open.is_empty() && state.owned().is_empty()
         {
@@ -231,17 +231,17 @@ impl Groups {
         let tenure = &member.group.machine.apply.state().tenure;
         let stuck = |why: &str| Progress::Stuck { job: id, why: why.to_owned() };
         if tenure.fence.is_some() || tenure.epoch >= id {
-            let is_overdue = member.part.waited_ms(Wait::Decision(id), now) >= FENCED_MS_MAX;
+            let is_overdue = member.jobs.waited_ms(Wait::Decision(id), now) >= FENCED_MS_MAX;
             return is_overdue
                 .then(|| stuck("a quorum did not get the rows in time; check the disks of its nodes"));
         }
-        if member.part.waited_ms(Wait::Fence(id), now) >= UNFENCED_MS_MAX {
+        if member.jobs.waited_ms(Wait::Fence(id), now) >= UNFENCED_MS_MAX {
             return Some(stuck(
                 "the range could not be fenced in time; check `pinionctl locks` and the disks",
             ));
         }
         // Under load one flush follows another, so the wait for the early one is limited.
-        let is_flushed = !member.is_sealing() || member.part.waited_ms(Wait::Fence(id), now) >= FENCED_MS_MAX;
+        let is_flushed = !member.is_sealing() || member.jobs.waited_ms(Wait::Fence(id), now) >= FENCED_MS_MAX;
         if is_placed && is_flushed && job.abandon.is_none() {
             let fence = Fence { job: id, target: *target, slots: slots.clone() };
             self.propose_step(at, &Step::Fence(fence), None, out);
@@ -265,9 +265,9 @@ impl Groups {
         }
         if job.abandon.is_some() {
             // It changes no epoch, so it needs no lock.
-            if member.part.tries(&abandon, self.now.mono) {
+            if member.jobs.tries(&abandon, self.now.mono) {
                 if !self.propose_control(at, &Control::HandOver { step: &to_json(&abandon) }) {
-                    self.members[at].part.tried = None;
+                    self.members[at].jobs.tried = None;
                 }
                 self.mark(at);
             }
@@ -308,9 +308,9 @@ impl Groups {
     fn propose_step(&mut self, at: usize, step: &Step, floor: Option<&State>, out: &mut impl Replies) {
         let moment =
             super::moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
-        let Member { group, part, .. } = &mut self.members[at];
-        if !group.is_seized() && part.tries(step, moment.mono) {
-            group.seize(moment.mono);
+        let Member { group, jobs, .. } = &mut self.members[at];
+        if !group.is_locked_for_step() && jobs.tries(step, moment.mono) {
+            group.lock_for_step(moment.mono);
         }
         group.admit(&moment, self.time_ms, out);
         group.propose_step(step, floor, &moment);

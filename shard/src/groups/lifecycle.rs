@@ -29,10 +29,10 @@ const PAUSE_MS: u64 = 1_000;
 
 /// What a core does about its list of groups.
 #[derive(Default)]
-pub(super) struct Errand {
+pub(super) struct Lifecycle {
     /// Whether the catalog or the layout has changed since nothing was left to do.
     pub is_wanted: bool,
-    /// The groups whose last errand has failed, and when to try again. Others need not wait for them.
+    /// The groups whose last task has failed, and when to try again. Others need not wait for them.
     postponed: BTreeMap<u32, Mono>,
     /// The last error that people were told.
     told: String,
@@ -53,7 +53,7 @@ enum Stage {
     Finishing(Arc<Layout>, Join<Result<Option<Box<Member>>, String>>),
 }
 
-impl Errand {
+impl Lifecycle {
     /// The group that is being created or retired, and the last error.
     pub fn describe(&self) -> impl Iterator<Item = String> {
         let running =
@@ -64,34 +64,34 @@ impl Errand {
 
 impl Groups {
     /// Returns when to look again, in milliseconds.
-    pub(super) fn run_errand(&mut self, out: &mut impl Replies) -> Option<u64> {
-        if let Some(running) = self.errand.running.take() {
+    pub(super) fn run_lifecycle(&mut self, out: &mut impl Replies) -> Option<u64> {
+        if let Some(running) = self.lifecycle.running.take() {
             let (group, verb) = (running.home.group, if running.is_creating { "created" } else { "retired" });
             if let Err(why) = self.go_on_with(running) {
-                self.errand.postponed.insert(group, self.now.mono.plus_millis(PAUSE_MS));
+                self.lifecycle.postponed.insert(group, self.now.mono.plus_millis(PAUSE_MS));
                 let line =
                     format!("group {group} cannot be {verb} here yet, and this node keeps trying: {why}");
-                if std::mem::replace(&mut self.errand.told, line.clone()) != line {
+                if std::mem::replace(&mut self.lifecycle.told, line.clone()) != line {
                     self.say(line);
                 }
             }
-            if self.errand.running.is_none() {
+            if self.lifecycle.running.is_none() {
                 self.post_on_board(false, |posted| posted.is_editing = false);
             }
             return Some(POLL_MS);
         }
         // The core that is editing wakes the others when it has finished.
-        if !self.errand.is_wanted || self.view.posted.is_editing {
+        if !self.lifecycle.is_wanted || self.view.posted.is_editing {
             return None;
         }
         if self.wal.writable().is_err() {
             return Some(PAUSE_MS / 10);
         }
-        self.errand.postponed.retain(|_, until| self.now.mono < *until);
+        self.lifecycle.postponed.retain(|_, until| self.now.mono < *until);
         let catalog = self.current_catalog()?.clone();
-        let Some((home, is_creating)) = self.next_errand(&catalog) else {
-            self.errand.is_wanted = !self.errand.postponed.is_empty();
-            return self.errand.is_wanted.then_some(PAUSE_MS / 10);
+        let Some((home, is_creating)) = self.next_task(&catalog) else {
+            self.lifecycle.is_wanted = !self.lifecycle.postponed.is_empty();
+            return self.lifecycle.is_wanted.then_some(PAUSE_MS / 10);
         };
         let group = GroupId(home.group);
         let is_stoppable = self.member(group).is_none_or(|member| member.flights == 0);
@@ -99,18 +99,18 @@ impl Groups {
             self.take_out(group, out);
             let layout = Arc::new(self.layout.with_home(group, Some(home.clone()), catalog.version));
             let stage = Stage::Listing(self.spawner.spawn_join(Class::Raft, self.store(layout.clone())));
-            self.errand.running = Some(Running { home, is_creating, layout, stage });
+            self.lifecycle.running = Some(Running { home, is_creating, layout, stage });
         }
         Some(POLL_MS)
     }
 
     /// A group that this core has to retire, or else one that it has to create.
-    fn next_errand(&self, catalog: &Catalog) -> Option<(Home, bool)> {
+    fn next_task(&self, catalog: &Catalog) -> Option<(Home, bool)> {
         let home = |group: u32, founding| Home { group, core: self.core.0, is_live: false, founding };
         let unsettled =
             self.layout.unsettled().filter(|home| home.core == self.core.0).map(|home| home.group);
         let retired = self.layout.groups_on(self.core).into_iter().filter(|group| catalog.is_retired(*group));
-        let is_due = |group: &u32| !self.errand.postponed.contains_key(group);
+        let is_due = |group: &u32| !self.lifecycle.postponed.contains_key(group);
         if let Some(group) = unsettled.chain(retired.map(|group| group.0)).find(is_due) {
             return Some((home(group, None), false));
         }
@@ -124,7 +124,7 @@ impl Groups {
         let job =
             catalog.jobs.values().find(|job| job.hand_over.as_ref().is_some_and(|it| it.target == group));
         let source = job.map(|job| self.layout.core_of(GroupId(job.source)));
-        if let (Some(&Request::Rehome { node, core, .. }), Some(source)) =
+        if let (Some(&Request::MoveToCore { node, core, .. }), Some(source)) =
             (job.map(|job| &job.request), source)
         {
             return if node == self.layout.node.0 && core < self.layout.cores {
@@ -147,7 +147,7 @@ impl Groups {
         async move { layout::store(&disk, &layout).await.map_err(|error| error.to_string()) }
     }
 
-    /// Puts the errand back unless it has ended.
+    /// Puts the task back unless it has ended.
     fn go_on_with(&mut self, mut running: Running) -> Result<(), String> {
         let group = GroupId(running.home.group);
         match &running.stage {
@@ -174,7 +174,7 @@ impl Groups {
             }
             _ => {}
         }
-        self.errand.running = Some(running);
+        self.lifecycle.running = Some(running);
         Ok(())
     }
 

@@ -17,10 +17,10 @@ use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 use super::attention::Attention;
 use super::catalog::View;
 use super::duties::Duties;
-use super::jobs::Part;
+use super::jobs::JobState;
 use super::laggards::Laggards;
 use super::leadership::Used;
-use super::lifecycle::Errand;
+use super::lifecycle::Lifecycle;
 use super::peers::{Led, Peers};
 use super::scheduling::{Reported, Scheduling};
 use super::sleep::{Sleep, Sleepers};
@@ -182,7 +182,7 @@ impl Groups {
             fetched: Fetched::new(seed.rotate_left(32) ^ u64::from(core.0)),
             peers,
             view: View::default(),
-            errand: Errand::default(),
+            lifecycle: Lifecycle::default(),
             scheduling: Scheduling::new(now.mono),
             now,
             time_ms: 0,
@@ -398,7 +398,7 @@ impl Opening<'_> {
             alarm: None,
             sleep: Sleep::Awake(0),
             used: Used::default(),
-            part: Part::default(),
+            jobs: JobState::default(),
             reported: Reported::default(),
         };
         Ok((member, lack.filter(|_| is_sound && !is_hollow)))
@@ -621,7 +621,7 @@ async fn replay(
         apply.run(APPLY_COMMANDS_MAX, &mut nobody)?;
         match apply.awaited() {
             // A quorum has made its checkpoints, or the log would not release the rows.
-            Some(Awaited::Checkpoint) => apply.end_staging(),
+            Some(Awaited::Checkpoint) => apply.end_checkpoint(),
             Some(Awaited::Rows(checkpoint)) => match ingest(apply.tree().clone(), checkpoint).await {
                 Ok(ingestion) => apply.offer_rows(checkpoint.job, ingestion),
                 Err(CheckpointError::Disk(error) | CheckpointError::NoSpace(error)) => {

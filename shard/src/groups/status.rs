@@ -125,13 +125,13 @@ impl Groups {
                 (group.is_hollow(), ", hollow"),
                 (!group.node.is_voter(), ", no voter"),
                 (group.machine.apply.state().tenure.fence.is_some(), ", fenced"),
-                (group.is_seized(), ", locked for a hand-over"),
+                (group.is_locked_for_step(), ", locked for a hand-over"),
             ];
             let states: String =
                 states.into_iter().filter_map(|(holds, state)| holds.then_some(state)).collect();
             format!("{}: {:?}{states}, {:?}", group.id, group.standing, group.node)
         };
-        self.members.iter().map(member).chain(self.errand.describe()).collect::<Vec<_>>().join(", ")
+        self.members.iter().map(member).chain(self.lifecycle.describe()).collect::<Vec<_>>().join(", ")
     }
 
     /// What clients asked of the ranges of this core, by group.

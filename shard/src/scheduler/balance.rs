@@ -147,6 +147,6 @@ impl Planner<'_> {
             self.name(node),
             loads[from]
         );
-        Some((Action::Rehome { range, node, core: to }, reason))
+        Some((Action::MoveToCore { range, node, core: to }, reason))
     }
 }

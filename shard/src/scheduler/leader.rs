@@ -190,8 +190,8 @@ fn intent(cluster: &Cluster, Decision { kind, action, reason }: Decision) -> Int
                 Voters { nodes: nodes.into_iter().map(id).collect(), is_pinned: ranges[range].is_pinned };
             Request::Place { group: ranges[range].group, voters }
         }
-        Action::Rehome { range, node, core } => {
-            Request::Rehome { group: ranges[range].group, node: id(node), core }
+        Action::MoveToCore { range, node, core } => {
+            Request::MoveToCore { group: ranges[range].group, node: id(node), core }
         }
         Action::Abandon { job } => Request::Abandon { job },
     };

@@ -218,7 +218,7 @@ impl<'a> Planner<'a> {
 
     pub fn decide(&mut self, kind: Kind, action: Action, reason: String) {
         match action {
-            Action::Split { range, .. } | Action::Rehome { range, .. } => self.is_busy[range] = true,
+            Action::Split { range, .. } | Action::MoveToCore { range, .. } => self.is_busy[range] = true,
             Action::Place { range, ref nodes } => {
                 self.is_busy[range] = true;
                 self.account_for_move(range, nodes);

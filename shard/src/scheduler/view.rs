@@ -121,7 +121,7 @@ pub(crate) enum Action {
     Split { range: usize, at: u32 },
     Merge { source: usize, absorber: usize },
     Place { range: usize, nodes: Vec<usize> },
-    Rehome { range: usize, node: usize, core: u16 },
+    MoveToCore { range: usize, node: usize, core: u16 },
     Abandon { job: u64 },
 }
 

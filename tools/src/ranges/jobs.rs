@@ -198,7 +198,7 @@ fn describe(job: &Job) -> String {
         Request::Split { slot } => format!("split at slot {slot}"),
         Request::Merge { slot, .. } => format!("merge at slot {slot}"),
         Request::Place { voters, .. } => format!("move group {source} to {}", nodes_text(&voters.nodes)),
-        Request::Rehome { node, core, .. } => format!("move to core {core} of {node:012x}"),
+        Request::MoveToCore { node, core, .. } => format!("move to core {core} of {node:012x}"),
         other => serde_json::json!(other).to_string(),
     };
     match &job.hand_over {

@@ -106,7 +106,7 @@ fn relocate(
             if member.homes.get(&group) == Some(&core) {
                 return Ok(format!("group {group} runs on core {core} of {name} already"));
             }
-            Request::Rehome { group, node: member.id, core }
+            Request::MoveToCore { group, node: member.id, core }
         }
         _ => return Err("give --from and --to, or --core".to_owned()),
     };

@@ -86,7 +86,7 @@ impl Reshaper {
             let kind = match job.request {
                 Request::Split { .. } => "splits",
                 Request::Merge { .. } => "merges",
-                Request::Rehome { .. } => "moves_between_cores",
+                Request::MoveToCore { .. } => "moves_between_cores",
                 _ => "moves_between_nodes",
             };
             let before = self.jobs.insert(id, (kind, job.phase)).map(|(_, phase)| phase);
@@ -113,7 +113,9 @@ impl Reshaper {
         let has_room = catalog.groups.len() < GROUPS_MAX;
         Some(match self.rng.u8(..16) {
             0..5 if has_room => Request::Split { slot: self.rng.u16(1..SLOT_COUNT) },
-            5..7 if has_room => Request::Rehome { group: group.0, node: nodes[0], core: self.rng.u16(..2) },
+            5..7 if has_room => {
+                Request::MoveToCore { group: group.0, node: nodes[0], core: self.rng.u16(..2) }
+            }
             // With fewer voters, the loss of a disk would be the loss of a majority.
             7 if nodes.len() > 3 => {
                 nodes.truncate(self.rng.usize(3..=nodes.len()));

@@ -142,10 +142,10 @@ pub fn all_kinds_of_keys_survive_splits_merges_and_restarts() {
     for nodes in [1, 3] {
         let mut scene = scene_of(options(500, nodes, 1));
         let (reads, expected) = fill(&mut scene);
-        let rehome = Request::Rehome { group: 18, node: 1, core: 1 };
+        let to_core = Request::MoveToCore { group: 18, node: 1, core: 1 };
         let upwards = Request::Merge { slot: 2 * QUARTER, keeps_upper: true };
         for (step, request) in
-            [split(2 * QUARTER), split(QUARTER), rehome, upwards, merge(QUARTER)].iter().enumerate()
+            [split(2 * QUARTER), split(QUARTER), to_core, upwards, merge(QUARTER)].iter().enumerate()
         {
             scene.run(request);
             assert_eq!(sorted(&scene.ask(step % nodes, &reads)), expected, "after {request:?}");

@@ -38,7 +38,7 @@ const LEADER: CoreId = CoreId(u16::MAX);
 /// At most this many of those wait.
 const OWN_BATCHES_MAX: usize = 2;
 
-/// See the module page.
+/// The claims on the keys of a group, in the order of their arrival.
 #[derive(Default)]
 pub(super) struct Gate {
     /// Whether requests pass unseen.

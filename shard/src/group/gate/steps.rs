@@ -10,7 +10,7 @@ use crate::apply::{State, Step};
 use crate::catalog::to_json;
 use crate::command::read::Prepared;
 use crate::group::{Group, Moment};
-use crate::limits::SEIZE_MS;
+use crate::limits::STEP_LOCK_MS;
 use crate::transaction::TransactionId;
 use crate::{Control, Displaced, Replies, ReplyTo, planted};
 
@@ -25,14 +25,14 @@ pub(in crate::group) fn displace(read: &Prepared<'_>, to: ReplyTo, out: &mut imp
 
 impl Group {
     /// Whether a step waits for its lock, or to be applied.
-    pub fn is_seized(&self) -> bool {
+    pub fn is_locked_for_step(&self) -> bool {
         self.gate.claims.iter().any(|claim| claim.owner == Some(OWNER))
     }
 
-    /// Asks for the lock of a step. It ends by itself after [`SEIZE_MS`].
-    pub fn seize(&mut self, now: Mono) {
+    /// Asks for the lock of a step. It ends by itself after [`STEP_LOCK_MS`].
+    pub fn lock_for_step(&mut self, now: Mono) {
         self.shut_gate(now);
-        let stage = Stage::Granted { until: now.plus_millis(SEIZE_MS), lease_ms: SEIZE_MS };
+        let stage = Stage::Granted { until: now.plus_millis(STEP_LOCK_MS), lease_ms: STEP_LOCK_MS };
         self.gate.push(Claim::new(KeySet::All, false, Some(OWNER), stage));
     }
 

@@ -146,7 +146,7 @@ impl Model {
                     }
                     assert_eq!(range.voters.len(), nodes.len(), "{decision:?}");
                 }
-                Action::Rehome { range, node, core } => {
+                Action::MoveToCore { range, node, core } => {
                     touch(&mut ranges[range], range);
                     ranges[range].voters.iter_mut().find(|voter| voter.node == node).unwrap().core =
                         Some(core);

@@ -197,7 +197,7 @@ fn check_leader(nodes: &(impl Nodes + ?Sized), at: usize, group: &Group, now: Mo
 /// The slots that a replica would answer reads of.
 fn served(group: &Group, local: Mono) -> Option<Range<u16>> {
     let state = group.machine.apply.state();
-    let is_open = || group.holds_lease(local) && state.tenure.fence.is_none() && !group.is_seized();
+    let is_open = || group.holds_lease(local) && state.tenure.fence.is_none() && !group.is_locked_for_step();
     (group.id >= FIRST_DATA_GROUP && group.leads_ready() && is_open()).then(|| state.slots())
 }
 
