@@ -11,6 +11,7 @@
 //! | jobs that a failed group has stopped wait in a lane of their own | the others go on |
 
 mod batch;
+mod flush;
 mod once;
 
 use std::cell::{Cell, RefCell};

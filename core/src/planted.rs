@@ -13,6 +13,7 @@
 //! | `session-token-ignored` | a connection reads from a replica that lacks the writes before its token |
 //! | `stale-bound-ignored` | a stale read may be a thousand times as old as its bound |
 //! | `lost-pop-not-inquired` | a blocked pop whose reply was lost is simply attempted again |
+//! | `displaced-request-overtaken` | a connection sends new requests while an earlier one waits for new routes |
 //! | `halted-script-keeps-writes` | a script that exceeds a limit or is killed is not undone |
 //! | `script-cache-unchecked` | a core validates its cache of scripts only once |
 //! | `message-delivered-twice` | a message of requests reaches another core twice |

@@ -35,6 +35,7 @@ mod scheduling;
 mod sleep;
 mod snapshots;
 mod status;
+mod system_voters;
 mod time;
 mod traffic;
 mod transactions;

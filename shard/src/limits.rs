@@ -384,6 +384,8 @@ pub(crate) const CHECKPOINT_WAIT_MS: u64 = 2_000;
 /// A step of a hand-over waits this many milliseconds for the locks of transactions. It then lets
 /// requests pass for as long, and tries again.
 pub(crate) const STEP_LOCK_MS: u64 = 500;
+/// The time between two attempts to fence a group doubles, up to this many milliseconds.
+pub(crate) const FENCE_RETRY_MS_MAX: u64 = 8_000;
 /// A group without slots is retired after this many milliseconds. Until then it answers retries.
 pub const LINGER_MS: u64 = 30_000;
 

@@ -58,6 +58,8 @@
 //! | `adopted-without-floor` | the target of a hand-over may stamp below the timestamps of the source |
 //! | `flush-marks-left-behind` | the target of a hand-over adopts rows without the flushes that hide them |
 //! | `fence-lost-in-restart` | a source serves again after a restart, although the target may have adopted its slots |
+//! | `flushes-outlast-a-snapshot` | compactions apply the flushes of a range to the snapshot of a wider one |
+//! | `checkpoint-removed-before-flush` | the target of a hand-over removes the checkpoint before its tables hold the decision |
 
 pub use pinion_wal::planted::is;
 #[cfg(debug_assertions)]

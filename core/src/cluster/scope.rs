@@ -9,6 +9,11 @@ impl Cluster {
         self.health.is_all_down()
     }
 
+    /// Whether the [scope](Cluster::scope) of some client may be less than all groups.
+    pub(crate) fn has_scopes(&self) -> bool {
+        self.advertising.as_ref().is_some_and(|it| self.peering.is_some() || !it.core_ports.is_empty())
+    }
+
     /// The places in [`Routes::groups`](super::route::Routes::groups) of the groups that a client of
     /// `port` means. A cluster client sends such a command to every primary and combines the replies,
     /// so each address covers only its own slots. Any other client means all groups.

@@ -121,7 +121,8 @@ impl Sender<'_> {
     /// Ranges have changed. A connection sends nothing by the new routes until everything that it
     /// sent by the old ones is answered.
     pub fn follow_ranges(&mut self) {
-        for connection in self.connections.router.conns.iter_mut().filter(|it| !it.ring.is_empty()) {
+        let waits = !planted::is("displaced-request-overtaken");
+        for connection in self.connections.router.conns.iter_mut().filter(|it| waits && !it.ring.is_empty()) {
             connection.fence.get_or_insert_default();
         }
         self.wait_for_all_groups();

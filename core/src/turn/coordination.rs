@@ -3,7 +3,7 @@
 use pinion_shard::operation::keyspace::Write;
 use pinion_shard::operation::{Encode, OperationBuf};
 use pinion_shard::part::reply_of;
-use pinion_shard::transaction::{Footprint, RECORD_KEYSPACE, Request};
+use pinion_shard::transaction::{RECORD_KEYSPACE, Request};
 use pinion_shard::{ALL_DATABASES, Command, Keyspace, Read, Reply, ReplyError};
 use pinion_wal::Mono;
 use pinion_wal::task::Class;
@@ -198,15 +198,14 @@ impl<O: Owner> Core<O> {
         }
         let keyspace =
             if is_all { ALL_DATABASES } else { Keyspace::of_database(self.databases(conn).selected) };
-        self.coordinate(conn, command, |core| core.flush_job(keyspace, &places))
-    }
-
-    /// The job that flushes the groups at these places.
-    pub(super) fn flush_job(&self, keyspace: Keyspace, places: &[usize]) -> Job {
-        let mut declared = Footprint::default();
-        declared.add_flush(places.iter().map(|&place| self.cluster.routes.groups()[place].group));
-        let flush = Write { command: Command::FlushAll }.encode();
-        Job { declared, ..Job::of_operation(&self.coordinator.link, keyspace, flush) }
+        self.coordinate(conn, command, |Self { cluster, coordinator, .. }| {
+            if !cluster.has_scopes() {
+                let flush = Write { command: Command::FlushAll }.encode();
+                return Job::of_operation(&coordinator.link, keyspace, flush);
+            }
+            let groups = Vec::from_iter(places.iter().map(|&place| cluster.routes.groups()[place].group));
+            Job::of_partial_flush(&coordinator.link, keyspace, &groups)
+        })
     }
 
     #[inline]

@@ -1,8 +1,8 @@
 //! Follows the catalog: takes over new routes, and runs the requests again that old ones have misled.
 
-use pinion_shard::Command;
 use pinion_shard::operation::Encode;
 use pinion_shard::operation::keyspace::Write;
+use pinion_shard::{Command, Reply, ReplyError};
 use pinion_wal::Mono;
 
 use super::Core;
@@ -45,12 +45,15 @@ impl<O: Owner> Core<O> {
                     continue;
                 }
             };
-            let job = if operation == (Write { command: Command::FlushAll }).encode() {
-                let places: Vec<usize> = self.sender().scope(conn).collect();
-                self.flush_job(keyspace, &places)
-            } else {
-                Job::of_operation(&self.coordinator.link, keyspace, operation)
-            };
+            if self.cluster.has_scopes() && operation == (Write { command: Command::FlushAll }).encode() {
+                // The client meant the slots that its group had, and the new routes do not show them.
+                let router = &mut self.connections.router;
+                let flight = router.flights.start(None);
+                router.flights.join(flight, waiter);
+                router.deliver(flight, 0, Reply::Error(ReplyError::TryAgain));
+                continue;
+            }
+            let job = Job::of_operation(&self.coordinator.link, keyspace, operation);
             // Reads share the batches of the writes around them. A WATCH gets its timestamp in that way.
             let flight = self.start_job(conn, Job { is_shared: false, ..job }, waiter);
             let router = &mut self.connections.router;

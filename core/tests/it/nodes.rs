@@ -1,11 +1,13 @@
 //! Several nodes: real cores and groups on simulated disks, clocks and connections.
 
+mod abandoned_jobs;
 mod admission;
 mod blocking;
 mod clocks;
 mod copies;
 mod disks;
 mod expiry_time;
+mod flushes;
 mod forwarding;
 mod hand_overs;
 mod keyspace;

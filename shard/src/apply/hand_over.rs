@@ -30,7 +30,7 @@ pub(crate) enum Step {
     Fence(Fence),
     /// The target takes the slots. `state` is that of the source under its fence.
     Adopt { job: u64, source: u32, state: Vec<u8> },
-    /// The target will never take them.
+    /// The target will never take them. At the source, a later `Fence` of the job has no effect.
     Abandon { job: u64 },
     /// The source gives up these slots, which may be none, and serves again in a new epoch.
     Release { job: u64, slots: Range<u16> },
@@ -130,7 +130,7 @@ impl Store {
             Step::Fence(fence) => {
                 let mut open = self.state.transactions.open.values();
                 let has_prepared = open.any(|standing| matches!(standing, Standing::Prepared { .. }));
-                if tenure.epoch < fence.job && (!has_prepared || planted::is("prepare-left-behind")) {
+                if !tenure.has_finished(fence.job) && (!has_prepared || planted::is("prepare-left-behind")) {
                     tenure.fence.get_or_insert(fence);
                 }
             }

@@ -17,7 +17,7 @@ pub(crate) struct Tenure {
     pub epoch: u64,
     /// While there is one, the group serves nothing, and its rows and its safe point stand still.
     pub fence: Option<Fence>,
-    /// The last job that this group has decided as the target, and whether it has adopted the slots.
+    /// The last job for which this group has logged `Adopt` or `Abandon`, and whether it has adopted the slots.
     pub decision: (u64, bool),
     /// The ids of the databases other than 0 that have ever had a row.
     pub databases: BTreeSet<u8>,
@@ -42,6 +42,11 @@ impl Tenure {
     #[inline]
     pub fn serves(&self, epoch: u64) -> bool {
         self.fence.is_none() && (epoch == self.epoch || epoch == 0)
+    }
+
+    /// Whether the group has logged its outcome of this hand-over, or of a later one.
+    pub fn has_finished(&self, job: u64) -> bool {
+        self.epoch.max(self.decision.0) >= job
     }
 
     /// Whether the programs of a batch are not executed (S1).

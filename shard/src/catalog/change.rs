@@ -131,8 +131,8 @@ pub(crate) enum Progress {
     Placed { job: u64 },
     /// The target has logged its decision.
     Decided { job: u64, is_adopted: bool },
-    /// The source has logged its last step in this phase.
-    Ended { job: u64, phase: Phase },
+    /// The source has logged its last step, and has this epoch.
+    Ended { job: u64, is_done: bool, epoch: u64 },
     /// The job cannot go on.
     Stuck { job: u64, why: String },
     /// A group without slots holds nothing that others need.
@@ -303,7 +303,7 @@ impl Catalog {
                     job.enter(if is_adopted { Phase::Releasing } else { Phase::Reverting }, now_ms);
                 }
             }
-            Progress::Ended { job, phase } => self.end(job, phase, now_ms),
+            Progress::Ended { job, is_done, epoch } => self.end(job, is_done, epoch, now_ms),
             Progress::Stuck { job, why } => {
                 jobs.get_mut(&job).into_iter().for_each(|job| job.ask_to_abandon(&why, now_ms));
             }
@@ -317,11 +317,9 @@ impl Catalog {
     }
 
     /// Publishes the ranges and epochs that the groups of a job have by now.
-    fn end(&mut self, id: u64, phase: Phase, now_ms: u64) {
-        let Some(job) = self.jobs.get_mut(&id).filter(|job| job.is_running() && job.phase == phase) else {
-            return;
-        };
-        job.enter(if phase == Phase::Reverting { Phase::Abandoned } else { Phase::Done }, now_ms);
+    fn end(&mut self, id: u64, is_done: bool, epoch: u64, now_ms: u64) {
+        let Some(job) = self.jobs.get_mut(&id).filter(|job| job.is_running()) else { return };
+        job.enter(if is_done { Phase::Done } else { Phase::Abandoned }, now_ms);
         match (&job.request, job.phase, job.kind) {
             (Request::Split { .. }, Phase::Done, None) => self.ranges_chosen += 1,
             (Request::Merge { .. }, Phase::Done, None) => {
@@ -339,7 +337,8 @@ impl Catalog {
                 (Some(HandOver { slots, .. }), Phase::Done, false) => {
                     (record.slots, record.epoch) = (super::joined(&record.slots, slots), id);
                 }
-                (Some(_), _, true) => record.epoch = id,
+                // A source that was never fenced has kept its epoch.
+                (Some(_), _, true) => record.epoch = epoch,
                 // It has never served, and may never have a leader that could report it as unused.
                 (Some(_), _, false) if record.slots.is_empty() => _ = self.groups.remove(&group),
                 _ => {}
@@ -397,8 +396,9 @@ mod tests {
                 12..16 => catalog.advance(Progress::Placed { job }, now_ms),
                 16..20 => catalog.advance(Progress::Decided { job, is_adopted: rng.u8(..4) > 0 }, now_ms),
                 _ if matches!(phase, Phase::Releasing | Phase::Reverting) => {
-                    ends[usize::from(phase == Phase::Releasing)] += 1;
-                    catalog.advance(Progress::Ended { job, phase }, now_ms);
+                    let is_done = phase == Phase::Releasing;
+                    ends[usize::from(is_done)] += 1;
+                    catalog.advance(Progress::Ended { job, is_done, epoch: job }, now_ms);
                 }
                 _ => {}
             }

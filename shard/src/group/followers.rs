@@ -42,6 +42,12 @@ impl Group {
         self.conditions.iter().any(|(known, (_, at))| *known == replica && now < at.plus_millis(LEASE_MS))
     }
 
+    /// Whether this leader has had no answer from a follower since `then`, and has led for that long.
+    pub fn is_unheard_since(&self, replica: ReplicaId, then: Mono) -> bool {
+        let has_answered = self.conditions.iter().any(|(known, (_, at))| *known == replica && *at >= then);
+        replica != self.node.replica() && self.ready_before(then) && !has_answered
+    }
+
     /// Whether a follower has said that its rows are sound.
     pub fn has_rows(&self, replica: ReplicaId) -> bool {
         self.condition_of(replica).is_some_and(|condition| !condition.lacks_rows)

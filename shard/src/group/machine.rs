@@ -10,7 +10,7 @@ use crate::apply::Apply;
 use crate::command::read::Prepared;
 use crate::command::reply::OwnedReply;
 use crate::consensus::storage::LogPoint;
-use crate::{Replies, Reply, ReplyError, ReplyTo, Timestamp};
+use crate::{Replies, Reply, ReplyError, ReplyTo, Timestamp, planted};
 
 /// Answers of reads that awaited the disk, to be given out in the next turn.
 #[derive(Clone, Default)]
@@ -53,7 +53,9 @@ impl Machine {
     pub fn forget_rows(&mut self, error: ReplyError) {
         std::mem::take(&mut self.forgotten).set(Some(error));
         self.apply.tree().forget_active();
-        self.apply.forget_flushes();
+        if !planted::is("flushes-outlast-a-snapshot") {
+            self.apply.forget_flushes();
+        }
     }
 
     /// The last entry applied.

@@ -18,7 +18,7 @@ use crate::apply::{Awaited, State, ingest};
 use crate::catalog::board::Checkpoint;
 use crate::consensus::peer::Said;
 use crate::limits::CHECKPOINT_WAIT_MS;
-use crate::{GroupId, ReplicaId};
+use crate::{GroupId, ReplicaId, planted};
 
 /// The pause before a step is repeated that has failed, or that may wait for long, in milliseconds.
 const PAUSE_MS: u64 = 100;
@@ -188,6 +188,7 @@ impl Groups {
         let flushed = State::decode(&apply.tree().flushed().state).map_or(0, |state| state.tenure.decision.0);
         let is_decided = match apply.state().tenure.decision {
             (decided, false) if decided == job => true,
+            (decided, _) if planted::is("checkpoint-removed-before-flush") => decided >= job,
             _ => flushed >= job,
         };
         // A job that was abandoned before its fence has no decision, and no checkpoint either.

@@ -12,9 +12,10 @@ use super::{Groups, Member};
 use crate::apply::{Fence, State, Step};
 use crate::catalog::board::Note;
 use crate::catalog::{FIRST_EPOCH, HandOver, Job, Phase, Progress, Voters, to_json};
-use crate::limits::{ELECTION_TICKS, FENCED_MS_MAX, STEP_LOCK_MS, UNFENCED_MS_MAX};
+use crate::limits::{ELECTION_TICKS, FENCE_RETRY_MS_MAX, FENCED_MS_MAX, STEP_LOCK_MS, UNFENCED_MS_MAX};
 use crate::placement::Placement;
-use crate::{Configuration, Control, Replies};
+use crate::scheduler::Kind;
+use crate::{Configuration, Control, ReplicaId, Replies};
 
 /// How often a leader repeats a report, and looks at replicas that move, in milliseconds.
 const REPEAT_MS: u64 = 50;
@@ -35,13 +36,16 @@ pub(super) struct JobState {
     waiting: Option<(Wait, Mono)>,
     /// What it has reported lately, and when.
     reported: Vec<(Progress, Mono)>,
-    /// When it last asked for the lock of a step, or proposed one that needs none.
-    tried: Option<(Step, Mono)>,
+    /// When it last asked for the lock of a step, or proposed one that needs none, and the
+    /// milliseconds until it may do that again.
+    tried: Option<(Step, Mono, u64)>,
 }
 
 /// What a leader waits for, with the job.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wait {
+    /// The second number changes while new replicas catch up.
+    Replicas(u64, u64),
     Fence(u64),
     Decision(u64),
     Retirement,
@@ -53,11 +57,22 @@ impl JobState {
         now.nanos_since(self.waiting.get_or_insert((wait, now)).1) / 1_000_000
     }
 
-    /// Whether a step may be tried now. After a try, requests get as much time as it may have taken.
+    /// Whether a step may be tried now. After a try, requests get at least as much time as it may have taken.
     fn tries(&mut self, step: &Step, now: Mono) -> bool {
-        self.tried.take_if(|(tried, at)| tried != step || now >= at.plus_millis(2 * STEP_LOCK_MS));
-        self.tried.is_none() && self.tried.replace((step.clone(), now)).is_none()
+        let pause_ms = match self.tried.as_ref().filter(|(tried, ..)| tried == step) {
+            Some(&(_, at, pause_ms)) if now < at.plus_millis(pause_ms) => return false,
+            // Only before the fence does the source serve, so that a pause helps its clients.
+            Some((Step::Fence(_), _, pause_ms)) => FENCE_RETRY_MS_MAX.min(2 * pause_ms),
+            _ => 2 * STEP_LOCK_MS,
+        };
+        self.tried = Some((step.clone(), now, pause_ms));
+        true
     }
+}
+
+/// Whether these replicas are on exactly the wanted nodes.
+fn are_on(replicas: &[ReplicaId], wanted: &Voters) -> bool {
+    replicas.iter().map(|replica| replica.node().0).eq(wanted.nodes.iter().copied())
 }
 
 impl Groups {
@@ -128,7 +143,7 @@ impl Groups {
             && job.voters.as_ref().is_some_and(|voters| self.steer(at, (id, job), voters));
         let progress = match (job.phase, &job.hand_over, job.source == group) {
             (Phase::Planned, ..) if job.anchor() == group => self.locate(at, id),
-            (Phase::Placing, None, _) => is_placed.then_some(Progress::Ended { job: id, phase: job.phase }),
+            (_, None, _) => self.end_move(at, (id, job), is_placed),
             (Phase::Placing, ..) => {
                 (is_placed && job.anchor() != group).then_some(Progress::Placed { job: id })
             }
@@ -137,6 +152,8 @@ impl Groups {
             (Phase::Releasing | Phase::Reverting, _, true) => self.release(at, (id, job), out),
             _ => None,
         };
+        let is_watched = job.phase == Phase::Placing && job.source == group && job.kind.is_some();
+        let progress = progress.or_else(|| is_watched.then(|| self.check_progress(at, id)).flatten());
         progress.into_iter().for_each(|progress| self.report(at, progress));
         Some(if self.members[at].group.is_locked_for_step() || job.phase == Phase::Handing {
             POLL_MS
@@ -177,6 +194,10 @@ impl Groups {
     /// Leads a group to the voters of its job. Returns whether it has them.
     fn steer(&mut self, at: usize, (id, job): (u64, &Job), wanted: &Voters) -> bool {
         let (group, now) = (&self.members[at].group, &self.members[at].group.configuration);
+        // The catalog of this node may lag.
+        if now.ended_job >= id || group.machine.apply.state().tenure.has_finished(id) {
+            return false;
+        }
         let (members, mut goal) = (&self.peers.members, now.goal());
         let is_current =
             now.members.version >= members.version && now.members.time_shift_ms == members.time_shift_ms;
@@ -185,8 +206,6 @@ impl Groups {
         }
         let replicas = now.members.replicas.iter().copied();
         let voters: Vec<_> = replicas.filter(|replica| wanted.nodes.contains(&replica.node().0)).collect();
-        // Only a move decides whether the scheduler may move the group again.
-        let is_pinned = if job.hand_over.is_some() { goal.is_pinned } else { wanted.is_pinned };
         // Otherwise a hand-over would take away the voter that a growing cluster has just added.
         let is_outdated = job.members_version.is_some_and(|version| version < now.members.version);
         if is_outdated || voters.len() < wanted.nodes.len() {
@@ -200,22 +219,70 @@ impl Groups {
             self.report(at, Progress::Stuck { job: id, why: "an operator has placed the group".to_owned() });
             return false;
         }
-        if goal.voters == voters && goal.is_pinned == is_pinned {
+        if goal.voters == voters {
             return now.is_settled();
         }
         // A new voter counts only once it has caught up.
         let answers = |voter: &&_| group.is_well(**voter, self.now.mono) || !now.voters.contains(voter);
         if voters.iter().filter(answers).count() > voters.len() / 2 {
             goal.learners.retain(|learner| !voters.contains(learner));
-            self.aim_at(at, Placement { voters, is_pinned, ..goal });
+            self.aim_at(at, Placement { voters, ..goal }, id - 1);
         }
         false
     }
 
-    fn aim_at(&mut self, at: usize, placement: Placement) {
-        let next =
-            Configuration { placement: Some(placement), ..self.members[at].group.configuration.clone() };
+    /// Proposes a placement. The jobs up to `ended_job` can no longer change it.
+    fn aim_at(&mut self, at: usize, goal: Placement, ended_job: u64) {
+        let now = &self.members[at].group.configuration;
+        let placement = if goal == now.goal() { now.placement.clone() } else { Some(goal) };
+        let next = Configuration { placement, ended_job, ..now.clone() };
         self.propose_configuration(at, &next);
+    }
+
+    /// Gives up a job whose new replicas have received nothing for `dead-after`.
+    fn check_progress(&mut self, at: usize, job: u64) -> Option<Progress> {
+        let limit_ms = self.scheduling.settings_if_enabled(Kind::Abandon)?.dead_after_ms;
+        let Member { group, snapshots, jobs, .. } = &mut self.members[at];
+        let joining =
+            group.configuration.learners.iter().filter(|it| !group.configuration.keeps_learning(**it));
+        let entries: u64 = joining.filter_map(|it| group.node.confirmed_by(*it)).map(|index| index.0).sum();
+        let waited_ms = jobs.waited_ms(Wait::Replicas(job, entries + snapshots.pieces_given), self.now.mono);
+        let why = "its new replicas made no progress; check the disks and the network of their nodes";
+        (waited_ms >= limit_ms).then(|| Progress::Stuck { job, why: why.to_owned() })
+    }
+
+    /// Logs the end of a move in the group, and then reports it. The pin changes only in that entry.
+    fn end_move(&mut self, at: usize, (id, job): (u64, &Job), is_placed: bool) -> Option<Progress> {
+        let (group, wanted) = (&self.members[at].group, job.voters.as_ref()?);
+        let (now, goal) = (&group.configuration, group.configuration.goal());
+        if now.ended_job >= id {
+            // A request to abandon the move may have come too late.
+            let is_done = are_on(&now.voters, wanted) && goal.is_pinned == wanted.is_pinned;
+            return Some(Progress::Ended { job: id, is_done, epoch: group.machine.apply.state().epoch() });
+        }
+        if is_placed {
+            self.aim_at(at, Placement { is_pinned: wanted.is_pinned, ..goal }, id);
+        } else if job.phase == Phase::Reverting {
+            self.stop_moving(at, (id, job));
+        }
+        None
+    }
+
+    /// Ends the placing of an abandoned job. The present voters stay, because a new one may never catch up.
+    fn stop_moving(&mut self, at: usize, (id, job): (u64, &Job)) {
+        let group = &self.members[at].group;
+        let (now, mut goal) = (&group.configuration, group.configuration.goal());
+        if !now.outgoing.is_empty() || !group.node.takes_changes() {
+            return;
+        }
+        let is_aimed = job.voters.as_ref().is_some_and(|wanted| are_on(&goal.voters, wanted));
+        let are_members = now.voters.iter().all(|voter| now.members.replicas.contains(voter));
+        // A group may be gaining a voter because the cluster has grown, and not because of its hand-over.
+        let is_growing = job.hand_over.is_some() && goal.voters.len() > now.voters.len();
+        if is_aimed && are_members && !is_growing {
+            goal.voters.clone_from(&now.voters);
+        }
+        self.aim_at(at, goal, id);
     }
 
     /// The source's part of the phase `Handing`.
@@ -230,7 +297,7 @@ impl Groups {
         let (member, now) = (&mut self.members[at], self.now.mono);
         let tenure = &member.group.machine.apply.state().tenure;
         let stuck = |why: &str| Progress::Stuck { job: id, why: why.to_owned() };
-        if tenure.fence.is_some() || tenure.epoch >= id {
+        if tenure.fence.is_some() || tenure.has_finished(id) {
             let is_overdue = member.jobs.waited_ms(Wait::Decision(id), now) >= FENCED_MS_MAX;
             return is_overdue
                 .then(|| stuck("a quorum did not get the rows in time; check the disks of its nodes"));
@@ -259,18 +326,12 @@ impl Groups {
     ) -> Option<Progress> {
         let (checkpoint, member) = (self.checkpoint_for(at), &mut self.members[at]);
         let apply = &member.group.machine.apply;
-        let ((decided, is_adopted), abandon) = (apply.state().tenure.decision, Step::Abandon { job: id });
+        let (decided, is_adopted) = apply.state().tenure.decision;
         if decided >= id {
             return (decided == id).then_some(Progress::Decided { job: id, is_adopted });
         }
         if job.abandon.is_some() {
-            // It changes no epoch, so it needs no lock.
-            if member.jobs.tries(&abandon, self.now.mono) {
-                if !self.propose_control(at, &Control::HandOver { step: &to_json(&abandon) }) {
-                    self.members[at].jobs.tried = None;
-                }
-                self.mark(at);
-            }
+            self.propose_abandon(at, id);
         } else if is_placed && member.is_staged(id) {
             let (adopt, source) = apply.adoption(checkpoint.filter(|checkpoint| checkpoint.job == id)?)?;
             self.propose_step(at, &adopt, Some(&source), out);
@@ -278,30 +339,33 @@ impl Groups {
         None
     }
 
-    /// The source's last part of a job.
+    /// The source's last part of a hand-over.
     fn release(&mut self, at: usize, (id, job): (u64, &Job), out: &mut impl Replies) -> Option<Progress> {
-        let (group, is_adopted) = (&self.members[at].group, job.phase == Phase::Releasing);
-        let (now, mut goal) = (&group.configuration, group.configuration.goal());
-        if let Some(hand_over) = job.hand_over.as_ref().filter(|_| group.machine.apply.state().epoch() < id) {
-            let slots = if is_adopted { hand_over.slots.clone() } else { 0..0 };
+        let (group, is_done) = (&self.members[at].group, job.phase == Phase::Releasing);
+        let tenure = &group.machine.apply.state().tenure;
+        if tenure.epoch < id && (is_done || tenure.fence.as_ref().is_some_and(|fence| fence.job == id)) {
+            let slots = if is_done { job.hand_over.as_ref()?.slots.clone() } else { 0..0 };
             self.propose_step(at, &Step::Release { job: id, slots }, None, out);
-            return None;
+        } else if !tenure.has_finished(id) {
+            // The lock may be the reason why the job was abandoned.
+            self.propose_abandon(at, id);
+        } else if !is_done && group.configuration.ended_job < id {
+            self.stop_moving(at, (id, job));
+        } else {
+            return Some(Progress::Ended { job: id, is_done, epoch: tenure.epoch });
         }
-        // A replica that never catches up must not keep the group changing: the present voters stay.
-        let is_aimed =
-            |voters: &Voters| goal.voters.iter().map(|voter| voter.node().0).eq(voters.nodes.iter().copied());
-        let is_sound = now.voters.iter().all(|voter| now.members.replicas.contains(voter));
-        // A group may be gaining a voter because the cluster has grown, and not because of its hand-over.
-        let is_growing = job.hand_over.is_some() && goal.voters.len() > now.voters.len();
-        let is_moving = goal.voters != now.voters && job.voters.as_ref().is_some_and(is_aimed);
-        if !is_adopted && is_moving && is_sound && !is_growing {
-            if now.outgoing.is_empty() && group.node.takes_changes() {
-                goal.voters.clone_from(&now.voters);
-                self.aim_at(at, goal);
+        None
+    }
+
+    /// This step changes no epoch, so it needs no lock.
+    fn propose_abandon(&mut self, at: usize, job: u64) {
+        let step = Step::Abandon { job };
+        if self.members[at].jobs.tries(&step, self.now.mono) {
+            if !self.propose_control(at, &Control::HandOver { step: &to_json(&step) }) {
+                self.members[at].jobs.tried = None;
             }
-            return None;
+            self.mark(at);
         }
-        Some(Progress::Ended { job: id, phase: job.phase })
     }
 
     /// Locks the group for a step, and proposes the step once the lock is held.

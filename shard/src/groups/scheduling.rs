@@ -67,6 +67,11 @@ impl Scheduling {
         self.due
     }
 
+    /// The settings, unless the scheduler or this kind of decision is off.
+    pub fn settings_if_enabled(&self, kind: Kind) -> Option<&Settings> {
+        Some(&self.settings).filter(|settings| settings.is_on && settings.jobs[kind as usize] > 0)
+    }
+
     /// Takes over the settings of a new catalog.
     pub fn follow(&mut self, catalog: &Catalog) {
         self.settings = Settings::new(&catalog.settings);
@@ -98,8 +103,7 @@ impl Groups {
     /// Whether the scheduler, and not the ring, gives a new member its replicas. The ring knows nothing
     /// of zones, sizes or earlier moves, so it serves only while the catalog is as it was founded.
     pub(super) fn scheduler_fills_new_members(&self) -> bool {
-        let settings = &self.scheduling.settings;
-        let balances = settings.is_on && settings.jobs[Kind::SizeBalance as usize] > 0;
+        let balances = self.scheduling.settings_if_enabled(Kind::SizeBalance).is_some();
         balances && self.catalog().is_some_and(|catalog| catalog.version > 0)
     }
 
@@ -142,6 +146,7 @@ impl Groups {
         if self.core == CoreId(0) {
             self.run_scheduler();
         }
+        self.review_system_voters();
         self.begin_page(FIRST_DATA_GROUP);
     }
 

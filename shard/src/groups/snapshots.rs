@@ -50,6 +50,8 @@ pub(super) struct Snapshots {
     /// A snapshot for which files of this replica were used was damaged: the next one is copied whole.
     distrusts_rows: bool,
     pub repair: Repair,
+    /// The pieces that other replicas have asked this one for.
+    pub pieces_given: u64,
 }
 
 impl Snapshots {

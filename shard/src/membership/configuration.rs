@@ -16,7 +16,8 @@
 //! Encoding, little endian: `u64` version of the members; then the members, the voters, the voters of the configuration that is being
 //! left and the learners, each as `u8` count and so many `u64` replicas, rising. What follows is left out when all of it is 0: `u64` index, `u16` level,
 //! `u64` preferred leader, `u8` flags (1: an operator chose the leader, 2: the placement), and the voters and learners of the placement as lists.
-//! An `i64` time shift and the list of read replicas follow. An empty list is left out, and then a shift of 0 too. A count of 255 or more is stored as the byte 255 and a `u16`.
+//! An `i64` time shift, the list of read replicas and the `u64` ended job follow, without those at the end that are 0 or empty. A count of 255 or
+//! more is stored as the byte 255 and a `u16`.
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
@@ -43,6 +44,8 @@ pub struct Configuration {
     pub learners: Vec<ReplicaId>,
     /// Who shall lead, if not the voter whose turn it is by the number of the group.
     pub preference: Option<Preference>,
+    /// The [jobs](crate::catalog::Job) up to this id no longer change the placement.
+    pub ended_job: u64,
 }
 
 /// The voter that shall lead a group. It means nothing while that replica has no vote.
@@ -259,11 +262,15 @@ impl Configuration {
         );
         put(&mut out, &placement.voters);
         put(&mut out, &placement.learners);
-        if self.members.time_shift_ms != 0 || !self.members.readers.is_empty() {
+        let has_list = !self.members.readers.is_empty() || self.ended_job != 0;
+        if self.members.time_shift_ms != 0 || has_list {
             out.extend(self.members.time_shift_ms.to_le_bytes());
         }
-        if !self.members.readers.is_empty() {
+        if has_list {
             put(&mut out, &self.members.readers);
+        }
+        if self.ended_job != 0 {
+            out.extend(self.ended_job.to_le_bytes());
         }
         if out[head..] == EMPTY_TAIL {
             out.truncate(head);
@@ -293,12 +300,14 @@ impl Configuration {
         };
         let time_shift_ms = if rest.is_empty() { 0 } else { i64::from_le_bytes(take(rest)?) };
         let readers = if rest.is_empty() { Vec::new() } else { list(rest, READERS_MAX)? };
+        let ended_job = if rest.is_empty() { 0 } else { u64::from_le_bytes(take(rest)?) };
         let members = Members { version, replicas, level, time_shift_ms, readers };
         if flags > 3 || !rest.is_empty() {
             return None;
         }
         let placement = Some(placement).filter(|placement| !placement.voters.is_empty());
-        let configuration = Self { index, members, placement, voters, outgoing, learners, preference };
+        let configuration =
+            Self { index, members, placement, voters, outgoing, learners, preference, ended_job };
         let votes = |learner: &ReplicaId| {
             configuration.voters.contains(learner) || configuration.outgoing.contains(learner)
         };
@@ -531,7 +540,7 @@ mod tests {
         );
         for (replica, expected) in [(3, "312"), (9, "123")] {
             let preference = Some(Preference { replica: ReplicaId(replica), is_pinned: true });
-            let prefers = Configuration { preference, ..three.clone() };
+            let prefers = Configuration { preference, ended_job: replica, ..three.clone() };
             assert_eq!(order(&prefers, 0), expected);
             assert_eq!(Configuration::decode(&prefers.encode()), Some(prefers));
         }

@@ -120,12 +120,23 @@ impl History {
         let ids = members.replicas.iter().map(|replica| replica.node().0);
         let nodes: Vec<_> = ids.map(|id| self.node(id, catalog, settings, now_ms)).collect();
         let records = catalog.ranges();
-        let ranges: Vec<_> =
+        let mut ranges: Vec<_> =
             records.iter().map(|(id, record)| self.range(id.0, record, catalog, &nodes, now_ms)).collect();
         let position = |group: u32| {
             let record = catalog.groups.get(&group).filter(|record| !record.slots.is_empty())?;
             records.binary_search_by_key(&record.slots.start, |(_, other)| other.slots.start).ok()
         };
+        for job in catalog.jobs.values().filter(|job| !job.is_running()) {
+            let Some(range) = position(job.source).map(|source| &mut ranges[source]) else { continue };
+            match &job.voters {
+                Some(voters) if job.phase == Phase::Abandoned => {
+                    let receivers =
+                        Vec::from_iter(indices(&nodes, &voters.nodes).filter(|it| !range.has(*it)));
+                    range.failed.extend(receivers);
+                }
+                _ => range.failed.clear(),
+            }
+        }
         let running = |(id, job): (u64, &Job)| {
             let source = position(job.source)?;
             let absorber = job.hand_over.as_ref().and_then(|hand_over| position(hand_over.target));
@@ -179,6 +190,7 @@ impl History {
             bounds: record.slots.start.into()..record.slots.end.into(),
             voters: indices(nodes, voters).map(voter).collect(),
             joining: indices(nodes, &led.joining).collect(),
+            failed: Vec::new(),
             is_reported: is_current && is_led && !group.has_resigned,
             is_settled: led.is_settled && indices(nodes, voters).count() == voters.len(),
             is_pinned: led.is_pinned,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::settings::{KINDS, Settings};
-use super::view::{Action, Cluster, Decision, Plan, Range};
+use super::view::{Action, Cluster, Decision, Plan, Range, Running};
 use super::{Health, Kind};
 
 /// Bytes and load, which are balanced together.
@@ -259,16 +259,33 @@ impl<'a> Planner<'a> {
 
     fn abandon_stuck_jobs(&mut self) {
         for job in self.cluster.jobs.iter().filter(|job| job.can_abandon) {
-            let source = &self.cluster.ranges[job.source];
-            let mut needed = job.nodes.iter().copied().filter(|node| job.is_hand_over || !source.has(*node));
-            let is_gone = |node: &usize| {
-                self.is_dead(*node) || (!self.is_live(*node) && self.cluster.nodes[*node].is_leaving)
-            };
-            if let Some(node) = needed.find(is_gone).filter(|_| self.may_start(Kind::Abandon)) {
-                let reason = format!("job {} waits for {}, which is dead", job.id, self.name(node));
+            if let Some((node, state)) = self.blocker(job).filter(|_| self.may_start(Kind::Abandon)) {
+                let reason = format!("job {} waits for {}, which is {state}", job.id, self.name(node));
                 self.decide(Kind::Abandon, Action::Abandon { job: job.id }, reason);
             }
         }
+    }
+
+    /// A node that keeps a job from ending, and its state.
+    fn blocker(&self, job: &Running) -> Option<(usize, &'static str)> {
+        let Cluster { nodes, ranges, .. } = self.cluster;
+        let receivers = || job.nodes.iter().copied().filter(|node| !ranges[job.source].has(*node));
+        let is_gone = |node: &usize| self.is_dead(*node) || (!self.is_live(*node) && nodes[*node].is_leaving);
+        let dead = if job.is_hand_over {
+            // It begins only when the earlier changes of its groups have ended.
+            let joining = job.absorber.iter().chain([&job.source]).flat_map(|range| &ranges[*range].joining);
+            job.nodes.iter().chain(joining).copied().find(is_gone)
+        } else {
+            receivers().find(is_gone)
+        };
+        // An operator may use the space that the scheduler leaves free.
+        let is_full = |node: &usize| {
+            job.kind.is_some()
+                && self.is_live(*node)
+                && nodes[*node].free_bytes <= self.settings.free_bytes_min
+        };
+        dead.map(|node| (node, "dead"))
+            .or_else(|| receivers().find(is_full).map(|node| (node, "short of disk space")))
     }
 
     /// Many nodes rarely die together. Copying all their data would overload the others, and would be

@@ -2,7 +2,7 @@
 
 use super::Kind;
 use super::planner::Planner;
-use super::view::Range;
+use super::view::{Range, Running};
 
 /// The outcome of the search for a node that can take a replica.
 enum Target {
@@ -26,15 +26,17 @@ impl Planner<'_> {
         zones.map(|zone| self.crowd_in(range, from, *zone)).min().unwrap_or(0)
     }
 
-    /// The lightest node with disk space, in the zone with the fewest other voters.
-    fn target(&self, range: &Range, from: Option<usize>) -> Target {
-        let ideal = (self.least_crowd(range, from), false);
+    /// The lightest node with disk space, in the zone with the fewest other voters. The nodes in
+    /// `failed` come last.
+    fn target(&self, range: &Range, from: Option<usize>, failed: &[usize]) -> Target {
+        let ideal = (0, self.least_crowd(range, from), false);
         let mut best = None;
         for &(_, node) in &self.targets {
             if range.has(node) || !self.has_room(node, range.bytes) {
                 continue;
             }
-            let rank = (self.crowd(range, from, node), self.is_saturated(node));
+            let failures = failed.iter().filter(|other| **other == node).count();
+            let rank = (failures, self.crowd(range, from, node), self.is_saturated(node));
             if best.is_none_or(|(best, _)| rank < best) {
                 best = Some((rank, node));
             }
@@ -43,7 +45,7 @@ impl Planner<'_> {
             }
         }
         match best {
-            Some(((_, false), node)) => Target::Found(node),
+            Some(((.., false), node)) => Target::Found(node),
             Some(_) => Target::Later,
             None => Target::Lacking,
         }
@@ -65,7 +67,7 @@ impl Planner<'_> {
         } else if range.voters.len() > self.voters_wanted(range) {
             self.replace(kind, index, Some(from), None, &why);
         } else {
-            match self.target(range, Some(from)) {
+            match self.target(range, Some(from), &range.failed) {
                 Target::Found(to) => self.replace(kind, index, Some(from), Some(to), &why),
                 Target::Later => {}
                 Target::Lacking => self.report_obstacle(format!(
@@ -84,8 +86,8 @@ impl Planner<'_> {
             for index in self.accounts[node].ranges.clone() {
                 if self.can_move(index) {
                     self.evacuate(Kind::Repair, index, node, "dead");
-                } else if !self.is_busy[index] {
-                    self.report_no_leader(&ranges[index]);
+                } else {
+                    self.report_immovable(index);
                 }
             }
         }
@@ -105,16 +107,27 @@ impl Planner<'_> {
             if has > wanted {
                 let from = self.most_dispensable(range, range.nodes());
                 self.replace(Kind::Repair, index, from, None, &why);
-            } else if let Target::Found(to) = self.target(range, None) {
+            } else if let Target::Found(to) = self.target(range, None, &range.failed) {
                 self.replace(Kind::Repair, index, None, Some(to), &why);
             }
         }
     }
 
-    fn report_no_leader(&mut self, range: &Range) {
-        if range.nodes().filter(|node| self.is_live(*node)).count() <= range.voters.len() / 2 {
-            let group = range.group;
+    /// Says why a range cannot lose a replica, if an operator can help.
+    fn report_immovable(&mut self, index: usize) {
+        let (range, jobs) = (&self.cluster.ranges[index], &self.cluster.jobs);
+        let (group, live) = (range.group, range.nodes().filter(|node| self.is_live(*node)).count());
+        let is_manual = |job: &&Running| job.kind.is_none() && job.can_abandon;
+        if live <= range.voters.len() / 2 {
             self.report_obstacle(format!("group {group} has no live majority: bring one of its nodes back"));
+        } else if self.is_busy[index]
+            && let Some(job) =
+                jobs.iter().filter(is_manual).find(|job| job.source == index || job.absorber == Some(index))
+        {
+            let id = job.id;
+            self.report_obstacle(format!(
+                "the replicas of group {group} move only after job {id}: wait for it, or end it with `pinionctl job abandon {id}`"
+            ));
         }
     }
 
@@ -130,7 +143,7 @@ impl Planner<'_> {
                 continue;
             }
             let crowd = self.crowd(range, Some(from), from);
-            if let Target::Found(to) = self.target(range, Some(from))
+            if let Target::Found(to) = self.target(range, Some(from), &[])
                 && self.crowd(range, Some(from), to) < crowd
             {
                 let why =
@@ -145,8 +158,8 @@ impl Planner<'_> {
             for index in self.accounts[node].ranges.clone() {
                 if self.can_move(index) {
                     self.evacuate(Kind::Decommission, index, node, "being decommissioned");
-                } else if !self.is_busy[index] {
-                    self.report_no_leader(&self.cluster.ranges[index]);
+                } else {
+                    self.report_immovable(index);
                 }
             }
         }

@@ -10,7 +10,7 @@ use crate::limits::{JOBS_MAX, PEERS_MAX, REPLICATION_FACTOR};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// Ends a job that waits for a dead node.
+    /// Ends a job that waits for a dead or full node.
     Abandon,
     /// Replaces a replica of a dead node, or follows the replication factor.
     Repair,
@@ -105,7 +105,7 @@ pub static SETTINGS: [Setting; 10 + KINDS] = [
     setting("report-interval", Unit::Millis, Some(10_000), [100, 600_000], "how often nodes report and the scheduler plans"),
     setting("free-bytes-min", Unit::Bytes, Some(512 << 20), [0, 1 << 50], "the disk space that a job must leave free"),
     setting("moves-per-node", Unit::Count, Some(2), [1, JOBS_MAX as u64], "replicas that one node receives at a time"),
-    jobs("abandon-jobs", 16, "jobs abandoned per interval because they wait for a dead node"),
+    jobs("abandon-jobs", 16, "jobs abandoned per interval because they wait for a dead or full node"),
     jobs("repair-jobs", 16, "jobs that replace lost replicas or follow the replication factor"),
     jobs("zone-jobs", 4, "jobs that spread replicas over zones"),
     jobs("decommission-jobs", 8, "jobs that empty a node"),

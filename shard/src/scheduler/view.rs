@@ -48,6 +48,8 @@ pub(crate) struct Range {
     pub voters: Vec<Voter>,
     /// Nodes that are about to vote.
     pub joining: Vec<usize>,
+    /// The nodes that its latest jobs have failed to give a replica, once for each abandoned job.
+    pub failed: Vec<usize>,
     /// Whether its leader is live and has reported since its last job.
     pub is_reported: bool,
     /// Whether no change of its replicas is under way.

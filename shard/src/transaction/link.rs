@@ -169,6 +169,12 @@ impl Link {
         self.1.group_of(slot)
     }
 
+    /// The epoch of a group, if it owns slots.
+    #[must_use]
+    pub fn epoch_of(&self, group: GroupId) -> Option<u64> {
+        self.1.range_of(group).map(|(_, epoch)| epoch)
+    }
+
     /// All data groups.
     #[must_use]
     pub fn groups(&self) -> &[GroupId] {

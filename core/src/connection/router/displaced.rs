@@ -11,8 +11,8 @@ use pinion_shard::{Displaced, Keyspace, Reply, ReplyError};
 use pinion_wal::Mono;
 
 use super::{Place, ReplyRouter, Step, Waiter};
-use crate::ConnId;
 use crate::connection::conn::Way;
+use crate::{ConnId, planted};
 
 /// A read of many pages begins again after this pause, in milliseconds.
 const PAUSE_MS: u64 = 5;
@@ -65,7 +65,9 @@ impl ReplyRouter {
 
     fn keep_displaced(&mut self, conn: ConnId, entry: Entry) {
         self.counters.requests_retried += 1;
-        if let Some(connection) = self.conns.get_mut(conn) {
+        if let Some(connection) =
+            self.conns.get_mut(conn).filter(|_| !planted::is("displaced-request-overtaken"))
+        {
             connection.fence.get_or_insert_default().admits_jobs = false;
             connection.replica_reads.iter_mut().for_each(|state| state.note(entry.place, Way::Leader));
         }

@@ -1,7 +1,9 @@
 //! The safety of hand-overs: crashes between disk operations, prepared transactions, and planted bugs.
 
+use pinion_shard::GroupId;
 use pinion_shard::catalog::{Phase, Request};
-use pinion_wal::disk::sim::{Faults, PATTERNS, SimDisk};
+use pinion_wal::disk::OpKind;
+use pinion_wal::disk::sim::{Fault, Faults, PATTERNS, Rule, SimDisk};
 
 use super::leadership::slow_disk;
 use super::ranges::{QUARTER, fill, merge, options, scene_of, sorted, split};
@@ -123,14 +125,59 @@ fn a_prepared_transaction_is_resolved_before_its_key_moves() {
     assert_eq!(scene.ask(0, "MGET @1 @2"), "*2 1 longer");
 }
 
+/// S4: the node crashes after `Adopt` is applied, and before the tables of the target hold it.
+#[test]
+fn a_replay_of_an_adoption_finds_its_checkpoint() {
+    let mut scene = scene_of(options(513, 1, 1));
+    let (reads, expected) = fill(&mut scene);
+    let job = scene.begin(&split(2 * QUARTER));
+    scene.await_state(0, 16, |state| state.fence().is_some());
+    let path_part = "tree-00000017/MANIFEST".to_owned();
+    let rule = Rule { kind: Some(OpKind::Write), path_part, nth: 1, for_ever: true, fault: Fault::NoSpace };
+    scene.disk().set_faults(Faults { rules: vec![rule], ..Faults::default() });
+    scene.wait(1_000);
+    let target = scene.core_of(0, 17).machine(GroupId(17)).expect("it was created");
+    assert!(!target.state().slots().is_empty() && target.tree().flushed_index().0 == 0);
+    scene.disk().set_faults(Faults::default());
+    scene.restart_all(Pattern::Everything);
+    assert_eq!(scene.finish(job), Phase::Done);
+    assert_eq!(sorted(&scene.ask(0, &reads)), expected);
+}
+
+/// S1: no other command of the connection makes these wait for each other.
+#[test]
+fn no_write_overtakes_a_displaced_one() {
+    let mut scene = scene_of(options(514, 3, 1));
+    let (client, increment) = (scene.cluster.connect(0, 0), words(&scene.expand("INCR @2")));
+    let mut sent = 0;
+    for (request, source) in [(split(2 * QUARTER), 16), (merge(2 * QUARTER), 17)] {
+        let job = scene.begin(&request);
+        scene.await_state(0, source, |state| state.fence().is_some());
+        let mut rounds_after = 20;
+        while rounds_after > 0 {
+            scene.cluster.send(client, &increment);
+            sent += 1;
+            let next = scene.cluster.now().plus_micros(300);
+            scene.cluster.run_until(1, |cluster| cluster.now() >= next);
+            rounds_after -= u32::from(!scene.catalog().jobs[&job].is_running());
+        }
+    }
+    scene.wait(1_000);
+    let replies = String::from_utf8(scene.cluster.take_received(client).unwrap()).unwrap();
+    assert_eq!(replies, (1..=sent).map(|sum| format!(":{sum}\r\n")).collect::<String>());
+}
+
 /// The simulator finds the other planted bugs of hand-overs.
 #[cfg(debug_assertions)]
 #[test]
 fn planted_bugs_of_hand_overs_are_caught() {
-    let tests: [(&str, fn()); 3] = [
+    let tests: [(&str, fn()); 6] = [
         ("write-behind-the-fence", super::ranges::pipelines_keep_their_order_through_hand_overs),
         ("flush-marks-left-behind", super::ranges::all_kinds_of_keys_survive_splits_merges_and_restarts),
         ("prepare-left-behind", a_prepared_transaction_is_resolved_before_its_key_moves),
+        ("flushes-outlast-a-snapshot", super::flushes::a_flush_does_not_reach_the_rows_that_a_snapshot_adds),
+        ("checkpoint-removed-before-flush", a_replay_of_an_adoption_finds_its_checkpoint),
+        ("displaced-request-overtaken", no_write_overtakes_a_displaced_one),
     ];
     let is_missed = |(bug, test): &(&str, fn())| {
         pinion_wal::planted::plant(bug);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pinion_shard::catalog::{Catalog, Phase, Request, Voters};
 use pinion_shard::members::Level;
-use pinion_shard::{Key, SLOT_COUNT};
+use pinion_shard::{GroupId, Groups, Key, SLOT_COUNT, State};
 
 use super::leadership::slow_disk;
 use super::transactions::Scene;
@@ -82,6 +82,30 @@ impl Scene {
             self.catalog()
         );
         self.catalog().jobs[&job].phase
+    }
+
+    /// The groups of the core on which a node runs `group`.
+    pub fn core_of(&mut self, node: usize, group: u32) -> &mut Groups {
+        let node = self.cluster.node_mut(node).expect("it runs");
+        let core = node.machine_mut(0).owner().layout().core_of(GroupId(group));
+        node.machine_mut(core.0.into()).owner_mut()
+    }
+
+    /// Runs until the state of a node's replica passes a test.
+    #[track_caller]
+    pub fn await_state(&mut self, node: usize, group: u32, test: impl Fn(&State) -> bool) {
+        let passes = |cluster: &mut Cluster| {
+            let mut cores = cluster.node(node).expect("it runs").machines();
+            cores.any(|core| core.owner().machine(GroupId(group)).is_some_and(|it| test(it.state())))
+        };
+        assert!(self.cluster.run_until(MILLIS, passes), "{:?}", self.catalog());
+    }
+
+    pub fn set(&mut self, settings: &[(&str, u64)]) {
+        for &(name, value) in settings {
+            let request = Request::Set { name: name.to_owned(), value: Some(value) };
+            self.request_until(&request, |catalog| catalog.settings.get(name) == Some(&value));
+        }
     }
 
     pub fn run(&mut self, request: &Request) {

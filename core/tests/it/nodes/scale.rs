@@ -144,6 +144,42 @@ fn learners_replace_removed_voters() {
     increment_all(&mut cluster, 8, 2);
 }
 
+/// M2: the five system voters spread over three zones, and a learner of its zone replaces a dead one.
+#[test]
+fn system_voters_follow_zones_and_dead_nodes() {
+    const ZONES: [&str; 8] = ["a", "a", "a", "b", "b", "c", "c", "c"];
+    let in_zone = |zone: &&str| {
+        let mut options = NodeOptions { replication_factor: Some(3), ..NodeOptions::small(1, 1, seed(508)) };
+        (*zone).clone_into(&mut options.shard.zone);
+        options
+    };
+    let mut cluster = Cluster::start(ZONES[..7].iter().map(in_zone).collect());
+    cluster.join().expect("there is room");
+    settle(&mut cluster);
+    let mut scene = Scene::of(cluster, Default::default());
+    scene.set(&[("report-interval", 200), ("dead-after", 3_000)]);
+    let voters = |cluster: &Cluster| {
+        [CATALOG_GROUP, CLOCK_GROUP].map(|group| nodes_with(cluster, group, |it| it.votes))
+    };
+    let are_spread = |cluster: &Cluster| {
+        let in_zone = |voters: &[usize], zone| voters.iter().filter(|node| ZONES[**node] == zone).count();
+        voters(cluster)
+            .iter()
+            .all(|voters| voters.len() == 5 && ZONES.iter().all(|zone| in_zone(voters, *zone) <= 2))
+    };
+    assert!(!are_spread(&scene.cluster) && pass_until(&mut scene.cluster, MILLIS, are_spread));
+
+    let dead = voters(&scene.cluster)[0][0];
+    scene.cluster.crash(dead, Pattern::Nothing);
+    assert!(!pass_until(&mut scene.cluster, 2_500, are_spread), "a short silence moves no vote");
+    assert!(pass_until(&mut scene.cluster, MILLIS, are_spread), "{:?}", voters(&scene.cluster));
+    scene.cluster.restart(dead);
+    settle(&mut scene.cluster);
+    pass_until(&mut scene.cluster, 2_000, |_| false);
+    assert_eq!(system_roles(&scene.cluster), (5, 3));
+    increment_all(&mut scene.cluster, dead, 1);
+}
+
 /// Reachable learners are no substitute for voters.
 #[test]
 fn a_voter_is_not_removed_without_a_majority_of_the_others() {

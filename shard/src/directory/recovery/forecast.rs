@@ -74,7 +74,9 @@ impl Course {
         let (epoch, decided) = (state.epoch(), state.tenure.decision.0);
         match self.steps.front().map(|(_, step)| step) {
             None => return false,
-            Some(Step::Fence(fence)) if epoch < fence.job => state.tenure.fence = Some(fence.clone()),
+            Some(Step::Fence(fence)) if !state.tenure.has_finished(fence.job) => {
+                state.tenure.fence = Some(fence.clone())
+            }
             Some(&Step::Adopt { job, source, .. }) if decided < job => {
                 let source = checkpoints.get(&Checkpoint { job, source, target: group.0 });
                 let Some(fence) = source.and_then(|source| source.tenure.fence.as_ref()) else {

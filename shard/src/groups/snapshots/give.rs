@@ -146,6 +146,7 @@ impl Groups {
             return;
         };
         *used = self.now.mono;
+        member.snapshots.pieces_given += 1;
         let (path, disk) = (format!("{}/{}", dir_of(GIVEN, group), file.path), self.disk.clone());
         let from = self.layout.replica();
         pieces.under_way.set(pieces.under_way.get() + 1);

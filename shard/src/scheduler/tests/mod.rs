@@ -228,6 +228,45 @@ fn a_node_without_disk_space_receives_nothing() {
     assert!(model.replicas_on(3) == 1 && plan.obstacles[0].contains("free disk space"), "{plan:?}");
 }
 
+/// A job that moves range 0 from node 0 to node 3.
+fn moving(kind: Option<Kind>) -> Running {
+    Running {
+        id: 9,
+        kind,
+        source: 0,
+        absorber: None,
+        nodes: vec![1, 2, 3],
+        is_hand_over: false,
+        can_abandon: true,
+    }
+}
+
+#[test]
+fn a_full_receiver_ends_a_repair_but_not_the_move_of_an_operator() {
+    let mut model = Model::new(5, 0, 1, 1);
+    (model.cluster.nodes[0].health, model.cluster.jobs) = (Health::Dead, vec![moving(Some(Kind::Repair))]);
+    assert_eq!(model.plan(), Default::default());
+    model.cluster.nodes[3].free_bytes = model.settings.free_bytes_min;
+    model.converge(3);
+    assert_eq!(Vec::from_iter(model.cluster.ranges[0].nodes()), [1, 2, 4]);
+
+    model.cluster.ranges[0].voters[2].node = 0;
+    model.cluster.jobs = vec![moving(None)];
+    let plan = model.plan();
+    assert!(plan.decisions.is_empty() && plan.obstacles[0].ends_with("job abandon 9`"), "{plan:?}");
+}
+
+#[test]
+fn a_hand_over_does_not_wait_for_a_dead_joining_node() {
+    let mut model = Model::new(4, 0, 1, 1);
+    (model.cluster.nodes[3].health, model.cluster.ranges[0].joining) = (Health::Dead, vec![3]);
+    // This move is the repair of such a group.
+    model.cluster.jobs = vec![Running { nodes: vec![0, 1, 2], ..moving(None) }];
+    assert_eq!(model.plan().decisions, []);
+    model.cluster.jobs[0].is_hand_over = true;
+    assert_eq!(model.plan().decisions[0].action, Action::Abandon { job: 9 });
+}
+
 #[test]
 fn replicas_follow_the_replication_factor_in_distinct_zones() {
     let mut model = Model::new(10, 5, 40, 1);
