@@ -1,4 +1,5 @@
 mod census;
+mod hand_over;
 mod hash_model;
 mod large;
 mod lists;

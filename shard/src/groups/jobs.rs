@@ -13,6 +13,7 @@ use crate::apply::{Fence, State, Step};
 use crate::catalog::board::Note;
 use crate::catalog::{FIRST_EPOCH, HandOver, Job, Phase, Progress, Voters, to_json};
 use crate::limits::{ELECTION_TICKS, FENCE_RETRY_MS_MAX, FENCED_MS_MAX, STEP_LOCK_MS, UNFENCED_MS_MAX};
+use crate::members::Level;
 use crate::placement::Placement;
 use crate::scheduler::Kind;
 use crate::{Configuration, Control, ReplicaId, Replies};
@@ -144,6 +145,7 @@ impl Groups {
         let progress = match (job.phase, &job.hand_over, job.source == group) {
             (Phase::Planned, ..) if job.anchor() == group => self.locate(at, id),
             (_, None, _) => self.end_move(at, (id, job), is_placed),
+            _ if self.members[at].group.configuration.members.level < Level::OPERATIONS => None,
             (Phase::Placing, ..) => {
                 (is_placed && job.anchor() != group).then_some(Progress::Placed { job: id })
             }
@@ -235,8 +237,12 @@ impl Groups {
     fn aim_at(&mut self, at: usize, goal: Placement, ended_job: u64) {
         let now = &self.members[at].group.configuration;
         let placement = if goal == now.goal() { now.placement.clone() } else { Some(goal) };
+        // M1: a removed node with an older program may still vote here. The job ends once it has left.
+        let ended_job = if now.members.level >= Level::OPERATIONS { ended_job } else { now.ended_job };
         let next = Configuration { placement, ended_job, ..now.clone() };
-        self.propose_configuration(at, &next);
+        if next != *now {
+            self.propose_configuration(at, &next);
+        }
     }
 
     /// Gives up a job whose new replicas have received nothing for `dead-after`.
@@ -257,7 +263,8 @@ impl Groups {
         let (now, goal) = (&group.configuration, group.configuration.goal());
         if now.ended_job >= id {
             // A request to abandon the move may have come too late.
-            let is_done = are_on(&now.voters, wanted) && goal.is_pinned == wanted.is_pinned;
+            let is_done =
+                job.abandon.is_none() || (are_on(&now.voters, wanted) && goal.is_pinned == wanted.is_pinned);
             return Some(Progress::Ended { job: id, is_done, epoch: group.machine.apply.state().epoch() });
         }
         if is_placed {

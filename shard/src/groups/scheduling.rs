@@ -267,7 +267,7 @@ impl Groups {
         }
     }
 
-    /// Ends a window of the scheduler. Only if that finds work does the catalog group wake up.
+    /// Ends a window of the scheduler. It logs nothing unless it finds work.
     fn run_scheduler(&mut self) {
         let term = self.replica(CATALOG_GROUP).map_or(0, |replica| replica.term().0);
         self.board().mailbox.term.store(term, Relaxed);

@@ -20,7 +20,9 @@ impl Groups {
             let may_change = now.members.is_large()
                 && group.leads_ready()
                 && group.node.takes_changes()
-                && !self.is_changing(&self.members[at])
+                && now.outgoing.is_empty()
+                && now.members.version >= self.peers.members.version
+                && now.voters.iter().all(|voter| now.members.replicas.contains(voter))
                 && self.wal.writable().is_ok();
             let Some((from, to, why)) = may_change.then(|| self.choose_swap(group)).flatten() else {
                 continue;
@@ -50,8 +52,9 @@ impl Groups {
                 .count()
         };
         let successor = |from: ReplicaId| {
-            let eligible = learners.iter().copied().filter(|learner| !members.is_reader(learner.node()));
-            let well = eligible.filter(|learner| group.is_well(*learner, now));
+            let eligible = learners.iter().copied().filter(|learner| members.replicas.contains(learner));
+            let is_willing = |learner| group.condition_of(learner).is_some_and(|it| !it.declines);
+            let well = eligible.filter(|learner| group.is_well(*learner, now) && is_willing(*learner));
             well.filter(|learner| !record(*learner).is_leaving).min_by_key(|learner| crowd(*learner, from))
         };
         let dead = self.scheduling.settings_if_enabled(Kind::Repair).and_then(|settings| {

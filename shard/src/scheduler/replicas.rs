@@ -97,8 +97,10 @@ impl Planner<'_> {
                 continue;
             }
             if !range.is_settled {
-                if let Some(&node) = range.joining.iter().find(|node| self.is_dead(**node)) {
-                    let why = format!("it waits for {}, which is dead", self.name(node));
+                let is_hopeless = |node: &&usize| self.is_dead(**node) || range.failed.contains(node);
+                if let Some(&node) = range.joining.iter().find(is_hopeless) {
+                    let state = if self.is_dead(node) { "is dead" } else { "has failed to receive it" };
+                    let why = format!("it waits for {}, which {state}", self.name(node));
                     self.replace(Kind::Repair, index, None, None, &why);
                 }
                 continue;

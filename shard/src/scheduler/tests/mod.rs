@@ -268,6 +268,15 @@ fn a_hand_over_does_not_wait_for_a_dead_joining_node() {
 }
 
 #[test]
+fn a_range_stops_waiting_for_a_node_that_has_failed_to_receive_it() {
+    let mut model = Model::new(4, 0, 1, 1);
+    (model.cluster.ranges[0].is_settled, model.cluster.ranges[0].joining) = (false, vec![3]);
+    assert_eq!(model.plan().decisions, []);
+    model.cluster.ranges[0].failed = vec![3];
+    assert_eq!(model.plan().decisions[0].action, Action::Place { range: 0, nodes: vec![0, 1, 2] });
+}
+
+#[test]
 fn replicas_follow_the_replication_factor_in_distinct_zones() {
     let mut model = Model::new(10, 5, 40, 1);
     for factor in [5, 3] {
