@@ -25,6 +25,7 @@ pub struct Question {
     pub gathering: u32,
     pub part: u32,
     /// Each group that is to be counted, by ascending id: its id and its number of slots, as `u32`.
+    /// One byte follows, because an empty question asks for no count, and a node may lead no group.
     pub scope: Vec<u8>,
     /// The answer so far.
     pub answer: Vec<u8>,
@@ -69,7 +70,7 @@ impl<O: Owner> Context<'_, O> {
         let range = |place: usize| [routes.groups()[place].group.0, routes.slots_of(place).len() as u32];
         let mut scope: Vec<_> = self.cluster.scope(port).map(range).collect();
         scope.sort_unstable();
-        scope.into_iter().flatten().flat_map(u32::to_le_bytes).collect()
+        scope.into_iter().flatten().flat_map(u32::to_le_bytes).chain([0]).collect()
     }
 
     /// Begins the next count, or answers the one that has ended.

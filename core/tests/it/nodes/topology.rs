@@ -253,3 +253,16 @@ fn slot_maps_and_redirections_follow_merges_and_splits() {
         before = after;
     }
 }
+
+#[test]
+fn info_counts_no_keys_on_a_node_without_slots() {
+    // One group leaves two nodes without slots.
+    let options =
+        NodeOptions { cluster: Some(Advertising::default()), ..NodeOptions::small(2, 1, seed(573)) };
+    let mut scene = super::ranges::scene_of(vec![options; 3]);
+    assert_eq!(scene.ask(0, "MSET a 1 b 2"), "+OK");
+    let infos = [0, 1, 2].map(|node| scene.ask(node, "INFO"));
+    assert!(infos.iter().all(|info| info.contains("# Keyspace")), "{infos:?}");
+    assert_eq!(infos.iter().filter(|info| info.contains("db0:keys=2,")).count(), 1, "{infos:?}");
+    assert_eq!(infos.iter().filter(|info| info.contains("db0:")).count(), 1, "{infos:?}");
+}
