@@ -28,6 +28,7 @@ use peering::Peering;
 use peers::Neighbours;
 use route::Routes;
 
+pub(crate) use topology::Upstream;
 pub use topology::{Advertised, Advertising, Told, Topology};
 
 /// One core's view of the cluster.
@@ -133,11 +134,17 @@ impl Cluster {
     }
 
     /// Whether the address that a client asked is the primary of the group at `place` in
-    /// [`Routes::groups`], as CLUSTER SLOTS reports it on this core. Always true outside cluster mode.
+    /// [`Routes::groups`], as CLUSTER NODES reports it on this core, or a read replica of that primary.
+    /// Always true outside cluster mode.
     fn serves(&self, place: usize, is_tls: bool) -> bool {
         let over_tls = self.topology_over_tls.as_ref().filter(|_| is_tls).map(|(_, topology)| topology);
         let topology = over_tls.or(self.topology.as_ref());
         topology.is_none_or(|topology| topology.is_own(self.routes.slots_of(place).start))
+    }
+
+    /// On a read replica in cluster mode: the primary under which it is listed.
+    pub fn upstream(&self) -> Option<Upstream> {
+        self.topology.as_ref()?.upstream()
     }
 
     /// Whether requests for a data group are refused with CLUSTERDOWN. Never outside cluster mode.
@@ -189,7 +196,8 @@ impl Cluster {
     }
 
     /// What cluster clients are told: this node first, then the other members. Every slot has a primary.
-    /// This node stands in for a leader that is unknown or has no address for such clients.
+    /// This node stands in for a leader that is unknown or has no address for such clients. A read
+    /// replica names a voting member instead, if it knows the address of one.
     fn nodes_told(&self, over_tls: bool) -> Option<Topology> {
         let (peering, advertising, own) = (self.peering.as_ref()?, self.advertising.as_ref()?, self.node);
         let announce = &advertising.announce;
@@ -205,8 +213,14 @@ impl Cluster {
             Some((card.client_address(over_tls)?, card.client_host_name.as_ref()))
         };
         let places = || 0..peering.led().len();
+        let is_reader = |node: NodeId| peering.links.readers().contains(&node.0);
+        let others = || peering.links.members().iter().copied().map(NodeId).filter(|node| *node != own);
+        let voting = others().filter(|&node| is_reader(own) && !is_reader(node) && contact(node).is_some());
+        let stand_in = voting.min_by_key(|&node| self.health.of_node(node)).unwrap_or(own);
         let primaries: Vec<NodeId> = places()
-            .map(|place| self.health.primary(place).filter(|node| contact(*node).is_some()).unwrap_or(own))
+            .map(|place| {
+                self.health.primary(place).filter(|node| contact(*node).is_some()).unwrap_or(stand_in)
+            })
             .collect();
         let advertised = |node: NodeId| {
             let (ip, port, name) = match contact(node) {
@@ -219,17 +233,18 @@ impl Cluster {
             let slots = |place| self.routes.slots_of(place);
             Advertised::node(advertising.cluster, node, ip, port, led.flat_map(slots))
                 .copying(copied.flat_map(slots))
+                .with_role(is_reader(node))
                 .named(name)
                 .in_state(self.health.of_node(node), self.health.epoch_of(node))
         };
-        let others = peering.links.members().iter().copied().map(NodeId).filter(|node| *node != own);
         let [suspected, failed] = [Condition::Suspected, Condition::Failed].map(|condition| {
             let affected = places().filter(|&place| self.health.of_group(place) == condition);
             affected.map(|place| self.routes.slots_of(place).len()).sum()
         });
-        let nodes = std::iter::once(own).chain(others).map(advertised).collect();
+        let nodes = std::iter::once(own).chain(others()).map(advertised).collect();
         Some(
             Topology::of_nodes(advertising.announced, nodes)
+                .with_read_replicas_assigned()
                 .preferring(announce)
                 .with_unserved(suspected, failed),
         )

@@ -16,7 +16,8 @@ impl Cluster {
 
     /// The places in [`Routes::groups`](super::route::Routes::groups) of the groups that a client of
     /// `port` means. A cluster client sends such a command to every primary and combines the replies,
-    /// so each address covers only its own slots. Any other client means all groups.
+    /// so each address covers only its own slots. A read replica covers those of the primary under which
+    /// it is listed. Any other client means all groups.
     pub(crate) fn scope(&self, port: Option<u16>) -> impl Iterator<Item = usize> + '_ {
         let is_tls = self.topology_over_tls.as_ref().is_some_and(|(tls_port, _)| port == Some(*tls_port));
         // The cores of a lone node may have ports of their own. Its common port then stands for all of them.

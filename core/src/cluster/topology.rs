@@ -5,11 +5,12 @@
 //! Whatever core a command arrives at, it is carried out: there is no MOVED between them. Between the nodes of a cluster there is: each
 //! serves the slots of the groups that it leads, and has copies of others.
 //!
-//! Clients keep one role for each address, but a node leads some groups and follows others. So SLOTS and NODES list
-//! every node as a primary only. A client that saw a primary listed as a replica would leave it out of its scans.
-//! SHARDS has one shard for each node, and lists as its replicas the nodes that have copies of all its slots.
+//! Clients keep one role for each address, but a node leads some groups and follows others. So every node that
+//! votes is a primary, and `replicas` decides where it is listed as a replica too.
 //!
 //! The answers are made once for each address and protocol, not for each request; when leaders change there is a new [`Topology`].
+
+mod replicas;
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -21,6 +22,8 @@ use crate::cluster::route::Routes;
 use crate::config::Announce;
 use crate::protocol::endpoint::HostName;
 use crate::protocol::resp::{Encoder, Protocol};
+
+pub(crate) use replicas::Upstream;
 
 /// Answers that are kept, for as many addresses and protocols.
 const TOLD_MAX: usize = 8;
@@ -75,6 +78,9 @@ pub struct Advertised {
     copied: Vec<(u16, u16)>,
     condition: Condition,
     epoch: u64,
+    is_read_replica: bool,
+    /// For a read replica: the place in [`Topology::nodes`] of the primary under which it is listed.
+    primary: Option<usize>,
 }
 
 impl Advertised {
@@ -96,6 +102,8 @@ impl Advertised {
             copied: Vec::new(),
             condition: Condition::Up,
             epoch: 0,
+            is_read_replica: false,
+            primary: None,
         }
     }
 
@@ -108,7 +116,7 @@ impl Advertised {
     fn has_copy_of(&self, other: &Self) -> bool {
         let covers =
             |&(first, last): &(u16, u16)| range_of(&self.copied, first).is_some_and(|range| last <= range.1);
-        !other.ranges.is_empty() && other.ranges.iter().all(covers)
+        !other.ranges.is_empty() && (self.is_read_replica || other.ranges.iter().all(covers))
     }
 
     /// The same, of which is known whether it can be reached.
@@ -127,6 +135,25 @@ impl Advertised {
 
     fn ip(&self, own: &str) -> String {
         self.host.map_or_else(|| own.to_owned(), |host| host.to_string())
+    }
+
+    /// A line of CLUSTER NODES with this node's address, up to the slots. There is no bus between nodes: its
+    /// port is 0.
+    fn fields(&self, id: &str, host: &str, flags: &[&str], primary: Option<&Self>) -> String {
+        let (failure, link) = match self.condition {
+            Condition::Up => (None, "connected"),
+            Condition::Suspected => (Some("fail?"), "disconnected"),
+            Condition::Failed => (Some("fail"), "disconnected"),
+        };
+        let is_unknown = self.port == 0 && !flags.contains(&"myself");
+        let ip = if is_unknown { String::new() } else { self.ip(host) };
+        let flags: Vec<&str> =
+            flags.iter().copied().chain(failure).chain(is_unknown.then_some("noaddr")).collect();
+        let flags = if flags.is_empty() { "noflags".to_owned() } else { flags.join(",") };
+        let name = self.host_name.as_ref().map(|name| format!(",{name}")).unwrap_or_default();
+        // A replica shows the epoch of its primary.
+        let (primary, epoch) = primary.map_or(("-", self.epoch), |primary| (&primary.id, primary.epoch));
+        format!("{id} {ip}:{}@0{name} {flags} {primary} 0 0 {epoch} {link}", self.port)
     }
 }
 
@@ -156,6 +183,8 @@ pub struct Told {
     pub shards: Vec<u8>,
     /// CLUSTER NODES.
     pub nodes: Vec<u8>,
+    /// Empty until Lettuce asks.
+    nodes_for_lettuce: Vec<u8>,
 }
 
 /// The cluster layout that one core reports to clients.
@@ -223,9 +252,9 @@ impl Topology {
         &self.nodes[self.own].id
     }
 
-    /// Whether the node that answers is the primary of `slot`.
+    /// Whether the node that answers is the primary of `slot`, or a read replica listed under that primary.
     pub(super) fn is_own(&self, slot: u16) -> bool {
-        range_of(&self.nodes[self.own].ranges, slot).is_some()
+        range_of(&self.nodes[self.nodes[self.own].primary.unwrap_or(self.own)].ranges, slot).is_some()
     }
 
     /// Whether a node has this id.
@@ -236,16 +265,20 @@ impl Topology {
 
     /// The answers for a client that connected to `local` and speaks `protocol`.
     pub fn told(&mut self, local: IpAddr, protocol: Protocol) -> &Told {
+        let place = self.place_of_told(local, protocol);
+        &self.told[place]
+    }
+
+    fn place_of_told(&mut self, local: IpAddr, protocol: Protocol) -> usize {
         let host = self.announced.unwrap_or(local);
         let found = self.told.iter().position(|told| (told.host, told.protocol) == (host, protocol));
-        let place = found.unwrap_or_else(|| {
+        found.unwrap_or_else(|| {
             if self.told.len() == TOLD_MAX {
                 self.told.remove(0);
             }
             self.told.push(self.tell(host, protocol));
             self.told.len() - 1
-        });
-        &self.told[place]
+        })
     }
 
     fn tell(&self, host: IpAddr, protocol: Protocol) -> Told {
@@ -260,7 +293,8 @@ impl Topology {
             protocol,
             slots: encoded(&|encoder| self.write_slots(&name, encoder)),
             shards: encoded(&|encoder| self.write_shards(&name, encoder)),
-            nodes: encoded(&|encoder| encoder.verbatim(self.lines(&name).as_bytes())),
+            nodes: encoded(&|encoder| encoder.verbatim(self.lines(&name, true).as_bytes())),
+            nodes_for_lettuce: Vec::new(),
         }
     }
 
@@ -268,30 +302,38 @@ impl Topology {
         let mut ranges: Vec<_> =
             self.nodes.iter().flat_map(|node| node.ranges.iter().map(move |range| (*range, node))).collect();
         ranges.sort_unstable_by_key(|(range, _)| *range);
+        // This reply has no field for health, and clients connect to every node in it.
+        let replicas = self.reachable_read_replicas();
         encoder.array(ranges.len());
-        for ((first, last), node) in ranges {
-            let ip = node.ip(host);
-            // The metadata has whichever of the two is not the endpoint.
-            let (endpoint, other) = match self.preferred_name(node) {
-                Some(name) => (name, Some(("ip", &ip[..]))),
-                None => (&ip[..], node.host_name.as_ref().map(|name| ("hostname", name.as_str()))),
-            };
-            encoder.array(3);
+        for ((first, last), primary) in ranges {
+            encoder.array(3 + replicas.len());
             encoder.integer(i64::from(first));
             encoder.integer(i64::from(last));
-            encoder.array(4);
-            encoder.bulk(endpoint.as_bytes());
-            encoder.integer(i64::from(node.port));
-            encoder.bulk(node.id.as_bytes());
-            encoder.map(usize::from(other.is_some()));
-            write_fields(other, encoder);
+            self.write_endpoint(primary, host, encoder);
+            replicas.iter().for_each(|replica| self.write_endpoint(replica, host, encoder));
         }
+    }
+
+    fn write_endpoint(&self, node: &Advertised, host: &str, encoder: &mut Encoder<'_>) {
+        let ip = node.ip(host);
+        // The metadata has whichever of the two is not the endpoint.
+        let (endpoint, other) = match self.preferred_name(node) {
+            Some(name) => (name, Some(("ip", &ip[..]))),
+            None => (&ip[..], node.host_name.as_ref().map(|name| ("hostname", name.as_str()))),
+        };
+        encoder.array(4);
+        encoder.bulk(endpoint.as_bytes());
+        encoder.integer(i64::from(node.port));
+        encoder.bulk(node.id.as_bytes());
+        encoder.map(usize::from(other.is_some()));
+        write_fields(other, encoder);
     }
 
     fn write_shards(&self, host: &str, encoder: &mut Encoder<'_>) {
         let listed = || self.nodes.iter().filter(|node| node.port > 0);
         // go-redis sends DBSIZE, SCAN and the like to the primary of every shard, even of an empty one.
-        let primaries = || listed().filter(|node| !node.ranges.is_empty() || node.condition == Condition::Up);
+        let voting = || listed().filter(|node| !node.is_read_replica);
+        let primaries = || voting().filter(|node| !node.ranges.is_empty() || node.condition == Condition::Up);
         encoder.array(primaries().count());
         for primary in primaries() {
             encoder.map(2);
@@ -301,8 +343,7 @@ impl Topology {
                 encoder.integer(i64::from(first));
                 encoder.integer(i64::from(last));
             }
-            let replicas: Vec<&Advertised> =
-                listed().filter(|node| node.id != primary.id && node.has_copy_of(primary)).collect();
+            let replicas: Vec<&Advertised> = listed().filter(|node| node.is_replica_of(primary)).collect();
             encoder.bulk(b"nodes");
             encoder.array(1 + replicas.len());
             self.write_member(primary, host, "master", encoder);
@@ -323,26 +364,20 @@ impl Topology {
         write_fields([("health", if node.condition == Condition::Up { "online" } else { "fail" })], encoder);
     }
 
-    /// One line a node. There is no bus between nodes: its port is 0.
-    fn lines(&self, host: &str) -> String {
-        let mut text = String::new();
-        for (place, node) in self.nodes.iter().enumerate() {
-            let (flags, link) = match node.condition {
-                _ if place == self.own => ("myself,master", "connected"),
-                Condition::Up => ("master", "connected"),
-                Condition::Suspected => ("master,fail?", "disconnected"),
-                Condition::Failed => ("master,fail", "disconnected"),
-            };
-            let is_unknown = node.port == 0 && place != self.own;
-            let (ip, no_address) = if is_unknown { (String::new(), ",noaddr") } else { (node.ip(host), "") };
-            let name = node.host_name.as_ref().map(|name| format!(",{name}")).unwrap_or_default();
-            let Advertised { id, port, epoch, .. } = node;
-            let _ = write!(text, "{id} {ip}:{port}@0{name} {flags}{no_address} - 0 0 {epoch} {link}");
-            for &(first, last) in &node.ranges {
-                let _ =
-                    if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
-            }
-            text.push('\n');
+    /// One line a node.
+    fn lines(&self, host: &str, shows_replicas: bool) -> String {
+        (0..self.nodes.len()).map(|place| self.line(place, host, shows_replicas) + "\n").collect()
+    }
+
+    /// Without `shows_replicas`, a read replica has no role and no primary.
+    fn line(&self, place: usize, host: &str, shows_replicas: bool) -> String {
+        let node = &self.nodes[place];
+        let primary = node.primary.filter(|_| shows_replicas).map(|primary| &self.nodes[primary]);
+        let role = if node.is_read_replica { primary.map(|_| "slave") } else { Some("master") };
+        let flags: Vec<&str> = (place == self.own).then_some("myself").into_iter().chain(role).collect();
+        let mut text = node.fields(&node.id, host, &flags, primary);
+        for &(first, last) in &node.ranges {
+            let _ = if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
         }
         text
     }

@@ -291,7 +291,7 @@ pub enum ClusterAsk {
     CountKeysInSlot,
     /// CLUSTER GETKEYSINSLOT.
     GetKeysInSlot,
-    /// CLUSTER REPLICAS, SLAVES: there are none.
+    /// CLUSTER REPLICAS, SLAVES.
     Replicas,
     /// CLUSTER COUNT-FAILURE-REPORTS: there are none.
     FailureReports,

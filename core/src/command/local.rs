@@ -104,6 +104,10 @@ pub trait Server {
     fn is_cluster(&self) -> bool {
         false
     }
+    /// On a read replica in cluster mode: the host and port of its primary, and whether that is reachable.
+    fn primary(&self) -> Option<(String, u16, bool)> {
+        None
+    }
     /// The number of databases.
     fn databases(&self) -> u16 {
         1
@@ -171,7 +175,7 @@ pub fn answer(
         Local::ClientTrackingInfo => tracking::info(client.tracking.as_deref(), &mut encoder),
         Local::ClientCaching => tracking::caching(request, client.tracking.as_deref_mut(), &mut encoder),
         Local::ClientGetRedir => encoder.integer(tracking::redirect_of(client.tracking.as_deref())),
-        Local::Role => connection::role(&mut encoder),
+        Local::Role => connection::role(server, &mut encoder),
         Local::ReplicaOfNobody if server.is_cluster() => {
             encoder.error(b"ERR REPLICAOF not allowed in cluster mode.");
         }

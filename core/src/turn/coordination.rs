@@ -189,6 +189,12 @@ impl<O: Owner> Core<O> {
 
     /// FLUSHDB, or FLUSHALL if `is_all`.
     pub(super) fn flush(&mut self, conn: ConnId, command: CommandId, is_all: bool) -> Flow {
+        // Its scope is that of a primary, which a client does not expect to lose through a replica.
+        if self.cluster.upstream().is_some() {
+            let text = "READONLY You can't write against a read only replica.";
+            self.connections.refuse(conn, &CommandError::Text(text));
+            return Flow::Next;
+        }
         let places: Vec<usize> = self.sender().scope(conn).collect();
         if places.len() < 2 || !self.has_transactions() {
             if places.len() < 2 || self.cluster.is_cut_off() || !self.refuse_split_write(conn) {

@@ -22,6 +22,7 @@ mod ranges;
 mod recovery;
 mod recovery_ranges;
 mod replica_reads;
+mod replica_topology;
 mod retries;
 mod scale;
 mod scheduler;

@@ -1,10 +1,11 @@
 """Checks Redis Cluster clients against three real nodes. The script `run` prepares the drivers.
 
 Each client gets a new cluster. It must see all primaries and every key exactly once: at first, after
-the node that it was given has been killed, and after that node has returned.
+the node that it was given has been killed, and after that node has returned. Then a read replica joins,
+and a new instance of the client reads from replicas. It must again see every key exactly once.
 
-A driver takes a host and a port as arguments. It answers each line of its input with `ok RESULT` or
-`error TEXT`:
+A driver takes a host and a port as arguments, and then `replicas` if it is to read from replicas. It
+answers each line of its input with `ok RESULT` or `error TEXT`:
 
     set KEY      writes the key with its name as the value
     get KEY      the value
@@ -15,6 +16,7 @@ A driver takes a host and a port as arguments. It answers each line of its input
 
 import argparse
 import os
+import random
 import re
 import select
 import signal
@@ -24,7 +26,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -38,18 +40,26 @@ DRIVERS = {
     "node-redis-6": ["node", "driver.mjs", "node-redis-6"],
     "go-redis": ["go-redis/driver"],
     "lettuce": ["java", "-cp", "lettuce:lettuce/lib/*", "Driver"],
+    "redisson": ["java", "-cp", "redisson:redisson/lib/*", "Driver"],
+    "jedis": ["java", "-cp", "jedis:jedis/lib/*", "Driver"],
 }
+# These read from voting followers too. The others are told only of read replicas.
+READS_FOLLOWERS = {"lettuce", "go-redis"}
 # Each redis-cli run has its own form of address: the host for `bind` and `nodes`, and more flags.
 ADDRESSES = {
     "redis-cli": ("127.0.0.1", []),
     "redis-cli-ipv6": ("::1", []),
     "redis-cli-names": ("localhost", ["--cluster-announce-hostname", "localhost"]),
 }
+READ_REPLICA = 3
 GROUPS = 6
 SLOTS = 16384
 KEYS_PER_PHASE = 200
 # No step is timed. This only ends a run that hangs. go-redis refreshes its slot map once a minute.
 WAIT_SECONDS = 90
+# Each port is tried once. Linux gives ports from 32768 up to outgoing connections, which could take one
+# before its node starts.
+PORTS = iter(random.sample(range(10000, 20000), 10000))
 
 T = TypeVar("T")
 
@@ -75,6 +85,14 @@ def eventually(check: Callable[[], T], seconds: int = WAIT_SECONDS) -> T:
             time.sleep(0.1)
 
 
+def free_port(host: str) -> str:
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    for port in PORTS:
+        with suppress(OSError), socket.create_server((host, port), family=family):
+            return str(port)
+    raise Failure(f"no free port on {host}")
+
+
 def kill(process: subprocess.Popen[str]) -> None:
     process.kill()
     process.wait()
@@ -89,17 +107,14 @@ def redis_cli(*arguments: str, lines: str = "") -> str:
 
 
 class Cluster:
-    """Three nodes on free ports. They end with `cleanup`."""
+    """Three nodes on free ports, and ports for a read replica. The nodes end with `cleanup`."""
 
     def __init__(self, server: str, cleanup: ExitStack, host: str, flags: list[str]) -> None:
         self.server, self.cleanup, self.host, self.flags = server, cleanup, host, flags
         self.directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="pinion-clients.")))
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        with ExitStack() as probes:
-            sockets = [probes.enter_context(socket.create_server((host, 0), family=family)) for _ in range(6)]
-            ports = [str(probe.getsockname()[1]) for probe in sockets]
-        self.ports = ports[:3]
-        self.peers = [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for port in ports[3:]]
+        ports = [free_port(host) for _ in range(8)]
+        self.ports = ports[:4]
+        self.peers = [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for port in ports[4:]]
         self.processes = [self.start(node) for node in range(3)]
 
     def start(self, node: int) -> subprocess.Popen[str]:
@@ -111,10 +126,13 @@ class Cluster:
             "groups": GROUPS,
             "bind": self.host,
             "port": self.ports[node],
-            "nodes": " ".join(self.peers),
             "node": self.peers[node],
             "cluster-enabled": "yes",
         }
+        if node == READ_REPLICA:
+            settings |= {"join": self.peers[1], "read-replica": "yes"}
+        else:
+            settings |= {"nodes": " ".join(self.peers[:READ_REPLICA])}
         command = [self.server, *(f"--{name}={value}" for name, value in settings.items()), *self.flags]
         with (self.directory / f"{node}.log").open("a") as log:
             process = subprocess.Popen(command, stdout=log, stderr=log, text=True)
@@ -123,6 +141,22 @@ class Cluster:
 
     def ask(self, node: int, *words: str, lines: str = "") -> str:
         return redis_cli("-h", self.host, "-p", self.ports[node], *words, lines=lines)
+
+    def start_read_replica(self) -> subprocess.Popen[str]:
+        process = self.start(READ_REPLICA)
+
+        def is_listed() -> None:
+            for node in range(READ_REPLICA + 1):
+                listed = re.findall(r"slave \w+ 0 0 \d+ connected", self.ask(node, "CLUSTER", "NODES"))
+                expect(f"replicas that node {node} reports", len(listed), 1)
+
+        eventually(is_listed)
+        return process
+
+    def replica_reads(self) -> list[int]:
+        """The reads that each node has served from its own replicas."""
+        infos = (self.ask(node, "INFO", "stats") for node in range(READ_REPLICA + 1))
+        return [int(re.findall(r"replica_reads:(\d+)", info)[0]) for info in infos]
 
     def slots(self, node: int) -> list[int]:
         """How many slots each primary has, as `node` reports."""
@@ -173,9 +207,9 @@ class Cluster:
 class Driver:
     """A client library in its own process, connected to the first node."""
 
-    def __init__(self, command: list[str], cluster: Cluster) -> None:
+    def __init__(self, command: list[str], cluster: Cluster, *options: str) -> None:
         with (cluster.directory / "driver.log").open("a") as log:
-            command = [*command, cluster.host, cluster.ports[0]]
+            command = [*command, cluster.host, cluster.ports[0], *options]
             pipe = subprocess.PIPE
             self.process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=log, text=True)
         cluster.cleanup.callback(kill, self.process)
@@ -212,8 +246,34 @@ class Driver:
         expect("keys missed by the scan", set(self.keys) - set(scanned), set())
 
 
-def check_library(cluster: Cluster, command: list[str]) -> str:
-    driver = Driver(command, cluster)
+def check_replica_reads(cluster: Cluster, client: str, keys: list[str]) -> str:
+    read_replica = cluster.start_read_replica()
+    cluster.await_balance(0, 1, 2)
+    driver = Driver(DRIVERS[client], cluster, "replicas")
+    driver.keys = keys
+    driver.write(KEYS_PER_PHASE)
+    cluster.verify(driver.verify, 0, 1, 2)
+
+    by_followers = by_read_replica = 0
+    for leader in range(READ_REPLICA):
+        before = cluster.replica_reads()
+        for key in cluster.ask(leader, "KEYS", "*").split():
+            expect(key, driver.ask(f"get {key}"), key)
+        served = [after - earlier for after, earlier in zip(cluster.replica_reads(), before, strict=True)]
+        by_followers += sum(served[:READ_REPLICA]) - served[leader]
+        by_read_replica += served[READ_REPLICA]
+    expect("the read replica serves reads", by_read_replica > 0, True)
+    if client in READS_FOLLOWERS:
+        expect("followers serve reads", by_followers > 0, True)
+    result = f"of {len(keys)} reads, followers served {by_followers} and the read replica {by_read_replica}"
+
+    kill(read_replica)
+    cluster.verify(driver.verify, 0, 1, 2)
+    return result
+
+
+def check_library(cluster: Cluster, client: str) -> str:
+    driver = Driver(DRIVERS[client], cluster)
     driver.write(KEYS_PER_PHASE)
     cluster.verify(driver.verify, 0, 1, 2)
 
@@ -226,7 +286,9 @@ def check_library(cluster: Cluster, command: list[str]) -> str:
     cluster.processes[0] = cluster.start(0)
     driver.write(KEYS_PER_PHASE)
     cluster.verify(driver.verify, 0, 1, 2)
-    return f"{KEYS_PER_PHASE} writes after the kill took {seconds:.1f} s and met {errors} errors"
+    kill(driver.process)
+    reads = check_replica_reads(cluster, client, driver.keys)
+    return f"{KEYS_PER_PHASE} writes after the kill took {seconds:.1f} s and met {errors} errors; {reads}"
 
 
 def check_redis_cli(cluster: Cluster) -> str:
@@ -241,8 +303,9 @@ def check_redis_cli(cluster: Cluster) -> str:
             expect(f"{line!r} in {check}", line in check, True)
         totals = re.findall(r"(\d+) keys in (\d+) masters", redis_cli("--cluster", "info", address))
         expect("keys and primaries", totals, [(str(len(keys)), str(primaries))])
-        listed = re.findall(r"key:\d+", redis_cli("--cluster", "call", address, "KEYS", "*"))
-        expect("KEYS on all nodes lists each key once", sorted(listed) == sorted(keys), True)
+        called = redis_cli("--cluster-only-masters", "--cluster", "call", address, "KEYS", "*")
+        listed = re.findall(r"key:\d+", called)
+        expect("KEYS on all primaries lists each key once", sorted(listed) == sorted(keys), True)
 
     def is_covered() -> None:
         expect("slots covered", sum(cluster.slots(2)), SLOTS)
@@ -264,7 +327,9 @@ def check_redis_cli(cluster: Cluster) -> str:
 
     cluster.processes[:2] = [cluster.start(0), cluster.start(1)]
     cluster.verify(verify, 0, 1, 2)
-    return "check, info and call agree with 3 and with 2 nodes; 1 node answers CLUSTERDOWN"
+    cluster.start_read_replica()
+    cluster.verify(verify, 0, 1, 2)
+    return "check, info and call agree with 3 nodes, 2 nodes and a read replica; 1 node answers CLUSTERDOWN"
 
 
 def passes(server: str, client: str) -> bool:
@@ -272,9 +337,7 @@ def passes(server: str, client: str) -> bool:
         cluster = Cluster(server, cleanup, *ADDRESSES.get(client, ADDRESSES["redis-cli"]))
         try:
             cluster.await_balance(0, 1, 2)
-            result = (
-                check_library(cluster, DRIVERS[client]) if client in DRIVERS else check_redis_cli(cluster)
-            )
+            result = check_library(cluster, client) if client in DRIVERS else check_redis_cli(cluster)
         except (Failure, TimeoutError, EOFError) as failure:
             print(f"{cluster.logs()}\nFAILED {client}: {failure}", flush=True)
             return False

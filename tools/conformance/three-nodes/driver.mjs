@@ -1,18 +1,19 @@
 // Drives ioredis or node-redis for checks.py, which describes the protocol.
 //
-//   node driver.mjs PACKAGE HOST PORT
+//   node driver.mjs PACKAGE HOST PORT [replicas]
 import console from "node:console";
 import process from "node:process";
 import { createInterface } from "node:readline";
 
-const [name, host, port] = process.argv.slice(2);
+const [name, host, port, replicas] = process.argv.slice(2);
 const library = (await import(name)).default;
 const seed = { host, port: Number(port) };
 const report = (error) => console.error(String(error));
 
 // Each returns the cluster client, a client for each primary, and a scan of one primary.
 const ioredis = async () => {
-  const client = new library.Cluster([seed], { lazyConnect: true }).on("error", report);
+  const scaleReads = replicas ? "slave" : "master";
+  const client = new library.Cluster([seed], { lazyConnect: true, scaleReads }).on("error", report);
   await client.connect();
   return { client, primaries: async () => client.nodes("master"), scan: (node) => node.scanStream() };
 };
@@ -22,7 +23,7 @@ const nodeRedis = async (seeds) => {
   const defaults = { disableOfflineQueue: true };
   if (name === "node-redis-4") defaults.socket = { reconnectStrategy: false };
   const rootNodes = seeds.map(({ host, port }) => ({ socket: { host, port } }));
-  const client = library.createCluster({ rootNodes, defaults }).on("error", report);
+  const client = library.createCluster({ rootNodes, defaults, useReplicas: Boolean(replicas) }).on("error", report);
   await client.connect();
   // Version 4 has one entry in `masters` for each range of slots, also with Redis.
   const primaries = () => Promise.all([...new Set(client.masters)].map((node) => client.nodeClient(node)));

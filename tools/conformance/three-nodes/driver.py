@@ -1,6 +1,6 @@
 """Drives redis-py for checks.py, which describes the protocol.
 
-python driver.py HOST PORT
+python driver.py HOST PORT [replicas]
 """
 
 import sys
@@ -9,7 +9,9 @@ from collections.abc import Callable
 from redis.cluster import RedisCluster
 from redis.exceptions import RedisClusterException, RedisError
 
-client = RedisCluster(host=sys.argv[1], port=int(sys.argv[2]), decode_responses=True)
+client = RedisCluster(
+    host=sys.argv[1], port=int(sys.argv[2]), decode_responses=True, read_from_replicas=len(sys.argv) > 3
+)
 commands: dict[str, Callable[[str], object]] = {
     "set": lambda key: client.set(key, key),
     "get": client.get,

@@ -81,7 +81,12 @@ impl<O: Owner> Context<'_, O> {
         match ask {
             ClusterAsk::Slots => reply.extend_from_slice(&topology.told(local, protocol).slots),
             ClusterAsk::Shards => reply.extend_from_slice(&topology.told(local, protocol).shards),
-            ClusterAsk::Nodes => reply.extend_from_slice(&topology.told(local, protocol).nodes),
+            ClusterAsk::Nodes => {
+                reply.extend_from_slice(topology.nodes_for(&connection.session.client.name, local, protocol));
+            }
+            ClusterAsk::Replicas if topology.knows(request.arg(2)) => {
+                topology.write_replicas(request.arg(2), local, &mut Encoder::new(&mut reply, protocol));
+            }
             _ => write_short(ask, request, topology, &mut Encoder::new(&mut reply, protocol)),
         }
         self.connections.answer_encoded(conn, &reply);
@@ -101,13 +106,13 @@ fn write_short(ask: ClusterAsk, request: &Request<'_>, topology: &Topology, enco
             let id = &id[..memchr::memchr(0, id).unwrap_or(id.len())];
             encoder.error(&[b"ERR Unknown node ", &id[..id.len().min(128)]].concat());
         }
-        ClusterAsk::Replicas => encoder.array(0),
         ClusterAsk::FailureReports => encoder.integer(0),
         ClusterAsk::Help => cluster_help(encoder),
         ClusterAsk::Refused => REFUSED.encode(encoder),
         ClusterAsk::Slots
         | ClusterAsk::Shards
         | ClusterAsk::Nodes
+        | ClusterAsk::Replicas
         | ClusterAsk::ReadOnly
         | ClusterAsk::ReadWrite
         | ClusterAsk::CountKeysInSlot

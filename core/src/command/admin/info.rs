@@ -7,6 +7,7 @@
 
 use std::fmt::Write as _;
 
+use crate::cluster::Upstream;
 use crate::command::admin::memory::Memory;
 use crate::host::Now;
 use crate::observe::metrics::Counters;
@@ -67,6 +68,17 @@ pub(super) fn needs_keys(asked: &[Vec<u8>]) -> bool {
 /// The sections that were asked for, all lower case; none: those that Redis shows then.
 #[must_use]
 pub fn render(seen: &Seen<'_>, settings: &Settings, now: Now, asked: &[Vec<u8>]) -> String {
+    render_under(None, seen, settings, now, asked)
+}
+
+/// The same on a node that cluster clients see as a replica of `primary`.
+pub(super) fn render_under(
+    primary: Option<&Upstream>,
+    seen: &Seen<'_>,
+    settings: &Settings,
+    now: Now,
+    asked: &[Vec<u8>],
+) -> String {
     let mut text = String::new();
     for (name, default) in SECTIONS {
         if !is_shown(name, default, asked) {
@@ -83,7 +95,8 @@ pub fn render(seen: &Seen<'_>, settings: &Settings, now: Now, asked: &[Vec<u8>])
             "latencystats" => text.push_str(&seen.tally.latency_lines(seen.ticks_per_micro)),
             "errorstats" => text.push_str(&seen.tally.error_lines()),
             _ => {
-                for (field, value) in fields(name, seen, settings, now) {
+                let primary = primary.filter(|_| name == "replication");
+                for (field, value) in primary.map_or_else(|| fields(name, seen, settings, now), replica) {
                     let _ = write!(text, "{field}:{value}\r\n");
                 }
             }
@@ -256,6 +269,18 @@ fn stats(seen: &Seen<'_>) -> Vec<(&'static str, String)> {
         ("turns", counters.turns.to_string()),
         ("turns_stalled", counters.turns_stalled.to_string()),
         ("turns_stalled_here", seen.stalls.to_owned()),
+    ]
+}
+
+/// The section `replication` of a read replica. It has no offsets: Lettuce takes 0 for a replica without data.
+fn replica(primary: &Upstream) -> Vec<(&'static str, String)> {
+    vec![
+        ("role", "slave".to_owned()),
+        ("master_host", primary.host.clone()),
+        ("master_port", primary.port.to_string()),
+        ("master_link_status", if primary.is_reached { "up" } else { "down" }.to_owned()),
+        ("slave_read_only", "1".to_owned()),
+        ("connected_slaves", "0".to_owned()),
     ]
 }
 

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use super::Context;
 use crate::ConnId;
 use crate::acl::{Reason, Users};
+use crate::cluster::Cluster;
 use crate::cluster::owner::Owner;
 use crate::command::{CommandError, CommandId, Done, Local, Replies, Server, answer};
 use crate::config::{Live, LiveError, NOTIFY_KEYSPACE_EVENTS, TLS_FILES};
@@ -19,6 +20,7 @@ use crate::settings::Settings;
 /// What such answers see of the server.
 pub struct Face<'a> {
     pub settings: &'a Settings,
+    pub cluster: &'a Cluster,
     pub live: &'a Seen<Live>,
     pub users: &'a Seen<Users>,
     pub wall_ms: u64,
@@ -41,6 +43,10 @@ impl Server for Face<'_> {
 
     fn is_cluster(&self) -> bool {
         self.settings.cluster.is_some()
+    }
+
+    fn primary(&self) -> Option<(String, u16, bool)> {
+        self.cluster.upstream().map(|primary| (primary.host, primary.port, primary.is_reached))
     }
 
     fn databases(&self) -> u16 {
@@ -148,6 +154,7 @@ impl<O: Owner> Context<'_, O> {
         let Some(connection) = self.connections.router.conns.get_mut(conn) else { return Done::Open };
         let face = Face {
             settings: self.settings,
+            cluster: self.cluster,
             live: self.live,
             users: &self.access.users,
             wall_ms: self.clock.now.wall_ms,

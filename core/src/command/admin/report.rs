@@ -327,7 +327,8 @@ impl<O: Owner> Context<'_, O> {
             .collect();
         let ticks_per_micro = self.clock.ticks.per_micro();
         let seen = Seen { counters: &counters, tally: &tally, ticks_per_micro, stalls: &stalls.join(",") };
-        info::render(&seen, self.settings, self.clock.now, sections) + &key_counts
+        let primary = self.cluster.upstream();
+        info::render_under(primary.as_ref(), &seen, self.settings, self.clock.now, sections) + &key_counts
     }
 }
 

@@ -104,7 +104,7 @@ pub(super) fn hello<'a>(
     encoder.bulk(b"mode");
     encoder.bulk(if server.is_cluster() { b"cluster" } else { b"standalone" });
     encoder.bulk(b"role");
-    encoder.bulk(b"master");
+    encoder.bulk(if server.primary().is_some() { b"replica" } else { b"master" });
     encoder.bulk(b"modules");
     encoder.array(0);
     Ok(())
@@ -179,8 +179,16 @@ pub(super) fn set_replies(request: &Request<'_>, client: &mut Client) -> bool {
     client.replies == Replies::On
 }
 
-/// A master whose stream of changes nobody follows.
-pub(super) fn role(encoder: &mut Encoder<'_>) {
+/// A master without replicas, or a read replica. There is no replication stream, so the offset is 0.
+pub(super) fn role(server: &impl Server, encoder: &mut Encoder<'_>) {
+    if let Some((host, port, is_reached)) = server.primary() {
+        encoder.array(5);
+        encoder.bulk(b"slave");
+        encoder.bulk(host.as_bytes());
+        encoder.integer(i64::from(port));
+        encoder.bulk(if is_reached { b"connected" } else { b"connect" });
+        return encoder.integer(0);
+    }
     encoder.array(3);
     encoder.bulk(b"master");
     encoder.integer(0);

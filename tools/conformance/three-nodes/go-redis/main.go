@@ -1,6 +1,6 @@
 // Drives go-redis for checks.py, which describes the protocol.
 //
-//	driver HOST PORT
+//	driver HOST PORT [replicas]
 package main
 
 import (
@@ -54,7 +54,7 @@ func run(ctx context.Context, client *redis.ClusterClient, command, key string) 
 
 func main() {
 	seed := net.JoinHostPort(os.Args[1], os.Args[2])
-	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{seed}})
+	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{seed}, ReadOnly: len(os.Args) > 3})
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		command, key, _ := strings.Cut(lines.Text(), " ")
 		if reply, err := run(context.Background(), client, command, key); err != nil {

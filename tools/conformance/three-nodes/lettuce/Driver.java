@@ -1,3 +1,4 @@
+import io.lettuce.core.ReadFrom;
 import io.lettuce.core.RedisException;
 import io.lettuce.core.RedisURI;
 import io.lettuce.core.ScanIterator;
@@ -10,7 +11,7 @@ import java.time.Duration;
 import java.util.Scanner;
 import java.util.stream.Collectors;
 
-/** Drives Lettuce for checks.py, which describes the protocol. The arguments are a host and a port. */
+/** Drives Lettuce for checks.py, which describes the protocol and the arguments. */
 final class Driver {
     private static Object run(StatefulRedisClusterConnection<String, String> connection, String[] words) {
         var commands = connection.sync();
@@ -34,6 +35,9 @@ final class Driver {
         // Without this filter it sends DBSIZE to failed primaries too.
         client.setOptions(options.nodeFilter(node -> !node.is(NodeFlag.FAIL)).build());
         var connection = client.connect();
+        if (arguments.length > 2) {
+            connection.setReadFrom(ReadFrom.REPLICA);
+        }
         var lines = new Scanner(System.in);
         while (lines.hasNextLine()) {
             try {

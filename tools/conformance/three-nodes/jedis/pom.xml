@@ -1,0 +1,22 @@
+<!-- Only fetches Jedis. The script `run` compiles the driver. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>pinion</groupId>
+  <artifactId>jedis-driver</artifactId>
+  <version>0</version>
+  <dependencies>
+    <dependency>
+      <groupId>redis.clients</groupId>
+      <artifactId>jedis</artifactId>
+      <version>7.0.0</version>
+    </dependency>
+  </dependencies>
+  <build>
+    <plugins>
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <version>3.8.1</version>
+      </plugin>
+    </plugins>
+  </build>
+</project>
