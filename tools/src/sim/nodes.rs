@@ -391,15 +391,15 @@ impl Run {
         }
     }
 
-    /// Waits until every node has just the groups that own slots.
+    /// Waits until every node has just the groups that own slots, and the scheduler plans nothing more.
     fn wait_for_retirements(&mut self) -> Result<(), String> {
         let end = self.patient.cluster.now().plus_millis(RETIRED_MS);
-        while !self.patient.cluster.has_settled_ranges() {
+        while !(self.patient.cluster.has_settled_ranges()
+            && reshape::is_scheduler_at_rest(&self.patient.cluster))
+        {
             if self.patient.cluster.now() > end {
                 let (catalog, groups) = (reshape::describe(&self.patient.cluster), self.patient.describe());
-                return Err(format!(
-                    "the groups do not follow the catalog after {RETIRED_MS} ms: {catalog}, {groups}"
-                ));
+                return Err(format!("the ranges are not at rest after {RETIRED_MS} ms: {catalog}, {groups}"));
             }
             self.pass_moment()?;
         }

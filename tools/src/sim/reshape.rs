@@ -1,15 +1,17 @@
 //! Splits, merges, moves and abandons ranges at random, beside the faults and the clients of a cluster seed.
 //!
 //! A hand-over takes a few milliseconds, and the planned faults seldom hit one. So many jobs are
-//! interrupted by a brief fault of their own.
+//! interrupted by a brief fault of their own. In a third of these seeds, the scheduler starts jobs too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pinion_core::host::sim::Cluster;
-use pinion_shard::SLOT_COUNT;
 use pinion_shard::catalog::{Catalog, Phase, Request, Voters};
 use pinion_shard::cluster::{Fault, Subject};
+use pinion_shard::limits::REPLICATION_FACTOR;
+use pinion_shard::scheduler::Kind;
+use pinion_shard::{GroupId, Groups, SLOT_COUNT};
 use pinion_wal::Mono;
 use pinion_wal::disk::sim::PATTERNS;
 
@@ -24,6 +26,22 @@ const PAUSE_MICROS_MAX: u64 = 300_000;
 const GROUPS_MAX: usize = 16;
 /// A job is interrupted within this many steps of the simulation after it has begun to hand over.
 const INTERRUPTION_STEPS_MAX: u8 = 60;
+/// These settings make the scheduler act on the small load and the short faults of a seed.
+const SETTINGS: [(&str, u64); 8] = [
+    ("report-interval", 100),
+    ("cooldown", 300),
+    ("dead-after", 1_000),
+    ("split-load", 16),
+    // A sixteenth of it must exceed the few tables by which the replicas of a range differ.
+    ("split-bytes", 1 << 20),
+    ("free-bytes-min", 0),
+    ("ranges-min", 4),
+    ("replication-factor", REPLICATION_FACTOR as u64),
+];
+/// The pause between two requests for a setting, in microseconds.
+const SETTING_MICROS: u64 = 20_000;
+/// Beside the scheduler, requests are this many times rarer, so that ranges outlast their cooldown.
+const THINNING: u64 = 4;
 
 /// Whether the ranges of a cluster seed change.
 #[must_use]
@@ -32,13 +50,19 @@ pub fn changes_ranges(seed: u64) -> bool {
     seed % 7 >= 5 && !broken::needs_idle_groups(seed)
 }
 
+/// Whether the scheduler is set to change the ranges of such a seed too.
+pub(super) const fn runs_scheduler(seed: u64) -> bool {
+    (seed / 7).is_multiple_of(3)
+}
+
 pub(super) struct Reshaper {
+    runs_scheduler: bool,
     rng: fastrand::Rng,
     next_request: Mono,
     /// The newest version of the catalog that was seen.
     version: u64,
-    /// The kind and the last known phase of each job.
-    jobs: BTreeMap<u64, (&'static str, Phase)>,
+    /// The kind and the last known phase of each job, and the rule of the scheduler that started it.
+    jobs: BTreeMap<u64, (&'static str, Phase, Option<Kind>)>,
     /// A job, and the steps until it is interrupted.
     interruption: Option<(u64, u8)>,
 }
@@ -48,17 +72,48 @@ pub(super) fn is_idle(cluster: &Cluster) -> bool {
     cluster.catalog().is_some_and(|catalog| catalog.running().next().is_none())
 }
 
-/// The running jobs and the groups, for the report of a failure.
+/// The request for the first of the [`SETTINGS`] that is not in force.
+fn missing_setting(catalog: &Catalog) -> Option<Request> {
+    let (name, value) =
+        SETTINGS.into_iter().find(|(name, value)| catalog.settings.get(*name) != Some(value))?;
+    Some(Request::Set { name: name.to_owned(), value: Some(value) })
+}
+
+/// Whether the scheduler plans nothing, and each range has all its voters. True if it has other settings (S9).
+pub(super) fn is_scheduler_at_rest(cluster: &Cluster) -> bool {
+    let Some(catalog) = cluster.catalog().filter(|catalog| missing_setting(catalog).is_none()) else {
+        return true;
+    };
+    let wanted = cluster.belonging().count().min(REPLICATION_FACTOR.into());
+    let is_replicated = |&group: &u32| {
+        let replicas =
+            cluster.running_cores().flat_map(|core| core.statuses(GroupId(group)..GroupId(group + 1)));
+        replicas.filter(|replica| replica.votes && !replica.lacks_rows).count() >= wanted
+    };
+    let outlook = cluster.running_cores().find_map(Groups::outlook);
+    outlook.is_some_and(|it| it.next.is_empty() && it.later.is_empty() && it.ranges_unreported == 0)
+        && catalog.groups.keys().all(is_replicated)
+}
+
+/// The running jobs, the groups and the plan of the scheduler, for the report of a failure.
 pub(super) fn describe(cluster: &Cluster) -> String {
     let jobs =
         |catalog: &Arc<Catalog>| format!("{:?} {:?}", Vec::from_iter(catalog.running()), catalog.groups);
-    cluster.catalog().map(jobs).unwrap_or_default()
+    let outlook = cluster.running_cores().find_map(Groups::outlook);
+    format!("{} {outlook:?}", cluster.catalog().map(jobs).unwrap_or_default())
 }
 
 impl Reshaper {
     pub fn new(seed: u64) -> Self {
         let rng = fastrand::Rng::with_seed(seed ^ 0x7261_6e67);
-        Self { rng, next_request: Mono(0), version: 0, jobs: BTreeMap::new(), interruption: None }
+        Self {
+            runs_scheduler: runs_scheduler(seed),
+            rng,
+            next_request: Mono(0),
+            version: 0,
+            jobs: BTreeMap::new(),
+            interruption: None,
+        }
     }
 
     /// Sends the request and causes the interruption that are due.
@@ -70,8 +125,15 @@ impl Reshaper {
         self.interruption = self.interruption.and_then(|(job, steps)| Some((job, steps.checked_sub(1)?)));
         let now = patient.cluster.now();
         if now >= self.next_request {
-            self.next_request = now.plus_micros(self.rng.u64(..PAUSE_MICROS_MAX));
-            let request = patient.cluster.catalog().and_then(|catalog| self.draw(catalog, &patient.cluster));
+            let catalog = patient.cluster.catalog();
+            let setting =
+                catalog.filter(|_| self.runs_scheduler).and_then(|catalog| missing_setting(catalog));
+            self.next_request = now.plus_micros(match (&setting, self.runs_scheduler) {
+                (Some(_), _) => SETTING_MICROS,
+                (None, true) => THINNING * self.rng.u64(..PAUSE_MICROS_MAX),
+                (None, false) => self.rng.u64(..PAUSE_MICROS_MAX),
+            });
+            let request = setting.or_else(|| self.draw(catalog?, &patient.cluster));
             request.into_iter().for_each(|request| self.send(&mut patient.cluster, request));
         }
     }
@@ -89,7 +151,7 @@ impl Reshaper {
                 Request::MoveToCore { .. } => "moves_between_cores",
                 _ => "moves_between_nodes",
             };
-            let before = self.jobs.insert(id, (kind, job.phase)).map(|(_, phase)| phase);
+            let before = self.jobs.insert(id, (kind, job.phase, job.kind)).map(|(_, phase, _)| phase);
             if job.phase == Phase::Handing && before != Some(job.phase) {
                 self.interruption = Some((id, self.rng.u8(..INTERRUPTION_STEPS_MAX)));
             }
@@ -99,7 +161,10 @@ impl Reshaper {
     /// How the jobs have ended.
     pub fn counts(&self) -> Counts {
         let mut counts = Counts::default();
-        for &(kind, phase) in self.jobs.values() {
+        for &(kind, phase, rule) in self.jobs.values() {
+            if let (Some(rule), Phase::Done) = (rule, phase) {
+                counts.add(rule.name(), 1);
+            }
             counts.add(if phase == Phase::Done { kind } else { "abandoned" }, 1);
         }
         counts
