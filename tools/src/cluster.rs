@@ -1,5 +1,6 @@
 //! Clusters: several servers that replicate their groups.
 
+pub(crate) mod catalog;
 pub mod chaos;
 pub mod demo;
 pub mod faults;
@@ -15,7 +16,16 @@ pub mod survey;
 pub mod upkeep;
 pub mod workloads;
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use clap::Subcommand;
+
+/// Runs `work`, and then sets the flag that stops the threads beside it, even if `work` panics.
+fn stop_after<T>(is_over: &AtomicBool, work: impl FnOnce() -> T) -> T {
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+    is_over.store(true, Ordering::Relaxed);
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
 
 /// What is done with a cluster.
 #[derive(Debug, Subcommand)]

@@ -1,13 +1,13 @@
 //! Splits and merges the ranges of real servers at random, beside the faults of `pinionctl chaos`.
 #![expect(clippy::disallowed_methods, reason = "asks real servers in real time")]
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pinion_shard::SLOT_COUNT;
 use pinion_shard::catalog::{Catalog, Request};
 
+use super::catalog::{fetch, send};
 use super::site::{PATIENCE, START, Site};
 use super::survey::within;
 use crate::client::Client;
@@ -19,7 +19,7 @@ const RANGES_MAX: usize = 8;
 
 fn catalog_at(site: &Site, node: usize) -> Option<(Client, Catalog)> {
     let mut client = site.connect(node, PATIENCE).ok()?;
-    let catalog = serde_json::from_str(&client.call(&[b"PINION", b"CATALOG"]).ok()?.text()?).ok()?;
+    let catalog = fetch(&mut client).flatten().ok()?;
     Some((client, catalog))
 }
 
@@ -32,8 +32,7 @@ fn request_any(site: &Site, rng: &mut fastrand::Rng) -> Option<()> {
     } else {
         Request::Merge { slot: rng.choice(&ranges[1..])?.1.slots.start, keeps_upper: rng.bool() }
     };
-    let (version, json) = (catalog.version.to_string(), serde_json::to_vec(&request).ok()?);
-    client.call(&[b"PINION", b"JOB", b"START", version.as_bytes(), &json]).ok().map(drop)
+    send(&mut client, &catalog, &request).ok().map(drop)
 }
 
 /// Runs `work` while ranges change. The cluster must be healthy when `work` returns. Returns the
@@ -54,10 +53,7 @@ pub(super) fn beside<T>(
                 request_any(site, &mut rng);
             }
         });
-        // The thread must stop even if `work` panics.
-        let result = catch_unwind(AssertUnwindSafe(work));
-        is_over.store(true, Ordering::Relaxed);
-        result.unwrap_or_else(|panic| resume_unwind(panic))
+        super::stop_after(&is_over, work)
     })?;
     let jobs = within(START.as_secs(), || {
         let (_, catalog) = catalog_at(site, 0).ok_or("node 1 does not show its catalog")?;

@@ -9,10 +9,9 @@ use pinion_core::info::human;
 use pinion_shard::CATALOG_GROUP;
 use pinion_shard::catalog::{Catalog, Request};
 use pinion_shard::scheduler::{Health, Intent, NodeOutlook, Outlook, SETTINGS, Setting, Unit};
-use serde::de::DeserializeOwned;
 
 use super::survey::{Contact, within};
-use super::upkeep;
+use super::{catalog, upkeep};
 
 /// The units of durations, the largest first.
 const TIME_UNITS: [(&str, u64); 5] =
@@ -56,42 +55,16 @@ pub struct DecommissionOptions {
     pub options: upkeep::Options,
 }
 
-fn read<T: DeserializeOwned>(contact: &Contact, address: &str, subject: &str) -> Result<T, String> {
-    let reply = contact.login.connect(address)?.call(&[b"PINION", subject.as_bytes()]);
-    let reply = reply.map_err(|error| format!("{address}: {error}"))?;
-    let parsed = reply.text().and_then(|text| serde_json::from_str(&text).ok());
-    parsed.ok_or_else(|| format!("{address}: PINION {subject} was answered {reply:?}"))
-}
-
 pub(super) fn outlook(contact: &Contact) -> Result<Outlook, String> {
     let survey = contact.survey()?;
     let (leader, _) = survey
         .leader(CATALOG_GROUP.0)
         .ok_or("the catalog has no leader: check `pinionctl cluster status`")?;
-    read(contact, &leader.address, "PLAN")
-}
-
-/// Repeats a request until the catalog shows its effect.
-fn change(
-    options: &upkeep::Options,
-    request: &Request,
-    is_done: impl Fn(&Catalog) -> bool,
-) -> Result<Catalog, String> {
-    let (contact, json) =
-        (&options.contact, serde_json::to_string(request).map_err(|error| error.to_string())?);
-    read::<Catalog>(contact, &contact.address, "CATALOG")?;
-    within(options.seconds, || {
-        let catalog: Catalog = read(contact, &contact.address, "CATALOG")?;
-        if is_done(&catalog) {
-            return Ok(Ok(catalog));
-        }
-        match contact
-            .order(&contact.address, &["PINION", "JOB", "START", &catalog.version.to_string(), &json])
-        {
-            Err(why) if !why.contains("-TRYAGAIN") => Ok(Err(why)),
-            _ => Err("the catalog has not changed: check `pinionctl cluster status`".to_owned()),
-        }
-    })?
+    let address = &leader.address;
+    let reply = contact.login.connect(address)?.call(&[b"PINION", b"PLAN"]);
+    let reply = reply.map_err(|error| format!("{address}: {error}"))?;
+    let parsed = reply.text().and_then(|text| serde_json::from_str(&text).ok());
+    parsed.ok_or_else(|| format!("{address}: PINION PLAN was answered {reply:?}"))
 }
 
 /// Shows the nodes as the scheduler sees them, the running jobs, and those that it intends.
@@ -99,7 +72,7 @@ fn change(
 /// # Errors
 /// If the catalog's leader does not answer.
 pub fn plan(PlanOptions { contact, json }: &PlanOptions) -> Result<String, String> {
-    let catalog: Catalog = read(contact, &contact.address, "CATALOG")?;
+    let catalog = catalog::read(contact)?;
     let outlook = within(ELECTION_SECONDS, || outlook(contact))?;
     if *json {
         return serde_json::to_string_pretty(&outlook).map_err(|error| error.to_string());
@@ -197,9 +170,10 @@ pub fn settings(SettingsOptions { name, value, options }: &SettingsOptions) -> R
         Some((setting, text)) => {
             let value = parse(setting, text)?;
             let request = Request::Set { name: setting.name.to_owned(), value };
-            change(options, &request, |catalog| catalog.settings.get(setting.name).copied() == value)?
+            let find = |it: &Catalog| (it.settings.get(setting.name).copied() == value).then(|| it.clone());
+            catalog::submit(&options.contact, options.seconds, &request, find)?
         }
-        None => read(&options.contact, &options.contact.address, "CATALOG")?,
+        None => catalog::read(&options.contact)?,
     };
     let line = |setting: &Setting| {
         let value =
@@ -230,7 +204,8 @@ pub fn decommission(
     }
     let is_marked =
         |catalog: &Catalog| catalog.nodes.get(&id).is_some_and(|record| record.is_leaving) == is_leaving;
-    change(options, &Request::Decommission { node: id, is_leaving }, is_marked)?;
+    let request = Request::Decommission { node: id, is_leaving };
+    catalog::submit(contact, options.seconds, &request, |catalog| is_marked(catalog).then_some(()))?;
     if !is_leaving {
         return Ok(format!("node {id:012x} may receive replicas again"));
     }

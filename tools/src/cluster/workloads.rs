@@ -2,7 +2,6 @@
 #![expect(clippy::disallowed_methods, reason = "the clients run in real time")]
 
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -53,10 +52,7 @@ pub fn run<T>(
         let clients: Vec<_> = clients
             .map(|(driver, number)| scope.spawn(move || driver.run_client(seed ^ number << 40, is_over)))
             .collect();
-        // The clients must stop even if `work` panics.
-        let result = catch_unwind(AssertUnwindSafe(work));
-        is_over.store(true, Ordering::Relaxed);
-        let result = result.unwrap_or_else(|panic| resume_unwind(panic));
+        let result = super::stop_after(is_over, work);
         clients.into_iter().try_for_each(|client| client.join().expect("a client does not panic")).and(result)
     })?;
     let counts = Kind::ALL.into_iter().zip(&drivers).map(|(kind, driver)| Ok((kind, driver.check()?)));

@@ -1,7 +1,4 @@
 //! `pinionctl job`, and how a command starts a job and follows it to its end.
-//!
-//! A node only forwards a request to the catalog's leader, so the request can be lost. It names the
-//! version of the catalog that it was made for. The tool repeats it until the catalog shows its job.
 #![expect(clippy::disallowed_methods, reason = "waits for real servers")]
 
 use std::fmt::Write as _;
@@ -12,11 +9,9 @@ use pinion_bench::text::say;
 use pinion_shard::catalog::{Catalog, Job, Phase, Request};
 
 use super::slots_text;
-use crate::client::Value;
+use crate::cluster::catalog::{self, WAIT_SECONDS};
 use crate::cluster::survey::{Contact, within};
 
-/// How long the tool waits for a leader, or for a node that has stopped answering.
-pub(super) const PATIENCE_SECONDS: u64 = 30;
 /// The pause between two looks at a running job.
 const POLL: Duration = Duration::from_millis(50);
 
@@ -64,9 +59,9 @@ pub struct Waiting {
 pub fn run(command: &Command) -> Result<String, String> {
     match command {
         Command::List(Listing { contact, json: true }) => {
-            Ok(format!("{:#}", serde_json::json!(read_catalog(contact)?.jobs)))
+            Ok(format!("{:#}", serde_json::json!(catalog::read(contact)?.jobs)))
         }
-        Command::List(Listing { contact, .. }) => Ok(table(&read_catalog(contact)?)),
+        Command::List(Listing { contact, .. }) => Ok(table(&catalog::read(contact)?)),
         Command::Abandon { id, waiting } => {
             let is_noted = |job: &&Job| job.abandon.is_some() && job.phase != Phase::Done;
             let find = |catalog: &Catalog| catalog.jobs.get(id).filter(is_noted).map(|_| *id);
@@ -79,34 +74,10 @@ pub fn run(command: &Command) -> Result<String, String> {
     }
 }
 
-/// Sends a command. The outer error is worth a retry, and the inner one is a refusal.
-fn call(contact: &Contact, command: &[&str]) -> Result<Result<Value, String>, String> {
-    let (address, words) = (&contact.address, Vec::from_iter(command.iter().map(|word| word.as_bytes())));
-    match contact.login.connect(address)?.call(&words).map_err(|error| format!("{address}: {error}"))? {
-        Value::Error(why) if why.starts_with("TRYAGAIN") => Err(why),
-        Value::Error(why) if why.starts_with("ERR unknown") => {
-            Ok(Err(format!("{address} has no catalog: upgrade it")))
-        }
-        Value::Error(why) => Ok(Err(why.strip_prefix("ERR ").unwrap_or(&why).to_owned())),
-        reply => Ok(Ok(reply)),
-    }
-}
-
-/// The newest catalog that the node knows. A wrong address fails at once.
-pub(crate) fn read_catalog(contact: &Contact) -> Result<Catalog, String> {
-    let text = within(PATIENCE_SECONDS, || match call(contact, &["PINION", "CATALOG"]) {
-        Err(why) if why.starts_with("TRYAGAIN") => Err(why),
-        outcome => Ok(outcome),
-    })???;
-    serde_json::from_str(&text.text().unwrap_or_default()).map_err(|error| {
-        format!("cannot read the catalog of {}: {error}. Use the pinionctl of its version", contact.address)
-    })
-}
-
 impl Waiting {
     /// Starts a job, and waits until it is done.
     pub(super) fn complete(&self, request: &Request) -> Result<String, String> {
-        let first = read_catalog(&self.contact)?.next_job;
+        let first = catalog::read(&self.contact)?.next_job;
         let find = |catalog: &Catalog| {
             catalog.jobs.range(first..).find(|(_, job)| job.request == *request).map(|(id, _)| *id)
         };
@@ -116,21 +87,12 @@ impl Waiting {
 
     /// Repeats a request until `find` sees its job.
     fn submit(&self, request: &Request, find: impl Fn(&Catalog) -> Option<u64>) -> Result<u64, String> {
-        let json = serde_json::json!(request).to_string();
-        within(self.seconds.unwrap_or(PATIENCE_SECONDS).clamp(1, PATIENCE_SECONDS), || {
-            let catalog = read_catalog(&self.contact)?;
-            if let Some(id) = find(&catalog) {
-                return Ok(Ok(id));
-            }
-            match call(&self.contact, &["PINION", "JOB", "START", &catalog.version.to_string(), &json])? {
-                Ok(_) => {
-                    Err("the catalog's leader has not confirmed the request, and may still do so: check \
-                              `pinionctl cluster status` and `pinionctl job list`"
-                        .to_owned())
-                }
-                Err(refusal) => Ok(Err(refusal)),
-            }
-        })?
+        catalog::submit(
+            &self.contact,
+            self.seconds.unwrap_or(WAIT_SECONDS).clamp(1, WAIT_SECONDS),
+            request,
+            find,
+        )
     }
 
     /// Prints each phase of a job, and returns the job when it has ended.
@@ -141,8 +103,8 @@ impl Waiting {
             // A node that has restarted may know an older catalog for a moment.
             let is_known = |catalog: &Catalog| id < catalog.next_job;
             let read =
-                || Some(read_catalog(&self.contact)?).filter(is_known).ok_or("the node lags".to_owned());
-            let job = within(PATIENCE_SECONDS, read).map_err(goes_on)?.jobs.remove(&id);
+                || Some(catalog::read(&self.contact)?).filter(is_known).ok_or("the node lags".to_owned());
+            let job = within(WAIT_SECONDS, read).map_err(goes_on)?.jobs.remove(&id);
             let job =
                 job.ok_or_else(|| format!("job {id} has ended: `pinionctl range list` shows the result"))?;
             if shown.is_none() {

@@ -8,11 +8,13 @@ use std::ops::Range;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use pinion_core::info::human;
 use pinion_shard::catalog::{Catalog, GroupRecord, Request, Voters};
+use pinion_shard::limits::VOTERS_MIN;
 use pinion_shard::{ReplicaStatus, SLOT_COUNT};
 use serde::Serialize;
 
+use crate::cluster::catalog::{self, WAIT_SECONDS};
 use crate::cluster::survey::{Contact, Member, Survey, within};
-use jobs::{Listing, PATIENCE_SECONDS, Waiting, read_catalog};
+use jobs::{Listing, Waiting};
 
 /// What is done with ranges.
 #[derive(Debug, Subcommand)]
@@ -25,6 +27,8 @@ pub enum Command {
     Merge(Target),
     /// Move the range that contains this slot: a replica to another node, or the range to another core
     Move(Move),
+    /// Let the scheduler move the replicas of the range that contains this slot again
+    Unpin(Target),
 }
 
 /// A slot, as arguments.
@@ -68,21 +72,36 @@ pub fn run(command: &Command) -> Result<String, String> {
         Command::List(listing) => list(listing),
         Command::Split(Target { slot, waiting }) => waiting.complete(&Request::Split { slot: *slot }),
         Command::Merge(Target { slot, waiting }) => {
-            let (catalog, survey) = (read_catalog(&waiting.contact)?, waiting.contact.survey()?);
+            let (catalog, survey) = (catalog::read(&waiting.contact)?, waiting.contact.survey()?);
             let bytes = |slot| Some(survey.leader(catalog.owner_of(slot)?.0)?.1.bytes);
             let keeps_upper = bytes(*slot) > bytes(slot.saturating_sub(1));
             waiting.complete(&Request::Merge { slot: *slot, keeps_upper })
         }
         Command::Move(arguments) => relocate(arguments),
+        Command::Unpin(target) => unpin(target),
     }
+}
+
+/// A move to the present voters that does not pin them.
+fn unpin(Target { slot, waiting }: &Target) -> Result<String, String> {
+    let group = group_of(&waiting.contact, *slot)?;
+    let nodes = voters_of(&waiting.contact, group)?;
+    if nodes.len() >= VOTERS_MIN {
+        waiting.complete(&Request::Place { group, voters: Voters { nodes, is_pinned: false } })?;
+    }
+    Ok(format!("the replicas of group {group} are not pinned"))
+}
+
+fn group_of(contact: &Contact, slot: u16) -> Result<u32, String> {
+    let catalog = catalog::read(contact)?;
+    catalog.owner_of(slot).map(|(group, _)| group).ok_or_else(|| format!("no group owns slot {slot}"))
 }
 
 fn relocate(
     Move { from, to, node, core, target: Target { slot, waiting } }: &Move,
 ) -> Result<String, String> {
     let contact = &waiting.contact;
-    let (catalog, survey) = (read_catalog(contact)?, contact.survey()?);
-    let (group, _) = catalog.owner_of(*slot).ok_or_else(|| format!("no group owns slot {slot}"))?;
+    let (group, survey) = (group_of(contact, *slot)?, contact.survey()?);
     let request = match (from, to, *core) {
         (Some(from), Some(to), _) => {
             let nodes =
@@ -121,7 +140,7 @@ fn reachable(member: &Member) -> Result<&Member, String> {
 
 fn voters_of(contact: &Contact, group: u32) -> Result<Vec<u64>, String> {
     let leaderless = || format!("group {group} has no leader: `pinionctl cluster status` shows why");
-    within(PATIENCE_SECONDS, || contact.survey()?.leader(group).map(voters).ok_or_else(leaderless))
+    within(WAIT_SECONDS, || contact.survey()?.leader(group).map(voters).ok_or_else(leaderless))
 }
 
 /// The ids of the nodes that vote according to a leader, ascending.
@@ -182,7 +201,7 @@ impl Line {
 }
 
 fn list(Listing { contact, json }: &Listing) -> Result<String, String> {
-    let (catalog, survey) = (read_catalog(contact)?, contact.survey()?);
+    let (catalog, survey) = (catalog::read(contact)?, contact.survey()?);
     let lines =
         catalog.ranges().into_iter().map(|(group, record)| Line::of(group.0, record, &catalog, &survey));
     if *json {

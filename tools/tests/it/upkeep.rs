@@ -323,6 +323,8 @@ fn a_node_is_decommissioned_under_load() {
         assert!(plan.contains("east") && plan.contains("live, decommissioning"), "{plan}");
         nodes.ask(0, &["cluster", "decommission", "--cancel", &nodes.address(3)])?;
         assert!(!nodes.ask(0, &["cluster", "plan"])?.contains("decommissioning"));
+        let unpinned = nodes.ask(0, &["range", "unpin", "0"])?;
+        assert!(unpinned.contains("move group 16") && unpinned.contains("are not pinned"), "{unpinned}");
         Ok(())
     });
 }

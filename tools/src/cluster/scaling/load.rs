@@ -1,7 +1,6 @@
 //! The skewed load of the demonstration. Each client owns its keys, so it knows what every read must return.
 
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -9,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::{Client, Value};
 use crate::cluster::site::{REQUEST_PATIENCE, Site};
+use crate::cluster::stop_after;
 
 const CLIENTS: usize = 4;
 /// The keys of each client.
@@ -65,10 +65,7 @@ impl Load {
                     }
                 });
             }
-            // The clients must stop even if `work` panics.
-            let result = catch_unwind(AssertUnwindSafe(|| work(load)));
-            load.is_over.store(true, Relaxed);
-            result.unwrap_or_else(|panic| resume_unwind(panic))
+            stop_after(&load.is_over, || work(load))
         });
         load.check().and(result).map(|()| load.requests.load(Relaxed))
     }
