@@ -75,8 +75,6 @@ pub const APPLY_STEPS_MAX: usize = 1024;
 pub const APPLY_PARALLELISM: u32 = 64;
 /// A fold over this many bytes of elements or sketches is worth another core: it takes about 50 microseconds.
 pub(crate) const OFFLOAD_BYTES_MIN: usize = 64 << 10;
-/// The same for BITOP, which is much faster per byte.
-pub(crate) const OFFLOAD_BITOP_BYTES_MIN: usize = 512 << 10;
 /// A fold may yield after items of this many bytes.
 pub(crate) const OFFLOAD_STEP_BYTES: usize = 8 << 10;
 /// The commands of a group collect inputs for other cores while they hold fewer bytes of them.

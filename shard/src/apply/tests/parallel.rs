@@ -25,7 +25,7 @@ use crate::encoding::batch::EXEC_LEVEL;
 use crate::encoding::part::reply_of;
 use crate::limits::OFFLOAD_HELD_BYTES_MAX;
 use crate::{
-    BatchBuilder, BitOp, Command, Control, Digest, Key, Kind, List, REDIS_KEYSPACE, Read, Reply, ReplyError,
+    BatchBuilder, Command, Control, Digest, Key, Kind, List, REDIS_KEYSPACE, Read, Reply, ReplyError,
     Timestamp,
 };
 
@@ -163,29 +163,22 @@ fn add(name: &[u8], members: &[String]) -> OperationBuf {
 
 /// Gives the key enough data for heavy commands.
 fn fill(rng: &mut fastrand::Rng, name: [u8; 2]) -> OperationBuf {
-    let (head, bytes) = match name[0] {
-        b'b' => (&b""[..], rng.usize(270_000..330_000)),
-        b'p' => (&b"HYLL\0\0\0\0\0\0\0\0\0\0\0\x80"[..], 12_288),
-        b's' => return add(&name, &numbers(rng, 400)),
-        _ => return add(&name, &numbers(rng, 800)),
-    };
-    let mut value = vec![0; bytes];
-    rng.fill(&mut value);
-    string(super::set(&name, &[head, &value].concat()))
+    if name[0] != b'p' {
+        return add(&name, &numbers(rng, if name[0] == b's' { 400 } else { 800 }));
+    }
+    let mut registers = vec![0; 12_288];
+    rng.fill(&mut registers);
+    string(super::set(&name, &[&b"HYLL\0\0\0\0\0\0\0\0\0\0\0\x80"[..], &registers].concat()))
 }
 
 const ASCENDING: Order<'static> =
     Order { sorts: true, by: None, is_alpha: false, is_descending: false, offset: 0, count: u64::MAX };
-const HEAVY_KINDS: [u8; 5] = *b"bplsz";
+const HEAVY_KINDS: [u8; 4] = *b"plsz";
 
 /// A heavy command that reads `sources` and writes `name`. All hold the same type.
 fn heavy(rng: &mut fastrand::Rng, name: [u8; 2], sources: [[u8; 2]; 2]) -> OperationBuf {
     let (target, buffer) = (Key::new(&name), &mut Vec::new());
     match name[0] {
-        b'b' => {
-            let op = [BitOp::And, BitOp::Or, BitOp::Xor][rng.usize(..3)];
-            string(Command::BitOp { op, keys: List::new(&[&name[..], &sources[0], &sources[1]]) })
-        }
         b'p' => PfMerge { target, sources: keys(&sources.repeat(3), buffer) }.encode(),
         b's' => SStore { operator: Operator::Union, target, keys: keys(&sources, buffer) }.encode(),
         b'l' => {
@@ -217,8 +210,8 @@ fn run(seed: u64, lanes: u32) -> (Vec<OwnedReply>, Option<Digest>, Vec<[Vec<u8>;
         }
     }
     replies.extend(cores.apply(&log, true));
-    replies.push(cores.query(&PfCount { keys: keys(&names[1].repeat(3), &mut Vec::new()) }.encode()));
-    let (key, buffer) = (Key::new(&names[2][0]), &mut Vec::new());
+    replies.push(cores.query(&PfCount { keys: keys(&names[0].repeat(3), &mut Vec::new()) }.encode()));
+    let (key, buffer) = (Key::new(&names[1][0]), &mut Vec::new());
     replies.push(cores.query(&Sort { key, order: ASCENDING, gets: Sequence::pack([], buffer) }.encode()));
     let failed = |reply: &&OwnedReply| matches!(reply, OwnedReply::Plain(Reply::Error(_)));
     assert_eq!(replies.iter().find(failed), None);
@@ -324,16 +317,13 @@ fn a_sibling_that_becomes_busy_returns_a_long_job() {
 /// O1: the owner folds the inputs for which there is no room.
 #[test]
 fn inputs_that_wait_for_a_sibling_are_bounded() {
-    let (mut cores, _) = prepare(b'b', 1);
-    let mut names = vec![&b"b\0"[..]; 71];
-    names[0] = b"result";
-    cores.apply(&[string(Command::BitOp { op: BitOp::Xor, keys: List::new(&names) })], true);
-    assert!((OFFLOAD_HELD_BYTES_MAX..OFFLOAD_HELD_BYTES_MAX + 330_000).contains(&cores.peaks[2]));
+    let (mut cores, _) = prepare(b'p', 1);
+    let (target, buffer) = (Key::new(b"result"), &mut Vec::new());
+    cores.apply(&[PfMerge { target, sources: keys(&[*b"p\0"; 1_500], buffer) }.encode()], true);
+    assert!((OFFLOAD_HELD_BYTES_MAX..OFFLOAD_HELD_BYTES_MAX + 13_000).contains(&cores.peaks[2]));
     assert_eq!(cores.replica.apply.lookups().backlog_pool.held_bytes(), 0);
     let result = cores.replica.read_at(&super::get(b"result"), cores.replica.apply.published().0, 0);
-    assert!(
-        matches!(result, OwnedReply::Bulk(bytes) if bytes.len() > 1_000 && bytes.iter().all(|&byte| byte == 0))
-    );
+    assert!(matches!(result, OwnedReply::Bulk(bytes) if bytes.len() > 12_288));
 }
 
 /// T12: a SORT meets its memory limit before a later bad weight, although its elements wait.

@@ -29,19 +29,27 @@ pub(super) fn set_bit<'r>(row: Option<Row<'r>>, cell: &mut Vec<u8>, offset: u64,
     Ok((Write::Put, Reply::Int(was.into())))
 }
 
-/// Combines a part of one string, which begins at `offset`, with the result of a BITOP so far. Strings
-/// may come in any order, but the parts of each must ascend. After the last string of an AND, the
-/// caller clears the bytes beyond the shortest one.
-pub(crate) fn combine(op: BitOp, all: &mut Vec<u8>, offset: usize, part: &[u8]) {
-    let (common, beyond) = part.split_at(part.len().min(all.len() - offset));
-    let pairs = all[offset..].iter_mut().zip(common);
-    match op {
-        BitOp::And => pairs.for_each(|(byte, other)| *byte &= other),
-        BitOp::Or => pairs.for_each(|(byte, other)| *byte |= other),
-        BitOp::Xor => pairs.for_each(|(byte, other)| *byte ^= other),
-        BitOp::Not => return all.extend(beyond.iter().map(|byte| !byte)),
+/// Makes `all` what becomes of it and of one more string; `first` is whether there was none before.
+pub(crate) fn combine(op: BitOp, all: &mut Vec<u8>, value: &[u8], first: bool) {
+    if first {
+        all.clear();
+        all.extend_from_slice(value);
+        if op == BitOp::Not {
+            all.iter_mut().for_each(|byte| *byte = !*byte);
+        }
+        return;
     }
-    all.extend_from_slice(beyond);
+    all.resize(all.len().max(value.len()), 0);
+    let (head, tail) = all.split_at_mut(value.len());
+    match op {
+        BitOp::And => {
+            head.iter_mut().zip(value).for_each(|(byte, other)| *byte &= other);
+            tail.fill(0);
+        }
+        BitOp::Or => head.iter_mut().zip(value).for_each(|(byte, other)| *byte |= other),
+        BitOp::Xor => head.iter_mut().zip(value).for_each(|(byte, other)| *byte ^= other),
+        BitOp::Not => unreachable!("it has one string, as the archive says"),
+    }
 }
 
 /// Bit `offset`; behind the end there are zeros.

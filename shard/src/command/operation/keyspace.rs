@@ -5,8 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-
 use super::{Argument, Piece, Sequence};
 use crate::command::execute::bits::combine;
 use crate::command::execute::{Footprint, Write as RowWrite, as_string, execute_one};
@@ -14,7 +12,7 @@ use crate::command::read::{longest_common_subsequence, tell_one};
 use crate::command::tx::{Class, Done, Need, Stop, Tx, single_row_events};
 use crate::encoding::part::Part;
 use crate::encoding::row::Row;
-use crate::limits::{BITOP_BYTES_MAX, OFFLOAD_BITOP_BYTES_MIN};
+use crate::limits::BITOP_BYTES_MAX;
 use crate::{BitOp, Command, Key, Keyspace, List, Malformed, Read, ReplyError, ValueType, planted};
 
 operations! {
@@ -68,7 +66,7 @@ async fn write(tx: &mut Tx, Write { command }: Write<'_>) -> Done {
         Command::Del { keys } => delete(tx, keys).await,
         Command::MSet { pairs, only_new } => set_many(tx, pairs, only_new).await,
         Command::Transfer { keys, replace, remove } => rename(tx, keys, replace, remove).await,
-        Command::BitOp { op, keys } => Box::pin(bit_op(tx, op, keys)).await,
+        Command::BitOp { op, keys } => bit_op(tx, op, keys).await,
         Command::FlushAll => {
             tx.flush_database();
             tx.reply(Part::Ok)
@@ -244,43 +242,19 @@ async fn copy_key(
 }
 
 async fn bit_op(tx: &mut Tx, op: BitOp, keys: List<'_>) -> Done {
-    /// A source is folded in parts of this size. A shorter one is folded at once.
-    const PART_BYTES: usize = 32 << 10;
     let source_bytes_max = BITOP_BYTES_MAX / (keys.len() - 1);
     let mut keys = keys.keys();
     let target = keys.next().expect("the archive has a target");
-    let (mut result, mut shortest, mut longest) = (Vec::new(), usize::MAX, 0);
-    let mut backlog = tx.backlog(OFFLOAD_BITOP_BYTES_MIN);
-    let useful_bytes = backlog.useful_bytes(tx);
-    let need = Need::Prefix(useful_bytes.min(source_bytes_max + 1));
-    tx.find_each(keys, need, |tx, _, found| {
+    let (mut result, mut is_first) = (Vec::new(), true);
+    tx.find_each(keys, Need::Prefix(source_bytes_max + 1), |_, _, found| {
         let value = as_string(found.live()?)?.map_or(&[][..], |row| row.value);
         if value.len() > source_bytes_max {
             return Err(ReplyError::TooLongToCombine.into());
         }
-        (shortest, longest) = (shortest.min(value.len()), longest.max(value.len()));
-        let waits = value.len() >= PART_BYTES && backlog.admit(tx, value.len())?;
-        assert!(value.len() < useful_bytes, "a value that may be cut short restarts the command");
-        if !waits {
-            combine(op, &mut result, 0, value);
-            return Ok(());
-        }
-        for (offset, part) in (0..).step_by(PART_BYTES).zip(value.chunks(PART_BYTES)) {
-            backlog.push((offset, found.share(part)), part.len());
-        }
+        combine(op, &mut result, value, std::mem::take(&mut is_first));
         Ok(())
     })
     .await?;
-    tx.reserve(longest)?;
-    result.reserve_exact(longest - result.len());
-    let step = move |result: &mut Vec<u8>, (offset, part): (usize, Bytes)| {
-        combine(op, result, offset, &part);
-        0
-    };
-    backlog.finish(tx, &mut result, step).await?;
-    if op == BitOp::And {
-        result[shortest..].fill(0);
-    }
     if !result.is_empty() {
         tx.put(target, &Row::string(&result, None))?;
         tx.notify(Class::String, "set", target);

@@ -86,12 +86,6 @@ impl Tx {
 }
 
 impl<I: Send + 'static> Backlog<I> {
-    /// The most bytes of one input that this run of the command can use. An input of this size
-    /// moves a command from the stack to a task, so copying more of it would be wasted.
-    pub fn useful_bytes(&self, tx: &Tx) -> usize {
-        if self.reservation.is_some() && tx.need_task().is_err() { self.heavy_bytes } else { usize::MAX }
-    }
-
     /// Reserves memory for an input. If it returns false, the caller must fold the input itself.
     pub fn admit(&mut self, tx: &Tx, bytes: usize) -> Done<bool> {
         let Some(reservation) = &mut self.reservation else { return Ok(false) };
@@ -101,7 +95,7 @@ impl<I: Send + 'static> Backlog<I> {
         Ok(tx.context.lookups.backlog_pool.held_bytes() < OFFLOAD_HELD_BYTES_MAX && reservation.grow(bytes))
     }
 
-    /// Adds an input that was admitted, or a part of one.
+    /// Adds an input that was admitted.
     pub fn push(&mut self, item: I, bytes: usize) {
         self.items.push((item, bytes));
         self.bytes += bytes;
