@@ -319,6 +319,8 @@ impl Catalog {
     /// Publishes the ranges and epochs that the groups of a job have by now.
     fn end(&mut self, id: u64, is_done: bool, epoch: u64, now_ms: u64) {
         let Some(job) = self.jobs.get_mut(&id).filter(|job| job.is_running()) else { return };
+        // The voters of a completed move may have changed again before its report.
+        let is_done = is_done || (job.hand_over.is_none() && job.abandon.is_none());
         job.enter(if is_done { Phase::Done } else { Phase::Abandoned }, now_ms);
         match (&job.request, job.phase, job.kind) {
             (Request::Split { .. }, Phase::Done, None) => self.ranges_chosen += 1,

@@ -263,8 +263,7 @@ impl Groups {
         let (now, goal) = (&group.configuration, group.configuration.goal());
         if now.ended_job >= id {
             // A request to abandon the move may have come too late.
-            let is_done =
-                job.abandon.is_none() || (are_on(&now.voters, wanted) && goal.is_pinned == wanted.is_pinned);
+            let is_done = are_on(&now.voters, wanted) && goal.is_pinned == wanted.is_pinned;
             return Some(Progress::Ended { job: id, is_done, epoch: group.machine.apply.state().epoch() });
         }
         if is_placed {

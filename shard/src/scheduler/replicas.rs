@@ -97,7 +97,8 @@ impl Planner<'_> {
                 continue;
             }
             if !range.is_settled {
-                let is_hopeless = |node: &&usize| self.is_dead(**node) || range.failed.contains(node);
+                let is_hopeless =
+                    |node: &&usize| self.is_dead(**node) || (!range.is_pinned && range.failed.contains(node));
                 if let Some(&node) = range.joining.iter().find(is_hopeless) {
                     let state = if self.is_dead(node) { "is dead" } else { "has failed to receive it" };
                     let why = format!("it waits for {}, which {state}", self.name(node));

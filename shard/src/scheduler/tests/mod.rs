@@ -274,6 +274,9 @@ fn a_range_stops_waiting_for_a_node_that_has_failed_to_receive_it() {
     assert_eq!(model.plan().decisions, []);
     model.cluster.ranges[0].failed = vec![3];
     assert_eq!(model.plan().decisions[0].action, Action::Place { range: 0, nodes: vec![0, 1, 2] });
+    // An operator may try that node again.
+    model.cluster.ranges[0].is_pinned = true;
+    assert_eq!(model.plan().decisions, []);
 }
 
 #[test]
