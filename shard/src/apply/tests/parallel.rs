@@ -25,8 +25,7 @@ use crate::encoding::batch::EXEC_LEVEL;
 use crate::encoding::part::reply_of;
 use crate::limits::OFFLOAD_HELD_BYTES_MAX;
 use crate::{
-    BatchBuilder, Command, Control, Digest, Key, Kind, List, REDIS_KEYSPACE, Read, Reply, ReplyError,
-    Timestamp,
+    BatchBuilder, Command, Control, Digest, Key, Kind, REDIS_KEYSPACE, Read, Reply, ReplyError, Timestamp,
 };
 
 /// A replica on core 0 and two siblings. The seed decides when each core runs and hears of the others.
