@@ -185,7 +185,9 @@ fn heavy(rng: &mut fastrand::Rng, name: [u8; 2], sources: [[u8; 2]; 2]) -> Opera
             SortStore { key: Key::new(&sources[0]), order, gets: Sequence::pack([], buffer), target }.encode()
         }
         _ => {
-            let inputs = sources.iter().zip([0.1, 0.3]).map(|(name, weight)| (Key::new(name), weight));
+            // A sum of three or more terms depends on their order.
+            let inputs = [(0, 0.1), (1, 0.3), (0, 0.7), (0, 1.3)];
+            let inputs = inputs.map(|(source, weight)| (Key::new(&sources[source]), weight));
             let (inputs, combination) = (Sequence::pack(inputs, buffer), Combination::Union(Aggregate::Sum));
             ZCombineStore { destination: target, inputs, combination }.encode()
         }
