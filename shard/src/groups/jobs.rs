@@ -22,6 +22,8 @@ use crate::{Configuration, Control, ReplicaId, Replies};
 const REPEAT_MS: u64 = 50;
 /// How often a group without slots looks whether it can be retired, in milliseconds.
 const LINGER_LOOK_MS: u64 = 500;
+/// A healthy new replica can take seconds to begin its copy or to be promoted, however short `dead-after` is.
+const STALL_MS_MIN: u64 = 10_000;
 
 /// What a replica remembers of its part in jobs.
 #[derive(Default)]
@@ -247,7 +249,7 @@ impl Groups {
 
     /// Gives up a job whose new replicas have received nothing for `dead-after`.
     fn check_progress(&mut self, at: usize, job: u64) -> Option<Progress> {
-        let limit_ms = self.scheduling.settings_if_enabled(Kind::Abandon)?.dead_after_ms;
+        let limit_ms = self.scheduling.settings_if_enabled(Kind::Abandon)?.dead_after_ms.max(STALL_MS_MIN);
         let Member { group, snapshots, jobs, .. } = &mut self.members[at];
         let joining =
             group.configuration.learners.iter().filter(|it| !group.configuration.keeps_learning(**it));

@@ -49,6 +49,9 @@ pub struct ReplicaStatus {
     /// The [time shift](crate::members::Members::time_shift_ms) of its configuration. Earlier programs omit it.
     #[serde(default)]
     pub time_shift_ms: i64,
+    /// Whether an operator has chosen the nodes of the group. Earlier programs omit it.
+    #[serde(default)]
+    pub is_placed_by_operator: bool,
 }
 
 /// What a leader knows of another replica.
@@ -111,6 +114,7 @@ impl Groups {
             bytes: rows.memtable_bytes as u64 + rows.level_bytes.iter().sum::<u64>() + rows.blob_bytes,
             followers: others.filter_map(follower).collect(),
             time_shift_ms: configuration.members.time_shift_ms,
+            is_placed_by_operator: configuration.placement.as_ref().is_some_and(|goal| goal.is_pinned),
         }
     }
 

@@ -88,7 +88,9 @@ pub(super) fn is_scheduler_at_rest(cluster: &Cluster) -> bool {
     let is_replicated = |&group: &u32| {
         let replicas =
             cluster.running_cores().flat_map(|core| core.statuses(GroupId(group)..GroupId(group + 1)));
-        replicas.filter(|replica| replica.votes && !replica.lacks_rows).count() >= wanted
+        let voters = Vec::from_iter(replicas.filter(|replica| replica.votes && !replica.lacks_rows));
+        // An operator's placement keeps its number of voters.
+        voters.len() >= wanted || voters.iter().any(|voter| voter.is_placed_by_operator)
     };
     let outlook = cluster.running_cores().find_map(Groups::outlook);
     outlook.is_some_and(|it| it.next.is_empty() && it.later.is_empty() && it.ranges_unreported == 0)
