@@ -38,8 +38,9 @@ const KEYS: usize = 4;
 const CLIENTS: usize = 12;
 /// When nothing is wrong any more, all nodes agree within this virtual time, in milliseconds.
 const HEALED_MS: u64 = 30_000;
-/// Then empty groups are retired within this time. One may keep a decision of a transaction for a minute.
-const RETIRED_MS: u64 = 90_000;
+/// Then empty groups are retired within this time. One may keep a decision of a transaction for a minute,
+/// and for another one if a secondary is retired while it is told the outcome.
+const RETIRED_MS: u64 = 150_000;
 /// Virtual time between two commands of all clients, in microseconds.
 const ASK_MICROS_MAX: u64 = 20_000;
 /// Beside a workload, that time is this many times as long, so that the seed costs about the same.
