@@ -185,14 +185,16 @@ impl History {
         let loads = &group.loads[..group.windows.min(WINDOWS)];
         let mean = |part: usize| loads.iter().map(|load| load[part]).sum::<u64>() / loads.len().max(1) as u64;
         let is_led = indices(nodes, &[leader]).any(|node| nodes[node].health == Health::Live);
+        let voters_removed = voters.len() - indices(nodes, voters).count();
         Range {
             group: id,
             bounds: record.slots.start.into()..record.slots.end.into(),
             voters: indices(nodes, voters).map(voter).collect(),
+            voters_removed,
             joining: indices(nodes, &led.joining).collect(),
             failed: Vec::new(),
             is_reported: is_current && is_led && !group.has_resigned,
-            is_settled: led.is_settled && indices(nodes, voters).count() == voters.len(),
+            is_settled: led.is_settled && voters_removed == 0,
             is_pinned: led.is_pinned,
             pinned_leader: indices(nodes, led.pinned_leader.as_slice()).next(),
             bytes: led.bytes,

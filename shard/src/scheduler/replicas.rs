@@ -53,7 +53,11 @@ impl Planner<'_> {
 
     /// An operator's placement keeps its number of voters.
     fn voters_wanted(&self, range: &Range) -> usize {
-        if range.is_pinned { range.voters.len() } else { self.cluster.replication_factor }
+        if range.is_pinned {
+            range.voters.len() + range.voters_removed
+        } else {
+            self.cluster.replication_factor
+        }
     }
 
     /// Takes a replica off a node that cannot keep it.
@@ -102,7 +106,12 @@ impl Planner<'_> {
                 if let Some(&node) = range.joining.iter().find(is_hopeless) {
                     let state = if self.is_dead(node) { "is dead" } else { "has failed to receive it" };
                     let why = format!("it waits for {}, which {state}", self.name(node));
-                    self.replace(Kind::Repair, index, None, None, &why);
+                    if !range.is_pinned || has == wanted {
+                        self.replace(Kind::Repair, index, None, None, &why);
+                    } else if let Target::Found(to) = self.target(range, None, &range.failed) {
+                        // The pin would keep the lower number of voters, so the job must add one.
+                        self.replace(Kind::Repair, index, None, Some(to), &why);
+                    }
                 }
                 continue;
             }

@@ -46,6 +46,8 @@ pub(crate) struct Range {
     pub group: u32,
     pub bounds: std::ops::Range<u32>,
     pub voters: Vec<Voter>,
+    /// How many further voters it has on nodes that are no longer members.
+    pub voters_removed: usize,
     /// Nodes that are about to vote.
     pub joining: Vec<usize>,
     /// The nodes that its latest jobs have failed to give a replica, once for each abandoned job.

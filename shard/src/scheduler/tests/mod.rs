@@ -280,6 +280,18 @@ fn a_range_stops_waiting_for_a_node_that_has_failed_to_receive_it() {
 }
 
 #[test]
+fn a_pinned_range_keeps_its_number_of_voters_when_the_successor_of_a_removed_voter_dies() {
+    let mut model = Model::new(4, 0, 1, 1);
+    let range = &mut model.cluster.ranges[0];
+    range.voters.pop();
+    (range.is_pinned, range.is_settled, range.voters_removed, range.joining) = (true, false, 1, vec![3]);
+    model.cluster.nodes[3].health = Health::Dead;
+    assert_eq!(model.plan().decisions[0].action, Action::Place { range: 0, nodes: vec![0, 1, 2] });
+    model.cluster.nodes[2].free_bytes = 0;
+    assert_eq!(model.plan().decisions, []);
+}
+
+#[test]
 fn replicas_follow_the_replication_factor_in_distinct_zones() {
     let mut model = Model::new(10, 5, 40, 1);
     for factor in [5, 3] {
