@@ -272,7 +272,9 @@ impl Subject for Patient {
     }
 
     fn is_ready_for(&self, _: Change) -> bool {
-        self.cluster.is_whole()
+        // The scheduler may have left a range with two voters, and a lost disk would take its majority.
+        let members = self.cluster.belonging().filter(|node| Some(*node) != self.reader).count();
+        self.cluster.is_whole() && super::reshape::is_replicated(&self.cluster, members)
     }
 
     fn begin(&mut self, change: Change) -> Result<bool, String> {

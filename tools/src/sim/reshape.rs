@@ -81,20 +81,25 @@ fn missing_setting(catalog: &Catalog) -> Option<Request> {
 
 /// Whether the scheduler plans nothing, and each range has all its voters. True if it has other settings (S9).
 pub(super) fn is_scheduler_at_rest(cluster: &Cluster) -> bool {
-    let Some(catalog) = cluster.catalog().filter(|catalog| missing_setting(catalog).is_none()) else {
+    if cluster.catalog().is_none_or(|catalog| missing_setting(catalog).is_some()) {
         return true;
-    };
-    let wanted = cluster.belonging().count().min(REPLICATION_FACTOR.into());
-    let is_replicated = |&group: &u32| {
+    }
+    let outlook = cluster.running_cores().find_map(Groups::outlook);
+    outlook.is_some_and(|it| it.next.is_empty() && it.later.is_empty() && it.ranges_unreported == 0)
+        && is_replicated(cluster, cluster.belonging().count())
+}
+
+/// Whether each group has as many voters as a cluster of `members` voting nodes can give it.
+pub(super) fn is_replicated(cluster: &Cluster, members: usize) -> bool {
+    let wanted = members.min(REPLICATION_FACTOR.into());
+    let has_voters = |&group: &u32| {
         let replicas =
             cluster.running_cores().flat_map(|core| core.statuses(GroupId(group)..GroupId(group + 1)));
         let voters = Vec::from_iter(replicas.filter(|replica| replica.votes && !replica.lacks_rows));
         // An operator's placement keeps its number of voters.
         voters.len() >= wanted || voters.iter().any(|voter| voter.is_placed_by_operator)
     };
-    let outlook = cluster.running_cores().find_map(Groups::outlook);
-    outlook.is_some_and(|it| it.next.is_empty() && it.later.is_empty() && it.ranges_unreported == 0)
-        && catalog.groups.keys().all(is_replicated)
+    cluster.catalog().is_none_or(|catalog| catalog.groups.keys().all(has_voters))
 }
 
 /// The running jobs, the groups and the plan of the scheduler, for the report of a failure.
