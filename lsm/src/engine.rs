@@ -217,6 +217,7 @@ impl Engine {
     pub fn tick(&self, now: Mono) {
         self.shared.timer.tick(now);
         self.shared.cache.forget_some();
+        self.shared.cache.follow_free_memory();
         self.shared.cache.make_room_ahead();
         self.shared.follow_tokens(IoClass::Read, self.shared.cache.fetched_bytes());
         self.shared.scrub(now);

@@ -15,6 +15,7 @@
 //! ([`CEILING_PERCENT`]): what it holds above that is only lent, and gets no further round in the main queue, however hot, while room is made for another tree.
 //!
 //! Of a cache that is full, the [row cache](crate::row_cache) has as much as it earns, and none of what floors and metas need.
+//! Of a cache that is not full, it also borrows the [unused memory](lending).
 //!
 //! A hit costs no lookup: what is cached hangs where it is used ([`Held`]), blocks at their meta, metas at their
 //! partition, values at their blob file. The cache itself keeps the books, and takes away what has to go.
@@ -23,6 +24,7 @@
 //! (then it is not cached); something is held exactly as long as the cache has an entry for it.
 
 mod ghosts;
+mod lending;
 
 use std::cell::{Cell as StdCell, Ref, RefCell};
 use std::collections::VecDeque;
@@ -172,6 +174,8 @@ struct Inner {
     meta_used: usize,
     /// Bytes used by blocks that have no place yet.
     reserved: usize,
+    /// Bytes of the row cache that it has only because no block needs them.
+    lent: usize,
     entries: Vec<Option<Entry>>,
     free: Vec<u32>,
     small: VecDeque<Ticket>,
@@ -263,6 +267,7 @@ impl Cache {
     pub fn resize(&self, bytes: usize) {
         let mut inner = self.inner.borrow_mut();
         let before = std::mem::replace(&mut inner.budget, bytes);
+        self.lend_or_reclaim(&mut inner);
         self.fit_rows(&mut inner, 0);
         inner.make_room(0, None);
         self.slab.change_kept_bytes(before, bytes);

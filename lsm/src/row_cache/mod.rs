@@ -29,6 +29,8 @@ const LEAST_PART: usize = 32;
 const HITS_MAX: u64 = 4_096;
 /// After so many rows were looked at, likewise.
 const LOOKED_MAX: u64 = 16_384;
+/// Each hit cancels this many bytes of rows that found no room. Growth thus ends at about 98 % hits.
+const HIT_CREDIT_BYTES: usize = 4;
 
 /// Whose a row is. All rows of an owner are forgotten by asking for them no more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +70,8 @@ pub(crate) struct RowCache {
     owners: StdCell<u32>,
     /// Bytes of rows that came, for which no page was added yet.
     came_bytes: StdCell<usize>,
+    /// Bytes of rows from cached blocks that found no room, less the credit for hits.
+    refused_bytes: StdCell<usize>,
     /// Recent hits of rows without uses, and of blocks.
     unused_hits: StdCell<u64>,
     block_hits: StdCell<u64>,
@@ -134,6 +138,7 @@ impl RowCache {
         if self.change_page(hash, |page| page.note_use(number)) == Some(true) {
             self.unused_hits.update(|hits| hits + 1);
         }
+        self.refused_bytes.update(|bytes| bytes.saturating_sub(HIT_CREDIT_BYTES));
         Some(found)
     }
 
@@ -144,10 +149,10 @@ impl RowCache {
             return;
         }
         self.leave_room();
+        if self.with_page(hash, |page| page.find(row.owner, row.key, hash)).flatten().is_some() {
+            return;
+        }
         let is_taken = self.change_page(hash, |page| {
-            if page.find(row.owner, row.key, hash).is_some() {
-                return false;
-            }
             if source == Source::Disk {
                 self.looked.update(|(unused, all)| (unused + page.unused() as u64, all + page.len() as u64));
                 page.make_room(bytes);
@@ -161,7 +166,22 @@ impl RowCache {
         });
         if is_taken.unwrap_or(source == Source::Disk) {
             self.came_bytes.update(|came| came.saturating_add(bytes));
+        } else if source == Source::CachedBlock {
+            self.refused_bytes.update(|refused| refused.saturating_add(bytes));
         }
+    }
+
+    /// Whether the rows that found no room would fill a page.
+    #[inline]
+    pub fn lacks_a_page(&self) -> bool {
+        self.refused_bytes.get() >= GROWTH_BYTES
+    }
+
+    /// Returns the bytes of the pages that those rows would fill, and forgets them.
+    pub fn take_lacking_bytes(&self) -> usize {
+        let refused = self.refused_bytes.get();
+        self.refused_bytes.set(refused % GROWTH_BYTES);
+        refused / GROWTH_BYTES * COUNTED_BYTES
     }
 
     /// Makes room for one more beside the last row from the disk. That moves all of a page, for which its reader shall not wait.

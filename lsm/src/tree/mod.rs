@@ -372,7 +372,7 @@ impl Tree {
         self.shared.reads.point();
         let version = self.shared.version.borrow();
         let asked = Asked { key, hash, at, version: instead.unwrap_or(&version) };
-        let caches_rows = instead.is_none() && !self.shared.rows().is_off();
+        let caches_rows = instead.is_none();
         if caches_rows && let Some(found) = self.shared.cached_row(asked, &mut once) {
             return Get::Found(found);
         }

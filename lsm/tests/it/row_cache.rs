@@ -194,6 +194,28 @@ fn reads_without_favourites_leave_the_cache_to_blocks() {
     );
 }
 
+#[test]
+fn rows_borrow_unused_memory_and_return_it_before_a_block_is_evicted() {
+    const KEYS: u64 = 30_000;
+    let mut rows = Rows::new(4, KEYS, 32 << 20);
+    let read_for_turns = |rows: &mut Rows, turns: u64| {
+        let before = rows.tree.metrics().reads.row_hits;
+        for _ in 0..turns {
+            rows.missed(500, |rows| key(rows.rng.u64(..KEYS)));
+            rows.world.engine.tick(pinion_wal::Mono(0).plus_millis(rows.world.now));
+        }
+        (rows.tree.metrics().reads.row_hits - before) * 100 / (turns * 500)
+    };
+    read_for_turns(&mut rows, 400);
+    let hit_percent = read_for_turns(&mut rows, 20);
+    assert!(hit_percent >= 90 && rows.row_percent() <= 40, "{hit_percent} %, {} %", rows.row_percent());
+
+    let before = rows.world.engine.cache().metrics();
+    rows.world.engine.cache().resize((before.used_bytes - before.row_bytes) * 5 / 4);
+    assert_eq!(rows.missed(20_000, |rows| key(rows.rng.u64(..KEYS))), 0);
+    assert_eq!(rows.world.engine.cache().metrics().evicted, before.evicted);
+}
+
 /// O1: rows take nothing of the floor of another tree, and give way at once when the budget shrinks.
 #[test]
 fn rows_leave_floors_alone_and_follow_the_budget() {
