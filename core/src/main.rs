@@ -13,6 +13,9 @@ const EXIT_CONFIG: u8 = 2;
 /// The server could not start, or had to stop.
 const EXIT_FAILED: u8 = 1;
 
+#[global_allocator]
+static ALLOCATOR: node::Allocator = node::Allocator;
+
 fn main() -> ExitCode {
     let matches = match config::translate_arguments(std::env::args_os()) {
         Ok(arguments) => config::parser().get_matches_from(arguments),

@@ -30,6 +30,7 @@ mod watch;
 #[cfg(test)]
 mod tests;
 
+pub use allocator::Allocator;
 pub use directory::{Directory, DirectoryError, LOCK_FILE};
 pub use error::NodeError;
 pub use founding::FoundingError;

@@ -1,5 +1,72 @@
-//! The process's allocator, told to give back what is freed.
-#![expect(unsafe_code, reason = "the allocator of the C library is set by a call into it")]
+//! The server's allocator: mimalloc for small blocks, and the C library for large ones.
+#![expect(unsafe_code, reason = "an allocator is unsafe to implement, and calls into C configure it")]
+
+use std::alloc::{GlobalAlloc, Layout, System};
+
+use mimalloc::MiMalloc;
+
+/// The largest block that mimalloc serves, in bytes.
+const SMALL_BYTES_MAX: usize = 8 << 10;
+
+/// The global allocator of the server.
+///
+/// A command on a collection allocates dozens of small blocks, which mimalloc serves faster. Large
+/// buffers stay with the C library, which returns them to the kernel as soon as they are freed. The
+/// memory budgets rely on that.
+pub struct Allocator;
+
+const fn is_small(bytes: usize) -> bool {
+    bytes <= SMALL_BYTES_MAX
+}
+
+// SAFETY: the size of a block selects its allocator, and callers pass the same size to free or resize it.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller's guarantees are passed on.
+        unsafe { if is_small(layout.size()) { MiMalloc.alloc(layout) } else { System.alloc(layout) } }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: as in `alloc`.
+        unsafe {
+            if is_small(layout.size()) { MiMalloc.alloc_zeroed(layout) } else { System.alloc_zeroed(layout) }
+        }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the block came from the allocator that its size selects.
+        unsafe {
+            if is_small(layout.size()) {
+                MiMalloc.dealloc(block, layout)
+            } else {
+                System.dealloc(block, layout)
+            }
+        }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        // SAFETY: as in `dealloc`. The caller guarantees that `bytes` is valid with this alignment. A
+        // block that changes its allocator is copied to a distinct one, and both hold the copied bytes.
+        unsafe {
+            match (is_small(layout.size()), is_small(bytes)) {
+                (true, true) => MiMalloc.realloc(block, layout, bytes),
+                (false, false) => System.realloc(block, layout, bytes),
+                _ => {
+                    let moved = self.alloc(Layout::from_size_align_unchecked(bytes, layout.align()));
+                    if !moved.is_null() {
+                        std::ptr::copy_nonoverlapping(block, moved, bytes.min(layout.size()));
+                        self.dealloc(block, layout);
+                    }
+                    moved
+                }
+            }
+        }
+    }
+}
 
 /// Allocations from here on are mappings of their own, which end when they are freed, in bytes.
 #[cfg(target_env = "gnu")]
@@ -22,6 +89,8 @@ pub fn give_back_what_is_freed() {
 
 /// Gives free pages in the midst of heaps back to the kernel, too.
 pub fn trim() {
+    // SAFETY: the call takes no pointer, and other threads may allocate meanwhile.
+    unsafe { mimalloc::sys::mi_collect(true) };
     #[cfg(target_env = "gnu")]
     // SAFETY: the call takes no pointer, and other threads may allocate meanwhile.
     unsafe {
@@ -31,6 +100,24 @@ pub fn trim() {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_keeps_its_bytes_and_alignment_when_it_changes_its_allocator() {
+        let mut layout = Layout::from_size_align(100, 64).unwrap();
+        // SAFETY: `layout` always describes `block`, which has at least 100 initialized bytes.
+        unsafe {
+            let mut block = Allocator.alloc_zeroed(layout);
+            *block.add(99) = 7;
+            for bytes in [SMALL_BYTES_MAX, SMALL_BYTES_MAX + 1, 1 << 20, 100] {
+                block = Allocator.realloc(block, layout, bytes);
+                layout = Layout::from_size_align(bytes, 64).unwrap();
+                assert_eq!((*block, *block.add(99), block.addr() % 64), (0, 7, 0));
+            }
+            Allocator.dealloc(block, layout);
+        }
+    }
+
     #[test]
     fn the_allocator_goes_on_working() {
         super::give_back_what_is_freed();
