@@ -7,6 +7,8 @@ use mimalloc::MiMalloc;
 
 /// The largest block that mimalloc serves, in bytes.
 const SMALL_BYTES_MAX: usize = 8 << 10;
+/// The address space that mimalloc reserves at a time, in KiB. It doubles this after every eight steps.
+const RESERVE_KIB: libc::c_long = 32 << 10;
 
 /// The global allocator of the server.
 ///
@@ -14,6 +16,17 @@ const SMALL_BYTES_MAX: usize = 8 << 10;
 /// buffers stay with the C library, which returns them to the kernel as soon as they are freed. The
 /// memory budgets rely on that.
 pub struct Allocator;
+
+/// Rust's runtime allocates before `main`, so the loader must call this.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static CONFIGURE: extern "C" fn() = reserve_in_small_steps;
+
+/// mimalloc's default step is 1 GiB, which would take the room of the memory budget under `ulimit -v`.
+extern "C" fn reserve_in_small_steps() {
+    // SAFETY: the call sets a number and takes no pointer.
+    unsafe { mimalloc::sys::mi_option_set(mimalloc::sys::mi_option_arena_reserve, RESERVE_KIB) };
+}
 
 const fn is_small(bytes: usize) -> bool {
     bytes <= SMALL_BYTES_MAX

@@ -48,6 +48,16 @@ fn the_default_budget_fits_an_address_space_limit() {
     assert_eq!(server.connect().ask(&["SET", "k", "v"]), "OK");
 }
 
+#[test]
+fn a_small_server_reserves_little_address_space() {
+    let scratch = Scratch::new("reserved-space");
+    let server = Server::start(&scratch, &["--cores", &super::cpus(1).unwrap(), "--memory", "256MiB"]);
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.process_id())).unwrap();
+    let size = status.lines().find_map(|line| line.strip_prefix("VmSize:")).unwrap();
+    let kib: u64 = size.trim_end_matches("kB").trim().parse().unwrap();
+    assert!(kib < 1 << 20, "{} MiB", kib >> 10);
+}
+
 /// `isolcpus` takes CPUs out of the inherited affinity mask, as `taskset` does.
 #[test]
 fn a_cpu_outside_the_affinity_mask_can_be_used() {
