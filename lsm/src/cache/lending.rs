@@ -6,7 +6,9 @@
 use super::{Cache, Inner};
 
 /// The lent memory returns when less than this part of the budget is free. Lending stops at twice that.
-const FREE_PART: usize = 16;
+///
+/// On a server with several cores, the budget grows only about 1/32 ahead of its use. This must be less.
+const FREE_PART: usize = 128;
 /// The most that is lent in one turn, in bytes. Each new page rehashes the rows of another one.
 const LENT_BYTES_AT_ONCE: usize = 256 << 10;
 

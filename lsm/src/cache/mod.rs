@@ -462,8 +462,9 @@ impl Cache {
         let bytes = bytes + ENTRY_BYTES;
         let mut inner = self.inner.borrow_mut();
         // Beside rows it is half of what is left to blocks.
+        let earned_row_bytes = self.rows.bytes().saturating_sub(inner.lent);
         let part =
-            if self.rows.bytes() > inner.budget / RESERVED_PART { 2 * BLOCKS_PART } else { RESERVED_PART };
+            if earned_row_bytes > inner.budget / RESERVED_PART { 2 * BLOCKS_PART } else { RESERVED_PART };
         if inner.reserved + bytes > inner.budget / part {
             return None;
         }
