@@ -6,13 +6,15 @@
 //!
 //! Invariants: no leaf and no branch is empty; firsts[i] is the first key of child i; keys rise strictly.
 
+use std::ops::Range;
+
 use super::arena::{Arena, Ref};
 use crate::slab::prefetch;
 
 /// Keys of a leaf.
 const LEAF: usize = 64;
-/// The step of the first pass over keys with equal prefixes.
-const STRIDE: usize = LEAF.isqrt();
+/// Into how many parts one step of a search divides the keys with equal prefixes.
+const WAYS: usize = LEAF.isqrt();
 /// Leaves of a branch.
 const BRANCH: usize = 256;
 
@@ -63,19 +65,38 @@ impl<'a> Probe<'a> {
         Self { prefix: prefix_of(key), key, arena }
     }
 
-    /// Whether the key at `at` with `prefix` lies before the probe.
-    fn is_after(&self, prefix: u64, at: Ref) -> bool {
-        prefix < self.prefix || (prefix == self.prefix && self.arena.entry(at).key() < self.key)
-    }
-
-    /// Whether the key at `at` with `prefix` lies before the probe or is it.
-    fn is_at_or_after(&self, prefix: u64, at: Ref) -> bool {
-        prefix < self.prefix || (prefix == self.prefix && self.arena.entry(at).key() <= self.key)
-    }
-
     /// The last child whose first key is not after the probe; the first child if there is none.
     fn child(&self, firsts: &[First]) -> usize {
-        firsts.partition_point(|first| self.is_at_or_after(first.prefix, first.at)).saturating_sub(1)
+        let mut count = firsts.partition_point(|first| first.prefix <= self.prefix);
+        if count > 0 && firsts[count - 1].prefix == self.prefix {
+            let start = firsts[..count].partition_point(|first| first.prefix < self.prefix);
+            count = self.search(start..count, |index| firsts[index].at, |key| key <= self.key);
+        }
+        count.saturating_sub(1)
+    }
+
+    /// The first index in `ties` whose key is not `is_before`, or the end of `ties`.
+    ///
+    /// The rows of a collection share their prefix, so each comparison reads an entry that is rarely in
+    /// the CPU's cache. A step prefetches all the entries that it may compare, and their misses overlap.
+    fn search(
+        &self,
+        mut ties: Range<usize>,
+        entry: impl Fn(usize) -> Ref,
+        is_before: impl Fn(&[u8]) -> bool,
+    ) -> usize {
+        while !ties.is_empty() {
+            let stride = ties.len().div_ceil(WAYS);
+            let mut pivots = [Ref::NONE; WAYS];
+            let pivots = &mut pivots[..ties.len() / stride];
+            for (part, pivot) in pivots.iter_mut().enumerate() {
+                *pivot = entry(ties.start + (part + 1) * stride - 1);
+                self.arena.prefetch(*pivot);
+            }
+            ties.start += stride * pivots.partition_point(|&at| is_before(self.arena.entry(at).key()));
+            ties.end = ties.end.min(ties.start + stride - 1);
+        }
+        ties.start
     }
 }
 
@@ -233,17 +254,13 @@ impl Leaf {
 
     /// The number of keys before the probe.
     fn position(&self, probe: &Probe<'_>) -> usize {
-        let mut at = self.prefixes[..self.len].partition_point(|&prefix| prefix < probe.prefix);
-        // The rows of a collection share their prefix, and each comparison then reads an entry.
-        // Unlike a binary search, two linear passes let the CPU overlap those reads.
-        let is_before = |at: usize| at < self.len && probe.is_after(self.prefixes[at], self.refs[at]);
-        while is_before(at + STRIDE - 1) {
-            at += STRIDE;
+        let prefixes = &self.prefixes[..self.len];
+        let start = prefixes.partition_point(|&prefix| prefix < probe.prefix);
+        if prefixes.get(start) != Some(&probe.prefix) {
+            return start;
         }
-        while is_before(at) {
-            at += 1;
-        }
-        at
+        let end = prefixes.partition_point(|&prefix| prefix <= probe.prefix);
+        probe.search(start..end, |index| self.refs[index], |key| key < probe.key)
     }
 
     fn insert(&mut self, at: usize, first: First) {
