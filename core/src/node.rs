@@ -10,6 +10,7 @@ mod allocator;
 mod calls;
 mod cgroup;
 mod code;
+mod console;
 mod directory;
 mod doors;
 mod error;

@@ -10,7 +10,7 @@
 //! | `slow`, `spikes`, `stalls` | the slow log, LATENCY events and event-loop stalls |
 //! | `storage`, `vitals` | figures of the storage engine and of the process |
 //! | `logging` | the server log |
-//! | `admin` | metrics, liveness and readiness over HTTP |
+//! | `admin` | metrics, liveness, readiness and the web console over HTTP |
 
 pub mod admin;
 mod clock;

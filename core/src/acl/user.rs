@@ -91,6 +91,11 @@ impl User {
         self.unrestricted
     }
 
+    /// Whether the user is enabled and this is one of its passwords. False for a `nopass` user.
+    pub(crate) fn is_protected_by(&self, password: &Hash) -> bool {
+        !self.no_password && self.accepts(password)
+    }
+
     /// Whether somebody who says this may act for it.
     pub(super) fn accepts(&self, password: &Hash) -> bool {
         // All are compared, so that the time does not tell which one it was.

@@ -158,6 +158,8 @@ pub struct Config {
     pub nodes_tls: NodeFiles,
     /// Where metrics and health are shown; `None`: nowhere.
     pub admin: Option<SocketAddr>,
+    /// The hosts under which the web console is served to any peer.
+    pub console_hosts: Vec<String>,
     /// Where logs go, how they look, and what they hold at first.
     pub logs: logging::Options,
     /// Whether durations of requests are recorded.
@@ -366,6 +368,7 @@ impl Given {
             nodes: self.nodes(cpus.len())?,
             nodes_tls: self.nodes_tls()?,
             admin: self.admin()?,
+            console_hosts: self.value("console-hosts", values::parse_hosts)?.unwrap_or_default(),
             logs: self.logs()?,
             socket_timestamps: self.value("socket-timestamps", parse_bool)?.unwrap_or(false),
             latency_tracking: self.value("latency-tracking", parse_bool)?.unwrap_or(true),
@@ -541,6 +544,7 @@ impl Config {
             ("client-output-buffer-limit", self.clients.output.to_string()),
             ("cluster-announce-ip", self.announced.map(|at| at.to_string()).unwrap_or_default()),
             ("cluster-enabled", if self.cluster { "yes" } else { "no" }.to_owned()),
+            ("console-hosts", self.console_hosts.join(" ")),
             ("core-ports", self.core_ports.map(|first| first.to_string()).unwrap_or_default()),
             ("cores", cpus.join(",")),
             ("data-dir", self.data_dir.display().to_string()),

@@ -600,7 +600,7 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Count,
         "N",
         "none",
-        "HTTP port for /metrics, /livez and /readyz. 0 picks a free port",
+        "HTTP port for /metrics, /livez, /readyz and /console/. 0 picks a free port",
     )
     .within(0, 65_535),
     setting("admin-bind", Kind::Address, "ADDR", "127.0.0.1", "Address of the admin port"),
@@ -609,7 +609,15 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Bool,
         "yes|no",
         "no",
-        "Allow an admin address beyond loopback. It has no authentication, and shows no keys or values",
+        "Allow an admin address beyond loopback. Its metrics and health checks need no login, and show no keys or values",
+    ),
+    setting(
+        "console-hosts",
+        Kind::Text,
+        "LIST",
+        "none, loopback only",
+        "Host names or IP addresses under which other machines may open the web console. It uses plain HTTP, so \
+         put a TLS proxy before it",
     ),
     setting(
         "logfile",

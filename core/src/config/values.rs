@@ -1,6 +1,9 @@
 //! Reading single values. Each answers with what was expected when it was given something else.
 
+use std::net::IpAddr;
+
 use super::{Kind, Setting};
+use crate::protocol::endpoint::HostName;
 
 /// A whole number within bounds.
 pub fn parse_count(text: &str, min: u64, max: u64) -> Result<u64, String> {
@@ -12,6 +15,16 @@ pub fn parse_count(text: &str, min: u64, max: u64) -> Result<u64, String> {
 pub fn parse_mode(text: &str) -> Result<u32, String> {
     let expected = || "an octal mode, like 700 or 770; 0 uses the umask".to_owned();
     u32::from_str_radix(text.trim(), 8).ok().filter(|mode| *mode <= 0o777).ok_or_else(expected)
+}
+
+/// Host names and IP addresses, separated by commas or blanks.
+pub fn parse_hosts(text: &str) -> Result<Vec<String>, String> {
+    let host = |word: &str| match word.parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_string()),
+        Err(_) => word.parse::<HostName>().map(String::from),
+    };
+    let hosts: Result<_, _> = text.split([',', ' ']).filter(|word| !word.is_empty()).map(host).collect();
+    hosts.map_err(|_| "host names or IP addresses without ports, like db1.example.com,10.0.0.1".to_owned())
 }
 
 /// Microseconds, or -1 for never.

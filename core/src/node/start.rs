@@ -189,8 +189,11 @@ fn serve(
     };
     if let (Some(admin), Some(board)) = (admin, board) {
         let address = admin.address();
-        admin.serve(board).map_err(|cause| unbound(address, cause))?;
+        let console =
+            super::console::new(config, cores_running.siblings().clone(), live.clone(), users.clone());
+        admin.with_console(console).serve(board).map_err(|cause| unbound(address, cause))?;
         say(&format!("metrics on http://{address}/metrics, health on /livez and /readyz"));
+        say(&format!("console on http://{address}/console/"));
     }
     if let Err(error) = founding::end_joining(directory.path()) {
         warn!(target: NODE, "{error}; the next start will accept clients only when all groups have leaders");

@@ -45,6 +45,9 @@ pub struct NodeStatus {
     /// The host names and ports of those members that announce a name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<(u64, Endpoint)>,
+    /// The other members to which the answering core has no connection.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<u64>,
     /// The group with which the next page begins.
     pub next: Option<u32>,
 }
@@ -84,6 +87,10 @@ impl<O: Owner> Context<'_, O> {
         });
         let members = self.owner.members().into_iter().flat_map(|members| members.all());
         let readers = self.owner.members().into_iter().flat_map(|members| &members.readers);
+        let unreachable = self.cluster.peering.iter().flat_map(|peering| {
+            let others = peering.links.members().iter().copied().filter(|node| *node != self.settings.node.0);
+            others.filter(|node| peering.links.place_of(NodeId(*node)).is_none())
+        });
         let last = self.cluster.routes.all().iter().map(|route| route.group.0).max().unwrap_or(0);
         let status = NodeStatus {
             node: self.settings.node.0,
@@ -92,6 +99,7 @@ impl<O: Owner> Context<'_, O> {
             members: members.map(|replica| (replica.node().0, address(replica.node().0))).collect(),
             readers: readers.map(|reader| reader.node().0).collect(),
             names: names.collect(),
+            unreachable: unreachable.collect(),
             next: first.checked_add(PAGE_GROUPS).filter(|next| *next <= last),
         };
         encoder.array(1 + answers.len());

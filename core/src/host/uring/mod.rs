@@ -38,7 +38,8 @@ use pinion_wal::{Mono, Ticks};
 
 use dial::Dials;
 use disk::DiskOps;
-use listener::{Accepted, Arrival, Listener};
+pub(crate) use listener::Arrival;
+use listener::{Accepted, Listener};
 use net::Net;
 use ring::{Completion, Ring, Wait};
 use spin::{Awaited, Courtesy, Look, Spins};

@@ -151,6 +151,15 @@ impl Siblings {
         self.clients.fetch_sub(1, Ordering::Relaxed);
     }
 
+    /// Gives a core a client that no listener has accepted. Returns false if there are `clients_max` already.
+    pub(crate) fn adopt(&self, arrival: Arrival, clients_max: usize) -> bool {
+        let is_admitted = self.admit(clients_max);
+        if is_admitted {
+            self.hand_over(self.place(CoreId(0)), arrival);
+        }
+        is_admitted
+    }
+
     /// Hands an admitted and placed connection to its core.
     pub(super) fn hand_over(&self, to: CoreId, arrival: Arrival) {
         let member = &self.members[usize::from(to.0)];

@@ -3,12 +3,13 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::{SocketAddr, TcpListener as BlockingListener};
+use std::net::{IpAddr, SocketAddr, TcpListener as BlockingListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::Full;
+use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -17,6 +18,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
+use super::console::Console;
 use super::{Board, CoreFigures, Health, Process, WAIT, metrics};
 
 /// Connections at a time; more wait to be accepted.
@@ -32,13 +34,14 @@ const LOOK_MILLIS: u64 = 5;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-const INDEX: &str = "pinion: /metrics /livez /readyz\n";
+const INDEX: &str = "pinion: /metrics /livez /readyz /console/\n";
 
 /// The port, before anybody is answered.
 #[derive(Debug)]
 pub struct Port {
     listener: BlockingListener,
     address: SocketAddr,
+    console: Option<Arc<Console>>,
 }
 
 impl Port {
@@ -48,7 +51,12 @@ impl Port {
     /// When it cannot be had: it is in use, most likely.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let listener = BlockingListener::bind(address)?;
-        Ok(Self { address: listener.local_addr()?, listener })
+        Ok(Self { address: listener.local_addr()?, listener, console: None })
+    }
+
+    /// Also serves the web console.
+    pub(crate) fn with_console(self, console: Console) -> Self {
+        Self { console: Some(Arc::new(console)), ..self }
     }
 
     /// Where it listens.
@@ -64,23 +72,26 @@ impl Port {
     pub fn serve(self, board: Arc<Board>) -> io::Result<()> {
         self.listener.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let run = move || runtime.block_on(accept(self.listener, board));
+        let run = move || runtime.block_on(accept(self.listener, board, self.console));
         std::thread::Builder::new().name("admin".to_owned()).spawn(run).map(drop)
     }
 }
 
-async fn accept(listener: BlockingListener, board: Arc<Board>) {
+async fn accept(listener: BlockingListener, board: Arc<Board>, console: Option<Arc<Console>>) {
     let Ok(listener) = TcpListener::from_std(listener) else { return };
+    if let Some(console) = console.clone() {
+        tokio::spawn(async move { console.expire_sessions().await });
+    }
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let Ok(place) = places.clone().acquire_owned().await else { return };
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok((stream, peer)) = listener.accept().await else {
             // No descriptor is left, most likely: one may be later.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let board = board.clone();
-        let service = service_fn(move |request| respond(request, board.clone()));
+        let (board, console) = (board.clone(), console.clone());
+        let service = service_fn(move |request| respond(request, peer.ip(), board.clone(), console.clone()));
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(Duration::from_secs(HEAD_SECONDS))
@@ -94,7 +105,15 @@ async fn accept(listener: BlockingListener, board: Arc<Board>) {
     }
 }
 
-async fn respond<B>(request: Request<B>, board: Arc<Board>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn respond(
+    request: Request<Incoming>,
+    peer: IpAddr,
+    board: Arc<Board>,
+    console: Option<Arc<Console>>,
+) -> Result<Response<Full<Bytes>>, Infallible> {
+    if let Some(console) = console.filter(|_| Console::serves(request.uri().path())) {
+        return Ok(console.respond(request, peer).await);
+    }
     if request.method() != Method::GET {
         let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here\n");
         refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
@@ -122,7 +141,7 @@ fn verdict(health: &Health) -> Response<Full<Bytes>> {
     }
 }
 
-fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
+pub(super) fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(body.into()));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(TEXT));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::process::{Scratch, Server, outcome, pinion};
 
 /// What a path answers: the status line and the rest.
-fn get(address: SocketAddr, request: &str) -> (String, String) {
+pub fn get(address: SocketAddr, request: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).expect("it listens");
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout can be set");
     stream.write_all(request.as_bytes()).expect("it reads");

@@ -3,6 +3,7 @@
 
 mod admin;
 mod cluster;
+mod console;
 mod doors;
 mod files;
 mod host;
