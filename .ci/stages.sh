@@ -133,11 +133,16 @@ install_packages() {
   command -v redis-server >/dev/null || missing+=(redis-server)
   command -v redis-benchmark >/dev/null || missing+=(redis-tools)
   command -v valgrind >/dev/null || missing+=(valgrind)
-  if ((${#missing[@]} == 0)); then return; fi
-  ((EUID == 0)) || not_run "installing packages needs root: apt-get install ${missing[*]}"
+  install_debian "${missing[@]}"
+}
+
+# install_debian [PACKAGE...]
+install_debian() {
+  if (($# == 0)); then return; fi
+  ((EUID == 0)) || not_run "installing packages needs root: apt-get install $*"
   export DEBIAN_FRONTEND=noninteractive
   apt-get update -q
-  apt-get install -y -q --no-install-recommends "${missing[@]}"
+  apt-get install -y -q --no-install-recommends "$@"
 }
 
 check_format() {

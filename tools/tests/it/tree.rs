@@ -9,7 +9,7 @@ pub fn root() -> PathBuf {
 }
 
 /// What is never part of the project although it may lie in its folder.
-const IGNORED: [&str; 3] = [".git", "target", "pinion-data"];
+const IGNORED: [&str; 4] = [".git", "target", "pinion-data", "node_modules"];
 
 /// Every file below `dir` whose name ends in `.ext`, with its path relative to the root, sorted.
 pub fn files(ext: &str) -> Vec<(String, PathBuf)> {
