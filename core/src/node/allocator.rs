@@ -60,6 +60,7 @@ unsafe impl GlobalAlloc for Allocator {
         }
     }
 
+    // SAFETY: the returned block belongs to the allocator that its new size selects.
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         // SAFETY: as in `dealloc`. The caller guarantees that `bytes` is valid with this alignment. A
