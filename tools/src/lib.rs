@@ -13,6 +13,7 @@
 //! * [`locks`]: the locks that transactions hold.
 //! * [`keyviz`]: a heat map of the load, with the hottest keys.
 //! * [`ranges`]: splitting, merging and moving ranges, and the jobs that do it.
+//! * [`migrate`]: importing from Redis, exporting, comparing two servers, and the migration proxy.
 //! * [`reset_time`]: making expiry time equal to the wall clock.
 //! * [`programs`]: completions and man pages of all programs.
 //! * [`profile`]: where the CPU of a running server goes, as a flame graph.
@@ -33,6 +34,7 @@ pub mod latency;
 pub mod locks;
 pub mod log;
 pub mod login;
+pub mod migrate;
 pub mod offline;
 pub mod power;
 pub mod process;

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, Parser, Subcommand};
 use pinion_bench::arguments::{Headings, parse_with_headings};
 use pinion_tools::cluster::{chaos, upkeep};
+use pinion_tools::migrate::{compare, export, import, proxy};
 use pinion_tools::{
     cluster, discard, doctor, keyviz, latency, locks, log, power, profile, programs, ranges, recover,
     reset_time, status, storage, storm, table, torture,
@@ -71,6 +72,15 @@ enum Command {
     Discard(discard::Options),
     /// Make one surviving node a new cluster, after the majority is lost for good. Can lose writes
     Recover(recover::Options),
+    /// Load an RDB file, or copy a running Redis and follow its writes
+    Import(import::Options),
+    /// Write all keys to an RDB file that Redis loads. The file is not a snapshot of one moment
+    Export(export::Options),
+    /// Compare Redis and Pinion key by key. Fails if they differ
+    Compare(compare::Options),
+    /// Move applications between Redis and Pinion while they run
+    #[command(subcommand)]
+    Proxy(proxy::Job),
     /// Generate shell completions
     Completions(programs::Completions),
     /// Write the man pages of all programs
@@ -80,6 +90,7 @@ enum Command {
 const HEADINGS: Headings<'_> = &[
     ("Inspect a running server", &["status", "latency", "storage", "locks", "keyviz", "profile"]),
     ("Manage a cluster", &["cluster", "node", "group", "range", "job", "reset-time"]),
+    ("Migrate from Redis, and back", &["import", "export", "compare", "proxy"]),
     ("Inspect or repair a stopped server", &["log", "table", "discard", "recover"]),
     ("Test under faults", &["torture", "power-cut", "full-disk", "chaos", "storm"]),
     ("Set up a machine", &["doctor", "completions", "man"]),
@@ -111,6 +122,10 @@ fn main() -> ExitCode {
         Command::Log(job) => streamed(|out| log::run(&job, out)),
         Command::Table(job) => streamed(|out| table::run(&job, out)),
         Command::Discard(options) => discard::run(&options).map(|text| (text, true)),
+        Command::Import(options) => import::run(&options),
+        Command::Export(options) => export::run(&options).map(|text| (text, true)),
+        Command::Compare(options) => compare::run(&options),
+        Command::Proxy(job) => proxy::run(&job).map(|text| (text, true)),
         Command::Completions(options) => {
             programs::complete(&options, Arguments::command()).map(|text| (text, true))
         }

@@ -10,6 +10,7 @@ mod grafana;
 mod house;
 mod latency;
 mod manual;
+mod migrate;
 mod oracle;
 mod packaging;
 mod promises;

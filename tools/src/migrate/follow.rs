@@ -1,0 +1,402 @@
+//! Copies a running Redis by acting as its replica: PSYNC, a snapshot, then a stream of writes.
+//!
+//! A Redis replica never expires a key itself, because a later command in the stream may extend the
+//! key's life. Pinion does expire keys. So while the import is behind, it postpones near expiry
+//! times by [`POSTPONE_MS`], and it restores them once it has caught up.
+
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use pinion_core::command::lookup;
+use pinion_shard::limits::VALUE_BYTES_MAX;
+
+use super::connection::{Connection, Endpoint, RETRIES, back_off, strings, wait_readable};
+use super::import::{self, Options};
+use super::keyspace::{self, Scan};
+use super::write::{BATCH_BYTES, BATCH_COMMANDS, replay, transact};
+use super::{
+    Command, EverySecond, Key, command, deadline, destination, handover, is, now_ms, parse, progress, text,
+};
+use crate::client::Value;
+
+/// About 1,100 years.
+const POSTPONE_MS: u64 = 1 << 45;
+/// An expiry time is near if it is within a day.
+const NEAR_MS: u64 = 86_400_000;
+/// A busy server is always a little ahead. An import has caught up if its lag is below this.
+const CLOSE_BYTES: u64 = 64 << 10;
+/// The length of the random mark that ends a snapshot of unknown size.
+const MARK_BYTES: usize = 40;
+
+/// The connection on which Redis sends its writes.
+struct Link {
+    stream: Connection,
+    replication_id: String,
+    /// The replication offset up to which Pinion has applied the stream.
+    offset: u64,
+}
+
+impl Link {
+    /// Sends PSYNC. Returns the connection and the words of the reply.
+    fn request(source: &Endpoint, id: &str, offset: &str) -> Result<(Connection, Vec<String>), String> {
+        let mut stream = source.connect()?;
+        stream.demand(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
+        // Valkey sends a snapshot only to a replica whose version can read it.
+        stream.call(&["REPLCONF", "version", "9.0.0"])?;
+        stream.push(&["PSYNC", id, offset]);
+        let reply = next_line(&mut stream)?;
+        match reply.strip_prefix('+') {
+            Some(words) => Ok((stream, words.split(' ').map(str::to_owned).collect())),
+            None => Err(format!("{} refused PSYNC: {reply}", source.address)),
+        }
+    }
+
+    fn open(source: &Endpoint) -> Result<Self, String> {
+        let (stream, words) = Self::request(source, "?", "-1")
+            .map_err(|why| format!("{why}. If the server does not allow replicas, import an RDB file"))?;
+        match &words[..] {
+            [_, id, offset] if let Ok(offset) = offset.parse() => {
+                Ok(Self { stream, replication_id: id.clone(), offset })
+            }
+            _ => Err(format!("{} answered PSYNC with {words:?}", source.address)),
+        }
+    }
+
+    /// Continues after the last applied command, on a new connection.
+    fn resume(&mut self, source: &Endpoint) -> Result<(), String> {
+        let mut attempt = 0;
+        let (stream, words) = loop {
+            match Self::request(source, &self.replication_id, &(self.offset + 1).to_string()) {
+                Err(_) if attempt < RETRIES => back_off(attempt),
+                result => break result?,
+            }
+            attempt += 1;
+        };
+        if words[0] != "CONTINUE" {
+            return Err(format!(
+                "{} no longer has the writes after offset {}. Raise its repl-backlog-size and its \
+                 client-output-buffer-limit for replicas",
+                source.address, self.offset
+            ));
+        }
+        self.stream = stream;
+        if let Some(id) = words.get(1) {
+            self.replication_id.clone_from(id);
+        }
+        Ok(())
+    }
+
+    fn acknowledge(&mut self) {
+        self.stream.push(&[&b"REPLCONF"[..], b"ACK", &text(self.offset)]);
+        // The next read notices a broken connection.
+        let _ = self.stream.flush();
+    }
+
+    /// Saves the snapshot in a file without a name, which disappears with the process.
+    fn download(&mut self, dir: &Path) -> Result<File, String> {
+        let failed =
+            |error| format!("cannot save the snapshot in {}: {error}. Use --temp-dir", dir.display());
+        let path = dir.join(format!("pinion-import-{}.rdb", std::process::id()));
+        let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
+        let file = file.and_then(|file| std::fs::remove_file(&path).map(|()| file)).map_err(failed)?;
+        let header = next_line(&mut self.stream)?;
+        let mark = header.strip_prefix("$EOF:").map(str::as_bytes).filter(|mark| mark.len() == MARK_BYTES);
+        let len = header.strip_prefix('$').and_then(|len| len.parse().ok()).or(mark.map(|_| usize::MAX));
+        let len = len.ok_or_else(|| format!("{} sent no snapshot: {header}", self.stream.address))?;
+        let (mut out, mut timer) = (BufWriter::with_capacity(BATCH_BYTES, &file), EverySecond::new());
+        let (mut received, mut tail) = (0, Vec::new());
+        while received < len {
+            let bytes = self.stream.bytes(len - received)?;
+            out.write_all(bytes).map_err(failed)?;
+            received += bytes.len();
+            if let Some(mark) = mark {
+                tail.drain(..tail.len().saturating_sub(MARK_BYTES));
+                tail.extend_from_slice(bytes);
+                if let Some(start) = tail.windows(MARK_BYTES).position(|window| window == mark) {
+                    self.stream.unread(tail.len() - start - MARK_BYTES);
+                    received -= tail.len() - start;
+                    break;
+                }
+            }
+            if timer.is_due() {
+                progress(format!("receiving the snapshot: {} MiB", received >> 20));
+            }
+        }
+        out.flush().and_then(|()| file.set_len(received as u64)).map_err(failed)?;
+        drop(out);
+        Ok(file)
+    }
+
+    /// Reads the whole transactions that have arrived, up to the limits of a batch.
+    fn read(&mut self, db: u32) -> Result<Batch, String> {
+        let mut batch = Batch { db, ..Batch::default() };
+        let (mut count, mut in_transaction) = (0, false);
+        while in_transaction || (count < BATCH_COMMANDS && batch.bytes < BATCH_BYTES) {
+            if !in_transaction && !self.stream.has_input()? {
+                batch.is_drained = true;
+                break;
+            }
+            let (value, bytes) = self.stream.reply_with_bytes()?;
+            batch.bytes += bytes.len();
+            count += 1;
+            let command = translate(strings(value));
+            match &command.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default()[..] {
+                b"" | b"PING" | b"REPLCONF" => {}
+                b"SELECT" => batch.db = command.get(1).and_then(|db| parse(db)).ok_or("invalid SELECT")?,
+                b"MULTI" => {
+                    in_transaction = true;
+                    batch.groups.push(Vec::new());
+                }
+                b"EXEC" => in_transaction = false,
+                b"PUBLISH" if let Some(token) = handover::token(&command) => {
+                    batch.handover = Some(token);
+                    break;
+                }
+                _ => match batch.groups.last_mut() {
+                    Some(group) if in_transaction => group.push((batch.db, command)),
+                    _ => batch.groups.push(vec![(batch.db, command)]),
+                },
+            }
+        }
+        Ok(batch)
+    }
+}
+
+/// The next line that is not empty. Redis sends empty lines while it prepares a snapshot.
+fn next_line(stream: &mut Connection) -> Result<String, String> {
+    loop {
+        let line = stream.line()?;
+        if !line.is_empty() {
+            return Ok(String::from_utf8_lossy(&line).into_owned());
+        }
+    }
+}
+
+/// Redis 8 and Valkey 9 replicate HINCRBYFLOAT as an HSETEX, which Pinion lacks. A script has the same
+/// effect.
+fn translate(words: Command) -> Command {
+    const SET_FIELD: &[u8] = b"\
+        local ms = tonumber(ARGV[3]) or redis.call('HPEXPIRETIME', KEYS[1], 'FIELDS', 1, ARGV[1])[1] \
+        redis.call('HSET', KEYS[1], ARGV[1], ARGV[2]) \
+        if ms > 0 then redis.call('HPEXPIREAT', KEYS[1], ms, 'FIELDS', 1, ARGV[1]) end";
+    match &words[..] {
+        [name, key, option, _, _, field, value] if is(name, "HSETEX") && is(option, "KEEPTTL") => {
+            command(&[b"EVAL", SET_FIELD, b"1", key, field, value])
+        }
+        [name, key, option, ms, _, _, field, value] if is(name, "HSETEX") && is(option, "PXAT") => {
+            command(&[b"EVAL", SET_FIELD, b"1", key, field, value, ms])
+        }
+        _ => words,
+    }
+}
+
+/// A part of the replication stream.
+#[derive(Default)]
+struct Batch {
+    /// Transactions and single commands, with their databases.
+    groups: Vec<Vec<(u32, Command)>>,
+    /// The selected database at its end.
+    db: u32,
+    bytes: usize,
+    /// The token of a handover that the proxy requests after this batch.
+    handover: Option<String>,
+    /// Whether no more input was waiting.
+    is_drained: bool,
+}
+
+impl Batch {
+    fn apply(&self, target: &mut Connection) -> Result<(), String> {
+        let refused = |(db, command): &(u32, Command), why: &str| {
+            let name = command[0].escape_ascii();
+            let index = if is(&command[0], "EVAL") { 3 } else { 1 };
+            let key = Key { db: *db, name: command.get(index).cloned().unwrap_or_default() };
+            Err(format!("Pinion refused {name} on {key}: {why}"))
+        };
+        let commands = || self.groups.iter().flatten();
+        if let Some(long) =
+            commands().find(|(_, words)| words.iter().any(|word| word.len() > VALUE_BYTES_MAX))
+        {
+            return refused(long, "an argument is longer than 16 MiB");
+        }
+        if let Some(unknown) = commands().find(|(_, command)| lookup(&command[0]).is_none()) {
+            return refused(unknown, "the command is not supported");
+        }
+        let groups = self.groups.iter().map(|group| group.iter().map(|(db, words)| (*db, words)).collect());
+        for (reply, command) in replay(target, &groups.collect::<Vec<_>>())?.iter().zip(commands()) {
+            if let Value::Error(why) = reply {
+                return refused(command, why);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Postpones expiry times, and restores them.
+struct Expiry {
+    started_ms: u64,
+    has_postponed: bool,
+    /// The scans for postponed times that remain. `None` until the import has caught up.
+    scans: Option<Vec<Scan>>,
+}
+
+impl Expiry {
+    fn postpone(&mut self, deadline_ms: u64) -> u64 {
+        if deadline_ms >= now_ms() + NEAR_MS {
+            return deadline_ms;
+        }
+        self.has_postponed = true;
+        deadline_ms.max(self.started_ms) + POSTPONE_MS
+    }
+
+    fn adjust(&mut self, command: &mut Command) {
+        let index = deadline::make_absolute(command, now_ms());
+        // The condition held on Redis. Here, GT would compare with a postponed time.
+        if is(&command[0], "PEXPIREAT") {
+            command.truncate(3);
+        }
+        if let Some(index) = index
+            && self.scans.is_none()
+            && !is(&command[0], "HPEXPIREAT")
+            && let Some(deadline_ms) = parse(&command[index])
+        {
+            command[index] = text(self.postpone(deadline_ms));
+        }
+    }
+
+    fn is_restored(&self) -> bool {
+        self.scans.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    fn start_scans(&mut self, target: &mut Connection) -> Result<(), String> {
+        let databases = if self.has_postponed { keyspace::databases(target)? } else { Vec::new() };
+        self.scans = Some(databases.into_iter().map(Scan::new).collect());
+        Ok(())
+    }
+
+    /// Restores the keys that an applied batch may have moved to a place that was already scanned.
+    fn restore_moved(&mut self, batch: &Batch, target: &mut Connection) -> Result<(), String> {
+        if self.scans.as_ref().is_none_or(Vec::is_empty) {
+            return Ok(());
+        }
+        let commands = || batch.groups.iter().flatten();
+        if commands().any(|(_, command)| is(&command[0], "SWAPDB")) {
+            return self.start_scans(target);
+        }
+        let moved: Vec<Key> = commands().filter_map(|(db, command)| destination(*db, command)).collect();
+        self.restore(&moved, target)
+    }
+
+    /// Restores the next page of keys.
+    fn restore_page(&mut self, target: &mut Connection) -> Result<(), String> {
+        let Some(scans) = &mut self.scans else { return self.start_scans(target) };
+        let Some(scan) = scans.last_mut() else { return Ok(()) };
+        let Some(keys) = scan.next_page(target)? else {
+            scans.pop();
+            return Ok(());
+        };
+        self.restore(&keys, target)
+    }
+
+    fn restore(&self, keys: &[Key], target: &mut Connection) -> Result<(), String> {
+        let reads: Vec<_> = keys.iter().map(|key| (key.db, command(&[b"PEXPIRETIME", &key.name]))).collect();
+        let reads: Vec<_> = reads.iter().map(|(db, command)| (*db, command)).collect();
+        let (mut writes, postponed) = (Vec::new(), self.started_ms..=now_ms() + NEAR_MS);
+        for (key, reply) in keys.iter().zip(transact(target, &reads)??) {
+            let deadline_ms = reply.number().and_then(|time_ms| time_ms.checked_sub(POSTPONE_MS));
+            if let Some(deadline_ms) = deadline_ms.filter(|deadline_ms| postponed.contains(deadline_ms)) {
+                writes.push((key.db, command(&[b"PEXPIREAT", &key.name, &text(deadline_ms)])));
+            }
+        }
+        Batch { groups: vec![writes], ..Batch::default() }.apply(target)
+    }
+}
+
+pub fn run(options: &Options, source: &Endpoint, target: &mut Connection) -> Result<(String, bool), String> {
+    keyspace::require_distinct(&mut source.connect()?, target)?;
+    let (mut link, started_ms) = (Link::open(source)?, now_ms());
+    let file = import::map(&link.download(&options.temp_dir)?)?;
+    let mut expiry = Expiry { started_ms, has_postponed: false, scans: None };
+    let mut adjust = |deadline_ms| if options.follow { expiry.postpone(deadline_ms) } else { deadline_ms };
+    let name = format!("the snapshot of {}", source.address);
+    link.acknowledge();
+    let loaded = import::load(options, &name, &file, target, &mut adjust, &mut || link.acknowledge())?;
+    drop(file);
+    if !options.follow || !loaded.is_complete {
+        return Ok((loaded.report, loaded.is_complete));
+    }
+    progress(loaded.report);
+    follow(source, link, loaded.stream_db, expiry, target).map_err(|why| {
+        format!("{why}. Pinion no longer follows the old server: empty it and import again")
+    })?;
+    Ok(("the proxy has taken over".to_owned(), true))
+}
+
+/// Applies the stream until the proxy takes over.
+fn follow(
+    source: &Endpoint,
+    mut link: Link,
+    mut db: u32,
+    mut expiry: Expiry,
+    target: &mut Connection,
+) -> Result<(), String> {
+    let (mut timer, mut monitor, mut commands) = (EverySecond::new(), None, 0);
+    let mut source_offset = || {
+        let mut connection = monitor.take().map_or_else(|| source.connect(), Ok).ok()?;
+        let offset = connection.info("replication", "master_repl_offset").ok()??.parse::<u64>().ok();
+        monitor = Some(connection);
+        offset
+    };
+    // `current_ms` is the last time at which Pinion had all writes that had arrived.
+    let (mut current_ms, mut is_announced) = (expiry.started_ms, false);
+    loop {
+        link.acknowledge();
+        let mut batch = match link.read(db) {
+            Ok(batch) => batch,
+            Err(why) => {
+                progress(format!("{why}. Reconnecting"));
+                link.resume(source)?;
+                continue;
+            }
+        };
+        let read_ms = now_ms();
+        batch.groups.iter_mut().flatten().for_each(|(_, command)| expiry.adjust(command));
+        // Redis sends nothing after a snapshot until it has been acknowledged, so an empty socket
+        // does not prove that the import has caught up.
+        let end = link.offset + batch.bytes as u64;
+        let close = end + if batch.bytes > 0 { CLOSE_BYTES } else { 0 };
+        let is_current = batch.is_drained
+            && (expiry.scans.is_some() || source_offset().is_some_and(|offset| offset <= close));
+        batch.apply(target)?;
+        expiry.restore_moved(&batch, target)?;
+        (db, link.offset) = (batch.db, end);
+        commands += batch.groups.iter().map(Vec::len).sum::<usize>();
+        if is_current {
+            current_ms = read_ms;
+            expiry.restore_page(target)?;
+        }
+        let is_restored = expiry.is_restored();
+        if let Some(token) = batch.handover.filter(|_| is_restored)
+            && handover::offer(target, &token)?
+        {
+            return Ok(());
+        }
+        if timer.is_due() || (is_restored && !is_announced) {
+            // This also keeps an idle connection open.
+            handover::announce(target, if is_restored { handover::FOLLOWING } else { "catching-up" })?;
+            is_announced = is_restored;
+            let state = if is_restored { "following" } else { "catching up" };
+            let lag = match source_offset().map(|offset| offset.saturating_sub(link.offset)) {
+                Some(0) => "0 bytes".to_owned(),
+                Some(bytes) => format!("{bytes} bytes, {} ms", now_ms().saturating_sub(current_ms)),
+                None => "unknown".to_owned(),
+            };
+            progress(format!("{state}: lag {lag}; {commands} commands applied, offset {}", link.offset));
+        }
+        if batch.bytes == 0 && (is_restored || !is_current) {
+            wait_readable([link.stream.socket()], Duration::from_millis(100));
+        }
+    }
+}

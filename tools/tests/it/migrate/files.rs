@@ -1,0 +1,147 @@
+//! `import`, `export` and `compare`.
+
+use pinion_shard::rdb::{crc64, put_length, put_string};
+
+use super::*;
+
+fn write_rdb(servers: &Servers, name: &str, version: u32, records: &[u8]) {
+    let file = [format!("REDIS{version:04}").as_bytes(), records, b"\xff"].concat();
+    let file = [&file[..], &crc64(0, &file).to_le_bytes()].concat();
+    std::fs::write(servers.dir.join(name), file).expect("the file is writable");
+}
+
+#[test]
+fn every_type_survives_import_and_export() {
+    let Some(servers) = Servers::start("import") else { return };
+    let (mut old, mut new) = (connect(&servers.old), connect(&servers.new));
+    fill(&mut old);
+    // This list is too large for one RESTORE.
+    let mut rng = fastrand::Rng::with_seed(1);
+    for _ in 0..3 {
+        let element: Vec<u8> = (0..400_000).map(|_| rng.u8(..)).collect();
+        old.call(&[b"RPUSH", b"large", &element, b"x"]).expect("it answers");
+    }
+    ok(&mut old, "EXPIRE large 3000");
+    ok(&mut old, "SAVE");
+
+    let file = std::fs::read(servers.dir.join("dump.rdb")).expect("Redis has saved");
+    std::fs::write(servers.dir.join("cut.rdb"), &file[..file.len() - 20]).expect("the file is writable");
+    let refusal = servers.ctl("import cut.rdb --address NEW", false);
+    assert!(refusal.contains("cut.rdb: offset ") && refusal.contains("truncated"), "{refusal}");
+    assert_eq!(ok(&mut new, "DBSIZE"), Value::Int(0));
+
+    assert!(servers.ctl("import dump.rdb --address NEW", true).contains("imported 20 keys and 1 function"));
+    servers.assert_equal();
+    assert_eq!(ok(&mut new, "FCALL one 0"), Value::Int(1));
+    assert_eq!(ok(&mut new, "LINDEX list 2").text().as_deref(), Some("e3"));
+    assert_eq!(ok(&mut new, "PEXPIRETIME large"), ok(&mut old, "PEXPIRETIME large"));
+    assert!(servers.ctl("import dump.rdb --address NEW", false).contains("--overwrite"));
+
+    assert!(servers.ctl("export back.rdb --address NEW", true).contains("exported 20 keys"));
+    assert!(servers.ctl("export back.rdb --address NEW", false).contains("--overwrite"));
+    let (_redis, address) = start_redis(&servers.dir, "back.rdb", free_port().expect("a port is free"));
+    ok(&mut connect(&address), "ACL SETUSER mover on >old-secret ~* +@all");
+    servers.ctl(&format!("compare --old {address} --address NEW --tolerance-ms 0"), true);
+}
+
+#[test]
+fn unsupported_and_oversized_keys_are_reported_and_field_expiry_is_kept() {
+    let Some(servers) = Servers::start("unsupported") else { return };
+    let mut new = connect(&servers.new);
+    // A module value, an expired string, and a hash whose field `f` expires in the year 2100.
+    let mut records = b"\x07\x03doc\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x00".to_vec();
+    records.extend(b"\xfc\x01\0\0\0\0\0\0\0\x00\x04gone\x01v\x18\x01h");
+    records.extend(4_102_444_800_000_u64.to_le_bytes());
+    records.extend(b"\x02\x01\x01f\x01v\x00\x01g\x01w");
+    write_rdb(&servers, "module.rdb", 12, &records);
+    let import = "import module.rdb --address NEW";
+    assert!(servers.ctl(import, false).contains("db 0 key \"doc\": module type ReJSON-RL"));
+    assert_eq!(ok(&mut new, "DBSIZE"), Value::Int(0));
+    let report = servers.ctl(&format!("{import} --skip-unsupported"), true);
+    assert!(report.contains("ReJSON-RL") && report.contains("1 had expired, 1 were skipped"), "{report}");
+    let deadlines = Value::Array(vec![Value::Int(4_102_444_800_000), Value::Int(-1)]);
+    assert_eq!(ok(&mut new, "HPEXPIRETIME h FIELDS 2 f g"), deadlines);
+
+    let mut records = b"\x02\x04wide".to_vec();
+    put_length(2, &mut records);
+    put_string(b"short", usize::MAX, &mut records);
+    put_string(&[b'm'; 40_000], usize::MAX, &mut records);
+    write_rdb(&servers, "wide.rdb", 10, &records);
+    let report = servers.ctl("import wide.rdb --address NEW --overwrite", false);
+    assert!(report.contains("db 0 key \"wide\" (set)") && report.contains("INCOMPLETE"), "{report}");
+    assert_eq!(ok(&mut new, "EXISTS wide"), Value::Int(0), "no part of the set remains");
+}
+
+#[test]
+fn compare_finds_each_kind_of_difference() {
+    let Some(servers) = Servers::start("compare") else { return };
+    let (mut old, mut new) = (connect(&servers.old), connect(&servers.new));
+    fill(&mut old);
+    servers.ctl("import --old OLD --address NEW", true);
+    ok(&mut old, "PFCOUNT visitors");
+    servers.assert_equal();
+    for line in [
+        "LMOVE list list LEFT RIGHT",
+        "HSET hash f1 private",
+        "ZINCRBY zset 1 m1",
+        "XACK stream group 1-1",
+        "EXPIRE session 1010",
+        "EXPIRE set 1000",
+        "DEL number",
+        "SET numbers private",
+        "FUNCTION FLUSH",
+        "SELECT 9",
+        "SET extra private",
+    ] {
+        ok(&mut new, line);
+    }
+    let report = servers.ctl("compare --old OLD --address NEW --rechecks 1", false);
+    for line in [
+        "\"list\": list values differ",
+        "\"hash\": hash values differ",
+        "\"zset\": zset values differ",
+        "\"stream\": stream values differ",
+        "\"session\": expiry times differ",
+        "\"set\": expires only on new",
+        "\"number\": exists only on old",
+        "\"numbers\": type is set on old and string on new",
+        "db 9 key \"extra\": exists only on new",
+        "function libraries differ",
+        "compared 20 keys: 10 differences",
+    ] {
+        assert!(report.contains(line), "{line} is not in: {report}");
+    }
+    assert!(!report.contains("private"), "{report}");
+    let same = "compare --old NEW --old-password new-secret --address NEW";
+    assert!(servers.ctl(same, false).contains("the same server"));
+    assert!(servers.ctl("compare --old NEW --address NEW", false).contains("--old-password"));
+}
+
+#[test]
+fn follower_keeps_a_key_whose_life_is_extended_during_the_snapshot_and_reconnects() {
+    let Some(servers) = Servers::start("follow") else { return };
+    let (mut old, mut new) = (connect(&servers.old), connect(&servers.new));
+    // The snapshot takes 600 ms, so the expiry time in it has passed when it is loaded.
+    ok(&mut old, "CONFIG SET rdb-key-save-delay 600000");
+    ok(&mut old, "HSET session user 1");
+    ok(&mut old, "SET token 1 EX 1000");
+    ok(&mut old, "PEXPIRE session 500");
+    let _import = servers.spawn("import --old OLD --address NEW --follow", "import.log", "");
+    let mut info = || ok(&mut old, "INFO stats").text().expect("it is text");
+    wait_for("total_forks:1", &mut info);
+    // On a slow machine the session has expired by now, and then it must be missing on both servers.
+    ok(&mut old, "EXPIRE session 1000");
+    ok(&mut old, "EXPIRE token 200000 GT");
+    wait_for("following: lag 0 bytes", || servers.log("import.log"));
+    for line in ["PEXPIRETIME session", "PEXPIRETIME token"] {
+        assert_eq!(ok(&mut new, line), ok(&mut old, line), "{line}");
+    }
+
+    // Redis 8 replicates this as a command that Pinion lacks.
+    ok(&mut old, "HINCRBYFLOAT prices tea 1.5");
+    ok(&mut old, "SELECT 2");
+    ok(&mut old, "INCR counter");
+    assert_eq!(ok(&mut old, "CLIENT KILL TYPE replica"), Value::Int(1));
+    ok(&mut old, "INCR counter");
+    servers.assert_equal();
+}
