@@ -58,6 +58,9 @@ function scenario(name, body) {
 const press = (scope, name) => scope.getByRole('button', { name, exact: true }).click();
 const card = (page, name) => page.getByRole('region', { name, exact: true });
 const cells = (row) => row.getByRole('cell').allTextContents();
+/** Reads in one step. `allTextContents` takes two, and the page may reuse the elements in between. */
+const textsIn = (scope, selector) =>
+  scope.evaluate((root, selector) => [...root.querySelectorAll(selector)].map((found) => found.textContent), selector);
 const tile = (page, label) => page.locator('.tile', { hasText: label }).locator('b');
 const groupRow = (page, group) =>
   card(page, 'Ranges and groups').getByRole('row').filter({ has: page.locator(`td:first-child > b:text-is("${group}")`) });
@@ -180,8 +183,8 @@ describe('the console', () => {
     for (let pages = 1; ; pages++) {
       let names;
       await until(`page ${pages} is shown`, async () => {
-        names = await page.locator('.names button').allTextContents();
-        return names.every((name) => name.startsWith('many:') && !seen.includes(name));
+        names = await textsIn(card(page, 'Keys'), '.names button');
+        return names.length > 0 && names.every((name) => name.startsWith('many:') && !seen.includes(name));
       });
       seen.push(...names);
       if (await page.getByText('The scan is complete').isVisible()) break;
@@ -286,7 +289,7 @@ describe('the console', () => {
     let shares;
     await until('the writes are measured', async () => {
       node.cli(...writes);
-      shares = await card(page, 'Stages').locator('tbody td:last-child').allTextContents();
+      shares = await textsIn(card(page, 'Stages'), 'tbody td:last-child');
       return parseFloat(shares[STAGES.indexOf('persist')]) > 0;
     });
     assert.deepEqual(await card(page, 'Stages').locator('tbody td:first-child').allTextContents(), STAGES);
