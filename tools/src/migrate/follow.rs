@@ -75,6 +75,9 @@ impl Link {
             }
             attempt += 1;
         };
+        if words[0] != "CONTINUE" && words.get(1) != Some(&self.replication_id) {
+            return Err(format!("{} has restarted or was replaced, and may have lost data", source.address));
+        }
         if words[0] != "CONTINUE" {
             return Err(format!(
                 "{} no longer has the writes after offset {}. Raise its repl-backlog-size and its \
@@ -328,9 +331,8 @@ pub fn run(options: &Options, source: &Endpoint, target: &mut Connection) -> Res
         return Ok((loaded.report, loaded.is_complete));
     }
     progress(loaded.report);
-    follow(source, link, loaded.stream_db, expiry, target).map_err(|why| {
-        format!("{why}. Pinion no longer follows the old server: empty it and import again")
-    })?;
+    follow(source, link, loaded.stream_db, expiry, target)
+        .map_err(|why| format!("{why}. Pinion no longer follows the old server. {}", import::START_AGAIN))?;
     Ok(("the proxy has taken over".to_owned(), true))
 }
 

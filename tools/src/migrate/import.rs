@@ -94,7 +94,8 @@ fn connect(options: &Options) -> Result<Connection, String> {
         && let Some(db) = keyspace::databases(&mut target)?.first()
     {
         return Err(format!(
-            "{} already has keys in database {db}. Empty it with FLUSHALL, or pass --overwrite",
+            "{} already has keys in database {db}. If you do not need them, empty it with FLUSHALL. \
+             To import on top of them, pass --overwrite",
             target.address
         ));
     }
@@ -137,6 +138,10 @@ fn check(name: &str, file: &[u8], keep_alive: &mut dyn FnMut()) -> Result<Summar
     Ok(summary)
 }
 
+/// The remedy after the import from a running server has failed. Pinion may hold the only copy by then.
+pub(super) const START_AGAIN: &str =
+    "Check that the old server still has all its data. Only then empty Pinion and import again";
+
 pub(super) struct Loaded {
     pub report: String,
     /// Whether every key was written, apart from those that the user chose to skip.
@@ -165,8 +170,10 @@ pub(super) fn load(
         ));
     }
     target.select(summary.last_db).map_err(untouched)?;
+    // A running server may delete keys before the next attempt, and `--overwrite` would keep those.
+    let remedy = if options.file.is_some() { "Repeat it with --overwrite" } else { START_AGAIN };
     let (expired, refused) = write_all(file, target, summary.keys, adjust, keep_alive)
-        .map_err(|why| format!("{why}. The import is incomplete: repeat it with --overwrite"))?;
+        .map_err(|why| format!("{why}. The import is incomplete. {remedy}"))?;
     let (keys, libraries) = (summary.keys - expired, summary.libraries);
     let outcome = match refused.count {
         0 => format!("imported {keys} keys and {libraries} function libraries"),

@@ -145,3 +145,15 @@ fn follower_keeps_a_key_whose_life_is_extended_during_the_snapshot_and_reconnect
     ok(&mut old, "INCR counter");
     servers.assert_equal();
 }
+
+#[test]
+fn follower_keeps_its_keys_and_warns_when_redis_restarts_empty() {
+    let Some(mut servers) = Servers::start("follow-restart") else { return };
+    ok(&mut connect(&servers.old), "SET kept 1");
+    let mut import = servers.spawn("import --old OLD --address NEW --follow", "import.log", "following");
+    servers.restart_redis_empty();
+    assert!(!import.0.wait().expect("it has started").success());
+    let log = servers.log("import.log");
+    assert!(log.contains("may have lost data") && log.contains("Only then empty Pinion"), "{log}");
+    assert_eq!(ok(&mut connect(&servers.new), "EXISTS kept"), Value::Int(1));
+}

@@ -48,6 +48,13 @@ impl Servers {
         Some(this)
     }
 
+    fn restart_redis_empty(&mut self) {
+        self.redis.0.kill().and_then(|()| self.redis.0.wait()).expect("it ends");
+        let port = self.old.rsplit(':').next().and_then(|port| port.parse().ok()).expect("it has a port");
+        self.redis = start_redis(&self.dir, "absent.rdb", port).0;
+        ok(&mut connect(&self.old), "ACL SETUSER mover on >old-secret ~* &* +@all");
+    }
+
     /// A `pinionctl` command in the test's directory. `OLD` and `NEW` stand for the addresses.
     fn command(&self, arguments: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_pinionctl"));

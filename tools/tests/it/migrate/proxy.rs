@@ -188,10 +188,7 @@ fn primary_that_restarts_empty_does_not_empty_the_secondary() {
     ok(&mut connect(&address), "SET kept 1");
     servers.ctl("proxy mode dual-write", true);
     wait_until_mirrored(&servers);
-    servers.redis.0.kill().and_then(|()| servers.redis.0.wait()).expect("it ends");
-    let port = servers.old.rsplit(':').next().and_then(|port| port.parse().ok()).expect("it has a port");
-    servers.redis = start_redis(&servers.dir, "dump.rdb", port).0;
-    ok(&mut connect(&servers.old), "ACL SETUSER mover on >old-secret ~* &* +@all");
+    servers.restart_redis_empty();
     wait_for("halted", || servers.ctl("proxy status", true));
 
     drop(proxy);
