@@ -127,6 +127,14 @@ pub mod row_cache {
         pub fn resize(&self, _bytes: usize, _slab: &crate::slab::Slab) {}
 
         pub fn leave_room(&self) {}
+
+        pub fn lacks_a_page(&self) -> bool {
+            std::hint::black_box(false)
+        }
+
+        pub fn take_lacking_bytes(&self) -> usize {
+            std::hint::black_box(0)
+        }
     }
 }
 
