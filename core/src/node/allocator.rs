@@ -13,8 +13,8 @@ const RESERVE_KIB: libc::c_long = 32 << 10;
 /// The global allocator of the server.
 ///
 /// A command on a collection allocates dozens of small blocks, which mimalloc serves faster. Large
-/// buffers stay with the C library, which returns them to the kernel as soon as they are freed. The
-/// memory budgets rely on that.
+/// buffers stay with the C library, which returns those of 128 KiB or more to the kernel as soon as they
+/// are freed. The memory budgets rely on that.
 pub struct Allocator;
 
 /// Rust's runtime allocates before `main`, so the loader must call this.

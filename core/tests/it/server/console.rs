@@ -129,6 +129,7 @@ fn unlisted_command_refuses_the_whole_request() {
         json!(["AUTH", "default", ""]),
         json!(["SET", "k", "v"]),
         json!(["CONFIG", "SET", "drained", "no", "requirepass", "x"]),
+        json!(["PINION", "JOB", "START", "1", r#"{"abandon":{"job":1}}"#]),
         json!([]),
     ] {
         let commands = json!([["CONFIG", "SET", "drained", "yes"], command]);

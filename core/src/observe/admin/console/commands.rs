@@ -4,6 +4,7 @@
 //! None changes a key or a user, so a stolen token cannot do that either.
 
 use hyper::StatusCode;
+use pinion_shard::catalog::Request;
 
 use super::Refusal;
 use crate::protocol::resp::{Encoder, Protocol};
@@ -11,7 +12,7 @@ use crate::protocol::resp::{Encoder, Protocol};
 /// The number of commands in one request.
 const COMMANDS_MAX: usize = 256;
 
-/// The permitted commands. `_` stands for any one argument.
+/// The permitted commands. `_` stands for any one argument, and `<split>` for the request to split a range.
 const ALLOWED: &[&str] = &[
     // The node and its cluster.
     "INFO",
@@ -24,7 +25,7 @@ const ALLOWED: &[&str] = &[
     // Actions.
     "CONFIG SET drained _",
     "PINION GROUP _ TRANSFER _",
-    "PINION JOB START _ _",
+    "PINION JOB START _ <split>",
     // The key browser.
     "SELECT _",
     "SCAN _ MATCH _ COUNT _",
@@ -89,5 +90,9 @@ impl Batch {
 
 fn fits(pattern: &str, words: &[String]) -> bool {
     pattern.split(' ').count() == words.len()
-        && pattern.split(' ').zip(words).all(|(expected, word)| expected == "_" || expected == word)
+        && pattern.split(' ').zip(words).all(|(expected, word)| match expected {
+            "_" => true,
+            "<split>" => matches!(serde_json::from_str(word), Ok(Request::Split { .. })),
+            _ => expected == word,
+        })
 }
