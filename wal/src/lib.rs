@@ -57,6 +57,7 @@
 
 #[cfg(any(test, feature = "harness"))]
 pub mod crash;
+pub mod crypto;
 pub mod disk;
 #[cfg(any(test, feature = "harness"))]
 pub mod fuzz;
