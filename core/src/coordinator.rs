@@ -13,6 +13,7 @@
 mod batch;
 mod flush;
 mod once;
+mod snapshot;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -53,6 +54,11 @@ pub type Preparation<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 pub trait Program {
     /// Precedes each run. Only here may it read without locks: such a read waits for the locks of all sessions.
     fn prepare<'a>(&'a self, _: &'a Link) -> Option<Preparation<'a>> {
+        None
+    }
+
+    /// Runs a program that needs no locks. If it returns a run, no session is opened and `run` is not called.
+    fn run_without_locks<'a>(&'a self, _: &'a Link) -> Option<Run<'a>> {
         None
     }
 
@@ -123,7 +129,7 @@ impl Job {
 enum Lane {
     Reads,
     Writes,
-    /// Jobs that flush or need much memory. They run one at a time.
+    /// Jobs that flush, need much memory or take no locks. They run one at a time.
     Alone,
     /// Jobs whose last attempt has failed in this group.
     Retries(GroupId),
@@ -204,7 +210,8 @@ impl Coordinator {
 
     /// Queues a job of a connection. It ends as one [`Finished`] with this flight.
     pub fn submit(&mut self, mut job: Job, conn: ConnId, flight: u32) {
-        let lane = match (job.declared.flushes(), job.is_shared) {
+        let is_alone = job.declared.flushes() || job.program.run_without_locks(&self.link).is_some();
+        let lane = match (is_alone, job.is_shared) {
             (true, _) => Lane::Alone,
             (false, true) => Lane::Reads,
             (false, false) => Lane::Writes,

@@ -17,6 +17,7 @@
 //! | `groups` | all groups of a core, over one log and one engine |
 //! | `scheduler` | decides which ranges split, merge and move |
 //! | `transaction` | transactions across groups |
+//! | `snapshot` | consistent snapshots of all groups, for backups |
 //! | `traffic` | samples the load by slot, and keeps its history |
 //! | `directory` | the data directory |
 //! | `simulation` | test harnesses |
@@ -38,6 +39,7 @@ pub mod planted;
 pub mod scheduler;
 #[cfg(feature = "harness")]
 mod simulation;
+pub mod snapshot;
 pub mod traffic;
 pub mod transaction;
 

@@ -396,3 +396,10 @@ pub(crate) const VOUCH_REFRESH_MS: u64 = 50;
 pub(crate) const VOUCH_KEYS_MAX: usize = 1_024;
 /// The most read replicas of a cluster. A leader sends every entry to each of them.
 pub const READERS_MAX: usize = MEMBERS_MAX;
+
+/// The snapshots that a group keeps pinned at the same time.
+pub const PINS_MAX: usize = 8;
+/// The longest time for which one request pins a snapshot, in milliseconds.
+pub const PIN_LEASE_MS_MAX: u64 = 600_000;
+/// The rows that one page of a snapshot looks at.
+pub(crate) const SNAPSHOT_PAGE_ROWS: usize = 16 << 10;

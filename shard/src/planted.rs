@@ -35,6 +35,8 @@
 //! | `stale-key-count` | DBSIZE reuses the count of a segment that was written since |
 //! | `popped-member-stays` | SPOP leaves the member in a large set |
 //! | `entry-delivered-twice` | XREADGROUP moves its group past only the first entry that it delivers |
+//! | `pins-ignored` | compactions drop the versions that a pinned snapshot sees |
+//! | `snapshot-reads-newest` | a page of a snapshot has the newest rows |
 //! | `watch-ignored` | EXEC runs although a watched key has changed |
 //! | `garbage-released-before-flush` | compactions drop tombstones that a replayed EXEC still looks at |
 //! | `missed-wake-of-a-fetch` | a row that was read asks for no run of what waits for it |

@@ -13,6 +13,7 @@
 //! * [`locks`]: the locks that transactions hold.
 //! * [`keyviz`]: a heat map of the load, with the hottest keys.
 //! * [`ranges`]: splitting, merging and moving ranges, and the jobs that do it.
+//! * [`backup`]: online backups, continuous archiving and restores.
 //! * [`migrate`]: importing from Redis, exporting, comparing two servers, and the migration proxy.
 //! * [`reset_time`]: making expiry time equal to the wall clock.
 //! * [`programs`]: completions and man pages of all programs.
@@ -24,6 +25,7 @@
 //!
 //! Nothing here is part of a server; clocks, threads, sockets and files are its own.
 
+pub mod backup;
 pub mod client;
 pub mod cluster;
 pub mod crash_points;

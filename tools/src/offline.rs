@@ -11,6 +11,14 @@ use memmap2::Mmap;
 use pinion_core::node::LOCK_FILE;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// Allows as many open files as possible, because all tables of a tree are open at once. A limit that
+/// stays too low is reported when it is reached.
+pub(crate) fn raise_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+}
 
 /// A data directory that no server can open meanwhile. A copy without a lock file is nobody's.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use pinion_bench::arguments::{Headings, parse_with_headings};
 use pinion_tools::cluster::{chaos, upkeep};
 use pinion_tools::migrate::{compare, export, import, proxy};
 use pinion_tools::{
-    cluster, discard, doctor, keyviz, latency, locks, log, power, profile, programs, ranges, recover,
+    backup, cluster, discard, doctor, keyviz, latency, locks, log, power, profile, programs, ranges, recover,
     reset_time, status, storage, storm, table, torture,
 };
 
@@ -72,6 +72,9 @@ enum Command {
     Discard(discard::Options),
     /// Make one surviving node a new cluster, after the majority is lost for good. Can lose writes
     Recover(recover::Options),
+    /// Back up a running cluster, archive it continuously, or restore it
+    #[command(subcommand)]
+    Backup(backup::Job),
     /// Load an RDB file, or copy a running Redis and follow its writes
     Import(import::Options),
     /// Write all keys to an RDB file that Redis loads. The file is not a snapshot of one moment
@@ -89,7 +92,7 @@ enum Command {
 
 const HEADINGS: Headings<'_> = &[
     ("Inspect a running server", &["status", "latency", "storage", "locks", "keyviz", "profile"]),
-    ("Manage a cluster", &["cluster", "node", "group", "range", "job", "reset-time"]),
+    ("Manage a cluster", &["cluster", "node", "group", "range", "job", "reset-time", "backup"]),
     ("Migrate from Redis, and back", &["import", "export", "compare", "proxy"]),
     ("Inspect or repair a stopped server", &["log", "table", "discard", "recover"]),
     ("Test under faults", &["torture", "power-cut", "full-disk", "chaos", "storm"]),
@@ -122,6 +125,7 @@ fn main() -> ExitCode {
         Command::Log(job) => streamed(|out| log::run(&job, out)),
         Command::Table(job) => streamed(|out| table::run(&job, out)),
         Command::Discard(options) => discard::run(&options).map(|text| (text, true)),
+        Command::Backup(job) => backup::run(&job),
         Command::Import(options) => import::run(&options),
         Command::Export(options) => export::run(&options).map(|text| (text, true)),
         Command::Compare(options) => compare::run(&options),

@@ -14,7 +14,6 @@ use pinion_shard::recovery::{self, GroupPlan, Holding, Plan};
 use pinion_shard::{ClusterId, GroupId, Halt};
 use pinion_wal::disk::direct::DirectDisk;
 use pinion_wal::disk::rehearsal::Rehearsal;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::rand::{GetRandomFlags, getrandom};
 
 use crate::offline::Held;
@@ -47,10 +46,8 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<String, String> {
     let dir = &options.dir;
     let _held = if options.dry_run { Held::new(dir) } else { Held::for_writing(dir) }?;
-    // All tables of a group are open at once. A limit that stays too low is reported when it is reached.
-    let limit = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    let settings = settings(options);
+    crate::offline::raise_file_limit();
+    let settings = settings(&options.empty_groups);
     let mut rehearsal = Rehearsal::new(dir).map_err(|error| error.to_string())?;
     let plan =
         recovery::plan(&mut rehearsal, &settings).map_err(|error| format!("{}: {error}", dir.display()))?;
@@ -92,7 +89,7 @@ pub fn run(options: &Options) -> Result<String, String> {
     )
 }
 
-fn settings(options: &Options) -> recovery::Options {
+pub(crate) fn settings(empty_groups: &[u32]) -> recovery::Options {
     recovery::Options {
         // The recovery logs a few records per group. The server returns to its own segment size.
         wal: pinion_wal::Options { segment_bytes: 4 << 20, ..pinion_wal::Options::default() },
@@ -101,7 +98,7 @@ fn settings(options: &Options) -> recovery::Options {
             memtable_bytes_max: 256 << 20,
             ..pinion_lsm::Options::default()
         },
-        emptied: options.empty_groups.iter().copied().map(GroupId).collect(),
+        emptied: empty_groups.iter().copied().map(GroupId).collect(),
     }
 }
 

@@ -84,6 +84,8 @@ pub enum Action<'a> {
     Script(super::ScriptAsk),
     /// A command on the read mode of the connection.
     Reads(super::ReadsAsk),
+    /// A command on a consistent snapshot of all groups.
+    Snapshot(Box<super::SnapshotAsk>),
 }
 
 impl Action<'_> {

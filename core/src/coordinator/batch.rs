@@ -77,6 +77,12 @@ impl Batch {
     }
 
     async fn attempt(&self, link: &Link, verdicts: &mut [Verdict]) -> Result<(), Abort> {
+        if let [(.., program)] = &self.jobs[..]
+            && let Some(run) = program.run_without_locks(link)
+        {
+            verdicts[0].result = Some(run.await);
+            return Ok(());
+        }
         for preparation in self.jobs.iter().filter_map(|(.., program)| program.prepare(link)) {
             preparation.await;
         }

@@ -24,6 +24,7 @@ use crate::connection::conn::Connection;
 use crate::connection::gathering::ScanQuery;
 use crate::connection::intake::Server;
 use crate::connection::{Connections, Flow, Sender};
+use crate::coordinator::Job;
 use crate::protocol::resp::Request;
 
 /// What a request is counted for that is refused by its arguments.
@@ -417,6 +418,9 @@ impl<O: Owner> Core<O> {
             Action::PubSub(ask) => return self.pubsub(conn, ask, request),
             Action::Script(ask) => return self.script(conn, command, ask, request),
             Action::Reads(ask) => return self.reads(conn, command, ask),
+            Action::Snapshot(ask) => {
+                return self.coordinate(conn, command, |core| Job::of_snapshot(&core.coordinator.link, *ask));
+            }
             Action::Chore(chore) => self.admin().chore(conn, command, chore),
         }
         Flow::Next

@@ -27,6 +27,7 @@ mod retries;
 mod scale;
 mod scheduler;
 mod scripts;
+mod snapshots;
 mod spread;
 mod stages;
 mod topology;

@@ -3,6 +3,8 @@
 //! A read never comes below the safe point. So of the versions of a key at or below it only the newest can be seen; if
 //! that is a tombstone, and no older version lies in deeper levels, it may go too, unless it is above the horizon.
 //!
+//! A pinned snapshot holds the safe point back. Between it and the owner's safe point, only the versions that a reader can see stay.
+//!
 //! A replay begins where the tables end, and reads the newest version: the safe point never takes that away. What is
 //! declared dead is gone for a replay as well, so the owner declares only what the tables, as far as they reach, have dead.
 
@@ -22,6 +24,8 @@ pub(crate) struct DropRules {
     /// The newest tombstone of a key stays if it is newer than this. Never above the safe point.
     pub tombstone_horizon: Timestamp,
     pub drop_below: DropBelow,
+    /// The only timestamps above the safe point, up to the last of them, at which the tree is read. They rise.
+    pub readers: Vec<Timestamp>,
 }
 
 /// Under each prefix the versions at or below its timestamp are dead. One may lie under another, as a collection does in its keyspace.
@@ -34,12 +38,14 @@ pub(crate) struct Judge<'a> {
     dead_below: Timestamp,
     /// A version at or below the safe point was seen: all older ones go.
     covered: bool,
+    /// The oldest reader that sees the last version that was kept.
+    served: Option<Timestamp>,
 }
 
 impl DropRules {
     pub fn judge(&self, key: &[u8]) -> Judge<'_> {
         let dead_below = if self.drop_below.is_empty() { Timestamp::ZERO } else { self.dead_below(key) };
-        Judge { rules: self, dead_below, covered: false }
+        Judge { rules: self, dead_below, covered: false, served: None }
     }
 
     /// Whether every version of a table is declared dead.
@@ -81,7 +87,8 @@ impl Judge<'_> {
             return false;
         }
         if at > self.rules.safe_point {
-            return true;
+            let reader = self.rules.readers.iter().copied().find(|reader| at <= *reader);
+            return reader.is_none_or(|reader| self.served.replace(reader) != Some(reader));
         }
         if self.covered || at <= self.dead_below {
             return false;
@@ -99,7 +106,7 @@ mod tests {
     fn kept(versions: &str, safe_point: u64, dead: u64, bottom: bool) -> Vec<u64> {
         let drop_below = Arc::new([(Bytes::from_static(b"k"), Timestamp(dead))].into());
         let safe_point = Timestamp(safe_point);
-        let rules = DropRules { safe_point, tombstone_horizon: safe_point, drop_below };
+        let rules = DropRules { safe_point, tombstone_horizon: safe_point, drop_below, readers: Vec::new() };
         let mut judge = rules.judge(b"key");
         let versions = versions.bytes().enumerate().map(|(index, kind)| (index as u64 + 1, kind == b'-'));
         let mut kept: Vec<u64> = versions
@@ -129,6 +136,16 @@ mod tests {
             DropRules { safe_point: Timestamp(9), tombstone_horizon: Timestamp(4), ..DropRules::default() };
         let keeps = |at| rules.judge(b"key").keeps(Timestamp(at), true, || true);
         assert_eq!([keeps(4), keeps(5)], [false, true]);
+    }
+
+    #[test]
+    fn each_reader_above_the_safe_point_keeps_one_version() {
+        let readers = [2, 5, 8].map(Timestamp).into();
+        let rules = DropRules { safe_point: Timestamp(2), readers, ..DropRules::default() };
+        let mut judge = rules.judge(b"key");
+        let kept: Vec<u64> =
+            (1..=10).rev().filter(|&at| judge.keeps(Timestamp(at), at == 5, || true)).collect();
+        assert_eq!(kept, [10, 9, 8, 5, 2]);
     }
 
     #[test]

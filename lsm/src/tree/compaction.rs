@@ -214,9 +214,12 @@ impl TreeShared {
     }
 
     pub(super) fn drop_rules(&self) -> DropRules {
-        let safe_point = self.safe_point.get();
+        let (owners, pins) = (self.safe_point.get(), self.pins.borrow());
+        let mut readers: Vec<Timestamp> = pins.iter().copied().filter(|pin| *pin < owners).collect();
+        let safe_point = readers.first().copied().unwrap_or(owners);
+        readers.extend((safe_point < owners).then_some(owners));
         let tombstone_horizon = self.tombstone_horizon.get().min(safe_point);
-        DropRules { safe_point, tombstone_horizon, drop_below: self.drop_below.borrow().clone() }
+        DropRules { safe_point, tombstone_horizon, drop_below: self.drop_below.borrow().clone(), readers }
     }
 
     /// Whether there is something to compact, be there room for it or not.

@@ -64,6 +64,9 @@ pub struct Cursor {
     passed: u32,
     /// Whether a deleted key is returned, with an empty value.
     returns_tombstones: bool,
+    is_at_tombstone: bool,
+    /// Values in blob files are read only for versions from this timestamp on.
+    blobs_since: Timestamp,
     /// Whether the current step stays pending forever instead of starting a read or yielding.
     avoids_io: bool,
 }
@@ -132,6 +135,8 @@ impl Cursor {
             spawner,
             passed: 0,
             returns_tombstones: false,
+            is_at_tombstone: false,
+            blobs_since: Timestamp::ZERO,
             avoids_io: false,
         }
     }
@@ -141,6 +146,20 @@ impl Cursor {
     #[must_use]
     pub const fn with_tombstones(mut self) -> Self {
         self.returns_tombstones = true;
+        self
+    }
+
+    /// Whether the last answer was a deleted key, and not an empty value.
+    #[must_use]
+    pub const fn is_at_tombstone(&self) -> bool {
+        self.is_at_tombstone
+    }
+
+    /// Spares a reader that ignores versions older than `since` the reading of their values from blob
+    /// files. Such versions have an empty value.
+    #[must_use]
+    pub const fn without_blobs_before(mut self, since: Timestamp) -> Self {
+        self.blobs_since = since;
         self
     }
 
@@ -199,6 +218,10 @@ impl Cursor {
             key.clear();
             key.extend_from_slice(self.sources[best].key().expect("the best source stands at a key"));
             let found = match self.visible(best, &key) {
+                Some((at, Seen::Blob(..))) if at < self.blobs_since => {
+                    self.value.clear();
+                    Some((at, CellTag::Inline))
+                }
                 Some((at, Seen::Blob(table, blob))) => {
                     let file = table.blob_file(blob)?;
                     let value = match avoids_io.then(|| file.look(blob)) {
@@ -218,8 +241,10 @@ impl Cursor {
             self.leave(best, &key, way).await?;
             self.way = Some(way);
             self.spare = self.key.replace(key).unwrap_or_default();
-            if let Some((at, _)) = found.filter(|(_, tag)| *tag == CellTag::Inline || self.returns_tombstones)
+            if let Some((at, tag)) =
+                found.filter(|(_, tag)| *tag == CellTag::Inline || self.returns_tombstones)
             {
+                self.is_at_tombstone = tag != CellTag::Inline;
                 let key = self.key.as_deref().expect("just set");
                 return Ok(Some(Row { key, at, value: &self.value }));
             }

@@ -77,6 +77,8 @@ pub(crate) struct TreeShared {
     owner: StdCell<Owner>,
     flushed: RefCell<Boundary>,
     safe_point: StdCell<Timestamp>,
+    /// Timestamps that stay readable below the safe point.
+    pins: RefCell<BTreeSet<Timestamp>>,
     /// Compactions keep tombstones above this timestamp, even below the safe point.
     tombstone_horizon: StdCell<Timestamp>,
     /// How large its flushes are.
@@ -214,6 +216,7 @@ impl Tree {
             version: RefCell::new(Rc::new(opened.version)),
             flushed: RefCell::new(opened.state.boundary.clone()),
             safe_point: StdCell::new(Timestamp::ZERO),
+            pins: RefCell::default(),
             tombstone_horizon: StdCell::new(Timestamp::MAX),
             flushed_bytes: StdCell::default(),
             drop_below: RefCell::default(),
@@ -592,6 +595,15 @@ impl Tree {
     pub fn set_safe_point(&self, at: Timestamp) {
         let before = self.shared.drop_rules();
         self.shared.safe_point.set(before.safe_point.max(at));
+        self.shared.follow_drop_rules(&before);
+    }
+
+    /// Keeps the tree readable at these timestamps, in place of those named before. Compactions also keep
+    /// the tombstones above the oldest of them. Name a timestamp before the safe point passes it, and
+    /// again after each opening.
+    pub fn set_pins(&self, pins: impl IntoIterator<Item = Timestamp>) {
+        let before = self.shared.drop_rules();
+        *self.shared.pins.borrow_mut() = pins.into_iter().collect();
         self.shared.follow_drop_rules(&before);
     }
 

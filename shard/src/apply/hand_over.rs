@@ -163,7 +163,9 @@ impl Store {
         let state = &mut self.state;
         if state.owned().is_empty() {
             state.databases = source.databases.clone();
+            state.tenure.pins = source.tenure.pins.clone();
         }
+        state.tenure.pins.intersect(&source.tenure.pins);
         state.databases.note_swap_times(&source.databases);
         state.tenure.databases.append(&mut source.tenure.databases);
         state.tenure.decision = (job, true);

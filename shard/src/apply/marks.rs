@@ -7,6 +7,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::pins::Pins;
 use crate::{SYSTEM_DATABASE, Slot, Timestamp};
 
 /// One flush of one span.
@@ -83,15 +84,19 @@ impl FlushMarks {
         Arc::make_mut(&mut self.0).push(mark);
     }
 
-    /// Forgets the marks that a newer mark at or below the safe point makes redundant.
-    pub fn trim(&mut self, safe_point: Timestamp) {
+    /// Forgets the marks that a newer mark at or below the safe point makes redundant, also for
+    /// pinned snapshots.
+    pub fn trim(&mut self, safe_point: Timestamp, pins: &Pins) {
         let passed = self.0.partition_point(|mark| mark.at <= safe_point);
         if passed < 2 {
             return;
         }
         let mut kept: Vec<Mark> = Vec::new();
         for mark in self.0[..passed].iter().rev() {
-            if !kept.iter().any(|newer| newer.covers(mark.database, mark.first, mark.last)) {
+            let replaces = |newer: &Mark| {
+                newer.covers(mark.database, mark.first, mark.last) && !pins.separates(mark.at, newer.at)
+            };
+            if !kept.iter().any(replaces) {
                 kept.push(*mark);
             }
         }

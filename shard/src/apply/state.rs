@@ -184,6 +184,11 @@ impl State {
         self.tenure.fence.as_ref().map(|fence| (fence.job, fence.target, fence.slots.clone()))
     }
 
+    /// The timestamps of the [snapshots](crate::snapshot) that the group has pinned, oldest first.
+    pub fn pins(&self) -> impl Iterator<Item = Timestamp> {
+        self.tenure.pins.all()
+    }
+
     /// Of group 0: the catalog, unless it is still the one that the cluster was founded with.
     #[must_use]
     pub fn catalog(&self) -> Option<&Catalog> {
@@ -224,7 +229,7 @@ impl State {
     /// Moves the safe point up.
     pub(crate) fn move_safe_point(&mut self, at: Timestamp) {
         self.safe_point = self.safe_point.max(at);
-        self.marks.trim(self.safe_point);
+        self.marks.trim(self.safe_point, &self.tenure.pins);
     }
 
     /// Whether the marks need their spans stored. If not, their timestamps are enough to rebuild

@@ -19,7 +19,7 @@ use crate::catalog::Delta;
 use crate::census::Census;
 use crate::command::execute::{Env, Footprint, Write, execute_one};
 use crate::command::operation::Program;
-use crate::command::tx::{Context, Interrupt, Outcome, Tx};
+use crate::command::tx::{Context, Interrupt, Outcome, StateUpdate, Tx};
 use crate::encoding::displaced::return_program;
 use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element, prefix_end};
 use crate::encoding::part::reply_of;
@@ -323,9 +323,20 @@ impl Store {
             cost_bytes += ROW_COST_BYTES + row.len() + cell.bytes().len();
         }
         if let Some(update) = outcome.update.take_if(|_| outcome.writes.is_empty()) {
-            self.state.transactions.update(*update);
+            self.update(*update);
         }
         outcome.writes.is_empty()
+    }
+
+    #[inline(never)]
+    fn update(&mut self, update: StateUpdate) {
+        match update {
+            StateUpdate::Records(update) => self.state.transactions.update(update),
+            StateUpdate::Pin { at, until_ms } => {
+                self.state.tenure.pins.set(at, until_ms, self.state.safe_point);
+                self.release_garbage();
+            }
+        }
     }
 
     /// Deletes one database, or all. `stays_empty` is false if the same transaction also writes rows.
@@ -372,6 +383,7 @@ impl Store {
             // The checkpoints of all replicas must keep the same tombstones.
             Control::SafePoint { .. } if self.state.tenure.fence.is_some() => {}
             Control::SafePoint { at } => {
+                self.state.tenure.pins.expire(env.time_ms);
                 self.state.move_safe_point(Timestamp(at));
                 self.release_garbage();
             }
@@ -427,6 +439,7 @@ impl Store {
         let is_eager = planted::is("garbage-released-before-flush");
         let horizon = if is_eager { self.state.safe_point } else { flushed.safe_point };
         self.flushed = boundary.index;
+        self.tree.set_pins(self.state.pins().filter(|_| !planted::is("pins-ignored")));
         self.tree.set_tombstone_horizon(horizon);
         self.tree.set_safe_point(self.state.safe_point);
         let scopes: BTreeSet<_> = self.state.marks().all().iter().map(|mark| mark.database).collect();
@@ -454,11 +467,15 @@ impl Store {
         let first_row =
             |owned: &Owned| ScanPosition(u64::from(owned.first.0) << 48).first_row(REDIS_KEYSPACE);
         let guards: BTreeSet<_> = self.state.owned().iter().map(first_row).collect();
-        let (system, elements) =
-            (Keyspace::of_database(crate::SYSTEM_DATABASE).prefix(), REDIS_KEYSPACE.elements().prefix());
+        let [system, elements] = keyspace_guards();
         self.tree
             .set_guards(guards.iter().skip(1).map(|guard| &guard[..]).chain([&system[..], &elements[..]]));
     }
+}
+
+/// Where the rows of the system database begin, and the element rows.
+pub(crate) const fn keyspace_guards() -> [[u8; 2]; 2] {
+    [Keyspace::of_database(crate::SYSTEM_DATABASE).prefix(), REDIS_KEYSPACE.elements().prefix()]
 }
 
 const fn moved(slot: Slot) -> Reply<'static> {

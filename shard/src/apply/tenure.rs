@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::pins::Pins;
 use crate::catalog::FIRST_EPOCH;
 use crate::encoding::key::prefix_end;
 use crate::transaction::RECORD_KEYSPACE;
@@ -21,6 +22,9 @@ pub(crate) struct Tenure {
     pub decision: (u64, bool),
     /// The ids of the databases other than 0 that have ever had a row.
     pub databases: BTreeSet<u8>,
+    /// The snapshots at which all its slots stay readable.
+    #[serde(default, skip_serializing_if = "Pins::is_empty")]
+    pub pins: Pins,
 }
 
 /// A hand-over that has stopped its source.
@@ -33,7 +37,13 @@ pub(crate) struct Fence {
 
 impl Default for Tenure {
     fn default() -> Self {
-        Self { epoch: FIRST_EPOCH, fence: None, decision: (0, false), databases: BTreeSet::new() }
+        Self {
+            epoch: FIRST_EPOCH,
+            fence: None,
+            decision: (0, false),
+            databases: BTreeSet::new(),
+            pins: Pins::default(),
+        }
     }
 }
 

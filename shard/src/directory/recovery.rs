@@ -34,6 +34,7 @@
 mod forecast;
 mod owners;
 mod replica;
+mod restore;
 mod rewrite;
 
 use std::collections::BTreeMap;
@@ -55,6 +56,7 @@ pub(crate) use forecast::fits_ranges;
 use forecast::{Course, Forecast};
 use owners::Assignment;
 use replica::Replica;
+pub use restore::{MARKER, Restore};
 pub use rewrite::recover;
 
 /// How a directory is read and rewritten.

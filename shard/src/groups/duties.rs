@@ -168,7 +168,9 @@ impl Groups {
         let now = self.now.mono;
         let member = &mut self.members[at];
         let published = member.group.machine.apply.published();
-        let written = member.group.take_written();
+        // Pins expire when the safe point is logged.
+        let written =
+            member.group.take_written() || member.group.machine.apply.state().pins().next().is_some();
         if member.group.machine.apply.lookups().watched_absent_key.take() {
             member.duties.held_until = now.plus_millis(WATCH_HOLD_MS);
         }

@@ -103,6 +103,10 @@ impl Groups {
                 apply.tree().compact();
                 reclaimer.stage = Stage::Idle;
             }
+            // A pinned snapshot still sees the garbage.
+            Stage::Watching(_) if apply.state().pins().any(|pin| pin < reclaimer.seen.at) => {
+                reclaimer.stage = Stage::Watching(now.plus_millis(self.options.reclaim_ms));
+            }
             Stage::Requested(_) => self.flush_for_compaction(at),
             Stage::Watching(_) if is_settled && reclaimer.is_worth_it(apply) => self.flush_for_compaction(at),
             Stage::Watching(_) if is_settled && reclaimer.seen == apply.garbage() => {

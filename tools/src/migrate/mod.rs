@@ -5,7 +5,7 @@
 #![expect(clippy::disallowed_methods, reason = "these tools have clocks, threads and files of their own")]
 
 pub mod compare;
-mod connection;
+pub(crate) mod connection;
 mod deadline;
 pub mod export;
 mod follow;
@@ -44,7 +44,7 @@ pub struct NewServer {
 }
 
 impl NewServer {
-    fn endpoint(&self) -> Result<Endpoint, String> {
+    pub(crate) fn endpoint(&self) -> Result<Endpoint, String> {
         Endpoint::new(&self.address, &self.login, "--")
     }
 }
@@ -119,13 +119,13 @@ fn quoted(name: &[u8]) -> String {
 
 /// Counts problems, and keeps the first [`LISTED_MAX`] descriptions.
 #[derive(Default)]
-struct Problems {
+pub(crate) struct Problems {
     count: u64,
-    lines: String,
+    pub lines: String,
 }
 
 impl Problems {
-    fn add(&mut self, line: impl std::fmt::Display) {
+    pub fn add(&mut self, line: impl std::fmt::Display) {
         self.count += 1;
         if self.count <= LISTED_MAX as u64 {
             self.lines += &format!("{line}\n");
@@ -136,14 +136,14 @@ impl Problems {
 }
 
 /// Limits a periodic action, such as a progress line, to once a second.
-struct EverySecond(Instant);
+pub(crate) struct EverySecond(Instant);
 
 impl EverySecond {
-    fn new() -> Self {
+    pub fn new() -> Self {
         Self(Instant::now())
     }
 
-    fn is_due(&mut self) -> bool {
+    pub fn is_due(&mut self) -> bool {
         let is_due = self.0.elapsed() >= Duration::from_secs(1);
         if is_due {
             self.0 = Instant::now();
@@ -153,7 +153,7 @@ impl EverySecond {
 }
 
 /// Writes a line of progress to standard error. A closed pipe does not stop the work.
-fn progress(line: impl std::fmt::Display) {
+pub(crate) fn progress(line: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 

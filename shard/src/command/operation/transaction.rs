@@ -9,6 +9,7 @@ use crate::command::tx::effects::Effects;
 use crate::command::tx::{Done, Tx};
 use crate::encoding::key::{Keyspace, PREFIX_BYTES};
 use crate::encoding::part::Part;
+use crate::limits::PIN_LEASE_MS_MAX;
 use crate::transaction::records::{Update, group_id};
 use crate::transaction::{Standing, TransactionId};
 use crate::{Key, Malformed, OwnedReply, Reply, ReplyError, Timestamp};
@@ -51,6 +52,12 @@ operations! {
     /// Removes decisions that every secondary has resolved. `is_awaited` says that their
     /// coordinators may still ask for them.
     write 10 Forget { ids: Sequence<'a, &'a TransactionId>, is_awaited: bool } => forget;
+    /// Pins a [snapshot](crate::snapshot) for `lease_ms`. 0 removes the pin.
+    write 11 Pin { at: u64, lease_ms: u64, nothing: Nothing<'a> } => pin;
+    /// Replies with the pinned snapshots, and the databases that have ever had rows.
+    read 12 ListPins { nothing: Nothing<'a> } => unanswered;
+    /// Replies with a [page](crate::snapshot::Page) of a pinned snapshot.
+    read 13 ReadPage { at: u64, since: Option<u64>, from: &'a [u8] } => unanswered;
 }
 
 impl<'a> Operation<'a> {
@@ -59,6 +66,12 @@ impl<'a> Operation<'a> {
     #[must_use]
     pub fn is_transaction_message(&self) -> bool {
         self.0[0] == FAMILY
+    }
+
+    /// Whether [`crate::snapshot`] answers it.
+    #[inline]
+    pub(crate) fn is_snapshot_read(&self) -> bool {
+        [ListPins::OPCODE, ReadPage::OPCODE].iter().any(|opcode| self.0.starts_with(opcode))
     }
 
     pub(crate) fn transaction_message(&self) -> Option<Decoded<'a>> {
@@ -81,6 +94,20 @@ impl<'a> Argument<'a> for &'a TransactionId {
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
         self.as_chunks().0.iter().for_each(|word| each(Piece::Number(u64::from_be_bytes(*word).into())));
     }
+}
+
+/// An argument without bytes, for an operation that borrows no other.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Nothing<'a>(std::marker::PhantomData<&'a ()>);
+
+impl<'a> Argument<'a> for Nothing<'a> {
+    fn put(&self, _: &mut Vec<u8>) {}
+
+    fn take(_: &mut &'a [u8]) -> Result<Self, Malformed> {
+        Ok(Self::default())
+    }
+
+    fn visit(&self, _: &mut dyn FnMut(Piece<'a>)) {}
 }
 
 /// The encoded key of a metadata row or an element row.
@@ -165,7 +192,7 @@ impl Verdict {
     }
 }
 
-/// Only the gate can answer these.
+/// These need more of the group than its rows.
 fn unanswered<M>(_: &mut Tx, _: M) -> impl Future<Output = Done> + use<M> {
     std::future::ready(Err(ReplyError::TryAgain.into()))
 }
@@ -211,5 +238,14 @@ async fn resolve(tx: &mut Tx, Resolve { id, committed }: Resolve<'_>) -> Done {
 async fn forget(tx: &mut Tx, Forget { ids, is_awaited }: Forget<'_>) -> Done {
     tx.pace().await?;
     tx.update_records(Update::Remove { ids: ids.iter().copied().collect(), is_awaited });
+    tx.reply(Part::Ok)
+}
+
+async fn pin(tx: &mut Tx, Pin { at, lease_ms, .. }: Pin<'_>) -> Done {
+    tx.pace().await?;
+    let (env, at) = (tx.context().env, Timestamp(at));
+    // Writes could still arrive below a later timestamp.
+    let is_kept = lease_ms > 0 && at < env.at;
+    tx.update_pin(at, is_kept.then(|| env.time_ms + lease_ms.min(PIN_LEASE_MS_MAX)));
     tx.reply(Part::Ok)
 }

@@ -225,6 +225,12 @@ impl Apply {
                 out.reply(to, Reply::Nil);
                 None
             }
+            Read::Operation { operation }
+                if operation.is_snapshot_read()
+                    && let Some(message) = operation.transaction_message() =>
+            {
+                crate::snapshot::serve(self, message, &mut |reply| out.reply(to, reply)).map(PendingRead::new)
+            }
             _ => self.transact(prepared, at, time_ms, to, out),
         }
     }

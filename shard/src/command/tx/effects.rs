@@ -167,7 +167,12 @@ impl Tx {
 
     /// Changes the open transactions of the group, together with the writes.
     pub fn update_records(&mut self, update: Update) {
-        self.update = Some(Box::new(update));
+        self.update = Some(Box::new(super::StateUpdate::Records(update)));
+    }
+
+    /// Pins a snapshot until a time of the oracle, or removes its pin.
+    pub fn update_pin(&mut self, at: Timestamp, until_ms: Option<u64>) {
+        self.update = Some(Box::new(super::StateUpdate::Pin { at, until_ms }));
     }
 
     /// Exchanges two databases. Only a session may do so, because all groups must agree.

@@ -147,12 +147,19 @@ pub(crate) struct Outcome {
     pub reply: Vec<u8>,
     pub removed: Removed,
     pub events: Vec<Event>,
-    /// What it does to the open transactions of the group.
-    pub update: Option<Box<Update>>,
+    pub update: Option<Box<StateUpdate>>,
     /// The new database map, if it has changed.
     pub databases: Option<DatabaseMap>,
     /// Released when the outcome is dropped.
     _reservation: Option<Reservation>,
+}
+
+/// What a program does to the replicated state of its group.
+pub(crate) enum StateUpdate {
+    /// It changes the open transactions.
+    Records(Update),
+    /// It pins a snapshot until this time of the oracle, or removes the pin.
+    Pin { at: Timestamp, until_ms: Option<u64> },
 }
 
 /// What a program removed. These figures steer background work and statistics, never a result.
@@ -211,7 +218,7 @@ pub(crate) struct Tx {
     lookups: [u64; 2],
     pub removed: Removed,
     events: Vec<Event>,
-    update: Option<Box<Update>>,
+    update: Option<Box<StateUpdate>>,
     /// Whether it has changed the database map of its context.
     has_swapped: bool,
 }

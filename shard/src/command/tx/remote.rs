@@ -151,6 +151,22 @@ impl Remote {
         }
     }
 
+    /// Asks a group that the session has locked for a new timestamp.
+    pub async fn take_timestamp(&self) -> Result<Grant, Abort> {
+        let (group, mut packed) =
+            (*self.locked.groups.keys().next().expect("an open session has a lock"), Vec::new());
+        let lock = Lock {
+            id: &self.id,
+            positions: Some(Sequence::pack([], &mut packed)),
+            is_shared: self.is_shared,
+            is_first: false,
+            waits: true,
+            wants_timestamp: true,
+            lease_ms: self.lease_ms,
+        };
+        Grant::decode(&bulk(group, self.link.ask(group, &lock)).await?).map_err(malformed(group))
+    }
+
     fn note_locked(&mut self, group: GroupId, positions: Option<impl Iterator<Item = u64>>, time_ms: u64) {
         let Some(positions) = positions else { return self.locked.add_group(group) };
         let locked = self.locked.groups.entry(group).or_insert_with(|| Some(Default::default()));

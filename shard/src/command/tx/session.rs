@@ -17,6 +17,7 @@ use crate::encoding::batch::EXEC_LEVEL;
 use crate::limits::SESSION_BYTES_MAX;
 use crate::operation::transaction::{Grant, Release};
 use crate::operation::{Operation, Program};
+use crate::snapshot::Cut;
 use crate::transaction::commit::Ballot;
 use crate::transaction::{Abort, Footprint, Link};
 use crate::{Keyspace, REDIS_KEYSPACE, ReplyError, Timestamp};
@@ -114,6 +115,16 @@ impl Session {
     #[must_use]
     pub const fn time_ms(&self) -> u64 {
         self.tx.context.env.time_ms.saturating_sub_signed(self.tx.context.env.time_shift_ms)
+    }
+
+    /// Takes a timestamp above all writes so far. If the session has locked all groups, it lies below all
+    /// later writes, and no transaction straddles it. Use it only after the commit has succeeded.
+    ///
+    /// # Errors
+    /// [`Abort::Unavailable`] if no timestamp can be had.
+    pub async fn cut(&mut self) -> Result<Cut, Abort> {
+        let Grant { timestamp: at, time_ms, time_shift_ms, .. } = self.remote().take_timestamp().await?;
+        Ok(Cut { at, time_ms, time_shift_ms })
     }
 
     /// Whether it has one job.

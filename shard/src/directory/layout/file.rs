@@ -53,6 +53,11 @@ pub enum LayoutError {
         "a forced recovery of this data directory was interrupted: run `pinionctl recover` again to finish it"
     )]
     Recovering,
+    /// The directory holds only a part of a backup.
+    #[error(
+        "a restore into this data directory is incomplete: run `pinionctl backup restore` again to finish it"
+    )]
+    Restoring,
     /// A number outside its limits.
     #[error("{wanted} {what} were asked for; possible are 1 to {max}")]
     Limit {
@@ -115,7 +120,10 @@ pub async fn load(disk: &Disk) -> Result<Option<Layout>, LayoutError> {
 pub(crate) async fn load_for_recovery(disk: &Disk) -> Result<Option<(Layout, bool)>, LayoutError> {
     let (file, bytes) = match disk.open(FILE, Access::Read).await {
         Ok(opened) => opened,
-        Err(DiskError { cause: Cause::NotFound, .. }) => return Ok(None),
+        Err(DiskError { cause: Cause::NotFound, .. }) => {
+            let is_restoring = disk.list("").await?.iter().any(|name| name == crate::recovery::MARKER);
+            return if is_restoring { Err(LayoutError::Restoring) } else { Ok(None) };
+        }
         Err(error) => return Err(error.into()),
     };
     let length = usize::try_from(bytes).unwrap_or(usize::MAX);

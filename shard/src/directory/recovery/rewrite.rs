@@ -193,6 +193,8 @@ impl Rewrite<'_> {
         let term = Term(last_term.max(log.hard_state.term).max(tables.term).0 + 1);
         state.configuration = Some(Configuration { index, ..self.configuration.clone() });
         (state.copied, state.hollow) = (true, false);
+        // A backup that is under way must not go on over rows that may be lost.
+        state.tenure.pins = Default::default();
         Boundary { index, term, state: state.encode() }
     }
 }
@@ -230,18 +232,27 @@ impl Tables<'_> {
         }
     }
 
-    /// Waits until all sealed memtables are durable.
     async fn flushed(&self) -> Result<(), RecoveryError> {
-        loop {
-            if let Some(poison) = self.engine.poisoned() {
-                return Err(RecoveryError::Tables(self.group, poison.into()));
-            }
-            match self.tree.flush_state() {
-                FlushState::Idle => return Ok(()),
-                FlushState::Paused(error) => return Err(error.into()),
-                // A flush wakes nobody. Look again after the next disk operation.
-                FlushState::Underway | FlushState::Over => drop(self.disk.free_space().await),
-            }
+        flushed(self.disk, self.engine, self.group, &self.tree).await
+    }
+}
+
+/// Waits until all sealed memtables of a tree are durable.
+pub(super) async fn flushed(
+    disk: &Disk,
+    engine: &Engine,
+    group: GroupId,
+    tree: &Tree,
+) -> Result<(), RecoveryError> {
+    loop {
+        if let Some(poison) = engine.poisoned() {
+            return Err(RecoveryError::Tables(group, poison.into()));
+        }
+        match tree.flush_state() {
+            FlushState::Idle => return Ok(()),
+            FlushState::Paused(error) => return Err(error.into()),
+            // A flush wakes nobody. Look again after the next disk operation.
+            FlushState::Underway | FlushState::Over => drop(disk.free_space().await),
         }
     }
 }
@@ -258,7 +269,7 @@ fn accept_halt(group: GroupId, halt: Halt) -> Result<Halt, RecoveryError> {
 }
 
 /// Replaces all that the log knows of a group, including any loss, by an empty log after `boundary`.
-fn restart_log(wal: &mut Wal, group: GroupId, home: HomeEpoch, boundary: &Boundary) {
+pub(super) fn restart_log(wal: &mut Wal, group: GroupId, home: HomeEpoch, boundary: &Boundary) {
     let hard_state = HardState { term: boundary.term, vote: 0, commit: boundary.index };
     wal.adopt(group, HomeEpoch(home.0 + 1), hard_state, boundary.index.next(), boundary.term);
     wal.adopted(group);

@@ -100,7 +100,15 @@ impl Group {
                 let knows = self.gate.is_restored && self.may_read(now);
                 out.reply(to, if knows { self.verdict(id, Timestamp(started)).reply() } else { refusal });
             }
-            Decoded::Prepare(_) | Decoded::Commit(_) | Decoded::Resolve(_) | Decoded::Forget(_) => {
+            // No lock can change what they return.
+            Decoded::ListPins(_) | Decoded::ReadPage(_) => {
+                self.read_now(read, to, After::Nothing, moment, time_ms, out);
+            }
+            Decoded::Prepare(_)
+            | Decoded::Commit(_)
+            | Decoded::Resolve(_)
+            | Decoded::Forget(_)
+            | Decoded::Pin(_) => {
                 out.reply(to, refusal);
             }
         }
@@ -223,7 +231,7 @@ impl Group {
                 self.unlock(id, out);
                 Ok(())
             }
-            Some(Decoded::Forget(_)) => Ok(()),
+            Some(Decoded::Forget(_) | Decoded::Pin(_)) => Ok(()),
             _ => Err(ReplyError::TryAgain),
         };
         match verdict {

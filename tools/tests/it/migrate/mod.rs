@@ -138,7 +138,7 @@ fn ok(client: &mut Client, line: &str) -> Value {
 }
 
 /// Writes every type in its small and its large encoding, to two databases.
-fn fill(client: &mut Client) {
+pub fn fill(client: &mut Client) {
     let library = "#!lua name=shop\nredis.register_function('one', function() return 1 end)";
     assert!(client.call(&[b"FUNCTION", b"LOAD", library.as_bytes()]).expect("it answers").text().is_some());
     client.call(&[b"SET", b"\xff\0\r\n", &[7; 5000]]).expect("it answers");

@@ -196,6 +196,19 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         ..EMPTY
     },
     Spec {
+        name: "pinion|snapshot",
+        arity: -3,
+        flags: "admin noscript no_multi",
+        categories: "@admin @slow @dangerous",
+        tips: "nondeterministic_output",
+        group: "server",
+        since: "0.1.0",
+        summary: "Take, pin, list and read consistent snapshots of all keys, for backups",
+        complexity: "O(N) where N is the number of groups, or of the rows in a page",
+        parse: crate::command::snapshot::snapshot,
+        ..EMPTY
+    },
+    Spec {
         name: "pinion|stages",
         arity: -2,
         flags: "admin loading stale",

@@ -1,0 +1,188 @@
+//! The cluster that is backed up: its snapshots, and the rows in them.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use pinion_shard::Timestamp;
+use pinion_shard::snapshot::{Change, Cut, Page};
+
+use crate::client::Value;
+use crate::migrate::connection::{Connection, Endpoint, back_off, elements, error_code, strings};
+
+/// A pin ends this long after its last renewal. That releases the snapshot of a process that was killed.
+const LEASE_MS: u64 = 60_000;
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+/// A server that restarts is dialed again for this long.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A pin comes too late if the cluster stalls for a second after the cut.
+const PIN_ATTEMPTS: u32 = 5;
+
+/// Why rows could not be read or stored.
+pub(super) enum Failure {
+    /// The server cannot serve this snapshot, or these changes. It can serve all rows of a new one.
+    Snapshot(String),
+    Other(String),
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Self::Other(why)
+    }
+}
+
+impl From<Failure> for String {
+    fn from((Failure::Snapshot(why) | Failure::Other(why)): Failure) -> Self {
+        why
+    }
+}
+
+pub(super) struct Source {
+    endpoint: Arc<Endpoint>,
+    connection: Option<Connection>,
+}
+
+/// A pinned snapshot. A thread renews the pin, and removes it when this is dropped.
+pub(super) struct Snapshot {
+    pub cut: Cut,
+    /// Where the rows of each keyspace begin.
+    cursors: Vec<Vec<u8>>,
+    renewer: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
+}
+
+impl Drop for Snapshot {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.renewer.take() {
+            drop(stop);
+            let _ = thread.join();
+        }
+    }
+}
+
+fn text(number: u64) -> Vec<u8> {
+    number.to_string().into_bytes()
+}
+
+impl Source {
+    pub fn connect(endpoint: Endpoint) -> Result<Self, String> {
+        Ok(Self { connection: Some(endpoint.connect()?), endpoint: Arc::new(endpoint) })
+    }
+
+    /// Sends a command that may be repeated, over a new connection if the old one fails.
+    fn call(&mut self, command: &[&[u8]], timeout: Duration) -> Result<Value, Failure> {
+        let (mut failed_at, mut attempt) = (None, 0);
+        let reply = loop {
+            let connection = self.connection.take().map_or_else(|| self.endpoint.connect(), Ok);
+            match connection.and_then(|mut connection| Ok((connection.call(command)?, connection))) {
+                Ok((reply, connection)) => {
+                    self.connection = Some(connection);
+                    break reply;
+                }
+                Err(why)
+                    if attempt > 0 && failed_at.get_or_insert_with(Instant::now).elapsed() >= timeout =>
+                {
+                    return Err(why.into());
+                }
+                Err(_) => back_off(attempt),
+            }
+            attempt += 1;
+        };
+        let (Value::Error(why), address) = (&reply, &self.endpoint.address) else { return Ok(reply) };
+        let refusal =
+            format!("{address} refused {} {}: {why}", command[0].escape_ascii(), command[1].escape_ascii());
+        Err(match error_code(&reply) {
+            "NOSNAPSHOT" | "NOCHANGES" => Failure::Snapshot(refusal),
+            "NOPERM" => format!("{refusal}. The user needs +pinion|snapshot +acl|list +info").into(),
+            "ERR" => format!("{refusal}. The server must be Pinion, and as new as this pinionctl").into(),
+            _ => refusal.into(),
+        })
+    }
+
+    fn pin(&mut self, at: Timestamp, lease_ms: u64, timeout: Duration) -> Result<Value, Failure> {
+        self.call(&[b"PINION", b"SNAPSHOT", b"PIN", &text(at.0), &text(lease_ms)], timeout)
+    }
+
+    /// The rules of the users on this node.
+    pub fn users(&mut self) -> Result<Vec<String>, String> {
+        let lines =
+            strings(self.call(&[b"ACL", b"LIST"], RECONNECT_TIMEOUT)?).into_iter().map(String::from_utf8);
+        lines
+            .collect::<Result<_, _>>()
+            .map_err(|_| "an ACL rule is not UTF-8, so no ACL file can hold it. Change that rule".to_owned())
+    }
+
+    /// A field of INFO.
+    pub fn info(&mut self, section: &str, field: &str) -> Result<Option<String>, String> {
+        let info = self.call(&[b"INFO", section.as_bytes()], RECONNECT_TIMEOUT)?.text().unwrap_or_default();
+        Ok(info.lines().find_map(|line| Some(line.strip_prefix(field)?.strip_prefix(':')?.to_owned())))
+    }
+
+    /// Takes and pins a new snapshot.
+    pub fn snapshot(&mut self) -> Result<Snapshot, String> {
+        let mut attempts = 0;
+        loop {
+            let cut = match elements(self.call(&[b"PINION", b"SNAPSHOT", b"CUT"], RECONNECT_TIMEOUT)?)[..] {
+                [Value::Int(at), Value::Int(time_ms), Value::Int(time_shift_ms)] => {
+                    Cut { at: Timestamp(at.cast_unsigned()), time_ms: time_ms.cast_unsigned(), time_shift_ms }
+                }
+                _ => return Err(self.unexpected()),
+            };
+            // It also removes a pin that only some groups have accepted.
+            let mut snapshot =
+                Snapshot { cut, cursors: Vec::new(), renewer: Some(self.start_renewer(cut.at)) };
+            attempts += 1;
+            match self.pin(cut.at, LEASE_MS, RECONNECT_TIMEOUT) {
+                Err(Failure::Snapshot(_)) if attempts < PIN_ATTEMPTS => {}
+                reply => {
+                    snapshot.cursors = strings(reply?);
+                    return if snapshot.cursors.is_empty() { Err(self.unexpected()) } else { Ok(snapshot) };
+                }
+            }
+        }
+    }
+
+    fn start_renewer(&self, at: Timestamp) -> (mpsc::Sender<()>, JoinHandle<()>) {
+        let ((stop, stopped), mut source) =
+            (mpsc::channel(), Self { endpoint: self.endpoint.clone(), connection: None });
+        // The reader learns of a lost pin from its next page, and a pin that stays expires.
+        let thread = std::thread::spawn(move || {
+            while stopped.recv_timeout(RENEWAL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let _ = source.pin(at, LEASE_MS, Duration::ZERO);
+            }
+            let _ = source.pin(at, 0, Duration::ZERO);
+        });
+        (stop, thread)
+    }
+
+    /// Passes all rows of a snapshot to `each`, in order, or only those that have changed `since` another.
+    pub fn read(
+        &mut self,
+        snapshot: &Snapshot,
+        since: Option<&Snapshot>,
+        mut each: impl FnMut(Change<'_>) -> Result<(), String>,
+    ) -> Result<(), Failure> {
+        let (at, since) = (text(snapshot.cut.at.0), since.map(|since| text(since.cut.at.0)));
+        for first in &snapshot.cursors {
+            let mut cursor = Some(first.clone());
+            while let Some(from) = cursor {
+                let command =
+                    [&b"PINION"[..], b"SNAPSHOT", b"READ", &at, &from].into_iter().chain(since.as_deref());
+                let Value::Bulk(Some(page)) = self.call(&Vec::from_iter(command), RECONNECT_TIMEOUT)? else {
+                    return Err(self.unexpected().into());
+                };
+                let page = Page::decode(&page).map_err(|_| self.unexpected())?;
+                page.rows.iter().try_for_each(&mut each)?;
+                cursor = page.next.map(<[u8]>::to_vec);
+            }
+        }
+        Ok(())
+    }
+
+    fn unexpected(&self) -> String {
+        format!(
+            "{} sent an unexpected reply: use the pinionctl of the server's version",
+            self.endpoint.address
+        )
+    }
+}
