@@ -62,7 +62,9 @@ impl DropRules {
         {
             key = common_prefix(key, before);
             let is_prefix = key.len() == before.len();
-            if is_prefix && at <= self.safe_point {
+            // The owner declares a timestamp only if it reads above it, but a pin is read at its own.
+            let is_passed = at < self.safe_point || at == self.safe_point && self.readers.is_empty();
+            if is_prefix && is_passed {
                 latest = latest.max(at);
             }
             end = if is_prefix { Bound::Excluded(key) } else { Bound::Included(key) };
@@ -146,6 +148,14 @@ mod tests {
         let kept: Vec<u64> =
             (1..=10).rev().filter(|&at| judge.keeps(Timestamp(at), at == 5, || true)).collect();
         assert_eq!(kept, [10, 9, 8, 5, 2]);
+    }
+
+    #[test]
+    fn a_pin_keeps_what_is_declared_dead_up_to_its_own_timestamp() {
+        let (drop_below, readers) =
+            (Arc::new([(Bytes::new(), Timestamp(5))].into()), [5, 9].map(Timestamp).into());
+        let rules = DropRules { safe_point: Timestamp(5), drop_below, readers, ..DropRules::default() };
+        assert!(rules.judge(b"key").keeps(Timestamp(3), false, || true));
     }
 
     #[test]

@@ -594,7 +594,7 @@ impl Tree {
     /// down, and is not stored: after an opening it is [`Timestamp::ZERO`], and everything stays.
     pub fn set_safe_point(&self, at: Timestamp) {
         let before = self.shared.drop_rules();
-        self.shared.safe_point.set(before.safe_point.max(at));
+        self.shared.safe_point.update(|known| known.max(at));
         self.shared.follow_drop_rules(&before);
     }
 

@@ -53,7 +53,8 @@ struct Target {
     server: NewServer,
 }
 
-struct Backup {
+struct Backup<'a> {
+    access: &'a Access,
     repository: Repository,
     source: Source,
 }
@@ -95,14 +96,14 @@ pub(super) fn archive(ArchiveOptions { target, interval }: &ArchiveOptions) -> R
     }
 }
 
-impl Backup {
-    fn open(target: &Target) -> Result<Self, String> {
+impl<'a> Backup<'a> {
+    fn open(target: &'a Target) -> Result<Self, String> {
         let mut source = Source::connect(target.server.endpoint()?)?;
         let is_encrypted = source.info("persistence", "encryption_key")?.is_some_and(|key| key != "none");
         if is_encrypted && target.access.encryption_key_file.is_none() && !target.plaintext {
             return Err("the server encrypts its data. Pass --encryption-key-file, or --plaintext for an unencrypted backup".to_owned());
         }
-        Ok(Self { repository: target.access.open(&target.to, true)?, source })
+        Ok(Self { access: &target.access, repository: target.access.open(&target.to, true)?, source })
     }
 
     fn report(&self, Taken { name, point, .. }: &Taken) -> String {
@@ -118,14 +119,13 @@ impl Backup {
     }
 
     /// Takes a backup for which all rows are read.
-    fn take(&mut self, mut is_full: bool) -> Result<Taken, String> {
+    fn take(&mut self, is_full: bool) -> Result<Taken, String> {
+        self.repository.keys = self.access.keys()?;
         for _ in 1..SNAPSHOTS_MAX {
             match self.attempt(is_full) {
                 Err(Failure::Snapshot(why)) => progress(why),
                 result => return Ok(result?),
             }
-            // The next attempt resumes this one.
-            is_full = false;
         }
         Ok(self.attempt(is_full)?)
     }
@@ -135,8 +135,13 @@ impl Backup {
         let is_encrypted = self.repository.keys.is_some();
         let empty = Point { seed: u64::from_le_bytes(super::random()?), is_encrypted, ..Point::default() };
         let newest = self.repository.names(&[Folder::Partial, Folder::Backups])?.pop();
-        let Some(name) = newest.filter(|_| !is_full) else { return Ok((empty, Vec::new())) };
-        let point = self.repository.read(&name)?;
+        let Some(name) = newest else { return Ok((empty, Vec::new())) };
+        let point = match self.repository.read(&name) {
+            // A full backup builds only on an unfinished full backup.
+            Ok(point) if !is_full || name.folder == Folder::Partial && point.parent.is_none() => point,
+            Err(why) if !is_full => return Err(why),
+            _ => return Ok((empty, Vec::new())),
+        };
         let layers = self.repository.layers(&point)?;
         if point.is_encrypted != is_encrypted || layers.len() >= CHAIN_LAYERS_MAX {
             return Ok((empty, Vec::new()));
@@ -157,9 +162,14 @@ impl Backup {
     }
 
     fn attempt(&mut self, is_full: bool) -> Result<Taken, Failure> {
-        let unusable = |why: String| format!("{why}. With --full, a backup needs no earlier one");
-        let (base, layers) = self.base(is_full).map_err(unusable)?;
-        let Self { repository, source } = self;
+        let base = self.base(is_full);
+        let Self { repository, source, .. } = self;
+        let unusable = |why: String| {
+            // They may be what is damaged.
+            repository.discard_partial(None);
+            format!("{why}. With --full, a backup needs no earlier one")
+        };
+        let (base, layers) = base.map_err(unusable)?;
         let (users, snapshot) = (source.users()?, source.snapshot()?);
         let mut name = Name { id: new_id(snapshot.cut)?, folder: Folder::Partial };
         let point_with = |layer: &Layer| {
@@ -203,18 +213,14 @@ impl Backup {
         repository.layers(&point)?.iter().try_for_each(|layer| layer.check_presence(repository))?;
         name.folder = Folder::Backups;
         repository.write(&name, &point)?;
-        // A bucket may forbid deletions, and a stale record does no harm.
-        for partial in
-            repository.names(&[Folder::Partial]).unwrap_or_default().iter().filter(|it| it.id <= name.id)
-        {
-            let _ = repository.store.delete(&partial.path());
-        }
+        repository.discard_partial(Some(&name.id));
         Ok(Taken { name, point, snapshot })
     }
 
-    /// Adds a point with the changes of each interval, until the chain is long enough.
+    /// Adds a point with the changes of each interval, until the chain is long enough or outdated.
     fn follow(&mut self, mut last: Taken, interval: Duration) -> Result<(), Failure> {
-        let (Self { repository, source }, mut due, mut points) = (self, Instant::now(), 0);
+        let (Self { repository, source, .. }, mut due, mut points) = (self, Instant::now(), 0);
+        let base = last.name.clone();
         while points < ARCHIVE_POINTS_MAX {
             due = (due + interval).max(Instant::now());
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
@@ -225,6 +231,10 @@ impl Backup {
             writer.end_chunk()?;
             let Layer { chunks, written_rows, deleted_rows, .. } = writer.stored;
             if chunks > 0 || users != last.point.users {
+                // A newer backup may replace a damaged chain, and lets `backup prune` delete this one.
+                if repository.names(&[Folder::Backups])?.last() > Some(&base) {
+                    break;
+                }
                 let (parent, layers) = (Some(last.name), vec![writer.stored]);
                 let point = Point { parent, layers, ..point_of(&snapshot, users, &last.point) };
                 repository.write(&name, &point)?;

@@ -161,6 +161,14 @@ impl Repository {
         Ok(names)
     }
 
+    /// Deletes the records of unfinished backups, up to an id. A bucket may forbid that, and they do no harm.
+    pub fn discard_partial(&self, last_id: Option<&str>) {
+        let names = self.names(&[Folder::Partial]).unwrap_or_default();
+        for name in names.iter().filter(|name| last_id.is_none_or(|last| *name.id <= *last)) {
+            let _ = self.store.delete(&name.path());
+        }
+    }
+
     pub fn write(&self, name: &Name, point: &Point) -> Result<(), String> {
         self.put(&name.path(), &serde_json::to_vec(point).map_err(|error| error.to_string())?).map(drop)
     }

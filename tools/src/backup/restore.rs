@@ -40,6 +40,9 @@ pub struct Options {
     replication_factor: u8,
     #[command(flatten)]
     access: Access,
+    /// Accept an unencrypted backup, although a key file is given
+    #[arg(long, requires = "encryption_key_file")]
+    plaintext: bool,
 }
 
 /// Writes a file durably, under a temporary name at first.
@@ -106,6 +109,12 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
         ));
     }
     let point = repository.read(&name)?;
+    if repository.keys.is_some() && !point.is_encrypted && !options.plaintext {
+        let shown = repository.store.describe(&name.path());
+        return Err(format!(
+            "{shown} is not encrypted, so the key cannot prove who wrote it. Pass --plaintext to restore it"
+        ));
+    }
     let layers = repository.layers(&point)?;
 
     let _held = Directory::hold(dir).map_err(|error| error.to_string())?;

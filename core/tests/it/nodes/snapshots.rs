@@ -226,10 +226,11 @@ fn pins_are_limited_come_in_time_and_expire_in_an_idle_cluster() {
     let future = Cut { at: Timestamp(late.at.0 * 2), ..late };
     for cut in [late, future] {
         assert!(scene.pin(cut, 1_000).is_err_and(|why| why.starts_with("NOSNAPSHOT")));
+        scene.pin(cut, 0).expect("it is removed from the groups that have accepted it");
     }
     let pin = |_| {
         let cut = scene.cut();
-        scene.pin(cut, 5_000).ok()
+        scene.pin(cut, 5_000).map_err(|_| scene.pin(cut, 0)).ok()
     };
     let pinned: Vec<Snapshot> = (0..9).filter_map(pin).collect();
     assert_eq!((pinned.len(), scene.snapshot_command(&[b"LIST"]).map(|all| all.len())), (8, Ok(8)));

@@ -207,6 +207,7 @@ impl Groups {
         state.copied = true;
         member.group.replica_reads.forget_vouch();
         member.group.machine.forget_rows(ReplyError::TryAgain);
+        member.group.machine.apply.tree().set_pins(state.pins());
         ingestion.enter(Boundary { index: point.index, term: point.term, state: state.encode() });
         member.snapshots.takes = Takes::Entering(from, point);
     }

@@ -105,7 +105,7 @@ fn a_failed_backup_releases_its_snapshot_and_is_resumed() {
     place.fails("backup restore --from b --data-dir none", "has no complete backup");
 
     (0..5).for_each(|number| _ = call(&mut node.client, &format!("DEL large:{number}")));
-    let report = place.says(&create, "resuming backup");
+    let report = place.says(&format!("{create} --full"), "resuming backup");
     assert!((0..=2).any(|rows| report.contains(&format!(": {rows} rows written"))), "{report}");
     place.assert_restores("--from b", "restored", &node);
 }
@@ -145,6 +145,21 @@ fn an_archive_restores_each_of_its_times() {
     );
     place.fails("backup restore --from b --data-dir none --at 2001-01-01T00:00:00Z", "Choose a later --at");
     place.fails("backup restore --from b --data-dir none --at 2001-01-01", "a time with its zone");
+}
+
+#[test]
+fn an_idle_archive_survives_the_pruning_of_its_chain() {
+    let Some(place) = Place::new("backup-rebase") else { return };
+    let mut node = place.start("data");
+    let target = format!("--to b --address {}", node.address);
+    let archive = place.spawn(&format!("backup archive --interval 1 {target}"), "archive.log");
+    place.await_line("archive.log", "full backup", 1);
+    place.says(&format!("backup create --full {target}"), "full backup");
+    place.says("backup prune --from b --before 2999-01-01T00:00:00Z", "deleted 1 restore points");
+    call(&mut node.client, "SET a 1");
+    place.await_line("archive.log", "1 rows written", 1);
+    drop(archive);
+    place.assert_restores("--from b", "restored", &node);
 }
 
 #[test]
