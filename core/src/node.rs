@@ -17,6 +17,7 @@ mod error;
 mod founding;
 mod hardware;
 mod joining;
+pub mod key_file;
 mod limits;
 mod names;
 mod panics;

@@ -71,6 +71,8 @@ pub struct Settings {
     pub audience: Published<Audience>,
     /// The long-running scripts; shared likewise.
     pub busy_scripts: Busy,
+    /// The keys for encryption at rest; shared likewise.
+    pub keys: pinion_wal::crypto::Keys,
 }
 
 impl Settings {
@@ -103,6 +105,7 @@ impl Settings {
             traffic: Published::new(Traffic::default()),
             audience: Published::default(),
             busy_scripts: Busy::default(),
+            keys: pinion_wal::crypto::Keys::default(),
         }
     }
 }

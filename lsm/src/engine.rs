@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
+use pinion_wal::crypto::{KeyId, Keys};
 use pinion_wal::disk::{Disk, DiskError};
 use pinion_wal::task::{Class, Spawner};
 use pinion_wal::{LogIndex, Mono};
@@ -46,6 +47,9 @@ pub struct Engine {
 
 pub(crate) struct EngineShared {
     pub disk: Disk,
+    pub keys: Keys,
+    /// The current key at the last tick.
+    seen_key: StdCell<Option<KeyId>>,
     pub spawner: Spawner,
     pub cache: Cache,
     pub options: Options,
@@ -94,6 +98,8 @@ impl Engine {
         let scrubber = Scrubber::default();
         scrubber.set_rate(options.scrub_bytes_per_second);
         let shared = EngineShared {
+            keys: disk.keys(),
+            seen_key: StdCell::new(disk.keys().current()),
             disk,
             spawner,
             cache,
@@ -221,6 +227,9 @@ impl Engine {
         self.shared.cache.make_room_ahead();
         self.shared.follow_tokens(IoClass::Read, self.shared.cache.fetched_bytes());
         self.shared.scrub(now);
+        if self.shared.keys.are_configured() {
+            self.shared.follow_keys();
+        }
         if !self.shared.member().take_news() {
             return;
         }
@@ -443,6 +452,15 @@ impl EngineShared {
             {
                 each(&tree);
             }
+        }
+    }
+
+    /// After a change of the current key, lets all trees rewrite their files.
+    #[inline(never)]
+    fn follow_keys(&self) {
+        let current = self.keys.current();
+        if self.seen_key.replace(current) != current {
+            self.each_open(TreeShared::start_jobs);
         }
     }
 

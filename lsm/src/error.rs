@@ -3,6 +3,7 @@
 use std::fmt;
 
 use pinion_wal::LogIndex;
+use pinion_wal::crypto::KeyError;
 use pinion_wal::disk::{Cause, DiskError};
 use thiserror::Error;
 
@@ -60,6 +61,8 @@ pub enum Flaw {
     Order,
     /// A table refers to a blob file that is not there, or to more than it holds: its number is `found`.
     Blob,
+    /// The authentication tag of encrypted bytes whose checksum is correct: 1 is valid, 0 is not.
+    Authentication,
 }
 
 impl fmt::Display for Flaw {
@@ -82,6 +85,7 @@ impl fmt::Display for Flaw {
             Self::Boundary => "flushed log position",
             Self::Order => "order of rows",
             Self::Blob => "number of a blob file",
+            Self::Authentication => "validity of the authentication tag",
         })
     }
 }
@@ -131,6 +135,14 @@ pub enum OpenError {
         what: &'static str,
         /// Its number.
         number: u64,
+    },
+    /// A key is missing. The tree is not damaged.
+    #[error("{file} cannot be read: {error}")]
+    Key {
+        /// The file, relative to the data directory.
+        file: String,
+        /// Which key.
+        error: KeyError,
     },
     /// The tree is open already: it has one writer.
     #[error("tree {0} is open already")]

@@ -495,6 +495,12 @@ impl Groups {
         &self.wal
     }
 
+    /// The keys of the node.
+    #[must_use]
+    pub fn keys(&self) -> pinion_wal::crypto::Keys {
+        self.disk.keys()
+    }
+
     /// The engine of the rows.
     #[must_use]
     pub const fn engine(&self) -> &Engine {

@@ -17,6 +17,7 @@ use pinion_lsm::{Cache, Engine};
 use pinion_shard::layout::{self, Layout};
 use pinion_shard::loss::{Accepted, LossError, accept_loss};
 use pinion_shard::{CATALOG_GROUP, CLOCK_GROUP, GroupId};
+use pinion_wal::crypto::Keys;
 use pinion_wal::disk::direct::DirectDisk;
 use pinion_wal::disk::rehearsal::Rehearsal;
 use pinion_wal::disk::{Disk, DiskError, Driver, block_on};
@@ -24,6 +25,7 @@ use pinion_wal::log::survey::{Met, Survey};
 use pinion_wal::task::Tasks;
 use serde_json::{Value, json};
 
+use crate::key::KeyFile;
 use crate::log;
 use crate::offline::Held;
 
@@ -44,6 +46,9 @@ pub struct Options {
     /// Print one JSON object
     #[arg(long)]
     pub json: bool,
+    /// The keys
+    #[command(flatten)]
+    pub key_file: KeyFile,
 }
 
 /// What giving up a group costs.
@@ -58,7 +63,7 @@ struct Loss {
 /// # Errors
 /// A sentence: the directory is in use or none, a group lost nothing, or the disk failed.
 pub fn run(options: &Options) -> Result<String, String> {
-    let held = Held::new(&options.dir)?;
+    let held = Held::new(&options.dir)?.with_keys(options.key_file.keys()?);
     let disk = Disk::new();
     let layout = block_on(&disk, &mut rehearsal(&options.dir)?, None, layout::load(&disk));
     let layout = layout.map_err(|error| error.to_string())?;
@@ -72,7 +77,7 @@ pub fn run(options: &Options) -> Result<String, String> {
     };
     let mut losses = Vec::new();
     for group in groups {
-        match give_up(&layout, group, &mut rehearsal(&options.dir)?) {
+        match give_up(held.keys(), &layout, group, &mut rehearsal(&options.dir)?) {
             Ok(accepted) => losses.push(Loss { readable: readable(&surveys, &accepted), accepted }),
             Err(LossError::NothingLost { .. }) if options.groups.is_empty() => {}
             Err(error) => return Err(in_our_words(&error)),
@@ -82,7 +87,7 @@ pub fn run(options: &Options) -> Result<String, String> {
     if options.yes {
         for loss in &losses {
             let mut disk = DirectDisk::new(&options.dir).map_err(|error: DiskError| error.to_string())?;
-            let given_up = give_up(&layout, loss.accepted.group, &mut disk);
+            let given_up = give_up(held.keys(), &layout, loss.accepted.group, &mut disk);
             let given_up = given_up.map_err(|error| in_our_words(&error))?;
             write_down(&options.dir, &given_up)?;
         }
@@ -95,8 +100,13 @@ fn rehearsal(dir: &Path) -> Result<Rehearsal, String> {
 }
 
 /// The code of the server's `--accept-loss`, over a disk that may only pretend.
-fn give_up(layout: &Layout, group: GroupId, driver: &mut dyn Driver) -> Result<Accepted, LossError> {
-    let (disk, tasks) = (Disk::new(), Tasks::new(Rc::new(Tsc::new())));
+fn give_up(
+    keys: &Keys,
+    layout: &Layout,
+    group: GroupId,
+    driver: &mut dyn Driver,
+) -> Result<Accepted, LossError> {
+    let (disk, tasks) = (Disk::new().with_keys(keys.clone()), Tasks::new(Rc::new(Tsc::new())));
     let engine = Engine::new(disk.clone(), tasks.spawner(), Cache::new(0), pinion_lsm::Options::default());
     let options = pinion_wal::Options::default();
     block_on(&disk, driver, None, accept_loss(&disk, &engine, layout, group, &options))

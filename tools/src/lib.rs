@@ -31,6 +31,7 @@ pub mod cluster;
 pub mod crash_points;
 pub mod discard;
 pub mod doctor;
+pub mod key;
 pub mod keyviz;
 pub mod latency;
 pub mod locks;

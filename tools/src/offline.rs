@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use memmap2::Mmap;
 use pinion_core::node::LOCK_FILE;
+use pinion_wal::crypto::Keys;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -25,6 +26,7 @@ pub(crate) fn raise_file_limit() {
 pub struct Held {
     path: PathBuf,
     _lock: Option<File>,
+    keys: Keys,
 }
 
 impl Held {
@@ -52,7 +54,19 @@ impl Held {
                 Err(errno) => return Err(format!("{shown}/{LOCK_FILE} cannot be locked: {errno}")),
             }
         }
-        Ok(Self { path: path.to_owned(), _lock: lock })
+        Ok(Self { path: path.to_owned(), _lock: lock, keys: Keys::default() })
+    }
+
+    /// Sets the keys with which its files are read.
+    #[must_use]
+    pub fn with_keys(self, keys: Keys) -> Self {
+        Self { keys, ..self }
+    }
+
+    /// The keys with which its files are read.
+    #[must_use]
+    pub const fn keys(&self) -> &Keys {
+        &self.keys
     }
 
     /// Holds a data directory in order to change it.

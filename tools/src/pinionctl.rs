@@ -8,7 +8,7 @@ use pinion_bench::arguments::{Headings, parse_with_headings};
 use pinion_tools::cluster::{chaos, upkeep};
 use pinion_tools::migrate::{compare, export, import, proxy};
 use pinion_tools::{
-    backup, cluster, discard, doctor, keyviz, latency, locks, log, power, profile, programs, ranges, recover,
+    backup, cluster, discard, doctor, key, keyviz, latency, locks, log, power, profile, programs, ranges, recover,
     reset_time, status, storage, storm, table, torture,
 };
 
@@ -62,6 +62,9 @@ enum Command {
     Status(status::Options),
     /// Check that this machine suits a server, and say what to change
     Doctor(doctor::Options),
+    /// Create or change a key file for encryption at rest, or show which keys are in use
+    #[command(subcommand)]
+    Key(key::Job),
     /// Dump or verify the write-ahead log
     #[command(subcommand)]
     Log(log::Job),
@@ -96,7 +99,7 @@ const HEADINGS: Headings<'_> = &[
     ("Migrate from Redis, and back", &["import", "export", "compare", "proxy"]),
     ("Inspect or repair a stopped server", &["log", "table", "discard", "recover"]),
     ("Test under faults", &["torture", "power-cut", "full-disk", "chaos", "storm"]),
-    ("Set up a machine", &["doctor", "completions", "man"]),
+    ("Set up a machine", &["doctor", "key", "completions", "man"]),
 ];
 
 fn main() -> ExitCode {
@@ -122,6 +125,7 @@ fn main() -> ExitCode {
         Command::Recover(options) => recover::run(&options).map(|text| (text, true)),
         Command::Status(options) => status::run(&options),
         Command::Doctor(options) => doctor::run(&options),
+        Command::Key(job) => key::run(&job),
         Command::Log(job) => streamed(|out| log::run(&job, out)),
         Command::Table(job) => streamed(|out| table::run(&job, out)),
         Command::Discard(options) => discard::run(&options).map(|text| (text, true)),

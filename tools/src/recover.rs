@@ -16,6 +16,7 @@ use pinion_wal::disk::direct::DirectDisk;
 use pinion_wal::disk::rehearsal::Rehearsal;
 use rustix::rand::{GetRandomFlags, getrandom};
 
+use crate::key::KeyFile;
 use crate::offline::Held;
 
 /// The file in the data directory that records each confirmed plan, and each log that was cut short.
@@ -37,6 +38,9 @@ pub struct Options {
     /// Give up all keys of these groups, such as 16,17. For groups with damaged tables
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub empty_groups: Vec<u32>,
+    /// The keys
+    #[command(flatten)]
+    pub key_file: KeyFile,
 }
 
 /// Prints the plan, and carries it out if the operator confirms. Returns the closing text.
@@ -47,7 +51,7 @@ pub fn run(options: &Options) -> Result<String, String> {
     let dir = &options.dir;
     let _held = if options.dry_run { Held::new(dir) } else { Held::for_writing(dir) }?;
     crate::offline::raise_file_limit();
-    let settings = settings(&options.empty_groups);
+    let settings = settings(&options.empty_groups, options.key_file.keys()?);
     let mut rehearsal = Rehearsal::new(dir).map_err(|error| error.to_string())?;
     let plan =
         recovery::plan(&mut rehearsal, &settings).map_err(|error| format!("{}: {error}", dir.display()))?;
@@ -89,7 +93,7 @@ pub fn run(options: &Options) -> Result<String, String> {
     )
 }
 
-pub(crate) fn settings(empty_groups: &[u32]) -> recovery::Options {
+pub(crate) fn settings(empty_groups: &[u32], keys: pinion_wal::crypto::Keys) -> recovery::Options {
     recovery::Options {
         // The recovery logs a few records per group. The server returns to its own segment size.
         wal: pinion_wal::Options { segment_bytes: 4 << 20, ..pinion_wal::Options::default() },
@@ -99,6 +103,7 @@ pub(crate) fn settings(empty_groups: &[u32]) -> recovery::Options {
             ..pinion_lsm::Options::default()
         },
         emptied: empty_groups.iter().copied().map(GroupId).collect(),
+        keys,
     }
 }
 

@@ -138,6 +138,8 @@ pub struct Config {
     pub password: Option<Secret>,
     /// The file of users; `None`: there is the default user, and those that are made at run time.
     pub acl_file: Option<PathBuf>,
+    /// The key file for encryption at rest.
+    pub key_file: Option<PathBuf>,
     /// Whether listening beyond loopback needs a password.
     pub protected: bool,
     /// Connections that wait to be accepted, at most, on each core.
@@ -358,6 +360,7 @@ impl Given {
             databases: self.count("databases")?.unwrap_or(DATABASES),
             password: self.password(read, warnings)?,
             acl_file: self.path("aclfile")?,
+            key_file: self.path("encryption-key-file")?,
             protected: self.value("protected-mode", parse_bool)?.unwrap_or(true),
             backlog: self.count("tcp-backlog")?.unwrap_or(BACKLOG),
             clients: self.clients()?,
@@ -533,6 +536,10 @@ impl Config {
         let losses: Vec<String> = self.accept_losses.iter().map(u32::to_string).collect();
         let mut shown = vec![
             ("accept-loss", losses.join(",")),
+            (
+                "encryption-key-file",
+                self.key_file.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
+            ),
             ("aclfile", self.acl_file.as_ref().map(|path| path.display().to_string()).unwrap_or_default()),
             ("acllog-max-len", self.acl_log_max.to_string()),
             ("admin-bind", self.admin.map(|at| at.ip().to_string()).unwrap_or_default()),

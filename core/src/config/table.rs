@@ -342,6 +342,13 @@ pub const SETTINGS: &[Setting] = &[
         "File of ACL users. ACL SAVE writes it. A start, ACL LOAD and SIGHUP read it",
     ),
     setting(
+        "encryption-key-file",
+        Kind::Path,
+        "FILE",
+        "none",
+        "Encrypt stored data with the keys in this file. A start and SIGHUP read it",
+    ),
+    setting(
         "protected-mode",
         Kind::Bool,
         "yes|no",

@@ -127,10 +127,19 @@ pub(crate) fn check_regular(path: &Path) -> io::Result<()> {
 ///
 /// Text above `bytes_max` is refused, because it could not be read again.
 pub(crate) fn replace(path: &Path, text: &[u8], bytes_max: usize) -> io::Result<()> {
-    replace_with(path, text, bytes_max, &|from, to| {
-        #[expect(clippy::disallowed_methods, reason = "a file of the operator, not of the data directory")]
-        fs::rename(from, to)
-    })
+    replace_with(path, text, bytes_max, &rename)
+}
+
+/// Like [`replace`], for a file that exists and must never be half written: it fails if it cannot rename.
+pub(crate) fn replace_by_rename(path: &Path, text: &[u8]) -> io::Result<()> {
+    let path = &follow_links(path);
+    check_regular(path)?;
+    swap(path, text, Some(&fs::metadata(path)?), &rename)
+}
+
+#[expect(clippy::disallowed_methods, reason = "a file of the operator, not of the data directory")]
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)
 }
 
 type Rename<'a> = &'a dyn Fn(&Path, &Path) -> io::Result<()>;
@@ -187,6 +196,11 @@ fn swap(path: &Path, text: &[u8], old: Option<&Metadata>, rename: Rename<'_>) ->
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }
+    sync_directory_of(path)
+}
+
+/// Makes the name of a file durable.
+pub(crate) fn sync_directory_of(path: &Path) -> io::Result<()> {
     OpenOptions::new().read(true).open(directory_of(path))?.sync_all()
 }
 

@@ -17,6 +17,9 @@ pub enum NodeError {
     /// The ACL file makes no sense, or cannot be read.
     #[error("{0}. Fix the file, or start without --aclfile")]
     Users(String),
+    /// The key file cannot be read or parsed.
+    #[error("{0}")]
+    KeyFile(String),
     /// The ACL file lets anybody in, and anybody could come.
     #[error(transparent)]
     Exposed(ConfigError),
@@ -99,6 +102,6 @@ impl NodeError {
     /// Whether the settings are wrong, or the files that they name: no later start with the same ones succeeds.
     #[must_use]
     pub const fn is_of_settings(&self) -> bool {
-        matches!(self, Self::Users(_) | Self::Exposed(_) | Self::Identity(_))
+        matches!(self, Self::Users(_) | Self::KeyFile(_) | Self::Exposed(_) | Self::Identity(_))
     }
 }

@@ -7,9 +7,10 @@
 
 use std::path::Path;
 
+use pinion_wal::crypto::Keys;
 use toml_edit::{DocumentMut, Item};
 
-use super::acl_file;
+use super::{acl_file, key_file};
 use crate::acl::Users;
 use crate::config::{
     Config, ConfigError, Live, LiveError, NOTIFY_KEYSPACE_EVENTS, SETTINGS, Secret, TlsRules, as_toml,
@@ -57,18 +58,25 @@ pub struct Reload<'a> {
     users: Published<Users>,
     /// Who writes logs; `None` in tests.
     logs: Option<Logs>,
+    keys: Keys,
 }
 
 impl<'a> Reload<'a> {
     /// For a server that was started with `loaded`.
     pub fn new(load: Load<'a>, loaded: Config, live: Published<Live>, users: Published<Users>) -> Self {
-        Self { load, loaded, live, users, logs: None }
+        Self { load, loaded, live, users, logs: None, keys: Keys::default() }
     }
 
     /// Changes of the settings of `logs` reach them, and a reload opens their file anew.
     #[must_use]
     pub fn with_logs(self, logs: Logs) -> Self {
         Self { logs: Some(logs), ..self }
+    }
+
+    /// A reload reads the key file again, and puts it in force in `keys`.
+    #[must_use]
+    pub fn with_keys(self, keys: Keys) -> Self {
+        Self { keys, ..self }
     }
 
     /// Carries out what was changed by clients and does not concern cores.
@@ -105,6 +113,8 @@ impl<'a> Reload<'a> {
         let changes = reloads.iter().filter_map(|&name| shown(name)).map(|(name, value)| (*name, &value[..]));
         // The cluster shares this setting, so a reload that rotates one node's log must not clear it.
         let changes = changes.filter(|change| *change != (NOTIFY_KEYSPACE_EVENTS, ""));
+        let key_file = self.loaded.key_file.as_deref().filter(|_| self.keys.are_configured());
+        let ring = key_file.map(|path| key_file::read_again(path, &self.keys)).transpose()?;
         // Another ACL file needs a restart, like other settings of the start.
         acl_file::read(self.loaded.acl_file.as_deref()).and_then(|text| {
             // Both or neither: the settings change only when the users did.
@@ -132,6 +142,13 @@ impl<'a> Reload<'a> {
         };
         if self.users.newest().text() != users_before {
             line += "; users changed";
+        }
+        match ring.map(|ring| ring.map(|ring| self.keys.replace(ring))) {
+            None => {}
+            Some(None) => line += "; the key file is a pipe, and was not read again",
+            Some(Some(Ok(()))) => line += &format!("; {}", key_file::describe(&self.keys)),
+            // A snapshot has brought the key into use since the check.
+            Some(Some(Err(error))) => line += &format!("; the old keys stay in force: {error}"),
         }
         if !waiting.is_empty() {
             line += &format!("; {} will change with a restart", waiting.join(", "));

@@ -11,6 +11,7 @@ use pinion_shard::loss::accept_loss;
 use pinion_shard::members::{Level, Register};
 use pinion_shard::{ClusterId, GroupId, Groups, NodeId, OpenError, Standing, rehome};
 use pinion_wal::Mono;
+use pinion_wal::crypto::Keys;
 use pinion_wal::disk::direct::DirectDisk;
 use pinion_wal::disk::{Disk, SyncTimes, block_on};
 use pinion_wal::task::Tasks;
@@ -27,7 +28,7 @@ use super::{
     Directory, Load, NodeError, Reload, Supervisor, acl_file, allocator, doors, make_room_for, reload,
     report_panics,
 };
-use super::{founding, joining};
+use super::{founding, joining, key_file};
 use crate::acl::{Seed, Users};
 use crate::budget::ledger::{Leases, Ledger, RECEIVE_BUFFER_BYTES, Use};
 use crate::cluster::Advertising;
@@ -106,6 +107,7 @@ fn serve(
     let tls =
         TlsRules { files: config.tls.clone(), node_files: config.nodes_tls.clone(), ..TlsRules::default() };
     let tls = reload::read_identities(tls, config, &text_file::read_pem)?;
+    let keys = key_file::open(config.key_file.as_deref()).map_err(NodeError::KeyFile)?;
     let mut asked = || signals.next() == Some(Asked::Stop);
     let config = &super::names::resolve(config, &crate::host::resolver::lookup, &mut asked)?;
     let Entrance { doors, names, port, core_ports, socket_file } = Entrance::open(config)?;
@@ -124,6 +126,10 @@ fn serve(
     }
     let (version, data) = (env!("CARGO_PKG_VERSION"), directory.path().display());
     say(&format!("pinion {version} starts with the data in {data}"));
+    if let Some(path) = &config.key_file {
+        say(&key_file::describe(&keys));
+        key_file::exposure(path, directory.path()).inspect(|line| warn!(target: NODE, "{line}"));
+    }
     let ledger = Ledger::divide(config.memory_bytes, config.cpus.len());
     let ledger = if tls.identity.is_some() { ledger.with_tls() } else { ledger };
     let ledger = if config.nodes.is_some() { ledger.with_nodes() } else { ledger };
@@ -139,7 +145,7 @@ fn serve(
         Some(layout) => (founding_of(&layout, config), config.groups),
         None => founding(config, &directory, &doors, port, &tls, &mut asked, say)?,
     };
-    let layout = lay_out(config, &directory, &ledger, founding, groups, say)?;
+    let layout = lay_out(config, (&directory, &keys), &ledger, founding, groups, say)?;
     founding::forget_identity(directory.path())?;
     let mut node = Node {
         register: Arc::new(Register::new(layout.first_members())),
@@ -148,6 +154,7 @@ fn serve(
         board: admin.is_some().then(|| Arc::new(Board::new(config.cpus.len()))),
         ..Node::new(config, &ledger, port, live(config, clients_possible, tls))?
     };
+    node.settings.keys = keys.clone();
     if !core_ports.is_empty() {
         say(&format!("ports of the cores: {core_ports:?}"));
     }
@@ -212,7 +219,7 @@ fn serve(
         layout.groups.len(),
         directory.path().display()
     ));
-    let mut reload = Reload::new(load, config.clone(), live, users).with_logs(logs.clone());
+    let mut reload = Reload::new(load, config.clone(), live, users).with_logs(logs.clone()).with_keys(keys);
     watch_with(signals, cores_running, &vitals, &mut reload, say, &mut store_addresses)?;
     drop(socket_file);
     say("stopped");
@@ -431,7 +438,7 @@ impl Node {
         let mut tasks = Tasks::new(ticks.clone());
         let spawner = tasks.spawner();
         let times = Rc::new(SyncTimes::new(ticks.clone()));
-        let disk = disk.timed(&times);
+        let disk = disk.timed(&times).with_keys(self.settings.keys.clone());
         // What cores lease begins with its floor.
         let floors = Leases::of(&self.settings.budgets);
         let cache = Cache::new(floors.cache.bytes());
@@ -631,14 +638,14 @@ fn founding(
 /// there are.
 fn lay_out(
     config: &Config,
-    directory: &Directory,
+    (directory, keys): (&Directory, &Keys),
     ledger: &Ledger,
     founding: Founding,
     groups_wanted: Option<u32>,
     say: &mut dyn FnMut(&str),
 ) -> Result<Layout, NodeError> {
     let wanted = Wanted { cores: count_of(config), groups: groups_wanted, founding };
-    let disk = Disk::new();
+    let disk = Disk::new().with_keys(keys.clone());
     let mut driver = DirectDisk::new(directory.path())?;
     let layout = block_on(&disk, &mut driver, None, layout::open(&disk, &wanted))?;
     let [proposals, buffers, memtables] =

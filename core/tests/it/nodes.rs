@@ -6,6 +6,7 @@ mod blocking;
 mod clocks;
 mod copies;
 mod disks;
+mod encryption;
 mod expiry_time;
 mod flushes;
 mod forwarding;

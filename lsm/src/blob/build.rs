@@ -1,5 +1,6 @@
 //! Building a blob file: values go in, bytes of a file and references come out.
 
+use pinion_wal::crypto::FileKey;
 use pinion_wal::disk::BLOCK_BYTES;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -14,6 +15,7 @@ const KEPT_BYTES: usize = 512 << 10;
 /// A blob file that is being built. Pure: the bytes are to be written in the order in which they are taken.
 pub(crate) struct BlobBuilder {
     origin: Origin,
+    key: FileKey,
     compression: Compression,
     scratch: Scratch,
     /// Bytes of the file; those before `start` were taken.
@@ -25,10 +27,11 @@ pub(crate) struct BlobBuilder {
 }
 
 impl BlobBuilder {
-    pub fn new(tree: TreeId, number: FileNumber, compression: Compression) -> Self {
+    pub fn new(tree: TreeId, number: FileNumber, compression: Compression, key: FileKey) -> Self {
         let origin = Origin { tree, number };
         Self {
             origin,
+            key,
             compression,
             scratch: Scratch::default(),
             pending: Vec::new(),
@@ -41,8 +44,8 @@ impl BlobBuilder {
     /// Adds a value, and answers where it will be.
     pub fn add(&mut self, value: &[u8]) -> BlobRef {
         let (offset, from) = (self.bytes, self.pending.len());
-        let Self { pending, scratch, compression, origin, .. } = self;
-        seal(pending, scratch, value, Kind::Blob, *compression, *origin, offset);
+        let Self { pending, scratch, compression, origin, key, .. } = self;
+        seal(pending, scratch, value, Kind::Blob, *compression, (*origin, key.data_key()), offset);
         if value.len() > KEPT_BYTES {
             // One large value must not hold memory to the end of the file.
             *scratch = Scratch::default();
@@ -80,7 +83,13 @@ impl BlobBuilder {
     pub fn finish(&mut self) -> BlobInfo {
         assert!(self.bytes > 0, "an empty blob file is not written");
         let Self { origin, bytes, .. } = *self;
-        let mut info = BlobInfo { number: origin.number, origin, blob_bytes: bytes, file_hash: 0 };
+        let mut info = BlobInfo {
+            number: origin.number,
+            origin,
+            blob_bytes: bytes,
+            file_hash: 0,
+            key: self.key.clone(),
+        };
         let zeros = vec![0; usize::try_from(info.file_bytes() - bytes).expect("less than a block")];
         self.pending.extend_from_slice(&zeros);
         self.file_hash.update(&zeros);

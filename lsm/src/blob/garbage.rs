@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pinion_wal::crypto::KeyId;
+
 use super::BlobInfo;
 use crate::format::FileNumber;
 use crate::options::Options;
@@ -25,7 +27,7 @@ pub(crate) fn live<'a>(tables: impl Iterator<Item = &'a TableInfo>) -> BTreeMap<
 
 /// How the blob files of a tree are used.
 pub(crate) struct Usage {
-    /// Files of which more than the bound is garbage.
+    /// Files of which more than the bound is garbage, or whose key is not the current one.
     stale: BTreeSet<FileNumber>,
     small: BTreeSet<FileNumber>,
     /// Garbage of the stale files.
@@ -41,6 +43,7 @@ impl Usage {
         files: impl Iterator<Item = &'a BlobInfo>,
         tables: impl Iterator<Item = &'a TableInfo>,
         options: &Options,
+        current_key: Option<KeyId>,
     ) -> Self {
         let mut table_bytes = 0;
         let live =
@@ -51,9 +54,13 @@ impl Usage {
         for file in files {
             let live = usage.live.get(&file.number).copied().unwrap_or(0);
             let garbage = file.blob_bytes.saturating_sub(live);
-            if garbage * 100 > file.blob_bytes * options.blob_garbage_percent_max {
+            if file.key.id() != current_key {
+                // It has to be rewritten, whatever that costs.
                 usage.stale.insert(file.number);
-                usage.garbage_bytes += garbage;
+                usage.garbage_bytes = u64::MAX;
+            } else if garbage * 100 > file.blob_bytes * options.blob_garbage_percent_max {
+                usage.stale.insert(file.number);
+                usage.garbage_bytes = usage.garbage_bytes.saturating_add(garbage);
             } else if file.blob_bytes < options.blob_file_bytes / SMALL_PART {
                 usage.small.insert(file.number);
             }

@@ -28,6 +28,7 @@ pub(crate) use build::BlobBuilder;
 pub(crate) use check::BlobCheck;
 pub(crate) use read::{BlobFile, Value, ValuesAhead};
 
+use pinion_wal::crypto::FileKey;
 use pinion_wal::disk::BLOCK_BYTES;
 
 use crate::error::Flaw;
@@ -68,7 +69,7 @@ impl BlobRef {
 }
 
 /// What the manifest says about a blob file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BlobInfo {
     /// Names its file in the directory of the tree.
     pub number: FileNumber,
@@ -77,6 +78,8 @@ pub(crate) struct BlobInfo {
     /// Bytes of its blobs, from the start of the file on. Zeros follow up to a multiple of 4096.
     pub blob_bytes: u64,
     pub file_hash: u64,
+    /// How the file is encrypted.
+    pub key: FileKey,
 }
 
 impl BlobInfo {

@@ -171,7 +171,7 @@ impl BlobFile {
     }
 
     fn place(&self, offset: u64) -> Place<'_> {
-        Place { file: &self.path, origin: self.info.origin, offset }
+        Place { file: &self.path, origin: self.info.origin, offset, key: self.info.key.data_key() }
     }
 
     /// Reads any range of the file.

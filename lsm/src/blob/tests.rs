@@ -16,7 +16,7 @@ use crate::testing::{assert_golden, hex};
 const ORIGIN: Origin = Origin { tree: TreeId(16), number: FileNumber(7) };
 
 fn build(values: &[&[u8]]) -> (Vec<BlobRef>, BlobInfo, Vec<u8>) {
-    let mut builder = BlobBuilder::new(ORIGIN.tree, ORIGIN.number, Compression::None);
+    let mut builder = BlobBuilder::new(ORIGIN.tree, ORIGIN.number, Compression::None, Default::default());
     let mut bytes = Vec::new();
     let mut take = |builder: &mut BlobBuilder| {
         let start = bytes.len();
@@ -42,7 +42,7 @@ fn values_come_back_from_their_place_only() {
     let slab = Slab::new();
     let open = |blob: BlobRef, offset: u64| {
         let start = usize::try_from(offset).unwrap();
-        let place = Place { file: "f", origin: ORIGIN, offset };
+        let place = Place { file: "f", origin: ORIGIN, offset, key: None };
         blob.open(&bytes[start..][..blob.stored_bytes as usize], place, &slab).map(|value| value.to_vec())
     };
     for (blob, value) in refs.iter().zip(values) {
@@ -73,7 +73,7 @@ fn fuzzed_blobs_never_panic() {
         }
         let start = bytes.len().min(usize::try_from(blob.offset).unwrap_or(usize::MAX));
         let end = bytes.len().min(start + blob.stored_bytes as usize);
-        let place = Place { file: "f", origin: ORIGIN, offset: blob.offset };
+        let place = Place { file: "f", origin: ORIGIN, offset: blob.offset, key: None };
         match blob.open(&bytes[start..end], place, &slab) {
             Ok(value) => assert_eq!(value.len(), blob.value_bytes as usize),
             Err(_) => refused += 1,
@@ -88,7 +88,8 @@ fn fuzzed_blobs_never_panic() {
 fn the_bytes_of_blobs_are_golden() {
     let (refs, info, bytes) = build(&[b"a value", &[7; 40]]);
     let shares = vec![share_of(info.number.0, info.blob_bytes)];
-    let edit = Edit { added: vec![(1, table(8, 8192, shares))], blobs: vec![info], ..Edit::default() };
+    let edit =
+        Edit { added: vec![(1, table(8, 8192, shares))], blobs: vec![info.clone()], ..Edit::default() };
     let encoded = edit.encode();
     assert_eq!(Edit::decode(&encoded, "f", 0), Ok(edit));
     let end = usize::try_from(info.blob_bytes).unwrap();
@@ -116,6 +117,7 @@ fn table(number: u64, bytes: u64, blobs: Vec<Share>) -> TableInfo {
         min: b"a".to_vec(),
         max: b"b".to_vec(),
         part: None,
+        key: Default::default(),
         blobs,
     }
 }
@@ -134,12 +136,18 @@ fn picked(shares: &str, small: bool, room: u64) -> String {
         .map(|(number, word)| table(number as u64, 300, word.split(',').map(share).collect()))
         .collect();
     let files: Vec<BlobInfo> = (1..4)
-        .map(|n| BlobInfo { number: FileNumber(n), origin: ORIGIN, blob_bytes: 1_000, file_hash: 0 })
+        .map(|n| BlobInfo {
+            number: FileNumber(n),
+            origin: ORIGIN,
+            blob_bytes: 1_000,
+            file_hash: 0,
+            key: Default::default(),
+        })
         .collect();
     let used = files.iter().filter(|file| garbage::live(tables.iter()).contains_key(&file.number));
     let blob_file_bytes = if small { 1 << 20 } else { 1_000 };
     let options = Options { blob_file_bytes, blob_garbage_percent_max: 25, ..Options::default() };
-    let usage = Usage::new(used, tables.iter(), &options);
+    let usage = Usage::new(used, tables.iter(), &options, None);
     let (files, bytes) = usage.leaving(tables[..1].iter(), room);
     let files: Vec<String> = files.iter().map(|file| file.0.to_string()).collect();
     let anew = usage.worth_rewriting(tables.iter(), room);

@@ -16,6 +16,7 @@ mod world;
 
 use std::collections::BTreeSet;
 
+use pinion_wal::crypto::{KeyRing, Keys};
 use pinion_wal::disk::sim::{Faults, Image, PATTERNS, Pattern};
 
 pub use random::{RandomRun, Reopens, Setting, operations_under, random_operations};
@@ -44,8 +45,9 @@ impl Report {
     }
 }
 
-fn fresh(seed: u64, faults: Faults) -> World {
-    World::new(Image::default(), seed, faults, CACHE_BYTES, options(seed))
+fn fresh(workload: Workload, seed: u64, faults: Faults) -> World {
+    let keys = (workload == Workload::Rekey).then(|| Keys::simulated(KeyRing::simulated(0), seed));
+    World::new((Image::default(), keys.unwrap_or_default()), seed, faults, CACHE_BYTES, options(seed))
 }
 
 /// Opens a fresh tree and runs the script until it ends or the disk stops it.
@@ -60,14 +62,14 @@ fn run(world: &mut World, workload: Workload, seed: u64) -> Result<(), Stop> {
 #[must_use]
 pub fn crash_points(workload: Workload, seed: u64, stride: u64) -> Report {
     let mut report = Report::default();
-    let mut whole = fresh(seed, Faults::default());
+    let mut whole = fresh(workload, seed, Faults::default());
     if let Err(stop) = run(&mut whole, workload, seed) {
         report.fail(format!("{workload:?} seed {seed} without a crash: {stop:?}"));
         return report;
     }
     let points = whole.sim.completed();
     for point in (seed % stride..=points).step_by(usize::try_from(stride).expect("a small stride")) {
-        let mut world = fresh(seed, Faults::default());
+        let mut world = fresh(workload, seed, Faults::default());
         world.sim.halt_after(Some(point));
         if let Err(Stop::Wrong(what)) = run(&mut world, workload, seed) {
             report.fail(format!("{workload:?} seed {seed} before crash point {point}: {what}"));
@@ -104,7 +106,8 @@ fn recover(crashed: &World, pattern: Pattern, seed: u64) -> Result<(), String> {
 }
 
 fn reopened(image: Image, before: &World, seed: u64) -> World {
-    let mut world = World::new(image, seed, Faults::default(), CACHE_BYTES, options(seed));
+    let mut world =
+        World::new((image, before.disk.keys()), seed, Faults::default(), CACHE_BYTES, options(seed));
     world.model = before.model.clone();
     world.durable = before.durable;
     world.copies = before.copies.clone();
@@ -144,7 +147,7 @@ fn check_recovered(image: Image, before: &World, seed: u64) -> Result<(), String
 #[must_use]
 pub fn failing_operations(workload: Workload, seed: u64, stride: u64) -> Report {
     let mut report = Report::default();
-    let mut whole = fresh(seed, Faults::default());
+    let mut whole = fresh(workload, seed, Faults::default());
     if let Err(stop) = run(&mut whole, workload, seed) {
         report.fail(format!("{workload:?} seed {seed} without a fault: {stop:?}"));
         return report;
@@ -166,7 +169,7 @@ pub fn failing_operations(workload: Workload, seed: u64, stride: u64) -> Report 
 }
 
 fn fail_one(workload: Workload, seed: u64, nth: u64, for_ever: bool) -> Result<(), String> {
-    let mut world = fresh(seed, Faults::default().fail_nth(nth, for_ever));
+    let mut world = fresh(workload, seed, Faults::default().fail_nth(nth, for_ever));
     // A disk that fails for ever lets retries go on for ever.
     world.sim.halt_after(Some(3_000));
     if let Err(Stop::Wrong(what)) = run(&mut world, workload, seed) {
@@ -184,7 +187,7 @@ fn fail_one(workload: Workload, seed: u64, nth: u64, for_ever: bool) -> Result<(
 #[must_use]
 pub fn flipped_bytes(workload: Workload, seed: u64, stride: u64) -> Report {
     let mut report = Report::default();
-    let mut whole = fresh(seed, Faults::default());
+    let mut whole = fresh(workload, seed, Faults::default());
     if let Err(stop) = run(&mut whole, workload, seed) {
         report.fail(format!("{workload:?} seed {seed} without damage: {stop:?}"));
         return report;

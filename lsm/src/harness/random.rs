@@ -3,7 +3,7 @@
 //! What is drawn depends on the seed and the model alone, never on what the tree does: under every [`Setting`] a seed
 //! stands for the same operations, and so for the same answers.
 
-use pinion_wal::disk::sim::{Faults, Image};
+use pinion_wal::disk::sim::Faults;
 
 use super::model::{MORTAL, OwnedRow, Put};
 use super::workload::{random_key, random_puts};
@@ -74,7 +74,7 @@ pub fn operations_under(seed: u64, steps: u64, setting: &Setting) -> Result<Rand
     let mut rng = fastrand::Rng::with_seed(seed);
     let spread = [5, 100, 2_000][rng.usize(..3)];
     let first = setting.options[0].clone();
-    let world = World::new(Image::default(), seed, Faults::default(), setting.cache_bytes, first);
+    let world = World::new(Default::default(), seed, Faults::default(), setting.cache_bytes, first);
     let (run, kept, copy) = (RandomRun::default(), Vec::new(), None);
     let mut player = Player { world, rng, spread, setting, held: None, asked: Vec::new(), kept, copy, run };
     let done = player.play(steps);

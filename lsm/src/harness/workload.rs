@@ -19,16 +19,19 @@ pub enum Workload {
     Excise,
     /// What a checkpoint holds of a range takes the place of that.
     Ingest,
+    /// Like `Ingest`, with encryption and changes of the current key.
+    Rekey,
 }
 
 /// All scripts.
-pub const WORKLOADS: [Workload; 6] = [
+pub const WORKLOADS: [Workload; 7] = [
     Workload::Flush,
     Workload::Compact,
     Workload::Rollover,
     Workload::Checkpoint,
     Workload::Excise,
     Workload::Ingest,
+    Workload::Rekey,
 ];
 
 /// Keys of several shapes: hashed ones, members of a collection, prefixes of one another.
@@ -69,7 +72,7 @@ impl Workload {
             Self::Rollover => (12, 1, 10),
             Self::Checkpoint => (5, 8, 40),
             Self::Excise => (6, 12, 40),
-            Self::Ingest => (4, 8, 40),
+            Self::Ingest | Self::Rekey => (4, 8, 40),
         };
         for round in 0..seals {
             for _ in 0..entries {
@@ -93,9 +96,15 @@ impl Workload {
             }
             match self {
                 Self::Excise => world.excise(random_range(&mut rng, spread, round != 4)),
-                Self::Ingest if round % 2 == 0 => world.make_copy(round)?,
-                Self::Ingest => world.ingest(round - 1, random_range(&mut rng, spread, round != 1))?,
+                Self::Ingest | Self::Rekey if round % 2 == 0 => world.make_copy(round)?,
+                Self::Ingest | Self::Rekey => {
+                    world.ingest(round - 1, random_range(&mut rng, spread, round != 1))?
+                }
                 _ => {}
+            }
+            if self == Self::Rekey && round < 3 {
+                let ring = pinion_wal::crypto::KeyRing::simulated(round as u64 + 1);
+                world.disk.keys().replace(ring).expect("it has all keys");
             }
             let key = random_key(&mut rng, spread);
             world.check_get(&key, Timestamp::MAX)?;

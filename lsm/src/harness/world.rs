@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
+use pinion_wal::crypto::Keys;
 use pinion_wal::disk::sim::{Faults, Image, Pattern, SimDisk};
 use pinion_wal::disk::{Disk, Driver, Stalled};
 use pinion_wal::task::{Tasks, together};
@@ -115,8 +116,14 @@ pub(super) fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), S
 
 impl World {
     /// A closed tree on `image`.
-    pub fn new(image: Image, seed: u64, faults: Faults, cache_bytes: usize, options: Options) -> Self {
-        let (disk, sim) = (Disk::new(), SimDisk::from_image(image, seed, faults));
+    pub fn new(
+        (image, keys): (Image, Keys),
+        seed: u64,
+        faults: Faults,
+        cache_bytes: usize,
+        options: Options,
+    ) -> Self {
+        let (disk, sim) = (Disk::new().with_keys(keys), SimDisk::from_image(image, seed, faults));
         let tasks = Tasks::new(Rc::new(Counter(StdCell::new(0))));
         let crew = Crew::new(2);
         let [engine, other] = [0, 1].map(|number| {
@@ -132,7 +139,7 @@ impl World {
     /// goes on.
     pub fn restart(&mut self, seed: u64, cache_bytes: usize, options: Options) -> Result<(), Stop> {
         let image = self.sim.crashed(Pattern::Everything, seed);
-        let mut next = Self::new(image, seed, Faults::default(), cache_bytes, options);
+        let mut next = Self::new((image, self.disk.keys()), seed, Faults::default(), cache_bytes, options);
         next.model = std::mem::take(&mut self.model);
         next.durable = self.durable;
         next.copies = std::mem::take(&mut self.copies);

@@ -18,10 +18,13 @@
 //! | 7 shares of a table that the edit has added | number 8, then of each blob file: its number in rows 8, number 8, bytes 8 |
 //! | 10 part added | number 8, name of the file 8, bounds 1, first key 4 + n, last key 4 + n, then field 4 of the whole file |
 //! | 11 shadowed rows of a table that the edit has added; need not be known | number 8, rows 8 |
+//! | 12 key of a table or blob file that the edit has added | number 8, wrapped data key 64 |
+//! | 13 [sealed edit](super::sealed), the only field of its record | a sealed message that holds the fields |
 //!
 //! The first record of a file holds the whole state; each later one changes it.
 
 use bytes::Bytes;
+use pinion_wal::crypto::{FileKey, WrappedKey};
 use pinion_wal::{LogIndex, Term};
 
 use crate::blob::{BlobInfo, Share};
@@ -42,6 +45,8 @@ const BLOBS_ADDED: u8 = 6;
 const SHARES: u8 = 7;
 const PART_ADDED: u8 = 10;
 const SHADOWED: u8 = 11;
+const FILE_KEY: u8 = 12;
+pub(super) const SEALED: u8 = 13;
 
 /// In the bounds of a part: it ends before its last key.
 const OPEN: u8 = 1;
@@ -84,6 +89,7 @@ impl Edit {
                 if is_plain { (TABLE_ADDED, Vec::new()) } else { (PART_ADDED, encode_part(table)) };
             encode_table(*level, table, &mut field);
             put_field(&mut out, tag, &field);
+            put_key(&mut out, table.number, &table.key);
             if table.shadowed > 0 {
                 put_field(
                     &mut out,
@@ -101,12 +107,13 @@ impl Edit {
         for number in &self.removed {
             put_field(&mut out, TABLE_REMOVED, &number.0.to_le_bytes());
         }
-        for BlobInfo { number, origin, blob_bytes, file_hash } in &self.blobs {
+        for BlobInfo { number, origin, blob_bytes, file_hash, key } in &self.blobs {
             let mut field = Vec::new();
             field.put_u64(number.0);
             field.put_u32(origin.tree.0);
             [origin.number.0, *blob_bytes, *file_hash].into_iter().for_each(|number| field.put_u64(number));
             put_field(&mut out, BLOBS_ADDED, &field);
+            put_key(&mut out, *number, key);
         }
         out
     }
@@ -159,7 +166,7 @@ impl Edit {
                 let number = FileNumber(take.u64()?);
                 let origin = Origin { tree: TreeId(take.u32()?), number: FileNumber(take.u64()?) };
                 let (blob_bytes, file_hash) = (take.u64()?, take.u64()?);
-                self.blobs.push(BlobInfo { number, origin, blob_bytes, file_hash });
+                self.blobs.push(BlobInfo { number, origin, blob_bytes, file_hash, key: FileKey::default() });
                 Some(())
             })(),
             SHARES => (|| {
@@ -175,13 +182,28 @@ impl Edit {
                 table.shadowed = take.u64().filter(|&rows| rows < table.rows)?;
                 Some(())
             })(),
+            FILE_KEY => (|| {
+                let (number, wrapped) = (take.u64()?, std::mem::take(&mut take.rest).try_into().ok()?);
+                let key = match self.blobs.last_mut().filter(|blobs| blobs.number.0 == number) {
+                    Some(blobs) => &mut blobs.key,
+                    None => &mut self.added_as(number)?.key,
+                };
+                *key = FileKey::locked(WrappedKey(wrapped));
+                Some(())
+            })(),
             _ => return Ok(Some(false)),
         };
         Ok(taken.filter(|()| take.rest.is_empty()).map(|()| true))
     }
 }
 
-fn put_field(out: &mut Vec<u8>, tag: u8, contents: &[u8]) {
+fn put_key(out: &mut Vec<u8>, number: FileNumber, key: &FileKey) {
+    if let Some(WrappedKey(wrapped)) = key.wrapped() {
+        put_field(out, FILE_KEY, &[&number.0.to_le_bytes()[..], wrapped].concat());
+    }
+}
+
+pub(super) fn put_field(out: &mut Vec<u8>, tag: u8, contents: &[u8]) {
     out.put_u8(tag);
     out.put_u8(if tag == SHADOWED { 0 } else { MUST_KNOW });
     out.put_string(contents);
@@ -217,6 +239,7 @@ fn decode_table(take: &mut Take<'_>) -> Option<(usize, TableInfo)> {
         max: take.string()?.to_vec(),
         part: None,
         blobs: Vec::new(),
+        key: FileKey::default(),
     };
     Some((level, table))
 }
@@ -264,6 +287,7 @@ mod tests {
             max: b"zz".to_vec(),
             part: None,
             blobs: Vec::new(),
+            key: FileKey::default(),
         };
         Edit {
             tree: Some(TreeId(16)),

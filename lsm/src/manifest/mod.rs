@@ -5,13 +5,16 @@
 //! before an edit or `CURRENT` names them. An edit is durable before the tree acts on it.
 
 mod edit;
+mod sealed;
 mod sector;
 
 use std::collections::BTreeMap;
 
+use pinion_wal::crypto::{FileKey, Keys};
 use pinion_wal::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError, DiskOp, FileId};
 
 pub(crate) use edit::Edit;
+use sealed::RecordKeys;
 
 use crate::blob::{BlobInfo, Share, garbage};
 use crate::boundary::Boundary;
@@ -90,7 +93,7 @@ impl State {
             if let Some(misfit) = blobs.misfit() {
                 return Err(misfit);
             }
-            if self.blobs.insert(blobs.number, *blobs).is_some() {
+            if self.blobs.insert(blobs.number, blobs.clone()).is_some() {
                 return Err((Flaw::Blob, 0, blobs.number.0));
             }
             self.next_number = self.next_number.max(blobs.number.0 + 1);
@@ -158,7 +161,7 @@ impl State {
             boundary: Some(self.boundary.clone()),
             added: self.tables.values().cloned().collect(),
             removed: Vec::new(),
-            blobs: self.blobs.values().copied().collect(),
+            blobs: self.blobs.values().cloned().collect(),
         }
     }
 }
@@ -176,6 +179,7 @@ pub(crate) struct Manifest {
     first_bytes: u64,
     end: u64,
     next_record: u32,
+    keys: RecordKeys,
 }
 
 /// A manifest that was read.
@@ -220,6 +224,7 @@ impl Manifest {
             first_bytes: 0,
             end: 0,
             next_record: 1,
+            keys: RecordKeys::default(),
         };
         if bytes > MANIFEST_BYTES_MAX {
             return Err(corruption(&path, 0, Flaw::Length, MANIFEST_BYTES_MAX, bytes).into());
@@ -230,7 +235,8 @@ impl Manifest {
         }
         let buf = disk.read(file, 0, AlignedBuf::zeroed(len), len).await?;
         let found = sector::decode(&buf[..len], &path, Origin { tree, number })?;
-        let state = replay(&found.records, &path, tree)?;
+        let (state, keys) = replay(&found.records, &path, Origin { tree, number }, &disk.keys())?;
+        manifest.keys = keys;
         (manifest.broken, manifest.end) = (found.torn, found.end);
         manifest.first_bytes =
             found.records.first().map_or(0, |first| sector::record_bytes(first.len()) as u64);
@@ -262,6 +268,7 @@ impl Manifest {
             first_bytes: 0,
             end: 0,
             next_record: 1,
+            keys: RecordKeys::default(),
         };
         let written = async {
             manifest.append(&state.snapshot(tree)).await?;
@@ -288,10 +295,10 @@ impl Manifest {
 
     /// Appends an edit; it is durable when this returns.
     pub async fn append(&mut self, edit: &Edit) -> Result<(), DiskError> {
-        let record = edit.encode();
+        let origin = Origin { tree: self.tree, number: self.number };
+        let record = self.keys.seal(&self.disk.keys(), origin, self.end, edit.encode());
         let len = sector::record_bytes(record.len());
         let mut buf = AlignedBuf::zeroed(len);
-        let origin = Origin { tree: self.tree, number: self.number };
         sector::encode(&record, self.next_record, origin, self.end, &mut buf[..len]);
         if let Err(error) = self.disk.write(self.file, self.end, buf, len, true).await {
             self.broken = true;
@@ -308,10 +315,23 @@ impl Manifest {
         self.broken || self.end >= bytes_max.max((2 * self.first_bytes).min(MANIFEST_BYTES_MAX / 2))
     }
 
+    /// Whether a record has another key than the current one.
+    pub fn has_old_key(&self) -> bool {
+        let current = self.disk.keys().current();
+        self.keys.0.keys().any(|id| *id != current)
+    }
+
+    /// Its own keys, and those of the files of its `state`.
+    pub fn keys_with(&self, state: &State) -> Vec<FileKey> {
+        let tables = state.tables.values().map(|(_, table)| &table.key);
+        let blobs = state.blobs.values().map(|blobs| &blobs.key);
+        self.keys.0.values().chain(tables).chain(blobs).cloned().collect()
+    }
+
     /// Removes the file of a manifest that another one has replaced. When it fails, the next open removes it.
-    pub async fn remove(self) {
+    pub async fn remove(mut self) {
         let path = manifest_path(self.tree, self.number);
-        let disk = self.disk.clone();
+        let (disk, _in_use_until_removed) = (self.disk.clone(), std::mem::take(&mut self.keys));
         drop(self);
         drop(disk.remove(&path).await);
     }
@@ -346,11 +366,16 @@ impl CreateError {
     }
 }
 
-fn replay(records: &[Vec<u8>], path: &str, tree: TreeId) -> Result<State, OpenError> {
-    let mut state = State::default();
+fn replay(
+    records: &[Vec<u8>],
+    path: &str,
+    origin: Origin,
+    keys: &Keys,
+) -> Result<(State, RecordKeys), OpenError> {
+    let (tree, mut state, mut used) = (origin.tree, State::default(), RecordKeys::default());
     let mut at = 0;
     for (index, record) in records.iter().enumerate() {
-        let edit = Edit::decode(record, path, at)?;
+        let edit = Edit::decode(&used.open(keys, (path, origin), at, record)?, path, at)?;
         let owner = if index == 0 { Some(tree) } else { None };
         if edit.tree != owner {
             let found = edit.tree.map_or(u32::MAX, |tree| tree.0);
@@ -366,7 +391,8 @@ fn replay(records: &[Vec<u8>], path: &str, tree: TreeId) -> Result<State, OpenEr
     }
     let damage = |(what, expected, found): Misfit| corruption(path, 0, what, expected, found);
     state.check_levels().map_err(damage)?;
-    Ok(state)
+    state.unlock(keys, tree)?;
+    Ok((state, used))
 }
 
 async fn write_current(disk: &Disk, path: &str, tree: TreeId, number: FileNumber) -> Result<(), DiskError> {
@@ -394,6 +420,7 @@ pub(crate) fn add_up(
     tree: TreeId,
     number: FileNumber,
     bytes: &[u8],
+    keys: &Keys,
 ) -> Result<(State, usize, bool), OpenError> {
     let path = manifest_path(tree, number);
     let len = bytes.len() / BLOCK_BYTES * BLOCK_BYTES;
@@ -401,7 +428,7 @@ pub(crate) fn add_up(
         return Err(corruption(&path, 0, Flaw::Length, BLOCK_BYTES, len).into());
     }
     let found = sector::decode(&bytes[..len], &path, Origin { tree, number })?;
-    let state = replay(&found.records, &path, tree)?;
+    let (state, _) = replay(&found.records, &path, Origin { tree, number }, keys)?;
     Ok((state, found.records.len(), found.torn))
 }
 
@@ -482,6 +509,7 @@ mod tests {
             max: max.into(),
             part: None,
             blobs: Vec::new(),
+            key: FileKey::default(),
         }
     }
 
@@ -500,12 +528,23 @@ mod tests {
             sector::encode(&record, index as u32 + 1, origin, start as u64, &mut file[start..]);
         }
         let found = sector::decode(&file, "MANIFEST-3", origin)?;
-        replay(&found.records, "MANIFEST-3", TreeId(16))
+        replay_plain(&found.records)
+    }
+
+    fn replay_plain(records: &[Vec<u8>]) -> Result<State, OpenError> {
+        let origin = Origin { tree: TreeId(16), number: FileNumber(3) };
+        Ok(replay(records, "MANIFEST-3", origin, &Keys::default())?.0)
     }
 
     fn blobs(number: u64, blob_bytes: u64) -> BlobInfo {
         let number = FileNumber(number);
-        BlobInfo { number, origin: Origin { tree: TreeId(16), number }, blob_bytes, file_hash: 0 }
+        BlobInfo {
+            number,
+            origin: Origin { tree: TreeId(16), number },
+            blob_bytes,
+            file_hash: 0,
+            key: FileKey::default(),
+        }
     }
 
     fn share(number: u64, bytes: u64) -> Share {
@@ -626,7 +665,7 @@ mod tests {
                     _ => scribble(record, &mut random),
                 }
             }
-            match replay(&records, "MANIFEST-3", TreeId(16)) {
+            match replay_plain(&records) {
                 Ok(state) => {
                     accepted += 1;
                     assert_eq!(state.check_levels(), Ok(()));

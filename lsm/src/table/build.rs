@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pinion_wal::crypto::FileKey;
 use pinion_wal::disk::BLOCK_BYTES;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -30,6 +31,7 @@ const INDEX_COMPRESSED_BYTES_MAX: usize = 64 << 10;
 /// A table that is being built. Pure: the bytes in `pending` are to be written in their order.
 pub(crate) struct TableBuilder {
     origin: Origin,
+    key: FileKey,
     options: TableOptions,
     block: BlockBuilder,
     /// Of the open partition: index, hashes of the keys, first key.
@@ -68,9 +70,10 @@ pub(crate) struct TableOptions {
 }
 
 impl TableBuilder {
-    pub fn new(origin: Origin, options: TableOptions) -> Self {
+    pub fn new(origin: Origin, options: TableOptions, key: FileKey) -> Self {
         Self {
             origin,
+            key,
             options,
             block: BlockBuilder::default(),
             index: IndexBuilder::default(),
@@ -214,6 +217,7 @@ impl TableBuilder {
             min: self.extents[0].min.clone(),
             max: std::mem::take(&mut self.last),
             part: None,
+            key: self.key.clone(),
             blobs: self.blobs.iter().map(|(&file, &bytes)| Share { name: file, file, bytes }).collect(),
         }
     }
@@ -235,7 +239,15 @@ impl TableBuilder {
 
     fn append(&mut self, raw: &[u8], kind: Kind, compression: Compression) -> Handle {
         let (offset, start) = (self.file_bytes(), self.pending.len());
-        seal(&mut self.pending, &mut self.scratch, raw, kind, compression, self.origin, offset);
+        seal(
+            &mut self.pending,
+            &mut self.scratch,
+            raw,
+            kind,
+            compression,
+            (self.origin, self.key.data_key()),
+            offset,
+        );
         self.file_hash.update(&self.pending[start..]);
         let bytes = u32::try_from(self.pending.len() - start).expect("below the limit of a block");
         Handle { offset, bytes }

@@ -1,4 +1,4 @@
-//! The envelope in which every block of a table is stored: identity, compression, room for encryption, checksum.
+//! The envelope in which every block of a table is stored: identity, compression, encryption, checksum.
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
@@ -7,15 +7,19 @@
 //! | 8 | 4 | bytes of the raw block |
 //! | 12 | 1 | kind: 1 data, 2 filter, 3 index, 4 blob, 5 directory |
 //! | 13 | 1 | compression: 0 none, 1 LZ4, 2 Zstd |
-//! | 14 | 1 | encryption: 0 none |
+//! | 14 | 1 | encryption: 0 none, 1 AES-256-GCM |
 //! | 15 | 1 | bytes of the authentication tag after the payload: 0 without encryption |
-//! | 16 | 4 | key id: 0 without encryption |
+//! | 16 | 4 | id of the wrapping key: 0 without encryption |
 //! | 20 | 4 | reserved, zero |
 //! | 24 | | payload, authentication tag |
+//!
+//! Each encrypted file has its own data key and is written once, so the offset serves as the nonce.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 
 use lz4_flex::block::CompressTable;
+use pinion_wal::crypto::{DataKey, TAG_BYTES, nonce};
 use zstd::zstd_safe::{CCtx, DCtx};
 
 use crate::error::{Flaw, ReadError};
@@ -49,6 +53,7 @@ pub enum Compression {
 }
 
 const ZSTD_LEVEL: i32 = 1;
+const AES_256_GCM: u8 = 1;
 
 thread_local! {
     /// Nothing of one block stays in it for the next. It is kept, so that none is allocated and set up for each block.
@@ -69,6 +74,8 @@ pub(crate) struct Place<'a> {
     pub file: &'a str,
     pub origin: Origin,
     pub offset: u64,
+    /// The key of the file, if it is encrypted.
+    pub key: Option<&'a DataKey>,
 }
 
 /// Appends `raw` in an envelope; a payload that saves less than an eighth is stored as it is.
@@ -78,7 +85,7 @@ pub(crate) fn seal(
     raw: &[u8],
     kind: Kind,
     wanted: Compression,
-    origin: Origin,
+    (origin, key): (Origin, Option<&DataKey>),
     offset: u64,
 ) {
     assert!(raw.len() <= RAW_BYTES_MAX, "a block of {} bytes", raw.len());
@@ -89,12 +96,37 @@ pub(crate) fn seal(
     let mut head = Vec::with_capacity(ENVELOPE_BYTES - 4);
     head.put_u32(u32::try_from(stored).expect("below the raw limit"));
     head.put_u32(u32::try_from(raw.len()).expect("below the raw limit"));
-    head.put(&[kind as u8, compression as u8, 0, 0]);
-    head.put_u32(0);
+    let [encryption, tag] = if key.is_some() { [AES_256_GCM, TAG_BYTES as u8] } else { [0, 0] };
+    head.put(&[kind as u8, compression as u8, encryption, tag]);
+    head.put_u32(key.map_or(0, |key| key.wrapped().key_id().0));
     head.put_u32(0);
     out[start + 4..start + ENVELOPE_BYTES].copy_from_slice(&head);
+    if let Some(key) = key {
+        let tag = key.seal(nonce(offset), &associated(origin, &head), &mut out[start + ENVELOPE_BYTES..]);
+        out.extend_from_slice(&tag);
+    }
     let crc = checksum(origin, offset, &[&out[start + 4..]]);
     out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
+}
+
+/// Binds a payload to its file and to the envelope's fields. The nonce binds it to its offset.
+fn associated(origin: Origin, head: &[u8]) -> [u8; 32] {
+    let mut bytes = [0; 32];
+    bytes[..4].copy_from_slice(&origin.tree.0.to_le_bytes());
+    bytes[4..12].copy_from_slice(&origin.number.0.to_le_bytes());
+    bytes[12..].copy_from_slice(head);
+    bytes
+}
+
+/// The plaintext payload of a whole envelope in an encrypted file.
+#[inline(never)]
+fn decrypt(envelope: &[u8], key: &DataKey, place: Place<'_>) -> Result<Vec<u8>, ReadError> {
+    let (head, mut bytes) = (&envelope[4..ENVELOPE_BYTES], envelope[ENVELOPE_BYTES..].to_vec());
+    let opened = key.open(nonce(place.offset), &associated(place.origin, head), &mut bytes);
+    let len =
+        opened.map_err(|_| corruption(place.file, place.offset, Flaw::Authentication, 1u64, 0u64))?.len();
+    bytes.truncate(len);
+    Ok(bytes)
 }
 
 fn compress(out: &mut Vec<u8>, scratch: &mut Scratch, raw: &[u8], wanted: Compression) -> Compression {
@@ -155,7 +187,7 @@ pub(crate) fn open(
 
 /// The payload of an envelope that was verified.
 pub(crate) struct Packed<'a> {
-    payload: &'a [u8],
+    payload: Cow<'a, [u8]>,
     compression: Compression,
     /// Bytes of the raw block, and of the envelope.
     pub raw: usize,
@@ -173,7 +205,7 @@ impl Packed<'_> {
     ///
     /// LZ4 is packed by one library and unpacked by another: each takes two thirds of the other's time, and only this one can stop early.
     pub fn unpack(&self, into: &mut [u8]) -> Result<(), ReadError> {
-        let (payload, len) = (self.payload, into.len());
+        let (payload, len) = (&*self.payload, into.len());
         let done = match self.compression {
             Compression::None => (payload.len() == self.raw).then(|| {
                 into.copy_from_slice(&payload[..len]);
@@ -199,7 +231,7 @@ impl Packed<'_> {
 
 /// Verifies all of the envelope at the front of `bytes`.
 pub(crate) fn verify<'a>(bytes: &'a [u8], kind: Kind, place: Place<'a>) -> Result<Packed<'a>, ReadError> {
-    let Place { file, origin, offset } = place;
+    let Place { file, origin, offset, key } = place;
     let short = || corruption(file, offset, Flaw::Length, ENVELOPE_BYTES, bytes.len());
     let mut take = Take::new(bytes);
     let crc = take.u32().ok_or_else(short)?;
@@ -216,7 +248,7 @@ pub(crate) fn verify<'a>(bytes: &'a [u8], kind: Kind, place: Place<'a>) -> Resul
     if found != crc {
         return Err(corruption(file, offset, Flaw::Checksum, crc, found).into());
     }
-    if encryption != 0 {
+    if encryption != 0 && (encryption != AES_256_GCM || key.is_none()) {
         let (file, number) = (file.to_owned(), encryption.into());
         return Err(ReadError::Unsupported { file, what: "encryption algorithm", number });
     }
@@ -226,7 +258,10 @@ pub(crate) fn verify<'a>(bytes: &'a [u8], kind: Kind, place: Place<'a>) -> Resul
     if raw.max(stored) > RAW_BYTES_MAX {
         return Err(corruption(file, offset, Flaw::Length, RAW_BYTES_MAX, raw.max(stored)).into());
     }
-    let payload = &bytes[ENVELOPE_BYTES..ENVELOPE_BYTES + stored];
+    let payload = match key {
+        None => Cow::Borrowed(&bytes[ENVELOPE_BYTES..ENVELOPE_BYTES + stored]),
+        Some(key) => Cow::Owned(decrypt(&bytes[..total], key, place)?),
+    };
     let compression = match compression {
         0 => Compression::None,
         1 => Compression::Lz4,

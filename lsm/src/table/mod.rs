@@ -38,6 +38,7 @@ pub(crate) use walk::RunWalk;
 
 use std::cmp::Ordering;
 
+use pinion_wal::crypto::FileKey;
 use pinion_wal::disk::BLOCK_BYTES;
 
 use crate::blob::Share;
@@ -72,6 +73,8 @@ pub(crate) struct TableInfo {
     pub part: Option<Part>,
     /// What of which blob files its rows refer to, by the names that they have there.
     pub blobs: Vec<Share>,
+    /// How the file is encrypted.
+    pub key: FileKey,
 }
 
 /// How a table that is a part of its file lies in it.
@@ -131,7 +134,10 @@ impl TableInfo {
             let counts = (info.bytes, info.file_hash, info.rows, info.tombstones, info.at_min, info.at_max);
             (info.file, info.origin, counts)
         };
-        facts(self) == facts(other) && self.file_keys() == other.file_keys() && self.blobs == other.blobs
+        facts(self) == facts(other)
+            && self.file_keys() == other.file_keys()
+            && self.blobs == other.blobs
+            && self.key == other.key
     }
 
     /// Bytes of the blobs that rows of the file refer to.

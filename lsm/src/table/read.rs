@@ -536,7 +536,7 @@ impl Table {
     }
 
     fn place(&self, offset: u64) -> Place<'_> {
-        Place { file: &self.file.path, origin: self.info.origin, offset }
+        Place { file: &self.file.path, origin: self.info.origin, offset, key: self.info.key.data_key() }
     }
 
     fn open_envelope(&self, bytes: &[u8], offset: u64, kind: Kind) -> Result<(Piece, usize), ReadError> {

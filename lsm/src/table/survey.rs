@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use pinion_wal::crypto::{DataKey, Keys};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::TableInfo;
@@ -115,9 +116,22 @@ pub fn current(tree: TreeId, bytes: &[u8]) -> Result<String, OpenError> {
 /// # Errors
 /// When they are damaged, or of a newer version.
 pub fn describe(tree: TreeId, name: &str, bytes: &[u8]) -> Result<Described, OpenError> {
+    describe_with_keys(&Keys::default(), tree, name, bytes)
+}
+
+/// Like [`describe`], for a tree that may be encrypted.
+///
+/// # Errors
+/// Also when a key is missing.
+pub fn describe_with_keys(
+    keys: &Keys,
+    tree: TreeId,
+    name: &str,
+    bytes: &[u8],
+) -> Result<Described, OpenError> {
     let missing = || corruption(&format!("{}/{name}", tree_dir(tree)), 0, Flaw::Missing, 1u64, 0u64);
     let number = number_of_name(name).ok_or_else(missing)?;
-    let (state, edits, torn) = manifest::add_up(tree, number, bytes)?;
+    let (state, edits, torn) = manifest::add_up(tree, number, bytes, keys)?;
     let table = |(level, info): (usize, TableInfo)| DescribedTable {
         file: table_path(tree, info.file),
         number: info.file.0,
@@ -127,7 +141,7 @@ pub fn describe(tree: TreeId, name: &str, bytes: &[u8]) -> Result<Described, Ope
         tombstones: info.tombstones,
         at: (info.at_min, info.at_max),
         keys: (info.min.clone(), info.max.clone()),
-        blobs: info.blobs.iter().map(|share| (share.name, state.blobs[&share.file])).collect(),
+        blobs: info.blobs.iter().map(|share| (share.name, state.blobs[&share.file].clone())).collect(),
         info,
     };
     let live = garbage::live(state.tables.values().map(|(_, table)| table));
@@ -144,7 +158,7 @@ pub fn describe(tree: TreeId, name: &str, bytes: &[u8]) -> Result<Described, Ope
         torn,
         boundary: state.boundary,
         next_number: state.next_number,
-        blobs: state.blobs.values().copied().map(blobs).collect(),
+        blobs: state.blobs.values().cloned().map(blobs).collect(),
         tables: state.tables.values().cloned().map(table).collect(),
     })
 }
@@ -199,15 +213,29 @@ impl BlobPlace {
         self.blob.value_bytes
     }
 
-    /// The value, from the bytes of the whole file.
+    /// The value, from the bytes of the whole file. [`DescribedTable::value`] also reads encrypted files.
     ///
     /// # Errors
     /// When it is damaged, or of a newer version.
     pub fn value(&self, bytes: &[u8]) -> Result<Vec<u8>, ReadError> {
+        self.open(bytes, None)
+    }
+
+    fn open(&self, bytes: &[u8], key: Option<&DataKey>) -> Result<Vec<u8>, ReadError> {
         let (path, blob) = (self.file(), self.blob);
-        let place = Place { file: &path, origin: self.origin, offset: blob.offset };
+        let place = Place { file: &path, origin: self.origin, offset: blob.offset, key };
         let handle = Handle { offset: blob.offset, bytes: blob.stored_bytes };
         blob.open(bytes_at(&path, bytes, handle)?, place, &Slab::new()).map(|value| value.to_vec())
+    }
+}
+
+impl DescribedTable {
+    /// The value that a row of this table refers to, from the bytes of the whole blob file.
+    ///
+    /// # Errors
+    /// When it is damaged, or of a newer version.
+    pub fn value(&self, place: &BlobPlace, bytes: &[u8]) -> Result<Vec<u8>, ReadError> {
+        place.open(bytes, self.blobs.get(&place.blob.file).and_then(|file| file.key.data_key()))
     }
 }
 
@@ -258,7 +286,8 @@ pub fn walk_table(
     let number = FileNumber(number);
     let origin = info.map_or(Origin { tree, number }, |info| info.origin);
     let blobs = described.map(|described| &described.blobs);
-    let file = File { path: table_path(tree, number), tree, origin, blobs, bytes, slab: Slab::new() };
+    let key = info.and_then(|info| info.key.data_key());
+    let file = File { path: table_path(tree, number), tree, origin, key, blobs, bytes, slab: Slab::new() };
     let footer = file.footer(info)?;
     let mut own = |row: SurveyedRow<'_>| !info.is_none_or(|info| info.covers(row.key)) || with(row);
     let mut walk =
@@ -280,6 +309,7 @@ struct File<'a> {
     path: String,
     tree: TreeId,
     origin: Origin,
+    key: Option<&'a DataKey>,
     /// Those that its rows may name; any of its tree if nobody knows.
     blobs: Option<&'a BTreeMap<FileNumber, BlobInfo>>,
     bytes: &'a [u8],
@@ -307,7 +337,7 @@ impl File<'_> {
 
     fn part(&self, handle: Handle, kind: Kind) -> Result<(Piece, usize), ReadError> {
         let bytes = bytes_at(&self.path, self.bytes, handle)?;
-        let place = Place { file: &self.path, origin: self.origin, offset: handle.offset };
+        let place = Place { file: &self.path, origin: self.origin, offset: handle.offset, key: self.key };
         let (piece, len, _) = envelope::open(bytes, kind, place, &self.slab)?;
         Ok((piece, len))
     }

@@ -96,12 +96,13 @@ fn a_skimmed_block_answers_as_the_whole_one_for_half_of_its_bytes() {
             &raw,
             Kind::Data,
             compression,
-            ORIGIN,
+            (ORIGIN, None),
             0,
         );
         assert_eq!(sealed[13], compression as u8);
         let packed =
-            envelope::verify(&sealed, Kind::Data, Place { file: "f", origin: ORIGIN, offset: 0 }).unwrap();
+            envelope::verify(&sealed, Kind::Data, Place { file: "f", origin: ORIGIN, offset: 0, key: None })
+                .unwrap();
         let unpack = |front: &mut [u8]| {
             unpacked.update(|bytes| bytes + front.len());
             packed.unpack(front).ok()
@@ -162,7 +163,7 @@ pub(super) fn build_partitioned(compression: Compression) -> (Vec<u8>, TableInfo
 
 fn build_with(compression: Compression, partition_blocks: usize) -> (Vec<u8>, TableInfo) {
     let options = TableOptions { block_bytes: 256, partition_blocks, compression, filter_bits: 10 };
-    let mut builder = TableBuilder::new(ORIGIN, options);
+    let mut builder = TableBuilder::new(ORIGIN, options, Default::default());
     for number in 0..20u32 {
         let key = format!("key-{number:04}");
         builder.add(key.as_bytes(), Timestamp(9), Cell::Inline(&[b'v'; 40]).into());
@@ -193,7 +194,7 @@ fn compressed_blocks_of_earlier_programs_are_read() {
     for (compression, golden) in [(Compression::Lz4, LZ4), (Compression::Zstd, ZSTD)] {
         let byte = |at| u8::from_str_radix(&golden[at..at + 2], 16).unwrap();
         let bytes: Vec<u8> = (0..golden.len()).step_by(2).map(byte).collect();
-        let place = Place { file: "f", origin: ORIGIN, offset: 0 };
+        let place = Place { file: "f", origin: ORIGIN, offset: 0, key: None };
         let (piece, len, _) = envelope::open(&bytes, Kind::Data, place, &Slab::new()).unwrap();
         assert_eq!((&piece[..len], bytes[13]), (&raw[..], compression as u8));
     }
@@ -223,12 +224,12 @@ fn envelopes_come_back_under_every_compression_and_only_at_their_place() {
             &raw,
             Kind::Data,
             compression,
-            ORIGIN,
+            (ORIGIN, None),
             4096,
         );
         assert_eq!(out.len() < raw.len(), compression != Compression::None);
         let open = |bytes: &[u8], kind, origin, offset| {
-            envelope::open(bytes, kind, Place { file: "f", origin, offset }, &slab)
+            envelope::open(bytes, kind, Place { file: "f", origin, offset, key: None }, &slab)
         };
         let (piece, len, total) = open(&out, Kind::Data, ORIGIN, 4096).unwrap();
         assert_eq!((&piece[..len], total), (&raw[..], out.len()));
@@ -260,7 +261,7 @@ fn incompressible_blocks_are_stored_as_they_are() {
         &raw,
         Kind::Data,
         Compression::Lz4,
-        ORIGIN,
+        (ORIGIN, None),
         0,
     );
     assert_eq!(out[13], Compression::None as u8);
@@ -284,7 +285,7 @@ fn a_table_that_makes_no_sense_is_damage_and_never_a_panic() {
         &raw,
         Kind::Data,
         Compression::None,
-        ORIGIN,
+        (ORIGIN, None),
         0,
     );
     let mut disordered = sound.clone();
@@ -369,7 +370,8 @@ fn a_large_table_is_ended_and_its_index_parsed_in_parts() {
         compression: Compression::Lz4,
         filter_bits: 10,
     };
-    let (mut builder, mut index) = (TableBuilder::new(ORIGIN, options), IndexBuilder::default());
+    let (mut builder, mut index) =
+        (TableBuilder::new(ORIGIN, options, Default::default()), IndexBuilder::default());
     index.begin(&[0; 4]);
     for key in 0..KEYS {
         builder.add(&key.to_be_bytes(), Timestamp(1), Cell::Tombstone.into());
@@ -405,4 +407,40 @@ fn a_damaged_filter_costs_the_rows_of_its_partition_and_no_others() {
         }
         assert_eq!(lost(&table).len(), 1, "reads find the same place");
     });
+}
+
+#[test]
+fn a_modified_or_moved_encrypted_block_with_a_correct_checksum_is_damage() {
+    let key = pinion_wal::crypto::KeyRing::simulated(0).new_data_key([3; 32]).unwrap();
+    let seal = |key| {
+        let mut out = Vec::new();
+        envelope::seal(
+            &mut out,
+            &mut Default::default(),
+            b"rows",
+            Kind::Data,
+            Compression::None,
+            (ORIGIN, key),
+            0,
+        );
+        out
+    };
+    let open = |mut bytes: Vec<u8>, origin, offset| {
+        let crc = crate::format::checksum(origin, offset, &[&bytes[4..]]);
+        bytes[..4].copy_from_slice(&crc.to_le_bytes());
+        match envelope::verify(&bytes, Kind::Data, Place { file: "f", origin, offset, key: Some(&key) }) {
+            Err(ReadError::Corruption(damage)) => Some(damage.what),
+            other => other.map(|_| None).unwrap(),
+        }
+    };
+    let (sealed, refused) = (seal(Some(&key)), Some(Flaw::Authentication));
+    assert_eq!(open(sealed.clone(), ORIGIN, 0), None);
+    assert_eq!(open(sealed.clone(), ORIGIN, 4096), refused);
+    assert_eq!(open(sealed.clone(), Origin { number: FileNumber(999), ..ORIGIN }, 0), refused);
+    assert_eq!(open(seal(None), ORIGIN, 0), refused);
+    for at in [8, 13, 14].into_iter().chain(16..sealed.len()) {
+        let mut modified = sealed.clone();
+        modified[at] ^= 1;
+        assert_eq!(open(modified, ORIGIN, 0), refused, "byte {at}");
+    }
 }

@@ -18,7 +18,12 @@ impl TreeShared {
     fn usage(&self, version: &Version) -> Usage {
         let files = version.blob_files();
         let sound = files.values().filter(|file| !file.is_damaged()).map(|file| &file.info);
-        Usage::new(sound, version.tables().map(|(_, table)| &table.info), &self.engine.options)
+        Usage::new(
+            sound,
+            version.tables().map(|(_, table)| &table.info),
+            &self.engine.options,
+            self.engine.keys.current(),
+        )
     }
 
     /// The tables that are worth writing anew where they are, for the space that their blob files give back then.

@@ -7,6 +7,7 @@
 
 use std::rc::Rc;
 
+use pinion_wal::crypto::FileKey;
 use pinion_wal::disk::{Cause, Disk, DiskError};
 
 use super::jobs::Backoff;
@@ -79,6 +80,7 @@ impl Tree {
         remove_all(disk, &unfinished).await?;
         disk.rename(dir, &unfinished).await?;
         shared.sync_both(split(dir).0).await?;
+        shared.engine.keys.release_directory(dir);
         // It is no checkpoint any more: what cannot be removed now is a leftover.
         drop(remove_all(disk, &unfinished).await);
         Ok(())
@@ -94,15 +96,17 @@ impl TreeShared {
     async fn make(&self, unfinished: &str, dir: &str) -> Result<Boundary, CheckpointError> {
         let disk = &self.engine.disk;
         remove_all(disk, unfinished).await?;
-        let boundary = self.fill(unfinished).await?;
+        let (boundary, keys) = self.fill(unfinished).await?;
         // Its name is durable before it changes: no crash leaves the checkpoint under both.
         self.sync_names("").await?;
         disk.rename(unfinished, dir).await?;
+        self.engine.keys.hold_directory(dir, keys);
         Ok(boundary)
     }
 
     /// Makes the directory `dir`, with the tree in it as its manifest has it now, all of it durable except its name.
-    async fn fill(&self, dir: &str) -> Result<Boundary, CheckpointError> {
+    /// Returns its boundary and its keys.
+    async fn fill(&self, dir: &str) -> Result<(Boundary, Vec<FileKey>), CheckpointError> {
         let disk = &self.engine.disk;
         // Whoever holds the version keeps the names of its tables, which are linked here.
         let (version, mut state) = (self.version.borrow().clone(), self.state.borrow().clone());
@@ -129,11 +133,11 @@ impl TreeShared {
         let number = self.progress.take_number();
         state.next_number = self.progress.next_number();
         let manifest = Manifest::create(&disk.within(dir), self.id, number, &state).await;
-        drop(manifest.map_err(CreateError::into_disk)?);
+        let keys = manifest.map_err(CreateError::into_disk)?.keys_with(&state);
         if !pinion_wal::planted::is("checkpoint-directory-sync-lost") {
             disk.sync_dir(dir).await?;
         }
-        Ok(state.boundary)
+        Ok((state.boundary, keys))
     }
 
     /// Makes a rename between `parent` and the data directory durable.
@@ -192,5 +196,6 @@ pub async fn remove_all(disk: &Disk, dir: &str) -> Result<(), DiskError> {
             Err(error) => return Err(error),
         }
     }
+    disk.keys().release_directory(dir);
     Ok(())
 }

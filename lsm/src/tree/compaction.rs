@@ -246,7 +246,7 @@ impl TreeShared {
                 damaged: table.is_damaged(),
                 dead: rules.is_dead(info),
                 stale: stale.contains(&info.number),
-                requested: self.full_compaction.get().covers(level, info),
+                requested: self.full_compaction.get().covers(level, info) || self.has_old_key(level, table),
             }
         };
         let levels = version.levels.iter().enumerate();

@@ -61,6 +61,19 @@ pub async fn boundary(disk: &Disk, tree: TreeId) -> Result<Boundary, OpenError> 
     Ok(Manifest::load(disk, tree).await?.state.boundary)
 }
 
+/// Keeps the keys of a checkpoint from an earlier process in use, until [`remove_all`](crate::remove_all) removes it.
+///
+/// # Errors
+/// When its manifest cannot be read, or a key is missing.
+pub async fn hold_keys(disk: &Disk, dir: &str, tree: TreeId) -> Result<(), OpenError> {
+    let loaded = Manifest::load(&disk.within(dir), tree).await.map_err(|error| match error {
+        OpenError::Key { file, error } => OpenError::Key { file: format!("{dir}/{file}"), error },
+        other => other,
+    })?;
+    disk.keys().hold_directory(dir, loaded.manifest.keys_with(&loaded.state));
+    Ok(())
+}
+
 impl Tree {
     /// Waits until so many bytes of a checkpoint may be read or written, for [`SNAPSHOT_WAIT_MILLIS_MAX`](crate::SNAPSHOT_WAIT_MILLIS_MAX) at
     /// most. That does not keep the tree open.

@@ -179,6 +179,7 @@ mod tests {
             min: min.into(),
             max: max.into(),
             part: None,
+            key: Default::default(),
             blobs: Vec::new(),
         }
     }

@@ -92,7 +92,10 @@ impl Tree {
     ) -> Result<Ingestion, CheckpointError> {
         let mut blobs = BTreeMap::new();
         for (number, file) in found.blob_files() {
-            blobs.insert(number, self.shared.link_blobs(&format!("{dir}/{}", file.path()), file.info).await?);
+            blobs.insert(
+                number,
+                self.shared.link_blobs(&format!("{dir}/{}", file.path()), file.info.clone()).await?,
+            );
         }
         // By number: of two files the newer one gets the higher number here, too.
         let mut files = BTreeMap::new();

@@ -61,6 +61,7 @@ impl TreeShared {
         *self.behind.borrow_mut() =
             (backlog > Backlog::NONE).then(|| (engine.behind.clone(), engine.backlogs.count(backlog)));
         self.start_compaction();
+        self.start_manifest_rekey();
     }
 
     /// Flushes sealed memtables, oldest first, until there is none.
@@ -215,7 +216,7 @@ impl TreeShared {
             let (removed, parts) = self.cut(excision);
             edit.removed = removed;
             edit.added.extend(parts.iter().map(|(level, table)| (*level, table.info.clone())));
-            edit.blobs.extend(excision.instead.blob_files().values().map(|file| file.info));
+            edit.blobs.extend(excision.instead.blob_files().values().map(|file| file.info.clone()));
             added.extend(parts);
         }
         let removed = edit.removed.clone();
@@ -223,7 +224,7 @@ impl TreeShared {
     }
 
     /// The rest of both, while nobody else writes an edit.
-    async fn put_in_force(
+    pub(super) async fn put_in_force(
         self: &Rc<Self>,
         edit: Edit,
         removed: &[FileNumber],
@@ -258,7 +259,8 @@ impl TreeShared {
             }
             let mut manifest = self.manifest.borrow_mut().take();
             let bytes_max = self.engine.options.manifest_bytes_max;
-            let result = if let Some(manifest) = manifest.as_mut().filter(|it| !it.must_roll_over(bytes_max))
+            let result = if let Some(manifest) =
+                manifest.as_mut().filter(|it| !it.must_roll_over(bytes_max) && !it.has_old_key())
             {
                 manifest.append(&edit).await
             } else {

@@ -92,8 +92,10 @@ impl TreeShared {
             |(level, table): (usize, &Rc<Table>)| Some((table.info.number, (level, span.clip(&table.info)?)));
         let tables: BTreeMap<_, _> = inputs.tables().filter_map(clipped).collect();
         let read = inputs.tables().filter(|(_, table)| tables.contains_key(&table.info.number));
-        let blobs =
-            read.flat_map(|(_, table)| &table.blobs).map(|file| (file.info.number, file.info)).collect();
+        let blobs = read
+            .flat_map(|(_, table)| &table.blobs)
+            .map(|file| (file.info.number, file.info.clone()))
+            .collect();
         let (min, max) = &pick.span;
         let beneath = |level: &Vec<Rc<Table>>| {
             let infos = level.iter().map(|table| &table.info);

@@ -14,6 +14,7 @@ mod jobs;
 mod lending;
 mod open;
 mod output;
+mod rekey;
 mod size;
 mod subcompaction;
 mod view;
@@ -98,6 +99,8 @@ pub(crate) struct TreeShared {
     state: RefCell<State>,
     progress: Arc<Progress>,
     flushing: StdCell<bool>,
+    /// Whether a task is replacing the manifest because of its key.
+    rekeying: StdCell<bool>,
     /// Tasks that compact, or are about to.
     compacting: StdCell<usize>,
     full_compaction: StdCell<compaction::FullCompaction>,
@@ -227,6 +230,7 @@ impl Tree {
             checkpointing: Gate::default(),
             state: RefCell::new(opened.state),
             flushing: StdCell::new(false),
+            rekeying: StdCell::new(false),
             compacting: StdCell::new(0),
             full_compaction: StdCell::default(),
             claims: RefCell::default(),

@@ -137,7 +137,7 @@ pub(super) async fn open_tables(
     let mut blobs = BTreeMap::new();
     for (number, info) in &state.blobs {
         let file = open_file(disk, &blob_path(tree, *number), info.file_bytes()).await?;
-        let opened = BlobFile::new(tree, *info, file, disk.clone(), cache.clone(), reads.clone());
+        let opened = BlobFile::new(tree, info.clone(), file, disk.clone(), cache.clone(), reads.clone());
         blobs.insert(*number, opened);
     }
     let mut tables = Vec::with_capacity(state.tables.len());

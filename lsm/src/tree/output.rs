@@ -149,7 +149,7 @@ impl<'a> Output<'a> {
             (options.compression, options.filter_bits)
         };
         let options = TableOptions { block_bytes, partition_blocks, compression, filter_bits };
-        self.table = Some((writer, TableBuilder::new(origin, options)));
+        self.table = Some((writer, TableBuilder::new(origin, options, engine.keys.new_file_key())));
         Ok(())
     }
 
@@ -172,8 +172,9 @@ impl<'a> Output<'a> {
             let number = self.author.progress.take_number();
             let writer = Writer::create(self.author, blob_path(self.author.progress.tree, number)).await?;
             // Who reads a value waits for it to be unpacked, whatever the level of its table is.
+            let (engine, tree) = (self.author.engine, self.author.progress.tree);
             let builder =
-                BlobBuilder::new(self.author.progress.tree, number, self.author.engine.options.compression);
+                BlobBuilder::new(tree, number, engine.options.compression, engine.keys.new_file_key());
             self.blobs = Some((writer, builder));
         }
         let (writer, builder) = self.blobs.as_mut().expect("just opened");

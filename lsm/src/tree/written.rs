@@ -29,7 +29,7 @@ impl Written {
     pub fn edit(&self, level: usize) -> Edit {
         Edit {
             added: self.tables.iter().map(|(info, _)| (level, info.clone())).collect(),
-            blobs: self.blobs.iter().map(|(info, _)| *info).collect(),
+            blobs: self.blobs.iter().map(|(info, _)| info.clone()).collect(),
             ..Edit::default()
         }
     }
@@ -77,7 +77,7 @@ impl Files {
             }
             for info in &self.blobs {
                 let (file, _) = disk.open(&blob_path(tree, info.number), Access::Read).await?;
-                written.blobs.push((*info, file));
+                written.blobs.push((info.clone(), file));
             }
             Ok(())
         };

@@ -8,6 +8,7 @@ use pinion_lsm::{
     Boundary, Cache, Cell, Compression, Engine, Flaw, Get, KeyRange, OpenError, Options, OwnedCell,
     ReadError, Timestamp, Tree, TreeId,
 };
+use pinion_wal::crypto::Keys;
 use pinion_wal::disk::direct::DirectDisk;
 use pinion_wal::disk::sim::{Fault, Faults, Image, Pattern, SimDisk};
 use pinion_wal::disk::{Cause, Disk, Driver, OpKind, block_on};
@@ -57,7 +58,12 @@ impl<D: Driver> World<D> {
 
     /// The same under other options.
     pub fn with(driver: D, dir: &str, options: Options) -> Self {
-        let disk = Disk::new();
+        Self::with_keys(driver, dir, options, Keys::default())
+    }
+
+    /// The same on a node that may have a key file.
+    pub fn with_keys(driver: D, dir: &str, options: Options, keys: Keys) -> Self {
+        let disk = Disk::new().with_keys(keys);
         let tasks = Tasks::new(Rc::new(Still(StdCell::new(0))));
         let engine = Engine::new(disk.within(dir), tasks.spawner(), Cache::new(4 << 20), options);
         Self { disk, driver, tasks, engine, now: 0 }

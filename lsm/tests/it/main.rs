@@ -9,6 +9,7 @@ mod crash;
 mod crew;
 mod disk;
 mod dropped;
+mod encryption;
 mod excise;
 mod ingest;
 mod memory;

@@ -68,6 +68,8 @@ pub struct Options {
     pub rows: pinion_lsm::Options,
     /// Data groups that become empty although the node has some of their data.
     pub emptied: Vec<GroupId>,
+    /// The keys of an encrypted directory.
+    pub keys: pinion_wal::crypto::Keys,
 }
 
 /// What a node holds of a group.
@@ -217,13 +219,15 @@ pub enum RecoveryError {
 /// # Errors
 /// When the directory cannot be recovered. Damage to a group is no error.
 pub fn plan(driver: &mut dyn Driver, options: &Options) -> Result<Option<Plan>, RecoveryError> {
-    let mut directory = Directory { disk: Disk::new(), driver, options };
+    let mut directory = Directory { disk: Disk::new().with_keys(options.keys.clone()), driver, options };
     let disk = directory.disk.clone();
     let (layout, is_resumed) =
         directory.run(None, layout::load_for_recovery(&disk))?.ok_or(RecoveryError::NoLayout)?;
     if layout.moving_to.is_some() {
         return Err(RecoveryError::Rehoming);
     }
+    let missing_key = |(group, error)| RecoveryError::Tables(group, error);
+    directory.run(None, async { super::keys::check_all(&disk).await.map_err(missing_key) })?;
     let data_groups = layout.data_groups();
     if let Some(group) = options.emptied.iter().find(|group| !data_groups.contains(group)) {
         return Err(RecoveryError::NoGroup(*group));

@@ -27,9 +27,11 @@ use super::sleep::{Sleep, Sleepers};
 use super::snapshots::{Snapshots, remove_leftovers};
 use super::{Groups, Member, OpenError, Options};
 use crate::apply::{Apply, Awaited, Committed, Halt, HaltCause, Lanes, State, ingest};
+use crate::catalog::board::Checkpoint;
 use crate::clock::{Fetched, Grant, Oracle, Word};
 use crate::consensus::node::{Node, Start};
 use crate::consensus::storage::LogPoint;
+use crate::directory::keys;
 use crate::directory::layout::Layout;
 use crate::group::{Group, Late, Machine, Standing};
 use crate::limits::APPLY_COMMANDS_MAX;
@@ -162,6 +164,10 @@ impl Groups {
         let sampling = super::traffic::Sampling::open(&disk, core, layout.cores, &options).await;
         // They are listed again at the next start if this fails.
         let checkpoints = disk.list("").await.unwrap_or_default();
+        // If a key is missing, the replay has stopped at that checkpoint, and has stored nothing about it.
+        let is_own = |checkpoint: &Checkpoint| layout.core_of(GroupId(checkpoint.target)) == core;
+        let held = keys::hold_for_checkpoints(&disk, &checkpoints, is_own).await;
+        held.map_err(|(group, error)| OpenError::Rows { group, error })?;
         let mut groups = Self {
             core,
             layout: Arc::new(layout),

@@ -2,6 +2,8 @@
 //!
 //! Blocks are overwritten in place and never synced, so the file does not delay the log. A block that
 //! is torn or damaged fails its checksum, and only its record is lost. No error here stops the node.
+//!
+//! The file is never encrypted. A node that has a key file stores no key names in it.
 
 use pinion_wal::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
 use pinion_wal::task::{Class, Join, Spawner};
@@ -29,6 +31,14 @@ impl HistoryFile {
         }
         let path = format!("{PREFIX}{:04}", core.0);
         let records = read(disk, &path).await.unwrap_or_default();
+        // A block that is not valid may contain names too.
+        let has_names = records.iter().any(|record| record.as_ref().is_none_or(|it| !it.keys.is_empty()));
+        if has_names && disk.keys().are_configured() {
+            let blocks = records.iter().map(|record| encode(record.as_ref(), disk)).enumerate().collect();
+            if write(disk.clone(), path.clone(), blocks).await.is_err() {
+                let _ = disk.remove(&path).await;
+            }
+        }
         (Self { path, writing: None, has_failed: false }, History::of(records))
     }
 
@@ -39,18 +49,26 @@ impl HistoryFile {
             Some(writing) => writing.take()?.err(),
             None => None,
         };
-        let encode = |block: usize| {
-            let (mut bytes, mut buf) = (Vec::new(), AlignedBuf::zeroed(BLOCK_BYTES));
-            history.records[block].iter().for_each(|record| record.encode(&mut bytes));
-            buf[..bytes.len()].copy_from_slice(&bytes);
-            (block, buf)
-        };
+        let encode = |block: usize| (block, encode(history.records[block].as_ref(), disk));
         let blocks = std::mem::take(&mut history.changed).into_iter().map(encode).collect();
         self.writing =
             Some(spawner.spawn_join(Class::Background, write(disk.clone(), self.path.clone(), blocks)));
         let had_failed = std::mem::replace(&mut self.has_failed, error.is_some());
         error.filter(|_| !had_failed)
     }
+}
+
+fn encode(record: Option<&Record>, disk: &Disk) -> AlignedBuf {
+    let (mut bytes, mut buf) = (Vec::new(), AlignedBuf::zeroed(BLOCK_BYTES));
+    match record {
+        Some(record) if disk.keys().are_configured() => {
+            Record { keys: Vec::new(), ..record.clone() }.encode(&mut bytes)
+        }
+        Some(record) => record.encode(&mut bytes),
+        None => {}
+    }
+    buf[..bytes.len()].copy_from_slice(&bytes);
+    buf
 }
 
 async fn read(disk: &Disk, path: &str) -> Result<Vec<Option<Record>>, DiskError> {

@@ -22,13 +22,12 @@ mod restore;
 mod source;
 mod store;
 
-use std::path::PathBuf;
-
 use chrono::DateTime;
 use clap::{Args, Subcommand};
-use pinion_wal::crypto::KeyRing;
+use pinion_core::node::key_file;
 use rustix::rand::{GetRandomFlags, getrandom};
 
+use crate::key::KeyFile;
 use repository::Repository;
 use store::Store;
 
@@ -68,27 +67,17 @@ pub fn run(job: &Job) -> Result<(String, bool), String> {
 /// How the backups are reached and decrypted, as flags.
 #[derive(Args)]
 struct Access {
-    /// Key file that encrypts the backup. `pinionctl key create` makes one
-    #[arg(long, env = "PINION_ENCRYPTION_KEY_FILE", value_name = "FILE")]
-    encryption_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    key_file: KeyFile,
     /// URL of an S3-compatible service, such as http://127.0.0.1:9000. Default: AWS_ENDPOINT_URL, or else AWS
     #[arg(long, value_name = "URL")]
     s3_endpoint: Option<String>,
 }
 
 impl Access {
-    fn keys(&self) -> Result<Option<KeyRing>, String> {
-        let read = |path: &PathBuf| {
-            let text = pinion_core::host::text_file::read_settings(path).map_err(|error| error.to_string());
-            let keys = text.and_then(|text| KeyRing::parse(&text).map_err(|error| error.to_string()));
-            keys.map_err(|why| format!("cannot use the key file {}: {why}", path.display()))
-        };
-        self.encryption_key_file.as_ref().map(read).transpose()
-    }
-
     /// Opens a directory or a bucket. A missing directory is made if it `creates`.
     fn open(&self, location: &str, creates: bool) -> Result<Repository, String> {
-        let keys = self.keys()?;
+        let keys = self.key_file.path().map(key_file::read).transpose()?;
         Ok(Repository { store: Store::open(location, self.s3_endpoint.as_deref(), creates)?, keys })
     }
 }

@@ -11,6 +11,7 @@ use pinion_shard::layout::{DATA_GROUPS_PER_CORE, Founding};
 use pinion_shard::limits::{DATA_GROUPS_MAX, MEMBERS_MAX, REPLICATION_FACTOR};
 use pinion_shard::recovery::{MARKER, Restore};
 use pinion_shard::{ClusterId, NodeId};
+use pinion_wal::crypto::Keys;
 use pinion_wal::disk::direct::DirectDisk;
 
 use super::repository::{Name, Repository};
@@ -41,7 +42,7 @@ pub struct Options {
     #[command(flatten)]
     access: Access,
     /// Accept an unencrypted backup, although a key file is given
-    #[arg(long, requires = "encryption_key_file")]
+    #[arg(long)]
     plaintext: bool,
 }
 
@@ -133,8 +134,10 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
     let founding =
         Founding { replication_factor: Some(options.replication_factor), ..Founding::alone(cluster, node) };
     crate::offline::raise_file_limit();
+    let data_key = || random().expect("the kernel has just given random bytes");
+    let keys = repository.keys.clone().map(|ring| Keys::new(ring, data_key));
     let (mut disk, settings) =
-        (DirectDisk::new(dir).map_err(|error| stopped(&error))?, crate::recover::settings(&[]));
+        (DirectDisk::new(dir).map_err(|error| stopped(&error))?, crate::recover::settings(&[], keys.unwrap_or_default()));
     let mut restore =
         Restore::open(&mut disk, &settings, founding, groups).map_err(|error| stopped(&error))?;
     let (total, mut timer) = (layers.iter().map(|layer| layer.chunks).sum::<u64>(), EverySecond::new());
@@ -157,9 +160,10 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
     restore.finish(total, point.cut()).map_err(|error| stopped(&error))?;
     std::fs::remove_file(dir.join(MARKER)).map_err(unwritable)?;
     Ok(format!(
-        "restored the state of {} from {} of backups into {groups} groups. Start the server with its users:\n  pinion --data-dir {shown} --aclfile {}",
+        "restored the state of {} from {} of backups into {groups} groups. Start the server with its users:\n  pinion --data-dir {shown} --aclfile {}{}",
         name.time(),
         size(layers.iter().map(|layer| layer.bytes).sum()),
-        dir.join(USERS).display()
+        dir.join(USERS).display(),
+        options.access.key_file.path().map_or_else(String::new, |path| format!(" --encryption-key-file {}", path.display()))
     ))
 }

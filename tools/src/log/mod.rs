@@ -14,9 +14,10 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use pinion_wal::log::RecordType;
 use pinion_wal::log::survey::{Met, Record, Survey, dir_name, segment_number};
-use pinion_wal::{Damage, LogId};
+use pinion_wal::{Damage, LogId, OpenError};
 use serde_json::{Value, json};
 
+use crate::key::KeyFile;
 use crate::offline::Held;
 
 /// Damage of one kind is listed so often, and counted beyond.
@@ -54,6 +55,9 @@ pub struct Dump {
     /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
+    /// The keys
+    #[command(flatten)]
+    pub key_file: KeyFile,
 }
 
 /// What to check, as flags.
@@ -64,6 +68,9 @@ pub struct Verify {
     /// Print one JSON object
     #[arg(long)]
     pub json: bool,
+    /// The keys
+    #[command(flatten)]
+    pub key_file: KeyFile,
 }
 
 /// Does it, into `out`. Answers whether nothing that counts is damaged.
@@ -71,11 +78,11 @@ pub struct Verify {
 /// # Errors
 /// A sentence with the file, and what to do.
 pub fn run(job: &Job, out: &mut dyn Write) -> Result<bool, String> {
-    let (dir, only) = match job {
-        Job::Dump(dump) => (&dump.dir, dump.log),
-        Job::Verify(verify) => (&verify.dir, None),
+    let (dir, only, key_file) = match job {
+        Job::Dump(dump) => (&dump.dir, dump.log, &dump.key_file),
+        Job::Verify(verify) => (&verify.dir, None, &verify.key_file),
     };
-    let held = Held::new(dir)?;
+    let held = Held::new(dir)?.with_keys(key_file.keys()?);
     let logs = logs(&held, only)?;
     match job {
         Job::Dump(job) => {
@@ -93,8 +100,11 @@ pub fn run(job: &Job, out: &mut dyn Write) -> Result<bool, String> {
         Job::Verify(verify) => {
             let mut verdict = Verdict::default();
             for log in logs {
-                match look(&held, log) {
-                    Ok(survey) => verdict.judge(&survey),
+                match survey(&held, log) {
+                    Ok(Ok(survey)) => verdict.judge(&survey),
+                    // That is no verdict on the files.
+                    Ok(Err(error @ OpenError::Key { .. })) => return Err(error.to_string()),
+                    Ok(Err(error)) => verdict.refused.push(error.to_string()),
                     Err(error) => verdict.refused.push(error),
                 }
             }
@@ -124,6 +134,11 @@ pub fn logs(held: &Held, only: Option<u32>) -> Result<Vec<LogId>, String> {
 
 /// Looks at a log without changing it.
 pub fn look(held: &Held, log: LogId) -> Result<Survey, String> {
+    survey(held, log)?.map_err(|error| error.to_string())
+}
+
+/// The outer error is that of reading the files.
+fn survey(held: &Held, log: LogId) -> Result<Result<Survey, OpenError>, String> {
     let dir = dir_name(log);
     let head = held.map(&format!("{dir}/HEAD"))?;
     let mut segments = Vec::new();
@@ -135,7 +150,7 @@ pub fn look(held: &Held, log: LogId) -> Result<Survey, String> {
         }
     }
     let segments: Vec<(u32, &[u8])> = segments.iter().map(|(number, bytes)| (*number, &**bytes)).collect();
-    Survey::of(log, head.as_deref(), &segments).map_err(|error| error.to_string())
+    Ok(Survey::with_keys(held.keys(), log, head.as_deref(), &segments))
 }
 
 const fn name_of(what: RecordType) -> &'static str {

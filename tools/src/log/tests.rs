@@ -122,7 +122,16 @@ fn a_dump_shows_records_with_their_place_keys_and_cut_values() {
 }
 
 fn of(path: &std::path::Path) -> Dump {
-    Dump { dir: path.to_owned(), log: None, group: None, from: 0, limit: 1, values: false, json: false }
+    Dump {
+        dir: path.to_owned(),
+        log: None,
+        group: None,
+        from: 0,
+        limit: 1,
+        values: false,
+        json: false,
+        key_file: KeyFile::default(),
+    }
 }
 
 /// A log as bytes: `HEAD` and the segments.
@@ -204,7 +213,9 @@ fn damage_is_told_with_file_offset_and_remedy() {
     std::fs::write(&file, bytes).expect("it is written");
     let verify = |json| {
         let mut out = Vec::new();
-        let good = run(&Job::Verify(Verify { dir: path.clone(), json }), &mut out).expect("it can be read");
+        let good =
+            run(&Job::Verify(Verify { dir: path.clone(), json, key_file: KeyFile::default() }), &mut out)
+                .expect("it can be read");
         (good, String::from_utf8(out).expect("it is text"))
     };
     let (good, text) = verify(false);
@@ -218,7 +229,8 @@ fn damage_is_told_with_file_offset_and_remedy() {
     assert_eq!((good, &told["good"], &told["damage"][0]["offset"]), (false, &json!(false), &json!(4608)));
     let empty = path.join("log-0000");
     let error =
-        run(&Job::Verify(Verify { dir: empty, json: false }), &mut Vec::new()).expect_err("no logs within");
+        run(&Job::Verify(Verify { dir: empty, json: false, key_file: KeyFile::default() }), &mut Vec::new())
+            .expect_err("no logs within");
     assert!(error.contains("data directory"), "{error}");
     let _ = std::fs::remove_dir_all(&path);
 }

@@ -20,7 +20,7 @@ impl Run<'_> {
             self.report.done.add(kind, 1);
             let disk = SimDisk::from_image(image, self.rng.u64(..), Faults::default());
             let (cores, seed) = (self.rng.u16(1..=2), self.rng.u64(..));
-            let host = match opener.open(disk, cores, seed, self.world()) {
+            let host = match opener.open_with_keys(disk, self.keys(seed), cores, seed, self.world()) {
                 Opening::Ready(host) => *host,
                 Opening::Refused(..) => {
                     self.report.done.add("damage_refused", 1);

@@ -35,6 +35,7 @@ use std::hash::Hasher;
 
 use pinion_core::host::Machine;
 use pinion_core::host::sim::{SimHost, World};
+use pinion_wal::crypto::{KeyRing, Keys};
 use pinion_wal::disk::sim::{Faults, PATTERNS, SimDisk};
 
 pub use counts::{Counts, EVERY_KIND};
@@ -52,6 +53,31 @@ pub trait Opener {
 
     /// Opens a node of `cores` cores, recovery included.
     fn open(&mut self, disk: SimDisk, cores: u16, seed: u64, world: World) -> Opening<Self::Machine>;
+
+    /// The same for a node that has a key file. A machine without encryption ignores the keys.
+    fn open_with_keys(
+        &mut self,
+        disk: SimDisk,
+        _keys: Keys,
+        cores: u16,
+        seed: u64,
+        world: World,
+    ) -> Opening<Self::Machine> {
+        self.open(disk, cores, seed, world)
+    }
+}
+
+/// The key file of a node in the run `run_seed`. One run in 11 has key files, and `number` picks the
+/// current key. No random number is drawn for this, so the other runs are not affected.
+fn key_ring(run_seed: u64, number: u64) -> Option<KeyRing> {
+    run_seed.is_multiple_of(11).then(|| KeyRing::simulated(number))
+}
+
+impl Run<'_> {
+    /// The keys for the start with this seed. Most starts change the current key.
+    fn keys(&self, seed: u64) -> Keys {
+        key_ring(self.plan.seed, seed).map(|ring| Keys::simulated(ring, seed)).unwrap_or_default()
+    }
 }
 
 /// How an opening ended.
@@ -277,7 +303,7 @@ impl<'a> Run<'a> {
             let cores = self.rng.u16(1..=2);
             let seed = self.rng.u64(..);
             self.clock.start();
-            match opener.open(disk, cores, seed, self.world()) {
+            match opener.open_with_keys(disk, self.keys(seed), cores, seed, self.world()) {
                 Opening::Ready(mut host) => {
                     if let Some(disk) = host.disk_mut() {
                         disk.halt_after(None);

@@ -14,6 +14,7 @@ use pinion_shard::members::Register;
 use pinion_shard::rehome::rehome;
 use pinion_shard::{ClusterId, CoreId, Groups, Layout, NodeId, Setup};
 use pinion_wal::Mono;
+use pinion_wal::crypto::Keys;
 use pinion_wal::disk::sim::SimDisk;
 use pinion_wal::disk::{Disk, run_until};
 use pinion_wal::task::Tasks;
@@ -75,8 +76,19 @@ pub struct RealNode;
 impl Opener for RealNode {
     type Machine = TimedCore;
 
-    fn open(&mut self, mut sim: SimDisk, cores: u16, seed: u64, world: World) -> Opening<TimedCore> {
-        let (disk, ticks) = (Disk::new(), SimTicks::new());
+    fn open(&mut self, sim: SimDisk, cores: u16, seed: u64, world: World) -> Opening<TimedCore> {
+        self.open_with_keys(sim, Keys::default(), cores, seed, world)
+    }
+
+    fn open_with_keys(
+        &mut self,
+        mut sim: SimDisk,
+        keys: Keys,
+        cores: u16,
+        seed: u64,
+        world: World,
+    ) -> Opening<TimedCore> {
+        let (disk, ticks) = (Disk::new().with_keys(keys), SimTicks::new());
         let mut options = NodeOptions { world, ..NodeOptions::small(cores, DATA_GROUPS, seed) };
         // Any deletion starts a full compaction soon.
         if seed.is_multiple_of(3) {

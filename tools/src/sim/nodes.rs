@@ -125,7 +125,7 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
     let cores_max = [1, 2, 2, 4][rng.usize(..4)];
     // Little is kept for who is behind, so that the log is read and there are snapshots; where it is enough there is neither.
     let laggard_bytes_max = if rng.u8(..3) == 0 { 4 << 10 } else { 64 << 20 };
-    let options = |_| {
+    let options = |node: usize| {
         let mut options = NodeOptions::small(rng.u16(1..=cores_max), plan.size.groups, plan.seed);
         options.shard.spreads_leaderships = plan.size.spreads;
         options.replication_factor = replication_factor(plan.seed);
@@ -137,6 +137,8 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
         if plan.seed % 5 == 3 {
             options.reads = ReadMode::Replica;
         }
+        // The current keys differ, so every snapshot has to be rewritten.
+        options.key_ring = super::key_ring(plan.seed, node as u64);
         options.shard.linger_ms = reshape::LINGER_MS;
         // About what the log takes, so that everything else waits for tokens.
         options.rows.disk_bytes_per_second = if plan.seed % 8 == 7 { 1 << 20 } else { 0 };

@@ -12,10 +12,12 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use pinion_lsm::survey::{self, BlobPlace, Described, DescribedTable, SurveyedCell, SurveyedRow};
-use pinion_lsm::{Cell, TreeId};
+use pinion_lsm::{Cell, OpenError, TreeId};
 use pinion_shard::{decode_element, decode_row};
+use pinion_wal::crypto::Keys;
 use serde_json::{Value, json};
 
+use crate::key::KeyFile;
 use crate::offline::{Held, Mapped};
 use ranges::Tenure;
 
@@ -44,6 +46,9 @@ pub struct Look {
     /// Print JSON
     #[arg(long)]
     pub json: bool,
+    /// The keys
+    #[command(flatten)]
+    pub key_file: KeyFile,
 }
 
 /// What to print, as flags.
@@ -73,7 +78,7 @@ pub fn run(job: &Job, out: &mut dyn Write) -> Result<bool, String> {
         Job::Verify(look) | Job::Manifest(look) => look,
     };
     let target = Target::of(look)?;
-    let held = Held::new(&target.root)?;
+    let held = Held::new(&target.root)?.with_keys(look.key_file.keys()?);
     let mut broken: Option<io::Error> = None;
     let mut say = |line: &str| {
         if broken.is_none() {
@@ -90,7 +95,7 @@ pub fn run(job: &Job, out: &mut dyn Write) -> Result<bool, String> {
             verdict.unused.push(survey::dir_name(tree));
             continue;
         }
-        let described = match describe(&held, tree) {
+        let described = match describe(&held, tree)? {
             Ok(described) => described,
             Err(error) => {
                 verdict.damage.push(error);
@@ -116,7 +121,7 @@ pub fn run(job: &Job, out: &mut dyn Write) -> Result<bool, String> {
         held.names("")?.into_iter().filter(|name| target.tree.is_none() && name.starts_with("handover-"))
     {
         match job {
-            Job::Verify(_) => verdict.checkpoint(&target.root, &name)?,
+            Job::Verify(_) => verdict.checkpoint(&target.root, &name, held.keys())?,
             Job::Manifest(look) if !look.json => {
                 say(&format!("{name}: a checkpoint of a split, merge or move. Name it to see its tables"));
             }
@@ -198,14 +203,21 @@ impl Target {
     }
 }
 
-fn describe(held: &Held, tree: TreeId) -> Result<Described, String> {
+/// The outer error is a missing key, and the inner one damage.
+fn describe(held: &Held, tree: TreeId) -> Result<Result<Described, String>, String> {
     let dir = survey::dir_name(tree);
     let file = |name: &str| {
         let path = format!("{dir}/{name}");
         held.map(&path)?.ok_or_else(|| missing(&path))
     };
-    let name = survey::current(tree, &file("CURRENT")?).map_err(|e| e.to_string())?;
-    survey::describe(tree, &name, &file(&name)?).map_err(|e| e.to_string())
+    let read = || -> Result<_, String> {
+        let name = survey::current(tree, &file("CURRENT")?).map_err(|e| e.to_string())?;
+        Ok(survey::describe_with_keys(held.keys(), tree, &name, &file(&name)?))
+    };
+    match read() {
+        Ok(Err(error @ OpenError::Key { .. })) => Err(error.to_string()),
+        read => Ok(read.and_then(|described| described.map_err(|e| e.to_string()))),
+    }
 }
 
 /// A key as clients name it; what is no such key, byte for byte.
@@ -234,14 +246,14 @@ struct Blobs<'a> {
 }
 
 impl Blobs<'_> {
-    fn value(&mut self, place: &BlobPlace) -> Result<Vec<u8>, String> {
+    fn value(&mut self, table: &DescribedTable, place: &BlobPlace) -> Result<Vec<u8>, String> {
         let file = place.file();
         if self.open.as_ref().is_none_or(|(open, _)| *open != file) {
             let bytes = self.held.map(&file)?.ok_or_else(|| missing(&file))?;
             self.open = Some((file, bytes));
         }
         let (_, bytes) = self.open.as_ref().expect("just opened");
-        place.value(bytes).map_err(|error| error.to_string())
+        table.value(place, bytes).map_err(|error| error.to_string())
     }
 }
 
@@ -252,7 +264,12 @@ fn missing(file: &str) -> String {
     )
 }
 
-fn value_text(cell: SurveyedCell<'_>, whole: bool, blobs: &mut Blobs<'_>) -> Result<String, String> {
+fn value_text(
+    table: &DescribedTable,
+    cell: SurveyedCell<'_>,
+    whole: bool,
+    blobs: &mut Blobs<'_>,
+) -> Result<String, String> {
     Ok(match cell {
         SurveyedCell::Here(Cell::Tombstone) => "gone".into(),
         SurveyedCell::Here(Cell::Inline(bytes)) if whole || bytes.len() <= VALUE_BYTES_SHOWN => {
@@ -261,7 +278,7 @@ fn value_text(cell: SurveyedCell<'_>, whole: bool, blobs: &mut Blobs<'_>) -> Res
         SurveyedCell::Here(Cell::Inline(bytes)) => {
             format!("\"{}\"… ({} bytes)", bytes[..VALUE_BYTES_SHOWN].escape_ascii(), bytes.len())
         }
-        SurveyedCell::Blob(place) if whole => format!("\"{}\"", blobs.value(&place)?.escape_ascii()),
+        SurveyedCell::Blob(place) if whole => format!("\"{}\"", blobs.value(table, &place)?.escape_ascii()),
         SurveyedCell::Blob(place) => {
             format!("{} bytes in {} at {}", place.value_bytes(), place.file(), place.offset())
         }
@@ -296,7 +313,7 @@ fn rows(
         }
         printed += 1;
         let key = key_text(row.key);
-        let value = value_text(row.cell, dump.values, &mut blobs)
+        let value = value_text(table, row.cell, dump.values, &mut blobs)
             .unwrap_or_else(|error| damage.get_or_insert(error).clone());
         say(&if dump.look.json {
             json!({
@@ -377,10 +394,10 @@ struct Verdict {
 
 impl Verdict {
     /// Verifies the checkpoint `name` in a data directory. A replay of the log may need it.
-    fn checkpoint(&mut self, root: &Path, name: &str) -> Result<(), String> {
-        let (held, mut own) = (Held::new(&root.join(name))?, Self::default());
+    fn checkpoint(&mut self, root: &Path, name: &str, keys: &Keys) -> Result<(), String> {
+        let (held, mut own) = (Held::new(&root.join(name))?.with_keys(keys.clone()), Self::default());
         for tree in held.names("")?.iter().filter_map(|name| survey::tree_named(name)) {
-            match describe(&held, tree) {
+            match describe(&held, tree)? {
                 Ok(described) => own.tree(&held, &described, None)?,
                 Err(error) => own.damage.push(error),
             }
@@ -411,7 +428,7 @@ impl Verdict {
             let mut damage = None;
             let mut with = |row: SurveyedRow<'_>| {
                 if let SurveyedCell::Blob(place) = row.cell {
-                    damage = damage.take().or_else(|| blobs.value(&place).err());
+                    damage = damage.take().or_else(|| blobs.value(table, &place).err());
                 }
                 true
             };

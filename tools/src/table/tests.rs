@@ -51,7 +51,7 @@ fn make(name: &str) -> PathBuf {
 }
 
 fn look(path: &Path, json: bool) -> Look {
-    Look { path: path.to_owned(), group: None, json }
+    Look { path: path.to_owned(), group: None, json, key_file: KeyFile::default() }
 }
 
 fn output(job: &Job) -> (bool, String) {

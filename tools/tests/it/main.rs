@@ -7,6 +7,7 @@ mod cluster;
 mod compat;
 mod discard;
 mod doors;
+mod encryption;
 mod grafana;
 mod house;
 mod latency;

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use super::model::Model;
 use super::script::{Script, Step};
 use super::{Plan, Report, Workload};
+use crate::crypto::{KeyRing, Keys};
 use crate::disk::sim::{Faults, Image, Pattern, SimDisk};
 use crate::disk::{Disk, Driver, run_until};
 use crate::{GroupId, LogId, Mono, OpenError, Options, Recovered, Wal, rehome};
@@ -69,10 +70,14 @@ fn sim(image: Image, seed: u64) -> SimDisk {
     SimDisk::from_image(image, seed, Faults::default())
 }
 
-/// Opens the log of an image.
+/// Opens the log of an image. A key file is given only after the log has asked for one.
 fn open(image: Image, seed: u64) -> Result<(Disk, SimDisk, Wal, Recovered), OpenError> {
-    let (disk, mut sim) = (Disk::new(), sim(image, seed));
-    let opened = run_until(&disk, &mut sim, None, Wal::open(&disk, LOG, Options::tiny()));
+    let (mut disk, mut sim) = (Disk::new(), sim(image, seed));
+    let mut opened = run_until(&disk, &mut sim, None, Wal::open(&disk, LOG, Options::tiny()));
+    if let Ok(Err(OpenError::Key { .. })) = opened {
+        disk = Disk::new().with_keys(Keys::simulated(KeyRing::simulated(seed), seed));
+        opened = run_until(&disk, &mut sim, None, Wal::open(&disk, LOG, Options::tiny()));
+    }
     let (wal, recovered) = opened.expect("an open without faults ends")?;
     Ok((disk, sim, wal, recovered))
 }
@@ -83,7 +88,7 @@ fn check_one(image: &Image, model: &Model, seed: u64, report: &mut Report) -> Re
     // Crash inside the recovery, once per point, at a place that moves.
     if seed.is_multiple_of(8) {
         let halt = fastrand::Rng::with_seed(seed).u64(1..=sim.completed());
-        let (disk, mut sim) = (Disk::new(), self::sim(image.clone(), seed));
+        let (disk, mut sim) = (Disk::new().with_keys(disk.keys()), self::sim(image.clone(), seed));
         sim.halt_after(Some(halt));
         drop(run_until(&disk, &mut sim, None, Wal::open(&disk, LOG, Options::tiny())));
         report.crashes += 1;
@@ -206,7 +211,7 @@ fn run_seed(plan: &Plan, seed: u64, report: &Rc<RefCell<Report>>) {
 
 /// One life of a log. Answers the model if it is to be crashed and opened again.
 fn live(driver: &mut Observed, script: &mut Script, steps: &mut usize) -> Option<Model> {
-    let (disk, models) = (Disk::new(), driver.models.clone());
+    let (disk, models) = (script.disk(), driver.models.clone());
     let opened = run_until(&disk, driver, None, Wal::open(&disk, LOG, Options::tiny()));
     let Ok(Ok((mut wal, _))) = opened else {
         driver.report.borrow_mut().failures.push(format!("{}: cannot be opened", driver.name));
@@ -232,6 +237,10 @@ fn live(driver: &mut Observed, script: &mut Script, steps: &mut usize) -> Option
                 0
             }
             Step::Reopen => return take(&models),
+            Step::Rekey(ring) => {
+                disk.keys().replace(ring).expect("it has all keys");
+                0
+            }
         };
         while operations > 0 {
             operations -= 1;
@@ -337,16 +346,20 @@ pub fn fail_nth(plan: &Plan, for_ever: bool) -> Report {
 /// Runs a workload until the log is poisoned or the workload ends.
 fn faulty_life(plan: &Plan, seed: u64, nth: u64, for_ever: bool) -> (Model, SimDisk) {
     let faults = Faults::default().fail_nth(nth, for_ever);
-    let (disk, mut sim) = (Disk::new(), SimDisk::new(seed, faults));
+    let mut script = Script::new(plan.workload, seed);
+    let (disk, mut sim) = (script.disk(), SimDisk::new(seed, faults));
     let mut model = Model::default();
     let opened = run_until(&disk, &mut sim, None, Wal::open(&disk, LOG, Options::tiny()));
     let Ok(Ok((mut wal, _))) = opened else { return (model, sim) };
-    let mut script = Script::new(plan.workload, seed);
     let mut now = Mono(1);
     for _ in 0..plan.steps {
         let operations = match script.step(&mut wal, &mut model) {
             Step::Flush { operations, .. } => operations,
             Step::Settle => 50,
+            Step::Rekey(ring) => {
+                disk.keys().replace(ring).expect("it has all keys");
+                0
+            }
             _ => 0,
         };
         for _ in 0..=operations {

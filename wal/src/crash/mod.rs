@@ -33,11 +33,19 @@ pub enum Workload {
     Reopen,
     /// Groups that move from one log to two and back, interrupted anywhere.
     Rehome,
+    /// Like `Reopen`, with encryption and changes of the current key.
+    Rekey,
 }
 
 /// All workloads.
-pub const WORKLOADS: [Workload; 5] =
-    [Workload::Append, Workload::Recycle, Workload::Rewrite, Workload::Reopen, Workload::Rehome];
+pub const WORKLOADS: [Workload; 6] = [
+    Workload::Append,
+    Workload::Recycle,
+    Workload::Rewrite,
+    Workload::Reopen,
+    Workload::Rehome,
+    Workload::Rekey,
+];
 
 /// How much to do.
 #[derive(Clone, Debug)]

@@ -4,6 +4,8 @@ use bytes::Bytes;
 
 use super::Workload;
 use super::model::{Model, ModelGroup, Op};
+use crate::crypto::{KeyRing, Keys};
+use crate::disk::Disk;
 use crate::{Entry, EntryRef, GroupId, HardState, LogIndex, Position, Term, Wal};
 
 const GROUPS: u32 = 5;
@@ -22,6 +24,8 @@ pub(super) enum Step {
     Rewrite,
     /// Crash and open again.
     Reopen,
+    /// Put this key file in force.
+    Rekey(KeyRing),
 }
 
 pub(super) struct Script {
@@ -36,6 +40,13 @@ impl Script {
         Self { rng: fastrand::Rng::with_seed(seed), workload, count: 0 }
     }
 
+    /// The disk of the next process.
+    pub fn disk(&self) -> Disk {
+        let keys =
+            (self.workload == Workload::Rekey).then(|| Keys::simulated(KeyRing::simulated(0), self.count));
+        Disk::new().with_keys(keys.unwrap_or_default())
+    }
+
     /// Appends a record, or says what else to do.
     pub fn step(&mut self, wal: &mut Wal, model: &mut Model) -> Step {
         match self.rng.u32(..100) {
@@ -47,6 +58,8 @@ impl Script {
             90..93 => Step::Settle,
             93..96 if matches!(self.workload, Workload::Rewrite | Workload::Reopen) => Step::Rewrite,
             96..98 if self.workload == Workload::Reopen => Step::Reopen,
+            93 if self.workload == Workload::Rekey => Step::Reopen,
+            94 if self.workload == Workload::Rekey => Step::Rekey(KeyRing::simulated(self.rng.u64(..))),
             _ => Step::Flush { idle: true, operations: 8 },
         }
     }
@@ -124,7 +137,8 @@ impl Script {
     }
 
     fn first(&mut self, group: GroupId, state: &ModelGroup, wal: &mut Wal, model: &mut Model) {
-        let laggard = group == LAGGARD && matches!(self.workload, Workload::Rewrite | Workload::Reopen);
+        let laggard = group == LAGGARD
+            && matches!(self.workload, Workload::Rewrite | Workload::Reopen | Workload::Rekey);
         if self.workload == Workload::Append || laggard && self.rng.u32(..10) != 0 {
             return;
         }

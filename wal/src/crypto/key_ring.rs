@@ -76,6 +76,14 @@ impl KeyRing {
         Self { keys: vec![(id, secret)], current: Some(id) }
     }
 
+    /// A ring with two fixed keys, for simulations. By `number` modulo 3, the first one is current, the
+    /// second one, or none.
+    #[must_use]
+    pub fn simulated(number: u64) -> Self {
+        let keys = Vec::from([[1; KEY_BYTES], [2; KEY_BYTES]].map(|secret| (id_of(&secret), secret)));
+        Self { current: keys.get((number % 3) as usize).map(|(id, _)| *id), keys }
+    }
+
     /// Parses a key file. A byte order mark, CRLF, blank lines and comments are accepted.
     ///
     /// # Errors

@@ -1,7 +1,9 @@
 //! Encryption at rest: AES-256-GCM with data keys that the keys of a key file wrap.
 //!
 //! A [`KeyRing`] is a parsed key file. It makes and unwraps [`DataKey`]s, which encrypt the data.
-//! This module reads no file and draws no randomness: the caller supplies both.
+//! A running node shares its ring as [`Keys`], which logs and trees get from their
+//! [`Disk`](crate::disk::Disk). This module reads no file and draws no randomness: the caller
+//! supplies both.
 //!
 //! ```
 //! use pinion_wal::crypto::{KeyRing, nonce};
@@ -20,11 +22,15 @@
 
 mod data_key;
 mod key_ring;
+mod keys;
+mod message;
 #[cfg(test)]
 mod tests;
 
 pub use data_key::{DataKey, NONCE_BYTES, NotAuthentic, TAG_BYTES, WRAPPED_KEY_BYTES, WrappedKey, nonce};
 pub use key_ring::{KEYS_MAX, KeyError, KeyFileError, KeyId, KeyRing};
+pub use keys::{FileKey, KeyInUse, Keys};
+pub use message::{Opener, Sealer, Unopened};
 
 /// The length of every key, in bytes.
 pub const KEY_BYTES: usize = 32;

@@ -13,6 +13,7 @@ use super::{
     Access, AlignedBuf, BLOCK_BYTES, DiskError, DiskOp, Done, FileId, OpId, Outcome, SECTOR_BYTES,
     Submission, SyncKind, SyncTimes,
 };
+use crate::crypto::Keys;
 
 /// A queue of completions for a part that polls (the log), as opposed to one that awaits (a job).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +41,7 @@ struct Shared {
     closing: BTreeMap<OpId, FileId>,
     /// Durable operations that are measured.
     timed: BTreeMap<OpId, Rc<SyncTimes>>,
+    keys: Keys,
 }
 
 struct OpenFile {
@@ -68,6 +70,19 @@ impl Disk {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Sets the keys for this handle and all its clones. Call it before a log or an engine is opened.
+    #[must_use]
+    pub fn with_keys(self, keys: Keys) -> Self {
+        self.shared.borrow_mut().keys = keys;
+        self
+    }
+
+    /// The keys with which logs and trees on this disk encrypt their data. The disk itself encrypts nothing.
+    #[must_use]
+    pub fn keys(&self) -> Keys {
+        self.shared.borrow().keys.clone()
     }
 
     /// The same disk, through a handle whose durable operations are measured, as are those of its clones.

@@ -9,7 +9,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use crate::disk::{Access, AlignedBuf, Arena, BLOCK_BYTES, Cause, Disk, DiskError};
+use crate::disk::{Access, AlignedBuf, Arena, BLOCK_BYTES, Cause, Disk, DiskError, FileId};
 use crate::mapping::HUGE_PAGE_BYTES;
 use crate::{GroupId, Mono, planted};
 
@@ -31,6 +31,8 @@ pub(super) enum Outcome {
         free_bytes: u64,
     },
     Read(Piece),
+    /// A file was overwritten with zeros. That happens in place, so a failure stops the log.
+    Wiped(SegmentFile, Result<(), DiskError>),
     /// The head is written in place, as a flush is: a failure stops the log, also a lack of space (under copy on write).
     Told(Result<Head, DiskError>),
 }
@@ -49,6 +51,8 @@ pub(super) struct Background {
     /// Files that nobody needs and whose size is not that of a segment: they come to rest, and are given back.
     pub unfit: Vec<SegmentFile>,
     pub pool: Pool,
+    /// Whether the open has left files with damage out of all these lists.
+    pub keeps_damaged_files: bool,
     /// Of the segment that is being built.
     pub pace: Pace,
     /// The number of the next file.
@@ -152,16 +156,21 @@ async fn fill(disk: &Disk, path: &str, bytes: u64, pace: &Pace) -> Result<(), Di
     let (file, _) = disk.open(path, Access::CreateNew).await?;
     let filled = async {
         disk.preallocate(file, bytes).await?;
-        let mut buf = zeros(Pace::longest(bytes));
-        let mut offset = 0;
-        while offset < bytes {
-            let len = pace.next(offset, bytes).await;
-            buf = disk.write(file, offset, buf, len, false).await?;
-            offset += len as u64;
-        }
-        disk.sync(file).await
+        write_zeros(disk, file, bytes, pace).await
     };
     let filled = filled.await;
     disk.close(file).await?;
     filled
+}
+
+/// Overwrites the first `bytes` of a file with zeros, and syncs it.
+pub(super) async fn write_zeros(disk: &Disk, file: FileId, bytes: u64, pace: &Pace) -> Result<(), DiskError> {
+    let mut buf = zeros(Pace::longest(bytes));
+    let mut offset = 0;
+    while offset < bytes {
+        let len = pace.next(offset, bytes).await;
+        buf = disk.write(file, offset, buf, len, false).await?;
+        offset += len as u64;
+    }
+    disk.sync(file).await
 }

@@ -2,8 +2,9 @@
 
 use thiserror::Error;
 
+use crate::crypto::KeyError;
 use crate::disk::DiskError;
-use crate::{GroupId, LogId};
+use crate::{GroupId, LogId, LogIndex};
 
 /// Records that may have been acknowledged and cannot be read any more.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -65,6 +66,27 @@ pub enum OpenError {
         dir: String,
         /// Of segments or blocks.
         number: u64,
+    },
+    /// A key is missing. The log is not damaged.
+    #[error("{file} cannot be read: {error}")]
+    Key {
+        /// The file, or the directory of the log.
+        file: String,
+        /// Which key.
+        error: KeyError,
+    },
+    /// An encrypted entry has correct checksums, but is not what was written.
+    #[error(
+        "entry {index} of group {group} in {file} fails authentication: another program has modified it. \
+         In a cluster, rebuild this node from its peers. On a single node, restore the data directory"
+    )]
+    NotAuthentic {
+        /// The file.
+        file: String,
+        /// The group.
+        group: GroupId,
+        /// The entry.
+        index: LogIndex,
     },
     /// The log cannot be written.
     #[error("the log cannot be written: {0}")]

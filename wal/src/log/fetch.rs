@@ -5,9 +5,11 @@
 
 use std::collections::VecDeque;
 
+use crate::crypto::Opener;
 use crate::disk::{AlignedBuf, BLOCK_BYTES, Disk};
 use crate::{GroupId, LogId, LogIndex};
 
+use super::encryption::open_body;
 use super::error::{Damage, ReadError};
 use super::format::{
     Block, BlockHeader, Fragment, RECORD_HEADER_BYTES, RecordHeader, RecordType, SECTOR_BYTES, copy_records,
@@ -63,6 +65,7 @@ impl Wal {
             stable: self.stable_block,
             ahead: addresses.unwrap_or_default(),
             window: None,
+            opener: Opener::new(self.disk.keys()),
         };
         fetch.entries(group, first, bytes)
     }
@@ -78,6 +81,7 @@ struct Fetch {
     /// Of the entries that are still to come.
     ahead: VecDeque<Address>,
     window: Option<Window>,
+    opener: Opener,
 }
 
 /// The blocks that were read last.
@@ -132,12 +136,10 @@ impl Fetch {
                 {
                     self.copy(&mut at, header.bytes as usize, &mut data).await?;
                     if matches!(header.fragment, Fragment::Full | Fragment::Last) {
-                        return Ok(Some(Entry {
-                            index,
-                            term: header.term,
-                            kind: header.kind,
-                            data: data.into(),
-                        }));
+                        // The log holds the keys of its segments, so a failure is damage.
+                        let data = open_body(&mut self.opener, self.log, &header, data.into());
+                        let data = data.map_err(|_| self.damage(block, 0, index.0 as u32, 0))?;
+                        return Ok(Some(Entry { index, term: header.term, kind: header.kind, data }));
                     }
                 }
                 _ => return Err(self.damage(block, 0, index.0 as u32, header.index.0 as u32).into()),

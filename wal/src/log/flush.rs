@@ -145,6 +145,9 @@ impl Wal {
     /// Takes completions and moves background work on. Answers the stable position: every record up to it is durable.
     pub fn poll(&mut self, now: Mono) -> Result<Position, Poison> {
         self.now = self.now.max(now);
+        if self.encryption.is_some() {
+            self.follow_keys();
+        }
         self.poll_with(&mut Context::from_waker(Waker::noop()))
     }
 
@@ -213,6 +216,9 @@ impl Wal {
         while let Some((segment, _)) =
             self.retiring.pop_front_if(|(segment, told)| self.stable_block > *told && !segment.is_read())
         {
+            if let Some(encryption) = &mut self.encryption {
+                encryption.note_dropped(&segment);
+            }
             match segment.file {
                 // Of another size when an earlier open had other options.
                 Some(file) if file.blocks != self.options.segment_blocks() => {
@@ -273,6 +279,14 @@ impl Wal {
                 }
                 Some(Ok(Outcome::Woken(file))) => {
                     self.background.ready.push(file);
+                    self.submit_closed();
+                }
+                Some(Ok(Outcome::Wiped(file, wiped))) => {
+                    self.background.ready.push(file);
+                    if let Err(error) = wiped {
+                        return self.poison(error);
+                    }
+                    self.encryption.iter_mut().for_each(|encryption| encryption.note_wiped(file));
                     self.submit_closed();
                 }
                 Some(Ok(Outcome::Rests { files, free_bytes })) => {
@@ -366,7 +380,7 @@ impl Wal {
         std::future::poll_fn(|cx| {
             // Until nothing is left that ends now: what goes on has been polled, and wakes this.
             while let Some(ended) = self.background.poll(cx) {
-                if let Ok(Outcome::Built(file) | Outcome::Woken(file)) = ended {
+                if let Ok(Outcome::Built(file) | Outcome::Woken(file) | Outcome::Wiped(file, _)) = ended {
                     self.background.ready.push(file);
                 }
             }
@@ -418,7 +432,11 @@ impl Wal {
         let retry = self.background.retry.filter(|_| !self.background.is_busy());
         let is_paced = self.background.has_job() && self.background.pace.urgency() == Urgency::Beside;
         let quiet = is_paced.then_some(self.batching.quiet_at);
-        [wait, marker, retry, quiet, self.pool_deadline()].into_iter().flatten().min()
+        let next = [wait, marker, retry, quiet, self.pool_deadline()].into_iter().flatten().min();
+        match &self.encryption {
+            None => next,
+            Some(encryption) => next.into_iter().chain(encryption.next_deadline(self.now)).min(),
+        }
     }
 
     fn waited_at(&self, since: Mono) -> Mono {

@@ -248,6 +248,8 @@ pub(super) struct RecordHeader {
     pub record: RecordType,
     pub fragment: Fragment,
     pub kind: u8,
+    /// Whether the body, once its fragments are joined, is a sealed message.
+    pub is_sealed: bool,
     pub group: GroupId,
     /// Counts the records of a group in this log, from 1; the number of the last one in summaries and `Seen`.
     pub sequence: u32,
@@ -265,6 +267,7 @@ impl RecordHeader {
             record,
             fragment: Fragment::Full,
             kind: 0,
+            is_sealed: false,
             group,
             sequence,
             home,
@@ -280,6 +283,7 @@ impl RecordHeader {
         to[4] = self.record as u8;
         to[5] = self.fragment as u8;
         to[6] = self.kind;
+        to[7] = self.is_sealed.into();
         to[8..12].copy_from_slice(&self.group.0.to_le_bytes());
         to[12..16].copy_from_slice(&self.sequence.to_le_bytes());
         to[16..24].copy_from_slice(&self.index.0.to_le_bytes());
@@ -319,6 +323,7 @@ impl RecordHeader {
             record,
             fragment,
             kind: from[6],
+            is_sealed: from[7] != 0,
             group: GroupId(u32_at(from, 8)),
             sequence: u32_at(from, 12),
             index: LogIndex(u64_at(from, 16)),

@@ -5,9 +5,11 @@
 //! counts only if `start <= number < end` of its incarnation; so nothing that was cut can come back.
 
 use crate::LogId;
+use crate::crypto::KeyId;
 use crate::disk::twin::{self, TwinError};
 use crate::disk::{Disk, DiskError};
 
+use super::encryption::KeySet;
 use super::error::{Damage, OpenError};
 use super::format::{BlockHeader, u32_at, u64_at};
 use super::group::LossMark;
@@ -16,6 +18,8 @@ use super::wal::Wal;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"PWHD");
 const VERSION: u32 = 2;
+/// The version of a head that lists keys. A program without encryption refuses it.
+const ENCRYPTED_VERSION: u32 = 3;
 const HEADER_BYTES: usize = 64;
 const LIFE_BYTES: usize = 24;
 
@@ -41,6 +45,8 @@ pub(super) struct Head {
     pub accepted: BlockNumber,
     /// Damage that was found and nobody has accepted. What told it may be gone.
     pub damage: Option<LossMark>,
+    /// The keys that may occur in the files of the log.
+    pub keys: KeySet,
 }
 
 impl Head {
@@ -75,13 +81,14 @@ impl Head {
         lives.retain(|life| life.start < life.end && life.end > base);
         let incarnation = Incarnation(self.incarnation().0 + 1);
         lives.push(Life { incarnation, start: end, end: BlockNumber(u64::MAX) });
-        Self { lives, oldest, stable: end, accepted: self.accepted, damage }
+        Self { lives, oldest, stable: end, accepted: self.accepted, damage, keys: self.keys.clone() }
     }
 
     pub fn encode(&self, log: LogId) -> Vec<u8> {
         let mut to = Vec::with_capacity(HEADER_BYTES + self.lives.len() * LIFE_BYTES);
         to.extend_from_slice(&MAGIC.to_le_bytes());
-        to.extend_from_slice(&VERSION.to_le_bytes());
+        let is_plain = self.keys == KeySet::default();
+        to.extend_from_slice(&if is_plain { VERSION } else { ENCRYPTED_VERSION }.to_le_bytes());
         to.extend_from_slice(&log.0.to_le_bytes());
         let count = u32::try_from(self.lives.len()).expect("fewer lives than segments");
         to.extend_from_slice(&count.to_le_bytes());
@@ -99,6 +106,9 @@ impl Head {
             to.extend_from_slice(&life.start.0.to_le_bytes());
             to.extend_from_slice(&life.end.0.to_le_bytes());
         }
+        if !is_plain {
+            to.extend(self.keys.0.iter().flat_map(|id| id.map_or(0, |id| id.0).to_le_bytes()));
+        }
         to
     }
 
@@ -109,14 +119,23 @@ impl Head {
         if from.len() < 8 || u32_at(from, 0) != MAGIC {
             return Err(damage(0, MAGIC, from.first_chunk().map_or(0, |first| u32::from_le_bytes(*first))));
         }
-        if u32_at(from, 4) != VERSION {
-            let found = u32_at(from, 4);
-            return Err(OpenError::Version { file: file.to_owned(), found, known: VERSION });
+        let version = u32_at(from, 4);
+        if ![VERSION, ENCRYPTED_VERSION].contains(&version) {
+            return Err(OpenError::Version {
+                file: file.to_owned(),
+                found: version,
+                known: ENCRYPTED_VERSION,
+            });
         }
-        let lives = from.get(HEADER_BYTES..).unwrap_or_default();
-        if from.len() < HEADER_BYTES || lives.len() != u32_at(from, 12) as usize * LIFE_BYTES {
-            return Err(damage(12, (lives.len() / LIFE_BYTES) as u32, u32_at(from, 12)));
-        }
+        let rest =
+            from.get(HEADER_BYTES..).ok_or_else(|| damage(12, HEADER_BYTES as u32, from.len() as u32))?;
+        let has_keys = |keys: &[u8]| keys.len().is_multiple_of(4) && keys.is_empty() == (version == VERSION);
+        let parts = rest.split_at_checked(u32_at(from, 12) as usize * LIFE_BYTES);
+        let Some((lives, keys)) = parts.filter(|(_, keys)| has_keys(keys)) else {
+            return Err(damage(12, (rest.len() / LIFE_BYTES) as u32, u32_at(from, 12)));
+        };
+        let ids = keys.chunks_exact(4).map(|id| Some(KeyId(u32_at(id, 0))).filter(|id| id.0 != 0));
+        let keys = if keys.is_empty() { KeySet::default() } else { KeySet(ids.collect()) };
         let found = LogId(u32_at(from, 8));
         if found != log {
             return Err(OpenError::WrongLog { file: file.to_owned(), found, expected: log });
@@ -142,6 +161,7 @@ impl Head {
             stable: BlockNumber(u64_at(from, 24)),
             accepted: BlockNumber(u64_at(from, 32)),
             damage: mark,
+            keys,
         })
     }
 
@@ -169,8 +189,11 @@ impl Head {
 impl Wal {
     /// The head that must be written next, if the one on the disk is not good enough: a segment was begun and is stable
     /// in part, one is not needed any more (an open would keep it in memory), or damage was accepted and the
-    /// summaries that say what is left are stable.
+    /// summaries that say what is left are stable; or the list of keys has changed.
     pub(super) fn head_due(&self) -> Option<Head> {
+        if let Some(keys) = self.encryption.as_ref().and_then(|it| it.keys_due(&self.head.keys)) {
+            return Some(Head { keys, stable: self.stable_block, oldest: self.oldest, ..self.head.clone() });
+        }
         let newest = self.segments.back().filter(|_| self.current)?;
         let begun = self.stable_block > newest.base && self.head.stable <= newest.base;
         let accepted = self.accepting.filter(|(_, told)| self.stable >= *told);
@@ -203,10 +226,7 @@ impl Wal {
         if self.head.damage.is_some() && self.accepting.is_none() {
             // A new segment begins with the summaries of all groups: whatever is damaged below them, they tell who lost
             // something.
-            self.close_buffer();
-            self.current = false;
-            self.open_buffer();
-            self.marked = false;
+            self.start_segment();
             self.accepting = self.segments.back().map(|segment| (segment.base, self.appended));
         }
         true

@@ -26,6 +26,7 @@
 mod background;
 mod batching;
 mod buffer;
+mod encryption;
 mod error;
 mod fetch;
 mod flush;

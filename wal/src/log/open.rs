@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::crypto::{Keys, Opener, Unopened};
 use crate::disk::{BLOCK_BYTES, Cause, Disk, DiskError};
 use crate::{GroupId, LogId, Mono, planted};
 
 use super::background::{Background, build_segment};
 use super::batching::Batching;
+use super::encryption::{Encryption, open_body};
 use super::error::{Damage, OpenError};
 use super::format::{BLOCK_PAYLOAD_BYTES, COUNT_MAX, RECORD_HEADER_BYTES};
 use super::head::Head;
@@ -14,7 +16,7 @@ use super::ids::{Incarnation, Position};
 use super::options::Options;
 use super::pool::{self, Pool};
 use super::read::{self, Scanned};
-use super::records::Assembler;
+use super::records::{Assembler, Record};
 use super::replay::{RecoveredGroup, Replay};
 use super::scan::{self, Chain, Found};
 use super::wal::{SegmentFile, Wal};
@@ -66,16 +68,18 @@ impl Wal {
         let names = list_or_create(disk, &dir).await?;
         let numbers: Vec<u32> =
             names.iter().filter_map(|name| name.strip_prefix("segment-")?.parse().ok()).collect();
-        let head = match Head::read(disk, log, &dir).await? {
+        let is_new = numbers.is_empty() && !names.iter().any(|name| Pool::number(name).is_some());
+        let mut head = match Head::read(disk, log, &dir).await? {
             Some(head) => head,
-            None if numbers.is_empty() && !names.iter().any(|name| Pool::number(name).is_some()) => {
-                Head::default()
-            }
+            None if is_new => Head::default(),
             None => {
                 let file = format!("{dir}/HEAD");
                 return Err(OpenError::Head(Damage { file, offset: 0, expected: 1, found: 0 }));
             }
         };
+        let keys = disk.keys();
+        let mut encryption = Encryption::open(&keys, &mut head.keys, is_new)
+            .map_err(|error| OpenError::Key { file: dir.clone(), error })?;
         let files = read::read_segments(disk, &dir, &head, &numbers).await?;
         let chain = scan::chain(log, &head, &files);
         // The log goes on above every number that it finds: near the largest it would write blocks that no open reads.
@@ -83,7 +87,7 @@ impl Wal {
         if number > COUNT_MAX / 2 {
             return Err(OpenError::Absurd { dir, number });
         }
-        let outcome = replay(&dir, &head, &chain, &files)?;
+        let outcome = replay(log, &keys, &head, &chain, &files)?;
         let mut damages = outcome.damages;
         // What told it first may be gone since.
         damages.extend(head.damage.filter(|known| !damages.contains(known)));
@@ -98,6 +102,9 @@ impl Wal {
         let head =
             raise_incarnation(disk, log, &dir, head.reopened(oldest, base, chain.end, mark), head).await?;
         let background = fill_pool(disk, &dir, &mut options, &chain, &files, &names, mark.is_some()).await?;
+        if let Some(encryption) = &mut encryption {
+            encryption.resume(chain.next_epoch, background.next_number);
+        }
         let pinned = if mark.is_none() && outcome.states.values().all(|s| s.loss.is_none()) {
             None
         } else {
@@ -139,6 +146,7 @@ impl Wal {
             batching: Batching::default(),
             now: Mono::default(),
             background,
+            encryption: encryption.map(Box::new),
             poison: None,
             metrics: super::metrics::Metrics::default(),
         };
@@ -173,11 +181,13 @@ async fn list_or_create(disk: &Disk, dir: &str) -> Result<Vec<String>, DiskError
 }
 
 pub(super) fn replay(
-    dir: &str,
+    log: LogId,
+    keys: &Keys,
     head: &Head,
     chain: &Chain,
     files: &[Scanned],
 ) -> Result<super::replay::Outcome, OpenError> {
+    let (dir, mut opener) = (&dir_of(log), Opener::new(keys.clone()));
     let blocks: usize = files.iter().map(|file| file.blocks.len()).sum();
     let mut replay = Replay::new(dir, head.accepted, blocks * BLOCK_PAYLOAD_BYTES / RECORD_HEADER_BYTES);
     let mut assembler = Assembler::default();
@@ -192,13 +202,24 @@ pub(super) fn replay(
                 let file = &files[*file];
                 let payload = file.payload(*slot, *blocks, *bytes);
                 replay.at(segment.base.plus(*slot as u64));
-                assembler.feed(&payload, segment.start_of(*slot), |record| replay.record(record)).map_err(
-                    |unknown| OpenError::Version {
-                        file: SegmentFile::path(dir, file.file.number),
-                        found: u32::from(unknown.record),
-                        known: super::format::RecordType::Restart as u32,
-                    },
-                )?;
+                let (path, mut unopened) = (|| SegmentFile::path(dir, file.file.number), None);
+                let fed = assembler.feed(&payload, segment.start_of(*slot), |record| {
+                    let header = record.header;
+                    match record.body.map(|body| open_body(&mut opener, log, &header, body)).transpose() {
+                        Ok(body) => replay.record(Record { body, ..record }),
+                        Err(Unopened::Key(error)) => unopened = Some(OpenError::Key { file: path(), error }),
+                        Err(Unopened::NotAuthentic) => {
+                            let (group, index) = (header.group, header.index);
+                            unopened = Some(OpenError::NotAuthentic { file: path(), group, index });
+                        }
+                    }
+                });
+                unopened.map_or(Ok(()), Err)?;
+                fed.map_err(|unknown| OpenError::Version {
+                    file: path(),
+                    found: u32::from(unknown.record),
+                    known: super::format::RecordType::Restart as u32,
+                })?;
             }
         }
     }
@@ -243,6 +264,7 @@ async fn fill_pool(
         if keep_damaged && (scanned.is_damaged() || chain.misplaced.contains(&index)) {
             // Nothing tells what it held; whoever looks into the damage may want it.
             disk.close(scanned.file.file).await?;
+            background.keeps_damaged_files = true;
         } else if scanned.file.blocks * BLOCK_BYTES as u64 == options.segment_bytes {
             background.ready.push(scanned.file);
         } else {

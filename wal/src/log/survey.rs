@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::crypto::{Keys, Opener};
 use crate::disk::twin::{self, TwinError};
 use crate::{GroupId, LogId, LogIndex, Term};
 
+use super::encryption::open_body;
 use super::error::{Damage, OpenError};
 use super::format::{self, Block, RecordType};
 use super::head::Head;
@@ -34,6 +36,8 @@ pub fn segment_number(name: &str) -> Option<u32> {
 
 /// A log, looked at.
 pub struct Survey {
+    log: LogId,
+    keys: Keys,
     dir: String,
     files: Vec<Scanned>,
     chain: Chain,
@@ -119,6 +123,19 @@ impl Survey {
     /// # Errors
     /// As an open of the log: the head is damaged or missing, or a newer version wrote something.
     pub fn of(log: LogId, head: Option<&[u8]>, segments: &[(u32, &[u8])]) -> Result<Self, OpenError> {
+        Self::with_keys(&Keys::default(), log, head, segments)
+    }
+
+    /// Like [`Survey::of`], for a log that may be encrypted.
+    ///
+    /// # Errors
+    /// Also when a key is missing.
+    pub fn with_keys(
+        keys: &Keys,
+        log: LogId,
+        head: Option<&[u8]>,
+        segments: &[(u32, &[u8])],
+    ) -> Result<Self, OpenError> {
         let dir = dir_of(log);
         let path = format!("{dir}/HEAD");
         let damage = |offset, expected, found| Damage { file: path.clone(), offset, expected, found };
@@ -133,16 +150,18 @@ impl Survey {
                 }
             },
         };
+        let missing = head.keys.0.iter().find_map(|&id| keys.hold(id).err());
+        missing.map_or(Ok(()), |error| Err(OpenError::Key { file: dir.clone(), error }))?;
         let halves = halves.iter().map(|half| damage(half.offset, half.expected, half.found)).collect();
         let read =
             |&(number, bytes): &(u32, &[u8])| Scanned::of_bytes(number, bytes, |block| head.needs(block));
         let files: Vec<Scanned> = segments.iter().map(read).collect();
         let chain = scan::chain(log, &head, &files);
-        let outcome = replay(&dir, &head, &chain, &files)?;
+        let outcome = replay(log, keys, &head, &chain, &files)?;
         let mut damages = outcome.damages;
         damages.extend(head.damage.filter(|known| !damages.contains(known)));
         let damage = damages.iter().map(|mark| mark.damage(&dir)).collect();
-        Ok(Self { dir, files, chain, groups: outcome.groups, damage, halves })
+        Ok(Self { log, keys: keys.clone(), dir, files, chain, groups: outcome.groups, damage, halves })
     }
 
     /// The groups whose home this log is.
@@ -233,8 +252,10 @@ impl Survey {
         };
         let mut go_on = with(Met::Flush(flush));
         let payload = file.payload(slot, blocks, bytes);
+        let mut opener = Opener::new(self.keys.clone());
         let known = assembler.feed(&payload, segment.start_of(slot), |record| {
             let header = record.header;
+            let open = |body| open_body(&mut opener, self.log, &header, body).expect("it was replayed");
             let record = Record {
                 file: path.clone(),
                 offset: (begin + format::place_of(record.at)) as u64,
@@ -246,7 +267,7 @@ impl Survey {
                 commit: header.commit,
                 kind: header.kind,
                 home: header.home,
-                body: record.body,
+                body: record.body.map(open),
             };
             go_on = go_on && with(Met::Record(record));
         });

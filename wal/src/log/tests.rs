@@ -6,6 +6,7 @@ use crate::log::background::{Background, Outcome};
 use crate::{GroupId, LogId, LogIndex, Mono, Term};
 
 mod damage;
+mod encryption;
 mod fetch;
 mod pacing;
 mod recovery;

@@ -9,6 +9,7 @@ use crate::{GroupId, LogId, LogIndex, Mono, Term};
 use super::background::Background;
 use super::batching::Batching;
 use super::buffer::FlushBuffer;
+use super::encryption::Encryption;
 use super::error::Poison;
 use super::format::{Fragment, RECORD_HEADER_BYTES, RecordHeader, RecordType};
 use super::group::{GroupState, Groups, HardState, References};
@@ -84,6 +85,8 @@ pub struct Wal {
     pub(super) now: Mono,
 
     pub(super) background: Background,
+    /// `None` without a key file.
+    pub(super) encryption: Option<Box<Encryption>>,
     pub(super) poison: Option<Poison>,
     pub(super) metrics: super::metrics::Metrics,
 }
@@ -182,7 +185,7 @@ impl Wal {
                 "entry {} of group {group} does not follow {first}..={last}",
                 entry.index,
             );
-            let start = self.put(header, entry.data);
+            let start = self.put_entry(header, entry.data);
             let (state, references) = self.finish(group, header.sequence);
             state.appended(entry.index.0, entry.term, start, references);
             state.hard_state.commit = header.commit;
@@ -313,7 +316,7 @@ impl Wal {
         header.index = entry.index;
         header.term = entry.term;
         header.commit = self.groups.get(&group).expect("a laggard is known").hard_state.commit;
-        let start = self.put(header, entry.data);
+        let start = self.put_entry(header, entry.data);
         let (state, references) = self.finish(group, header.sequence);
         state.moved(entry.index.0, start, references);
     }
@@ -335,8 +338,21 @@ impl Wal {
         (state, &mut self.references)
     }
 
+    #[inline]
+    fn put_entry(&mut self, header: RecordHeader, data: &[u8]) -> Start {
+        if self.encryption.is_some() { self.put_sealed(header, data) } else { self.put(header, data) }
+    }
+
+    /// Ends the current segment early.
+    pub(super) fn start_segment(&mut self) {
+        self.close_buffer();
+        self.current = false;
+        self.open_buffer();
+        self.marked = false;
+    }
+
     /// Appends one record, in as many fragments as need be. Answers where it starts.
-    fn put(&mut self, mut header: RecordHeader, body: &[u8]) -> Start {
+    pub(super) fn put(&mut self, mut header: RecordHeader, body: &[u8]) -> Start {
         let mut left = body;
         let mut start = None;
         loop {

@@ -13,6 +13,7 @@ use crate::host::Now;
 use crate::observe::metrics::Counters;
 use crate::observe::tally::Tally;
 use crate::settings::Settings;
+use pinion_wal::crypto::{KeyId, Keys};
 
 /// The version of Redis whose behaviour clients may expect.
 const REDIS_VERSION: &str = "7.0.15";
@@ -120,7 +121,7 @@ fn fields(section: &str, seen: &Seen<'_>, settings: &Settings, now: Now) -> Vec<
             ("client_output_held_bytes", counters.unsent_bytes.to_string()),
         ],
         "memory" => Memory::of(counters, settings).fields(),
-        "persistence" => persistence(counters, now),
+        "persistence" => [persistence(counters, now), encryption(&settings.keys)].concat(),
         "stats" => stats(seen),
         "replication" => replication(settings),
         "cpu" => cpu(counters, settings),
@@ -214,6 +215,22 @@ fn persistence(counters: &Counters, now: Now) -> Vec<(&'static str, String)> {
         ("aof_current_size", counters.log_bytes.to_string()),
         ("log_retained_bytes", counters.log_bytes.to_string()),
         ("groups_compacting", counters.groups_compacting.to_string()),
+    ]
+}
+
+/// The fields of a node that has a key file. The key `none` is plaintext.
+fn encryption(keys: &Keys) -> Vec<(&'static str, String)> {
+    if !keys.are_configured() {
+        return Vec::new();
+    }
+    let name = |id: Option<KeyId>| id.map_or_else(|| "none".to_owned(), |id| id.to_string());
+    let loaded: Vec<String> = keys.loaded().iter().map(KeyId::to_string).collect();
+    let in_use: Vec<String> =
+        keys.in_use().into_iter().map(|(id, files)| format!("{}={files}", name(id))).collect();
+    vec![
+        ("encryption_key", name(keys.current())),
+        ("encryption_keys_loaded", loaded.join(",")),
+        ("encryption_keys_in_use", in_use.join(",")),
     ]
 }
 

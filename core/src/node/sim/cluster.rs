@@ -232,6 +232,11 @@ impl Cluster {
         self.members[node].options.level = level;
     }
 
+    /// Gives a node another key file, or none, for its next start.
+    pub fn set_key_ring(&mut self, node: usize, ring: Option<pinion_wal::crypto::KeyRing>) {
+        self.members[node].options.key_ring = ring;
+    }
+
     /// Makes the configuration of a node give all nodes by host name or by address, for its next start.
     pub fn use_names(&mut self, node: usize, uses_names: bool) {
         self.members[node].options.uses_names = uses_names;

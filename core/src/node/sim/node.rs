@@ -13,6 +13,7 @@ use pinion_shard::placement::VoterSet;
 use pinion_shard::rehome::{RehomeError, rehome};
 use pinion_shard::{ClusterId, CoreId, Digest, GroupId, Groups, Layout, NodeId, OpenError, Setup};
 use pinion_wal::Ticks;
+use pinion_wal::crypto::{KeyRing, Keys};
 use pinion_wal::disk::sim::{Pattern, SimDisk};
 use pinion_wal::disk::{Disk, SyncTimes, run_until};
 use pinion_wal::task::Tasks;
@@ -68,6 +69,8 @@ pub struct NodeOptions {
     pub request_timeout_ms: u64,
     /// Its setting `reads`.
     pub reads: crate::command::ReadMode,
+    /// Its key file, if it has one.
+    pub key_ring: Option<KeyRing>,
 }
 
 impl NodeOptions {
@@ -104,6 +107,7 @@ impl NodeOptions {
             uses_names: false,
             request_timeout_ms: 5_000,
             reads: crate::command::ReadMode::Leader,
+            key_ring: None,
         }
     }
 
@@ -199,7 +203,8 @@ const LIVE_SETTINGS: [(&str, &str); 3] =
 type Opened = (Disk, SimTicks, Vec<Core<Groups>>);
 
 fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> {
-    let (disk, ticks, word) = (Disk::new(), SimTicks::new(), Arc::new(Word::new()));
+    let keys = options.key_ring.clone().map(|ring| Keys::simulated(ring, options.seed)).unwrap_or_default();
+    let (disk, ticks, word) = (Disk::new().with_keys(keys.clone()), SimTicks::new(), Arc::new(Word::new()));
     let layout =
         run_until(&disk, sim, None, layout_for(&disk, options)).map_err(|_| StartError::Stalled)??;
     let mut settings = Settings::new(CoreId(0), options.cores, layout.node);
@@ -207,6 +212,7 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     settings.cluster = options.cluster.clone();
     settings.users = Published::new(Users::new(options.password.as_deref()));
     settings.debug = options.debug;
+    settings.keys = keys;
     let timeout = ("request-timeout".to_owned(), options.request_timeout_ms.to_string());
     let shown = LIVE_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let spreads_leaderships = options.shard.spreads_leaderships;

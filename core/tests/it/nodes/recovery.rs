@@ -15,7 +15,12 @@ const NEW_CLUSTER: ClusterId = ClusterId(2);
 
 pub fn options(emptied: &[u32]) -> Options {
     let node = NodeOptions::small(1, 1, 0);
-    Options { wal: node.shard.wal, rows: node.rows, emptied: emptied.iter().copied().map(GroupId).collect() }
+    Options {
+        wal: node.shard.wal,
+        rows: node.rows,
+        emptied: emptied.iter().copied().map(GroupId).collect(),
+        keys: Default::default(),
+    }
 }
 
 pub fn disk_of(image: &Image) -> SimDisk {

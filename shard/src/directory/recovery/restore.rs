@@ -64,7 +64,7 @@ impl<'a> Restore<'a> {
     ) -> Result<Self, RecoveryError> {
         // The first start spreads the groups over the cores that it has.
         let layout = Layout::found(&Wanted { cores: 1, groups: Some(groups), founding });
-        let mut directory = Directory { disk: Disk::new(), driver, options };
+        let mut directory = Directory { disk: Disk::new().with_keys(options.keys.clone()), driver, options };
         let (mut workspace, mut groups) = (directory.workspace(), Vec::new());
         for id in layout.groups_on(CoreId(0)) {
             let Workspace { engine, tasks, .. } = &mut workspace;

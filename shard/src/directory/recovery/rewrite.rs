@@ -42,7 +42,7 @@ pub fn recover(
 ) -> Result<(), RecoveryError> {
     let layout = &plan.layout;
     assert_ne!(cluster, layout.cluster, "the new id is what shuts the former members out");
-    let (disk, own) = (Disk::new(), [layout.replica()]);
+    let (disk, own) = (Disk::new().with_keys(options.keys.clone()), [layout.replica()]);
     let members = Members {
         version: plan.members.version + 1,
         replicas: own.into(),

@@ -8,8 +8,9 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use pinion_lsm::copy::{CopiedFile, contents, directories};
-use pinion_lsm::{CheckpointError, Ingestion, KeyRange, Tree, remove_all};
+use pinion_lsm::{CheckpointError, Ingestion, KeyRange, OpenError, Tree, remove_all};
 use pinion_wal::Mono;
+use pinion_wal::crypto::KeyError;
 use pinion_wal::disk::{Access, AlignedBuf, Disk, DiskError, FileId};
 use pinion_wal::task::Signal;
 
@@ -23,6 +24,8 @@ pub(super) enum Abandoned {
     Stopped,
     /// Its bytes are not those that its manifest tells. A file of this replica may be what is damaged.
     Damaged,
+    /// This node lacks a key of the sender.
+    Key(KeyError),
 }
 
 impl From<DiskError> for Abandoned {
@@ -33,7 +36,11 @@ impl From<DiskError> for Abandoned {
 
 impl From<CheckpointError> for Abandoned {
     fn from(error: CheckpointError) -> Self {
-        if matches!(error, CheckpointError::Unreadable { .. }) { Self::Damaged } else { Self::Stopped }
+        match error {
+            CheckpointError::Unreadable { cause: OpenError::Key { error, .. }, .. } => Self::Key(error),
+            CheckpointError::Unreadable { .. } => Self::Damaged,
+            _ => Self::Stopped,
+        }
     }
 }
 

@@ -166,6 +166,13 @@ impl Groups {
                         if abandoned == Abandoned::Damaged {
                             self.tell(at, from, snapshot, Part::Spoilt);
                         }
+                        if let Abandoned::Key(error) = abandoned {
+                            let (group, node) = (self.members[at].group.id, from.node().0);
+                            self.say(format!(
+                                "cannot install the snapshot of group {group} from node {node:012x}: {error}. All \
+                                 nodes of a cluster need the same keys"
+                            ));
+                        }
                         Takes::Resting(self.now.mono.plus_millis(SNAPSHOT_PAUSE_MS))
                     }
                     None => {

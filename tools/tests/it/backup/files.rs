@@ -192,6 +192,11 @@ fn an_encrypted_backup_needs_its_key() {
     );
 
     place.says("backup restore --from b --data-dir restored --encryption-key-file key", "restored");
-    let mut restored = place.try_start("restored", &[]).expect("it starts");
+    assert!(!has_plaintext("restored") && place.try_start("restored", &[]).is_err());
+    let key = place.dir.join("key").display().to_string();
+    let mut restored = place.try_start("restored", &["--encryption-key-file", &key]).expect("it starts");
     assert_eq!(call(&mut restored.client, "GET secret-name").text().as_deref(), Some("secret-value"));
+    let create = format!("backup create --to c --address {}", restored.address);
+    place.fails(&create, "the server encrypts its data");
+    place.says(&format!("{create} --plaintext"), "full backup");
 }
