@@ -13,7 +13,7 @@
 //! | [`command`], [`acl`] | the command table and its parsers; users and permissions |
 //! | `observe` | metrics, latency, the slow log, logging, the admin port |
 //! | [`config`] | settings from flags, the environment and the file |
-//! | [`host`] | sockets, disks and clocks: io_uring and the simulator |
+//! | [`host`] | sockets, disks and clocks: io_uring, epoll, glommio and the simulator |
 //! | [`cluster`] | peers, membership, the slot map |
 //! | `exchange` | sends operations to group leaders and collects typed replies |
 //! | `coordinator` | batches the commands that need a transaction across groups |

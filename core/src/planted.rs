@@ -60,7 +60,7 @@ mod tests {
             ),
             (
                 "client-certificate-not-asked",
-                &["host::uring::tests::tls::only_certificates_that_are_asked_for_open_the_door"],
+                &["host::linux::tests::tls::only_certificates_that_are_asked_for_open_the_door"],
             ),
             ("password-shown", &["config::tests::a_password_is_read_and_never_shown"]),
             ("only-the-first-key-checked", &["acl::tests::every_key_of_a_request_is_checked"]),
@@ -70,7 +70,7 @@ mod tests {
             (
                 "error-without-remedy",
                 &[
-                    "host::uring::error::tests::every_refusal_names_its_remedy",
+                    "host::linux::error::tests::every_refusal_names_its_remedy",
                     "config::tests::errors_say_which_setting_from_where_and_what_was_expected",
                 ],
             ),

@@ -11,7 +11,7 @@ use crate::budget::ledger::Budgets;
 use crate::budget::usage::Usage;
 use crate::cluster::Advertising;
 use crate::cluster::peers::Neighbours;
-use crate::config::{DATABASES, DebugAccess, Live};
+use crate::config::{DATABASES, DebugAccess, IoBackend, Live};
 use crate::connection::clients::Traffic;
 use crate::mesh::publish::Published;
 use crate::observe::vitals::Vitals;
@@ -61,6 +61,8 @@ pub struct Settings {
     pub started: Mono,
     /// The process, for INFO.
     pub process_id: u32,
+    /// The I/O back end in use, for INFO.
+    pub io_backend: IoBackend,
     /// What the system says about it.
     pub vitals: Arc<Vitals>,
     /// What may change while the server runs; the settings of all cores of a node are clones of one.
@@ -100,6 +102,7 @@ impl Settings {
             run_id: "0".repeat(40),
             started: Mono(0),
             process_id: 0,
+            io_backend: IoBackend::IoUring,
             vitals: Arc::default(),
             live: Published::new(Live::default()),
             traffic: Published::new(Traffic::default()),

@@ -8,8 +8,8 @@ use pinion_bench::arguments::{Headings, parse_with_headings};
 use pinion_tools::cluster::{chaos, upkeep};
 use pinion_tools::migrate::{compare, export, import, proxy};
 use pinion_tools::{
-    backup, cluster, discard, doctor, key, keyviz, latency, locks, log, power, profile, programs, ranges, recover,
-    reset_time, status, storage, storm, table, torture,
+    backup, cluster, discard, doctor, key, keyviz, latency, locks, log, power, profile, programs, ranges,
+    recover, reset_time, status, storage, storm, table, torture,
 };
 
 #[derive(Parser)]

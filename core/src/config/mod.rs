@@ -5,6 +5,7 @@
 //! default. An unknown flag or key is an error. So is a variable that resembles a setting.
 
 mod announce;
+mod backend;
 mod binds;
 mod clients;
 mod environment;
@@ -35,6 +36,7 @@ use clap::{Arg, ArgAction, Command};
 use crate::command::ReadMode;
 use crate::protocol::card::Change;
 pub use announce::Announce;
+pub use backend::IoBackend;
 pub use binds::{Bind, BindName};
 pub use clients::{ClientRules, OutputLimit, OutputLimits};
 pub use error::{ConfigError, Source};
@@ -130,6 +132,8 @@ pub struct Config {
     pub cpus: Vec<usize>,
     /// Bytes of memory for everything.
     pub memory_bytes: u64,
+    /// What carries out the I/O.
+    pub io_backend: IoBackend,
     /// Data groups, for a first start.
     pub groups: Option<u32>,
     /// The number of databases that clients can SELECT.
@@ -356,6 +360,7 @@ impl Given {
             socket_file: self.path("unixsocket")?,
             socket_mode: self.value("unixsocketperm", parse_mode)?.filter(|&mode| mode > 0),
             memory_bytes,
+            io_backend: self.choice("io-backend")?.and_then(IoBackend::named).unwrap_or_default(),
             groups: self.count("groups")?,
             databases: self.count("databases")?.unwrap_or(DATABASES),
             password: self.password(read, warnings)?,
@@ -562,6 +567,7 @@ impl Config {
                 "log-format",
                 if self.logs.format == logging::Format::Json { "json" } else { "text" }.to_owned(),
             ),
+            ("io-backend", self.io_backend.name().to_owned()),
             ("log-level", logging::name_of(self.logs.level).to_owned()),
             ("logfile", self.logs.file.as_ref().map(|path| path.display().to_string()).unwrap_or_default()),
             (

@@ -207,6 +207,14 @@ pub const SETTINGS: &[Setting] = &[
         "Memory budget of the whole process, such as 4GiB or 1.5GiB. The data may be larger",
     ),
     setting(
+        "io-backend",
+        Kind::Choice(&super::IoBackend::NAMES),
+        "WORD",
+        "auto",
+        "How to do I/O: auto, io_uring, epoll or glommio. auto uses io_uring if it is allowed, and otherwise \
+         epoll with disk threads. glommio needs a build with that feature",
+    ),
+    setting(
         "groups",
         Kind::Count,
         "N",

@@ -8,6 +8,7 @@ mod clock;
 mod echo;
 pub(crate) mod ids;
 pub(crate) mod inbox;
+pub mod linux;
 pub(crate) mod outbox;
 pub mod pin;
 pub mod receive_time;

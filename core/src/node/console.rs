@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::acl::Users;
 use crate::config::{Config, Live};
-use crate::host::uring::{Arrival, Siblings, Way};
+use crate::host::linux::{Arrival, Siblings, Way};
 use crate::mesh::publish::Published;
 use crate::observe::admin::console::Console;
 

@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 
 use super::NodeError;
 use crate::config::{Bind, Config};
-use crate::host::uring::{Door, Doors, ListenError, Placing, SocketFile, Way, bind, bind_file, listen};
+use crate::host::linux::{Door, Doors, ListenError, Placing, SocketFile, Way, bind, bind_file, listen};
 
 /// With `port 0` and several addresses, so many free ports are tried until one is free on all of them.
 const FREE_PORT_TRIES: u32 = 16;

@@ -7,8 +7,8 @@ use pinion_wal::disk::DiskError;
 
 use super::DirectoryError;
 use super::founding::FoundingError;
-use crate::config::ConfigError;
-use crate::host::uring::{ListenError, SocketFileError};
+use crate::config::{ConfigError, IoBackend};
+use crate::host::linux::{ListenError, RingError, SocketFileError};
 use crate::protocol::tls::IdentityError;
 
 /// Why a node does not start, or ended. Each is one sentence that says what to do.
@@ -50,6 +50,9 @@ pub enum NodeError {
     /// The loss of a group is not accepted.
     #[error(transparent)]
     Loss(#[from] LossError),
+    /// The I/O back end that was asked for cannot work here.
+    #[error("--io-backend {name}: {1}. Or use --io-backend auto, which falls back to epoll", name = .0.name())]
+    Backend(IoBackend, RingError),
     /// A core cannot be started.
     #[error("{0}")]
     Start(String),

@@ -34,7 +34,7 @@ use crate::budget::ledger::{Leases, Ledger, RECEIVE_BUFFER_BYTES, Use};
 use crate::cluster::Advertising;
 use crate::cluster::peers::Neighbours;
 use crate::config::{ClientRules, Config, ConfigError, Live, Nodes, Notifications, TlsRules};
-use crate::host::uring::{Cores, Doors, Opening, Plan, StartError, UringOptions, Way};
+use crate::host::linux::{Cores, Doors, HostOptions, Opening, Plan, StartError, Way, choose_backend};
 use crate::host::{Machine, Now, Tsc, text_file};
 use crate::mesh::publish::Published;
 use crate::node::signal::{Asked, StopSignals};
@@ -108,6 +108,8 @@ fn serve(
         TlsRules { files: config.tls.clone(), node_files: config.nodes_tls.clone(), ..TlsRules::default() };
     let tls = reload::read_identities(tls, config, &text_file::read_pem)?;
     let keys = key_file::open(config.key_file.as_deref()).map_err(NodeError::KeyFile)?;
+    let io =
+        choose_backend(config.io_backend).map_err(|cause| NodeError::Backend(config.io_backend, cause))?;
     let mut asked = || signals.next() == Some(Asked::Stop);
     let config = &super::names::resolve(config, &crate::host::resolver::lookup, &mut asked)?;
     let Entrance { doors, names, port, core_ports, socket_file } = Entrance::open(config)?;
@@ -130,6 +132,7 @@ fn serve(
         say(&key_file::describe(&keys));
         key_file::exposure(path, directory.path()).inspect(|line| warn!(target: NODE, "{line}"));
     }
+    say(&format!("I/O back end: {io}"));
     let ledger = Ledger::divide(config.memory_bytes, config.cpus.len());
     let ledger = if tls.identity.is_some() { ledger.with_tls() } else { ledger };
     let ledger = if config.nodes.is_some() { ledger.with_nodes() } else { ledger };
@@ -155,6 +158,7 @@ fn serve(
         ..Node::new(config, &ledger, port, live(config, clients_possible, tls))?
     };
     node.settings.keys = keys.clone();
+    node.settings.io_backend = io.backend;
     if !core_ports.is_empty() {
         say(&format!("ports of the cores: {core_ports:?}"));
     }
@@ -179,10 +183,11 @@ fn serve(
         doors,
         backlog: config.backlog,
         data_dir: Some(directory.path().to_owned()),
-        options: UringOptions {
+        options: HostOptions {
             receive_buffers: ledger.receive_buffers(),
             receive_buffer_bytes: usize::try_from(RECEIVE_BUFFER_BYTES).expect("small"),
-            ..UringOptions::default()
+            backend: io.backend,
+            ..HostOptions::default()
         },
         live: live.clone(),
         tls_memory: ledger.tls_memory(),

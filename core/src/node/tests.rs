@@ -3,7 +3,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 
 use super::*;
 use crate::config::{Given, Hardware, Live};
-use crate::host::uring::{Cores, Plan, StartError, bind};
+use crate::host::linux::{Cores, Plan, StartError, bind};
 use crate::host::{Machine, Now};
 use crate::mesh::publish::Published;
 use crate::node::signal::StopSignals;

@@ -6,7 +6,7 @@ use tracing::warn;
 
 use super::{NodeError, Reload, Supervisor};
 use crate::Exit;
-use crate::host::uring::Cores;
+use crate::host::linux::Cores;
 use crate::mesh::chore::Chore;
 use crate::node::signal::{Asked, StopSignals};
 use crate::observe::logging::NODE;

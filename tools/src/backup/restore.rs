@@ -136,8 +136,10 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
     crate::offline::raise_file_limit();
     let data_key = || random().expect("the kernel has just given random bytes");
     let keys = repository.keys.clone().map(|ring| Keys::new(ring, data_key));
-    let (mut disk, settings) =
-        (DirectDisk::new(dir).map_err(|error| stopped(&error))?, crate::recover::settings(&[], keys.unwrap_or_default()));
+    let (mut disk, settings) = (
+        DirectDisk::new(dir).map_err(|error| stopped(&error))?,
+        crate::recover::settings(&[], keys.unwrap_or_default()),
+    );
     let mut restore =
         Restore::open(&mut disk, &settings, founding, groups).map_err(|error| stopped(&error))?;
     let (total, mut timer) = (layers.iter().map(|layer| layer.chunks).sum::<u64>(), EverySecond::new());
@@ -164,6 +166,10 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
         name.time(),
         size(layers.iter().map(|layer| layer.bytes).sum()),
         dir.join(USERS).display(),
-        options.access.key_file.path().map_or_else(String::new, |path| format!(" --encryption-key-file {}", path.display()))
+        options
+            .access
+            .key_file
+            .path()
+            .map_or_else(String::new, |path| format!(" --encryption-key-file {}", path.display()))
     ))
 }

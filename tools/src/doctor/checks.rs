@@ -103,8 +103,12 @@ type Judge = fn(&Facts) -> Option<Finding>;
 
 /// Every check: its name, why it matters, how it judges.
 const CHECKS: &[(&str, &str, Judge)] = &[
-    ("kernel", "Pinion uses io_uring features that were added in Linux 6.1", kernel),
-    ("io_uring", "all network and disk I/O goes through io_uring; there is no fallback", ring),
+    ("kernel", "the default I/O back end uses io_uring features that were added in Linux 6.1", kernel),
+    (
+        "io_uring",
+        "without io_uring, the server falls back to epoll and disk threads, which use more CPU",
+        ring,
+    ),
     (
         "seccomp",
         "a seccomp filter in a container or systemd unit can block io_uring even if the kernel has it",
@@ -175,26 +179,31 @@ fn kernel(facts: &Facts) -> Option<Finding> {
     let release = facts.kernel.as_ref()?;
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
     let version = (numbers.next()?.ok()?, numbers.next()?.ok()?);
-    Some(if version < KERNEL_MIN { bad(release, "boot Linux 6.1 or later") } else { ok(release) })
+    Some(if version < KERNEL_MIN { warn(release, "boot Linux 6.1 or later") } else { ok(release) })
 }
 
 fn ring(facts: &Facts) -> Option<Finding> {
     let sysctl = facts.ring_disabled.map_or_else(|| "not there".into(), |value| value.to_string());
     let around = format!("kernel.io_uring_disabled {sysctl}");
     Some(match facts.ring.as_ref()? {
-        Ring::Refused(error) => bad(
-            format!("refused ({around}): {error}"),
+        Ring::Refused(error) => warn(
+            format!("the server will use epoll; refused ({around}): {error}"),
             "sysctl -w kernel.io_uring_disabled=0, and see the seccomp check",
         ),
-        Ring::Missing(missing) if !missing.is_empty() => bad(
-            format!("this kernel's io_uring lacks: {} ({around})", missing.join(", ")),
+        Ring::Missing(missing) if !missing.is_empty() => warn(
+            format!(
+                "the server will use epoll; this kernel's io_uring lacks: {} ({around})",
+                missing.join(", ")
+            ),
             "boot Linux 6.1 or later",
         ),
         Ring::Missing(_) if facts.ring_disabled == Some(1) => warn(
             format!("works for this user ({around})"),
-            "other users are refused: sysctl -w kernel.io_uring_disabled=0, or put the user of the server into the group of kernel.io_uring_group",
+            "other users get epoll: sysctl -w kernel.io_uring_disabled=0, or put the user of the server into the group of kernel.io_uring_group",
         ),
-        Ring::Missing(_) => ok(format!("works, with all required operations ({around})")),
+        Ring::Missing(_) => {
+            ok(format!("the server will use io_uring, which has all required operations ({around})"))
+        }
     })
 }
 
@@ -202,7 +211,7 @@ fn seccomp(facts: &Facts) -> Option<Finding> {
     let refused = matches!(facts.ring, Some(Ring::Refused(_)));
     Some(match facts.seccomp? {
         0 => ok("no filter"),
-        _ if refused => bad(
+        _ if refused => warn(
             "a filter is active, and io_uring is refused",
             "allow io_uring_setup, io_uring_enter and io_uring_register: \
              SystemCallFilter=@system-service in a unit, or a seccomp profile that lists them in a \

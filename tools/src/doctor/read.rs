@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use pinion_core::host::uring::missing_operations;
+use pinion_core::host::linux::missing_operations;
 use pinion_core::node::look_at_resources;
 use pinion_wal::disk::AlignedBuf;
 use rustix::fs::{Mode, OFlags};

@@ -64,12 +64,14 @@ fn each_trouble_is_told_with_its_remedy() {
     use Verdict::{Bad, Warn};
     type Spoil = fn(&mut Facts);
     let troubles: &[(&str, Verdict, &str, Spoil)] = &[
-        ("kernel", Bad, "5.15", |f| f.kernel = Some("5.15.0-91-generic".into())),
-        ("kernel", Bad, "6.0.7", |f| f.kernel = Some("6.0.7".into())),
-        ("io_uring", Bad, "forbidden", |f| f.ring = Some(Ring::Refused("io_uring is forbidden here".into()))),
-        ("io_uring", Bad, "fsync", |f| f.ring = Some(Ring::Missing(vec!["fsync"]))),
+        ("kernel", Warn, "5.15", |f| f.kernel = Some("5.15.0-91-generic".into())),
+        ("kernel", Warn, "6.0.7", |f| f.kernel = Some("6.0.7".into())),
+        ("io_uring", Warn, "forbidden", |f| {
+            f.ring = Some(Ring::Refused("io_uring is forbidden here".into()))
+        }),
+        ("io_uring", Warn, "fsync", |f| f.ring = Some(Ring::Missing(vec!["fsync"]))),
         ("io_uring", Warn, "for this user", |f| f.ring_disabled = Some(1)),
-        ("seccomp", Bad, "a filter", |f| {
+        ("seccomp", Warn, "a filter", |f| {
             f.ring = Some(Ring::Refused("io_uring is forbidden here".into()));
             f.seccomp = Some(2);
         }),
@@ -138,13 +140,14 @@ fn cores_on_one_of_several_nodes_are_fine() {
 
 #[test]
 fn the_answer_as_json_says_the_same() {
-    let facts = Facts { swap_bytes: Some(1 << 30), kernel: Some("4.19.0".into()), ..sound() };
+    let facts =
+        Facts { swap_bytes: Some(1 << 30), kernel: Some("4.19.0".into()), free_bytes: Some(0), ..sound() };
     let checks = judge(&facts);
     let json: serde_json::Value = serde_json::from_str(&as_json(&facts, &checks)).expect("it is JSON");
     assert_eq!(json["verdict"], "bad");
     let told = json["checks"].as_array().expect("a list");
     assert_eq!(told.len(), checks.len());
-    assert_eq!((&told[0]["name"], &told[0]["verdict"]), (&json!("kernel"), &json!("bad")));
+    assert_eq!((&told[0]["name"], &told[0]["verdict"]), (&json!("kernel"), &json!("warn")));
     assert_eq!(json["sync_histogram"][0], json!({"micros_max": 64, "writes": 4_000}));
 }
 

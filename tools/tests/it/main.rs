@@ -1,6 +1,7 @@
 //! Tests of the house itself, and of the tools.
 #![expect(clippy::disallowed_methods, reason = "these tests start real programs")]
 
+mod backends;
 mod backup;
 mod built;
 mod cluster;

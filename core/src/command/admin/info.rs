@@ -155,7 +155,7 @@ fn server(counters: &Counters, settings: &Settings, now: Now) -> Vec<(&'static s
         ("redis_mode", if settings.cluster.is_some() { "cluster" } else { "standalone" }.to_owned()),
         ("os", std::env::consts::OS.to_owned()),
         ("arch_bits", usize::BITS.to_string()),
-        ("multiplexing_api", "io_uring".to_owned()),
+        ("multiplexing_api", settings.io_backend.name().to_owned()),
         ("process_id", settings.process_id.to_string()),
         ("run_id", settings.run_id.clone()),
         ("tcp_port", settings.port.to_string()),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use pinion_wal::Mono;
 
-use crate::host::uring::LINGER_MS;
+use crate::host::linux::LINGER_MS;
 use crate::{ConnId, Event, Inbox};
 
 /// A simulated client: never used twice.

@@ -84,7 +84,10 @@ impl Server {
         let program = std::env::var_os("PINION_ORACLE_SERVER").unwrap_or(env!("CARGO_BIN_EXE_pinion").into());
         Server::start(|address| {
             let mut command = Command::new(&program);
-            let is_setting = |name: &String| name.starts_with("PINION_") && name != "PINION_PLANTED";
+            let is_setting = |name: &String| {
+                name.starts_with("PINION_")
+                    && !["PINION_PLANTED", "PINION_IO_BACKEND"].contains(&name.as_str())
+            };
             for name in std::env::vars().map(|(name, _)| name).filter(is_setting) {
                 command.env_remove(name);
             }

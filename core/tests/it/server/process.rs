@@ -42,8 +42,9 @@ impl Drop for Scratch {
 /// The binary, with its data in the scratch directory and a free port.
 pub fn pinion(scratch: &Scratch) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pinion"));
-    let settings =
-        std::env::vars().filter(|(name, _)| name.starts_with("PINION_") && name != "PINION_PLANTED");
+    let settings = std::env::vars().filter(|(name, _)| {
+        name.starts_with("PINION_") && !["PINION_PLANTED", "PINION_IO_BACKEND"].contains(&name.as_str())
+    });
     for (name, _) in settings {
         command.env_remove(name);
     }

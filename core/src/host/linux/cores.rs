@@ -14,7 +14,7 @@ use pinion_wal::disk::Disk;
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{Mode, OFlags};
 
-use super::{Door, Doors, RingError, Setup, Siblings, Uring, UringOptions};
+use super::{Door, Doors, Host, HostOptions, RingError, Setup, Siblings};
 use crate::budget::ledger::Budget;
 use crate::config::{self, Live};
 use crate::host::Machine;
@@ -37,7 +37,7 @@ pub struct Plan {
     /// The data directory; `None` for machines without a disk.
     pub data_dir: Option<PathBuf>,
     /// Sizes of each host.
-    pub options: UringOptions,
+    pub options: HostOptions,
     /// What may change while the node runs: of it, the hosts follow what holds for connections.
     pub live: Published<Live>,
     /// Memory for TLS.
@@ -56,7 +56,7 @@ impl Plan {
             doors: sockets.into_iter().map(|socket| vec![Door::plain(socket)]).collect(),
             backlog: config::BACKLOG,
             data_dir: None,
-            options: UringOptions::default(),
+            options: HostOptions::default(),
             live: Published::new(Live::default()),
             tls_memory: Budget::fixed(TLS_BYTES),
         }
@@ -98,7 +98,7 @@ pub struct Opening<'a> {
     /// The core.
     pub core: CoreId,
     /// Its host, to drive the disk with.
-    pub host: &'a mut Uring,
+    pub host: &'a mut Host,
     /// Its disk.
     pub disk: Disk,
 }
@@ -280,7 +280,7 @@ struct Seed {
     mesh: Mesh,
     sockets: Doors,
     data_dir: Option<PathBuf>,
-    options: UringOptions,
+    options: HostOptions,
     siblings: Arc<Siblings>,
     live: Published<Live>,
     tls_memory: Budget,
@@ -319,7 +319,7 @@ impl Seed {
     fn open<M: Machine, E>(
         self,
         open: &dyn Fn(Opening<'_>) -> Result<M, E>,
-    ) -> Result<(Uring, M, Doors), StartError<E>> {
+    ) -> Result<(Host, M, Doors), StartError<E>> {
         let Self { cpu, mesh, sockets, data_dir, options, siblings, live, tls_memory } = self;
         pin::pin(cpu)?;
         let data_dir = data_dir.as_ref().map(|dir| {
@@ -337,7 +337,7 @@ impl Seed {
             live,
             tls_memory: tls_memory.lease(),
         };
-        let mut host = Uring::new(setup)?;
+        let mut host = Host::new(setup)?;
         let machine = open(Opening { core, host: &mut host, disk }).map_err(StartError::Machine)?;
         Ok((host, machine, sockets))
     }

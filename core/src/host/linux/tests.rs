@@ -17,6 +17,20 @@ use crate::host::pin;
 
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
+/// The back end that the tests of the host run on: `PINION_IO_BACKEND`, or the default.
+pub fn backend() -> IoBackend {
+    let named = |name: String| IoBackend::named(&name).expect("PINION_IO_BACKEND names a back end");
+    std::env::var("PINION_IO_BACKEND").map_or(IoBackend::Auto, named)
+}
+
+/// Every back end that this build and machine support.
+pub fn backends() -> Vec<IoBackend> {
+    let mut all = vec![IoBackend::IoUring, IoBackend::Epoll];
+    all.extend(cfg!(feature = "glommio").then_some(IoBackend::Glommio));
+    all.retain(|&backend| choose_backend(backend).inspect_err(|why| eprintln!("NOT RUN: {why}")).is_ok());
+    all
+}
+
 fn with_echo_on<T>(cores: usize, test: impl FnOnce(SocketAddr, &Siblings) -> T) -> Option<T> {
     let cpus: Vec<usize> = pin::available().into_iter().take(cores).collect();
     if cpus.len() < cores {
@@ -288,7 +302,7 @@ fn messages_reach_sleeping_cores_over_real_rings() {
 
 /// Starts a machine on one core, with few receive buffers, for as long as `until` runs.
 fn with_machine<M: Machine>(
-    options: UringOptions,
+    options: HostOptions,
     machine: impl Fn() -> M + Send + Sync + 'static,
     until: impl FnOnce(SocketAddr, &Siblings),
 ) {
@@ -305,7 +319,7 @@ fn with_machine<M: Machine>(
 /// O1: clients that find no receive buffer wait for one, and are not forgotten.
 #[test]
 fn clients_without_a_receive_buffer_are_served_when_there_is_one() {
-    let options = UringOptions { receive_buffers: 2, receive_buffer_bytes: 64, ..UringOptions::default() };
+    let options = HostOptions { receive_buffers: 2, receive_buffer_bytes: 64, ..HostOptions::default() };
     with_machine(options, crate::host::Echo::new, |address, _| {
         let mut streams: Vec<TcpStream> = (0..30).map(|_| connect(address)).collect();
         for (i, stream) in streams.iter_mut().enumerate() {
@@ -341,7 +355,7 @@ impl Machine for Farewell {
 #[test]
 fn a_closed_connection_whose_client_takes_nothing_is_cut() {
     with_machine(
-        UringOptions::default(),
+        HostOptions::default(),
         || Farewell,
         |address, siblings| {
             let mut stream = connect(address);
@@ -404,7 +418,7 @@ fn a_slow_client_is_told_from_one_that_takes_nothing() {
     let broken = Arc::new(AtomicU64::new(0));
     let of_machine = broken.clone();
     let machine = move || Suspicious { conn: None, asked: Mono::default(), broken: of_machine.clone() };
-    with_machine(UringOptions::default(), machine, |address, siblings| {
+    with_machine(HostOptions::default(), machine, |address, siblings| {
         let mut stream = connect(address);
         rustix::net::sockopt::set_socket_recv_buffer_size(&stream, 64 << 10).expect("its size can be set");
         stream.write_all(b"x").expect("the host reads");
@@ -462,7 +476,7 @@ fn replies_leave_before_the_background_runs() {
         heard: heard.lock().expect("nobody panicked").take().expect("there is one core"),
         waits: of_machine.clone(),
     };
-    with_machine(UringOptions::default(), machine, |address, _| {
+    with_machine(HostOptions::default(), machine, |address, _| {
         let mut stream = connect(address);
         for _ in 0..3 {
             stream.write_all(b"x").expect("the host reads");

@@ -6,8 +6,9 @@ use pinion_wal::disk::{BLOCK_BYTES, Outcome, block_on};
 
 use super::*;
 use crate::budget::ledger::Budget;
-use crate::config::Live;
-use crate::host::uring::{Setup, Siblings, Uring, UringOptions};
+use crate::config::{IoBackend, Live};
+use crate::host::linux::tests::backends;
+use crate::host::linux::{Host, HostOptions, Setup, Siblings};
 use crate::mesh::Mesh;
 use crate::mesh::publish::Published;
 
@@ -34,14 +35,19 @@ impl Drop for Directory {
     }
 }
 
-fn host(root: OwnedFd, disk: Disk) -> Uring {
+fn host(root: OwnedFd, disk: Disk) -> Host {
+    host_on(HostOptions::default().backend, root, disk)
+}
+
+fn host_on(backend: IoBackend, root: OwnedFd, disk: Disk) -> Host {
     let mesh = Mesh::of(1).pop().expect("one core");
     let siblings: Arc<Siblings> = Siblings::new(mesh.parking()).expect("bells can be made");
-    let options = UringOptions { receive_buffers: 2, receive_buffer_bytes: 64, ..UringOptions::default() };
+    let options =
+        HostOptions { receive_buffers: 2, receive_buffer_bytes: 64, backend, ..HostOptions::default() };
     let live = Published::new(Live::default());
     let tls_memory = Budget::fixed(0).lease();
-    Uring::new(Setup { options, data_dir: Some(root), disk, mesh, siblings, live, tls_memory })
-        .expect("this kernel has io_uring")
+    Host::new(Setup { options, data_dir: Some(root), disk, mesh, siblings, live, tls_memory })
+        .expect("this machine supports the back end")
 }
 
 fn say(outcome: Outcome) -> String {
@@ -126,17 +132,18 @@ async fn script(disk: Disk, seed: u64) -> Vec<String> {
 /// Every operation of the seam does on the ring what the blocking driver does, errors included.
 #[test]
 fn the_ring_and_the_blocking_driver_agree() {
-    for seed in pinion_wal::seeds::Seeds::new(5).iter() {
+    let seeds: Vec<u64> = pinion_wal::seeds::Seeds::new(5).iter().collect();
+    for (backend, &seed) in backends().into_iter().flat_map(|it| seeds.iter().map(move |seed| (it, seed))) {
         let (blocking, ringed) = (Directory::new("blocking"), Directory::new("ring"));
         let disk = Disk::new();
         let mut driver = DirectDisk::new(&blocking.0).expect("the directory is there");
         let expected = block_on(&disk, &mut driver, None, script(disk.clone(), seed));
         let disk = Disk::new();
-        let mut host = host(ringed.open(), disk.clone());
+        let mut host = host_on(backend, ringed.open(), disk.clone());
         let got = host.complete(None, script(disk, seed)).expect("every operation completes");
         assert_eq!(expected.len(), got.len());
         for (step, (expected, got)) in expected.iter().zip(&got).enumerate() {
-            assert_eq!(expected, got, "step {step} of seed {seed}");
+            assert_eq!(expected, got, "step {step} of seed {seed} on {backend:?}");
         }
         assert!(
             got.iter().any(|said| said.contains("NotFound")) && got.iter().any(|said| said.contains("crc"))
@@ -197,6 +204,9 @@ fn many_operations_are_in_flight_together() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "somebody else writes the file")]
 fn a_registered_buffer_may_outlive_its_ring() {
+    if !backends().contains(&IoBackend::IoUring) {
+        return;
+    }
     let dir = Directory::new("outlived");
     let mut buf = AlignedBuf::zeroed(BLOCK_BYTES);
     buf.set_fixed(Fixed::Wanted);
@@ -207,7 +217,11 @@ fn a_registered_buffer_may_outlive_its_ring() {
             let (file, _) = disk.open("f", Access::Read).await?;
             disk.start(DiskOp::Read { file, offset: 0, buf, len: BLOCK_BYTES }).await
         };
-        buf = host(dir.open(), disk.clone()).complete(None, read).unwrap().unwrap().into_buffer();
+        buf = host_on(IoBackend::IoUring, dir.open(), disk.clone())
+            .complete(None, read)
+            .unwrap()
+            .unwrap()
+            .into_buffer();
         assert!(matches!(buf.fixed(), Fixed::At { .. }) && *buf == [byte; BLOCK_BYTES]);
     }
 }
@@ -217,7 +231,7 @@ fn a_file_system_without_fallocate_gets_files_of_the_same_size() {
     let directory = Directory::new("no-fallocate");
     let (disk, mut ops) = (Disk::new(), DiskOps::new(directory.open()));
     let fd = fs::openat(&ops.root, "f", OFlags::RDWR | OFlags::CREATE, Mode::from(0o600)).unwrap();
-    ops.files.push(Some(fd));
+    ops.files.push(Some(Rc::new(OpenFile { fd, lane: Lane::Other })));
     for (errno, bytes, expected) in [
         (libc::EOPNOTSUPP, 8192, Ok(8192)),
         (libc::EOPNOTSUPP, 4096, Ok(8192)),
@@ -228,4 +242,67 @@ fn a_file_system_without_fallocate_gets_files_of_the_same_size() {
         };
         assert_eq!(done.map(|_| std::fs::metadata(directory.0.join("f")).unwrap().len()), expected);
     }
+}
+
+/// Runs `test` on epoll while all threads of [`Lane::Other`] are stuck, with more operations queued after
+/// theirs: opening a FIFO blocks until it has a writer. Then frees them and returns the host.
+fn with_stuck_threads(dir: &Directory, disk: &Disk, mut host: Host, test: impl FnOnce(&mut Host)) -> Host {
+    fs::mknodat(dir.open(), "fifo", fs::FileType::Fifo, Mode::from(0o600), 0).unwrap();
+    let open =
+        |number: u32| DiskOp::Open { file: FileId(100 + number), path: "fifo".into(), access: Access::Read };
+    let stuck: Vec<_> = (0..40).map(|number| disk.start(open(number))).collect();
+    host.drive_disk(false);
+    let (finish, finished) = std::sync::mpsc::channel();
+    let (is_in_time, _writer) = std::thread::scope(|scope| {
+        let writer = scope.spawn(move || {
+            let is_in_time = finished.recv_timeout(std::time::Duration::from_secs(20)).is_ok();
+            (
+                is_in_time,
+                fs::openat(dir.open(), "fifo", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()).unwrap(),
+            )
+        });
+        test(&mut host);
+        let _ = finish.send(());
+        writer.join().unwrap()
+    });
+    for open in stuck {
+        host.complete(None, open).unwrap().unwrap();
+    }
+    assert!(is_in_time, "the test waited for the stuck threads");
+    host
+}
+
+#[test]
+fn log_writes_and_reads_do_not_queue_behind_other_disk_work() {
+    let (dir, disk) = (Directory::new("lanes"), Disk::new());
+    let mut host = host_on(IoBackend::Epoll, dir.open(), disk.clone());
+    let block = || AlignedBuf::zeroed(BLOCK_BYTES);
+    let table = host.complete(None, async {
+        let (table, _) = disk.open("table", Access::CreateNew).await?;
+        disk.write(table, 0, block(), BLOCK_BYTES, false).await.map(|_| table)
+    });
+    let work = async {
+        disk.start(DiskOp::MakeDir { path: "log-0000".into() }).await?;
+        let (segment, _) = disk.open("log-0000/segment", Access::CreateNew).await?;
+        disk.write(segment, 0, block(), BLOCK_BYTES, true).await?;
+        disk.sync_dir("log-0000").await?;
+        disk.read(table.unwrap()?, 0, block(), BLOCK_BYTES).await
+    };
+    with_stuck_threads(&dir, &disk, host, |host| drop(host.complete(None, work).unwrap().unwrap()));
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "reads back what the host has written")]
+fn a_queued_write_reaches_its_file_although_that_was_closed() {
+    let (dir, disk) = (Directory::new("closed"), Disk::new());
+    let mut host = host_on(IoBackend::Epoll, dir.open(), disk.clone());
+    let (file, _) = host.complete(None, disk.open("table", Access::CreateNew)).unwrap().unwrap();
+    let (mut buf, mut write) = (AlignedBuf::zeroed(BLOCK_BYTES), None);
+    buf.fill(7);
+    let mut host = with_stuck_threads(&dir, &disk, host, |host| {
+        write = Some(disk.start(DiskOp::Write { file, offset: 0, buf, len: BLOCK_BYTES, durable: false }));
+        host.complete(None, disk.close(file)).unwrap().unwrap();
+    });
+    host.complete(None, write.unwrap()).unwrap().unwrap();
+    assert!(std::fs::read(dir.0.join("table")).unwrap() == [7; BLOCK_BYTES]);
 }

@@ -1,22 +1,25 @@
-//! The ring itself: submissions, completions, and the buffers that the kernel picks from when bytes arrive.
+//! The io_uring back end: submissions, completions, and the buffers that the kernel picks from when bytes arrive.
 #![expect(unsafe_code, reason = "the kernel reads and writes memory that submissions point to")]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, RawFd};
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
 
-use io_uring::types::BufRingEntry;
-use io_uring::{IoUring, cqueue, opcode, squeue};
+use io_uring::types::{self, BufRingEntry, Fd};
+use io_uring::{IoUring, opcode, squeue};
 
 use pinion_wal::disk::{AlignedBuf, Fixed};
 use pinion_wal::mapping::page_bytes;
 
-use super::{RingError, Token, TokenKind};
+use super::super::{RingError, Token, TokenKind};
+use super::Backend;
+use super::op::{Completion, FileCall, Op, WAIT_NANOS_MAX, Wait};
 use crate::host::Slab;
+use crate::host::receive_time::{self, CONTROL_BYTES};
 
 /// Submissions that wait for the next enter, at most; more are submitted in between.
 const SUBMISSIONS: u32 = 1024;
@@ -34,34 +37,22 @@ const FINISHED_PER_CALL: usize = 20;
 /// An enter makes so many calls at most, which keeps its turn short.
 const CALLS_MAX: usize = 4;
 /// The group number of the receive buffers.
-pub const RECEIVE_GROUP: u16 = 0;
+const RECEIVE_GROUP: u16 = 0;
+/// Kernel workers per core, of either kind.
+const WORKERS_MAX: u32 = 4;
 
-/// The longest wait at a time: an hour.
-const WAIT_NANOS_MAX: u64 = 3_600_000_000_000;
 const ENTER_GETEVENTS: u32 = 1;
 const ENTER_EXT_ARG: u32 = 1 << 3;
 
-/// One completion.
-#[derive(Clone, Copy, Debug)]
-pub struct Completion {
-    /// Whose.
-    pub token: Token,
-    /// A count, or a negated `errno`.
-    pub result: i32,
-    flags: u32,
-}
-
-impl Completion {
-    /// Whether the same submission will complete again.
-    pub fn more(self) -> bool {
-        cqueue::more(self.flags)
-    }
-
-    /// The receive buffer that was used.
-    pub fn buffer(self) -> Option<u16> {
-        cqueue::buffer_select(self.flags)
-    }
-}
+/// The message header of a timed receive. It asks for control data, and for no address.
+const TIMED_LAYOUT: &libc::msghdr = &{
+    // SAFETY: the header consists of integers and pointers, for which zero is valid.
+    let mut layout: libc::msghdr = unsafe { std::mem::zeroed() };
+    layout.msg_controllen = CONTROL_BYTES as _;
+    layout
+};
+/// Where the kernel stores the counters of all bells. It is never read.
+static BELL_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 /// What a buffer is registered for.
 #[derive(Clone, Copy, Debug)]
@@ -69,17 +60,6 @@ pub enum Purpose {
     Log,
     /// It spares a read of 4 KiB 0.7 of its 25 us.
     Reads,
-}
-
-/// How an enter waits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wait {
-    /// Not at all.
-    No,
-    /// For one completion.
-    Forever,
-    /// For one completion, but no longer than this many nanoseconds.
-    Nanos(u64),
 }
 
 /// The kernel's `struct io_uring_getevents_arg`.
@@ -93,7 +73,7 @@ struct EnterArgument {
 }
 
 /// The ring of one core, used by one thread.
-pub struct Ring {
+pub struct Uring {
     uring: IoUring,
     buffers: Option<BufferRing>,
     /// No other ring of the process has it.
@@ -121,15 +101,18 @@ pub fn set_up() -> Result<IoUring, RingError> {
     Ok(uring)
 }
 
-impl Ring {
+impl Uring {
     /// A ring without receive buffers. It belongs to the calling thread.
-    pub fn new() -> Result<Self, RingError> {
+    pub fn new(worker_cpus: &[usize]) -> Result<Self, RingError> {
         static RINGS: AtomicU32 = AtomicU32::new(0);
         let uring = set_up()?;
         let has_table = uring.submitter().register_buffers_sparse(REGISTERED[1].end.into()).is_ok();
         let unregistered = if has_table { REGISTERED } else { Default::default() };
         let number = RINGS.fetch_add(1, Ordering::Relaxed);
-        Ok(Self { uring, buffers: None, number, unregistered, stashed: VecDeque::new() })
+        let ring = Self { uring, buffers: None, number, unregistered, stashed: VecDeque::new() };
+        // Where workers run is a matter of speed: a kernel that cannot be told is served as well.
+        let _ = ring.confine_workers(worker_cpus, WORKERS_MAX);
+        Ok(ring)
     }
 
     /// The descriptor of the ring, to which siblings send wake-ups.
@@ -138,7 +121,7 @@ impl Ring {
     }
 
     /// Keeps the kernel's own workers on `cpus` and at most `workers_max` of either kind.
-    pub fn confine_workers(&self, cpus: &[usize], workers_max: u32) -> io::Result<()> {
+    fn confine_workers(&self, cpus: &[usize], workers_max: u32) -> io::Result<()> {
         // SAFETY: a set of CPUs is plain data; all zeros is the empty set.
         let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
         for &cpu in cpus {
@@ -149,32 +132,6 @@ impl Ring {
             self.uring.submitter().register_iowq_aff(&set)?;
         }
         self.uring.submitter().register_iowq_max_workers(&mut [workers_max, workers_max])
-    }
-
-    /// Gives the kernel all buffers of `slab` to receive into.
-    pub fn provide(&mut self, slab: &mut Slab) -> io::Result<()> {
-        assert!(self.buffers.is_none(), "one slab per ring");
-        let entries = u16::try_from(slab.buffers()).expect("a slab counts its buffers in 16 bits");
-        let mut ring = BufferRing::new(entries, page_bytes());
-        let address = ring.entries.as_ptr() as u64;
-        // SAFETY: the ring's memory is page-aligned, has `entries` entries, and lives as long as `self.uring` (it is
-        // leaked when dropped with the ring alive in the kernel, see `Drop`).
-        let registered = unsafe {
-            self.uring.submitter().register_buf_ring_with_flags(address, entries, RECEIVE_GROUP, 0)
-        };
-        // A kernel that has set this ring up knows buffer rings, so EINVAL does not mean that it is too old.
-        registered.map_err(|error| match error.raw_os_error() {
-            Some(libc::EINVAL) => {
-                io::Error::other(format!("the kernel refused the receive buffers: {error}"))
-            }
-            _ => error,
-        })?;
-        for buffer in 0..entries {
-            ring.add(slab, buffer);
-        }
-        ring.publish();
-        self.buffers = Some(ring);
-        Ok(())
     }
 
     /// Registers the memory of `buf` with the kernel, for good, and tells the buffer its number. One that finds no room, or no
@@ -199,23 +156,19 @@ impl Ring {
         }
     }
 
-    /// Lends a buffer back to the kernel; it is seen at the next [`Ring::publish_buffers`].
-    pub fn lend(&mut self, slab: &mut Slab, buffer: u16) {
-        self.buffers.as_mut().expect("buffers were provided before one came").add(slab, buffer);
-    }
-
-    /// Shows the kernel what was lent.
-    pub fn publish_buffers(&mut self) {
-        if let Some(buffers) = &mut self.buffers {
-            buffers.publish();
-        }
+    /// Wakes the core whose ring this is, if it still is one.
+    pub fn wake(&mut self, sibling: RawFd) {
+        let token = Token::plain(TokenKind::Ignored);
+        let entry = opcode::MsgRingData::new(Fd(sibling), 0, token.bits(), None).build();
+        // SAFETY: the entry points to no memory.
+        unsafe { self.push_entry(&entry.flags(squeue::Flags::SKIP_SUCCESS), token) };
     }
 
     /// Queues a submission; submits what is queued when there is no room.
     ///
     /// # Safety
     /// Everything the entry points to stays valid until its completion (its last one, of several) was taken.
-    pub unsafe fn push(&mut self, entry: &squeue::Entry, token: Token) {
+    unsafe fn push_entry(&mut self, entry: &squeue::Entry, token: Token) {
         let entry = entry.clone().user_data(token.bits());
         for _ in 0..REFUSALS_MAX {
             // SAFETY: promised by the caller.
@@ -240,31 +193,12 @@ impl Ring {
         );
     }
 
-    /// Takes the completions that are there, for [`Ring::next`] to answer first: their slots are free then.
+    /// Takes the completions that are there, for [`Backend::next`] to answer first: their slots are free then.
     fn stash_completions(&mut self) {
         while let Some(entry) = self.uring.completion().next() {
             let token = Token::from_bits(entry.user_data());
             self.stashed.push_back(Completion { token, result: entry.result(), flags: entry.flags() });
         }
-    }
-
-    /// Submits what is queued, and no more. What the kernel does not take now is left to the next [`Ring::enter`], which tells why.
-    pub fn submit(&mut self) {
-        let _ = self.uring.submit();
-    }
-
-    /// Submits what is queued, lets the kernel finish what it can, and waits as asked.
-    pub fn enter(&mut self, mut wait: Wait) -> io::Result<()> {
-        for _ in 0..CALLS_MAX {
-            let before = self.uring.completion().len();
-            self.enter_once(wait)?;
-            let has_stopped = self.uring.completion().len() >= before + FINISHED_PER_CALL;
-            if !(has_stopped && self.uring.submission().taskrun()) {
-                break;
-            }
-            wait = Wait::No;
-        }
-        Ok(())
     }
 
     fn enter_once(&mut self, wait: Wait) -> io::Result<()> {
@@ -287,19 +221,77 @@ impl Ring {
             Err(error) => Err(error),
         }
     }
+}
 
-    /// Whether an enter would find something: a completion is there, or the kernel has work to finish for this thread.
-    pub fn is_ready(&mut self) -> bool {
+impl Backend for Uring {
+    fn provide(&mut self, slab: &mut Slab) -> io::Result<()> {
+        assert!(self.buffers.is_none(), "one slab per ring");
+        let entries = u16::try_from(slab.buffers()).expect("a slab counts its buffers in 16 bits");
+        let mut ring = BufferRing::new(entries, page_bytes());
+        let address = ring.entries.as_ptr() as u64;
+        // SAFETY: the ring's memory is page-aligned, has `entries` entries, and lives as long as `self.uring` (it is
+        // leaked when dropped with the ring alive in the kernel, see `Drop`).
+        let registered = unsafe {
+            self.uring.submitter().register_buf_ring_with_flags(address, entries, RECEIVE_GROUP, 0)
+        };
+        // A kernel that has set this ring up knows buffer rings, so EINVAL does not mean that it is too old.
+        registered.map_err(|error| match error.raw_os_error() {
+            Some(libc::EINVAL) => {
+                io::Error::other(format!("the kernel refused the receive buffers: {error}"))
+            }
+            _ => error,
+        })?;
+        for buffer in 0..entries {
+            ring.add(slab, buffer);
+        }
+        ring.publish();
+        self.buffers = Some(ring);
+        Ok(())
+    }
+
+    fn lend(&mut self, slab: &mut Slab, buffer: u16) {
+        self.buffers.as_mut().expect("buffers were provided before one came").add(slab, buffer);
+    }
+
+    fn publish_buffers(&mut self) {
+        if let Some(buffers) = &mut self.buffers {
+            buffers.publish();
+        }
+    }
+
+    #[inline(always)]
+    unsafe fn push(&mut self, op: Op, token: Token) {
+        // SAFETY: promised by the caller. The other memory that entries point to is static.
+        unsafe { self.push_entry(&entry_of(op), token) };
+    }
+
+    fn submit(&mut self) {
+        // What the kernel does not take now is left to the next enter, which tells why.
+        let _ = self.uring.submit();
+    }
+
+    fn enter(&mut self, mut wait: Wait) -> io::Result<()> {
+        for _ in 0..CALLS_MAX {
+            let before = self.uring.completion().len();
+            self.enter_once(wait)?;
+            let has_stopped = self.uring.completion().len() >= before + FINISHED_PER_CALL;
+            if !(has_stopped && self.uring.submission().taskrun()) {
+                break;
+            }
+            wait = Wait::No;
+        }
+        Ok(())
+    }
+
+    fn is_ready(&mut self) -> bool {
         !self.stashed.is_empty() || !self.uring.completion().is_empty() || self.uring.submission().taskrun()
     }
 
-    /// Whether submissions are queued that the kernel has not seen.
-    pub fn has_queued(&mut self) -> bool {
+    fn has_queued(&mut self) -> bool {
         !self.uring.submission().is_empty()
     }
 
-    /// The next completion.
-    pub fn next(&mut self) -> Option<Completion> {
+    fn next(&mut self) -> Option<Completion> {
         if let Some(completion) = self.stashed.pop_front() {
             return Some(completion);
         }
@@ -307,39 +299,65 @@ impl Ring {
         let token = Token::from_bits(entry.user_data());
         Some(Completion { token, result: entry.result(), flags: entry.flags() })
     }
+
+    fn arrival(&self, buffer: &[u8]) -> Option<u64> {
+        receive_time::parse(types::RecvMsgOut::parse(buffer, TIMED_LAYOUT).ok()?.control_data())
+    }
 }
 
-/// Queues a submission that points to no memory at all.
-pub fn push_without_memory(ring: &mut Ring, entry: &squeue::Entry, token: Token) {
-    // SAFETY: there is nothing that would have to stay valid.
-    unsafe { ring.push(entry, token) };
+/// Inlined, so that a caller with a known operation builds its entry without a branch.
+#[inline(always)]
+fn entry_of(op: Op) -> squeue::Entry {
+    match op {
+        Op::Nop => opcode::Nop::new().build(),
+        Op::Accept(socket) => opcode::AcceptMulti::new(Fd(socket)).flags(libc::SOCK_CLOEXEC).build(),
+        Op::Receive { socket, is_timed: false } => opcode::RecvMulti::new(Fd(socket), RECEIVE_GROUP).build(),
+        Op::Receive { socket, is_timed: true } => {
+            opcode::RecvMsgMulti::new(Fd(socket), TIMED_LAYOUT, RECEIVE_GROUP).build()
+        }
+        Op::Send { socket, from, len } => {
+            opcode::Send::new(Fd(socket), from, len).flags(libc::MSG_NOSIGNAL | libc::MSG_WAITALL).build()
+        }
+        Op::Cancel { target, .. } => {
+            opcode::AsyncCancel::new(target.bits()).build().flags(squeue::Flags::SKIP_SUCCESS)
+        }
+        Op::Close(socket) => opcode::Close::new(Fd(socket)).build(),
+        Op::Poll { fd, for_writing } => {
+            let events = if for_writing { libc::POLLOUT } else { libc::POLLIN };
+            opcode::PollAdd::new(Fd(fd), events.cast_unsigned().into()).build()
+        }
+        Op::Bell(bell) => opcode::Read::new(Fd(bell), BELL_COUNTER.as_ptr().cast(), 8).build(),
+        Op::File(call, _) => file_entry_of(call),
+    }
 }
 
-/// Reads from `descriptor` into `place`, which the caller neither looks at, moves nor drops before the completion.
-pub fn push_read(ring: &mut Ring, descriptor: RawFd, place: &mut Box<[u8; 8]>, token: Token) {
-    let entry = opcode::Read::new(io_uring::types::Fd(descriptor), place.as_mut_ptr(), 8).build();
-    // SAFETY: the box belongs to the host, which keeps it until the completion and leaks it if it ends earlier.
-    unsafe { ring.push(&entry, token) };
-}
-
-/// Wakes the core whose ring this is, if it still is one.
-pub fn wake(ring: &mut Ring, sibling: RawFd) {
-    let token = Token::plain(TokenKind::Ignored);
-    let entry = opcode::MsgRingData::new(io_uring::types::Fd(sibling), 0, token.bits(), None).build();
-    push_without_memory(ring, &entry.flags(squeue::Flags::SKIP_SUCCESS), token);
-}
-
-/// Cancels the submission that carries `token`, if it is still in the kernel.
-pub fn cancel(ring: &mut Ring, token: Token) {
-    let entry = opcode::AsyncCancel::new(token.bits()).build().flags(squeue::Flags::SKIP_SUCCESS);
-    push_without_memory(ring, &entry, Token::plain(TokenKind::Ignored));
-}
-
-/// Owns a descriptor that the kernel has just handed out in a completion.
-pub fn take_descriptor(descriptor: i32) -> OwnedFd {
-    assert!(descriptor >= 0, "{descriptor} is an error, not a descriptor");
-    // SAFETY: the kernel made it for the completion that carried it, and a completion is taken once.
-    unsafe { OwnedFd::from_raw_fd(descriptor) }
+fn file_entry_of(call: FileCall) -> squeue::Entry {
+    match call {
+        FileCall::Open { dir, path, flags, mode } => {
+            opcode::OpenAt::new(Fd(dir), path).flags(flags).mode(mode).build()
+        }
+        FileCall::Close(file) => opcode::Close::new(Fd(file)).build(),
+        FileCall::Read { file, into, len, offset, fixed } => match fixed {
+            Some(index) => opcode::ReadFixed::new(Fd(file), into, len, index).offset(offset).build(),
+            None => opcode::Read::new(Fd(file), into, len).offset(offset).build(),
+        },
+        FileCall::Write { file, from, len, offset, fixed, is_durable } => {
+            let flags = if is_durable { libc::RWF_DSYNC } else { 0 };
+            match fixed {
+                Some(index) => {
+                    opcode::WriteFixed::new(Fd(file), from, len, index).offset(offset).rw_flags(flags).build()
+                }
+                None => opcode::Write::new(Fd(file), from, len).offset(offset).rw_flags(flags).build(),
+            }
+        }
+        FileCall::Allocate { file, bytes } => opcode::Fallocate::new(Fd(file), bytes).build(),
+        FileCall::SyncData(file) => opcode::Fsync::new(Fd(file)).flags(types::FsyncFlags::DATASYNC).build(),
+        FileCall::SyncAll(file) => opcode::Fsync::new(Fd(file)).build(),
+        FileCall::Rename { dir, from, to } => opcode::RenameAt::new(Fd(dir), from, Fd(dir), to).build(),
+        FileCall::Link { dir, from, to } => opcode::LinkAt::new(Fd(dir), from, Fd(dir), to).build(),
+        FileCall::Unlink { dir, path, flags } => opcode::UnlinkAt::new(Fd(dir), path).flags(flags).build(),
+        FileCall::MakeDir { dir, path, mode } => opcode::MkDirAt::new(Fd(dir), path).mode(mode).build(),
+    }
 }
 
 /// Errors of an enter that go away by themselves: the next turn tries again.
@@ -387,7 +405,7 @@ impl BufferRing {
     }
 }
 
-impl Drop for Ring {
+impl Drop for Uring {
     fn drop(&mut self) {
         if let Some(buffers) = self.buffers.take()
             && self.uring.submitter().unregister_buf_ring(RECEIVE_GROUP).is_ok()
@@ -400,9 +418,6 @@ impl Drop for Ring {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
-    use std::os::unix::net::UnixStream;
-
     use super::*;
 
     #[test]
@@ -412,92 +427,6 @@ mod tests {
             assert_eq!((ring.entries.addr().get() % page_bytes, ring.layout.size()), (0, page_bytes));
             // SAFETY: allocated with this layout, and never given to the kernel.
             unsafe { dealloc(ring.entries.as_ptr().cast(), ring.layout) };
-        }
-    }
-
-    #[test]
-    fn a_submission_completes_with_its_token() {
-        let mut ring = Ring::new().expect("this kernel has what the host needs");
-        for slot in 0..3000 {
-            // SAFETY: the operation touches no memory.
-            unsafe { ring.push(&opcode::Nop::new().build(), Token::disk(slot)) };
-        }
-        let mut seen = 0;
-        while seen < 3000 {
-            ring.enter(Wait::Forever).expect("entering works");
-            while let Some(completion) = ring.next() {
-                assert_eq!((completion.token, completion.result), (Token::disk(seen), 0));
-                seen += 1;
-            }
-        }
-    }
-
-    /// More submissions than the kernel has room for completions, none of which is taken in between.
-    #[test]
-    fn submissions_beyond_the_room_for_completions_all_complete() {
-        let mut ring = Ring::new().expect("this kernel has what the host needs");
-        let count = 4 * COMPLETIONS;
-        for slot in 0..count {
-            // SAFETY: the operation touches no memory.
-            unsafe { ring.push(&opcode::Nop::new().build(), Token::disk(slot)) };
-        }
-        let mut seen = 0;
-        while seen < count {
-            ring.enter(Wait::Forever).expect("entering works");
-            while let Some(completion) = ring.next() {
-                assert_eq!(completion.token, Token::disk(seen));
-                seen += 1;
-            }
-        }
-    }
-
-    #[test]
-    fn one_enter_brings_what_fifty_clients_have_sent() {
-        let mut slab = Slab::new(64, 64);
-        let mut ring = Ring::new().expect("this kernel has what the host needs");
-        ring.provide(&mut slab).expect("buffers are accepted");
-        let pairs = [(); 50].map(|()| UnixStream::pair().expect("a socket pair"));
-        for (_, theirs) in &pairs {
-            let entry =
-                opcode::RecvMulti::new(io_uring::types::Fd(theirs.as_raw_fd()), RECEIVE_GROUP).build();
-            // SAFETY: the operation points to no memory but the slab's, and the socket outlives the ring's use of it.
-            unsafe { ring.push(&entry, Token::disk(1)) };
-        }
-        ring.enter(Wait::No).expect("entering works");
-        for mut ours in pairs.iter().map(|(ours, _)| ours) {
-            ours.write_all(b"x").expect("the pair is open");
-        }
-        ring.enter(Wait::Forever).expect("entering works");
-        assert_eq!(std::iter::from_fn(|| ring.next()).count(), pairs.len());
-    }
-
-    #[test]
-    fn an_enter_without_completions_ends_at_its_time() {
-        let mut ring = Ring::new().expect("this kernel has what the host needs");
-        ring.enter(Wait::Nanos(1_000_000)).expect("a timeout is no error");
-        assert!(ring.next().is_none());
-    }
-
-    #[test]
-    fn bytes_arrive_in_lent_buffers() {
-        let mut slab = Slab::new(4, 64);
-        let mut ring = Ring::new().expect("this kernel has what the host needs");
-        ring.provide(&mut slab).expect("buffers are accepted");
-        let (mut ours, theirs) = UnixStream::pair().expect("a socket pair");
-        let entry = opcode::RecvMulti::new(io_uring::types::Fd(theirs.as_raw_fd()), RECEIVE_GROUP).build();
-        // SAFETY: the operation points to no memory but the slab's, and the socket outlives the ring's use of it.
-        unsafe { ring.push(&entry, Token::disk(1)) };
-        for round in 0..10_u8 {
-            ours.write_all(&[round; 40]).expect("the pair is open");
-            ring.enter(Wait::Forever).expect("entering works");
-            let completion = ring.next().expect("one receive");
-            assert_eq!(completion.result, 40);
-            let buffer = completion.buffer().expect("a buffer was picked");
-            // SAFETY: the kernel has completed the receive into this buffer.
-            unsafe { slab.take_back(buffer) };
-            assert_eq!(slab.bytes(buffer)[..40], [round; 40]);
-            ring.lend(&mut slab, buffer);
-            ring.publish_buffers();
         }
     }
 }

@@ -12,8 +12,8 @@ mod trash;
 
 use std::ffi::CString;
 use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
+use std::rc::Rc;
 
-use io_uring::{opcode, squeue, types};
 use pinion_wal::disk::{
     Access, AlignedBuf, Cause, Disk, DiskError, DiskOp, Done, FileId, Fixed, OpId, OpKind, SECTOR_BYTES,
     Submission,
@@ -21,11 +21,11 @@ use pinion_wal::disk::{
 use rustix::fs::{self, Mode, OFlags};
 
 use super::Token;
-use super::ring::{Completion, Purpose, Ring, take_descriptor};
+use super::ring::{Completion, FileCall, Lane, Op, Purpose, Ring, take_descriptor};
 use trash::{Held, Trash};
 
-/// Waits for the data, and what is needed to read it back, to be on stable storage.
-const RWF_DSYNC: i32 = 2;
+/// How the names of the logs' directories begin.
+const LOG_PREFIX: &str = "log-";
 
 /// The files of one core and its operations in flight.
 pub struct DiskOps {
@@ -33,10 +33,17 @@ pub struct DiskOps {
     /// Whether the file system keeps its files in memory.
     is_in_memory: bool,
     /// By [`FileId`].
-    files: Vec<Option<OwnedFd>>,
+    files: Vec<Option<Rc<OpenFile>>>,
     flying: Vec<Option<Flying>>,
     free: Vec<u32>,
     trash: Option<Trash>,
+}
+
+/// An open file. Operations in flight share it, because a call that still waits for a thread must not
+/// find its descriptor closed, or reused for another file.
+struct OpenFile {
+    fd: OwnedFd,
+    lane: Lane,
 }
 
 /// An operation in the kernel, with all the memory it points to.
@@ -45,7 +52,9 @@ struct Flying {
     kind: OpKind,
     place: Place,
     offset: Option<u64>,
+    lane: Lane,
     work: Work,
+    _file: Option<Rc<OpenFile>>,
 }
 
 /// What an operation is about. The name of a file is looked up only when it failed.
@@ -119,15 +128,16 @@ impl DiskOps {
     /// A step of an operation has ended.
     pub fn completed(&mut self, disk: &Disk, completion: Completion, ring: &mut Ring) {
         let slot = completion.token.slot();
-        let flying = self.flying[slot as usize].take().expect("an operation completes once");
-        let Flying { id, kind, place, offset, work } = flying;
-        match self.step(disk, work, completion.result) {
+        let mut flying = self.flying[slot as usize].take().expect("an operation completes once");
+        match self.step(disk, flying.work, completion.result) {
             Step::Done(result) => {
                 self.free.push(slot);
+                let Flying { id, kind, place, offset, .. } = flying;
                 disk.complete(id, result.map_err(|cause| place.error(disk, kind, offset, cause)));
             }
             Step::Again(work) => {
-                self.flying[slot as usize] = Some(Flying { id, kind, place, offset, work });
+                flying.work = work;
+                self.flying[slot as usize] = Some(flying);
                 self.push(slot, ring);
             }
         }
@@ -137,17 +147,19 @@ impl DiskOps {
     fn begin(&mut self, disk: &Disk, id: OpId, op: DiskOp, ring: &mut Ring) -> bool {
         let kind = op.kind();
         let (place, offset) = place_of(&op);
+        let lane = self.lane_of(kind, &place);
         match self.prepare(op, ring) {
-            Ok(Prepared::Fly(work, entry)) => {
+            Ok(Prepared::Fly(work, call)) => {
+                let _file = if let Place::File(file) = place { self.file(file).ok().cloned() } else { None };
                 let slot = self.free.pop().unwrap_or_else(|| {
                     self.flying.push(None);
                     u32::try_from(self.flying.len() - 1).expect("operations are counted in 32 bits")
                 });
-                self.flying[slot as usize] = Some(Flying { id, kind, place, offset, work });
-                match entry {
-                    // SAFETY: the entry points to nothing but memory on the heap that `work` owns, which stays in
+                self.flying[slot as usize] = Some(Flying { id, kind, place, offset, lane, work, _file });
+                match call {
+                    // SAFETY: the call points to nothing but memory on the heap that `work` owns, which stays in
                     // `flying` until the completion (and is leaked if the host ends earlier).
-                    Some(entry) => unsafe { ring.push(&entry, Token::disk(slot)) },
+                    Some(call) => unsafe { ring.push(Op::File(call, lane), Token::disk(slot)) },
                     None => self.push(slot, ring),
                 }
                 false
@@ -163,8 +175,16 @@ impl DiskOps {
         }
     }
 
+    fn lane_of(&self, kind: OpKind, place: &Place) -> Lane {
+        match place {
+            _ if kind == OpKind::Read => Lane::Reads,
+            Place::File(file) => self.file(*file).map_or(Lane::Other, |file| file.lane),
+            Place::Path(path) => lane_of_path(path.as_bytes()),
+        }
+    }
+
     fn prepare(&mut self, op: DiskOp, ring: &mut Ring) -> Result<Prepared, Cause> {
-        let root = types::Fd(self.root.as_raw_fd());
+        let dir = self.root.as_raw_fd();
         Ok(match op {
             DiskOp::Open { file, path, access } => {
                 Prepared::step(Work::Open { file, path: c_path(path)?, access, direct: true })
@@ -176,29 +196,22 @@ impl DiskOps {
                 Prepared::step(Work::Read { fd: self.fd(file)?, buf, len, got: 0 })
             }
             DiskOp::Write { file, offset, mut buf, len, durable } => {
-                let fd = types::Fd(self.fd(file)?);
+                let file = self.fd(file)?;
                 // To look one huge page up costs little. Registered, all of it would count as locked memory, whose limit the rings of a
                 // user share: four logs would use the usual 8 MiB up, and no other server could start.
                 if durable && buf.fixed() == Fixed::No && !buf.is_in_arena() {
                     ring.register_buffer(&mut buf, Purpose::Log);
                 }
                 let bytes = u32::try_from(len).map_err(|_| Cause::Os(libc::EINVAL))?;
-                let flags = if durable { RWF_DSYNC } else { 0 };
-                let entry = match ring.index_of(&buf) {
-                    Some(index) => opcode::WriteFixed::new(fd, buf.as_ptr(), bytes, index)
-                        .offset(offset)
-                        .rw_flags(flags)
-                        .build(),
-                    None => {
-                        opcode::Write::new(fd, buf.as_ptr(), bytes).offset(offset).rw_flags(flags).build()
-                    }
-                };
-                Prepared::Fly(Work::Write { buf, len }, Some(entry))
+                let (from, fixed) = (buf.as_ptr(), ring.index_of(&buf));
+                let call = FileCall::Write { file, from, len: bytes, offset, fixed, is_durable: durable };
+                Prepared::Fly(Work::Write { buf, len }, Some(call))
             }
-            DiskOp::Close { file } => {
-                let fd = self.take(file)?.into_raw_fd();
-                Prepared::Fly(Work::Plain, Some(opcode::Close::new(types::Fd(fd)).build()))
-            }
+            DiskOp::Close { file } => match Rc::into_inner(self.take(file)?) {
+                Some(file) => Prepared::Fly(Work::Plain, Some(FileCall::Close(file.fd.into_raw_fd()))),
+                // The last operation in flight closes it.
+                None => Prepared::Done(Done::Nothing),
+            },
             // There it would take every page at once, and writes of the log stand behind it in the queue of the kernel's worker:
             // 200 ms for a segment. The zeros that follow take the pages one piece after the other.
             DiskOp::Preallocate { bytes, .. } if self.is_in_memory && self.free_bytes()? < bytes => {
@@ -208,31 +221,24 @@ impl DiskOps {
                 Prepared::Done(self.extend(file, bytes)?)
             }
             DiskOp::Preallocate { file, bytes } => {
-                let fd = types::Fd(self.fd(file)?);
-                Prepared::Fly(
-                    Work::Preallocate { file, bytes },
-                    Some(opcode::Fallocate::new(fd, bytes).build()),
-                )
+                let call = FileCall::Allocate { file: self.fd(file)?, bytes };
+                Prepared::Fly(Work::Preallocate { file, bytes }, Some(call))
             }
-            DiskOp::Sync { file } => {
-                let fd = types::Fd(self.fd(file)?);
-                let entry = opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build();
-                Prepared::Fly(Work::Sync, Some(entry))
-            }
+            DiskOp::Sync { file } => Prepared::Fly(Work::Sync, Some(FileCall::SyncData(self.fd(file)?))),
             DiskOp::SyncDir { dir } => {
                 let dir = self.open_dir(&dir)?;
-                let entry = opcode::Fsync::new(types::Fd(dir.as_raw_fd())).build();
-                Prepared::Fly(Work::SyncDir { _dir: dir }, Some(entry))
+                let call = FileCall::SyncAll(dir.as_raw_fd());
+                Prepared::Fly(Work::SyncDir { _dir: dir }, Some(call))
             }
             DiskOp::Rename { from, to } => {
                 let (from, to) = (c_path(from)?, c_path(to)?);
-                let entry = opcode::RenameAt::new(root, from.as_ptr(), root, to.as_ptr()).build();
-                Prepared::Fly(Work::Paths { _from: from, _to: to }, Some(entry))
+                let call = FileCall::Rename { dir, from: from.as_ptr(), to: to.as_ptr() };
+                Prepared::Fly(Work::Paths { _from: from, _to: to }, Some(call))
             }
             DiskOp::Link { from, to } => {
                 let (from, to) = (c_path(from)?, c_path(to)?);
-                let entry = opcode::LinkAt::new(root, from.as_ptr(), root, to.as_ptr()).build();
-                Prepared::Fly(Work::Paths { _from: from, _to: to }, Some(entry))
+                let call = FileCall::Link { dir, from: from.as_ptr(), to: to.as_ptr() };
+                Prepared::Fly(Work::Paths { _from: from, _to: to }, Some(call))
             }
             DiskOp::Remove { path } => {
                 let path = c_path(path)?;
@@ -241,8 +247,8 @@ impl DiskOps {
             }
             DiskOp::MakeDir { path } => {
                 let path = c_path(path)?;
-                let entry = opcode::MkDirAt::new(root, path.as_ptr()).mode(0o755).build();
-                Prepared::Fly(Work::Path { _path: path }, Some(entry))
+                let call = FileCall::MakeDir { dir, path: path.as_ptr(), mode: 0o755 };
+                Prepared::Fly(Work::Path { _path: path }, Some(call))
             }
             DiskOp::List { dir } => Prepared::Done(Done::Names(self.list(&dir)?)),
             DiskOp::FreeSpace => Prepared::Done(Done::Free(self.free_bytes()?)),
@@ -251,7 +257,7 @@ impl DiskOps {
 
     /// Sets the size of a file without `fallocate`. The log then writes zeros, which allocate the blocks.
     fn extend(&self, file: FileId, bytes: u64) -> Result<Done, Cause> {
-        let file = self.files.get(file.0 as usize).and_then(Option::as_ref).ok_or(Cause::Os(libc::EBADF))?;
+        let file = &self.file(file)?.fd;
         os(fs::ftruncate(file, bytes.max(os(fs::fstat(file))?.st_size.cast_unsigned())))?;
         Ok(Done::Nothing)
     }
@@ -264,32 +270,28 @@ impl DiskOps {
 
     /// Submits the next step of the operation in `slot`, for operations that may take several.
     fn push(&mut self, slot: u32, ring: &mut Ring) {
-        let root = types::Fd(self.root.as_raw_fd());
+        let dir = self.root.as_raw_fd();
         let flying = self.flying[slot as usize].as_mut().expect("the caller has put it there");
-        let entry: squeue::Entry = match &mut flying.work {
+        let call = match &mut flying.work {
             Work::Open { path, access, direct, .. } => {
                 let flags = open_flags(*access) | if *direct { libc::O_DIRECT } else { 0 };
-                opcode::OpenAt::new(root, path.as_ptr()).flags(flags).mode(0o644).build()
+                FileCall::Open { dir, path: path.as_ptr(), flags, mode: 0o644 }
             }
             Work::Read { fd, buf, len, got } => {
                 let offset = flying.offset.expect("a read has an offset") + *got as u64;
                 let rest = u32::try_from(*len - *got).expect("reads are below 4 GiB");
-                let (fd, fixed) = (types::Fd(*fd), ring.index_of(buf));
-                let at = buf[*got..].as_mut_ptr();
-                match fixed {
-                    Some(index) => opcode::ReadFixed::new(fd, at, rest, index).offset(offset).build(),
-                    None => opcode::Read::new(fd, at, rest).offset(offset).build(),
-                }
+                let fixed = ring.index_of(buf);
+                FileCall::Read { file: *fd, into: buf[*got..].as_mut_ptr(), len: rest, offset, fixed }
             }
             Work::Remove { path, is_dir, .. } => {
                 let flags = if *is_dir { libc::AT_REMOVEDIR } else { 0 };
-                opcode::UnlinkAt::new(root, path.as_ptr()).flags(flags).build()
+                FileCall::Unlink { dir, path: path.as_ptr(), flags }
             }
             _ => unreachable!("this operation has one step"),
         };
-        // SAFETY: the entry points to nothing but memory on the heap that the operation in `flying` owns until its
+        // SAFETY: the call points to nothing but memory on the heap that the operation in `flying` owns until its
         // completion was taken (it is leaked if the host ends earlier).
-        unsafe { ring.push(&entry, Token::disk(slot)) };
+        unsafe { ring.push(Op::File(call, flying.lane), Token::disk(slot)) };
     }
 
     fn step(&mut self, disk: &Disk, work: Work, result: i32) -> Step {
@@ -315,7 +317,9 @@ impl DiskOps {
                 Step::Done(self.extend(file, bytes))
             }
             _ if result < 0 => failed(),
-            Work::Open { file, .. } => Step::Done(self.opened(disk, file, take_descriptor(result))),
+            Work::Open { file, path, .. } => {
+                Step::Done(self.opened(disk, file, take_descriptor(result), lane_of_path(path.as_bytes())))
+            }
             Work::Read { fd, buf, len, got } => {
                 let step = result.unsigned_abs() as usize;
                 let got = got + step;
@@ -345,7 +349,7 @@ impl DiskOps {
         }
     }
 
-    fn opened(&mut self, disk: &Disk, file: FileId, fd: OwnedFd) -> Result<Done, Cause> {
+    fn opened(&mut self, disk: &Disk, file: FileId, fd: OwnedFd, lane: Lane) -> Result<Done, Cause> {
         let stat = os(fs::fstat(&fd))?;
         // Else each read looks whether to note its time. Only the owner of a file may say so.
         let _ = fs::fcntl_getfl(&fd).and_then(|flags| fs::fcntl_setfl(&fd, flags | OFlags::NOATIME));
@@ -356,16 +360,19 @@ impl DiskOps {
         if self.files.len() <= index {
             self.files.resize_with(index + 1, || None);
         }
-        self.files[index] = Some(fd);
+        self.files[index] = Some(Rc::new(OpenFile { fd, lane }));
         Ok(Done::Opened { bytes: u64::try_from(stat.st_size).unwrap_or(0) })
     }
 
-    fn fd(&self, file: FileId) -> Result<RawFd, Cause> {
-        let fd = self.files.get(file.0 as usize).and_then(Option::as_ref);
-        fd.map(AsRawFd::as_raw_fd).ok_or(Cause::Os(libc::EBADF))
+    fn file(&self, file: FileId) -> Result<&Rc<OpenFile>, Cause> {
+        self.files.get(file.0 as usize).and_then(Option::as_ref).ok_or(Cause::Os(libc::EBADF))
     }
 
-    fn take(&mut self, file: FileId) -> Result<OwnedFd, Cause> {
+    fn fd(&self, file: FileId) -> Result<RawFd, Cause> {
+        Ok(self.file(file)?.fd.as_raw_fd())
+    }
+
+    fn take(&mut self, file: FileId) -> Result<Rc<OpenFile>, Cause> {
         self.files.get_mut(file.0 as usize).and_then(Option::take).ok_or(Cause::Os(libc::EBADF))
     }
 
@@ -389,8 +396,8 @@ impl DiskOps {
 }
 
 enum Prepared {
-    /// To be submitted: with this entry, or with that of its first step.
-    Fly(Work, Option<squeue::Entry>),
+    /// To be submitted: with this call, or with that of its first step.
+    Fly(Work, Option<FileCall>),
     Done(Done),
 }
 
@@ -415,6 +422,10 @@ fn place_of(op: &DiskOp) -> (Place, Option<u64>) {
         DiskOp::List { dir } | DiskOp::SyncDir { dir } => (Place::Path(dir.clone()), None),
         DiskOp::FreeSpace => (Place::Path(String::from(".")), None),
     }
+}
+
+fn lane_of_path(path: &[u8]) -> Lane {
+    if path.starts_with(LOG_PREFIX.as_bytes()) { Lane::Log } else { Lane::Other }
 }
 
 const fn open_flags(access: Access) -> i32 {
@@ -444,4 +455,4 @@ fn os<T>(result: rustix::io::Result<T>) -> Result<T, Cause> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

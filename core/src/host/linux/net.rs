@@ -6,18 +6,16 @@
 
 mod handshakes;
 mod secure;
-mod timed;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, IntoRawFd, OwnedFd};
 
-use io_uring::{opcode, types};
 use pinion_wal::Mono;
 
 use secure::{Secure, Secured};
 
-use super::ring::{Completion, RECEIVE_GROUP, Ring};
+use super::ring::{Completion, Op, Ring, TIMED_HEADER_BYTES};
 use super::{Arrival, Token, TokenKind, Way};
 use crate::budget::ledger::Lease;
 use crate::config::TlsRules;
@@ -92,7 +90,7 @@ struct Conn {
     receive: Receive,
     /// Whether it is a client's TCP connection. Only those get timestamps.
     may_be_timed: bool,
-    /// Whether the receive in the kernel is a [timed] one.
+    /// Whether the receive in the kernel reports timestamps.
     is_timed: bool,
     /// The machine wants to receive.
     wanted: bool,
@@ -365,10 +363,10 @@ impl Net {
             let slab = inbox.slab_mut().expect("the kernel uses buffers of the slab");
             // SAFETY: the kernel has completed the receive into this buffer and does not use it until it is lent again.
             unsafe { slab.take_back(buffer) };
-            let offset = if state.is_timed && completion.result > 0 { timed::HEADER_BYTES } else { 0 };
+            let offset = if state.is_timed && completion.result > 0 { TIMED_HEADER_BYTES } else { 0 };
             completion.result -= i32::from(offset);
             if offset > 0 && completion.result > 0 {
-                arrivals.extend(timed::arrival(slab.bytes(buffer)).map(|nanos| (conn, nanos)));
+                arrivals.extend(ring.arrival(slab.bytes(buffer)).map(|nanos| (conn, nanos)));
             }
             match u32::try_from(completion.result) {
                 Ok(len) if len > 0 && state.close == Close::No => match &mut state.tls {
@@ -495,17 +493,14 @@ impl Net {
         if std::mem::replace(&mut state.is_timed, is_timed) != is_timed {
             receive_time::enable(state.socket.as_fd(), is_timed);
         }
-        if is_timed {
-            return timed::arm(&state.socket, Token::conn(TokenKind::Receive, conn), ring);
-        }
-        let entry = opcode::RecvMulti::new(types::Fd(state.socket.as_raw_fd()), RECEIVE_GROUP).build();
-        super::ring::push_without_memory(ring, &entry, Token::conn(TokenKind::Receive, conn));
+        let socket = state.socket.as_raw_fd();
+        ring.start(Op::Receive { socket, is_timed }, Token::conn(TokenKind::Receive, conn));
     }
 
     fn cancel_receive(conn: ConnId, state: &mut Conn, ring: &mut Ring) {
         if state.receive == Receive::Armed {
             state.receive = Receive::Cancelling;
-            super::ring::cancel(ring, Token::conn(TokenKind::Receive, conn));
+            ring.cancel(state.socket.as_raw_fd(), Token::conn(TokenKind::Receive, conn));
         }
     }
 
@@ -555,12 +550,10 @@ impl Net {
     fn submit_send(conn: ConnId, state: &Conn, ring: &mut Ring) {
         let rest = state.next_send();
         let len = u32::try_from(rest.len()).expect("a send buffer is below 4 GiB");
-        let entry = opcode::Send::new(types::Fd(state.socket.as_raw_fd()), rest.as_ptr(), len)
-            .flags(libc::MSG_NOSIGNAL | libc::MSG_WAITALL)
-            .build();
+        let op = Op::Send { socket: state.socket.as_raw_fd(), from: rest.as_ptr(), len };
         // SAFETY: the buffer's memory is owned by `sending`, which is neither touched nor dropped before the completion
         // (`sent` takes it; the host leaks this table if it ends earlier).
-        unsafe { ring.push(&entry, Token::conn(TokenKind::Send, conn)) };
+        unsafe { ring.push(op, Token::conn(TokenKind::Send, conn)) };
     }
 
     fn go_on_closing(&mut self, conn: ConnId, ring: &mut Ring) {
@@ -584,8 +577,7 @@ impl Net {
         if let Some(tls) = &state.tls {
             self.secure.forget(tls);
         }
-        let entry = opcode::Close::new(types::Fd(state.socket.into_raw_fd())).build();
-        super::ring::push_without_memory(ring, &entry, Token::conn(TokenKind::Close, conn));
+        ring.start(Op::Close(state.socket.into_raw_fd()), Token::conn(TokenKind::Close, conn));
     }
 }
 

@@ -8,7 +8,7 @@ use crate::planted;
 #[derive(Debug, thiserror::Error)]
 pub enum RingError {
     /// The kernel does not know a feature that the host needs.
-    #[error("this kernel's io_uring is too old: Pinion needs Linux 6.1 or later")]
+    #[error("this kernel's io_uring is too old: the io_uring back end needs Linux 6.1 or later")]
     TooOld,
     /// The kernel was built or booted without io_uring.
     #[error("this kernel has no io_uring: boot one that is built with CONFIG_IO_URING")]
@@ -28,6 +28,17 @@ pub enum RingError {
     /// Anything else.
     #[error("io_uring cannot be set up: {0}")]
     Other(#[source] io::Error),
+    /// The epoll instance, its timer or its disk threads cannot be created.
+    #[error("epoll or its disk threads cannot be set up: {0}. Check the limits on open files and processes")]
+    Epoll(#[source] io::Error),
+    /// glommio's executor cannot be created.
+    #[error("glommio cannot be set up: {0}. Check the limits on locked memory and open files")]
+    Glommio(String),
+    /// The program was built without the feature.
+    #[error(
+        "this program was built without glommio: build it with `cargo build --release --features glommio`"
+    )]
+    GlommioNotBuilt,
 }
 
 impl RingError {

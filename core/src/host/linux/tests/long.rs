@@ -6,13 +6,13 @@ use rustix::net::{SendFlags, send};
 
 use super::LOOPBACK;
 use crate::ConnId;
-use crate::host::uring::*;
+use crate::host::linux::*;
 
 /// O5: what many clients ask for at once is copied over many turns, and others are served in between.
 #[test]
 fn a_turn_gives_the_kernel_so_many_bytes_of_long_replies_at_most() {
     const CLIENTS: u32 = 8;
-    let (mut ring, mut net) = (Ring::new().expect("the kernel has rings"), Net::default());
+    let (mut ring, mut net) = (Ring::for_tests(), Net::default());
     let mut inbox = Inbox::with_slab(Slab::new(8, 4096));
     let mut outbox = Outbox::new();
     let listener = TcpListener::bind(LOOPBACK).expect("a free port");
@@ -57,7 +57,7 @@ fn short_replies_that_wait_share_their_buffers() {
     const REPLIES: usize = 100;
     /// By it the buffers are told from fresh ones.
     const CAPACITY: usize = 5_000;
-    let (mut ring, mut net) = (Ring::new().expect("the kernel has rings"), Net::default());
+    let (mut ring, mut net) = (Ring::for_tests(), Net::default());
     let (mut inbox, mut outbox) = (Inbox::with_slab(Slab::new(8, 4096)), Outbox::new());
     let listener = TcpListener::bind(LOOPBACK).expect("a free port");
     let _client = TcpStream::connect(listener.local_addr().expect("it is bound")).expect("somebody listens");

@@ -7,13 +7,12 @@ use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::Arc;
 
-use io_uring::{opcode, types};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 use super::net::bound_unsent_bytes;
-use super::ring::{Completion, Ring};
+use super::ring::{Completion, Op, Ring};
 use super::{Arrival, Token, TokenKind, Way};
 use crate::host::resolver::{Lookup, Resolver};
 use crate::protocol::endpoint::HostName;
@@ -125,13 +124,10 @@ impl Dials {
     }
 
     fn wait(&mut self, attempt: Attempt, step: Step, ring: &mut Ring) {
-        let poll = |fd: &dyn AsFd, events: i16| {
-            opcode::PollAdd::new(types::Fd(fd.as_fd().as_raw_fd()), events.cast_unsigned().into()).build()
-        };
-        let entry = match &step {
-            Step::Resolving(lookup, _) => poll(lookup, libc::POLLIN),
-            Step::Connecting(socket) => poll(socket, libc::POLLOUT),
-            Step::Failed => opcode::Nop::new().build(),
+        let op = match &step {
+            Step::Resolving(lookup, _) => Op::Poll { fd: lookup.as_fd().as_raw_fd(), for_writing: false },
+            Step::Connecting(socket) => Op::Poll { fd: socket.as_raw_fd(), for_writing: true },
+            Step::Failed => Op::Nop,
         };
         let slot = self.steps.iter().position(Option::is_none).unwrap_or_else(|| {
             self.steps.push(None);
@@ -139,7 +135,7 @@ impl Dials {
         });
         self.steps[slot] = Some((attempt, step));
         let token = Token::connected(u32::try_from(slot).expect("a cluster has few nodes"));
-        super::ring::push_without_memory(ring, &entry, token);
+        ring.start(op, token);
     }
 }
 
@@ -199,7 +195,7 @@ mod tests {
             "refusing" => Ok(vec![before, after]),
             _ => Err(std::io::Error::other("unknown name")),
         });
-        let (mut dials, mut ring) = (Dials::new(resolver, Vec::new()), Ring::new().unwrap());
+        let (mut dials, mut ring) = (Dials::new(resolver, Vec::new()), Ring::for_tests());
         for (name, connects) in [("second", true), ("twice", true), ("refusing", false), ("unknown", false)] {
             // The second request joins the first.
             for port in [1, address.port()] {

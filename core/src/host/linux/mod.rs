@@ -1,5 +1,8 @@
 //! The host of production: one ring per core for sockets and disk, entered once per turn.
 //!
+//! The [ring](ring) is an interface of operations and completions. The rest of this page describes its default back
+//! end, io_uring.
+//!
 //! | step of a turn | what happens |
 //! |---|---|
 //! | gather | completions become events, or end disk operations; messages and handed connections are taken |
@@ -17,7 +20,6 @@ mod disk;
 mod error;
 mod listener;
 mod net;
-mod probe;
 mod ring;
 mod siblings;
 mod socket_file;
@@ -41,14 +43,14 @@ use disk::DiskOps;
 pub(crate) use listener::Arrival;
 use listener::{Accepted, Listener};
 use net::Net;
-use ring::{Completion, Ring, Wait};
+use ring::{Completion, Op, Ring, Wait};
 use spin::{Awaited, Courtesy, Look, Spins};
 
 pub use cores::{Cores, Opening, Plan, StartError, with_echo};
 pub use error::RingError;
 pub use listener::{Door, Doors, ListenError, Placing, Way, bind, listen};
 pub use net::LINGER_MS;
-pub use probe::missing_operations;
+pub use ring::{Choice, choose_backend, missing_operations};
 pub use siblings::Siblings;
 pub use socket_file::{SocketFile, SocketFileError, bind_file};
 use token::{Token, TokenKind};
@@ -56,7 +58,7 @@ use token::{Token, TokenKind};
 use super::resolver::Resolver;
 use super::{Clock, Machine, Slab, Tsc};
 use crate::budget::ledger::Lease;
-use crate::config::Live;
+use crate::config::{IoBackend, Live};
 use crate::mesh::Mesh;
 use crate::mesh::publish::{Published, Seen};
 use crate::observe::stalls::Stall;
@@ -78,27 +80,27 @@ const BACKGROUND_SLICES_MAX: usize = 10;
 const ACTIONS_BEHIND_DISK_MIN: usize = 4;
 /// After its machine has finished, a core waits this long for clients to take their last replies, in milliseconds.
 const FAREWELL_MS: u64 = 1_000;
-/// Kernel workers per core, of either kind.
-const WORKERS_MAX: u32 = 4;
 /// A client that speaks TLS has so long to shake hands unless it is told, in milliseconds.
 const HANDSHAKE_MS: u64 = 10_000;
 
 /// Sizes of a host.
 #[derive(Clone, Debug)]
-pub struct UringOptions {
+pub struct HostOptions {
     /// Receive buffers, a power of two.
     pub receive_buffers: u16,
     /// Bytes of each.
     pub receive_buffer_bytes: usize,
-    /// CPUs for the kernel's workers; wherever the core runs, if empty.
+    /// CPUs for the kernel's workers and for disk threads; wherever the core runs, if empty.
     pub worker_cpus: Vec<usize>,
     /// A client that speaks TLS has so long to shake hands, in milliseconds.
     pub handshake_ms: u64,
     /// Resolves the host names of other nodes.
     pub resolver: Resolver,
+    /// What carries out the I/O.
+    pub backend: IoBackend,
 }
 
-impl Default for UringOptions {
+impl Default for HostOptions {
     fn default() -> Self {
         Self {
             receive_buffers: 512,
@@ -106,6 +108,10 @@ impl Default for UringOptions {
             worker_cpus: Vec::new(),
             handshake_ms: HANDSHAKE_MS,
             resolver: Resolver::default(),
+            #[cfg(not(test))]
+            backend: IoBackend::Auto,
+            #[cfg(test)]
+            backend: tests::backend(),
         }
     }
 }
@@ -113,7 +119,7 @@ impl Default for UringOptions {
 /// What a host is made of.
 pub struct Setup {
     /// Sizes.
-    pub options: UringOptions,
+    pub options: HostOptions,
     /// The data directory; `None` for machines without a disk.
     pub data_dir: Option<OwnedFd>,
     /// The disk handle of the core.
@@ -129,7 +135,7 @@ pub struct Setup {
 }
 
 /// The host of one core. It is made on the core's own thread and stays there.
-pub struct Uring {
+pub struct Host {
     core: CoreId,
     ring: Ring,
     disk: Disk,
@@ -151,8 +157,6 @@ pub struct Uring {
     inbox: Inbox,
     outbox: Outbox,
     actions: Vec<Action>,
-    /// Where the kernel puts the number of rings of the bell.
-    bell: Box<[u8; 8]>,
     bell_armed: bool,
     stop_seen: bool,
     worker_cpus: Vec<usize>,
@@ -172,18 +176,16 @@ pub struct Uring {
     has_queued_sends: bool,
 }
 
-impl Uring {
+impl Host {
     /// A host on the calling thread.
     pub fn new(setup: Setup) -> Result<Self, RingError> {
         let Setup { options, data_dir, disk, mesh, siblings, live, tls_memory } = setup;
         let live = live.seen();
-        let mut ring = Ring::new()?;
-        // Where workers run is a matter of speed: a kernel that cannot be told is served as well.
-        let _ = ring.confine_workers(&options.worker_cpus, WORKERS_MAX);
+        let mut ring = Ring::new(options.backend, &options.worker_cpus)?;
         let mut slab = Slab::new(options.receive_buffers, options.receive_buffer_bytes);
         ring.provide(&mut slab).map_err(RingError::from_setup)?;
         let core = mesh.core();
-        siblings.set_ring(core, Some(ring.fd()));
+        siblings.set_ring(core, ring.fd());
         let mut clock = siblings.clock();
         let ticks = Rc::new(Tsc::new());
         let (now, now_ticks) = (clock.sample().mono, ticks.now());
@@ -206,7 +208,6 @@ impl Uring {
             inbox: Inbox::with_slab(slab),
             outbox: Outbox::new(),
             actions: Vec::new(),
-            bell: Box::new([0; 8]),
             bell_armed: false,
             stop_seen: false,
             worker_cpus: options.worker_cpus,
@@ -418,7 +419,7 @@ impl Uring {
                     Some((ticket, None)) => self.inbox.push(Event::Reached { ticket, conn: None }),
                     None => {}
                 },
-                TokenKind::Bell => self.bell_armed = false,
+                TokenKind::Bell => self.bell_armed = completion.more(),
                 TokenKind::Ignored => {}
             }
         }
@@ -543,9 +544,10 @@ impl Uring {
 
     fn flush_mesh(&mut self) {
         let Self { mesh, ring, siblings, .. } = self;
-        mesh.flush(|core| match siblings.ring_of(core) {
-            Some(fd) => ring::wake(ring, fd),
-            None => siblings.ring_bell(usize::from(core.0)),
+        mesh.flush(|core| {
+            if !siblings.ring_of(core).is_some_and(|fd| ring.wake(fd)) {
+                siblings.ring_bell(usize::from(core.0));
+            }
         });
     }
 
@@ -698,7 +700,7 @@ impl Uring {
     fn arm_bell(&mut self) {
         if !std::mem::replace(&mut self.bell_armed, true) {
             let bell = self.siblings.bell(self.core).as_raw_fd();
-            ring::push_read(&mut self.ring, bell, &mut self.bell, Token::plain(TokenKind::Bell));
+            self.ring.start(Op::Bell(bell), Token::plain(TokenKind::Bell));
         }
     }
 
@@ -717,9 +719,9 @@ impl Uring {
     }
 }
 
-/// Drives the disk through the ring, for [`Uring::complete`].
+/// Drives the disk through the ring, for [`Host::complete`].
 struct DiskDriver<'a> {
-    host: &'a mut Uring,
+    host: &'a mut Host,
 }
 
 impl Driver for DiskDriver<'_> {
@@ -732,18 +734,15 @@ impl Driver for DiskDriver<'_> {
     }
 }
 
-impl Drop for Uring {
+impl Drop for Host {
     fn drop(&mut self) {
         self.siblings.set_ring(self.core, None);
-        // What the kernel may still read or write must outlive the ring: it ends with the process.
+        // What the kernel or a disk thread may still read or write must outlive the ring: it ends with the process.
         if self.disk_ops.as_ref().is_some_and(|ops| ops.in_flight() > 0) {
             std::mem::forget(self.disk_ops.take());
         }
         if self.net.len() > 0 {
             std::mem::forget(std::mem::take(&mut self.net));
-        }
-        if self.bell_armed {
-            std::mem::forget(std::mem::take(&mut self.bell));
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use io_uring::{Probe, opcode};
 
-use super::RingError;
-use super::ring::set_up;
+use super::super::RingError;
+use super::uring::set_up;
 
 /// Operations that the host submits.
 const OPERATIONS: &[(&str, u8)] = &[
@@ -17,6 +17,7 @@ const OPERATIONS: &[(&str, u8)] = &[
     ("message to a ring", opcode::MsgRingData::CODE),
     ("nop", opcode::Nop::CODE),
     ("openat", opcode::OpenAt::CODE),
+    ("poll", opcode::PollAdd::CODE),
     ("read", opcode::Read::CODE),
     ("read into a registered buffer", opcode::ReadFixed::CODE),
     ("receive", opcode::RecvMulti::CODE),
@@ -35,7 +36,9 @@ const OPERATIONS: &[(&str, u8)] = &[
 pub fn missing_operations() -> Result<Vec<&'static str>, RingError> {
     let ring = set_up()?;
     let mut probe = Probe::new();
-    ring.submitter().register_probe(&mut probe).map_err(RingError::Other)?;
+    // A seccomp filter may deny only some of the three system calls.
+    ring.submitter().register_probe(&mut probe).map_err(RingError::from_setup)?;
+    ring.submit().map_err(RingError::from_setup)?;
     let lacks = |&&(_, code): &&(&str, u8)| !probe.is_supported(code);
     Ok(OPERATIONS.iter().filter(lacks).map(|&(name, _)| name).collect())
 }
@@ -46,32 +49,22 @@ mod tests {
 
     #[test]
     fn the_kernel_of_the_tests_knows_every_operation() {
+        if super::super::super::tests::backend() == crate::config::IoBackend::Epoll {
+            return eprintln!("NOT RUN: the tests are run for epoll");
+        }
         assert_eq!(missing_operations().expect("a core can have a ring here"), Vec::<&str>::new());
     }
 
     /// An operation that the host submits and that nobody asks the kernel about is missed only by a running server.
     #[test]
     fn every_operation_of_the_host_is_probed() {
-        let sources = [
-            include_str!("disk.rs"),
-            include_str!("net.rs"),
-            include_str!("listener.rs"),
-            include_str!("ring.rs"),
-            include_str!("mod.rs"),
-            include_str!("cores.rs"),
-            include_str!("siblings.rs"),
-        ];
-        let here = include_str!("probe.rs");
+        let (source, here) = (include_str!("uring.rs"), include_str!("probe.rs"));
         let mut seen = 0;
-        for source in sources {
-            for (at, mark) in source.match_indices("opcode::") {
-                let name: String =
-                    source[at + mark.len()..].chars().take_while(|c| c.is_alphanumeric()).collect();
-                if !name.is_empty() {
-                    seen += 1;
-                    assert!(here.contains(&format!("opcode::{name}::CODE")), "{name} is not probed");
-                }
-            }
+        for (at, mark) in source.match_indices("opcode::") {
+            let name: String =
+                source[at + mark.len()..].chars().take_while(|c| c.is_alphanumeric()).collect();
+            seen += 1;
+            assert!(here.contains(&format!("opcode::{name}::CODE")), "{name} is not probed");
         }
         assert!(seen >= OPERATIONS.len() - 1, "only {seen} uses were found");
     }

@@ -4,14 +4,13 @@ use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
-use io_uring::{opcode, types};
 use pinion_wal::Mono;
 use rustix::event::Timespec;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 use super::Token;
 use super::net::bound_unsent_bytes;
-use super::ring::{Completion, Ring};
+use super::ring::{Completion, Op, Ring};
 use crate::planted;
 
 /// The longest silence after which the kernel asks a peer, in seconds.
@@ -269,7 +268,7 @@ impl Listener {
     /// Accepts no more. Who is in the backlog is refused when the socket is dropped.
     pub fn stop(&mut self, ring: &mut Ring) {
         if !std::mem::replace(&mut self.stopped, true) && self.armed {
-            super::ring::cancel(ring, Token::accept(self.number));
+            ring.cancel(self.door.socket.as_raw_fd(), Token::accept(self.number));
         }
     }
 
@@ -311,10 +310,7 @@ impl Listener {
     fn arm(&mut self, ring: &mut Ring) {
         if !self.armed && !self.stopped {
             self.armed = true;
-            let entry = opcode::AcceptMulti::new(types::Fd(self.door.socket.as_raw_fd()))
-                .flags(libc::SOCK_CLOEXEC)
-                .build();
-            super::ring::push_without_memory(ring, &entry, Token::accept(self.number));
+            ring.start(Op::Accept(self.door.socket.as_raw_fd()), Token::accept(self.number));
         }
     }
 }
@@ -356,7 +352,7 @@ mod tests {
     /// O5: an accept that failed is tried again after a pause, neither at once (the core would spin) nor never.
     #[test]
     fn an_accept_that_failed_is_tried_again_later() {
-        let mut ring = Ring::new().expect("this kernel has what the host needs");
+        let mut ring = Ring::for_tests();
         let next = |ring: &mut Ring| {
             ring.enter(Wait::Forever).expect("entering works");
             ring.next().expect("one completion")
