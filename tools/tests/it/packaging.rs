@@ -53,6 +53,28 @@ fn the_installed_configuration_is_accepted() {
     assert!(proposals > 10, "{proposals}");
 }
 
+/// The server accepts the arguments of the StatefulSet in each pod, and they agree with its ports.
+#[test]
+fn the_stateful_set_configures_a_cluster_of_three() {
+    const MANIFEST: &str = include_str!("../../packaging/kubernetes.yaml");
+    for pod in ["pinion-0", "pinion-1", "pinion-2"] {
+        let arguments = MANIFEST.lines().filter_map(|line| line.trim().strip_prefix("- --"));
+        let arguments = arguments.map(|argument| format!("--{}", argument.replace("$(POD_NAME)", pod)));
+        let matches = pinion_core::config::command().no_binary_name(true).try_get_matches_from(arguments);
+        let flags = pinion_core::config::flags(&matches.unwrap());
+        let read = |_: &Path| Ok("secret".to_owned());
+        let hardware = Hardware { cpus: vec![0, 1], memory_bytes: 4 << 30 };
+        let given = Given::collect(&flags, &BTreeMap::new(), &read).unwrap();
+        let config = given.resolve(&hardware, &read).unwrap();
+        let nodes = config.nodes.as_ref().unwrap();
+        assert_eq!(nodes.endpoints().len(), 3);
+        assert!(config.password.is_some() && config.nodes_tls.are_given());
+        for port in [config.port, config.admin.unwrap().port(), nodes.own.port()] {
+            assert!(MANIFEST.contains(&format!("containerPort: {port}\n")), "{port}");
+        }
+    }
+}
+
 /// `systemd-analyze` knows every line of the unit. The program itself is installed elsewhere: another one stands for it.
 #[test]
 fn systemd_accepts_the_unit() {
