@@ -1,0 +1,119 @@
+//! Serves a protocol on HTTP/1.1 connections, within limits, to authenticated clients.
+
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::{Body as _, Incoming};
+use hyper::http::request::Parts;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout};
+
+use crate::access::Directory;
+use crate::service::{Refusal, Request, Service};
+use crate::signature::Signature;
+use crate::store::Store;
+
+/// The time for the head of a request. It also ends an idle connection.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(75);
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// The time for the body of a request.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The bodies of all requests that a gateway holds at one time.
+pub const BODIES_BYTES_MAX: usize = 64 << 20;
+
+/// Counts a response by its operation, its status and the time that it took.
+pub type Observer = Box<dyn Fn(&'static str, u16, Duration)>;
+
+/// A service with what its connections share.
+pub struct Front<S> {
+    /// The protocol.
+    pub service: S,
+    store: Store,
+    directory: Box<dyn Directory>,
+    observer: Observer,
+    memory: Semaphore,
+}
+
+impl<S: Service> Front<S> {
+    /// Wraps a service.
+    pub fn new(service: S, store: Store, directory: Box<dyn Directory>, observer: Observer) -> Rc<Self> {
+        Rc::new(Self { service, store, directory, observer, memory: Semaphore::new(BODIES_BYTES_MAX) })
+    }
+
+    /// Serves one connection until it ends.
+    pub async fn serve(
+        self: Rc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+        is_secure: bool,
+    ) {
+        let service = service_fn(move |request| self.clone().respond(request, is_secure));
+        let mut builder = http1::Builder::new();
+        builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
+        // hyper has answered a malformed request already.
+        let _ = builder.serve_connection(TokioIo::new(stream), service).await;
+    }
+
+    async fn respond(
+        self: Rc<Self>,
+        request: hyper::Request<Incoming>,
+        is_secure: bool,
+    ) -> Result<hyper::Response<Full<Bytes>>, Infallible> {
+        let (begun, (head, body), mut held) = (Instant::now(), request.into_parts(), None);
+        let response = match self.admit(&head, body, &mut held).await {
+            Ok((caller, body)) => self.service.handle(Request { head, body, caller, is_secure }).await,
+            Err(refusal) => self.service.refuse(&head, &refusal),
+        };
+        (self.observer)(response.operation, response.http.status().as_u16(), begun.elapsed());
+        Ok(response.http.map(Full::new))
+    }
+
+    /// Reads the body and verifies the signature. A request with an unknown key takes no memory.
+    async fn admit<'a>(
+        &'a self,
+        head: &Parts,
+        body: Incoming,
+        held: &mut Option<SemaphorePermit<'a>>,
+    ) -> Result<(crate::access::Caller, Bytes), Refusal> {
+        // A web page can make a browser post a form to a loopback port, but cannot add this header.
+        if !head.headers.contains_key(hyper::header::AUTHORIZATION) {
+            return Err(Refusal::Unsigned);
+        }
+        let (caller, signed) = match self.directory.anyone() {
+            Some(caller) => (caller, None),
+            None => {
+                let signature = Signature::of(head, S::NAME, self.store.now_ms())?;
+                let (secret, caller) = self.directory.find(signature.key_id).ok_or(Refusal::UnknownKey)?;
+                (caller, Some((signature, secret)))
+            }
+        };
+        let body = timeout(BODY_TIMEOUT, self.read(body, held)).await.map_err(|_| Refusal::Incomplete)??;
+        signed.map_or(Ok(()), |(signature, secret)| signature.verify(head, &body, &secret))?;
+        Ok((caller, body))
+    }
+
+    async fn read<'a>(
+        &'a self,
+        mut body: Incoming,
+        held: &mut Option<SemaphorePermit<'a>>,
+    ) -> Result<Bytes, Refusal> {
+        let mut bytes = Vec::new();
+        while bytes.len() as u64 + body.size_hint().lower() <= S::BODY_BYTES_MAX as u64 {
+            let Some(frame) = body.frame().await else { return Ok(bytes.into()) };
+            let data = frame.map_err(|_| Refusal::Incomplete)?.into_data().unwrap_or_default();
+            let permit = self.memory.try_acquire_many(data.len() as u32).map_err(|_| Refusal::Overloaded)?;
+            match held {
+                Some(held) => held.merge(permit),
+                None => *held = Some(permit),
+            }
+            bytes.extend_from_slice(&data);
+        }
+        Err(Refusal::TooLarge(S::BODY_BYTES_MAX))
+    }
+}

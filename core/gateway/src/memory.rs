@@ -1,0 +1,151 @@
+//! A seeded host that keeps records in memory, for the tests of the protocols.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use tokio::time::Instant;
+
+use crate::store::{Error, Host, Range, Record, Signals, Step, Store};
+
+type Records = BTreeMap<(Vec<u8>, Vec<u8>), Vec<u8>>;
+
+/// Several gateways that share it behave like those of several nodes.
+pub struct Memory {
+    records: RefCell<Records>,
+    rng: RefCell<fastrand::Rng>,
+    signals: Signals,
+    started: Instant,
+    /// Unix time at its start.
+    pub start_ms: Cell<u64>,
+    /// A request takes up to this many milliseconds before it is executed, and as many after.
+    pub latency_ms: Cell<u64>,
+    /// The percentage of requests that fail. Half of the failed writes are applied.
+    pub failure_percent: Cell<u8>,
+    /// The requests so far.
+    pub requests: Cell<u64>,
+}
+
+impl Memory {
+    /// An empty host. It must be made inside a runtime, whose clock it follows.
+    #[must_use]
+    pub fn new(seed: u64) -> Rc<Self> {
+        Rc::new(Self {
+            records: RefCell::default(),
+            rng: RefCell::new(fastrand::Rng::with_seed(seed)),
+            signals: Signals::default(),
+            started: Instant::now(),
+            start_ms: Cell::new(1_900_000_000_000),
+            latency_ms: Cell::new(2),
+            failure_percent: Cell::new(0),
+            requests: Cell::new(0),
+        })
+    }
+
+    /// A store over it.
+    #[must_use]
+    pub fn store(self: &Rc<Self>) -> Store {
+        Store::new(self.clone())
+    }
+
+    /// The number of its records.
+    #[must_use]
+    pub fn records(&self) -> usize {
+        self.records.borrow().len()
+    }
+
+    async fn delay(&self) {
+        let millis = self.rng.borrow_mut().u64(..=self.latency_ms.get());
+        if millis > 0 { self.sleep(millis).await } else { tokio::task::yield_now().await }
+    }
+
+    fn apply(&self, steps: &[Step]) -> Result<Vec<Vec<Record>>, Error> {
+        let (records, mut found, mut undo) = (&mut *self.records.borrow_mut(), Vec::new(), Vec::new());
+        let set = |records: &mut Records, place, value| match value {
+            Some(value) => records.insert(place, value),
+            None => records.remove(&place),
+        };
+        for step in steps {
+            match step {
+                Step::Read(range) => found.push(read(records, range)),
+                Step::Expect(range, expected) if read(records, range) == *expected => {}
+                Step::Expect(..) => {
+                    undo.into_iter().rev().for_each(|(place, value)| drop(set(records, place, value)));
+                    return Err(Error::Conflict);
+                }
+                Step::Write { key, name, value } => {
+                    let place = (key.clone(), name.clone());
+                    undo.push((place.clone(), set(records, place, value.clone())));
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn read(records: &Records, range: &Range) -> Vec<Record> {
+    let from = (range.key.clone(), range.from.clone());
+    let to = range
+        .to
+        .clone()
+        .map_or_else(|| ([&range.key[..], &[0]].concat(), Vec::new()), |to| (range.key.clone(), to));
+    let (mut rest, mut found, mut bytes) = (records.range(from.clone()..to.max(from)), Vec::new(), 0);
+    while found.len() < range.count_max as usize
+        && bytes < range.bytes_max as usize
+        && let Some(((_, name), value)) = if range.is_reverse { rest.next_back() } else { rest.next() }
+    {
+        bytes += name.len() + value.len();
+        found.push((name.clone(), value.clone()));
+    }
+    found
+}
+
+impl Host for Memory {
+    fn execute<'a>(&'a self, steps: &'a [Step]) -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>> {
+        Box::pin(async move {
+            self.requests.update(|requests| requests + 1);
+            self.delay().await;
+            let (fails, is_applied) = {
+                let mut rng = self.rng.borrow_mut();
+                (rng.u8(..100) < self.failure_percent.get(), rng.bool())
+            };
+            let writes = steps.iter().any(|step| matches!(step, Step::Write { .. }));
+            let result = match (fails, writes && is_applied) {
+                (false, _) => self.apply(steps),
+                (true, true) => self.apply(steps).and(Err(Error::Unknown("an injected fault".to_owned()))),
+                (true, false) => Err(Error::Unavailable("an injected fault".to_owned())),
+            };
+            self.delay().await;
+            result
+        })
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.start_ms.get() + self.started.elapsed().as_millis() as u64
+    }
+
+    fn random(&self) -> [u8; 16] {
+        self.rng.borrow_mut().u128(..).to_le_bytes()
+    }
+
+    fn sleep(&self, millis: u64) -> LocalBoxFuture<'_, ()> {
+        Box::pin(tokio::time::sleep(Duration::from_millis(millis)))
+    }
+
+    fn signal(&self, topic: &[u8]) {
+        self.signals.deliver(topic);
+    }
+
+    fn signals(&self) -> &Signals {
+        &self.signals
+    }
+}
+
+/// Runs a test on virtual time.
+#[cfg(test)]
+pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    tokio::task::LocalSet::new().block_on(&runtime.expect("it needs no resources"), test)
+}

@@ -1,0 +1,163 @@
+//! Verifies AWS Signature Version 4 in the `Authorization` header.
+
+use chrono::NaiveDateTime;
+use hyper::header::AUTHORIZATION;
+use hyper::http::request::Parts;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use ring::{digest, hmac};
+
+use crate::service::Refusal;
+
+const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+/// How far the time of a signature may be from the server's, in milliseconds.
+const SKEW_MS_MAX: u64 = 15 * 60_000;
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
+
+/// What a request claims. Nothing in it is verified yet.
+#[derive(Debug)]
+pub struct Signature<'a> {
+    /// The id of its access key.
+    pub key_id: &'a str,
+    /// The date, the region, the service and a constant.
+    scope: &'a str,
+    time: &'a str,
+    signed_headers: &'a str,
+    hex: &'a str,
+}
+
+/// Lowercase hexadecimal digits.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
+    bytes
+        .iter()
+        .flat_map(|byte| [byte >> 4, byte & 15])
+        .filter_map(|digit| char::from_digit(digit.into(), 16))
+        .collect()
+}
+
+fn sha256(bytes: &[u8]) -> String {
+    hex(digest::digest(&digest::SHA256, bytes).as_ref())
+}
+
+impl<'a> Signature<'a> {
+    /// Reads the signature of a request to `service`, and checks its time. Any region is accepted.
+    ///
+    /// # Errors
+    /// If it is missing, malformed or expired.
+    pub fn of(head: &'a Parts, service: &str, now_ms: u64) -> Result<Self, Refusal> {
+        let header = head.headers.get(AUTHORIZATION).ok_or(Refusal::Unsigned)?.to_str().unwrap_or_default();
+        let fields =
+            header.strip_prefix(ALGORITHM).ok_or(Refusal::Malformed("only AWS4-HMAC-SHA256 is supported"))?;
+        let field = |name: &str| {
+            fields.split(',').find_map(|field| field.trim().strip_prefix(name)?.strip_prefix('='))
+        };
+        let (Some((key_id, scope)), Some(signed_headers), Some(hex)) = (
+            field("Credential").and_then(|text| text.split_once('/')),
+            field("SignedHeaders"),
+            field("Signature"),
+        ) else {
+            return Err(Refusal::Malformed("Authorization needs Credential, SignedHeaders and Signature"));
+        };
+        let time = head.headers.get("x-amz-date").and_then(|time| time.to_str().ok()).unwrap_or_default();
+        let parsed = NaiveDateTime::parse_from_str(time, "%Y%m%dT%H%M%SZ");
+        let signed_ms = parsed
+            .map_err(|_| Refusal::Malformed("X-Amz-Date is missing or malformed"))?
+            .and_utc()
+            .timestamp_millis();
+        if !matches!(scope.split('/').collect::<Vec<_>>()[..], [date, _, name, "aws4_request"] if time.get(..8) == Some(date) && name == service)
+        {
+            return Err(Refusal::Malformed("the Credential is for another date or service"));
+        }
+        // An unsigned header could turn the request into another operation.
+        let is_signed = |name: &str| signed_headers.split(';').any(|signed| signed == name);
+        if !is_signed("host") || head.headers.contains_key("x-amz-target") && !is_signed("x-amz-target") {
+            return Err(Refusal::Malformed("Host and X-Amz-Target must be among the SignedHeaders"));
+        }
+        if signed_ms.abs_diff(now_ms.cast_signed()) > SKEW_MS_MAX {
+            return Err(Refusal::Expired);
+        }
+        Ok(Self { key_id, scope, time, signed_headers, hex })
+    }
+
+    fn canonical_request(&self, head: &Parts, body: &[u8]) -> Vec<u8> {
+        let encode =
+            |text: &str| percent_encode(&Vec::from_iter(percent_decode_str(text)), RESERVED).to_string();
+        let pairs = head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+        let mut query: Vec<[String; 2]> = pairs
+            .map(|pair| <[&str; 2]>::from(pair.split_once('=').unwrap_or((pair, ""))).map(encode))
+            .collect();
+        query.sort();
+        let query = query.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&");
+        let path = percent_encode(head.uri.path().as_bytes(), RESERVED_IN_PATH);
+        let mut canonical = format!("{}\n{path}\n{query}\n", head.method).into_bytes();
+        for name in self.signed_headers.split(';') {
+            let values = head.headers.get_all(name).iter().map(|value| {
+                let words = value.as_bytes().split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+                words.collect::<Vec<_>>().join(&b' ')
+            });
+            canonical
+                .extend([name.as_bytes(), b":", &values.collect::<Vec<_>>().join(&b','), b"\n"].concat());
+        }
+        canonical.extend(format!("\n{}\n{}", self.signed_headers, sha256(body)).as_bytes());
+        canonical
+    }
+
+    /// Checks it against the secret of its key, in constant time.
+    ///
+    /// # Errors
+    /// If it does not match.
+    pub fn verify(&self, head: &Parts, body: &[u8], secret: &str) -> Result<(), Refusal> {
+        let key_of = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
+        let derive = |key, part: &str| key_of(hmac::sign(&key, part.as_bytes()).as_ref());
+        let key = self.scope.split('/').fold(key_of(format!("AWS4{secret}").as_bytes()), derive);
+        let signed = format!(
+            "{ALGORITHM}\n{}\n{}\n{}",
+            self.time,
+            self.scope,
+            sha256(&self.canonical_request(head, body))
+        );
+        let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+        let tag: Vec<u8> = self.hex.as_bytes().chunks(2).map(byte).collect::<Option<_>>().unwrap_or_default();
+        hmac::verify(&key, signed.as_bytes(), &tag).map_err(|_| Refusal::WrongSignature)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECRET: &str = "0123456789abcdef";
+    /// 2030-01-31T12:00:00Z
+    const NOW_MS: u64 = 1_896_091_200_000;
+    /// botocore has signed the request of `check`.
+    const HEADER: &str = "AWS4-HMAC-SHA256 Credential=AK1/20300131/eu-west-1/sqs/aws4_request, SignedHeaders=host;x-amz-date;x-amz-target, Signature=590688ba273e46edba3b4d8ae26df067e92ea12d95874be5f1eb181491e7c337";
+
+    fn check(header: &str, uri: &str, body: &[u8], secret: &str, now_ms: u64) -> Result<(), Refusal> {
+        let request = hyper::Request::post(uri).header("host", "db:8000").header("x-amz-target", "A.B  c");
+        let request = request.header("x-amz-date", "20300131T120000Z").header(AUTHORIZATION, header);
+        let head = request.body(()).expect("it is valid").into_parts().0;
+        Signature::of(&head, "sqs", now_ms)?.verify(&head, body, secret)
+    }
+
+    #[test]
+    fn only_the_signed_request_is_accepted() {
+        let uri = "/a%20b/q?z=1&a-b=%2F&a=";
+        assert_eq!(check(HEADER, uri, b"{}", SECRET, NOW_MS + SKEW_MS_MAX), Ok(()));
+        assert_eq!(check(HEADER, uri, b"{}", SECRET, NOW_MS - SKEW_MS_MAX - 1), Err(Refusal::Expired));
+        for (uri, body, secret) in
+            [("/a%20b/q?z=2&a-b=%2F&a=", b"{}", SECRET), (uri, b"[]", SECRET), (uri, b"{}", "other")]
+        {
+            assert_eq!(check(HEADER, uri, body, secret, NOW_MS), Err(Refusal::WrongSignature));
+        }
+        for (from, to) in
+            [(";x-amz-target", ""), ("/sqs/", "/s3/"), ("20300131/", "20300130/"), ("SHA256", "SHA1")]
+        {
+            assert!(matches!(
+                check(&HEADER.replace(from, to), uri, b"{}", SECRET, NOW_MS),
+                Err(Refusal::Malformed(_))
+            ));
+        }
+        assert!((0..HEADER.len()).all(|len| check(&HEADER[..len], uri, b"{}", SECRET, NOW_MS).is_err()));
+    }
+}
