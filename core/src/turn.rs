@@ -35,6 +35,7 @@ mod events;
 mod figures;
 mod pubsub;
 mod ranges;
+mod records;
 mod released;
 mod replica_reads;
 pub(crate) mod reporter;

@@ -1,6 +1,7 @@
 //! Serves a protocol on HTTP/1.1 connections, within limits, to authenticated clients.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body as _, Incoming};
 use hyper::http::request::Parts;
+use hyper::http::uri::Authority;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -39,6 +41,13 @@ pub struct Front<S> {
     directory: Box<dyn Directory>,
     observer: Observer,
     memory: Semaphore,
+}
+
+/// Whether the client has named this machine. A web page whose own name resolves to loopback has not.
+fn is_for_loopback(head: &Parts) -> bool {
+    let host = head.headers.get(hyper::header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let host = host.as_ref().map_or("", |host| host.host().trim_matches(['[', ']']));
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 impl<S: Service> Front<S> {
@@ -85,7 +94,7 @@ impl<S: Service> Front<S> {
         if !head.headers.contains_key(hyper::header::AUTHORIZATION) {
             return Err(Refusal::Unsigned);
         }
-        let (caller, signed) = match self.directory.anyone() {
+        let (caller, signed) = match self.directory.anyone().filter(|_| is_for_loopback(head)) {
             Some(caller) => (caller, None),
             None => {
                 let signature = Signature::of(head, S::NAME, self.store.now_ms())?;

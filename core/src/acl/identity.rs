@@ -6,6 +6,9 @@ use super::user::User;
 use super::users::Users;
 use crate::planted;
 
+/// No user has this id.
+const GATEWAY_ID: u64 = u64::MAX;
+
 /// What a connection keeps of its user. See the module page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
@@ -29,6 +32,22 @@ impl Identity {
     #[must_use]
     pub fn proven(user: Arc<User>) -> Self {
         Self { unrestricted: user.is_unrestricted(), user, proven: true, authenticated: true }
+    }
+
+    /// That of a gateway of this server, which checks the rights of its own clients.
+    #[must_use]
+    pub fn gateway() -> Self {
+        let mut user = User::new(GATEWAY_ID, b"(gateway)".to_vec());
+        for rule in ["on", "~*", "&*", "+@all"] {
+            user.apply(rule.as_bytes()).expect("it is a rule");
+        }
+        Self::proven(Arc::new(user))
+    }
+
+    /// Whether it is that of a gateway.
+    #[must_use]
+    pub fn is_gateway(&self) -> bool {
+        self.user.id == GATEWAY_ID
     }
 
     /// Its user.
@@ -60,6 +79,9 @@ impl Identity {
     /// Follows a change of the users. False when its own is gone: the connection must end.
     #[must_use]
     pub fn follow(&mut self, users: &Users) -> bool {
+        if self.is_gateway() {
+            return true;
+        }
         let now = users.now(&self.user).cloned();
         let gone = now.is_none() && !planted::is("deleted-user-stays");
         if let Some(user) = now {

@@ -67,6 +67,12 @@ impl User {
         &self.name
     }
 
+    /// Whether it is `on`.
+    #[must_use]
+    pub const fn is_enabled(&self) -> bool {
+        self.enabled
+    }
+
     /// Whether anybody may act for it without a password.
     #[must_use]
     pub const fn is_open(&self) -> bool {

@@ -11,6 +11,7 @@ mod clients;
 mod environment;
 mod error;
 mod file;
+mod gateways;
 mod live;
 mod nodes;
 mod notify;
@@ -41,6 +42,7 @@ pub use binds::{Bind, BindName};
 pub use clients::{ClientRules, OutputLimit, OutputLimits};
 pub use error::{ConfigError, Source};
 pub use file::at_line;
+pub use gateways::Gateways;
 pub use live::{Live, LiveError, reloadable};
 pub use nodes::Nodes;
 pub use notify::{EventClasses, NOTIFY_KEYSPACE_EVENTS, Notifications};
@@ -166,6 +168,8 @@ pub struct Config {
     pub admin: Option<SocketAddr>,
     /// The hosts under which the web console is served to any peer.
     pub console_hosts: Vec<String>,
+    /// The other protocols that are served.
+    pub gateways: Gateways,
     /// Where logs go, how they look, and what they hold at first.
     pub logs: logging::Options,
     /// Whether durations of requests are recorded.
@@ -377,6 +381,7 @@ impl Given {
             nodes_tls: self.nodes_tls()?,
             admin: self.admin()?,
             console_hosts: self.value("console-hosts", values::parse_hosts)?.unwrap_or_default(),
+            gateways: self.gateways()?,
             logs: self.logs()?,
             socket_timestamps: self.value("socket-timestamps", parse_bool)?.unwrap_or(false),
             latency_tracking: self.value("latency-tracking", parse_bool)?.unwrap_or(true),
@@ -508,11 +513,7 @@ impl Given {
     }
 
     fn admin(&self) -> Result<Option<SocketAddr>, ConfigError> {
-        let parse = |text: &str| match text {
-            "localhost" => Ok(LOOPBACK.address),
-            text => text.parse().map_err(|_| "localhost or an IP address, like 127.0.0.1 or ::1".to_owned()),
-        };
-        let bind = self.value("admin-bind", parse)?.unwrap_or(LOOPBACK.address);
+        let bind = self.value("admin-bind", values::parse_ip)?.unwrap_or(LOOPBACK.address);
         let exposed = self.value("admin-exposed", parse_bool)?.unwrap_or(false);
         let Some(port) = self.count("admin-port")? else { return Ok(None) };
         if !bind.is_loopback() && !exposed && !planted::is("open-without-password") {
@@ -625,6 +626,7 @@ impl Config {
             ("unixsocket", show_path(self.socket_file.as_ref())),
             ("unixsocketperm", format!("{:o}", self.socket_mode.unwrap_or(0))),
         ];
+        shown.extend(self.gateways.show());
         shown.extend(self.announce.show());
         shown
     }

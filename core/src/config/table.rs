@@ -179,6 +179,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("nodes-tls-cert-file", "TLS between nodes"),
     ("cluster-enabled", "Redis Cluster clients"),
     ("maxmemory", "Storage"),
+    ("dynamodb-port", "Gateways"),
     ("admin-port", "Monitoring"),
 ];
 
@@ -610,6 +611,11 @@ pub const SETTINGS: &[Setting] = &[
         "Discard the damaged log records of these groups, such as 16,17, so that they serve again. Use it \
          for one start, on a single node",
     ),
+    setting("dynamodb-port", Kind::Count, "N", "none", "Port for DynamoDB clients. 0 picks a free port").within(0, 65_535),
+    setting("sqs-port", Kind::Count, "N", "none", "Port for SQS clients. 0 picks a free port").within(0, 65_535),
+    setting("gateway-bind", Kind::Address, "ADDR", "127.0.0.1", "Address of these ports. Beyond loopback, it needs access-keys-file"),
+    setting("gateway-tls", Kind::Bool, "yes|no", "no", "Speak HTTPS on these ports, with the certificate in tls-cert-file"),
+    setting("access-keys-file", Kind::Path, "FILE", "none", "The keys that sign requests, one for each line: KEY_ID SECRET USER. A reload reads it again"),
     setting(
         "admin-port",
         Kind::Count,

@@ -39,6 +39,13 @@ pub fn parse_choice(text: &str, setting: &Setting) -> Option<&'static str> {
     words.iter().copied().find(|word| word.eq_ignore_ascii_case(text.trim()))
 }
 
+pub fn parse_ip(text: &str) -> Result<std::net::IpAddr, String> {
+    match text {
+        "localhost" => Ok(super::LOOPBACK.address),
+        text => text.parse().map_err(|_| "localhost or an IP address, like 127.0.0.1 or ::1".to_owned()),
+    }
+}
+
 /// Yes or no.
 pub fn parse_bool(text: &str) -> Result<bool, String> {
     match text.trim().to_lowercase().as_str() {

@@ -99,7 +99,7 @@ impl Connections {
                 self.transaction(conn).is_some_and(Transaction::writes)
             }
             // A container such as XGROUP has no flags of its own.
-            Action::Operation(operation) => operation.as_operation().writes(),
+            Action::Operation(operation) | Action::Records(operation) => operation.as_operation().writes(),
             Action::Script(ask) => ask.writes(),
             _ => command.spec().kind() == Kind::Write,
         };

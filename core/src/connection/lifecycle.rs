@@ -5,7 +5,7 @@
 
 use super::Connections;
 use super::conn::{Connection, Phase, Session};
-use crate::acl::Access;
+use crate::acl::{Access, Identity};
 use crate::command::Client;
 use crate::{Address, ConnId, CoreId};
 
@@ -23,7 +23,10 @@ impl Connections {
     pub fn accept(&mut self, conn: ConnId, peer: Address, local: Address, access: &Access, stopping: bool) {
         self.next_client += 1;
         let client_id = self.next_client + CLIENTS_PER_CORE * u64::from(self.core.0);
-        let client = Client::new(client_id, &access.users);
+        let mut client = Client::new(client_id, &access.users);
+        if peer.is_gateway() {
+            client.identity = Identity::gateway();
+        }
         let session = Session::new(client, peer, local, self.now.mono.0 / 1_000_000);
         self.router.conns.insert(Connection::new(conn, session));
         self.by_client.insert(client_id, conn);

@@ -3,6 +3,10 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+/// The address of a connection from a gateway of this server. It is recognized by its place in memory, so
+/// a socket file with this name is not mistaken for it.
+pub static GATEWAY_ADDRESS: &str = "(gateway)";
+
 /// One end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Address {
@@ -29,6 +33,12 @@ impl Address {
             Self::Ip(address) => Some(address.port()),
             Self::Unix(_) => None,
         }
+    }
+
+    /// Whether it is [`GATEWAY_ADDRESS`].
+    #[must_use]
+    pub fn is_gateway(&self) -> bool {
+        matches!(self, Self::Unix(path) if std::ptr::eq(*path, GATEWAY_ADDRESS))
     }
 
     /// Whether whoever is there is on this machine.

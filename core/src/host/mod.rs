@@ -19,6 +19,7 @@ pub mod text_file;
 mod ticks;
 pub mod uring;
 
+pub use address::GATEWAY_ADDRESS;
 pub use clock::Clock;
 pub use echo::{ECHO_UNSENT_BYTES_MAX, Echo};
 pub use pinion_shard::Now;

@@ -91,6 +91,16 @@ pub enum NodeError {
         /// Why it failed.
         cause: std::io::Error,
     },
+    /// The port of a gateway cannot be listened on.
+    #[error("--{name}-port: cannot listen on {address}: {cause}. Choose another port or stop the process that uses it")]
+    Gateway {
+        /// Its protocol.
+        name: &'static str,
+        /// The address.
+        address: std::net::SocketAddr,
+        /// Why it failed.
+        cause: std::io::Error,
+    },
     /// Something of the system.
     #[error("{what}: {cause}")]
     System {

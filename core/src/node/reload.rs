@@ -8,6 +8,7 @@
 use std::path::Path;
 
 use pinion_wal::crypto::Keys;
+use pinion_gateway::access::AccessKeys;
 use toml_edit::{DocumentMut, Item};
 
 use super::{acl_file, key_file};
@@ -34,7 +35,8 @@ pub fn read_identities(
     config: &Config,
     read: &dyn Fn(&Path) -> std::io::Result<String>,
 ) -> Result<TlsRules, IdentityError> {
-    rules.identity = config.tls_port.map(|_| Identity::load(&rules.files, read)).transpose()?;
+    let has_tls = config.tls_port.is_some() || config.gateways.has_tls;
+    rules.identity = has_tls.then(|| Identity::load(&rules.files, read)).transpose()?;
     let Some(nodes) = &config.nodes else { return Ok(rules) };
     if config.nodes_tls.are_given() {
         rules.node_identity =
@@ -56,6 +58,7 @@ pub struct Reload<'a> {
     loaded: Config,
     live: Published<Live>,
     users: Published<Users>,
+    access_keys: Published<Option<AccessKeys>>,
     /// Who writes logs; `None` in tests.
     logs: Option<Logs>,
     keys: Keys,
@@ -64,7 +67,7 @@ pub struct Reload<'a> {
 impl<'a> Reload<'a> {
     /// For a server that was started with `loaded`.
     pub fn new(load: Load<'a>, loaded: Config, live: Published<Live>, users: Published<Users>) -> Self {
-        Self { load, loaded, live, users, logs: None, keys: Keys::default() }
+        Self { load, loaded, live, users, access_keys: Published::new(None), logs: None, keys: Keys::default() }
     }
 
     /// Changes of the settings of `logs` reach them, and a reload opens their file anew.
@@ -77,6 +80,11 @@ impl<'a> Reload<'a> {
     #[must_use]
     pub fn with_keys(self, keys: Keys) -> Self {
         Self { keys, ..self }
+    }
+
+    /// A reload reads the file of these keys again.
+    pub(super) fn with_access_keys(self, access_keys: Published<Option<AccessKeys>>) -> Self {
+        Self { access_keys, ..self }
     }
 
     /// Carries out what was changed by clients and does not concern cores.
@@ -115,12 +123,14 @@ impl<'a> Reload<'a> {
         let changes = changes.filter(|change| *change != (NOTIFY_KEYSPACE_EVENTS, ""));
         let key_file = self.loaded.key_file.as_deref().filter(|_| self.keys.are_configured());
         let ring = key_file.map(|path| key_file::read_again(path, &self.keys)).transpose()?;
+        let access_keys = super::gateway::read_access_keys(self.loaded.gateways.access_keys_file.as_deref())?;
         // Another ACL file needs a restart, like other settings of the start.
         acl_file::read(self.loaded.acl_file.as_deref()).and_then(|text| {
             // Both or neither: the settings change only when the users did.
             let loaded = |users: &Users| reloaded_users(&config, &self.loaded, text.as_deref(), users);
             self.change(changes, || self.users.update(loaded))
         })?;
+        self.access_keys.update(|_| Ok::<_, String>(access_keys))?;
         let is_closed = was_open && config.password.is_some();
         let password = (is_closed || self.loaded.password != config.password).then_some("requirepass");
         self.loaded.password.clone_from(&config.password);

@@ -118,6 +118,7 @@ fn serve(
         .admin
         .map(|address| Port::bind(address).map_err(|cause| unbound(address, cause)))
         .transpose()?;
+    let gateways = super::gateway::Gateways::bind(config)?;
     // Held until the process is gone: on some ways out, cores that nobody waits for still write.
     let directory = ManuallyDrop::new(Directory::hold(&config.data_dir)?);
     let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
@@ -154,7 +155,7 @@ fn serve(
         register: Arc::new(Register::new(layout.first_members())),
         layout,
         is_new,
-        board: admin.is_some().then(|| Arc::new(Board::new(config.cpus.len()))),
+        board: admin.is_some().then(|| Arc::new(Board::new(config.cpus.len()).with_metrics(gateways.registry()))),
         ..Node::new(config, &ledger, port, live(config, clients_possible, tls))?
     };
     node.settings.keys = keys.clone();
@@ -207,6 +208,8 @@ fn serve(
         say(&format!("metrics on http://{address}/metrics, health on /livez and /readyz"));
         say(&format!("console on http://{address}/console/"));
     }
+    let access_keys = gateways.access_keys.clone();
+    gateways.serve(cores_running.siblings(), &live, &users, say)?;
     if let Err(error) = founding::end_joining(directory.path()) {
         warn!(target: NODE, "{error}; the next start will accept clients only when all groups have leaders");
     }
@@ -224,7 +227,7 @@ fn serve(
         layout.groups.len(),
         directory.path().display()
     ));
-    let mut reload = Reload::new(load, config.clone(), live, users).with_logs(logs.clone()).with_keys(keys);
+    let mut reload = Reload::new(load, config.clone(), live, users).with_logs(logs.clone()).with_keys(keys).with_access_keys(access_keys);
     watch_with(signals, cores_running, &vitals, &mut reload, say, &mut store_addresses)?;
     drop(socket_file);
     say("stopped");

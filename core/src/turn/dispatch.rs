@@ -421,6 +421,7 @@ impl<O: Owner> Core<O> {
             Action::Snapshot(ask) => {
                 return self.coordinate(conn, command, |core| Job::of_snapshot(&core.coordinator.link, *ask));
             }
+            Action::Records(operation) => return self.records(conn, command, operation),
             Action::Chore(chore) => self.admin().chore(conn, command, chore),
         }
         Flow::Next

@@ -10,6 +10,7 @@ mod encryption;
 mod expiry_time;
 mod flushes;
 mod forwarding;
+mod gateways;
 mod hand_overs;
 mod keyspace;
 mod laggards;

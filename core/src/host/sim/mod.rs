@@ -232,6 +232,12 @@ impl<M: Machine> SimHost<M> {
         self.open(core, |conn| Event::Accepted { conn, peer, local })
     }
 
+    /// A gateway of the node connects to a core.
+    pub fn connect_gateway(&mut self, core: usize) -> ClientId {
+        let address = crate::Address::Unix(super::GATEWAY_ADDRESS);
+        self.open(core, |conn| Event::Accepted { conn, peer: address, local: address })
+    }
+
     /// What cores want to connect to since the last call: the core, its ticket, the address. No host
     /// name resolves.
     pub fn take_dials(&mut self) -> Vec<(usize, u32, SocketAddr)> {

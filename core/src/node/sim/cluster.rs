@@ -354,6 +354,12 @@ impl Cluster {
         ClusterClient { node, start, client }
     }
 
+    /// A gateway of a node connects to one of its cores, unless the node is down.
+    pub fn connect_gateway(&mut self, node: usize, core: usize) -> Option<ClusterClient> {
+        let start = self.members[node].starts;
+        Some(ClusterClient { node, start, client: self.node_mut(node)?.connect_gateway(core) })
+    }
+
     /// A client sends bytes. To a node that has crashed since it sends nothing.
     pub fn send(&mut self, client: ClusterClient, bytes: &[u8]) {
         if let Some(node) = self.node_of(client) {

@@ -3,6 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use prometheus_client::encoding::text::encode_registry;
+use prometheus_client::registry::Registry;
+
 use super::CoreFigures;
 
 /// One question to all cores, and the answer of each. Shared by the cores and the admin thread; there is one question at a
@@ -13,6 +16,8 @@ pub struct Board {
     asked: AtomicU64,
     /// By core: the question that was answered last, and the answer.
     answers: Vec<Mutex<(u64, CoreFigures)>>,
+    /// The metrics that belong to no core.
+    others: Registry,
 }
 
 /// Whether a node fares well.
@@ -28,7 +33,20 @@ impl Board {
     /// A board of `cores` cores.
     #[must_use]
     pub fn new(cores: usize) -> Self {
-        Self { asked: AtomicU64::new(0), answers: (0..cores).map(|_| Mutex::default()).collect() }
+        Self { asked: AtomicU64::new(0), answers: (0..cores).map(|_| Mutex::default()).collect(), others: Registry::default() }
+    }
+
+    /// Adds metrics that belong to no core.
+    #[must_use]
+    pub fn with_metrics(self, others: Registry) -> Self {
+        Self { others, ..self }
+    }
+
+    /// Those metrics in the OpenMetrics text format, without its end.
+    pub(super) fn other_metrics(&self) -> String {
+        let mut text = String::new();
+        encode_registry(&mut text, &self.others).expect("writing to memory does not fail");
+        text
     }
 
     /// Asks all cores; answers the number of the question.

@@ -122,7 +122,7 @@ async fn respond(
     Ok(match request.uri().path() {
         "/metrics" => {
             let cores = metrics(answers(&board).await, env!("CARGO_PKG_VERSION"));
-            let body = Process::look().metrics() + &cores;
+            let body = Process::look().metrics() + &board.other_metrics() + &cores;
             let mut shown = text(StatusCode::OK, body);
             shown.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(OPEN_METRICS));
             shown

@@ -133,7 +133,7 @@ impl Identity {
         Ok(Self(Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own))))))
     }
 
-    pub(super) fn config(&self) -> Arc<ServerConfig> {
+    pub(crate) fn config(&self) -> Arc<ServerConfig> {
         self.0.clone()
     }
 }

@@ -20,7 +20,7 @@ const ACCOUNTS: u64 = 12;
 type Rows = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// The strings and numbers in a complete reply, or its error. `None` if more must arrive.
-fn parse(mut input: &[u8]) -> Option<Result<Vec<Vec<u8>>, String>> {
+pub fn parse(mut input: &[u8]) -> Option<Result<Vec<Vec<u8>>, String>> {
     let (mut items, mut left) = (Vec::new(), 1);
     while left > 0 {
         let line = input.split_off(..input.windows(2).position(|end| end == b"\r\n")? + 2)?;

@@ -21,7 +21,8 @@
 //! | 10 | [`blocking`] | the attempts of blocking commands |
 //! | 11 | [`sort`] | SORT |
 //! | 12 | [`payload`] | DUMP and RESTORE of collections |
-//! | 13 | [`transaction`] | the messages of transactions across groups |
+//! | 13 | [`transaction`] | the messages of transactions across groups, and of snapshots |
+//! | 14 | [`record`] | the records of gateways |
 
 #[macro_use]
 mod declare;
@@ -37,6 +38,7 @@ pub mod keyspace;
 pub mod list;
 pub mod payload;
 pub mod reclaim;
+pub mod record;
 pub mod set;
 pub mod sort;
 pub mod sorted_set;
@@ -65,6 +67,7 @@ families! {
     Stream: stream,
     Blocking: blocking,
     Transaction: transaction,
+    Record: record,
 }
 
 const CHECKED: &str = "an operation is checked when it is created";

@@ -1,5 +1,7 @@
 //! PINION.
 
+use pinion_shard::operation::Operation;
+
 use crate::command::action::{Action, Grid, Report, TransactionAsk};
 use crate::command::error::CommandError;
 use crate::command::latency_families;
@@ -171,6 +173,18 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         ..EMPTY
     },
     Spec {
+        name: "pinion|records",
+        arity: 3,
+        flags: "admin noscript no_multi",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "0.1.0",
+        summary: "A request of one of the server's own gateways. Clients cannot use it",
+        complexity: "O(N) where N is the number of records",
+        parse: records,
+        ..EMPTY
+    },
+    Spec {
         name: "pinion|reset-time",
         arity: 2,
         flags: "admin loading stale",
@@ -251,6 +265,12 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
 
 fn group(word: &[u8]) -> Result<u32, CommandError<'static>> {
     parse_i64(word).and_then(|group| u32::try_from(group).ok()).ok_or(CommandError::NotAnInteger)
+}
+
+/// PINION RECORDS operation.
+fn records(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
+    let operation = Operation::open(request.arg(2)).ok().filter(Operation::is_on_records);
+    operation.map(|operation| Action::Records(operation.into())).ok_or(CommandError::Syntax)
 }
 
 /// PINION GROUPS [first].

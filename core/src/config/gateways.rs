@@ -1,0 +1,56 @@
+//! The settings of the gateways.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use super::binds::LOOPBACK;
+use super::tls::show_path;
+use super::values::{parse_bool, parse_count, parse_ip};
+use super::{ConfigError, Given};
+
+/// The protocols, each with its setting, and whether this program was built with it.
+const PROTOCOLS: [(&str, &str, bool); 2] =
+    [("dynamodb", "dynamodb-port", cfg!(feature = "dynamodb")), ("sqs", "sqs-port", cfg!(feature = "sqs"))];
+
+/// Which gateways a node runs, and how clients reach them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gateways {
+    /// The name of each protocol that is served, and its port. 0 picks a free one.
+    pub ports: Vec<(&'static str, u16)>,
+    /// The address of all.
+    pub bind: IpAddr,
+    /// Whether they speak TLS.
+    pub has_tls: bool,
+    /// The file of access keys.
+    pub access_keys_file: Option<PathBuf>,
+}
+
+impl Given {
+    pub(super) fn gateways(&self) -> Result<Gateways, ConfigError> {
+        let (access_keys_file, mut ports) = (self.path("access-keys-file")?, Vec::new());
+        for (name, setting, is_built) in PROTOCOLS {
+            let port = self.value(setting, |text| match is_built {
+                true => parse_count(text, 0, u16::MAX.into()),
+                false => Err(format!("no value, because this program was built without the cargo feature `{name}`")),
+            })?;
+            ports.extend(port.map(|port| (name, port as u16)));
+        }
+        let bind = self.value("gateway-bind", |text| match parse_ip(text)? {
+            bind if bind.is_loopback() || access_keys_file.is_some() => Ok(bind),
+            _ => Err("a loopback address, or an access-keys-file for the clients from other machines".to_owned()),
+        })?;
+        let has_tls = self.value("gateway-tls", parse_bool)?.unwrap_or(false);
+        Ok(Gateways { ports, bind: bind.unwrap_or(LOOPBACK.address), has_tls, access_keys_file })
+    }
+}
+
+impl Gateways {
+    pub(super) fn show(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let port = |name| self.ports.iter().find(|(other, _)| *other == name).map(|(_, port)| port.to_string());
+        PROTOCOLS.map(|(name, setting, _)| (setting, port(name).unwrap_or_default())).into_iter().chain([
+            ("access-keys-file", show_path(self.access_keys_file.as_ref())),
+            ("gateway-bind", self.bind.to_string()),
+            ("gateway-tls", if self.has_tls { "yes" } else { "no" }.to_owned()),
+        ])
+    }
+}

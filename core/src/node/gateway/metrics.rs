@@ -1,0 +1,47 @@
+//! The metrics of the gateways.
+
+use pinion_gateway::http::Observer;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::{Registry, Unit};
+
+type Operation = [(&'static str, &'static str); 2];
+
+/// Clones share their values.
+#[derive(Clone)]
+pub(super) struct Metrics {
+    responses: Family<[(&'static str, &'static str); 3], Counter>,
+    durations: Family<Operation, Histogram, fn() -> Histogram>,
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        // From 125 microseconds to 33 seconds, which covers a long poll.
+        let histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(125e-6, 2.0, 19));
+        Self { responses: Family::default(), durations: Family::new_with_constructor(histogram) }
+    }
+}
+
+impl Metrics {
+    pub fn registry(&self) -> Registry {
+        let mut registry = Registry::with_prefix("pinion_gateway");
+        registry.register("responses", "Responses by operation and class of their status", self.responses.clone());
+        let help = "Time from the head of a request to its response";
+        registry.register_with_unit("request_duration", help, Unit::Seconds, self.durations.clone());
+        registry
+    }
+
+    pub fn observer(self, gateway: &'static str) -> Observer {
+        Box::new(move |operation, status, duration| {
+            let class = match status {
+                ..400 => "2xx",
+                400..500 => "4xx",
+                500.. => "5xx",
+            };
+            let [gateway, operation] = [("gateway", gateway), ("operation", operation)];
+            self.responses.get_or_create(&[gateway, operation, ("status", class)]).inc();
+            self.durations.get_or_create(&[gateway, operation]).observe(duration.as_secs_f64());
+        })
+    }
+}

@@ -1,0 +1,41 @@
+//! Translates between the requests of a gateway and the operations on records.
+
+use pinion_gateway::store::{Error, Range, Record, Step};
+use pinion_shard::Key;
+use pinion_shard::operation::record::{self, ReadRecords, WriteRecords};
+use pinion_shard::operation::{Encode, OperationBuf, Sequence};
+
+/// The operation that executes some steps.
+#[must_use]
+pub fn encode(steps: &[Step]) -> OperationBuf {
+    fn range(Range { key, from, to, is_reverse, count_max, bytes_max }: &Range) -> record::Range<'_> {
+        let (count_max, bytes_max) = ((*count_max).into(), (*bytes_max).into());
+        record::Range { key: Key::new(key), from, to: to.as_deref(), is_reverse: *is_reverse, count_max, bytes_max }
+    }
+    let encoded = steps.iter().map(|step| match step {
+        Step::Read(read) => record::Step::Read(range(read)),
+        Step::Expect(read, records) => {
+            let records = records.iter().map(|(name, value)| (&name[..], &value[..]));
+            record::Step::Expect(range(read), record::fingerprint(records))
+        }
+        Step::Write { key, name, value } => record::Step::Write(Key::new(key), name, value.as_deref()),
+    });
+    let (mut packed, writes) = (Vec::new(), steps.iter().any(|step| matches!(step, Step::Write { .. })));
+    let steps = Sequence::pack(encoded, &mut packed);
+    if writes { WriteRecords { steps }.encode() } else { ReadRecords { steps }.encode() }
+}
+
+/// What the strings of the reply to an operation mean, or its error.
+///
+/// # Errors
+/// Why the request has failed.
+pub fn decode(reply: Result<Vec<Vec<u8>>, String>, writes: bool) -> Result<Vec<Vec<Record>>, Error> {
+    let in_doubt = |why: String| if writes { Error::Unknown(why) } else { Error::Unavailable(why) };
+    let reads = reply.map_err(|why| match why.split(' ').next() {
+        Some("CONFLICT") => Error::Conflict,
+        Some("TOOLONG") => Error::TooLarge,
+        Some("TRYAGAIN" | "OVERLOADED" | "CLUSTERDOWN" | "NOSPACE") => Error::Unavailable(why),
+        _ => in_doubt(why),
+    })?;
+    reads.iter().map(|read| record::decode(read).map_err(|_| in_doubt("the reply is malformed".to_owned()))).collect()
+}

@@ -1,0 +1,182 @@
+//! Records: the ordered values that gateways store.
+//!
+//! The records of a key are element rows of the system database, with one fixed generation and no
+//! metadata row. So flushes, key counts, expiry and the garbage collector do not see them, and hand-overs and
+//! backups treat them like all rows.
+
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{Argument, Operation, Piece, Sequence};
+use crate::command::tx::{Done, Elements, Stop, Tx};
+use crate::encoding::part::Part;
+use crate::{Key, Keyspace, Malformed, ReplyError, SYSTEM_DATABASE, Timestamp};
+
+/// No command has this timestamp, so no transaction takes the generation for its own new one.
+const GENERATION: Timestamp = Timestamp(1);
+/// The error for an expectation that has failed.
+pub const CONFLICT: &str = "CONFLICT the records have changed";
+
+operations! {
+    family 14;
+
+    /// Executes steps that write nothing. Replies with one bulk for each [`Step::Read`], which [`decode`] takes.
+    read 1 ReadRecords { steps: Sequence<'a, Step<'a>> } => read_records;
+    /// The same for any steps.
+    write 2 WriteRecords { steps: Sequence<'a, Step<'a>> } => write_records;
+}
+
+impl Operation<'_> {
+    /// Whether it is an operation on records.
+    #[must_use]
+    pub fn is_on_records(&self) -> bool {
+        self.0[0] == FAMILY
+    }
+}
+
+/// Consecutive records of one key.
+#[derive(Clone, Copy, Debug)]
+pub struct Range<'a> {
+    /// The key.
+    pub key: Key<'a>,
+    /// The first name.
+    pub from: &'a [u8],
+    /// The name after the last one.
+    pub to: Option<&'a [u8]>,
+    /// Whether it is read from its end.
+    pub is_reverse: bool,
+    /// It ends after this many records.
+    pub count_max: u64,
+    /// It ends after the record with which its names and values reach this size.
+    pub bytes_max: u64,
+}
+
+/// A part of an operation. It sees the writes of those before it.
+#[derive(Clone, Copy, Debug)]
+pub enum Step<'a> {
+    /// Returns the records of a range.
+    Read(Range<'a>),
+    /// Fails the operation with [`CONFLICT`], unless the records of a range have this [`fingerprint`].
+    Expect(Range<'a>, u128),
+    /// Writes a record under a key and a name, or deletes it.
+    Write(Key<'a>, &'a [u8], Option<&'a [u8]>),
+}
+
+impl<'a> Argument<'a> for Range<'a> {
+    fn put(&self, out: &mut Vec<u8>) {
+        ((self.key, (self.from, self.to)), (self.is_reverse, (self.count_max, self.bytes_max))).put(out);
+    }
+
+    fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
+        let ((key, (from, to)), (is_reverse, (count_max, bytes_max))) = Argument::take(input)?;
+        Ok(Self { key, from, to, is_reverse, count_max, bytes_max })
+    }
+
+    fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        (self.key, (self.from, self.to)).visit(each);
+    }
+}
+
+impl<'a> Argument<'a> for Step<'a> {
+    fn put(&self, out: &mut Vec<u8>) {
+        match *self {
+            Self::Read(range) => (0_u8, range).put(out),
+            Self::Expect(range, sum) => ((1_u8, range), (sum as u64, (sum >> 64) as u64)).put(out),
+            Self::Write(key, name, value) => ((2_u8, key), (name, value)).put(out),
+        }
+    }
+
+    fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
+        match u8::take(input)? {
+            0 => Range::take(input).map(Self::Read),
+            1 => <(Range<'_>, (u64, u64))>::take(input)
+                .map(|(range, (low, high))| Self::Expect(range, u128::from(high) << 64 | u128::from(low))),
+            2 => Argument::take(input).map(|(key, (name, value))| Self::Write(key, name, value)),
+            _ => Err(Malformed),
+        }
+    }
+
+    fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        match *self {
+            Self::Read(range) | Self::Expect(range, _) => range.visit(each),
+            Self::Write(key, name, value) => (key, (name, value)).visit(each),
+        }
+    }
+}
+
+/// The XXH3-128 of some records, as a reply encodes them.
+pub fn fingerprint<'r>(records: impl IntoIterator<Item = (&'r [u8], &'r [u8])>) -> u128 {
+    let mut hasher = Xxh3::new();
+    for bytes in records.into_iter().flat_map(<[&[u8]; 2]>::from) {
+        hasher.update(&(bytes.len() as u32).to_le_bytes());
+        hasher.update(bytes);
+    }
+    hasher.digest128()
+}
+
+/// The names and values in the reply to a [`Step::Read`].
+pub fn decode(mut reply: &[u8]) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Malformed> {
+    let mut records = Vec::new();
+    while !reply.is_empty() {
+        let (name, value): (&[u8], &[u8]) = Argument::take(&mut reply)?;
+        records.push((name.to_vec(), value.to_vec()));
+    }
+    Ok(records)
+}
+
+/// The encoded records of a range.
+async fn read(tx: &mut Tx, elements: &Elements, range: Range<'_>) -> Done<Vec<u8>> {
+    let Range { from, to, is_reverse, count_max, bytes_max, .. } = range;
+    let (mut records, mut count, mut bytes) = (Vec::new(), 0, 0);
+    if count_max > 0 && bytes_max > 0 && to.and_then(|to| to.strip_suffix(&[0])) == Some(from) {
+        tx.element(elements, from).await?.inspect(|value| (from, &value[..]).put(&mut records));
+        return tx.reserve(records.len()).map(|()| records);
+    }
+    let mut scan = tx.scan_range(elements, from, to, is_reverse)?;
+    while count < count_max
+        && bytes < bytes_max
+        && let Some((name, value)) = scan.next(tx).await?
+    {
+        (count, bytes) = (count + 1, bytes + (name.len() + value.len()) as u64);
+        (name, &value[..]).put(&mut records);
+        tx.reserve(name.len() + value.len())?;
+        if records.len() > tx.limits().reply_value_bytes_max {
+            return Err(Stop::Limit(ReplyError::AnswerTooLong));
+        }
+    }
+    Ok(records)
+}
+
+async fn execute(tx: &mut Tx, steps: Sequence<'_, Step<'_>>, may_write: bool) -> Done {
+    let selected = tx.select(Keyspace::of_database(SYSTEM_DATABASE));
+    tx.reply(Part::Array(steps.iter().filter(|step| matches!(step, Step::Read(_))).count() as u32))?;
+    for step in steps.iter() {
+        tx.pace().await?;
+        let (Step::Read(Range { key, .. }) | Step::Expect(Range { key, .. }, _) | Step::Write(key, ..)) = step;
+        let elements = tx.elements(key, GENERATION);
+        match step {
+            Step::Read(range) => {
+                let records = read(tx, &elements, range).await?;
+                tx.reply(Part::Bulk(&records))?;
+            }
+            Step::Expect(range, sum) => {
+                if xxhash_rust::xxh3::xxh3_128(&read(tx, &elements, range).await?) != sum {
+                    return Err(Stop::failure(CONFLICT));
+                }
+            }
+            Step::Write(..) if !may_write => return Err(ReplyError::ReadOnly.into()),
+            Step::Write(_, name, Some(value)) => tx.put_element(&elements, name, value.to_vec())?,
+            Step::Write(_, name, None) => tx.delete_element(&elements, name)?,
+        }
+    }
+    tx.select(selected);
+    Ok(())
+}
+
+// Boxed, so that the future of every other operation stays small.
+async fn read_records(tx: &mut Tx, ReadRecords { steps }: ReadRecords<'_>) -> Done {
+    Box::pin(execute(tx, steps, false)).await
+}
+
+async fn write_records(tx: &mut Tx, WriteRecords { steps }: WriteRecords<'_>) -> Done {
+    Box::pin(execute(tx, steps, true)).await
+}
