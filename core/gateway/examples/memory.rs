@@ -42,7 +42,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (runtime, tasks) =
         (tokio::runtime::Builder::new_current_thread().enable_all().build()?, LocalSet::new());
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        // DYNAMODB ["dynamodb", port] => tasks.block_on(&runtime, serve(port.parse()?, pinion_gateway::dynamodb::DynamoDb::new)),
+        ["dynamodb", port] => {
+            tasks.block_on(&runtime, serve(port.parse()?, pinion_gateway::dynamodb::DynamoDb::new))
+        }
 
         // SQS ["sqs", port] => tasks.block_on(&runtime, serve(port.parse()?, pinion_gateway::sqs::Sqs::new)),
         _ => Err("usage: memory dynamodb|sqs PORT".into()),

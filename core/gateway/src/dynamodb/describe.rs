@@ -1,0 +1,112 @@
+//! The operations that read the catalog, and the JSON form of a description.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::DynamoDb;
+use super::catalog::{ARN_PREFIX, authorize, check_name};
+use super::error::{Result, require};
+use super::table::{Index, Schema, Table, Throughput};
+use crate::access::{Caller, Right};
+
+const LIST_MAX: usize = 100;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "PascalCase")]
+pub struct Named {
+    pub table_name: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "PascalCase")]
+pub struct ListTables {
+    exclusive_start_table_name: Option<String>,
+    limit: Option<usize>,
+}
+
+fn key_schema(schema: &Schema) -> Json {
+    let elements = schema.attributes().zip(["HASH", "RANGE"]);
+    elements.map(|(attribute, role)| json!({ "AttributeName": attribute.name, "KeyType": role })).collect()
+}
+
+fn throughput(throughput: Option<Throughput>) -> Json {
+    let mut json = json!(throughput.unwrap_or_default());
+    json["NumberOfDecreasesToday"] = 0.into();
+    json
+}
+
+fn index_description(table: &Table, index: &Index) -> Json {
+    let mut json = json!({
+        "IndexName": index.name,
+        "IndexArn": format!("{ARN_PREFIX}{}/index/{}", table.name, index.name),
+        "KeySchema": key_schema(&index.key),
+        "Projection": index.projected,
+        "IndexSizeBytes": 0,
+        "ItemCount": 0,
+    });
+    if !index.is_local {
+        json["IndexStatus"] = if index.is_backfilling { "CREATING" } else { "ACTIVE" }.into();
+        json["ProvisionedThroughput"] = throughput(index.throughput);
+    }
+    if index.is_backfilling {
+        json["Backfilling"] = true.into();
+    }
+    json
+}
+
+/// Items are not counted, because every write would have to update the count.
+pub fn description(table: &Table, status: &str) -> Json {
+    let billing = if table.throughput.is_some() { "PROVISIONED" } else { "PAY_PER_REQUEST" };
+    let mut json = json!({
+        "TableName": table.name,
+        "TableArn": format!("{ARN_PREFIX}{}", table.name),
+        "TableId": format!("{:08x}-0000-4000-8000-{:012x}", table.id >> 32, table.id as u32),
+        "TableStatus": status,
+        "CreationDateTime": table.created_ms as f64 / 1e3,
+        "AttributeDefinitions": BTreeSet::from_iter(table.attributes()),
+        "KeySchema": key_schema(&table.key),
+        "BillingModeSummary": { "BillingMode": billing },
+        "ProvisionedThroughput": throughput(table.throughput),
+        "DeletionProtectionEnabled": table.is_protected,
+        "TableSizeBytes": 0,
+        "ItemCount": 0,
+    });
+    for (member, is_local) in [("LocalSecondaryIndexes", true), ("GlobalSecondaryIndexes", false)] {
+        let mut indexes = table.indexes.iter().filter(|index| index.is_local == is_local).peekable();
+        if indexes.peek().is_some() {
+            json[member] = indexes.map(|index| index_description(table, index)).collect();
+        }
+    }
+    json
+}
+
+impl DynamoDb {
+    pub(super) async fn describe_table(&self, caller: &Caller, request: Named) -> Result<Json> {
+        let table = self.catalog.load(&authorize(caller, Right::Read, &request.table_name)?).await?;
+        Ok(json!({ "Table": description(&table, "ACTIVE") }))
+    }
+
+    pub(super) async fn describe_time_to_live(&self, caller: &Caller, request: Named) -> Result<Json> {
+        let table = self.catalog.load(&authorize(caller, Right::Read, &request.table_name)?).await?;
+        let description = match &table.expiry {
+            Some(expiry) => json!({ "TimeToLiveStatus": "ENABLED", "AttributeName": expiry.attribute }),
+            None => json!({ "TimeToLiveStatus": "DISABLED" }),
+        };
+        Ok(json!({ "TimeToLiveDescription": description }))
+    }
+
+    pub(super) async fn list_tables(&self, caller: &Caller, request: ListTables) -> Result<Json> {
+        let (start, limit) = (request.exclusive_start_table_name, request.limit.unwrap_or(LIST_MAX));
+        start.as_deref().map(check_name).transpose()?;
+        require!((1..=LIST_MAX).contains(&limit), "Limit must be from 1 to {LIST_MAX}");
+        let mut names = self.table_names(caller).await?;
+        names.retain(|name| Some(name) > start.as_ref());
+        let mut json = json!({ "TableNames": names[..limit.min(names.len())] });
+        if names.len() > limit {
+            json["LastEvaluatedTableName"] = names[limit - 1].as_str().into();
+        }
+        Ok(json)
+    }
+}
