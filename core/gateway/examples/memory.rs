@@ -45,8 +45,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ["dynamodb", port] => {
             tasks.block_on(&runtime, serve(port.parse()?, pinion_gateway::dynamodb::DynamoDb::new))
         }
-
-        // SQS ["sqs", port] => tasks.block_on(&runtime, serve(port.parse()?, pinion_gateway::sqs::Sqs::new)),
+        ["sqs", port] => tasks.block_on(&runtime, serve(port.parse()?, pinion_gateway::sqs::Sqs::new)),
         _ => Err("usage: memory dynamodb|sqs PORT".into()),
     }
 }

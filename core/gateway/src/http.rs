@@ -45,7 +45,8 @@ pub struct Front<S> {
 
 /// Whether the client has named this machine. A web page whose own name resolves to loopback has not.
 fn is_for_loopback(head: &Parts) -> bool {
-    let host = head.headers.get(hyper::header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let host =
+        head.headers.get(hyper::header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let host = host.as_ref().map_or("", |host| host.host().trim_matches(['[', ']']));
     host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }

@@ -31,14 +31,18 @@ impl Given {
         for (name, setting, is_built) in PROTOCOLS {
             let port = self.value(setting, |text| match is_built {
                 true => parse_count(text, 0, u16::MAX.into()),
-                false => Err(format!("no value, because this program was built without the cargo feature `{name}`")),
+                false => Err(format!(
+                    "no value, because this program was built without the cargo feature `{name}`"
+                )),
             })?;
             ports.extend(port.map(|port| (name, port as u16)));
         }
-        let bind = self.value("gateway-bind", |text| match parse_ip(text)? {
-            bind if bind.is_loopback() || access_keys_file.is_some() => Ok(bind),
-            _ => Err("a loopback address, or an access-keys-file for the clients from other machines".to_owned()),
-        })?;
+        let bind =
+            self.value("gateway-bind", |text| match parse_ip(text)? {
+                bind if bind.is_loopback() || access_keys_file.is_some() => Ok(bind),
+                _ => Err("a loopback address, or an access-keys-file for the clients from other machines"
+                    .to_owned()),
+            })?;
         let has_tls = self.value("gateway-tls", parse_bool)?.unwrap_or(false);
         Ok(Gateways { ports, bind: bind.unwrap_or(LOOPBACK.address), has_tls, access_keys_file })
     }
@@ -46,7 +50,8 @@ impl Given {
 
 impl Gateways {
     pub(super) fn show(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let port = |name| self.ports.iter().find(|(other, _)| *other == name).map(|(_, port)| port.to_string());
+        let port =
+            |name| self.ports.iter().find(|(other, _)| *other == name).map(|(_, port)| port.to_string());
         PROTOCOLS.map(|(name, setting, _)| (setting, port(name).unwrap_or_default())).into_iter().chain([
             ("access-keys-file", show_path(self.access_keys_file.as_ref())),
             ("gateway-bind", self.bind.to_string()),

@@ -92,7 +92,9 @@ pub enum NodeError {
         cause: std::io::Error,
     },
     /// The port of a gateway cannot be listened on.
-    #[error("--{name}-port: cannot listen on {address}: {cause}. Choose another port or stop the process that uses it")]
+    #[error(
+        "--{name}-port: cannot listen on {address}: {cause}. Choose another port or stop the process that uses it"
+    )]
     Gateway {
         /// Its protocol.
         name: &'static str,

@@ -7,8 +7,8 @@
 
 use std::path::Path;
 
-use pinion_wal::crypto::Keys;
 use pinion_gateway::access::AccessKeys;
+use pinion_wal::crypto::Keys;
 use toml_edit::{DocumentMut, Item};
 
 use super::{acl_file, key_file};
@@ -67,7 +67,15 @@ pub struct Reload<'a> {
 impl<'a> Reload<'a> {
     /// For a server that was started with `loaded`.
     pub fn new(load: Load<'a>, loaded: Config, live: Published<Live>, users: Published<Users>) -> Self {
-        Self { load, loaded, live, users, access_keys: Published::new(None), logs: None, keys: Keys::default() }
+        Self {
+            load,
+            loaded,
+            live,
+            users,
+            access_keys: Published::new(None),
+            logs: None,
+            keys: Keys::default(),
+        }
     }
 
     /// Changes of the settings of `logs` reach them, and a reload opens their file anew.

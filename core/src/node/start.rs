@@ -155,7 +155,9 @@ fn serve(
         register: Arc::new(Register::new(layout.first_members())),
         layout,
         is_new,
-        board: admin.is_some().then(|| Arc::new(Board::new(config.cpus.len()).with_metrics(gateways.registry()))),
+        board: admin
+            .is_some()
+            .then(|| Arc::new(Board::new(config.cpus.len()).with_metrics(gateways.registry()))),
         ..Node::new(config, &ledger, port, live(config, clients_possible, tls))?
     };
     node.settings.keys = keys.clone();
@@ -227,7 +229,10 @@ fn serve(
         layout.groups.len(),
         directory.path().display()
     ));
-    let mut reload = Reload::new(load, config.clone(), live, users).with_logs(logs.clone()).with_keys(keys).with_access_keys(access_keys);
+    let mut reload = Reload::new(load, config.clone(), live, users)
+        .with_logs(logs.clone())
+        .with_keys(keys)
+        .with_access_keys(access_keys);
     watch_with(signals, cores_running, &vitals, &mut reload, say, &mut store_addresses)?;
     drop(socket_file);
     say("stopped");

@@ -15,7 +15,8 @@ impl<O: Owner> Core<O> {
         let connection = self.connections.router.conns.get(conn).expect("a command comes from a connection");
         let span = Span::of_operation(operation.as_operation());
         if !connection.session.client.identity.is_gateway() {
-            self.connections.refuse(conn, &CommandError::Text("ERR only the server's own gateways use PINION RECORDS"));
+            self.connections
+                .refuse(conn, &CommandError::Text("ERR only the server's own gateways use PINION RECORDS"));
         } else if self.is_spread(span) {
             return self.coordinate(conn, command, |core| core.job_of(conn, operation));
         } else if let Err(error) = self.check_level() {

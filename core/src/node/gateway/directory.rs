@@ -31,7 +31,8 @@ fn caller(user: Arc<User>) -> Caller {
             // The third word is an empty value.
             let request = OwnedRequest::from_parts(bytes, &[name.len(), end, end]);
             let request = request.as_request();
-            crate::command::find(request).is_ok_and(|(command, spec)| user.check(command, spec, &request).is_ok())
+            crate::command::find(request)
+                .is_ok_and(|(command, spec)| user.check(command, spec, &request).is_ok())
         }
     })
 }

@@ -59,8 +59,12 @@ impl CoreHost {
     async fn call(&self, words: &[&[u8]]) -> Reply {
         let _turn = self.turns.acquire().await;
         let idle = std::iter::from_fn(|| self.idle.borrow_mut().pop()).find(Link::is_open);
-        let mut link = idle.map_or_else(|| self.connect(), Ok).map_err(|error| format!("TRYAGAIN {error}"))?;
-        let reply = link.call(words).await.map_err(|error| format!("UNKNOWN the core has closed the link: {error}"))?;
+        let mut link =
+            idle.map_or_else(|| self.connect(), Ok).map_err(|error| format!("TRYAGAIN {error}"))?;
+        let reply = link
+            .call(words)
+            .await
+            .map_err(|error| format!("UNKNOWN the core has closed the link: {error}"))?;
         self.idle.borrow_mut().push(link);
         reply
     }

@@ -18,7 +18,10 @@ pub(super) struct Link(BufReader<UnixStream>);
 impl Link {
     pub fn connect(cores: &Siblings, clients_max: usize) -> io::Result<Self> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
-        if !cores.adopt(Arrival { socket: theirs.into(), way: Way::Unix(GATEWAY_ADDRESS), name: None }, clients_max) {
+        if !cores.adopt(
+            Arrival { socket: theirs.into(), way: Way::Unix(GATEWAY_ADDRESS), name: None },
+            clients_max,
+        ) {
             return Err(io::Error::other("maxclients is reached"));
         }
         ours.set_nonblocking(true)?;
@@ -47,8 +50,11 @@ impl Link {
         while left > 0 {
             line.clear();
             self.0.read_until(b'\n', &mut line).await?;
-            let [kind, ref text @ .., b'\r', b'\n'] = line[..] else { return Err(ErrorKind::UnexpectedEof.into()) };
-            let len = || parse_i64(text).and_then(|len| usize::try_from(len).ok()).ok_or(ErrorKind::InvalidData);
+            let [kind, ref text @ .., b'\r', b'\n'] = line[..] else {
+                return Err(ErrorKind::UnexpectedEof.into());
+            };
+            let len =
+                || parse_i64(text).and_then(|len| usize::try_from(len).ok()).ok_or(ErrorKind::InvalidData);
             left -= 1;
             match kind {
                 b'-' => return Ok(Err(String::from_utf8_lossy(text).into_owned())),

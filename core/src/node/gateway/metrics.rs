@@ -26,7 +26,11 @@ impl Default for Metrics {
 impl Metrics {
     pub fn registry(&self) -> Registry {
         let mut registry = Registry::with_prefix("pinion_gateway");
-        registry.register("responses", "Responses by operation and class of their status", self.responses.clone());
+        registry.register(
+            "responses",
+            "Responses by operation and class of their status",
+            self.responses.clone(),
+        );
         let help = "Time from the head of a request to its response";
         registry.register_with_unit("request_duration", help, Unit::Seconds, self.durations.clone());
         registry

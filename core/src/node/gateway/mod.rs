@@ -25,8 +25,8 @@ use tokio_rustls::TlsAcceptor;
 use super::NodeError;
 use crate::acl::Users;
 use crate::config::{Config, Live};
-use crate::host::text_file;
 use crate::host::linux::Siblings;
+use crate::host::text_file;
 use crate::mesh::publish::Published;
 use directory::Accounts;
 use host::CoreHost;
@@ -42,7 +42,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) fn read_access_keys(path: Option<&Path>) -> Result<Option<AccessKeys>, String> {
     let read = |path: &Path| {
         let text = text_file::read_settings(path).map_err(|error| error.to_string());
-        text.and_then(|text| AccessKeys::parse(&text)).map_err(|why| format!("access-keys-file {}: {why}", path.display()))
+        text.and_then(|text| AccessKeys::parse(&text))
+            .map_err(|why| format!("access-keys-file {}: {why}", path.display()))
     };
     path.map(read).transpose()
 }
@@ -72,11 +73,21 @@ impl Gateways {
         let keys = read_access_keys(gateways.access_keys_file.as_deref()).map_err(NodeError::Users)?;
         let bind = |&(name, port): &(&'static str, u16)| {
             let address = SocketAddr::new(gateways.bind, port);
-            let listener = TcpListener::bind(address).and_then(|listener| listener.set_nonblocking(true).map(|()| listener));
-            listener.map(|listener| (name, listener)).map_err(|cause| NodeError::Gateway { name, address, cause })
+            let listener = TcpListener::bind(address)
+                .and_then(|listener| listener.set_nonblocking(true).map(|()| listener));
+            listener.map(|listener| (name, listener)).map_err(|cause| NodeError::Gateway {
+                name,
+                address,
+                cause,
+            })
         };
         let listeners = gateways.ports.iter().map(bind).collect::<Result<_, _>>()?;
-        Ok(Self { listeners, has_tls: gateways.has_tls, access_keys: Published::new(keys), metrics: Metrics::default() })
+        Ok(Self {
+            listeners,
+            has_tls: gateways.has_tls,
+            access_keys: Published::new(keys),
+            metrics: Metrics::default(),
+        })
     }
 
     /// Their metrics. There are none without a gateway.

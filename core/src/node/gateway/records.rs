@@ -10,7 +10,14 @@ use pinion_shard::operation::{Encode, OperationBuf, Sequence};
 pub fn encode(steps: &[Step]) -> OperationBuf {
     fn range(Range { key, from, to, is_reverse, count_max, bytes_max }: &Range) -> record::Range<'_> {
         let (count_max, bytes_max) = ((*count_max).into(), (*bytes_max).into());
-        record::Range { key: Key::new(key), from, to: to.as_deref(), is_reverse: *is_reverse, count_max, bytes_max }
+        record::Range {
+            key: Key::new(key),
+            from,
+            to: to.as_deref(),
+            is_reverse: *is_reverse,
+            count_max,
+            bytes_max,
+        }
     }
     let encoded = steps.iter().map(|step| match step {
         Step::Read(read) => record::Step::Read(range(read)),
@@ -37,5 +44,8 @@ pub fn decode(reply: Result<Vec<Vec<u8>>, String>, writes: bool) -> Result<Vec<V
         Some("TRYAGAIN" | "OVERLOADED" | "CLUSTERDOWN" | "NOSPACE") => Error::Unavailable(why),
         _ => in_doubt(why),
     })?;
-    reads.iter().map(|read| record::decode(read).map_err(|_| in_doubt("the reply is malformed".to_owned()))).collect()
+    reads
+        .iter()
+        .map(|read| record::decode(read).map_err(|_| in_doubt("the reply is malformed".to_owned())))
+        .collect()
 }

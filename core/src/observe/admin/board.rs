@@ -33,7 +33,11 @@ impl Board {
     /// A board of `cores` cores.
     #[must_use]
     pub fn new(cores: usize) -> Self {
-        Self { asked: AtomicU64::new(0), answers: (0..cores).map(|_| Mutex::default()).collect(), others: Registry::default() }
+        Self {
+            asked: AtomicU64::new(0),
+            answers: (0..cores).map(|_| Mutex::default()).collect(),
+            others: Registry::default(),
+        }
     }
 
     /// Adds metrics that belong to no core.

@@ -55,7 +55,8 @@ impl Host for NodeHost {
             let (operation, scene, mut received) = (encode(steps), &self.world.scene, Vec::new());
             let (operation, core) = (operation.as_operation(), self.world.rng.borrow_mut().usize(..2));
             let idle = self.idle.borrow_mut().pop();
-            let Some(client) = idle.or_else(|| scene.borrow_mut().cluster.connect_gateway(self.node, core)) else {
+            let Some(client) = idle.or_else(|| scene.borrow_mut().cluster.connect_gateway(self.node, core))
+            else {
                 self.sleep(100).await;
                 return Err(Error::Unavailable("the node is down".to_owned()));
             };
@@ -96,7 +97,12 @@ impl Host for NodeHost {
 impl World {
     fn new(default: u64) -> Rc<Self> {
         let (scene, rng) = (scene_of(options(default, 3, 2)), fastrand::Rng::with_seed(seed(default)));
-        Rc::new(Self { scene: scene.into(), rng: rng.into(), signals: Signals::default(), is_calm: false.into() })
+        Rc::new(Self {
+            scene: scene.into(),
+            rng: rng.into(),
+            signals: Signals::default(),
+            is_calm: false.into(),
+        })
     }
 
     fn store(self: &Rc<Self>, node: usize) -> Store {
@@ -137,8 +143,14 @@ impl World {
 /// Calls an operation of a JSON protocol. An error is the name of its type.
 async fn call(service: &impl Service, target: &str, input: &Value) -> Result<Value, String> {
     let head = hyper::Request::post("/").header("host", "localhost").header("x-amz-target", target);
-    let head = head.header("content-type", "application/x-amz-json-1.0").body(()).expect("it is valid").into_parts().0;
-    let request = Request { head, body: input.to_string().into(), caller: Caller::unrestricted(), is_secure: false };
+    let head = head
+        .header("content-type", "application/x-amz-json-1.0")
+        .body(())
+        .expect("it is valid")
+        .into_parts()
+        .0;
+    let request =
+        Request { head, body: input.to_string().into(), caller: Caller::unrestricted(), is_secure: false };
     let response = service.handle(request).await.http;
     let output: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     if response.status().is_success() { Ok(output) } else { Err(output.to_string()) }
@@ -162,15 +174,21 @@ fn the_cluster_executes_steps_like_the_host_in_memory() {
     let (world, memory) = (World::new(610), Memory::new(1));
     memory.latency_ms.set(0);
     let (model, store, mut rng) = (memory.store(), world.store(0), fastrand::Rng::with_seed(seed(610)));
-    let word = |rng: &mut fastrand::Rng| Vec::from_iter((0..rng.usize(..3)).map(|_| [0, 1, 255][rng.usize(..3)]));
+    let word =
+        |rng: &mut fastrand::Rng| Vec::from_iter((0..rng.usize(..3)).map(|_| [0, 1, 255][rng.usize(..3)]));
     world.run(async {
         for round in 0..400 {
             let (mut steps, keys) = (Vec::new(), rng.u8(1..6));
             for _ in 0..rng.usize(1..6) {
-                let (key, name, to) = ([b'k', rng.u8(..keys)], word(&mut rng), rng.bool().then(|| word(&mut rng)));
+                let (key, name, to) =
+                    ([b'k', rng.u8(..keys)], word(&mut rng), rng.bool().then(|| word(&mut rng)));
                 let range = match rng.bool() {
                     true => Range::one(&key, &name),
-                    false => Range { is_reverse: rng.bool(), bytes_max: rng.u32(..20), ..Range::new(&key, &name, to.as_deref(), rng.u32(..9)) },
+                    false => Range {
+                        is_reverse: rng.bool(),
+                        bytes_max: rng.u32(..20),
+                        ..Range::new(&key, &name, to.as_deref(), rng.u32(..9))
+                    },
                 };
                 steps.push(match rng.u8(..6) {
                     0 | 1 => Step::Read(range),
@@ -191,7 +209,12 @@ fn the_cluster_executes_steps_like_the_host_in_memory() {
     let client = scene.cluster.connect(0, 0);
     scene.cluster.send(client, &request(&[b"PINION", b"RECORDS", operation.as_operation().bytes()]));
     scene.wait(100);
-    assert!(scene.cluster.take_received(client).is_some_and(|reply| reply.starts_with(b"-ERR only the server's own")));
+    assert!(
+        scene
+            .cluster
+            .take_received(client)
+            .is_some_and(|reply| reply.starts_with(b"-ERR only the server's own"))
+    );
 }
 
 /// T8: each transaction counts the records of several keys, and adds one whose value is that count.
@@ -204,7 +227,11 @@ fn range_reads_of_records_have_no_phantoms_under_faults() {
         while !world.is_calm.get() {
             let work = async |transaction: &mut Transaction| {
                 let count = transaction.read_all(ranges()).await?.concat().len() as u64;
-                transaction.put(&[b'k', store.random_below(4) as u8], &store.random(), count.to_be_bytes().into());
+                transaction.put(
+                    &[b'k', store.random_below(4) as u8],
+                    &store.random(),
+                    count.to_be_bytes().into(),
+                );
                 Ok::<_, Error>(())
             };
             let _ = store.transact(work).await;
@@ -213,7 +240,8 @@ fn range_reads_of_records_have_no_phantoms_under_faults() {
     };
     world.run(join(world.disturb(), join_all((0..3).map(add))));
     let found = world.run(world.store(0).request(&Vec::from_iter(ranges().into_iter().map(Step::Read))));
-    let mut counts = Vec::from_iter(found.expect("the cluster is whole").concat().into_iter().map(|(_, count)| count));
+    let mut counts =
+        Vec::from_iter(found.expect("the cluster is whole").concat().into_iter().map(|(_, count)| count));
     counts.sort();
     assert!(counts.len() > 20, "only {} transactions have committed", counts.len());
     assert!((0_u64..).zip(&counts).all(|(expected, count)| *count == expected.to_be_bytes()), "{counts:?}");
@@ -244,16 +272,27 @@ fn dynamodb_transfers_apply_once_and_keep_their_index_under_faults() {
                     "UpdateExpression": "ADD money :amount", "ExpressionAttributeValues": {":amount": {"N": amount.to_string()}}}})
             });
             let token = format!("{:032x}", u128::from_le_bytes(store.random()));
-            ask(node, "TransactWriteItems", json!({"TransactItems": updates, "ClientRequestToken": token})).await;
-            changes.into_iter().for_each(|(id, amount)| *expected.borrow_mut().entry(id).or_default() += amount);
+            ask(node, "TransactWriteItems", json!({"TransactItems": updates, "ClientRequestToken": token}))
+                .await;
+            changes
+                .into_iter()
+                .for_each(|(id, amount)| *expected.borrow_mut().entry(id).or_default() += amount);
             store.sleep(store.random_below(40)).await;
         }
     };
     world.run(join(world.disturb(), join_all((0..3).map(transfer))));
     for scan in [json!({"TableName": "bank"}), json!({"TableName": "bank", "IndexName": "by-money"})] {
         let output = world.run(ask(1, "Scan", scan));
-        let number = |item: &Value, name: &str| item[name]["N"].as_str().and_then(|text| text.parse::<i64>().ok()).expect("a number");
-        let mut found = Vec::from_iter(output["Items"].as_array().expect("it has items").iter().map(|item| (number(item, "id"), number(item, "money"))));
+        let number = |item: &Value, name: &str| {
+            item[name]["N"].as_str().and_then(|text| text.parse::<i64>().ok()).expect("a number")
+        };
+        let mut found = Vec::from_iter(
+            output["Items"]
+                .as_array()
+                .expect("it has items")
+                .iter()
+                .map(|item| (number(item, "id"), number(item, "money"))),
+        );
         found.sort_unstable();
         assert_eq!(found, Vec::from_iter(expected.borrow().clone()));
     }
@@ -264,14 +303,22 @@ fn dynamodb_transfers_apply_once_and_keep_their_index_under_faults() {
 fn a_fifo_queue_keeps_its_order_under_faults() {
     let world = World::new(613);
     let nodes = [0, 1, 2].map(|node| (world.store(node), Sqs::new(world.store(node))));
-    let ask = async |node: usize, operation: &str, input| insist(&nodes[node].0, &nodes[node].1, &format!("AmazonSQS.{operation}"), input).await;
-    let attributes = json!({"FifoQueue": "true", "ContentBasedDeduplication": "true", "VisibilityTimeout": "2"});
+    let ask = async |node: usize, operation: &str, input| {
+        insist(&nodes[node].0, &nodes[node].1, &format!("AmazonSQS.{operation}"), input).await
+    };
+    let attributes =
+        json!({"FifoQueue": "true", "ContentBasedDeduplication": "true", "VisibilityTimeout": "2"});
     let url = &world.run(ask(0, "CreateQueue", json!({"QueueName": "q.fifo", "Attributes": attributes})))["QueueUrl"];
     let (sent, senders) = ([0; 3].map(Cell::new), Cell::new(3));
     let send = async |node: usize| {
         while !world.is_calm.get() {
             let body = format!("{node} {}", sent[node].get());
-            ask(node, "SendMessage", json!({"QueueUrl": url, "MessageBody": body, "MessageGroupId": node.to_string()})).await;
+            ask(
+                node,
+                "SendMessage",
+                json!({"QueueUrl": url, "MessageBody": body, "MessageGroupId": node.to_string()}),
+            )
+            .await;
             sent[node].update(|count| count + 1);
             nodes[node].0.sleep(100).await;
         }
@@ -282,8 +329,13 @@ fn a_fifo_queue_keeps_its_order_under_faults() {
     let receive = async |node: usize| {
         while senders.get() > 0 || seen != sent {
             let output = ask(node, "ReceiveMessage", json!({"QueueUrl": url, "WaitTimeSeconds": 1})).await;
-            let Some((group, number)) = output["Messages"][0]["Body"].as_str().and_then(|body| body.split_once(' ')) else { continue };
-            let (seen, number) = (&seen[group.parse::<usize>().expect("a group")], number.parse::<u64>().expect("a number"));
+            let Some((group, number)) =
+                output["Messages"][0]["Body"].as_str().and_then(|body| body.split_once(' '))
+            else {
+                continue;
+            };
+            let (seen, number) =
+                (&seen[group.parse::<usize>().expect("a group")], number.parse::<u64>().expect("a number"));
             assert!(number == seen.get() || number + 1 == seen.get(), "message {number} came after {seen:?}");
             seen.set(number + 1);
             let delete = json!({"QueueUrl": url, "ReceiptHandle": output["Messages"][0]["ReceiptHandle"]});

@@ -8,7 +8,8 @@ use super::process::{Scratch, Server, outcome, pinion};
 /// The status line and the rest of the response to ListTables.
 fn list_tables(server: &Server, headers: &str) -> (String, String) {
     let (_, rest) = server.said.split_once("dynamodb gateway on http://").expect("it says where");
-    let address: SocketAddr = rest.split_whitespace().next().and_then(|at| at.parse().ok()).expect("an address");
+    let address: SocketAddr =
+        rest.split_whitespace().next().and_then(|at| at.parse().ok()).expect("an address");
     let fixed = "X-Amz-Target: DynamoDB_20120810.ListTables\r\nContent-Type: application/x-amz-json-1.0\r\nConnection: close";
     get(address, &format!("POST / HTTP/1.1\r\n{headers}\r\n{fixed}\r\nContent-Length: 2\r\n\r\n{{}}"))
 }
@@ -28,7 +29,8 @@ fn a_gateway_takes_any_credentials_only_on_loopback_without_a_password() {
     for headers in ["Host: localhost", "Host: rebound.example\r\nAuthorization: any"] {
         assert!(list_tables(&server, headers).0.contains(" 40"), "{headers}");
     }
-    let counted = "pinion_gateway_responses_total{gateway=\"dynamodb\",operation=\"ListTables\",status=\"2xx\"} 1\n";
+    let counted =
+        "pinion_gateway_responses_total{gateway=\"dynamodb\",operation=\"ListTables\",status=\"2xx\"} 1\n";
     assert!(path(admin_of(&server), "/metrics").1.contains(counted));
     assert_eq!(server.connect().ask(&["CONFIG", "SET", "requirepass", "secret"]), "OK");
     assert!(list_tables(&server, local).0.contains(" 40"));

@@ -151,7 +151,8 @@ async fn execute(tx: &mut Tx, steps: Sequence<'_, Step<'_>>, may_write: bool) ->
     tx.reply(Part::Array(steps.iter().filter(|step| matches!(step, Step::Read(_))).count() as u32))?;
     for step in steps.iter() {
         tx.pace().await?;
-        let (Step::Read(Range { key, .. }) | Step::Expect(Range { key, .. }, _) | Step::Write(key, ..)) = step;
+        let (Step::Read(Range { key, .. }) | Step::Expect(Range { key, .. }, _) | Step::Write(key, ..)) =
+            step;
         let elements = tx.elements(key, GENERATION);
         match step {
             Step::Read(range) => {

@@ -186,7 +186,10 @@ fn an_encrypted_backup_needs_its_key() {
         "not in the key file",
     );
     place.says("backup verify --from b --encryption-key-file key", "are sound");
-    place.fails("backup restore --from plain --data-dir restored --encryption-key-file key", "Pass --plaintext");
+    place.fails(
+        "backup restore --from plain --data-dir restored --encryption-key-file key",
+        "Pass --plaintext",
+    );
     place.says(
         &format!("{} --encryption-key-file key", create.replace("--to b", "--to plain")),
         "full backup",
