@@ -8,7 +8,7 @@ use futures_util::future::{Either, select, select_all};
 
 use super::Sqs;
 use super::claim::{Claim, Delivery};
-use super::fault::Result;
+use super::fault::{Code, Result};
 use super::partition::Open;
 
 /// The steps that a receive takes on a partition before it lets other requests in.
@@ -70,8 +70,9 @@ impl Sqs {
                     deliveries.extend(taken);
                     next_ms[partition] = next;
                 }
-                // The other partitions may be in groups that are available.
-                Err(fault) => failure = Some(fault),
+                // The other partitions may be in groups that are available. An unknown outcome is reported first.
+                Err(fault) if fault.code == Code::InternalFailure => failure = Some(fault),
+                Err(fault) => failure = failure.or(Some(fault)),
             }
         }
         failure.filter(|_| deliveries.is_empty()).map_or(Ok(deliveries), Err)

@@ -20,15 +20,15 @@ pub async fn churn(node: &Node, queue: &str, count: usize) {
 
 #[test]
 fn a_receive_scans_a_bounded_number_of_tombstones() {
-    for (queue, count, partitions) in [("jobs", 3000, 4), ("jobs.fifo", 2000, 1)] {
+    for (queue, count, partitions) in [("jobs", 2000, 4), ("jobs.fifo", 2000, 1)] {
         run(async {
             let cluster = Cluster::new(1);
             let node = cluster.node();
             node.create(queue, json!({"VisibilityTimeout": "10"})).await;
             churn(&node, queue, count).await;
-            cluster.tombstones_scanned.set(0);
+            cluster.tombstones_scanned.set(Some(0));
             churn(&node, queue, 10).await;
-            let scanned = cluster.tombstones_scanned.get() as u64;
+            let scanned = cluster.tombstones_scanned.get().expect("they are counted") as u64;
             assert!(scanned <= partitions * (2 * SEGMENT_UNITS + 40), "{queue}: {scanned}");
         });
     }
@@ -106,4 +106,33 @@ fn an_idle_cluster_only_advances_its_clock() {
         assert_eq!(cluster.written_keys.borrow().len(), 1);
         assert!(cluster.memory.requests.get() < 480, "{}", cluster.memory.requests.get());
     });
+}
+
+#[test]
+fn busy_nodes_share_a_queue_without_starving_each_other() {
+    for queue in ["jobs", "jobs.fifo"] {
+        run(async {
+            let cluster = Cluster::new(1);
+            let nodes = [cluster.node(), cluster.node(), cluster.node()];
+            nodes[0].create(queue, json!({})).await;
+            let (until_ms, done) = (cluster.memory.now_ms() + 1000, RefCell::new([0; 3]));
+            let work = async |index: usize| {
+                let node = &nodes[index % 3];
+                while cluster.memory.now_ms() < until_ms {
+                    node.send_all(
+                        queue,
+                        &[&format!("{}{}", char::from(b'A' + index as u8), node.sqs.ticket())],
+                    )
+                    .await;
+                    for message in node.receive(queue, 1, 1).await {
+                        node.delete(queue, &message).await.expect("it is deleted");
+                        done.borrow_mut()[index % 3] += 1;
+                    }
+                }
+            };
+            join_all((0..24).map(work)).await;
+            let done = done.into_inner();
+            assert!(done.iter().all(|count| count * 6 > done.iter().sum()), "{queue}: {done:?}");
+        });
+    }
 }

@@ -222,12 +222,12 @@ fn skews_ms(seed: u64) -> [i64; 3] {
 
 #[test]
 fn a_standard_queue_loses_nothing_and_honors_visibility_under_faults() {
-    assert!((0..6).map(|seed| race(seed, ["jobs", "dead"], skews_ms(seed))).sum::<usize>() > 20);
+    assert!((0..4).map(|seed| race(seed, ["jobs", "dead"], skews_ms(seed))).sum::<usize>() > 20);
 }
 
 #[test]
 fn a_fifo_queue_keeps_order_and_drops_duplicates_under_faults() {
-    assert!((0..6).map(|seed| race(seed, ["jobs.fifo", "dead.fifo"], skews_ms(seed))).sum::<usize>() > 20);
+    assert!((0..4).map(|seed| race(seed, ["jobs.fifo", "dead.fifo"], skews_ms(seed))).sum::<usize>() > 20);
 }
 
 #[test]

@@ -25,7 +25,8 @@ struct Cluster {
     memory: Rc<Memory>,
     /// The keys and names that were deleted. An LSM tree would step over them.
     tombstones: RefCell<BTreeSet<(Vec<u8>, Vec<u8>)>>,
-    tombstones_scanned: Cell<usize>,
+    /// `None` while a test does not count them.
+    tombstones_scanned: Cell<Option<usize>>,
     conflicts: Cell<u64>,
     loses_signals: Cell<bool>,
     written_keys: RefCell<BTreeSet<Vec<u8>>>,
@@ -41,7 +42,7 @@ impl Cluster {
         Rc::new(Self {
             memory: Memory::new(seed),
             tombstones: RefCell::default(),
-            tombstones_scanned: Cell::new(0),
+            tombstones_scanned: Cell::new(None),
             conflicts: Cell::new(0),
             loses_signals: Cell::new(false),
             written_keys: RefCell::default(),
@@ -80,12 +81,13 @@ impl Cluster {
                     continue;
                 }
             };
+            let Some(before) = self.tombstones_scanned.get() else { continue };
             let end =
                 records.last().filter(|_| range.is_cut(records)).map(|(name, _)| name).or(range.to.as_ref());
             let scanned = tombstones.range((range.key.clone(), range.from.clone())..);
             let scanned =
                 scanned.take_while(|(key, name)| *key == range.key && end.is_none_or(|end| name < end));
-            self.tombstones_scanned.set(self.tombstones_scanned.get() + scanned.count());
+            self.tombstones_scanned.set(Some(before + scanned.count()));
         }
     }
 }

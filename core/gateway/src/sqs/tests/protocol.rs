@@ -216,7 +216,7 @@ fn mutated_requests_are_answered_without_a_server_error() {
             let target = form.starts_with('{').then_some(operation);
             let response = node.sqs.handle(request(target, "/0/q", body.clone())).await.http;
             assert!(!response.status().is_server_error(), "{}", body.escape_ascii());
-            assert!(target.is_some() || !response.body().iter().any(|byte| (..b'\t').contains(&byte)));
+            assert!(target.is_some() || !response.body().iter().any(|byte| *byte < b'\t'));
             accepted += usize::from(response.status().is_success());
         }
         assert!(accepted > 50, "{accepted}");
