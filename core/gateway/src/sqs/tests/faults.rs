@@ -325,3 +325,35 @@ fn a_clock_that_is_a_year_wrong_neither_expires_nor_strands_messages() {
         });
     }
 }
+
+#[test]
+fn a_send_through_an_outdated_cache_is_not_lost_in_a_purged_partition() {
+    run(async {
+        let cluster = Cluster::new(1);
+        let [node, other] = [cluster.node(), cluster.node()];
+        node.create("jobs", json!({})).await;
+        assert!(other.receive("jobs", 1, 0).await.is_empty());
+        node.ok("PurgeQueue", "jobs", json!({})).await;
+        other.send_all("jobs", &["a"]).await;
+        assert_eq!(bodies(&node.receive("jobs", 10, 0).await), ["a"]);
+    });
+}
+
+#[test]
+fn a_send_that_races_with_the_last_delete_of_its_group_is_not_lost() {
+    run(async {
+        let (cluster, queue) = (Cluster::new(1), "jobs.fifo");
+        let [node, other] = [cluster.node(), cluster.node()];
+        node.create(queue, json!({})).await;
+        node.send_all(queue, &["a0"]).await;
+        for number in 0..100 {
+            let received = node.receive(queue, 10, 0).await;
+            assert_eq!(bodies(&received), [format!("a{number}")]);
+            let send = async {
+                sleep_ms(number % 4).await;
+                other.send_all(queue, &[&format!("a{}", number + 1)]).await;
+            };
+            join(node.delete(queue, &received[0]), send).await.0.expect("it is deleted");
+        }
+    });
+}
