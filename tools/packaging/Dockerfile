@@ -6,7 +6,9 @@
 FROM rust:1.95-trixie AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p pinion-core -p pinion-tools --bin pinion --bin pinionctl
+# Separately, so that the server does not get the test features that the tools need.
+RUN cargo build --release --locked -p pinion-core \
+    && cargo build --release --locked -p pinion-tools --bin pinionctl
 
 FROM debian:trixie-slim
 RUN groupadd --gid 10001 pinion \
@@ -20,7 +22,6 @@ USER 10001:10001
 WORKDIR /var/lib/pinion
 VOLUME /var/lib/pinion
 # With this address, the server refuses to start without a password or an ACL file.
-ENV PINION_BIND=0.0.0.0 \
-    PINION_DATA_DIR=/var/lib/pinion/data
+ENV PINION_BIND=0.0.0.0
 EXPOSE 6379
 ENTRYPOINT ["pinion"]

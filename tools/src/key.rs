@@ -23,11 +23,7 @@ impl KeyFile {
     /// # Errors
     /// When it cannot be read or parsed.
     pub fn keys(&self) -> Result<Keys, String> {
-        key_file::open(self.path())
-    }
-
-    pub(crate) fn path(&self) -> Option<&Path> {
-        self.encryption_key_file.as_ref().filter(|path| !path.is_empty()).map(Path::new)
+        key_file::open(self.encryption_key_file.as_ref().filter(|path| !path.is_empty()).map(Path::new))
     }
 }
 
@@ -54,8 +50,15 @@ pub enum Job {
     },
     /// List the ids of the keys in a key file
     List(File),
-    /// Show which keys each node still uses. Fails until all data has the current key
-    Status(Contact),
+    /// Show which keys each node still uses. Fails until all data of all nodes has one key
+    Status {
+        /// The id of the key that this must be, or `none`
+        #[arg(value_name = "ID")]
+        expected: Option<String>,
+        /// How a node is reached
+        #[command(flatten)]
+        contact: Contact,
+    },
 }
 
 /// A key file, as an argument.
@@ -98,7 +101,7 @@ pub fn run(job: &Job) -> Result<(String, bool), String> {
         }
         Job::Remove { file, id } => remove(file, *id)?,
         Job::List(File { file }) => list(&key_file::read(file)?),
-        Job::Status(contact) => return status(contact),
+        Job::Status { expected, contact } => return status(contact, expected.clone()),
     };
     Ok((text, true))
 }
@@ -136,12 +139,12 @@ fn remove(file: &Path, id: KeyId) -> Result<String, String> {
     ))
 }
 
-fn status(contact: &Contact) -> Result<(String, bool), String> {
+fn status(contact: &Contact, mut expected: Option<String>) -> Result<(String, bool), String> {
     let (mut lines, mut is_done) = (Vec::new(), true);
     for member in contact.survey()?.members {
         let info = member.silence.clone().map_or_else(|| ask(contact, &member.address), Err);
-        let (text, good) =
-            info.map_or_else(|why| (format!("no answer: {why}"), false), |info| describe(&info));
+        let (text, good) = info
+            .map_or_else(|why| (format!("no answer: {why}"), false), |info| describe(&info, &mut expected));
         lines.push(format!("node {:012x} {}: {text}", member.id, member.address));
         is_done &= good;
     }
@@ -160,8 +163,8 @@ fn ask(contact: &Contact, address: &str) -> Result<String, String> {
     }
 }
 
-/// The state of one node, and whether all its data has its current key.
-fn describe(info: &str) -> (String, bool) {
+/// The state of one node, and whether all its data has the `expected` key. Without one, it expects its own.
+fn describe(info: &str, expected: &mut Option<String>) -> (String, bool) {
     let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let (Some(current), Some(loaded), Some(used)) =
         (field("encryption_key"), field("encryption_keys_loaded"), field("encryption_keys_in_use"))
@@ -176,5 +179,24 @@ fn describe(info: &str) -> (String, bool) {
         [] => format!("all data is under key {current}"),
         old => format!("rewriting to {}, still in use: {}", name(current), old.join(", ")),
     };
+    let expected = expected.get_or_insert_with(|| current.to_owned());
+    if !expected.eq_ignore_ascii_case(current) {
+        let remedy = "Give it the same key file as the others, and send it SIGHUP";
+        return (format!("{state}, but {} is expected. {remedy}", name(expected)), false);
+    }
     (format!("{state}; loaded: {loaded}"), old.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_has_missed_the_rotation_is_not_done() {
+        let info = |id| {
+            format!("encryption_key:{id}\nencryption_keys_loaded:aa,bb\nencryption_keys_in_use:{id}=3\n")
+        };
+        let mut expected = None;
+        assert_eq!(["bb", "aa", "bb"].map(|id| describe(&info(id), &mut expected).1), [true, false, true]);
+    }
 }

@@ -100,7 +100,7 @@ impl<'a> Backup<'a> {
     fn open(target: &'a Target) -> Result<Self, String> {
         let mut source = Source::connect(target.server.endpoint()?)?;
         let is_encrypted = source.info("persistence", "encryption_key")?.is_some_and(|key| key != "none");
-        if is_encrypted && target.access.key_file.path().is_none() && !target.plaintext {
+        if is_encrypted && target.access.encryption_key_file.is_none() && !target.plaintext {
             return Err("the server encrypts its data. Pass --encryption-key-file, or --plaintext for an unencrypted backup".to_owned());
         }
         Ok(Self { access: &target.access, repository: target.access.open(&target.to, true)?, source })
@@ -121,7 +121,7 @@ impl<'a> Backup<'a> {
     /// Takes a backup for which all rows are read.
     fn take(&mut self, is_full: bool) -> Result<Taken, String> {
         // The key may have been rotated. A pipe cannot be read again.
-        if let Some(path) = self.access.key_file.path().filter(|path| path.is_file()) {
+        if let Some(path) = self.access.encryption_key_file.as_deref().filter(|path| path.is_file()) {
             self.repository.keys = Some(pinion_core::node::key_file::read(path)?);
         }
         for _ in 1..SNAPSHOTS_MAX {

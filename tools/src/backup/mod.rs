@@ -22,12 +22,13 @@ mod restore;
 mod source;
 mod store;
 
+use std::path::PathBuf;
+
 use chrono::DateTime;
 use clap::{Args, Subcommand};
 use pinion_core::node::key_file;
 use rustix::rand::{GetRandomFlags, getrandom};
 
-use crate::key::KeyFile;
 use repository::Repository;
 use store::Store;
 
@@ -67,8 +68,9 @@ pub fn run(job: &Job) -> Result<(String, bool), String> {
 /// How the backups are reached and decrypted, as flags.
 #[derive(Args)]
 struct Access {
-    #[command(flatten)]
-    key_file: KeyFile,
+    /// Key file that encrypts the backup. `pinionctl key create` makes one
+    #[arg(long, value_name = "FILE")]
+    encryption_key_file: Option<PathBuf>,
     /// URL of an S3-compatible service, such as http://127.0.0.1:9000. Default: AWS_ENDPOINT_URL, or else AWS
     #[arg(long, value_name = "URL")]
     s3_endpoint: Option<String>,
@@ -77,7 +79,7 @@ struct Access {
 impl Access {
     /// Opens a directory or a bucket. A missing directory is made if it `creates`.
     fn open(&self, location: &str, creates: bool) -> Result<Repository, String> {
-        let keys = self.key_file.path().map(key_file::read).transpose()?;
+        let keys = self.encryption_key_file.as_deref().map(key_file::read).transpose()?;
         Ok(Repository { store: Store::open(location, self.s3_endpoint.as_deref(), creates)?, keys })
     }
 }

@@ -168,8 +168,8 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
         dir.join(USERS).display(),
         options
             .access
-            .key_file
-            .path()
+            .encryption_key_file
+            .as_deref()
             .map_or_else(String::new, |path| format!(" --encryption-key-file {}", path.display()))
     ))
 }

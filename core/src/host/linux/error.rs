@@ -22,7 +22,7 @@ pub enum RingError {
     Forbidden,
     /// The limit of locked memory is too low.
     #[error(
-        "too little memory may be locked for io_uring: raise it with `ulimit -l unlimited` (or LimitMEMLOCK=infinity in a systemd unit)"
+        "too little memory may be locked for io_uring: raise it with `ulimit -l unlimited` (or LimitMEMLOCK=infinity in a systemd unit), or use --io-backend epoll"
     )]
     LockedMemory,
     /// Anything else.

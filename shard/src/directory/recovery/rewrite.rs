@@ -285,14 +285,12 @@ async fn set_aside(disk: &Disk, name: &str) -> Result<(), DiskError> {
     disk.sync_dir("").await
 }
 
-/// Links the table and blob files of a tree into a directory that no server looks at.
+/// Links the files of a tree into a directory that no server looks at. The manifest has the data keys.
 async fn preserve_tables(disk: &Disk, name: &str) -> Result<(), DiskError> {
     let lost = lost_name(&disk.list("").await?, name);
     disk.make_dir(&lost).await?;
     for file in disk.list(name).await? {
-        if matches!(file.rsplit_once('.'), Some((_, "table" | "blobs"))) {
-            disk.link(&format!("{name}/{file}"), &format!("{lost}/{file}")).await?;
-        }
+        disk.link(&format!("{name}/{file}"), &format!("{lost}/{file}")).await?;
     }
     disk.sync_dir(&lost).await?;
     disk.sync_dir("").await

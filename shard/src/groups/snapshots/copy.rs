@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use pinion_lsm::copy::{CopiedFile, contents, directories};
+use pinion_lsm::copy::{CopiedFile, contents, directories, hold_keys};
 use pinion_lsm::{CheckpointError, Ingestion, KeyRange, OpenError, Tree, remove_all};
 use pinion_wal::Mono;
 use pinion_wal::crypto::KeyError;
@@ -177,6 +177,7 @@ pub(super) async fn take(
         }
         copy.files(&first, 0..first.len()).await?;
         let (_, files) = contents(&disk, &dir, tree.id()).await?;
+        hold_keys(&disk, &dir, tree.id()).await?;
         let lent = if lends { tree.lend(&dir).await? } else { BTreeSet::new() };
         let is_missing = |at: &usize| !lent.contains(&files[*at].path);
         let missing: Vec<usize> = (first.len()..files.len()).filter(is_missing).collect();
