@@ -1,8 +1,8 @@
 //! Background jobs: index backfills, expiry, and the removal of deleted tables and indexes.
 //!
-//! A job is a record in the catalog with a cursor through the buckets of its table. A step is one transaction
-//! that reads the job, does a bounded piece of it and advances the cursor. So any node can continue a job, and a
-//! step cannot commit after its job was replaced. The lease only keeps nodes from repeating each other's work.
+//! A job is a record in the catalog with a cursor through the buckets of its table. A step is one
+//! transaction that reads the job, does a bounded piece of it and advances the cursor. So any node can
+//! continue a job, and a step cannot commit after its job was replaced. The lease only avoids duplicate work.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,8 @@ pub const TOPIC: &[u8] = b"dynamodb/jobs";
 const JOB_PREFIX: &[u8] = b"j";
 /// How often an idle node reads the list of jobs.
 const POLL_MS: u64 = 5_000;
+/// The pause after a failed request.
+const RETRY_MS: u64 = 500;
 const LEASE_MS: u64 = 5_000;
 /// The pause between two passes over the expired items of a table.
 const EXPIRY_PERIOD_MS: u64 = 30_000;
@@ -78,7 +80,7 @@ impl Job {
         self.owner == Some(node) || !(1..=2 * EXPIRY_PERIOD_MS).contains(&self.due_ms.saturating_sub(now_ms))
     }
 
-    /// The next records at the cursor. Each conflict halves their number, so that writers cannot starve the job.
+    /// The next records at the cursor. Each conflict halves their number, which makes the next less likely.
     fn range(&self, now_ms: u64, conflicts: u32) -> Range {
         let whole = |space: Space| (space.prefix().to_vec(), prefix_end(&space.prefix()));
         let ((from, to), count_max) = match self.task {
@@ -104,28 +106,30 @@ impl DynamoDb {
     pub(super) async fn run_jobs(&self) {
         let mut watch = self.store.watch(TOPIC);
         loop {
-            if !self.step_all().await.unwrap_or(false) {
-                watch.wait(POLL_MS).await;
+            let pause_ms = self.step_all().await.unwrap_or(RETRY_MS);
+            if pause_ms > 0 {
+                watch.wait(pause_ms).await;
             }
         }
     }
 
-    /// Takes one step of each job that is due. Returns whether one has succeeded.
-    async fn step_all(&self) -> Result<bool> {
-        let (mut range, mut has_worked) = (Range::prefixed(CATALOG, JOB_PREFIX, 1_000), false);
+    /// Takes one step of each job that is due. Returns how long to wait before the next round.
+    async fn step_all(&self) -> Result<u64> {
+        let (mut range, mut pause_ms) = (Range::prefixed(CATALOG, JOB_PREFIX, 1_000), POLL_MS);
         loop {
             let records = self.store.read(range.clone()).await?;
             for (name, value) in &records {
                 match self.step(name, value).await {
-                    Ok(has_stepped) => has_worked |= has_stepped,
-                    Err(error) if error.kind.is_transient() => {}
+                    Ok(true) => pause_ms = 0,
+                    Ok(false) => {}
+                    Err(error) if error.kind.is_transient() => pause_ms = pause_ms.min(RETRY_MS),
                     Err(error) => {
                         tracing::warn!("a DynamoDB background job will be retried: {}", error.message)
                     }
                 }
             }
             let Some((last, _)) = records.last().filter(|_| range.is_cut(&records)) else {
-                return Ok(has_worked);
+                return Ok(pause_ms);
             };
             range.from = [&last[..], &[0]].concat();
         }
@@ -136,12 +140,13 @@ impl DynamoDb {
         if !job.is_due(self.node, now_ms) {
             return Ok(false);
         }
-        // These reads need no validation. After a job has begun, writers maintain the space that it fills and
-        // cannot write to the one that it purges, and the next pass finds the expired items that this one misses.
-        if job.owner == Some(self.node) {
-            while job.bucket < job.buckets && self.store.read(job.range(now_ms, u32::MAX)).await?.is_empty() {
-                job.next_bucket();
-            }
+        // Skip empty buckets. These reads need no validation: writers maintain a space that is being filled
+        // and cannot write to one that is being purged, and the next pass finds what an expiry has missed.
+        while job.owner == Some(self.node)
+            && job.bucket < job.buckets
+            && self.store.read(job.range(now_ms, u32::MAX)).await.is_ok_and(|records| records.is_empty())
+        {
+            job.next_bucket();
         }
         let mut conflicts = 0;
         let step = async |transaction: &mut Transaction| {

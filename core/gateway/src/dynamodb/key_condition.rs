@@ -38,7 +38,8 @@ fn collect<'a>(condition: &'a Condition, tests: &mut Vec<(&'a str, Test<'a>)>) -
         Condition::Between(Path(path), Value(low), Value(high)) => (path, Test::Between(low, high)),
         Condition::BeginsWith(Path(path), Value(prefix)) => (path, Test::BeginsWith(prefix)),
         _ => invalid!(
-            "Invalid operator used in KeyConditionExpression: it allows AND, comparisons, BETWEEN and begins_with"
+            "Invalid operator used in KeyConditionExpression: it allows AND, comparisons, BETWEEN and \
+             begins_with"
         ),
     };
     require!(path.is_top_level(), "KeyConditionExpressions cannot have conditions on nested attributes");

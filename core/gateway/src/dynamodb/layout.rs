@@ -5,7 +5,7 @@
 //!
 //! | Invariant | Kept by |
 //! |---|---|
-//! | Each bucket's *header* holds the revision of the description. A deleted table has no headers. | `catalog` |
+//! | Each bucket's *header* holds the revision of the description. A deleted table has none. | `catalog` |
 //! | A request that reads or writes items also reads or expects the header of their bucket. | its operation |
 //! | An item and its index entries change in one transaction. | [`Table::stage`] |
 //!
@@ -130,8 +130,8 @@ impl Table {
         self.place(index, key)
     }
 
-    /// The record of an item in a derived space, if it has one. An entry of a local index holds the whole item,
-    /// so that a query for other attributes needs no further read.
+    /// The record of an item in a derived space, if it has one. An entry of a local index holds the whole
+    /// item, so that a query for other attributes needs no further read.
     pub fn entry(&self, space: Space, item: &Item) -> Option<(Place, Vec<u8>)> {
         if let Some(index) = self.indexes.iter().find(|index| index.space == space) {
             let place = self.place(Some(index), item).ok()?;

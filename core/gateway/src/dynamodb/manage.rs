@@ -168,7 +168,7 @@ impl TableRequest {
         if is_local {
             require!(
                 table.key.sort.is_some() && key.sort.is_some() && key.partition == table.key.partition,
-                "The local index {name} and its table must have the same HASH key, and each must have a RANGE key"
+                "The local index {name} and its table need the same HASH key, and each needs a RANGE key"
             );
             require!(throughput.is_none(), "The local index {name} cannot have ProvisionedThroughput");
         }
@@ -389,9 +389,7 @@ impl DynamoDb {
                 }
                 (None, false) => invalid!("TimeToLive is already disabled"),
                 (Some(Expiry { attribute, .. }), _) if attribute != *attribute_name => {
-                    invalid!(
-                        "TimeToLive is active on a different AttributeName: current AttributeName is {attribute}"
-                    )
+                    invalid!("TimeToLive is active on a different AttributeName: {attribute}")
                 }
                 (Some(_), true) => invalid!("TimeToLive is already enabled"),
                 (Some(expiry), false) => jobs::start(transaction, table, Task::Purge(expiry.space)),

@@ -106,8 +106,11 @@ macro_rules! operations {
             /// Executes an operation, and returns the body of its response.
             async fn call(&self, caller: &Caller, operation: &str, body: &[u8]) -> Result<Vec<u8>> {
                 match operation {
-                    $($name => Ok(to_json(&Box::pin(self.$method(caller, $($argument,)* parse(body)?)).await?)),)*
-                    _ => Err(Kind::UnknownOperation.error(format!("The operation \"{operation}\" is not supported"))),
+                    $($name => {
+                        let reply = Box::pin(self.$method(caller, $($argument,)* parse(body)?)).await?;
+                        Ok(to_json(&reply))
+                    })*
+                    _ => Err(Kind::UnknownOperation.error(format!("Unsupported operation: {operation}"))),
                 }
             }
         }

@@ -268,8 +268,8 @@ impl DynamoDb {
         self.catalog.with(&name, work).await
     }
 
-    /// Reads twice as many buckets at a time after each round. So a page of a large table reads little that it
-    /// does not return, and a small table takes few rounds.
+    /// Reads twice as many buckets at a time after each round. So a page of a large table reads little that
+    /// it does not return, and a small table takes few rounds.
     async fn fill(
         &self,
         reader: &Reader,

@@ -110,8 +110,8 @@ impl Schema {
         let (Attribute { name, type_name }, actual) = (attribute, value.type_name());
         let Some(bytes) = value.sortable().filter(|_| actual == type_name) else {
             invalid!(
-                "One or more parameter values were invalid: Type mismatch for key {name} expected: {type_name} \
-                 actual: {actual}"
+                "One or more parameter values were invalid: Type mismatch for key {name} \
+                 expected: {type_name} actual: {actual}"
             )
         };
         let bytes_max =

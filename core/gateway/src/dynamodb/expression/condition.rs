@@ -187,8 +187,8 @@ impl Condition {
             if let (Operand::Value(low), Operand::Value(high)) = (&low, &high) {
                 require!(
                     low.compare(high).is_some_and(Ordering::is_le),
-                    "The BETWEEN operator requires bounds of the same type, and the upper bound to be greater \
-                     than or equal to the lower bound"
+                    "The BETWEEN operator requires bounds of the same type, and the upper bound to be \
+                     greater than or equal to the lower bound"
                 );
             }
             return Ok(Self::Between(left.typed("BETWEEN", ORDERED)?, low, high));

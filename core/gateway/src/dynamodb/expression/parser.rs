@@ -151,7 +151,8 @@ impl<'a> Parser<'a> {
         let name = if word.starts_with('#') {
             let Some(name) = self.scope.names.get(word) else {
                 invalid!(
-                    "An expression attribute name used in the document path is not defined; attribute name: {word}"
+                    "An expression attribute name used in the document path is not defined; \
+                     attribute name: {word}"
                 )
             };
             self.scope.unused.remove(word);
@@ -191,7 +192,8 @@ pub fn check_type(operator: &str, value: &Value, types: &[&str]) -> Result<()> {
     let found = value.type_name();
     require!(
         types.contains(&found),
-        "Incorrect operand type for operator or function; operator or function: {operator}, operand type: {found}"
+        "Incorrect operand type for operator or function; operator or function: {operator}, \
+         operand type: {found}"
     );
     Ok(())
 }

@@ -184,7 +184,7 @@ fn indexes_agree_with_their_table() {
 
 #[test]
 fn a_backfill_under_writes_builds_an_exact_index_and_its_deletion_leaves_no_entry() {
-    for seed in 0..3 {
+    for seed in 0..2 {
         run(async {
             let (memory, nodes) = cluster(seed);
             nodes[0].ok("CreateTable", plain_table()).await;

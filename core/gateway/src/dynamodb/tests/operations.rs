@@ -248,7 +248,7 @@ fn invalid_and_unsupported_requests_are_refused() {
             "4 MB",
         )
         .await;
-        node.fails("ExecuteStatement", json!({}), Kind::UnknownOperation, "not supported").await;
+        node.fails("ExecuteStatement", json!({}), Kind::UnknownOperation, "Unsupported").await;
         node.fails("CreateTable", plain_table(), Kind::ResourceInUse, "exists").await;
         node.ok("UpdateTable", json!({ "TableName": "tab", "DeletionProtectionEnabled": true })).await;
         node.fails("DeleteTable", json!({ "TableName": "tab" }), Kind::Validation, "protected").await;
@@ -311,5 +311,69 @@ fn each_operation_needs_its_right() {
             json!({ "TableNames": ["one"], "LastEvaluatedTableName": "one" })
         );
         assert_eq!(list(json!({ "ExclusiveStartTableName": "one" })).await, json!({ "TableNames": ["two"] }));
+    });
+}
+
+#[test]
+fn responses_have_the_requested_attributes_and_capacity() {
+    run(async {
+        let (_, node) = node_with(indexed_table()).await;
+        node.put(with(key("a", 1), json!({ "g": s("x"), "v": n(1), "w": s("w".repeat(1_500)) }))).await;
+        let update = json!({
+            "TableName": "tab", "Key": key("a", 1), "UpdateExpression": "SET g = p, u = v REMOVE v",
+            "ReturnValues": "UPDATED_OLD", "ReturnConsumedCapacity": "INDEXES",
+        });
+        let reply = node.ok("UpdateItem", update).await;
+        assert_eq!(reply["Attributes"], json!({ "g": s("x"), "v": n(1) }));
+        assert_eq!(reply["ConsumedCapacity"]["Table"]["CapacityUnits"], 2.0);
+        assert_eq!(reply["ConsumedCapacity"]["GlobalSecondaryIndexes"]["global"]["CapacityUnits"], 4.0);
+        let scan = json!({ "TableName": "tab", "IndexName": "local", "ProjectionExpression": "u" });
+        assert_eq!(node.pages("Scan", scan).await, [json!({ "u": n(1) })]);
+    });
+}
+
+#[test]
+fn legacy_parameters_act_like_expressions() {
+    run(async {
+        let (_, node) = node_with(plain_table()).await;
+        node.put(with(key("a", 1), json!({ "n": n(1), "s": s("text"), "t": { "SS": ["a", "b"] } }))).await;
+        let mut update = json!({
+            "TableName": "tab", "Key": key("a", 1), "ReturnValues": "ALL_NEW",
+            "Expected": { "n": { "Value": n(2) }, "l": { "Exists": false } },
+            "AttributeUpdates": {
+                "n": { "Action": "ADD", "Value": n(4) }, "l": { "Action": "ADD", "Value": { "L": [n(1)] } },
+                "s": { "Action": "DELETE" }, "t": { "Action": "DELETE", "Value": { "SS": ["a"] } },
+            },
+        });
+        node.fails("UpdateItem", update.clone(), Kind::ConditionalCheckFailed, "failed").await;
+        update["ConditionalOperator"] = "OR".into();
+        let expected = with(key("a", 1), json!({ "n": n(5), "l": { "L": [n(1)] }, "t": { "SS": ["b"] } }));
+        assert_eq!(node.ok("UpdateItem", update).await["Attributes"], expected);
+        for (attribute, operator, values, count) in [
+            ("n", "BETWEEN", vec![n(1), n(5)], 1),
+            ("n", "IN", vec![n(1), n(5)], 1),
+            ("n", "LT", vec![n(5)], 0),
+            ("t", "NOT_CONTAINS", vec![s("a")], 1),
+            ("s", "NULL", vec![], 1),
+        ] {
+            let filter =
+                json!({ attribute: { "ComparisonOperator": operator, "AttributeValueList": values } });
+            let page = node.ok("Scan", json!({ "TableName": "tab", "ScanFilter": filter })).await;
+            assert_eq!(page["Count"], count, "{operator}");
+        }
+    });
+}
+
+#[test]
+fn a_batch_leaves_the_keys_past_16_megabytes_unprocessed() {
+    run(async {
+        let (_, node) = node_with(plain_table()).await;
+        let (keys, large) = (Vec::from_iter((0..43).map(|number| key("a", number))), s("x".repeat(400_000)));
+        for key in &keys {
+            node.put(with(key.clone(), json!({ "v": large }))).await;
+        }
+        let reply = node.ok("BatchGetItem", json!({ "RequestItems": { "tab": { "Keys": keys } } })).await;
+        assert_eq!(reply["Responses"]["tab"].as_array().unwrap().len(), 41);
+        assert_eq!(reply["UnprocessedKeys"]["tab"]["Keys"], json!(keys[41..]));
     });
 }

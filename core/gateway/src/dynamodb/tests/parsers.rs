@@ -81,7 +81,7 @@ fn random_expressions_do_not_panic() {
         let results = [
             scope
                 .condition("ConditionExpression", Some(&text))
-                .map(|parsed| drop(parsed.unwrap().holds(&item()))),
+                .map(|parsed| _ = parsed.unwrap().holds(&item())),
             scope.update(Some(&text)).and_then(|parsed| parsed.unwrap().apply(&item()).map(drop)),
             scope.projection(Some(&text)).map(|parsed| drop(parsed.unwrap().apply(&item()))),
         ];
