@@ -220,6 +220,9 @@ fn a_deleted_table_leaves_no_records() {
         run(async {
             let (memory, nodes) = cluster(seed);
             nodes[0].ok("CreateTable", if seed % 2 == 0 { plain_table() } else { indexed_table() }).await;
+            // This node keeps its cached description until the purge has ended.
+            let sleeper = Node::new(&memory);
+            sleeper.put(key("a", 0)).await;
             memory.failure_percent.set(3);
             let delete = async {
                 if seed >= 2 {
@@ -236,6 +239,8 @@ fn a_deleted_table_leaves_no_records() {
                 nodes[0].sleep(90_000).await;
             };
             with_crashes(&memory, work).await;
+            let late = sleeper.retry("PutItem", &json!({ "TableName": "tab", "Item": key("a", 0) })).await;
+            assert!(matches!(late, Err((Kind::ResourceNotFound, _))));
             assert_eq!(memory.records(), 0);
         });
     }
@@ -244,11 +249,12 @@ fn a_deleted_table_leaves_no_records() {
 #[test]
 fn a_node_with_an_outdated_description_follows_each_change() {
     run(async {
-        let (memory, [stale, other, _]) = cluster(1);
+        let (memory, [stale, other, updater]) = cluster(1);
         let put =
             async |item: Json| stale.call("PutItem", &json!({ "TableName": "tab", "Item": item })).await;
         other.ok("CreateTable", plain_table()).await;
         put(key("a", 1)).await.unwrap();
+        updater.put(key("a", 1)).await;
         other.ok("UpdateTable", add_index()).await;
         let query = json!({ "TableName": "tab", "IndexName": "late" });
         other.fails("Scan", query, Kind::Validation, "backfilling").await;
@@ -256,7 +262,9 @@ fn a_node_with_an_outdated_description_follows_each_change() {
         wait_for_backfill(&other).await;
         let item = with(key("b", 1), json!({ "g": s("x") }));
         put(item.clone()).await.unwrap();
-        assert_eq!(other.scan(Some("late")).await, [item]);
+        let update = json!({ "TableName": "tab", "Key": key("a", 1), "UpdateExpression": "SET g = p" });
+        updater.ok("UpdateItem", update).await;
+        assert_eq!(other.scan(Some("late")).await, [with(key("a", 1), json!({ "g": s("a") })), item]);
 
         other.ok("DeleteTable", json!({ "TableName": "tab" })).await;
         let again =
@@ -282,7 +290,7 @@ fn a_node_with_an_outdated_description_follows_each_change() {
 #[test]
 fn a_hot_counter_loses_no_increment() {
     run(async {
-        let (_, nodes) = cluster(1);
+        let (memory, nodes) = cluster(1);
         nodes[0].ok("CreateTable", plain_table()).await;
         let request = json!({
             "TableName": "tab", "Key": key("a", 0), "UpdateExpression": "ADD v :v", "ExpressionAttributeValues": { ":v": n(1) },
@@ -290,6 +298,7 @@ fn a_hot_counter_loses_no_increment() {
         let results =
             join_all(nodes.iter().cycle().take(300).map(|node| node.call("UpdateItem", &request))).await;
         assert!(results.iter().all(Result::is_ok));
+        assert!(memory.requests.get() < 300 * 5, "{} requests", memory.requests.get());
         assert_eq!(nodes[0].scan(None).await[0]["v"], n(300));
     });
 }
