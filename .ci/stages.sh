@@ -150,7 +150,7 @@ check_format() {
 }
 
 clippy() {
-  cargo clippy --workspace --all-targets --locked -- -D warnings
+  cargo clippy --workspace --all-targets --locked --features pinion-core/glommio -- -D warnings
 }
 
 # Always selects the whole workspace. Another selection enables other features of the dependencies,
