@@ -15,13 +15,13 @@ fn keys(number: u64) -> Keys {
 }
 
 fn id(number: u64) -> KeyId {
-    KeyRing::simulated(number).current().unwrap()
+    KeyRing::simulated(number).current().expect("a key is current")
 }
 
 /// A key file with the second key alone.
 fn second_only() -> KeyRing {
     let mut ring = KeyRing::simulated(1);
-    ring.remove(id(0)).unwrap();
+    ring.remove(id(0)).expect("it is not current");
     ring
 }
 
@@ -47,7 +47,7 @@ fn row(number: u64) -> (Vec<u8>, Vec<u8>) {
 /// A tree with tables in level 0 and below it, and blob files.
 fn filled(keys: &Keys) -> (World<SimDisk>, Tree) {
     let mut world = world(&Image::default(), keys);
-    let (tree, _) = world.open().unwrap();
+    let (tree, _) = world.open().expect("it opens");
     for round in 0..4 {
         for (key, value) in (round..ROWS).step_by(4).map(row) {
             tree.put(&key, Tree::hash(&key), Timestamp(1), Cell::Inline(&value));
@@ -63,7 +63,9 @@ fn image(world: &World<SimDisk>) -> Image {
 }
 
 fn files_with(image: &Image, bytes: &[u8]) -> Vec<String> {
-    let has = |path: &String| image.contents(path).unwrap().windows(bytes.len()).any(|part| part == bytes);
+    let has = |path: &String| {
+        image.contents(path).expect("it is listed").windows(bytes.len()).any(|part| part == bytes)
+    };
     image.paths().into_iter().map(|(path, _)| path).filter(has).collect()
 }
 
@@ -73,7 +75,7 @@ fn in_use(keys: &Keys) -> Vec<Option<KeyId>> {
 
 fn assert_whole(image: &Image, keys: &Keys) {
     let mut world = world(image, keys);
-    let (tree, boundary) = world.open().unwrap();
+    let (tree, boundary) = world.open().expect("it opens");
     assert_eq!(boundary.state, MARKER);
     for (key, value) in (0..ROWS).map(row) {
         assert_eq!(world.get(&tree, &key, 9), Ok(Some(Cell::Inline(&value).to_owned())));

@@ -33,7 +33,12 @@ fn pinionctl(arguments: &[&str]) -> Result<String, String> {
 
 /// Runs `pinionctl key`, and returns the first word of its output, which is a key id.
 fn key(arguments: &[&str]) -> String {
-    pinionctl(&[&["key"], arguments].concat()).unwrap().split_whitespace().next().unwrap().to_owned()
+    pinionctl(&[&["key"], arguments].concat())
+        .expect("it succeeds")
+        .split_whitespace()
+        .next()
+        .expect("it prints")
+        .to_owned()
 }
 
 fn call(client: &mut Client, words: &[&str]) -> Value {
@@ -88,7 +93,7 @@ impl Store {
             (0..500).for_each(|_| _ = client.reply().expect("it answers"));
             has(".blobs").and_then(|()| has("traffic-0000"))
         };
-        within(SECONDS, load_until_stored).unwrap();
+        within(SECONDS, load_until_stored).expect("it happens in time");
         call(client, &["SET", "s3cr3t-logged", "s3cr3t-logged-value"]);
     }
 
@@ -106,13 +111,14 @@ impl Store {
         within(SECONDS, || {
             status().and_then(|text| if text.contains(expected) { Ok(()) } else { Err(text) })
         })
-        .unwrap();
+        .expect("it happens in time");
     }
 
     fn reload(&self, server: &Running, expected: &str) {
         server.signal(Signal::HUP).expect("it runs");
         let log = || std::fs::read_to_string(self.dir.join("data.log")).expect("it has a log");
-        within(SECONDS, || if log().contains(expected) { Ok(()) } else { Err(log()) }).unwrap();
+        within(SECONDS, || if log().contains(expected) { Ok(()) } else { Err(log()) })
+            .expect("it happens in time");
     }
 }
 

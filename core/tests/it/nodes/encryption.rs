@@ -48,7 +48,10 @@ fn assert_values(cluster: &mut Cluster, node: usize) {
 
 fn assert_no_marker(image: &Image) {
     for (path, _) in image.paths() {
-        assert!(!String::from_utf8_lossy(&image.contents(&path).unwrap()).contains(MARKER), "{path}");
+        assert!(
+            !String::from_utf8_lossy(&image.contents(&path).expect("it is listed")).contains(MARKER),
+            "{path}"
+        );
     }
 }
 
