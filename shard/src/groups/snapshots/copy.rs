@@ -34,11 +34,20 @@ impl From<DiskError> for Abandoned {
     }
 }
 
+impl From<OpenError> for Abandoned {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Key { error, .. } => Self::Key(error),
+            OpenError::Disk(_) => Self::Stopped,
+            _ => Self::Damaged,
+        }
+    }
+}
+
 impl From<CheckpointError> for Abandoned {
     fn from(error: CheckpointError) -> Self {
         match error {
-            CheckpointError::Unreadable { cause: OpenError::Key { error, .. }, .. } => Self::Key(error),
-            CheckpointError::Unreadable { .. } => Self::Damaged,
+            CheckpointError::Unreadable { cause, .. } => cause.into(),
             _ => Self::Stopped,
         }
     }
