@@ -1,4 +1,5 @@
 //! The programs under seccomp filters that forbid io_uring, as in a container.
+#![expect(clippy::unwrap_used, reason = "the helpers of these tests fail by panicking")]
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The host of production: one ring per core for sockets and disk, entered once per turn.
 //!
-//! The [ring](ring) is an interface of operations and completions. The rest of this page describes its default back
+//! The [ring] is an interface of operations and completions. The rest of this page describes its default back
 //! end, io_uring.
 //!
 //! | step of a turn | what happens |

@@ -1,4 +1,5 @@
 //! The contract of [`Ring`], checked on every back end of this build.
+#![expect(unsafe_code, reason = "sends and file calls point to memory")]
 #![expect(clippy::disallowed_methods, reason = "these tests measure real timeouts")]
 
 use std::io::{Read, Write};

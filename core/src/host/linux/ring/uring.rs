@@ -259,6 +259,7 @@ impl Backend for Uring {
         }
     }
 
+    // SAFETY: the kernel uses the memory only until it posts the completion.
     #[inline(always)]
     unsafe fn push(&mut self, op: Op, token: Token) {
         // SAFETY: promised by the caller. The other memory that entries point to is static.
