@@ -20,6 +20,8 @@ pub struct Memory {
     started: Instant,
     /// Unix time at its start.
     pub start_ms: Cell<u64>,
+    /// How far its wall clock is ahead of the cluster's time.
+    pub ahead_ms: Cell<u64>,
     /// A request takes up to this many milliseconds before it is executed, and as many after.
     pub latency_ms: Cell<u64>,
     /// The percentage of requests that fail. Half of the failed writes are applied.
@@ -38,6 +40,7 @@ impl Memory {
             signals: Signals::default(),
             started: Instant::now(),
             start_ms: Cell::new(1_900_000_000_000),
+            ahead_ms: Cell::new(0),
             latency_ms: Cell::new(2),
             failure_percent: Cell::new(0),
             requests: Cell::new(0),
@@ -71,7 +74,8 @@ impl Memory {
             match step {
                 Step::Read(range) => found.push(read(records, range)),
                 Step::Expect(range, expected) if read(records, range) == *expected => {}
-                Step::Expect(..) => {
+                Step::ExpectTime(unix_ms) if *unix_ms + self.ahead_ms.get() <= self.now_ms() => {}
+                Step::Expect(..) | Step::ExpectTime(_) => {
                     undo.into_iter().rev().for_each(|(place, value)| drop(set(records, place, value)));
                     return Err(Error::Conflict);
                 }

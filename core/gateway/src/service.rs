@@ -54,6 +54,21 @@ pub enum Refusal {
     Overloaded,
 }
 
+/// Counts the objects in JSON without parsing it. Each takes far more memory than its text.
+#[must_use]
+pub fn count_objects(json: &[u8]) -> usize {
+    let (mut bytes, mut is_in_string, mut count) = (json.iter(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => drop(bytes.next()),
+            b'"' => is_in_string = !is_in_string,
+            b'{' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
+}
+
 /// A protocol over HTTP. One instance serves all requests of a node, concurrently and on one thread.
 pub trait Service: 'static {
     /// Its name in signatures, settings and metrics.

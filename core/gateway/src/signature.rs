@@ -69,6 +69,9 @@ impl<'a> Signature<'a> {
         {
             return Err(Refusal::Malformed("the Credential is for another date or service"));
         }
+        if !signed_headers.split(';').is_sorted_by(|name, next| name < next) {
+            return Err(Refusal::Malformed("the SignedHeaders must be sorted and distinct"));
+        }
         // An unsigned header could turn the request into another operation.
         let is_signed = |name: &str| signed_headers.split(';').any(|signed| signed == name);
         if !is_signed("host") || head.headers.contains_key("x-amz-target") && !is_signed("x-amz-target") {
@@ -150,9 +153,13 @@ mod tests {
         {
             assert_eq!(check(HEADER, uri, body, secret, NOW_MS), Err(Refusal::WrongSignature));
         }
-        for (from, to) in
-            [(";x-amz-target", ""), ("/sqs/", "/s3/"), ("20300131/", "20300130/"), ("SHA256", "SHA1")]
-        {
+        for (from, to) in [
+            (";x-amz-target", ""),
+            ("host;", "host;host;"),
+            ("/sqs/", "/s3/"),
+            ("20300131/", "20300130/"),
+            ("SHA256", "SHA1"),
+        ] {
             assert!(matches!(
                 check(&HEADER.replace(from, to), uri, b"{}", SECRET, NOW_MS),
                 Err(Refusal::Malformed(_))

@@ -223,6 +223,12 @@ async fn expire(
     bucket: u32,
     entries: &[Record],
 ) -> Result<()> {
+    // This node's clock has chosen the entries, and it may be wrong.
+    if let Some(seconds) =
+        entries.last().and_then(|(name, _)| name.get(space.prefix().len()..)?.first_chunk())
+    {
+        transaction.expect_time(u64::from_be_bytes(*seconds).saturating_mul(1_000));
+    }
     let mut places = Vec::new();
     for (name, _) in entries {
         let name = name.get(expiry_name(space, 0).len()..).ok_or_else(Error::unreadable)?;

@@ -61,23 +61,9 @@ fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("all maps have string keys")
 }
 
-/// Counts the opening braces outside of strings.
-fn count_objects(json: &[u8]) -> usize {
-    let (mut bytes, mut is_in_string, mut count) = (json.iter(), false, 0);
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'\\' => drop(bytes.next()),
-            b'"' => is_in_string = !is_in_string,
-            b'{' if !is_in_string => count += 1,
-            _ => {}
-        }
-    }
-    count
-}
-
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
     require!(
-        body.len() <= OBJECTS_MAX || count_objects(body) <= OBJECTS_MAX,
+        body.len() <= OBJECTS_MAX || crate::service::count_objects(body) <= OBJECTS_MAX,
         "A request may have at most {OBJECTS_MAX} JSON objects. Send smaller batches"
     );
     serde_json::from_slice(body).map_err(|error| {

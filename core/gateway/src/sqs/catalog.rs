@@ -13,7 +13,7 @@ use super::fault::{Code, Fault, Result, Retry};
 use super::layout::catalog::{QUEUE, TAGS, TRASH};
 use super::layout::{CATALOG, Queue, REVISION, Trash, after, by_id, by_name, partition_key, range_from};
 use super::partition::{Open, first_records, value_of};
-use crate::store::{self, Range, Step, Transaction};
+use crate::store::{Range, Step, Transaction};
 
 /// The partitions of a new standard queue. A FIFO queue has one.
 const PARTITIONS: u64 = 4;
@@ -55,28 +55,6 @@ fn discard_storage(transaction: &mut Transaction, queue: &Queue) {
 }
 
 impl Sqs {
-    /// The names of the first `count_max` queues, in order. It reads only the catalog, and checks no rights.
-    ///
-    /// # Errors
-    /// If the cluster cannot serve the read.
-    pub async fn queue_names(&self, count_max: usize) -> std::result::Result<Vec<String>, store::Error> {
-        let (mut names, mut range) = (Vec::new(), Range::prefixed(CATALOG, QUEUE, PAGE));
-        loop {
-            let found = self.store.read(range.clone()).await?;
-            names.extend(
-                found.iter().map(|(name, _)| String::from_utf8_lossy(&name[QUEUE.len()..]).into_owned()),
-            );
-            match found.last() {
-                Some((last, _)) if range.is_cut(&found) && names.len() < count_max => {
-                    range.from = after(last)
-                }
-                _ => break,
-            }
-        }
-        names.truncate(count_max);
-        Ok(names)
-    }
-
     /// The first `count_max` queues after the name `start` that have a prefix and pass a filter.
     pub(super) async fn list(
         &self,
@@ -126,7 +104,8 @@ impl Sqs {
         name: &str,
         mut work: impl AsyncFnMut(&Open) -> Result<T>,
     ) -> Result<T> {
-        let mut cached = self.cache.borrow().get(name).cloned();
+        // A stamp from an old copy of the cluster clock would expire early. A reload reads the clock too.
+        let mut cached = self.cache.borrow().get(name).filter(|_| self.knows_clock()).cloned();
         for _ in 0..RELOADS_MAX {
             let open = match cached.take() {
                 Some(open) => open,

@@ -52,7 +52,13 @@ impl Sqs {
     pub(super) fn observe_clock(&self, found: &[Record]) -> Result<u64> {
         let read = found.first().map_or(Ok(0), |(_, value)| decode(value))?;
         self.cluster_ms.update(|known| known.max(read));
+        self.observed_ms.set(self.store.now_ms());
         Ok(read)
+    }
+
+    /// Whether this node's copy is as recent as its own ticks keep it.
+    pub(super) fn knows_clock(&self) -> bool {
+        self.store.now_ms().abs_diff(self.observed_ms.get()) <= TICK_MS + TICK_MS / 10
     }
 
     /// Sleeps for a tick. Returns the new time if this node has advanced the clock. Without queues it stands still.

@@ -54,6 +54,8 @@ pub struct Sqs {
     cache: RefCell<BTreeMap<String, Rc<Open>>>,
     /// This node's copy of the cluster clock.
     cluster_ms: Cell<u64>,
+    /// The wall time at which that copy was last read.
+    observed_ms: Cell<u64>,
     tickets: Cell<u64>,
 }
 
@@ -61,7 +63,13 @@ impl Sqs {
     /// A gateway over a store.
     #[must_use]
     pub fn new(store: Store) -> Self {
-        Self { store, cache: RefCell::default(), cluster_ms: Cell::new(0), tickets: Cell::new(0) }
+        Self {
+            store,
+            cache: RefCell::default(),
+            cluster_ms: Cell::new(0),
+            observed_ms: Cell::new(0),
+            tickets: Cell::new(0),
+        }
     }
 
     /// A number that orders the events of this node.

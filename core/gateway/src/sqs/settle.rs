@@ -115,6 +115,12 @@ impl Sqs {
             }
             results.iter().cloned().collect::<Option<_>>().ok_or_else(Fault::stale)
         };
-        self.with_queue(name, work).await
+        match self.with_queue(name, work).await {
+            // Some partitions may have committed.
+            Err(fault) if results.iter().any(Option::is_some) => {
+                Ok(results.into_iter().map(|result| result.unwrap_or_else(|| Err(fault.clone()))).collect())
+            }
+            settled => settled,
+        }
     }
 }

@@ -12,6 +12,8 @@ use super::fault::{Code, Fault, Result};
 use super::query;
 use crate::service::Response;
 
+/// Several times what the largest valid batch has.
+const OBJECTS_MAX: usize = 2_000;
 const NAMESPACE: &str = "http://queue.amazonaws.com/doc/2012-11-05/";
 
 /// The parameters of a request.
@@ -44,6 +46,11 @@ impl<'a> Input<'a> {
     /// The types have no recursion and refuse unknown fields, so they also bound the nesting.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
         let parsed = match self {
+            Self::Json(bytes) if crate::service::count_objects(bytes) > OBJECTS_MAX => {
+                return Err(Fault::invalid(format!(
+                    "A request may have at most {OBJECTS_MAX} JSON objects."
+                )));
+            }
             Self::Json(bytes) => serde_json::from_slice(bytes),
             Self::Query(value) => T::deserialize(value),
         };

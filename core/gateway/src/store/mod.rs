@@ -90,6 +90,9 @@ pub enum Step {
     /// Fails the request with [`Error::Conflict`], unless a read of the range returns exactly these records.
     /// Only a fingerprint of them is sent.
     Expect(Range, Vec<Record>),
+    /// Fails the request with [`Error::Conflict`], unless the cluster has reached this Unix time in milliseconds.
+    /// The cluster's time follows the clocks of a majority, so one wrong clock cannot advance it.
+    ExpectTime(u64),
     /// Writes a record, or deletes it.
     Write {
         /// The key.
@@ -119,6 +122,7 @@ impl Step {
         /// The lengths, the flags and a fingerprint.
         const FRAME_BYTES: usize = 64;
         let (key, names, value) = match self {
+            Self::ExpectTime(_) => return Some(FRAME_BYTES),
             Self::Read(range) | Self::Expect(range, _) => {
                 (&range.key, [range.from.len(), range.to.as_ref().map_or(0, Vec::len)], 0)
             }

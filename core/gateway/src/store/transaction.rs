@@ -55,6 +55,11 @@ impl Transaction {
         self.sources += 2;
     }
 
+    /// Makes the commit depend on the cluster's time. See [`Step::ExpectTime`].
+    pub fn expect_time(&mut self, unix_ms: u64) {
+        self.expected.push(Step::ExpectTime(unix_ms));
+    }
+
     /// Writes a record at the commit.
     pub fn put(&mut self, key: &[u8], name: &[u8], value: Vec<u8>) {
         self.writes.push(Step::put(key, name, value));

@@ -35,6 +35,8 @@ use metrics::Metrics;
 /// The connections of one gateway. More wait to be accepted.
 const CONNECTIONS_MAX: usize = 1024;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The kernel closes a connection whose client takes nothing of a response for this long.
+const UNREAD_TIMEOUT_MS: u32 = 30_000;
 /// The pause after an accept has failed, most likely for lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -148,6 +150,7 @@ async fn accept<S: Service>(listener: tokio::net::TcpListener, shared: Shared, n
         let (front, identity) = (front.clone(), live.newest().tls.identity.clone());
         let _ = stream.set_nodelay(true);
         let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
+        let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, UNREAD_TIMEOUT_MS);
         spawn_local(async move {
             if !has_tls {
                 front.serve(stream, false).await;

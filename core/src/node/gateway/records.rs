@@ -25,6 +25,7 @@ pub fn encode(steps: &[Step]) -> OperationBuf {
             let records = records.iter().map(|(name, value)| (&name[..], &value[..]));
             record::Step::Expect(range(read), record::fingerprint(records))
         }
+        Step::ExpectTime(unix_ms) => record::Step::ExpectTime(*unix_ms),
         Step::Write { key, name, value } => record::Step::Write(Key::new(key), name, value.as_deref()),
     });
     let (mut packed, writes) = (Vec::new(), steps.iter().any(|step| matches!(step, Step::Write { .. })));

@@ -193,6 +193,7 @@ fn the_cluster_executes_steps_like_the_host_in_memory() {
                 steps.push(match rng.u8(..6) {
                     0 | 1 => Step::Read(range),
                     2 => Step::Expect(range.clone(), model.read(range).await.expect("it is in memory")),
+                    3 if rng.u8(..8) == 0 => Step::ExpectTime([1, u64::MAX / 2][rng.usize(..2)]),
                     3 => Step::delete(&key, &name),
                     _ => Step::put(&key, &name, word(&mut rng)),
                 });

@@ -7,7 +7,7 @@
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Argument, Operation, Piece, Sequence};
-use crate::command::tx::{Done, Elements, Stop, Tx};
+use crate::command::tx::{Done, Stop, Tx};
 use crate::encoding::part::Part;
 use crate::{Key, Keyspace, Malformed, ReplyError, SYSTEM_DATABASE, Timestamp};
 
@@ -57,6 +57,8 @@ pub enum Step<'a> {
     Read(Range<'a>),
     /// Fails the operation with [`CONFLICT`], unless the records of a range have this [`fingerprint`].
     Expect(Range<'a>, u128),
+    /// The same, unless expiry time has reached this Unix time in milliseconds.
+    ExpectTime(u64),
     /// Writes a record under a key and a name, or deletes it.
     Write(Key<'a>, &'a [u8], Option<&'a [u8]>),
 }
@@ -82,6 +84,7 @@ impl<'a> Argument<'a> for Step<'a> {
             Self::Read(range) => (0_u8, range).put(out),
             Self::Expect(range, sum) => ((1_u8, range), (sum as u64, (sum >> 64) as u64)).put(out),
             Self::Write(key, name, value) => ((2_u8, key), (name, value)).put(out),
+            Self::ExpectTime(unix_ms) => (3_u8, unix_ms).put(out),
         }
     }
 
@@ -91,6 +94,7 @@ impl<'a> Argument<'a> for Step<'a> {
             1 => <(Range<'_>, (u64, u64))>::take(input)
                 .map(|(range, (low, high))| Self::Expect(range, u128::from(high) << 64 | u128::from(low))),
             2 => Argument::take(input).map(|(key, (name, value))| Self::Write(key, name, value)),
+            3 => u64::take(input).map(Self::ExpectTime),
             _ => Err(Malformed),
         }
     }
@@ -98,6 +102,7 @@ impl<'a> Argument<'a> for Step<'a> {
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
         match *self {
             Self::Read(range) | Self::Expect(range, _) => range.visit(each),
+            Self::ExpectTime(unix_ms) => unix_ms.visit(each),
             Self::Write(key, name, value) => (key, (name, value)).visit(each),
         }
     }
@@ -124,8 +129,9 @@ pub fn decode(mut reply: &[u8]) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Malformed> {
 }
 
 /// The encoded records of a range.
-async fn read(tx: &mut Tx, elements: &Elements, range: Range<'_>) -> Done<Vec<u8>> {
-    let Range { from, to, is_reverse, count_max, bytes_max, .. } = range;
+async fn read(tx: &mut Tx, range: Range<'_>) -> Done<Vec<u8>> {
+    let Range { key, from, to, is_reverse, count_max, bytes_max } = range;
+    let elements = &tx.elements(key, GENERATION);
     let (mut records, mut count, mut bytes) = (Vec::new(), 0, 0);
     if count_max > 0 && bytes_max > 0 && to.and_then(|to| to.strip_suffix(&[0])) == Some(from) {
         tx.element(elements, from).await?.inspect(|value| (from, &value[..]).put(&mut records));
@@ -151,22 +157,27 @@ async fn execute(tx: &mut Tx, steps: Sequence<'_, Step<'_>>, may_write: bool) ->
     tx.reply(Part::Array(steps.iter().filter(|step| matches!(step, Step::Read(_))).count() as u32))?;
     for step in steps.iter() {
         tx.pace().await?;
-        let (Step::Read(Range { key, .. }) | Step::Expect(Range { key, .. }, _) | Step::Write(key, ..)) =
-            step;
-        let elements = tx.elements(key, GENERATION);
         match step {
             Step::Read(range) => {
-                let records = read(tx, &elements, range).await?;
+                let records = read(tx, range).await?;
                 tx.reply(Part::Bulk(&records))?;
             }
             Step::Expect(range, sum) => {
-                if xxhash_rust::xxh3::xxh3_128(&read(tx, &elements, range).await?) != sum {
+                if xxhash_rust::xxh3::xxh3_128(&read(tx, range).await?) != sum {
+                    return Err(Stop::failure(CONFLICT));
+                }
+            }
+            Step::ExpectTime(unix_ms) => {
+                let env = &tx.context().env;
+                if env.time_ms.saturating_sub_signed(env.time_shift_ms) < unix_ms {
                     return Err(Stop::failure(CONFLICT));
                 }
             }
             Step::Write(..) if !may_write => return Err(ReplyError::ReadOnly.into()),
-            Step::Write(_, name, Some(value)) => tx.put_element(&elements, name, value.to_vec())?,
-            Step::Write(_, name, None) => tx.delete_element(&elements, name)?,
+            Step::Write(key, name, Some(value)) => {
+                tx.put_element(&tx.elements(key, GENERATION), name, value.to_vec())?
+            }
+            Step::Write(key, name, None) => tx.delete_element(&tx.elements(key, GENERATION), name)?,
         }
     }
     tx.select(selected);

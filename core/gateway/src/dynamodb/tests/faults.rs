@@ -367,3 +367,22 @@ fn items_expire_with_their_index_entries_unless_they_are_renewed() {
         tasks.iter().for_each(JoinHandle::abort);
     });
 }
+
+#[test]
+fn a_fast_clock_expires_no_item() {
+    run(async {
+        let (memory, nodes) = cluster(1);
+        memory.ahead_ms.set(86_400_000);
+        nodes[0].ok("CreateTable", indexed_table()).await;
+        let item = with(key("a", 0), json!({ "e": n(memory.store().now_ms() / 1_000 - 3_600) }));
+        nodes[0].put(item.clone()).await;
+        nodes[0].ok("UpdateTimeToLive", set_expiry(true)).await;
+        let task = nodes[0].maintain();
+        nodes[0].sleep(70_000).await;
+        assert_eq!(nodes[0].scan(None).await, [item]);
+        memory.ahead_ms.set(0);
+        nodes[0].sleep(70_000).await;
+        assert!(nodes[0].scan(None).await.is_empty());
+        task.abort();
+    });
+}

@@ -357,3 +357,20 @@ fn a_send_that_races_with_the_last_delete_of_its_group_is_not_lost() {
         }
     });
 }
+
+/// The sender makes no ticks for 10 minutes, as if it were cut off.
+#[test]
+fn a_node_with_an_old_cluster_clock_sends_a_message_that_lasts() {
+    run(async {
+        let cluster = Cluster::new(1);
+        let (sender, receiver) = (cluster.node(), cluster.node());
+        sender.create("q", json!({"MessageRetentionPeriod": "60"})).await;
+        sender.send_all("q", &["expires"]).await;
+        for _ in 0..60 {
+            receiver.sqs.tick().await.expect("the store works");
+        }
+        sender.send_all("q", &["lasts"]).await;
+        let received = receiver.receive("q", 10, 1).await;
+        assert_eq!(Vec::from_iter(received.iter().map(|message| &message["Body"])), ["lasts"]);
+    });
+}

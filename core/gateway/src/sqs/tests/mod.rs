@@ -70,6 +70,7 @@ impl Cluster {
             let (range, records) = match step {
                 Step::Read(range) => (range, found.next().expect("each read has a result")),
                 Step::Expect(range, records) => (range, records),
+                Step::ExpectTime(_) => continue,
                 Step::Write { key, name, value } => {
                     self.written_keys.borrow_mut().insert(key.clone());
                     let place = (key.clone(), name.clone());

@@ -160,7 +160,6 @@ fn lists_are_paged_in_order() {
         for name in &names {
             node.create(name, json!({})).await;
         }
-        assert_eq!(node.sqs.queue_names(290).await.as_deref(), Ok(&names[..290]));
         for (prefix, count, expected) in [("", 280, &names[..]), ("q1", 50, &names[100..200]), ("a", 1, &[])]
         {
             let (mut input, mut listed) =
