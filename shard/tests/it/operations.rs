@@ -8,8 +8,10 @@ use pinion_shard::operation::keyspace::{Reap, Transfer};
 use pinion_shard::operation::list::{End, LInsert, LMPop, LMove, LRem, LSet, LTrim, Pop, Push};
 use pinion_shard::operation::payload::Restore;
 use pinion_shard::operation::reclaim::Reclaim;
+use pinion_shard::operation::record::{Range, ReadRecords, Step, WriteRecords};
 use pinion_shard::operation::sort::{Order, Pattern, SortStore};
 use pinion_shard::operation::stream::{Id, Position};
+use pinion_shard::operation::transaction::{Nothing, Pin};
 use pinion_shard::operation::{Encode, Operation, OperationBuf, Sequence};
 use pinion_shard::{Key, Keyspace, Timestamp};
 
@@ -30,6 +32,8 @@ fn samples() -> Vec<OperationBuf> {
     let keys = Sequence::pack([key], &mut keys);
     let positions = [Position::After(Id { ms: 5, sequence: 6 }), Position::End, Position::Undelivered];
     let sources = Sequence::pack(positions.map(|position| (key, position)), &mut sources);
+    let range = Range { key, from: field, to: Some(value), is_reverse: true, count_max: 2, bytes_max: 3 };
+    let commit = [Step::Expect(range, 8 << 64 | 7), Step::ExpectTime(9), Step::Write(key, field, None)];
     vec![
         exec.encode(),
         Transfer { from: key, to: Key::new(b"t"), database: 2, replace: false, remove: true }.encode(),
@@ -75,6 +79,9 @@ fn samples() -> Vec<OperationBuf> {
         BXReadGroup { sources, group: b"g", consumer: b"c", count: 3, no_ack: true, is_retry: false }
             .encode(),
         BXRead { sources, count: 4, is_retry: true }.encode(),
+        Pin { at: 5, lease_ms: 6, nothing: Nothing::default() }.encode(),
+        ReadRecords { steps: Sequence::pack([Step::Read(range)], &mut Vec::new()) }.encode(),
+        WriteRecords { steps: Sequence::pack(commit, &mut Vec::new()) }.encode(),
     ]
 }
 

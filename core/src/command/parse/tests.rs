@@ -315,6 +315,9 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
         match spec.name {
             "bitop" => words[1] = "and",
             "client|reply" | "client|no-evict" | "client|tracking" => words[2] = "off",
+            "pinion|snapshot" => words[2] = "list",
+            // `ReadRecords` without steps.
+            "pinion|records" => words[2] = r#""\x0e\x01\x00\x00\x00\x00""#,
             "replicaof" | "slaveof" => words[1..].copy_from_slice(&["no", "one"]),
             _ if spec.second_key.is_some() && words.len() > 2 => words[2] = "2",
             _ => {}

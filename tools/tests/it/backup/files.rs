@@ -204,3 +204,27 @@ fn an_encrypted_backup_needs_its_key() {
     place.fails(&create, "the server encrypts its data");
     place.says(&format!("{create} --plaintext"), "full backup");
 }
+
+#[test]
+fn a_stored_chain_of_format_1_restores() {
+    let Some(place) = Place::new("backup-format-1") else { return };
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/compat/stores/backup-format-1.tar.gz");
+    let tar = Command::new("tar").args(["--no-same-owner", "-xzf", archive]).current_dir(&place.dir).status();
+    assert!(tar.expect("tar is installed").success());
+    place.says("backup verify --from backup", "all 2 restore points are sound");
+    place.says("backup restore --from backup --data-dir data --groups 2", "restored");
+    let mut node = place.start("data");
+    for (line, expected) in
+        [("GET kept", "2"), ("HGET hash f", "v"), ("LINDEX list 1", "b"), ("ZSCORE zset m", "1.5")]
+    {
+        assert_eq!(call(&mut node.client, line).text().as_deref(), Some(expected), "{line}");
+    }
+    for (line, expected) in
+        [("EXISTS gone", 0), ("XLEN stream", 1), ("EVALSHA 59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9 0", 7)]
+    {
+        assert_eq!(call(&mut node.client, line), Value::Int(expected), "{line}");
+    }
+    call(&mut node.client, "SELECT 3");
+    call(&mut node.client, "AUTH reader any");
+    assert_eq!(call(&mut node.client, "PEXPIRETIME expiring"), Value::Int(9_000_000_000_000));
+}
