@@ -337,21 +337,24 @@ fn writes_that_find_no_room_are_refused_in_time() {
 /// A core that starts before the clock does looks for it: the core that keeps the clock wakes nobody.
 #[test]
 fn a_core_without_time_does_not_sleep_for_ever() {
-    let options = SimOptions { cores: 2, ..SimOptions::small(8, 1) };
-    let mut node = SimNode::start(SimDisk::new(1, Faults::default()), options)
-        .unwrap_or_else(|refused| panic!("{}", refused.1));
     let mut waited = 0;
-    while !node.cores().iter().all(Groups::is_ready) {
-        let idle = node.cores().iter().filter(|core| core.is_idle() && !core.is_ready());
-        for core in idle {
-            let deadline = core.next_deadline();
-            assert!(deadline.is_some_and(|at| at <= node.now().mono.plus_millis(1)), "{deadline:?}");
-            waited += 1;
+    // The seed decides which core finishes its recovery first.
+    for seed in 1..=16 {
+        let options = SimOptions { cores: 2, ..SimOptions::small(8, seed) };
+        let mut node = SimNode::start(SimDisk::new(seed, Faults::default()), options)
+            .unwrap_or_else(|refused| panic!("{}", refused.1));
+        while !node.cores().iter().all(Groups::is_ready) {
+            let idle = node.cores().iter().filter(|core| core.is_idle() && !core.is_ready());
+            for core in idle {
+                let deadline = core.next_deadline();
+                assert!(deadline.is_some_and(|at| at <= node.now().mono.plus_millis(1)), "{deadline:?}");
+                waited += 1;
+            }
+            assert!(node.step());
         }
-        assert!(node.step());
+        sleeps_for(&mut node, 1_000);
     }
     assert!(waited > 0, "no core had to wait for the clock");
-    sleeps_for(&mut node, 1_000);
 }
 
 /// O5: a group that halts while it serves leaves its core asleep.

@@ -63,7 +63,8 @@ fn ranges_are_split_merged_and_drawn() {
     let is_gone = |why: &String| why.contains("there is no group 17");
     let transfer =
         || ask("group transfer 17 any --seconds 0").err().filter(is_gone).ok_or("it exists".to_owned());
-    within(PATIENCE.as_secs(), transfer).expect("group 17 retires");
+    // A group without slots stays for 30 seconds.
+    within(30 + PATIENCE.as_secs(), transfer).expect("group 17 retires");
     says("cluster status", "all groups are healthy");
     says("group transfer 18 any", "group 18 is led by");
     ["status", "storage"].into_iter().for_each(|line| says(line, ""));

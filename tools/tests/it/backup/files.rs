@@ -213,7 +213,8 @@ fn a_stored_chain_of_format_1_restores() {
     assert!(tar.expect("tar is installed").success());
     place.says("backup verify --from backup", "all 2 restore points are sound");
     place.says("backup restore --from backup --data-dir data --groups 2", "restored");
-    let mut node = place.start("data");
+    let users = place.dir.join("data/users.acl").display().to_string();
+    let mut node = place.try_start("data", &["--aclfile", &users]).expect("it starts");
     for (line, expected) in
         [("GET kept", "2"), ("HGET hash f", "v"), ("LINDEX list 1", "b"), ("ZSCORE zset m", "1.5")]
     {
