@@ -33,6 +33,9 @@ impl Operation<'_> {
     }
 }
 
+/// A name and its value.
+pub type Record = (Vec<u8>, Vec<u8>);
+
 /// Consecutive records of one key.
 #[derive(Clone, Copy, Debug)]
 pub struct Range<'a> {
@@ -119,7 +122,7 @@ pub fn fingerprint<'r>(records: impl IntoIterator<Item = (&'r [u8], &'r [u8])>) 
 }
 
 /// The names and values in the reply to a [`Step::Read`].
-pub fn decode(mut reply: &[u8]) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Malformed> {
+pub fn decode(mut reply: &[u8]) -> Result<Vec<Record>, Malformed> {
     let mut records = Vec::new();
     while !reply.is_empty() {
         let (name, value): (&[u8], &[u8]) = Argument::take(&mut reply)?;
