@@ -46,7 +46,7 @@ impl Caller {
     }
 }
 
-/// Who may use a gateway now.
+/// The users that may use a gateway now.
 pub trait Directory {
     /// The user of every request, if the server accepts any credentials.
     fn anyone(&self) -> Option<Caller>;

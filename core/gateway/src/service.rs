@@ -11,7 +11,7 @@ pub struct Request {
     pub head: Parts,
     /// The body.
     pub body: Bytes,
-    /// Who has signed it.
+    /// The user that signed the request.
     pub caller: Caller,
     /// Whether it came over TLS.
     pub is_secure: bool,

@@ -30,13 +30,13 @@ pub(crate) async fn hold_for_checkpoints(
     Ok(())
 }
 
-/// Reads the manifests of all trees and hand-over checkpoints. Other errors are left to the caller's own reads.
-pub(crate) async fn check_all(disk: &Disk) -> Result<(), MissingKey> {
-    let names = disk.list("").await.unwrap_or_default();
+/// Reads the manifests of all trees and hand-over checkpoints among `names`. Other errors are left to the
+/// caller's own reads.
+pub(crate) async fn check_all(disk: &Disk, names: &[String]) -> Result<(), MissingKey> {
     for tree in names.iter().filter_map(|name| tree_named(name)) {
         if let Err(error @ OpenError::Key { .. }) = boundary(disk, tree).await {
             return Err((GroupId(tree.0), error));
         }
     }
-    hold_for_checkpoints(disk, &names, |_| true).await
+    hold_for_checkpoints(disk, names, |_| true).await
 }

@@ -154,7 +154,8 @@ pub async fn accept_loss(
     if layout.is_being_founded() {
         return Err(LossError::NothingLost { group });
     }
-    super::keys::check_all(disk).await.map_err(|(group, error)| LossError::Rows { group, error })?;
+    let names = disk.list("").await?;
+    super::keys::check_all(disk, &names).await.map_err(|(group, error)| LossError::Rows { group, error })?;
     if is_replicated(disk, layout, group).await? {
         return Err(LossError::Replicated { group, node: layout.node });
     }

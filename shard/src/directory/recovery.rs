@@ -227,7 +227,9 @@ pub fn plan(driver: &mut dyn Driver, options: &Options) -> Result<Option<Plan>, 
         return Err(RecoveryError::Rehoming);
     }
     let missing_key = |(group, error)| RecoveryError::Tables(group, error);
-    directory.run(None, async { super::keys::check_all(&disk).await.map_err(missing_key) })?;
+    directory.run(None, async {
+        super::keys::check_all(&disk, &disk.list("").await?).await.map_err(missing_key)
+    })?;
     let data_groups = layout.data_groups();
     if let Some(group) = options.emptied.iter().find(|group| !data_groups.contains(group)) {
         return Err(RecoveryError::NoGroup(*group));

@@ -27,7 +27,6 @@ use std::path::PathBuf;
 use chrono::DateTime;
 use clap::{Args, Subcommand};
 use pinion_core::node::key_file;
-use rustix::rand::{GetRandomFlags, getrandom};
 
 use repository::Repository;
 use store::Store;
@@ -93,10 +92,7 @@ fn parse_time(text: &str) -> Result<i64, String> {
 }
 
 fn random<const N: usize>() -> Result<[u8; N], String> {
-    let mut bytes = [0; N];
-    getrandom(&mut bytes[..], GetRandomFlags::empty())
-        .map_err(|errno| format!("cannot get random bytes from the kernel: {errno}"))?;
-    Ok(bytes)
+    key_file::random_key().map(|key| *key.first_chunk().expect("no caller needs more than a key"))
 }
 
 fn size(bytes: u64) -> String {

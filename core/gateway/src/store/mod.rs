@@ -162,7 +162,7 @@ pub trait Host {
     /// Unix time in milliseconds, by this node's clock. It can go back, and differ from that of other nodes.
     fn now_ms(&self) -> u64;
 
-    /// Bytes that nobody can guess.
+    /// Cryptographically secure random bytes.
     fn random(&self) -> [u8; 16];
 
     /// Waits for some milliseconds.

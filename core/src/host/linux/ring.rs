@@ -3,7 +3,7 @@
 //! Connections, TLS, listeners and disk operations are written once against [`Ring`]. A [`Backend`] carries
 //! the operations out: [`uring`], [`epoll`] with [disk threads](disk_threads), or `glommio`.
 //!
-//! | invariant | who keeps it |
+//! | invariant | enforced by |
 //! |---|---|
 //! | an operation starts no earlier than the next `submit` or `enter`, unless the queue is full | back end |
 //! | every operation except `Cancel` ends with exactly one completion without [`Completion::more`] | back end |

@@ -1,4 +1,4 @@
-//! Who may use the gateways of the real server.
+//! Authentication and access rights at the gateways of the real server.
 
 use std::net::SocketAddr;
 
