@@ -1,51 +1,57 @@
-//! Serves one protocol on loopback from memory, without a cluster: `memory dynamodb|sqs PORT`.
+//! Serves one protocol on loopback from memory, without a cluster: `memory PROTOCOL PORT`.
 //!
 //! It builds in seconds, so it suits work on a protocol with real clients.
 #![expect(clippy::disallowed_methods, reason = "it is a host")]
 
+use std::error::Error;
+use std::rc::Rc;
 use std::time::SystemTime;
 
-use pinion_gateway::access::{Caller, Directory};
-use pinion_gateway::http::Front;
+use pinion_gateway::access::Open;
+use pinion_gateway::dynamodb::DynamoDb;
+use pinion_gateway::http::{Front, Observer};
 use pinion_gateway::memory::Memory;
-use pinion_gateway::{Service, Store};
+use pinion_gateway::sqs::Sqs;
+use pinion_gateway::{Server, Store};
 use tokio::task::{LocalSet, spawn_local};
 
-struct Open;
-
-impl Directory for Open {
-    fn anyone(&self) -> Option<Caller> {
-        Some(Caller::unrestricted())
-    }
-
-    fn find(&self, _: &str) -> Option<(String, Caller)> {
-        None
-    }
-}
-
-async fn serve<S: Service>(port: u16, new: fn(Store) -> S) -> Result<(), Box<dyn std::error::Error>> {
+async fn serve<S: Server>(
+    port: u16,
+    new: impl FnOnce(Store, Box<Open>, Observer) -> Rc<S>,
+) -> Result<(), Box<dyn Error>> {
     let (listener, memory) = (tokio::net::TcpListener::bind(("127.0.0.1", port)).await?, Memory::new(1));
     memory.start_ms.set(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis() as u64);
     memory.latency_ms.set(0);
-    let front = Front::new(new(memory.store()), memory.store(), Box::new(Open), Box::new(|_, _, _| {}));
-    let background = front.clone();
-    spawn_local(async move { background.service.maintain().await });
+    let server = new(memory.store(), Box::new(Open), Box::new(|_, _, _| {}));
+    let background = server.clone();
+    spawn_local(async move { background.maintain().await });
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
-        spawn_local(front.clone().serve(stream, false));
+        spawn_local(server.clone().serve(stream, false));
     }
 }
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let (runtime, tasks) =
-        (tokio::runtime::Builder::new_current_thread().enable_all().build()?, LocalSet::new());
-    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["dynamodb", port] => {
-            tasks.block_on(&runtime, serve(port.parse()?, pinion_gateway::dynamodb::DynamoDb::new))
+async fn serve_protocol(name: &str, port: u16) -> Result<(), Box<dyn Error>> {
+    match name {
+        "dynamodb" => {
+            serve(port, |store, users, observer| {
+                Front::new(DynamoDb::new(store.clone()), store, users, observer)
+            })
+            .await
         }
-        ["sqs", port] => tasks.block_on(&runtime, serve(port.parse()?, pinion_gateway::sqs::Sqs::new)),
-        _ => Err("usage: memory dynamodb|sqs PORT".into()),
+        "sqs" => {
+            serve(port, |store, users, observer| Front::new(Sqs::new(store.clone()), store, users, observer))
+                .await
+        }
+        _ => Err(format!("there is no protocol {name}").into()),
     }
+}
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let [_, name, port] = &Vec::from_iter(std::env::args())[..] else {
+        return Err("usage: memory PROTOCOL PORT".into());
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    LocalSet::new().block_on(&runtime, serve_protocol(name, port.parse()?))
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 /// The most keys in a file.
 const KEYS_MAX: usize = 10_000;
 
-/// What a request does to a table or a queue.
+/// What a request does to a table, a bucket, a queue or the keyspace of gRPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
     /// It reads its contents or its description.
@@ -53,6 +53,26 @@ pub trait Directory {
 
     /// The secret of an access key, and its user.
     fn find(&self, key_id: &str) -> Option<(String, Caller)>;
+
+    /// The user with this name and password.
+    fn login(&self, name: &[u8], password: &[u8]) -> Option<Caller>;
+}
+
+/// The directory of a server without passwords and access keys.
+pub struct Open;
+
+impl Directory for Open {
+    fn anyone(&self) -> Option<Caller> {
+        Some(Caller::unrestricted())
+    }
+
+    fn find(&self, _: &str) -> Option<(String, Caller)> {
+        None
+    }
+
+    fn login(&self, _: &[u8], _: &[u8]) -> Option<Caller> {
+        None
+    }
 }
 
 /// A parsed file of access keys. Each line has a key id, its secret and the name of a user.

@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use crate::access::Directory;
-use crate::service::{Refusal, Request, Service};
+use crate::service::{Refusal, Request, Server, Service};
 use crate::signature::Signature;
 use crate::store::Store;
 
@@ -44,7 +44,7 @@ pub struct Front<S> {
 }
 
 /// Whether the client has named this machine. A web page whose own name resolves to loopback has not.
-fn is_for_loopback(head: &Parts) -> bool {
+pub(crate) fn is_for_loopback(head: &Parts) -> bool {
     let host =
         head.headers.get(hyper::header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let host = host.as_ref().map_or("", |host| host.host().trim_matches(['[', ']']));
@@ -55,19 +55,6 @@ impl<S: Service> Front<S> {
     /// Wraps a service.
     pub fn new(service: S, store: Store, directory: Box<dyn Directory>, observer: Observer) -> Rc<Self> {
         Rc::new(Self { service, store, directory, observer, memory: Semaphore::new(BODIES_BYTES_MAX) })
-    }
-
-    /// Serves one connection until it ends.
-    pub async fn serve(
-        self: Rc<Self>,
-        stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
-        is_secure: bool,
-    ) {
-        let service = service_fn(move |request| self.clone().respond(request, is_secure));
-        let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
-        // hyper has answered a malformed request already.
-        let _ = builder.serve_connection(TokioIo::new(stream), service).await;
     }
 
     async fn respond(
@@ -125,5 +112,19 @@ impl<S: Service> Front<S> {
             bytes.extend_from_slice(&data);
         }
         Err(Refusal::TooLarge(S::BODY_BYTES_MAX))
+    }
+}
+
+impl<S: Service> Server for Front<S> {
+    async fn serve(self: Rc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static, is_secure: bool) {
+        let service = service_fn(move |request| self.clone().respond(request, is_secure));
+        let mut builder = http1::Builder::new();
+        builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
+        // hyper has answered a malformed request already.
+        let _ = builder.serve_connection(TokioIo::new(stream), service).await;
+    }
+
+    async fn maintain(&self) {
+        self.service.maintain().await;
     }
 }

@@ -1,11 +1,13 @@
 //! Gateways: they translate other protocols into transactions on *records*.
 //!
-//! A gateway stores nothing of its own, so any node answers any request. It runs on a thread of its own,
+//! Any node answers any request. A gateway runs on a thread of its own,
 //! and reaches clocks, randomness and the cluster only through its [`Host`].
 //!
 //! | module | job |
 //! |---|---|
 //! | [`store`] | records, and optimistic transactions on them |
+//! | [`ordered`] | an ordered keyspace that spreads over many keys |
+//! | [`blobs`] | large values in replicated files, outside the Raft log |
 //! | [`service`] | what a protocol implements |
 //! | [`access`] | access keys, and what their users may do |
 //! | [`signature`] | AWS Signature Version 4 |
@@ -13,15 +15,18 @@
 //! | [`memory`] | a host without a cluster, for tests |
 
 pub mod access;
+pub mod blobs;
+mod codec;
 #[cfg(feature = "dynamodb")]
 pub mod dynamodb;
 pub mod http;
 pub mod memory;
+pub mod ordered;
 pub mod service;
 pub mod signature;
 #[cfg(feature = "sqs")]
 pub mod sqs;
 pub mod store;
 
-pub use service::Service;
+pub use service::{Server, Service};
 pub use store::{Host, Store};

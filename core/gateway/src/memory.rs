@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::Instant;
 
-use crate::store::{Error, Host, Range, Record, Signals, Step, Store};
+use crate::store::{Error, Host, Range, Record, Signals, Step, Store, stamped};
 
 type Records = BTreeMap<(Vec<u8>, Vec<u8>), Vec<u8>>;
 
@@ -18,6 +18,7 @@ pub struct Memory {
     rng: RefCell<fastrand::Rng>,
     signals: Signals,
     started: Instant,
+    timestamp: Cell<u64>,
     /// Unix time at its start.
     pub start_ms: Cell<u64>,
     /// How far its wall clock is ahead of the cluster's time.
@@ -39,6 +40,7 @@ impl Memory {
             rng: RefCell::new(fastrand::Rng::with_seed(seed)),
             signals: Signals::default(),
             started: Instant::now(),
+            timestamp: Cell::new(0),
             start_ms: Cell::new(1_900_000_000_000),
             ahead_ms: Cell::new(0),
             latency_ms: Cell::new(2),
@@ -70,12 +72,26 @@ impl Memory {
             Some(value) => records.insert(place, value),
             None => records.remove(&place),
         };
+        self.timestamp.update(|last| (last + 1).max((self.now_ms() - self.ahead_ms.get()) << 16));
         for step in steps {
             match step {
                 Step::Read(range) => found.push(read(records, range)),
                 Step::Expect(range, expected) if read(records, range) == *expected => {}
                 Step::ExpectTime(unix_ms) if *unix_ms + self.ahead_ms.get() <= self.now_ms() => {}
-                Step::Expect(..) | Step::ExpectTime(_) => {
+                Step::Timestamp => found.push(vec![(stamped(b"", self.timestamp.get()), Vec::new())]),
+                Step::Append { key, name, value } => {
+                    let place = (key.clone(), stamped(name, self.timestamp.get()));
+                    undo.push((place.clone(), set(records, place, Some(value.clone()))));
+                }
+                Step::Move(range, to) if !range.is_cut(&read(records, range)) => {
+                    for (name, value) in read(records, range) {
+                        for (key, value) in [(&range.key, None), (to, Some(value))] {
+                            let place = (key.clone(), name.clone());
+                            undo.push((place.clone(), set(records, place, value)));
+                        }
+                    }
+                }
+                Step::Expect(..) | Step::ExpectTime(_) | Step::Move(..) => {
                     undo.into_iter().rev().for_each(|(place, value)| drop(set(records, place, value)));
                     return Err(Error::Conflict);
                 }
@@ -115,7 +131,7 @@ impl Host for Memory {
                 let mut rng = self.rng.borrow_mut();
                 (rng.u8(..100) < self.failure_percent.get(), rng.bool())
             };
-            let writes = steps.iter().any(|step| matches!(step, Step::Write { .. }));
+            let writes = steps.iter().any(Step::writes);
             let result = match (fails, writes && is_applied) {
                 (false, _) => self.apply(steps),
                 (true, true) => self.apply(steps).and(Err(Error::Unknown("an injected fault".to_owned()))),

@@ -1,7 +1,10 @@
 //! What a protocol implements.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use hyper::http::request::Parts;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::access::Caller;
 
@@ -69,7 +72,20 @@ pub fn count_objects(json: &[u8]) -> usize {
     count
 }
 
-/// A protocol over HTTP. One instance serves all requests of a node, concurrently and on one thread.
+/// A gateway. One instance serves all connections of a node, concurrently and on one thread.
+pub trait Server: 'static {
+    /// Serves one connection until it ends. `is_secure` says whether it has TLS.
+    fn serve(
+        self: Rc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+        is_secure: bool,
+    ) -> impl Future<Output = ()>;
+
+    /// Does the background work, for ever. It runs on every node at the same time.
+    fn maintain(&self) -> impl Future<Output = ()>;
+}
+
+/// A protocol whose requests and responses fit in memory. [`Front`](crate::http::Front) makes it a [`Server`].
 pub trait Service: 'static {
     /// Its name in signatures, settings and metrics.
     const NAME: &'static str;

@@ -102,6 +102,42 @@ pub enum Step {
         /// `None` deletes the record.
         value: Option<Vec<u8>>,
     },
+    /// Returns the *timestamp* of the request, as one record whose name [`timestamp_of`] takes.
+    ///
+    /// The cluster's oracle issues it. It is unique, and its upper 48 bits count milliseconds. The request sees
+    /// all writes to its keys that have a lower timestamp, and all later writes to them have a higher one.
+    /// A request that only reads takes shared locks for that, so it is slower with this step.
+    Timestamp,
+    /// Writes a record whose name is [`stamped`] with the timestamp of the request.
+    Append {
+        /// The key.
+        key: Vec<u8>,
+        /// The name without the timestamp.
+        name: Vec<u8>,
+        /// The value.
+        value: Vec<u8>,
+    },
+    /// Moves the records of a range to another key. Fails the request with [`Error::Conflict`] if the
+    /// range [is cut](Range::is_cut).
+    Move(Range, Vec<u8>),
+}
+
+/// A name followed by the 8 inverted bytes of a timestamp, so that newer records sort first.
+#[must_use]
+pub fn stamped(name: &[u8], timestamp: u64) -> Vec<u8> {
+    [name, &(!timestamp).to_be_bytes()].concat()
+}
+
+/// The timestamp at the end of a [`stamped`] name. 0 if the name is too short for one.
+#[must_use]
+pub fn timestamp_of(name: &[u8]) -> u64 {
+    name.last_chunk().map_or(0, |bytes| !u64::from_be_bytes(*bytes))
+}
+
+/// The milliseconds of a timestamp. They never go back, but can differ from Unix time.
+#[must_use]
+pub const fn millis_of(timestamp: u64) -> u64 {
+    timestamp >> 16
 }
 
 impl Step {
@@ -117,13 +153,26 @@ impl Step {
         Self::Write { key: key.to_vec(), name: name.to_vec(), value: None }
     }
 
+    /// Writes a record under a name and the timestamp of the request.
+    #[must_use]
+    pub fn append(key: &[u8], name: &[u8], value: Vec<u8>) -> Self {
+        Self::Append { key: key.to_vec(), name: name.to_vec(), value }
+    }
+
+    /// Whether it changes records.
+    #[must_use]
+    pub const fn writes(&self) -> bool {
+        matches!(self, Self::Write { .. } | Self::Append { .. } | Self::Move(..))
+    }
+
     /// What it sends, unless a part of it is too long.
     fn bytes(&self) -> Option<usize> {
         /// The lengths, the flags and a fingerprint.
         const FRAME_BYTES: usize = 64;
         let (key, names, value) = match self {
-            Self::ExpectTime(_) => return Some(FRAME_BYTES),
-            Self::Read(range) | Self::Expect(range, _) => {
+            Self::ExpectTime(_) | Self::Timestamp => return Some(FRAME_BYTES),
+            Self::Append { key, name, value } => (key, [name.len() + 9, 0], value.len()),
+            Self::Read(range) | Self::Expect(range, _) | Self::Move(range, _) => {
                 (&range.key, [range.from.len(), range.to.as_ref().map_or(0, Vec::len)], 0)
             }
             Self::Write { key, name, value } => {
@@ -156,7 +205,7 @@ pub enum Error {
 
 /// What a gateway needs from outside.
 pub trait Host {
-    /// Executes steps atomically, and returns the records of each [`Step::Read`].
+    /// Executes steps atomically, and returns the records of each [`Step::Read`] and [`Step::Timestamp`].
     fn execute<'a>(&'a self, steps: &'a [Step]) -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>>;
 
     /// Unix time in milliseconds, by this node's clock. It can go back, and differ from that of other nodes.
@@ -173,6 +222,11 @@ pub trait Host {
 
     /// Where this node's watches wait.
     fn signals(&self) -> &Signals;
+
+    /// The Raft group that owns a key, as far as this node knows.
+    fn group_of(&self, _key: &[u8]) -> Option<u64> {
+        None
+    }
 }
 
 /// The records of the cluster. Clones share their host.
@@ -219,6 +273,15 @@ impl Store {
     /// See [`Error`].
     pub async fn get(&self, key: &[u8], name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         Ok(self.read(Range::one(key, name)).await?.pop().map(|(_, value)| value))
+    }
+
+    /// A new [timestamp](Step::Timestamp). It is higher than that of every request that has ended.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn timestamp(&self) -> Result<u64, Error> {
+        let found = self.request(&[Step::Timestamp]).await?.concat();
+        found.first().map(|(name, _)| timestamp_of(name)).ok_or_else(crate::codec::unreadable)
     }
 
     /// Begins to watch a topic. Call it before you read what a signal would announce.

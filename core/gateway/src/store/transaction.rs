@@ -65,6 +65,11 @@ impl Transaction {
         self.writes.push(Step::put(key, name, value));
     }
 
+    /// Writes a record at the commit, under a name and the timestamp of the commit.
+    pub fn append(&mut self, key: &[u8], name: &[u8], value: Vec<u8>) {
+        self.writes.push(Step::append(key, name, value));
+    }
+
     /// Deletes a record at the commit.
     pub fn delete(&mut self, key: &[u8], name: &[u8]) {
         self.writes.push(Step::delete(key, name));

@@ -71,6 +71,7 @@ impl Cluster {
                 Step::Read(range) => (range, found.next().expect("each read has a result")),
                 Step::Expect(range, records) => (range, records),
                 Step::ExpectTime(_) => continue,
+                Step::Timestamp | Step::Append { .. } | Step::Move(..) => unreachable!("SQS does not use it"),
                 Step::Write { key, name, value } => {
                     self.written_keys.borrow_mut().insert(key.clone());
                     let place = (key.clone(), name.clone());

@@ -1,0 +1,3 @@
+//! Compiles the `.proto` files of the gRPC gateway.
+
+fn main() {}

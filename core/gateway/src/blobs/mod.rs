@@ -1,0 +1,158 @@
+//! Large immutable values, whose bytes stay out of the Raft log. `docs/internals/blobs.md` describes the design.
+//!
+//! A *blob* is one file on each of its *holders*. Only a few small records describe it. Its life is:
+//! [`Blobs::put`], [`Blob::claim`] in the transaction that stores the reference, and [`release`] in the one that
+//! drops it. A blob has one reference. A blob that is never claimed is deleted by itself.
+//!
+//! | Invariant | Kept by |
+//! |---|---|
+//! | A blob has a record from before its first byte until its files may be deleted. | `upload`, `collect` |
+//! | An upload ends only when a majority of its current holders has synced it. | `upload` |
+//! | An upload is either claimed or cancelled. | both delete its lease in a transaction |
+//! | A node deletes a live blob only after all its holders have verified their copies. | `repair` |
+//! | A released blob stays for the grace period, and while an older snapshot is pinned. | `collect` |
+
+mod collect;
+mod download;
+pub mod format;
+pub mod memory;
+mod peer;
+mod repair;
+mod roster;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::pin::pin;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_util::future::{Either, LocalBoxFuture, join4, select};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::codec::stored;
+use crate::store::{Error, Store};
+pub use collect::release;
+pub use peer::{Call, MESSAGE_BYTES_MAX};
+pub use roster::{Health, Member, Placement, View};
+
+/// The uploads that a node receives at a time, and the downloads that it sends. Each holds about 2 MiB.
+pub const TRANSFERS_MAX: usize = 64;
+/// How long a further one waits before it is refused.
+const TRANSFER_WAIT_MS: u64 = 5000;
+
+stored! {
+    /// The reference to a blob. It has the blob's encryption key, so it must not be logged or shown.
+    pub struct Blob {
+        /// A random number.
+        pub id: u128,
+        /// Its length in bytes.
+        pub size: u64,
+        /// 32 random bytes.
+        pub key: Vec<u8>,
+    }
+}
+
+/// A file of a [`Volume`]: the id of a blob, and whether the file is complete.
+pub type File = (u128, bool);
+
+/// The blob files of one node.
+pub trait Volume {
+    /// Writes into the partial file of a blob, and syncs it. Fails if that would leave a hole. With `is_last`,
+    /// the file then becomes the complete one, durably.
+    fn write(&self, id: u128, offset: u64, bytes: Bytes, is_last: bool)
+    -> LocalBoxFuture<'_, io::Result<()>>;
+
+    /// Reads exactly `len` bytes of a complete file.
+    fn read(&self, id: u128, offset: u64, len: usize) -> LocalBoxFuture<'_, io::Result<Bytes>>;
+
+    /// Deletes a file if it exists.
+    fn delete(&self, file: File) -> LocalBoxFuture<'_, io::Result<()>>;
+
+    /// The files whose ids begin with this byte.
+    fn list(&self, section: u8) -> LocalBoxFuture<'_, io::Result<BTreeSet<File>>>;
+}
+
+/// What the blob store needs from its node, besides records and files.
+pub trait Cluster {
+    /// What the node knows of the members, once it knows them.
+    fn view(&self) -> Option<View>;
+
+    /// Passes a call to [`Blobs::answer`] of the node at an address.
+    fn call<'a>(&'a self, address: &'a str, call: Call) -> LocalBoxFuture<'a, Result<Bytes, String>>;
+
+    /// The timestamp of the oldest snapshot that a backup has pinned.
+    fn oldest_snapshot(&self) -> LocalBoxFuture<'_, Result<Option<u64>, Error>>;
+
+    /// Takes the newest state of all nodes.
+    fn report(&self, health: Health);
+}
+
+/// The settings of one node.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The node's id.
+    pub node: u64,
+    /// Where other nodes call it.
+    pub address: String,
+    /// How long a released blob can still be read.
+    pub grace_ms: u64,
+}
+
+/// The blob store of one node.
+pub struct Blobs {
+    store: Store,
+    volume: Rc<dyn Volume>,
+    cluster: Rc<dyn Cluster>,
+    options: Options,
+    roster: RefCell<Rc<roster::Roster>>,
+    /// The version of the roster by which the newest pass decides what this node keeps.
+    pass_version: Cell<Option<u64>>,
+    /// The local files that could not be read.
+    damaged: RefCell<BTreeSet<u128>>,
+    /// When a call to a node last failed or was slow.
+    suspects: RefCell<BTreeMap<u64, u64>>,
+    uploads: Semaphore,
+    downloads: Semaphore,
+}
+
+impl Blobs {
+    /// Run [`Blobs::maintain`] beside it.
+    pub fn new(store: Store, volume: Rc<dyn Volume>, cluster: Rc<dyn Cluster>, options: Options) -> Rc<Self> {
+        Rc::new(Self {
+            store,
+            volume,
+            cluster,
+            options,
+            roster: RefCell::default(),
+            pass_version: Cell::new(None),
+            damaged: RefCell::default(),
+            suspects: RefCell::default(),
+            uploads: Semaphore::new(TRANSFERS_MAX),
+            downloads: Semaphore::new(TRANSFERS_MAX),
+        })
+    }
+
+    /// Follows the members, repairs, moves and verifies files, and collects garbage, for ever.
+    pub async fn maintain(&self) {
+        join4(self.follow_members(), self.repair(), self.scrub(), self.collect()).await;
+    }
+
+    /// The result of `work`, unless it takes too long.
+    async fn within<T>(&self, millis: u64, work: impl Future<Output = T>) -> Option<T> {
+        match select(pin!(work), self.store.sleep(millis)).await {
+            Either::Left((result, _)) => Some(result),
+            Either::Right(_) => None,
+        }
+    }
+
+    async fn admit<'a>(&self, transfers: &'a Semaphore) -> Result<SemaphorePermit<'a>, Error> {
+        let permit = self.within(TRANSFER_WAIT_MS, transfers.acquire()).await.and_then(Result::ok);
+        permit.ok_or_else(|| {
+            Error::Unavailable(format!("the node has {TRANSFERS_MAX} such transfers under way. Try again"))
+        })
+    }
+}

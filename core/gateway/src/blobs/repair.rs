@@ -1,0 +1,149 @@
+//! Makes the files of this node agree with the records and the roster.
+//!
+//! One mechanism, the *pass*, covers restarts, missed uploads, damage, new and lost members, and missed deletions.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::format::{LEASE, STORED, TOMBSTONE, chunks, file_bytes_of, id_of, record_of, shard_key};
+use super::peer::Verb;
+use super::roster::{self, POLL_MS, Pass, Roster};
+use super::{Blobs, File};
+use crate::codec::encode;
+use crate::store::{Error, Range, Step};
+
+/// The pause after a pass that has left nothing to do.
+const IDLE_POLLS: u64 = 600;
+/// The pause doubles up to this while passes fail, or leave something to do.
+const RETRY_POLLS_MAX: u64 = 32;
+/// The scrubber pauses this long before each chunk, so it reads at most 8 MiB per second.
+const SCRUB_CHUNK_MS: u64 = 125;
+/// It pauses this long before each of the 256 sections, so a round takes at least 4 hours.
+const SCRUB_SECTION_MS: u64 = 60_000;
+
+fn unavailable(error: std::io::Error) -> Error {
+    Error::Unavailable(error.to_string())
+}
+
+impl Blobs {
+    pub(super) async fn repair(&self) {
+        let (node, mut retry_polls) = (self.options.node, 1);
+        loop {
+            let roster = self.roster();
+            let (clean, is_current) = (
+                roster.clean_pass(node),
+                self.cluster.view().is_some_and(|view| view.cluster == roster.head.view.cluster),
+            );
+            // A node that was removed, or has not been added yet, leaves its files alone.
+            let is_done = is_current
+                && roster.has(node)
+                && self
+                    .pass(&roster)
+                    .await
+                    .inspect_err(|error| tracing::warn!("cannot check the object files: {error}"))
+                    .is_ok_and(|pass| pass == clean);
+            retry_polls = if is_done { 1 } else { (retry_polls * 2).min(RETRY_POLLS_MAX) };
+            for _ in 0..if is_done { IDLE_POLLS } else { retry_polls } {
+                self.store.sleep(POLL_MS).await;
+                if self.roster().clean_pass(node) != clean || is_done && !self.damaged.borrow().is_empty() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// The ids and file sizes of the blobs of a section that the cluster keeps.
+    async fn kept_in(&self, section: u8) -> Result<BTreeMap<u128, u64>, Error> {
+        let (mut range, mut kept) =
+            (Range::prefixed(&shard_key(section), &[STORED, section], 4096), BTreeMap::new());
+        loop {
+            let page = self.store.read(range.clone()).await?;
+            for (name, value) in &page {
+                kept.insert(id_of(name)?, file_bytes_of(value)?);
+            }
+            let Some((last, _)) = page.last().filter(|_| range.is_cut(&page)) else { return Ok(kept) };
+            range.from = [last, &[0][..]].concat();
+        }
+    }
+
+    /// Copies what this node lacks, deletes what it need not have, and publishes the result.
+    async fn pass(&self, roster: &Roster) -> Result<Pass, Error> {
+        let (node, mut cause) = (self.options.node, None);
+        let mut pass = roster.clean_pass(node);
+        self.pass_version.set(Some(pass.version));
+        for section in 0..=u8::MAX {
+            // In this order, an upload that ends meanwhile does not look missing.
+            let kept = self.kept_in(section).await?;
+            let mut files = self.volume.list(section).await.map_err(unavailable)?;
+            let is_needed = |id: &u128| kept.contains_key(id) && roster.holders(*id).contains(&node);
+            self.damaged.borrow_mut().retain(|id| super::format::section_of(*id) != section || is_needed(id));
+            for (id, file_bytes) in kept {
+                let (holders, is_here) = (roster.holders(id), files.remove(&(id, true)));
+                if holders.contains(&node) {
+                    if !is_here || self.damaged.borrow().contains(&id) {
+                        match self.copy(id, file_bytes, node).await {
+                            Ok(()) => drop(self.damaged.borrow_mut().remove(&id)),
+                            Err(why) => (pass.missing, cause) = (pass.missing + 1, Some(why)),
+                        }
+                    }
+                } else if is_here && self.is_confirmed(id, file_bytes, &holders).await {
+                    self.volume.delete((id, true)).await.map_err(unavailable)?;
+                } else if is_here {
+                    pass.surplus += 1;
+                }
+            }
+            for file in files {
+                self.delete_if_orphan(file).await?;
+            }
+        }
+        if let Some(cause) = cause {
+            tracing::warn!("this node lacks {} object files, and will try again: {cause}", pass.missing);
+        }
+        self.store
+            .request(&[Step::put(roster::KEY, &roster::name_of(roster::PASS, node), encode(&pass))])
+            .await?;
+        Ok(pass)
+    }
+
+    /// Whether all holders have verified their copies.
+    async fn is_confirmed(&self, id: u128, file_bytes: u64, holders: &[u64]) -> bool {
+        for chunk in chunks(0..file_bytes) {
+            for &node in holders {
+                if self.is_suspect(node)
+                    || self.call(node, Verb::Confirm, id, chunk.clone(), Bytes::new()).await.is_err()
+                {
+                    return false;
+                }
+            }
+        }
+        !holders.is_empty()
+    }
+
+    /// Only an upload needs a partial file, because the copies of this pass have ended.
+    async fn delete_if_orphan(&self, (id, is_complete): File) -> Result<(), Error> {
+        let kinds: &[_] = if is_complete { &[LEASE, STORED, TOMBSTONE] } else { &[LEASE] };
+        let reads = Vec::from_iter(kinds.iter().map(|&kind| Step::Read(record_of(kind, id))));
+        if self.store.request(&reads).await?.iter().all(Vec::is_empty) {
+            self.volume.delete((id, is_complete)).await.map_err(unavailable)?;
+        }
+        Ok(())
+    }
+
+    /// Reads all local files, slowly, so that damage is repaired while other copies exist.
+    pub(super) async fn scrub(&self) {
+        for section in (0..=u8::MAX).cycle().skip(self.store.random_below(256) as usize) {
+            self.store.sleep(SCRUB_SECTION_MS).await;
+            let files = self.volume.list(section).await.unwrap_or_default();
+            let kept = self.kept_in(section).await.unwrap_or_default();
+            for (id, file_bytes) in kept.into_iter().filter(|(id, _)| files.contains(&(*id, true))) {
+                for chunk in chunks(0..file_bytes) {
+                    self.store.sleep(SCRUB_CHUNK_MS).await;
+                    if self.read_file(id, chunk.start, chunk.end - chunk.start).await.is_err() {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Stores a new blob on its holders.
+
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures_util::future::{Either, join, select};
+use futures_util::stream::{FuturesUnordered, Stream, StreamExt as _};
+
+use super::collect::LEASE_MS;
+use super::format::{
+    CHUNK_BYTES, Cipher, FRAME_BYTES, LEASE, STORED, file_bytes, key_of, name_of, record_of,
+};
+use super::{Blob, Blobs, roster};
+use crate::codec::encode;
+use crate::store::{Error, Step, Transaction};
+
+/// How long a chunk waits for a further holder after a majority has it.
+const STRAGGLER_MS: u64 = 2000;
+
+/// Cuts a stream into encrypted chunks.
+struct Chunker<S> {
+    body: S,
+    cipher: Cipher,
+    /// What has arrived, but is in no chunk yet.
+    rest: Bytes,
+    size: u64,
+}
+
+impl<E, S: Stream<Item = Result<Bytes, E>> + Unpin> Chunker<S> {
+    /// Waits for more bytes. Returns whether the body has ended instead.
+    async fn has_ended(&mut self) -> Result<bool, E> {
+        while self.rest.is_empty() {
+            let Some(bytes) = self.body.next().await else { return Ok(true) };
+            self.rest = bytes?;
+        }
+        Ok(false)
+    }
+
+    /// The next chunk, and whether it is the last.
+    async fn next(&mut self) -> Result<(Bytes, bool), E> {
+        let mut chunk = Vec::with_capacity(if self.size == 0 { 0 } else { CHUNK_BYTES as usize });
+        loop {
+            let start = chunk.len();
+            let end = start + FRAME_BYTES as usize;
+            while chunk.len() < end && !self.has_ended().await? {
+                chunk.extend_from_slice(&self.rest.split_to(self.rest.len().min(end - chunk.len())));
+            }
+            let frame = self.size / FRAME_BYTES;
+            self.size += (chunk.len() - start) as u64;
+            self.cipher.seal(frame, &mut chunk, start);
+            let is_last = self.has_ended().await?;
+            if is_last || chunk.len() as u64 == CHUNK_BYTES {
+                return Ok((chunk.into(), is_last));
+            }
+        }
+    }
+}
+
+fn no_majority(causes: &[String]) -> Error {
+    Error::Unavailable(format!("too few nodes can store the object ({})", causes.join("; ")))
+}
+
+/// The name of the lease of an upload.
+async fn read_lease(transaction: &mut Transaction, id: u128) -> Result<Vec<u8>, Error> {
+    let lease = transaction.read(record_of(LEASE, id)).await?.pop().map(|(name, _)| name);
+    lease.ok_or_else(|| Error::Unavailable("the upload has stalled, and was cancelled. Try again".to_owned()))
+}
+
+impl Blob {
+    /// Keeps a new blob until it is [released](super::release), if the transaction commits.
+    ///
+    /// # Errors
+    /// If its upload was cancelled, or it is claimed already.
+    pub async fn claim(&self, transaction: &mut Transaction) -> Result<(), Error> {
+        let lease = read_lease(transaction, self.id).await?;
+        transaction.delete(&key_of(self.id), &lease);
+        Ok(())
+    }
+}
+
+impl Blobs {
+    /// Stores a stream durably. [Claim](Blob::claim) the blob within 40 seconds. The future may be dropped.
+    ///
+    /// # Errors
+    /// That of the stream, or [`Error::Unavailable`] under overload and without a majority of the holders.
+    pub async fn put<E: From<Error>>(&self, body: impl Stream<Item = Result<Bytes, E>>) -> Result<Blob, E> {
+        let _permit = self.admit(&self.uploads).await?;
+        let (id, key) =
+            (u128::from_le_bytes(self.store.random()), [self.store.random(), self.store.random()].concat());
+        let blob = Blob { id, size: 0, key };
+        let (lease, roster) = join(
+            self.store.request(&[Step::append(&key_of(id), &name_of(LEASE, id), Vec::new())]),
+            self.update_roster(),
+        )
+        .await;
+        let holders = lease.and(roster)?.holders(id);
+        let chunker =
+            Chunker { body: pin!(body.fuse()), cipher: Cipher::of(&blob)?, rest: Bytes::new(), size: 0 };
+        match select(pin!(self.upload(id, holders, chunker)), pin!(self.renew(id))).await {
+            Either::Left((size, _)) => Ok(Blob { size: size?, ..blob }),
+            Either::Right((never, _)) => never,
+        }
+    }
+
+    async fn renew(&self, id: u128) -> ! {
+        let renew = async |transaction: &mut Transaction| {
+            let lease = read_lease(transaction, id).await?;
+            transaction.delete(&key_of(id), &lease);
+            transaction.append(&key_of(id), &name_of(LEASE, id), Vec::new());
+            Ok::<_, Error>(())
+        };
+        loop {
+            self.store.sleep(LEASE_MS / 4).await;
+            // If the lease is lost, the upload fails at its end.
+            let _ = self.store.transact(renew).await;
+        }
+    }
+
+    /// Receives each chunk while the holders write the one before. Returns the size.
+    async fn upload<E: From<Error>>(
+        &self,
+        id: u128,
+        mut writers: Vec<u64>,
+        mut chunker: Chunker<impl Stream<Item = Result<Bytes, E>> + Unpin>,
+    ) -> Result<u64, E> {
+        let (majority, mut offset) = (writers.len() / 2 + 1, 0);
+        let (mut chunk, mut is_last) = chunker.next().await?;
+        while !is_last {
+            let (written, next) =
+                join(self.send_all(&writers, majority, (id, offset), chunk, false), chunker.next()).await;
+            (writers, (chunk, is_last), offset) = (written?, next?, offset + CHUNK_BYTES);
+        }
+        let writers = self.send_all(&writers, majority, (id, offset), chunk, true).await?;
+        self.seal(id, chunker.size, &writers).await?;
+        Ok(chunker.size)
+    }
+
+    /// Writes a chunk on some nodes, and returns those that have it.
+    async fn send_all(
+        &self,
+        nodes: &[u64],
+        majority: usize,
+        (id, offset): (u128, u64),
+        chunk: Bytes,
+        is_last: bool,
+    ) -> Result<Vec<u64>, Error> {
+        let send = async |&node| (node, self.send(node, id, offset, chunk.clone(), is_last).await);
+        let (mut calls, mut awaited) = (FuturesUnordered::from_iter(nodes.iter().map(send)), nodes.to_vec());
+        let (mut writers, mut causes) = (Vec::new(), Vec::new());
+        while !awaited.is_empty() {
+            let answer = if writers.len() < majority {
+                calls.next().await
+            } else if awaited.iter().all(|node| self.is_suspect(*node)) {
+                break;
+            } else {
+                self.within(STRAGGLER_MS, calls.next()).await.flatten()
+            };
+            let Some((node, result)) = answer else {
+                awaited.iter().for_each(|node| self.suspect(*node));
+                break;
+            };
+            awaited.retain(|other| *other != node);
+            result.map_or_else(|why| causes.push(why), |()| writers.push(node));
+        }
+        if writers.len() < majority { Err(no_majority(&causes)) } else { Ok(writers) }
+    }
+
+    /// Makes the nodes keep a blob, and makes sure that a majority of its current holders has it.
+    async fn seal(&self, id: u128, size: u64, writers: &[u64]) -> Result<(), Error> {
+        let record = async |transaction: &mut Transaction| {
+            read_lease(transaction, id).await?;
+            transaction.put(&key_of(id), &name_of(STORED, id), encode(&size));
+            Ok::<_, Error>(())
+        };
+        self.store.transact(record).await?;
+        // A pass for a later roster than this one sees the record. One for this roster may have missed it.
+        let holders = self.read_roster().await?.holders(id);
+        let mut copies = holders.iter().filter(|node| writers.contains(node)).count();
+        let (mut behind, mut causes) =
+            (Vec::from_iter(writers.iter().filter(|node| !holders.contains(node))), Vec::new());
+        for node in holders.iter().filter(|node| !writers.contains(node)) {
+            if copies <= holders.len() / 2
+                && self.copy(id, file_bytes(size), *node).await.map_err(|why| causes.push(why)).is_ok()
+            {
+                copies += 1;
+            } else {
+                behind.push(node);
+            }
+        }
+        if copies <= holders.len() / 2 {
+            return Err(no_majority(&causes));
+        }
+        let remind = |&node| Step::put(roster::KEY, &roster::name_of(roster::MISSED, node), encode(&id));
+        self.store.request(&Vec::from_iter(behind.into_iter().map(remind))).await.map(drop)
+    }
+}
