@@ -9,6 +9,7 @@ use std::time::SystemTime;
 
 use pinion_gateway::access::Open;
 use pinion_gateway::dynamodb::DynamoDb;
+use pinion_gateway::grpc::Grpc;
 use pinion_gateway::http::{Front, Observer};
 use pinion_gateway::memory::Memory;
 use pinion_gateway::sqs::Sqs;
@@ -34,6 +35,7 @@ async fn serve<S: Server>(
 
 async fn serve_protocol(name: &str, port: u16) -> Result<(), Box<dyn Error>> {
     match name {
+        "grpc" => serve(port, |store, users, observer| Grpc::new(store, users, observer)).await,
         "dynamodb" => {
             serve(port, |store, users, observer| {
                 Front::new(DynamoDb::new(store.clone()), store, users, observer)

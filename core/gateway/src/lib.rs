@@ -19,6 +19,8 @@ pub mod blobs;
 mod codec;
 #[cfg(feature = "dynamodb")]
 pub mod dynamodb;
+#[cfg(feature = "grpc")]
+pub mod grpc;
 pub mod http;
 pub mod memory;
 pub mod ordered;
