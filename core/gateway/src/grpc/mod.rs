@@ -13,6 +13,8 @@ pub mod kv;
 mod methods;
 mod standard;
 mod streaming;
+#[cfg(test)]
+mod tests;
 mod unary;
 mod wire;
 
