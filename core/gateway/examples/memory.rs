@@ -8,10 +8,12 @@ use std::rc::Rc;
 use std::time::SystemTime;
 
 use pinion_gateway::access::Open;
+use pinion_gateway::blobs::memory::Network;
 use pinion_gateway::dynamodb::DynamoDb;
 use pinion_gateway::grpc::Grpc;
 use pinion_gateway::http::{Front, Observer};
 use pinion_gateway::memory::Memory;
+use pinion_gateway::s3::S3;
 use pinion_gateway::sqs::Sqs;
 use pinion_gateway::{Server, Store};
 use tokio::task::{LocalSet, spawn_local};
@@ -39,6 +41,15 @@ async fn serve_protocol(name: &str, port: u16) -> Result<(), Box<dyn Error>> {
         "dynamodb" => {
             serve(port, |store, users, observer| {
                 Front::new(DynamoDb::new(store.clone()), store, users, observer)
+            })
+            .await
+        }
+        "s3" => {
+            serve(port, |store, users, observer| {
+                let blobs = Network::new(1).start(0, store.clone());
+                let background = blobs.clone();
+                spawn_local(async move { background.maintain().await });
+                S3::new(store, blobs, Vec::new(), users, observer)
             })
             .await
         }

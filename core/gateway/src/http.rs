@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use hyper::body::{Body as _, Incoming};
+use hyper::body::{Body, Incoming};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::server::conn::http1;
@@ -43,12 +43,45 @@ pub struct Front<S> {
     memory: Semaphore,
 }
 
-/// Whether the client has named this machine. A web page whose own name resolves to loopback has not.
-pub(crate) fn is_for_loopback(head: &Parts) -> bool {
+/// The host that a request names, in lowercase and without the port.
+pub(crate) fn host_of(head: &Parts) -> String {
     let host =
         head.headers.get(hyper::header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
-    let host = host.as_ref().map_or("", |host| host.host().trim_matches(['[', ']']));
-    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    host.as_ref().map_or("", |host| host.host().trim_matches(['[', ']'])).to_ascii_lowercase()
+}
+
+/// Whether the client has named this machine. A web page whose own name resolves to loopback has not.
+pub(crate) fn is_for_loopback(head: &Parts) -> bool {
+    let host = host_of(head);
+    host.rsplit('.').next() == Some("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// Answers the requests of one connection until it ends.
+pub(crate) async fn serve_connection<B, F>(
+    stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    respond: impl Fn(hyper::Request<Incoming>) -> F,
+) where
+    B: Body<Error: std::error::Error + Send + Sync> + 'static,
+    F: Future<Output = Result<hyper::Response<B>, Infallible>>,
+{
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
+    // hyper has answered a malformed request already.
+    let _ = builder.serve_connection(TokioIo::new(stream), service_fn(respond)).await;
+}
+
+/// Adds some bytes of a shared budget to what a request holds.
+pub(crate) fn reserve<'a>(
+    memory: &'a Semaphore,
+    held: &mut Option<SemaphorePermit<'a>>,
+    bytes: usize,
+) -> Result<(), Refusal> {
+    let permit = memory.try_acquire_many(bytes as u32).map_err(|_| Refusal::Overloaded)?;
+    match held {
+        Some(held) => held.merge(permit),
+        None => *held = Some(permit),
+    }
+    Ok(())
 }
 
 impl<S: Service> Front<S> {
@@ -104,11 +137,7 @@ impl<S: Service> Front<S> {
         while bytes.len() as u64 + body.size_hint().lower() <= S::BODY_BYTES_MAX as u64 {
             let Some(frame) = body.frame().await else { return Ok(bytes.into()) };
             let data = frame.map_err(|_| Refusal::Incomplete)?.into_data().unwrap_or_default();
-            let permit = self.memory.try_acquire_many(data.len() as u32).map_err(|_| Refusal::Overloaded)?;
-            match held {
-                Some(held) => held.merge(permit),
-                None => *held = Some(permit),
-            }
+            reserve(&self.memory, held, data.len())?;
             bytes.extend_from_slice(&data);
         }
         Err(Refusal::TooLarge(S::BODY_BYTES_MAX))
@@ -117,11 +146,7 @@ impl<S: Service> Front<S> {
 
 impl<S: Service> Server for Front<S> {
     async fn serve(self: Rc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static, is_secure: bool) {
-        let service = service_fn(move |request| self.clone().respond(request, is_secure));
-        let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
-        // hyper has answered a malformed request already.
-        let _ = builder.serve_connection(TokioIo::new(stream), service).await;
+        serve_connection(stream, move |request| self.clone().respond(request, is_secure)).await;
     }
 
     async fn maintain(&self) {

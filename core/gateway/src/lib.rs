@@ -24,6 +24,8 @@ pub mod grpc;
 pub mod http;
 pub mod memory;
 pub mod ordered;
+#[cfg(feature = "s3")]
+pub mod s3;
 pub mod service;
 pub mod signature;
 #[cfg(feature = "sqs")]

@@ -1,4 +1,4 @@
-//! Verifies AWS Signature Version 4 in the `Authorization` header.
+//! Verifies AWS Signature Version 4 in the `Authorization` header, in a presigned URL and in a chunked body.
 
 use chrono::NaiveDateTime;
 use hyper::header::AUTHORIZATION;
@@ -11,8 +11,10 @@ use crate::service::Refusal;
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// How far the time of a signature may be from the server's, in milliseconds.
 const SKEW_MS_MAX: u64 = 15 * 60_000;
+/// The longest life of a presigned URL, in seconds.
+const EXPIRES_MAX: i64 = 7 * 86_400;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
+pub(crate) const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
 
 /// What a request claims. Nothing in it is verified yet.
 #[derive(Debug)]
@@ -60,6 +62,45 @@ impl<'a> Signature<'a> {
             return Err(Refusal::Malformed("Authorization needs Credential, SignedHeaders and Signature"));
         };
         let time = head.headers.get("x-amz-date").and_then(|time| time.to_str().ok()).unwrap_or_default();
+        Self { key_id, scope, time, signed_headers, hex }.check(
+            head,
+            service,
+            now_ms,
+            SKEW_MS_MAX.cast_signed(),
+        )
+    }
+
+    /// The same for a presigned URL. `parameter` looks up the decoded query.
+    ///
+    /// # Errors
+    /// If it is malformed or expired.
+    pub fn of_url(
+        head: &Parts,
+        parameter: impl Fn(&str) -> Option<&'a str>,
+        service: &str,
+        now_ms: u64,
+    ) -> Result<Self, Refusal> {
+        let names = ["Algorithm", "Credential", "Date", "Expires", "SignedHeaders", "Signature"];
+        let [Some(ALGORITHM), Some(credential), Some(time), Some(expires), Some(signed_headers), Some(hex)] =
+            names.map(|name| parameter(&format!("X-Amz-{name}")))
+        else {
+            return Err(Refusal::Malformed("the URL lacks a parameter of AWS4-HMAC-SHA256"));
+        };
+        let Ok(seconds @ 0..=EXPIRES_MAX) = expires.parse() else {
+            return Err(Refusal::Malformed("X-Amz-Expires must be at most 604800 seconds"));
+        };
+        let (key_id, scope) = credential.split_once('/').unwrap_or_default();
+        Self { key_id, scope, time, signed_headers, hex }.check(head, service, now_ms, seconds * 1000)
+    }
+
+    /// Whether a header is among the signed ones.
+    #[must_use]
+    pub fn covers(&self, header: &str) -> bool {
+        self.signed_headers.split(';').any(|signed| signed == header)
+    }
+
+    fn check(self, head: &Parts, service: &str, now_ms: u64, age_ms_max: i64) -> Result<Self, Refusal> {
+        let Self { scope, time, signed_headers, .. } = self;
         let parsed = NaiveDateTime::parse_from_str(time, "%Y%m%dT%H%M%SZ");
         let signed_ms = parsed
             .map_err(|_| Refusal::Malformed("X-Amz-Date is missing or malformed"))?
@@ -73,26 +114,24 @@ impl<'a> Signature<'a> {
             return Err(Refusal::Malformed("the SignedHeaders must be sorted and distinct"));
         }
         // An unsigned header could turn the request into another operation.
-        let is_signed = |name: &str| signed_headers.split(';').any(|signed| signed == name);
-        if !is_signed("host") || head.headers.contains_key("x-amz-target") && !is_signed("x-amz-target") {
+        if !self.covers("host") || head.headers.contains_key("x-amz-target") && !self.covers("x-amz-target") {
             return Err(Refusal::Malformed("Host and X-Amz-Target must be among the SignedHeaders"));
         }
-        if signed_ms.abs_diff(now_ms.cast_signed()) > SKEW_MS_MAX {
+        if !(-SKEW_MS_MAX.cast_signed()..=age_ms_max).contains(&(now_ms.cast_signed() - signed_ms)) {
             return Err(Refusal::Expired);
         }
-        Ok(Self { key_id, scope, time, signed_headers, hex })
+        Ok(self)
     }
 
-    fn canonical_request(&self, head: &Parts, body: &[u8]) -> Vec<u8> {
+    fn canonical_request(&self, head: &Parts, path: &str, query: &str, body_hash: &str) -> Vec<u8> {
         let encode =
             |text: &str| percent_encode(&Vec::from_iter(percent_decode_str(text)), RESERVED).to_string();
-        let pairs = head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+        let pairs = query.split('&').filter(|pair| !pair.is_empty() && !pair.starts_with("X-Amz-Signature="));
         let mut query: Vec<[String; 2]> = pairs
             .map(|pair| <[&str; 2]>::from(pair.split_once('=').unwrap_or((pair, ""))).map(encode))
             .collect();
         query.sort();
         let query = query.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&");
-        let path = percent_encode(head.uri.path().as_bytes(), RESERVED_IN_PATH);
         let mut canonical = format!("{}\n{path}\n{query}\n", head.method).into_bytes();
         for name in self.signed_headers.split(';') {
             let values = head.headers.get_all(name).iter().map(|value| {
@@ -102,7 +141,7 @@ impl<'a> Signature<'a> {
             canonical
                 .extend([name.as_bytes(), b":", &values.collect::<Vec<_>>().join(&b','), b"\n"].concat());
         }
-        canonical.extend(format!("\n{}\n{}", self.signed_headers, sha256(body)).as_bytes());
+        canonical.extend(format!("\n{}\n{body_hash}", self.signed_headers).as_bytes());
         canonical
     }
 
@@ -111,18 +150,71 @@ impl<'a> Signature<'a> {
     /// # Errors
     /// If it does not match.
     pub fn verify(&self, head: &Parts, body: &[u8], secret: &str) -> Result<(), Refusal> {
+        let path = percent_encode(head.uri.path().as_bytes(), RESERVED_IN_PATH).to_string();
+        let request =
+            self.canonical_request(head, &path, head.uri.query().unwrap_or_default(), &sha256(body));
+        self.chain(secret).verify("", &sha256(&request), self.hex)
+    }
+
+    /// The same by the rules of S3: the path is encoded once, and the client states the hash of the body.
+    ///
+    /// # Errors
+    /// If it does not match.
+    pub fn verify_head(&self, head: &Parts, body_hash: &str, secret: &str) -> Result<Chain, Refusal> {
+        let (mut chain, path) = (self.chain(secret), head.uri.path());
+        let query = head.uri.query().unwrap_or_default().replace('+', "%20");
+        let mut verify = |path: &str| {
+            chain.verify("", &sha256(&self.canonical_request(head, path, &query, body_hash)), self.hex)
+        };
+        // A browser or a proxy may have changed which characters are encoded.
+        verify(path).or_else(|_| {
+            verify(&percent_encode(&Vec::from_iter(percent_decode_str(path)), RESERVED_IN_PATH).to_string())
+        })?;
+        Ok(chain)
+    }
+
+    fn chain(&self, secret: &str) -> Chain {
         let key_of = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
         let derive = |key, part: &str| key_of(hmac::sign(&key, part.as_bytes()).as_ref());
         let key = self.scope.split('/').fold(key_of(format!("AWS4{secret}").as_bytes()), derive);
-        let signed = format!(
-            "{ALGORITHM}\n{}\n{}\n{}",
-            self.time,
-            self.scope,
-            sha256(&self.canonical_request(head, body))
-        );
+        Chain { key, time_and_scope: format!("{}\n{}", self.time, self.scope), previous: String::new() }
+    }
+}
+
+/// Verifies the signatures in a chunked body. Each covers the one before, and the first that of the request.
+pub struct Chain {
+    key: hmac::Key,
+    time_and_scope: String,
+    previous: String,
+}
+
+impl Chain {
+    fn verify(&mut self, suffix: &str, hashes: &str, hex: &str) -> Result<(), Refusal> {
+        let signed = format!("{ALGORITHM}{suffix}\n{}\n{hashes}", self.time_and_scope);
         let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-        let tag: Vec<u8> = self.hex.as_bytes().chunks(2).map(byte).collect::<Option<_>>().unwrap_or_default();
-        hmac::verify(&key, signed.as_bytes(), &tag).map_err(|_| Refusal::WrongSignature)
+        let tag: Vec<u8> = hex.as_bytes().chunks(2).map(byte).collect::<Option<_>>().unwrap_or_default();
+        hex.clone_into(&mut self.previous);
+        hmac::verify(&self.key, signed.as_bytes(), &tag).map_err(|_| Refusal::WrongSignature)
+    }
+
+    /// Checks the signature of the next chunk, which has this SHA-256.
+    ///
+    /// # Errors
+    /// If it does not match.
+    pub fn verify_chunk(&mut self, hash: &[u8], signature: &str) -> Result<(), Refusal> {
+        self.verify("-PAYLOAD", &format!("{}\n{}\n{}", self.previous, sha256(b""), hex(hash)), signature)
+    }
+
+    /// Checks the signature of the line after the last chunk.
+    ///
+    /// # Errors
+    /// If it does not match.
+    pub fn verify_trailer(&mut self, line: &str, signature: &str) -> Result<(), Refusal> {
+        self.verify(
+            "-TRAILER",
+            &format!("{}\n{}", self.previous, sha256(format!("{line}\n").as_bytes())),
+            signature,
+        )
     }
 }
 

@@ -1,0 +1,188 @@
+//! The S3 gateway. `docs/internals/s3.md` describes the design and the stored format.
+//!
+//! | Invariant | Kept by |
+//! |---|---|
+//! | An object is one record, so its reads and writes are linearizable. | `layout` |
+//! | A blob is claimed and released in the transactions that store and drop its reference. | `write`, `multipart` |
+//! | A body is committed only after its length, checksums and signatures are verified. | `payload` |
+//! | A write is acknowledged only if its bucket still exists after the commit. | `catalog` |
+//! | A parameter or `x-amz-` header that the operation does not know is refused. | `operation` |
+
+mod auth;
+mod buckets;
+mod catalog;
+mod checksum;
+mod chunked;
+mod conditions;
+mod copy;
+mod fault;
+mod layout;
+mod list;
+mod multipart;
+mod operation;
+mod payload;
+mod read;
+mod reply;
+mod request;
+mod sweep;
+mod write;
+mod xml;
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_util::future::{Either, FutureExt as _, LocalBoxFuture, join, select};
+use hyper::body::Incoming;
+use hyper::http::request::Parts;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::access::Directory;
+use crate::blobs::Blobs;
+use crate::http::{BODIES_BYTES_MAX, Observer, serve_connection};
+use crate::ordered::Ordered;
+use crate::{Server, Store};
+use catalog::Catalog;
+use fault::Result;
+use operation::Operation;
+use payload::{Payload, Source};
+pub use reply::Body;
+use reply::Reply;
+use request::Request;
+
+/// The S3 gateway of one node.
+pub struct S3 {
+    /// The keyspace of objects, uploads and parts.
+    pub ordered: Rc<Ordered>,
+    store: Store,
+    blobs: Rc<Blobs>,
+    catalog: Catalog,
+    /// The longest comes first.
+    domains: Vec<String>,
+    directory: Box<dyn Directory>,
+    observer: Observer,
+    /// The budget for XML bodies, in bytes.
+    memory: Semaphore,
+}
+
+/// The result of `work`, unless it takes too long.
+async fn within<T>(store: &Store, millis: u64, work: impl Future<Output = T>) -> Option<T> {
+    // Work that is ready needs no timer.
+    match select(pin!(work), pin!(async { store.sleep(millis).await })).await {
+        Either::Left((result, _)) => Some(result),
+        Either::Right(_) => None,
+    }
+}
+
+impl S3 {
+    /// A host name of the form `BUCKET.DOMAIN` addresses a bucket, for `localhost` and each of `domains`.
+    /// The caller runs [`Blobs::maintain`].
+    pub fn new(
+        store: Store,
+        blobs: Rc<Blobs>,
+        mut domains: Vec<String>,
+        directory: Box<dyn Directory>,
+        observer: Observer,
+    ) -> Rc<Self> {
+        domains.push("localhost".to_owned());
+        domains.iter_mut().for_each(|domain| domain.make_ascii_lowercase());
+        domains.sort_by_key(|domain| std::cmp::Reverse(domain.len()));
+        let (catalog, ordered) = (Catalog::new(store.clone()), Ordered::new(store, "s3"));
+        let (store, memory) = (ordered.store(), Semaphore::new(BODIES_BYTES_MAX));
+        Rc::new(Self { ordered, store, blobs, catalog, domains, directory, observer, memory })
+    }
+
+    /// Authenticates and answers a request. It needs no socket and no runtime, and does not call the observer.
+    pub async fn handle<B>(self: &Rc<Self>, request: hyper::Request<B>) -> hyper::Response<Body>
+    where
+        B: hyper::body::Body<Data = Bytes> + 'static,
+    {
+        let (head, body) = request.into_parts();
+        let source = Source::new(self.store.clone(), &head, body);
+        self.answer(head, source).await.1
+    }
+
+    async fn respond(
+        self: Rc<Self>,
+        request: hyper::Request<Incoming>,
+    ) -> Result<hyper::Response<Body>, Infallible> {
+        let (begun, (head, body)) = (Instant::now(), request.into_parts());
+        let source = Source::new(self.store.clone(), &head, body);
+        let (operation, response) = self.answer(head, source).await;
+        (self.observer)(operation, response.status().as_u16(), begun.elapsed());
+        Ok(response)
+    }
+
+    /// The name of the operation, and the response.
+    fn answer(
+        self: &Rc<Self>,
+        head: Parts,
+        mut source: Source,
+    ) -> LocalBoxFuture<'_, (&'static str, hyper::Response<Body>)> {
+        Box::pin(async move {
+            let (mut name, is_head) = ("Unknown", head.method == hyper::Method::HEAD);
+            let work = async {
+                let mut request = Request::parse(head, &self.domains)?;
+                let entry = operation::find(&request)?;
+                name = entry.name;
+                let chain = self.authenticate(&mut request)?;
+                entry.authorize(&request)?;
+                entry.check(&request)?;
+                let payload = Payload::new(&mut source, &request, entry.operation, chain)?;
+                self.dispatch(entry.operation, &Rc::new(request), payload).await
+            };
+            let mut reply = work.await.unwrap_or_else(Reply::from);
+            if !source.drain().await {
+                reply = reply.header("connection", "close");
+            }
+            if is_head {
+                reply = reply.body(Body::default());
+            }
+            (name, reply.header("x-amz-request-id", format!("{:016X}", self.store.random_below(u64::MAX))).0)
+        })
+    }
+
+    fn dispatch<'a>(
+        self: &'a Rc<Self>,
+        operation: Operation,
+        request: &'a Rc<Request>,
+        payload: Payload<'a>,
+    ) -> LocalBoxFuture<'a, Result<Reply>> {
+        use Operation::*;
+        match operation {
+            ListBuckets => self.list_buckets(request).boxed_local(),
+            CreateBucket => self.create_bucket(request, payload).boxed_local(),
+            DeleteBucket => self.delete_bucket(request).boxed_local(),
+            PutBucketAcl => self.put_bucket_acl(request, payload).boxed_local(),
+            HeadBucket | GetBucketAcl | GetBucketLocation | GetBucketVersioning | GetObjectAcl
+            | GetObjectTagging => self.describe(request, operation).boxed_local(),
+            ListObjects | ListObjectsV2 => {
+                self.list_objects(request, operation == ListObjectsV2).boxed_local()
+            }
+            ListMultipartUploads => self.list_uploads(request).boxed_local(),
+            ListParts => self.list_parts(request).boxed_local(),
+            GetObject | HeadObject => self.get_object(request, operation == GetObject).boxed_local(),
+            PutObject => self.put_object(request, payload).boxed_local(),
+            DeleteObject => self.delete_object(request).boxed_local(),
+            DeleteObjects => self.delete_objects(request, payload).boxed_local(),
+            CopyObject | UploadPartCopy => self.clone().copy(request.clone(), operation).boxed_local(),
+            CreateMultipartUpload => self.create_upload(request).boxed_local(),
+            UploadPart => self.upload_part(request, payload).boxed_local(),
+            CompleteMultipartUpload => self.complete_upload(request, payload).boxed_local(),
+            AbortMultipartUpload => self.abort_upload(request).boxed_local(),
+        }
+    }
+}
+
+impl Server for S3 {
+    async fn serve(self: Rc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static, _: bool) {
+        serve_connection(stream, move |request| self.clone().respond(request)).await;
+    }
+
+    async fn maintain(&self) {
+        join(self.ordered.maintain(), self.sweep()).await;
+    }
+}

@@ -1,0 +1,143 @@
+//! The table of operations: how each is addressed, who may call it, and what it accepts.
+
+use super::fault::{Code, Fault, Result};
+use super::request::{Request, check_version};
+use crate::access::Right::{self, Manage, Read, Write};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    Service,
+    Bucket,
+    Object,
+    /// An object, with a source to copy from.
+    Copy,
+}
+
+pub struct Entry {
+    pub operation: Operation,
+    pub name: &'static str,
+    method: &'static str,
+    target: Target,
+    /// The parameter that selects it, if any.
+    selector: &'static str,
+    /// `None` if the operation decides by the bucket.
+    right: Option<Right>,
+    parameters: &'static str,
+    /// Lists of headers, without `x-amz-`. A final `*` matches any text.
+    headers: &'static [&'static str],
+}
+
+macro_rules! operations {
+    ($($name:ident: $method:ident $target:ident $selector:literal, $right:expr, $parameters:expr, $headers:expr;)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Operation { $($name),* }
+
+        /// The first entry that matches applies.
+        const ENTRIES: &[Entry] = &[$(Entry {
+            operation: Operation::$name,
+            name: stringify!($name),
+            method: stringify!($method),
+            target: Target::$target,
+            selector: $selector,
+            right: $right,
+            parameters: $parameters,
+            headers: &$headers,
+        }),*];
+    };
+}
+
+/// These headers do not change what an operation does.
+const COMMON: &str = "date content-sha256 user-agent api-version security-token te";
+const BODY: &str = "decoded-content-length trailer sdk-checksum-algorithm checksum-algorithm \
+    checksum-crc32 checksum-crc32c checksum-crc64nvme checksum-sha1 checksum-sha256";
+const NEW: &str = "meta-* acl storage-class";
+const IF: &str = "if-match if-none-match";
+const SOURCE: &str = "copy-source copy-source-if-match copy-source-if-none-match \
+    copy-source-if-modified-since copy-source-if-unmodified-since";
+const GET_HEADERS: &str = "if-modified-since if-unmodified-since if-range checksum-mode";
+const GET_PARAMETERS: &str = "versionId partNumber response-cache-control response-content-disposition \
+    response-content-encoding response-content-language response-content-type response-expires";
+
+operations! {
+    ListBuckets: GET Service "", None, "prefix max-buckets continuation-token", [];
+    GetBucketAcl: GET Bucket "acl", Some(Read), "", [];
+    GetBucketLocation: GET Bucket "location", None, "", [];
+    GetBucketVersioning: GET Bucket "versioning", Some(Read), "", [];
+    ListMultipartUploads: GET Bucket "uploads", Some(Read),
+        "prefix delimiter encoding-type max-uploads key-marker upload-id-marker", [];
+    ListObjectsV2: GET Bucket "list-type", None,
+        "prefix delimiter encoding-type max-keys continuation-token start-after fetch-owner", [];
+    ListObjects: GET Bucket "", None, "prefix delimiter encoding-type max-keys marker", [];
+    HeadBucket: HEAD Bucket "", None, "", [];
+    PutBucketAcl: PUT Bucket "acl", Some(Manage), "", [BODY, "acl"];
+    CreateBucket: PUT Bucket "", Some(Manage), "", [BODY, "acl bucket-object-lock-enabled"];
+    DeleteBucket: DELETE Bucket "", Some(Manage), "", [];
+    DeleteObjects: POST Bucket "delete", Some(Write), "", [BODY];
+    GetObjectAcl: GET Object "acl", Some(Read), "versionId", [];
+    GetObjectTagging: GET Object "tagging", None, "versionId", [];
+    ListParts: GET Object "uploadId", Some(Read), "max-parts part-number-marker", [];
+    GetObject: GET Object "", None, GET_PARAMETERS, [IF, GET_HEADERS];
+    HeadObject: HEAD Object "", None, GET_PARAMETERS, [IF, GET_HEADERS];
+    UploadPartCopy: PUT Copy "uploadId", Some(Write), "partNumber", [SOURCE, "copy-source-range"];
+    CopyObject: PUT Copy "", Some(Write), "",
+        [SOURCE, NEW, IF, "metadata-directive tagging-directive checksum-algorithm"];
+    UploadPart: PUT Object "uploadId", Some(Write), "partNumber", [BODY];
+    PutObject: PUT Object "", Some(Write), "", [BODY, NEW, IF];
+    CreateMultipartUpload: POST Object "uploads", Some(Write), "", [NEW, "checksum-algorithm checksum-type"];
+    CompleteMultipartUpload: POST Object "uploadId", Some(Write), "", [BODY, IF, "checksum-type mp-object-size"];
+    AbortMultipartUpload: DELETE Object "uploadId", Some(Write), "", [];
+    DeleteObject: DELETE Object "", Some(Write), "versionId", ["if-match"];
+}
+
+pub fn find(request: &Request) -> Result<&'static Entry> {
+    let target = match request.header("x-amz-copy-source").or(request.parameter("x-amz-copy-source")) {
+        _ if request.bucket.is_empty() => Target::Service,
+        _ if request.key.is_empty() => Target::Bucket,
+        Some(_) => Target::Copy,
+        None => Target::Object,
+    };
+    let method = request.head.method.as_str();
+    let matches = |entry: &&Entry| {
+        (entry.method, entry.target) == (method, target)
+            && (entry.selector.is_empty() || request.query.contains_key(entry.selector))
+    };
+    ENTRIES.iter().find(matches).ok_or_else(|| match method {
+        "POST" if target != Target::Service => Fault::unsupported("This POST operation"),
+        "OPTIONS" => Fault::unsupported("CORS"),
+        _ => Code::MethodNotAllowed.with("The method is not allowed for this resource"),
+    })
+}
+
+fn is_listed(list: &str, name: &str) -> bool {
+    list.split(' ').any(|word| word.strip_suffix('*').map_or(word == name, |prefix| name.starts_with(prefix)))
+}
+
+impl Entry {
+    pub fn authorize(&self, request: &Request) -> Result<()> {
+        self.right.map_or(Ok(()), |right| request.require(right, &request.bucket))
+    }
+
+    /// Refuses what the operation would ignore. That includes the selectors of all unknown operations.
+    pub fn check(&self, request: &Request) -> Result<()> {
+        for name in request.query.keys() {
+            if name != self.selector && name != "x-id" && !is_listed(self.parameters, name) {
+                return Err(Fault::unsupported(&format!("The parameter or subresource {name:?}")));
+            }
+        }
+        for name in request.head.headers.keys().map(|name| name.as_str()) {
+            let short = match name.strip_prefix("x-amz-") {
+                Some(short) if short.starts_with("if-") => name,
+                Some(short) => short,
+                None if name.starts_with("if-") || name == "content-range" => name,
+                None => continue,
+            };
+            if !self.headers.iter().chain([&COMMON]).any(|list| is_listed(list, short)) {
+                return Err(Fault::unsupported(&format!("The header {name} of {}", self.name)));
+            }
+            if !short.starts_with("meta-") && request.head.headers.get_all(name).iter().nth(1).is_some() {
+                return Err(Code::InvalidArgument.with(format!("The header {name} is repeated")));
+            }
+        }
+        check_version(request.parameter("versionId"))
+    }
+}
