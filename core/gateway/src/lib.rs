@@ -34,3 +34,7 @@ pub mod store;
 
 pub use service::{Server, Service};
 pub use store::{Host, Store};
+
+/// The keys that list the tables, the buckets and the queues, each with the byte that precedes their names.
+pub const CATALOGS: [(&[u8], u8); 3] =
+    [(b"dynamodb/catalog", b'n'), (b"s3:buckets", b'b'), (b"sqs:catalog", b'q')];

@@ -39,24 +39,35 @@ impl Blobs {
     }
 
     async fn collect_kind(&self, key: &[u8], kind: Kind) -> Result<(), Error> {
-        let mut range = Range::prefixed(key, &[kind], BATCH as u32);
+        let (mut range, mut known) = (Range::prefixed(key, &[kind], BATCH as u32), None);
         loop {
             let mut page = self.store.read(range.clone()).await?;
             let Some((last, _)) = page.last() else { return Ok(()) };
             range.from = [last, &[0][..]].concat();
-            let age_ms = match kind {
-                LEASE => LEASE_MS,
-                TOMBSTONE => self.options.grace_ms,
-                _ => 0,
+            let due_ms = match known {
+                Some(due_ms) => due_ms,
+                None => *known.insert(self.due_before_ms(kind).await?),
             };
-            let now_ms = millis_of(self.store.timestamp().await?);
-            page.retain(|(name, _)| millis_of(timestamp_of(name)) + age_ms <= now_ms);
+            page.retain(|(name, _)| millis_of(timestamp_of(name)) < due_ms);
             match kind {
                 _ if page.is_empty() => {}
                 TOMBSTONE => self.delete_files(key, page).await?,
                 _ => self.leave_tombstones(key, kind, page).await?,
             }
         }
+    }
+
+    /// The records of a kind that are older than this are due.
+    async fn due_before_ms(&self, kind: Kind) -> Result<u64, Error> {
+        let now_ms = millis_of(self.store.timestamp().await?);
+        Ok(match kind {
+            LEASE => now_ms.saturating_sub(LEASE_MS),
+            TOMBSTONE => {
+                let pinned_ms = self.cluster.oldest_snapshot().await?.map_or(u64::MAX, millis_of);
+                now_ms.saturating_sub(self.options.grace_ms).min(pinned_ms)
+            }
+            _ => now_ms,
+        })
     }
 
     /// The first phase. It fails if a lease was renewed or claimed meanwhile.
@@ -81,8 +92,8 @@ impl Blobs {
 
     /// The second phase. A node that misses the call deletes its file in its next pass.
     async fn delete_files(&self, key: &[u8], tombstones: Vec<Record>) -> Result<(), Error> {
-        let (oldest, mut steps) = (self.cluster.oldest_snapshot().await?.unwrap_or(u64::MAX), Vec::new());
-        for (name, _) in tombstones.iter().filter(|(name, _)| timestamp_of(name) < oldest) {
+        let mut steps = Vec::new();
+        for (name, _) in &tombstones {
             let id = id_of(name)?;
             let holders = self.roster().holders(id).into_iter().filter(|node| !self.is_suspect(*node));
             join_all(holders.map(|node| self.call(node, Verb::Delete, id, 0..0, Bytes::new()))).await;

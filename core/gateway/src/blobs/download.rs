@@ -11,10 +11,16 @@ use super::peer::Verb;
 use super::{Blob, Blobs};
 use crate::store::Error;
 
-/// The chunks that a download reads at a time.
-const READ_AHEAD: usize = 2;
 /// An error names the causes of this many nodes.
 const CAUSES_MAX: usize = 3;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CopyError {
+    #[error("{0}")]
+    Read(String),
+    #[error("{0}")]
+    Write(String),
+}
 
 /// One of the downloads of a node.
 struct Download {
@@ -55,9 +61,8 @@ impl Blobs {
                 Ok(plain.slice(start.saturating_sub(first) as usize..plain.len().min((end - first) as usize)))
             }
         };
-        Ok(stream::iter(chunks(start / FRAME_BYTES * STORED_FRAME_BYTES..frames_end))
-            .map(read)
-            .buffered(READ_AHEAD))
+        // A read ahead would not be polled while the client pauses, and would hold on to a disk thread.
+        Ok(stream::iter(chunks(start / FRAME_BYTES * STORED_FRAME_BYTES..frames_end)).then(read))
     }
 
     /// Reads up to one chunk of a file as it is stored.
@@ -88,10 +93,12 @@ impl Blobs {
     }
 
     /// Gives a node a copy of a file. Each chunk may come from another node, or from its own damaged copy.
-    pub(super) async fn copy(&self, id: u128, file_bytes: u64, node: u64) -> Result<(), String> {
+    pub(super) async fn copy(&self, id: u128, file_bytes: u64, node: u64) -> Result<(), CopyError> {
         for chunk in chunks(0..file_bytes) {
-            self.send(node, id, chunk.start, self.fetch(id, chunk.clone()).await?, chunk.end == file_bytes)
-                .await?;
+            let bytes = self.fetch(id, chunk.clone()).await.map_err(CopyError::Read)?;
+            self.send(node, id, chunk.start, bytes, chunk.end == file_bytes)
+                .await
+                .map_err(CopyError::Write)?;
         }
         Ok(())
     }

@@ -32,6 +32,8 @@ pub(super) const RELEASED: Kind = b'r';
 pub(super) const LEASE: Kind = b'u';
 /// A blob whose files are about to be deleted.
 pub(super) const TOMBSTONE: Kind = b'x';
+/// Each shard has this record, unless a forced recovery has emptied it. Its files may still have references then.
+pub(super) const SENTINEL: &[u8] = b"s";
 
 pub(super) const fn section_of(id: u128) -> u8 {
     id.to_be_bytes()[0]

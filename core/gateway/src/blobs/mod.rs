@@ -113,7 +113,7 @@ pub struct Blobs {
     pass_version: Cell<Option<u64>>,
     /// The local files that could not be read.
     damaged: RefCell<BTreeSet<u128>>,
-    /// When a call to a node last failed or was slow.
+    /// When a call to a node last timed out.
     suspects: RefCell<BTreeMap<u64, u64>>,
     uploads: Semaphore,
     downloads: Semaphore,

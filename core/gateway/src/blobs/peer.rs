@@ -12,8 +12,8 @@ use crate::codec::{decode, encode, stored};
 /// The longest head, body or answer of a call.
 pub const MESSAGE_BYTES_MAX: usize = CHUNK_BYTES as usize;
 const CALL_TIMEOUT_MS: u64 = 10_000;
-/// For this long after a failure, a node is asked last, and no upload waits for it without need.
-const SUSPECT_MS: u64 = 5000;
+/// After a timeout, a node is asked last for this long, or until a call to it succeeds.
+const SUSPECT_MS: u64 = 60_000;
 /// The most damaged files that wait for a repair. The scrubber finds further ones again.
 const DAMAGED_MAX: usize = 10_000;
 
@@ -139,6 +139,9 @@ impl Blobs {
             self.suspect(node);
             Err("it does not answer".to_owned())
         });
+        if answer.is_ok() {
+            self.suspects.borrow_mut().remove(&node);
+        }
         answer.map_err(|why| format!("node {node:012x}: {why}"))
     }
 

@@ -6,7 +6,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::format::{LEASE, STORED, TOMBSTONE, chunks, file_bytes_of, id_of, record_of, shard_key};
+use super::download::CopyError;
+use super::format::{
+    LEASE, SENTINEL, SHARDS, STORED, TOMBSTONE, chunks, file_bytes_of, id_of, key_of, record_of, section_of,
+    shard_key,
+};
 use super::peer::Verb;
 use super::roster::{self, POLL_MS, Pass, Roster};
 use super::{Blobs, File};
@@ -21,10 +25,6 @@ const RETRY_POLLS_MAX: u64 = 32;
 const SCRUB_CHUNK_MS: u64 = 125;
 /// It pauses this long before each of the 256 sections, so a round takes at least 4 hours.
 const SCRUB_SECTION_MS: u64 = 60_000;
-
-fn unavailable(error: std::io::Error) -> Error {
-    Error::Unavailable(error.to_string())
-}
 
 impl Blobs {
     pub(super) async fn repair(&self) {
@@ -46,7 +46,8 @@ impl Blobs {
             retry_polls = if is_done { 1 } else { (retry_polls * 2).min(RETRY_POLLS_MAX) };
             for _ in 0..if is_done { IDLE_POLLS } else { retry_polls } {
                 self.store.sleep(POLL_MS).await;
-                if self.roster().clean_pass(node) != clean || is_done && !self.damaged.borrow().is_empty() {
+                let has_work = self.roster().clean_pass(node) != clean || !self.damaged.borrow().is_empty();
+                if self.roster().head.version != clean.version || is_done && has_work {
                     break;
                 }
             }
@@ -70,39 +71,50 @@ impl Blobs {
     /// Copies what this node lacks, deletes what it need not have, and publishes the result.
     async fn pass(&self, roster: &Roster) -> Result<Pass, Error> {
         let (node, mut cause) = (self.options.node, None);
-        let mut pass = roster.clean_pass(node);
+        let (mut pass, name) = (roster.clean_pass(node), roster::name_of(roster::PASS, node));
+        if self.pass_version.get().is_none() {
+            // Files may have gone while the node was stopped.
+            self.store.request(&[Step::delete(roster::KEY, &name)]).await?;
+        }
         self.pass_version.set(Some(pass.version));
         for section in 0..=u8::MAX {
             // In this order, an upload that ends meanwhile does not look missing.
             let kept = self.kept_in(section).await?;
-            let mut files = self.volume.list(section).await.map_err(unavailable)?;
+            // The files of a section that cannot be listed count as missing.
+            let mut files = self.volume.list(section).await.unwrap_or_default();
             let is_needed = |id: &u128| kept.contains_key(id) && roster.holders(*id).contains(&node);
-            self.damaged.borrow_mut().retain(|id| super::format::section_of(*id) != section || is_needed(id));
+            self.damaged.borrow_mut().retain(|id| section_of(*id) != section || is_needed(id));
+            let mut is_writable = true;
             for (id, file_bytes) in kept {
                 let (holders, is_here) = (roster.holders(id), files.remove(&(id, true)));
-                if holders.contains(&node) {
-                    if !is_here || self.damaged.borrow().contains(&id) {
-                        match self.copy(id, file_bytes, node).await {
-                            Ok(()) => drop(self.damaged.borrow_mut().remove(&id)),
-                            Err(why) => (pass.missing, cause) = (pass.missing + 1, Some(why)),
+                let is_lacking = !is_here || self.damaged.borrow().contains(&id);
+                if !holders.contains(&node) {
+                    let is_gone = !is_here
+                        || self.is_confirmed(id, file_bytes, &holders).await
+                            && self.volume.delete((id, true)).await.is_ok();
+                    pass.surplus += u64::from(!is_gone);
+                } else if is_lacking && !is_writable {
+                    pass.missing += 1;
+                } else if is_lacking {
+                    match self.copy(id, file_bytes, node).await {
+                        Ok(()) => drop(self.damaged.borrow_mut().remove(&id)),
+                        Err(why) => {
+                            is_writable = matches!(why, CopyError::Read(_));
+                            (pass.missing, cause) = (pass.missing + 1, Some(why));
                         }
                     }
-                } else if is_here && self.is_confirmed(id, file_bytes, &holders).await {
-                    self.volume.delete((id, true)).await.map_err(unavailable)?;
-                } else if is_here {
-                    pass.surplus += 1;
                 }
             }
             for file in files {
-                self.delete_if_orphan(file).await?;
+                if self.is_orphan(file).await? && self.volume.delete(file).await.is_err() {
+                    pass.surplus += 1;
+                }
             }
         }
         if let Some(cause) = cause {
             tracing::warn!("this node lacks {} object files, and will try again: {cause}", pass.missing);
         }
-        self.store
-            .request(&[Step::put(roster::KEY, &roster::name_of(roster::PASS, node), encode(&pass))])
-            .await?;
+        self.store.request(&[Step::put(roster::KEY, &name, encode(&pass))]).await?;
         Ok(pass)
     }
 
@@ -121,13 +133,23 @@ impl Blobs {
     }
 
     /// Only an upload needs a partial file, because the copies of this pass have ended.
-    async fn delete_if_orphan(&self, (id, is_complete): File) -> Result<(), Error> {
-        let kinds: &[_] = if is_complete { &[LEASE, STORED, TOMBSTONE] } else { &[LEASE] };
-        let reads = Vec::from_iter(kinds.iter().map(|&kind| Step::Read(record_of(kind, id))));
-        if self.store.request(&reads).await?.iter().all(Vec::is_empty) {
-            self.volume.delete((id, is_complete)).await.map_err(unavailable)?;
+    async fn is_orphan(&self, (id, is_complete): File) -> Result<bool, Error> {
+        let ranges = [LEASE, STORED, TOMBSTONE].map(|kind| record_of(kind, id));
+        let reads =
+            Vec::from_iter(ranges.into_iter().chain([Range::one(&key_of(id), SENTINEL)]).map(Step::Read));
+        let found =
+            Vec::from_iter(self.store.request(&reads).await?.iter().map(|records| !records.is_empty()));
+        Ok(if is_complete { found == [false, false, false, true] } else { !found[0] })
+    }
+
+    /// The steps that write each [`SENTINEL`]. There are none if files show that earlier records were lost.
+    pub(super) async fn sentinels(&self) -> Vec<Step> {
+        for section in 0..=u8::MAX {
+            if !self.volume.list(section).await.is_ok_and(|files| files.is_empty()) {
+                return Vec::new();
+            }
         }
-        Ok(())
+        (0..SHARDS).map(|shard| Step::put(&shard_key(shard), SENTINEL, Vec::new())).collect()
     }
 
     /// Reads all local files, slowly, so that damage is repaired while other copies exist.

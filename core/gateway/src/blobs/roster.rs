@@ -188,6 +188,9 @@ impl Blobs {
         if is_member(node) && roster.addresses.get(&node) != Some(&self.options.address) {
             steps.push(Step::put(KEY, &name_of(ADDRESS, node), encode(&self.options.address)));
         }
+        if head.version == 0 {
+            steps.extend(self.sentinels().await);
+        }
         let is_newer = view.age > head.view.age && view.placement != head.view.placement;
         if head.version == 0 || view.cluster != head.view.cluster || is_newer {
             let stored = Vec::from_iter((head.version > 0).then(|| (vec![HEAD], encode(head))));

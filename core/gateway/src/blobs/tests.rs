@@ -360,3 +360,45 @@ fn fuzzed_calls_change_no_file() {
         assert!(*world.network.files.borrow() == files);
     });
 }
+
+#[test]
+fn files_outlast_the_loss_of_their_records() {
+    run(async {
+        let mut world = World::new(10, 1).await;
+        let blob = world.put(&world.any(), 10, 0).await.unwrap();
+        world.memory = Memory::new(11);
+        world.start(0);
+        world.memory.sleep(MINUTE).await;
+        assert!(is_readable(&world.any(), &blob).await);
+    });
+}
+
+#[test]
+fn a_node_that_restarts_without_its_files_is_behind_while_it_copies() {
+    run(async {
+        let world = World::new(12, 3).await;
+        let blob = world.put(&world.any(), 10, 0).await.unwrap();
+        world.network.files.borrow_mut().retain(|(node, _), _| *node != 2);
+        world.network.latency_ms.set(100);
+        world.start(2);
+        world.memory.sleep(5000).await;
+        assert_eq!(world.network.health.borrow().behind, [2]);
+        world.settle().await;
+        assert_eq!(world.copies(&blob), [0, 1, 2]);
+    });
+}
+
+/// B2.
+#[test]
+fn files_and_their_holders_keep_their_format() {
+    let (mut file, id) = (b"abc".to_vec(), 0xab << 120 | 7);
+    format::Cipher::of(&Blob { id, size: 3, key: vec![1; 32] }).unwrap().seal(2, &mut file, 0);
+    assert_eq!(crate::signature::hex(&file), "5987f14a4fff8bed3993a95184fbec7e7085746f79effb");
+    assert_eq!(
+        (&*format::path_of((id, true)), &*format::key_of(id)),
+        ("ab/ab000000000000000000000000000007", &b"blobs:11"[..])
+    );
+    let mut roster = roster::Roster::default();
+    roster.head.view = Network::new(6).view.take();
+    assert_eq!(roster.ranking(id), [2, 0, 1, 4, 3, 5]);
+}

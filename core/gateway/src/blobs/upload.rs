@@ -16,6 +16,8 @@ use crate::store::{Error, Step, Transaction};
 
 /// How long a chunk waits for a further holder after a majority has it.
 const STRAGGLER_MS: u64 = 2000;
+/// The same for a holder that was slow before.
+const SUSPECT_STRAGGLER_MS: u64 = 50;
 
 /// Cuts a stream into encrypted chunks.
 struct Chunker<S> {
@@ -151,12 +153,12 @@ impl Blobs {
             let answer = if writers.len() < majority {
                 calls.next().await
             } else if awaited.iter().all(|node| self.is_suspect(*node)) {
-                break;
+                self.within(SUSPECT_STRAGGLER_MS, calls.next()).await.flatten()
             } else {
                 self.within(STRAGGLER_MS, calls.next()).await.flatten()
             };
             let Some((node, result)) = answer else {
-                awaited.iter().for_each(|node| self.suspect(*node));
+                awaited.iter().filter(|node| !self.is_suspect(**node)).for_each(|node| self.suspect(*node));
                 break;
             };
             awaited.retain(|other| *other != node);
@@ -180,7 +182,11 @@ impl Blobs {
             (Vec::from_iter(writers.iter().filter(|node| !holders.contains(node))), Vec::new());
         for node in holders.iter().filter(|node| !writers.contains(node)) {
             if copies <= holders.len() / 2
-                && self.copy(id, file_bytes(size), *node).await.map_err(|why| causes.push(why)).is_ok()
+                && self
+                    .copy(id, file_bytes(size), *node)
+                    .await
+                    .map_err(|why| causes.push(why.to_string()))
+                    .is_ok()
             {
                 copies += 1;
             } else {

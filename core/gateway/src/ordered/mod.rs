@@ -30,6 +30,8 @@ pub use routes::Route;
 
 /// The key that stands for the keyspace. It takes all steps but [`Step::Move`]. A request that writes may read
 /// only single records of it, but may expect any range. Names are one byte shorter than under other keys.
+///
+/// Only the stamped records of a [`Step::Append`] may begin with its name, because that name chooses their route.
 pub const KEY: &[u8] = b"";
 
 /// One node's handle of an ordered keyspace.
