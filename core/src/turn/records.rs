@@ -17,7 +17,7 @@ impl<O: Owner> Core<O> {
         if !connection.session.client.identity.is_gateway() {
             self.connections
                 .refuse(conn, &CommandError::Text("ERR only the server's own gateways use PINION RECORDS"));
-        } else if self.is_spread(span) {
+        } else if operation.as_operation().is_stamped_read() || self.is_spread(span) {
             return self.coordinate(conn, command, |core| core.job_of(conn, operation));
         } else if let Err(error) = self.check_level() {
             self.connections.refuse(conn, &error);

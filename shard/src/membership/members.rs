@@ -137,6 +137,12 @@ impl Register {
         self.version.load(Ordering::Acquire)
     }
 
+    /// The newest catalog that this node knows, once it has opened the catalog's group.
+    #[must_use]
+    pub fn catalog(&self) -> Option<Arc<crate::catalog::Catalog>> {
+        self.board.read().1.catalog
+    }
+
     /// The newest list.
     #[must_use]
     pub fn members(&self) -> Arc<Members> {

@@ -82,6 +82,13 @@ fn samples() -> Vec<OperationBuf> {
         Pin { at: 5, lease_ms: 6, nothing: Nothing::default() }.encode(),
         ReadRecords { steps: Sequence::pack([Step::Read(range)], &mut Vec::new()) }.encode(),
         WriteRecords { steps: Sequence::pack(commit, &mut Vec::new()) }.encode(),
+        WriteRecords {
+            steps: Sequence::pack(
+                [Step::Timestamp, Step::Append(key, field, value), Step::Move(range, key)],
+                &mut Vec::new(),
+            ),
+        }
+        .encode(),
     ]
 }
 

@@ -26,9 +26,12 @@ pub fn encode(steps: &[Step]) -> OperationBuf {
             record::Step::Expect(range(read), record::fingerprint(records))
         }
         Step::ExpectTime(unix_ms) => record::Step::ExpectTime(*unix_ms),
+        Step::Timestamp => record::Step::Timestamp,
+        Step::Append { key, name, value } => record::Step::Append(Key::new(key), name, value),
+        Step::Move(moved, to) => record::Step::Move(range(moved), Key::new(to)),
         Step::Write { key, name, value } => record::Step::Write(Key::new(key), name, value.as_deref()),
     });
-    let (mut packed, writes) = (Vec::new(), steps.iter().any(|step| matches!(step, Step::Write { .. })));
+    let (mut packed, writes) = (Vec::new(), steps.iter().any(Step::writes));
     let steps = Sequence::pack(encoded, &mut packed);
     if writes { WriteRecords { steps }.encode() } else { ReadRecords { steps }.encode() }
 }

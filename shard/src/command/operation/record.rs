@@ -19,7 +19,8 @@ pub const CONFLICT: &str = "CONFLICT the records have changed";
 operations! {
     family 14;
 
-    /// Executes steps that write nothing. Replies with one bulk for each [`Step::Read`], which [`decode`] takes.
+    /// Executes steps that write nothing. Replies with one bulk for each [`Step::Read`] and [`Step::Timestamp`],
+    /// which [`decode`] takes.
     read 1 ReadRecords { steps: Sequence<'a, Step<'a>> } => read_records;
     /// The same for any steps.
     write 2 WriteRecords { steps: Sequence<'a, Step<'a>> } => write_records;
@@ -30,6 +31,14 @@ impl Operation<'_> {
     #[must_use]
     pub fn is_on_records(&self) -> bool {
         self.0[0] == FAMILY
+    }
+
+    /// Whether it reads records and asks for a timestamp. Only a session has one for it.
+    #[must_use]
+    pub fn is_stamped_read(&self) -> bool {
+        let steps =
+            (self.is_on_records() && !self.writes()).then(|| Sequence::<Step<'_>>::take(&mut &self.0[2..]));
+        matches!(steps, Some(Ok(steps)) if steps.iter().any(|step| step.is_stamped()))
     }
 }
 
@@ -64,6 +73,18 @@ pub enum Step<'a> {
     ExpectTime(u64),
     /// Writes a record under a key and a name, or deletes it.
     Write(Key<'a>, &'a [u8], Option<&'a [u8]>),
+    /// Returns one record whose name is the operation's timestamp, inverted and big endian.
+    Timestamp,
+    /// Writes a record whose name ends with those 8 bytes.
+    Append(Key<'a>, &'a [u8], &'a [u8]),
+    /// Moves the records of a range to another key. Fails with [`CONFLICT`] if they reach a limit of the range.
+    Move(Range<'a>, Key<'a>),
+}
+
+impl Step<'_> {
+    const fn is_stamped(&self) -> bool {
+        matches!(self, Self::Timestamp | Self::Append(..))
+    }
 }
 
 impl<'a> Argument<'a> for Range<'a> {
@@ -88,6 +109,9 @@ impl<'a> Argument<'a> for Step<'a> {
             Self::Expect(range, sum) => ((1_u8, range), (sum as u64, (sum >> 64) as u64)).put(out),
             Self::Write(key, name, value) => ((2_u8, key), (name, value)).put(out),
             Self::ExpectTime(unix_ms) => (3_u8, unix_ms).put(out),
+            Self::Timestamp => 4_u8.put(out),
+            Self::Append(key, name, value) => ((5_u8, key), (name, value)).put(out),
+            Self::Move(range, to) => (6_u8, (range, to)).put(out),
         }
     }
 
@@ -98,6 +122,9 @@ impl<'a> Argument<'a> for Step<'a> {
                 .map(|(range, (low, high))| Self::Expect(range, u128::from(high) << 64 | u128::from(low))),
             2 => Argument::take(input).map(|(key, (name, value))| Self::Write(key, name, value)),
             3 => u64::take(input).map(Self::ExpectTime),
+            4 => Ok(Self::Timestamp),
+            5 => Argument::take(input).map(|(key, (name, value))| Self::Append(key, name, value)),
+            6 => Argument::take(input).map(|(range, to)| Self::Move(range, to)),
             _ => Err(Malformed),
         }
     }
@@ -106,6 +133,9 @@ impl<'a> Argument<'a> for Step<'a> {
         match *self {
             Self::Read(range) | Self::Expect(range, _) => range.visit(each),
             Self::ExpectTime(unix_ms) => unix_ms.visit(each),
+            Self::Timestamp => 0_u8.visit(each),
+            Self::Append(key, name, value) => (key, (name, value)).visit(each),
+            Self::Move(range, to) => (range, to).visit(each),
             Self::Write(key, name, value) => (key, (name, value)).visit(each),
         }
     }
@@ -155,9 +185,29 @@ async fn read(tx: &mut Tx, range: Range<'_>) -> Done<Vec<u8>> {
     Ok(records)
 }
 
+async fn move_records(tx: &mut Tx, range: Range<'_>, to: Key<'_>) -> Done {
+    let records = decode(&read(tx, range).await?).expect("they were just encoded");
+    let bytes: usize = records.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if records.len() as u64 >= range.count_max || bytes as u64 >= range.bytes_max {
+        return Err(Stop::failure(CONFLICT));
+    }
+    let (source, target) = (tx.elements(range.key, GENERATION), tx.elements(to, GENERATION));
+    for (name, value) in records {
+        tx.pace().await?;
+        tx.delete_element(&source, &name)?;
+        tx.put_element(&target, &name, value)?;
+    }
+    Ok(())
+}
+
 async fn execute(tx: &mut Tx, steps: Sequence<'_, Step<'_>>, may_write: bool) -> Done {
     let selected = tx.select(Keyspace::of_database(SYSTEM_DATABASE));
-    tx.reply(Part::Array(steps.iter().filter(|step| matches!(step, Step::Read(_))).count() as u32))?;
+    tx.reply(Part::Array(
+        steps.iter().filter(|step| matches!(step, Step::Read(_) | Step::Timestamp)).count() as u32,
+    ))?;
+    let at =
+        if steps.iter().any(|step| step.is_stamped()) { tx.own_timestamp().await? } else { Timestamp::ZERO };
+    let stamp = &(!at.0).to_be_bytes()[..];
     for step in steps.iter() {
         tx.pace().await?;
         match step {
@@ -176,7 +226,18 @@ async fn execute(tx: &mut Tx, steps: Sequence<'_, Step<'_>>, may_write: bool) ->
                     return Err(Stop::failure(CONFLICT));
                 }
             }
-            Step::Write(..) if !may_write => return Err(ReplyError::ReadOnly.into()),
+            Step::Timestamp => {
+                let mut record = Vec::new();
+                (stamp, &b""[..]).put(&mut record);
+                tx.reply(Part::Bulk(&record))?;
+            }
+            Step::Write(..) | Step::Append(..) | Step::Move(..) if !may_write => {
+                return Err(ReplyError::ReadOnly.into());
+            }
+            Step::Append(key, name, value) => {
+                tx.put_element(&tx.elements(key, GENERATION), &[name, stamp].concat(), value.to_vec())?
+            }
+            Step::Move(range, to) => move_records(tx, range, to).await?,
             Step::Write(key, name, Some(value)) => {
                 tx.put_element(&tx.elements(key, GENERATION), name, value.to_vec())?
             }

@@ -76,6 +76,21 @@ fn abort_of(stop: Stop) -> Abort {
     }
 }
 
+impl Tx {
+    /// A timestamp that no other operation has. For the keys that it has locked, or for its group if it is
+    /// logged, it lies above those of all earlier writes and below those of all later ones.
+    pub(crate) async fn own_timestamp(&self) -> Result<Timestamp, Stop> {
+        match &self.source {
+            // The session's first timestamp may be older than some of its locks, and its jobs share it.
+            Source::Remote(remote) => {
+                let grant = remote.take_timestamp().await;
+                grant.map(|grant| grant.timestamp).map_err(|abort| Stop::Interrupt(Interrupt::Aborted(abort)))
+            }
+            _ => Ok(self.context.env.at),
+        }
+    }
+}
+
 impl Session {
     /// Locks the declared keys.
     ///
