@@ -13,6 +13,7 @@
 
 mod health;
 mod membership;
+pub mod objects;
 pub mod owner;
 pub(crate) mod peering;
 pub mod peers;
@@ -36,6 +37,7 @@ pub(crate) struct Cluster {
     pub routes: Routes,
     /// `None` on a standalone node.
     pub peering: Option<Box<Peering>>,
+    objects: objects::Objects,
     node: NodeId,
     core: CoreId,
     /// The client port.
@@ -58,11 +60,13 @@ impl Cluster {
         routes: Routes,
         advertising: Option<&Advertising>,
         neighbours: Option<&Neighbours>,
+        objects: objects::Objects,
     ) -> Self {
         let peering = neighbours.map(|neighbours| Box::new(Peering::new(neighbours, core, routes.clone())));
         let mut cluster = Self {
             routes,
             peering,
+            objects,
             node,
             port,
             advertising: advertising.cloned(),

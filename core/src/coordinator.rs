@@ -12,6 +12,7 @@
 
 mod batch;
 mod flush;
+mod gateways;
 mod once;
 mod snapshot;
 

@@ -10,6 +10,7 @@ use crate::acl::{Seed, Users};
 use crate::budget::ledger::Budgets;
 use crate::budget::usage::Usage;
 use crate::cluster::Advertising;
+use crate::cluster::objects::Objects;
 use crate::cluster::peers::Neighbours;
 use crate::config::{DATABASES, DebugAccess, IoBackend, Live};
 use crate::connection::clients::Traffic;
@@ -75,6 +76,8 @@ pub struct Settings {
     pub busy_scripts: Busy,
     /// The keys for encryption at rest; shared likewise.
     pub keys: pinion_wal::crypto::Keys,
+    /// The store of the files of S3 objects; shared likewise.
+    pub objects: Objects,
 }
 
 impl Settings {
@@ -109,6 +112,7 @@ impl Settings {
             audience: Published::default(),
             busy_scripts: Busy::default(),
             keys: pinion_wal::crypto::Keys::default(),
+            objects: Objects::default(),
         }
     }
 }

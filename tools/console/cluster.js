@@ -39,7 +39,8 @@ function ready(child) {
       // Each line is a command, in the quoting of redis-cli.
       const cli = (...lines) =>
         execFileSync('redis-cli', ['-p', port], { input: lines.join('\n'), encoding: 'utf8', timeout: TIMEOUT_MS }).trim();
-      if (port) resolve({ url: /console on (\S+)/.exec(log)[1], port, cli, kill: () => child.kill('SIGKILL') });
+      const gateway = (name) => new RegExp(`${name} gateway on (\\S+)`).exec(log)[1];
+      if (port) resolve({ url: /console on (\S+)/.exec(log)[1], port, cli, gateway, kill: () => child.kill('SIGKILL') });
     });
   });
 }
@@ -68,5 +69,6 @@ export async function startServers(...flagLists) {
 
 export async function startCluster() {
   const peers = await freeAddresses(3);
-  return startServers(...peers.map((peer) => ['--nodes', peers.join(' '), '--node', peer]));
+  const gateways = ['--dynamodb-port', '0', '--s3-port', '0', '--sqs-port', '0'];
+  return startServers(...peers.map((peer) => ['--nodes', peers.join(' '), '--node', peer, ...(peer === peers[0] ? gateways : [])]));
 }

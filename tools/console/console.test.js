@@ -19,7 +19,7 @@ import { TIMEOUT_MS, startCluster, startServers } from './cluster.js';
 const STAGES = ['parse', 'route', 'admit', 'propose', 'persist', 'replicate', 'commit', 'apply', 'reply'];
 /** The rules that the manual lists for the pages and actions. */
 const ADMIN_RULES = '~* +info +pinion|groups +pinion|catalog +pinion|keyviz +pinion|latency +pinion|slowest ' +
-  '+pinion|storage +@read +select +config|set +pinion|job +pinion|group';
+  '+pinion|storage +pinion|resources +@read +select +config|set +pinion|job +pinion|group';
 const MARKUP = '<img src=x onerror=alert(1)>';
 
 let browser, cluster, node;
@@ -295,6 +295,28 @@ describe('the console', () => {
     assert.deepEqual(await card(page, 'Stages').locator('tbody td:first-child').allTextContents(), STAGES);
     assert.ok(Math.abs(shares.reduce((sum, share) => sum + parseFloat(share), 0) - 100) < 1, `${shares}`);
     assert.match(await tile(page, '99th percentile').textContent(), /^[\d.]+ (µs|ms|s)$/);
+  });
+
+  scenario('the tables, buckets and queues of the gateways are listed', async (page) => {
+    const json = (target, input) => ({
+      method: 'POST',
+      headers: { authorization: 'any', 'x-amz-target': target, 'content-type': 'application/x-amz-json-1.0' },
+      body: JSON.stringify(input),
+    });
+    const table = {
+      TableName: 'orders', BillingMode: 'PAY_PER_REQUEST', KeySchema: [{ AttributeName: 'id', KeyType: 'HASH' }],
+      AttributeDefinitions: [{ AttributeName: 'id', AttributeType: 'S' }],
+    };
+    await open(page, 'admin', 'gateways');
+    for (const [title, name, url, request] of [
+      ['DynamoDB tables', 'orders', node.gateway('dynamodb'), json('DynamoDB_20120810.CreateTable', table)],
+      ['S3 buckets', 'photos', `${node.gateway('s3')}/photos`, { method: 'PUT', headers: { authorization: 'any' } }],
+      ['SQS queues', 'jobs', node.gateway('sqs'), json('AmazonSQS.CreateQueue', { QueueName: 'jobs' })],
+    ]) {
+      const response = await fetch(url, request);
+      assert.equal(response.status, 200, await response.text());
+      await card(page, title).getByText(name).waitFor();
+    }
   });
 
   scenario('storage follows a flush', async (page) => {

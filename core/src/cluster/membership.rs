@@ -1,7 +1,7 @@
 //! Requests to add, replace or remove a node.
 //!
 //! The requester repeats its request until the member list shows the change. A node is not removed
-//! if a group could lose its quorum without it.
+//! if a group could lose its quorum without it, or if it runs and others need its S3 objects.
 
 use pinion_shard::members::Level;
 use pinion_shard::{CATALOG_GROUP, CLOCK_GROUP, CoreId, GroupId, Led, NodeId, Unchanged};
@@ -39,6 +39,11 @@ impl Cluster {
                 "group {group} may have no majority without node {gone:012x}: try again when `pinionctl cluster status` shows its other voters up; \
                  where only two vote, add a third first"
             )),
+            Change::Remove(gone)
+                if let Some(why) = self.objects.need_of(gone).filter(|_| is_there(&NodeId(gone))) =>
+            {
+                Err(why)
+            }
             Change::Join(gone) => match owner.admit(node, level, gone.map(NodeId)) {
                 Err(Unchanged::FullAtLevel) if level_may_rise => Ok(()),
                 admitted => admitted.or_else(refusal),

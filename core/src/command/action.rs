@@ -86,6 +86,8 @@ pub enum Action<'a> {
     Reads(super::ReadsAsk),
     /// A command on a consistent snapshot of all groups.
     Snapshot(Box<super::SnapshotAsk>),
+    /// List the tables, buckets and queues of the gateways.
+    Resources,
     /// An operation on the records of a gateway.
     Records(OperationBuf),
 }

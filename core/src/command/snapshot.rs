@@ -1,5 +1,6 @@
 //! The arguments of PINION SNAPSHOT.
 
+use pinion_gateway::blobs::format::{CHUNK_BYTES, file_named};
 use pinion_shard::Timestamp;
 use pinion_shard::limits::PIN_LEASE_MS_MAX;
 use pinion_shard::snapshot::locate;
@@ -8,7 +9,7 @@ use super::{Action, CommandError};
 use crate::resp::{Request, parse_i64};
 
 const USAGE: CommandError<'static> = CommandError::Text(
-    "ERR PINION SNAPSHOT takes CUT, LIST, PIN timestamp milliseconds (0 to 600000), or READ timestamp cursor [since]",
+    "ERR PINION SNAPSHOT takes CUT, LIST, PIN timestamp milliseconds (0 to 600000), READ timestamp cursor [since], or BLOB id offset length",
 );
 
 /// What a client wants of a [snapshot](pinion_shard::snapshot).
@@ -34,6 +35,13 @@ pub enum SnapshotAsk {
         /// An earlier snapshot, if only the changes after it are wanted.
         since: Option<Timestamp>,
     },
+    /// Read a chunk of the file of an S3 object.
+    Blob {
+        /// The id of the file.
+        id: u128,
+        /// Where the chunk is.
+        bytes: std::ops::Range<u64>,
+    },
 }
 
 pub(super) fn snapshot(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
@@ -50,6 +58,10 @@ pub(super) fn snapshot(request: Request<'_>) -> Result<Action<'_>, CommandError<
             from: request.arg(4).to_vec(),
             since: (len == 6).then(|| number(5).map(Timestamp)).transpose()?,
         },
+        6 if is("blob") && number(4)? % CHUNK_BYTES == 0 && (1..=CHUNK_BYTES).contains(&number(5)?) => {
+            let (id, _) = std::str::from_utf8(request.arg(3)).ok().and_then(file_named).ok_or(USAGE)?;
+            SnapshotAsk::Blob { id, bytes: number(4)?..number(4)? + number(5)? }
+        }
         _ => return Err(USAGE),
     };
     Ok(Action::Snapshot(Box::new(ask)))

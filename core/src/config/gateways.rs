@@ -5,12 +5,16 @@ use std::path::PathBuf;
 
 use super::binds::LOOPBACK;
 use super::tls::show_path;
-use super::values::{parse_bool, parse_count, parse_ip};
+use super::values::{parse_bool, parse_count, parse_hosts, parse_ip};
 use super::{ConfigError, Given};
 
 /// The protocols, each with its setting, and whether this program was built with it.
-const PROTOCOLS: [(&str, &str, bool); 2] =
-    [("dynamodb", "dynamodb-port", cfg!(feature = "dynamodb")), ("sqs", "sqs-port", cfg!(feature = "sqs"))];
+const PROTOCOLS: [(&str, &str, bool); 4] = [
+    ("dynamodb", "dynamodb-port", cfg!(feature = "dynamodb")),
+    ("grpc", "grpc-port", cfg!(feature = "grpc")),
+    ("s3", "s3-port", cfg!(feature = "s3")),
+    ("sqs", "sqs-port", cfg!(feature = "sqs")),
+];
 
 /// Which gateways a node runs, and how clients reach them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +27,12 @@ pub struct Gateways {
     pub has_tls: bool,
     /// The file of access keys.
     pub access_keys_file: Option<PathBuf>,
+    /// The host names under which S3 buckets are subdomains.
+    pub s3_domains: Vec<String>,
+    /// The port on which nodes exchange the files of S3 objects. 0 picks a free one.
+    pub s3_peer_port: u16,
+    /// How long the file of a deleted S3 object stays.
+    pub s3_grace_seconds: u64,
 }
 
 impl Given {
@@ -44,7 +54,19 @@ impl Given {
                     .to_owned()),
             })?;
         let has_tls = self.value("gateway-tls", parse_bool)?.unwrap_or(false);
-        Ok(Gateways { ports, bind: bind.unwrap_or(LOOPBACK.address), has_tls, access_keys_file })
+        Ok(Gateways {
+            ports,
+            bind: bind.unwrap_or(LOOPBACK.address),
+            has_tls,
+            access_keys_file,
+            s3_domains: self.value("s3-domains", parse_hosts)?.unwrap_or_default(),
+            s3_peer_port: self
+                .value("s3-peer-port", |text| parse_count(text, 0, u16::MAX.into()))?
+                .unwrap_or(0) as u16,
+            s3_grace_seconds: self
+                .value("s3-grace-seconds", |text| parse_count(text, 5, 86_400))?
+                .unwrap_or(300),
+        })
     }
 }
 
@@ -56,6 +78,9 @@ impl Gateways {
             ("access-keys-file", show_path(self.access_keys_file.as_ref())),
             ("gateway-bind", self.bind.to_string()),
             ("gateway-tls", if self.has_tls { "yes" } else { "no" }.to_owned()),
+            ("s3-domains", self.s3_domains.join(" ")),
+            ("s3-grace-seconds", self.s3_grace_seconds.to_string()),
+            ("s3-peer-port", self.s3_peer_port.to_string()),
         ])
     }
 }

@@ -80,7 +80,10 @@ impl Connections {
     pub fn hold_back(&mut self, conn: ConnId, command: CommandId, action: &Action<'_>) -> Option<Flow> {
         if self.is_monitor(conn) {
             if command.spec().kind() == Kind::Local
-                && !matches!(action, Action::Operation(_) | Action::Script(_) | Action::Snapshot(_))
+                && !matches!(
+                    action,
+                    Action::Operation(_) | Action::Script(_) | Action::Snapshot(_) | Action::Resources
+                )
             {
                 return None;
             }

@@ -7,15 +7,16 @@ use pinion_shard::snapshot::{self, Refusal};
 use pinion_shard::transaction::{Abort, Footprint, Link, Session};
 
 use super::{Job, Program, Run};
+use crate::cluster::objects::Objects;
 use crate::command::SnapshotAsk;
 
-fn reply<'p>(parts: impl IntoIterator<Item = Part<'p>>) -> Vec<u8> {
+pub(super) fn reply<'p>(parts: impl IntoIterator<Item = Part<'p>>) -> Vec<u8> {
     let mut reply = Vec::new();
     parts.into_iter().for_each(|part| part.put(&mut reply));
     reply
 }
 
-fn array<'p>(items: impl IntoIterator<Item = Part<'p>>) -> Vec<u8> {
+pub(super) fn array<'p>(items: impl IntoIterator<Item = Part<'p>>) -> Vec<u8> {
     let items: Vec<Part<'p>> = items.into_iter().collect();
     reply([Part::Array(items.len() as u32)].into_iter().chain(items))
 }
@@ -27,6 +28,7 @@ fn refusal(refusal: Refusal) -> Vec<u8> {
 async fn run_unlocked(ask: &SnapshotAsk, link: &Link) -> Result<Vec<u8>, Abort> {
     Ok(match *ask {
         SnapshotAsk::Cut => unreachable!("it takes locks"),
+        SnapshotAsk::Blob { .. } => unreachable!("it has its own program"),
         SnapshotAsk::List => {
             array(snapshot::survey(link).await?.pinned.iter().map(|at| Part::Int(at.0.cast_signed())))
         }
@@ -62,12 +64,13 @@ impl Program for SnapshotAsk {
 
 impl Job {
     /// The job of a subcommand of PINION SNAPSHOT.
-    pub fn of_snapshot(link: &Link, ask: SnapshotAsk) -> Self {
+    pub fn of_snapshot(link: &Link, objects: &Objects, ask: SnapshotAsk) -> Self {
         let (mut declared, mut bytes) = (Footprint::default(), size_of::<SnapshotAsk>());
         match &ask {
             SnapshotAsk::Cut if crate::planted::is("cut-without-locks") => {}
             SnapshotAsk::Cut => link.groups().iter().for_each(|&group| declared.add_group(group)),
             SnapshotAsk::Read { from, .. } => bytes += from.len(),
+            SnapshotAsk::Blob { id, bytes } => return Self::of_blob(objects, *id, bytes.clone()),
             SnapshotAsk::List | SnapshotAsk::Pin { .. } => {}
         }
         Self { program: Rc::new(ask), declared, is_shared: true, bytes }

@@ -118,7 +118,7 @@ fn serve(
         .admin
         .map(|address| Port::bind(address).map_err(|cause| unbound(address, cause)))
         .transpose()?;
-    let gateways = super::gateway::Gateways::bind(config)?;
+    let mut gateways = super::gateway::Gateways::bind(config)?;
     // Held until the process is gone: on some ways out, cores that nobody waits for still write.
     let directory = ManuallyDrop::new(Directory::hold(&config.data_dir)?);
     let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
@@ -160,6 +160,7 @@ fn serve(
             .then(|| Arc::new(Board::new(config.cpus.len()).with_metrics(gateways.registry()))),
         ..Node::new(config, &ledger, port, live(config, clients_possible, tls))?
     };
+    gateways.open_objects(config, &node.layout, &node.register, &node.settings.objects)?;
     node.settings.keys = keys.clone();
     node.settings.io_backend = io.backend;
     if !core_ports.is_empty() {
@@ -211,7 +212,7 @@ fn serve(
         say(&format!("console on http://{address}/console/"));
     }
     let access_keys = gateways.access_keys.clone();
-    gateways.serve(cores_running.siblings(), &live, &users, say)?;
+    gateways.serve(cores_running.siblings(), &register, &live, &users, say)?;
     if let Err(error) = founding::end_joining(directory.path()) {
         warn!(target: NODE, "{error}; the next start will accept clients only when all groups have leaders");
     }

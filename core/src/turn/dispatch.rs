@@ -419,7 +419,12 @@ impl<O: Owner> Core<O> {
             Action::Script(ask) => return self.script(conn, command, ask, request),
             Action::Reads(ask) => return self.reads(conn, command, ask),
             Action::Snapshot(ask) => {
-                return self.coordinate(conn, command, |core| Job::of_snapshot(&core.coordinator.link, *ask));
+                return self.coordinate(conn, command, |core| {
+                    Job::of_snapshot(&core.coordinator.link, &core.settings.objects, *ask)
+                });
+            }
+            Action::Resources => {
+                return self.coordinate(conn, command, |core| Job::of_resources(&core.coordinator.link));
             }
             Action::Records(operation) => return self.records(conn, command, operation),
             Action::Chore(chore) => self.admin().chore(conn, command, chore),

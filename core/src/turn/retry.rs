@@ -43,7 +43,7 @@ pub(super) fn access_of(action: &Action<'_>) -> Access {
     match action {
         Action::Read(_) | Action::Judge { .. } | Action::Transaction(TransactionAsk::Watch) => Access::Reads,
         Action::Scan { .. } | Action::DbSize | Action::Keys { .. } | Action::RandomKey => Access::Reads,
-        Action::Snapshot(_) => Access::Reads,
+        Action::Snapshot(_) | Action::Resources => Access::Reads,
         Action::Keyed(keyed) if !keyed.kind.writes() => Access::Reads,
         Action::BitField(field) if !field.writes => Access::Reads,
         Action::Operation(operation) if !operation.as_operation().writes() => Access::Reads,

@@ -214,6 +214,8 @@ pub fn decommission(
         left = within(options.seconds, || fewer_replicas(contact, id, left))?;
         say(format_args!("replicas left on node {id:012x}: {left}"));
     }
+    within(options.seconds, || contact.check_objects(Some(id)))
+        .map_err(|why| format!("{why}. Run this command again to wait longer"))?;
     Ok(format!(
         "node {id:012x} holds no data. Remove it with `pinionctl cluster remove {id:012x}`, and then stop it"
     ))

@@ -31,7 +31,7 @@ pub struct Options {
 /// When the node that is asked first does not answer.
 pub fn run(options: &Options) -> Result<(String, bool), String> {
     let survey = options.contact.survey()?;
-    let trouble = survey.check_whole().err();
+    let trouble = survey.check_whole().and_then(|()| options.contact.check_objects(None)).err();
     let text = if options.json {
         let members: BTreeMap<u64, &Member> =
             survey.members.iter().map(|member| (member.id, member)).collect();

@@ -107,6 +107,21 @@ impl Contact {
         }
     }
 
+    /// Checks that all S3 objects have their copies. What the node `except` lacks does not count.
+    pub(super) fn check_objects(&self, except: Option<u64>) -> Result<(), String> {
+        let reply = self.login.connect(&self.address)?.call(&[b"INFO", b"persistence"]);
+        // A user who may not run INFO learns nothing. A removal has its own check.
+        let info = reply.map_err(|error| format!("{}: {error}", self.address))?.text().unwrap_or_default();
+        let behind =
+            info.lines().find_map(|line| line.strip_prefix("object_nodes_behind:")).unwrap_or_default();
+        match behind.split_terminator(',').find(|node| u64::from_str_radix(node, 16).ok() != except) {
+            Some(node) => Err(format!(
+                "node {node} may lack S3 objects. It copies them if it runs with s3-port, and logs what fails"
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// Asks all members.
     ///
     /// # Errors

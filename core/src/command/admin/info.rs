@@ -121,7 +121,7 @@ fn fields(section: &str, seen: &Seen<'_>, settings: &Settings, now: Now) -> Vec<
             ("client_output_held_bytes", counters.unsent_bytes.to_string()),
         ],
         "memory" => Memory::of(counters, settings).fields(),
-        "persistence" => [persistence(counters, now), encryption(&settings.keys)].concat(),
+        "persistence" => [persistence(counters, now), encryption(&settings.keys), objects(settings)].concat(),
         "stats" => stats(seen),
         "replication" => replication(settings),
         "cpu" => cpu(counters, settings),
@@ -232,6 +232,13 @@ fn encryption(keys: &Keys) -> Vec<(&'static str, String)> {
         ("encryption_keys_loaded", loaded.join(",")),
         ("encryption_keys_in_use", in_use.join(",")),
     ]
+}
+
+/// The fields of a node that stores S3 objects. They describe the whole cluster.
+fn objects(settings: &Settings) -> Vec<(&'static str, String)> {
+    let Some(health) = settings.objects.health() else { return Vec::new() };
+    let behind = Vec::from_iter(health.behind.iter().map(|node| format!("{node:012x}")));
+    vec![("object_nodes_behind", behind.join(",")), ("object_copies_missing", health.missing.to_string())]
 }
 
 fn stats(seen: &Seen<'_>) -> Vec<(&'static str, String)> {

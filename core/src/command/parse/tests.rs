@@ -374,6 +374,7 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                 | Action::Debug
                 | Action::Reads(_)
                 | Action::Snapshot(_)
+                | Action::Resources
                 | Action::Records(_)
                 | Action::Acl(_) => Kind::Local,
             };

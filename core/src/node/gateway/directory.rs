@@ -48,4 +48,10 @@ impl Directory for Accounts {
         let user = self.users.newest().get(name.as_bytes()).filter(|user| user.is_enabled())?.clone();
         Some((secret, caller(user)))
     }
+
+    fn login(&self, name: &[u8], password: &[u8]) -> Option<Caller> {
+        // A user without a password would open a port that only access keys were meant to open.
+        let user = self.users.newest().authenticate(name, password)?.clone();
+        (!user.needs_no_password() || self.access_keys.newest().is_none()).then(|| caller(user))
+    }
 }

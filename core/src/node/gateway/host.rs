@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use pinion_gateway::store::{Error, Host, Record, Signals, Step};
+use pinion_shard::Key;
+use pinion_shard::members::Register;
 use rustix::rand::{GetRandomFlags, getrandom};
 use tokio::sync::{Notify, Semaphore};
 
@@ -24,10 +26,11 @@ const TOPICS_MAX: usize = 10_000;
 /// The pause before a lost subscription is made again.
 const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(250);
 
-type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+pub(super) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 pub(super) struct CoreHost {
     cores: Arc<Siblings>,
+    register: Arc<Register>,
     live: Published<Live>,
     idle: RefCell<Vec<Link>>,
     turns: Semaphore,
@@ -38,10 +41,11 @@ pub(super) struct CoreHost {
 }
 
 impl CoreHost {
-    pub fn new(name: &str, cores: Arc<Siblings>, live: Published<Live>) -> Self {
+    pub fn new(name: &str, shared: &super::Shared) -> Self {
         Self {
-            cores,
-            live,
+            cores: shared.cores.clone(),
+            register: shared.register.clone(),
+            live: shared.live.clone(),
             idle: RefCell::default(),
             turns: Semaphore::new(LINKS_MAX),
             channel: format!("__gateway__:{name}"),
@@ -56,7 +60,7 @@ impl CoreHost {
     }
 
     /// Sends a command over an idle link. The error of a link that fails counts as a reply.
-    async fn call(&self, words: &[&[u8]]) -> Reply {
+    pub async fn call(&self, words: &[&[u8]]) -> Reply {
         let _turn = self.turns.acquire().await;
         let idle = std::iter::from_fn(|| self.idle.borrow_mut().pop()).find(Link::is_open);
         let mut link =
@@ -129,5 +133,9 @@ impl Host for CoreHost {
 
     fn signals(&self) -> &Signals {
         &self.signals
+    }
+
+    fn group_of(&self, key: &[u8]) -> Option<u64> {
+        self.register.catalog()?.owner_of(Key::new(key).slot().0).map(|(group, _)| group.into())
     }
 }

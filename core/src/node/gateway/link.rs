@@ -9,7 +9,7 @@ use crate::host::GATEWAY_ADDRESS;
 use crate::host::linux::{Arrival, Siblings, Way};
 use crate::protocol::resp::parse_i64;
 
-/// The strings of a reply, or its error.
+/// The strings and integers of a reply, or its error.
 pub(super) type Reply = Result<Vec<Vec<u8>>, String>;
 
 /// After an error, or a call that was dropped, it must not be used again.
@@ -65,6 +65,7 @@ impl Link {
                     string.truncate(string.len() - 2);
                     strings.push(string);
                 }
+                b':' => strings.push(text.to_vec()),
                 _ => {}
             }
         }

@@ -1,44 +1,39 @@
 //! Runs the [gateways](pinion_gateway), each on a thread of its own.
 #![expect(clippy::disallowed_types, reason = "the port of a gateway is no core's")]
-#![cfg_attr(not(any(feature = "dynamodb", feature = "sqs")), allow(dead_code, unused_variables))]
+#![cfg_attr(not(feature = "default"), allow(dead_code, unused_variables, unused_imports))]
 
 mod directory;
 mod host;
 mod link;
+mod listener;
 mod metrics;
+mod objects;
 pub mod records;
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use pinion_gateway::access::AccessKeys;
 use pinion_gateway::http::Front;
-use pinion_gateway::{Service, Store};
+use pinion_gateway::{Server, Store};
+use pinion_shard::Layout;
+use pinion_shard::members::Register;
 use prometheus_client::registry::Registry;
-use tokio::sync::Semaphore;
 use tokio::task::{LocalSet, spawn_local};
-use tokio_rustls::TlsAcceptor;
 
 use super::NodeError;
 use crate::acl::Users;
-use crate::config::{Config, Live};
+use crate::cluster::objects::Objects;
+use crate::config::{self, Config, Live};
 use crate::host::linux::Siblings;
 use crate::host::text_file;
 use crate::mesh::publish::Published;
 use directory::Accounts;
 use host::CoreHost;
 use metrics::Metrics;
-
-/// The connections of one gateway. More wait to be accepted.
-const CONNECTIONS_MAX: usize = 1024;
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The kernel closes a connection whose client takes nothing of a response for this long.
-const UNREAD_TIMEOUT_MS: u32 = 30_000;
-/// The pause after an accept has failed, most likely for lack of descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+use objects::ObjectStore;
 
 /// Reads the file of access keys, if there is one.
 pub(super) fn read_access_keys(path: Option<&Path>) -> Result<Option<AccessKeys>, String> {
@@ -52,8 +47,9 @@ pub(super) fn read_access_keys(path: Option<&Path>) -> Result<Option<AccessKeys>
 
 /// The gateways of a node, before they serve.
 pub(super) struct Gateways {
-    listeners: Vec<(&'static str, TcpListener)>,
-    has_tls: bool,
+    listeners: Vec<(&'static str, (TcpListener, SocketAddr))>,
+    object_store: Option<ObjectStore>,
+    config: config::Gateways,
     /// `None` without a file.
     pub access_keys: Published<Option<AccessKeys>>,
     metrics: Metrics,
@@ -63,33 +59,39 @@ pub(super) struct Gateways {
 #[derive(Clone)]
 struct Shared {
     cores: Arc<Siblings>,
+    register: Arc<Register>,
     live: Published<Live>,
     accounts: Accounts,
     metrics: Metrics,
-    has_tls: bool,
+    config: config::Gateways,
 }
 
 impl Gateways {
     /// Binds their ports.
     pub fn bind(Config { gateways, .. }: &Config) -> Result<Self, NodeError> {
         let keys = read_access_keys(gateways.access_keys_file.as_deref()).map_err(NodeError::Users)?;
-        let bind = |&(name, port): &(&'static str, u16)| {
-            let address = SocketAddr::new(gateways.bind, port);
-            let listener = TcpListener::bind(address)
-                .and_then(|listener| listener.set_nonblocking(true).map(|()| listener));
-            listener.map(|listener| (name, listener)).map_err(|cause| NodeError::Gateway {
-                name,
-                address,
-                cause,
-            })
+        let bind = |&(name, port)| {
+            listener::bind(name, SocketAddr::new(gateways.bind, port)).map(|bound| (name, bound))
         };
         let listeners = gateways.ports.iter().map(bind).collect::<Result<_, _>>()?;
         Ok(Self {
             listeners,
-            has_tls: gateways.has_tls,
+            object_store: None,
+            config: gateways.clone(),
             access_keys: Published::new(keys),
             metrics: Metrics::default(),
         })
+    }
+
+    /// Opens the files of S3 objects, if the node stores any.
+    pub fn open_objects(
+        &mut self,
+        config: &Config,
+        layout: &Layout,
+        register: &Arc<Register>,
+        objects: &Objects,
+    ) -> Result<(), NodeError> {
+        ObjectStore::open(config, layout, register, objects).map(|store| self.object_store = store)
     }
 
     /// Their metrics. There are none without a gateway.
@@ -101,66 +103,103 @@ impl Gateways {
     pub fn serve(
         self,
         cores: &Arc<Siblings>,
+        register: &Arc<Register>,
         live: &Published<Live>,
         users: &Published<Users>,
         say: &mut dyn FnMut(&str),
     ) -> Result<(), NodeError> {
-        let Self { listeners, has_tls, access_keys, metrics } = self;
-        let accounts = Accounts { users: users.clone(), access_keys };
-        let shared = Shared { cores: cores.clone(), live: live.clone(), accounts, metrics, has_tls };
-        for (name, listener) in listeners {
-            let failed = |cause| NodeError::System { what: "cannot start the thread of a gateway", cause };
-            let address = listener.local_addr().map_err(failed)?;
-            let started: std::io::Result<()> = match name {
-                #[cfg(feature = "dynamodb")]
-                "dynamodb" => start(listener, shared.clone(), pinion_gateway::dynamodb::DynamoDb::new),
-                #[cfg(feature = "sqs")]
-                "sqs" => start(listener, shared.clone(), pinion_gateway::sqs::Sqs::new),
-                _ => Err(std::io::ErrorKind::Unsupported.into()),
-            };
-            started.map_err(failed)?;
-            say(&format!("{name} gateway on {}://{address}", if has_tls { "https" } else { "http" }));
+        let Self { listeners, mut object_store, config, access_keys, metrics } = self;
+        let (accounts, scheme) =
+            (Accounts { users: users.clone(), access_keys }, if config.has_tls { "https" } else { "http" });
+        let shared = Shared {
+            cores: cores.clone(),
+            register: register.clone(),
+            live: live.clone(),
+            accounts,
+            metrics,
+            config,
+        };
+        for (name, (listener, address)) in listeners {
+            shared.clone().spawn(name, Some(listener), object_store.take_if(|_| name == "s3"))?;
+            say(&format!("{name} gateway on {scheme}://{address}"));
         }
-        Ok(())
+        object_store.map_or(Ok(()), |store| shared.spawn("s3", None, Some(store)))
     }
 }
 
-fn start<S: Service>(listener: TcpListener, shared: Shared, new: fn(Store) -> S) -> std::io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
-    let run = move || LocalSet::new().block_on(&runtime, accept(listener, shared, new));
-    std::thread::Builder::new().name(S::NAME.to_owned()).spawn(run).map(drop)
-}
-
-async fn accept<S: Service>(listener: tokio::net::TcpListener, shared: Shared, new: fn(Store) -> S) {
-    let Shared { cores, live, accounts, metrics, has_tls } = shared;
-    let host = Rc::new(CoreHost::new(S::NAME, cores, live.clone()));
-    spawn_local(host.clone().send_signals());
-    spawn_local(host.clone().receive_signals());
-    let store = Store::new(host);
-    let front = Front::new(new(store.clone()), store, Box::new(accounts), metrics.observer(S::NAME));
-    let background = front.clone();
-    spawn_local(async move { background.service.maintain().await });
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(place) = places.clone().acquire_owned().await {
-        let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-            continue;
+impl Shared {
+    fn spawn(
+        self,
+        name: &'static str,
+        listener: Option<TcpListener>,
+        objects: Option<ObjectStore>,
+    ) -> Result<(), NodeError> {
+        let failed = |cause| NodeError::System { what: "cannot start the thread of a gateway", cause };
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .thread_name("s3-disk")
+            .build()
+            .map_err(failed)?;
+        let run = move || {
+            let tasks = LocalSet::new();
+            tasks.spawn_local(async move { self.start(name, listener, objects) });
+            runtime.block_on(tasks);
         };
-        let (front, identity) = (front.clone(), live.newest().tls.identity.clone());
-        let _ = stream.set_nodelay(true);
-        let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
-        let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, UNREAD_TIMEOUT_MS);
-        spawn_local(async move {
-            if !has_tls {
-                front.serve(stream, false).await;
-            } else if let Some(identity) = identity {
-                let handshake = TlsAcceptor::from(identity.config()).accept(stream);
-                if let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-                    front.serve(stream, true).await;
-                }
+        std::thread::Builder::new()
+            .name(name.to_owned())
+            .stack_size(8 << 20)
+            .spawn(run)
+            .map(drop)
+            .map_err(failed)
+    }
+
+    /// Starts the tasks of a gateway on its thread.
+    fn start(&self, name: &'static str, listener: Option<TcpListener>, objects: Option<ObjectStore>) {
+        let host = Rc::new(CoreHost::new(name, self));
+        spawn_local(host.clone().send_signals());
+        spawn_local(host.clone().receive_signals());
+        let blobs = objects.map(|objects| objects.start(host.clone(), self));
+        let Some(listener) = listener else { return };
+        let (store, users, observer) =
+            (Store::new(host), Box::new(self.accounts.clone()), self.metrics.clone().observer(name));
+        match name {
+            #[cfg(feature = "dynamodb")]
+            "dynamodb" => {
+                let service = pinion_gateway::dynamodb::DynamoDb::new(store.clone());
+                self.listen(listener, "http/1.1", Front::new(service, store, users, observer));
             }
-            drop(place);
-        });
+            #[cfg(feature = "grpc")]
+            "grpc" => self.listen(listener, "h2", pinion_gateway::grpc::Grpc::new(store, users, observer)),
+            #[cfg(feature = "s3")]
+            "s3" => {
+                let (blobs, domains) =
+                    (blobs.expect("its port has opened them"), self.config.s3_domains.clone());
+                self.listen(
+                    listener,
+                    "http/1.1",
+                    pinion_gateway::s3::S3::new(store, blobs, domains, users, observer),
+                );
+            }
+            #[cfg(feature = "sqs")]
+            "sqs" => {
+                let service = pinion_gateway::sqs::Sqs::new(store.clone());
+                self.listen(listener, "http/1.1", Front::new(service, store, users, observer));
+            }
+            _ => unreachable!("the settings refuse a gateway that is not built"),
+        }
+    }
+
+    /// `protocol` is the name of the HTTP version in a TLS handshake.
+    fn listen(&self, listener: TcpListener, protocol: &'static str, server: Rc<impl Server>) {
+        let (background, live, has_tls) = (server.clone(), self.live.clone(), self.config.has_tls);
+        spawn_local(async move { background.maintain().await });
+        let tls = move || {
+            let mut config = live.newest().tls.identity.as_ref()?.config();
+            Arc::make_mut(&mut config).alpn_protocols = vec![protocol.into()];
+            Some(config)
+        };
+        spawn_local(listener::accept(listener, has_tls.then_some(tls), move |stream| {
+            server.clone().serve(stream, has_tls)
+        }));
     }
 }

@@ -65,6 +65,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/cluster.js", SCRIPT, include_str!("console/web/cluster.js")),
     ("/dom.js", SCRIPT, include_str!("console/web/dom.js")),
     ("/format.js", SCRIPT, include_str!("console/web/format.js")),
+    ("/gateways.js", SCRIPT, include_str!("console/web/gateways.js")),
     ("/keys.js", SCRIPT, include_str!("console/web/keys.js")),
     ("/latency.js", SCRIPT, include_str!("console/web/latency.js")),
     ("/load.js", SCRIPT, include_str!("console/web/load.js")),

@@ -141,6 +141,14 @@ impl NodeIdentity {
     pub const fn accepting(&self) -> &Identity {
         &self.accepting
     }
+
+    /// What a connection to the node at `endpoint` is made with.
+    pub(crate) fn dialing_to(
+        &self,
+        endpoint: &Endpoint,
+    ) -> Result<(Arc<ClientConfig>, ServerName<'static>), Error> {
+        Ok((self.dialing.clone(), server_name(endpoint)?))
+    }
 }
 
 /// What the certificate of the node at `endpoint` must be valid for.

@@ -1,5 +1,7 @@
 //! Gateways on simulated nodes, beside crashes and hand-overs.
 
+mod grpc;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -194,6 +196,7 @@ fn the_cluster_executes_steps_like_the_host_in_memory() {
                     0 | 1 => Step::Read(range),
                     2 => Step::Expect(range.clone(), model.read(range).await.expect("it is in memory")),
                     3 if rng.u8(..8) == 0 => Step::ExpectTime([1, u64::MAX / 2][rng.usize(..2)]),
+                    3 if rng.bool() => Step::Move(range, vec![b'k', rng.u8(..keys)]),
                     3 => Step::delete(&key, &name),
                     _ => Step::put(&key, &name, word(&mut rng)),
                 });

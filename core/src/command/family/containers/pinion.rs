@@ -197,6 +197,18 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         ..EMPTY
     },
     Spec {
+        name: "pinion|resources",
+        arity: 2,
+        flags: "admin noscript no_multi",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "0.1.0",
+        summary: "The names of the first 1,000 DynamoDB tables, S3 buckets and SQS queues",
+        complexity: "O(N) where N is the number of names",
+        parse: |_| Ok(Action::Resources),
+        ..EMPTY
+    },
+    Spec {
         name: "pinion|slowest",
         arity: -2,
         flags: "admin loading stale",

@@ -20,6 +20,7 @@ const ALLOWED: &[&str] = &[
     "PINION GROUPS _",
     "PINION KEYVIZ _ _",
     "PINION LATENCY _",
+    "PINION RESOURCES",
     "PINION SLOWEST _",
     "PINION STORAGE",
     // Actions.

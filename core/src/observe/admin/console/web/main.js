@@ -3,6 +3,7 @@
 import { info, logIn, logOut, session, user } from './api.js';
 import { clusterView } from './cluster.js';
 import { button, h, problem, show } from './dom.js';
+import { gatewaysView } from './gateways.js';
 import { keysView } from './keys.js';
 import { latencyView } from './latency.js';
 import { loadView } from './load.js';
@@ -16,6 +17,7 @@ const VIEWS = [
   ['Latency', latencyView],
   ['Storage', storageView],
   ['Keys', keysView],
+  ['Gateways', gatewaysView],
 ];
 
 const brand = () => h('h1', '', h('img', { src: 'icon.svg', alt: '' }), 'Pinion');
