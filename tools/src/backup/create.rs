@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::layer::{Layer, Merge, Writer, describe};
 use super::repository::{Folder, Name, Point, Repository, new_id};
-use super::source::{Failure, Snapshot, Source};
+use super::source::{Content, Failure, Snapshot, Source};
 use super::{Access, size};
 use crate::migrate::{EverySecond, NewServer, progress};
 
@@ -49,6 +49,9 @@ struct Target {
     /// Allow a backup without a key file, although the server encrypts its data
     #[arg(long)]
     plaintext: bool,
+    /// Leave out the bytes of S3 objects that no node can read, and name their files
+    #[arg(long)]
+    skip_lost_objects: bool,
     #[command(flatten)]
     server: NewServer,
 }
@@ -98,7 +101,7 @@ pub(super) fn archive(ArchiveOptions { target, interval }: &ArchiveOptions) -> R
 
 impl<'a> Backup<'a> {
     fn open(target: &'a Target) -> Result<Self, String> {
-        let mut source = Source::connect(target.server.endpoint()?)?;
+        let mut source = Source::connect(target.server.endpoint()?, target.skip_lost_objects)?;
         let is_encrypted = source.info("persistence", "encryption_key")?.is_some_and(|key| key != "none");
         if is_encrypted && target.access.encryption_key_file.is_none() && !target.plaintext {
             return Err("the server encrypts its data. Pass --encryption-key-file, or --plaintext for an unencrypted backup".to_owned());
@@ -183,15 +186,20 @@ impl<'a> Backup<'a> {
         repository.write(&name, &point_with(&writer.stored))?;
         let (mut earlier, mut recorded_chunks) = (Merge::new(repository, &base, layers), 0);
         let (mut rows, mut bytes, mut timer) = (0_u64, 0, EverySecond::new());
-        source.read(&snapshot, None, |(key, value)| {
-            let (fingerprint, mut is_unchanged) = (value.map(|value| describe(value, base.seed)), false);
-            while let Some((stored, old)) = earlier.next_up_to(Some(key)).map_err(unusable)? {
+        source.read(&snapshot, None, |key, content| {
+            let mut old = None;
+            while let Some((stored, fingerprint)) = earlier.next_up_to(Some(key)).map_err(unusable)? {
                 match stored == key {
-                    true => is_unchanged = Some(old) == fingerprint,
+                    true => old = Some(fingerprint),
                     false => writer.add((&stored, None))?,
                 }
             }
-            if !is_unchanged {
+            if old.is_some() && matches!(content, Content::Chunk(..)) {
+                return Ok(());
+            }
+            let value = content.read()?;
+            let value = value.as_deref();
+            if old.is_none() || old != value.map(|value| describe(value, base.seed)) {
                 writer.add((key, value))?;
             }
             if std::mem::replace(&mut recorded_chunks, writer.stored.chunks) != writer.stored.chunks {
@@ -230,7 +238,9 @@ impl<'a> Backup<'a> {
             let (users, snapshot) = (source.users()?, source.snapshot()?);
             let name = Name { id: new_id(snapshot.cut)?, folder: Folder::Archive };
             let mut writer = Writer::new(repository, name.id.clone(), last.point.seed);
-            source.read(&snapshot, Some(&last.snapshot), |change| writer.add(change))?;
+            source.read(&snapshot, Some(&last.snapshot), |key, content| {
+                writer.add((key, content.read()?.as_deref()))
+            })?;
             writer.end_chunk()?;
             let Layer { chunks, written_rows, deleted_rows, .. } = writer.stored;
             if chunks > 0 || users != last.point.users {

@@ -17,6 +17,7 @@ mod create;
 mod envelope;
 mod layer;
 mod maintain;
+mod objects;
 mod repository;
 mod restore;
 mod source;

@@ -15,7 +15,7 @@ use pinion_wal::crypto::Keys;
 use pinion_wal::disk::direct::DirectDisk;
 
 use super::repository::{Name, Repository};
-use super::{Access, parse_time, random, size};
+use super::{Access, objects, parse_time, random, size};
 use crate::migrate::{EverySecond, progress};
 
 /// The ACL file that a restore leaves in the data directory.
@@ -153,7 +153,10 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
     let chunks = layers.iter().flat_map(|layer| (0..layer.chunks).map(move |chunk| (layer, chunk)));
     for (layer, chunk) in chunks.skip(restore.chunks() as usize) {
         let chunk = layer.read(&repository, &point, chunk).map_err(|why| stopped(&why))?;
-        restore.add(chunk.rows()).map_err(|error| stopped(&error))?;
+        objects::restore(dir, chunk.rows()).map_err(|error| stopped(&unwritable(error)))?;
+        restore
+            .add(chunk.rows().filter(|(row, _)| objects::chunk_of(row).is_none()))
+            .map_err(|error| stopped(&error))?;
         if timer.is_due() {
             progress(format!("restoring: chunk {} of {total}", restore.chunks()));
         }

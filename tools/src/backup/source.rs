@@ -1,15 +1,20 @@
 //! The cluster that is backed up: its snapshots, and the rows in them.
 
+use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use pinion_gateway::blobs::format::{chunks, file_bytes_of, is_intact};
 use pinion_shard::Timestamp;
-use pinion_shard::snapshot::{Change, Cut, Page};
+use pinion_shard::snapshot::{Cut, Page};
 
+use super::objects::{blob_of, chunk_row};
 use crate::client::Value;
 use crate::migrate::connection::{Connection, Endpoint, back_off, elements, error_code, strings};
+use crate::migrate::progress;
 
 /// A pin ends this long after its last renewal. That releases the snapshot of a process that was killed.
 const LEASE_MS: u64 = 60_000;
@@ -41,6 +46,7 @@ impl From<Failure> for String {
 pub(super) struct Source {
     endpoint: Arc<Endpoint>,
     connection: Option<Connection>,
+    skips_lost_objects: bool,
 }
 
 /// A pinned snapshot. A thread renews the pin, and removes it when this is dropped.
@@ -60,13 +66,44 @@ impl Drop for Snapshot {
     }
 }
 
+/// The value of a row.
+pub(super) enum Content<'a> {
+    /// `None` if it is deleted.
+    Row(Option<&'a [u8]>),
+    /// A chunk of an [object file](super::objects). It never changes, and is read only on demand.
+    Chunk(&'a mut Source, u128, Range<u64>),
+}
+
+impl<'a> Content<'a> {
+    pub fn read(self) -> Result<Option<Cow<'a, [u8]>>, String> {
+        let (source, id, Range { start, end }) = match self {
+            Self::Row(value) => return Ok(value.map(Cow::Borrowed)),
+            Self::Chunk(source, id, bytes) => (source, id, bytes),
+        };
+        let name = format!("{id:032x}");
+        match source.call(
+            &[b"PINION", b"SNAPSHOT", b"BLOB", name.as_bytes(), &text(start), &text(end - start)],
+            RECONNECT_TIMEOUT,
+        )? {
+            Value::Bulk(Some(bytes)) if bytes.len() as u64 == end - start && is_intact(id, start, &bytes) => {
+                Ok(Some(bytes.into()))
+            }
+            Value::Error(why) => {
+                progress(format!("the backup lacks a part of an S3 object: {why}"));
+                Ok(None)
+            }
+            _ => Err(source.unexpected()),
+        }
+    }
+}
+
 fn text(number: u64) -> Vec<u8> {
     number.to_string().into_bytes()
 }
 
 impl Source {
-    pub fn connect(endpoint: Endpoint) -> Result<Self, String> {
-        Ok(Self { connection: Some(endpoint.connect()?), endpoint: Arc::new(endpoint) })
+    pub fn connect(endpoint: Endpoint, skips_lost_objects: bool) -> Result<Self, String> {
+        Ok(Self { connection: Some(endpoint.connect()?), endpoint: Arc::new(endpoint), skips_lost_objects })
     }
 
     /// Sends a command that may be repeated, over a new connection if the old one fails.
@@ -93,6 +130,8 @@ impl Source {
             format!("{address} refused {} {}: {why}", command[0].escape_ascii(), command[1].escape_ascii());
         Err(match error_code(&reply) {
             "NOSNAPSHOT" | "NOCHANGES" => Failure::Snapshot(refusal),
+            "NOOBJECT" if self.skips_lost_objects => return Ok(reply),
+            "NOOBJECT" => format!("{refusal}. If it is lost for good, pass --skip-lost-objects").into(),
             "NOPERM" => format!("{refusal}. The user needs +pinion|snapshot +acl|list +info").into(),
             "ERR" => format!("{refusal}. The server must be Pinion, and as new as this pinionctl").into(),
             _ => refusal.into(),
@@ -144,7 +183,7 @@ impl Source {
 
     fn start_renewer(&self, at: Timestamp) -> (mpsc::Sender<()>, JoinHandle<()>) {
         let ((stop, stopped), mut source) =
-            (mpsc::channel(), Self { endpoint: self.endpoint.clone(), connection: None });
+            (mpsc::channel(), Self { endpoint: self.endpoint.clone(), connection: None, ..*self });
         // The reader learns of a lost pin from its next page, and a pin that stays expires.
         let thread = std::thread::spawn(move || {
             while stopped.recv_timeout(RENEWAL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -160,7 +199,7 @@ impl Source {
         &mut self,
         snapshot: &Snapshot,
         since: Option<&Snapshot>,
-        mut each: impl FnMut(Change<'_>) -> Result<(), String>,
+        mut each: impl FnMut(&[u8], Content<'_>) -> Result<(), String>,
     ) -> Result<(), Failure> {
         let (at, since) = (text(snapshot.cut.at.0), since.map(|since| text(since.cut.at.0)));
         for first in &snapshot.cursors {
@@ -172,7 +211,14 @@ impl Source {
                     return Err(self.unexpected().into());
                 };
                 let page = Page::decode(&page).map_err(|_| self.unexpected())?;
-                page.rows.iter().try_for_each(&mut each)?;
+                for (row, value) in page.rows.iter() {
+                    each(row, Content::Row(value))?;
+                    if let Some((id, value)) = blob_of(row).zip(value) {
+                        for chunk in chunks(0..file_bytes_of(value).map_err(|_| self.unexpected())?) {
+                            each(&chunk_row(row, chunk.start), Content::Chunk(self, id, chunk))?;
+                        }
+                    }
+                }
                 cursor = page.next.map(<[u8]>::to_vec);
             }
         }
