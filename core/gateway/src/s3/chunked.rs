@@ -118,9 +118,12 @@ impl Decoder {
             (None, []) => Ok(None),
             (Some(trailer), [(name, value)]) if name.eq_ignore_ascii_case(trailer) => {
                 if let Some(chain) = &mut self.chain {
-                    chain.verify_trailer(&format!("{trailer}:{}", value.trim()), signature.trim())?;
+                    chain.verify_trailer(
+                        &format!("{trailer}:{}", value.trim_matches(' ')),
+                        signature.trim_matches(' '),
+                    )?;
                 }
-                Ok(Some(value.trim().to_owned()))
+                Ok(Some(value.trim_matches(' ').to_owned()))
             }
             _ => Err(malformed_trailer()),
         }

@@ -25,6 +25,8 @@ mod read;
 mod reply;
 mod request;
 mod sweep;
+#[cfg(test)]
+mod tests;
 mod write;
 mod xml;
 

@@ -1,0 +1,114 @@
+use super::*;
+
+#[test]
+fn an_interrupted_upload_leaves_nothing() {
+    run(async {
+        let world = World::new(20).await;
+        for size in [10, MIB + MIB / 4] {
+            let start = || stream::iter([Ok(Bytes::from(content(size)))]);
+            assert_eq!(
+                world.stream("PUT /bkt/k", start().chain(stream::iter([Err(())]))).await.code(),
+                "IncompleteBody"
+            );
+            let stalled = || world.stream("PUT /bkt/k", start().chain(stream::pending()));
+            let answer = stalled().await;
+            assert_eq!([&*answer.code(), answer.header("connection")], ["RequestTimeout", "close"]);
+            assert!(within(&world.memory.store(), 1000, stalled()).await.is_none());
+        }
+        assert!(!world.network.files.borrow().is_empty());
+        world.expect_empty().await;
+    });
+}
+
+#[test]
+fn missing_disks_and_full_memory_answer_slow_down() {
+    run(async {
+        let world = World::new(21).await;
+        world.ok("PUT /bkt/k", &[], &content(9000)).await;
+        world.network.down.borrow_mut().extend(0..3);
+        world.expect("GET /bkt/k", &[], b"", "SlowDown").await;
+        world.expect("PUT /bkt/k", &[], &content(9000), "SlowDown").await;
+        world.expect("POST /bkt?delete", &[], &vec![b' '; 4 * MIB + 1], "MaxMessageLengthExceeded").await;
+        let _held =
+            world.nodes.each_ref().map(|node| node.memory.try_acquire_many(BODIES_BYTES_MAX as u32).unwrap());
+        world.expect("POST /bkt?delete", &[], b"<Delete/>", "SlowDown").await;
+    });
+}
+
+#[test]
+fn a_write_and_the_deletion_of_its_bucket_never_both_succeed() {
+    run(async {
+        let (world, mut wins) = (World::new(22).await, [0; 2]);
+        world.ok("PUT /source", &[], b"").await;
+        world.ok("PUT /source/k", &[], b"text").await;
+        for round in 0..200 {
+            let (mut line, mut headers, mut body) = ("PUT /bkt/k".to_owned(), Vec::new(), Vec::new());
+            match round % 4 {
+                0 => {}
+                1 => body = content(9000),
+                2 => headers.push(("x-amz-copy-source", "source/k")),
+                _ => {
+                    let uri = world.begin("/bkt/k", &[]).await;
+                    let part = world.ok(&format!("PUT {uri}&partNumber=1"), &[], b"part").await;
+                    (line, body) = (format!("POST {uri}"), completion(&[(1, part.header("etag"))]));
+                }
+            }
+            let delete =
+                world.memory.sleep(world.random(8) as u64).then(|()| world.ask("DELETE /bkt", &[], b""));
+            let write =
+                world.memory.sleep(world.random(8) as u64).then(|()| world.ask(&line, &headers, &body));
+            let (written, deleted) = join(write, delete).await;
+            match (written.status, deleted.status) {
+                (200, 409) => world.ok("DELETE /bkt/k", &[("if-match", "*")], b"").await,
+                (404, 204) => world.ok("PUT /bkt", &[], b"").await,
+                other => panic!("round {round}: {other:?}"),
+            };
+            wins[usize::from(written.status == 200)] += 1;
+            world.expect("GET /bkt/k", &[], b"", "NoSuchKey").await;
+        }
+        assert!(wins.iter().all(|count| *count > 10), "{wins:?}");
+        world.ok("DELETE /source/k", &[], b"").await;
+        world.expect_empty().await;
+    });
+}
+
+/// Only an increment with status 200 or 500 may count.
+#[test]
+fn a_counter_is_linearizable_and_leaks_no_blob_under_faults() {
+    for seed in 23..26 {
+        run(async {
+            let (world, least, most) = (World::new(seed).await, Cell::new(0), Cell::new(0));
+            let body =
+                |count: u64| count.to_be_bytes().repeat(if count.is_multiple_of(3) { 1 } else { 1100 });
+            world.ok("PUT /bkt/k", &[], &body(0)).await;
+            world.memory.failure_percent.set(4);
+            world.network.failure_percent.set(3);
+            let increment = async |_| {
+                for _ in 0..60 {
+                    let (before, got) = (least.get(), world.ask("GET /bkt/k", &[], b"").await);
+                    if got.status == 503 {
+                        continue;
+                    }
+                    let count = u64::from_be_bytes(*got.body.first_chunk().unwrap());
+                    assert!((before..=most.get()).contains(&count) && got.body == body(count), "{count}");
+                    most.update(|most| most + 1);
+                    match world
+                        .ask("PUT /bkt/k", &[("if-match", got.header("etag"))], &body(count + 1))
+                        .await
+                        .status
+                    {
+                        200 => least.update(|least| least + 1),
+                        412 | 503 => most.update(|most| most - 1),
+                        other => assert_eq!(other, 500),
+                    }
+                }
+            };
+            join_all((0..4).map(increment)).await;
+            assert!(least.get() > 20);
+            world.memory.failure_percent.set(0);
+            world.network.failure_percent.set(0);
+            world.ok("DELETE /bkt/k", &[], b"").await;
+            world.expect_empty().await;
+        });
+    }
+}

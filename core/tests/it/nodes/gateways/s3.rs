@@ -1,0 +1,155 @@
+//! S3 objects beside crashes, hand-overs and splits of their routes.
+
+use bytes::Bytes;
+use futures_util::future::join3;
+use http_body_util::{BodyExt as _, Full};
+use pinion_gateway::Server;
+use pinion_gateway::access::Open;
+use pinion_gateway::blobs::memory::Network;
+use pinion_gateway::s3::S3;
+
+use super::*;
+
+const COUNTERS: usize = 6;
+/// Long enough for the grace period and both phases of the collector.
+const COLLECTION_MS: u64 = 30_000;
+
+struct Answer {
+    status: u16,
+    etag: String,
+    body: Bytes,
+}
+
+/// The bounds of a counter in real time.
+#[derive(Debug, Default)]
+struct Counter {
+    /// The highest value that a finished request has read or written.
+    seen: Cell<u64>,
+    /// The increments that were acknowledged.
+    acknowledged: Cell<u64>,
+    /// The increments that have begun and were not refused.
+    possible: Cell<u64>,
+}
+
+/// Two of three values are blobs, and the third is stored in its record.
+fn content_of(count: u64) -> Vec<u8> {
+    count.to_be_bytes().repeat(if count % 3 == 1 { 1 } else { 1100 })
+}
+
+async fn ask_s3(s3: &Rc<S3>, method: &str, path: &str, if_match: Option<&str>, body: Vec<u8>) -> Answer {
+    let mut head = hyper::Request::builder().method(method).uri(format!("/counters/{path}"));
+    head = head.header("host", "localhost").header("authorization", "any");
+    if let Some(etag) = if_match {
+        head = head.header("if-match", etag);
+    }
+    let (head, body) =
+        s3.handle(head.body(Full::new(Bytes::from(body))).expect("it is valid")).await.into_parts();
+    let etag = head.headers.get("etag").and_then(|etag| etag.to_str().ok()).unwrap_or_default().to_owned();
+    Answer {
+        status: head.status.as_u16(),
+        etag,
+        body: body.collect().await.expect("it is one piece").to_bytes(),
+    }
+}
+
+impl Counter {
+    /// Reads and checks the value, and returns it with its ETag. `None` if the cluster is unavailable.
+    async fn read(&self, s3: &Rc<S3>, path: &str) -> Option<(u64, String)> {
+        let least = self.seen.get().max(self.acknowledged.get());
+        let Answer { status, etag, body } = ask_s3(s3, "GET", path, None, Vec::new()).await;
+        if status >= 500 {
+            return None;
+        }
+        assert_eq!(status, 200, "{body:?}");
+        let count = u64::from_be_bytes(*body.first_chunk().expect("it has a number"));
+        assert!((least..=self.possible.get()).contains(&count), "{count} was read after {least}: {self:?}");
+        assert!(body == content_of(count), "the content of {count} is damaged");
+        self.seen.update(|seen| seen.max(count));
+        Some((count, etag))
+    }
+
+    async fn increment(&self, s3: &Rc<S3>, path: &str) {
+        let Some((count, etag)) = self.read(s3, path).await else { return };
+        self.possible.update(|possible| possible + 1);
+        match ask_s3(s3, "PUT", path, Some(&etag), content_of(count + 1)).await.status {
+            200 => {
+                self.acknowledged.update(|acknowledged| acknowledged + 1);
+                self.seen.update(|seen| seen.max(count + 1));
+            }
+            412 | 503 => self.possible.update(|possible| possible - 1),
+            other => assert_eq!(other, 500),
+        }
+    }
+}
+
+#[test]
+fn s3_objects_are_linearizable_and_keep_their_blobs_under_faults() {
+    let (world, network) = (World::new(620), Network::new(3));
+    let blobs = [0, 1, 2].map(|node: usize| network.start(node as u64, world.store(node)));
+    let nodes = [0, 1, 2].map(|node: usize| {
+        S3::new(world.store(node), blobs[node].clone(), Vec::new(), Box::new(Open), Box::new(|_, _, _| {}))
+    });
+    nodes.iter().for_each(|s3| s3.ordered.piece_records.set(4));
+    let (clock, counters) = (world.store(0), <[Counter; COUNTERS]>::default());
+    let create = async |node: usize, path: &str, body: Vec<u8>| {
+        while ask_s3(&nodes[node], "PUT", path, None, body.clone()).await.status >= 500 {
+            clock.sleep(100).await;
+        }
+    };
+    let increment = async |node: usize| {
+        while !world.is_calm.get() {
+            let index = clock.random_below(COUNTERS as u64) as usize;
+            counters[index].increment(&nodes[node], &index.to_string()).await;
+            clock.sleep(1 + clock.random_below(20)).await;
+        }
+    };
+    // Further objects between the counters make their routes split.
+    let fill = async {
+        let mut count = 0;
+        while !world.is_calm.get() || count < 30 {
+            create(count % 3, &format!("{}-{count}", count % COUNTERS), Vec::new()).await;
+            count += 1;
+            clock.sleep(20).await;
+        }
+        count
+    };
+    let verify = async || {
+        for s3 in &nodes {
+            for (index, counter) in counters.iter().enumerate() {
+                let mut failures = 0;
+                while counter.read(s3, &index.to_string()).await.is_none() {
+                    failures += 1;
+                    assert!(failures < 100, "counter {index} cannot be read");
+                    clock.sleep(50).await;
+                }
+            }
+        }
+    };
+    let work = async {
+        create(0, "", Vec::new()).await;
+        for index in 0..COUNTERS {
+            create(index % 3, &index.to_string(), content_of(0)).await;
+        }
+        network.failure_percent.set(2);
+        let ((), _, filled) = join3(world.disturb(), join_all((0..3).map(increment)), fill).await;
+        network.failure_percent.set(0);
+        // The blobs of refused writes stay for over a minute, so this waits only for the released ones.
+        let files = network.files.borrow().clone();
+        clock.sleep(COLLECTION_MS).await;
+        verify().await;
+        assert!(
+            files.keys().any(|file| file.1.1 && !network.files.borrow().contains_key(file)),
+            "no blob was collected"
+        );
+        let listed = ask_s3(&nodes[1], "GET", "", None, Vec::new()).await.body;
+        assert_eq!(String::from_utf8_lossy(&listed).matches("<Key>").count(), COUNTERS + filled);
+        assert!(
+            nodes[0].ordered.routes().await.expect("the cluster is whole").1.len() > 1,
+            "no route has split"
+        );
+    };
+    let maintain =
+        join_all(nodes.iter().zip(&blobs).map(|(s3, blobs)| join(Server::maintain(&**s3), blobs.maintain())));
+    drop(world.run(select(Box::pin(work), maintain)));
+    assert!(counters.iter().map(|counter| counter.acknowledged.get()).sum::<u64>() > 10, "{counters:?}");
+}
