@@ -31,7 +31,7 @@ async fn serve<S: Server>(
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
-        spawn_local(server.clone().serve(stream, false));
+        spawn_local(server.clone().serve(Box::new(stream), false));
     }
 }
 

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Incoming};
 use hyper::http::request::Parts;
@@ -13,12 +14,11 @@ use hyper::http::uri::Authority;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use crate::access::Directory;
-use crate::service::{Refusal, Request, Server, Service};
+use crate::service::{Refusal, Request, Server, Service, Socket};
 use crate::signature::Signature;
 use crate::store::Store;
 
@@ -57,10 +57,8 @@ pub(crate) fn is_for_loopback(head: &Parts) -> bool {
 }
 
 /// Answers the requests of one connection until it ends.
-pub(crate) async fn serve_connection<B, F>(
-    stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
-    respond: impl Fn(hyper::Request<Incoming>) -> F,
-) where
+pub(crate) async fn serve_connection<B, F>(stream: Socket, respond: impl Fn(hyper::Request<Incoming>) -> F)
+where
     B: Body<Error: std::error::Error + Send + Sync> + 'static,
     F: Future<Output = Result<hyper::Response<B>, Infallible>>,
 {
@@ -145,11 +143,15 @@ impl<S: Service> Front<S> {
 }
 
 impl<S: Service> Server for Front<S> {
-    async fn serve(self: Rc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static, is_secure: bool) {
-        serve_connection(stream, move |request| self.clone().respond(request, is_secure)).await;
+    fn serve(self: Rc<Self>, stream: Socket, is_secure: bool) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            serve_connection(stream, move |request| self.clone().respond(request, is_secure)).await;
+        })
     }
 
-    async fn maintain(&self) {
-        self.service.maintain().await;
+    fn maintain(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async {
+            self.service.maintain().await;
+        })
     }
 }

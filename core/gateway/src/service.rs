@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use hyper::http::request::Parts;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -72,17 +73,22 @@ pub fn count_objects(json: &[u8]) -> usize {
     count
 }
 
+/// What a [`Socket`] can do.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
+
+/// A connection with or without TLS.
+pub type Socket = Box<dyn Duplex>;
+
 /// A gateway. One instance serves all connections of a node, concurrently and on one thread.
+///
+/// Its futures are boxed, so that the crates that poll them do not compile them again.
 pub trait Server: 'static {
     /// Serves one connection until it ends. `is_secure` says whether it has TLS.
-    fn serve(
-        self: Rc<Self>,
-        stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
-        is_secure: bool,
-    ) -> impl Future<Output = ()>;
+    fn serve(self: Rc<Self>, stream: Socket, is_secure: bool) -> LocalBoxFuture<'static, ()>;
 
     /// Does the background work, for ever. It runs on every node at the same time.
-    fn maintain(&self) -> impl Future<Output = ()>;
+    fn maintain(&self) -> LocalBoxFuture<'_, ()>;
 }
 
 /// A protocol whose requests and responses fit in memory. [`Front`](crate::http::Front) makes it a [`Server`].

@@ -137,8 +137,10 @@ impl Blobs {
     }
 
     /// Follows the members, repairs, moves and verifies files, and collects garbage, for ever.
-    pub async fn maintain(&self) {
-        join4(self.follow_members(), self.repair(), self.scrub(), self.collect()).await;
+    pub fn maintain(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async {
+            join4(self.follow_members(), self.repair(), self.scrub(), self.collect()).await;
+        })
     }
 
     /// The result of `work`, unless it takes too long.

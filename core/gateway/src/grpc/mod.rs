@@ -39,7 +39,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use hyper::body::{Frame, Incoming};
@@ -48,7 +48,6 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -56,6 +55,7 @@ use tonic::{Code, Status};
 
 use crate::access::{Caller, Directory};
 use crate::http::{BODIES_BYTES_MAX, Observer};
+use crate::service::Socket;
 use crate::{Server, Store};
 use kv::{Budget, Kv};
 use methods::{Access, Handler, Method, Streaming, Unary};
@@ -128,10 +128,10 @@ impl Grpc {
     #[must_use]
     pub fn new(store: Store, directory: Box<dyn Directory>, observer: Observer) -> Rc<Self> {
         Rc::new(Self {
-            kv: Kv::new(store),
+            kv: Kv::new(store.clone()),
             directory,
             observer,
-            health: standard::Health::default(),
+            health: standard::Health::new(store),
             reflection: standard::reflection(),
             memory: Rc::new(Budget::new(BODIES_BYTES_MAX, "memory for messages")),
             calls: Budget::new(CALLS_MAX, "calls"),
@@ -266,35 +266,39 @@ impl Grpc {
 }
 
 impl Server for Grpc {
-    async fn serve(self: Rc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static, _is_secure: bool) {
-        let connection = Rc::new(Connection { memory: self.memory.clone(), close: Notify::new() });
-        let is_used = Cell::new(false);
-        let service = service_fn(|request| {
-            is_used.set(true);
-            // hyper and tokio would copy the large future several times.
-            self.clone().respond(request, connection.clone()).boxed_local()
-        });
-        let served = http2::Builder::new(LocalExecutor)
-            .timer(TokioTimer::new())
-            .auto_date_header(false)
-            .keep_alive_interval(IDLE_TIMEOUT)
-            .max_concurrent_streams(STREAMS_MAX)
-            .max_pending_accept_reset_streams(STREAMS_MAX as usize)
-            .max_header_list_size(METADATA_BYTES_MAX)
-            .max_send_buf_size(16 << 10)
-            .initial_connection_window_size(WINDOW_BYTES)
-            .initial_stream_window_size(WINDOW_BYTES / 2)
-            .serve_connection(TokioIo::new(stream), service);
-        let closed = async {
-            if timeout(IDLE_TIMEOUT, connection.close.notified()).await.is_err() && is_used.get() {
-                connection.close.notified().await;
-            }
-        };
-        // hyper has reported a protocol error to the client already.
-        select(pin!(served), pin!(closed)).await;
+    fn serve(self: Rc<Self>, stream: Socket, _is_secure: bool) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let connection = Rc::new(Connection { memory: self.memory.clone(), close: Notify::new() });
+            let is_used = Cell::new(false);
+            let service = service_fn(|request| {
+                is_used.set(true);
+                // hyper and tokio would copy the large future several times.
+                self.clone().respond(request, connection.clone()).boxed_local()
+            });
+            let served = http2::Builder::new(LocalExecutor)
+                .timer(TokioTimer::new())
+                .auto_date_header(false)
+                .keep_alive_interval(IDLE_TIMEOUT)
+                .max_concurrent_streams(STREAMS_MAX)
+                .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+                .max_header_list_size(METADATA_BYTES_MAX)
+                .max_send_buf_size(16 << 10)
+                .initial_connection_window_size(WINDOW_BYTES)
+                .initial_stream_window_size(WINDOW_BYTES / 2)
+                .serve_connection(TokioIo::new(stream), service);
+            let closed = async {
+                if timeout(IDLE_TIMEOUT, connection.close.notified()).await.is_err() && is_used.get() {
+                    connection.close.notified().await;
+                }
+            };
+            // hyper has reported a protocol error to the client already.
+            select(pin!(served), pin!(closed)).await;
+        })
     }
 
-    async fn maintain(&self) {
-        self.kv.maintain().await;
+    fn maintain(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async {
+            self.kv.maintain().await;
+        })
     }
 }

@@ -1,6 +1,7 @@
 //! The standard services for health and reflection.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
@@ -11,34 +12,44 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_reflection::pb::{v1, v1alpha};
 use tonic_reflection::server::Builder;
 
-use super::kv::Kv;
 use super::methods::SERVICES;
 use super::pb::DESCRIPTORS;
 use super::wire::SMALL_BYTES_MAX;
+use crate::Store;
 
 /// How long the result of a probe is reused. So clients without credentials cannot load the cluster.
 pub const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The last probe. A node is serving if it can get a timestamp.
-#[derive(Default)]
-pub struct Health(Mutex<Option<(Instant, ServingStatus)>>);
+pub struct Health {
+    store: Store,
+    last: Arc<Mutex<Option<(Instant, ServingStatus)>>>,
+}
 
 impl Health {
-    pub async fn of(&self, service: &str, kv: &Kv) -> ServingStatus {
+    pub fn new(store: Store) -> Self {
+        Self { store, last: Arc::default() }
+    }
+
+    pub async fn of(&self, service: &str) -> ServingStatus {
         if !SERVICES.contains(&service) {
             return ServingStatus::ServiceUnknown;
         }
-        let mut last = self.0.lock().await;
+        let (store, mut last) = (self.store.clone(), self.last.clone().lock_owned().await);
         if let Some((_, status)) = last.filter(|(time, _)| time.elapsed() < HEALTH_INTERVAL) {
             return status;
         }
-        let status = match timeout(PROBE_TIMEOUT, kv.timestamp()).await {
-            Ok(Ok(_)) => ServingStatus::Serving,
-            _ => ServingStatus::NotServing,
-        };
-        *last = Some((Instant::now(), status));
-        status
+        // The probe has its own task, so that it outlasts the deadline of its caller.
+        let probe = tokio::task::spawn_local(async move {
+            let status = match timeout(PROBE_TIMEOUT, store.timestamp()).await {
+                Ok(Ok(_)) => ServingStatus::Serving,
+                _ => ServingStatus::NotServing,
+            };
+            *last = Some((Instant::now(), status));
+            status
+        });
+        probe.await.unwrap_or(ServingStatus::NotServing)
     }
 }
 

@@ -130,7 +130,7 @@ impl Call<'_> {
     async fn watch_health(&mut self) -> Result<(), Status> {
         let (HealthCheckRequest { service }, mut known) = (self.messages.only().await?, None);
         loop {
-            let status = self.grpc.health.of(&service, &self.grpc.kv).await;
+            let status = self.grpc.health.of(&service).await;
             if known.replace(status) != Some(status) {
                 self.send(HealthCheckResponse { status: status.into() }).await?;
             }

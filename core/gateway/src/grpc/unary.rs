@@ -122,7 +122,7 @@ impl Grpc {
             }
             Unary::CheckHealth => {
                 let HealthCheckRequest { service } = messages.only().await?;
-                match self.health.of(&service, kv).await {
+                match self.health.of(&service).await {
                     ServingStatus::ServiceUnknown => Err(Status::not_found("there is no such service")),
                     status => messages.encode(HealthCheckResponse { status: status.into() }),
                 }

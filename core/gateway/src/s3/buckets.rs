@@ -2,7 +2,7 @@
 
 use super::S3;
 use super::fault::{Code, Fault, Result};
-use super::layout::{BUCKETS, Bucket, after, bucket_name, decoded, id_name, object_name};
+use super::layout::{BUCKETS, Bucket, DELETED, after, bucket_name, decoded, id_name, object_name};
 use super::operation::Operation;
 use super::payload::Payload;
 use super::reply::{OWNER, Reply, owner, xml_time};
@@ -88,6 +88,17 @@ impl S3 {
         self.store.transact(create).await
     }
 
+    /// Refuses to store an object as private in a bucket that would publish it.
+    pub(super) async fn check_object_acl(&self, request: &Request) -> Result<()> {
+        let is_private = !request.key.is_empty() && request.header("x-amz-acl").is_some();
+        let is_exposed =
+            is_private && self.catalog.find(&request.bucket).await?.is_some_and(|bucket| bucket.is_public);
+        Code::NotImplemented.unless(
+            !is_exposed,
+            "All objects of this bucket are public. Send no x-amz-acl, or use a private bucket",
+        )
+    }
+
     /// The sweep removes the bucket's incomplete uploads.
     pub(super) async fn delete_bucket(&self, request: &Request) -> Result<Reply> {
         let name = &bucket_name(&request.bucket);
@@ -96,7 +107,7 @@ impl S3 {
             let is_empty = transaction.read(Range::prefixed(KEY, &object_name(id, ""), 1)).await?.is_empty();
             Code::BucketNotEmpty.unless(is_empty, "The bucket is not empty. Delete its objects first")?;
             transaction.delete(BUCKETS, name);
-            transaction.delete(BUCKETS, &id_name(id));
+            transaction.put(BUCKETS, &id_name(id), DELETED.to_vec());
             Ok(Reply::default().status(204))
         };
         self.store.transact(delete).await

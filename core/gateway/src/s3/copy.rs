@@ -80,7 +80,8 @@ impl S3 {
         let bucket = self.prepare(request).await?;
         let source = self.open_object(request, &from, &key).await?;
         check_source(request, &source)?;
-        let object = if from == request.bucket && key == request.key && algorithm.is_none() {
+        let itself = (from == request.bucket && key == request.key).then(|| source.clone());
+        let object = if itself.is_some() && algorithm.is_none() {
             Code::InvalidRequest
                 .unless(replaces, "A copy of an object to itself must replace its metadata")?;
             self.replace_headers(request, bucket, &headers).await?
@@ -89,7 +90,7 @@ impl S3 {
             let (size, headers) = (source.size(), if replaces { headers } else { source.headers.clone() });
             let content = self.receive(self.hashed(source, 0..size, &mut hasher)?).await?;
             let object = self.label(content, &hasher, headers);
-            self.commit(request, bucket, &object).await.map(|()| object)?
+            self.commit(request, bucket, &object, itself.as_ref()).await.map(|()| object)?
         };
         self.catalog.confirm(&request.bucket, bucket).await?;
         let xml = result("CopyObjectResult", &object.etag, object.modified_ms, &object.checksum);

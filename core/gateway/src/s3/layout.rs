@@ -9,6 +9,8 @@ use crate::store::Error;
 
 /// The hashed key of all buckets.
 pub const BUCKETS: &[u8] = b"s3:buckets";
+/// The value under the id of a deleted bucket. A missing id proves nothing, because a forced recovery can lose it.
+pub const DELETED: &[u8] = b"x";
 /// An object up to this size is stored in its record.
 pub const INLINE_BYTES_MAX: usize = 8 << 10;
 pub const ID_BYTES: usize = 16;

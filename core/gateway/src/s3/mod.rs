@@ -33,12 +33,12 @@ mod xml;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{Either, FutureExt as _, LocalBoxFuture, join, select};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -46,6 +46,7 @@ use crate::access::Directory;
 use crate::blobs::Blobs;
 use crate::http::{BODIES_BYTES_MAX, Observer, serve_connection};
 use crate::ordered::Ordered;
+use crate::service::Socket;
 use crate::{Server, Store};
 use catalog::Catalog;
 use fault::Result;
@@ -66,8 +67,8 @@ pub struct S3 {
     domains: Vec<String>,
     directory: Box<dyn Directory>,
     observer: Observer,
-    /// The budget for XML bodies, in bytes.
-    memory: Semaphore,
+    /// The budget for XML bodies and unsent lists, in bytes.
+    memory: Arc<Semaphore>,
 }
 
 /// The result of `work`, unless it takes too long.
@@ -93,7 +94,7 @@ impl S3 {
         domains.iter_mut().for_each(|domain| domain.make_ascii_lowercase());
         domains.sort_by_key(|domain| std::cmp::Reverse(domain.len()));
         let (catalog, ordered) = (Catalog::new(store.clone()), Ordered::new(store, "s3"));
-        let (store, memory) = (ordered.store(), Semaphore::new(BODIES_BYTES_MAX));
+        let (store, memory) = (ordered.store(), Arc::new(Semaphore::new(BODIES_BYTES_MAX)));
         Rc::new(Self { ordered, store, blobs, catalog, domains, directory, observer, memory })
     }
 
@@ -133,8 +134,10 @@ impl S3 {
                 let chain = self.authenticate(&mut request)?;
                 entry.authorize(&request)?;
                 entry.check(&request)?;
+                self.check_object_acl(&request).await?;
                 let payload = Payload::new(&mut source, &request, entry.operation, chain)?;
-                self.dispatch(entry.operation, &Rc::new(request), payload).await
+                let reply = self.dispatch(entry.operation, &Rc::new(request), payload).await?;
+                if name.starts_with("List") { reply.charged_to(&self.memory) } else { Ok(reply) }
             };
             let mut reply = work.await.unwrap_or_else(Reply::from);
             if !source.drain().await {
@@ -180,11 +183,15 @@ impl S3 {
 }
 
 impl Server for S3 {
-    async fn serve(self: Rc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static, _: bool) {
-        serve_connection(stream, move |request| self.clone().respond(request)).await;
+    fn serve(self: Rc<Self>, stream: Socket, _: bool) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            serve_connection(stream, move |request| self.clone().respond(request)).await;
+        })
     }
 
-    async fn maintain(&self) {
-        join(self.ordered.maintain(), self.sweep()).await;
+    fn maintain(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async {
+            join(self.ordered.maintain(), self.sweep()).await;
+        })
     }
 }

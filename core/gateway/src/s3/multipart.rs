@@ -146,6 +146,7 @@ fn checksum_of(request: &Request, upload: &Upload, parts: &[Part]) -> Result<Che
     let size = sums.iter().map(|(_, size)| size).sum();
     let has_size = request.header("x-amz-mp-object-size").is_none_or(|text| decimal(text) == Some(size));
     Code::InvalidRequest.unless(has_size, "The parts do not add up to x-amz-mp-object-size")?;
+    checksum_kind(request)?;
     let Some(algorithm) = upload.algorithm.or(stated.unzip().0) else { return Ok(Checksum::default()) };
     let have_it = sums.iter().all(|(checksum, _)| checksum.algorithm == Some(algorithm));
     Code::InvalidRequest.unless(have_it, "Name the checksum algorithm in CreateMultipartUpload")?;
@@ -229,7 +230,8 @@ impl S3 {
             transaction.put(KEY, name, encode(&part));
             part.blob.claim(transaction).await.map_err(Fault::from)
         };
-        self.store.transact(commit).await.map(|()| part)
+        self.store.transact(commit).await?;
+        self.catalog.confirm(&request.bucket, bucket).await.map(|()| part)
     }
 
     pub(super) async fn complete_upload(&self, request: &Request, payload: Payload<'_>) -> Result<Reply> {

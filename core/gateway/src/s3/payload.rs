@@ -125,6 +125,12 @@ impl<'a> Payload<'a> {
                 );
             }
         };
+        let is_chunked =
+            request.header("content-encoding").is_some_and(|codings| codings.contains("aws-chunked"));
+        Code::InvalidArgument.unless(
+            !is_chunked || decoder.is_some() || source.size == Some(0),
+            "An aws-chunked body needs a STREAMING mode in x-amz-content-sha256",
+        )?;
         let no_size = || Code::MissingContentLength.with("x-amz-decoded-content-length is not a number");
         let size =
             request.header("x-amz-decoded-content-length").map(|text| decimal(text).ok_or_else(no_size));

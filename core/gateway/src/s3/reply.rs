@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -10,9 +11,11 @@ use futures_util::stream::{LocalBoxStream, StreamExt as _};
 use hyper::StatusCode;
 use hyper::body::{Frame, SizeHint};
 use hyper::header::{HeaderName, HeaderValue};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::fault::Fault;
 use super::xml::{DECLARATION, Xml};
+use crate::service::Refusal;
 use crate::store::Error;
 
 pub type Pieces = LocalBoxStream<'static, Result<Bytes, Error>>;
@@ -47,6 +50,17 @@ impl hyper::body::Body for Body {
     }
 }
 
+struct Charged {
+    bytes: Bytes,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 /// A response that is being built. The default is an empty one with status 200.
 #[derive(Default)]
 pub struct Reply(pub hyper::Response<Body>);
@@ -67,6 +81,15 @@ impl Reply {
 
     pub fn body(self, body: Body) -> Self {
         Self(self.0.map(|_| body))
+    }
+
+    /// Counts its body against a budget until it is sent.
+    pub fn charged_to(mut self, memory: &Arc<Semaphore>) -> Result<Self, Fault> {
+        let first = &mut self.0.body_mut().first;
+        let permit =
+            memory.clone().try_acquire_many_owned(first.len() as u32).map_err(|_| Refusal::Overloaded)?;
+        *first = Bytes::from_owner(Charged { bytes: std::mem::take(first), _permit: permit });
+        Ok(self)
     }
 
     pub fn xml(start: &str, rest: Option<Pieces>) -> Self {

@@ -2,7 +2,9 @@
 
 use super::S3;
 use super::fault::{Fault, Result};
-use super::layout::{BUCKETS, ID_BYTES, OBJECT, Object, PART, Part, UPLOAD, Upload, after, id_name, prefix};
+use super::layout::{
+    BUCKETS, DELETED, ID_BYTES, OBJECT, Object, PART, Part, UPLOAD, Upload, after, id_name, prefix,
+};
 use super::multipart::{UPLOAD_LIFE_MS, abort};
 use crate::blobs::release;
 use crate::codec::{decode, unreadable};
@@ -31,9 +33,9 @@ impl S3 {
             let id = name.first_chunk().ok_or_else(unreadable)?;
             let bucket = u128::from_be_bytes(*id);
             // A failure in one bucket must not hold up the others.
-            let _ = match self.store.get(BUCKETS, &id_name(bucket)).await? {
-                Some(_) => self.expire_uploads(bucket).await,
-                None => self.purge(bucket).await,
+            let _ = match self.store.get(BUCKETS, &id_name(bucket)).await?.as_deref() {
+                Some(DELETED) => self.purge(bucket).await,
+                _ => self.expire_uploads(bucket).await,
             };
             next = prefix_end(id);
         }

@@ -17,7 +17,7 @@ use crate::blobs::release;
 use crate::codec::encode;
 use crate::ordered::KEY;
 use crate::signature::hex;
-use crate::store::{Range, Transaction};
+use crate::store::{Error, Range, Transaction};
 
 const DELETIONS_MAX: usize = 1000;
 /// The objects that one transaction deletes. The record of one with 10,000 parts has over 500 KiB.
@@ -79,8 +79,20 @@ impl S3 {
         Object { modified_ms: self.store.now_ms(), etag: hex(&md5), checksum, headers, ..content }
     }
 
-    pub(super) async fn commit(&self, request: &Request, bucket: u128, object: &Object) -> Result<()> {
+    /// With `old`, it replaces only that object.
+    pub(super) async fn commit(
+        &self,
+        request: &Request,
+        bucket: u128,
+        object: &Object,
+        old: Option<&Object>,
+    ) -> Result<()> {
         let commit = async |transaction: &mut Transaction| {
+            if old.is_some()
+                && transaction.get(KEY, &object_name(bucket, &request.key)).await? != old.map(encode)
+            {
+                return Err(Error::Conflict.into());
+            }
             replace(transaction, request, bucket, object).await?;
             for blob in &object.blobs {
                 blob.claim(transaction).await?;
@@ -107,11 +119,11 @@ impl S3 {
         let content = self.receive(payload.stream()).await?;
         let object = self.label(content, &payload.hasher, headers);
         if let Some(bucket) = bucket {
-            self.commit(request, bucket, &object).await?;
+            self.commit(request, bucket, &object, None).await?;
             self.catalog.confirm(&request.bucket, bucket).await?;
         } else {
             self.catalog
-                .write(&request.bucket, async |bucket| self.commit(request, bucket, &object).await)
+                .write(&request.bucket, async |bucket| self.commit(request, bucket, &object, None).await)
                 .await?;
         }
         Ok(Reply::default().header("etag", quoted(&object.etag)).checksum(&object.checksum))

@@ -4,8 +4,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
+use pinion_gateway::service::Socket;
 use rustls::ServerConfig;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
 use tokio_rustls::TlsAcceptor;
@@ -20,12 +20,6 @@ const UNREAD_TIMEOUT_MS: u32 = 30_000;
 /// The pause after an accept has failed, most likely for lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) trait Duplex: AsyncRead + AsyncWrite + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
-
-/// A connection with or without TLS.
-pub(super) type Stream = Box<dyn Duplex>;
-
 /// Binds the port of the setting `NAME-port`, and returns its address too.
 pub(super) fn bind(name: &'static str, address: SocketAddr) -> Result<(TcpListener, SocketAddr), NodeError> {
     let bound = TcpListener::bind(address).and_then(|listener| {
@@ -39,7 +33,7 @@ pub(super) fn bind(name: &'static str, address: SocketAddr) -> Result<(TcpListen
 pub(super) async fn accept<F: Future<Output = ()>>(
     listener: TcpListener,
     tls: Option<impl Fn() -> Option<Arc<ServerConfig>>>,
-    serve: impl Fn(Stream) -> F + Clone + 'static,
+    serve: impl Fn(Socket) -> F + Clone + 'static,
 ) {
     let listener = tokio::net::TcpListener::from_std(listener).expect("a new runtime can poll one socket");
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));

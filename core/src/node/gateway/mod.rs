@@ -190,7 +190,7 @@ impl Shared {
     }
 
     /// `protocol` is the name of the HTTP version in a TLS handshake.
-    fn listen(&self, listener: TcpListener, protocol: &'static str, server: Rc<impl Server>) {
+    fn listen(&self, listener: TcpListener, protocol: &'static str, server: Rc<dyn Server>) {
         let (background, live, has_tls) = (server.clone(), self.live.clone(), self.config.has_tls);
         spawn_local(async move { background.maintain().await });
         let tls = move || {

@@ -1,6 +1,7 @@
 //! Gateways on simulated nodes, beside crashes and hand-overs.
 
 mod grpc;
+mod s3;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -34,7 +34,7 @@ impl Usage {
         self.entries += 1;
         if self.entries > ENTRIES_MAX || self.memory.num_permits() + bytes > BYTES_MAX {
             return Err(Error::TooLarge(format!(
-                "a transaction reads and writes at most {ENTRIES_MAX} keys and {BYTES_MAX} bytes. Divide it"
+                "a transaction reads and writes at most {ENTRIES_MAX} keys and {BYTES_MAX} bytes. Scans count recently deleted keys too. Divide it, or narrow its scans"
             )));
         }
         self.memory.merge(kv.transaction_memory.reserve(bytes)?);

@@ -97,7 +97,7 @@ impl Client {
         let observer = Box::new(move |name, status, _| log.borrow_mut().push((name, status)));
         let grpc = Grpc::new(memory.store(), Box::new(OneUser(rights.clone())), observer);
         let (near, far) = tokio::io::duplex(1 << 16);
-        spawn_local(grpc.clone().serve(far, false));
+        spawn_local(grpc.clone().serve(Box::new(far), false));
         let handshake =
             Builder::new(LocalExecutor).initial_stream_window_size(1 << 16).handshake(TokioIo::new(near));
         let (sender, connection) = handshake.await.unwrap();
@@ -325,7 +325,7 @@ fn unread_responses_hold_memory_until_the_client_is_disconnected() {
 fn a_connection_without_a_call_is_closed() {
     run(async {
         let (client, (_near, far)) = (Client::new().await, tokio::io::duplex(1 << 10));
-        let served = spawn_local(client.grpc.clone().serve(far, false));
+        let served = spawn_local(client.grpc.clone().serve(Box::new(far), false));
         client.memory.sleep(76_000).await;
         assert!(served.is_finished());
     });

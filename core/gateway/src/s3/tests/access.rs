@@ -150,3 +150,14 @@ fn an_acl_applies_at_once_on_all_nodes_and_only_to_reads() {
         join(check, join_all((0..6).map(load))).await;
     });
 }
+
+#[test]
+fn a_private_object_is_refused_in_a_public_bucket() {
+    run(async {
+        let world = World::new(1).await;
+        for (acl, code) in [("private", "200"), ("public-read", "NotImplemented")] {
+            world.ok("PUT /bkt?acl", &[("x-amz-acl", acl)], b"").await;
+            world.expect("PUT /bkt/k", &[("x-amz-acl", "private")], b"", code).await;
+        }
+    });
+}

@@ -112,3 +112,44 @@ fn a_counter_is_linearizable_and_leaks_no_blob_under_faults() {
         });
     }
 }
+
+#[test]
+fn the_sweep_keeps_the_objects_of_a_bucket_whose_id_was_lost() {
+    run(async {
+        let world = World::new(1).await;
+        world.ok("PUT /bkt/k", &[], b"kept").await;
+        let id = layout::id_name(world.nodes[0].catalog.find("bkt").await.unwrap().unwrap().id);
+        world.memory.store().request(&[crate::store::Step::delete(layout::BUCKETS, &id)]).await.unwrap();
+        world.memory.sleep(2 * sweep::PAUSE_MS).await;
+        assert_eq!(world.ok("GET /bkt/k", &[], b"").await.body, "kept");
+    });
+}
+
+#[test]
+fn a_copy_to_itself_does_not_undo_a_concurrent_write() {
+    run(async {
+        let world = World::new(1).await;
+        world.ok("PUT /bkt/k", &[], &content(20_000)).await;
+        world.network.latency_ms.set(500);
+        let headers = [("x-amz-copy-source", "bkt/k"), ("x-amz-checksum-algorithm", "CRC32")];
+        let write = async {
+            world.memory.sleep(50).await;
+            world.ok("PUT /bkt/k", &[], b"new").await
+        };
+        join(world.expect("PUT /bkt/k", &headers, b"", "SlowDown"), write).await;
+        assert_eq!(world.ok("GET /bkt/k", &[], b"").await.body, "new");
+    });
+}
+
+#[test]
+fn an_unsent_list_counts_against_the_memory() {
+    run(async {
+        let s3 = &World::new(1).await.nodes[0];
+        let list = async || s3.handle(build("GET /bkt", &[], Full::new(Bytes::new()))).await;
+        let unsent = list().await;
+        s3.memory.forget_permits(usize::MAX);
+        assert_eq!(list().await.status(), 503);
+        drop(unsent);
+        assert_eq!(list().await.status(), 200);
+    });
+}

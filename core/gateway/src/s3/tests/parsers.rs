@@ -104,7 +104,7 @@ fn mutated_requests_cause_no_server_error() {
 fn a_connection_outlives_a_refused_body_unless_the_client_withholds_it() {
     run(async {
         let (world, (mut client, server)) = (World::new(43).await, tokio::io::duplex(MIB));
-        spawn_local(world.nodes[0].clone().serve(server, false));
+        spawn_local(world.nodes[0].clone().serve(Box::new(server), false));
         let large = format!("content-length: 200000\r\n\r\n{}", "x".repeat(200_000));
         let withheld = "content-length: 200000\r\nexpect: 100-continue\r\n\r\n";
         for (line, rest) in [

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pinion_gateway::blobs::{Blobs, Call, MESSAGE_BYTES_MAX};
+use pinion_gateway::service::Socket;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -20,7 +21,6 @@ use tokio_rustls::TlsConnector;
 
 use crate::config::Live;
 use crate::mesh::publish::Published;
-use crate::node::gateway::listener::Stream;
 use crate::protocol::endpoint::Endpoint;
 
 /// The calls of other nodes that a node holds in memory.
@@ -31,14 +31,14 @@ const IDLE_MAX: usize = 128;
 /// The callee closes a connection that completes no call in this time.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn send(stream: &mut Stream, head: &[u8], body: &[u8]) -> io::Result<()> {
+async fn send(stream: &mut Socket, head: &[u8], body: &[u8]) -> io::Result<()> {
     let lengths = [head, body].map(|part| (part.len() as u32).to_le_bytes());
     stream.write_all(&[lengths.as_flattened(), head].concat()).await?;
     stream.write_all(body).await?;
     stream.flush().await
 }
 
-async fn receive(stream: &mut Stream, lengths: u64) -> io::Result<(Vec<u8>, Bytes)> {
+async fn receive(stream: &mut Socket, lengths: u64) -> io::Result<(Vec<u8>, Bytes)> {
     let (head, body) = (lengths as u32 as usize, (lengths >> 32) as usize);
     if head > HEAD_BYTES_MAX || body > MESSAGE_BYTES_MAX {
         return Err(io::Error::new(ErrorKind::InvalidData, "it speaks another protocol"));
@@ -50,7 +50,7 @@ async fn receive(stream: &mut Stream, lengths: u64) -> io::Result<(Vec<u8>, Byte
 }
 
 /// Answers the calls on a connection.
-pub(super) async fn answer(blobs: Rc<Blobs>, calls: Rc<Semaphore>, mut stream: Stream) {
+pub(super) async fn answer(blobs: Rc<Blobs>, calls: Rc<Semaphore>, mut stream: Socket) {
     let mut answer_one = async || {
         let lengths = stream.read_u64_le().await?;
         let _permit = calls.acquire().await;
@@ -66,7 +66,7 @@ pub(super) async fn answer(blobs: Rc<Blobs>, calls: Rc<Semaphore>, mut stream: S
 /// Calls other nodes.
 pub(super) struct Dialer {
     live: Published<Live>,
-    idle: RefCell<VecDeque<(String, Stream)>>,
+    idle: RefCell<VecDeque<(String, Socket)>>,
 }
 
 impl Dialer {
@@ -74,7 +74,7 @@ impl Dialer {
         Self { live, idle: RefCell::default() }
     }
 
-    async fn connect(&self, address: &str) -> io::Result<Stream> {
+    async fn connect(&self, address: &str) -> io::Result<Socket> {
         let endpoint: Endpoint = address.parse().map_err(io::Error::other)?;
         let addresses = match endpoint.clone() {
             Endpoint::Ip(address) => vec![address],
@@ -95,7 +95,7 @@ impl Dialer {
     async fn exchange(
         &self,
         address: &str,
-        mut stream: Stream,
+        mut stream: Socket,
         call: &Call,
     ) -> io::Result<Result<Bytes, String>> {
         send(&mut stream, &call.head, &call.body).await?;
