@@ -127,6 +127,7 @@ fn an_acl_applies_at_once_on_all_nodes_and_only_to_reads() {
         let load = async |_| {
             while !is_done.get() {
                 world.ok("HEAD /bkt", &[], b"").await;
+                world.memory.sleep(1).await;
             }
         };
         let check = async {

@@ -153,3 +153,17 @@ fn an_unsent_list_counts_against_the_memory() {
         assert_eq!(list().await.status(), 200);
     });
 }
+
+#[test]
+fn a_write_that_answers_slow_down_has_no_effect() {
+    run(async {
+        let world = World::new(26).await;
+        for (key, size) in [10, 9000].repeat(100).into_iter().enumerate() {
+            world.memory.failure_percent.set(15);
+            let written = world.ask(&format!("PUT /bkt/{key}"), &[], &content(size)).await.status;
+            world.memory.failure_percent.set(0);
+            let read = world.ask(&format!("GET /bkt/{key}"), &[], b"").await.status;
+            assert!(matches!((written, read), (200 | 500, 200) | (500 | 503, 404)), "{written}, {read}");
+        }
+    });
+}
