@@ -36,7 +36,7 @@ fn a_completion_keeps_the_chosen_parts_and_releases_the_others() {
         assert_eq!(world.ok("GET /bkt/k?partNumber=2", &[], b"").await.body, bytes[5..10]);
 
         // A slow copy keeps its connection alive.
-        world.network.latency_ms.set(1800);
+        world.network.latency_ms.set(2400);
         let slow = world.ok("PUT /bkt/slow", &source[..1], b"").await;
         assert!(String::from_utf8_lossy(&slow.body).contains(" <CopyObjectResult"), "{:?}", slow.body);
         world.network.latency_ms.set(0);
