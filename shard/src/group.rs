@@ -10,6 +10,7 @@
 //! | nothing is served before an entry of the own term is applied, unless the only voter has no room on the disk for one | L2, D6 |
 //! | `applied <= committed <= last`, and only stable entries are applied | D1 |
 
+pub(crate) mod adoption;
 pub(crate) mod copies;
 mod followers;
 mod gate;
@@ -103,6 +104,8 @@ pub(crate) struct Group {
     pub configuration: Configuration,
     pub machine: Machine,
     pub standing: Standing,
+    /// The log has no `Adopt` after this entry.
+    pub last_adoption: LogIndex,
     /// Of a replica that is not sound: who was heard to lead, and when.
     pub overheard: Option<(Led, Mono)>,
     /// What the leader said last, if that was that this member has no replica.
@@ -163,6 +166,7 @@ impl Group {
             configuration,
             machine,
             standing: Standing::Sound,
+            last_adoption: LogIndex(0),
             overheard: None,
             outside: None,
             unheard_ticks: 0,

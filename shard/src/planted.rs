@@ -62,6 +62,10 @@
 //! | `fence-lost-in-restart` | a source serves again after a restart, although the target may have adopted its slots |
 //! | `flushes-outlast-a-snapshot` | compactions apply the flushes of a range to the snapshot of a wider one |
 //! | `checkpoint-removed-before-flush` | the target of a hand-over removes the checkpoint before its tables hold the decision |
+//! | `logged-adoption-counts-as-copy` | a replica that has logged `Adopt` without its rows is promoted |
+//! | `staged-without-own-rows` | a replica that lacks the target's rows counts in the quorum for `Adopt` |
+//! | `voter-leaves-with-the-rows` | a joint configuration ends before a majority of the new voters holds the rows |
+//! | `repair-begins-late` | a replica without a checkpoint halts if an entry commits before its repair begins |
 
 pub use pinion_wal::planted::is;
 #[cfg(debug_assertions)]

@@ -2,6 +2,7 @@
 
 mod abandoned_jobs;
 mod admission;
+mod adoptions;
 mod blocking;
 mod clocks;
 mod copies;

@@ -249,8 +249,10 @@ impl Apply {
     }
 
     /// Applies nothing more to these rows. Unless the group is retired, another replica has to supply them.
-    pub(crate) fn stop(&mut self) {
-        self.halt(Halt { index: self.applied.0.next(), cause: HaltCause::RowsMissing });
+    pub(crate) fn stop(&mut self) -> Halt {
+        self.halted
+            .get_or_insert(Halt { index: self.applied.0.next(), cause: HaltCause::RowsMissing })
+            .clone()
     }
 
     /// Withdraws what the tree was told about flushes. Call it before a snapshot replaces the rows: its range may

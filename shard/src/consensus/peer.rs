@@ -192,7 +192,7 @@ pub(crate) struct Receipt {
 pub(crate) struct Condition {
     /// It would rather not lead.
     pub declines: bool,
-    /// Its replica waits for the rows of another.
+    /// Its replica cannot rebuild the state at the end of its log from its own disk.
     pub lacks_rows: bool,
     /// Requests in a second for the groups that it leads.
     pub load: u32,

@@ -24,11 +24,15 @@ impl Group {
         self.conditions.iter().find(|(known, _)| *known == replica).map(|(_, (condition, _))| *condition)
     }
 
+    /// Whether a follower can rebuild the group's state at `index` from its own disk.
+    pub fn has_copy(&self, replica: ReplicaId, index: LogIndex) -> bool {
+        self.has_rows(replica) && self.node.confirmed_by(replica) >= Some(index)
+    }
+
     /// Whether a replica answers, and has the rows and the entries behind them.
     pub fn has_caught_up(&self, replica: ReplicaId) -> bool {
         // Who has the entry that made it a replica gives its rows up for no older notice.
-        let knows = self.node.confirmed_by(replica) >= Some(self.configuration.index);
-        knows && self.has_rows(replica) && self.node.keeps_up(replica)
+        self.has_copy(replica, self.configuration.index) && self.node.keeps_up(replica)
     }
 
     /// The same for an operator, who asks once: Raft forgets with every election timeout who is there, and not while the group sleeps.
@@ -51,6 +55,11 @@ impl Group {
     /// Whether a follower has said that its rows are sound.
     pub fn has_rows(&self, replica: ReplicaId) -> bool {
         self.condition_of(replica).is_some_and(|condition| !condition.lacks_rows)
+    }
+
+    /// Whether the last answer of any follower reported missing rows.
+    pub fn has_follower_without_rows(&self) -> bool {
+        self.conditions.iter().any(|(_, (condition, _))| condition.lacks_rows)
     }
 
     /// Answers [`Read::Copies`](crate::Read::Copies), as a leader that may read.

@@ -18,7 +18,7 @@ use crate::apply::{Awaited, State, ingest};
 use crate::catalog::board::Checkpoint;
 use crate::consensus::peer::Said;
 use crate::limits::CHECKPOINT_WAIT_MS;
-use crate::{GroupId, ReplicaId, planted};
+use crate::{GroupId, ReplicaId, Replies, planted};
 
 /// The pause before a step is repeated that has failed, or that may wait for long, in milliseconds.
 const PAUSE_MS: u64 = 100;
@@ -42,10 +42,15 @@ pub(super) struct Staging {
 }
 
 impl Member {
-    /// Whether a quorum has the rows of a job on its disks, this leader included.
+    /// Whether a quorum has the rows of a job on its disks, this leader included. A follower that lacks the
+    /// target's own rows does not count, because it could not apply `Adopt`.
     pub(super) fn is_staged(&self, job: u64) -> bool {
-        let others = self.jobs.staging.staged.iter().filter(|(_, staged)| *staged == job);
-        self.group.machine.apply.has_rows_of(job) && self.group.node.is_quorum(others.map(|(from, _)| *from))
+        let Self { group, jobs, .. } = self;
+        let staged = jobs.staging.staged.iter().filter(|(_, staged)| *staged == job).map(|(from, _)| *from);
+        let counts = |from: &ReplicaId| {
+            group.has_copy(*from, group.node.committed()) || planted::is("staged-without-own-rows")
+        };
+        group.machine.apply.has_rows_of(job) && group.node.is_quorum(staged.filter(counts))
     }
 }
 
@@ -65,13 +70,16 @@ async fn make(tree: Tree, disk: Disk, checkpoint: Checkpoint) -> Result<(), Chec
 
 impl Groups {
     /// Does what a replica has to do about checkpoints. Returns when to look again, in milliseconds.
-    pub(super) fn stage(&mut self, at: usize) -> Option<u64> {
+    pub(super) fn stage(&mut self, at: usize, out: &mut impl Replies) -> Option<u64> {
         let made = self.collect_checkpoint(at);
         if !self.members[at].keeps_keys() {
             self.members[at].jobs.staging.linking = None;
             return made;
         }
-        [made, self.make_checkpoint(at), self.link_rows(at), self.limit_wait(at)].into_iter().flatten().min()
+        [made, self.make_checkpoint(at), self.link_rows(at), self.limit_wait(at, out)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn collect_checkpoint(&mut self, at: usize) -> Option<u64> {
@@ -155,7 +163,7 @@ impl Groups {
     }
 
     /// Ends the wait of an entry for a checkpoint that does not come.
-    fn limit_wait(&mut self, at: usize) -> Option<u64> {
+    fn limit_wait(&mut self, at: usize, out: &mut impl Replies) -> Option<u64> {
         let (checkpoint, now) = (self.checkpoint_for(at), self.now.mono);
         let Member { group, jobs, .. } = &mut self.members[at];
         let (apply, staging) = (&mut group.machine.apply, &mut jobs.staging);
@@ -165,7 +173,13 @@ impl Groups {
         if now >= since.plus_millis(CHECKPOINT_WAIT_MS) {
             match awaited {
                 Awaited::Checkpoint => apply.end_checkpoint(),
-                Awaited::Rows(it) if checkpoint.is_none() || staging.unusable == it.job => apply.stop(),
+                Awaited::Rows(it) if checkpoint.is_none() || staging.unusable == it.job => {
+                    // A stopped state machine refuses entries, so the repair must begin before the next one.
+                    let halt = apply.stop();
+                    if !planted::is("repair-begins-late") {
+                        self.repair_or_halt(at, &halt, out);
+                    }
+                }
                 Awaited::Rows(_) => return Some(PAUSE_MS),
             }
             self.mark(at);

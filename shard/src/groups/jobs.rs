@@ -97,7 +97,7 @@ impl Groups {
         let (mut places, mut soonest) = (Vec::new(), None);
         self.attention.moving.take_into(&mut places);
         for at in places {
-            let looks = [self.follow_epoch(at), self.stage(at), self.drive(at, out)];
+            let looks = [self.follow_epoch(at), self.stage(at, out), self.drive(at, out)];
             if let Some(ms) = looks.into_iter().flatten().min() {
                 self.attention.moving.insert(at);
                 soonest = soonest.into_iter().chain([ms]).min();

@@ -136,9 +136,8 @@ impl Groups {
     /// What this core says of itself in an answer that has waited for the disk `since` then.
     pub(super) fn condition(&self, at: usize, since: Mono) -> Condition {
         let persist_micros = u32::try_from(self.now.mono.nanos_since(since) / 1_000).unwrap_or(u32::MAX);
-        let lacks_rows = self.members[at].needs_repair() || self.members[at].group.lacks_rows();
         Condition {
-            lacks_rows,
+            lacks_rows: !self.members[at].is_copy(),
             declines: self.declines().is_some(),
             load: self.peers.leadership.load,
             persist_micros,

@@ -17,7 +17,7 @@ use crate::limits::{ATTENDED_TICKS, MEMBERS_MAX, NODES_MAX, READERS_MAX, TICK_MS
 use crate::membership::configuration::Configuration;
 use crate::membership::members::{Level, Members};
 use crate::membership::placement::{Order, Refusal};
-use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, ReplicaId, Term};
+use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, ReplicaId, Term, planted};
 
 /// Why a change of the list of members was not begun.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -253,6 +253,9 @@ impl Groups {
         if is_there || !group.leads_ready() || !group.node.takes_changes() || self.wal.writable().is_err() {
             return;
         }
+        if self.members[at].needs_outgoing_voters() {
+            return;
+        }
         let Group { configuration, node, .. } = group;
         let keeps_up = |replica| replica == node.replica() || group.has_caught_up(replica);
         let (rule, shares) = (self.rule(group.id), !self.scheduler_fills_new_members());
@@ -265,7 +268,7 @@ impl Groups {
             return;
         }
         // Who has no vote any more leads no more.
-        let heir = next.voters.iter().copied().find(|voter| node.keeps_up(*voter));
+        let heir = next.voters.iter().copied().find(|voter| group.has_caught_up(*voter));
         if let Some(heir) = heir {
             self.hand_over_to(at, heir);
         }
@@ -306,6 +309,25 @@ impl Groups {
             self.peers.register.publish(&next.members);
         }
         group.machine.apply.submit_configuration(index, term, next)
+    }
+}
+
+impl Member {
+    /// Whether a leader must stay in its joint configuration, because no majority of the new voters holds
+    /// the rows yet. A damaged leader does not wait, because it could not repair them.
+    fn needs_outgoing_voters(&self) -> bool {
+        let Configuration { voters, outgoing, index, .. } = &self.group.configuration;
+        let is_copy = |voter: &&ReplicaId| {
+            if **voter == self.group.node.replica() {
+                self.is_copy()
+            } else {
+                self.group.has_copy(**voter, *index)
+            }
+        };
+        !outgoing.is_empty()
+            && voters.iter().filter(is_copy).count() <= voters.len() / 2
+            && !self.needs_repair()
+            && !planted::is("voter-leaves-with-the-rows")
     }
 }
 

@@ -33,6 +33,7 @@ use crate::consensus::node::{Node, Start};
 use crate::consensus::storage::LogPoint;
 use crate::directory::keys;
 use crate::directory::layout::Layout;
+use crate::group::adoption::last_adoption;
 use crate::group::{Group, Late, Machine, Standing};
 use crate::limits::APPLY_COMMANDS_MAX;
 use crate::membership::configuration::Configuration;
@@ -379,6 +380,7 @@ impl Opening<'_> {
         let is_sound = standing == Standing::Sound;
         // Who votes stood with the rows.
         let voters = if lack.is_some() { ConfState::default() } else { configuration.to_raft() };
+        let last_adoption = last_adoption(&found.entries);
         let mut node = self.node(id, &boundary, found, &apply, voters, (is_sound, is_alone));
         if lack.is_some() {
             apply.give_up_rows(apply.applied().0);
@@ -386,7 +388,7 @@ impl Opening<'_> {
         }
         let machine = Machine::new(apply, self.spawner.clone(), self.late.clone());
         let mut group = Group::new(id, node, configuration, machine);
-        group.standing = standing;
+        (group.standing, group.last_adoption) = (standing, last_adoption);
         group.node.set_rank(group.rank());
         group.node.limit_appends(options.append_bytes_max);
         let member = Member {
@@ -633,7 +635,7 @@ async fn replay(
                 Err(CheckpointError::Disk(error) | CheckpointError::NoSpace(error)) => {
                     return Err(Stuck::Full(error));
                 }
-                Err(_) => apply.stop(),
+                Err(_) => return Err(apply.stop().into()),
             },
             None => {}
         }

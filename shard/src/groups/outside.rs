@@ -73,7 +73,7 @@ impl Groups {
     /// Tells the members without a replica of a group that it leads here.
     pub(super) fn give_notice(&mut self, at: usize) {
         let member = &mut self.members[at];
-        let (needs_repair, group) = (member.needs_repair(), &mut member.group);
+        let (is_copy, group) = (member.is_copy(), &mut member.group);
         let term = group.node.term();
         if !group.node.is_leader() || group.outsiders.uninformed(term, &group.configuration).is_empty() {
             return;
@@ -83,7 +83,7 @@ impl Groups {
             from: group.node.replica(),
             term,
             configuration: group.configuration.clone(),
-            kept: group.kept().filter(|_| !needs_repair).unwrap_or_default(),
+            kept: group.kept().filter(|_| is_copy).unwrap_or_default(),
             is_lasting: group.configuration.members.is_large() && group.holds_lease(self.now.mono),
         };
         let encoded = Said::Notice(notice).to(self.layout.node);

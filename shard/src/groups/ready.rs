@@ -6,9 +6,8 @@ use raft::eraftpb::EntryType;
 use super::{Flight, Groups};
 use crate::apply::{Committed, Halt};
 use crate::consensus::node::Ready;
-use crate::group::Standing;
 use crate::limits::APPLY_COMMANDS_MAX;
-use crate::{CLOCK_GROUP, LogIndex, Replies, ReplyError, Term, planted};
+use crate::{LogIndex, Replies, Term, planted};
 
 impl Groups {
     /// Takes what Raft has ready: logs the entries, applies what is committed.
@@ -20,7 +19,7 @@ impl Groups {
                 self.wake(at);
                 self.log_ready(at, &mut ready);
                 if let Err(halt) = self.commit(at, ready) {
-                    return self.halt(at, halt.to_string(), out);
+                    return self.repair_or_halt(at, &halt, out);
                 }
             }
             let group = &mut self.members[at].group;
@@ -49,6 +48,7 @@ impl Groups {
     }
 
     fn log_ready(&mut self, at: usize, ready: &mut Ready) {
+        self.members[at].group.note_adoptions(&ready.entries);
         self.hasten_heartbeats(at, ready);
         self.post(at, std::mem::take(&mut ready.messages));
         let messages = std::mem::take(&mut ready.messages_when_stable);
@@ -115,21 +115,6 @@ impl Groups {
             taken = group.machine.apply.submit(Committed { index, term, data: entry.data, answer });
         }
         taken
-    }
-
-    pub(super) fn halt(&mut self, at: usize, text: String, out: &mut impl Replies) {
-        let group = &mut self.members[at].group;
-        assert_eq!(group.standing, Standing::Sound, "a group halts once");
-        self.halted.push(group.id);
-        group.standing = Standing::Halted(text);
-        // Nobody reads it any more, and the others of the core need the room.
-        group.machine.forget_rows(ReplyError::ReadOnly);
-        group.lease.step_down();
-        if group.id == CLOCK_GROUP && !self.peers.has_company() {
-            self.word.forsake();
-        }
-        self.abandon(at, out);
-        self.mark(at);
     }
 
     /// Answers what a halted group has in flight: what is committed by now, and in later turns what will be.

@@ -22,7 +22,7 @@ use crate::apply::Halt;
 use crate::consensus::peer::{Part, Snapshot};
 use crate::group::Standing;
 use crate::limits::{REMARKS_MAX, REPAIR_HEARD_MS, REPAIR_LED_MS, UNAPPLIED_BYTES_MAX};
-use crate::{GroupId, ReplicaId, Replies};
+use crate::{CLOCK_GROUP, GroupId, ReplicaId, Replies, ReplyError};
 
 /// What a replica knows of damage, its own and that of others.
 #[derive(Default)]
@@ -60,6 +60,11 @@ impl Member {
         (matches!(self.group.standing, Standing::Sound)
             && (self.snapshots.repair.is_flawed || self.group.lacks_rows()))
             && !self.group.stands_outside()
+    }
+
+    /// Whether it can rebuild the state at the end of its log from its own disk.
+    pub(super) fn is_copy(&self) -> bool {
+        !self.needs_repair() && !self.group.lacks_rows() && self.group.unflushed_adoption().is_none()
     }
 
     fn has_damaged_tables(&self) -> bool {
@@ -125,12 +130,27 @@ impl Groups {
         group.node.abstain();
         group.notice_leadership(out);
         group.abandon(out);
-        group.machine.forget_rows(crate::ReplyError::TryAgain);
+        group.machine.forget_rows(ReplyError::TryAgain);
         let apply = &mut group.machine.apply;
         apply.give_up_rows(apply.last_submitted());
         group.node.applied(apply.applied().0);
         let id = group.id;
         self.say_rows_lack(id, &halt.to_string());
+        self.mark(at);
+    }
+
+    fn halt(&mut self, at: usize, text: String, out: &mut impl Replies) {
+        let group = &mut self.members[at].group;
+        assert_eq!(group.standing, Standing::Sound, "a group halts once");
+        self.halted.push(group.id);
+        group.standing = Standing::Halted(text);
+        // Nobody reads it any more, and the others of the core need the room.
+        group.machine.forget_rows(ReplyError::ReadOnly);
+        group.lease.step_down();
+        if group.id == CLOCK_GROUP && !self.peers.has_company() {
+            self.word.forsake();
+        }
+        self.abandon(at, out);
         self.mark(at);
     }
 
@@ -167,6 +187,13 @@ impl Groups {
             self.want(at, LogIndex(0));
         } else if member.needs_repair() && !member.snapshots.rests() {
             self.seek_rows(at);
+        } else if member
+            .group
+            .unflushed_adoption()
+            .is_some_and(|index| index <= member.group.machine.applied().index)
+        {
+            // An `Adopt` that was refused or overwritten causes no flush of its own.
+            self.request_seal(at);
         }
     }
 

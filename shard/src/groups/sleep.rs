@@ -227,6 +227,9 @@ impl Groups {
         group.id >= FIRST_DATA_GROUP
             && duties.is_set_up()
             && group.node.are_all_alike()
+            // Only ticks and heartbeats tell the leader that an adoption has ended.
+            && self.members[at].is_copy()
+            && !group.has_follower_without_rows()
             && group.configuration.is_settled()
             && group.configuration.members.version == self.peers.members.version
             && group.configuration.members.level == self.peers.members.level

@@ -5,6 +5,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::{Groups, Member};
+use crate::apply::Awaited;
 use crate::group::Standing;
 use crate::group::load::RangeLoad;
 use crate::{GroupId, ReplicaId};
@@ -102,7 +103,8 @@ impl Groups {
             votes: configuration.has(node.replica()) && !learns,
             learns,
             configuration: configuration.index.0,
-            lacks_rows: member.needs_repair(),
+            lacks_rows: member.needs_repair()
+                || matches!(group.machine.apply.awaited(), Some(Awaited::Rows(_))),
             sleeps: member.sleep.is_asleep(),
             changes: self.is_changing(member),
             leader: leader.map(|node| node.0),

@@ -179,9 +179,15 @@ fn planted_bugs_of_hand_overs_are_caught() {
         ("checkpoint-removed-before-flush", a_replay_of_an_adoption_finds_its_checkpoint),
         ("displaced-request-overtaken", no_write_overtakes_a_displaced_one),
     ];
+    assert_caught(&tests);
+}
+
+/// Checks that each test fails with its planted bug.
+#[cfg(debug_assertions)]
+pub fn assert_caught(tests: &[(&str, fn())]) {
     let is_missed = |(bug, test): &(&str, fn())| {
         pinion_wal::planted::plant(bug);
         std::panic::catch_unwind(test).is_ok()
     };
-    assert_eq!(Vec::from_iter(tests.into_iter().filter(is_missed).map(|(bug, _)| bug)), [""; 0]);
+    assert_eq!(Vec::from_iter(tests.iter().copied().filter(is_missed).map(|(bug, _)| bug)), [""; 0]);
 }

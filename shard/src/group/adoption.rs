@@ -1,0 +1,44 @@
+//! Tracks the `Adopt` entries in a replica's log.
+//!
+//! Every other entry contains its effects, so a replica that has logged it holds a copy. `Adopt` only
+//! refers to a checkpoint, which this node may never have had. A replica therefore reports missing rows
+//! from the moment it logs `Adopt` until its tables hold that entry. The report is part of the message
+//! that acknowledges the entry, so a leader never sees the acknowledgement alone.
+
+use raft::eraftpb::{Entry, EntryType};
+
+use super::Group;
+use crate::apply::Step;
+use crate::{LogIndex, planted};
+
+fn is_adoption(data: &[u8]) -> bool {
+    matches!(Step::of_entry(data), Some(Step::Adopt { .. }))
+}
+
+/// The last `Adopt` among the entries of a recovered log, or 0.
+pub(crate) fn last_adoption(entries: &[pinion_wal::Entry]) -> LogIndex {
+    let mut normal = entries.iter().filter(|entry| entry.kind == EntryType::EntryNormal as u8);
+    normal.rfind(|entry| is_adoption(&entry.data)).map_or(LogIndex(0), |entry| entry.index)
+}
+
+impl Group {
+    /// Call it with all entries that enter the log, before they are acknowledged.
+    pub fn note_adoptions(&mut self, entries: &[Entry]) {
+        for entry in entries {
+            self.last_adoption = if entry.entry_type == EntryType::EntryNormal && is_adoption(&entry.data) {
+                LogIndex(entry.index)
+            } else {
+                // The entry replaces all later ones.
+                self.last_adoption.min(LogIndex(entry.index - 1))
+            };
+        }
+    }
+
+    /// The entry that the tables must reach before they hold all adopted rows, unless they have.
+    pub fn unflushed_adoption(&self) -> Option<LogIndex> {
+        // A snapshot may have replaced a longer log.
+        let index = self.last_adoption.min(self.node.last().index);
+        (self.machine.apply.tree().flushed_index() < index && !planted::is("logged-adoption-counts-as-copy"))
+            .then_some(index)
+    }
+}
