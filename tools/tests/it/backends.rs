@@ -135,3 +135,11 @@ fn torture_passes_without_io_uring() {
     assert!(log.contains("I/O back end: epoll"), "{log}");
     std::fs::remove_dir_all(dir).unwrap();
 }
+
+#[test]
+fn the_epoll_back_end_serves_without_epoll_pwait2() {
+    filtered(&[libc::SYS_epoll_pwait2], DENY, || {
+        let Some(outcome) = serve("no-pwait2", "epoll") else { return };
+        assert_eq!(outcome.unwrap().0, "epoll");
+    });
+}

@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
@@ -222,8 +222,13 @@ impl Epoll {
         }
         // epoll reports descriptors in rotation. Taking no more than can be served keeps that fair.
         let room = self.buffers.free_count().clamp(1, EVENTS_MAX);
-        let count = match epoll::wait(&self.poller, &mut self.events[..room], (!may_sleep).then_some(&ZERO)) {
-            Err(Errno::INTR) => 0,
+        let (events, timeout_ms) = (self.events[..room].as_mut_ptr(), if may_sleep { -1 } else { 0 });
+        // rustix would call `epoll_pwait2`, because the load generator enables that for the whole workspace.
+        // SAFETY: `Event` has the layout of `epoll_event`, and the slice has `room` of them.
+        let count =
+            unsafe { libc::epoll_wait(self.poller.as_raw_fd(), events.cast(), room as i32, timeout_ms) };
+        let count = match usize::try_from(count).map_err(|_| io::Error::last_os_error()) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
             count => count?,
         };
         for index in 0..count {
