@@ -20,13 +20,13 @@ mod wire;
 
 /// The messages of the `.proto` files.
 mod pb {
-    include!(concat!(env!("OUT_DIR"), "/_.rs"));
+    include!("../../proto/generated/_.rs");
 
-    pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+    pub const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/descriptors.bin");
 
     pub mod pinion {
         pub mod v1 {
-            include!(concat!(env!("OUT_DIR"), "/pinion.v1.rs"));
+            include!("../../proto/generated/pinion.v1.rs");
         }
     }
 }

@@ -71,3 +71,17 @@ async fn insist<T>(mut operation: impl AsyncFnMut() -> Result<T, Error>) -> Resu
         }
     }
 }
+
+#[test]
+fn generated_messages_match_the_proto_files() {
+    let sources = concat!(
+        include_str!("../../../proto/kv.proto"),
+        include_str!("../../../proto/distribution.proto"),
+        include_str!("../../../proto/pinion.proto"),
+    );
+    assert_eq!(
+        format!("{:08x}", crc32c::crc32c(sources.as_bytes())),
+        include_str!("../../../proto/generated/sources.crc32c").trim(),
+        "run: cargo run -p pinion-gateway --features generate --example generate"
+    );
+}
