@@ -13,7 +13,7 @@ use pinion_tools::{
 };
 
 #[derive(Parser)]
-#[command(name = "pinionctl", version, about = "Operate, inspect and test Pinion servers")]
+#[command(name = "pinionctl", version = pinion_core::config::version(), about = "Operate, inspect and test Pinion servers")]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Command,

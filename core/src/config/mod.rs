@@ -31,8 +31,10 @@ use std::ffi::OsString;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use clap::{Arg, ArgAction, Command};
+use pinion_shard::members::Level;
 
 use crate::command::ReadMode;
 use crate::protocol::card::Change;
@@ -635,11 +637,19 @@ impl Config {
 /// The flag that prints the configuration instead of serving.
 pub const PRINT_CONFIG: &str = "print-config";
 
+/// What `--version` prints after the name of a program.
+#[must_use]
+pub fn version() -> &'static str {
+    static TEXT: LazyLock<String> =
+        LazyLock::new(|| format!("{} (feature level {})", env!("CARGO_PKG_VERSION"), Level::OWN.0));
+    &TEXT
+}
+
 /// The command line of the server, made from the table.
 #[must_use]
 pub fn command() -> Command {
     let mut command = Command::new("pinion")
-        .version(env!("CARGO_PKG_VERSION"))
+        .version(version())
         .next_line_help(true)
         .about("A distributed, durable key-value server that speaks the Redis protocol")
         .after_help("A flag overrides the environment variable, which overrides the configuration file.")

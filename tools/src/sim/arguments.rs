@@ -9,7 +9,7 @@ use crate::crash_points;
 #[derive(Parser)]
 #[command(
     name = "pinion-sim",
-    version,
+    version = pinion_core::config::version(),
     about = "Deterministic simulator for Pinion: a seed determines the workload and every fault"
 )]
 pub struct Arguments {

@@ -3,6 +3,7 @@
 
 mod backends;
 mod backup;
+mod build;
 mod built;
 mod cluster;
 mod compat;
