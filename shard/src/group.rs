@@ -19,6 +19,7 @@ mod machine;
 mod outsiders;
 mod propose;
 pub(crate) mod replica_reads;
+mod state;
 #[cfg(test)]
 mod tests;
 mod upkeep;
@@ -45,19 +46,10 @@ use crate::{
 use gate::Gate;
 pub(crate) use machine::{Late, Machine};
 use outsiders::Outsiders;
+pub use state::Standing;
+pub(crate) use state::{Event, ReplicaState, Rows};
 pub use waiting::After;
 use waiting::{BatchNumber, Place, Wait, WaitingReads};
-
-/// How a group stands.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
-    /// It serves, or will as soon as it leads and has applied an entry of its own term.
-    Sound,
-    /// Acknowledged records of its log are damaged, or rows that no peer has: it refuses to serve.
-    Damaged(String),
-    /// An entry cannot be executed: this replica has stopped.
-    Halted(String),
-}
 
 /// A batch that waits to be proposed.
 struct Pending {
@@ -103,7 +95,9 @@ pub(crate) struct Group {
     /// As of the last entry that is known to be committed.
     pub configuration: Configuration,
     pub machine: Machine,
-    pub standing: Standing,
+    pub state: ReplicaState,
+    /// Whether its log has the entries that it needs before it serves.
+    pub is_set_up: bool,
     /// The log has no `Adopt` after this entry.
     pub last_adoption: LogIndex,
     /// Of a replica that is not sound: who was heard to lead, and when.
@@ -165,7 +159,8 @@ impl Group {
             node,
             configuration,
             machine,
-            standing: Standing::Sound,
+            state: ReplicaState::opened(Standing::Sound, Rows::Adopting),
+            is_set_up: false,
             last_adoption: LogIndex(0),
             overheard: None,
             outside: None,
@@ -228,12 +223,6 @@ impl Group {
         [overdue, self.gate.next_deadline(wait_ms_max)].into_iter().chain(questions).flatten().min()
     }
 
-    /// Whether this replica is sound, leads and has applied an entry of its own term, so that it may serve under a lease.
-    pub fn leads_ready(&self) -> bool {
-        self.standing == Standing::Sound
-            && self.own_entry.is_some_and(|own| self.machine.applied().index >= own)
-    }
-
     /// Whether it knows which slots are its own. A new group does not: requests wait for the entry that tells.
     pub fn knows_slots(&self) -> bool {
         self.id < FIRST_DATA_GROUP || self.machine.apply.state().is_founded()
@@ -254,25 +243,20 @@ impl Group {
         !self.proposed.is_empty()
     }
 
-    /// Whether it only logs and votes until it has the rows of another replica.
-    pub const fn lacks_rows(&self) -> bool {
-        self.machine.apply.lacks_rows()
-    }
-
     /// Whether entries wait to be applied. A replica that has stopped applies none.
     pub fn is_applying(&self) -> bool {
-        self.standing == Standing::Sound && !self.machine.apply.is_idle()
+        !self.state.is_stopped() && !self.machine.apply.is_idle()
     }
 
     /// Whether this replica leads, and reads may be answered at `now`.
     pub fn holds_lease(&self, now: Mono) -> bool {
-        let early = self.standing == Standing::Sound && planted::is("read-before-own-entry");
+        let early = !self.state.is_stopped() && planted::is("read-before-own-entry");
         (self.leads_ready() || early) && self.lease.holds(now)
     }
 
     /// Whether reads may be answered at `now`.
     pub fn may_read(&self, now: Mono) -> bool {
-        self.holds_lease(now) || (self.stranded && self.standing == Standing::Sound)
+        self.holds_lease(now) || (self.stranded && !self.state.is_stopped())
     }
 
     /// Whether everything is applied that was ever acknowledged, if nobody else votes.
@@ -343,7 +327,7 @@ impl Group {
     /// Lets a committed configuration take force. If the voters change, the lease is void, because it rests on a quorum of the old ones.
     pub fn configure(&mut self, next: &Configuration) -> Result<(), Unreachable> {
         // The one before may have gone with the rows; only who campaigns or leads needs it.
-        if !self.lacks_rows() {
+        if !self.state.lacks_rows() {
             self.node.configure(&next.to_raft())?;
         }
         let before = std::mem::replace(&mut self.configuration, next.clone());
@@ -460,7 +444,7 @@ impl Group {
     ) {
         let now = moment.mono;
         self.load.reads += 1;
-        if let Some(error) = self.standing_error().or_else(|| self.elsewhere()) {
+        if let Some(error) = self.state.refusal().or_else(|| self.elsewhere()) {
             return out.reply(to, Reply::Error(error));
         }
         if !self.machine.apply.state().tenure.serves(read.epoch) {
@@ -496,7 +480,7 @@ impl Group {
         out: &mut impl Replies,
     ) {
         self.load.reads += 1;
-        if let Some(error) = self.standing_error().or_else(|| self.elsewhere()) {
+        if let Some(error) = self.state.refusal().or_else(|| self.elsewhere()) {
             return out.reply(to, Reply::Error(error));
         }
         if !self.machine.apply.state().tenure.serves(0) {
@@ -536,6 +520,8 @@ impl Group {
     /// When one is broken.
     pub fn check(&self) {
         self.node.check();
+        assert_eq!(self.state.lacks_rows(), self.machine.apply.lacks_rows());
+        assert!(!self.state.is_copy() || self.unflushed_adoption().is_none(), "a copy lacks adopted rows");
         let applied = self.machine.applied().index;
         assert!(applied <= self.node.committed(), "{applied} is applied and not committed");
         assert!(self.machine.apply.published() <= self.last_stamp.max(self.machine.apply.state().last));
@@ -594,22 +580,13 @@ impl Group {
         if !self.waiting.is_empty() {
             moment.fetched.want(1);
         }
-        let error = self.standing_error().or_else(|| self.elsewhere());
+        let error = self.state.refusal().or_else(|| self.elsewhere());
         let limit = moment.mono.0.saturating_sub(moment.wait_ms_max * 1_000_000);
         let limit = if error.is_some() { u64::MAX } else { limit };
         while let Some(to) = self.waiting.next_overdue(Mono(limit)) {
             out.reply(to, Reply::Error(error.unwrap_or(ReplyError::TryAgain)));
         }
         self.waiting.tidy();
-    }
-
-    /// The error that this group answers everything with, if it does not serve.
-    pub fn standing_error(&self) -> Option<ReplyError> {
-        match self.standing {
-            Standing::Sound => self.lacks_rows().then_some(ReplyError::TryAgain),
-            Standing::Damaged(_) => Some(ReplyError::Damaged),
-            Standing::Halted(_) => Some(ReplyError::ReadOnly),
-        }
     }
 
     /// The error for what another replica has to be asked.

@@ -117,7 +117,7 @@ impl Member {
 
     /// Whether it leads, and has not written yet what it must have in its log before it serves.
     fn begins(&self) -> bool {
-        !self.duties.is_set_up() && self.group.leads_ready()
+        !self.group.is_set_up && self.group.leads_ready()
     }
 }
 
@@ -428,7 +428,7 @@ impl Groups {
         let issues = self.word.issues(self.now.mono);
         let waits = |member: &Member| {
             member.group.leads_ready()
-                && (!member.duties.is_set_up()
+                && (!member.group.is_set_up
                     || (member.group.is_waiting() && !issues)
                     || member.group.waits_for_level())
         };
@@ -443,7 +443,7 @@ impl Groups {
     /// How a group stands.
     #[must_use]
     pub fn standing(&self, group: GroupId) -> Option<&Standing> {
-        self.member(group).map(|member| &member.group.standing).or_else(|| self.closed.get(&group))
+        self.member(group).map(|member| member.group.state.standing()).or_else(|| self.closed.get(&group))
     }
 
     /// The term in which this node's replica of a group leads it, if it does.
@@ -529,7 +529,7 @@ impl Groups {
     /// When one is broken.
     pub fn check(&self) {
         for member in &self.members {
-            if member.group.standing == Standing::Sound {
+            if !member.group.state.is_stopped() {
                 member.group.check();
                 let leads = member.group.node.is_leader();
                 assert!(leads || member.sleep != sleep::Sleep::Leading, "a group sleeps without a leader");
@@ -586,7 +586,7 @@ impl Groups {
     /// Proposes, logs, applies and answers for one group.
     fn advance(&mut self, at: usize, out: &mut impl Replies) {
         let member = &self.members[at];
-        if member.group.standing != Standing::Sound || member.snapshots.rests() {
+        if !member.group.state.is_running() {
             let moment = moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
             let group = &mut self.members[at].group;
             group.admit(&moment, self.time_ms, out);
@@ -598,7 +598,7 @@ impl Groups {
         }
         self.members[at].group.commit_vouched();
         self.apply(at, out);
-        if self.members[at].group.standing != Standing::Sound {
+        if self.members[at].group.state.is_stopped() {
             return;
         }
         self.perform_duties(at);

@@ -7,7 +7,7 @@
 
 use raft::eraftpb::{Entry, EntryType};
 
-use super::Group;
+use super::{Event, Group, Rows};
 use crate::apply::Step;
 use crate::{LogIndex, planted};
 
@@ -26,11 +26,19 @@ impl Group {
     pub fn note_adoptions(&mut self, entries: &[Entry]) {
         for entry in entries {
             self.last_adoption = if entry.entry_type == EntryType::EntryNormal && is_adoption(&entry.data) {
+                self.state.handle(Event::AdoptionLogged);
                 LogIndex(entry.index)
             } else {
                 // The entry replaces all later ones.
                 self.last_adoption.min(LogIndex(entry.index - 1))
             };
+        }
+    }
+
+    /// Lets the replica count as a copy again if its tables hold all adopted rows.
+    pub fn follow_adoptions(&mut self) {
+        if self.state.rows() == Rows::Adopting && self.unflushed_adoption().is_none() {
+            self.state.handle(Event::AdoptionsFlushed);
         }
     }
 

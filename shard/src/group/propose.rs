@@ -15,7 +15,7 @@ impl Group {
         if self.pending.is_empty() {
             return;
         }
-        if let Some(error) = self.standing_error().or_else(|| self.elsewhere()).or(moment.refuse) {
+        if let Some(error) = self.state.refusal().or_else(|| self.elsewhere()).or(moment.refuse) {
             return self.refuse_pending(Mono(u64::MAX), error, out);
         }
         while !self.pending.is_empty() && self.leads_ready() && self.knows_slots() {

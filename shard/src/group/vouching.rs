@@ -50,7 +50,7 @@ impl Group {
 
     /// Answers the open questions if it can, and drops those that their replicas have given up.
     pub fn vouch(&mut self, moment: &Moment<'_>, time_ms: u64, mut send: impl FnMut(ReplicaId, Vouch)) {
-        let (now, leads) = (moment.mono, self.node.is_leader() && self.standing_error().is_none());
+        let (now, leads) = (moment.mono, self.node.is_leader() && self.state.refusal().is_none());
         self.vouching.questions.retain(|(.., since)| leads && now < since.plus_millis(REPLICA_WAIT_MS));
         let is_ready = self.holds_lease(now);
         while let Some(&(to, number, since)) = self.vouching.questions.first() {

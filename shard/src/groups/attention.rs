@@ -8,7 +8,6 @@ use pinion_wal::Mono;
 
 use super::{Groups, Led, Member};
 use crate::catalog::GroupRecord;
-use crate::group::Standing;
 use crate::{FIRST_DATA_GROUP, GroupId, Replies};
 
 /// Some of the groups of a core, by their places among its members.
@@ -112,19 +111,11 @@ impl Groups {
     /// The groups that keep this core from [being ready](Groups::is_ready).
     pub(super) fn unready(&self) -> impl Iterator<Item = &Member> {
         let (timeless, full) = (self.word.is_forsaken(), self.wal.writable().is_err());
-        let is_ready = move |Member { group, duties, .. }: &Member| {
+        let is_ready = move |Member { group, .. }: &Member| {
             // A group without slots serves nobody.
             let is_empty = |record: &GroupRecord| record.slots.is_empty();
-            if group.outside.is_some()
+            group.is_ready(self.now.mono, timeless || (full && group.knows_slots()))
                 || self.catalog().and_then(|it| it.groups.get(&group.id.0)).is_some_and(is_empty)
-            {
-                return true;
-            }
-            if group.node.follows() && !group.lacks_rows() {
-                return group.has_joined();
-            }
-            let is_set_up = duties.is_set_up() || timeless || (full && group.knows_slots());
-            group.standing_error().is_some() || (group.may_read(self.now.mono) && is_set_up)
         };
         // Who leads alone is busy until it serves, and who sleeps did.
         let Attention { awake, busy, .. } = &self.attention;
@@ -227,9 +218,9 @@ impl Member {
             && !snapshots.are_under_way();
         // Among others it goes on when one of them speaks, or with the next tick.
         let has_company = !group.node.is_only_voter();
-        let serves = duties.is_set_up() && group.may_read(now);
+        let serves = group.is_set_up && group.may_read(now);
         is_at_rest
-            && (has_company || serves || group.standing != Standing::Sound)
+            && (has_company || serves || group.state.is_stopped())
             && !self.is_sealing()
             && !duties.flushes_again
             && self.truncatable().is_none()

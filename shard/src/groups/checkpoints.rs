@@ -72,7 +72,7 @@ impl Groups {
     /// Does what a replica has to do about checkpoints. Returns when to look again, in milliseconds.
     pub(super) fn stage(&mut self, at: usize, out: &mut impl Replies) -> Option<u64> {
         let made = self.collect_checkpoint(at);
-        if !self.members[at].keeps_keys() {
+        if !self.members[at].group.keeps_keys() {
             self.members[at].jobs.staging.linking = None;
             return made;
         }

@@ -75,7 +75,7 @@ impl Groups {
         let mut databases = DatabaseMap::default();
         for at in 0..self.members.len() {
             let member = &mut self.members[at];
-            if !member.keeps_keys() || member.group.outside.is_some() || !is_selected(member.group.id) {
+            if !member.group.keeps_keys() || member.group.outside.is_some() || !is_selected(member.group.id) {
                 continue;
             }
             slots += member.group.machine.apply.state().slots().len() as u32;

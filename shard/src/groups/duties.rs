@@ -7,7 +7,6 @@ use super::{Groups, Member};
 use crate::catalog::GroupRecord;
 use crate::clock::Stored;
 use crate::consensus::storage::LogPoint;
-use crate::group::Standing;
 use crate::limits::{HEARTBEAT_TICKS, TICK_MS, WATCH_HOLD_MS};
 use crate::{
     BatchBuilder, CATALOG_GROUP, CLOCK_GROUP, Control, FIRST_DATA_GROUP, GroupId, Key, Kind, Origin, RangeId,
@@ -26,23 +25,12 @@ const REWRITTEN_PART: u64 = 8;
 /// What is left to do for one group.
 #[derive(Debug)]
 pub(super) struct Duties {
-    set_up: SetUp,
     safe_point: SafePoint,
     safe_point_ms: u64,
     /// Until then, an EXEC may need to know that a watched key has stayed absent.
     held_until: Mono,
     /// Somebody asked for a flush while one was under way.
     pub flushes_again: bool,
-}
-
-/// What a group must have in its log before it serves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SetUp {
-    /// It must know the slots it owns.
-    Own,
-    /// The catalog must hold the layout as it is now.
-    Catalog,
-    Done,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,19 +42,8 @@ enum SafePoint {
 }
 
 impl Duties {
-    pub fn new(group: GroupId, safe_point_ms: u64, is_alone: bool) -> Self {
-        let set_up = match group {
-            // Each node has a layout of its own.
-            CATALOG_GROUP if is_alone => SetUp::Catalog,
-            CATALOG_GROUP => SetUp::Done,
-            CLOCK_GROUP => SetUp::Done,
-            _ => SetUp::Own,
-        };
-        Self { set_up, safe_point: SafePoint::Idle, safe_point_ms, held_until: Mono(0), flushes_again: false }
-    }
-
-    pub fn is_set_up(&self) -> bool {
-        self.set_up == SetUp::Done
+    pub const fn new(safe_point_ms: u64) -> Self {
+        Self { safe_point: SafePoint::Idle, safe_point_ms, held_until: Mono(0), flushes_again: false }
     }
 
     pub fn next_deadline(&self) -> Option<Mono> {
@@ -81,30 +58,20 @@ impl Member {
     /// When the group has to see to something by itself, if its core can write. Only what can be done is due: a deadline
     /// that has passed and stays would be a turn without end.
     pub(super) fn next_duty(&self, now: Mono, time_ms: u64) -> Option<Mono> {
-        let safe_point = self.duties.next_deadline().filter(|_| self.may_propose());
-        if !self.keeps_keys() {
+        let safe_point = self.duties.next_deadline().filter(|_| self.group.may_propose());
+        if !self.group.keeps_keys() {
             return safe_point;
         }
-        let collect = self.may_propose().then(|| self.collector.next_deadline(&self.group)).flatten();
+        let collect = self.group.may_propose().then(|| self.collector.next_deadline(&self.group)).flatten();
         let upkeep = [self.next_sweep(now, time_ms), self.reclaimer.next_deadline(&self.group.machine.apply)];
         [safe_point, collect].into_iter().chain(upkeep).flatten().min()
-    }
-
-    /// Whether it may log entries of its own. A leader that hands its leadership over may not.
-    pub(super) fn may_propose(&self) -> bool {
-        self.group.leads_ready() && self.group.node.takes_proposals() && self.duties.is_set_up()
-    }
-
-    /// Whether it is a working replica of a data group.
-    pub(super) fn keeps_keys(&self) -> bool {
-        self.group.id >= FIRST_DATA_GROUP && self.group.standing_error().is_none() && !self.snapshots.rests()
     }
 
     /// Up to where tables hold what the log was not told yet that they do. A replica that is behind may still ask for what is kept for
     /// it.
     pub(super) fn truncatable(&self) -> Option<LogPoint> {
         let tree = self.group.machine.apply.tree();
-        if tree.flushed_index() <= self.flushed || self.snapshots.rests() {
+        if tree.flushed_index() <= self.flushed || self.group.state.is_installing() {
             return None;
         }
         let (flushed, kept) = (tree.flushed(), self.group.node.prev());
@@ -129,36 +96,27 @@ impl Groups {
             return;
         }
         let id = member.group.id;
-        if member.duties.set_up == SetUp::Own && member.group.knows_slots() {
-            member.duties.set_up = SetUp::Done;
-        }
-        match member.duties.set_up {
-            SetUp::Own if !member.group.has_proposed() => {
-                let record = self.current_catalog().and_then(|catalog| catalog.groups.get(&id.0));
-                if let Some(own) = record.map(|record| own(id, record)) {
-                    self.propose_control(at, &own);
-                }
+        member.group.is_set_up |= id != CATALOG_GROUP && member.group.knows_slots();
+        if member.group.is_set_up {
+            self.move_safe_point(at);
+            if id >= FIRST_DATA_GROUP {
+                self.collect_garbage(at);
             }
-            SetUp::Catalog => {
-                let layout = self.layout.to_bytes();
-                let row = Control::PutRow { key: Key::new(LAYOUT_KEY), value: &layout };
-                if self.propose_control(at, &row) {
-                    self.members[at].duties.set_up = SetUp::Done;
-                }
-            }
-            SetUp::Own => {}
-            SetUp::Done => {
-                self.move_safe_point(at);
-                if id >= FIRST_DATA_GROUP {
-                    self.collect_garbage(at);
-                }
+        } else if id == CATALOG_GROUP {
+            let layout = self.layout.to_bytes();
+            let row = Control::PutRow { key: Key::new(LAYOUT_KEY), value: &layout };
+            self.members[at].group.is_set_up = self.propose_control(at, &row);
+        } else if !member.group.has_proposed() {
+            let record = self.current_catalog().and_then(|catalog| catalog.groups.get(&id.0));
+            if let Some(own) = record.map(|record| own(id, record)) {
+                self.propose_control(at, &own);
             }
         }
     }
 
     /// Does the background work that followers have too.
     pub(super) fn keep_up(&mut self, at: usize) {
-        if self.members[at].keeps_keys() && self.wal.writable().is_ok() {
+        if self.members[at].group.keeps_keys() && self.wal.writable().is_ok() {
             self.sweep(at);
             self.reclaim_space(at);
         }
@@ -265,7 +223,7 @@ impl Groups {
         for number in 0..self.attention.busy.len() {
             let at = self.attention.busy.get(number);
             let member = &mut self.members[at];
-            if member.snapshots.rests() {
+            if member.group.state.is_installing() {
                 continue;
             }
             if let Some(LogPoint { index, term }) = member.truncatable() {
@@ -273,7 +231,7 @@ impl Groups {
                 self.wal.append_first(member.group.id, index.next(), term);
             }
             let withholds_space =
-                member.group.standing == Standing::Sound && member.group.machine.apply.follow_flushes();
+                !member.group.state.is_stopped() && member.group.machine.apply.follow_flushes();
             let tree = member.group.machine.apply.tree();
             if !member.is_sealing()
                 && (std::mem::take(&mut member.duties.flushes_again) || tree.should_seal() || withholds_space)
@@ -303,7 +261,7 @@ impl Groups {
             let member = &self.members[at];
             // What tables hold already stays for a replica that is behind: another flush would not free it.
             let frees = member.group.machine.apply.tree().flushed_index() <= member.flushed;
-            if member.group.standing == Standing::Sound && frees && !member.group.machine.apply.is_held() {
+            if !member.group.state.is_stopped() && frees && !member.group.machine.apply.is_held() {
                 stuck = false;
                 if self.is_worth_rewriting(at) {
                     self.wal.rewrite(group);
@@ -362,7 +320,7 @@ impl Groups {
 
     pub(super) fn request_seal(&mut self, at: usize) {
         let member = &mut self.members[at];
-        if member.snapshots.rests() {
+        if member.group.state.is_installing() {
             return;
         }
         let apply = &member.group.machine.apply;

@@ -135,7 +135,7 @@ impl Groups {
             member.jobs.flushed_for = id;
             self.request_seal(at);
         }
-        if !self.members[at].may_propose() || self.wal.writable().is_err() {
+        if !self.members[at].group.may_propose() || self.wal.writable().is_err() {
             self.members[at].jobs.waiting = None;
             return Some(REPEAT_MS);
         }

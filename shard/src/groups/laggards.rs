@@ -16,7 +16,6 @@ use pinion_wal::{Entry, LogIndex, ReadError};
 use super::open::raft_entry;
 use super::{Groups, Member};
 use crate::ReplicaId;
-use crate::group::Standing;
 use crate::limits::{ENTRY_BYTES_MAX, LOG_READS_MAX};
 
 /// A replica on another node, and the place of its group among the members.
@@ -51,13 +50,6 @@ impl Laggards {
     }
 }
 
-impl Member {
-    /// Whether its replica takes part in its group at this moment.
-    fn is_at_work(&self) -> bool {
-        self.group.standing == Standing::Sound && !self.snapshots.rests()
-    }
-}
-
 impl Groups {
     /// Entries that this core has read from its log for other replicas since it was opened.
     #[must_use]
@@ -72,7 +64,7 @@ impl Groups {
         let share = if kept.sum::<usize>() > bytes_max { bytes_max / self.members.len() } else { usize::MAX };
         for number in 0..self.attention.awake.len() {
             let at = self.attention.awake.get(number);
-            if !self.members[at].is_at_work() {
+            if !self.members[at].group.state.is_running() {
                 continue;
             }
             let Member { group, snapshots, .. } = &mut self.members[at];
@@ -107,7 +99,7 @@ impl Groups {
         let in_tables = member.group.machine.apply.tree().flushed_index();
         let last = self.wal.last_in_oldest(member.group.id).unwrap_or_default();
         let last = last.min(member.group.node.evicted()).min(in_tables);
-        let drops = member.is_at_work() && last > member.group.node.prev().index;
+        let drops = member.group.state.is_running() && last > member.group.node.prev().index;
         if drops {
             member.group.node.drop_to(last);
             self.mark(at);
@@ -146,7 +138,7 @@ impl Groups {
 
     fn send_read(&mut self, &Reading { laggard: (at, to), evicted, ref task }: &Reading) {
         let member = &mut self.members[at];
-        let Some(read) = task.take().filter(|_| member.is_at_work()) else { return };
+        let Some(read) = task.take().filter(|_| member.group.state.is_running()) else { return };
         let (id, node) = (member.group.id, &mut member.group.node);
         match read {
             Ok(mut entries) => {

@@ -14,7 +14,7 @@ use pinion_wal::Mono;
 
 use super::Groups;
 use crate::consensus::peer::Condition;
-use crate::group::{Group, Standing};
+use crate::group::Group;
 use crate::limits::{
     ELECTIONS_PER_TICK_MAX, HAND_OVER_AFTER_MS, HAND_OVER_GROUPS, HAND_OVER_PAUSE_MS, LOAD_MOVED_MIN,
     LOAD_WINDOW_MS, SLOW_MS, UNEVEN_WINDOWS, UNFIT_MS,
@@ -88,7 +88,7 @@ impl Groups {
         // What waits is sent away as soon as the heir is known.
         let is_needed = |group: &Group| {
             let has_heir = group.configuration.others(self.layout.replica()).next().is_some();
-            group.standing == Standing::Sound && has_heir && (group.node.is_leader() || group.is_waiting())
+            !group.state.is_stopped() && has_heir && (group.node.is_leader() || group.is_waiting())
         };
         !self.members.iter().any(|member| is_needed(&member.group))
     }
@@ -137,7 +137,7 @@ impl Groups {
     pub(super) fn condition(&self, at: usize, since: Mono) -> Condition {
         let persist_micros = u32::try_from(self.now.mono.nanos_since(since) / 1_000).unwrap_or(u32::MAX);
         Condition {
-            lacks_rows: !self.members[at].is_copy(),
+            lacks_rows: !self.members[at].group.state.is_copy(),
             declines: self.declines().is_some(),
             load: self.peers.leadership.load,
             persist_micros,

@@ -12,7 +12,7 @@ use raft::eraftpb::HardState;
 use super::{Groups, Member};
 use crate::apply::{Halt, HaltCause};
 use crate::directory::layout::FIRST_INCARNATION;
-use crate::group::{Group, Standing};
+use crate::group::Group;
 use crate::limits::{ATTENDED_TICKS, MEMBERS_MAX, NODES_MAX, READERS_MAX, TICK_MS};
 use crate::membership::configuration::Configuration;
 use crate::membership::members::{Level, Members};
@@ -73,7 +73,7 @@ impl Groups {
     pub(super) fn is_changing(&self, member: &Member) -> bool {
         let (group, configuration) = (&member.group, member.group.known_configuration());
         let is_known =
-            member.configured <= self.wal.stable() && (!group.lacks_rows() || group.outside.is_some());
+            member.configured <= self.wal.stable() && (!group.state.lacks_rows() || group.outside.is_some());
         !configuration.is_settled() || configuration.members.version < self.peers.members.version || !is_known
     }
 
@@ -293,7 +293,7 @@ impl Groups {
         let group = &mut member.group;
         let next = Configuration::decode(entry).filter(|next| {
             // A replica that has halted only counts.
-            group.standing != Standing::Sound || group.configure(next).is_ok()
+            group.state.is_stopped() || group.configure(next).is_ok()
         });
         let Some(next) = next else {
             let halt = Halt { index, cause: HaltCause::Configuration };
@@ -319,14 +319,14 @@ impl Member {
         let Configuration { voters, outgoing, index, .. } = &self.group.configuration;
         let is_copy = |voter: &&ReplicaId| {
             if **voter == self.group.node.replica() {
-                self.is_copy()
+                self.group.state.is_copy()
             } else {
                 self.group.has_copy(**voter, *index)
             }
         };
         !outgoing.is_empty()
             && voters.iter().filter(is_copy).count() <= voters.len() / 2
-            && !self.needs_repair()
+            && !self.group.needs_repair()
             && !planted::is("voter-leaves-with-the-rows")
     }
 }

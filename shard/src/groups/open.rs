@@ -34,7 +34,7 @@ use crate::consensus::storage::LogPoint;
 use crate::directory::keys;
 use crate::directory::layout::Layout;
 use crate::group::adoption::last_adoption;
-use crate::group::{Group, Late, Machine, Standing};
+use crate::group::{Group, Late, Machine, ReplicaState, Rows, Standing};
 use crate::limits::APPLY_COMMANDS_MAX;
 use crate::membership::configuration::Configuration;
 use crate::membership::members::Register;
@@ -153,7 +153,7 @@ impl Groups {
         members.iter().for_each(|member| register.note_level(member.group.configuration.members.level));
         let mut peers = Peers::new(now.mono, register, seed);
         let is_alone = |Member { group, .. }: &Member| {
-            group.configuration.is_alone(layout.replica()) && !group.lacks_rows()
+            group.configuration.is_alone(layout.replica()) && !group.state.lacks_rows()
         };
         if peers.members.has_others_than(layout.replica())
             || !layout.began_alone()
@@ -233,7 +233,7 @@ impl Groups {
     /// Lets a replica that was just opened take part in its group.
     pub(super) fn start(&mut self, at: usize) {
         let group = &mut self.members[at].group;
-        if group.standing == Standing::Sound && group.node.is_only_voter() {
+        if !group.state.is_stopped() && group.node.is_only_voter() {
             group.node.campaign();
         }
         self.attention.awake.insert(at);
@@ -388,7 +388,15 @@ impl Opening<'_> {
         }
         let machine = Machine::new(apply, self.spawner.clone(), self.late.clone());
         let mut group = Group::new(id, node, configuration, machine);
-        (group.standing, group.last_adoption) = (standing, last_adoption);
+        let rows = match lack {
+            _ if is_hollow => Rows::Vacated,
+            Some(_) => Rows::Missing,
+            None => Rows::Adopting,
+        };
+        (group.state, group.last_adoption) = (ReplicaState::opened(standing, rows), last_adoption);
+        group.follow_adoptions();
+        // A data group must log its slots, and the catalog of a single node its layout.
+        group.is_set_up = id == CLOCK_GROUP || (id == CATALOG_GROUP && !is_alone);
         group.node.set_rank(group.rank());
         group.node.limit_appends(options.append_bytes_max);
         let member = Member {
@@ -397,7 +405,7 @@ impl Opening<'_> {
             flushed,
             configured: Position::default(),
             voted: Position::default(),
-            duties: Duties::new(id, options.safe_point_ms, is_alone),
+            duties: Duties::new(options.safe_point_ms),
             sweep: super::reap::Sweep::default(),
             collector: super::collect::Collector::default(),
             reclaimer: super::reclaim::Reclaimer::new(options.reclaim_bytes_min),

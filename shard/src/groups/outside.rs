@@ -14,7 +14,7 @@
 use super::Groups;
 use crate::consensus::peer::{Notice, Outgoing, Receipt, Said};
 use crate::consensus::storage::LogPoint;
-use crate::group::{Group, Standing};
+use crate::group::Group;
 use crate::limits::{ELECTION_TICKS, SEEK_BACKOFF_MAX, SEEK_TICKS};
 use crate::{CATALOG_GROUP, Configuration, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, Replies};
 
@@ -24,26 +24,17 @@ impl Group {
         self.outside.as_ref().map_or(&self.configuration, |notice| &notice.configuration)
     }
 
-    /// Whether its rows went when its replica moved away.
-    pub(crate) const fn is_hollow(&self) -> bool {
-        self.machine.apply.state().hollow
-    }
-
-    /// Whether the group needs nothing of this member, as far as it knows.
-    pub(super) fn stands_outside(&self) -> bool {
-        self.outside.is_some() || (self.is_hollow() && !self.node.hears_leader())
-    }
-
     /// Whether it has rows or entries of the group.
     fn has_something(&self) -> bool {
-        let flushed = if self.is_hollow() { self.machine.apply.tree().flushed_index() } else { LogIndex(0) };
+        let flushed =
+            if self.state.is_vacated() { self.machine.apply.tree().flushed_index() } else { LogIndex(0) };
         self.node.last().index > flushed
     }
 
     /// Whether it has a lasting notice, and will never be needed as a leader. It then runs no timer for the group.
     pub(super) fn is_informed(&self) -> bool {
         self.outside.as_ref().is_some_and(|notice| notice.is_lasting)
-            && (self.standing != Standing::Sound || !self.has_something())
+            && (self.state.is_stopped() || !self.has_something())
     }
 
     /// The notice by which its rows and entries may go, if it has any.
@@ -52,8 +43,7 @@ impl Group {
         let flushed = self.machine.apply.tree().flushed_index();
         let is_covered = (notice.kept.term, notice.kept.index) >= (last.term, last.index)
             && notice.kept.index >= self.node.committed();
-        let may_change =
-            self.standing == Standing::Sound && !self.node.is_leader() && notice.kept.index > flushed;
+        let may_change = !self.state.is_stopped() && !self.node.is_leader() && notice.kept.index > flushed;
         (self.has_something() && is_covered && may_change).then_some(notice)
     }
 
@@ -73,7 +63,7 @@ impl Groups {
     /// Tells the members without a replica of a group that it leads here.
     pub(super) fn give_notice(&mut self, at: usize) {
         let member = &mut self.members[at];
-        let (is_copy, group) = (member.is_copy(), &mut member.group);
+        let (is_copy, group) = (member.group.state.is_copy(), &mut member.group);
         let term = group.node.term();
         if !group.node.is_leader() || group.outsiders.uninformed(term, &group.configuration).is_empty() {
             return;
@@ -122,10 +112,7 @@ impl Groups {
         if is_old || notice.configuration.has(own) || !notice.configuration.members.replicas.contains(&own) {
             return;
         }
-        if group.standing == Standing::Sound
-            && !member.snapshots.rests()
-            && group.node.last().index > LogIndex(0)
-        {
+        if group.state.is_running() && group.node.last().index > LogIndex(0) {
             group.node.hear_of(notice.term);
             group.notice_leadership(out);
         }
@@ -162,7 +149,7 @@ impl Groups {
     /// Lets a member that does not campaign ask for a leader that it misses, and forget it. At a tick.
     pub(super) fn look_for_leader(&mut self, at: usize) {
         let group = &mut self.members[at].group;
-        let campaigns = group.node.is_voter() && !group.lacks_rows();
+        let campaigns = group.node.is_voter() && !group.state.lacks_rows();
         if group.is_informed() || (group.outside.is_none() && (campaigns || group.node.hears_leader())) {
             return;
         }

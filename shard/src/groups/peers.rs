@@ -18,7 +18,7 @@ use crate::consensus::node::{Misuse, Ready};
 use crate::consensus::peer::{
     Ask, Beat, Condition, Frame, Grant, Heartbeats, Outgoing, Role, Said, is_answer,
 };
-use crate::group::{Group, Standing};
+use crate::group::Group;
 use crate::limits::{
     CONTRADICTION_TOLD_MS, ELECTIONS_PER_TICK_MAX, FRAME_BEATS_MAX, MEMBERS_MAX, RANK_PATIENCE_TICKS,
     TICK_MS, UNAPPLIED_BYTES_MAX,
@@ -123,9 +123,7 @@ impl Group {
         let (by, term) = match (&self.outside, &self.overheard) {
             (Some(notice), _) => (Some(notice.from), notice.term),
             (None, Some((led, _))) => return *led,
-            (None, None) => {
-                (self.node.leader().filter(|_| self.standing == Standing::Sound), self.node.term())
-            }
+            (None, None) => (self.node.leader().filter(|_| !self.state.is_stopped()), self.node.term()),
         };
         let configuration = self.known_configuration();
         let voters =
@@ -137,7 +135,8 @@ impl Group {
             .filter(|it| configuration.has(**it));
         let learners = std::array::from_fn(|_| kept.next().map_or(0, |learner| learner.node().0));
         // The configuration may have gone with the rows.
-        let copies = if self.lacks_rows() && !self.is_hollow() { 0 } else { configuration.copies() };
+        let copies =
+            if self.state.lacks_rows() && !self.state.is_vacated() { 0 } else { configuration.copies() };
         Led {
             by: by.map(ReplicaId::node),
             term,
@@ -158,7 +157,7 @@ impl Groups {
         match frame.0 {
             Said::Raft { group, message, round, common, condition } => {
                 let Some(at) = self.position_of(group) else { return };
-                if self.members[at].group.standing != Standing::Sound {
+                if self.members[at].group.state.is_stopped() {
                     return self.overhear(at, &message);
                 }
                 if message.get_msg_type() == MessageType::MsgRequestPreVote {
@@ -170,7 +169,7 @@ impl Groups {
                 let fits = message.entries.is_empty() || (self.wal.writable().is_ok() && !behind);
                 let leads_anew = message.get_msg_type() == MessageType::MsgTimeoutNow;
                 let member = &self.members[at];
-                let hears = member.snapshots.lets_hear(&message);
+                let hears = member.group.state.is_running() && member.snapshots.lets_hear(&message);
                 if hears && fits && !(leads_anew && self.peers.leadership.retires) {
                     self.step(at, message, round, common, condition, out);
                 }
@@ -316,8 +315,8 @@ impl Groups {
             self.lull(at);
             self.look_for_leader(at);
             self.oversee_repair(at);
-            let Member { group, snapshots, sleep, .. } = &mut self.members[at];
-            if group.standing == Standing::Sound && !snapshots.rests() && !sleep.is_hushed() {
+            let Member { group, sleep, .. } = &mut self.members[at];
+            if group.state.is_running() && !sleep.is_hushed() {
                 if group.outside.is_some() && !group.node.is_leader() {
                     group.node.put_off();
                     self.oversee_given(at);
@@ -422,6 +421,7 @@ impl Groups {
         if messages.is_empty() {
             return;
         }
+        self.members[at].group.follow_adoptions();
         let condition = self.condition(at, since);
         let Member { group, sleep, .. } = &mut self.members[at];
         if let Sleep::Asking(..) = sleep {

@@ -44,13 +44,13 @@ pub(super) struct Sweep {
 
 impl Member {
     fn needs_survey(&self) -> bool {
-        (self.sweep.wants_survey || self.may_propose())
+        (self.sweep.wants_survey || self.group.may_propose())
             && !self.group.machine.apply.census().borrow().is_surveyed()
     }
 
     /// The time after which this replica should look for expired keys.
     fn reap_due_ms(&self) -> Option<u64> {
-        self.group.machine.apply.census().borrow().next_due_ms().filter(|_| self.may_propose())
+        self.group.machine.apply.census().borrow().next_due_ms().filter(|_| self.group.may_propose())
     }
 
     /// When the sweep has something to do.
@@ -147,7 +147,7 @@ impl Groups {
     fn propose_reaps(&mut self, at: usize) {
         while let Some((database, keys)) = self.members[at].sweep.unproposed.pop_first() {
             // After a change of leader, the keys are found again.
-            if !self.members[at].may_propose() {
+            if !self.members[at].group.may_propose() {
                 continue;
             }
             let is_proposed = self.propose_reap(at, database, &keys);

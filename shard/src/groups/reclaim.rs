@@ -68,7 +68,7 @@ impl Groups {
         let due = self.now.mono.plus_millis(3 * self.options.safe_point_ms);
         for at in 0..self.members.len() {
             let member = &mut self.members[at];
-            if member.keeps_keys() && !matches!(member.reclaimer.stage, Stage::Requested(_)) {
+            if member.group.keeps_keys() && !matches!(member.reclaimer.stage, Stage::Requested(_)) {
                 member.reclaimer.seen = member.group.machine.apply.garbage();
                 member.reclaimer.stage = Stage::Requested(due);
                 member.group.put_back_written(true);
@@ -81,7 +81,8 @@ impl Groups {
     #[must_use]
     pub fn groups_compacting(&self) -> usize {
         let compacting = self.members.iter().filter(|member| {
-            member.keeps_keys() && matches!(member.reclaimer.stage, Stage::Requested(_) | Stage::Flushing(_))
+            member.group.keeps_keys()
+                && matches!(member.reclaimer.stage, Stage::Requested(_) | Stage::Flushing(_))
                 || member.group.machine.apply.tree().is_compacting_fully()
         });
         compacting.count()

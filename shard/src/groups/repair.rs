@@ -20,15 +20,13 @@ use raft::eraftpb::{Message, MessageType};
 use super::{Groups, Led, Member};
 use crate::apply::Halt;
 use crate::consensus::peer::{Part, Snapshot};
-use crate::group::Standing;
+use crate::group::{Event, Group, Rows};
 use crate::limits::{REMARKS_MAX, REPAIR_HEARD_MS, REPAIR_LED_MS, UNAPPLIED_BYTES_MAX};
 use crate::{CLOCK_GROUP, GroupId, ReplicaId, Replies, ReplyError};
 
-/// What a replica knows of damage, its own and that of others.
+/// The requests for repair that a leader has received.
 #[derive(Default)]
 pub(super) struct Repair {
-    /// A table of it is damaged.
-    is_flawed: bool,
     /// Of other replicas, one of each at most.
     wants: Vec<Want>,
 }
@@ -42,33 +40,21 @@ struct Want {
 }
 
 impl Repair {
-    /// Whether no table is damaged here, and nobody else says to be.
+    /// Whether no other replica asks for rows.
     pub const fn is_over(&self) -> bool {
-        !self.is_flawed && self.wants.is_empty()
+        self.wants.is_empty()
     }
 
     /// Whom the rows of this replica would repair, and how far they must reach for each.
     pub fn wanted(&self) -> impl Iterator<Item = (ReplicaId, LogIndex)> {
-        let helped = self.wants.iter().filter(|want| !self.is_flawed && want.rows_to > LogIndex(0));
+        let helped = self.wants.iter().filter(|want| want.rows_to > LogIndex(0));
         helped.map(|want| (want.by, want.rows_to))
     }
 }
 
-impl Member {
-    /// Whether it wants other rows than those that it has.
-    pub(super) fn needs_repair(&self) -> bool {
-        (matches!(self.group.standing, Standing::Sound)
-            && (self.snapshots.repair.is_flawed || self.group.lacks_rows()))
-            && !self.group.stands_outside()
-    }
-
-    /// Whether it can rebuild the state at the end of its log from its own disk.
-    pub(super) fn is_copy(&self) -> bool {
-        !self.needs_repair() && !self.group.lacks_rows() && self.group.unflushed_adoption().is_none()
-    }
-
-    fn has_damaged_tables(&self) -> bool {
-        !self.group.machine.apply.tree().damages().is_empty()
+impl Group {
+    pub(super) fn has_damaged_tables(&self) -> bool {
+        !self.machine.apply.tree().damages().is_empty()
     }
 }
 
@@ -76,14 +62,14 @@ impl Groups {
     /// Groups that wait for the rows of another replica, because their own are damaged.
     #[must_use]
     pub fn groups_in_repair(&self) -> usize {
-        self.members.iter().filter(|member| member.needs_repair()).count()
+        self.members.iter().filter(|member| member.group.needs_repair()).count()
     }
 
     /// Those of them that execute nothing until then.
     #[must_use]
     pub fn groups_without_rows(&self) -> usize {
-        let lacks = |member: &&Member| member.group.lacks_rows() && !member.group.is_hollow();
-        self.members.iter().filter(lacks).filter(|member| member.needs_repair()).count()
+        let lacks = |member: &&Member| member.group.state.rows() == Rows::Missing;
+        self.members.iter().filter(lacks).filter(|member| member.group.needs_repair()).count()
     }
 
     /// What people are to be told of repairs, disks and clocks since the last call; of very much the beginning.
@@ -109,10 +95,12 @@ impl Groups {
         for id in self.engine.take_damaged_trees().into_iter().map(|tree| GroupId(tree.0)) {
             let Some(at) = self.position_of(id) else { continue };
             let member = &mut self.members[at];
-            let can_be_helped =
-                member.group.standing == Standing::Sound && !member.group.node.is_only_voter();
-            if can_be_helped && !member.needs_repair() && member.has_damaged_tables() {
-                member.snapshots.repair.is_flawed = true;
+            let can_be_helped = !member.group.state.is_stopped() && !member.group.node.is_only_voter();
+            if can_be_helped
+                && matches!(member.group.state.rows(), Rows::Complete | Rows::Adopting)
+                && member.group.has_damaged_tables()
+            {
+                member.group.state.handle(Event::DamageFound);
                 self.say(format!("group {id} has a damaged table here, and asks another node for its rows"));
                 self.wake(at);
             }
@@ -132,6 +120,7 @@ impl Groups {
         group.abandon(out);
         group.machine.forget_rows(ReplyError::TryAgain);
         let apply = &mut group.machine.apply;
+        group.state.handle(Event::RowsLost);
         apply.give_up_rows(apply.last_submitted());
         group.node.applied(apply.applied().0);
         let id = group.id;
@@ -141,9 +130,8 @@ impl Groups {
 
     fn halt(&mut self, at: usize, text: String, out: &mut impl Replies) {
         let group = &mut self.members[at].group;
-        assert_eq!(group.standing, Standing::Sound, "a group halts once");
         self.halted.push(group.id);
-        group.standing = Standing::Halted(text);
+        group.state.handle(Event::Halted(text));
         // Nobody reads it any more, and the others of the core need the room.
         group.machine.forget_rows(ReplyError::ReadOnly);
         group.lease.step_down();
@@ -177,15 +165,16 @@ impl Groups {
         let now = self.now.mono;
         let is_old = |heard: Mono| now > heard.plus_millis(REPAIR_HEARD_MS);
         let member = &mut self.members[at];
+        member.group.follow_adoptions();
         let wants = &mut member.snapshots.repair.wants;
         wants.retain(|want| !is_old(want.heard));
         member.group.node.pass_over(wants.iter().map(|want| want.by));
-        if member.group.standing != Standing::Sound {
+        if member.group.state.is_stopped() {
             if member.group.overheard.take_if(|(_, heard)| is_old(*heard)).is_some() {
                 self.mark(at);
             }
             self.want(at, LogIndex(0));
-        } else if member.needs_repair() && !member.snapshots.rests() {
+        } else if member.group.needs_repair() && !member.group.state.is_installing() {
             self.seek_rows(at);
         } else if member
             .group
@@ -200,8 +189,8 @@ impl Groups {
     fn seek_rows(&mut self, at: usize) {
         self.mark(at);
         let member = &mut self.members[at];
-        if !member.group.lacks_rows() && !member.has_damaged_tables() {
-            member.snapshots.repair.is_flawed = false;
+        if !member.group.state.lacks_rows() && !member.group.has_damaged_tables() {
+            member.group.state.handle(Event::DamageGone);
             member.group.machine.apply.hold(false);
             let id = member.group.id;
             return self.say(format!(
@@ -225,7 +214,7 @@ impl Groups {
     /// Tells the leader that this replica is damaged; everybody, if none is known: the group may sleep.
     fn want(&mut self, at: usize, rows_to: LogIndex) {
         let group = &self.members[at].group;
-        let leader = group.node.leader().filter(|_| group.standing == Standing::Sound);
+        let leader = group.node.leader().filter(|_| !group.state.is_stopped());
         let told = leader.map_or_else(|| self.peers.members.replicas.clone(), |leader| vec![leader]);
         let (own, led_by) = (self.layout.replica(), group.led().by);
         for to in told.into_iter().filter(|to| *to != own && led_by.is_none_or(|node| node == to.node())) {
@@ -248,7 +237,6 @@ impl Groups {
     /// The rows of another replica have taken the place of damaged ones.
     pub(super) fn end_repair(&mut self, at: usize, from: ReplicaId) {
         let member = &mut self.members[at];
-        member.snapshots.repair.is_flawed = member.has_damaged_tables();
         let (id, index, node) = (member.group.id, member.group.machine.applied().index, from.node().0);
         self.say(format!("group {id} is repaired: it has the rows of node {node:012x} up to entry {index}"));
     }

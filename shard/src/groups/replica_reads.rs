@@ -41,7 +41,7 @@ impl Groups {
             return self.read_prepared(group, read, to, After::Nothing, out);
         };
         let member = &self.members[at];
-        if !member.keeps_keys() || member.needs_repair() || member.group.outside.is_some() {
+        if !member.group.keeps_keys() || member.group.needs_repair() || member.group.outside.is_some() {
             return out.reply(to, Reply::Error(ReplyError::TryAgain));
         }
         self.sample_replica_read(read);
@@ -74,7 +74,7 @@ impl Groups {
         let moment =
             super::moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
         let (member, outgoing) = (&mut self.members[at], &mut self.peers.outgoing);
-        if !member.keeps_keys() {
+        if !member.group.keeps_keys() {
             member.group.replica_reads.refuse(ReplyError::TryAgain, out);
         }
         member

@@ -193,7 +193,7 @@ impl Groups {
         let own_median = if requests > 0 { self.load_median(record.slots.clone()) } else { None };
         self.members[at].group.replica_reads.load_median = own_median;
         let (member, group) = (&self.members[at], &self.members[at].group);
-        if !group.node.is_leader() || !member.keeps_keys() {
+        if !group.node.is_leader() || !member.group.keeps_keys() {
             return None;
         }
         let millis = (now.nanos_since(since) / 1_000_000).max(1);

@@ -20,7 +20,6 @@ use std::collections::BTreeSet;
 
 use super::{Groups, Member};
 use crate::consensus::peer::{Pulse, Rest, Said};
-use crate::group::Standing;
 use crate::limits::{ASK_TICKS, ELECTION_TICKS, HEARTBEAT_TICKS, REST_TICKS};
 use crate::{Configuration, FIRST_DATA_GROUP, ReplicaId, Replies};
 
@@ -150,9 +149,9 @@ impl Groups {
                 (notice.from, notice.term, notice.kept.index) == (rest.from, rest.term, rest.last)
                     && group.may_hollow_out().is_none()
             }
-            None => !group.lacks_rows() && group.node.is_like(rest.from, rest.term, rest.last),
+            None => group.state.is_copy() && group.node.is_like(rest.from, rest.term, rest.last),
         };
-        if !is_alike || group.standing != Standing::Sound || !member.snapshots.are_over() {
+        if !is_alike || group.state.is_stopped() || !member.snapshots.are_over() {
             return;
         }
         if group.outside.is_none() {
@@ -197,7 +196,7 @@ impl Groups {
         let member = &mut self.members[at];
         // Most requests come and are answered between two ticks.
         let is_used = member.used.count(&member.group);
-        let is_idle = !is_busy && member.group.standing == Standing::Sound && member.snapshots.are_over();
+        let is_idle = !is_busy && !member.group.state.is_stopped() && member.snapshots.are_over();
         if is_idle && member.group.is_informed() && !member.group.node.is_leader() {
             member.sleep = Sleep::Informed;
         }
@@ -223,12 +222,12 @@ impl Groups {
     }
 
     fn may_sleep(&self, at: usize) -> bool {
-        let Member { group, snapshots, duties, .. } = &self.members[at];
+        let Member { group, snapshots, .. } = &self.members[at];
         group.id >= FIRST_DATA_GROUP
-            && duties.is_set_up()
+            && group.is_set_up
             && group.node.are_all_alike()
             // Only ticks and heartbeats tell the leader that an adoption has ended.
-            && self.members[at].is_copy()
+            && self.members[at].group.state.is_copy()
             && !group.has_follower_without_rows()
             && group.configuration.is_settled()
             && group.configuration.members.version == self.peers.members.version

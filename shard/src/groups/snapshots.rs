@@ -32,7 +32,6 @@ use raft::eraftpb::Message;
 use super::Groups;
 use super::repair::Repair;
 use crate::consensus::peer::{Outgoing, Part, Said, Transfer};
-use crate::group::Standing;
 use crate::{GroupId, ReplicaId};
 
 use give::Gives;
@@ -55,14 +54,9 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Whether the rows of the group are being replaced: it rests meanwhile.
-    pub const fn rests(&self) -> bool {
-        self.takes.rests()
-    }
-
     /// Whether Raft may see a message. Rows that stand ready enter when the log is quiet: entries are sent again.
     pub fn lets_hear(&self, message: &Message) -> bool {
-        !self.rests() && (message.entries.is_empty() || !matches!(self.takes, Takes::Copied(..)))
+        message.entries.is_empty() || !matches!(self.takes, Takes::Copied(..))
     }
 
     /// Whether one is being copied, or enters.
@@ -140,10 +134,7 @@ impl Groups {
     pub(super) fn receive_transfer(&mut self, transfer: Transfer) {
         let Some(at) = self.position_of(transfer.group) else { return };
         let member = &self.members[at];
-        if transfer.to != self.layout.replica()
-            || member.group.standing != Standing::Sound
-            || member.snapshots.rests()
-        {
+        if transfer.to != self.layout.replica() || !member.group.state.is_running() {
             return;
         }
         self.mark(at);

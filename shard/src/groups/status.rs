@@ -98,12 +98,12 @@ impl Groups {
         let rows = group.machine.apply.tree().metrics();
         ReplicaStatus {
             group: group.id.0,
-            refuses: refusal(&group.standing),
+            refuses: refusal(group.state.standing()),
             leads: leader == Some(self.layout.node),
             votes: configuration.has(node.replica()) && !learns,
             learns,
             configuration: configuration.index.0,
-            lacks_rows: member.needs_repair()
+            lacks_rows: member.group.needs_repair()
                 || matches!(group.machine.apply.awaited(), Some(Awaited::Rows(_))),
             sleeps: member.sleep.is_asleep(),
             changes: self.is_changing(member),
@@ -126,16 +126,15 @@ impl Groups {
         let member = |member @ Member { group, sleep, .. }: &Member| {
             let states = [
                 (sleep.is_asleep(), ", asleep"),
-                (member.needs_repair(), ", in repair"),
+                (member.group.needs_repair(), ", in repair"),
                 (group.outside.is_some(), ", outside"),
-                (group.is_hollow(), ", hollow"),
                 (!group.node.is_voter(), ", no voter"),
                 (group.machine.apply.state().tenure.fence.is_some(), ", fenced"),
                 (group.is_locked_for_step(), ", locked for a hand-over"),
             ];
             let states: String =
                 states.into_iter().filter_map(|(holds, state)| holds.then_some(state)).collect();
-            format!("{}: {:?}{states}, {:?}", group.id, group.standing, group.node)
+            format!("{}: {:?}{states}, {:?}", group.id, group.state, group.node)
         };
         self.members.iter().map(member).chain(self.lifecycle.describe()).collect::<Vec<_>>().join(", ")
     }

@@ -200,7 +200,7 @@ impl Group {
         time_ms: u64,
         out: &mut impl Replies,
     ) {
-        if let Some(error) = self.standing_error().or_else(|| self.elsewhere()) {
+        if let Some(error) = self.state.refusal().or_else(|| self.elsewhere()) {
             return out.reply(to, Reply::Error(error));
         }
         if let Read::Operation { operation } = read.read()
@@ -286,7 +286,7 @@ impl Group {
 
     #[inline(never)]
     fn advance_claims(&mut self, moment: &Moment<'_>, time_ms: u64, out: &mut impl Replies) {
-        if let Some(error) = self.standing_error().or_else(|| self.elsewhere()) {
+        if let Some(error) = self.state.refusal().or_else(|| self.elsewhere()) {
             return self.reset_gate(false, error, out);
         }
         // Reads that have already passed must be served before a lock is granted.

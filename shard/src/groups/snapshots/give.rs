@@ -9,6 +9,7 @@ use pinion_wal::{LogIndex, Mono};
 use super::{GIVEN, dir_of};
 use crate::consensus::peer::{Part, Piece, Said, Snapshot, Transfer};
 use crate::consensus::storage::LogPoint;
+use crate::group::Rows;
 use crate::groups::{Groups, Member};
 use crate::limits::{PIECES_READ_MAX, SNAPSHOT_KEPT_MS, SNAPSHOT_PAUSE_MS};
 use crate::{GroupId, ReplicaId};
@@ -103,7 +104,10 @@ impl Groups {
     fn prepare_for_damaged(&mut self, at: usize) -> Vec<ReplicaId> {
         let Member { group, snapshots, .. } = &mut self.members[at];
         let needed = snapshots.repair.wanted().map(|(_, rows_to)| rows_to).max();
-        let Some(needed) = needed.filter(|_| group.leads_ready()) else { return Vec::new() };
+        let Some(needed) = needed.filter(|_| group.leads_ready() && group.state.rows() != Rows::Damaged)
+        else {
+            return Vec::new();
+        };
         let flushed = group.machine.apply.tree().flushed_index();
         let there = snapshots.gives.reaches_to().unwrap_or(flushed);
         let helped = snapshots.repair.wanted().filter(|(_, rows_to)| *rows_to <= there);

@@ -12,7 +12,7 @@ use super::{TAKEN, dir_of};
 use crate::apply::{Lanes, State};
 use crate::consensus::peer::{Notice, Part, Piece, Snapshot};
 use crate::consensus::storage::LogPoint;
-use crate::group::Standing;
+use crate::group::Event;
 use crate::groups::repair::Repair;
 use crate::groups::{Flight, Groups, Member};
 use crate::limits::{
@@ -52,10 +52,6 @@ impl Drop for Copying {
 }
 
 impl Takes {
-    pub const fn rests(&self) -> bool {
-        matches!(self, Self::Entering(..) | Self::Restarting(..))
-    }
-
     pub fn next_deadline(&self, now: Mono) -> Option<Mono> {
         match self {
             // The log tells when it is stable.
@@ -81,7 +77,8 @@ impl Member {
     fn gains_by(&self, point: LogPoint) -> bool {
         let node = &self.group.node;
         let is_ahead = point.index > self.group.machine.applied().index;
-        !node.has(point) || (self.needs_repair() && is_ahead && node.term_of(point.index) == Some(point.term))
+        !node.has(point)
+            || (self.group.needs_repair() && is_ahead && node.term_of(point.index) == Some(point.term))
     }
 }
 
@@ -120,7 +117,7 @@ impl Groups {
             Takes::Nothing if copies < SNAPSHOTS_TAKEN_MAX && self.wal.writable().is_ok() => {
                 let desk = Rc::new(Desk::new(self.now.mono));
                 let (tree, disk) = (member.group.machine.apply.tree().clone(), self.disk.clone());
-                let lends = !member.snapshots.distrusts_rows && !member.needs_repair();
+                let lends = !member.snapshots.distrusts_rows && !member.group.needs_repair();
                 let (dir, shared) = (dir_of(TAKEN, member.group.id), desk.clone());
                 let task = self.spawner.spawn_join(Class::Background, async move {
                     let taken = take((tree, lends), disk, dir, snapshot, piece_bytes, &shared).await;
@@ -201,8 +198,7 @@ impl Groups {
         let state = State::decode(&boundary.state).ok().filter(|_| is_point);
         // A flush that pauses may wait for the space that the snapshot takes.
         let is_stuck = matches!(flush, FlushState::Paused(_) | FlushState::Over);
-        let is_wanted =
-            member.group.standing == Standing::Sound && !node.is_leader() && member.gains_by(point);
+        let is_wanted = !member.group.state.is_stopped() && !node.is_leader() && member.gains_by(point);
         let Some(mut state) = state.filter(|_| is_wanted && !is_stuck) else { return };
         let is_quiet =
             member.flights == 0 && node.is_settled() && apply.is_idle() && flush == FlushState::Idle;
@@ -215,6 +211,7 @@ impl Groups {
         member.group.replica_reads.forget_vouch();
         member.group.machine.forget_rows(ReplyError::TryAgain);
         member.group.machine.apply.tree().set_pins(state.pins());
+        member.group.state.handle(Event::InstallBegan);
         ingestion.enter(Boundary { index: point.index, term: point.term, state: state.encode() });
         member.snapshots.takes = Takes::Entering(from, point);
     }
@@ -242,6 +239,7 @@ impl Groups {
         member.group.machine.forget_rows(ReplyError::TryAgain);
         let boundary = Boundary { index: kept.index, term: kept.term, state: state.encode() };
         member.group.machine.apply.tree().excise(KeyRange { from: &[], to: None }, boundary);
+        member.group.state.handle(Event::InstallBegan);
         member.snapshots.takes = Takes::Entering(from, kept);
     }
 
@@ -279,10 +277,11 @@ impl Groups {
             return;
         }
         let lanes = Lanes::new(self.options.lanes).expect("a number of lanes that exists");
-        let repairs = member.needs_repair() && !member.group.is_hollow();
+        let repairs = member.group.needs_repair() && !member.group.state.is_vacated();
         let group = &mut member.group;
         let apply = &mut group.machine.apply;
         *apply = apply.reopen(&boundary, lanes).expect("it was read before");
+        group.state.handle(Event::Installed { is_empty: apply.state().hollow });
         let founded = || self.layout.first_configuration(group.id);
         group.configuration = apply.state().configuration.clone().unwrap_or_else(founded);
         group.node.restart(point, group.configuration.to_raft());
@@ -292,11 +291,14 @@ impl Groups {
         }
         member.flushed = point.index;
         group.node.set_rank(group.rank());
-        if group.is_hollow() {
+        if group.state.is_vacated() {
             group.machine.apply.give_up_rows(point.index);
             group.node.abstain();
             member.snapshots.repair = Repair::default();
             return self.mark(at);
+        }
+        if group.has_damaged_tables() {
+            group.state.handle(Event::DamageFound);
         }
         let message = member.group.node.confirmation(from, point);
         self.snapshots_taken += 1;

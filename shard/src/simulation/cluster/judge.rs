@@ -181,7 +181,10 @@ fn check_leader(nodes: &(impl Nodes + ?Sized), at: usize, group: &Group, now: Mo
             return Err(format!("node {there} votes and has nothing"));
         }
         let is_current = group.configuration.index >= other.configuration.index;
-        if other.is_hollow() && is_current && group.configuration.voters.contains(&other.node.replica()) {
+        if other.state.is_vacated()
+            && is_current
+            && group.configuration.voters.contains(&other.node.replica())
+        {
             return Err(format!("node {there} votes and has given its rows up"));
         }
         let outlives = |former: &Group, now, later: &Group| {

@@ -57,7 +57,7 @@ fn replicas_move_away_and_back() -> Result<(), String> {
             fall_asleep(&mut cluster)?;
             history.collect(&mut cluster)?;
         }
-        assert!(groups(&cluster).any(Group::is_hollow), "seed {seed}");
+        assert!(groups(&cluster).any(|group: &Group| group.state.is_vacated()), "seed {seed}");
     }
     Ok(())
 }
