@@ -62,6 +62,9 @@ pub mod disk;
 #[cfg(any(test, feature = "harness"))]
 pub mod fuzz;
 mod ids;
+#[cfg(any(test, feature = "harness"))]
+#[doc(hidden)]
+pub mod layers;
 pub mod log;
 pub mod mapping;
 pub mod planted;
