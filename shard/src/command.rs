@@ -13,7 +13,6 @@
 pub(crate) mod execute;
 pub mod operation;
 pub mod read;
-pub(crate) mod reply;
 pub(crate) mod tx;
 
 use rkyv::{Archive, Serialize};
@@ -21,7 +20,7 @@ use rkyv::{Archive, Serialize};
 use crate::command::execute::fields;
 use crate::command::operation::Operation;
 use crate::encoding::archive::{Raw, append, root};
-use crate::{Key, List};
+use crate::{Key, List, Malformed};
 
 const _: () = assert!(size_of::<ArchivedCommand<'_>>() == 28);
 const _: () = assert!(size_of::<ArchivedControl<'_>>() == 21);
@@ -462,11 +461,6 @@ pub enum TypeFilter {
     /// Streams.
     Stream,
 }
-
-/// The bytes are no archive of the expected kind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the archived command is malformed")]
-pub struct Malformed;
 
 impl<'a> Command<'a> {
     /// Appends the archive of this command to `out`.

@@ -1,7 +1,6 @@
-//! The data directory: the node's identity, the assignment of groups to cores, and offline changes to both.
+//! Checks and offline changes of a data directory.
 
 pub(crate) mod keys;
-pub mod layout;
 pub mod loss;
 pub mod recovery;
 pub mod rehome;

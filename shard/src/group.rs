@@ -30,7 +30,6 @@ use std::collections::VecDeque;
 use pinion_wal::{GroupId, LogIndex, Mono, Term};
 
 use crate::clock::{Fetched, Word};
-use crate::command::read::Prepared;
 use crate::consensus::lease::Lease;
 use crate::consensus::node::{Node, Unreachable};
 use crate::consensus::peer::{Condition, Notice};
@@ -38,8 +37,8 @@ use crate::group::load::Load;
 use crate::groups::Led;
 use crate::membership::configuration::Configuration;
 use crate::{
-    BatchBuf, FIRST_DATA_GROUP, Header, Origin, Read, ReplicaId, Replies, Reply, ReplyError, ReplyTo,
-    Timestamp, batches, planted,
+    BatchBuf, FIRST_DATA_GROUP, Header, Origin, Prepared, Read, ReplicaId, Replies, Reply, ReplyError,
+    ReplyTo, Timestamp, batches, planted,
 };
 
 use gate::Gate;

@@ -50,12 +50,11 @@ use pinion_wal::{Mono, Position, Wal};
 use raft::eraftpb::Message;
 
 use crate::clock::{Fetched, Oracle, Word};
-use crate::command::read::Prepared;
-use crate::directory::layout::Layout;
 use crate::group::{After, Group, Late, Moment, Standing};
-use crate::planted;
+use crate::layout::Layout;
 use crate::{
-    BatchBuf, CoreId, GroupId, LogIndex, Now, Read, Replies, Reply, ReplyError, ReplyTo, Term, Timestamp,
+    BatchBuf, CoreId, GroupId, LogIndex, Now, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, Term,
+    Timestamp, planted,
 };
 
 use attention::Attention;

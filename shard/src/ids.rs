@@ -22,10 +22,6 @@ newtype! {
     pub ReplicaId(u64)
 }
 newtype! {
-    /// One of the 16384 hash slots of Redis Cluster.
-    pub Slot(u16)
-}
-newtype! {
     /// A range of the key space.
     pub RangeId(u64)
 }

@@ -23,6 +23,7 @@
 //! | `simulation` | test harnesses |
 
 pub mod apply;
+mod batch;
 pub mod catalog;
 mod census;
 pub mod clock;
@@ -33,49 +34,65 @@ mod encoding;
 mod group;
 mod groups;
 mod ids;
+pub mod layout;
 pub mod limits;
 mod membership;
+mod now;
 pub mod planted;
+mod register;
+mod replicated;
+mod reply;
 pub mod scheduler;
 #[cfg(feature = "harness")]
 mod simulation;
+mod slot;
 pub mod snapshot;
 pub mod traffic;
 pub mod transaction;
 
-pub use command::{operation, read};
+/// The members of a cluster, and what the cores of a node share about them.
+pub mod members {
+    pub use crate::membership::members::{Level, Members};
+    pub use crate::register::Register;
+}
+
+/// Reads at a timestamp.
+pub mod read {
+    pub use crate::apply::read::{PendingRead, Prepared};
+    pub use crate::command::read::{encoding, glob_matches};
+    pub use crate::encoding::row::ReadFailure;
+}
+
+pub use command::operation;
 pub use consensus::{lease, node, peer, storage};
-pub use directory::{layout, loss, recovery, rehome};
+pub use directory::{loss, recovery, rehome};
 pub use encoding::{part, rdb};
-pub use membership::{members, placement};
+pub use membership::placement;
 #[cfg(feature = "harness")]
 pub use simulation::{cluster, crash};
 
-pub use apply::{Apply, Change, Committed, Halt, HaltCause, Interest, Lanes, Owned, State, StateError};
+pub use apply::read::{PendingRead, Prepared};
+pub use apply::{Apply, Committed, Halt, HaltCause};
+pub use batch::displaced::Displaced;
+pub use batch::{Batch, BatchBuf, BatchBuilder, batches};
 pub use census::{KeyCount, KeyCounts};
-pub use clock::Now;
 pub use command::execute::fields::{FieldAct, FieldOperation, FieldOverflow, field_operations};
 pub use command::execute::float::{is_finite_float, is_float};
-pub use command::read::{PendingRead, Prepared, ReadFailure, encoding, glob_matches};
-pub use command::reply::{Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo};
-pub use command::tx::Class as EventClass;
+pub use command::read::{encoding, glob_matches};
+pub use command::tx::Lanes;
 pub use command::{
-    BitOp, Command, Control, Expire, ExpireWhen, LcsAnswer, Malformed, ObjectField, Read, SetWhen, TypeFilter,
+    BitOp, Command, Control, Expire, ExpireWhen, LcsAnswer, ObjectField, Read, SetWhen, TypeFilter,
 };
-pub use directory::layout::Layout;
+pub use encoding::Malformed;
 pub use encoding::archive::{List, ListIter};
-pub use encoding::batch::{
-    Batch, BatchBuf, BatchBuilder, BatchError, HEADER_BYTES, Header, Identity, Kind, MAGIC, Origin, Role,
-    Stamp, batches,
-};
 pub use encoding::digest::Digest;
-pub use encoding::displaced::Displaced;
+pub use encoding::header::{BatchError, HEADER_BYTES, Header, Kind, MAGIC, Origin, Stamp};
+pub use encoding::identity::{Identity, Role};
 pub use encoding::key::{
     ALL_DATABASES, Key, Keyspace, REDIS_KEYSPACE, RowKey, RowKind, RowParts, SYSTEM_DATABASE,
     SYSTEM_KEYSPACE, ScanPosition, decode_element, decode_row, position_of,
 };
-pub use encoding::row::{Row, RowError, ValueType};
-pub use encoding::slot::{SLOT_COUNT, crc16};
+pub use encoding::row::{ReadFailure, Row, RowError, ValueType};
 pub use group::copies::Copies;
 pub use group::load::{Load, RangeLoad};
 pub use group::replica_reads::Freshness;
@@ -86,6 +103,13 @@ pub use groups::{
 };
 pub use ids::{
     CATALOG_GROUP, CLOCK_GROUP, ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, RangeId,
-    ReplicaId, Slot, Term, Timestamp,
+    ReplicaId, Term, Timestamp,
 };
+pub use layout::Layout;
 pub use membership::configuration::{Configuration, Preference};
+pub use now::Now;
+pub use replicated::{Owned, State, StateError};
+pub use reply::{
+    Change, Class as EventClass, Interest, Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo,
+};
+pub use slot::{SLOT_COUNT, Slot, crc16};

@@ -227,10 +227,13 @@ pub(crate) struct ExecLimits {
     pub inline_bytes_max: u16,
 }
 
+/// The newest behaviour version. This version writes it, and executes every one from 1 on.
+pub(crate) const EXEC_LEVEL: u16 = 1;
+
 impl ExecLimits {
     /// The limits of an exec level that a batch header has accepted.
     pub fn at(level: u16) -> Self {
-        const LEVELS: [ExecLimits; crate::encoding::batch::EXEC_LEVEL as usize] = [ExecLimits {
+        const LEVELS: [ExecLimits; EXEC_LEVEL as usize] = [ExecLimits {
             // A request has at most 32 MiB and 2^20 keys, and escaping at most doubles a key. So
             // every MSET and DEL fits.
             written_bytes_max: 128 << 20,

@@ -3,3 +3,14 @@
 pub(crate) mod configuration;
 pub mod members;
 pub mod placement;
+
+use serde::{Deserialize, Serialize};
+
+/// The nodes that vote in a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Voters {
+    /// Their ids, ascending.
+    pub nodes: Vec<u64>,
+    /// Whether an operator chose them.
+    pub is_pinned: bool,
+}

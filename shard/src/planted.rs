@@ -147,7 +147,7 @@ mod tests {
                 "ownership-unchecked",
                 &[
                     "apply::tests::ownership_is_checked_at_apply",
-                    "apply::state::tests::ownership_follows_the_newest_version",
+                    "replicated::tests::ownership_follows_the_newest_version",
                 ],
             ),
         ] {

@@ -24,19 +24,9 @@ pub(crate) use serve::serve;
 use crate::encoding::key::Keyspace;
 use crate::operation::transaction::{ListPins, Pin, ReadPage};
 use crate::operation::{Argument, Encode, Sequence};
+pub use crate::transaction::session::Cut;
 use crate::transaction::{Abort, Link};
 use crate::{GroupId, Malformed, OwnedReply, ReplyError, SLOT_COUNT, SYSTEM_DATABASE, Slot, Timestamp};
-
-/// A moment between transactions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cut {
-    /// The snapshot has all writes below this timestamp, and no others.
-    pub at: Timestamp,
-    /// The oracle's time.
-    pub time_ms: u64,
-    /// The oracle's time minus Unix time. The deadlines in rows include it.
-    pub time_shift_ms: i64,
-}
 
 /// A row key and its cell. In a page of changes, a deleted row has no cell. The key names its
 /// database by the number that clients use.

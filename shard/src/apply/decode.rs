@@ -9,9 +9,9 @@ use crate::apply::halt::HaltCause;
 use crate::command::execute::Env;
 use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Operation, Program};
-use crate::encoding::batch::HEADER_BYTES;
 use crate::{
-    Batch, BatchError, Command, Control, Header, Identity, Kind, LogIndex, ReplyTo, Term, Timestamp,
+    Batch, BatchError, Command, Control, HEADER_BYTES, Header, Identity, Kind, LogIndex, ReplyTo, Term,
+    Timestamp,
 };
 
 /// An entry that is being decoded.

@@ -15,11 +15,10 @@ use pinion_lsm::{Boundary, CheckpointError, Ingestion, KeyRange, Tree, TreeId};
 use serde::{Deserialize, Serialize};
 
 use super::store::Store;
-use super::tenure::Fence;
 use super::{Apply, Halt, HaltCause, State, Waiting};
-use crate::catalog::board::Checkpoint;
-use crate::catalog::{joined, without};
+use crate::catalog::{Checkpoint, joined, without};
 use crate::census::Census;
+use crate::replicated::Fence;
 use crate::transaction::Standing;
 use crate::{Batch, Control, Header, Kind, RangeId, planted};
 

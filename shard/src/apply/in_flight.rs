@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use pinion_wal::LogIndex;
 
-use crate::encoding::batch::batches;
+use crate::batch::batches;
 use crate::{Milestone, Replies, Reply, ReplyError, Timestamp};
 
 /// Entries that were submitted and are not applied, oldest first.

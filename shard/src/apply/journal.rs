@@ -10,41 +10,8 @@
 use super::decode::Item;
 use crate::command::execute::Write;
 use crate::command::tx::{Class, Event, single_row_events};
-use crate::{Command, Key, REDIS_KEYSPACE, Replies, ReplyTo, decode_row};
-
-/// The changes that a receiver of [replies](Replies) wants to hear of.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Interest {
-    /// Whether it wants [`Change::Event`].
-    pub events: bool,
-    /// Whether those include `new`, for which every write must read its key.
-    pub new_keys: bool,
-    /// Whether it wants the other changes.
-    pub keys: bool,
-}
-
-/// Something that a command changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change<'a> {
-    /// The next keys are written by the command with this reply, or by the server itself. It is
-    /// reported before the reply.
-    Writer(Option<ReplyTo>),
-    /// A key was written or deleted in some database.
-    Key(&'a [u8]),
-    /// Any key may have changed.
-    Flush,
-    /// A keyspace event.
-    Event {
-        /// Its class.
-        class: Class,
-        /// Its name, such as `set`.
-        name: &'a str,
-        /// The database of the key.
-        database: u8,
-        /// The key.
-        key: &'a [u8],
-    },
-}
+use crate::reply::{Change, Interest};
+use crate::{Command, Key, REDIS_KEYSPACE, Replies, decode_row};
 
 /// The changes of the command that is being written.
 #[derive(Default)]

@@ -26,33 +26,9 @@ use crate::command::operation::Program;
 use crate::command::tx::{Interrupt, Outcome, Pool, Tx};
 use crate::encoding::part::reply_of;
 use crate::limits::{
-    APPLY_FETCHED_BYTES_MAX, APPLY_PARALLELISM, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX,
-    APPLY_TRACKED_KEYS_MAX,
+    APPLY_FETCHED_BYTES_MAX, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX, APPLY_TRACKED_KEYS_MAX,
 };
 use crate::{BatchError, Kind, LogIndex, ReadFailure, Replies, Reply, Term};
-
-/// The degree of parallelism: how many commands of a group may run at the same time. With one lane,
-/// a group applies with one disk read at a time and offloads nothing. No result depends on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lanes(u32);
-
-impl Lanes {
-    /// That many lanes, from 1 to [`APPLY_STEPS_MAX`].
-    #[must_use]
-    pub const fn new(count: u32) -> Option<Self> {
-        if count >= 1 && count as usize <= APPLY_STEPS_MAX { Some(Self(count)) } else { None }
-    }
-
-    pub(crate) const fn is_parallel(self) -> bool {
-        self.0 > 1
-    }
-}
-
-impl Default for Lanes {
-    fn default() -> Self {
-        Self(APPLY_PARALLELISM)
-    }
-}
 
 /// What the pipeline has done since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -292,7 +268,8 @@ impl Line {
             return;
         }
         // The front command always gets a lane.
-        let lanes = store.lanes.0 as usize - usize::from(!self.steps.front().is_some_and(Step::is_running));
+        let lanes =
+            store.lanes.count() as usize - usize::from(!self.steps.front().is_some_and(Step::is_running));
         for step in self.steps.iter_mut().skip(1) {
             let Step::Command(queued) = step else { continue };
             if !matches!(queued.progress, Progress::Ready) || queued.after > self.retired {

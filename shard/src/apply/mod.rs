@@ -14,25 +14,20 @@
 //! | a command begins to write only while memtables have room | nothing else bounds what an entry writes |
 //! | each entry is the one after the last | commands are not idempotent |
 
-mod databases;
 mod decode;
 mod halt;
 mod hand_over;
 mod in_flight;
 mod journal;
 mod line;
-mod marks;
-mod pins;
 mod prefetch;
+pub(crate) mod read;
 mod reply_cache;
-mod sessions;
-mod state;
 mod store;
-mod tenure;
 #[cfg(test)]
 mod tests;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -42,27 +37,27 @@ use pinion_wal::task::Spawner;
 
 pub use halt::{Halt, HaltCause};
 use in_flight::InFlight;
-pub use journal::{Change, Interest};
-pub use line::{Lanes, Metrics};
-pub use state::{Owned, State, StateError};
+pub use line::Metrics;
+
+pub use crate::command::tx::Lanes;
+pub use crate::replicated::{Owned, State, StateError};
+pub use crate::reply::{Change, Interest};
 
 use crate::census::{Census, Snapshot};
 use crate::command::execute::Env;
 use crate::command::operation::Program;
-use crate::command::tx::{Context, Pool};
+use crate::command::tx::{Context, Lookups};
 use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, REPLY_CACHE_BYTES_MIN};
+pub(crate) use crate::replicated::{DatabaseMap, Fence, FlushMarks};
 use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timestamp};
-pub(crate) use databases::DatabaseMap;
 use decode::{Item, Reading, Work};
 pub(crate) use hand_over::{Awaited, Step, ingest};
 use line::{Line, Retired};
-pub(crate) use marks::FlushMarks;
 pub(crate) use prefetch::Prefetch;
 use reply_cache::ReplyCache;
 pub(crate) use store::keyspace_guards;
 pub(crate) use store::{Garbage, Place, live};
 use store::{Performed, Store};
-pub(crate) use tenure::Fence;
 
 /// An entry that is committed and stable.
 #[derive(Clone, Debug)]
@@ -87,49 +82,6 @@ impl std::fmt::Debug for Apply {
             .field("sealing", &self.sealing)
             .field("halted", &self.halted)
             .finish_non_exhaustive()
-    }
-}
-
-/// What reads and transactions report about the keys that they looked up.
-#[derive(Debug, Default)]
-pub(crate) struct Lookups {
-    hits: Cell<u64>,
-    misses: Cell<u64>,
-    /// Those that sweeps found expired, and removed.
-    pub expired: Cell<u64>,
-    /// Rows that logged commands read from the disk since the last run.
-    pub fetched: Cell<u64>,
-    /// Unlogged transactions so far. It varies their random choices.
-    pub transactions: Cell<u64>,
-    /// Whether a WATCH has found a key absent since the leader last looked.
-    pub watched_absent_key: Cell<bool>,
-    /// The memory that read tasks hold.
-    pub read_pool: Rc<Pool>,
-    /// The memory of inputs that wait for another core.
-    pub backlog_pool: Rc<Pool>,
-    /// Rows that logged commands are reading from the disk now.
-    pub reading: Cell<usize>,
-    /// Reads of such rows that began while another was in flight.
-    pub overlapped: Cell<u64>,
-}
-
-impl Lookups {
-    /// Counts a key that was looked for.
-    #[inline]
-    pub fn note(&self, found: bool) {
-        let count = if found { &self.hits } else { &self.misses };
-        count.set(count.get() + 1);
-    }
-
-    /// Counts the keys that a transaction missed and found.
-    pub fn add(&self, [misses, hits]: [u64; 2]) {
-        self.misses.update(|count| count + misses);
-        self.hits.update(|count| count + hits);
-    }
-
-    /// Found, and not found.
-    pub const fn counts(&self) -> (u64, u64) {
-        (self.hits.get(), self.misses.get())
     }
 }
 

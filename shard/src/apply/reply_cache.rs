@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::decode::Item;
-use super::sessions::{Sessions, Verdict};
 use crate::encoding::part::{Part, parts, put_reply, reply_of};
 use crate::limits::{REPLY_CACHE_BYTES_MAX, SESSIONS_MAX};
+use crate::replicated::sessions::{Sessions, Verdict};
 use crate::{Identity, Replies, Reply, ReplyError, Role, Timestamp};
 
 /// The estimated memory of an entry without its replies.

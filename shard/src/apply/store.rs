@@ -13,18 +13,18 @@ use super::decode::Work;
 use super::halt::HaltCause;
 use super::hand_over::Handing;
 use super::journal::Journal;
-use super::state::Owned;
 use super::{Lanes, Lookups, State};
+use crate::batch::displaced::return_program;
 use crate::catalog::Delta;
 use crate::census::Census;
 use crate::command::execute::{Env, Footprint, Write, execute_one};
 use crate::command::operation::Program;
 use crate::command::tx::{Context, Interrupt, Outcome, StateUpdate, Tx};
-use crate::encoding::displaced::return_program;
 use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element, prefix_end};
 use crate::encoding::part::reply_of;
 use crate::encoding::row::{Row, RowError};
 use crate::limits::{APPLY_CELL_BYTES_KEPT, APPLY_WRITTEN_BYTES_MAX, WITHHELD_TOMBSTONES_MAX};
+use crate::replicated::Owned;
 use crate::{Command, Control, Key, LogIndex, RangeId, Reply, ReplyError, RowKey, RowKind, Slot, Timestamp};
 
 /// The encoded key of a metadata row, with its hash.

@@ -17,7 +17,7 @@ use pinion_wal::disk::OpKind;
 use pinion_wal::disk::sim::{Fault, Faults, Rule, SimDisk};
 
 use crate::apply::tests::replica::{Replica, control_entry, entry};
-use crate::command::reply::OwnedReply;
+use crate::reply::OwnedReply;
 use crate::{
     Command, Control, Expire, Halt, HaltCause, Key, LogIndex, Read, Reply, ReplyError, SetWhen, Timestamp,
 };

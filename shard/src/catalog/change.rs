@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, FIRST_EPOCH, GroupRecord, HandOver, Job, NodeRecord, Phase, Voters};
+use crate::catalog::settings::Setting;
 use crate::limits::{DATA_GROUPS_MAX, ENDED_JOBS_KEPT, JOBS_MAX, MEMBERS_MAX, REASON_CHARS_MAX, VOTERS_MIN};
 use crate::members::{Level, Members};
-use crate::scheduler::Setting;
 use crate::{NodeId, SLOT_COUNT};
 
 /// What an operator or the scheduler asks of the catalog.
@@ -45,7 +45,7 @@ pub enum Request {
         /// The job.
         job: u64,
     },
-    /// Change a [cluster-wide setting](crate::scheduler::SETTINGS). This starts no job.
+    /// Change a [cluster-wide setting](crate::catalog::settings::SETTINGS). This starts no job.
     Set {
         /// Its name.
         name: String,

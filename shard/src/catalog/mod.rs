@@ -8,22 +8,27 @@
 //! |---|---|
 //! | `change` | the requests of operators and the reports of groups, as pure functions |
 //! | `delta` | the difference between two versions |
-//! | `board` | what the cores of a node share |
+//! | `settings` | the definitions of the cluster-wide settings |
+//! | `checkpoint` | names the rows of a hand-over |
 
-pub(crate) mod board;
 mod change;
+mod checkpoint;
 mod delta;
+pub(crate) mod settings;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::scheduler::Kind;
+use crate::catalog::settings::Kind;
 use crate::{FIRST_DATA_GROUP, GroupId, Layout, SLOT_COUNT};
 
+pub(crate) use crate::encoding::to_json;
+pub use crate::membership::Voters;
 pub(crate) use change::Progress;
 pub use change::{Refusal, Request};
+pub(crate) use checkpoint::Checkpoint;
 pub(crate) use delta::Delta;
 
 /// The epoch of a group that no job has changed.
@@ -45,7 +50,7 @@ pub struct Catalog {
     /// The members that have a zone or are being decommissioned.
     #[serde(default)]
     pub nodes: BTreeMap<u64, NodeRecord>,
-    /// The [cluster-wide settings](crate::scheduler::SETTINGS) that an operator has set.
+    /// The [cluster-wide settings](crate::catalog::settings::SETTINGS) that an operator has set.
     #[serde(default)]
     pub settings: BTreeMap<String, u64>,
     /// The ranges of the first start, plus the splits and minus the merges of operators.
@@ -76,15 +81,6 @@ pub struct GroupRecord {
     /// Where it began, unless the cluster was founded with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<Voters>,
-}
-
-/// The nodes that vote in a group.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Voters {
-    /// Their ids, ascending.
-    pub nodes: Vec<u64>,
-    /// Whether an operator chose them.
-    pub is_pinned: bool,
 }
 
 /// A durable change of ranges or replicas. A group takes part in one job at a time.
@@ -231,9 +227,4 @@ pub(crate) fn without(range: &Range<u16>, gone: &Range<u16>) -> Range<u16> {
 /// A range together with its neighbour.
 pub(crate) fn joined(range: &Range<u16>, more: &Range<u16>) -> Range<u16> {
     if range.is_empty() { more.clone() } else { range.start.min(more.start)..range.end.max(more.end) }
-}
-
-/// The catalog, its deltas and the messages about it are stored and sent as JSON.
-pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("it consists of numbers and text")
 }

@@ -9,7 +9,7 @@ use pinion_lsm::{Cursor, KeyRange, ReadError, View};
 use pinion_wal::task::Spawner;
 
 use super::{Census, KeyCount, Known, NEVER, Point};
-use crate::apply::FlushMarks;
+use crate::replicated::FlushMarks;
 use crate::{ReadFailure, Row, SLOT_COUNT, Slot, State, Timestamp, decode_row};
 
 /// Work is measured in rows. This many bytes count like one more row.

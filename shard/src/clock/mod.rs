@@ -12,7 +12,6 @@
 //! | the time of a core never goes back; forward jumps above one second are slewed | T6 |
 
 mod fetched;
-mod now;
 mod offset;
 mod oracle;
 mod sync;
@@ -21,8 +20,8 @@ mod tests;
 mod walls;
 mod word;
 
+pub use crate::now::Now;
 pub(crate) use fetched::Fetched;
-pub use now::Now;
 pub(crate) use offset::{Gauge, shift_to};
 pub use offset::{OFFSET_MS_MAX, OFFSET_REMEDY, describe_offset};
 pub use oracle::{Oracle, Stored};

@@ -154,7 +154,7 @@ pub(crate) enum Said {
     Receipt(Receipt),
     /// A member asks who leads a group.
     Seek(GroupId, NodeId),
-    /// From a node to the leader of the catalog: a [note](crate::catalog::board::Note), as JSON.
+    /// From a node to the leader of the catalog: a [note](crate::register::board::Note), as JSON.
     Note(NodeId, Bytes),
     /// From a replica to its leader: the rows of a hand-over are durable here, and ready to be adopted.
     Staged { group: GroupId, from: ReplicaId, job: u64 },

@@ -9,7 +9,7 @@ use pinion_lsm::{OpenError, TreeId};
 use pinion_wal::disk::Disk;
 
 use crate::GroupId;
-use crate::catalog::board::Checkpoint;
+use crate::catalog::Checkpoint;
 
 /// The group whose key is missing, and the error that names the key.
 pub(crate) type MissingKey = (GroupId, OpenError);

@@ -46,17 +46,17 @@ use pinion_wal::disk::{Disk, DiskError, Driver, run_until};
 use pinion_wal::task::{Spawner, Tasks};
 use pinion_wal::{LogId, Recovered, Ticks, Wal};
 
-use super::layout::{self, Layout, LayoutError};
 use crate::apply::{Halt, State, StateError};
-use crate::catalog::Catalog;
-use crate::catalog::board::Checkpoint;
+use crate::catalog::{Catalog, Checkpoint};
+pub use crate::layout::file::MARKER;
+use crate::layout::{self, Layout, LayoutError};
 use crate::membership::members::{Level, Members};
 use crate::{CoreId, GroupId, LogIndex, NodeId};
 pub(crate) use forecast::fits_ranges;
 use forecast::{Course, Forecast};
 use owners::Assignment;
 use replica::Replica;
-pub use restore::{MARKER, Restore};
+pub use restore::Restore;
 pub use rewrite::recover;
 
 /// How a directory is read and rewritten.

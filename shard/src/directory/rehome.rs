@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use pinion_wal::disk::{Cause, Disk, DiskError};
 use pinion_wal::{Damage, EntryRef, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
 
-use crate::directory::layout::{self, Layout, LayoutError};
+use crate::layout::{self, Layout, LayoutError};
 use crate::{CoreId, GroupId, planted};
 
 /// A directory whose files are being removed begins so.

@@ -12,9 +12,7 @@ use rkyv::ser::{Positional, Writer};
 use rkyv::with::{ArchiveWith, SerializeWith};
 use rkyv::{Archive, Place, Portable, Serialize};
 
-use crate::Key;
-use crate::command::Malformed;
-use crate::command::operation::Operation;
+use crate::{Key, Malformed};
 
 /// Writes one archive to the end of a buffer; places count from its first byte.
 pub(crate) struct ArchiveWriter<'b> {
@@ -142,21 +140,6 @@ impl Archive for Key<'_> {
 
 impl<S: Fallible + Writer + ?Sized> Serialize<S> for Key<'_> {
     #[inline]
-    fn serialize(&self, serializer: &mut S) -> Result<u32, S::Error> {
-        write(self.bytes(), serializer)
-    }
-}
-
-impl Archive for Operation<'_> {
-    type Archived = ArchivedPlace;
-    type Resolver = u32;
-
-    fn resolve(&self, at: u32, out: Place<ArchivedPlace>) {
-        ArchivedPlace::emplace(at, self.bytes().len(), out);
-    }
-}
-
-impl<S: Fallible + Writer + ?Sized> Serialize<S> for Operation<'_> {
     fn serialize(&self, serializer: &mut S) -> Result<u32, S::Error> {
         write(self.bytes(), serializer)
     }

@@ -30,6 +30,8 @@ pub const REDIS_KEYSPACE: Keyspace = Keyspace { kind: 1, id: 0 };
 pub const ALL_DATABASES: Keyspace = Keyspace { kind: 2, id: 0 };
 /// The keyspace of a group's own rows (catalog, clock): kind 0.
 pub const SYSTEM_KEYSPACE: Keyspace = Keyspace { kind: 0, id: 0 };
+/// The keyspace of a batch that holds one record of a transaction. It has no rows.
+pub const RECORD_KEYSPACE: Keyspace = Keyspace { kind: 0x7f, id: 0 };
 
 /// The database of the server's own keys, such as stored scripts. Clients cannot select it. Its rows have
 /// kind 3, so FLUSHALL, key counts, expiry, garbage collection and tracking do not see them.
@@ -246,7 +248,7 @@ impl RowKey {
     fn encode(keyspace: Keyspace, key: &Key<'_>, kind: RowKind) -> Self {
         let (prefix, raw) = (prefix(keyspace, key.position()), key.bytes());
         let len = PREFIX_BYTES + raw.len() + SUFFIX_BYTES;
-        let plain = !super::slot::holds(raw, 0);
+        let plain = !crate::slot::holds(raw, 0);
         if plain && len <= INLINE_BYTES {
             let mut bytes = [0; INLINE_BYTES];
             bytes[..PREFIX_BYTES].copy_from_slice(&prefix);

@@ -169,6 +169,17 @@ impl<'a> Row<'a> {
     }
 }
 
+/// Why a read has no answer. Other reads go on.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadFailure {
+    /// The disk failed or a block is damaged.
+    #[error(transparent)]
+    Disk(#[from] pinion_lsm::ReadError),
+    /// The row is malformed.
+    #[error(transparent)]
+    Row(#[from] RowError),
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

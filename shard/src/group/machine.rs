@@ -7,10 +7,9 @@ use std::rc::Rc;
 use pinion_wal::task::{Class, Spawner};
 
 use crate::apply::Apply;
-use crate::command::read::Prepared;
-use crate::command::reply::OwnedReply;
 use crate::consensus::storage::LogPoint;
-use crate::{Replies, Reply, ReplyError, ReplyTo, Timestamp, planted};
+use crate::reply::OwnedReply;
+use crate::{Prepared, Replies, Reply, ReplyError, ReplyTo, Timestamp, planted};
 
 /// Answers of reads that awaited the disk, to be given out in the next turn.
 #[derive(Clone, Default)]

@@ -18,10 +18,9 @@ use pinion_wal::Mono;
 
 use super::Group;
 use super::gate::KeySet;
-use crate::command::read::Prepared;
 use crate::consensus::peer::{Question, Vouch};
 use crate::limits::{REPLICA_WAIT_MS, VOUCH_REFRESH_MS};
-use crate::{Read, ReplicaId, Replies, Reply, ReplyError, ReplyTo, Timestamp, planted};
+use crate::{Prepared, Read, ReplicaId, Replies, Reply, ReplyError, ReplyTo, Timestamp, planted};
 
 /// Waiting reads that are prefetched together.
 const WINDOW: usize = 16;

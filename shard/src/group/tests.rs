@@ -9,14 +9,13 @@ use raft::eraftpb::{ConfState, HardState, Message, MessageType};
 
 use super::waiting::Point;
 use super::*;
-use crate::Stamp;
 use crate::apply::{Apply, Lanes};
 use crate::clock::{Anchor, Grant, Rate};
-use crate::command::reply::OwnedReply;
 use crate::consensus::node::Start;
 use crate::consensus::storage::LogPoint;
+use crate::reply::OwnedReply;
 use crate::{
-    BatchBuilder, Command, Committed, Configuration, Control, Expire, Key, Kind, Origin, Read, SetWhen,
+    BatchBuilder, Command, Committed, Configuration, Control, Expire, Key, Kind, Origin, Read, SetWhen, Stamp,
 };
 
 struct Still;

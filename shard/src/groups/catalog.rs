@@ -7,10 +7,10 @@ use pinion_wal::Mono;
 use pinion_wal::task::Join;
 
 use super::Groups;
-use crate::catalog::board::{Board, Checkpoint, Note, Posted};
-use crate::catalog::{Catalog, Delta, Refusal, Request, to_json};
+use crate::catalog::{Catalog, Checkpoint, Delta, Refusal, Request, to_json};
 use crate::consensus::peer::Said;
 use crate::members::Level;
+use crate::register::board::{Board, Note, Posted};
 use crate::{CATALOG_GROUP, Control, CoreId, GroupId, NodeId, Replies};
 
 /// How often a core looks at work whose end nothing announces, in milliseconds.

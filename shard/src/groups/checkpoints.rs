@@ -15,7 +15,7 @@ use pinion_wal::{LogIndex, Mono};
 use super::catalog::POLL_MS;
 use super::{Groups, Member};
 use crate::apply::{Awaited, State, ingest};
-use crate::catalog::board::Checkpoint;
+use crate::catalog::Checkpoint;
 use crate::consensus::peer::Said;
 use crate::limits::CHECKPOINT_WAIT_MS;
 use crate::{GroupId, ReplicaId, Replies, planted};

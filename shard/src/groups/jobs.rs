@@ -10,11 +10,11 @@ use super::catalog::POLL_MS;
 use super::checkpoints::Staging;
 use super::{Groups, Member};
 use crate::apply::{Fence, State, Step};
-use crate::catalog::board::Note;
 use crate::catalog::{FIRST_EPOCH, HandOver, Job, Phase, Progress, Voters, to_json};
 use crate::limits::{ELECTION_TICKS, FENCE_RETRY_MS_MAX, FENCED_MS_MAX, STEP_LOCK_MS, UNFENCED_MS_MAX};
 use crate::members::Level;
 use crate::placement::Placement;
+use crate::register::board::Note;
 use crate::scheduler::Kind;
 use crate::{Configuration, Control, ReplicaId, Replies};
 

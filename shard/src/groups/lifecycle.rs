@@ -21,7 +21,7 @@ use pinion_wal::{HardState, HomeEpoch, Mono, Position};
 use super::catalog::POLL_MS;
 use super::{Groups, Member, remove_leftovers};
 use crate::catalog::{Catalog, Request};
-use crate::directory::layout::{self, Home, Layout};
+use crate::layout::{self, Home, Layout};
 use crate::{CoreId, GroupId, LogIndex, Replies, ReplyError, Term};
 
 /// The pause after an error, in milliseconds.

@@ -11,8 +11,8 @@ use raft::eraftpb::HardState;
 
 use super::{Groups, Member};
 use crate::apply::{Halt, HaltCause};
-use crate::directory::layout::FIRST_INCARNATION;
 use crate::group::{Group, Standing};
+use crate::layout::FIRST_INCARNATION;
 use crate::limits::{ATTENDED_TICKS, MEMBERS_MAX, NODES_MAX, READERS_MAX, TICK_MS};
 use crate::membership::configuration::Configuration;
 use crate::membership::members::{Level, Members};

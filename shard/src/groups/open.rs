@@ -27,17 +27,17 @@ use super::sleep::{Sleep, Sleepers};
 use super::snapshots::{Snapshots, remove_leftovers};
 use super::{Groups, Member, OpenError, Options};
 use crate::apply::{Apply, Awaited, Committed, Halt, HaltCause, Lanes, State, ingest};
-use crate::catalog::board::Checkpoint;
+use crate::catalog::Checkpoint;
 use crate::clock::{Fetched, Grant, Oracle, Word};
 use crate::consensus::node::{Node, Start};
 use crate::consensus::storage::LogPoint;
 use crate::directory::keys;
-use crate::directory::layout::Layout;
 use crate::group::adoption::last_adoption;
 use crate::group::{Group, Late, Machine, Standing};
+use crate::layout::Layout;
 use crate::limits::APPLY_COMMANDS_MAX;
 use crate::membership::configuration::Configuration;
-use crate::membership::members::Register;
+use crate::register::Register;
 use crate::{CATALOG_GROUP, CLOCK_GROUP, CoreId, GroupId, LogIndex, Now, ReplyTo, Term, loss};
 
 /// So many trees are opened at a time: each waits for the disk again and again, and it serves them together.

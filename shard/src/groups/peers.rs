@@ -23,7 +23,8 @@ use crate::limits::{
     CONTRADICTION_TOLD_MS, ELECTIONS_PER_TICK_MAX, FRAME_BEATS_MAX, MEMBERS_MAX, RANK_PATIENCE_TICKS,
     TICK_MS, UNAPPLIED_BYTES_MAX,
 };
-use crate::membership::members::{Members, Register};
+use crate::membership::members::Members;
+use crate::register::Register;
 use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, NodeId, Now, ReplicaId, Replies, loss};
 
 /// Who leads a group.

@@ -7,9 +7,8 @@ use pinion_wal::Mono;
 
 use super::Groups;
 use super::sleep::Sleep;
-use crate::command::read::Prepared;
 use crate::consensus::peer::{Question, Said, Vouch};
-use crate::{After, Freshness, GroupId, Replies, Reply, ReplyError, ReplyTo};
+use crate::{After, Freshness, GroupId, Prepared, Replies, Reply, ReplyError, ReplyTo};
 
 /// What the groups of a core share for reads on replicas.
 pub(super) struct Questions {

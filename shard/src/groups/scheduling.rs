@@ -9,10 +9,10 @@ use pinion_wal::task::{Class, Join, Spawner};
 
 use super::catalog::POLL_MS;
 use super::{Groups, Member};
-use crate::catalog::board::Note;
 use crate::catalog::{Catalog, GroupRecord};
 use crate::members::Level;
 use crate::placement::Rule;
+use crate::register::board::Note;
 use crate::scheduler::report::{Leading, Report, Sent};
 use crate::scheduler::{Context, Kind, Outlook, Scheduler, Settings};
 use crate::{CATALOG_GROUP, CoreId, FIRST_DATA_GROUP, GroupId, Keyspace, Load, ReplicaId, Term};

@@ -6,12 +6,12 @@ use pinion_wal::Mono;
 use pinion_wal::disk::Disk;
 
 use super::{Groups, Options};
-use crate::command::read::Prepared;
 use crate::operation::Operation;
 use crate::traffic::keys::Source;
 use crate::traffic::{HeatMap, History, HistoryFile, Sampler, Traffic};
 use crate::{
-    Batch, BatchBuf, Command, CoreId, FIRST_DATA_GROUP, Identity, Keyspace, Kind, Role, SYSTEM_DATABASE,
+    Batch, BatchBuf, Command, CoreId, FIRST_DATA_GROUP, Identity, Keyspace, Kind, Prepared, Role,
+    SYSTEM_DATABASE,
 };
 
 /// The samples and the history of a core.

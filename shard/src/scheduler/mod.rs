@@ -6,7 +6,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `settings` | the cluster-wide settings |
+//! | `settings` | the values of the cluster-wide settings |
 //! | `report` | what a core reports, and when |
 //! | `history` | what the leader remembers of the reports |
 //! | `leader` | runs the planner on the catalog, and explains it to operators |
@@ -33,8 +33,8 @@ mod settings;
 mod tests;
 mod view;
 
+pub use crate::catalog::settings::{Kind, SETTINGS, Setting, Unit};
 pub(crate) use leader::{Context, Scheduler};
 pub use leader::{Intent, NodeOutlook, Outlook};
 pub(crate) use settings::Settings;
-pub use settings::{Kind, SETTINGS, Setting, Unit};
 pub use view::Health;

@@ -1,13 +1,14 @@
 //! How a leader answers the reader of a snapshot.
 
-use pinion_lsm::KeyRange;
+use pinion_lsm::{KeyRange, Tree};
+use pinion_wal::task::Spawner;
 
 use super::{Change, Refusal, locate};
-use crate::apply::{Apply, State};
 use crate::encoding::key::prefix_end;
 use crate::limits::{PAGE_BYTES_MAX, SNAPSHOT_PAGE_ROWS};
 use crate::operation::transaction::{Decoded, ReadPage};
 use crate::operation::{Argument, Sequence};
+use crate::replicated::State;
 use crate::{OwnedReply, ReadFailure, Reply, ReplyError, SLOT_COUNT, Timestamp, planted};
 
 /// Rows between two offers to let other tasks run.
@@ -16,14 +17,16 @@ const ROWS_PER_PACE: usize = 32;
 /// Answers a `ListPins` or a `ReadPage`, or returns the future of its reply.
 #[cold]
 pub(crate) fn serve(
-    apply: &Apply,
+    state: &State,
+    tree: &Tree,
+    spawner: &Spawner,
     message: Decoded<'_>,
     answer: &mut dyn FnMut(Reply<'_>),
 ) -> Option<impl Future<Output = Result<OwnedReply, ReadFailure>> + use<>> {
     if let Decoded::ReadPage(request) = message {
-        return read_page(apply, request).map_err(answer).ok();
+        return read_page(state, tree, spawner, request).map_err(answer).ok();
     }
-    let (state, mut packed, mut reply) = (apply.state(), Vec::new(), Vec::new());
+    let (mut packed, mut reply) = (Vec::new(), Vec::new());
     let ids = [0].iter().chain(&state.tenure.databases);
     // A database that was swapped with an empty one has changed too.
     let swapped = state.databases.entries().map(|(number, ..)| number);
@@ -52,10 +55,12 @@ fn refusal(state: &State, database: u8, at: Timestamp, since: Option<Timestamp>)
 
 /// Begins to read a page. The future holds the memtables and tables that it needs.
 fn read_page(
-    apply: &Apply,
+    state: &State,
+    tree: &Tree,
+    spawner: &Spawner,
     ReadPage { at, since, from }: ReadPage<'_>,
 ) -> Result<impl Future<Output = Result<OwnedReply, ReadFailure>> + use<>, Reply<'static>> {
-    let (state, at, since) = (apply.state(), Timestamp(at), since.map(Timestamp));
+    let (at, since) = (Timestamp(at), since.map(Timestamp));
     let Some((database, _)) = locate(from).filter(|(_, slot)| state.owns(*slot)) else {
         return Err(Reply::Error(ReplyError::TryAgain));
     };
@@ -69,10 +74,10 @@ fn read_page(
         .map_or_else(|| prefix_end(&first[..2]), |next| [&first[..2], &next[2..]].concat());
     let (marks, id, oldest) =
         (state.marks().clone(), first[1], since.map_or(Timestamp::ZERO, |since| since.plus(1)));
-    let view = apply.tree().view(if planted::is("snapshot-reads-newest") { Timestamp::MAX } else { at });
+    let view = tree.view(if planted::is("snapshot-reads-newest") { Timestamp::MAX } else { at });
     let range = KeyRange { from: &first, to: Some(&end) };
     let mut cursor = view.cursor_since(range, oldest).with_tombstones().without_blobs_before(oldest);
-    let spawner = apply.spawner().clone();
+    let spawner = spawner.clone();
     Ok(async move {
         let (mut rows, mut bytes, mut next) = (Vec::new(), 0, next_group);
         for visited in 1.. {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use pinion_wal::disk::BLOCK_BYTES;
 
 use crate::SLOT_COUNT;
-use crate::operation::take_array;
+use crate::encoding::take_array;
 
 /// The history counts this many neighbouring slots together, as one band.
 pub const BAND_SLOTS: u16 = 64;

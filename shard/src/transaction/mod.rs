@@ -11,35 +11,24 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `link` | passes requests and replies between the coordinator's tasks and their core |
-//! | `footprint` | a set of keys, by group |
+//! | `session` | steps 1 and 2 |
 //! | `commit` | steps 3 to 5 |
 //! | `recovery` | finishes the transactions of a coordinator that has failed |
-//! | `records` | what a group's replicated state holds |
 //!
-//! The [messages](crate::operation::transaction) are operations. The participant's locks are in
-//! `group::gate`, and the session is in `command::tx::session`.
+//! The [messages](crate::operation::transaction) are operations. `command::tx` fetches remote rows through
+//! a [`Link`]. A participant keeps its records in `replicated::records`, and its locks in `group::gate`.
 
-pub(crate) mod commit;
-mod footprint;
-mod link;
-pub(crate) mod records;
+mod commit;
 mod recovery;
+pub(crate) mod session;
 
-pub use footprint::Footprint;
-pub use link::{Answer, Link, Ranges, Request, Statistics};
-pub use records::{Open, Standing};
 pub use recovery::Recovery;
+pub use session::{Session, Terms};
 
-pub use crate::command::tx::session::{Session, Terms};
-use crate::{GroupId, Keyspace, ReplyError, Slot};
-
-/// Names one attempt at a transaction. It holds three big-endian `u64`: the coordinator's node, a
-/// number for its core and start, and a counter.
-pub type TransactionId = [u8; 24];
-
-/// The keyspace of a batch that holds one record of a transaction. It has no rows.
-pub const RECORD_KEYSPACE: Keyspace = Keyspace { kind: 0x7f, id: 0 };
+pub use crate::command::tx::{Abort, Answer, Footprint, Link, Ranges, Request, Statistics};
+pub use crate::encoding::key::RECORD_KEYSPACE;
+pub use crate::replicated::records::{Open, Standing, TransactionId};
+use crate::{GroupId, Slot};
 
 /// The locks of one transaction in one group, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,21 +45,4 @@ pub struct LockStatus {
     pub primary: Option<GroupId>,
     /// For how many milliseconds this leader has known the locks.
     pub age_ms: u64,
-}
-
-/// Why a session cannot go on with a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Abort {
-    /// The job needs a key of this group that it did not declare. Run it again with that key.
-    Conflict(GroupId),
-    /// The job needs more memory than a shared session has. Run it again alone.
-    NeedsRoom,
-    /// The job flushes or swaps databases. Run it again alone, with all groups.
-    Flushes,
-    /// The job fails with this error, and has no effect.
-    Refused(ReplyError),
-    /// A participant has failed. No job of the session has an effect.
-    Unavailable(GroupId, ReplyError),
-    /// The session may have committed.
-    Unknown,
 }

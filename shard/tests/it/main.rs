@@ -6,6 +6,7 @@ mod cluster;
 mod crash;
 mod digests;
 mod groups;
+mod layers;
 mod layout;
 mod lost;
 mod memtables;

@@ -7,8 +7,7 @@ use crate::command::operation::payload::Restore;
 use crate::command::operation::stream::storage::Stream;
 use crate::command::operation::{Encode, OperationBuf, Program, Sequence};
 use crate::command::tx::{Context, Outcome, Tx};
-use crate::encoding::batch::EXEC_LEVEL;
-use crate::limits::ExecLimits;
+use crate::limits::{EXEC_LEVEL, ExecLimits};
 use crate::{Key, REDIS_KEYSPACE, Timestamp, rdb};
 
 fn begin(replica: &Replica, notifies: bool) -> Tx {

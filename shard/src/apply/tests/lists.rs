@@ -11,10 +11,10 @@ use crate::command::operation::list::{
     End, LIndex, LInsert, LMove, LPos, LRange, LRem, LSet, LTrim, Pop, Push,
 };
 use crate::command::operation::{Encode, OperationBuf, Sequence};
-use crate::command::reply::OwnedReply;
 use crate::encoding::key::{element_prefix, prefix_end};
 use crate::encoding::part::{Part, reply_of};
 use crate::encoding::row::Row;
+use crate::reply::OwnedReply;
 use crate::{BatchBuilder, Key, Kind, REDIS_KEYSPACE, RowKind, Timestamp};
 
 type Model = VecDeque<Vec<u8>>;

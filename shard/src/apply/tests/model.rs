@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::command::reply::OwnedReply;
 use crate::encoding::part::Part;
 use crate::limits::VALUE_BYTES_MAX;
+use crate::reply::OwnedReply;
 use crate::{
     BitOp, Command, Expire, ExpireWhen, FieldAct, FieldOperation, FieldOverflow, List, ObjectField, Read,
     Reply, ReplyError, SetWhen, field_operations,

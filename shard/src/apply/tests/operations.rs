@@ -13,8 +13,8 @@ use crate::command::operation::hash::{HGet, HGetAll, HLen, HRandField, HScan, HS
 use crate::command::operation::keyspace::{Query, Watch, Write};
 use crate::command::operation::reclaim::Reclaim;
 use crate::command::operation::{Encode, OperationBuf, Sequence};
-use crate::command::reply::OwnedReply;
 use crate::encoding::part::{Part, parts};
+use crate::reply::OwnedReply;
 use crate::{
     BatchBuilder, Command, Committed, Control, Expire, ExpireWhen, Key, Kind, List, Read, Reply, ReplyError,
     Timestamp,

@@ -19,11 +19,10 @@ use crate::command::operation::set::{Operator, SAdd, SStore};
 use crate::command::operation::sort::{Order, Sort, SortStore};
 use crate::command::operation::sorted_set::{Aggregate, Combination, ZAdd, ZCombineStore};
 use crate::command::operation::{Encode, OperationBuf, Program, Sequence};
-use crate::command::reply::OwnedReply;
 use crate::command::tx::Tx;
-use crate::encoding::batch::EXEC_LEVEL;
 use crate::encoding::part::reply_of;
-use crate::limits::OFFLOAD_HELD_BYTES_MAX;
+use crate::limits::{EXEC_LEVEL, OFFLOAD_HELD_BYTES_MAX};
+use crate::reply::OwnedReply;
 use crate::{
     BatchBuilder, Command, Control, Digest, Key, Kind, REDIS_KEYSPACE, Read, Reply, ReplyError, Timestamp,
 };

@@ -13,8 +13,8 @@ use super::replica::{Replica, committed};
 use crate::apply::Metrics;
 use crate::command::operation::Encode;
 use crate::command::operation::hash::HGetAll;
-use crate::command::reply::OwnedReply;
 use crate::encoding::part::{Part, parts, reply_of};
+use crate::reply::OwnedReply;
 use crate::{
     BatchBuilder, BitOp, Command, Committed, Control, Digest, Expire, ExpireWhen, FieldAct, FieldOperation,
     FieldOverflow, Key, Kind, List, LogIndex, ObjectField, Read, Reply, SetWhen, Term, TypeFilter,

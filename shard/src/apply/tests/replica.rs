@@ -9,7 +9,7 @@ use pinion_wal::disk::Disk;
 use pinion_wal::disk::sim::{Faults, SimDisk};
 use pinion_wal::task::{Class, Tasks};
 
-use crate::command::reply::OwnedReply;
+use crate::reply::OwnedReply;
 use crate::{
     Apply, BatchBuilder, Command, Committed, Control, CoreId, Halt, Kind, Lanes, LogIndex, NodeId, Origin,
     PendingRead, Read, Reply, ReplyTo, Stamp, Term, Timestamp,

@@ -12,7 +12,7 @@ use crate::command::execute::Env;
 use crate::command::operation::hash::{HDel, HGetAll, HSet};
 use crate::command::operation::{Encode, OperationBuf, Sequence};
 use crate::command::tx::Tx;
-use crate::encoding::batch::EXEC_LEVEL;
+use crate::limits::EXEC_LEVEL;
 use crate::{BatchBuilder, Control, Key, Kind, REDIS_KEYSPACE, Read, Timestamp};
 
 /// A replica with small blocks and partitions, so that a scan crosses many of them.

@@ -14,11 +14,11 @@ use crate::command::operation::sorted_set::{
     ZRemRange, ZScore, add,
 };
 use crate::command::operation::{Encode, OperationBuf, Program, Sequence};
-use crate::command::reply::OwnedReply;
 use crate::command::tx::Tx;
-use crate::encoding::batch::EXEC_LEVEL;
 use crate::encoding::key::{element_prefix, prefix_end};
 use crate::encoding::part::{Part, parts};
+use crate::limits::EXEC_LEVEL;
+use crate::reply::OwnedReply;
 use crate::{BatchBuilder, Key, Kind, REDIS_KEYSPACE, Reply, Timestamp};
 
 /// A score and a member.

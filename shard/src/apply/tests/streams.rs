@@ -12,9 +12,9 @@ use crate::command::operation::stream::{
     XSetId, XSweep, XTrim,
 };
 use crate::command::operation::{Encode, OperationBuf, Sequence};
-use crate::command::reply::OwnedReply;
 use crate::encoding::key::{decode_element, prefix_end};
 use crate::encoding::part::{Part, parts};
+use crate::reply::OwnedReply;
 use crate::{BatchBuilder, Key, Kind, REDIS_KEYSPACE, Read, Reply, Timestamp};
 
 const GROUP: &[u8] = b"g";

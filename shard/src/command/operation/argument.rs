@@ -14,6 +14,7 @@
 use std::fmt::Debug;
 use std::marker::PhantomData;
 
+use crate::encoding::take_array;
 use crate::{Command, Key, Keyspace, Malformed, Read};
 
 /// One piece of an operation, for finding its keys and for display.
@@ -52,12 +53,6 @@ pub trait Argument<'a>: Copy + Debug {
 
     /// Passes the pieces of the value to `each`.
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>));
-}
-
-pub(crate) fn take_array<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], Malformed> {
-    let (array, rest) = input.split_first_chunk().ok_or(Malformed)?;
-    *input = rest;
-    Ok(*array)
 }
 
 /// Appends what `write` appends, after its length.

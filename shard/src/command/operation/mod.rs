@@ -45,12 +45,17 @@ pub mod sorted_set;
 pub mod stream;
 pub mod transaction;
 
-pub(crate) use argument::take_array;
 pub use argument::{Argument, Piece, Sequence};
 pub(crate) use dictionary::entry_name_of;
 use exec::Exec;
+use rkyv::rancor::Fallible;
+use rkyv::ser::Writer;
+use rkyv::with::{ArchiveWith, SerializeWith};
+use rkyv::{Archive, Place, Serialize};
 
 use crate::command::tx::{Done, Tx};
+use crate::encoding::archive::{ArchivedPlace, Raw};
+use crate::encoding::take_array;
 use crate::{Command, Key, List, Malformed, Read};
 
 families! {
@@ -219,6 +224,21 @@ impl<'a> Operation<'a> {
 impl std::fmt::Debug for Operation<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.decode().fmt(f)
+    }
+}
+
+impl Archive for Operation<'_> {
+    type Archived = ArchivedPlace;
+    type Resolver = u32;
+
+    fn resolve(&self, at: u32, out: Place<ArchivedPlace>) {
+        Raw::resolve_with(&self.0, at, out);
+    }
+}
+
+impl<S: Fallible + Writer + ?Sized> Serialize<S> for Operation<'_> {
+    fn serialize(&self, serializer: &mut S) -> Result<u32, S::Error> {
+        Raw::serialize_with(&self.0, serializer)
     }
 }
 

@@ -4,14 +4,13 @@
 //! refuses the others unless the transaction still holds its locks.
 
 use super::{Argument, Operation, Piece, Sequence, take_array};
-use crate::apply::DatabaseMap;
 use crate::command::tx::effects::Effects;
 use crate::command::tx::{Done, Tx};
 use crate::encoding::key::{Keyspace, PREFIX_BYTES};
 use crate::encoding::part::Part;
 use crate::limits::PIN_LEASE_MS_MAX;
-use crate::transaction::records::{Update, group_id};
-use crate::transaction::{Standing, TransactionId};
+use crate::replicated::DatabaseMap;
+use crate::replicated::records::{Standing, TransactionId, Update, group_id};
 use crate::{Key, Malformed, OwnedReply, Reply, ReplyError, Timestamp};
 
 operations! {

@@ -5,12 +5,12 @@
 
 use std::ops::Range;
 
-use super::{ReadFailure, glob_matches};
+use super::glob_matches;
 use crate::census::{Point, Snapshot};
-use crate::command::reply::OwnedReply;
 use crate::encoding::key::{ScanPosition, decode_row};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_DEAD_ROWS};
-use crate::{Reply, Row, Slot, TypeFilter, ValueType};
+use crate::reply::OwnedReply;
+use crate::{ReadFailure, Reply, Row, Slot, TypeFilter, ValueType};
 
 /// Rows between two offers to let other tasks run.
 const ROWS_PER_PACE: u32 = 32;
@@ -33,7 +33,7 @@ impl TypeFilter {
 }
 
 /// A page whose rows are pinned.
-pub(super) struct Page {
+pub(crate) struct Page {
     snapshot: Snapshot,
     range: Range<Point>,
     time_ms: u64,
@@ -41,18 +41,18 @@ pub(super) struct Page {
 
 impl Page {
     /// The page that begins at the position `cursor`.
-    pub(super) fn new(snapshot: Snapshot, database: u8, cursor: u64, time_ms: u64) -> Self {
+    pub(crate) fn new(snapshot: Snapshot, database: u8, cursor: u64, time_ms: u64) -> Self {
         let range = Point::new(database, ScanPosition(cursor))..Point::range_of(database).end;
         Self { snapshot, range, time_ms }
     }
 
     /// Limits the page to the rows up to the end of `slot`.
-    pub(super) fn until_end_of(mut self, slot: u16) -> Self {
+    pub(crate) fn until_end_of(mut self, slot: u16) -> Self {
         self.range.end = Point::of_slot(self.range.end.previous().database(), Slot(slot.saturating_add(1)));
         self
     }
 
-    pub(super) async fn scan(
+    pub(crate) async fn scan(
         self,
         count: u32,
         pattern: &[u8],
@@ -76,7 +76,7 @@ impl Page {
     }
 
     /// Counts keys, reading about `rows` rows at most.
-    pub(super) async fn count(self, rows: u32) -> Result<OwnedReply, ReadFailure> {
+    pub(crate) async fn count(self, rows: u32) -> Result<OwnedReply, ReadFailure> {
         let work_max = rows.clamp(1, COUNTED_ROWS_MAX) as usize;
         let counted = self.snapshot.count(self.range.clone(), self.time_ms, work_max).await?;
         let cursor = if counted.end < self.range.end { counted.end.position().0 } else { 0 };

@@ -13,10 +13,10 @@
 
 use pinion_wal::task::Spawner;
 
-use crate::command::reply::OwnedReply;
 use crate::command::tx::{Done, Need, Tx};
 use crate::encoding::part::Part;
 use crate::limits::{LCS_AT_ONCE_NUMBERS, LCS_BYTES_MAX, LCS_NUMBERS_MAX};
+use crate::reply::OwnedReply;
 use crate::{LcsAnswer, List, Reply, ReplyError, ValueType};
 
 /// Words of rows that are computed between two offers to let other tasks run.

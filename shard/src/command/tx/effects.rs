@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 
 use pinion_lsm::OwnedCell;
 
-use super::{Class, Done, Event, Source, Tx};
+use super::{Class, Done, Event, Footprint, Link, Source, Tx};
 use crate::encoding::key::is_element;
 use crate::encoding::row::RowError;
 use crate::operation::transaction::RowName;
 use crate::operation::{Argument, Piece, Sequence};
-use crate::transaction::records::Update;
-use crate::transaction::{Footprint, Link, TransactionId};
+use crate::replicated::records::{TransactionId, Update};
 use crate::{GroupId, Key, Malformed, ReplyError, RowKind, SYSTEM_KEYSPACE, Timestamp, decode_row};
 
 /// The size of a chunk of prepared effects. Only the last chunk is shorter.
@@ -130,7 +129,7 @@ fn chunk_name(id: &TransactionId, number: usize) -> Vec<u8> {
 
 impl Tx {
     /// Divides the writes among the groups. A flush or a swap goes to every group in `locked`.
-    pub(super) async fn take_shares(&mut self, link: &Link, locked: &Footprint) -> BTreeMap<GroupId, Share> {
+    pub async fn take_shares(&mut self, link: &Link, locked: &Footprint) -> BTreeMap<GroupId, Share> {
         let mut shares = BTreeMap::<GroupId, Share>::new();
         while let Some(database) = self.overlay.pop_flush() {
             locked.groups.keys().for_each(|&group| shares.entry(group).or_default().flushes.push(database));

@@ -22,7 +22,7 @@ pub(crate) struct Elements {
 
 impl Elements {
     /// The rows of all collections. Their names are whole row keys.
-    pub(super) const ALL: Self = Self { generation: Timestamp::ZERO, prefix: Vec::new() };
+    pub const ALL: Self = Self { generation: Timestamp::ZERO, prefix: Vec::new() };
 
     pub const fn generation(&self) -> Timestamp {
         self.generation

@@ -5,30 +5,8 @@ use std::collections::BTreeMap;
 
 use super::{Done, Need, Tx};
 use crate::command::execute::Write;
+use crate::reply::Class;
 use crate::{Command, Expire, Key, Keyspace};
-
-/// The classes of `notify-keyspace-events` that commands report.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Class {
-    /// Commands on keys of any type, such as DEL and EXPIRE.
-    Generic,
-    /// String and bitmap commands.
-    String,
-    /// List commands.
-    List,
-    /// Set commands.
-    Set,
-    /// Hash commands.
-    Hash,
-    /// Sorted set commands.
-    SortedSet,
-    /// Stream commands.
-    Stream,
-    /// The deletion of an expired key.
-    Expired,
-    /// The creation of a key. It is derived from the other events.
-    New,
-}
 
 /// Something that a command did to a key.
 #[derive(Debug)]

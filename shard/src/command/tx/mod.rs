@@ -6,7 +6,7 @@
 //!
 //! A program first runs on the caller's stack ([`Tx::run_now`]). If it needs the disk or is long,
 //! the caller runs it again as a task over a pinned view ([`Tx::pinned`]). A program with keys in
-//! several groups runs in a [`session`], which fetches its rows from their leaders.
+//! several groups runs in a [session](crate::transaction::Session), which fetches its rows from their leaders.
 //!
 //! | invariant | reason |
 //! |---|---|
@@ -18,13 +18,17 @@
 pub(crate) mod effects;
 mod elements;
 mod events;
+mod footprint;
 mod gradual;
+mod job;
+mod lanes;
+mod link;
+mod lookups;
 mod offload;
 mod overlay;
 mod remote;
 mod reservation;
 mod rows;
-pub(crate) mod session;
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -35,21 +39,27 @@ use pinion_wal::task::{Spawner, Turn};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use elements::{Elements, Scan};
-pub use events::Class;
 pub(crate) use events::{Event, single_row_events};
+pub use footprint::Footprint;
 pub(crate) use gradual::Gradual;
+pub use job::Abort;
+pub(crate) use job::JobStart;
+pub use lanes::Lanes;
+pub use link::{Answer, Link, Ranges, Request, Statistics};
+pub(crate) use lookups::Lookups;
 pub(crate) use overlay::Overlay;
+pub(crate) use remote::Remote;
 pub(crate) use reservation::{Pool, Reservation};
 pub(crate) use rows::Need;
 
-use crate::apply::{DatabaseMap, FlushMarks, Lanes, Lookups};
 use crate::command::execute::Env;
 use crate::command::operation::Program;
 use crate::encoding::part::Part;
 use crate::encoding::row::RowError;
 use crate::limits::{ExecLimits, TX_PACE_ROW_BYTES, TX_PACE_ROWS, TX_STACK_ROWS_MAX};
-use crate::transaction::Abort;
-use crate::transaction::records::Update;
+use crate::replicated::records::Update;
+use crate::replicated::{DatabaseMap, FlushMarks};
+pub(crate) use crate::reply::Class;
 use crate::{Keyspace, ReadFailure, Reply, ReplyError, Timestamp};
 
 /// When and how a transaction runs.
@@ -178,7 +188,7 @@ enum Source {
     /// A pinned view of the tree, which may wait for the disk.
     Pinned(Tree, View),
     /// The leaders of other groups.
-    Remote(Box<remote::Remote>),
+    Remote(Box<Remote>),
 }
 
 /// A point to which a failed command returns.
@@ -320,7 +330,7 @@ impl Tx {
 
     /// The keyspace that holds the rows of the selected one.
     #[inline]
-    fn keyspace(&self) -> Keyspace {
+    pub fn keyspace(&self) -> Keyspace {
         self.context.databases.stored(self.context.env.keyspace)
     }
 

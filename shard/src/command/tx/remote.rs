@@ -9,15 +9,15 @@ use pinion_lsm::OwnedCell;
 use rustc_hash::FxHashMap;
 
 use super::rows::{Stored, Version};
-use super::{Done, Elements, Interrupt, Source, Stop, Tx};
-use crate::apply::DatabaseMap;
+use super::{Abort, Answer, Done, Elements, Footprint, Interrupt, Link, Source, Stop, Tx};
 use crate::encoding::key::is_element;
 use crate::encoding::part::Part;
 use crate::limits::{FETCH_AHEAD_BYTES, FETCH_AHEAD_ROWS, FETCHED_BYTES_MAX, LOCKED_KEYS_MAX};
 use crate::operation::hash::Deadlines;
 use crate::operation::transaction::{Fetch, FetchRange, Grant, Lock, Release, RowName};
 use crate::operation::{Argument, Sequence};
-use crate::transaction::{Abort, Answer, Footprint, Link, TransactionId};
+use crate::replicated::DatabaseMap;
+use crate::replicated::records::TransactionId;
 use crate::{GroupId, Malformed, OwnedReply, Reply, ReplyError, Row, RowKey, ScanPosition, Timestamp};
 
 /// The rows in one `Fetch`. A leader reads them one after the other, and several requests side by side.
@@ -44,7 +44,7 @@ impl From<Abort> for Stop {
 }
 
 /// The locks of a session, and the rows that it has fetched.
-pub(super) struct Remote {
+pub(crate) struct Remote {
     pub link: Link,
     pub id: TransactionId,
     is_shared: bool,
@@ -263,7 +263,7 @@ impl Remote {
     }
 
     /// Reads a row, and locks its key first if necessary. `time_ms` is the time of the session.
-    pub async fn version(
+    pub(super) async fn version(
         &mut self,
         row: &[u8],
         bytes_max: usize,

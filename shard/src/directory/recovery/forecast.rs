@@ -15,8 +15,7 @@ use raft::eraftpb::EntryType;
 use super::owners::Inventory;
 use super::replica::entries_after;
 use crate::apply::{State, Step};
-use crate::catalog::board::Checkpoint;
-use crate::catalog::{Catalog, Delta, joined, without};
+use crate::catalog::{Catalog, Checkpoint, Delta, joined, without};
 use crate::directory::rehome::log_ids;
 use crate::{
     CATALOG_GROUP, CLOCK_GROUP, Control, GroupId, Kind, Layout, LogIndex, Owned, RangeId, Slot, batches,

@@ -15,8 +15,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::apply::State;
-use crate::catalog::board::Checkpoint;
-use crate::catalog::{Catalog, GroupRecord};
+use crate::catalog::{Catalog, Checkpoint, GroupRecord};
 use crate::transaction::Standing;
 use crate::{GroupId, Layout, SLOT_COUNT};
 

@@ -17,15 +17,11 @@ use pinion_wal::{LogId, Wal};
 use super::rewrite::{flushed, restart_log};
 use super::{Directory, Options, RecoveryError, Workspace};
 use crate::apply::State;
-use crate::directory::layout::{self, Founding, Layout, Wanted};
 use crate::groups::fresh;
+use crate::layout::{self, Founding, Layout, Wanted};
 use crate::membership::members::{Level, Members};
 use crate::snapshot::{Change, Cut, locate};
 use crate::{CLOCK_GROUP, Configuration, CoreId, GroupId, LogIndex, Term, Timestamp};
-
-/// While a directory without `NODE` has a file of this name, no server uses it. The caller of a
-/// [`Restore`] creates and removes it.
-pub const MARKER: &str = "RESTORING";
 
 const TERM: Term = Term(1);
 

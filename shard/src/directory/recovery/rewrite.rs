@@ -12,11 +12,11 @@ use pinion_wal::{Entry, HardState, HomeEpoch, LogId, LogIndex, Recovered, Recove
 use super::replica::{Replica, open_tables};
 use super::{Directory, Options, Plan, RecoveryError, Workspace};
 use crate::apply::{Apply, Halt, HaltCause, Lanes, State};
-use crate::directory::layout;
 use crate::groups::{Stuck, fresh, remove_leftovers, replay_all};
 use crate::membership::members::Members;
 use crate::{
     BatchError, CLOCK_GROUP, ClusterId, Configuration, CoreId, FIRST_DATA_GROUP, GroupId, Term, Timestamp,
+    layout,
 };
 
 /// Durably records that a group loses an entry and all later ones.

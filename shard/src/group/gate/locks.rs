@@ -3,14 +3,15 @@
 use pinion_wal::{LogIndex, Mono};
 
 use super::{Claim, KeySet, Stage};
-use crate::command::read::Prepared;
 use crate::group::{After, Group, Moment, refuse};
 use crate::limits::{GATE_SHUT_MS, LOCK_LEASE_MS_MAX, LOCKS_MAX, OPEN_TRANSACTIONS_MAX};
 use crate::operation::transaction::{
     Commit, Decoded, Fetch, FetchRange, Grant, Lock, Outcome, Prepare, Release, Renew, Resolve, Verdict,
 };
 use crate::transaction::{LockStatus, Standing, TransactionId};
-use crate::{Batch, BatchBuf, Kind, Replies, Reply, ReplyError, ReplyTo, ScanPosition, Timestamp, planted};
+use crate::{
+    Batch, BatchBuf, Kind, Prepared, Replies, Reply, ReplyError, ReplyTo, ScanPosition, Timestamp, planted,
+};
 
 /// A `Lock` that waits.
 #[derive(Clone, Copy)]

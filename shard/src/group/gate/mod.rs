@@ -24,9 +24,10 @@ use pinion_wal::{LogIndex, Mono};
 
 use super::waiting::BatchNumber;
 use super::{After, Group, Moment, refuse};
-use crate::command::read::Prepared;
 use crate::transaction::{Standing, TransactionId};
-use crate::{BatchBuf, CoreId, FIRST_DATA_GROUP, Read, Replies, Reply, ReplyError, ReplyTo, planted};
+use crate::{
+    BatchBuf, CoreId, FIRST_DATA_GROUP, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, planted,
+};
 pub(super) use keys::KeySet;
 use locks::Request;
 pub(super) use steps::displace;

@@ -8,11 +8,10 @@ use pinion_wal::Mono;
 use super::{BatchNumber, Claim, KeySet, Stage};
 use crate::apply::{State, Step};
 use crate::catalog::to_json;
-use crate::command::read::Prepared;
 use crate::group::{Group, Moment};
 use crate::limits::STEP_LOCK_MS;
 use crate::transaction::TransactionId;
-use crate::{Control, Displaced, Replies, ReplyTo, planted};
+use crate::{Control, Displaced, Prepared, Replies, ReplyTo, planted};
 
 /// The owner of that lock. No transaction has this id.
 pub(super) const OWNER: TransactionId = [u8::MAX; 24];

@@ -14,9 +14,9 @@ use pinion_wal::{Mono, Ticks};
 
 use crate::clock::Word;
 use crate::consensus::peer::{Frame, Outgoing};
-use crate::directory::layout::{self, Founding, LayoutError, Wanted};
 use crate::directory::rehome::{RehomeError, rehome};
-use crate::membership::members::Register;
+use crate::layout::{self, Founding, LayoutError, Wanted};
+use crate::register::Register;
 use crate::{
     After, BatchBuf, ClusterId, CoreId, Digest, GroupId, Groups, Layout, LogIndex, NodeId, Now, OpenError,
     Options, OwnedReply, Read, Reply, ReplyTo, Setup, Timestamp, Unchanged,

@@ -9,8 +9,8 @@ use crate::command::operation::hash::{
     Condition, HDel, HExpire, HGetAll, HIncrBy, HLen, HPersist, HRandField, HReap, HScan, HSet, HSetNx, HTtl,
 };
 use crate::command::operation::{Encode, Sequence};
-use crate::command::reply::OwnedReply;
 use crate::encoding::part::Part;
+use crate::reply::OwnedReply;
 use crate::{Command, Expire, ExpireWhen, Key, List, ObjectField, Read, Reply};
 
 /// The value and the deadline of each field.

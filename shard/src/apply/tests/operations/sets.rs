@@ -9,7 +9,7 @@ use crate::command::operation::set::{
     Operator, SAdd, SCard, SCombine, SInterCard, SMembers, SMove, SPop, SRandMember, SRem, SScan, SStore,
 };
 use crate::command::operation::{Encode, Operation, OperationBuf, Sequence};
-use crate::command::reply::OwnedReply;
+use crate::reply::OwnedReply;
 use crate::{Control, Key};
 
 type Members = BTreeSet<Vec<u8>>;

@@ -17,10 +17,9 @@ use pinion_wal::disk::{Disk, DiskError};
 use super::super::owners::{Assignment, Inventory, Source};
 use super::{Plan, RecoveryError, Rewrite, Tables, Workspace, restart_log, set_aside};
 use crate::apply::State;
-use crate::catalog::board::Checkpoint;
-use crate::catalog::{Catalog, GroupRecord, Voters};
-use crate::directory::layout::{self, Home, Layout};
+use crate::catalog::{Catalog, Checkpoint, GroupRecord, Voters};
 use crate::groups::fresh;
+use crate::layout::{self, Home, Layout};
 use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, RangeId};
 
 /// How the rows of a group change.

@@ -57,7 +57,7 @@ impl Identity {
     }
 
     /// Writes this identity into an encoded header, and renews the header's crc.
-    pub(super) fn write(&self, header: &mut [u8]) {
+    pub(crate) fn write(&self, header: &mut [u8]) {
         put!(header, client_id, self.session);
         put!(header, role, self.role);
         put!(header, client_sequence, self.number);

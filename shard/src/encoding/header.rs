@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use super::BatchError;
 use crate::encoding::key::Keyspace;
+use crate::limits::EXEC_LEVEL;
 use crate::membership::members::Level;
 use crate::{CoreId, NodeId, RangeId, ReplyTo, Timestamp};
 
@@ -13,10 +13,57 @@ pub const MAGIC: u32 = u32::from_le_bytes(*b"PINB");
 pub const HEADER_VERSION: u8 = 1;
 /// The newest schema of bodies. This version writes it, and reads every one from 1 on.
 pub const SCHEMA_ID: u16 = 1;
-/// The newest behaviour version. This version writes it, and executes every one from 1 on.
-pub const EXEC_LEVEL: u16 = 1;
 /// Bytes of the header.
 pub const HEADER_BYTES: usize = 136;
+
+/// Why bytes are no batch that this replica can execute. Either way it halts: it never skips.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BatchError {
+    /// The bytes end within the header or the body.
+    #[error("the batch is cut off: {needed} bytes are needed, {got} are there")]
+    Truncated {
+        /// Bytes needed.
+        needed: usize,
+        /// Bytes there.
+        got: usize,
+    },
+    /// The first four bytes are others.
+    #[error("not a batch: it starts with {found:#010x}, not {MAGIC:#010x}")]
+    Magic {
+        /// What stands there.
+        found: u32,
+    },
+    /// The header does not match its crc.
+    #[error("the header's crc32c is {found:#010x}, not {expected:#010x}")]
+    HeaderCrc {
+        /// As computed.
+        expected: u32,
+        /// As stored.
+        found: u32,
+    },
+    /// The body does not match its crc.
+    #[error("the body's crc32c is {found:#010x}, not {expected:#010x}")]
+    BodyCrc {
+        /// As stored in the header.
+        expected: u32,
+        /// As computed.
+        found: u32,
+    },
+    /// Written by a newer version: a header field has a value that this one does not know.
+    #[error("{field} {found} is not known to this version: a newer one wrote it")]
+    Unknown {
+        /// The field.
+        field: &'static str,
+        /// Its value.
+        found: u64,
+    },
+    /// Command `index` is malformed, or there are more or fewer than the header says.
+    #[error("command {index} of the batch is malformed")]
+    Malformed {
+        /// Its number in the batch.
+        index: u32,
+    },
+}
 
 /// What a body holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +95,7 @@ impl Kind {
         }
     }
 
-    pub(super) const fn decode(code: u8) -> Option<Self> {
+    pub(crate) const fn decode(code: u8) -> Option<Self> {
         match code {
             1 => Some(Self::Commands),
             2 => Some(Self::Control),
@@ -116,7 +163,7 @@ pub struct Header {
     pub origin: Origin,
     /// Not to be executed after this `time_ms`; 0: no deadline.
     pub deadline_ms: u64,
-    /// The session that numbers its batches, or 0. See [`Identity`](super::Identity).
+    /// The session that numbers its batches, or 0. See [`Identity`](crate::Identity).
     pub client_id: u128,
     /// The number of the batch in that session.
     pub client_sequence: u64,
@@ -129,7 +176,7 @@ pub struct Header {
 macro_rules! fields {
     ($($name:ident: $type:ty = $at:literal;)*) => {
         $(
-            pub(super) mod $name {
+            pub(crate) mod $name {
                 pub type Type = $type;
                 pub const AT: usize = $at;
             }
@@ -182,7 +229,7 @@ macro_rules! get {
     }};
 }
 
-pub(super) use {get, put};
+pub(crate) use {get, put};
 
 impl Header {
     /// The kind that an encoded header names. Nothing is checked.
@@ -237,7 +284,7 @@ impl Header {
         known("exec level", header.exec_level.into(), 1..=EXEC_LEVEL.into())?;
         known("flags", header.flags.into(), 0..=0)?;
         known("key id", header.key_id.into(), 0..=0)?;
-        known("role", get!(bytes, role).into(), 0..=super::Role::Inquiry as u64)?;
+        known("role", get!(bytes, role).into(), 0..=crate::Role::Inquiry as u64)?;
         Ok(header)
     }
 
@@ -290,13 +337,13 @@ impl Origin {
     }
 }
 
-pub(super) fn renew_crc(header: &mut [u8]) {
+pub(crate) fn renew_crc(header: &mut [u8]) {
     let crc = crc32c::crc32c(&header[..header_crc::AT]);
     put!(header, header_crc, crc);
 }
 
 impl Stamp {
-    pub(super) fn epoch_in(header: &[u8]) -> u64 {
+    pub(crate) fn epoch_in(header: &[u8]) -> u64 {
         get!(header, range_version)
     }
 

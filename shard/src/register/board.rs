@@ -8,12 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Progress, Request};
 use crate::Layout;
+use crate::catalog::{Catalog, Checkpoint, Progress, Request};
 use crate::limits::NOTES_MAX;
 use crate::scheduler::report::{Mailbox, Report};
-
-const CHECKPOINT_PREFIX: &str = "handover-";
 
 /// A message to the leader of the catalog. It may be lost, so its sender repeats it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,26 +26,6 @@ pub(crate) enum Note {
     Report(Report),
     /// From the scheduler to its own core: it has something to change.
     Schedule,
-}
-
-/// The rows of a fenced source, as a directory of hard links. The target's replica removes it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Checkpoint {
-    pub job: u64,
-    pub source: u32,
-    pub target: u32,
-}
-
-impl Checkpoint {
-    pub fn dir(self) -> String {
-        format!("{CHECKPOINT_PREFIX}{:08}-{:08}-{:08}", self.job, self.source, self.target)
-    }
-
-    pub fn of_dir(name: &str) -> Option<Self> {
-        let (job, groups) = name.strip_prefix(CHECKPOINT_PREFIX)?.split_once('-')?;
-        let (source, target) = groups.split_once('-')?;
-        Some(Self { job: job.parse().ok()?, source: source.parse().ok()?, target: target.parse().ok()? })
-    }
 }
 
 /// The contents of the board.

@@ -51,7 +51,7 @@ fn hex(bytes: &[u8]) -> String {
 /// The bytes stand in logs: they never change. A change of the archives needs another schema id.
 #[test]
 fn golden_bytes_of_a_batch() {
-    assert_eq!(hex(sample_batch().as_bytes()), include_str!("../../../testdata/batch.hex"));
+    assert_eq!(hex(sample_batch().as_bytes()), include_str!("../../testdata/batch.hex"));
 }
 
 /// Commands that came later, so that the bytes above stay as they are.
@@ -148,7 +148,7 @@ fn golden_bytes_of_controls() {
         builder.push_control(&control);
     }
     let batch = builder.finish(Kind::Control, Origin::default());
-    assert_eq!(hex(batch.as_bytes()), include_str!("../../../testdata/controls.hex"));
+    assert_eq!(hex(batch.as_bytes()), include_str!("../../testdata/controls.hex"));
     let (batch, _) = Batch::split(batch.as_bytes()).expect("it was just built");
     let controls: Vec<_> = batch.controls().map(|control| control.expect("well formed")).collect();
     assert_eq!(controls[4], Control::PutRow { key, value: b"row" });

@@ -1,6 +1,11 @@
 //! Hash slots, exactly as Redis Cluster counts them: CRC16 (XMODEM) of the key, or of its hash tag, modulo 16384.
 
-use crate::Slot;
+use pinion_wal::newtype;
+
+newtype! {
+    /// One of the 16384 hash slots of Redis Cluster.
+    pub Slot(u16)
+}
 
 /// How many slots there are.
 pub const SLOT_COUNT: u16 = 16384;
@@ -66,7 +71,7 @@ impl Slot {
 
 /// Whether `bytes` contain `wanted`. For the short length of most keys it is faster than `contains`.
 #[inline]
-pub(super) fn holds(bytes: &[u8], wanted: u8) -> bool {
+pub(crate) fn holds(bytes: &[u8], wanted: u8) -> bool {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
     let is_in = |word: &[u8; 8]| {
         let differences = u64::from_ne_bytes(*word) ^ (ONES * u64::from(wanted));

@@ -10,6 +10,9 @@ use crate::planted;
 /// The name of the file in the data directory.
 pub const FILE: &str = "NODE";
 const FILE_NEW: &str = "NODE.new";
+/// While a directory without `NODE` has a file of this name, no server uses it. The caller of a
+/// restore creates and removes it.
+pub const MARKER: &str = "RESTORING";
 
 /// Why the layout of a directory cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,7 +89,7 @@ pub async fn open(disk: &Disk, wanted: &Wanted) -> Result<Layout, LayoutError> {
         if let Some(found) = names.into_iter().find(|n| n.starts_with("log-") || n.starts_with("tree-")) {
             return Err(LayoutError::Lost { found });
         }
-        // Until its logs are there: see [`crate::rehome`].
+        // The directory counts as being founded until `rehome` has created its logs.
         let layout = Layout { moving_to: Some(wanted.cores), ..Layout::found(wanted) };
         store(disk, &layout).await?;
         return Ok(layout);
@@ -121,7 +124,7 @@ pub(crate) async fn load_for_recovery(disk: &Disk) -> Result<Option<(Layout, boo
     let (file, bytes) = match disk.open(FILE, Access::Read).await {
         Ok(opened) => opened,
         Err(DiskError { cause: Cause::NotFound, .. }) => {
-            let is_restoring = disk.list("").await?.iter().any(|name| name == crate::recovery::MARKER);
+            let is_restoring = disk.list("").await?.iter().any(|name| name == MARKER);
             return if is_restoring { Err(LayoutError::Restoring) } else { Ok(None) };
         }
         Err(error) => return Err(error.into()),

@@ -1,5 +1,9 @@
 //! What the owner of a key answers, typed. The core that holds the connection turns it into the client's protocol.
 
+mod change;
+
+pub use change::{Change, Class, Interest};
+
 use crate::CoreId;
 
 /// An answer, or the head of one. Values are borrowed from where they stand: the receiver copies them once.
@@ -232,12 +236,12 @@ pub trait Replies {
     fn duplicate(&mut self) {}
 
     /// The changes that it wants to hear of.
-    fn interest(&self) -> crate::Interest {
-        crate::Interest::default()
+    fn interest(&self) -> Interest {
+        Interest::default()
     }
 
     /// Hears of a change that it has an [interest](Replies::interest) in.
-    fn changed(&mut self, _change: crate::Change<'_>) {}
+    fn changed(&mut self, _change: Change<'_>) {}
 }
 
 impl<F: FnMut(ReplyTo, Reply<'_>)> Replies for F {

@@ -10,17 +10,25 @@ mod scan;
 
 use pinion_wal::Mono;
 
-use super::remote::Remote;
-use super::{Context, Interrupt, Pool, Removed, Source, Stop, Tx};
 use crate::command::execute::Env;
-use crate::encoding::batch::EXEC_LEVEL;
-use crate::limits::SESSION_BYTES_MAX;
+use crate::command::tx::{Context, Interrupt, JobStart, Pool, Remote, Stop, Tx};
+use crate::limits::{EXEC_LEVEL, SESSION_BYTES_MAX};
+use crate::operation::Operation;
 use crate::operation::transaction::{Grant, Release};
-use crate::operation::{Operation, Program};
-use crate::snapshot::Cut;
 use crate::transaction::commit::Ballot;
 use crate::transaction::{Abort, Footprint, Link};
 use crate::{Keyspace, REDIS_KEYSPACE, ReplyError, Timestamp};
+
+/// A moment between transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cut {
+    /// The snapshot has all writes below this timestamp, and no others.
+    pub at: Timestamp,
+    /// The oracle's time.
+    pub time_ms: u64,
+    /// The oracle's time minus Unix time. The deadlines in rows include it.
+    pub time_shift_ms: i64,
+}
 
 /// What kind of session to open.
 #[derive(Clone, Copy, Debug)]
@@ -40,8 +48,7 @@ pub struct Session {
     tx: Tx,
     is_shared: bool,
     may_flush: bool,
-    /// The written bytes, the events and the removed bytes before the current job.
-    before_job: [usize; 3],
+    job_start: JobStart,
 }
 
 /// Locks the declared keys: first in all groups at once, and after a conflict one group at a time.
@@ -76,21 +83,6 @@ fn abort_of(stop: Stop) -> Abort {
     }
 }
 
-impl Tx {
-    /// A timestamp that no other operation has. For the keys that it has locked, or for its group if it is
-    /// logged, it lies above those of all earlier writes and below those of all later ones.
-    pub(crate) async fn own_timestamp(&self) -> Result<Timestamp, Stop> {
-        match &self.source {
-            // The session's first timestamp may be older than some of its locks, and its jobs share it.
-            Source::Remote(remote) => {
-                let grant = remote.take_timestamp().await;
-                grant.map(|grant| grant.timestamp).map_err(|abort| Stop::Interrupt(Interrupt::Aborted(abort)))
-            }
-            _ => Ok(self.context.env.at),
-        }
-    }
-}
-
 impl Session {
     /// Locks the declared keys.
     ///
@@ -117,19 +109,23 @@ impl Session {
             lookups: Default::default(),
         };
         let reservation = (!terms.is_alone).then(|| Pool::new(0).reserve(SESSION_BYTES_MAX));
-        let tx = Tx::new(context, Source::Remote(Box::new(remote)), reservation);
-        Ok(Self { tx, is_shared: terms.is_shared, may_flush: declared.flushes, before_job: [0; 3] })
+        let tx = Tx::over_remote(context, remote, reservation);
+        Ok(Self {
+            tx,
+            is_shared: terms.is_shared,
+            may_flush: declared.flushes,
+            job_start: JobStart::default(),
+        })
     }
 
     fn remote(&mut self) -> &mut Remote {
-        let Source::Remote(remote) = &mut self.tx.source else { unreachable!("a session has remote rows") };
-        remote
+        self.tx.remote_mut()
     }
 
     /// The Unix time by which the session judges expiry, in milliseconds.
     #[must_use]
     pub const fn time_ms(&self) -> u64 {
-        self.tx.context.env.time_ms.saturating_sub_signed(self.tx.context.env.time_shift_ms)
+        self.tx.context().env.time_ms.saturating_sub_signed(self.tx.context().env.time_shift_ms)
     }
 
     /// Takes a timestamp above all writes so far. If the session has locked all groups, it lies below all
@@ -145,25 +141,18 @@ impl Session {
     /// Whether it has one job.
     #[must_use]
     pub const fn is_alone(&self) -> bool {
-        self.tx.reservation.is_none()
+        !self.tx.has_reservation()
     }
 
     /// Begins a job. The limits on work apply to each job anew.
     pub fn begin_job(&mut self) {
-        let tx = &mut self.tx;
-        tx.overlay.begin_job();
-        (tx.processed_bytes, tx.element_bytes, tx.rows) = (0, 0, 0);
-        self.before_job = [tx.written_bytes, tx.events.len(), tx.removed.bytes];
+        self.job_start = self.tx.begin_job();
     }
 
     /// Ends a job, and undoes its writes unless it `succeeded`. Returns the keys that it has used or asked for.
     pub fn end_job(&mut self, succeeded: bool) -> Footprint {
         if !succeeded {
-            let ([written_bytes, events, bytes], tx) = (self.before_job, &mut self.tx);
-            tx.overlay.roll_back_job();
-            tx.events.truncate(events);
-            tx.has_swapped = false;
-            (tx.written_bytes, tx.removed) = (written_bytes, Removed { bytes, expired_keys: 0 });
+            self.tx.roll_back_job(self.job_start);
         }
         std::mem::take(&mut self.remote().touched)
     }
@@ -182,15 +171,7 @@ impl Session {
             return Err(Abort::Flushes);
         }
         self.remote().lock_missing(keys).await?;
-        let tx = &mut self.tx;
-        tx.select(keyspace);
-        (tx.reply, tx.value_bytes) = Default::default();
-        let savepoint = tx.savepoint();
-        let result = match tx.pace().await {
-            Ok(()) => Program::Operation(operation).run(tx).await,
-            stop => stop,
-        };
-        tx.conclude(&savepoint, result).map(|()| std::mem::take(&mut tx.reply)).map_err(abort_of)
+        self.tx.run_in_job(keyspace, operation).await.map_err(abort_of)
     }
 
     /// Commits the jobs that have succeeded. If the primary's reply is lost, it asks for the outcome
@@ -199,7 +180,7 @@ impl Session {
     /// # Errors
     /// [`Abort::Unknown`], or why no job has an effect.
     pub async fn commit(mut self, until: Mono) -> Result<(), Abort> {
-        let Env { at: started, time_ms, .. } = self.tx.context.env;
+        let Env { at: started, time_ms, .. } = self.tx.context().env;
         let Remote { link, id, locked, .. } = self.remote();
         let (link, id, locked) = (&link.clone(), *id, std::mem::take(locked));
         let shares = self.tx.take_shares(link, &locked).await;
@@ -208,7 +189,7 @@ impl Session {
         }
         // Nothing is logged. Each leader confirms under its lease that the locks have held until now.
         let time_ms = if self.remote().saw_expiry { time_ms } else { 0 };
-        let (mut lookups, mut answers) = (self.tx.lookups, Vec::new());
+        let (mut lookups, mut answers) = (self.tx.lookup_counts(), Vec::new());
         for group in link.end(&id) {
             let [misses, hits] = std::mem::take(&mut lookups);
             answers.push((group, link.ask(group, &Release { id: &id, time_ms, hits, misses })));

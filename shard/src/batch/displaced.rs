@@ -1,7 +1,7 @@
 //! The reply to a request whose epoch is outdated. It contains the request, so that its origin
 //! can run it again without having kept a copy.
 
-use super::part::{Part, parts};
+use crate::encoding::part::{Part, parts};
 use crate::operation::keyspace::{Query, Write};
 use crate::operation::{Encode, Operation, Program};
 use crate::{Batch, BatchBuf, Keyspace, Kind, Read, Reply, ReplyError};

@@ -9,9 +9,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{FIRST_INCARNATION, Layout};
-use crate::catalog::Voters;
 use crate::limits::MEMBERS_MAX;
 use crate::members::{Level, Members};
+use crate::membership::Voters;
 use crate::placement::Placement;
 use crate::{Configuration, FIRST_DATA_GROUP, GroupId, NodeId, ReplicaId};
 

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use super::state::{put_count, take};
+use super::{put_count, take};
 use crate::limits::SESSIONS_MAX;
 use crate::{Identity, ReplyError, Role, Timestamp, planted};
 
@@ -30,7 +30,7 @@ struct Session {
 
 /// What becomes of the commands of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Execute,
     /// Nothing is executed. The reply is that of an earlier execution.
     Recall,
@@ -39,7 +39,7 @@ pub(super) enum Verdict {
 
 /// The sessions of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sessions {
+pub(crate) struct Sessions {
     by_id: BTreeMap<u128, Session>,
     /// The base timestamp of the last batch whose verdict was to execute it.
     executing: Timestamp,

@@ -2,6 +2,13 @@
 //!
 //! `FORMAT.md` gives its encoding. The manifest that holds it has the checksum.
 
+mod databases;
+mod marks;
+mod pins;
+pub(crate) mod records;
+pub(crate) mod sessions;
+mod tenure;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -9,15 +16,18 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::DatabaseMap;
-use super::marks::{FlushMarks, Mark};
-use super::sessions::Sessions;
-use super::tenure::Tenure;
+pub(crate) use databases::DatabaseMap;
+pub(crate) use marks::FlushMarks;
+use marks::Mark;
+use records::Records;
+use sessions::Sessions;
+pub(crate) use tenure::Fence;
+use tenure::Tenure;
+
 use crate::catalog::Catalog;
 use crate::encoding::digest::Digest;
 use crate::membership::configuration::Configuration;
 use crate::membership::members::Level;
-use crate::transaction::records::Records;
 use crate::{RangeId, SLOT_COUNT, Slot, Timestamp, planted};
 
 const VERSION: u16 = 1;
@@ -71,12 +81,12 @@ pub struct State {
     /// Of a boundary: the replica has moved to another node, and nothing is left here but the configuration.
     pub hollow: bool,
     pub(crate) transactions: Records,
-    pub(super) sessions: Sessions,
+    pub(crate) sessions: Sessions,
     pub(crate) databases: DatabaseMap,
     pub(crate) tenure: Tenure,
     /// Of group 0, after the first change of the catalog.
     pub(crate) catalog: Option<Arc<Catalog>>,
-    pub(super) marks: FlushMarks,
+    pub(crate) marks: FlushMarks,
     owned: Vec<Owned>,
     /// Whether the group has ever owned a range.
     is_founded: bool,
@@ -381,7 +391,7 @@ impl State {
 }
 
 fn put_json(out: &mut Vec<u8>, value: &impl Serialize) {
-    let json = crate::catalog::to_json(value);
+    let json = crate::encoding::to_json(value);
     put_count(out, json.len());
     out.extend(json);
 }
@@ -391,12 +401,12 @@ fn take_json<T: DeserializeOwned>(rest: &mut &[u8]) -> Option<T> {
     serde_json::from_slice(rest.split_off(..len as usize)?).ok()
 }
 
-pub(super) fn put_count(out: &mut Vec<u8>, count: usize) {
+fn put_count(out: &mut Vec<u8>, count: usize) {
     let count = u32::try_from(count).expect("a handful");
     out.extend_from_slice(&count.to_le_bytes());
 }
 
-pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (head, behind) = rest.split_first_chunk()?;
     *rest = behind;
     Some(*head)

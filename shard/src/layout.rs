@@ -6,18 +6,17 @@
 //! The data groups split the slots evenly, in order; the group at position `p` lives on core `p % cores`. Groups below
 //! [`FIRST_DATA_GROUP`] live on core 0. Once a group is created or retired, [`Homes`] lists the groups of the node.
 
-mod file;
+pub(crate) mod file;
 mod format;
 mod homes;
 
 use std::ops::Range;
 
-use crate::Configuration;
-use crate::SLOT_COUNT;
-use crate::ids::{ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, ReplicaId, Slot};
+use crate::ids::{ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, ReplicaId};
 use crate::limits::{CORES_MAX, DATA_GROUPS_MAX, MEMBERS_MAX, NODES_MAX};
 use crate::membership::members::Members;
 use crate::membership::placement::{Rule, VoterSet};
+use crate::{Configuration, SLOT_COUNT, Slot};
 
 pub use file::{FILE, LayoutError, load, open, store};
 pub(crate) use file::{load_for_recovery, store_for_recovery};

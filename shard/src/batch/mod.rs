@@ -11,67 +11,17 @@
 use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Encode, Operation};
 use crate::command::{Command, Control};
-use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE};
-use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
-use crate::{CoreId, Malformed, NodeId};
+use crate::encoding::header::{
+    BatchError, HEADER_BYTES, Header, Kind, Origin, SCHEMA_ID, Stamp, core, count, get, keyspace_kind, kind,
+    node, slot,
+};
+use crate::encoding::key::{Keyspace, RECORD_KEYSPACE, REDIS_KEYSPACE, SYSTEM_KEYSPACE};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, EXEC_LEVEL};
+use crate::{CoreId, Identity, Malformed, NodeId};
 
-mod header;
-mod identity;
+pub(crate) mod displaced;
 #[cfg(test)]
 mod tests;
-
-pub use header::{EXEC_LEVEL, HEADER_BYTES, Header, Kind, MAGIC, Origin, SCHEMA_ID, Stamp};
-use header::{core, count, get, keyspace_kind, kind, node, slot};
-pub use identity::{Identity, Role};
-
-/// Why bytes are no batch that this replica can execute. Either way it halts: it never skips.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BatchError {
-    /// The bytes end within the header or the body.
-    #[error("the batch is cut off: {needed} bytes are needed, {got} are there")]
-    Truncated {
-        /// Bytes needed.
-        needed: usize,
-        /// Bytes there.
-        got: usize,
-    },
-    /// The first four bytes are others.
-    #[error("not a batch: it starts with {found:#010x}, not {MAGIC:#010x}")]
-    Magic {
-        /// What stands there.
-        found: u32,
-    },
-    /// The header does not match its crc.
-    #[error("the header's crc32c is {found:#010x}, not {expected:#010x}")]
-    HeaderCrc {
-        /// As computed.
-        expected: u32,
-        /// As stored.
-        found: u32,
-    },
-    /// The body does not match its crc.
-    #[error("the body's crc32c is {found:#010x}, not {expected:#010x}")]
-    BodyCrc {
-        /// As stored in the header.
-        expected: u32,
-        /// As computed.
-        found: u32,
-    },
-    /// Written by a newer version: a header field has a value that this one does not know.
-    #[error("{field} {found} is not known to this version: a newer one wrote it")]
-    Unknown {
-        /// The field.
-        field: &'static str,
-        /// Its value.
-        found: u64,
-    },
-    /// Command `index` is malformed, or there are more or fewer than the header says.
-    #[error("command {index} of the batch is malformed")]
-    Malformed {
-        /// Its number in the batch.
-        index: u32,
-    },
-}
 
 /// A batch that was encoded here, not yet stamped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,7 +71,7 @@ impl BatchBuf {
     #[must_use]
     #[inline]
     pub fn is_record(&self) -> bool {
-        get!(self.bytes, keyspace_kind) == crate::transaction::RECORD_KEYSPACE.kind
+        get!(self.bytes, keyspace_kind) == RECORD_KEYSPACE.kind
     }
 
     /// Where replies go.

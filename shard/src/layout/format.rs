@@ -114,7 +114,7 @@ pub(super) fn encode_marked(layout: &Layout, is_recovering: bool) -> Vec<u8> {
     out.extend(layout.placement.iter().map(|set| set.0));
     let others = layout.founders.iter().filter(|founder| **founder != layout.replica());
     out.extend(others.flat_map(|founder| founder.0.to_le_bytes()));
-    if let Some(json) = layout.homes.as_ref().map(crate::catalog::to_json) {
+    if let Some(json) = layout.homes.as_ref().map(crate::encoding::to_json) {
         out.extend(&json);
         out.extend(u32::try_from(json.len()).expect("a small file").to_le_bytes());
     }
@@ -261,7 +261,7 @@ mod tests {
         let layout = Layout::found(&wanted(2, Some(3)));
         let bytes = encode(&layout);
         let used: String = bytes[..80].iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(used, include_str!("../../../testdata/node.hex").trim());
+        assert_eq!(used, include_str!("../../testdata/node.hex").trim());
         assert_eq!(decode(&bytes), Ok(layout));
     }
 
@@ -283,7 +283,7 @@ mod tests {
         let mut wanted = wanted(2, Some(3));
         wanted.founding.founders.extend([NodeId(2), NodeId(3)]);
         wanted.founding.placement = vec![VoterSet(0b111)];
-        let founding = Some(crate::catalog::Voters { nodes: vec![1, 3], is_pinned: true });
+        let founding = Some(crate::membership::Voters { nodes: vec![1, 3], is_pinned: true });
         let home = |group, is_live, founding| Some(Home { group, core: 1, is_live, founding });
         Layout::found(&wanted)
             .with_home(GroupId(20), home(20, false, founding.clone()), 9)

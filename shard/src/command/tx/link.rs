@@ -15,14 +15,14 @@ use pinion_wal::Mono;
 use pinion_wal::task::{Class, Spawner};
 use rustc_hash::FxHashMap;
 
-use super::TransactionId;
 use crate::limits::{FORGET_MS, LOCK_RENEWAL_MS};
 use crate::operation::transaction::{Decoded, Forget, Outcome, Renew, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
+use crate::replicated::records::TransactionId;
 use crate::{GroupId, NodeId, Now, OwnedReply, Reply, ReplyError, Slot};
 
 /// An operation for the leader of a group. One that writes is a record of a transaction, and needs a
-/// batch of its own in the [`RECORD_KEYSPACE`](super::RECORD_KEYSPACE). It must not be sent twice.
+/// batch of its own in the [`RECORD_KEYSPACE`](crate::encoding::key::RECORD_KEYSPACE). It must not be sent twice.
 #[derive(Debug)]
 pub struct Request {
     /// The group.

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pins::Pins;
 use crate::catalog::FIRST_EPOCH;
-use crate::encoding::key::prefix_end;
-use crate::transaction::RECORD_KEYSPACE;
+use crate::encoding::key::{RECORD_KEYSPACE, prefix_end};
 use crate::{Header, Keyspace, SLOT_COUNT, planted};
 
 /// In which epoch a group holds its range, and how far its hand-overs have come.

@@ -9,7 +9,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::operation::{Argument, Sequence};
+use super::put_count;
+use crate::encoding::take_array;
 use crate::{Keyspace, Malformed, REDIS_KEYSPACE, Timestamp};
 
 /// The id and the commit timestamp of the last swap, for each database that was ever swapped.
@@ -77,13 +78,36 @@ impl DatabaseMap {
     }
 
     pub fn encode(&self, out: &mut Vec<u8>) {
-        Sequence::pack(self.entries().map(|(number, id, at)| ((number, id), at.0)), &mut Vec::new()).put(out);
+        put_count(out, self.entries().count());
+        for (number, id, at) in self.entries() {
+            out.extend([number, id]);
+            out.extend(at.0.to_le_bytes());
+        }
     }
 
     pub fn decode(input: &mut &[u8]) -> Result<Self, Malformed> {
-        let (entries, mut map): (Sequence<'_, ((u8, u8), u64)>, _) =
-            (Argument::take(input)?, Self::default());
-        entries.iter().for_each(|((number, id), at)| map.set(number, id, Timestamp(at)));
+        let mut map = Self::default();
+        for _ in 0..u32::from_le_bytes(take_array(input)?) {
+            let [number, id] = take_array(input)?;
+            map.set(number, id, Timestamp(u64::from_le_bytes(take_array(input)?)));
+        }
         Ok(map)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::operation::{Argument, Sequence};
+
+    #[test]
+    fn the_map_is_stored_in_the_format_of_operation_arguments() {
+        let entries = [((0u8, 3u8), 70u64), ((3, 0), 80)];
+        let (mut map, mut bytes, mut expected) = (DatabaseMap::default(), Vec::new(), Vec::new());
+        entries.into_iter().for_each(|((number, id), at)| map.set(number, id, Timestamp(at)));
+        map.encode(&mut bytes);
+        Sequence::pack(entries, &mut Vec::new()).put(&mut expected);
+        assert_eq!(bytes, expected);
+        assert_eq!(DatabaseMap::decode(&mut &expected[..]), Ok(map));
     }
 }

@@ -3,9 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use super::TransactionId;
-use crate::operation::{Argument, Sequence};
+use super::put_count;
+use crate::encoding::take_array;
 use crate::{GroupId, Malformed, Timestamp};
+
+/// Names one attempt at a transaction. It holds three big-endian `u64`: the coordinator's node, a
+/// number for its core and start, and a counter.
+pub type TransactionId = [u8; 24];
 
 /// How a transaction stands in a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,9 +62,6 @@ pub(crate) struct Records {
     pub forgotten: Timestamp,
 }
 
-/// The id, whether it is committed, the primary or the commit timestamp, the time, and the positions or groups.
-type Encoded<'a> = ((&'a TransactionId, bool), ((u64, u64), Option<Sequence<'a, u64>>));
-
 pub(crate) fn group_id(number: u64) -> GroupId {
     GroupId(u32::try_from(number).unwrap_or(u32::MAX))
 }
@@ -84,41 +85,65 @@ impl Records {
         matches!(self.open.get(id), Some(Standing::Prepared { .. }))
     }
 
+    /// Each record has its id, whether it is committed, the primary or the commit timestamp, the time,
+    /// and an optional list of positions or groups.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        (self.forgotten.0, self.open.len() as u64).put(out);
+        put_words(out, &[self.forgotten.0, self.open.len() as u64]);
         for (id, standing) in &self.open {
-            let mut packed = Vec::new();
-            let encoded: Encoded<'_> = match standing {
+            let (is_committed, words, list) = match standing {
                 Standing::Prepared { primary, positions, time_ms } => {
-                    let positions =
-                        positions.as_ref().map(|all| Sequence::pack(all.iter().copied(), &mut packed));
-                    ((id, false), ((primary.0.into(), *time_ms), positions))
+                    (false, [primary.0.into(), *time_ms], positions.clone())
                 }
                 Standing::Committed { at, secondaries } => {
-                    let groups =
-                        Sequence::pack(secondaries.iter().map(|group| u64::from(group.0)), &mut packed);
-                    ((id, true), ((at.0, 0), Some(groups)))
+                    (true, [at.0, 0], Some(secondaries.iter().map(|group| group.0.into()).collect()))
                 }
             };
-            encoded.put(out);
+            out.extend_from_slice(id);
+            out.push(is_committed.into());
+            put_words(out, &words);
+            out.push(list.is_some().into());
+            if let Some(list) = list {
+                put_count(out, list.len());
+                put_words(out, &list);
+            }
         }
     }
 
     pub fn decode(input: &mut &[u8]) -> Result<Self, Malformed> {
-        let (forgotten, count): (u64, u64) = Argument::take(input)?;
-        let mut records = Self { forgotten: Timestamp(forgotten), ..Self::default() };
-        for _ in 0..count {
-            let ((id, is_committed), ((word, time_ms), list)): Encoded<'_> = Argument::take(input)?;
+        let mut records = Self { forgotten: Timestamp(take_word(input)?), ..Self::default() };
+        for _ in 0..take_word(input)? {
+            let (id, is_committed) = (take_array(input)?, take_flag(input)?);
+            let (word, time_ms) = (take_word(input)?, take_word(input)?);
+            let list = take_flag(input)?.then(|| take_list(input)).transpose()?;
             let standing = if is_committed {
-                let secondaries = list.ok_or(Malformed)?.iter().map(group_id).collect();
+                let secondaries = list.ok_or(Malformed)?.into_iter().map(group_id).collect();
                 Standing::Committed { at: Timestamp(word), secondaries }
             } else {
-                let positions = list.map(|list| list.iter().collect());
-                Standing::Prepared { primary: group_id(word), positions, time_ms }
+                Standing::Prepared { primary: group_id(word), positions: list, time_ms }
             };
-            records.open.insert(*id, standing);
+            records.open.insert(id, standing);
         }
         Ok(records)
+    }
+}
+
+fn put_words(out: &mut Vec<u8>, words: &[u64]) {
+    out.extend(words.iter().flat_map(|word| word.to_le_bytes()));
+}
+
+fn take_word(input: &mut &[u8]) -> Result<u64, Malformed> {
+    take_array(input).map(u64::from_le_bytes)
+}
+
+fn take_list(input: &mut &[u8]) -> Result<Vec<u64>, Malformed> {
+    (0..u32::from_le_bytes(take_array(input)?)).map(|_| take_word(input)).collect()
+}
+
+fn take_flag(input: &mut &[u8]) -> Result<bool, Malformed> {
+    match take_array(input)? {
+        [0] => Ok(false),
+        [1] => Ok(true),
+        _ => Err(Malformed),
     }
 }
 
@@ -140,5 +165,20 @@ mod tests {
         records.encode(&mut bytes);
         assert_eq!(Records::decode(&mut &bytes[..]), Ok(records));
         assert!((0..bytes.len()).all(|len| Records::decode(&mut &bytes[..len]).is_err()));
+    }
+
+    #[test]
+    fn records_are_stored_in_the_format_of_operation_arguments() {
+        use crate::operation::{Argument, Sequence};
+
+        let prepared = Standing::Prepared { primary: GroupId(17), positions: None, time_ms: 5 };
+        let committed = Standing::Committed { at: Timestamp(40), secondaries: vec![GroupId(18)] };
+        let open = [([1; 24], prepared), ([2; 24], committed)].into();
+        let (mut bytes, mut expected, mut packed) = (Vec::new(), Vec::new(), Vec::new());
+        Records { open, forgotten: Timestamp(30) }.encode(&mut bytes);
+        (30u64, 2u64).put(&mut expected);
+        ((&[1u8; 24], false), ((17u64, 5u64), None::<u64>)).put(&mut expected);
+        ((&[2u8; 24], true), ((40u64, 0u64), Some(Sequence::pack([18u64], &mut packed)))).put(&mut expected);
+        assert_eq!(bytes, expected);
     }
 }

@@ -1,0 +1,96 @@
+//! Runs the jobs of a [session](crate::transaction::Session) on one [`Tx`] over remote rows.
+
+use super::{Context, Done, Interrupt, Remote, Removed, Reservation, Source, Stop, Tx};
+use crate::operation::{Operation, Program};
+use crate::{GroupId, Keyspace, ReplyError, Timestamp};
+
+/// Why a session cannot go on with a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Abort {
+    /// The job needs a key of this group that it did not declare. Run it again with that key.
+    Conflict(GroupId),
+    /// The job needs more memory than a shared session has. Run it again alone.
+    NeedsRoom,
+    /// The job flushes or swaps databases. Run it again alone, with all groups.
+    Flushes,
+    /// The job fails with this error, and has no effect.
+    Refused(ReplyError),
+    /// A participant has failed. No job of the session has an effect.
+    Unavailable(GroupId, ReplyError),
+    /// The session may have committed.
+    Unknown,
+}
+
+/// The point to which a failed job returns.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct JobStart {
+    written_bytes: usize,
+    events: usize,
+    removed_bytes: usize,
+}
+
+impl Tx {
+    /// Creates a transaction that fetches its rows from the leaders of their groups.
+    pub fn over_remote(context: Context, remote: Remote, reservation: Option<Reservation>) -> Self {
+        Self::new(context, Source::Remote(Box::new(remote)), reservation)
+    }
+
+    pub fn remote_mut(&mut self) -> &mut Remote {
+        let Source::Remote(remote) = &mut self.source else { unreachable!("a session has remote rows") };
+        remote
+    }
+
+    pub const fn has_reservation(&self) -> bool {
+        self.reservation.is_some()
+    }
+
+    /// The keys that reads have missed and found.
+    pub const fn lookup_counts(&self) -> [u64; 2] {
+        self.lookups
+    }
+
+    /// Begins a job, and resets the work that counts against the limits.
+    pub fn begin_job(&mut self) -> JobStart {
+        self.overlay.begin_job();
+        (self.processed_bytes, self.element_bytes, self.rows) = (0, 0, 0);
+        JobStart {
+            written_bytes: self.written_bytes,
+            events: self.events.len(),
+            removed_bytes: self.removed.bytes,
+        }
+    }
+
+    /// Undoes the effects of the current job.
+    pub fn roll_back_job(&mut self, start: JobStart) {
+        self.overlay.roll_back_job();
+        self.events.truncate(start.events);
+        self.has_swapped = false;
+        self.written_bytes = start.written_bytes;
+        self.removed = Removed { bytes: start.removed_bytes, expired_keys: 0 };
+    }
+
+    /// Runs one operation of the current job, and returns its reply.
+    pub async fn run_in_job(&mut self, keyspace: Keyspace, operation: Operation<'_>) -> Done<Vec<u8>> {
+        self.select(keyspace);
+        (self.reply, self.value_bytes) = Default::default();
+        let savepoint = self.savepoint();
+        let result = match self.pace().await {
+            Ok(()) => Program::Operation(operation).run(self).await,
+            stop => stop,
+        };
+        self.conclude(&savepoint, result).map(|()| std::mem::take(&mut self.reply))
+    }
+
+    /// A timestamp that no other operation has. For the keys that it has locked, or for its group if it is
+    /// logged, it lies above those of all earlier writes and below those of all later ones.
+    pub async fn own_timestamp(&self) -> Result<Timestamp, Stop> {
+        match &self.source {
+            // The session's first timestamp may be older than some of its locks, and its jobs share it.
+            Source::Remote(remote) => {
+                let grant = remote.take_timestamp().await;
+                grant.map(|grant| grant.timestamp).map_err(|abort| Stop::Interrupt(Interrupt::Aborted(abort)))
+            }
+            _ => Ok(self.context.env.at),
+        }
+    }
+}
