@@ -4,3 +4,5 @@ pub(crate) mod keys;
 pub mod loss;
 pub mod recovery;
 pub mod rehome;
+pub(crate) mod replay;
+pub(crate) mod snapshots;

@@ -14,6 +14,7 @@ pub(crate) mod adoption;
 pub(crate) mod copies;
 mod followers;
 mod gate;
+mod led;
 pub(crate) mod load;
 mod machine;
 mod outsiders;
@@ -23,19 +24,20 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod vacating;
 mod vouching;
 mod waiting;
 
 use std::collections::VecDeque;
 
-use pinion_wal::{GroupId, LogIndex, Mono, Term};
+use pinion_lsm::FlushState;
+use pinion_wal::{GroupId, LogIndex, Mono, Position, Term};
 
 use crate::clock::{Fetched, Word};
 use crate::consensus::lease::Lease;
 use crate::consensus::node::{Node, Unreachable};
 use crate::consensus::peer::{Condition, Notice};
 use crate::group::load::Load;
-use crate::groups::Led;
 use crate::membership::configuration::Configuration;
 use crate::{
     BatchBuf, FIRST_DATA_GROUP, Header, Origin, Prepared, Read, ReplicaId, Replies, Reply, ReplyError,
@@ -43,6 +45,7 @@ use crate::{
 };
 
 use gate::Gate;
+pub use led::Led;
 pub(crate) use machine::{Late, Machine};
 use outsiders::Outsiders;
 pub use state::Standing;
@@ -87,9 +90,27 @@ pub(crate) struct Moment<'a> {
     pub is_alone: bool,
 }
 
-/// See the module page.
+/// How far the core's log has got with the records of one group.
+#[derive(Default)]
+pub(crate) struct LogProgress {
+    /// Appends that are not stable yet.
+    pub flights: usize,
+    /// The log was told that the tables hold all entries up to this one.
+    pub flushed: LogIndex,
+    /// The configuration survives a crash once the log is stable up to here.
+    pub configured: Position,
+    /// The same for the term and the vote.
+    pub voted: Position,
+}
+
+/// One replica of a Raft group.
 pub(crate) struct Group {
     pub id: GroupId,
+    /// Its index among the groups of its core.
+    pub at: usize,
+    pub log: LogProgress,
+    /// A flush was requested while one was running.
+    pub flushes_again: bool,
     pub node: Node,
     /// As of the last entry that is known to be committed.
     pub configuration: Configuration,
@@ -155,6 +176,9 @@ impl Group {
         let (last_stamp, last_time_ms) = (state.last, state.time_ms);
         Self {
             id,
+            at: 0,
+            log: LogProgress::default(),
+            flushes_again: false,
             node,
             configuration,
             machine,
@@ -240,6 +264,16 @@ impl Group {
     /// Whether something was proposed here and is not applied.
     pub fn has_proposed(&self) -> bool {
         !self.proposed.is_empty()
+    }
+
+    /// Whether the memtable was asked to be sealed, or one is on its way to tables.
+    pub fn is_sealing(&self) -> bool {
+        let apply = &self.machine.apply;
+        apply.is_sealing() || apply.tree().flush_state() != FlushState::Idle
+    }
+
+    pub fn has_damaged_tables(&self) -> bool {
+        !self.machine.apply.tree().damages().is_empty()
     }
 
     /// Whether entries wait to be applied. A replica that has stopped applies none.

@@ -4,6 +4,9 @@
 //! batches and reads of the turn; [`Groups::turn`] proposes the batches and logs all entries of all groups in one
 //! append.
 //!
+//! `snapshots`, `jobs`, `leadership`, `quiescence` and `reclamation` own their state. They borrow one replica
+//! and the core's [`Env`], and know neither [`Groups`] nor each other. The other modules call them.
+//!
 //! | invariant | requirement |
 //! |---|---|
 //! | an entry is reported to Raft as persisted only when the log's stable prefix covers it | D1, D2 |
@@ -12,13 +15,13 @@
 
 mod attention;
 mod catalog;
-mod checkpoints;
-mod collect;
 mod counting;
 mod duties;
+mod env;
 mod error;
 mod jobs;
 mod laggards;
+mod leaders;
 mod leadership;
 mod lifecycle;
 mod membership;
@@ -26,132 +29,93 @@ mod open;
 mod options;
 mod outside;
 mod peers;
+mod quiescence;
+mod ranges;
 mod ready;
-mod reap;
-mod reclaim;
-mod repair;
+mod reclamation;
 mod replica_reads;
 mod scheduling;
-mod sleep;
 mod snapshots;
+mod space;
 mod status;
 mod system_voters;
+mod ticks;
 mod time;
 mod traffic;
 mod transactions;
+mod transfers;
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use pinion_lsm::{Engine, FlushState};
-use pinion_wal::disk::{Cause, Disk};
-use pinion_wal::task::Spawner;
-use pinion_wal::{Mono, Position, Wal};
-use raft::eraftpb::Message;
+use pinion_wal::disk::Cause;
+use pinion_wal::{Mono, Wal};
 
-use crate::clock::{Fetched, Oracle, Word};
-use crate::group::{After, Group, Late, Moment, Standing};
+use crate::clock::{Oracle, Word};
+use crate::group::{After, Group, Late, Led, Standing};
 use crate::layout::Layout;
 use crate::{
-    BatchBuf, CoreId, GroupId, LogIndex, Now, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, Term,
-    Timestamp, planted,
+    BatchBuf, CoreId, GroupId, Now, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, Term, Timestamp,
+    planted,
 };
 
-use attention::Attention;
 pub use counting::Counting;
 use duties::Duties;
-pub(crate) use duties::control_batch;
+use env::Env;
 pub use error::{OpenError, Stopped};
+use jobs::{CheckpointRemoval, Jobs};
+use leadership::{Leadership, Used};
 pub use membership::Unchanged;
 pub use open::Setup;
-pub(crate) use open::{Stuck, fresh, replay_all};
 pub use options::Options;
-pub use peers::Led;
-pub(crate) use snapshots::remove_leftovers;
+use quiescence::{Quiescence, Sleep};
+use reclamation::Reclamation;
+use scheduling::Reported;
+use snapshots::Snapshots;
 pub use status::{FollowerStatus, ReplicaStatus};
 pub use time::NotReset;
 
-/// A Ready of a group whose records are in the log, not stable yet.
-struct Flight {
-    position: Position,
-    member: usize,
-    ready: u64,
-    since: Mono,
-    /// What may be said to other replicas then.
-    messages: Vec<Message>,
-}
-
-/// A group and what its core knows of it.
+/// A replica, and what each part keeps about it.
 struct Member {
     group: Group,
-    /// Readys in flight.
-    flights: usize,
-    /// Up to here the log was told that tables hold everything.
-    flushed: LogIndex,
-    /// When the log is stable up to here, this replica does not forget its configuration.
-    configured: Position,
-    /// The same of its term and vote.
-    voted: Position,
     duties: Duties,
-    sweep: reap::Sweep,
-    collector: collect::Collector,
-    reclaimer: reclaim::Reclaimer,
-    snapshots: snapshots::Snapshots,
-    /// Who leads it, as others were told.
+    reclamation: Reclamation,
+    snapshots: Snapshots,
+    jobs: Jobs,
+    sleep: Sleep,
+    used: Used,
+    reported: Reported,
+    /// The leader that was last reported to the node.
     led: Led,
-    /// When it wants to be looked at, if it was left alone.
+    /// When its next duty is due, while it is idle.
     alarm: Option<Mono>,
-    sleep: sleep::Sleep,
-    used: leadership::Used,
-    jobs: jobs::JobState,
-    reported: scheduling::Reported,
 }
 
 impl Member {
-    /// Whether the memtable was asked to be sealed, or one is on its way to tables.
-    fn is_sealing(&self) -> bool {
-        let apply = &self.group.machine.apply;
-        apply.is_sealing() || apply.tree().flush_state() != FlushState::Idle
-    }
-
     /// Whether it leads, and has not written yet what it must have in its log before it serves.
     fn begins(&self) -> bool {
         !self.group.is_set_up && self.group.leads_ready()
     }
 }
 
-/// All groups of one core. See the module page.
+/// All Raft groups of one core, over one log and one storage engine.
 pub struct Groups {
-    core: CoreId,
-    layout: Arc<Layout>,
-    disk: Disk,
-    wal: Wal,
-    engine: Engine,
-    spawner: Spawner,
+    env: Env,
     /// By group id.
     members: Vec<Member>,
     /// Their ids, side by side: a search among thousands of members would miss the cache at every step.
     member_ids: Vec<GroupId>,
     /// Groups of this core whose rows cannot be opened, and why: they refuse to serve, and hold their part of the log.
     closed: BTreeMap<GroupId, Standing>,
-    attention: Attention,
+    leadership: Leadership,
+    quiescence: Quiescence,
+    checkpoints: CheckpointRemoval,
     laggards: laggards::Laggards,
-    sleepers: sleep::Sleepers,
-    flights: VecDeque<Flight>,
-    word: Arc<Word>,
     oracle: Option<Oracle>,
-    /// Timestamps of an oracle on another node.
-    fetched: Fetched,
-    peers: peers::Peers,
     questions: replica_reads::Questions,
-    view: catalog::View,
     lifecycle: lifecycle::Lifecycle,
     scheduling: scheduling::Scheduling,
-    now: Now,
-    /// The newest oracle time this core was granted.
-    time_ms: u64,
-    /// When that was.
-    time_known_at: Option<Mono>,
+    sampling: traffic::Sampling,
     late: Late,
     /// The bytes in the reply caches of all groups.
     reply_bytes: std::rc::Rc<std::cell::Cell<usize>>,
@@ -161,22 +125,18 @@ pub struct Groups {
     /// Segments that the log had started when its oldest one was copied forward.
     rewrote_at: u64,
     snapshots_taken: u64,
-    /// What people were not told yet of repairs, disks and clocks.
-    remarks: Vec<String>,
-    sampling: traffic::Sampling,
-    options: Options,
 }
 
 impl Groups {
     /// Begins a turn: takes what the disk has completed, applies what became stable, answers it. Call it before the
     /// batches and reads of a turn are handed over: they are judged by this `now`.
     pub fn begin(&mut self, now: Now, out: &mut impl Replies) {
-        assert!(now.mono >= self.now.mono, "time never goes back");
-        self.now = now;
+        assert!(now.mono >= self.env.now.mono, "time never goes back");
+        self.env.now = now;
         self.read_time();
         self.roll_samples();
-        self.engine.tick(now.mono);
-        self.engine.note_log_bytes(self.wal.metrics().flush_bytes);
+        self.env.engine.tick(now.mono);
+        self.env.engine.note_log_bytes(self.env.wal.metrics().flush_bytes);
         self.look_at_members();
         self.look_at_board();
         self.tick(out);
@@ -205,7 +165,7 @@ impl Groups {
                 member.group.turn_away();
                 crate::group::refuse(&batch, error, out);
             }
-            None => member.group.submit(batch, self.now.mono, out),
+            None => member.group.submit(batch, self.env.now.mono, out),
         }
         self.mark(at);
     }
@@ -219,7 +179,7 @@ impl Groups {
     /// A batch that exceeds the whole budget is admitted alone. No retry could succeed otherwise.
     fn admits(&self, bytes: usize) -> bool {
         let held = self.proposal_bytes();
-        held == 0 || held + bytes <= self.options.proposal_bytes_max
+        held == 0 || held + bytes <= self.env.options.proposal_bytes_max
     }
 
     /// Bytes of batches and waiting reads of all groups that wait or are in flight.
@@ -230,7 +190,7 @@ impl Groups {
 
     /// Changes how many they may be, so that bytes can be leased between cores.
     pub const fn set_proposal_bytes_max(&mut self, bytes: usize) {
-        self.options.proposal_bytes_max = bytes;
+        self.env.options.proposal_bytes_max = bytes;
     }
 
     /// Encodes the key of a read and asks for the first memory it needs. Prepare all reads of a turn, touch all until
@@ -267,9 +227,9 @@ impl Groups {
             return out.reply(to, Reply::Error(ReplyError::Poisoned));
         }
         self.sample_read(at, read);
-        let moment = moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
+        let moment = self.env.moment(None);
         let member = &mut self.members[at];
-        member.group.read(read, to, after, &moment, self.time_ms, out);
+        member.group.read(read, to, after, &moment, self.env.time_ms, out);
         if member.group.is_waiting() {
             self.mark(at);
         }
@@ -307,13 +267,13 @@ impl Groups {
             return out.reply(to, Reply::Error(ReplyError::Poisoned));
         }
         self.sample_read(position, read);
-        let moment = moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
+        let moment = self.env.moment(None);
         self.members[position].group.read_snapshot(
             &read.whole(&mut Vec::new()),
             to,
             at,
             &moment,
-            self.time_ms,
+            self.env.time_ms,
             out,
         );
         self.mark(position);
@@ -322,7 +282,7 @@ impl Groups {
     /// Ends a turn: proposes what was submitted, appends the records of all groups to the log, and sends them to the
     /// disk.
     pub fn turn(&mut self, now: Now, out: &mut impl Replies) {
-        if now.mono > self.now.mono {
+        if now.mono > self.env.now.mono {
             self.begin(now, out);
         }
         if !self.questions.tokens.is_empty() {
@@ -331,19 +291,19 @@ impl Groups {
         if self.stopped.is_some() {
             return self.refuse_everything(out);
         }
-        let writable = self.wal.writable().is_ok();
+        let writable = self.env.wal.writable().is_ok();
         if writable {
             self.ring_alarms();
         }
-        let time_ms = self.estimated_time_ms();
-        for number in 0..self.attention.busy.len() {
-            let at = self.attention.busy.get(number);
+        let time_ms = self.env.estimated_time_ms();
+        for number in 0..self.env.attention.busy.len() {
+            let at = self.env.attention.busy.get(number);
             let member = &mut self.members[at];
             let group = &mut member.group;
             group.stranded =
                 !writable && group.node.is_only_voter() && !group.leads_ready() && group.has_applied_all();
-            let due =
-                writable && member.next_duty(self.now.mono, time_ms).is_some_and(|due| due <= self.now.mono);
+            let due = writable
+                && member.next_duty(self.env.now.mono, time_ms).is_some_and(|due| due <= self.env.now.mono);
             if due || member.group.is_waiting() || member.begins() {
                 self.mark(at);
             }
@@ -354,7 +314,7 @@ impl Groups {
         self.settle(out);
         self.oversee_taken();
         self.oversee_space();
-        self.wal.flush(self.now.mono, true);
+        self.env.wal.flush(self.env.now.mono, true);
         self.collect_stable();
         self.settle(out);
         self.publish_catalog();
@@ -382,13 +342,13 @@ impl Groups {
         if self.stopped.is_some() {
             return None;
         }
-        let writable = self.wal.writable().is_ok();
+        let writable = self.env.wal.writable().is_ok();
         let waits = self.busy().flat_map(|member| {
-            let duty = member.next_duty(self.now.mono, self.estimated_time_ms()).filter(|_| writable);
-            [member.group.wait_deadline(self.options.wait_ms_max), duty]
+            let duty = member.next_duty(self.env.now.mono, self.env.estimated_time_ms()).filter(|_| writable);
+            [member.group.wait_deadline(self.env.options.wait_ms_max), duty]
         });
         // A renewal that was due and did not happen is tried again, not at once for ever.
-        let soon = self.now.mono.plus_millis(1);
+        let soon = self.env.now.mono.plus_millis(1);
         let oracle = self.oracle.as_ref().filter(|_| writable).and_then(Oracle::next_deadline);
         let oracle = oracle.map(|due| due.max(soon));
         // Memory is freed by tasks, which tell nobody.
@@ -400,21 +360,21 @@ impl Groups {
         // A row, or an entry, may have been read by a task that ran after the last look at what waits for it.
         let stirred =
             self.busy().any(|member| member.group.machine.apply.is_stirred()) || self.laggards.have_news();
-        let late =
-            (stirred || !self.late.is_empty() || !self.attention.dirty.is_empty()).then_some(self.now.mono);
+        let late = (stirred || !self.late.is_empty() || !self.env.attention.dirty.is_empty())
+            .then_some(self.env.now.mono);
         let timeless =
             (self.waits_for_time() || !self.questions.tokens.is_empty()).then(|| self.next_look_for_time());
         waits
             .chain([
                 starved,
                 timeless,
-                self.peers.next_tick(),
+                self.env.peers.next_tick,
                 self.next_snapshot_deadline(),
                 self.next_look_at_ranges().filter(|_| self.stopped.is_none()),
                 oracle,
                 self.next_alarm().filter(|_| writable),
-                self.wal.next_deadline(),
-                self.engine.next_deadline(),
+                self.env.wal.next_deadline(),
+                self.env.engine.next_deadline(),
                 self.sampling.next_deadline(),
                 late,
             ])
@@ -424,14 +384,14 @@ impl Groups {
 
     /// Whether a group could go on if the clock did. Another core may keep the clock, and tells nobody.
     fn waits_for_time(&self) -> bool {
-        let issues = self.word.issues(self.now.mono);
+        let issues = self.env.word.issues(self.env.now.mono);
         let waits = |member: &Member| {
             member.group.leads_ready()
                 && (!member.group.is_set_up
                     || (member.group.is_waiting() && !issues)
                     || member.group.waits_for_level())
         };
-        !self.word.is_forsaken() && self.wal.writable().is_ok() && self.busy().any(waits)
+        !self.env.word.is_forsaken() && self.env.wal.writable().is_ok() && self.busy().any(waits)
     }
 
     /// The groups of this core: those that were opened by id, then the others.
@@ -473,44 +433,44 @@ impl Groups {
     /// The layout of the node.
     #[must_use]
     pub fn layout(&self) -> &Layout {
-        &self.layout
+        &self.env.layout
     }
 
     /// The core these groups live on.
     #[must_use]
     pub const fn core(&self) -> CoreId {
-        self.core
+        self.env.core
     }
 
     /// The timestamp word of the node.
     #[must_use]
     pub fn word(&self) -> &Word {
-        &self.word
+        &self.env.word
     }
 
     /// The log.
     #[must_use]
     pub const fn log(&self) -> &Wal {
-        &self.wal
+        &self.env.wal
     }
 
     /// The keys of the node.
     #[must_use]
     pub fn keys(&self) -> pinion_wal::crypto::Keys {
-        self.disk.keys()
+        self.env.disk.keys()
     }
 
     /// The engine of the rows.
     #[must_use]
     pub const fn engine(&self) -> &Engine {
-        &self.engine
+        &self.env.engine
     }
 
     /// Whether nothing is in flight or waits: everything submitted is answered.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.flights.is_empty()
-            && self.attention.dirty.is_empty()
+        self.env.flights.is_empty()
+            && self.env.attention.dirty.is_empty()
             && self.late.is_empty()
             && self.questions.tokens.is_empty()
             && self.busy().all(|m| m.group.busy_bytes() == 0 && !m.group.is_applying())
@@ -519,7 +479,7 @@ impl Groups {
     /// Whether the node may be stopped in good order: it [is idle](Self::is_idle), and the log says that it ends here.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
-        self.is_idle() && self.wal.is_marked()
+        self.is_idle() && self.env.wal.is_marked()
     }
 
     /// Executes the invariants of every group.
@@ -527,11 +487,12 @@ impl Groups {
     /// # Panics
     /// When one is broken.
     pub fn check(&self) {
-        for member in &self.members {
+        for (at, member) in self.members.iter().enumerate() {
+            assert_eq!(member.group.at, at);
             if !member.group.state.is_stopped() {
                 member.group.check();
                 let leads = member.group.node.is_leader();
-                assert!(leads || member.sleep != sleep::Sleep::Leading, "a group sleeps without a leader");
+                assert!(leads || member.sleep != Sleep::Leading, "a group sleeps without a leader");
             }
         }
     }
@@ -546,9 +507,9 @@ impl Groups {
 
     fn read_time(&mut self) {
         // On a full disk nobody keeps the clock: it stands where it may have come to before.
-        let time_ms = self.word.time_ms(self.now.mono);
-        self.fetched.set_here(time_ms.is_some());
-        let bound = || self.wal.writable().is_err().then(|| self.word.grant().time_ms_max);
+        let time_ms = self.env.word.time_ms(self.env.now.mono);
+        self.env.fetched.set_here(time_ms.is_some());
+        let bound = || self.env.wal.writable().is_err().then(|| self.env.word.grant().time_ms_max);
         if let Some(time_ms) = time_ms.or_else(bound) {
             self.learn_time(time_ms);
         }
@@ -559,23 +520,23 @@ impl Groups {
         if self.stopped.is_some() {
             return;
         }
-        let stable = match self.wal.poll(self.now.mono) {
+        let stable = match self.env.wal.poll(self.env.now.mono) {
             Ok(stable) => stable,
             Err(poison) => return self.stop(Stopped::Log(poison)),
         };
-        if let Some(poison) = self.engine.poisoned() {
+        if let Some(poison) = self.env.engine.poisoned() {
             return self.stop(Stopped::Rows(poison));
         }
-        while self.flights.front().is_some_and(|flight| flight.position <= stable) {
-            let Some(flight) = self.flights.pop_front() else { break };
+        while self.env.flights.front().is_some_and(|flight| flight.position <= stable) {
+            let Some(flight) = self.env.flights.pop_front() else { break };
             let member = &mut self.members[flight.member];
-            member.flights -= 1;
+            member.group.log.flights -= 1;
             member.group.node.persisted(flight.ready);
             self.post_after(flight.since, flight.member, flight.messages);
             self.mark(flight.member);
         }
-        for number in 0..self.attention.busy.len() {
-            let at = self.attention.busy.get(number);
+        for number in 0..self.env.attention.busy.len() {
+            let at = self.env.attention.busy.get(number);
             if self.members[at].group.is_applying() {
                 self.mark(at);
             }
@@ -586,11 +547,11 @@ impl Groups {
     fn advance(&mut self, at: usize, out: &mut impl Replies) {
         let member = &self.members[at];
         if !member.group.state.is_running() {
-            let moment = moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
+            let moment = self.env.moment(None);
             let group = &mut self.members[at].group;
-            group.admit(&moment, self.time_ms, out);
+            group.admit(&moment, self.env.time_ms, out);
             group.propose(&moment, out);
-            group.publish(&moment, self.time_ms, out);
+            group.publish(&moment, self.env.time_ms, out);
             self.attend_to_replica_reads(at, out);
             self.note_transactions(at);
             return self.abandon(at, out);
@@ -601,15 +562,16 @@ impl Groups {
             return;
         }
         self.perform_duties(at);
-        self.keep_up(at);
+        let Member { group, reclamation, .. } = &mut self.members[at];
+        reclamation.run(group, &mut self.env);
         if self.members[at].group.is_waiting() {
             self.wake(at);
         }
         let refuse = self.refusal(at);
-        let moment = moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, refuse);
+        let moment = self.env.moment(refuse);
         let member = &mut self.members[at];
-        member.group.notice_ready(self.now.mono);
-        member.group.admit(&moment, self.time_ms, out);
+        member.group.notice_ready(self.env.now.mono);
+        member.group.admit(&moment, self.env.time_ms, out);
         let tree = member.group.machine.apply.tree();
         let is_slowed = tree.is_slowed();
         if refuse.is_some() || (tree.room() && !is_slowed) {
@@ -617,15 +579,14 @@ impl Groups {
         } else {
             member.group.refuse_overdue(&moment, ReplyError::Overloaded, out);
             // Level 0 may be what is full: another small table would not help it.
-            if self.engine.memtable_bytes() >= self.engine.memtable_bytes_max() {
-                self.request_seal(at);
+            if self.env.engine.memtable_bytes() >= self.env.engine.memtable_bytes_max() {
+                self.env.request_seal(&mut self.members[at].group);
             }
         }
         self.apply(at, out);
-        let moment =
-            self::moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, refuse);
+        let moment = self.env.moment(refuse);
         let group = &mut self.members[at].group;
-        group.publish(&moment, self.time_ms, out);
+        group.publish(&moment, self.env.time_ms, out);
         if !moment.is_alone {
             group.tell_milestones(moment.mono, out);
             if group.has_questions() {
@@ -639,10 +600,10 @@ impl Groups {
     /// Why writes of a group are refused now: there is no clock, or the log, or the tables of the group, find no space on the
     /// disk, or its tables are damaged.
     fn refusal(&self, at: usize) -> Option<ReplyError> {
-        if self.word.is_forsaken() {
+        if self.env.word.is_forsaken() {
             return Some(ReplyError::NoClock);
         }
-        if self.wal.writable().is_err() {
+        if self.env.wal.writable().is_err() {
             return Some(ReplyError::NoSpace);
         }
         let tree = self.members[at].group.machine.apply.tree();
@@ -673,17 +634,4 @@ impl Groups {
             member.group.refuse_waiting(ReplyError::Poisoned, out);
         }
     }
-}
-
-fn moment<'a>(
-    options: &Options,
-    word: &'a Word,
-    fetched: &'a Fetched,
-    peers: &peers::Peers,
-    mono: Mono,
-    refuse: Option<ReplyError>,
-) -> Moment<'a> {
-    let (&Options { entry_bytes_max, wait_ms_max, lock_wait_ms_max, .. }, is_alone) =
-        (options, !peers.has_company());
-    Moment { mono, word, fetched, entry_bytes_max, wait_ms_max, lock_wait_ms_max, refuse, is_alone }
 }

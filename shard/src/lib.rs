@@ -96,10 +96,9 @@ pub use encoding::row::{ReadFailure, Row, RowError, ValueType};
 pub use group::copies::Copies;
 pub use group::load::{Load, RangeLoad};
 pub use group::replica_reads::Freshness;
-pub use group::{After, Standing};
+pub use group::{After, Led, Standing};
 pub use groups::{
-    Counting, FollowerStatus, Groups, Led, NotReset, OpenError, Options, ReplicaStatus, Setup, Stopped,
-    Unchanged,
+    Counting, FollowerStatus, Groups, NotReset, OpenError, Options, ReplicaStatus, Setup, Stopped, Unchanged,
 };
 pub use ids::{
     CATALOG_GROUP, CLOCK_GROUP, ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, RangeId,

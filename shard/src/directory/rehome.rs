@@ -228,7 +228,7 @@ async fn carry(logs: &mut Logs, moves: &[Move]) -> Result<(), RehomeError> {
     for Move { group, from, to, home } in moves.iter().filter(|step| step.from != Some(step.to)) {
         let held = from.and_then(|from| logs.get_mut(&from)?.recovered.groups.remove(group));
         assert!(from.is_none() || held.is_some(), "the plan found group {group} in {from:?}");
-        let held = held.unwrap_or_else(crate::groups::fresh);
+        let held = held.unwrap_or_else(crate::directory::replay::fresh);
         let wal = &mut logs.get_mut(to).expect("the logs of all cores are open").wal;
         wal.adopt(*group, *home, held.hard_state, held.first, held.prev_term);
         let entries: Vec<EntryRef<'_>> = held.entries.iter().map(entry_ref).collect();

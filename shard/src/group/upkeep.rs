@@ -3,8 +3,7 @@
 use pinion_wal::Mono;
 
 use super::{Group, Moment};
-use crate::groups::control_batch;
-use crate::{BatchBuf, Control, RangeId, Stamp, Timestamp};
+use crate::{BatchBuf, BatchBuilder, Control, GroupId, Kind, Origin, RangeId, Stamp, Timestamp};
 
 impl Group {
     /// A timestamp for a control of the leader itself.
@@ -48,4 +47,13 @@ impl Group {
         self.written = true;
         Some(self.last_stamp)
     }
+}
+
+/// A batch of one control, stamped.
+fn control_batch(control: &Control<'_>, group: GroupId, base: Timestamp, time_ms: u64) -> Vec<u8> {
+    let mut builder = BatchBuilder::default();
+    builder.push_control(control);
+    let mut batch = builder.finish(Kind::Control, Origin::default());
+    batch.stamp(&Stamp { base, time_ms, range: RangeId(u64::from(group.0)), range_version: 1 });
+    batch.into_bytes()
 }

@@ -6,8 +6,10 @@ use std::collections::BinaryHeap;
 
 use pinion_wal::Mono;
 
-use super::{Groups, Led, Member};
+use super::env::Env;
+use super::{Groups, Member};
 use crate::catalog::GroupRecord;
+use crate::group::Led;
 use crate::{FIRST_DATA_GROUP, GroupId, Replies};
 
 /// Some of the groups of a core, by their places among its members.
@@ -91,6 +93,11 @@ pub(super) struct Attention {
 }
 
 impl Attention {
+    pub fn mark(&mut self, at: usize) {
+        self.dirty.insert(at);
+        self.busy.insert(at);
+    }
+
     /// Follows the members to their new places.
     pub fn renumber(&mut self, place_of: &impl Fn(usize) -> Option<usize>) {
         let Self { dirty, busy, awake, transacting, moving, alarms, led, spare: _ } = self;
@@ -105,21 +112,21 @@ impl Attention {
 impl Groups {
     /// The groups that have something under way.
     pub(super) fn busy(&self) -> impl Iterator<Item = &Member> {
-        self.attention.busy.iter().map(|at| &self.members[at])
+        self.env.attention.busy.iter().map(|at| &self.members[at])
     }
 
     /// The groups that keep this core from [being ready](Groups::is_ready).
     pub(super) fn unready(&self) -> impl Iterator<Item = &Member> {
-        let (timeless, full) = (self.word.is_forsaken(), self.wal.writable().is_err());
+        let (timeless, full) = (self.env.word.is_forsaken(), self.env.wal.writable().is_err());
         let is_ready = move |Member { group, .. }: &Member| {
             // A group without slots serves nobody.
             let is_empty = |record: &GroupRecord| record.slots.is_empty();
-            group.is_ready(self.now.mono, timeless || (full && group.knows_slots()))
+            group.is_ready(self.env.now.mono, timeless || (full && group.knows_slots()))
                 || self.catalog().and_then(|it| it.groups.get(&group.id.0)).is_some_and(is_empty)
         };
         // Who leads alone is busy until it serves, and who sleeps did.
-        let Attention { awake, busy, .. } = &self.attention;
-        let places = if self.peers.has_company() { awake } else { busy };
+        let Attention { awake, busy, .. } = &self.env.attention;
+        let places = if self.env.peers.has_company() { awake } else { busy };
         let members = places.iter().map(|at| &self.members[at]);
         members.filter(move |member| !member.sleep.is_asleep() && !is_ready(member))
     }
@@ -128,7 +135,7 @@ impl Groups {
     /// that may last. `None` without other nodes, while this one copies from a leader, and while it joins (M5).
     #[must_use]
     pub fn leaderless(&self) -> Option<(GroupId, usize)> {
-        let first = self.unready().next().filter(|_| self.peers.has_company())?;
+        let first = self.unready().next().filter(|_| self.env.peers.has_company())?;
         let count = self.unready().try_fold(0, |count, Member { group, .. }| {
             // Every member has a replica of the system groups; of a data group it may have none.
             let joins = group.id < FIRST_DATA_GROUP && !group.has_joined();
@@ -138,21 +145,20 @@ impl Groups {
     }
 
     pub(super) fn mark(&mut self, at: usize) {
-        self.attention.dirty.insert(at);
-        self.attention.busy.insert(at);
+        self.env.attention.mark(at);
     }
 
     /// When the first group that nobody looks at has to see to something, if this core can write.
     pub(super) fn next_alarm(&self) -> Option<Mono> {
-        self.attention.alarms.peek().map(|Reverse((due, _))| *due)
+        self.env.attention.alarms.peek().map(|Reverse((due, _))| *due)
     }
 
     /// Marks the groups whose time has come.
     pub(super) fn ring_alarms(&mut self) {
-        while let Some(&Reverse((due, at))) = self.attention.alarms.peek()
-            && due <= self.now.mono
+        while let Some(&Reverse((due, at))) = self.env.attention.alarms.peek()
+            && due <= self.env.now.mono
         {
-            self.attention.alarms.pop();
+            self.env.attention.alarms.pop();
             if self.members[at].alarm == Some(due) {
                 self.members[at].alarm = None;
                 self.mark(at);
@@ -162,20 +168,20 @@ impl Groups {
 
     /// Lets every group that has something to do go on.
     pub(super) fn settle(&mut self, out: &mut impl Replies) {
-        let mut dirty = std::mem::take(&mut self.attention.spare);
-        self.attention.dirty.take_into(&mut dirty);
+        let mut dirty = std::mem::take(&mut self.env.attention.spare);
+        self.env.attention.dirty.take_into(&mut dirty);
         for at in dirty.drain(..) {
             if self.stopped.is_none() {
                 self.advance(at, out);
             }
         }
-        self.attention.spare = dirty;
+        self.env.attention.spare = dirty;
     }
 
     /// Groups that are led by another node, or in another term, than the last call said.
     pub fn take_leaders(&mut self) -> Vec<(GroupId, Led)> {
         let mut changed = Vec::new();
-        self.attention.led.take_into(&mut changed);
+        self.env.attention.led.take_into(&mut changed);
         let tell = |at: usize| {
             let member = &mut self.members[at];
             member.led = member.group.led();
@@ -186,8 +192,8 @@ impl Groups {
 
     /// Looks away from the groups that have nothing under way any more.
     pub(super) fn look_away(&mut self) {
-        let time_ms = self.estimated_time_ms();
-        let Self { attention, members, now, .. } = self;
+        let time_ms = self.env.estimated_time_ms();
+        let Self { env: Env { attention, now, .. }, members, .. } = self;
         let Attention { busy, alarms, dirty, led, .. } = attention;
         busy.retain(|at| {
             let member = &mut members[at];
@@ -210,8 +216,8 @@ impl Groups {
 impl Member {
     /// Whether nothing changes here until somebody asks for something, another replica speaks, or a [duty](Member::next_duty) is due.
     pub(super) fn is_quiet(&self, now: Mono) -> bool {
-        let Self { group, flights, duties, snapshots, .. } = self;
-        let is_at_rest = *flights == 0
+        let Self { group, snapshots, .. } = self;
+        let is_at_rest = group.log.flights == 0
             && group.busy_bytes() == 0
             && !group.is_waiting()
             && !group.is_applying()
@@ -221,8 +227,8 @@ impl Member {
         let serves = group.is_set_up && group.may_read(now);
         is_at_rest
             && (has_company || serves || group.state.is_stopped())
-            && !self.is_sealing()
-            && !duties.flushes_again
+            && !self.group.is_sealing()
+            && !group.flushes_again
             && self.truncatable().is_none()
     }
 }

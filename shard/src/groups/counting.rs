@@ -89,17 +89,17 @@ impl Groups {
                 census,
                 if is_surveyed { u64::MAX } else { apply.tree().metrics().level_rows.iter().sum() },
             ));
-            snapshots.push((apply.snapshot(apply.published()), self.time_ms.max(apply.state().time_ms)));
+            snapshots.push((apply.snapshot(apply.published()), self.env.time_ms.max(apply.state().time_ms)));
             if !is_surveyed {
-                member.sweep.wants_survey = true;
+                member.reclamation.request_survey();
                 self.mark(at);
             }
         }
         let shared =
             Rc::new(Shared { censuses, exact: RefCell::default(), work_left: Cell::new(COUNT_ROWS_MAX) });
-        let task = self.spawner.spawn_join(Class::Client, shared.clone().run(snapshots));
+        let task = self.env.spawner.spawn_join(Class::Client, shared.clone().run(snapshots));
         // An idle follower does not know the oracle's time.
-        let time_ms = self.now.wall_ms.saturating_add_signed(self.cluster_members().time_shift_ms);
+        let time_ms = self.env.now.wall_ms.saturating_add_signed(self.cluster_members().time_shift_ms);
         Counting { shared, task, databases, slots, time_ms }
     }
 }

@@ -4,19 +4,24 @@
 //! with the state of its group, logs the step that is missing, and reports when none is. So a new leader
 //! goes on where the old one stopped (S4).
 
+mod removal;
+mod staging;
+
 use pinion_wal::Mono;
 
-use super::catalog::POLL_MS;
-use super::checkpoints::Staging;
-use super::{Groups, Member};
+use super::env::{Env, POLL_MS};
 use crate::apply::{Fence, State, Step};
 use crate::catalog::{FIRST_EPOCH, HandOver, Job, Phase, Progress, Voters, to_json};
-use crate::limits::{ELECTION_TICKS, FENCE_RETRY_MS_MAX, FENCED_MS_MAX, STEP_LOCK_MS, UNFENCED_MS_MAX};
+use crate::group::Group;
+use crate::limits::{FENCE_RETRY_MS_MAX, FENCED_MS_MAX, STEP_LOCK_MS, UNFENCED_MS_MAX};
 use crate::members::Level;
 use crate::placement::Placement;
 use crate::register::board::Note;
-use crate::scheduler::Kind;
 use crate::{Configuration, Control, ReplicaId, Replies};
+
+use staging::Staging;
+
+pub(super) use removal::CheckpointRemoval;
 
 /// How often a leader repeats a report, and looks at replicas that move, in milliseconds.
 const REPEAT_MS: u64 = 50;
@@ -27,7 +32,7 @@ const STALL_MS_MIN: u64 = 10_000;
 
 /// What a replica remembers of its part in jobs.
 #[derive(Default)]
-pub(super) struct JobState {
+pub(super) struct Jobs {
     pub staging: Staging,
     /// The epoch that its background work belongs to, if that is not the first.
     epoch: u64,
@@ -44,6 +49,15 @@ pub(super) struct JobState {
     tried: Option<(Step, Mono, u64)>,
 }
 
+/// What a leader needs to notice that new replicas make no progress.
+#[derive(Clone, Copy)]
+pub(super) struct StallWatch {
+    /// `None` if stalled jobs are not abandoned.
+    pub limit_ms: Option<u64>,
+    /// The snapshot pieces that the leader has sent so far.
+    pub pieces_given: u64,
+}
+
 /// What a leader waits for, with the job.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wait {
@@ -54,7 +68,7 @@ enum Wait {
     Retirement,
 }
 
-impl JobState {
+impl Jobs {
     fn waited_ms(&mut self, wait: Wait, now: Mono) -> u64 {
         self.waiting.take_if(|(before, _)| *before != wait);
         now.nanos_since(self.waiting.get_or_insert((wait, now)).1) / 1_000_000
@@ -78,131 +92,121 @@ fn are_on(replicas: &[ReplicaId], wanted: &Voters) -> bool {
     replicas.iter().map(|replica| replica.node().0).eq(wanted.nodes.iter().copied())
 }
 
-impl Groups {
-    /// Attends to a replica from now on if what it has applied calls for that.
+impl Jobs {
+    /// Whether what the replica has applied needs work here, whatever the catalog says.
     #[inline]
-    pub(super) fn note_hand_over(&mut self, at: usize) {
-        let Member { group, jobs, .. } = &self.members[at];
+    pub fn has_work(&self, group: &Group) -> bool {
         let (apply, tenure) = (&group.machine.apply, &group.machine.apply.state().tenure);
-        if tenure.epoch != jobs.epoch.max(FIRST_EPOCH) || tenure.fence.is_some() || apply.awaited().is_some()
-        {
-            self.attention.moving.insert(at);
-            let soon = self.now.mono.plus_millis(POLL_MS);
-            self.view.next_look = Some(self.view.next_look.map_or(soon, |look| look.min(soon)));
-        }
+        tenure.epoch != self.epoch.max(FIRST_EPOCH) || tenure.fence.is_some() || apply.awaited().is_some()
     }
 
-    /// Returns when to look again, in milliseconds.
-    pub(super) fn drive_jobs(&mut self, out: &mut impl Replies) -> Option<u64> {
-        let (mut places, mut soonest) = (Vec::new(), None);
-        self.attention.moving.take_into(&mut places);
-        for at in places {
-            let looks = [self.follow_epoch(at), self.stage(at, out), self.drive(at, out)];
-            if let Some(ms) = looks.into_iter().flatten().min() {
-                self.attention.moving.insert(at);
-                soonest = soonest.into_iter().chain([ms]).min();
-            }
-        }
-        soonest
+    /// Whether the replica is the one that advances a job of its group.
+    pub fn leads_job(group: &Group, env: &Env) -> bool {
+        group.may_propose()
+            && env.wal.writable().is_ok()
+            && env.catalog().is_some_and(|catalog| catalog.job_of(group.id.0).is_some())
     }
 
-    /// Begins the background work of a replica anew when its range has changed.
-    fn follow_epoch(&mut self, at: usize) -> Option<u64> {
-        let member = &mut self.members[at];
-        let epoch = member.group.machine.apply.state().epoch();
-        if std::mem::replace(&mut member.jobs.epoch, epoch).max(FIRST_EPOCH) != epoch {
-            (member.sweep, member.collector) = Default::default();
-            member.jobs.is_cut = true;
-        }
-        if member.jobs.is_cut && !member.is_sealing() {
-            member.jobs.is_cut = false;
-            member.group.machine.apply.note_cut_tables();
-            self.mark(at);
-        }
-        self.members[at].jobs.is_cut.then_some(REPEAT_MS)
+    /// Returns whether the range has changed since the last call.
+    pub fn follow_epoch(&mut self, group: &Group) -> bool {
+        let epoch = group.machine.apply.state().epoch();
+        let has_changed = std::mem::replace(&mut self.epoch, epoch).max(FIRST_EPOCH) != epoch;
+        self.is_cut |= has_changed;
+        has_changed
     }
 
-    fn drive(&mut self, at: usize, out: &mut impl Replies) -> Option<u64> {
-        let (catalog, group) = (self.catalog()?.clone(), self.members[at].group.id.0);
-        let Some((id, job)) = catalog.job_of(group) else {
-            catalog.groups.get(&group).filter(|record| record.slots.is_empty())?;
-            self.linger(at);
+    /// Counts the unused parts of cut tables as garbage. Returns when to look again, in milliseconds.
+    pub fn count_cut_tables(&mut self, group: &mut Group, env: &mut Env) -> Option<u64> {
+        if self.is_cut && !group.is_sealing() {
+            self.is_cut = false;
+            group.machine.apply.note_cut_tables();
+            env.mark(group);
+        }
+        self.is_cut.then_some(REPEAT_MS)
+    }
+
+    /// Takes the next step of the group's job. Returns when to look again, in milliseconds.
+    pub fn drive(
+        &mut self,
+        group: &mut Group,
+        env: &mut Env,
+        stall: StallWatch,
+        out: &mut impl Replies,
+    ) -> Option<u64> {
+        let (catalog, own) = (env.catalog()?.clone(), group.id.0);
+        let Some((id, job)) = catalog.job_of(own) else {
+            catalog.groups.get(&own).filter(|record| record.slots.is_empty())?;
+            self.linger(group, env);
             return Some(LINGER_LOOK_MS);
         };
-        let member = &mut self.members[at];
-        if job.phase == Phase::Handing && job.source == group && member.jobs.flushed_for < id {
+        if job.phase == Phase::Handing && job.source == own && self.flushed_for < id {
             // Less is left to flush under the fence.
-            member.jobs.flushed_for = id;
-            self.request_seal(at);
+            self.flushed_for = id;
+            env.request_seal(group);
         }
-        if !self.members[at].group.may_propose() || self.wal.writable().is_err() {
-            self.members[at].jobs.waiting = None;
+        if !Self::leads_job(group, env) {
+            self.waiting = None;
             return Some(REPEAT_MS);
         }
-        // Only a group that is awake knows which replicas answer.
-        self.members[at].used.attended_ticks = self.members[at].used.attended_ticks.max(ELECTION_TICKS);
-        self.wake(at);
+
         let is_placed = matches!(job.phase, Phase::Placing | Phase::Handing)
-            && job.voters.as_ref().is_some_and(|voters| self.steer(at, (id, job), voters));
-        let progress = match (job.phase, &job.hand_over, job.source == group) {
-            (Phase::Planned, ..) if job.anchor() == group => self.locate(at, id),
-            (_, None, _) => self.end_move(at, (id, job), is_placed),
-            _ if self.members[at].group.configuration.members.level < Level::OPERATIONS => None,
+            && job.voters.as_ref().is_some_and(|voters| self.steer(group, env, (id, job), voters));
+        let progress = match (job.phase, &job.hand_over, job.source == own) {
+            (Phase::Planned, ..) if job.anchor() == own => Self::locate(group, env, id),
+            (_, None, _) => Self::end_move(group, env, (id, job), is_placed),
+            _ if group.configuration.members.level < Level::OPERATIONS => None,
             (Phase::Placing, ..) => {
-                (is_placed && job.anchor() != group).then_some(Progress::Placed { job: id })
+                (is_placed && job.anchor() != own).then_some(Progress::Placed { job: id })
             }
-            (Phase::Handing, Some(hand_over), true) => self.fence(at, (id, job), hand_over, is_placed, out),
-            (Phase::Handing, Some(_), false) => self.decide(at, (id, job), is_placed, out),
-            (Phase::Releasing | Phase::Reverting, _, true) => self.release(at, (id, job), out),
+            (Phase::Handing, Some(hand_over), true) => {
+                self.fence(group, env, (id, job), hand_over, is_placed, out)
+            }
+            (Phase::Handing, Some(_), false) => self.decide(group, env, (id, job), is_placed, out),
+            (Phase::Releasing | Phase::Reverting, _, true) => self.release(group, env, (id, job), out),
             _ => None,
         };
-        let is_watched = job.phase == Phase::Placing && job.source == group && job.kind.is_some();
-        let progress = progress.or_else(|| is_watched.then(|| self.check_progress(at, id)).flatten());
-        progress.into_iter().for_each(|progress| self.report(at, progress));
-        Some(if self.members[at].group.is_locked_for_step() || job.phase == Phase::Handing {
-            POLL_MS
-        } else {
-            REPEAT_MS
-        })
+        let is_watched = job.phase == Phase::Placing && job.source == own && job.kind.is_some();
+        let progress =
+            progress.or_else(|| is_watched.then(|| self.check_progress(group, env, id, stall)).flatten());
+        progress.into_iter().for_each(|progress| self.report(env, progress));
+        Some(if group.is_locked_for_step() || job.phase == Phase::Handing { POLL_MS } else { REPEAT_MS })
     }
 
-    fn report(&mut self, at: usize, progress: Progress) {
-        let (reported, now) = (&mut self.members[at].jobs.reported, self.now.mono);
+    fn report(&mut self, env: &mut Env, progress: Progress) {
+        let (reported, now) = (&mut self.reported, env.now.mono);
         reported.retain(|(_, at)| now < at.plus_millis(REPEAT_MS));
         if reported.iter().all(|(before, _)| *before != progress) {
             reported.push((progress.clone(), now));
-            self.send_note(Note::Progress(progress));
+            env.send_note(Note::Progress(progress));
         }
     }
 
     /// A group without slots stays while requests may be retried at it, and while it holds decisions.
-    fn linger(&mut self, at: usize) {
-        let Member { group, jobs, .. } = &mut self.members[at];
-        let has_waited = jobs.waited_ms(Wait::Retirement, self.now.mono) >= self.options.linger_ms;
+    fn linger(&mut self, group: &mut Group, env: &mut Env) {
+        let has_waited = self.waited_ms(Wait::Retirement, env.now.mono) >= env.options.linger_ms;
         let state = group.machine.apply.state();
         if has_waited && group.leads_ready() && state.transactions.open.is_empty() && state.owned().is_empty()
         {
             let unused = Progress::Unused { group: group.id.0 };
-            self.report(at, unused);
+            self.report(env, unused);
         }
     }
 
-    fn locate(&self, at: usize, job: u64) -> Option<Progress> {
-        let member = &self.members[at];
-        let goal = Some(member.group.configuration.goal()).filter(|_| !self.is_changing(member))?;
+    fn locate(group: &Group, env: &Env, job: u64) -> Option<Progress> {
+        let goal = Some(group.configuration.goal()).filter(|_| !env.is_changing(group))?;
         let nodes = goal.voters.iter().map(|voter| voter.node().0).collect();
-        let members_version = member.group.configuration.members.version;
+        let members_version = group.configuration.members.version;
         Some(Progress::Located { job, voters: Voters { nodes, is_pinned: goal.is_pinned }, members_version })
     }
 
     /// Leads a group to the voters of its job. Returns whether it has them.
-    fn steer(&mut self, at: usize, (id, job): (u64, &Job), wanted: &Voters) -> bool {
-        let (group, now) = (&self.members[at].group, &self.members[at].group.configuration);
+    fn steer(&mut self, group: &mut Group, env: &mut Env, (id, job): (u64, &Job), wanted: &Voters) -> bool {
+        let now = &group.configuration;
         // The catalog of this node may lag.
         if now.ended_job >= id || group.machine.apply.state().tenure.has_finished(id) {
             return false;
         }
-        let (members, mut goal) = (&self.peers.members, now.goal());
+        let (members, mut goal) = (&env.peers.members, now.goal());
         let is_current =
             now.members.version >= members.version && now.members.time_shift_ms == members.time_shift_ms;
         if !is_current || !now.outgoing.is_empty() || !group.node.takes_changes() {
@@ -214,54 +218,58 @@ impl Groups {
         let is_outdated = job.members_version.is_some_and(|version| version < now.members.version);
         if is_outdated || voters.len() < wanted.nodes.len() {
             self.report(
-                at,
+                env,
                 Progress::Stuck { job: id, why: "the members of the cluster have changed".to_owned() },
             );
             return false;
         }
         if job.kind.is_some() && goal.is_pinned && !wanted.is_pinned {
-            self.report(at, Progress::Stuck { job: id, why: "an operator has placed the group".to_owned() });
+            self.report(env, Progress::Stuck { job: id, why: "an operator has placed the group".to_owned() });
             return false;
         }
         if goal.voters == voters {
             return now.is_settled();
         }
         // A new voter counts only once it has caught up.
-        let answers = |voter: &&_| group.is_well(**voter, self.now.mono) || !now.voters.contains(voter);
+        let answers = |voter: &&_| group.is_well(**voter, env.now.mono) || !now.voters.contains(voter);
         if voters.iter().filter(answers).count() > voters.len() / 2 {
             goal.learners.retain(|learner| !voters.contains(learner));
-            self.aim_at(at, Placement { voters, ..goal }, id - 1);
+            Self::aim_at(group, env, Placement { voters, ..goal }, id - 1);
         }
         false
     }
 
     /// Proposes a placement. The jobs up to `ended_job` can no longer change it.
-    fn aim_at(&mut self, at: usize, goal: Placement, ended_job: u64) {
-        let now = &self.members[at].group.configuration;
+    fn aim_at(group: &mut Group, env: &mut Env, goal: Placement, ended_job: u64) {
+        let now = &group.configuration;
         let placement = if goal == now.goal() { now.placement.clone() } else { Some(goal) };
         // M1: a removed node with an older program may still vote here. The job ends once it has left.
         let ended_job = if now.members.level >= Level::OPERATIONS { ended_job } else { now.ended_job };
         let next = Configuration { placement, ended_job, ..now.clone() };
         if next != *now {
-            self.propose_configuration(at, &next);
+            env.propose_configuration(group, &next);
         }
     }
 
     /// Gives up a job whose new replicas have received nothing for `dead-after`.
-    fn check_progress(&mut self, at: usize, job: u64) -> Option<Progress> {
-        let limit_ms = self.scheduling.settings_if_enabled(Kind::Abandon)?.dead_after_ms.max(STALL_MS_MIN);
-        let Member { group, snapshots, jobs, .. } = &mut self.members[at];
+    fn check_progress(&mut self, group: &Group, env: &Env, job: u64, stall: StallWatch) -> Option<Progress> {
+        let limit_ms = stall.limit_ms?.max(STALL_MS_MIN);
         let joining =
             group.configuration.learners.iter().filter(|it| !group.configuration.keeps_learning(**it));
         let entries: u64 = joining.filter_map(|it| group.node.confirmed_by(*it)).map(|index| index.0).sum();
-        let waited_ms = jobs.waited_ms(Wait::Replicas(job, entries + snapshots.pieces_given), self.now.mono);
+        let waited_ms = self.waited_ms(Wait::Replicas(job, entries + stall.pieces_given), env.now.mono);
         let why = "its new replicas made no progress; check the disks and the network of their nodes";
         (waited_ms >= limit_ms).then(|| Progress::Stuck { job, why: why.to_owned() })
     }
 
     /// Logs the end of a move in the group, and then reports it. The pin changes only in that entry.
-    fn end_move(&mut self, at: usize, (id, job): (u64, &Job), is_placed: bool) -> Option<Progress> {
-        let (group, wanted) = (&self.members[at].group, job.voters.as_ref()?);
+    fn end_move(
+        group: &mut Group,
+        env: &mut Env,
+        (id, job): (u64, &Job),
+        is_placed: bool,
+    ) -> Option<Progress> {
+        let wanted = job.voters.as_ref()?;
         let (now, goal) = (&group.configuration, group.configuration.goal());
         if now.ended_job >= id {
             // A request to abandon the move may have come too late.
@@ -269,16 +277,15 @@ impl Groups {
             return Some(Progress::Ended { job: id, is_done, epoch: group.machine.apply.state().epoch() });
         }
         if is_placed {
-            self.aim_at(at, Placement { is_pinned: wanted.is_pinned, ..goal }, id);
+            Self::aim_at(group, env, Placement { is_pinned: wanted.is_pinned, ..goal }, id);
         } else if job.phase == Phase::Reverting {
-            self.stop_moving(at, (id, job));
+            Self::stop_moving(group, env, (id, job));
         }
         None
     }
 
     /// Ends the placing of an abandoned job. The present voters stay, because a new one may never catch up.
-    fn stop_moving(&mut self, at: usize, (id, job): (u64, &Job)) {
-        let group = &self.members[at].group;
+    fn stop_moving(group: &mut Group, env: &mut Env, (id, job): (u64, &Job)) {
         let (now, mut goal) = (&group.configuration, group.configuration.goal());
         if !now.outgoing.is_empty() || !group.node.takes_changes() {
             return;
@@ -290,36 +297,37 @@ impl Groups {
         if is_aimed && are_members && !is_growing {
             goal.voters.clone_from(&now.voters);
         }
-        self.aim_at(at, goal, id);
+        Self::aim_at(group, env, goal, id);
     }
 
     /// The source's part of the phase `Handing`.
     fn fence(
         &mut self,
-        at: usize,
+        group: &mut Group,
+        env: &mut Env,
         (id, job): (u64, &Job),
         HandOver { target, slots }: &HandOver,
         is_placed: bool,
         out: &mut impl Replies,
     ) -> Option<Progress> {
-        let (member, now) = (&mut self.members[at], self.now.mono);
-        let tenure = &member.group.machine.apply.state().tenure;
+        let now = env.now.mono;
+        let tenure = &group.machine.apply.state().tenure;
         let stuck = |why: &str| Progress::Stuck { job: id, why: why.to_owned() };
         if tenure.fence.is_some() || tenure.has_finished(id) {
-            let is_overdue = member.jobs.waited_ms(Wait::Decision(id), now) >= FENCED_MS_MAX;
+            let is_overdue = self.waited_ms(Wait::Decision(id), now) >= FENCED_MS_MAX;
             return is_overdue
                 .then(|| stuck("a quorum did not get the rows in time; check the disks of its nodes"));
         }
-        if member.jobs.waited_ms(Wait::Fence(id), now) >= UNFENCED_MS_MAX {
+        if self.waited_ms(Wait::Fence(id), now) >= UNFENCED_MS_MAX {
             return Some(stuck(
                 "the range could not be fenced in time; check `pinionctl locks` and the disks",
             ));
         }
         // Under load one flush follows another, so the wait for the early one is limited.
-        let is_flushed = !member.is_sealing() || member.jobs.waited_ms(Wait::Fence(id), now) >= FENCED_MS_MAX;
+        let is_flushed = !group.is_sealing() || self.waited_ms(Wait::Fence(id), now) >= FENCED_MS_MAX;
         if is_placed && is_flushed && job.abandon.is_none() {
             let fence = Fence { job: id, target: *target, slots: slots.clone() };
-            self.propose_step(at, &Step::Fence(fence), None, out);
+            self.propose_step(group, env, &Step::Fence(fence), None, out);
         }
         None
     }
@@ -327,38 +335,45 @@ impl Groups {
     /// The target's part of the phase `Handing`.
     fn decide(
         &mut self,
-        at: usize,
+        group: &mut Group,
+        env: &mut Env,
         (id, job): (u64, &Job),
         is_placed: bool,
         out: &mut impl Replies,
     ) -> Option<Progress> {
-        let (checkpoint, member) = (self.checkpoint_for(at), &mut self.members[at]);
-        let apply = &member.group.machine.apply;
+        let checkpoint = Staging::checkpoint_for(group, env);
+        let apply = &group.machine.apply;
         let (decided, is_adopted) = apply.state().tenure.decision;
         if decided >= id {
             return (decided == id).then_some(Progress::Decided { job: id, is_adopted });
         }
         if job.abandon.is_some() {
-            self.propose_abandon(at, id);
-        } else if is_placed && member.is_staged(id) {
+            self.propose_abandon(group, env, id);
+        } else if is_placed && self.staging.is_staged(group, id) {
             let (adopt, source) = apply.adoption(checkpoint.filter(|checkpoint| checkpoint.job == id)?)?;
-            self.propose_step(at, &adopt, Some(&source), out);
+            self.propose_step(group, env, &adopt, Some(&source), out);
         }
         None
     }
 
     /// The source's last part of a hand-over.
-    fn release(&mut self, at: usize, (id, job): (u64, &Job), out: &mut impl Replies) -> Option<Progress> {
-        let (group, is_done) = (&self.members[at].group, job.phase == Phase::Releasing);
+    fn release(
+        &mut self,
+        group: &mut Group,
+        env: &mut Env,
+        (id, job): (u64, &Job),
+        out: &mut impl Replies,
+    ) -> Option<Progress> {
+        let is_done = job.phase == Phase::Releasing;
         let tenure = &group.machine.apply.state().tenure;
         if tenure.epoch < id && (is_done || tenure.fence.as_ref().is_some_and(|fence| fence.job == id)) {
             let slots = if is_done { job.hand_over.as_ref()?.slots.clone() } else { 0..0 };
-            self.propose_step(at, &Step::Release { job: id, slots }, None, out);
+            self.propose_step(group, env, &Step::Release { job: id, slots }, None, out);
         } else if !tenure.has_finished(id) {
             // The lock may be the reason why the job was abandoned.
-            self.propose_abandon(at, id);
+            self.propose_abandon(group, env, id);
         } else if !is_done && group.configuration.ended_job < id {
-            self.stop_moving(at, (id, job));
+            Self::stop_moving(group, env, (id, job));
         } else {
             return Some(Progress::Ended { job: id, is_done, epoch: tenure.epoch });
         }
@@ -366,26 +381,31 @@ impl Groups {
     }
 
     /// This step changes no epoch, so it needs no lock.
-    fn propose_abandon(&mut self, at: usize, job: u64) {
+    fn propose_abandon(&mut self, group: &mut Group, env: &mut Env, job: u64) {
         let step = Step::Abandon { job };
-        if self.members[at].jobs.tries(&step, self.now.mono) {
-            if !self.propose_control(at, &Control::HandOver { step: &to_json(&step) }) {
-                self.members[at].jobs.tried = None;
+        if self.tries(&step, env.now.mono) {
+            if !env.propose_control(group, &Control::HandOver { step: &to_json(&step) }) {
+                self.tried = None;
             }
-            self.mark(at);
+            env.mark(group);
         }
     }
 
     /// Locks the group for a step, and proposes the step once the lock is held.
-    fn propose_step(&mut self, at: usize, step: &Step, floor: Option<&State>, out: &mut impl Replies) {
-        let moment =
-            super::moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
-        let Member { group, jobs, .. } = &mut self.members[at];
-        if !group.is_locked_for_step() && jobs.tries(step, moment.mono) {
+    fn propose_step(
+        &mut self,
+        group: &mut Group,
+        env: &mut Env,
+        step: &Step,
+        floor: Option<&State>,
+        out: &mut impl Replies,
+    ) {
+        let moment = env.moment(None);
+        if !group.is_locked_for_step() && self.tries(step, moment.mono) {
             group.lock_for_step(moment.mono);
         }
-        group.admit(&moment, self.time_ms, out);
+        group.admit(&moment, env.time_ms, out);
         group.propose_step(step, floor, &moment);
-        self.mark(at);
+        env.mark(group);
     }
 }

@@ -59,11 +59,12 @@ impl Groups {
 
     /// Keeps entries within their budgets. Once in a tick.
     pub(super) fn keep_for_laggards(&mut self) {
-        let (bytes_max, entries_max) = (self.options.laggard_bytes_max, self.options.laggard_entries_max);
-        let kept = self.attention.awake.iter().map(|at| self.members[at].group.node.cached_bytes());
+        let (bytes_max, entries_max) =
+            (self.env.options.laggard_bytes_max, self.env.options.laggard_entries_max);
+        let kept = self.env.attention.awake.iter().map(|at| self.members[at].group.node.cached_bytes());
         let share = if kept.sum::<usize>() > bytes_max { bytes_max / self.members.len() } else { usize::MAX };
-        for number in 0..self.attention.awake.len() {
-            let at = self.attention.awake.get(number);
+        for number in 0..self.env.attention.awake.len() {
+            let at = self.env.attention.awake.get(number);
             if !self.members[at].group.state.is_running() {
                 continue;
             }
@@ -75,10 +76,10 @@ impl Groups {
                 let in_tables = group.machine.apply.tree().flushed_index();
                 group.node.drop_to(surplus.min(snapshots.needed_behind().unwrap_or(in_tables)));
                 if surplus.0 > in_tables.0 + entries_max {
-                    self.request_seal(at);
+                    self.env.request_seal(&mut self.members[at].group);
                 }
             }
-            if self.wal.writable().is_err() {
+            if self.env.wal.writable().is_err() {
                 self.drop_oldest_evicted(at);
             }
         }
@@ -87,17 +88,18 @@ impl Groups {
     /// Whether a group holds the oldest segment for who copies its snapshot, and may: the log grows to twice its size for that.
     pub(super) fn keeps_for_snapshot(&self, at: usize) -> bool {
         let Member { group, snapshots, .. } = &self.members[at];
-        let is_needed =
-            |behind| group.node.prev().index <= behind && Some(behind) < self.wal.last_in_oldest(group.id);
+        let is_needed = |behind| {
+            group.node.prev().index <= behind && Some(behind) < self.env.wal.last_in_oldest(group.id)
+        };
         snapshots.needed_behind().is_some_and(is_needed)
-            && self.wal.retained_bytes() < 2 * self.options.wal.retained_bytes_max
+            && self.env.wal.retained_bytes() < 2 * self.env.options.wal.retained_bytes_max
     }
 
     /// Gives up the evicted entries of a group that hold the oldest segment of the log, as far as tables have them. Answers whether there were any.
     pub(super) fn drop_oldest_evicted(&mut self, at: usize) -> bool {
         let member = &mut self.members[at];
         let in_tables = member.group.machine.apply.tree().flushed_index();
-        let last = self.wal.last_in_oldest(member.group.id).unwrap_or_default();
+        let last = self.env.wal.last_in_oldest(member.group.id).unwrap_or_default();
         let last = last.min(member.group.node.evicted()).min(in_tables);
         let drops = member.group.state.is_running() && last > member.group.node.prev().index;
         if drops {
@@ -130,8 +132,10 @@ impl Groups {
             let group = &self.members[at].group;
             let Some(first) = group.node.awaited_by(replica) else { continue };
             // A quorum may be waiting for this replica.
-            let task =
-                self.spawner.spawn_join(Class::Raft, self.wal.read_entries(group.id, first, ENTRY_BYTES_MAX));
+            let task = self
+                .env
+                .spawner
+                .spawn_join(Class::Raft, self.env.wal.read_entries(group.id, first, ENTRY_BYTES_MAX));
             self.laggards.reads.push(Reading { laggard, evicted: group.node.evicted(), task });
         }
     }
@@ -149,8 +153,8 @@ impl Groups {
             Err(error) => {
                 // Once tables have what these entries wrote, the log can do without them.
                 node.drop_to(node.evicted());
-                self.request_seal(at);
-                self.say(format!(
+                self.env.request_seal(&mut self.members[at].group);
+                self.env.say(format!(
                     "entries of group {id} cannot be read from the log: {error}; who lacks them gets a snapshot; check the disk"
                 ));
             }

@@ -18,11 +18,12 @@ use pinion_lsm::TreeId;
 use pinion_wal::task::{Class, Join};
 use pinion_wal::{HardState, HomeEpoch, Mono, Position};
 
-use super::catalog::POLL_MS;
-use super::{Groups, Member, remove_leftovers};
+use super::env::POLL_MS;
+use super::{Groups, Member};
 use crate::catalog::{Catalog, Request};
-use crate::layout::{self, Home, Layout};
-use crate::{CoreId, GroupId, LogIndex, Replies, ReplyError, Term};
+use crate::directory::snapshots::remove_leftovers;
+use crate::layout::{Home, Layout};
+use crate::{CoreId, GroupId, LogIndex, Replies, ReplyError, Term, layout};
 
 /// The pause after an error, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
@@ -68,37 +69,37 @@ impl Groups {
         if let Some(running) = self.lifecycle.running.take() {
             let (group, verb) = (running.home.group, if running.is_creating { "created" } else { "retired" });
             if let Err(why) = self.go_on_with(running) {
-                self.lifecycle.postponed.insert(group, self.now.mono.plus_millis(PAUSE_MS));
+                self.lifecycle.postponed.insert(group, self.env.now.mono.plus_millis(PAUSE_MS));
                 let line =
                     format!("group {group} cannot be {verb} here yet, and this node keeps trying: {why}");
                 if std::mem::replace(&mut self.lifecycle.told, line.clone()) != line {
-                    self.say(line);
+                    self.env.say(line);
                 }
             }
             if self.lifecycle.running.is_none() {
-                self.post_on_board(false, |posted| posted.is_editing = false);
+                self.env.post_on_board(false, |posted| posted.is_editing = false);
             }
             return Some(POLL_MS);
         }
         // The core that is editing wakes the others when it has finished.
-        if !self.lifecycle.is_wanted || self.view.posted.is_editing {
+        if !self.lifecycle.is_wanted || self.env.view.posted.is_editing {
             return None;
         }
-        if self.wal.writable().is_err() {
+        if self.env.wal.writable().is_err() {
             return Some(PAUSE_MS / 10);
         }
-        self.lifecycle.postponed.retain(|_, until| self.now.mono < *until);
-        let catalog = self.current_catalog()?.clone();
+        self.lifecycle.postponed.retain(|_, until| self.env.now.mono < *until);
+        let catalog = self.env.current_catalog()?.clone();
         let Some((home, is_creating)) = self.next_task(&catalog) else {
             self.lifecycle.is_wanted = !self.lifecycle.postponed.is_empty();
             return self.lifecycle.is_wanted.then_some(PAUSE_MS / 10);
         };
         let group = GroupId(home.group);
-        let is_stoppable = self.member(group).is_none_or(|member| member.flights == 0);
-        if is_stoppable && self.post_on_board(true, |posted| posted.is_editing = true) {
+        let is_stoppable = self.member(group).is_none_or(|member| member.group.log.flights == 0);
+        if is_stoppable && self.env.post_on_board(true, |posted| posted.is_editing = true) {
             self.take_out(group, out);
-            let layout = Arc::new(self.layout.with_home(group, Some(home.clone()), catalog.version));
-            let stage = Stage::Listing(self.spawner.spawn_join(Class::Raft, self.store(layout.clone())));
+            let layout = Arc::new(self.env.layout.with_home(group, Some(home.clone()), catalog.version));
+            let stage = Stage::Listing(self.env.spawner.spawn_join(Class::Raft, self.store(layout.clone())));
             self.lifecycle.running = Some(Running { home, is_creating, layout, stage });
         }
         Some(POLL_MS)
@@ -106,44 +107,45 @@ impl Groups {
 
     /// A group that this core has to retire, or else one that it has to create.
     fn next_task(&self, catalog: &Catalog) -> Option<(Home, bool)> {
-        let home = |group: u32, founding| Home { group, core: self.core.0, is_live: false, founding };
+        let home = |group: u32, founding| Home { group, core: self.env.core.0, is_live: false, founding };
         let unsettled =
-            self.layout.unsettled().filter(|home| home.core == self.core.0).map(|home| home.group);
-        let retired = self.layout.groups_on(self.core).into_iter().filter(|group| catalog.is_retired(*group));
+            self.env.layout.unsettled().filter(|home| home.core == self.env.core.0).map(|home| home.group);
+        let retired =
+            self.env.layout.groups_on(self.env.core).into_iter().filter(|group| catalog.is_retired(*group));
         let is_due = |group: &u32| !self.lifecycle.postponed.contains_key(group);
         if let Some(group) = unsettled.chain(retired.map(|group| group.0)).find(is_due) {
             return Some((home(group, None), false));
         }
-        let is_missing = |group: u32| !self.layout.lists(GroupId(group)) && is_due(&group);
+        let is_missing = |group: u32| !self.env.layout.lists(GroupId(group)) && is_due(&group);
         let (&group, record) = catalog.groups.iter().find(|(group, _)| is_missing(**group))?;
-        (self.core_for(group, catalog) == self.core).then(|| (home(group, record.founding.clone()), true))
+        (self.core_for(group, catalog) == self.env.core).then(|| (home(group, record.founding.clone()), true))
     }
 
     /// Where a new group goes: to the core that its job names, or else to the one with the fewest ranges.
     fn core_for(&self, group: u32, catalog: &Catalog) -> CoreId {
         let job =
             catalog.jobs.values().find(|job| job.hand_over.as_ref().is_some_and(|it| it.target == group));
-        let source = job.map(|job| self.layout.core_of(GroupId(job.source)));
+        let source = job.map(|job| self.env.layout.core_of(GroupId(job.source)));
         if let (Some(&Request::MoveToCore { node, core, .. }), Some(source)) =
             (job.map(|job| &job.request), source)
         {
-            return if node == self.layout.node.0 && core < self.layout.cores {
+            return if node == self.env.layout.node.0 && core < self.env.layout.cores {
                 CoreId(core)
             } else {
                 source
             };
         }
-        let mut counts = vec![0; self.layout.cores.into()];
-        for (&id, record) in catalog.groups.iter().filter(|(id, _)| self.layout.lists(GroupId(**id))) {
+        let mut counts = vec![0; self.env.layout.cores.into()];
+        for (&id, record) in catalog.groups.iter().filter(|(id, _)| self.env.layout.lists(GroupId(**id))) {
             let is_used = !record.slots.is_empty() || catalog.job_of(id).is_some();
-            counts[usize::from(self.layout.core_of(GroupId(id)).0)] += usize::from(is_used);
+            counts[usize::from(self.env.layout.core_of(GroupId(id)).0)] += usize::from(is_used);
         }
-        let cores = (0..self.layout.cores).map(CoreId);
+        let cores = (0..self.env.layout.cores).map(CoreId);
         cores.min_by_key(|core| (counts[usize::from(core.0)], Some(*core) == source)).unwrap_or_default()
     }
 
     fn store(&self, layout: Arc<Layout>) -> impl Future<Output = Result<(), String>> + use<> {
-        let disk = self.disk.clone();
+        let disk = self.env.disk.clone();
         async move { layout::store(&disk, &layout).await.map_err(|error| error.to_string()) }
     }
 
@@ -153,23 +155,23 @@ impl Groups {
         match &running.stage {
             Stage::Listing(task) if let Some(listed) = task.take() => {
                 listed?;
-                self.post_on_board(false, |posted| posted.layout = Some(running.layout.clone()));
-                self.wal.writable().map_err(|error| error.to_string())?;
-                if self.wal.holds(group) {
-                    self.wal.release(group);
+                self.env.post_on_board(false, |posted| posted.layout = Some(running.layout.clone()));
+                self.env.wal.writable().map_err(|error| error.to_string())?;
+                if self.env.wal.holds(group) {
+                    self.env.wal.release(group);
                 }
                 if running.is_creating {
-                    self.wal.adopt(group, HomeEpoch(1), HardState::default(), LogIndex(1), Term(0));
-                    self.wal.adopted(group);
+                    self.env.wal.adopt(group, HomeEpoch(1), HardState::default(), LogIndex(1), Term(0));
+                    self.env.wal.adopted(group);
                 }
-                running.stage = Stage::Logging(self.wal.appended());
+                running.stage = Stage::Logging(self.env.wal.appended());
             }
-            Stage::Logging(position) if *position <= self.wal.stable() => {
+            Stage::Logging(position) if *position <= self.env.wal.stable() => {
                 running.stage = self.finish(&running)
             }
             Stage::Finishing(layout, task) if let Some(finished) = task.take() => {
                 finished?.into_iter().for_each(|member| self.put_in(*member));
-                self.post_on_board(false, |posted| posted.layout = Some(layout.clone()));
+                self.env.post_on_board(false, |posted| posted.layout = Some(layout.clone()));
                 return Ok(());
             }
             _ => {}
@@ -184,8 +186,8 @@ impl Groups {
         let layout = Arc::new(layout.with_home(group, is_creating.then_some(live), 0));
         let (stored, opened) =
             (self.store(layout.clone()), is_creating.then(|| self.open_new(group, layout.clone())));
-        let (disk, engine, tree) = (self.disk.clone(), self.engine.clone(), TreeId(group.0));
-        let task = self.spawner.spawn_join(Class::Raft, async move {
+        let (disk, engine, tree) = (self.env.disk.clone(), self.env.engine.clone(), TreeId(group.0));
+        let task = self.env.spawner.spawn_join(Class::Raft, async move {
             let mut member = None;
             if let Some(opened) = opened {
                 member = Some(Box::new(opened.await.map_err(|error| error.to_string())?));
@@ -200,9 +202,10 @@ impl Groups {
 
     fn put_in(&mut self, member: Member) {
         let at = self.member_ids.partition_point(|id| *id < member.group.id);
-        self.renumber(&|other| Some(other + usize::from(other >= at)));
+
         self.member_ids.insert(at, member.group.id);
         self.members.insert(at, member);
+        self.renumber(&|other| Some(other + usize::from(other >= at)));
         self.start(at);
     }
 
@@ -223,9 +226,10 @@ impl Groups {
     }
 
     fn renumber(&mut self, place_of: &impl Fn(usize) -> Option<usize>) {
-        self.attention.renumber(place_of);
+        self.members.iter_mut().enumerate().for_each(|(at, member)| member.group.at = at);
+        self.env.attention.renumber(place_of);
         self.laggards.renumber(place_of);
-        for flight in &mut self.flights {
+        for flight in &mut self.env.flights {
             flight.member = place_of(flight.member).expect("a replica stops with nothing in flight");
         }
     }

@@ -54,7 +54,7 @@ impl Groups {
     /// Who belongs to the cluster, as far as this node knows.
     #[must_use]
     pub const fn cluster_members(&self) -> &Arc<Members> {
-        &self.peers.members
+        &self.env.peers.members
     }
 
     /// The nodes that vote in the catalog, if this core leads it.
@@ -67,14 +67,7 @@ impl Groups {
     /// Groups whose voters are not yet the members, as far as this node knows either.
     #[must_use]
     pub fn groups_changing(&self) -> usize {
-        self.members.iter().filter(|member| self.is_changing(member)).count()
-    }
-
-    pub(super) fn is_changing(&self, member: &Member) -> bool {
-        let (group, configuration) = (&member.group, member.group.known_configuration());
-        let is_known =
-            member.configured <= self.wal.stable() && (!group.state.lacks_rows() || group.outside.is_some());
-        !configuration.is_settled() || configuration.members.version < self.peers.members.version || !is_known
+        self.members.iter().filter(|member| self.env.is_changing(&member.group)).count()
     }
 
     /// Begins to take a node into the cluster, in the place of another one if `replaces` says so. For the core that has the catalog, on the
@@ -145,7 +138,7 @@ impl Groups {
     /// # Errors
     /// When it lacks the level in force.
     pub fn check_level(&self, level: Level) -> Result<(), Unchanged> {
-        let in_force = self.peers.register.members().level;
+        let in_force = self.env.peers.register.members().level;
         if level < in_force { Err(Unchanged::Level(in_force)) } else { Ok(()) }
     }
 
@@ -153,7 +146,7 @@ impl Groups {
     /// a member before it is a learner of any group, and the list changes once at a time: nobody comes in between.
     pub fn raise_level(&mut self, level_of: &dyn Fn(NodeId) -> Option<Level>) {
         let is_settled = |at: usize| self.members[at].group.configuration.is_settled();
-        if !self.position_of(CATALOG_GROUP).is_some_and(is_settled) || self.wal.writable().is_err() {
+        if !self.position_of(CATALOG_GROUP).is_some_and(is_settled) || self.env.wal.writable().is_err() {
             return;
         }
         // What cannot be begun now is asked for again.
@@ -182,9 +175,13 @@ impl Groups {
         members.version += 1;
         let next = group
             .configuration
-            .next(&members, self.layout.rule(CATALOG_GROUP), |_| false)
+            .next(&members, self.env.layout.rule(CATALOG_GROUP), |_| false)
             .expect("the list is another one");
-        if self.propose_configuration(at, &next) { Ok(()) } else { Err(Unchanged::Later) }
+        if self.env.propose_configuration(&mut self.members[at].group, &next) {
+            Ok(())
+        } else {
+            Err(Unchanged::Later)
+        }
     }
 
     /// Begins to change the replicas of a data group that leads here, if its configuration is still that with the index `seen` (M4).
@@ -197,8 +194,11 @@ impl Groups {
         }
         let at = self.position_of(id).ok_or(Refusal::Later)?;
         let (group, now) = (&self.members[at].group, &self.members[at].group.configuration);
-        let is_current = now.outgoing.is_empty() && now.members.version >= self.peers.members.version;
-        if !group.leads_ready() || !group.node.takes_changes() || !is_current || self.wal.writable().is_err()
+        let is_current = now.outgoing.is_empty() && now.members.version >= self.env.peers.members.version;
+        if !group.leads_ready()
+            || !group.node.takes_changes()
+            || !is_current
+            || self.env.wal.writable().is_err()
         {
             return Err(Refusal::Later);
         }
@@ -208,15 +208,19 @@ impl Groups {
         // Only a group that is awake, and has led for a few ticks, knows who answers.
         if self.members[at].sleep.is_asleep()
             || self.members[at].sleep.is_hushed()
-            || !group.ready_before(Mono(self.now.mono.0.saturating_sub(3 * TICK_MS * 1_000_000)))
+            || !group.ready_before(Mono(self.env.now.mono.0.saturating_sub(3 * TICK_MS * 1_000_000)))
         {
             self.members[at].used.attended_ticks = ATTENDED_TICKS;
             self.wake(at);
             return Err(Refusal::Later);
         }
-        let placement = order.apply(now, |replica| group.is_well(replica, self.now.mono))?;
+        let placement = order.apply(now, |replica| group.is_well(replica, self.env.now.mono))?;
         let next = Configuration { placement: Some(placement), ..now.clone() };
-        if self.propose_configuration(at, &next) { Ok(()) } else { Err(Refusal::Later) }
+        if self.env.propose_configuration(&mut self.members[at].group, &next) {
+            Ok(())
+        } else {
+            Err(Refusal::Later)
+        }
     }
 
     /// Moves some voter of a group that leads here to some member without a replica, for simulations. Answers whether that has begun.
@@ -231,10 +235,10 @@ impl Groups {
 
     /// Looks whether other nodes have come or gone since the last turn.
     pub(super) fn look_at_members(&mut self) {
-        if self.peers.follow_register() {
+        if self.env.peers.follow_register() {
             // Groups that lead alone have not ticked so far.
-            if self.peers.members.has_others_than(self.layout.replica()) {
-                self.peers.get_company(self.now.mono);
+            if self.env.peers.members.has_others_than(self.env.layout.replica()) {
+                self.env.peers.get_company(self.env.now.mono);
             } else {
                 (0..self.members.len()).for_each(|at| self.mark(at));
             }
@@ -245,12 +249,13 @@ impl Groups {
     /// Proposes the next step of a group towards the members that it shall have.
     pub(super) fn follow_members(&mut self, at: usize) {
         let group = &self.members[at].group;
-        let (has, wanted) = (&group.configuration.members, &self.peers.members);
+        let (has, wanted) = (&group.configuration.members, &self.env.peers.members);
         let is_there = group.configuration.is_settled()
             && has.version >= wanted.version
             && has.level >= wanted.level
             && (has.version > wanted.version || has.time_shift_ms == wanted.time_shift_ms);
-        if is_there || !group.leads_ready() || !group.node.takes_changes() || self.wal.writable().is_err() {
+        if is_there || !group.leads_ready() || !group.node.takes_changes() || self.env.wal.writable().is_err()
+        {
             return;
         }
         if self.members[at].needs_outgoing_voters() {
@@ -259,26 +264,19 @@ impl Groups {
         let Group { configuration, node, .. } = group;
         let keeps_up = |replica| replica == node.replica() || group.has_caught_up(replica);
         let (rule, shares) = (self.rule(group.id), !self.scheduler_fills_new_members());
-        let Some(next) = configuration.next_sharing(&self.peers.members, rule, shares, keeps_up) else {
+        let Some(next) = configuration.next_sharing(&self.env.peers.members, rule, shares, keeps_up) else {
             return;
         };
-        let stays = next.voters.contains(&self.layout.replica()) || !next.outgoing.is_empty();
+        let stays = next.voters.contains(&self.env.layout.replica()) || !next.outgoing.is_empty();
         if stays {
-            self.propose_configuration(at, &next);
+            self.env.propose_configuration(&mut self.members[at].group, &next);
             return;
         }
         // Who has no vote any more leads no more.
         let heir = next.voters.iter().copied().find(|voter| group.has_caught_up(*voter));
         if let Some(heir) = heir {
-            self.hand_over_to(at, heir);
+            self.env.hand_over_to(&mut self.members[at].group, heir);
         }
-    }
-
-    pub(super) fn propose_configuration(&mut self, at: usize, next: &Configuration) -> bool {
-        self.mark(at);
-        let node = &mut self.members[at].group.node;
-        node.propose_change(Configuration { index: node.last().index.next(), ..next.clone() }.encode())
-            .is_ok()
     }
 
     /// Lets a committed configuration take force.
@@ -303,10 +301,10 @@ impl Groups {
         // Who has forgotten that it is committed asks for votes of those before, who may be gone for ever.
         let HardState { term: voted_in, vote, .. } = group.node.stored_hard_state();
         let known = pinion_wal::HardState { term: Term(voted_in), vote, commit: index };
-        member.configured = self.wal.append_hard_state(group.id, known);
-        self.peers.register.note_level(next.members.level);
+        group.log.configured = self.env.wal.append_hard_state(group.id, known);
+        self.env.peers.register.note_level(next.members.level);
         if group.id == CATALOG_GROUP {
-            self.peers.register.publish(&next.members);
+            self.env.peers.register.publish(&next.members);
         }
         group.machine.apply.submit_configuration(index, term, next)
     }

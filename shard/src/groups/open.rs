@@ -4,41 +4,44 @@
 //! built, as far as they are committed. Of the only voter everything that is stable is: nobody else can have another opinion.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use pinion_lsm::{Boundary, CheckpointError, Engine, FlushState, Poison, Tree, TreeId};
-use pinion_wal::disk::{Disk, DiskError};
+use pinion_lsm::{Boundary, Engine, Tree, TreeId};
+use pinion_wal::disk::Disk;
 use pinion_wal::task::{Spawner, together};
-use pinion_wal::{HomeEpoch, LogId, Position, RecoveredGroup, Wal};
+use pinion_wal::{LogId, RecoveredGroup, Wal};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 
 use super::attention::Attention;
-use super::catalog::View;
 use super::duties::Duties;
-use super::jobs::JobState;
+use super::env::{Env, View};
+use super::jobs::{CheckpointRemoval, Jobs};
 use super::laggards::Laggards;
-use super::leadership::Used;
+use super::leadership::{Leadership, Used};
 use super::lifecycle::Lifecycle;
-use super::peers::{Led, Peers};
+use super::peers::Peers;
+use super::quiescence::{Quiescence, Sleep};
+use super::reclamation::Reclamation;
 use super::scheduling::{Reported, Scheduling};
-use super::sleep::{Sleep, Sleepers};
-use super::snapshots::{Snapshots, remove_leftovers};
+use super::snapshots::Snapshots;
 use super::{Groups, Member, OpenError, Options};
-use crate::apply::{Apply, Awaited, Committed, Halt, HaltCause, Lanes, State, ingest};
+use crate::apply::{Apply, Lanes, State};
 use crate::catalog::Checkpoint;
 use crate::clock::{Fetched, Grant, Oracle, Word};
 use crate::consensus::node::{Node, Start};
 use crate::consensus::storage::LogPoint;
 use crate::directory::keys;
+use crate::directory::replay::{Memtables, Stuck, fresh, replay};
+use crate::directory::snapshots::remove_leftovers;
 use crate::group::adoption::last_adoption;
-use crate::group::{Group, Late, Machine, ReplicaState, Rows, Standing};
+use crate::group::{Group, Late, Led, Machine, ReplicaState, Rows, Standing};
 use crate::layout::Layout;
-use crate::limits::APPLY_COMMANDS_MAX;
 use crate::membership::configuration::Configuration;
 use crate::register::Register;
-use crate::{CATALOG_GROUP, CLOCK_GROUP, CoreId, GroupId, LogIndex, Now, ReplyTo, Term, loss};
+use crate::{CATALOG_GROUP, CLOCK_GROUP, CoreId, GroupId, LogIndex, Now, loss};
 
 /// So many trees are opened at a time: each waits for the disk again and again, and it serves them together.
 const TREES_AT_A_TIME: usize = 32;
@@ -72,6 +75,16 @@ impl Groups {
     /// When something on disk does not fit together. Damage to acknowledged records or to the rows of one group, or an entry
     /// of it that cannot be executed, is no error: that group refuses to serve ([`Groups::standing`]), the others go on.
     pub async fn open(setup: Setup, now: Now) -> Result<Self, OpenError> {
+        Self::open_boxed(setup, now).await
+    }
+
+    /// Without the box, every crate that opens groups would compile the whole recovery again.
+    #[inline(never)]
+    fn open_boxed(setup: Setup, now: Now) -> Pin<Box<dyn Future<Output = Result<Self, OpenError>>>> {
+        Box::pin(Self::recover(setup, now))
+    }
+
+    async fn recover(setup: Setup, now: Now) -> Result<Self, OpenError> {
         let Setup { core, layout, disk, spawner, engine, word, register, seed, mut options } = setup;
         let log = LogId(u32::from(core.0));
         let (mut wal, mut recovered) = Wal::open(&disk, log, options.wal.clone())
@@ -128,7 +141,8 @@ impl Groups {
                 None => found,
             };
             match opening.member(id, tree, found, &options).await {
-                Ok((member, lack)) => {
+                Ok((mut member, lack)) => {
+                    member.group.at = members.len();
                     members.push(member);
                     lacks.extend(lack.map(|why| (id, why)));
                 }
@@ -151,7 +165,7 @@ impl Groups {
             register.publish(&catalog.group.configuration.members);
         }
         members.iter().for_each(|member| register.note_level(member.group.configuration.members.level));
-        let mut peers = Peers::new(now.mono, register, seed);
+        let mut peers = Peers::new(register, seed);
         let is_alone = |Member { group, .. }: &Member| {
             group.configuration.is_alone(layout.replica()) && !group.state.lacks_rows()
         };
@@ -169,46 +183,51 @@ impl Groups {
         let is_own = |checkpoint: &Checkpoint| layout.core_of(GroupId(checkpoint.target)) == core;
         let held = keys::hold_for_checkpoints(&disk, &checkpoints, is_own).await;
         held.map_err(|(group, error)| OpenError::Rows { group, error })?;
-        let mut groups = Self {
+        let env = Env {
             core,
             layout: Arc::new(layout),
+            options,
             disk,
             wal,
+            flights: VecDeque::new(),
             engine,
             spawner,
             attention: Attention::default(),
-            laggards: Laggards::default(),
-            questions: super::replica_reads::Questions::new(seed),
-            sleepers: Sleepers::default(),
-            flights: std::collections::VecDeque::new(),
-            member_ids: members.iter().map(|member| member.group.id).collect(),
-            members,
-            closed,
-            word,
-            oracle,
-            fetched: Fetched::new(seed.rotate_left(32) ^ u64::from(core.0)),
             peers,
             view: View::default(),
-            lifecycle: Lifecycle::default(),
-            scheduling: Scheduling::new(now.mono),
+            word,
+            fetched: Fetched::new(seed.rotate_left(32) ^ u64::from(core.0)),
             now,
             time_ms: 0,
             time_known_at: None,
+            remarks: Vec::new(),
+        };
+        let mut groups = Self {
+            env,
+            member_ids: members.iter().map(|member| member.group.id).collect(),
+            members,
+            closed,
+            leadership: Leadership::new(now.mono),
+            quiescence: Quiescence::default(),
+            checkpoints: CheckpointRemoval::default(),
+            laggards: Laggards::default(),
+            oracle,
+            questions: super::replica_reads::Questions::new(seed),
+            lifecycle: Lifecycle::default(),
+            scheduling: Scheduling::new(now.mono),
+            sampling,
             late,
             reply_bytes,
             stopped: None,
             halted: Vec::new(),
             rewrote_at: 0,
             snapshots_taken: 0,
-            remarks: Vec::new(),
-            sampling,
-            options,
         };
         let clock = groups.standing(CLOCK_GROUP);
-        if !groups.peers.has_company() && clock.is_some_and(|standing| *standing != Standing::Sound) {
-            groups.word.forsake();
+        if !groups.env.peers.has_company() && clock.is_some_and(|standing| *standing != Standing::Sound) {
+            groups.env.word.forsake();
         }
-        lacks.iter().for_each(|(id, why)| groups.say_rows_lack(*id, why));
+        lacks.iter().for_each(|(id, why)| groups.env.say_rows_lack(*id, why));
         groups.tell_the_time_before();
         groups.open_board(&checkpoints);
         groups.campaign();
@@ -219,7 +238,7 @@ impl Groups {
     fn tell_the_time_before(&self) {
         if let Some(clock) = self.member(CLOCK_GROUP) {
             let time_ms_max = clock.group.machine.apply.state().ceiling_time_ms;
-            self.word.publish(Grant { time_ms_max, ..self.word.grant() });
+            self.env.word.publish(Grant { time_ms_max, ..self.env.word.grant() });
         }
     }
 
@@ -236,7 +255,7 @@ impl Groups {
         if !group.state.is_stopped() && group.node.is_only_voter() {
             group.node.campaign();
         }
-        self.attention.awake.insert(at);
+        self.env.attention.awake.insert(at);
         self.mark(at);
     }
 
@@ -246,8 +265,9 @@ impl Groups {
         id: GroupId,
         layout: Arc<Layout>,
     ) -> impl Future<Output = Result<Member, OpenError>> + use<> {
-        let (disk, spawner, engine) = (self.disk.clone(), self.spawner.clone(), self.engine.clone());
-        let (late, options, seed) = (self.late.clone(), self.options.clone(), self.peers.life);
+        let (disk, spawner, engine) =
+            (self.env.disk.clone(), self.env.spawner.clone(), self.env.engine.clone());
+        let (late, options, seed) = (self.late.clone(), self.env.options.clone(), self.env.peers.life);
         let reply_bytes = self.reply_bytes.clone();
         async move {
             let (disk, spawner, engine, late, reply_bytes) = (&disk, &spawner, &engine, &late, &reply_bytes);
@@ -399,22 +419,17 @@ impl Opening<'_> {
         group.is_set_up = id == CLOCK_GROUP || (id == CATALOG_GROUP && !is_alone);
         group.node.set_rank(group.rank());
         group.node.limit_appends(options.append_bytes_max);
+        group.log.flushed = flushed;
         let member = Member {
             group,
-            flights: 0,
-            flushed,
-            configured: Position::default(),
-            voted: Position::default(),
             duties: Duties::new(options.safe_point_ms),
-            sweep: super::reap::Sweep::default(),
-            collector: super::collect::Collector::default(),
-            reclaimer: super::reclaim::Reclaimer::new(options.reclaim_bytes_min),
+            reclamation: Reclamation::new(options.reclaim_bytes_min),
             snapshots: Snapshots::default(),
             led: Led::default(),
             alarm: None,
             sleep: Sleep::Awake(0),
             used: Used::default(),
-            jobs: JobState::default(),
+            jobs: Jobs::default(),
             reported: Reported::default(),
         };
         Ok((member, lack.filter(|_| is_sound && !is_hollow)))
@@ -485,19 +500,6 @@ fn committed(boundary: &Boundary, found: &RecoveredGroup, is_alone: bool) -> Log
     found.commit.max(found.hard_state.commit).max(boundary.index)
 }
 
-/// A group of which nothing was ever logged.
-pub(crate) const fn fresh() -> RecoveredGroup {
-    RecoveredGroup {
-        home_epoch: HomeEpoch(0),
-        hard_state: pinion_wal::HardState { term: Term(0), vote: 0, commit: LogIndex(0) },
-        commit: LogIndex(0),
-        first: LogIndex(1),
-        prev_term: Term(0),
-        entries: Vec::new(),
-        lost: None,
-    }
-}
-
 pub(super) fn raft_entry(entry: pinion_wal::Entry) -> Entry {
     let pinion_wal::Entry { index, term, kind, data } = entry;
     let mut entry = Entry { index: index.0, term: term.0, data, ..Entry::default() };
@@ -538,135 +540,3 @@ fn check_continuity(group: GroupId, boundary: &Boundary, found: &RecoveredGroup)
     }
     Ok(())
 }
-
-/// What a replay may fill: the memtable of a group is sealed at `seal` bytes, so that those of all groups, replayed one
-/// after another, take half of the budget.
-#[derive(Clone, Copy)]
-struct Memtables<'a> {
-    engine: &'a Engine,
-    seal: usize,
-    /// What they may take instead while the disk takes no rows.
-    replay_bytes_max: usize,
-}
-
-impl Memtables<'_> {
-    /// Whether they take so much that those on their way to tables are waited for: what is applied meanwhile has a quarter of
-    /// the budget.
-    fn are_full(self) -> bool {
-        self.engine.memtable_bytes() >= self.engine.memtable_bytes_max() / 4 * 3
-    }
-
-    /// Lets them take what the disk does not; answers whether that is more than before.
-    fn stretch(self) -> bool {
-        let more = self.replay_bytes_max > self.engine.memtable_bytes_max();
-        if more {
-            self.engine.set_memtable_bytes_max(self.replay_bytes_max);
-        }
-        more
-    }
-}
-
-/// Why a replay does not come to its end.
-pub(crate) enum Stuck {
-    /// An entry cannot be executed.
-    Halted(Halt),
-    /// Memory is full, and the disk takes no rows.
-    Full(DiskError),
-    /// A manifest cannot be written.
-    Poisoned(Poison),
-}
-
-impl From<Halt> for Stuck {
-    fn from(halt: Halt) -> Self {
-        Self::Halted(halt)
-    }
-}
-
-/// Applies entries to the only open tree of an engine, and waits until that is done.
-pub(crate) async fn replay_all(
-    disk: &Disk,
-    engine: &Engine,
-    apply: &mut Apply,
-    entries: impl Iterator<Item = &pinion_wal::Entry>,
-) -> Result<(), Stuck> {
-    let memtables = Memtables { engine, seal: engine.memtable_bytes_max() / 4, replay_bytes_max: 0 };
-    replay(disk, apply, entries, memtables).await
-}
-
-/// Applies the entries behind the rows, and waits until that is done.
-async fn replay(
-    disk: &Disk,
-    apply: &mut Apply,
-    entries: impl Iterator<Item = &pinion_wal::Entry>,
-    memtables: Memtables<'_>,
-) -> Result<(), Stuck> {
-    let mut behind = entries.peekable();
-    let mut nobody = |_: ReplyTo, _: crate::Reply<'_>| {};
-    loop {
-        if let Some(poison) = memtables.engine.poisoned() {
-            return Err(Stuck::Poisoned(poison));
-        }
-        let flush = apply.tree().flush_state();
-        if flush == FlushState::Idle && apply.tree().active_bytes() >= memtables.seal {
-            apply.request_seal();
-        }
-        let full = memtables.are_full();
-        // Nobody tells the time while groups are opened: a flush that pauses makes no room.
-        if let FlushState::Paused(error) = &flush
-            && full
-            && !memtables.stretch()
-        {
-            return Err(Stuck::Full(error.clone()));
-        }
-        // A few entries at a time: what is submitted is kept in memory until it is applied.
-        while !(full && flush == FlushState::Underway)
-            && apply.submitted_bytes() < REPLAY_BYTES_MAX.min(memtables.seal)
-            && let Some(entry) = behind.next()
-        {
-            let (index, term, data) = (entry.index, entry.term, entry.data.clone());
-            if entry.kind == EntryType::EntryNormal as u8 {
-                apply.submit(Committed { index, term, data, answer: false })?;
-            } else if let Some(next) = Configuration::decode(&data) {
-                apply.submit_configuration(index, term, next)?;
-            } else {
-                let halt = Halt { index, cause: HaltCause::Configuration };
-                apply.halt(halt.clone());
-                return Err(halt.into());
-            }
-        }
-        apply.run(APPLY_COMMANDS_MAX, &mut nobody)?;
-        match apply.awaited() {
-            // A quorum has made its checkpoints, or the log would not release the rows.
-            Some(Awaited::Checkpoint) => apply.end_checkpoint(),
-            Some(Awaited::Rows(checkpoint)) => match ingest(apply.tree().clone(), checkpoint).await {
-                Ok(ingestion) => apply.offer_rows(checkpoint.job, ingestion),
-                Err(CheckpointError::Disk(error) | CheckpointError::NoSpace(error)) => {
-                    return Err(Stuck::Full(error));
-                }
-                Err(_) => return Err(apply.stop().into()),
-            },
-            None => {}
-        }
-        if behind.peek().is_none() && apply.is_idle() {
-            // What stays in memory is little: groups that are replayed later need the room.
-            let little = apply.tree().active_bytes() < memtables.seal;
-            if little || matches!(apply.tree().flush_state(), FlushState::Paused(_)) {
-                return Ok(());
-            }
-        }
-        // The flush of another tree may pause while its own makes room.
-        if apply.waits_for_room()
-            && apply.tree().flush_state() != FlushState::Underway
-            && let Some(error) = memtables.engine.paused()
-            && !memtables.stretch()
-        {
-            return Err(Stuck::Full(error));
-        }
-        // What is left waits for rows from the disk: look again after another operation has passed through it. The answer
-        // itself does not matter.
-        drop(disk.free_space().await);
-    }
-}
-
-/// Entries submitted to the state machine at a time while the log is replayed, in bytes.
-const REPLAY_BYTES_MAX: usize = 8 << 20;

@@ -9,55 +9,14 @@
 //!
 //! A replica that was taken out keeps its term, its vote and the end of its log for ever, and votes by them when it is asked: somebody who was
 //! away may still go by an old configuration. Its rows go when every replica of the new one has sound rows, and a log that reaches as far: then it is
-//! never needed as a leader. It is *hollow* from then on. Should the group come back, it [lacks rows](super::repair), and gets no vote before it has them.
+//! never needed as a leader. It is *hollow* from then on. Should the group come back, it [lacks rows](super::snapshots), and gets no vote before it has them.
 
-use super::Groups;
+use super::{Groups, Member};
 use crate::consensus::peer::{Notice, Outgoing, Receipt, Said};
 use crate::consensus::storage::LogPoint;
 use crate::group::Group;
 use crate::limits::{ELECTION_TICKS, SEEK_BACKOFF_MAX, SEEK_TICKS};
-use crate::{CATALOG_GROUP, Configuration, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, Replies};
-
-impl Group {
-    /// The newest configuration that this member has heard of.
-    pub(crate) fn known_configuration(&self) -> &Configuration {
-        self.outside.as_ref().map_or(&self.configuration, |notice| &notice.configuration)
-    }
-
-    /// Whether it has rows or entries of the group.
-    fn has_something(&self) -> bool {
-        let flushed =
-            if self.state.is_vacated() { self.machine.apply.tree().flushed_index() } else { LogIndex(0) };
-        self.node.last().index > flushed
-    }
-
-    /// Whether it has a lasting notice, and will never be needed as a leader. It then runs no timer for the group.
-    pub(super) fn is_informed(&self) -> bool {
-        self.outside.as_ref().is_some_and(|notice| notice.is_lasting)
-            && (self.state.is_stopped() || !self.has_something())
-    }
-
-    /// The notice by which its rows and entries may go, if it has any.
-    pub(super) fn may_hollow_out(&self) -> Option<&Notice> {
-        let (notice, last) = (self.outside.as_deref()?, self.node.last());
-        let flushed = self.machine.apply.tree().flushed_index();
-        let is_covered = (notice.kept.term, notice.kept.index) >= (last.term, last.index)
-            && notice.kept.index >= self.node.committed();
-        let may_change = !self.state.is_stopped() && !self.node.is_leader() && notice.kept.index > flushed;
-        (self.has_something() && is_covered && may_change).then_some(notice)
-    }
-
-    /// Of a leader: see [`Notice::kept`].
-    fn kept(&self) -> Option<LogPoint> {
-        let Self { node, configuration, .. } = self;
-        let mut index = node.committed().min(node.stable());
-        for voter in configuration.others(node.replica()) {
-            index = index.min(node.confirmed_by(voter).filter(|_| self.has_rows(voter))?);
-        }
-        let is_in_force = configuration.is_settled() && index >= configuration.index && node.takes_changes();
-        (is_in_force && node.term_of(index)? == node.term()).then(|| LogPoint { index, term: node.term() })
-    }
-}
+use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, Replies};
 
 impl Groups {
     /// Tells the members without a replica of a group that it leads here.
@@ -74,11 +33,11 @@ impl Groups {
             term,
             configuration: group.configuration.clone(),
             kept: group.kept().filter(|_| is_copy).unwrap_or_default(),
-            is_lasting: group.configuration.members.is_large() && group.holds_lease(self.now.mono),
+            is_lasting: group.configuration.members.is_large() && group.holds_lease(self.env.now.mono),
         };
-        let encoded = Said::Notice(notice).to(self.layout.node);
+        let encoded = Said::Notice(notice).to(self.env.layout.node);
         let uninformed = group.outsiders.uninformed(term, &group.configuration).iter();
-        self.peers.outgoing.extend(uninformed.map(|to| Outgoing { to: to.node(), ..encoded.clone() }));
+        self.env.peers.outgoing.extend(uninformed.map(|to| Outgoing { to: to.node(), ..encoded.clone() }));
     }
 
     pub(super) fn take_receipt(&mut self, Receipt { group, from, term, configuration }: Receipt) {
@@ -96,16 +55,16 @@ impl Groups {
                 (catalog.node.replica(), catalog.node.term(), catalog.configuration.clone());
             let notice =
                 Notice { group, from, term, configuration, kept: LogPoint::default(), is_lasting: false };
-            self.peers.outgoing.push(Said::Notice(notice).to(node));
+            self.env.peers.outgoing.push(Said::Notice(notice).to(node));
         }
     }
 
     pub(super) fn take_notice(&mut self, notice: Notice, out: &mut impl Replies) {
         if notice.group == CATALOG_GROUP {
-            return self.peers.register.publish(&notice.configuration.members);
+            return self.env.peers.register.publish(&notice.configuration.members);
         }
         let Some(at) = self.position_of(notice.group) else { return };
-        let (member, own) = (&mut self.members[at], self.layout.replica());
+        let (member, own) = (&mut self.members[at], self.env.layout.replica());
         let group = &mut member.group;
         let is_old = notice.configuration.index < group.known_configuration().index
             || group.outside.as_ref().is_some_and(|known| notice.term < known.term);
@@ -125,17 +84,18 @@ impl Groups {
         };
         (group.outside, group.unheard_ticks) = (Some(Box::new(notice)), 0);
         if group.is_informed() {
-            self.peers.outgoing.push(Said::Receipt(receipt).to(leader));
+            self.env.peers.outgoing.push(Said::Receipt(receipt).to(leader));
         }
         self.rouse(at);
         self.mark(at);
-        self.hollow_out(at);
+        let Member { group, snapshots, .. } = &mut self.members[at];
+        snapshots.hollow_out(group, &mut self.env);
     }
 
     /// A member has lost sight of the leader of a group, which may sleep.
     pub(super) fn hear_seek(&mut self, group: GroupId, by: NodeId) {
         self.tell_if_removed(group, by);
-        let leads = |at: &usize| self.members[*at].group.node.is_leader() && self.peers.members.has(by);
+        let leads = |at: &usize| self.members[*at].group.node.is_leader() && self.env.peers.members.has(by);
         if let Some(at) = self.position_of(group).filter(leads) {
             let Group { configuration, outsiders, .. } = &mut self.members[at].group;
             let seeker = configuration.members.replicas.iter().find(|member| member.node() == by);
@@ -154,14 +114,16 @@ impl Groups {
             return;
         }
         group.unheard_ticks += 1;
-        let (round, is_large) = (group.unheard_ticks / SEEK_TICKS, self.peers.members.is_large());
+        let (round, is_large) = (group.unheard_ticks / SEEK_TICKS, self.env.peers.members.is_large());
         let is_due = !is_large || round.is_power_of_two() || round.is_multiple_of(SEEK_BACKOFF_MAX);
         if is_due && group.unheard_ticks.is_multiple_of(SEEK_TICKS) {
             // System groups never sleep, so their learners only need to hear whether they were removed.
             let asks_voters = is_large && group.id < FIRST_DATA_GROUP;
-            let asked = if asks_voters { &group.configuration.voters } else { &self.peers.members.replicas };
-            let (own, members) = (self.layout.node, asked.iter().map(|replica| replica.node()));
-            self.peers
+            let asked =
+                if asks_voters { &group.configuration.voters } else { &self.env.peers.members.replicas };
+            let (own, members) = (self.env.layout.node, asked.iter().map(|replica| replica.node()));
+            self.env
+                .peers
                 .outgoing
                 .extend(members.filter(|node| *node != own).map(|node| Said::Seek(group.id, own).to(node)));
         }

@@ -9,8 +9,7 @@ use std::sync::Arc;
 use pinion_wal::{LogIndex, Mono, Term};
 use raft::eraftpb::{Message, MessageType};
 
-use super::leadership::Leadership;
-use super::sleep::Sleep;
+use super::quiescence::Sleep;
 use super::snapshots::Pieces;
 use super::{Groups, Member};
 use crate::clock::{Gauge, Walls};
@@ -18,31 +17,11 @@ use crate::consensus::node::{Misuse, Ready};
 use crate::consensus::peer::{
     Ask, Beat, Condition, Frame, Grant, Heartbeats, Outgoing, Role, Said, is_answer,
 };
-use crate::group::Group;
-use crate::limits::{
-    CONTRADICTION_TOLD_MS, ELECTIONS_PER_TICK_MAX, FRAME_BEATS_MAX, MEMBERS_MAX, RANK_PATIENCE_TICKS,
-    TICK_MS, UNAPPLIED_BYTES_MAX,
-};
+use crate::group::{Group, Led};
+use crate::limits::{CONTRADICTION_TOLD_MS, FRAME_BEATS_MAX, TICK_MS, UNAPPLIED_BYTES_MAX};
 use crate::membership::members::Members;
 use crate::register::Register;
-use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, NodeId, Now, ReplicaId, Replies, loss};
-
-/// Who leads a group.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Led {
-    /// The node, if one is known.
-    pub by: Option<NodeId>,
-    /// The term in which it does.
-    pub term: Term,
-    /// How many other nodes have what it acknowledges, at least.
-    pub copies: usize,
-    /// The nodes that vote; the other places have 0.
-    pub voters: [u64; MEMBERS_MAX],
-    /// Whether a majority of these is all that the group needs: they are known, and it is not on its way to others.
-    pub is_settled: bool,
-    /// The nodes that an operator has made learners of this group; the other places have 0.
-    pub learners: [u64; MEMBERS_MAX],
-}
+use crate::{CLOCK_GROUP, GroupId, NodeId, Now, ReplicaId, Replies, loss};
 
 /// What a core knows of other nodes.
 pub(super) struct Peers {
@@ -50,8 +29,7 @@ pub(super) struct Peers {
     /// What the register held in the last turn.
     pub members: Arc<Members>,
     /// When the election clocks tick next; none without replicas on other nodes.
-    next_tick: Option<Mono>,
-    pub leadership: Leadership,
+    pub next_tick: Option<Mono>,
     /// Tells this start of the core from others.
     pub life: u64,
     pub outgoing: Vec<Outgoing>,
@@ -68,12 +46,11 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub fn new(now: Mono, register: Arc<Register>, life: u64) -> Self {
+    pub fn new(register: Arc<Register>, life: u64) -> Self {
         Self {
             members: register.members(),
             register,
             next_tick: None,
-            leadership: Leadership::new(now),
             life,
             outgoing: Vec::new(),
             walls: Walls::default(),
@@ -84,10 +61,6 @@ impl Peers {
             overheard: None,
             pieces: Rc::default(),
         }
-    }
-
-    pub const fn next_tick(&self) -> Option<Mono> {
-        self.next_tick
     }
 
     /// Whether other nodes have replicas of groups, or had since this one was started.
@@ -118,37 +91,6 @@ impl Peers {
     }
 }
 
-impl Group {
-    /// Who leads it, as far as this replica knows.
-    pub(super) fn led(&self) -> Led {
-        let (by, term) = match (&self.outside, &self.overheard) {
-            (Some(notice), _) => (Some(notice.from), notice.term),
-            (None, Some((led, _))) => return *led,
-            (None, None) => (self.node.leader().filter(|_| !self.state.is_stopped()), self.node.term()),
-        };
-        let configuration = self.known_configuration();
-        let voters =
-            std::array::from_fn(|place| configuration.voters.get(place).map_or(0, |voter| voter.node().0));
-        let mut kept = configuration
-            .placement
-            .iter()
-            .flat_map(|goal| &goal.learners)
-            .filter(|it| configuration.has(**it));
-        let learners = std::array::from_fn(|_| kept.next().map_or(0, |learner| learner.node().0));
-        // The configuration may have gone with the rows.
-        let copies =
-            if self.state.lacks_rows() && !self.state.is_vacated() { 0 } else { configuration.copies() };
-        Led {
-            by: by.map(ReplicaId::node),
-            term,
-            copies,
-            voters,
-            is_settled: configuration.outgoing.is_empty(),
-            learners,
-        }
-    }
-}
-
 impl Groups {
     /// Takes a frame of another node. What Raft has no use for, or must not see, changes nothing.
     pub fn receive(&mut self, frame: Frame, out: &mut impl Replies) {
@@ -167,18 +109,18 @@ impl Groups {
                 // The last space on the disk is for votes, and for the next start.
                 // What it cannot apply in time is held in memory: its leader sends it again.
                 let behind = self.members[at].group.machine.apply.submitted_bytes() > UNAPPLIED_BYTES_MAX;
-                let fits = message.entries.is_empty() || (self.wal.writable().is_ok() && !behind);
+                let fits = message.entries.is_empty() || (self.env.wal.writable().is_ok() && !behind);
                 let leads_anew = message.get_msg_type() == MessageType::MsgTimeoutNow;
                 let member = &self.members[at];
                 let hears = member.group.state.is_running() && member.snapshots.lets_hear(&message);
-                if hears && fits && !(leads_anew && self.peers.leadership.retires) {
+                if hears && fits && !(leads_anew && self.leadership.retires) {
                     self.step(at, message, round, common, condition, out);
                 }
             }
             Said::Heartbeats(heartbeats) => {
                 let Heartbeats { from, wall_ms, .. } = heartbeats;
                 if self.member(CLOCK_GROUP).is_some_and(|clock| clock.group.node.counts(from)) {
-                    self.peers.walls.note(from.node(), Now { wall_ms, ..self.now });
+                    self.env.peers.walls.note(from.node(), Now { wall_ms, ..self.env.now });
                 }
                 heartbeats.each().for_each(|said| self.receive(Frame(said), out));
             }
@@ -192,9 +134,9 @@ impl Groups {
             Said::Question(question) => self.hear_question(&question),
             Said::Vouch(vouch) => self.hear_vouch(vouch),
             Said::Rest(rest) => self.receive_rest(&rest, out),
-            Said::Pulse(pulse) => self.peers.register.hear(pulse),
+            Said::Pulse(pulse) => self.env.peers.register.hear(pulse),
             Said::Grant(Grant { number, base, count, time_ms, .. }) => {
-                if self.fetched.granted(number, base, count, time_ms) {
+                if self.env.fetched.granted(number, base, count, time_ms) {
                     self.learn_time(time_ms);
                 }
             }
@@ -203,14 +145,14 @@ impl Groups {
 
     /// Frames that left in this turn, in their order.
     pub fn take_outgoing(&mut self) -> Vec<Outgoing> {
-        let mut outgoing = std::mem::take(&mut self.peers.outgoing);
+        let mut outgoing = std::mem::take(&mut self.env.peers.outgoing);
         // They go first: one that came behind the word to rest would wake its group again.
         let heartbeats =
-            self.peers.heartbeats.drain(..).map(|frame| (frame.to.node(), Said::Heartbeats(frame)));
+            self.env.peers.heartbeats.drain(..).map(|frame| (frame.to.node(), Said::Heartbeats(frame)));
         outgoing.splice(..0, heartbeats.map(|(to, said)| said.to(to)));
-        outgoing.extend(self.peers.pieces.take());
+        outgoing.extend(self.env.peers.pieces.take());
         #[cfg(feature = "harness")]
-        if let Some(overheard) = &mut self.peers.overheard {
+        if let Some(overheard) = &mut self.env.peers.overheard {
             overheard.extend(
                 outgoing
                     .iter()
@@ -224,7 +166,7 @@ impl Groups {
     /// The urgent frames that left since the last call; none at the first.
     #[cfg(feature = "harness")]
     pub fn take_overheard(&mut self) -> Vec<Outgoing> {
-        self.peers.overheard.replace(Vec::new()).unwrap_or_default()
+        self.env.peers.overheard.replace(Vec::new()).unwrap_or_default()
     }
 
     fn step(
@@ -254,7 +196,7 @@ impl Groups {
             return self.tell_contradiction(id, from.node(), misuse);
         }
         if let Some(had) = had {
-            group.hear(from, condition, had, self.now.mono, out);
+            group.hear(from, condition, had, self.env.now.mono, out);
         }
         group.notice_leadership(out);
         match kind {
@@ -273,17 +215,18 @@ impl Groups {
 
     /// Tells people of a refused message, unless delays and changes of members explain it.
     fn tell_contradiction(&mut self, id: GroupId, from: NodeId, misuse: Misuse) {
-        let (now, from) = (self.now.mono, from.0);
-        let was_told = self.peers.contradicted.is_some_and(|at| now < at.plus_millis(CONTRADICTION_TOLD_MS));
+        let (now, from) = (self.env.now.mono, from.0);
+        let was_told =
+            self.env.peers.contradicted.is_some_and(|at| now < at.plus_millis(CONTRADICTION_TOLD_MS));
         if was_told || matches!(misuse, Misuse::WrongReceiver | Misuse::WrongSender | Misuse::Ignored) {
             return;
         }
-        self.peers.contradicted = Some(now);
-        self.say(match misuse {
+        self.env.peers.contradicted = Some(now);
+        self.env.say(match misuse {
             Misuse::Forgotten => format!(
                 "group {id} lacks entries here that node {from:012x} says were confirmed, as when a directory is put back from a copy or a \
                  disk loses synced writes; {}",
-                loss::replacement(self.layout.node)
+                loss::replacement(self.env.layout.node)
             ),
             // Which of the two is wrong, neither can tell.
             Misuse::Committed => format!(
@@ -297,84 +240,7 @@ impl Groups {
     /// Whether a member was found to contradict the logs of this core, for the judge of a simulation.
     #[cfg(feature = "harness")]
     pub(crate) const fn was_contradicted(&self) -> bool {
-        self.peers.contradicted.is_some()
-    }
-
-    /// Lets the election clocks tick. Between two ticks passes at least the time of one, also after a pause.
-    pub(super) fn tick(&mut self, out: &mut impl Replies) {
-        let now = self.now.mono;
-        let Some(due) = self.peers.next_tick.filter(|due| now >= *due && self.stopped.is_none()) else {
-            return;
-        };
-        self.peers.next_tick = Some(now.plus_millis(TICK_MS));
-        self.judge_fitness(due);
-        self.attention.awake.retain(|at| !self.members[at].sleep.is_asleep());
-        self.notice_damage();
-        let mut campaigns = Vec::new();
-        for number in 0..self.attention.awake.len() {
-            let at = self.attention.awake.get(number);
-            self.lull(at);
-            self.look_for_leader(at);
-            self.oversee_repair(at);
-            let Member { group, sleep, .. } = &mut self.members[at];
-            if group.state.is_running() && !sleep.is_hushed() {
-                if group.outside.is_some() && !group.node.is_leader() {
-                    group.node.put_off();
-                    self.oversee_given(at);
-                    continue;
-                }
-                if let Some(overdue) = group.node.overdue_ticks() {
-                    campaigns.push((
-                        (group.rank() * RANK_PATIENCE_TICKS).cast_signed() - overdue.cast_signed(),
-                        at,
-                    ));
-                    continue;
-                }
-                group.node.tick();
-                // Followers with full disks answer heartbeats and take no entries: who waits for these must hear something.
-                if group.node.is_stuck() && group.has_proposed() {
-                    group.node.step_down();
-                }
-                group.notice_leadership(out);
-                self.oversee_given(at);
-                self.follow_members(at);
-                let member = &self.members[at];
-                if !member.group.node.is_settled() || member.begins() {
-                    self.mark(at);
-                }
-            }
-        }
-        self.begin_campaigns(campaigns, out);
-        self.keep_pulse();
-        self.keep_for_laggards();
-        self.spread_leaderships(out);
-    }
-
-    /// Begins as many of the campaigns that are due as a tick has room for: those of system groups, then those with the lowest numbers.
-    fn begin_campaigns(&mut self, mut due: Vec<(isize, usize)>, out: &mut impl Replies) {
-        due.sort_unstable_by_key(|&(number, at)| (self.members[at].group.id >= FIRST_DATA_GROUP, number, at));
-        for (begun, (_, at)) in due.into_iter().enumerate() {
-            let group = &mut self.members[at].group;
-            if begun < ELECTIONS_PER_TICK_MAX {
-                group.node.tick();
-                group.notice_leadership(out);
-                self.mark(at);
-            } else {
-                group.node.put_off();
-            }
-        }
-    }
-
-    /// Begins to hand a leadership over, if the heir is there. Answers whether it did.
-    pub(super) fn hand_over_to(&mut self, at: usize, heir: ReplicaId) -> bool {
-        let group = &mut self.members[at].group;
-        let begun = group.node.hand_over(heir);
-        if begun {
-            // No lease in this term from here on: what is sent may arrive late (M6).
-            group.lease.transfer();
-            self.mark(at);
-        }
-        begun
+        self.env.peers.contradicted.is_some()
     }
 
     /// The groups that could be opened, for simulations.
@@ -392,20 +258,20 @@ impl Groups {
     #[cfg(feature = "harness")]
     pub fn hand_over(&mut self, group: GroupId) -> bool {
         let Some(at) = self.position_of(group) else { return false };
-        let (group, own) = (&self.members[at].group, self.layout.replica());
+        let (group, own) = (&self.members[at].group, self.env.layout.replica());
         let mut others = group.configuration.voters.iter().copied().filter(|voter| *voter != own);
         let heir = others.find(|voter| group.node.keeps_up(*voter));
-        heir.is_some_and(|heir| self.hand_over_to(at, heir))
+        heir.is_some_and(|heir| self.env.hand_over_to(&mut self.members[at].group, heir))
     }
 
     /// Lets answers to heartbeats leave before entries are stable (O5): they promise nothing but the term. Else slow disks would cost the leader
     /// its lease. Behind a disk that hangs they do wait, so that a leader without a quorum of disks steps down and tells its clients.
     pub(super) fn hasten_heartbeats(&self, at: usize, ready: &mut Ready) {
-        let hangs = self
-            .flights
-            .front()
-            .is_some_and(|oldest| self.now.mono > oldest.since.plus_millis(self.options.wait_ms_max));
-        if ready.hard_state.is_none() && self.members[at].voted <= self.wal.stable() && !hangs {
+        let hangs =
+            self.env.flights.front().is_some_and(|oldest| {
+                self.env.now.mono > oldest.since.plus_millis(self.env.options.wait_ms_max)
+            });
+        if ready.hard_state.is_none() && self.members[at].group.log.voted <= self.env.wal.stable() && !hangs {
             let is_heartbeat =
                 |message: &mut Message| message.get_msg_type() == MessageType::MsgHeartbeatResponse;
             ready.messages.extend(ready.messages_when_stable.extract_if(.., is_heartbeat));
@@ -414,7 +280,7 @@ impl Groups {
 
     /// Sends what Raft has to say for a group.
     pub(super) fn post(&mut self, at: usize, messages: Vec<Message>) {
-        self.post_after(self.now.mono, at, messages);
+        self.post_after(self.env.now.mono, at, messages);
     }
 
     /// The same with messages that have waited for the disk `since` then.
@@ -423,7 +289,7 @@ impl Groups {
             return;
         }
         self.members[at].group.follow_adoptions();
-        let condition = self.condition(at, since);
+        let condition = self.leadership.condition(&self.members[at].group, &self.env, since);
         let Member { group, sleep, .. } = &mut self.members[at];
         if let Sleep::Asking(..) = sleep {
             // Who has agreed wakes with it.
@@ -434,7 +300,7 @@ impl Groups {
             let (from, to) = (ReplicaId(message.from), ReplicaId(message.to));
             let (round, by) = match message.get_msg_type() {
                 MessageType::MsgHeartbeat => {
-                    (*sent.get_or_insert_with(|| group.begin_round(self.now.mono)), Role::Leader(common))
+                    (*sent.get_or_insert_with(|| group.begin_round(self.env.now.mono)), Role::Leader(common))
                 }
                 MessageType::MsgHeartbeatResponse => {
                     let round = message.context.first_chunk().map_or(0, |round| u64::from_le_bytes(*round));
@@ -444,12 +310,17 @@ impl Groups {
                 MessageType::MsgSnapshot => continue,
                 _ => {
                     let said = Said::Raft { group: group.id, message, round: 0, common, condition };
-                    self.peers.outgoing.push(said.to(to.node()));
+                    self.env.peers.outgoing.push(said.to(to.node()));
                     continue;
                 }
             };
             let (term, commit) = (Term(message.term), LogIndex(message.commit));
-            self.peers.beat(from, to, self.now.wall_ms, Beat { group: group.id, term, commit, round, by });
+            self.env.peers.beat(
+                from,
+                to,
+                self.env.now.wall_ms,
+                Beat { group: group.id, term, commit, round, by },
+            );
         }
         if sent.is_some() {
             self.give_notice(at);
@@ -458,27 +329,33 @@ impl Groups {
 
     /// Tells the cores of this node who keeps the clock, and asks it for the time if somebody waits for that.
     pub(super) fn ask_for_time(&mut self) {
-        if !self.peers.has_company() {
-            return self.fetched.want_nothing();
+        if !self.env.peers.has_company() {
+            return self.env.fetched.want_nothing();
         }
         if let Some(clock) = self.member(CLOCK_GROUP) {
-            self.word.set_keeper(clock.group.led().by.map_or(0, |node| node.0));
+            self.env.word.set_keeper(clock.group.led().by.map_or(0, |node| node.0));
         }
-        if self.word.keeper() == self.layout.node.0 {
-            return self.fetched.want_nothing();
+        if self.env.word.keeper() == self.env.layout.node.0 {
+            return self.env.fetched.want_nothing();
         }
-        if let Some((number, count)) = self.fetched.ask(self.now.mono) {
+        if let Some((number, count)) = self.env.fetched.ask(self.env.now.mono) {
             // Who is not known is looked for: others do not answer.
-            let own = self.layout.node;
-            let others =
-                self.peers.members.replicas.iter().map(|replica| replica.node()).filter(|node| *node != own);
+            let own = self.env.layout.node;
+            let others = self
+                .env
+                .peers
+                .members
+                .replicas
+                .iter()
+                .map(|replica| replica.node())
+                .filter(|node| *node != own);
             let any = || others.clone().nth(number as usize % others.clone().count().max(1));
-            let known = Some(NodeId(self.word.keeper())).filter(|keeper| keeper.0 != 0);
+            let known = Some(NodeId(self.env.word.keeper())).filter(|keeper| keeper.0 != 0);
             let Some(keeper) = known.or_else(any) else {
                 return;
             };
-            let ask = Ask { node: self.layout.node, core: self.core, number, count };
-            self.peers.outgoing.push(Said::Ask(ask).to(keeper));
+            let ask = Ask { node: self.env.layout.node, core: self.env.core, number, count };
+            self.env.peers.outgoing.push(Said::Ask(ask).to(keeper));
         }
     }
 
@@ -487,9 +364,30 @@ impl Groups {
         if count == 0 {
             return;
         }
-        if let Ok(issued) = self.word.take(count, self.now.mono) {
+        if let Ok(issued) = self.env.word.take(count, self.env.now.mono) {
             let grant = Grant { core, number, base: issued.base, count, time_ms: issued.time_ms };
-            self.peers.outgoing.push(Said::Grant(grant).to(node));
+            self.env.peers.outgoing.push(Said::Grant(grant).to(node));
+        }
+    }
+
+    /// A replica that takes no part in its group notes who leads, so that clients of this node are served there.
+    fn overhear(&mut self, at: usize, message: &Message) {
+        let (group, term) = (&mut self.members[at].group, Term(message.term));
+        if message.get_msg_type() == MessageType::MsgHeartbeat
+            && group.overheard.is_none_or(|(led, _)| led.term <= term)
+        {
+            let led = Led { by: Some(ReplicaId(message.from).node()), term, ..Led::default() };
+            group.overheard = Some((led, self.env.now.mono));
+            self.mark(at);
+        }
+    }
+
+    /// Begins to hand a leadership over to this replica, if it can take it.
+    #[cfg(test)]
+    pub(crate) fn bequeath(&mut self, group: GroupId, heir: ReplicaId) {
+        let at = self.position_of(group).expect("it lives here");
+        if self.members[at].group.node.keeps_up(heir) {
+            self.env.hand_over_to(&mut self.members[at].group, heir);
         }
     }
 }

@@ -3,11 +3,13 @@
 use pinion_wal::{EntryRef, HardState};
 use raft::eraftpb::EntryType;
 
-use super::{Flight, Groups};
+use super::Groups;
+use super::env::Flight;
 use crate::apply::{Committed, Halt};
 use crate::consensus::node::Ready;
+use crate::group::Event;
 use crate::limits::APPLY_COMMANDS_MAX;
-use crate::{LogIndex, Replies, Term, planted};
+use crate::{CLOCK_GROUP, LogIndex, Replies, ReplyError, Term, planted};
 
 impl Groups {
     /// Takes what Raft has ready: logs the entries, applies what is committed.
@@ -61,8 +63,8 @@ impl Groups {
             let before = ready.entries.first().map_or(commit, |first| commit.min(LogIndex(first.index - 1)));
             let hard_state = HardState { term: Term(hard_state.term), vote: hard_state.vote, commit: before };
             if !planted::is("vote-not-persisted") {
-                member.voted = self.wal.append_hard_state(id, hard_state);
-                position = Some(member.voted);
+                member.group.log.voted = self.env.wal.append_hard_state(id, hard_state);
+                position = Some(member.group.log.voted);
             }
         }
         if !ready.entries.is_empty() {
@@ -76,25 +78,25 @@ impl Groups {
                     data: &entry.data,
                 })
                 .collect();
-            position = Some(self.wal.append_entries(id, commit, &entries));
+            position = Some(self.env.wal.append_entries(id, commit, &entries));
         }
         match position {
             _ if planted::is("report-before-stable") => {
                 member.group.node.persisted(ready.number);
                 self.post(at, messages);
             }
-            None if member.flights == 0 => {
+            None if member.group.log.flights == 0 => {
                 member.group.node.persisted(ready.number);
                 self.post(at, messages);
             }
             position => {
-                let position = position.unwrap_or_else(|| self.wal.appended());
-                member.flights += 1;
-                self.flights.push_back(Flight {
+                let position = position.unwrap_or_else(|| self.env.wal.appended());
+                member.group.log.flights += 1;
+                self.env.flights.push_back(Flight {
                     position,
                     member: at,
                     ready: ready.number,
-                    since: self.now.mono,
+                    since: self.env.now.mono,
                     messages,
                 });
             }
@@ -128,9 +130,44 @@ impl Groups {
             drop(self.commit(at, ready));
         }
         self.members[at].group.abandon(out);
-        if self.peers.has_company() {
+        if self.env.peers.has_company() {
             // It does not hear any more what becomes of the others.
             self.members[at].group.resign(out);
         }
+    }
+
+    /// An entry cannot be executed: the replica goes on without rows if those of another one would help, and halts otherwise.
+    pub(super) fn repair_or_halt(&mut self, at: usize, halt: &Halt, out: &mut impl Replies) {
+        if !halt.is_of_damaged_rows() || self.members[at].group.node.is_only_voter() {
+            return self.halt(at, halt.to_string(), out);
+        }
+        // Who has all entries need not wait for an election.
+        self.env.give_leadership_away(&mut self.members[at].group);
+        let group = &mut self.members[at].group;
+        group.node.abstain();
+        group.notice_leadership(out);
+        group.abandon(out);
+        group.machine.forget_rows(ReplyError::TryAgain);
+        let apply = &mut group.machine.apply;
+        group.state.handle(Event::RowsLost);
+        apply.give_up_rows(apply.last_submitted());
+        group.node.applied(apply.applied().0);
+        let id = group.id;
+        self.env.say_rows_lack(id, &halt.to_string());
+        self.mark(at);
+    }
+
+    fn halt(&mut self, at: usize, text: String, out: &mut impl Replies) {
+        let group = &mut self.members[at].group;
+        self.halted.push(group.id);
+        group.state.handle(Event::Halted(text));
+        // Nobody reads it any more, and the others of the core need the room.
+        group.machine.forget_rows(ReplyError::ReadOnly);
+        group.lease.step_down();
+        if group.id == CLOCK_GROUP && !self.env.peers.has_company() {
+            self.env.word.forsake();
+        }
+        self.abandon(at, out);
+        self.mark(at);
     }
 }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use pinion_wal::Mono;
 
 use super::Groups;
-use super::sleep::Sleep;
+use super::quiescence::Sleep;
 use crate::consensus::peer::{Question, Said, Vouch};
 use crate::{After, Freshness, GroupId, Prepared, Replies, Reply, ReplyError, ReplyTo};
 
@@ -45,7 +45,7 @@ impl Groups {
         }
         self.sample_replica_read(read);
         let group = &mut self.members[at].group;
-        group.read_on_replica(read, to, freshness, self.now.mono, out);
+        group.read_on_replica(read, to, freshness, self.env.now.mono, out);
         if group.is_waiting() {
             self.mark(at);
         }
@@ -53,7 +53,7 @@ impl Groups {
 
     pub(super) fn hear_question(&mut self, question: &Question) {
         let Some(at) = self.position_of(question.group) else { return };
-        if self.members[at].group.take_question(question, self.now.mono) {
+        if self.members[at].group.take_question(question, self.env.now.mono) {
             self.wake(at);
             self.members[at].sleep = Sleep::Awake(0);
             self.mark(at);
@@ -70,35 +70,35 @@ impl Groups {
     /// Lets a group ask, vouch and serve. Call it after the group has applied what it can.
     #[inline(never)]
     pub(super) fn attend_to_replica_reads(&mut self, at: usize, out: &mut impl Replies) {
-        let moment =
-            super::moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
-        let (member, outgoing) = (&mut self.members[at], &mut self.peers.outgoing);
+        let mut outgoing = std::mem::take(&mut self.env.peers.outgoing);
+        let (moment, member) = (self.env.moment(None), &mut self.members[at]);
         if !member.group.keeps_keys() {
             member.group.replica_reads.refuse(ReplyError::TryAgain, out);
         }
         member
             .group
-            .vouch(&moment, self.time_ms, |to, vouch| outgoing.push(Said::Vouch(vouch).to(to.node())));
+            .vouch(&moment, self.env.time_ms, |to, vouch| outgoing.push(Said::Vouch(vouch).to(to.node())));
         let number = self.questions.next_number;
         if let Some((leader, question)) = member.group.serve_replica_reads(moment.mono, number, out) {
             self.questions.next_number = number.wrapping_add(1);
             outgoing.push(Said::Question(question).to(leader.node()));
         }
+        self.env.peers.outgoing = outgoing;
     }
 
     /// Answers with a session token: the digits of a timestamp that the oracle issues after this call.
     /// A [`Freshness`] with that token covers every write that was acknowledged before.
     pub fn issue_token(&mut self, to: ReplyTo) {
-        self.questions.tokens.push_back((to, self.now.mono));
+        self.questions.tokens.push_back((to, self.env.now.mono));
     }
 
     #[cold]
     pub(super) fn answer_tokens(&mut self, out: &mut impl Replies) {
-        let now = self.now.mono;
+        let now = self.env.now.mono;
         self.questions.tokens.retain(|&(to, since)| {
-            match self.word.take(1, now).or_else(|_| self.fetched.take(1, since)) {
+            match self.env.word.take(1, now).or_else(|_| self.env.fetched.take(1, since)) {
                 Ok(issued) => out.reply(to, Reply::Bulk(issued.base.0.to_string().as_bytes())),
-                Err(_) if now < since.plus_millis(self.options.wait_ms_max) && self.stopped.is_none() => {
+                Err(_) if now < since.plus_millis(self.env.options.wait_ms_max) && self.stopped.is_none() => {
                     return true;
                 }
                 Err(_) => out.reply(to, Reply::Error(ReplyError::TryAgain)),

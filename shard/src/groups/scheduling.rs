@@ -7,7 +7,7 @@ use pinion_lsm::{KeyRange, Sizes};
 use pinion_wal::Mono;
 use pinion_wal::task::{Class, Join, Spawner};
 
-use super::catalog::POLL_MS;
+use super::env::POLL_MS;
 use super::{Groups, Member};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::members::Level;
@@ -95,7 +95,7 @@ impl Groups {
 
     /// How a group follows a change of members, with the replication factor of the catalog.
     pub(super) fn rule(&self, group: GroupId) -> Rule {
-        let first = self.layout.rule(group);
+        let first = self.env.layout.rule(group);
         let factor = self.scheduling.settings.replication_factor.filter(|_| group >= FIRST_DATA_GROUP);
         Rule { factor: factor.unwrap_or(first.factor), ..first }
     }
@@ -109,14 +109,14 @@ impl Groups {
 
     #[inline]
     pub(super) fn oversee_reports(&mut self) {
-        if self.now.mono >= self.scheduling.due {
+        if self.env.now.mono >= self.scheduling.due {
             self.continue_round();
         }
     }
 
     #[cold]
     fn continue_round(&mut self) {
-        let now = self.now.mono;
+        let now = self.env.now.mono;
         match self.scheduling.page.as_ref().map(Join::take) {
             Some(None) => {}
             Some(Some(report)) => {
@@ -137,13 +137,13 @@ impl Groups {
     }
 
     fn begin_round(&mut self) {
-        self.scheduling.round_began = self.now.mono;
+        self.scheduling.round_began = self.env.now.mono;
         self.scheduling.rounds = self.scheduling.rounds.wrapping_add(1);
         // M1: an earlier program cannot read a report.
-        if self.peers.members.level < Level::OPERATIONS {
+        if self.env.peers.members.level < Level::OPERATIONS {
             return;
         }
-        if self.core == CoreId(0) {
+        if self.env.core == CoreId(0) {
             self.run_scheduler();
         }
         self.review_system_voters();
@@ -162,11 +162,11 @@ impl Groups {
                 groups.push((id, self.describe_leading(at, record)));
             }
         }
-        let (node, zone) = (self.layout.node.0, self.options.zone.clone());
+        let (node, zone) = (self.env.layout.node.0, self.env.options.zone.clone());
         let mut report =
-            Report { node, core: self.core.0, cores: self.layout.cores, zone, ..Report::default() };
-        let (disk, spawner) = (self.disk.clone(), self.spawner.clone());
-        let (split_bytes, is_full) = (self.scheduling.settings.split_bytes, self.wal.writable().is_err());
+            Report { node, core: self.env.core.0, cores: self.env.layout.cores, zone, ..Report::default() };
+        let (disk, spawner) = (self.env.disk.clone(), self.env.spawner.clone());
+        let (split_bytes, is_full) = (self.scheduling.settings.split_bytes, self.env.wal.writable().is_err());
         let measured = async move {
             for (id, mut leading) in groups {
                 if let Some((leading, measure)) = &mut leading {
@@ -181,12 +181,12 @@ impl Groups {
             report.free_bytes = if is_full { 0 } else { disk.free_space().await.unwrap_or(0) };
             report
         };
-        self.scheduling.page = Some(self.spawner.spawn_join(Class::Background, measured));
+        self.scheduling.page = Some(self.env.spawner.spawn_join(Class::Background, measured));
     }
 
     /// What the member at this index knows of its range, if it leads. The sizes are still to be read.
     fn describe_leading(&mut self, at: usize, record: &GroupRecord) -> Option<(Leading, Measure)> {
-        let (now, Member { group, reported, .. }) = (self.now.mono, &mut self.members[at]);
+        let (now, Member { group, reported, .. }) = (self.env.now.mono, &mut self.members[at]);
         let (before, since) = reported.counted.replace((group.load, now)).unwrap_or((group.load, now));
         let replica_reads = std::mem::take(&mut group.vouching.reads);
         let requests = (group.load.reads + group.load.writes).saturating_sub(before.reads + before.writes);
@@ -205,7 +205,7 @@ impl Groups {
             changed_ms: record.changed_ms,
             voters: configuration.voters.iter().map(node).collect(),
             joining: goal.voters.iter().filter(|it| !configuration.voters.contains(it)).map(node).collect(),
-            is_settled: !self.is_changing(member),
+            is_settled: !self.env.is_changing(&member.group),
             is_pinned: goal.is_pinned,
             pinned_leader: configuration.pinned().as_ref().map(node),
             reads: rate(group.load.reads.saturating_add(replica_reads), before.reads),
@@ -230,7 +230,7 @@ impl Groups {
 
     /// Sends the groups of a page that have news. The last page of a round is sent in any case.
     fn send_report(&mut self, mut report: Report) {
-        let (term, own) = (self.board().mailbox.term.load(Relaxed), self.layout.replica());
+        let (term, own) = (self.env.board().mailbox.term.load(Relaxed), self.env.layout.replica());
         report.groups.retain(|(id, leading)| {
             let Some(at) = self.position_of(GroupId(*id)) else { return false };
             let Member { group, reported, .. } = &mut self.members[at];
@@ -240,10 +240,10 @@ impl Groups {
         if report.groups.is_empty() && self.scheduling.next_page.is_some() {
             return;
         }
-        if self.core == CoreId(0) && self.leads(CATALOG_GROUP).is_some() {
+        if self.env.core == CoreId(0) && self.leads(CATALOG_GROUP).is_some() {
             self.absorb_report(report);
         } else {
-            self.send_note(Note::Report(report));
+            self.env.send_note(Note::Report(report));
         }
     }
 
@@ -256,8 +256,8 @@ impl Groups {
     }
 
     fn scheduler_context(&self) -> Context<'_> {
-        let now_ms = self.now.mono.0 / 1_000_000;
-        Context { members: &self.peers.members, first_factor: self.layout.replication_factor, now_ms }
+        let now_ms = self.env.now.mono.0 / 1_000_000;
+        Context { members: &self.env.peers.members, first_factor: self.env.layout.replication_factor, now_ms }
     }
 
     pub(super) fn absorb_report(&mut self, report: Report) {
@@ -270,13 +270,13 @@ impl Groups {
     /// Ends a window of the scheduler. It logs nothing unless it finds work.
     fn run_scheduler(&mut self) {
         let term = self.replica(CATALOG_GROUP).map_or(0, |replica| replica.term().0);
-        self.board().mailbox.term.store(term, Relaxed);
-        self.board().mailbox.take().into_iter().for_each(|report| self.absorb_report(report));
+        self.env.board().mailbox.term.store(term, Relaxed);
+        self.env.board().mailbox.take().into_iter().for_each(|report| self.absorb_report(report));
         let Some(mut scheduler) = self.scheduler().map(std::mem::take) else { return };
         let has_work = self.catalog().is_some_and(|it| scheduler.end_window(it, self.scheduler_context()));
         self.scheduling.leading = Some((Term(term), scheduler));
         if has_work {
-            self.board().leave(Note::Schedule);
+            self.env.board().leave(Note::Schedule);
         }
     }
 

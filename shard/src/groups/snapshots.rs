@@ -16,30 +16,26 @@
 //!
 //! The log has every vote all the time. An entry that was acknowledged is in it until the edit, and in the rows from then on: only a
 //! snapshot that reaches beyond what is committed here is taken, and only if the log contradicts it or ends before it. For a
-//! [repair](super::repair) it is enough that it reaches beyond what is applied: a log that has its last entry keeps all that follow.
+//! [repair] it is enough that it reaches beyond what is applied: a log that has its last entry keeps all that follow.
 
 mod copy;
 mod give;
+mod repair;
 mod take;
 
 use std::cell::{Cell, RefCell};
 
-use pinion_lsm::remove_all;
-use pinion_wal::disk::Disk;
 use pinion_wal::{LogIndex, Mono};
 use raft::eraftpb::Message;
 
-use super::Groups;
-use super::repair::Repair;
-use crate::consensus::peer::{Outgoing, Part, Said, Transfer};
-use crate::{GroupId, ReplicaId};
+use super::env::Env;
+use crate::ReplicaId;
+use crate::consensus::peer::{Outgoing, Part, Said, Snapshot, Transfer};
+use crate::group::Group;
 
 use give::Gives;
+use repair::Repair;
 use take::Takes;
-
-/// Directories of snapshots that are there for others, and of those that come.
-const GIVEN: &str = "snapshot-";
-const TAKEN: &str = "incoming-";
 
 /// What a group has to do with snapshots.
 #[derive(Default)]
@@ -48,7 +44,7 @@ pub(super) struct Snapshots {
     takes: Takes,
     /// A snapshot for which files of this replica were used was damaged: the next one is copied whole.
     distrusts_rows: bool,
-    pub repair: Repair,
+    repair: Repair,
     /// The pieces that other replicas have asked this one for.
     pub pieces_given: u64,
 }
@@ -79,7 +75,27 @@ impl Snapshots {
         self.gives.reaches_to()
     }
 
-    fn next_deadline(&self, now: Mono) -> Option<Mono> {
+    /// Takes a message of another replica, while the core receives `copies` snapshots. Returns an
+    /// acknowledgement for the leader if the replica does not need the snapshot.
+    pub fn receive(
+        &mut self,
+        group: &mut Group,
+        env: &mut Env,
+        transfer: Transfer,
+        copies: usize,
+    ) -> Option<Message> {
+        let Transfer { from, snapshot, part, .. } = transfer;
+        match part {
+            Part::Offer => return self.consider(group, env, from, snapshot, copies),
+            Part::Want => self.hear_want(group, env, from, snapshot.point.index),
+            Part::Spoilt => self.withdraw(group, env, snapshot),
+            Part::Ask(piece) => self.read_piece(group, env, from, snapshot, piece),
+            Part::Bytes(piece, bytes) => self.takes.came(snapshot, piece, bytes, env.now.mono),
+        }
+        None
+    }
+
+    pub fn next_deadline(&self, now: Mono) -> Option<Mono> {
         self.takes.next_deadline(now)
     }
 }
@@ -92,73 +108,17 @@ pub(super) struct Pieces {
 }
 
 impl Pieces {
+    pub fn has_some(&self) -> bool {
+        !self.read.borrow().is_empty()
+    }
+
     pub fn take(&self) -> Vec<Outgoing> {
         self.read.take()
     }
 }
 
-/// Removes what the last process left of snapshots of these groups. What cannot be removed is tried again before the next one.
-pub(crate) async fn remove_leftovers(disk: &Disk, groups: &[GroupId]) {
-    let Ok(names) = disk.list("").await else { return };
-    let of = |name: &String| {
-        let number = name.strip_prefix(GIVEN).or_else(|| name.strip_prefix(TAKEN))?;
-        number.parse().ok().map(GroupId)
-    };
-    for name in names.iter().filter(|name| of(name).is_some_and(|group| groups.contains(&group))) {
-        drop(remove_all(disk, name).await);
-    }
-}
-
-fn dir_of(prefix: &str, group: GroupId) -> String {
-    format!("{prefix}{:08}", group.0)
-}
-
-impl Groups {
-    /// Snapshots that this core has taken in since it was opened.
-    #[must_use]
-    pub const fn snapshots_taken(&self) -> u64 {
-        self.snapshots_taken
-    }
-
-    /// When a snapshot that comes needs a turn.
-    pub(super) fn next_snapshot_deadline(&self) -> Option<Mono> {
-        if !self.peers.has_company() {
-            return None;
-        }
-        let read = (!self.peers.pieces.read.borrow().is_empty()).then_some(self.now.mono);
-        let deadlines = self.busy().filter_map(|member| member.snapshots.next_deadline(self.now.mono));
-        deadlines.chain(read).min()
-    }
-
-    /// Takes what another replica says of a snapshot.
-    pub(super) fn receive_transfer(&mut self, transfer: Transfer) {
-        let Some(at) = self.position_of(transfer.group) else { return };
-        let member = &self.members[at];
-        if transfer.to != self.layout.replica() || !member.group.state.is_running() {
-            return;
-        }
-        self.mark(at);
-        let Transfer { from, snapshot, part, .. } = transfer;
-        match part {
-            Part::Offer => self.consider(at, from, snapshot),
-            Part::Want => self.hear_want(at, from, snapshot.point.index),
-            Part::Spoilt => self.withdraw(at, snapshot),
-            Part::Ask(piece) => self.read_piece(at, from, snapshot, piece),
-            Part::Bytes(piece, bytes) => {
-                self.members[at].snapshots.takes.came(snapshot, piece, bytes, self.now.mono)
-            }
-        }
-    }
-
-    pub(super) fn tell(
-        &mut self,
-        at: usize,
-        to: ReplicaId,
-        snapshot: crate::consensus::peer::Snapshot,
-        part: Part,
-    ) {
-        let (group, from) = (self.members[at].group.id, self.layout.replica());
-        let said = Said::Snapshot(Transfer { group, from, to, snapshot, part });
-        self.peers.outgoing.push(said.to(to.node()));
-    }
+fn tell(group: &Group, env: &mut Env, to: ReplicaId, snapshot: Snapshot, part: Part) {
+    let (group, from) = (group.id, env.layout.replica());
+    let said = Said::Snapshot(Transfer { group, from, to, snapshot, part });
+    env.peers.outgoing.push(said.to(to.node()));
 }

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Groups, Member};
 use crate::apply::Awaited;
-use crate::group::Standing;
 use crate::group::load::RangeLoad;
+use crate::group::{Rows, Standing};
 use crate::{GroupId, ReplicaId};
 
 /// How one replica stands. Nodes are named by their ids.
@@ -99,20 +99,20 @@ impl Groups {
         ReplicaStatus {
             group: group.id.0,
             refuses: refusal(group.state.standing()),
-            leads: leader == Some(self.layout.node),
+            leads: leader == Some(self.env.layout.node),
             votes: configuration.has(node.replica()) && !learns,
             learns,
             configuration: configuration.index.0,
             lacks_rows: member.group.needs_repair()
                 || matches!(group.machine.apply.awaited(), Some(Awaited::Rows(_))),
             sleeps: member.sleep.is_asleep(),
-            changes: self.is_changing(member),
+            changes: self.env.is_changing(&member.group),
             leader: leader.map(|node| node.0),
             pinned: configuration.pinned().map(|replica| replica.node().0),
             term: node.term().0,
             committed: node.committed().0,
             applied: group.machine.applied().index.0,
-            has_lease: group.holds_lease(self.now.mono),
+            has_lease: group.holds_lease(self.env.now.mono),
             bytes: rows.memtable_bytes as u64 + rows.level_bytes.iter().sum::<u64>() + rows.blob_bytes,
             followers: others.filter_map(follower).collect(),
             time_shift_ms: configuration.members.time_shift_ms,
@@ -171,6 +171,36 @@ impl Groups {
     #[must_use]
     pub fn expired_keys(&self) -> u64 {
         self.members.iter().map(|member| member.group.machine.apply.lookups().expired.get()).sum()
+    }
+
+    /// Groups that wait for the rows of another replica, because their own are damaged.
+    #[must_use]
+    pub fn groups_in_repair(&self) -> usize {
+        self.members.iter().filter(|member| member.group.needs_repair()).count()
+    }
+
+    /// Those of them that execute nothing until then.
+    #[must_use]
+    pub fn groups_without_rows(&self) -> usize {
+        let lacks = |member: &&Member| member.group.state.rows() == Rows::Missing;
+        self.members.iter().filter(lacks).filter(|member| member.group.needs_repair()).count()
+    }
+
+    /// What people are to be told of repairs, disks and clocks since the last call; of very much the beginning.
+    pub fn take_remarks(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.env.remarks)
+    }
+
+    /// Snapshots that this core has taken in since it was opened.
+    #[must_use]
+    pub const fn snapshots_taken(&self) -> u64 {
+        self.snapshots_taken
+    }
+
+    /// Groups that nobody wants anything of, and that cost nothing meanwhile.
+    #[must_use]
+    pub fn groups_asleep(&self) -> usize {
+        self.members.iter().filter(|member| member.sleep.is_asleep()).count()
     }
 }
 

@@ -21,9 +21,9 @@ impl Groups {
                 && group.leads_ready()
                 && group.node.takes_changes()
                 && now.outgoing.is_empty()
-                && now.members.version >= self.peers.members.version
+                && now.members.version >= self.env.peers.members.version
                 && now.voters.iter().all(|voter| now.members.replicas.contains(voter))
-                && self.wal.writable().is_ok();
+                && self.env.wal.writable().is_ok();
             let Some((from, to, why)) = may_change.then(|| self.choose_swap(group)).flatten() else {
                 continue;
             };
@@ -31,16 +31,18 @@ impl Groups {
             next.learners.retain(|learner| *learner != to);
             next.voters.retain(|voter| *voter != from);
             next.voters.insert(next.voters.partition_point(|voter| *voter < to), to);
-            if self.propose_configuration(at, &next) {
+            if self.env.propose_configuration(&mut self.members[at].group, &next) {
                 let (from, to) = (from.node().0, to.node().0);
-                self.say(format!("node {to:012x} takes the vote of node {from:012x} in group {id}: {why}"));
+                self.env
+                    .say(format!("node {to:012x} takes the vote of node {from:012x} in group {id}: {why}"));
             }
         }
     }
 
     /// The voter to demote, the learner to promote, and the reason.
     fn choose_swap(&self, group: &Group) -> Option<(ReplicaId, ReplicaId, &'static str)> {
-        let (Configuration { members, voters, learners, .. }, now) = (&group.configuration, self.now.mono);
+        let (Configuration { members, voters, learners, .. }, now) =
+            (&group.configuration, self.env.now.mono);
         let (records, unknown) = (&self.catalog()?.nodes, NodeRecord::default());
         let record = |replica: ReplicaId| records.get(&replica.node().0).unwrap_or(&unknown);
         // The voters other than `without` in the zone of `replica`.

@@ -1,4 +1,4 @@
-//! Expiry time: reporting its offset from the wall clock, and resetting it.
+//! Runs the timestamp oracle, reports the offset of expiry time from the wall clock, and resets it.
 //!
 //! The oracle's time never goes back, so one start with a fast wall clock leaves it ahead for days.
 //! A reset does not move the oracle's time. It changes the replicated *time shift*:
@@ -25,10 +25,16 @@
 //! compaction had already dropped them, which differs between replicas. And a 30-second lock that
 //! was taken under the wrong time would be held for the whole offset.
 
+use pinion_wal::Mono;
+
 use super::Groups;
 use crate::clock::{OFFSET_MS_MAX, Oracle, Stored, shift_to};
+use crate::limits::{HEARTBEAT_TICKS, TICK_MS};
 use crate::membership::members::Level;
-use crate::{CLOCK_GROUP, Now};
+use crate::{CLOCK_GROUP, Control, Now};
+
+/// Who waits for timestamps of another node looks so often whether this one keeps the clock by now, in milliseconds.
+const LOOK_ABROAD_MS: u64 = 20;
 
 /// Why a reset of expiry time was not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,7 +58,7 @@ impl Groups {
     /// The oracle's time as this core knows it, in milliseconds since 1970.
     #[must_use]
     pub const fn time_ms(&self) -> u64 {
-        self.time_ms
+        self.env.time_ms
     }
 
     /// How far the wall clock is ahead of the oracle's time, in milliseconds; `None` on cores without the oracle.
@@ -65,7 +71,7 @@ impl Groups {
     /// expiry time is behind. `None` on a core without the clock group, and while no oracle is heard.
     #[must_use]
     pub fn expiry_offset_ms(&self) -> Option<i64> {
-        self.offset_from(self.now)
+        self.offset_from(self.env.now)
     }
 
     /// Starts to make expiry time equal to the wall clock of a majority, unless it is already within
@@ -77,15 +83,16 @@ impl Groups {
         // The wall clocks that count are those of the clock group's voters.
         let clock = &self.catalog_voters().and(self.member(CLOCK_GROUP)).ok_or(NotReset::Later)?.group;
         let (voters, votes) = (clock.configuration.voters.len(), clock.node.is_voter());
-        let time_ms = self.oracle_time_ms().filter(|_| self.wal.writable().is_ok()).ok_or(NotReset::Later)?;
+        let time_ms =
+            self.oracle_time_ms().filter(|_| self.env.wal.writable().is_ok()).ok_or(NotReset::Later)?;
         if votes {
-            self.peers.walls.note(self.layout.node, self.now);
+            self.env.peers.walls.note(self.env.layout.node, self.env.now);
         }
-        if !self.peers.walls.are_a_majority(voters) {
+        if !self.env.peers.walls.are_a_majority(voters) {
             return Err(NotReset::Later);
         }
-        let agreed = self.peers.walls.agreed(self.now, voters);
-        if !self.peers.walls.confirm(agreed, voters) {
+        let agreed = self.env.peers.walls.agreed(self.env.now, voters);
+        if !self.env.peers.walls.confirm(agreed, voters) {
             return Err(NotReset::ClocksDisagree);
         }
         let shift_ms = shift_to(time_ms, agreed);
@@ -109,14 +116,16 @@ impl Groups {
     pub(super) fn measure_time(&mut self, clock: usize) {
         let state = self.members[clock].group.machine.apply.state();
         let stored = Stored { ceiling: state.ceiling, time_ms: state.ceiling_time_ms };
-        self.peers.gauge.note(stored, self.now.mono);
+        self.env.peers.gauge.note(stored, self.env.now.mono);
     }
 
     /// On the oracle's core: logs a large offset from the `agreed` wall clock.
     pub(super) fn report_offset(&mut self, agreed: Now) {
         let offset_ms = self.offset_from(agreed);
-        if let Some(line) = offset_ms.and_then(|offset_ms| self.peers.gauge.remark(offset_ms, agreed.mono)) {
-            self.say(line);
+        if let Some(line) =
+            offset_ms.and_then(|offset_ms| self.env.peers.gauge.remark(offset_ms, agreed.mono))
+        {
+            self.env.say(line);
         }
     }
 
@@ -126,19 +135,70 @@ impl Groups {
     }
 
     pub(super) fn learn_time(&mut self, time_ms: u64) {
-        (self.time_ms, self.time_known_at) = (self.time_ms.max(time_ms), Some(self.now.mono));
-    }
-
-    /// The oracle's time, for scheduling only. An idle core is not told the time of an oracle on
-    /// another node. If it was never told, everything counts as due.
-    pub(super) fn estimated_time_ms(&self) -> u64 {
-        self.time_known_at.map_or(u64::MAX, |at| self.time_ms + self.now.mono.nanos_since(at) / 1_000_000)
+        (self.env.time_ms, self.env.time_known_at) = (self.env.time_ms.max(time_ms), Some(self.env.now.mono));
     }
 
     fn oracle_time_ms(&self) -> Option<u64> {
-        let now = self.now.mono;
+        let now = self.env.now.mono;
         // `Word::time_ms` stands still until a late ceiling is renewed, which says nothing about the wall clock.
-        let grant = self.word.grant();
-        if now < grant.lease_end { Some(grant.anchor.millis_at(now)) } else { self.peers.gauge.time_ms(now) }
+        let grant = self.env.word.grant();
+        if now < grant.lease_end {
+            Some(grant.anchor.millis_at(now))
+        } else {
+            self.env.peers.gauge.time_ms(now)
+        }
+    }
+
+    /// Lets the oracle follow its group, and proposes the ceilings it asks for.
+    pub(super) fn oversee_clock(&mut self) {
+        let Some(clock) = self.position_of(CLOCK_GROUP) else { return };
+        self.measure_time(clock);
+        let Some(oracle) = self.oracle.as_mut() else { return };
+        let group = &mut self.members[clock].group;
+        let state = group.machine.apply.state();
+        let stored = Stored { ceiling: state.ceiling, time_ms: state.ceiling_time_ms };
+        if !group.holds_lease(self.env.now.mono) {
+            oracle.step_down();
+            return;
+        }
+        let (walls, voters) = (&mut self.env.peers.walls, group.configuration.voters.len());
+        walls.note(self.env.layout.node, self.env.now);
+        let agreed = walls.agreed(self.env.now, voters);
+        let now = agreed.shifted(group.configuration.members.time_shift_ms);
+        if !oracle.leads() {
+            // Who has not answered yet is given a moment.
+            let asked = Mono(now.mono.0.saturating_sub(HEARTBEAT_TICKS as u64 * TICK_MS * 1_000_000));
+            if walls.are_in_doubt(self.env.now, voters) && !group.ready_before(asked) {
+                return;
+            }
+            oracle.lead(now, stored);
+        } else if oracle.stored() != Some(stored) {
+            oracle.applied(stored, true, self.env.now.mono);
+        }
+        if let Some(complaint) = walls.complaint(agreed) {
+            self.env.say(complaint);
+        }
+        self.report_offset(agreed);
+        self.read_time();
+        let Some(oracle) = self.oracle.as_mut() else { return };
+        let group = &mut self.members[clock].group;
+        if self.env.wal.writable().is_err() {
+            return;
+        }
+        let Some(due) = oracle.turn(now, group.lease.end()) else { return };
+        // One that was proposed before the lease was lost and won again may be on its way still.
+        let at = due.ceiling.max(group.proposed_to().plus(1));
+        let ceiling = Control::Ceiling { ceiling: at.0, time_ms: due.time_ms };
+        if group.propose_control(&ceiling, at, due.proposed_ms()) {
+            self.mark(clock);
+        } else {
+            oracle.proposal_lost();
+        }
+    }
+
+    /// When who waits for timestamps looks again. A sibling core that begins to issue them tells nobody; those of another node bring a turn.
+    pub(super) fn next_look_for_time(&self) -> Mono {
+        let is_abroad = self.env.peers.has_company() && self.env.word.keeper() != self.env.layout.node.0;
+        self.env.now.mono.plus_millis(if is_abroad { LOOK_ABROAD_MS } else { 1 })
     }
 }

@@ -48,7 +48,7 @@ impl Groups {
     /// The number of the last complete window.
     #[must_use]
     pub const fn traffic_window(&self) -> u64 {
-        self.sampling.sampler.last_window(self.now.mono)
+        self.sampling.sampler.last_window(self.env.now.mono)
     }
 
     /// Changes [`Options::load_window_ms`]. That discards the samples, but not the history.
@@ -60,13 +60,17 @@ impl Groups {
     /// The load of this core up to the end of the last complete window.
     #[must_use]
     pub fn heat_map(&self, column_ms: u64, columns: usize) -> HeatMap {
-        self.sampling.history.heat_map(self.sampling.sampler.complete_until_ms(self.now), column_ms, columns)
+        self.sampling.history.heat_map(
+            self.sampling.sampler.complete_until_ms(self.env.now),
+            column_ms,
+            columns,
+        )
     }
 
     /// Begins the next window if the current one is over.
     #[inline]
     pub(super) fn roll_samples(&mut self) {
-        if self.now.mono >= self.sampling.sampler.ends_at() {
+        if self.env.now.mono >= self.sampling.sampler.ends_at() {
             self.end_window();
         }
     }
@@ -74,10 +78,12 @@ impl Groups {
     #[cold]
     fn end_window(&mut self) {
         let Sampling { sampler, history, file } = &mut self.sampling;
-        let Some(window) = sampler.roll(self.now) else { return };
+        let Some(window) = sampler.roll(self.env.now) else { return };
         history.add(window);
-        if let Some(error) = file.as_mut().and_then(|file| file.save(history, &self.disk, &self.spawner)) {
-            self.remarks.push(format!(
+        if let Some(error) =
+            file.as_mut().and_then(|file| file.save(history, &self.env.disk, &self.env.spawner))
+        {
+            self.env.remarks.push(format!(
                 "cannot store the load history: {error}. Data is not affected, but `pinionctl keyviz` will have a gap after a restart"
             ));
         }

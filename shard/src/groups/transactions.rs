@@ -13,39 +13,39 @@ impl Groups {
         let group = &self.members[at].group;
         let has_some = !group.machine.apply.state().transactions.open.is_empty() && group.leads_ready();
         if has_some {
-            self.attention.transacting.insert(at);
-        } else if self.attention.transacting.has(at) {
-            self.attention.transacting.retain(|other| other != at);
+            self.env.attention.transacting.insert(at);
+        } else if self.env.attention.transacting.has(at) {
+            self.env.attention.transacting.retain(|other| other != at);
         }
     }
 
     /// What the cores of this node know about the cluster, including whether it has transactions.
     #[must_use]
     pub const fn register(&self) -> &Arc<Register> {
-        &self.peers.register
+        &self.env.peers.register
     }
 
     /// Changes [`Options::lock_wait_ms_max`](crate::Options::lock_wait_ms_max).
     pub const fn set_lock_wait_ms_max(&mut self, millis: u64) {
-        self.options.lock_wait_ms_max = millis;
+        self.env.options.lock_wait_ms_max = millis;
     }
 
     /// The locks that transactions hold or await in the groups that this core leads.
     #[must_use]
     pub fn locks(&self) -> Vec<LockStatus> {
-        self.busy().flat_map(|member| member.group.locks(self.now.mono)).collect()
+        self.busy().flat_map(|member| member.group.locks(self.env.now.mono)).collect()
     }
 
     /// Whether [`Groups::open_transactions`] has any.
     #[must_use]
     pub const fn has_open_transactions(&self) -> bool {
-        !self.attention.transacting.is_empty()
+        !self.env.attention.transacting.is_empty()
     }
 
     /// The transactions that are prepared or decided in the groups that this core leads.
     #[must_use]
     pub fn open_transactions(&self) -> Vec<Open> {
-        let groups = self.attention.transacting.iter().map(|at| &self.members[at].group);
+        let groups = self.env.attention.transacting.iter().map(|at| &self.members[at].group);
         let open = groups.flat_map(|group| {
             let open = group.machine.apply.state().transactions.open.iter();
             open.map(|(id, standing)| Open { group: group.id, id: *id, standing: standing.clone() })

@@ -142,8 +142,12 @@ mod tests {
         let entry =
             |index| Entry { index: LogIndex(index), term: Term(3), kind: 0, data: bytes::Bytes::new() };
         let entries = (5..=7).map(entry).collect();
-        let log =
-            RecoveredGroup { first: LogIndex(5), prev_term: Term(2), entries, ..crate::groups::fresh() };
+        let log = RecoveredGroup {
+            first: LogIndex(5),
+            prev_term: Term(2),
+            entries,
+            ..crate::directory::replay::fresh()
+        };
         let count = |(index, term)| {
             let boundary = Boundary { index: LogIndex(index), term: Term(term), ..Boundary::default() };
             entries_after(&log, &boundary).map(<[Entry]>::len)

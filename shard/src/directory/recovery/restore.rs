@@ -17,7 +17,7 @@ use pinion_wal::{LogId, Wal};
 use super::rewrite::{flushed, restart_log};
 use super::{Directory, Options, RecoveryError, Workspace};
 use crate::apply::State;
-use crate::groups::fresh;
+use crate::directory::replay::fresh;
 use crate::layout::{self, Founding, Layout, Wanted};
 use crate::membership::members::{Level, Members};
 use crate::snapshot::{Change, Cut, locate};

@@ -12,7 +12,8 @@ use pinion_wal::{Entry, HardState, HomeEpoch, LogId, LogIndex, Recovered, Recove
 use super::replica::{Replica, open_tables};
 use super::{Directory, Options, Plan, RecoveryError, Workspace};
 use crate::apply::{Apply, Halt, HaltCause, Lanes, State};
-use crate::groups::{Stuck, fresh, remove_leftovers, replay_all};
+use crate::directory::replay::{Stuck, fresh, replay_all};
+use crate::directory::snapshots::remove_leftovers;
 use crate::membership::members::Members;
 use crate::{
     BatchError, CLOCK_GROUP, ClusterId, Configuration, CoreId, FIRST_DATA_GROUP, GroupId, Term, Timestamp,

@@ -6,11 +6,12 @@ use pinion_wal::disk::{AlignedBuf, BLOCK_BYTES, Disk, DiskError};
 use pinion_wal::task::{Class, Join};
 use pinion_wal::{LogIndex, Mono};
 
-use super::{GIVEN, dir_of};
+use super::{Snapshots, tell};
 use crate::consensus::peer::{Part, Piece, Said, Snapshot, Transfer};
 use crate::consensus::storage::LogPoint;
-use crate::group::Rows;
-use crate::groups::{Groups, Member};
+use crate::directory::snapshots::{GIVEN, dir_of};
+use crate::group::{Group, Rows};
+use crate::groups::env::Env;
 use crate::limits::{PIECES_READ_MAX, SNAPSHOT_KEPT_MS, SNAPSHOT_PAUSE_MS};
 use crate::{GroupId, ReplicaId};
 
@@ -43,26 +44,25 @@ impl Gives {
     }
 }
 
-impl Groups {
+impl Snapshots {
     /// Makes, offers and removes the checkpoint of a group. Raft names who is behind again and again, as long as it is.
-    pub(in crate::groups) fn oversee_given(&mut self, at: usize) {
-        let now = self.now.mono;
-        let damaged = self.prepare_for_damaged(at);
-        let member = &mut self.members[at];
-        let behind = member.group.node.take_behind();
-        let (gives, leads) = (&mut member.snapshots.gives, member.group.node.is_leader());
+    pub fn oversee_given(&mut self, group: &mut Group, env: &mut Env) {
+        let now = env.now.mono;
+        let damaged = self.prepare_for_damaged(group, env);
+        let behind = group.node.take_behind();
+        let (gives, leads) = (&mut self.gives, group.node.is_leader());
         match gives {
             // What all replicas had was forgotten, and then one more came.
             Gives::Nothing
                 if !behind.is_empty()
-                    && member.group.machine.apply.tree().flushed_index() < member.group.node.prev().index =>
+                    && group.machine.apply.tree().flushed_index() < group.node.prev().index =>
             {
-                self.request_seal(at);
+                env.request_seal(group);
             }
-            Gives::Nothing if !(behind.is_empty() && damaged.is_empty()) && self.wal.writable().is_ok() => {
-                let (tree, disk) = (member.group.machine.apply.tree().clone(), self.disk.clone());
-                let (reaches_to, id) = (tree.flushed_index(), member.group.id);
-                let made = self.spawner.spawn_join(Class::Background, make(tree, disk, id));
+            Gives::Nothing if !(behind.is_empty() && damaged.is_empty()) && env.wal.writable().is_ok() => {
+                let (tree, disk) = (group.machine.apply.tree().clone(), env.disk.clone());
+                let (reaches_to, id) = (tree.flushed_index(), group.id);
+                let made = env.spawner.spawn_join(Class::Background, make(tree, disk, id));
                 *gives = Gives::Making(reaches_to, made);
             }
             Gives::Making(_, made) => match made.take() {
@@ -73,7 +73,7 @@ impl Groups {
             Gives::Removing(removed) if removed.take().is_some() => *gives = Gives::Nothing,
             Gives::Resting(until) if now >= *until => *gives = Gives::Nothing,
             Gives::Ready(checkpoint, used) => {
-                let (snapshot, node) = (checkpoint.snapshot, &member.group.node);
+                let (snapshot, node) = (checkpoint.snapshot, &group.node);
                 // Who has it finds the entries behind it here.
                 let goes_on = leads && snapshot.point.index >= node.prev().index;
                 let kept_ms = match goes_on {
@@ -86,10 +86,10 @@ impl Groups {
                 takers.extend(behind.into_iter().filter(|_| goes_on));
                 if !takers.is_empty() {
                     *used = now;
-                    takers.into_iter().for_each(|to| self.tell(at, to, snapshot, Part::Offer));
+                    takers.into_iter().for_each(|to| tell(group, env, to, snapshot, Part::Offer));
                 } else if now >= used.plus_millis(kept_ms) {
-                    let (disk, dir) = (self.disk.clone(), dir_of(GIVEN, member.group.id));
-                    let removed = self.spawner.spawn_join(Class::Background, async move {
+                    let (disk, dir) = (env.disk.clone(), dir_of(GIVEN, group.id));
+                    let removed = env.spawner.spawn_join(Class::Background, async move {
                         // What stays is removed before the next one is made.
                         drop(remove_all(&disk, &dir).await);
                     });
@@ -101,37 +101,35 @@ impl Groups {
     }
 
     /// Lets the tables of a leader come as far as damaged replicas need them. Answers those for whom its checkpoint, or else its tables, do.
-    fn prepare_for_damaged(&mut self, at: usize) -> Vec<ReplicaId> {
-        let Member { group, snapshots, .. } = &mut self.members[at];
-        let needed = snapshots.repair.wanted().map(|(_, rows_to)| rows_to).max();
+    fn prepare_for_damaged(&mut self, group: &mut Group, env: &mut Env) -> Vec<ReplicaId> {
+        let needed = self.repair.wanted().map(|(_, rows_to)| rows_to).max();
         let Some(needed) = needed.filter(|_| group.leads_ready() && group.state.rows() != Rows::Damaged)
         else {
             return Vec::new();
         };
         let flushed = group.machine.apply.tree().flushed_index();
-        let there = snapshots.gives.reaches_to().unwrap_or(flushed);
-        let helped = snapshots.repair.wanted().filter(|(_, rows_to)| *rows_to <= there);
+        let there = self.gives.reaches_to().unwrap_or(flushed);
+        let helped = self.repair.wanted().filter(|(_, rows_to)| *rows_to <= there);
         let helped = helped.map(|(replica, _)| replica).collect();
         if group.node.last().index < needed {
             // Rows are replaced by those of a later entry only: where nobody writes, one that changes nothing.
-            if self.wal.writable().is_ok() && group.node.propose(bytes::Bytes::new()).is_ok() {
-                self.mark(at);
+            if env.wal.writable().is_ok() && group.node.propose(bytes::Bytes::new()).is_ok() {
+                env.mark(group);
             }
         } else if flushed < needed && needed <= group.machine.applied().index {
-            self.request_seal(at);
+            env.request_seal(group);
         }
         helped
     }
 
     /// Who has copied the checkpoint found it damaged: it goes, and no other is made before all tables were read again.
-    pub(super) fn withdraw(&mut self, at: usize, snapshot: Snapshot) {
-        let Member { group, snapshots, .. } = &mut self.members[at];
-        if !matches!(&snapshots.gives, Gives::Ready(checkpoint, _) if checkpoint.snapshot == snapshot) {
+    pub(super) fn withdraw(&mut self, group: &mut Group, env: &mut Env, snapshot: Snapshot) {
+        if !matches!(&self.gives, Gives::Ready(checkpoint, _) if checkpoint.snapshot == snapshot) {
             return;
         }
         let (tree, disk, dir) =
-            (group.machine.apply.tree().clone(), self.disk.clone(), dir_of(GIVEN, group.id));
-        snapshots.gives = Gives::Removing(self.spawner.spawn_join(Class::Background, async move {
+            (group.machine.apply.tree().clone(), env.disk.clone(), dir_of(GIVEN, group.id));
+        self.gives = Gives::Removing(env.spawner.spawn_join(Class::Background, async move {
             drop(remove_all(&disk, &dir).await);
             // The engine tells what is found.
             drop(tree.verify().await);
@@ -139,27 +137,33 @@ impl Groups {
     }
 
     /// Reads a piece of the checkpoint for another replica. What cannot be read is not answered.
-    pub(super) fn read_piece(&mut self, at: usize, to: ReplicaId, snapshot: Snapshot, piece: Piece) {
-        let member = &mut self.members[at];
-        let (group, pieces) = (member.group.id, self.peers.pieces.clone());
-        let Gives::Ready(checkpoint, used) = &mut member.snapshots.gives else { return };
+    pub(super) fn read_piece(
+        &mut self,
+        group: &mut Group,
+        env: &mut Env,
+        to: ReplicaId,
+        snapshot: Snapshot,
+        piece: Piece,
+    ) {
+        let (id, pieces) = (group.id, env.peers.pieces.clone());
+        let Gives::Ready(checkpoint, used) = &mut self.gives else { return };
         if checkpoint.snapshot != snapshot || pieces.under_way.get() >= PIECES_READ_MAX {
             return;
         }
         let Some(file) = checkpoint.files.get(piece.file as usize).filter(|file| lies_in(file, piece)) else {
             return;
         };
-        *used = self.now.mono;
-        member.snapshots.pieces_given += 1;
-        let (path, disk) = (format!("{}/{}", dir_of(GIVEN, group), file.path), self.disk.clone());
-        let from = self.layout.replica();
+        *used = env.now.mono;
+        self.pieces_given += 1;
+        let (path, disk) = (format!("{}/{}", dir_of(GIVEN, id), file.path), env.disk.clone());
+        let from = env.layout.replica();
         pieces.under_way.set(pieces.under_way.get() + 1);
-        let tokens = member.group.machine.apply.tree().take_snapshot_tokens(piece.bytes.into());
-        self.spawner.spawn(Class::Background, async move {
+        let tokens = group.machine.apply.tree().take_snapshot_tokens(piece.bytes.into());
+        env.spawner.spawn(Class::Background, async move {
             tokens.await;
             if let Ok(buf) = read(&disk, &path, piece).await {
                 let bytes = buf[..piece.bytes as usize].to_vec().into();
-                let said = Transfer { group, from, to, snapshot, part: Part::Bytes(piece, bytes) };
+                let said = Transfer { group: id, from, to, snapshot, part: Part::Bytes(piece, bytes) };
                 pieces.read.borrow_mut().push(Said::Snapshot(said).to(to.node()));
             }
             pieces.under_way.set(pieces.under_way.get() - 1);

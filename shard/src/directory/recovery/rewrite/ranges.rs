@@ -18,7 +18,7 @@ use super::super::owners::{Assignment, Inventory, Source};
 use super::{Plan, RecoveryError, Rewrite, Tables, Workspace, restart_log, set_aside};
 use crate::apply::State;
 use crate::catalog::{Catalog, Checkpoint, GroupRecord, Voters};
-use crate::groups::fresh;
+use crate::directory::replay::fresh;
 use crate::layout::{self, Home, Layout};
 use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, RangeId};
 

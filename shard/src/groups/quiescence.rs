@@ -18,10 +18,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{Groups, Member};
+use raft::eraftpb::Message;
+
+use super::env::Env;
 use crate::consensus::peer::{Pulse, Rest, Said};
+use crate::group::Group;
 use crate::limits::{ASK_TICKS, ELECTION_TICKS, HEARTBEAT_TICKS, REST_TICKS};
-use crate::{Configuration, FIRST_DATA_GROUP, ReplicaId, Replies};
+use crate::{Configuration, FIRST_DATA_GROUP, ReplicaId};
 
 /// Whether a group sleeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +63,7 @@ pub(super) struct Trusted {
 
 /// What a core knows of the sleep of its groups.
 #[derive(Debug, Default)]
-pub(super) struct Sleepers {
+pub(super) struct Quiescence {
     trusted: Vec<Trusted>,
     /// Groups that sleep and are led here.
     led: usize,
@@ -69,81 +72,63 @@ pub(super) struct Sleepers {
     ticks: usize,
 }
 
+/// What the other parts know about a replica at a tick.
+pub(super) struct Activity {
+    /// It has no work in progress, and no snapshot.
+    pub is_idle: bool,
+    /// It has had requests since the last tick.
+    pub is_used: bool,
+    /// It leads, and need not hand over.
+    pub shall_lead: bool,
+}
+
 /// The members that must agree before the group of a `leader` sleeps.
 fn asked_to_rest(configuration: &Configuration, leader: ReplicaId) -> impl Iterator<Item = ReplicaId> {
     let asks_all = !configuration.members.is_large();
     configuration.other_members(leader).filter(move |member| asks_all || configuration.has(*member))
 }
 
-impl Groups {
-    /// Groups that nobody wants anything of, and that cost nothing meanwhile.
-    #[must_use]
-    pub fn groups_asleep(&self) -> usize {
-        self.members.iter().filter(|member| member.sleep.is_asleep()).count()
-    }
-
+impl Quiescence {
     /// Wakes a replica if it sleeps. Answers whether it did.
-    pub(super) fn rouse(&mut self, at: usize) -> bool {
-        if !self.members[at].sleep.is_asleep() {
+    pub(super) fn rouse(&mut self, group: &mut Group, env: &mut Env, sleep: &mut Sleep) -> bool {
+        if !sleep.is_asleep() {
             return false;
         }
-        let was = std::mem::replace(&mut self.members[at].sleep, Sleep::Awake(0));
-        self.sleepers.led -= usize::from(was == Sleep::Leading);
-        if self.sleepers.led == 0 {
-            self.sleepers.listeners.clear();
+        let was = std::mem::replace(sleep, Sleep::Awake(0));
+        self.led -= usize::from(was == Sleep::Leading);
+        if self.led == 0 {
+            self.listeners.clear();
         }
         if let Sleep::Following(pulse) = was {
             // Else who is woken by a campaign, just before it misses the pulse itself, refuses its vote for a whole timeout.
-            let trusted = self.sleepers.trusted.iter().find(|trusted| trusted.pulse == pulse);
+            let trusted = self.trusted.iter().find(|trusted| trusted.pulse == pulse);
             let missed_ticks = trusted.map_or(ELECTION_TICKS, |trusted| trusted.missed_ticks);
-            (0..missed_ticks).for_each(|_| self.members[at].group.node.put_off());
+            (0..missed_ticks).for_each(|_| group.node.put_off());
         }
-        self.attention.awake.insert(at);
-        self.mark(at);
+        env.attention.awake.insert(group.at);
+        env.mark(group);
         true
     }
 
-    /// Wakes a group if it sleeps, or is about to: this replica, and through it the others.
-    pub(super) fn wake(&mut self, at: usize) {
-        let member = &mut self.members[at];
-        if matches!(member.sleep, Sleep::Asking(..)) && member.group.node.is_leader() {
-            member.sleep = Sleep::Awake(0);
-            self.mark(at);
-        } else if !self.rouse(at) {
-            return;
+    /// Wakes a group if it sleeps, or is about to: this replica, and through it the others. Returns the
+    /// message by which a follower wakes its leader.
+    #[inline]
+    pub fn wake(&mut self, group: &mut Group, env: &mut Env, sleep: &mut Sleep) -> Option<Message> {
+        if matches!(*sleep, Sleep::Asking(..)) && group.node.is_leader() {
+            *sleep = Sleep::Awake(0);
+            env.mark(group);
+        } else if !self.rouse(group, env, sleep) {
+            return None;
         }
-        let node = &mut self.members[at].group.node;
-        if node.is_leader() {
-            node.ping();
-        } else if let Some(leader) = node.leader() {
-            let message = node.confirmation(leader, node.last());
-            self.post(at, vec![message]);
+        if group.node.is_leader() {
+            group.node.ping();
+            return None;
         }
+        Some(group.node.confirmation(group.node.leader()?, group.node.last()))
     }
 
-    /// Wakes all groups.
-    pub(super) fn wake_all(&mut self) {
-        for at in 0..self.members.len() {
-            self.attention.awake.insert(at);
-            self.wake(at);
-        }
-    }
-
-    /// Another replica has asked this one to rest, or agrees to it.
-    pub(super) fn receive_rest(&mut self, rest: &Rest, out: &mut impl Replies) {
-        let Some(at) = self.position_of(rest.group).filter(|_| rest.to == self.layout.replica()) else {
-            return;
-        };
-        if rest.agrees {
-            self.agreed(at, rest);
-            return;
-        }
-        if self.attention.dirty.has(at) {
-            // A busy core gets the last heartbeat in the same turn, and must have answered it.
-            self.advance(at, out);
-        }
-        let member = &mut self.members[at];
-        let group = &mut member.group;
+    /// The leader has asked this replica to sleep. It agrees if it is like the leader.
+    pub fn hear_request(&mut self, group: &mut Group, env: &mut Env, sleep: &mut Sleep, rest: &Rest) {
         let is_alike = match &group.outside {
             Some(notice) => {
                 (notice.from, notice.term, notice.kept.index) == (rest.from, rest.term, rest.last)
@@ -151,104 +136,101 @@ impl Groups {
             }
             None => group.state.is_copy() && group.node.is_like(rest.from, rest.term, rest.last),
         };
-        if !is_alike || group.state.is_stopped() || !member.snapshots.are_over() {
+        if !is_alike || group.state.is_stopped() {
             return;
         }
         if group.outside.is_none() {
             // All have these entries: none of them is asked for again.
             group.node.follow_common(rest.last);
         }
-        member.sleep = Sleep::Following(rest.pulse);
-        self.mark(at);
+        *sleep = Sleep::Following(rest.pulse);
+        env.mark(group);
         // Nobody wakes and campaigns before the pulse was missed for so long after it fell asleep (L1).
-        let heard = self.peers.register.pulses_of(rest.pulse);
-        self.sleepers.trusted.retain(|trusted| trusted.pulse != rest.pulse);
-        self.sleepers.trusted.push(Trusted { pulse: rest.pulse, heard, missed_ticks: 0 });
+        let heard = env.peers.register.pulses_of(rest.pulse);
+        self.trusted.retain(|trusted| trusted.pulse != rest.pulse);
+        self.trusted.push(Trusted { pulse: rest.pulse, heard, missed_ticks: 0 });
         let agreement = Rest { from: rest.to, to: rest.from, agrees: true, ..*rest };
-        self.peers.outgoing.push(Said::Rest(agreement).to(rest.from.node()));
+        env.peers.outgoing.push(Said::Rest(agreement).to(rest.from.node()));
     }
 
-    fn agreed(&mut self, at: usize, rest: &Rest) {
-        let Member { group, sleep, .. } = &mut self.members[at];
+    /// A follower has agreed to sleep.
+    pub fn hear_agreement(&mut self, group: &mut Group, env: &mut Env, sleep: &mut Sleep, rest: &Rest) {
         let Sleep::Asking(_, agreed) = sleep else { return };
         // Whatever was said or written meanwhile has ended the attempt, and so has a list of members that it must follow.
         // Who has stepped down for want of a quorum is still in its term: asleep it would keep all from electing.
         if !group.node.is_leader()
             || group.node.term() != rest.term
             || group.node.last().index != rest.last
-            || group.configuration.members.version < self.peers.members.version
+            || group.configuration.members.version < env.peers.members.version
             || agreed.contains(&rest.from)
         {
             return;
         }
         agreed.push(rest.from);
-        if asked_to_rest(&group.configuration, self.layout.replica()).all(|other| agreed.contains(&other)) {
-            self.sleepers.listeners.extend(agreed.iter());
+        if asked_to_rest(&group.configuration, env.layout.replica()).all(|other| agreed.contains(&other)) {
+            self.listeners.extend(agreed.iter());
             *sleep = Sleep::Leading;
-            self.sleepers.led += 1;
+            self.led += 1;
         }
     }
 
-    /// Sees to the sleep of a group that is awake, at a tick.
-    pub(super) fn lull(&mut self, at: usize) {
-        let is_busy = self.attention.busy.has(at) && !self.members[at].is_quiet(self.now.mono);
-        let (may_sleep, pulse) = (!is_busy && self.may_sleep(at), self.pulse());
-        let member = &mut self.members[at];
-        // Most requests come and are answered between two ticks.
-        let is_used = member.used.count(&member.group);
-        let is_idle = !is_busy && !member.group.state.is_stopped() && member.snapshots.are_over();
-        if is_idle && member.group.is_informed() && !member.group.node.is_leader() {
-            member.sleep = Sleep::Informed;
+    /// Lets an idle group fall asleep. Once in a tick.
+    pub fn lull(
+        group: &Group,
+        env: &mut Env,
+        sleep: &mut Sleep,
+        Activity { is_idle, is_used, shall_lead }: Activity,
+    ) {
+        let (may_sleep, pulse) = (is_idle && shall_lead && Self::may_sleep(group, env), Self::pulse(env));
+        if is_idle && group.is_informed() && !group.node.is_leader() {
+            *sleep = Sleep::Informed;
         }
-        let (Sleep::Awake(ticks) | Sleep::Asking(ticks, _)) = &mut member.sleep else { return };
+        let (Sleep::Awake(ticks) | Sleep::Asking(ticks, _)) = sleep else { return };
         *ticks += 1;
         if is_used || !may_sleep {
-            member.sleep = Sleep::Awake(0);
+            *sleep = Sleep::Awake(0);
         }
-        if !matches!(member.sleep, Sleep::Awake(REST_TICKS..)) {
+        if !matches!(*sleep, Sleep::Awake(REST_TICKS..)) {
             return;
         }
-        let group = &member.group;
-        let (from, last, term) = (self.layout.replica(), group.node.last().index, group.node.term());
+        let (from, last, term) = (env.layout.replica(), group.node.last().index, group.node.term());
         // While a voter is away the clock must run: a leader that hears nobody steps down by it.
-        if !group.configuration.others(from).all(|voter| group.has_heard(voter, self.now.mono)) {
+        if !group.configuration.others(from).all(|voter| group.has_heard(voter, env.now.mono)) {
             return;
         }
         for to in asked_to_rest(&group.configuration, from) {
             let rest = Rest { group: group.id, from, to, term, last, pulse, agrees: false };
-            self.peers.outgoing.push(Said::Rest(rest).to(to.node()));
+            env.peers.outgoing.push(Said::Rest(rest).to(to.node()));
         }
-        self.members[at].sleep = Sleep::Asking(0, Vec::new());
+        *sleep = Sleep::Asking(0, Vec::new());
     }
 
-    fn may_sleep(&self, at: usize) -> bool {
-        let Member { group, snapshots, .. } = &self.members[at];
+    fn may_sleep(group: &Group, env: &Env) -> bool {
         group.id >= FIRST_DATA_GROUP
             && group.is_set_up
             && group.node.are_all_alike()
             // Only ticks and heartbeats tell the leader that an adoption has ended.
-            && self.members[at].group.state.is_copy()
+            && group.state.is_copy()
             && !group.has_follower_without_rows()
             && group.configuration.is_settled()
-            && group.configuration.members.version == self.peers.members.version
-            && group.configuration.members.level == self.peers.members.level
+            && group.configuration.members.version == env.peers.members.version
+            && group.configuration.members.level == env.peers.members.level
             && (!group.configuration.members.is_large()
                 || group.outsiders.are_informed(group.node.term(), group.configuration.index))
-            && snapshots.are_over()
-            && self.shall_lead(at)
     }
 
     /// Tells the other nodes that this core is alive, and looks whether those are under whose pulse groups sleep here. Once in a tick.
-    pub(super) fn keep_pulse(&mut self) {
-        self.sleepers.ticks += 1;
-        if self.sleepers.led > 0 && self.sleepers.ticks.is_multiple_of(HEARTBEAT_TICKS) {
-            let pulse = Said::Pulse(self.pulse());
-            let pulses = self.sleepers.listeners.iter().map(|listener| pulse.to(listener.node()));
-            self.peers.outgoing.extend(pulses);
+    /// Returns the pulses that are lost.
+    pub fn keep_pulse(&mut self, env: &mut Env) -> Vec<Pulse> {
+        self.ticks += 1;
+        if self.led > 0 && self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
+            let pulse = Said::Pulse(Self::pulse(env));
+            let pulses = self.listeners.iter().map(|listener| pulse.to(listener.node()));
+            env.peers.outgoing.extend(pulses);
         }
-        let register = &self.peers.register;
+        let register = &env.peers.register;
         let mut lost = Vec::new();
-        self.sleepers.trusted.retain_mut(|trusted| {
+        self.trusted.retain_mut(|trusted| {
             let heard = register.pulses_of(trusted.pulse);
             trusted.missed_ticks = if heard == trusted.heard { trusted.missed_ticks + 1 } else { 0 };
             trusted.heard = heard;
@@ -258,23 +240,10 @@ impl Groups {
             }
             !is_lost
         });
-        if !lost.is_empty() {
-            self.wake_from(&lost);
-        }
+        lost
     }
 
-    /// Wakes those that slept under pulses that are lost.
-    fn wake_from(&mut self, lost: &[Pulse]) {
-        for at in 0..self.members.len() {
-            let member = &mut self.members[at];
-            if matches!(&member.sleep, Sleep::Following(pulse) if lost.contains(pulse)) {
-                member.group.outside = None;
-                self.rouse(at);
-            }
-        }
-    }
-
-    fn pulse(&self) -> Pulse {
-        Pulse { node: self.layout.node, core: self.core, life: self.peers.life }
+    fn pulse(env: &Env) -> Pulse {
+        Pulse { node: env.layout.node, core: env.core, life: env.peers.life }
     }
 }

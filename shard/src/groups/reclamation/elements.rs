@@ -18,7 +18,6 @@ use pinion_lsm::{Get, KeyRange, OwnedCell, ReadError, Tree, View};
 use pinion_wal::Mono;
 use pinion_wal::task::{Class, Join, Spawner};
 
-use super::Groups;
 use crate::apply::{DatabaseMap, FlushMarks};
 use crate::command::operation::hash::{Deadlines, HReap};
 use crate::command::operation::reclaim::Reclaim;
@@ -26,6 +25,7 @@ use crate::command::operation::stream::{GARBAGE_ROW, XSweep};
 use crate::command::operation::{Encode, Sequence};
 use crate::encoding::key::{REDIS_KEYSPACE, RowKind, decode_element, element_prefix, prefix_end};
 use crate::group::Group;
+use crate::groups::env::Env;
 use crate::limits::{
     COLLECT_GENERATIONS, COLLECT_REST_FACTOR, COLLECT_ROWS, EXPIRED_FIELDS_PER_PASS, PAGE_BYTES_MAX,
     REAP_PAUSE_MS,
@@ -90,91 +90,74 @@ impl Collector {
     fn give_up(&mut self, rest: Mono) {
         (self.position, self.swept_at, self.saw_elements, self.rest) = (None, Timestamp::ZERO, true, rest);
     }
-}
 
-impl Groups {
     /// Takes the result of the last pass, and begins the next one when it is due.
-    pub(super) fn collect_garbage(&mut self, at: usize) {
-        let (now, time_ms) = (self.now.mono, self.time_ms);
-        let member = &mut self.members[at];
-        let collector = &mut member.collector;
-        if collector.next_deadline(&member.group).is_none_or(|due| now < due) {
+    pub(super) fn run(&mut self, group: &mut Group, env: &Env) {
+        let (now, time_ms) = (env.now.mono, env.time_ms);
+        if self.next_deadline(group).is_none_or(|due| now < due) {
             return;
         }
-        collector.rest = now.plus_millis(POLL_MS);
-        if let Some(pass) = &collector.pass {
-            return pass.take().into_iter().for_each(|pass| self.conclude_pass(at, pass));
+        self.rest = now.plus_millis(POLL_MS);
+        if let Some(pass) = &self.pass {
+            return pass.take().into_iter().for_each(|pass| self.conclude_pass(group, env, pass));
         }
         // A proposal that was lost with a leadership is never published.
-        let is_in_flight =
-            member.group.has_proposed() && member.group.machine.apply.published() < collector.proposed;
-        let apply = &mut member.group.machine.apply;
+        let is_in_flight = group.has_proposed() && group.machine.apply.published() < self.proposed;
+        let apply = &mut group.machine.apply;
         if is_in_flight || !apply.tree().room() || apply.tree().is_slowed() {
             return;
         }
-        let from = collector.position.get_or_insert_with(|| {
-            (collector.swept_at, collector.saw_elements, collector.idle_passes) =
-                (apply.published(), false, 0);
-            (collector.swept_ms, collector.fields_due) = (time_ms, None);
+        let from = self.position.get_or_insert_with(|| {
+            (self.swept_at, self.saw_elements, self.idle_passes) = (apply.published(), false, 0);
+            (self.swept_ms, self.fields_due) = (time_ms, None);
             apply.forget_elements();
             REDIS_KEYSPACE.elements().prefix().to_vec()
         });
         let (tree, snapshot) = (apply.tree().clone(), apply.published());
         let (view, marks, spawner) =
-            (tree.view(snapshot), apply.state().marks().clone(), self.spawner.clone());
+            (tree.view(snapshot), apply.state().marks().clone(), env.spawner.clone());
         let databases = apply.state().databases.clone();
-        let sweeper = Sweeper {
-            tree,
-            view,
-            snapshot,
-            marks,
-            databases,
-            spawner,
-            time_ms,
-            swept_ms: collector.swept_ms,
-        };
-        collector.pass = Some(self.spawner.spawn_join(Class::Background, sweeper.pass(from.clone())));
+        let sweeper =
+            Sweeper { tree, view, snapshot, marks, databases, spawner, time_ms, swept_ms: self.swept_ms };
+        self.pass = Some(env.spawner.spawn_join(Class::Background, sweeper.pass(from.clone())));
     }
 
-    fn conclude_pass(&mut self, at: usize, pass: Result<Pass, ReadError>) {
-        let (now, rest_ms) = (self.now.mono, self.options.reap_ms);
-        let estimated_ms = self.estimated_time_ms();
-        let moment = super::moment(&self.options, &self.word, &self.fetched, &self.peers, now, None);
-        let member = &mut self.members[at];
-        let collector = &mut member.collector;
-        collector.pass = None;
+    fn conclude_pass(&mut self, group: &mut Group, env: &Env, pass: Result<Pass, ReadError>) {
+        let (now, rest_ms) = (env.now.mono, env.options.reap_ms);
+        let estimated_ms = env.estimated_time_ms();
+        let moment = env.moment(None);
+        self.pass = None;
         // Client reads and the scrubber report damage.
         let Ok(Pass { batch, saw_elements, fields_due_ms, next }) = pass else {
-            return collector.give_up(now.plus_millis(rest_ms));
+            return self.give_up(now.plus_millis(rest_ms));
         };
-        collector.saw_elements |= saw_elements;
+        self.saw_elements |= saw_elements;
         if let Some(due_ms) = fields_due_ms {
             let wait_ms = (due_ms + 1).saturating_sub(estimated_ms);
             let due = now.plus_millis(wait_ms.min(FIELD_WAIT_MS_MAX));
-            collector.fields_due = Some(collector.fields_due.map_or(due, |other| other.min(due)));
+            self.fields_due = Some(self.fields_due.map_or(due, |other| other.min(due)));
             if wait_ms == 0 {
                 // An idle core's time stands still. Timestamps come with the oracle's time.
-                self.fetched.want(1);
+                env.fetched.want(1);
             }
         }
         if batch.is_empty() {
-            collector.idle_passes += 1;
-            collector.rest = now.plus_millis(REAP_PAUSE_MS);
+            self.idle_passes += 1;
+            self.rest = now.plus_millis(REAP_PAUSE_MS);
         } else {
             let batch = batch.finish(Kind::Maintenance, Origin::default());
             // Without timestamps the same pass is repeated. The attempt has asked for some.
-            let Some(proposed) = member.group.propose_maintenance(batch, &moment) else {
-                collector.rest = now.plus_millis(REAP_PAUSE_MS);
+            let Some(proposed) = group.propose_maintenance(batch, &moment) else {
+                self.rest = now.plus_millis(REAP_PAUSE_MS);
                 return;
             };
-            collector.proposed = proposed;
+            self.proposed = proposed;
         }
         if next.is_none() {
-            let scaled_ms = collector.idle_passes * REAP_PAUSE_MS * COLLECT_REST_FACTOR;
-            collector.rest =
-                now.plus_millis(if collector.saw_elements { rest_ms.max(scaled_ms) } else { rest_ms });
+            let scaled_ms = self.idle_passes * REAP_PAUSE_MS * COLLECT_REST_FACTOR;
+            self.rest = now.plus_millis(if self.saw_elements { rest_ms.max(scaled_ms) } else { rest_ms });
         }
-        collector.position = next;
+        self.position = next;
     }
 }
 

@@ -7,10 +7,11 @@
 use pinion_wal::Mono;
 use pinion_wal::task::{Class, Join};
 
-use super::{Groups, Member};
 use crate::census::Expired;
 use crate::command::operation::keyspace::Reap;
 use crate::command::operation::{Encode, Sequence};
+use crate::group::Group;
+use crate::groups::env::Env;
 use crate::limits::{REAP_PAUSE_MS, REAP_ROWS, REAP_WAIT_MS_MAX, SURVEY_ROWS};
 use crate::{BatchBuilder, Control, Key, Keyspace, Kind, List, Origin, ReadFailure, Timestamp};
 
@@ -28,7 +29,7 @@ const REST_MS_MIN: u64 = 500;
 #[derive(Default)]
 pub(super) struct Sweep {
     /// Expired keys stay until they are overwritten.
-    is_paused: bool,
+    pub is_paused: bool,
     /// Whether the survey is needed even if the replica does not lead.
     pub wants_survey: bool,
     page: Option<Join<Result<Expired, ReadFailure>>>,
@@ -42,80 +43,66 @@ pub(super) struct Sweep {
     has_surveyed: bool,
 }
 
-impl Member {
-    fn needs_survey(&self) -> bool {
-        (self.sweep.wants_survey || self.group.may_propose())
-            && !self.group.machine.apply.census().borrow().is_surveyed()
+impl Sweep {
+    fn needs_survey(&self, group: &Group) -> bool {
+        (self.wants_survey || group.may_propose()) && !group.machine.apply.census().borrow().is_surveyed()
     }
 
     /// The time after which this replica should look for expired keys.
-    fn reap_due_ms(&self) -> Option<u64> {
-        self.group.machine.apply.census().borrow().next_due_ms().filter(|_| self.group.may_propose())
+    fn reap_due_ms(group: &Group) -> Option<u64> {
+        group.machine.apply.census().borrow().next_due_ms().filter(|_| group.may_propose())
     }
 
     /// When the sweep has something to do.
-    pub(super) fn next_sweep(&self, now: Mono, time_ms: u64) -> Option<Mono> {
-        if self.sweep.is_paused {
+    pub(super) fn next_deadline(&self, group: &Group, now: Mono, time_ms: u64) -> Option<Mono> {
+        if self.is_paused {
             return None;
         }
-        if self.sweep.page.is_some() || !self.sweep.unproposed.is_empty() || self.needs_survey() {
-            return Some(self.sweep.rest);
+        if self.page.is_some() || !self.unproposed.is_empty() || self.needs_survey(group) {
+            return Some(self.rest);
         }
-        let due_ms = self.reap_due_ms()?;
+        let due_ms = Self::reap_due_ms(group)?;
         let wait_ms = due_ms.checked_sub(time_ms).map(|wait_ms| wait_ms.min(REAP_WAIT_MS_MAX) + BATCHING_MS);
-        Some(wait_ms.map_or(self.sweep.rest, |wait_ms| now.plus_millis(wait_ms).max(self.sweep.rest)))
-    }
-}
-
-impl Groups {
-    /// Whether what has expired is looked for, and its memory reclaimed. Nobody finds it either way.
-    pub fn set_reaping(&mut self, on: bool) {
-        for at in 0..self.members.len() {
-            self.members[at].sweep.is_paused = !on;
-            self.members[at].collector.is_paused = !on;
-            self.mark(at);
-        }
+        Some(wait_ms.map_or(self.rest, |wait_ms| now.plus_millis(wait_ms).max(self.rest)))
     }
 
     /// Takes the result of the last page, or begins the next one when it is due.
-    pub(super) fn sweep(&mut self, at: usize) {
-        let (now, time_ms, reap_ms) = (self.now.mono, self.time_ms, self.options.reap_ms);
-        if !self.members[at].sweep.unproposed.is_empty() {
-            return self.propose_reaps(at);
+    pub(super) fn run(&mut self, group: &mut Group, env: &Env) {
+        let (now, time_ms, reap_ms) = (env.now.mono, env.time_ms, env.options.reap_ms);
+        if !self.unproposed.is_empty() {
+            return self.propose_reaps(group, env);
         }
-        let estimated_ms = self.estimated_time_ms();
-        let member = &mut self.members[at];
-        if now < member.sweep.rest || member.next_sweep(now, estimated_ms).is_none_or(|due| now < due) {
+        let estimated_ms = env.estimated_time_ms();
+        if now < self.rest || self.next_deadline(group, now, estimated_ms).is_none_or(|due| now < due) {
             return;
         }
-        member.sweep.rest = now.plus_millis(POLL_MS);
-        if let Some(page) = &member.sweep.page {
-            return page.take().into_iter().for_each(|page| self.conclude_page(at, page));
+        self.rest = now.plus_millis(POLL_MS);
+        if let Some(page) = &self.page {
+            return page.take().into_iter().for_each(|page| self.conclude_page(group, env, page));
         }
-        let is_due = member.reap_due_ms().is_some_and(|due_ms| due_ms < time_ms);
-        let surveys = member.needs_survey() && !(is_due && member.sweep.has_surveyed);
-        let Member { group, sweep, .. } = member;
-        sweep.has_surveyed = surveys;
+        let is_due = Self::reap_due_ms(group).is_some_and(|due_ms| due_ms < time_ms);
+        let surveys = self.needs_survey(group) && !(is_due && self.has_surveyed);
+        self.has_surveyed = surveys;
         if surveys {
             let snapshot = group.machine.apply.snapshot(group.machine.apply.published());
             let page = async move { snapshot.survey(SURVEY_ROWS).await.map(|_| Expired::new()) };
-            sweep.page = Some(self.spawner.spawn_join(Class::Background, page));
+            self.page = Some(env.spawner.spawn_join(Class::Background, page));
             return;
         }
         if !is_due {
             // Only the estimate says so. Timestamps come with the oracle's time.
-            self.fetched.want(1);
-            sweep.rest = now.plus_millis(BATCHING_MS);
+            env.fetched.want(1);
+            self.rest = now.plus_millis(BATCHING_MS);
             return;
         }
         // Tombstones take memory, too.
         if !group.machine.apply.tree().room() {
-            sweep.rest = now.plus_millis(reap_ms.min(1_000));
+            self.rest = now.plus_millis(reap_ms.min(1_000));
             return;
         }
         let (time_ms, apply) = (group.read_time(time_ms), &group.machine.apply);
         // The snapshot must have every row that has made a segment due.
-        if apply.is_writing() || group.has_proposed() && apply.published() < sweep.proposed {
+        if apply.is_writing() || group.has_proposed() && apply.published() < self.proposed {
             return;
         }
         let mut census = apply.census().borrow_mut();
@@ -124,48 +111,46 @@ impl Groups {
         let (due, snapshot) =
             (census.take_due(time_ms, REAP_ROWS as usize), apply.snapshot(apply.published()));
         let page = async move { Ok(snapshot.find_expired(due, time_ms, rest_ms, REAP_ROWS as usize).await) };
-        sweep.page = Some(self.spawner.spawn_join(Class::Background, page));
+        self.page = Some(env.spawner.spawn_join(Class::Background, page));
     }
 
-    fn conclude_page(&mut self, at: usize, page: Result<Expired, ReadFailure>) {
-        let now = self.now.mono;
-        let sweep = &mut self.members[at].sweep;
-        sweep.page = None;
+    fn conclude_page(&mut self, group: &mut Group, env: &Env, page: Result<Expired, ReadFailure>) {
+        let now = env.now.mono;
+        self.page = None;
         let Ok(expired) = page else {
-            sweep.rest = now.plus_millis(self.options.reap_ms);
+            self.rest = now.plus_millis(env.options.reap_ms);
             return;
         };
         // A page that finds much is followed by the next one at once.
         if expired.values().map(Vec::len).sum::<usize>() < REAP_ROWS as usize / 4 {
-            sweep.rest = now.plus_millis(REAP_PAUSE_MS);
+            self.rest = now.plus_millis(REAP_PAUSE_MS);
         }
-        sweep.unproposed = expired;
-        self.propose_reaps(at);
+        self.unproposed = expired;
+        self.propose_reaps(group, env);
     }
 
     /// Logs the deletion of the keys that were found. An attempt without a timestamp asks for one.
-    fn propose_reaps(&mut self, at: usize) {
-        while let Some((database, keys)) = self.members[at].sweep.unproposed.pop_first() {
+    fn propose_reaps(&mut self, group: &mut Group, env: &Env) {
+        while let Some((database, keys)) = self.unproposed.pop_first() {
             // After a change of leader, the keys are found again.
-            if !self.members[at].group.may_propose() {
+            if !group.may_propose() {
                 continue;
             }
-            let is_proposed = self.propose_reap(at, database, &keys);
-            let Member { group, sweep, .. } = &mut self.members[at];
+            let is_proposed = Self::propose_reap(group, env, database, &keys);
             if !is_proposed {
-                sweep.unproposed.insert(database, keys);
-                sweep.rest = self.now.mono.plus_millis(REAP_PAUSE_MS);
+                self.unproposed.insert(database, keys);
+                self.rest = env.now.mono.plus_millis(REAP_PAUSE_MS);
                 return;
             }
-            sweep.proposed = group.proposed_to();
+            self.proposed = group.proposed_to();
             // The safe point must pass the tombstones.
             group.put_back_written(true);
         }
     }
 
-    fn propose_reap(&mut self, at: usize, database: u8, keys: &[Vec<u8>]) -> bool {
+    fn propose_reap(group: &mut Group, env: &Env, database: u8, keys: &[Vec<u8>]) -> bool {
         // If the database is swapped meanwhile, the entry only deletes other expired keys.
-        let database = self.members[at].group.machine.apply.state().databases.number_of(database);
+        let database = group.machine.apply.state().databases.number_of(database);
         let mut batch = BatchBuilder::default().in_keyspace(Keyspace::of_database(database));
         let kind = if database == 0 {
             // This form needs no feature level.
@@ -178,8 +163,7 @@ impl Groups {
             batch.push_operation(reap.encode().as_operation());
             Kind::Maintenance
         };
-        let moment =
-            super::moment(&self.options, &self.word, &self.fetched, &self.peers, self.now.mono, None);
-        self.members[at].group.propose_maintenance(batch.finish(kind, Origin::default()), &moment).is_some()
+        let moment = env.moment(None);
+        group.propose_maintenance(batch.finish(kind, Origin::default()), &moment).is_some()
     }
 }

@@ -1,0 +1,58 @@
+//! What a replica tells its node about the leader of its group.
+
+use super::Group;
+use crate::limits::MEMBERS_MAX;
+use crate::{NodeId, ReplicaId, Term};
+
+/// Who leads a group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Led {
+    /// The node, if one is known.
+    pub by: Option<NodeId>,
+    /// The term in which it does.
+    pub term: Term,
+    /// How many other nodes have what it acknowledges, at least.
+    pub copies: usize,
+    /// The nodes that vote; the other places have 0.
+    pub voters: [u64; MEMBERS_MAX],
+    /// Whether a majority of these is all that the group needs: they are known, and it is not on its way to others.
+    pub is_settled: bool,
+    /// The nodes that an operator has made learners of this group; the other places have 0.
+    pub learners: [u64; MEMBERS_MAX],
+}
+
+impl Group {
+    /// Who leads it, as far as this replica knows.
+    pub fn led(&self) -> Led {
+        let (by, term) = match (&self.outside, &self.overheard) {
+            (Some(notice), _) => (Some(notice.from), notice.term),
+            (None, Some((led, _))) => return *led,
+            (None, None) => (self.node.leader().filter(|_| !self.state.is_stopped()), self.node.term()),
+        };
+        let configuration = self.known_configuration();
+        let voters =
+            std::array::from_fn(|place| configuration.voters.get(place).map_or(0, |voter| voter.node().0));
+        let mut kept = configuration
+            .placement
+            .iter()
+            .flat_map(|goal| &goal.learners)
+            .filter(|it| configuration.has(**it));
+        let learners = std::array::from_fn(|_| kept.next().map_or(0, |learner| learner.node().0));
+        // The configuration may have gone with the rows.
+        let copies =
+            if self.state.lacks_rows() && !self.state.is_vacated() { 0 } else { configuration.copies() };
+        Led {
+            by: by.map(ReplicaId::node),
+            term,
+            copies,
+            voters,
+            is_settled: configuration.outgoing.is_empty(),
+            learners,
+        }
+    }
+
+    /// The newest configuration that this member has heard of.
+    pub(crate) fn known_configuration(&self) -> &crate::Configuration {
+        self.outside.as_ref().map_or(&self.configuration, |notice| &notice.configuration)
+    }
+}

@@ -1,0 +1,42 @@
+//! When a replica that was removed from its group may delete its rows.
+
+use super::Group;
+use crate::LogIndex;
+use crate::consensus::peer::Notice;
+use crate::consensus::storage::LogPoint;
+
+impl Group {
+    /// Whether it has rows or entries of the group.
+    fn has_something(&self) -> bool {
+        let flushed =
+            if self.state.is_vacated() { self.machine.apply.tree().flushed_index() } else { LogIndex(0) };
+        self.node.last().index > flushed
+    }
+
+    /// Whether it has a lasting notice, and will never be needed as a leader. It then runs no timer for the group.
+    pub fn is_informed(&self) -> bool {
+        self.outside.as_ref().is_some_and(|notice| notice.is_lasting)
+            && (self.state.is_stopped() || !self.has_something())
+    }
+
+    /// The notice by which its rows and entries may go, if it has any.
+    pub fn may_hollow_out(&self) -> Option<&Notice> {
+        let (notice, last) = (self.outside.as_deref()?, self.node.last());
+        let flushed = self.machine.apply.tree().flushed_index();
+        let is_covered = (notice.kept.term, notice.kept.index) >= (last.term, last.index)
+            && notice.kept.index >= self.node.committed();
+        let may_change = !self.state.is_stopped() && !self.node.is_leader() && notice.kept.index > flushed;
+        (self.has_something() && is_covered && may_change).then_some(notice)
+    }
+
+    /// Of a leader: see [`Notice::kept`].
+    pub fn kept(&self) -> Option<LogPoint> {
+        let Self { node, configuration, .. } = self;
+        let mut index = node.committed().min(node.stable());
+        for voter in configuration.others(node.replica()) {
+            index = index.min(node.confirmed_by(voter).filter(|_| self.has_rows(voter))?);
+        }
+        let is_in_force = configuration.is_settled() && index >= configuration.index && node.takes_changes();
+        (is_in_force && node.term_of(index)? == node.term()).then(|| LogPoint { index, term: node.term() })
+    }
+}

@@ -1,0 +1,151 @@
+//! Keeps the memtables and the log of a core within their budgets, and passes on requests to free space.
+
+use super::{Groups, Member};
+use crate::consensus::storage::LogPoint;
+
+/// Below so many bytes a memtable is too small for a table, which costs three syncs and a part in a compaction.
+const SMALL_BYTES: u64 = 256 << 10;
+
+/// Copies for the sake of such memtables take about this part of the log at most.
+const REWRITTEN_PART: u64 = 8;
+
+impl Member {
+    /// Up to where tables hold what the log was not told yet that they do. A replica that is behind may still ask for what is kept for
+    /// it.
+    pub(super) fn truncatable(&self) -> Option<LogPoint> {
+        let tree = self.group.machine.apply.tree();
+        if tree.flushed_index() <= self.group.log.flushed || self.group.state.is_installing() {
+            return None;
+        }
+        let (flushed, kept) = (tree.flushed(), self.group.node.prev());
+        let first = if kept.index < flushed.index {
+            kept
+        } else {
+            LogPoint { index: flushed.index, term: flushed.term }
+        };
+        (first.index > self.group.log.flushed).then_some(first)
+    }
+}
+
+impl Groups {
+    /// Asks every group to flush its memtable, at its next entry boundary.
+    pub fn flush(&mut self) {
+        for at in 0..self.members.len() {
+            self.members[at].group.flushes_again = self.members[at].group.is_sealing();
+            self.env.request_seal(&mut self.members[at].group);
+        }
+    }
+
+    /// Whether expired keys and deleted collections are reclaimed. Reads never find them either way.
+    pub fn set_reaping(&mut self, on: bool) {
+        for Member { group, reclamation, .. } in &mut self.members {
+            reclamation.pause(!on);
+            self.env.mark(group);
+        }
+    }
+
+    /// Makes every replica of this core flush its memtable and compact its whole tree, in the background.
+    pub fn compact(&mut self) {
+        for Member { group, reclamation, .. } in &mut self.members {
+            reclamation.request_compaction(group, &mut self.env);
+        }
+    }
+
+    /// The replicas of this core that are preparing or running a full compaction.
+    #[must_use]
+    pub fn groups_compacting(&self) -> usize {
+        self.members.iter().filter(|member| member.reclamation.is_compacting(&member.group)).count()
+    }
+
+    /// Seals memtables that are large or hold the log back, and tells the log what the tables hold.
+    pub(super) fn oversee_space(&mut self) {
+        for number in 0..self.env.attention.busy.len() {
+            let at = self.env.attention.busy.get(number);
+            let member = &mut self.members[at];
+            if member.group.state.is_installing() {
+                continue;
+            }
+            if let Some(LogPoint { index, term }) = member.truncatable() {
+                member.group.log.flushed = index;
+                self.env.wal.append_first(member.group.id, index.next(), term);
+            }
+            let withholds_space =
+                !member.group.state.is_stopped() && member.group.machine.apply.follow_flushes();
+            let tree = member.group.machine.apply.tree();
+            if !member.group.is_sealing()
+                && (std::mem::take(&mut member.group.flushes_again) || tree.should_seal() || withholds_space)
+            {
+                self.env.request_seal(&mut self.members[at].group);
+            }
+        }
+        self.seal_the_largest();
+        self.free_the_oldest_segment();
+    }
+
+    /// When the log has grown beyond what it may keep.
+    fn free_the_oldest_segment(&mut self) {
+        if let Some((id, error)) = self.env.wal.take_rewrite_error() {
+            self.env.say(format!(
+                "entries of group {id} cannot be read from the log: {error}; it grows until tables have them; check the disk"
+            ));
+        }
+        let holders = self.env.wal.needs_truncation();
+        let mut stuck = !holders.is_empty();
+        for group in holders {
+            let Some(at) = self.position_of(group) else { continue };
+            if self.keeps_for_snapshot(at) || self.drop_oldest_evicted(at) {
+                stuck = false;
+                continue;
+            }
+            let member = &self.members[at];
+            // What tables hold already stays for a replica that is behind: another flush would not free it.
+            let frees = member.group.machine.apply.tree().flushed_index() <= member.group.log.flushed;
+            if !member.group.state.is_stopped() && frees && !member.group.machine.apply.is_held() {
+                stuck = false;
+                if self.is_worth_rewriting(at) {
+                    self.env.wal.rewrite(group);
+                } else {
+                    self.env.wal.cancel_rewrite(group);
+                    self.env.request_seal(&mut self.members[at].group);
+                }
+            }
+        }
+        // Who does not apply does not truncate: its entries are copied out of the oldest segment. That fills one segment at
+        // most, and one that others filled must have come before: however much it holds, copying never feeds itself.
+        let started = self.env.wal.metrics().segments_started;
+        if stuck && started >= self.rewrote_at + 2 {
+            self.rewrote_at = started;
+            self.env.wal.rewrite_oldest();
+        }
+    }
+
+    /// Whether a group that holds the oldest segment has so few rows that its entries are better copied forward than made a tiny table.
+    /// It is flushed all the same once its copies have cost as much, or when the log has gone on by a segment meanwhile.
+    fn is_worth_rewriting(&self, at: usize) -> bool {
+        let (member, wal) = (&self.members[at], &self.env.options.wal);
+        let share_bytes = wal.retained_bytes_max / REWRITTEN_PART / self.members.len() as u64;
+        let row_bytes = member.group.machine.apply.tree().active_bytes() as u64;
+        let cost_bytes = row_bytes.max(self.env.wal.rewrite_cost_bytes(member.group.id));
+        row_bytes > 0
+            && cost_bytes <= share_bytes.min(SMALL_BYTES)
+            && !member.group.is_sealing()
+            && self.env.wal.writable().is_ok()
+            && self.env.wal.retained_bytes() <= wal.retained_bytes_max + wal.segment_bytes
+    }
+
+    /// Seals the largest active memtable while those that are not on their way to tables take half of the budget: the
+    /// other half is for what is on its way, and for what comes meanwhile.
+    fn seal_the_largest(&mut self) {
+        let half = self.env.engine.memtable_bytes_max() / 2;
+        if self.env.engine.memtable_bytes() < half {
+            return;
+        }
+        let grow = self.members.iter().enumerate().filter(|(_, member)| !member.group.is_sealing());
+        let sizes = grow.map(|(at, member)| (member.group.machine.apply.tree().active_bytes(), at));
+        let (sum, largest) =
+            sizes.fold((0, (0, 0)), |(sum, largest), size| (sum + size.0, largest.max(size)));
+        if sum >= half {
+            self.env.request_seal(&mut self.members[largest.1].group);
+        }
+    }
+}
