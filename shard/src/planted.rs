@@ -1,4 +1,4 @@
-//! Bugs planted on purpose in this crate, by name; see `pinion_wal::planted` for how they are chosen.
+//! Bugs planted on purpose in this crate and in `pinion-state`, by name; see `pinion_wal::planted` for how they are chosen.
 //!
 //! | name | what goes wrong |
 //! |---|---|
@@ -83,7 +83,6 @@ mod tests {
                 "oracle-forgets-the-ceiling",
                 &["clock::oracle::tests::a_new_oracle_starts_above_every_earlier_ceiling"][..],
             ),
-            ("stale-key-count", &["apply::tests::census::counts_are_exact_and_every_expired_key_is_found"]),
             (
                 "term-not-restored",
                 &["consensus::node::tests::a_restart_continues_behind_the_log_and_raises_the_term"],
@@ -103,23 +102,6 @@ mod tests {
                     "clock::tests::threads_share_the_word",
                 ],
             ),
-            ("missed-wake-of-a-fetch", &["apply::tests::a_row_that_was_read_asks_for_a_run"]),
-            (
-                "watch-ignored",
-                &["apply::tests::operations::exec_fails_exactly_when_a_watched_key_has_changed"],
-            ),
-            (
-                "garbage-released-before-flush",
-                &["apply::tests::operations::a_replayed_exec_sees_the_tombstone_that_the_first_run_saw"],
-            ),
-            ("key-written-twice", &["apply::tests::one_command_writes_a_key_once"]),
-            (
-                "expiry-ignores-the-given-time",
-                &[
-                    "encoding::row::tests::expiry_is_judged_by_the_given_time",
-                    "apply::tests::expiry_follows_the_time_of_the_batch",
-                ],
-            ),
             (
                 "lease-without-end",
                 &["simulation::cluster::tests::a_leader_that_stood_still_answers_nothing_old"],
@@ -137,19 +119,8 @@ mod tests {
                 "left-over-timestamps-used",
                 &["clock::fetched::tests::a_range_serves_what_came_before_it_was_asked_for"],
             ),
-            (
-                "lagging-learner-promoted",
-                &["membership::configuration::tests::a_learner_that_lags_is_not_promoted"],
-            ),
             ("two-changes-at-a-time", &["consensus::node::tests::one_change_is_under_way_at_a_time"]),
             ("lease-across-a-pause", &["consensus::lease::tests::a_lease_counts_from_the_sending"]),
-            (
-                "ownership-unchecked",
-                &[
-                    "apply::tests::ownership_is_checked_at_apply",
-                    "replicated::tests::ownership_follows_the_newest_version",
-                ],
-            ),
         ] {
             assert_caught(bug, tests);
         }

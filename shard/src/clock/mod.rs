@@ -20,7 +20,7 @@ mod tests;
 mod walls;
 mod word;
 
-pub use crate::now::Now;
+pub use crate::Now;
 pub(crate) use fetched::Fetched;
 pub(crate) use offset::{Gauge, shift_to};
 pub use offset::{OFFSET_MS_MAX, OFFSET_REMEDY, describe_offset};

@@ -25,13 +25,12 @@ use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType
 use raft::{CAMPAIGN_TRANSFER, Config, ProgressState, RawNode, StateRole};
 
 use crate::consensus::storage::{EntryCache, LogPoint};
-use crate::ids::ReplicaId;
 use crate::limits::{
     ELECTION_TICKS, ENTRY_BYTES_MAX, HAND_OVER_ENTRIES_MAX, HEARTBEAT_TICKS, MEMBERS_MAX, RANK_TICKS, RANKS,
     READY_COMMITTED_BYTES_MAX, STUCK_TICKS,
 };
 use crate::membership::configuration::changes;
-use crate::planted;
+use crate::{ReplicaId, planted};
 
 pub use checks::Misuse;
 use tail::Tail;

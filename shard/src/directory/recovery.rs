@@ -48,13 +48,13 @@ use pinion_wal::{LogId, Recovered, Ticks, Wal};
 
 use crate::apply::{Halt, State, StateError};
 use crate::catalog::{Catalog, Checkpoint};
-pub use crate::layout::file::MARKER;
 use crate::layout::{self, Layout, LayoutError};
 use crate::membership::members::{Level, Members};
 use crate::{CoreId, GroupId, LogIndex, NodeId};
 pub(crate) use forecast::fits_ranges;
 use forecast::{Course, Forecast};
 use owners::Assignment;
+pub use pinion_state::layout::MARKER;
 use replica::Replica;
 pub use restore::Restore;
 pub use rewrite::recover;

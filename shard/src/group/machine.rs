@@ -8,8 +8,7 @@ use pinion_wal::task::{Class, Spawner};
 
 use crate::apply::Apply;
 use crate::consensus::storage::LogPoint;
-use crate::reply::OwnedReply;
-use crate::{Prepared, Replies, Reply, ReplyError, ReplyTo, Timestamp, planted};
+use crate::{OwnedReply, Prepared, Replies, Reply, ReplyError, ReplyTo, Timestamp, planted};
 
 /// Answers of reads that awaited the disk, to be given out in the next turn.
 #[derive(Clone, Default)]

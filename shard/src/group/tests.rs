@@ -13,9 +13,9 @@ use crate::apply::{Apply, Lanes};
 use crate::clock::{Anchor, Grant, Rate};
 use crate::consensus::node::Start;
 use crate::consensus::storage::LogPoint;
-use crate::reply::OwnedReply;
 use crate::{
-    BatchBuilder, Command, Committed, Configuration, Control, Expire, Key, Kind, Origin, Read, SetWhen, Stamp,
+    BatchBuilder, Command, Committed, Configuration, Control, Expire, Key, Kind, Origin, OwnedReply, Read,
+    SetWhen, Stamp,
 };
 
 struct Still;

@@ -20,10 +20,6 @@ use pinion_wal::task::{Class, Join, Spawner};
 
 use super::Groups;
 use crate::apply::{DatabaseMap, FlushMarks};
-use crate::command::operation::hash::{Deadlines, HReap};
-use crate::command::operation::reclaim::Reclaim;
-use crate::command::operation::stream::{GARBAGE_ROW, XSweep};
-use crate::command::operation::{Encode, Sequence};
 use crate::encoding::key::{REDIS_KEYSPACE, RowKind, decode_element, element_prefix, prefix_end};
 use crate::group::Group;
 use crate::limits::{
@@ -31,6 +27,10 @@ use crate::limits::{
     REAP_PAUSE_MS,
 };
 use crate::membership::members::Level;
+use crate::operation::hash::{Deadlines, HReap};
+use crate::operation::reclaim::Reclaim;
+use crate::operation::stream::{GARBAGE_ROW, XSweep};
+use crate::operation::{Encode, Sequence};
 use crate::{BatchBuilder, Key, Keyspace, Kind, Origin, Row, Timestamp, ValueType};
 
 /// How often the collector looks whether its pass or its proposal has finished, in milliseconds.

@@ -9,9 +9,9 @@ use pinion_wal::task::{Class, Join};
 
 use super::{Groups, Member};
 use crate::census::Expired;
-use crate::command::operation::keyspace::Reap;
-use crate::command::operation::{Encode, Sequence};
 use crate::limits::{REAP_PAUSE_MS, REAP_ROWS, REAP_WAIT_MS_MAX, SURVEY_ROWS};
+use crate::operation::keyspace::Reap;
+use crate::operation::{Encode, Sequence};
 use crate::{BatchBuilder, Control, Key, Keyspace, Kind, List, Origin, ReadFailure, Timestamp};
 
 /// How often the sweep looks whether its page or its proposal has finished, in milliseconds.

@@ -1,9 +1,9 @@
-//! Checks that each part of the crate depends only on the parts below it.
+//! Checks that each part of this crate and of `pinion-state` depends only on the parts below it.
 
 use pinion_wal::layers::Sources;
 
-/// The parts, lowest first.
-const ORDER: &[&str] = &[
+/// The parts of `pinion-state`, lowest first.
+const STATE: &[&str] = &[
     "planted",
     "ids",
     "slot",
@@ -21,6 +21,12 @@ const ORDER: &[&str] = &[
     "transaction",
     "snapshot",
     "apply",
+];
+
+/// The parts of this crate, lowest first.
+const SHARD: &[&str] = &[
+    "planted",
+    "limits",
     "clock",
     "traffic",
     "scheduler",
@@ -32,8 +38,17 @@ const ORDER: &[&str] = &[
     "simulation",
 ];
 
-#[test]
-fn parts_depend_only_on_lower_parts() {
-    let found = Sources::read(env!("CARGO_MANIFEST_DIR")).strict_violations(ORDER);
+fn assert_layered(package: &str, order: &[&str]) {
+    let found = Sources::read(package).strict_violations(order);
     assert!(found.is_empty(), "move the item to a lower part, or pass it in:\n{}", found.join("\n"));
+}
+
+#[test]
+fn parts_of_the_state_machine_depend_only_on_lower_parts() {
+    assert_layered(concat!(env!("CARGO_MANIFEST_DIR"), "/state"), STATE);
+}
+
+#[test]
+fn parts_of_the_shard_depend_only_on_lower_parts() {
+    assert_layered(env!("CARGO_MANIFEST_DIR"), SHARD);
 }

@@ -1,0 +1,275 @@
+//! Reads at a timestamp: straight from memory when it has the rows, else as a task that awaits the disk.
+//!
+//! A read judges expiry by the time it is given and sees the last FLUSHALL at or below its timestamp. What it sees is what
+//! was published at that timestamp; rows above it, of commands in flight, are invisible. Before it waits, it pins all that it
+//! will look at: the versions that it sees are dropped once the safe point has passed it, and FLUSHALL drops tables at once.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use pinion_lsm::{Get, Probe};
+
+use super::{Apply, Prefetch, live};
+use crate::command::execute::Env;
+use crate::command::operation::Program;
+use crate::command::read::{Page, tell_one};
+use crate::command::tx::{self, Interrupt, Tx};
+use crate::encoding::part::{array_items, reply_of};
+use crate::limits::{EXEC_LEVEL, READ_TASK_BYTES_MAX};
+use crate::{
+    Keyspace, OwnedReply, Read, ReadFailure, Replies, Reply, ReplyError, ReplyTo, Timestamp, TypeFilter,
+};
+
+/// A read whose key is encoded and whose memory is asked for. Prepare all reads of a turn, touch all until
+/// none wants more, then answer all.
+pub struct Prepared<'a> {
+    read: Read<'a>,
+    database: u8,
+    prefetch: Option<Prefetch<'a>>,
+    #[doc(hidden)]
+    pub epoch: u64,
+}
+
+impl<'a> Prepared<'a> {
+    /// The read, without its database.
+    #[must_use]
+    pub const fn read(&self) -> &Read<'a> {
+        &self.read
+    }
+
+    #[doc(hidden)]
+    pub const fn database(&self) -> u8 {
+        self.database
+    }
+
+    /// Lets the group answer it only in this epoch.
+    pub const fn expect_epoch(&mut self, epoch: u64) {
+        self.epoch = epoch;
+    }
+
+    /// The read as it was given to [`Apply::prepare`].
+    #[doc(hidden)]
+    pub fn whole<'b>(&'b self, buffer: &'b mut Vec<u8>) -> Read<'b> {
+        if self.database == 0 { self.read } else { self.read.in_database(self.database, buffer) }
+    }
+}
+
+/// A read that awaits the disk. Spawn it as work of clients and deliver what it answers; a failure is
+/// [`ReplyError::Corrupt`] to the client.
+#[must_use = "the client waits for the answer"]
+pub struct PendingRead(Pin<Box<dyn Future<Output = Result<OwnedReply, ReadFailure>>>>);
+
+impl PendingRead {
+    fn new(read: impl Future<Output = Result<OwnedReply, ReadFailure>> + 'static) -> Self {
+        Self(Box::pin(read))
+    }
+
+    fn failed(error: impl Into<ReadFailure>) -> Self {
+        Self::new(std::future::ready(Err(error.into())))
+    }
+
+    /// A read that runs in a transaction context.
+    fn transaction(tx: Tx, read: &Read<'_>) -> Self {
+        let mut archive = Vec::new();
+        read.archive(&mut archive);
+        Self::new(async move {
+            let read = Read::open(&archive).expect("it was just archived");
+            match tx.run(Program::Read(read)).await {
+                Ok(outcome) => Ok(owned_reply(&read, outcome.reply)),
+                Err(Interrupt::Failed(failure)) => Err(failure),
+                Err(other) => unreachable!("{other:?} in the task of a read"),
+            }
+        })
+    }
+
+    /// A read of one key, whose row the disk has.
+    fn one(apply: &Apply, floor: Timestamp, time_ms: u64, read: &Read<'_>, probe: Probe) -> Self {
+        let (tree, lookups) = (apply.tree().clone(), apply.lookups().clone());
+        let mut archive = Vec::new();
+        read.archive(&mut archive);
+        Self::new(async move {
+            let read = Read::open(&archive).expect("it was just archived");
+            let found = tree.read(probe).await?;
+            let row = match &found {
+                Some((at, cell)) => live(*at, cell.borrow(), floor, time_ms)?,
+                None => None,
+            };
+            lookups.note(row.is_some());
+            Ok(tell_one(&read, row, time_ms, |answer| OwnedReply::from(answer)))
+        })
+    }
+}
+
+impl Future for PendingRead {
+    type Output = Result<OwnedReply, ReadFailure>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.as_mut().poll(cx)
+    }
+}
+
+impl Apply {
+    /// Encodes the key of a read and asks for the first memory it will look at.
+    #[inline]
+    pub fn prepare<'a>(&self, read: Read<'a>) -> Prepared<'a> {
+        let (database, read) = read.split_database();
+        let keyspace = self.state().databases.stored(Keyspace::of_database(database));
+        let prefetch = match read {
+            // EXPIRETIME needs the time shift, which only a transaction context has.
+            Read::Ttl { absolute: true, .. } => None,
+            Read::Operation { operation } => Prefetch::of_operation(self.tree(), keyspace, operation),
+            _ => read.single_key().map(|key| Prefetch::of_key(self.tree(), keyspace, &key)),
+        };
+        Prepared { read, database, prefetch, epoch: 0 }
+    }
+
+    /// Asks for the next memory that a read will look at; answers whether it will look at more.
+    #[inline]
+    pub fn touch(&self, prepared: &mut Prepared<'_>) -> bool {
+        prepared.prefetch.as_mut().is_some_and(|prefetch| prefetch.advance(self.tree()))
+    }
+
+    /// Answers a read at `at`, judging expiry by `time_ms`; or gives it back as a future when the disk must be asked.
+    ///
+    /// `at` must not lie above [`Apply::published`], nor below the safe point.
+    #[inline]
+    pub fn read(
+        &self,
+        prepared: &Prepared<'_>,
+        at: Timestamp,
+        time_ms: u64,
+        to: ReplyTo,
+        out: &mut impl Replies,
+    ) -> Option<PendingRead> {
+        debug_assert!(at <= self.published() && at >= self.state().safe_point);
+        if let (Some(Prefetch { place, .. }), Some(key)) = (&prepared.prefetch, prepared.read.single_key()) {
+            if !self.state().owns(key.slot()) {
+                out.reply(to, Reply::Error(ReplyError::Moved { slot: key.slot().0 }));
+                return None;
+            }
+            let floor = self.state().marks().floor(place.database(), key.slot(), at);
+            let mut failed = None;
+            let got = self.tree().get(&place.row, place.hash, at, |version, cell| {
+                match live(version, cell, floor, time_ms) {
+                    Ok(row) => {
+                        self.lookups().note(row.is_some());
+                        tell_one(&prepared.read, row, time_ms, |answer| out.reply(to, answer));
+                    }
+                    Err(error) => failed = Some(error),
+                }
+            });
+            match (got, failed) {
+                (Get::Found(()), None) => return None,
+                (Get::Absent, _) => {
+                    self.lookups().note(false);
+                    tell_one(&prepared.read, None, time_ms, |answer| out.reply(to, answer));
+                    return None;
+                }
+                (_, Some(error)) => {
+                    return Some(PendingRead::failed(error));
+                }
+                (Get::OnDisk(probe), None) => {
+                    return Some(PendingRead::one(self, floor, time_ms, &prepared.read, probe));
+                }
+            }
+        }
+        self.read_rows(prepared, at, time_ms, to, out)
+    }
+
+    /// Answers a read that looks at more than one row.
+    #[inline(never)]
+    fn read_rows(
+        &self,
+        prepared: &Prepared<'_>,
+        at: Timestamp,
+        time_ms: u64,
+        to: ReplyTo,
+        out: &mut impl Replies,
+    ) -> Option<PendingRead> {
+        let database = self.state().databases.id_of(prepared.database);
+        let page = |cursor| Page::new(self.snapshot(at), database, cursor, time_ms);
+        match prepared.read {
+            Read::Scan { cursor, count, pattern, kind } => {
+                let (page, pattern) = (page(cursor), pattern.to_vec());
+                Some(PendingRead::new(async move { page.scan(count, &pattern, kind).await }))
+            }
+            Read::DbSize { cursor, count } => Some(PendingRead::new(page(cursor).count(count))),
+            Read::InSlot { slot, cursor, count, keys: true } => {
+                Some(PendingRead::new(page(cursor).until_end_of(slot).scan(count, b"", TypeFilter::Any)))
+            }
+            Read::InSlot { slot, cursor, count, keys: false } => {
+                Some(PendingRead::new(page(cursor).until_end_of(slot).count(count)))
+            }
+            Read::Copies => {
+                // Rows know of no replica.
+                out.reply(to, Reply::Nil);
+                None
+            }
+            Read::Operation { operation }
+                if operation.is_snapshot_read()
+                    && let Some(message) = operation.transaction_message() =>
+            {
+                let answer = &mut |reply: Reply<'_>| out.reply(to, reply);
+                crate::snapshot::serve(self.state(), self.tree(), self.spawner(), message, answer)
+                    .map(PendingRead::new)
+            }
+            _ => self.transact(prepared, at, time_ms, to, out),
+        }
+    }
+
+    /// Runs a read in a transaction context: on the stack if it can, else as a task.
+    fn transact(
+        &self,
+        Prepared { read, database, .. }: &Prepared<'_>,
+        at: Timestamp,
+        time_ms: u64,
+        to: ReplyTo,
+        out: &mut impl Replies,
+    ) -> Option<PendingRead> {
+        let program = Program::Read(*read);
+        if let Some(redirect) = self.redirect(&program) {
+            out.reply(to, redirect);
+            return None;
+        }
+        let time_shift_ms = self.state().time_shift_ms();
+        let env =
+            Env { at, time_ms, time_shift_ms, keyspace: Keyspace::of_database(*database), level: EXEC_LEVEL };
+        self.lookups().transactions.update(|count| count + 1);
+        let seed = at.0 ^ self.lookups().transactions.get().rotate_left(32);
+        let context = || tx::Context { is_logged: false, seed, ..self.context(&env) };
+        match Tx::run_now(self.tree(), context(), None, program) {
+            Ok(outcome) => match flat_items(read, &outcome.reply) {
+                Some((count, items)) => {
+                    std::iter::once(Reply::Array(count)).chain(items).for_each(|item| out.reply(to, item))
+                }
+                None => out.reply(to, reply_of(&outcome.reply)),
+            },
+            Err(Interrupt::Failed(failure)) => return Some(PendingRead::failed(failure)),
+            Err(_) => {
+                let reservation = self.lookups().read_pool.reserve(READ_TASK_BYTES_MAX);
+                return Some(PendingRead::transaction(
+                    Tx::pinned(self.tree(), context(), Some(reservation)),
+                    read,
+                ));
+            }
+        }
+        None
+    }
+}
+
+/// The items of a reply that is delivered item by item. That is how MGET replies, so that the
+/// client's core can merge the replies of several groups.
+fn flat_items<'r>(read: &Read<'_>, reply: &'r [u8]) -> Option<(u32, impl Iterator<Item = Reply<'r>>)> {
+    let Read::MGet { keys } = read else { return None };
+    Some((keys.len() as u32, array_items(reply)?))
+}
+
+fn owned_reply(read: &Read<'_>, reply: Vec<u8>) -> OwnedReply {
+    if let Some((_, items)) = flat_items(read, &reply) {
+        return OwnedReply::Array(items.map(OwnedReply::from).collect());
+    }
+    match reply_of(&reply) {
+        Reply::Nested(_) => OwnedReply::Nested(reply),
+        scalar => scalar.into(),
+    }
+}

@@ -1,0 +1,147 @@
+//! The macros that turn declarations of operations into their codec and dispatch.
+
+/// Declares the operations of one family.
+///
+/// Each line gives the access (`read` or `write`), the number within the family, the arguments and
+/// the function that executes the operation. Numbers and argument lists are stored in logs, so
+/// they must never change once they are released.
+macro_rules! operations {
+    (@writes read) => { false };
+    (@writes write) => { true };
+    (
+        family $family:literal;
+        $(
+            $(#[$doc:meta])*
+            $access:ident $number:literal $name:ident { $($field:ident: $type:ty),* $(,)? } => $run:path;
+        )*
+    ) => {
+        $(
+            $(#[$doc])*
+            #[derive(Clone, Copy, Debug)]
+            #[allow(missing_docs, reason = "the comment of the operation describes its arguments")]
+            pub struct $name<'a> {
+                $(pub $field: $type,)*
+            }
+
+            impl $name<'_> {
+                pub(crate) const OPCODE: [u8; 2] = [$family, $number];
+            }
+
+            impl $crate::command::operation::Encode for $name<'_> {
+                fn encode_into(&self, out: &mut Vec<u8>) {
+                    out.extend_from_slice(&Self::OPCODE);
+                    $($crate::command::operation::Argument::put(&self.$field, out);)*
+                }
+            }
+        )*
+
+        pub(super) const FAMILY: u8 = $family;
+
+        /// A decoded operation of this family.
+        #[derive(Clone, Copy, Debug)]
+        #[allow(clippy::enum_variant_names, reason = "operations are named after their commands")]
+        #[doc(hidden)]
+        pub enum Decoded<'a> {
+            $($name($name<'a>),)*
+        }
+
+        impl<'a> Decoded<'a> {
+            pub fn take(number: u8, input: &mut &'a [u8]) -> Result<Self, $crate::Malformed> {
+                match number {
+                    $($number => Ok(Self::$name($name {
+                        $($field: $crate::command::operation::Argument::take(input)?,)*
+                    })),)*
+                    _ => Err($crate::Malformed),
+                }
+            }
+
+            /// Checks an operation like `take`, without hashing its keys.
+            pub fn skip(number: u8, input: &mut &'a [u8]) -> Result<(), $crate::Malformed> {
+                match number {
+                    $($number => {
+                        $(<$type as $crate::command::operation::Argument>::skip(input)?;)*
+                        Ok(())
+                    })*
+                    _ => Err($crate::Malformed),
+                }
+            }
+
+            pub const fn writes(number: u8) -> bool {
+                $((number == $number && operations!(@writes $access)) ||)* false
+            }
+
+            /// Decodes the arguments one by one, and passes their pieces to `each`.
+            pub fn visit(
+                number: u8,
+                input: &mut &'a [u8],
+                each: &mut dyn FnMut($crate::command::operation::Piece<'a>),
+            ) -> Result<(), $crate::Malformed> {
+                use $crate::command::operation::{Argument, Piece};
+                match number {
+                    $($number => {
+                        each(Piece::Name(stringify!($name)));
+                        $(Argument::visit(&<$type as Argument>::take(input)?, each);)*
+                        Ok(())
+                    })*
+                    _ => Err($crate::Malformed),
+                }
+            }
+
+            pub(crate) async fn run(self, tx: &mut $crate::command::tx::Tx) -> $crate::command::tx::Done {
+                match self {
+                    $(Self::$name(arguments) => $run(tx, arguments).await,)*
+                }
+            }
+        }
+    };
+}
+
+/// Declares `Step`, a decoded operation of any of these families.
+macro_rules! families {
+    ($($variant:ident: $module:ident),* $(,)?) => {
+        #[derive(Clone, Copy, Debug)]
+        enum Step<'a> {
+            $($variant($module::Decoded<'a>),)*
+        }
+
+        impl<'a> Step<'a> {
+            fn take([family, number]: [u8; 2], input: &mut &'a [u8]) -> Result<Self, Malformed> {
+                match family {
+                    $($module::FAMILY => $module::Decoded::take(number, input).map(Self::$variant),)*
+                    _ => Err(Malformed),
+                }
+            }
+
+            fn skip([family, number]: [u8; 2], input: &mut &'a [u8]) -> Result<(), Malformed> {
+                match family {
+                    $($module::FAMILY => $module::Decoded::skip(number, input),)*
+                    _ => Err(Malformed),
+                }
+            }
+
+            const fn writes([family, number]: [u8; 2]) -> bool {
+                match family {
+                    $($module::FAMILY => $module::Decoded::writes(number),)*
+                    _ => false,
+                }
+            }
+
+            fn visit(
+                [family, number]: [u8; 2],
+                input: &mut &'a [u8],
+                each: &mut dyn FnMut(Piece<'a>),
+            ) -> Result<(), Malformed> {
+                match family {
+                    $($module::FAMILY => $module::Decoded::visit(number, input, each),)*
+                    _ => Err(Malformed),
+                }
+            }
+
+            async fn run(self, tx: &mut Tx) -> Done {
+                match self {
+                    $(Self::$variant(operation) => operation.run(tx).await,)*
+                }
+            }
+        }
+    };
+}

@@ -1,0 +1,307 @@
+//! Operations: commands with explicit opcodes, each written once as an `async fn` over a
+//! transaction context.
+//!
+//! An encoded operation is a family byte, a number within the family, and its
+//! [arguments](Argument) in order. The same bytes serve as a log record, as an unlogged read and as
+//! a step of a MULTI block. A group logs operations only at feature level
+//! [`Level::OPERATIONS`](crate::members::Level::OPERATIONS).
+//!
+//! | family | module | operations |
+//! |---|---|---|
+//! | 0 | [`exec`] | a MULTI block |
+//! | 1 | [`keyspace`] | the frozen [`Command`] and [`Read`] types, WATCH, MOVE and expiry |
+//! | 2 | [`reclaim`] | garbage collection of element rows |
+//! | 3 | [`hash`] | hashes |
+//! | 4 | [`list`] | lists |
+//! | 5 | [`set`] | sets |
+//! | 6 | [`sorted_set`] | sorted sets |
+//! | 7 | [`stream`] | streams and consumer groups |
+//! | 8 | [`hyperloglog`] | HyperLogLog |
+//! | 9 | [`geo`] | points in sorted sets |
+//! | 10 | [`blocking`] | the attempts of blocking commands |
+//! | 11 | [`sort`] | SORT |
+//! | 12 | [`payload`] | DUMP and RESTORE of collections |
+//! | 13 | [`transaction`] | the messages of transactions across groups, and of snapshots |
+//! | 14 | [`record`] | the records of gateways |
+
+#[macro_use]
+mod declare;
+
+mod argument;
+pub mod blocking;
+mod dictionary;
+pub mod exec;
+pub mod geo;
+pub mod hash;
+pub mod hyperloglog;
+pub mod keyspace;
+pub mod list;
+pub mod payload;
+pub mod reclaim;
+pub mod record;
+pub mod set;
+pub mod sort;
+pub mod sorted_set;
+pub mod stream;
+pub mod transaction;
+
+pub use argument::{Argument, Piece, Sequence};
+pub(crate) use dictionary::entry_name_of;
+use exec::Exec;
+use rkyv::rancor::Fallible;
+use rkyv::ser::Writer;
+use rkyv::with::{ArchiveWith, SerializeWith};
+use rkyv::{Archive, Place, Serialize};
+
+use crate::command::tx::{Done, Tx};
+use crate::encoding::archive::{ArchivedPlace, Raw};
+use crate::encoding::take_array;
+use crate::{Command, Key, List, Malformed, Read};
+
+families! {
+    Keyspace: keyspace,
+    Reclaim: reclaim,
+    Payload: payload,
+    Sort: sort,
+    Hash: hash,
+    List: list,
+    HyperLogLog: hyperloglog,
+    Set: set,
+    SortedSet: sorted_set,
+    Geo: geo,
+    Stream: stream,
+    Blocking: blocking,
+    Transaction: transaction,
+    Record: record,
+}
+
+const CHECKED: &str = "an operation is checked when it is created";
+/// Most operations, and most sequences of arguments, fit in this many bytes.
+const USUAL_BYTES: usize = 256;
+
+/// The typed arguments of an operation.
+pub trait Encode {
+    /// Appends the opcode and the arguments.
+    fn encode_into(&self, out: &mut Vec<u8>);
+
+    /// Encodes the operation into a new buffer.
+    fn encode(&self) -> OperationBuf {
+        let mut bytes = Vec::with_capacity(USUAL_BYTES);
+        self.encode_into(&mut bytes);
+        OperationBuf(bytes)
+    }
+}
+
+/// An encoded operation that owns its bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OperationBuf(Vec<u8>);
+
+impl OperationBuf {
+    /// Borrows the operation.
+    #[must_use]
+    pub fn as_operation(&self) -> Operation<'_> {
+        Operation(&self.0)
+    }
+}
+
+impl From<Operation<'_>> for OperationBuf {
+    fn from(operation: Operation<'_>) -> Self {
+        Self(operation.0.to_vec())
+    }
+}
+
+/// A well-formed encoded operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Operation<'a>(&'a [u8]);
+
+/// A decoded operation. `Exec` is not a `Step`, so blocks cannot nest.
+#[derive(Clone, Copy, Debug)]
+enum Decoded<'a> {
+    Exec(Exec<'a>),
+    Step(Step<'a>),
+}
+
+impl<'a> Decoded<'a> {
+    fn open(mut bytes: &'a [u8]) -> Result<Self, Malformed> {
+        let decoded = match take_array(&mut bytes)? {
+            Exec::OPCODE => Self::Exec(Exec::take(&mut bytes)?),
+            opcode => Self::Step(Step::take(opcode, &mut bytes)?),
+        };
+        if bytes.is_empty() { Ok(decoded) } else { Err(Malformed) }
+    }
+}
+
+impl<'a> Operation<'a> {
+    /// Checks that `bytes` are exactly one operation that this version knows.
+    pub fn open(bytes: &'a [u8]) -> Result<Self, Malformed> {
+        let mut rest = bytes;
+        match take_array(&mut rest)? {
+            Exec::OPCODE => _ = Exec::take(&mut rest)?,
+            opcode => Step::skip(opcode, &mut rest)?,
+        }
+        if rest.is_empty() { Ok(Self(bytes)) } else { Err(Malformed) }
+    }
+
+    /// The encoded operation.
+    #[must_use]
+    pub const fn bytes(&self) -> &'a [u8] {
+        self.0
+    }
+
+    fn decode(&self) -> Decoded<'a> {
+        Decoded::open(self.0).expect(CHECKED)
+    }
+
+    /// The opcode and the arguments.
+    fn split(&self) -> ([u8; 2], &'a [u8]) {
+        self.0.split_first_chunk().map(|(opcode, arguments)| (*opcode, arguments)).expect(CHECKED)
+    }
+
+    /// Whether the operation may change rows, and must therefore be logged.
+    #[must_use]
+    pub fn writes(&self) -> bool {
+        match self.split() {
+            (Exec::OPCODE, mut input) => {
+                Exec::take(&mut input).expect(CHECKED).steps.iter().any(|(_, step)| step.writes())
+            }
+            (opcode, _) => Step::writes(opcode),
+        }
+    }
+
+    /// Passes the name and the arguments of the operation to `each`.
+    pub fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        let visited = match self.split() {
+            (Exec::OPCODE, mut input) => Exec::take(&mut input).map(|exec| exec.visit(each)),
+            (opcode, mut input) => Step::visit(opcode, &mut input, each),
+        };
+        visited.expect(CHECKED);
+    }
+
+    /// Whether it is SWAPDB, which only a session can run.
+    #[must_use]
+    pub fn swaps_databases(&self) -> bool {
+        self.0.starts_with(&keyspace::SwapDb::OPCODE)
+    }
+
+    /// Whether the operation reads keys that it does not name. Only a session, or a group that owns
+    /// every slot, can run it.
+    #[must_use]
+    pub fn has_pattern(&self) -> bool {
+        let mut found = false;
+        if [sort::FAMILY, Exec::OPCODE[0]].contains(&self.0[0]) {
+            self.visit(&mut |piece| found |= matches!(piece, Piece::Pattern(_)));
+        }
+        found
+    }
+
+    /// The first key of an operation on a collection. For a hash, set or sorted set, also the first
+    /// byte string among its arguments, which is nearly always a member of that key.
+    pub(crate) fn first_key_and_member(&self) -> Option<(Key<'a>, Option<&'a [u8]>)> {
+        let has_members = match self.0[0] {
+            hash::FAMILY | set::FAMILY | sorted_set::FAMILY => true,
+            list::FAMILY | stream::FAMILY => false,
+            _ => return None,
+        };
+        let (mut first_key, mut member) = (None, None);
+        self.visit(&mut |piece| match piece {
+            Piece::Key(key) if first_key.is_none() => first_key = Some(key),
+            Piece::Bytes(bytes) if has_members && member.is_none() => member = Some(bytes),
+            _ => {}
+        });
+        Some((first_key?, member))
+    }
+
+    /// Passes each key of the operation to `each`, including repetitions.
+    pub fn for_each_key(&self, mut each: impl FnMut(Key<'a>)) {
+        self.visit(&mut |piece| {
+            if let Piece::Key(key) = piece {
+                each(key);
+            }
+        });
+    }
+}
+
+impl std::fmt::Debug for Operation<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.decode().fmt(f)
+    }
+}
+
+impl Archive for Operation<'_> {
+    type Archived = ArchivedPlace;
+    type Resolver = u32;
+
+    fn resolve(&self, at: u32, out: Place<ArchivedPlace>) {
+        Raw::resolve_with(&self.0, at, out);
+    }
+}
+
+impl<S: Fallible + Writer + ?Sized> Serialize<S> for Operation<'_> {
+    fn serialize(&self, serializer: &mut S) -> Result<u32, S::Error> {
+        Raw::serialize_with(&self.0, serializer)
+    }
+}
+
+/// As an argument, an operation is a step of a MULTI block.
+impl<'a> Argument<'a> for Operation<'a> {
+    fn put(&self, out: &mut Vec<u8>) {
+        assert!(!self.0.starts_with(&Exec::OPCODE), "MULTI blocks do not nest");
+        out.extend_from_slice(self.0);
+    }
+
+    fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
+        let start = *input;
+        Step::skip(take_array(input)?, input)?;
+        Ok(Self(&start[..start.len() - input.len()]))
+    }
+
+    fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        Self::visit(self, each);
+    }
+}
+
+/// Anything that can run in a transaction context.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub enum Program<'a> {
+    Operation(Operation<'a>),
+    Command(Command<'a>),
+    /// A read that names its keys.
+    Read(Read<'a>),
+    /// The keys of a [`Control::Reap`](crate::Control::Reap).
+    Reap(List<'a>),
+}
+
+impl<'a> Program<'a> {
+    pub(crate) async fn run(self, tx: &mut Tx) -> Done {
+        let step = match self {
+            Self::Operation(operation) | Self::Read(Read::Operation { operation }) => {
+                match operation.decode() {
+                    Decoded::Exec(exec) => return exec.run(tx).await,
+                    Decoded::Step(step) => step,
+                }
+            }
+            Self::Command(command) => Step::Keyspace(keyspace::Decoded::Write(keyspace::Write { command })),
+            Self::Read(read) => Step::Keyspace(keyspace::Decoded::Query(keyspace::Query { read })),
+            Self::Reap(keys) => return keyspace::reap_keys(tx, keys.keys()).await,
+        };
+        step.run(tx).await
+    }
+
+    /// Passes each key to `each`. Returns true if the program also affects keys that it does not name.
+    pub fn for_each_key(&self, mut each: impl FnMut(Key<'a>)) -> bool {
+        let mut is_keyspace_wide = false;
+        let mut visit = |piece| match piece {
+            Piece::Key(key) => each(key),
+            Piece::Command(Command::FlushAll) | Piece::Pattern(_) | Piece::AllKeys => is_keyspace_wide = true,
+            _ => {}
+        };
+        match self {
+            Self::Operation(operation) => operation.visit(&mut visit),
+            Self::Command(command) => command.visit(&mut visit),
+            Self::Read(read) => read.visit(&mut visit),
+            Self::Reap(keys) => keys.keys().map(Piece::Key).for_each(visit),
+        }
+        is_keyspace_wide || matches!(self, Self::Operation(operation) if operation.is_transaction_message())
+    }
+}

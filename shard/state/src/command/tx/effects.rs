@@ -1,0 +1,251 @@
+//! The effects of a transaction across groups: the coordinator divides them, and participants store
+//! and apply them.
+//!
+//! A secondary keeps prepared effects in rows of the system keyspace. Their keys are the id of the
+//! transaction and the number of a chunk.
+
+use std::collections::BTreeMap;
+
+use pinion_lsm::OwnedCell;
+
+use super::{Class, Done, Event, Footprint, Link, Source, Tx};
+use crate::encoding::key::is_element;
+use crate::encoding::row::RowError;
+use crate::operation::transaction::RowName;
+use crate::operation::{Argument, Piece, Sequence};
+use crate::replicated::records::{TransactionId, Update};
+use crate::{GroupId, Key, Malformed, ReplyError, RowKind, SYSTEM_KEYSPACE, Timestamp, decode_row};
+
+/// The size of a chunk of prepared effects. Only the last chunk is shorter.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// In a session, this stands for the timestamp of its own swaps.
+const UNCOMMITTED: Timestamp = Timestamp::MAX;
+
+/// The classes of events, in the order of their codes.
+const CLASSES: [Class; 9] = [
+    Class::Generic,
+    Class::String,
+    Class::List,
+    Class::Set,
+    Class::Hash,
+    Class::SortedSet,
+    Class::Stream,
+    Class::Expired,
+    Class::New,
+];
+
+/// The class, the database, the name and the key of an event.
+type EncodedEvent<'a> = ((u8, u8), (&'a [u8], &'a [u8]));
+
+/// What a transaction does to one group. Flushes and rows name a database by its number before the swaps.
+#[derive(Clone, Copy, Debug)]
+pub struct Effects<'a> {
+    /// The databases that it flushes first. `None` stands for all.
+    flushes: Sequence<'a, Option<u8>>,
+    /// The databases that it swaps, each with the number that its rows had before.
+    swaps: Sequence<'a, (u8, u8)>,
+    /// The new cell of each row, or `None` for a deletion.
+    rows: Sequence<'a, (RowName<'a>, Option<&'a [u8]>)>,
+    events: Sequence<'a, EncodedEvent<'a>>,
+    /// An estimate of the bytes that it deletes.
+    removed_bytes: u64,
+}
+
+impl<'a> Effects<'a> {
+    /// The rows that it writes or deletes.
+    #[doc(hidden)]
+    pub fn row_names(&self) -> impl Iterator<Item = RowName<'a>> {
+        self.rows.iter().map(|(row, _)| row)
+    }
+}
+
+impl<'a> Argument<'a> for Effects<'a> {
+    fn put(&self, out: &mut Vec<u8>) {
+        (((self.flushes, self.swaps), self.rows), (self.events, self.removed_bytes)).put(out);
+    }
+
+    fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
+        let (((flushes, swaps), rows), (events, removed_bytes)) = Argument::take(input)?;
+        Ok(Self { flushes, swaps, rows, events, removed_bytes })
+    }
+
+    fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
+        if self.flushes.count() + self.swaps.count() > 0 {
+            each(Piece::AllKeys);
+        }
+        [Piece::Name("Rows"), Piece::Number(self.rows.count().into())].into_iter().for_each(each);
+    }
+}
+
+/// The effects on one group, before they are encoded.
+#[derive(Default)]
+pub(crate) struct Share {
+    flushes: Vec<Option<u8>>,
+    swaps: Vec<(u8, u8)>,
+    rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// The keys whose metadata rows are among those.
+    keys: Vec<Vec<u8>>,
+    events: Vec<Event>,
+    removed_bytes: u64,
+    bytes: usize,
+}
+
+impl Share {
+    /// The size of its rows.
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether it flushes or swaps databases.
+    pub const fn changes_databases(&self) -> bool {
+        !self.flushes.is_empty() || !self.swaps.is_empty()
+    }
+
+    /// Passes its keys and its effects to `encode`.
+    pub fn with_arguments<R>(
+        &self,
+        encode: impl for<'a> FnOnce(Sequence<'a, Key<'a>>, Effects<'a>) -> R,
+    ) -> R {
+        let [keys, flushes, swaps, rows, events] = &mut <[Vec<u8>; 5]>::default();
+        let written = self.rows.iter().map(|(row, cell)| (RowName(row), cell.as_deref()));
+        let reported = self.events.iter().map(|Event { class, name, database, key }| {
+            let code = CLASSES.iter().position(|known| known == class).expect("every class is listed");
+            ((code as u8, *database), (name.as_bytes(), &key[..]))
+        });
+        let effects = Effects {
+            flushes: Sequence::pack(self.flushes.iter().copied(), flushes),
+            swaps: Sequence::pack(self.swaps.iter().copied(), swaps),
+            rows: Sequence::pack(written, rows),
+            events: Sequence::pack(reported, events),
+            removed_bytes: self.removed_bytes,
+        };
+        encode(Sequence::pack(self.keys.iter().map(|key| Key::new(key)), keys), effects)
+    }
+}
+
+fn chunk_name(id: &TransactionId, number: usize) -> Vec<u8> {
+    [&id[..], &(number as u32).to_be_bytes()].concat()
+}
+
+impl Tx {
+    /// Divides the writes among the groups. A flush or a swap goes to every group in `locked`.
+    pub async fn take_shares(&mut self, link: &Link, locked: &Footprint) -> BTreeMap<GroupId, Share> {
+        let mut shares = BTreeMap::<GroupId, Share>::new();
+        while let Some(database) = self.overlay.pop_flush() {
+            locked.groups.keys().for_each(|&group| shares.entry(group).or_default().flushes.push(database));
+        }
+        let swapped =
+            self.context.databases.entries().filter(|&(.., at)| at == UNCOMMITTED && self.has_swapped);
+        for (number, id, _) in swapped {
+            locked.groups.keys().for_each(|&group| shares.entry(group).or_default().swaps.push((number, id)));
+        }
+        let (mut keys, mut rows) = (0, 0_usize);
+        while let Some((row, cell)) = self.overlay.pop() {
+            let share = shares.entry(link.group_of(super::remote::position(&row).slot())).or_default();
+            let mut key = Vec::new();
+            if !is_element(&row) && decode_row(&row, &mut key).is_some() {
+                share.keys.push(key);
+                keys += 1;
+            }
+            share.bytes += row.len() + cell.as_ref().map_or(0, Vec::len);
+            share.rows.push((row, cell));
+            rows += 1;
+            if rows.is_multiple_of(64) {
+                link.pace().await;
+            }
+        }
+        for event in self.events.drain(..) {
+            let share = shares.get_mut(&link.group_of(Key::new(&event.key).slot()));
+            share.into_iter().zip([event]).for_each(|(share, event)| share.events.push(event));
+        }
+        for share in shares.values_mut() {
+            share.removed_bytes = self.removed.bytes as u64 * share.keys.len() as u64 / keys.max(1);
+        }
+        shares
+    }
+
+    /// Changes the open transactions of the group, together with the writes.
+    pub fn update_records(&mut self, update: Update) {
+        self.update = Some(Box::new(super::StateUpdate::Records(update)));
+    }
+
+    /// Pins a snapshot until a time of the oracle, or removes its pin.
+    pub fn update_pin(&mut self, at: Timestamp, until_ms: Option<u64>) {
+        self.update = Some(Box::new(super::StateUpdate::Pin { at, until_ms }));
+    }
+
+    /// Exchanges two databases. Only a session may do so, because all groups must agree.
+    pub fn swap_databases(&mut self, first: u8, second: u8) -> Done {
+        if !matches!(self.source, Source::Remote(_)) {
+            return Err(ReplyError::TryAgain.into());
+        }
+        let map = &mut self.context.databases;
+        if first != second {
+            for (number, id) in [(first, map.id_of(second)), (second, map.id_of(first))] {
+                map.set(number, id, UNCOMMITTED);
+            }
+            self.has_swapped = true;
+        }
+        Ok(())
+    }
+
+    /// Performs the effects of a transaction that has committed `at` this timestamp.
+    pub async fn apply_effects(&mut self, effects: Effects<'_>, at: Timestamp) -> Done {
+        let before = self.context.databases.clone();
+        effects
+            .swaps
+            .iter()
+            .for_each(|(number, old)| self.context.databases.set(number, before.id_of(old), at));
+        self.has_swapped = effects.swaps.count() > 0;
+        effects.flushes.iter().for_each(|database| self.overlay.flush(database.map(|old| before.id_of(old))));
+        for (RowName(row), cell) in effects.rows.iter() {
+            self.pace_bytes(cell.map_or(0, <[u8]>::len)).await?;
+            self.write(before.stored_row(row).into_owned(), cell.map(<[u8]>::to_vec))?;
+        }
+        self.removed.bytes += effects.removed_bytes as usize;
+        for ((code, database), (name, key)) in effects.events.iter().filter(|_| self.context.notifies) {
+            let (name, key) = (String::from_utf8_lossy(name).into_owned().into(), key.to_vec());
+            let class = CLASSES.get(usize::from(code)).copied().unwrap_or(Class::Generic);
+            self.events.push(Event { class, name, database, key });
+        }
+        Ok(())
+    }
+
+    /// Keeps effects until [`Tx::resolve_effects`].
+    pub async fn store_effects(&mut self, id: &TransactionId, effects: Effects<'_>) -> Done {
+        if effects.flushes.count() + effects.swaps.count() + effects.rows.count() == 0 {
+            return Ok(());
+        }
+        let mut encoded = Vec::new();
+        effects.put(&mut encoded);
+        self.select(SYSTEM_KEYSPACE);
+        for number in 0..=encoded.len() / CHUNK_BYTES {
+            let rest = &encoded[number * CHUNK_BYTES..];
+            let chunk = &rest[..rest.len().min(CHUNK_BYTES)];
+            self.pace_bytes(chunk.len()).await?;
+            // The first byte keeps a cell from being empty.
+            self.put_cell(Key::new(&chunk_name(id, number)), [&[0], chunk].concat())?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the stored effects of a transaction, if there are any, and performs them if it has committed.
+    pub async fn resolve_effects(&mut self, id: &TransactionId, committed: Option<Timestamp>) -> Done {
+        let mut encoded = Vec::new();
+        for number in 0.. {
+            let row = Key::new(&chunk_name(id, number)).row(SYSTEM_KEYSPACE, RowKind::Metadata);
+            let stored = self.version(&row, usize::MAX).await?;
+            let Some(OwnedCell::Inline(cell)) = stored.map(|stored| stored.cell) else { break };
+            self.pace_bytes(cell.len()).await?;
+            encoded.extend_from_slice(cell.get(1..).unwrap_or_default());
+            self.write(row.to_vec(), None)?;
+            if cell.len() <= CHUNK_BYTES {
+                break;
+            }
+        }
+        self.removed.bytes += encoded.len();
+        let Some(at) = committed.filter(|_| !encoded.is_empty()) else { return Ok(()) };
+        self.apply_effects(Effects::take(&mut &encoded[..]).map_err(|_| RowError::of(&encoded))?, at).await
+    }
+}
