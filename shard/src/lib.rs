@@ -69,7 +69,7 @@ pub mod read {
 
 pub use consensus::{lease, node, peer, storage};
 pub use directory::{loss, recovery, rehome};
-use pinion_state::{census, encoding, membership};
+use pinion_state::{BoxFuture, census, encoding, membership};
 pub use pinion_state::{operation, part, placement, rdb, snapshot, transaction};
 #[cfg(feature = "harness")]
 pub use simulation::{cluster, crash};

@@ -21,7 +21,7 @@ use pinion_wal::{Damage, HardState, HomeEpoch, LogId, LogIndex, Recovered, Recov
 use crate::apply::State;
 use crate::directory::rehome::log_ids;
 use crate::recovery::fits_ranges;
-use crate::{CATALOG_GROUP, CLOCK_GROUP, GroupId, Layout, NodeId};
+use crate::{BoxFuture, CATALOG_GROUP, CLOCK_GROUP, GroupId, Layout, NodeId};
 
 /// What was given up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,52 +139,57 @@ pub enum LossError {
 ///
 /// # Errors
 /// When the group has lost nothing, has replicas elsewhere or would forget a change of ranges, or the disk fails.
-pub async fn accept_loss(
-    disk: &Disk,
-    engine: &Engine,
-    layout: &Layout,
+#[inline(never)]
+pub fn accept_loss<'a>(
+    disk: &'a Disk,
+    engine: &'a Engine,
+    layout: &'a Layout,
     group: GroupId,
-    options: &pinion_wal::Options,
-) -> Result<Accepted, LossError> {
-    let data_groups = layout.data_groups();
-    if ![CATALOG_GROUP, CLOCK_GROUP].contains(&group) && !data_groups.contains(&group) {
-        let last = data_groups.last().copied().unwrap_or(CLOCK_GROUP);
-        return Err(LossError::NoGroup { group, last });
-    }
-    if layout.is_being_founded() {
-        return Err(LossError::NothingLost { group });
-    }
-    let names = disk.list("").await?;
-    super::keys::check_all(disk, &names).await.map_err(|(group, error)| LossError::Rows { group, error })?;
-    if is_replicated(disk, layout, group).await? {
-        return Err(LossError::Replicated { group, node: layout.node });
-    }
-    let home = home(disk, layout, group, options).await?;
-    let Home { log, mut wal, recovered } = home;
-    let found = recovered.groups.get(&group);
-    let first = found.map_or(LogIndex(1), |found| found.first);
-    let (tree, rows) = match engine.open_tree_behind(TreeId(group.0), first).await {
-        Ok(opened) => opened,
-        Err(pinion_lsm::OpenError::Behind { rows, first, .. }) => {
-            return Err(LossError::Gap { group, rows, first });
+    options: &'a pinion_wal::Options,
+) -> BoxFuture<'a, Result<Accepted, LossError>> {
+    Box::pin(async move {
+        let data_groups = layout.data_groups();
+        if ![CATALOG_GROUP, CLOCK_GROUP].contains(&group) && !data_groups.contains(&group) {
+            let last = data_groups.last().copied().unwrap_or(CLOCK_GROUP);
+            return Err(LossError::NoGroup { group, last });
         }
-        Err(error) => return Err(LossError::Rows { group, error }),
-    };
-    drop(tree);
-    if group != CLOCK_GROUP && !fits_ranges(disk, layout, group, (log, &recovered), options).await? {
+        if layout.is_being_founded() {
+            return Err(LossError::NothingLost { group });
+        }
+        let names = disk.list("").await?;
+        super::keys::check_all(disk, &names)
+            .await
+            .map_err(|(group, error)| LossError::Rows { group, error })?;
+        if is_replicated(disk, layout, group).await? {
+            return Err(LossError::Replicated { group, node: layout.node });
+        }
+        let home = home(disk, layout, group, options).await?;
+        let Home { log, mut wal, recovered } = home;
+        let found = recovered.groups.get(&group);
+        let first = found.map_or(LogIndex(1), |found| found.first);
+        let (tree, rows) = match engine.open_tree_behind(TreeId(group.0), first).await {
+            Ok(opened) => opened,
+            Err(pinion_lsm::OpenError::Behind { rows, first, .. }) => {
+                return Err(LossError::Gap { group, rows, first });
+            }
+            Err(error) => return Err(LossError::Rows { group, error }),
+        };
+        drop(tree);
+        if group != CLOCK_GROUP && !fits_ranges(disk, layout, group, (log, &recovered), options).await? {
+            wal.close().await?;
+            return Err(LossError::Ranges { group });
+        }
+        let accepted = match found {
+            Some(found) => keep(&mut wal, group, &rows, found)?,
+            None => {
+                found_anew(&mut wal, group, &rows);
+                Accepted { group, kept: rows.index, damage: recovered.damage.first().cloned() }
+            }
+        };
+        wal.settle_and_mark().await.map_err(|error| LossError::Write { log, error })?;
         wal.close().await?;
-        return Err(LossError::Ranges { group });
-    }
-    let accepted = match found {
-        Some(found) => keep(&mut wal, group, &rows, found)?,
-        None => {
-            found_anew(&mut wal, group, &rows);
-            Accepted { group, kept: rows.index, damage: recovered.damage.first().cloned() }
-        }
-    };
-    wal.settle_and_mark().await.map_err(|error| LossError::Write { log, error })?;
-    wal.close().await?;
-    Ok(accepted)
+        Ok(accepted)
+    })
 }
 
 /// What a person does about a member of a cluster whose log lost records.

@@ -12,7 +12,7 @@ use pinion_wal::disk::{Cause, Disk, DiskError};
 use pinion_wal::{Damage, EntryRef, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
 
 use crate::layout::{self, Layout, LayoutError};
-use crate::{CoreId, GroupId, planted};
+use crate::{BoxFuture, CoreId, GroupId, planted};
 
 /// A directory whose files are being removed begins so.
 const DROPPED: &str = "dropped-log-";
@@ -89,42 +89,48 @@ fn remedy(cores: Option<u16>) -> String {
 /// # Errors
 /// When the disk fails or is full, a group is damaged, or a log is gone. Before a move began the directory can be opened with
 /// the former number of cores then (if nothing is gone); one that is under way can be tried again.
-pub async fn rehome(
-    disk: &Disk,
+#[inline(never)]
+pub fn rehome<'a>(
+    disk: &'a Disk,
     mut layout: Layout,
     cores: u16,
-    options: &pinion_wal::Options,
-) -> Result<Layout, RehomeError> {
-    if layout.moving_to.is_none() {
-        let there = log_ids(disk).await?;
-        let mut former = (0..layout.cores).map(CoreId);
-        if let Some(gone) = former.find(|core| !there.contains(&LogId(core.0.into()))) {
-            let groups: Vec<String> = layout.groups_on(gone).iter().map(GroupId::to_string).collect();
-            return Err(RehomeError::LogGone { dir: dir_of(LogId(gone.0.into())), groups: groups.join(",") });
+    options: &'a pinion_wal::Options,
+) -> BoxFuture<'a, Result<Layout, RehomeError>> {
+    Box::pin(async move {
+        if layout.moving_to.is_none() {
+            let there = log_ids(disk).await?;
+            let mut former = (0..layout.cores).map(CoreId);
+            if let Some(gone) = former.find(|core| !there.contains(&LogId(core.0.into()))) {
+                let groups: Vec<String> = layout.groups_on(gone).iter().map(GroupId::to_string).collect();
+                return Err(RehomeError::LogGone {
+                    dir: dir_of(LogId(gone.0.into())),
+                    groups: groups.join(","),
+                });
+            }
+            if layout.cores == cores {
+                return Ok(layout);
+            }
         }
-        if layout.cores == cores {
-            return Ok(layout);
+        let mut wanted = layout.clone();
+        wanted.home_on(cores);
+        let mut logs = open_logs(disk, cores, options).await?;
+        let moves = plan(&layout, &wanted, &logs)?;
+        // Nothing has changed up to here: what is refused can be opened as before. Of a directory that is being founded, or
+        // whose move is under way, NODE says enough already.
+        if layout.moving_to.is_none() {
+            layout.moving_to = Some(cores);
+            layout::store(disk, &layout).await?;
         }
-    }
-    let mut wanted = layout.clone();
-    wanted.home_on(cores);
-    let mut logs = open_logs(disk, cores, options).await?;
-    let moves = plan(&layout, &wanted, &logs)?;
-    // Nothing has changed up to here: what is refused can be opened as before. Of a directory that is being founded, or
-    // whose move is under way, NODE says enough already.
-    if layout.moving_to.is_none() {
-        layout.moving_to = Some(cores);
-        layout::store(disk, &layout).await?;
-    }
-    carry(&mut logs, &moves).await?;
-    release(&mut logs, &moves).await?;
-    for open in logs.into_values() {
-        open.wal.close().await?;
-    }
-    remove_logs(disk, cores).await?;
-    wanted.moving_to = None;
-    layout::store(disk, &wanted).await?;
-    Ok(wanted)
+        carry(&mut logs, &moves).await?;
+        release(&mut logs, &moves).await?;
+        for open in logs.into_values() {
+            open.wal.close().await?;
+        }
+        remove_logs(disk, cores).await?;
+        wanted.moving_to = None;
+        layout::store(disk, &wanted).await?;
+        Ok(wanted)
+    })
 }
 
 struct OpenLog {

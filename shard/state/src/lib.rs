@@ -10,7 +10,7 @@
 //!
 //! | part | job |
 //! |---|---|
-//! | `planted`, `ids`, `slot`, `now`, `limits` | basic types and constants |
+//! | `planted`, `future`, `ids`, `slot`, `now`, `limits` | basic types and constants |
 //! | `membership` | the nodes of the cluster and the replicas of each group |
 //! | `reply` | replies, and the changes that are reported with them |
 //! | `encoding` | the bytes of keys, rows, batch headers and replies |
@@ -30,6 +30,7 @@ pub mod catalog;
 pub mod census;
 mod command;
 pub mod encoding;
+mod future;
 mod ids;
 pub mod layout;
 pub mod limits;
@@ -66,6 +67,7 @@ pub use encoding::key::{
 };
 pub use encoding::row::{ReadFailure, Row, RowError, ValueType};
 pub use encoding::{part, rdb};
+pub use future::BoxFuture;
 pub use ids::{
     CATALOG_GROUP, CLOCK_GROUP, ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, RangeId,
     ReplicaId, Term, Timestamp,

@@ -26,7 +26,9 @@ use crate::operation::transaction::{ListPins, Pin, ReadPage};
 use crate::operation::{Argument, Encode, Sequence};
 pub use crate::transaction::session::Cut;
 use crate::transaction::{Abort, Link};
-use crate::{GroupId, Malformed, OwnedReply, ReplyError, SLOT_COUNT, SYSTEM_DATABASE, Slot, Timestamp};
+use crate::{
+    BoxFuture, GroupId, Malformed, OwnedReply, ReplyError, SLOT_COUNT, SYSTEM_DATABASE, Slot, Timestamp,
+};
 
 /// A row key and its cell. In a page of changes, a deleted row has no cell. The key names its
 /// database by the number that clients use.
@@ -122,34 +124,42 @@ fn unavailable(group: GroupId) -> impl Fn(ReplyError) -> Abort {
 ///
 /// # Errors
 /// If a group does not answer, or the ranges have changed.
-pub async fn pin(link: &Link, at: Timestamp, lease_ms: u64) -> Result<Survey, Abort> {
-    let record = Pin { at: at.0, lease_ms, nothing: Default::default() };
-    let answers: Vec<_> = link.groups().iter().map(|&group| (group, link.ask(group, &record))).collect();
-    for (group, answer) in answers {
-        answer.await.map_err(unavailable(group))?;
-    }
-    survey(link).await
+#[inline(never)]
+pub fn pin(link: &Link, at: Timestamp, lease_ms: u64) -> BoxFuture<'_, Result<Survey, Abort>> {
+    Box::pin(async move {
+        let record = Pin { at: at.0, lease_ms, nothing: Default::default() };
+        let answers: Vec<_> = link.groups().iter().map(|&group| (group, link.ask(group, &record))).collect();
+        for (group, answer) in answers {
+            answer.await.map_err(unavailable(group))?;
+        }
+        survey(link).await
+    })
 }
 
 /// Asks all groups for their pins.
 ///
 /// # Errors
 /// If a group does not answer, or the ranges have changed.
-pub async fn survey(link: &Link) -> Result<Survey, Abort> {
-    let ask = |&group| (group, link.ask(group, &ListPins { nothing: Default::default() }));
-    let answers: Vec<_> = link.groups().iter().map(ask).collect();
-    let (mut survey, mut complete) = (Survey::default(), None::<BTreeSet<Timestamp>>);
-    for (group, answer) in answers {
-        let retry = Abort::Unavailable(group, ReplyError::TryAgain);
-        let OwnedReply::Bulk(bytes) = answer.await.map_err(unavailable(group))? else { return Err(retry) };
-        let (pins, databases): (Sequence<'_, u64>, &[u8]) =
-            Argument::take(&mut &bytes[..]).map_err(|_| retry)?;
-        let pins: BTreeSet<Timestamp> = pins.iter().map(Timestamp).collect();
-        survey.databases.extend(databases.iter().chain(&[SYSTEM_DATABASE]));
-        survey.pinned.extend(&pins);
-        complete = Some(complete.map_or_else(|| pins.clone(), |complete| &complete & &pins));
-    }
-    Ok(Survey { complete: complete.unwrap_or_default(), ..survey })
+#[inline(never)]
+pub fn survey(link: &Link) -> BoxFuture<'_, Result<Survey, Abort>> {
+    Box::pin(async move {
+        let ask = |&group| (group, link.ask(group, &ListPins { nothing: Default::default() }));
+        let answers: Vec<_> = link.groups().iter().map(ask).collect();
+        let (mut survey, mut complete) = (Survey::default(), None::<BTreeSet<Timestamp>>);
+        for (group, answer) in answers {
+            let retry = Abort::Unavailable(group, ReplyError::TryAgain);
+            let OwnedReply::Bulk(bytes) = answer.await.map_err(unavailable(group))? else {
+                return Err(retry);
+            };
+            let (pins, databases): (Sequence<'_, u64>, &[u8]) =
+                Argument::take(&mut &bytes[..]).map_err(|_| retry)?;
+            let pins: BTreeSet<Timestamp> = pins.iter().map(Timestamp).collect();
+            survey.databases.extend(databases.iter().chain(&[SYSTEM_DATABASE]));
+            survey.pinned.extend(&pins);
+            complete = Some(complete.map_or_else(|| pins.clone(), |complete| &complete & &pins));
+        }
+        Ok(Survey { complete: complete.unwrap_or_default(), ..survey })
+    })
 }
 
 /// Reads the encoded [`Page`] that begins at the row key `from`. With `since`, it has only the rows
@@ -160,20 +170,23 @@ pub async fn survey(link: &Link) -> Result<Survey, Abort> {
 ///
 /// # Panics
 /// If [`locate`] does not accept `from`.
-pub async fn read(
-    link: &Link,
+#[inline(never)]
+pub fn read<'a>(
+    link: &'a Link,
     at: Timestamp,
     since: Option<Timestamp>,
-    from: &[u8],
-) -> Result<Result<Vec<u8>, Refusal>, Abort> {
-    let group = link.group_of(locate(from).expect("the caller has checked it").1);
-    let request = ReadPage { at: at.0, since: since.map(|since| since.0), from };
-    let retry = Abort::Unavailable(group, ReplyError::TryAgain);
-    match link.read(group, 0, request.encode()).await.map_err(unavailable(group))? {
-        OwnedReply::Bulk(page) => Ok(Ok(page)),
-        OwnedReply::Plain(crate::Reply::Int(number)) => {
-            Refusal::ALL.into_iter().find(|refusal| *refusal as i64 == number).map(Err).ok_or(retry)
+    from: &'a [u8],
+) -> BoxFuture<'a, Result<Result<Vec<u8>, Refusal>, Abort>> {
+    Box::pin(async move {
+        let group = link.group_of(locate(from).expect("the caller has checked it").1);
+        let request = ReadPage { at: at.0, since: since.map(|since| since.0), from };
+        let retry = Abort::Unavailable(group, ReplyError::TryAgain);
+        match link.read(group, 0, request.encode()).await.map_err(unavailable(group))? {
+            OwnedReply::Bulk(page) => Ok(Ok(page)),
+            OwnedReply::Plain(crate::Reply::Int(number)) => {
+                Refusal::ALL.into_iter().find(|refusal| *refusal as i64 == number).map(Err).ok_or(retry)
+            }
+            _ => Err(retry),
         }
-        _ => Err(retry),
-    }
+    })
 }

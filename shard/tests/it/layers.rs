@@ -5,6 +5,7 @@ use pinion_wal::layers::Sources;
 /// The parts of `pinion-state`, lowest first.
 const STATE: &[&str] = &[
     "planted",
+    "future",
     "ids",
     "slot",
     "now",

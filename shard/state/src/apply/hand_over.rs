@@ -20,7 +20,7 @@ use crate::catalog::{Checkpoint, joined, without};
 use crate::census::Census;
 use crate::replicated::Fence;
 use crate::transaction::Standing;
-use crate::{Batch, Control, Header, Kind, RangeId, planted};
+use crate::{Batch, BoxFuture, Control, Header, Kind, RangeId, planted};
 
 /// What a hand-over logs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,20 +83,23 @@ impl Step {
 
 /// Links the rows of a checkpoint into the tree of its target.
 #[doc(hidden)]
-pub async fn ingest(tree: Tree, checkpoint: Checkpoint) -> Result<Ingestion, CheckpointError> {
-    let (dir, source) = (checkpoint.dir(), TreeId(checkpoint.source));
-    let spans_of = |boundary: &Boundary| {
-        let tenure = State::decode(&boundary.state).ok()?.tenure;
-        let fence = tenure.fence.as_ref().filter(|fence| fence.job == checkpoint.job)?;
-        Some(tenure.spans(&fence.slots))
-    };
-    let ingestion =
-        tree.ingest_local(&dir, source, |boundary| spans_of(boundary).unwrap_or_default()).await?;
-    // Only a checkpoint under the fence has the rows that all replicas agree on.
-    match spans_of(ingestion.boundary()) {
-        Some(_) => Ok(ingestion),
-        None => Err(CheckpointError::Missing { dir, tree: source }),
-    }
+#[inline(never)]
+pub fn ingest(tree: Tree, checkpoint: Checkpoint) -> BoxFuture<'static, Result<Ingestion, CheckpointError>> {
+    Box::pin(async move {
+        let (dir, source) = (checkpoint.dir(), TreeId(checkpoint.source));
+        let spans_of = |boundary: &Boundary| {
+            let tenure = State::decode(&boundary.state).ok()?.tenure;
+            let fence = tenure.fence.as_ref().filter(|fence| fence.job == checkpoint.job)?;
+            Some(tenure.spans(&fence.slots))
+        };
+        let ingestion =
+            tree.ingest_local(&dir, source, |boundary| spans_of(boundary).unwrap_or_default()).await?;
+        // Only a checkpoint under the fence has the rows that all replicas agree on.
+        match spans_of(ingestion.boundary()) {
+            Some(_) => Ok(ingestion),
+            None => Err(CheckpointError::Missing { dir, tree: source }),
+        }
+    })
 }
 
 impl Store {

@@ -176,7 +176,7 @@ impl Apply {
         self.read_rows(prepared, at, time_ms, to, out)
     }
 
-    /// Answers a read that looks at more than one row.
+    /// Answers a read that looks at more than one row. It is not generic, so its futures are compiled once.
     #[inline(never)]
     fn read_rows(
         &self,
@@ -184,7 +184,7 @@ impl Apply {
         at: Timestamp,
         time_ms: u64,
         to: ReplyTo,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Option<PendingRead> {
         let database = self.state().databases.id_of(prepared.database);
         let page = |cursor| Page::new(self.snapshot(at), database, cursor, time_ms);
@@ -224,7 +224,7 @@ impl Apply {
         at: Timestamp,
         time_ms: u64,
         to: ReplyTo,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Option<PendingRead> {
         let program = Program::Read(*read);
         if let Some(redirect) = self.redirect(&program) {

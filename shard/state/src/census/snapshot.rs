@@ -10,7 +10,7 @@ use pinion_wal::task::Spawner;
 
 use super::{Census, KeyCount, Known, NEVER, Point};
 use crate::replicated::FlushMarks;
-use crate::{ReadFailure, Row, SLOT_COUNT, Slot, State, Timestamp, decode_row};
+use crate::{BoxFuture, ReadFailure, Row, SLOT_COUNT, Slot, State, Timestamp, decode_row};
 
 /// Work is measured in rows. This many bytes count like one more row.
 const ROW_WORK_BYTES: usize = 1 << 10;
@@ -136,94 +136,104 @@ impl Snapshot {
 
     /// Counts the keys from the start of a range within one database, until it has done `work_max`
     /// work. It reads only the segments that have changed since they were last read.
-    pub async fn count(
+    #[inline(never)]
+    pub fn count(
         &self,
         range: Range<Point>,
         time_ms: u64,
         work_max: usize,
-    ) -> Result<Counted, ReadFailure> {
-        let Range { start, end } = Point::range_of(range.start.database());
-        [start, end].into_iter().for_each(|bound| self.census.borrow_mut().segments.split(bound));
-        let mut counted = Counted { count: KeyCount::default(), end: range.start, work: 0 };
-        while counted.end < range.end && counted.work < work_max {
-            let work_left = work_max - counted.work;
-            let known = self.census.borrow().known(&(counted.end..range.end), self.at, time_ms, work_left);
-            match known {
-                Known::Counted(count, end) => {
-                    counted.count.add(count);
-                    (counted.end, counted.work) = (end, counted.work + 1);
+    ) -> BoxFuture<'_, Result<Counted, ReadFailure>> {
+        Box::pin(async move {
+            let Range { start, end } = Point::range_of(range.start.database());
+            [start, end].into_iter().for_each(|bound| self.census.borrow_mut().segments.split(bound));
+            let mut counted = Counted { count: KeyCount::default(), end: range.start, work: 0 };
+            while counted.end < range.end && counted.work < work_max {
+                let work_left = work_max - counted.work;
+                let known =
+                    self.census.borrow().known(&(counted.end..range.end), self.at, time_ms, work_left);
+                match known {
+                    Known::Counted(count, end) => {
+                        counted.count.add(count);
+                        (counted.end, counted.work) = (end, counted.work + 1);
+                    }
+                    Known::Uncounted(end) => {
+                        // With less than the whole budget, a page could split segments of ordinary length.
+                        let mut page = self.page(counted.end..end, work_max, |_, _| {}).await?;
+                        self.census.borrow_mut().record_counts(&mut page, self.at);
+                        let live = page.keys.iter().filter(|(_, expiry_ms)| time_ms <= *expiry_ms);
+                        live.for_each(|(_, expiry_ms)| counted.count.add(KeyCount::of_key(*expiry_ms)));
+                        (counted.end, counted.work) = (page.range.end, counted.work + page.work);
+                    }
                 }
-                Known::Uncounted(end) => {
-                    // With less than the whole budget, a page could split segments of ordinary length.
-                    let mut page = self.page(counted.end..end, work_max, |_, _| {}).await?;
-                    self.census.borrow_mut().record_counts(&mut page, self.at);
-                    let live = page.keys.iter().filter(|(_, expiry_ms)| time_ms <= *expiry_ms);
-                    live.for_each(|(_, expiry_ms)| counted.count.add(KeyCount::of_key(*expiry_ms)));
-                    (counted.end, counted.work) = (page.range.end, counted.work + page.work);
-                }
+                self.spawner.pace().await;
             }
-            self.spawner.pace().await;
-        }
-        Ok(counted)
+            Ok(counted)
+        })
     }
 
     /// Reads the next page of the survey. Returns the work done, which is 0 once the survey is complete.
     ///
     /// It skips slots with damaged rows. The reads of clients and the scrubber report those.
-    pub async fn survey(&self, work_max: usize) -> Result<usize, ReadFailure> {
-        let Some(range) = self.census.borrow().unsurveyed.front().map(|left| left.range.clone()) else {
-            return Ok(0);
-        };
-        match self.page(range.clone(), work_max, |_, _| {}).await {
-            Ok(page) => {
-                let work = page.work;
-                self.census.borrow_mut().record_survey(page, self.at);
-                Ok(work)
+    #[inline(never)]
+    pub fn survey(&self, work_max: usize) -> BoxFuture<'_, Result<usize, ReadFailure>> {
+        Box::pin(async move {
+            let Some(range) = self.census.borrow().unsurveyed.front().map(|left| left.range.clone()) else {
+                return Ok(0);
+            };
+            match self.page(range.clone(), work_max, |_, _| {}).await {
+                Ok(page) => {
+                    let work = page.work;
+                    self.census.borrow_mut().record_survey(page, self.at);
+                    Ok(work)
+                }
+                Err(failure) if is_transient(&failure) => Err(failure),
+                Err(_) => {
+                    self.census.borrow_mut().skip_damage(range.start);
+                    Ok(work_max)
+                }
             }
-            Err(failure) if is_transient(&failure) => Err(failure),
-            Err(_) => {
-                self.census.borrow_mut().skip_damage(range.start);
-                Ok(work_max)
-            }
-        }
+        })
     }
 
     /// Searches the ranges of [`Census::take_due`] for expired keys, until it has done `work_max` work.
     /// What it has read is due again after `rest_ms` at the earliest. That includes the keys that it
     /// returns, because their deletion may be lost with a leadership.
-    pub async fn find_expired(
+    #[inline(never)]
+    pub fn find_expired(
         &self,
         due: Vec<Range<Point>>,
         time_ms: u64,
         rest_ms: u64,
         work_max: usize,
-    ) -> Expired {
-        let (mut expired, mut work) = (Expired::new(), 0);
-        for mut range in due {
-            let collect = |row: &[u8], expiry_ms| {
-                let mut key = Vec::new();
-                if let Some(parts) = (time_ms > expiry_ms).then(|| decode_row(row, &mut key)).flatten() {
-                    expired.entry(parts.keyspace.id).or_default().push(key);
-                }
-            };
-            let mut retry_ms = 0;
-            if work < work_max {
-                match self.page(range.clone(), work_max, collect).await {
-                    Ok(mut page) => {
-                        let mut census = self.census.borrow_mut();
-                        census.record_counts(&mut page, self.at);
-                        census.record_expiries(&page, time_ms + rest_ms);
-                        (range.start, work) = (page.range.end, work + page.work);
+    ) -> BoxFuture<'_, Expired> {
+        Box::pin(async move {
+            let (mut expired, mut work) = (Expired::new(), 0);
+            for mut range in due {
+                let collect = |row: &[u8], expiry_ms| {
+                    let mut key = Vec::new();
+                    if let Some(parts) = (time_ms > expiry_ms).then(|| decode_row(row, &mut key)).flatten() {
+                        expired.entry(parts.keyspace.id).or_default().push(key);
                     }
-                    Err(failure) if is_transient(&failure) => retry_ms = time_ms + rest_ms,
-                    Err(_) => continue,
+                };
+                let mut retry_ms = 0;
+                if work < work_max {
+                    match self.page(range.clone(), work_max, collect).await {
+                        Ok(mut page) => {
+                            let mut census = self.census.borrow_mut();
+                            census.record_counts(&mut page, self.at);
+                            census.record_expiries(&page, time_ms + rest_ms);
+                            (range.start, work) = (page.range.end, work + page.work);
+                        }
+                        Err(failure) if is_transient(&failure) => retry_ms = time_ms + rest_ms,
+                        Err(_) => continue,
+                    }
+                }
+                if !range.is_empty() {
+                    self.census.borrow_mut().put_back(range, retry_ms);
                 }
             }
-            if !range.is_empty() {
-                self.census.borrow_mut().put_back(range, retry_ms);
-            }
-        }
-        expired
+            expired
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use pinion_wal::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
 use super::format::{BYTES_MAX, FormatError, decode_marked, encode_marked};
 use super::{Layout, Wanted};
 use crate::limits::{CORES_MAX, DATA_GROUPS_MAX};
-use crate::planted;
+use crate::{BoxFuture, planted};
 
 /// The name of the file in the data directory.
 pub const FILE: &str = "NODE";
@@ -78,78 +78,89 @@ pub enum LayoutError {
 ///
 /// # Errors
 /// When the directory cannot be used as it is wanted; nothing has changed.
-pub async fn open(disk: &Disk, wanted: &Wanted) -> Result<Layout, LayoutError> {
-    let limit = |what, wanted, max| {
-        if (1..=max).contains(&wanted) { Ok(()) } else { Err(LayoutError::Limit { what, wanted, max }) }
-    };
-    limit("cores", u32::from(wanted.cores), u32::from(CORES_MAX))?;
-    limit("data groups", wanted.groups.unwrap_or(1), DATA_GROUPS_MAX)?;
-    let Some(layout) = load(disk).await? else {
-        let names = disk.list("").await?;
-        if let Some(found) = names.into_iter().find(|n| n.starts_with("log-") || n.starts_with("tree-")) {
-            return Err(LayoutError::Lost { found });
+#[inline(never)]
+pub fn open<'a>(disk: &'a Disk, wanted: &'a Wanted) -> BoxFuture<'a, Result<Layout, LayoutError>> {
+    Box::pin(async move {
+        let limit = |what, wanted, max| {
+            if (1..=max).contains(&wanted) { Ok(()) } else { Err(LayoutError::Limit { what, wanted, max }) }
+        };
+        limit("cores", u32::from(wanted.cores), u32::from(CORES_MAX))?;
+        limit("data groups", wanted.groups.unwrap_or(1), DATA_GROUPS_MAX)?;
+        let Some(layout) = load(disk).await? else {
+            let names = disk.list("").await?;
+            if let Some(found) = names.into_iter().find(|n| n.starts_with("log-") || n.starts_with("tree-")) {
+                return Err(LayoutError::Lost { found });
+            }
+            // The directory counts as being founded until `rehome` has created its logs.
+            let layout = Layout { moving_to: Some(wanted.cores), ..Layout::found(wanted) };
+            store(disk, &layout).await?;
+            return Ok(layout);
+        };
+        let layout = if planted::is("groups-from-the-flags") { Layout::found(wanted) } else { layout };
+        let stored = u32::try_from(layout.groups.len()).expect("within its limit");
+        if let Some(wanted) = wanted.groups.filter(|groups| *groups != stored) {
+            return Err(LayoutError::Groups { stored, wanted });
         }
-        // The directory counts as being founded until `rehome` has created its logs.
-        let layout = Layout { moving_to: Some(wanted.cores), ..Layout::found(wanted) };
-        store(disk, &layout).await?;
-        return Ok(layout);
-    };
-    let layout = if planted::is("groups-from-the-flags") { Layout::found(wanted) } else { layout };
-    let stored = u32::try_from(layout.groups.len()).expect("within its limit");
-    if let Some(wanted) = wanted.groups.filter(|groups| *groups != stored) {
-        return Err(LayoutError::Groups { stored, wanted });
-    }
-    let stored = layout.rule(crate::FIRST_DATA_GROUP).factor;
-    if let Some(wanted) =
-        wanted.founding.replication_factor.map(usize::from).filter(|factor| *factor != stored)
-    {
-        return Err(LayoutError::Factor { stored, wanted });
-    }
-    Ok(layout)
+        let stored = layout.rule(crate::FIRST_DATA_GROUP).factor;
+        if let Some(wanted) =
+            wanted.founding.replication_factor.map(usize::from).filter(|factor| *factor != stored)
+        {
+            return Err(LayoutError::Factor { stored, wanted });
+        }
+        Ok(layout)
+    })
 }
 
 /// Reads the layout, if there is one.
 ///
 /// # Errors
 /// When the file cannot be read or is damaged, or a forced recovery is unfinished.
-pub async fn load(disk: &Disk) -> Result<Option<Layout>, LayoutError> {
-    match load_for_recovery(disk).await? {
-        Some((_, true)) => Err(LayoutError::Recovering),
-        loaded => Ok(loaded.map(|(layout, _)| layout)),
-    }
+#[inline(never)]
+pub fn load(disk: &Disk) -> BoxFuture<'_, Result<Option<Layout>, LayoutError>> {
+    Box::pin(async move {
+        match load_for_recovery(disk).await? {
+            Some((_, true)) => Err(LayoutError::Recovering),
+            loaded => Ok(loaded.map(|(layout, _)| layout)),
+        }
+    })
 }
 
 /// Reads the layout, and whether a forced recovery has begun.
-pub async fn load_for_recovery(disk: &Disk) -> Result<Option<(Layout, bool)>, LayoutError> {
-    let (file, bytes) = match disk.open(FILE, Access::Read).await {
-        Ok(opened) => opened,
-        Err(DiskError { cause: Cause::NotFound, .. }) => {
-            let is_restoring = disk.list("").await?.iter().any(|name| name == MARKER);
-            return if is_restoring { Err(LayoutError::Restoring) } else { Ok(None) };
+#[inline(never)]
+pub fn load_for_recovery(disk: &Disk) -> BoxFuture<'_, Result<Option<(Layout, bool)>, LayoutError>> {
+    Box::pin(async move {
+        let (file, bytes) = match disk.open(FILE, Access::Read).await {
+            Ok(opened) => opened,
+            Err(DiskError { cause: Cause::NotFound, .. }) => {
+                let is_restoring = disk.list("").await?.iter().any(|name| name == MARKER);
+                return if is_restoring { Err(LayoutError::Restoring) } else { Ok(None) };
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let length = usize::try_from(bytes).unwrap_or(usize::MAX);
+        if length == 0 || length > BYTES_MAX || !length.is_multiple_of(BLOCK_BYTES) {
+            disk.close(file).await?;
+            return Err(FormatError::Length(u32::try_from(bytes).unwrap_or(u32::MAX)).into());
         }
-        Err(error) => return Err(error.into()),
-    };
-    let length = usize::try_from(bytes).unwrap_or(usize::MAX);
-    if length == 0 || length > BYTES_MAX || !length.is_multiple_of(BLOCK_BYTES) {
+        let read = disk.read(file, 0, AlignedBuf::zeroed(length), length).await;
         disk.close(file).await?;
-        return Err(FormatError::Length(u32::try_from(bytes).unwrap_or(u32::MAX)).into());
-    }
-    let read = disk.read(file, 0, AlignedBuf::zeroed(length), length).await;
-    disk.close(file).await?;
-    Ok(Some(decode_marked(&read?[..length])?))
+        Ok(Some(decode_marked(&read?[..length])?))
+    })
 }
 
 /// Replaces the layout: after a crash the directory has the old or the new one, whole.
 ///
 /// # Errors
 /// When the disk failed: which of the two is there is then unknown.
-pub async fn store(disk: &Disk, layout: &Layout) -> Result<(), LayoutError> {
-    replace(disk, layout, false).await
+#[inline(never)]
+pub fn store<'a>(disk: &'a Disk, layout: &'a Layout) -> BoxFuture<'a, Result<(), LayoutError>> {
+    Box::pin(replace(disk, layout, false))
 }
 
 /// Stores the layout with a mark that keeps every server from opening the directory until the next [`store`].
-pub async fn store_for_recovery(disk: &Disk, layout: &Layout) -> Result<(), LayoutError> {
-    replace(disk, layout, true).await
+#[inline(never)]
+pub fn store_for_recovery<'a>(disk: &'a Disk, layout: &'a Layout) -> BoxFuture<'a, Result<(), LayoutError>> {
+    Box::pin(replace(disk, layout, true))
 }
 
 async fn replace(disk: &Disk, layout: &Layout, is_recovering: bool) -> Result<(), LayoutError> {

@@ -17,7 +17,7 @@ use crate::operation::Operation;
 use crate::operation::transaction::{Grant, Release};
 use crate::transaction::commit::Ballot;
 use crate::transaction::{Abort, Footprint, Link};
-use crate::{Keyspace, REDIS_KEYSPACE, ReplyError, Timestamp};
+use crate::{BoxFuture, Keyspace, REDIS_KEYSPACE, ReplyError, Timestamp};
 
 /// A moment between transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,33 +88,40 @@ impl Session {
     ///
     /// # Errors
     /// [`Abort::Unavailable`] if a group cannot grant its locks.
-    pub async fn open(link: &Link, declared: &Footprint, terms: Terms) -> Result<Self, Abort> {
-        let begun = link.now();
-        let (mut remote, grant) = lock_declared(link, declared, terms).await?;
-        let Grant { timestamp: at, time_ms, time_shift_ms, .. } = grant;
-        remote.fix_time();
-        let waited = link.now().nanos_since(begun);
-        link.count(|statistics| statistics.lock_nanos.push(waited));
-        let context = Context {
-            spawner: link.spawner().clone(),
-            marks: Default::default(),
-            databases: remote.databases.clone(),
-            safe_point: Timestamp::ZERO,
-            env: Env { at, time_ms, time_shift_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL },
-            is_logged: true,
-            lanes: Default::default(),
-            seed: xxhash_rust::xxh3::xxh3_64(&remote.id),
-            notifies: terms.notifies,
-            notifies_new_keys: false,
-            lookups: Default::default(),
-        };
-        let reservation = (!terms.is_alone).then(|| Pool::new(0).reserve(SESSION_BYTES_MAX));
-        let tx = Tx::over_remote(context, remote, reservation);
-        Ok(Self {
-            tx,
-            is_shared: terms.is_shared,
-            may_flush: declared.flushes,
-            job_start: JobStart::default(),
+    #[inline(never)]
+    pub fn open<'a>(
+        link: &'a Link,
+        declared: &'a Footprint,
+        terms: Terms,
+    ) -> BoxFuture<'a, Result<Self, Abort>> {
+        Box::pin(async move {
+            let begun = link.now();
+            let (mut remote, grant) = lock_declared(link, declared, terms).await?;
+            let Grant { timestamp: at, time_ms, time_shift_ms, .. } = grant;
+            remote.fix_time();
+            let waited = link.now().nanos_since(begun);
+            link.count(|statistics| statistics.lock_nanos.push(waited));
+            let context = Context {
+                spawner: link.spawner().clone(),
+                marks: Default::default(),
+                databases: remote.databases.clone(),
+                safe_point: Timestamp::ZERO,
+                env: Env { at, time_ms, time_shift_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL },
+                is_logged: true,
+                lanes: Default::default(),
+                seed: xxhash_rust::xxh3::xxh3_64(&remote.id),
+                notifies: terms.notifies,
+                notifies_new_keys: false,
+                lookups: Default::default(),
+            };
+            let reservation = (!terms.is_alone).then(|| Pool::new(0).reserve(SESSION_BYTES_MAX));
+            let tx = Tx::over_remote(context, remote, reservation);
+            Ok(Self {
+                tx,
+                is_shared: terms.is_shared,
+                may_flush: declared.flushes,
+                job_start: JobStart::default(),
+            })
         })
     }
 
@@ -133,9 +140,12 @@ impl Session {
     ///
     /// # Errors
     /// [`Abort::Unavailable`] if no timestamp can be had.
-    pub async fn cut(&mut self) -> Result<Cut, Abort> {
-        let Grant { timestamp: at, time_ms, time_shift_ms, .. } = self.remote().take_timestamp().await?;
-        Ok(Cut { at, time_ms, time_shift_ms })
+    #[inline(never)]
+    pub fn cut(&mut self) -> BoxFuture<'_, Result<Cut, Abort>> {
+        Box::pin(async move {
+            let Grant { timestamp: at, time_ms, time_shift_ms, .. } = self.remote().take_timestamp().await?;
+            Ok(Cut { at, time_ms, time_shift_ms })
+        })
     }
 
     /// Whether it has one job.
@@ -162,16 +172,23 @@ impl Session {
     ///
     /// # Errors
     /// Why the job must end at once.
-    pub async fn run(&mut self, keyspace: Keyspace, operation: Operation<'_>) -> Result<Vec<u8>, Abort> {
-        if self.is_shared && operation.writes() {
-            return Err(Abort::Refused(ReplyError::ReadOnly));
-        }
-        let mut keys = Footprint::default();
-        if keys.add_operation(&self.remote().link, keyspace, operation) && !self.may_flush {
-            return Err(Abort::Flushes);
-        }
-        self.remote().lock_missing(keys).await?;
-        self.tx.run_in_job(keyspace, operation).await.map_err(abort_of)
+    #[inline(never)]
+    pub fn run<'a>(
+        &'a mut self,
+        keyspace: Keyspace,
+        operation: Operation<'a>,
+    ) -> BoxFuture<'a, Result<Vec<u8>, Abort>> {
+        Box::pin(async move {
+            if self.is_shared && operation.writes() {
+                return Err(Abort::Refused(ReplyError::ReadOnly));
+            }
+            let mut keys = Footprint::default();
+            if keys.add_operation(&self.remote().link, keyspace, operation) && !self.may_flush {
+                return Err(Abort::Flushes);
+            }
+            self.remote().lock_missing(keys).await?;
+            self.tx.run_in_job(keyspace, operation).await.map_err(abort_of)
+        })
     }
 
     /// Commits the jobs that have succeeded. If the primary's reply is lost, it asks for the outcome
@@ -179,24 +196,27 @@ impl Session {
     ///
     /// # Errors
     /// [`Abort::Unknown`], or why no job has an effect.
-    pub async fn commit(mut self, until: Mono) -> Result<(), Abort> {
-        let Env { at: started, time_ms, .. } = self.tx.context().env;
-        let Remote { link, id, locked, .. } = self.remote();
-        let (link, id, locked) = (&link.clone(), *id, std::mem::take(locked));
-        let shares = self.tx.take_shares(link, &locked).await;
-        if !shares.is_empty() {
-            return Ballot { link, id, started, time_ms, locked: &locked, shares }.commit(until).await;
-        }
-        // Nothing is logged. Each leader confirms under its lease that the locks have held until now.
-        let time_ms = if self.remote().saw_expiry { time_ms } else { 0 };
-        let (mut lookups, mut answers) = (self.tx.lookup_counts(), Vec::new());
-        for group in link.end(&id) {
-            let [misses, hits] = std::mem::take(&mut lookups);
-            answers.push((group, link.ask(group, &Release { id: &id, time_ms, hits, misses })));
-        }
-        for (group, answer) in answers.into_iter().filter(|(group, _)| locked.touches(*group)) {
-            answer.await.map_err(|error| Abort::Unavailable(group, error))?;
-        }
-        Ok(())
+    #[inline(never)]
+    pub fn commit(mut self, until: Mono) -> BoxFuture<'static, Result<(), Abort>> {
+        Box::pin(async move {
+            let Env { at: started, time_ms, .. } = self.tx.context().env;
+            let Remote { link, id, locked, .. } = self.remote();
+            let (link, id, locked) = (&link.clone(), *id, std::mem::take(locked));
+            let shares = self.tx.take_shares(link, &locked).await;
+            if !shares.is_empty() {
+                return Ballot { link, id, started, time_ms, locked: &locked, shares }.commit(until).await;
+            }
+            // Nothing is logged. Each leader confirms under its lease that the locks have held until now.
+            let time_ms = if self.remote().saw_expiry { time_ms } else { 0 };
+            let (mut lookups, mut answers) = (self.tx.lookup_counts(), Vec::new());
+            for group in link.end(&id) {
+                let [misses, hits] = std::mem::take(&mut lookups);
+                answers.push((group, link.ask(group, &Release { id: &id, time_ms, hits, misses })));
+            }
+            for (group, answer) in answers.into_iter().filter(|(group, _)| locked.touches(*group)) {
+                answer.await.map_err(|error| Abort::Unavailable(group, error))?;
+            }
+            Ok(())
+        })
     }
 }

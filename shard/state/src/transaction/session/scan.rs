@@ -5,7 +5,10 @@ use crate::command::tx::{Done, Elements, Need};
 use crate::encoding::key::decode_row;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::transaction::{Abort, Footprint};
-use crate::{Key, Keyspace, SLOT_COUNT, ScanPosition, Slot, TypeFilter, glob_matches};
+use crate::{BoxFuture, Key, Keyspace, SLOT_COUNT, ScanPosition, Slot, TypeFilter, glob_matches};
+
+/// The next cursor, and the keys before it.
+type KeyPage = (u64, Vec<Vec<u8>>);
 
 impl Session {
     /// Looks at about `count` keys from `cursor` on. Returns the next cursor, or 0 after the last key,
@@ -13,30 +16,36 @@ impl Session {
     ///
     /// # Errors
     /// Why the job must end at once.
-    pub async fn scan(
-        &mut self,
+    #[inline(never)]
+    pub fn scan<'a>(
+        &'a mut self,
         keyspace: Keyspace,
         cursor: u64,
         count: usize,
-        pattern: &[u8],
+        pattern: &'a [u8],
         kind: TypeFilter,
-    ) -> Result<(u64, Vec<Vec<u8>>), Abort> {
-        let mut all = Footprint::default();
-        self.remote().link.groups().iter().for_each(|&group| all.add_group(group));
-        self.remote().lock_missing(all).await?;
-        self.tx.select(keyspace);
-        let (next, stored) = self.stored_keys(cursor, count, pattern).await.map_err(abort_of)?;
-        let mut live = Vec::new();
-        let found = self.tx.find_each(stored.iter().map(|key| Key::new(key)), Need::Head, |_, key, found| {
-            live.extend(found.live()?.filter(|row| kind.accepts(row.kind)).map(|_| key.bytes().to_vec()));
-            Ok(())
-        });
-        found.await.map_err(abort_of)?;
-        Ok((next, live))
+    ) -> BoxFuture<'a, Result<KeyPage, Abort>> {
+        Box::pin(async move {
+            let mut all = Footprint::default();
+            self.remote().link.groups().iter().for_each(|&group| all.add_group(group));
+            self.remote().lock_missing(all).await?;
+            self.tx.select(keyspace);
+            let (next, stored) = self.stored_keys(cursor, count, pattern).await.map_err(abort_of)?;
+            let mut live = Vec::new();
+            let found =
+                self.tx.find_each(stored.iter().map(|key| Key::new(key)), Need::Head, |_, key, found| {
+                    live.extend(
+                        found.live()?.filter(|row| kind.accepts(row.kind)).map(|_| key.bytes().to_vec()),
+                    );
+                    Ok(())
+                });
+            found.await.map_err(abort_of)?;
+            Ok((next, live))
+        })
     }
 
     /// The next cursor, and the matching keys that have a row. They may be expired or flushed.
-    async fn stored_keys(&mut self, cursor: u64, count: usize, pattern: &[u8]) -> Done<(u64, Vec<Vec<u8>>)> {
+    async fn stored_keys(&mut self, cursor: u64, count: usize, pattern: &[u8]) -> Done<KeyPage> {
         let keyspace = self.tx.keyspace();
         let (link, mut from) = (self.remote().link.clone(), ScanPosition::of_cursor(cursor));
         let (mut keys, mut seen, mut bytes, mut last) = (Vec::new(), 0, 0, None);
