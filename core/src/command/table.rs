@@ -1,7 +1,8 @@
 //! The one table of commands: dispatch, arity, documentation and introspection all come from it.
 //!
-//! Arities, flags, categories and key positions match what redis-server 7.0.15 answers to COMMAND INFO and COMMAND DOCS. Write
-//! the summary and the complexity of a new command in your own words. Lists of words are separated by blanks.
+//! Arities, flags, categories and key positions match what redis-server 7.0.15 answers to COMMAND
+//! INFO and COMMAND DOCS. Summaries, complexities and notes describe Pinion, in its own words.
+//! Lists of words are separated by blanks.
 
 use super::{Action, CommandError, Movable};
 use crate::resp::Request;

@@ -77,7 +77,7 @@ pub(super) const ROWS: &[Spec] = &[
         arity: 4,
         flags: "write denyoom noscript blocking",
         categories: "@write @list @slow @blocking",
-        deprecated: Some(("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments")),
+        deprecated: Some(("6.2.0", "`BLMOVE source destination RIGHT LEFT timeout`")),
         keys: MOVE_KEYS,
         second_key: Some("RW insert"),
         group: "list",

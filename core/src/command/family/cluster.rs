@@ -12,8 +12,8 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@slow",
         group: "cluster",
         since: "3.0.0",
-        summary: "A container for cluster commands",
-        complexity: "Depends on subcommand.",
+        summary: "Describes slots and nodes to clients in cluster mode",
+        complexity: "That of the subcommand",
         subcommands: CLUSTER,
         ..EMPTY
     },
@@ -24,7 +24,7 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@fast @connection",
         group: "cluster",
         since: "3.0.0",
-        summary: "Enables read queries for a connection to a cluster replica node",
+        summary: "Lets replicas answer this connection's reads",
         complexity: "O(1)",
         parse: |_| Ok(Action::Cluster(ClusterAsk::ReadOnly)),
         ..EMPTY
@@ -36,7 +36,7 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@fast @connection",
         group: "cluster",
         since: "3.0.0",
-        summary: "Disables read queries for a connection to a cluster replica node",
+        summary: "Makes group leaders answer this connection's reads",
         complexity: "O(1)",
         parse: |_| Ok(Action::Cluster(ClusterAsk::ReadWrite)),
         ..EMPTY
@@ -48,7 +48,7 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@fast @connection",
         group: "cluster",
         since: "3.0.0",
-        summary: "Sent by cluster clients after an -ASK redirect",
+        summary: "Has no effect, and replies OK in cluster mode",
         complexity: "O(1)",
         parse: |_| Ok(Action::Cluster(ClusterAsk::Done)),
         ..EMPTY

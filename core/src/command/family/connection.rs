@@ -18,7 +18,7 @@ pub(super) const ROWS: &[Spec] = &[
         tips: "request_policy:all_shards response_policy:all_succeeded",
         group: "connection",
         since: "1.0.0",
-        summary: "Ping the server",
+        summary: "Replies with PONG, or with its argument",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::Ping)),
         ..EMPTY
@@ -30,7 +30,7 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@fast @connection",
         group: "connection",
         since: "1.0.0",
-        summary: "Echo the given string",
+        summary: "Replies with its argument",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::Echo)),
         ..EMPTY
@@ -42,7 +42,7 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@fast @connection",
         group: "connection",
         since: "6.0.0",
-        summary: "Handshake with Redis",
+        summary: "Chooses RESP2 or RESP3, optionally logs in, and describes the server",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::Hello)),
         ..EMPTY
@@ -54,8 +54,8 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@fast @connection",
         group: "connection",
         since: "1.0.0",
-        summary: "Authenticate to the server",
-        complexity: "O(N) where N is the number of passwords defined for the user",
+        summary: "Logs this connection in with a password",
+        complexity: "One hash, and one comparison for each of the user's passwords",
         parse: |_| Ok(Action::Local(Local::Auth)),
         ..EMPTY
     },
@@ -66,7 +66,7 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@fast @connection",
         group: "connection",
         since: "1.0.0",
-        summary: "Change the selected database for the current connection",
+        summary: "Makes this connection use the database with a given number",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::Select)),
         ..EMPTY
@@ -78,7 +78,7 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@fast @connection",
         group: "connection",
         since: "1.0.0",
-        summary: "Close the connection",
+        summary: "Disconnects after all earlier replies have been sent",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::Quit)),
         ..EMPTY
@@ -90,8 +90,8 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@fast @connection",
         group: "connection",
         since: "6.2.0",
-        summary: "Reset the connection",
-        complexity: "O(1)",
+        summary: "Discards this connection's login, transaction, subscriptions and modes",
+        complexity: "Grows with the state that is discarded",
         parse: |_| Ok(Action::Local(Local::Reset)),
         ..EMPTY
     },
@@ -103,7 +103,7 @@ pub(super) const ROWS: &[Spec] = &[
         tips: "request_policy:all_shards response_policy:agg_min",
         group: "generic",
         since: "3.0.0",
-        summary: "Wait for the synchronous replication of all the write commands sent in the context of the current connection",
+        summary: "Tells how many replicas hold earlier writes. A majority needs no waiting",
         complexity: "O(1)",
         parse: wait,
         ..EMPTY
@@ -115,8 +115,8 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@slow",
         group: "connection",
         since: "2.4.0",
-        summary: "A container for client connection commands",
-        complexity: "Depends on subcommand.",
+        summary: "Inspects and controls connections",
+        complexity: "That of the subcommand",
         subcommands: CLIENT,
         ..EMPTY
     },

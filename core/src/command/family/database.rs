@@ -19,7 +19,7 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Keys::only("RW access update"),
         group: "generic",
         since: "1.0.0",
-        summary: "Moves a key to another database, unless it exists there",
+        summary: "Transfers a key out of this database, unless the target has that name",
         complexity: "Two lookups, and one write for each field of a large hash",
         parse: |request| {
             key(&request).map(|_| Action::BetweenDatabases(BetweenDatabases { request, kind: Between::Move }))

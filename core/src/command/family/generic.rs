@@ -12,7 +12,7 @@ use crate::command::table::{EMPTY, Keys, Spec};
 use crate::command::{Action, CommandError};
 use crate::resp::Request;
 
-const RESTORE_COMPLEXITY: &str = "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N is the number of Redis objects composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1). However for sorted set values the complexity is O(N*M*log(N)) because inserting values into sorted sets is O(log(N)).";
+const RESTORE_COMPLEXITY: &str = "Decodes the whole payload, and writes every element";
 
 pub(super) const ROWS: &[Spec] = &[
     Spec {
@@ -24,8 +24,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: -1, step: 1, flags: "RM delete", notes: "" }),
         group: "generic",
         since: "1.0.0",
-        summary: "Delete a key",
-        complexity: "O(N) where N is the number of keys that will be removed. When a key to remove holds a value other than a string, the individual complexity for this key is O(M) where M is the number of elements in the list, set, sorted set or hash. Removing a single key that holds a string value is O(1).",
+        summary: "Removes keys and returns how many existed",
+        complexity: "One lookup and one write for each key. Elements are reclaimed in the background",
         parse: del,
         ..EMPTY
     },
@@ -38,8 +38,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: -1, step: 1, flags: "RM delete", notes: "" }),
         group: "generic",
         since: "4.0.0",
-        summary: "Delete a key asynchronously in another thread. Otherwise it is just as DEL, but non blocking.",
-        complexity: "O(1) for each key removed regardless of its size. Then the command does O(N) work in a different thread in order to reclaim memory, where N is the number of allocations the deleted objects where composed of.",
+        summary: "Does the same as DEL",
+        complexity: "One lookup and one write for each key. Elements are reclaimed in the background",
         parse: del,
         ..EMPTY
     },
@@ -52,8 +52,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: -1, step: 1, flags: "RO", notes: "" }),
         group: "generic",
         since: "1.0.0",
-        summary: "Determine if a key exists",
-        complexity: "O(N) where N is the number of keys to check.",
+        summary: "Counts how many of the named keys are present",
+        complexity: "One lookup for each key",
         parse: exists,
         ..EMPTY
     },
@@ -66,8 +66,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: -1, step: 1, flags: "RO", notes: "" }),
         group: "generic",
         since: "3.2.1",
-        summary: "Alters the last access time of a key(s). Returns the number of existing keys specified.",
-        complexity: "O(N) where N is the number of keys that will be touched.",
+        summary: "Does the same as EXISTS, because reads are not recorded",
+        complexity: "One lookup for each key",
         parse: exists,
         ..EMPTY
     },
@@ -79,8 +79,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO", notes: "" }),
         group: "generic",
         since: "1.0.0",
-        summary: "Determine the type stored at key",
-        complexity: "O(1)",
+        summary: "Tells whether a key is a string, hash, list, set, sorted set or stream",
+        complexity: "One lookup",
         parse: kind,
         ..EMPTY
     },
@@ -92,8 +92,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RW update", notes: "" }),
         group: "generic",
         since: "1.0.0",
-        summary: "Set a key's time to live in seconds",
-        complexity: "O(1)",
+        summary: "Makes a key expire after some seconds",
+        complexity: "Rewrites one row: a whole string, or a collection's metadata",
         parse: expire,
         ..EMPTY
     },
@@ -105,8 +105,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RW update", notes: "" }),
         group: "generic",
         since: "2.6.0",
-        summary: "Set a key's time to live in milliseconds",
-        complexity: "O(1)",
+        summary: "Makes a key expire after some milliseconds",
+        complexity: "Rewrites one row: a whole string, or a collection's metadata",
         parse: pexpire,
         ..EMPTY
     },
@@ -118,8 +118,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RW update", notes: "" }),
         group: "generic",
         since: "1.2.0",
-        summary: "Set the expiration for a key as a UNIX timestamp",
-        complexity: "O(1)",
+        summary: "Makes a key expire at a Unix time in seconds",
+        complexity: "Rewrites one row: a whole string, or a collection's metadata",
         parse: expireat,
         ..EMPTY
     },
@@ -131,8 +131,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RW update", notes: "" }),
         group: "generic",
         since: "2.6.0",
-        summary: "Set the expiration for a key as a UNIX timestamp specified in milliseconds",
-        complexity: "O(1)",
+        summary: "Makes a key expire at a Unix time in milliseconds",
+        complexity: "Rewrites one row: a whole string, or a collection's metadata",
         parse: pexpireat,
         ..EMPTY
     },
@@ -145,8 +145,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO access", notes: "" }),
         group: "generic",
         since: "1.0.0",
-        summary: "Get the time to live for a key in seconds",
-        complexity: "O(1)",
+        summary: "Tells how many seconds a key has left",
+        complexity: "One lookup",
         parse: ttl,
         ..EMPTY
     },
@@ -159,8 +159,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO access", notes: "" }),
         group: "generic",
         since: "2.6.0",
-        summary: "Get the time to live for a key in milliseconds",
-        complexity: "O(1)",
+        summary: "Tells how many milliseconds a key has left",
+        complexity: "One lookup",
         parse: pttl,
         ..EMPTY
     },
@@ -172,8 +172,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO access", notes: "" }),
         group: "generic",
         since: "7.0.0",
-        summary: "Get the expiration Unix timestamp for a key",
-        complexity: "O(1)",
+        summary: "Tells when a key expires, in seconds since 1970",
+        complexity: "One lookup",
         parse: expiretime,
         ..EMPTY
     },
@@ -185,8 +185,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO access", notes: "" }),
         group: "generic",
         since: "7.0.0",
-        summary: "Get the expiration Unix timestamp for a key in milliseconds",
-        complexity: "O(1)",
+        summary: "Tells when a key expires, in milliseconds since 1970",
+        complexity: "One lookup",
         parse: pexpiretime,
         ..EMPTY
     },
@@ -198,8 +198,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RW update", notes: "" }),
         group: "generic",
         since: "2.2.0",
-        summary: "Remove the expiration from a key",
-        complexity: "O(1)",
+        summary: "Stops a key from expiring",
+        complexity: "Rewrites one row: a whole string, or a collection's metadata",
         parse: persist,
         ..EMPTY
     },
@@ -210,8 +210,8 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@slow",
         group: "generic",
         since: "2.2.3",
-        summary: "A container for object introspection commands",
-        complexity: "Depends on subcommand.",
+        summary: "Describes how values are stored",
+        complexity: "That of the subcommand",
         subcommands: OBJECT,
         ..EMPTY
     },
@@ -223,8 +223,8 @@ pub(super) const ROWS: &[Spec] = &[
         tips: "request_policy:all_shards nondeterministic_output",
         group: "generic",
         since: "1.0.0",
-        summary: "Return a random key from the keyspace",
-        complexity: "O(1)",
+        summary: "Picks one of this database's keys at random",
+        complexity: "A short scan in each group that it tries",
         parse: |_| Ok(Action::RandomKey),
         ..EMPTY
     },
@@ -237,8 +237,8 @@ pub(super) const ROWS: &[Spec] = &[
         second_key: Some("OW update"),
         group: "generic",
         since: "1.0.0",
-        summary: "Rename a key",
-        complexity: "O(1)",
+        summary: "Moves a value to a new name, replacing what is stored there",
+        complexity: "Reads and writes the whole value, including every element of a collection",
         parse: rename,
         ..EMPTY
     },
@@ -251,8 +251,8 @@ pub(super) const ROWS: &[Spec] = &[
         second_key: Some("OW insert"),
         group: "generic",
         since: "1.0.0",
-        summary: "Rename a key, only if the new key does not exist",
-        complexity: "O(1)",
+        summary: "Moves a value to a new name, unless that name is taken",
+        complexity: "Reads and writes the whole value, including every element of a collection",
         parse: renamenx,
         ..EMPTY
     },
@@ -265,8 +265,8 @@ pub(super) const ROWS: &[Spec] = &[
         second_key: Some("OW update"),
         group: "generic",
         since: "6.2.0",
-        summary: "Copy a key",
-        complexity: "O(N) worst case for collections, where N is the number of nested items. O(1) for string values.",
+        summary: "Duplicates a value and its expiry under another name or database",
+        complexity: "Reads and writes the whole value, including every element of a collection",
         parse: copy,
         ..EMPTY
     },
@@ -279,8 +279,8 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "RO access", notes: "" }),
         group: "generic",
         since: "2.6.0",
-        summary: "Return a serialized version of the value stored at the specified key.",
-        complexity: "O(1) to access the key and additional O(N*M) to serialize it, where N is the number of Redis objects composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1).",
+        summary: "Encodes a value as an RDB payload for RESTORE",
+        complexity: "Reads the whole value",
         parse: restore::dump,
         ..EMPTY
     },
@@ -292,7 +292,7 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "OW update", notes: "" }),
         group: "generic",
         since: "2.6.0",
-        summary: "Create a key using the provided serialized value, previously obtained using DUMP.",
+        summary: "Decodes a DUMP payload and stores it under a key",
         complexity: RESTORE_COMPLEXITY,
         parse: restore::restore,
         ..EMPTY
@@ -305,7 +305,7 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Some(Keys { first: 1, last: 1, step: 1, flags: "OW update", notes: "" }),
         group: "server",
         since: "3.0.0",
-        summary: "An internal command for migrating keys in a cluster",
+        summary: "Does the same as RESTORE",
         internal: true,
         complexity: RESTORE_COMPLEXITY,
         parse: restore::restore,
@@ -319,8 +319,8 @@ pub(super) const ROWS: &[Spec] = &[
         tips: "request_policy:all_shards nondeterministic_output_order",
         group: "generic",
         since: "1.0.0",
-        summary: "Find all keys matching the given pattern",
-        complexity: "O(N) with N being the number of keys in the database, under the assumption that the key names in the database and the given pattern have limited length.",
+        summary: "Lists every key whose name fits a glob, in one reply",
+        complexity: "Reads every key of the database",
         parse: keys,
         ..EMPTY
     },
@@ -332,8 +332,8 @@ pub(super) const ROWS: &[Spec] = &[
         tips: "nondeterministic_output request_policy:special",
         group: "generic",
         since: "2.8.0",
-        summary: "Incrementally iterate the keys space",
-        complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.",
+        summary: "Returns the next page of this database's keys",
+        complexity: "Reads about COUNT keys in each group that it visits",
         parse: scan,
         ..EMPTY
     },

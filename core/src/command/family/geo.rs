@@ -56,7 +56,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "geodist",
         arity: -4,
         since: "3.2.0",
-        summary: "Returns the distance between two members",
+        summary: "Measures how far apart two members are",
         complexity: "Two lookups",
         parse: geodist,
         ..READ
@@ -87,7 +87,7 @@ pub(super) const ROWS: &[Spec] = &[
         flags: "write denyoom movablekeys",
         categories: "@write @geo @slow",
         movable: Some(Movable { specs: &store_specs(6), find: |request| store_keys(request, 6) }),
-        deprecated: Some(("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument")),
+        deprecated: Some(("6.2.0", "`GEOSEARCH ... BYRADIUS` or `GEOSEARCHSTORE ... BYRADIUS`")),
         since: "3.2.0",
         summary: "Returns or stores the members within a distance of a point",
         complexity: "Logarithmic, plus the members in up to 9 cells around the area",
@@ -102,7 +102,7 @@ pub(super) const ROWS: &[Spec] = &[
         movable: Some(Movable { specs: &store_specs(5), find: |request| store_keys(request, 5) }),
         deprecated: Some((
             "6.2.0",
-            "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
+            "`GEOSEARCH ... FROMMEMBER ... BYRADIUS` or `GEOSEARCHSTORE ... FROMMEMBER ... BYRADIUS`",
         )),
         since: "3.2.0",
         summary: "Returns or stores the members within a distance of a member",
@@ -113,7 +113,7 @@ pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "georadius_ro",
         arity: -6,
-        deprecated: Some(("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument")),
+        deprecated: Some(("6.2.0", "`GEOSEARCH key FROMLONLAT longitude latitude BYRADIUS radius unit`")),
         since: "3.2.10",
         summary: "Returns the members within a distance of a point",
         complexity: "Logarithmic, plus the members in up to 9 cells around the area",
@@ -123,7 +123,7 @@ pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "georadiusbymember_ro",
         arity: -5,
-        deprecated: Some(("6.2.0", "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments")),
+        deprecated: Some(("6.2.0", "`GEOSEARCH key FROMMEMBER member BYRADIUS radius unit`")),
         since: "3.2.10",
         summary: "Returns the members within a distance of a member",
         complexity: "Logarithmic, plus the members in up to 9 cells around the area",

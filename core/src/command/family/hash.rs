@@ -33,7 +33,7 @@ pub(super) const ROWS: &[Spec] = &[
         arity: -4,
         flags: "write denyoom fast",
         categories: "@write @hash @fast",
-        deprecated: Some(("4.0.0", "`HSET` with multiple field-value pairs")),
+        deprecated: Some(("4.0.0", "`HSET`")),
         keys: Keys::only("RW update"),
         group: "hash",
         since: "2.0.0",
@@ -141,7 +141,7 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Keys::only("RO"),
         group: "hash",
         since: "3.2.0",
-        summary: "Returns the number of bytes in a field of a hash",
+        summary: "Tells how many bytes a field's value has",
         complexity: "One lookup",
         parse: |request| Ok(Action::operation(&HStrLen { key: key(&request)?, field: request.arg(2) })),
         ..EMPTY

@@ -39,7 +39,7 @@ pub(super) const ROWS: &[Spec] = &[
             last: -1,
             step: 1,
             flags: "RW access",
-            notes: "RW because it may change the internal representation of the key, and propagate to replicas",
+            notes: "Marked RW for compatibility. Pinion only reads the sketch",
         }),
         group: "hyperloglog",
         since: "2.8.9",

@@ -121,7 +121,7 @@ pub(super) const ROWS: &[Spec] = &[
         second_key: Some("RW insert"),
         group: "list",
         since: "6.2.0",
-        summary: "Takes an element from one list and adds it to another",
+        summary: "Moves an element between the chosen ends of two lists",
         complexity: "One pop and one push",
         parse: |request| Ok(Action::operation(&lmove(&request)?)),
         ..EMPTY
@@ -131,7 +131,7 @@ pub(super) const ROWS: &[Spec] = &[
         arity: 3,
         flags: "write denyoom",
         categories: "@write @list @slow",
-        deprecated: Some(("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments")),
+        deprecated: Some(("6.2.0", "`LMOVE source destination RIGHT LEFT`")),
         keys: MOVE_KEYS,
         second_key: Some("RW insert"),
         group: "list",

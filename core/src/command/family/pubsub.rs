@@ -111,7 +111,7 @@ pub(super) const ROWS: &[Spec] = &[
         group: "pubsub",
         since: "2.8.0",
         summary: "Groups the commands that inspect subscriptions",
-        complexity: "Depends on the subcommand",
+        complexity: "That of the subcommand",
         subcommands: PUBSUB,
         ..EMPTY
     },

@@ -256,7 +256,7 @@ const FUNCTION: &[Spec] = &[
             Ok(Action::Script(ScriptAsk::DumpLibraries))
         })
     },
-    change("function|flush", -2, "write noscript", "Deletes all libraries", |request| {
+    change("function|flush", -2, "write noscript", "Deletes every library", |request| {
         if request.len() > 3 {
             return Err(CommandError::SubcommandSyntax(request));
         }

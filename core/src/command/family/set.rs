@@ -40,7 +40,7 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Keys::only("RW delete"),
         group: "set",
         since: "1.0.0",
-        summary: "Removes members from a set",
+        summary: "Takes the named members out of a set",
         complexity: "One lookup for each member",
         parse: srem,
         ..EMPTY
@@ -135,7 +135,7 @@ pub(super) const ROWS: &[Spec] = &[
         keys: Keys::only("RO access"),
         group: "set",
         since: "1.0.0",
-        summary: "Returns random members of a set",
+        summary: "Draws from a set at random, and removes nothing",
         complexity: "One lookup for each member that is returned",
         parse: srandmember,
         ..EMPTY

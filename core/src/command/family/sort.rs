@@ -29,7 +29,7 @@ pub(super) const ROWS: &[Spec] = &[
         movable: Some(Movable { specs: &[PATTERN_KEYS, TARGET_KEY], find: target }),
         group: "generic",
         since: "1.0.0",
-        summary: "Returns or stores the elements of a list, set or sorted set in order",
+        summary: "Orders a collection by its elements or by other keys, and can store the result",
         complexity: COMPLEXITY,
         parse: |request| parse(request, true),
         ..EMPTY
@@ -43,7 +43,7 @@ pub(super) const ROWS: &[Spec] = &[
         movable: Some(Movable { specs: &[PATTERN_KEYS], find: |_| Vec::new() }),
         group: "generic",
         since: "7.0.0",
-        summary: "Returns the elements of a list, set or sorted set in order",
+        summary: "Does the same as SORT, without STORE",
         complexity: COMPLEXITY,
         parse: |request| parse(request, true),
         ..EMPTY

@@ -59,7 +59,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zadd",
         arity: -4,
         since: "1.2.0",
-        summary: "Adds members to a sorted set, or changes their scores",
+        summary: "Assigns scores to members, and inserts those that are new",
         complexity: "Logarithmic for each member",
         parse: |request| add_members(request, 0),
         ..ADD
@@ -79,7 +79,7 @@ pub(super) const ROWS: &[Spec] = &[
         arity: -3,
         keys: Keys::only("RW delete"),
         since: "1.2.0",
-        summary: "Removes members from a sorted set",
+        summary: "Takes the named members out of a sorted set",
         complexity: "Logarithmic for each member",
         parse: zrem,
         ..POP
@@ -88,7 +88,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zremrangebyrank",
         arity: 4,
         since: "2.0.0",
-        summary: "Removes the members in a range of ranks",
+        summary: "Deletes the members whose ranks lie between two bounds",
         complexity: "Logarithmic, plus the members that are removed",
         parse: |request| zremrange(request, By::Rank),
         ..REMOVE
@@ -97,7 +97,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zremrangebyscore",
         arity: 4,
         since: "1.2.0",
-        summary: "Removes the members in a range of scores",
+        summary: "Deletes the members whose scores lie between two bounds",
         complexity: "Logarithmic, plus the members that are removed",
         parse: |request| zremrange(request, By::Score),
         ..REMOVE
@@ -106,7 +106,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zremrangebylex",
         arity: 4,
         since: "2.8.9",
-        summary: "Removes the members in a lexicographical range",
+        summary: "Deletes the members whose names lie between two bounds",
         complexity: "Logarithmic, plus the members that are removed",
         parse: |request| zremrange(request, By::Lex),
         ..REMOVE
@@ -115,7 +115,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zpopmin",
         arity: -2,
         since: "5.0.0",
-        summary: "Removes and returns the members with the lowest scores",
+        summary: "Takes members from the low end of a sorted set",
         complexity: "Logarithmic, plus the members that are removed",
         parse: |request| zpop(request, false),
         ..POP
@@ -124,7 +124,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zpopmax",
         arity: -2,
         since: "5.0.0",
-        summary: "Removes and returns the members with the highest scores",
+        summary: "Takes members from the high end of a sorted set",
         complexity: "Logarithmic, plus the members that are removed",
         parse: |request| zpop(request, true),
         ..POP
@@ -158,7 +158,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zscore",
         arity: 3,
         since: "1.2.0",
-        summary: "Returns the score of a member",
+        summary: "Looks up one member's score",
         complexity: "One lookup",
         parse: |request| Ok(Action::operation(&ZScore { key: key(&request)?, member: request.arg(2) })),
         ..FAST_READ
@@ -220,7 +220,7 @@ pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "zrevrange",
         arity: -4,
-        deprecated: Some(("6.2.0", "`ZRANGE` with the `REV` argument")),
+        deprecated: Some(("6.2.0", "`ZRANGE key start stop REV`")),
         since: "1.2.0",
         summary: "Returns the members in a range of ranks, from the highest score",
         complexity: "Logarithmic, plus the members that are returned",
@@ -230,9 +230,9 @@ pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "zrangebyscore",
         arity: -4,
-        deprecated: Some(("6.2.0", "`ZRANGE` with the `BYSCORE` argument")),
+        deprecated: Some(("6.2.0", "`ZRANGE key min max BYSCORE`")),
         since: "1.0.5",
-        summary: "Returns the members in a range of scores",
+        summary: "Lists the members whose scores lie between two bounds",
         complexity: "Logarithmic, plus the members that are returned",
         parse: |request| zrange(request, Some((By::Score, false))),
         ..READ
@@ -240,7 +240,7 @@ pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "zrevrangebyscore",
         arity: -4,
-        deprecated: Some(("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")),
+        deprecated: Some(("6.2.0", "`ZRANGE key max min BYSCORE REV`")),
         since: "2.2.0",
         summary: "Returns the members in a range of scores, from the highest",
         complexity: "Logarithmic, plus the members that are returned",
@@ -250,9 +250,9 @@ pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "zrangebylex",
         arity: -4,
-        deprecated: Some(("6.2.0", "`ZRANGE` with the `BYLEX` argument")),
+        deprecated: Some(("6.2.0", "`ZRANGE key min max BYLEX`")),
         since: "2.8.9",
-        summary: "Returns the members in a lexicographical range",
+        summary: "Lists the members whose names lie between two bounds",
         complexity: "Logarithmic, plus the members that are returned",
         parse: |request| zrange(request, Some((By::Lex, false))),
         ..READ
@@ -260,7 +260,7 @@ pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "zrevrangebylex",
         arity: -4,
-        deprecated: Some(("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments")),
+        deprecated: Some(("6.2.0", "`ZRANGE key max min BYLEX REV`")),
         since: "2.8.9",
         summary: "Returns the members in a lexicographical range, from the last",
         complexity: "Logarithmic, plus the members that are returned",
@@ -285,7 +285,7 @@ pub(super) const ROWS: &[Spec] = &[
         arity: -2,
         tips: "nondeterministic_output",
         since: "6.2.0",
-        summary: "Returns random members of a sorted set",
+        summary: "Draws from a sorted set at random, and removes nothing",
         complexity: "Logarithmic for each member",
         parse: zrandmember,
         ..READ
@@ -295,7 +295,7 @@ pub(super) const ROWS: &[Spec] = &[
         arity: -3,
         tips: "nondeterministic_output",
         since: "2.8.0",
-        summary: "Returns the next page of the members of a sorted set",
+        summary: "Returns the next page of members and scores",
         complexity: "Reads about COUNT members",
         parse: zscan,
         ..READ
@@ -304,7 +304,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zunion",
         arity: -3,
         since: "6.2.0",
-        summary: "Returns the union of sorted sets",
+        summary: "Returns the members that any input has, with combined scores",
         complexity: "Reads all inputs",
         parse: |request| combine(request, UNION, Output::Reply),
         ..COMBINE
@@ -313,7 +313,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zunionstore",
         arity: -4,
         since: "2.0.0",
-        summary: "Stores the union of sorted sets in a key",
+        summary: "Stores the members that any input has, with combined scores",
         complexity: "Reads all inputs",
         parse: |request| combine(request, UNION, Output::Store),
         ..STORE
@@ -322,7 +322,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zinter",
         arity: -3,
         since: "6.2.0",
-        summary: "Returns the intersection of sorted sets",
+        summary: "Returns the members that all inputs have, with combined scores",
         complexity: "One lookup in each input for each member of the smallest",
         parse: |request| combine(request, INTERSECTION, Output::Reply),
         ..COMBINE
@@ -331,7 +331,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zinterstore",
         arity: -4,
         since: "2.0.0",
-        summary: "Stores the intersection of sorted sets in a key",
+        summary: "Stores the members that all inputs have, with combined scores",
         complexity: "One lookup in each input for each member of the smallest",
         parse: |request| combine(request, INTERSECTION, Output::Store),
         ..STORE
@@ -340,7 +340,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zdiff",
         arity: -3,
         since: "6.2.0",
-        summary: "Returns the difference of sorted sets",
+        summary: "Returns the members that only the first input has",
         complexity: "One lookup in each input for each member of the first",
         parse: |request| combine(request, Combination::Difference, Output::Reply),
         ..COMBINE
@@ -349,7 +349,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zdiffstore",
         arity: -4,
         since: "6.2.0",
-        summary: "Stores the difference of sorted sets in a key",
+        summary: "Stores the members that only the first input has",
         complexity: "One lookup in each input for each member of the first",
         parse: |request| combine(request, Combination::Difference, Output::Store),
         ..STORE
@@ -358,7 +358,7 @@ pub(super) const ROWS: &[Spec] = &[
         name: "zintercard",
         arity: -3,
         since: "7.0.0",
-        summary: "Counts the members in the intersection of sorted sets",
+        summary: "Counts the members that all inputs have",
         complexity: "One lookup in each input for each member of the smallest",
         parse: |request| combine(request, INTERSECTION, Output::Count),
         ..COMBINE

@@ -48,7 +48,7 @@ pub(super) const ROWS: &[Spec] = &[
             last: 1,
             step: 1,
             flags: "RW update",
-            notes: "UPDATE instead of INSERT because of the optional trimming feature",
+            notes: "MAXLEN and MINID can delete existing entries",
         }),
         summary: "Appends an entry to a stream, and optionally trims the stream",
         complexity: "One lookup, plus the cost of XTRIM if it trims",

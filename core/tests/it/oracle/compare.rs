@@ -6,6 +6,7 @@ use pinion_core::resp::{Arguments, Limits, Next, Parser, Request, parse_i64};
 use pinion_shard::rdb::{self, Format};
 
 use super::clients::fields;
+use super::documentation::{help_names, without_prose};
 use super::wire::Value;
 
 /// The first byte of the DUMP of a string.
@@ -29,6 +30,13 @@ pub(super) fn comparable(request: &[Vec<u8>], value: Value) -> Value {
         }
         (b"hello", Value::Map(values)) => {
             Value::Map(values.into_iter().filter(|value| !matches!(value, Value::Int(_))).collect())
+        }
+        // Each server describes its commands in its own words.
+        (b"command", reply) if word(request, 1) == b"info" => without_prose(reply),
+        (b"acl" | b"latency" | b"memory" | b"object" | b"slowlog", lines @ Value::Array(_))
+            if word(request, 1) == b"help" =>
+        {
+            Value::Set(help_names(lines).into_iter().map(Value::Simple).collect())
         }
         (b"client", Value::Int(_)) => Value::Null,
         (b"client", lines @ (Value::Bulk(_) | Value::Verbatim(_))) if word(request, 1) != b"getname" => {

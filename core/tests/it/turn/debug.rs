@@ -123,6 +123,6 @@ fn expired_keys_stay_while_nobody_looks_for_them() {
 fn pinion_help_lists_the_subcommands() {
     let mut host = memory_node(seed(75), 1, 1, World::default(), |_| {});
     let client = host.connect(0);
-    let help = call(&mut host, client, "PINION HELP", |reply| reply.ends_with(b"help.\r\n"));
+    let help = call(&mut host, client, "PINION HELP", |reply| reply.ends_with(b"Lists the subcommands.\r\n"));
     assert!(help.contains("+FLUSH\r\n+    Flush the memtables") && help.contains("+STORAGE\r\n"), "{help}");
 }

@@ -12,7 +12,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@slow @connection",
         group: "connection",
         since: "5.0.0",
-        summary: "Returns the client ID for the current connection",
+        summary: "Tells which number identifies this connection",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::ClientId)),
         ..EMPTY
@@ -24,7 +24,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@slow @connection",
         group: "connection",
         since: "2.6.9",
-        summary: "Get the current connection name",
+        summary: "Returns the label that CLIENT SETNAME assigned",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::ClientGetName)),
         ..EMPTY
@@ -36,7 +36,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@slow @connection",
         group: "connection",
         since: "2.6.9",
-        summary: "Set the current connection name",
+        summary: "Labels this connection in CLIENT LIST and the slow log",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::ClientSetName)),
         ..EMPTY
@@ -49,7 +49,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         tips: "nondeterministic_output",
         group: "connection",
         since: "6.2.0",
-        summary: "Returns information about the current client connection.",
+        summary: "Returns this connection's line of CLIENT LIST",
         complexity: "O(1)",
         parse: |_| Ok(Action::Clients(ClientAsk::Info)),
         ..EMPTY
@@ -62,8 +62,8 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         tips: "nondeterministic_output",
         group: "connection",
         since: "2.4.0",
-        summary: "Get the list of client connections",
-        complexity: "O(N) where N is the number of client connections",
+        summary: "Describes this node's connections, one per line",
+        complexity: "Every core scans its connections",
         parse: connection::list,
         ..EMPTY
     },
@@ -74,8 +74,8 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@admin @slow @dangerous @connection",
         group: "connection",
         since: "2.4.0",
-        summary: "Kill the connection of a client",
-        complexity: "O(N) where N is the number of client connections",
+        summary: "Disconnects the clients that match an address or filters",
+        complexity: "Every core scans its connections",
         parse: connection::kill,
         ..EMPTY
     },
@@ -86,8 +86,8 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@admin @slow @dangerous @connection",
         group: "connection",
         since: "2.9.50",
-        summary: "Stop processing commands from clients for some time",
-        complexity: "O(1)",
+        summary: "Holds back new commands, or only writes, until a timeout",
+        complexity: "One message to each core",
         parse: connection::pause,
         ..EMPTY
     },
@@ -98,8 +98,8 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@admin @slow @dangerous @connection",
         group: "connection",
         since: "6.2.0",
-        summary: "Resume processing of clients that were paused",
-        complexity: "O(N) Where N is the number of paused clients",
+        summary: "Ends a CLIENT PAUSE early",
+        complexity: "One message to each core, plus the commands that were held back",
         parse: |_| Ok(Action::Clients(ClientAsk::Unpause)),
         ..EMPTY
     },
@@ -110,8 +110,8 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@admin @slow @dangerous @connection",
         group: "connection",
         since: "5.0.0",
-        summary: "Unblock a client blocked in a blocking command from a different connection",
-        complexity: "O(log N) where N is the number of client connections",
+        summary: "Ends another client's wait with a timeout reply or an error",
+        complexity: "Every core scans its connections",
         parse: connection::unblock,
         ..EMPTY
     },
@@ -122,7 +122,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@slow @connection",
         group: "connection",
         since: "3.2.0",
-        summary: "Instruct the server whether to reply to commands",
+        summary: "Turns this connection's replies on or off, or omits the next one",
         complexity: "O(1)",
         parse: connection::reply,
         ..EMPTY
@@ -135,7 +135,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@slow @connection",
         group: "connection",
         since: "7.2.0",
-        summary: "Sets information specific to the client or connection.",
+        summary: "Records the name or version of the client's library",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::ClientSetInfo)),
         ..EMPTY
@@ -147,7 +147,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@admin @slow @dangerous @connection",
         group: "connection",
         since: "7.0.0",
-        summary: "Set client eviction mode for the current connection",
+        summary: "Sets a flag for compatibility, with no other effect",
         complexity: "O(1)",
         parse: connection::no_evict,
         ..EMPTY
@@ -159,8 +159,8 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@slow @connection",
         group: "connection",
         since: "6.0.0",
-        summary: "Enable or disable server assisted client side caching support",
-        complexity: "O(1). Some options may introduce additional complexity.",
+        summary: "Starts or stops invalidation messages for keys that the client caches",
+        complexity: "Grows with the number of prefixes",
         parse: connection::tracking,
         ..EMPTY
     },
@@ -171,7 +171,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@slow @connection",
         group: "connection",
         since: "6.2.0",
-        summary: "Return information about server assisted client side caching for the current connection",
+        summary: "Shows the options that CLIENT TRACKING has set",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::ClientTrackingInfo)),
         ..EMPTY
@@ -183,7 +183,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@slow @connection",
         group: "connection",
         since: "6.0.0",
-        summary: "Get tracking notifications redirection client ID if any",
+        summary: "Tells which client receives this connection's invalidations",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::ClientGetRedir)),
         ..EMPTY
@@ -195,7 +195,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@slow @connection",
         group: "connection",
         since: "6.0.0",
-        summary: "Instruct the server about tracking or not keys in the next request",
+        summary: "Opts the following command in to tracking, or out of it",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::ClientCaching)),
         ..EMPTY
@@ -207,7 +207,7 @@ pub(in crate::command::family) const CLIENT: &[Spec] = &[
         categories: "@slow @connection",
         group: "connection",
         since: "5.0.0",
-        summary: "Show helpful text about the different subcommands",
+        summary: "Lists the subcommands",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::ClientHelp)),
         ..EMPTY

@@ -11,7 +11,7 @@ pub(in crate::command::family) const COMMAND: &[Spec] = &[
         categories: "@slow @connection",
         group: "server",
         since: "2.8.13",
-        summary: "Get total number of Redis commands",
+        summary: "Tells how many entries the command table has",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::CommandCount)),
         ..EMPTY
@@ -24,8 +24,8 @@ pub(in crate::command::family) const COMMAND: &[Spec] = &[
         tips: "nondeterministic_output_order",
         group: "server",
         since: "2.8.13",
-        summary: "Get array of specific Redis command details, or all when no argument is given.",
-        complexity: "O(N) where N is the number of commands to look up",
+        summary: "Returns the arity, flags and key positions of commands",
+        complexity: "One table entry for each command in the reply",
         parse: |_| Ok(Action::Local(Local::CommandInfo)),
         ..EMPTY
     },
@@ -37,8 +37,8 @@ pub(in crate::command::family) const COMMAND: &[Spec] = &[
         tips: "nondeterministic_output_order",
         group: "server",
         since: "7.0.0",
-        summary: "Get an array of Redis command names",
-        complexity: "O(N) where N is the total number of Redis commands",
+        summary: "Names all commands, or those that pass a filter",
+        complexity: "Reads the whole command table",
         parse: |_| Ok(Action::Local(Local::CommandList)),
         ..EMPTY
     },
@@ -50,8 +50,8 @@ pub(in crate::command::family) const COMMAND: &[Spec] = &[
         tips: "nondeterministic_output_order",
         group: "server",
         since: "7.0.0",
-        summary: "Get array of specific Redis command documentation",
-        complexity: "O(N) where N is the number of commands to look up",
+        summary: "Describes what commands do and which arguments they take",
+        complexity: "One table entry for each command in the reply",
         parse: |_| Ok(Action::Local(Local::CommandDocs)),
         ..EMPTY
     },
@@ -62,8 +62,8 @@ pub(in crate::command::family) const COMMAND: &[Spec] = &[
         categories: "@slow @connection",
         group: "server",
         since: "2.8.13",
-        summary: "Extract keys given a full Redis command",
-        complexity: "O(N) where N is the number of arguments to the command",
+        summary: "Tells which arguments of a request are keys",
+        complexity: "Grows with the length of the request",
         parse: |_| Ok(Action::Local(Local::CommandGetKeys)),
         ..EMPTY
     },
@@ -74,8 +74,8 @@ pub(in crate::command::family) const COMMAND: &[Spec] = &[
         categories: "@slow @connection",
         group: "server",
         since: "7.0.0",
-        summary: "Extract keys and access flags given a full Redis command",
-        complexity: "O(N) where N is the number of arguments to the command",
+        summary: "Tells which arguments of a request are keys, and how each is used",
+        complexity: "Grows with the length of the request",
         parse: |_| Ok(Action::Local(Local::CommandGetKeysAndFlags)),
         ..EMPTY
     },
@@ -86,7 +86,7 @@ pub(in crate::command::family) const COMMAND: &[Spec] = &[
         categories: "@slow @connection",
         group: "server",
         since: "5.0.0",
-        summary: "Show helpful text about the different subcommands",
+        summary: "Lists the subcommands",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::CommandHelp)),
         ..EMPTY

@@ -14,8 +14,8 @@ pub(in crate::command::family) const CONFIG: &[Spec] = &[
         categories: "@admin @slow @dangerous",
         group: "server",
         since: "2.0.0",
-        summary: "Get the values of configuration parameters",
-        complexity: "O(N) when N is the number of configuration parameters provided",
+        summary: "Shows the settings whose names match patterns",
+        complexity: "Compares each pattern with every setting",
         parse: |_| Ok(Action::Local(Local::ConfigGet)),
         ..EMPTY
     },
@@ -27,8 +27,8 @@ pub(in crate::command::family) const CONFIG: &[Spec] = &[
         tips: "request_policy:all_nodes response_policy:all_succeeded",
         group: "server",
         since: "2.0.0",
-        summary: "Set configuration parameters to the given values",
-        complexity: "O(N) when N is the number of configuration parameters provided",
+        summary: "Changes settings while the server runs",
+        complexity: "Grows with the settings that change",
         parse: config_set,
         ..EMPTY
     },
@@ -39,8 +39,8 @@ pub(in crate::command::family) const CONFIG: &[Spec] = &[
         categories: "@admin @slow @dangerous",
         group: "server",
         since: "2.0.0",
-        summary: "Reset the stats returned by INFO",
-        complexity: "O(1)",
+        summary: "Restarts this node's statistics from zero",
+        complexity: "One message to each core",
         parse: |_| Ok(Action::Report(Report::ResetStatistics)),
         ..EMPTY
     },
@@ -51,8 +51,8 @@ pub(in crate::command::family) const CONFIG: &[Spec] = &[
         categories: "@admin @slow @dangerous",
         group: "server",
         since: "2.8.0",
-        summary: "Rewrite the configuration file with the in memory configuration",
-        complexity: "O(1)",
+        summary: "Saves changed settings to the file that the server started with",
+        complexity: "Reads and writes the whole file",
         parse: |_| Ok(Action::Chore(Chore::RewriteConfig)),
         ..EMPTY
     },
@@ -63,7 +63,7 @@ pub(in crate::command::family) const CONFIG: &[Spec] = &[
         categories: "@slow",
         group: "server",
         since: "5.0.0",
-        summary: "Show helpful text about the different subcommands",
+        summary: "Lists the subcommands",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::ConfigHelp)),
         ..EMPTY

@@ -19,38 +19,38 @@ const fn row(
         group: "server",
         since: "2.8.13",
         summary,
-        complexity: "O(1)",
+        complexity: "Merges the samples of all cores",
         parse: ask,
         ..EMPTY
     }
 }
 
 pub(in crate::command::family) const LATENCY: &[Spec] = &[
-    row("latency|doctor", 2, "Return a human readable latency analysis report.", |_| {
+    row("latency|doctor", 2, "Explains the recorded spikes and gives advice", |_| {
         Ok(Action::Report(Report::Spikes(LatencyAsk::Doctor)))
     }),
-    row("latency|graph", 3, "Return a latency graph for the event.", |_| {
+    row("latency|graph", 3, "Draws one event's spikes as text", |_| {
         Ok(Action::Report(Report::Spikes(LatencyAsk::Graph)))
     }),
-    row("latency|history", 3, "Return timestamp-latency samples for the event.", |_| {
+    row("latency|history", 3, "Lists when one event spiked, and for how long", |_| {
         Ok(Action::Report(Report::Spikes(LatencyAsk::History)))
     }),
-    row("latency|latest", 2, "Return the latest latency samples for all events.", |_| {
+    row("latency|latest", 2, "Lists each event with its newest and longest spike", |_| {
         Ok(Action::Report(Report::Spikes(LatencyAsk::Latest)))
     }),
     Spec {
         tips: "request_policy:all_nodes response_policy:all_succeeded",
-        ..row("latency|reset", -2, "Reset latency data for one or more events.", |_| {
+        ..row("latency|reset", -2, "Forgets the spikes of the named events, or of all", |_| {
             Ok(Action::Report(Report::Spikes(LatencyAsk::Reset)))
         })
     },
     Spec {
         since: "7.0.0",
-        complexity: "O(N) where N is the number of commands with latency information being retrieved.",
+        complexity: "Merges each command's histograms from all cores",
         ..row(
             "latency|histogram",
             -2,
-            "Return the cumulative distribution of latencies of a subset of commands or all.",
+            "Counts each command's calls by duration, in cumulative buckets",
             |request| few_names(&request).map(|_| Action::Report(Report::Spikes(LatencyAsk::Histogram))),
         )
     },
@@ -61,7 +61,7 @@ pub(in crate::command::family) const LATENCY: &[Spec] = &[
         categories: "@slow",
         group: "server",
         since: "2.8.13",
-        summary: "Show helpful text about the different subcommands.",
+        summary: "Lists the subcommands",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::LatencyHelp)),
         ..EMPTY

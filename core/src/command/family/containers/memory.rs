@@ -25,44 +25,41 @@ const fn row(name: &'static str, summary: &'static str) -> Spec {
     }
 }
 
-const BY_ALLOCATION: &str = "Depends on how much memory is allocated, could be slow";
-
 pub(in crate::command::family) const MEMORY: &[Spec] = &[
     Spec {
         flags: "loading stale",
         parse: |_| Ok(Action::Local(Local::MemoryHelp)),
-        ..row("memory|help", "Show helpful text about the different subcommands")
+        ..row("memory|help", "Lists the subcommands")
     },
     Spec {
         tips: SHARDS,
         parse: |_| Ok(Action::Report(Report::MemoryDoctor)),
-        ..row("memory|doctor", "Outputs memory problems report")
+        ..row("memory|doctor", "Checks this node's memory use and gives advice")
     },
     Spec {
         tips: "request_policy:all_shards response_policy:all_succeeded",
-        complexity: BY_ALLOCATION,
+        complexity: "Grows with the size of the heap",
         parse: |_| Ok(Action::Chore(Chore::TrimMemory)),
-        ..row("memory|purge", "Ask the allocator to release memory")
+        ..row("memory|purge", "Gives free pages back to the operating system")
     },
     Spec {
         tips: SHARDS,
         parse: |_| Ok(Action::Report(Report::MemoryStats)),
-        ..row("memory|stats", "Show memory usage details")
+        ..row("memory|stats", "Breaks this node's memory down by purpose")
     },
     Spec {
         tips: SHARDS,
-        complexity: BY_ALLOCATION,
         parse: |_| Ok(Action::Local(Local::MallocStats)),
-        ..row("memory|malloc-stats", "Show allocator internal stats")
+        ..row("memory|malloc-stats", "Replies that the allocator offers no report")
     },
     Spec {
         arity: -3,
         flags: "readonly",
         categories: "@read @slow",
         keys: Some(Keys { first: 2, last: 2, step: 1, flags: "RO", notes: "" }),
-        complexity: "O(N) where N is the number of samples.",
+        complexity: "One lookup",
         parse: usage,
-        ..row("memory|usage", "Estimate the memory usage of a key")
+        ..row("memory|usage", "Tells about how many bytes a key would take in a memtable")
     },
 ];
 

@@ -22,19 +22,25 @@ const fn field(name: &'static str, since: &'static str, summary: &'static str, p
         group: "generic",
         since,
         summary,
-        complexity: "O(1)",
+        complexity: "One lookup",
         parse,
         ..EMPTY
     }
 }
 
 pub(in crate::command::family) const OBJECT: &[Spec] = &[
-    field("object|encoding", "2.2.3", "Inspect the internal encoding of a Redis object", |request| {
-        of(&request, ObjectField::Encoding)
-    }),
-    field("object|idletime", "2.2.3", "Get the time since a Redis object was last accessed", |request| {
-        of(&request, ObjectField::IdleTime)
-    }),
+    field(
+        "object|encoding",
+        "2.2.3",
+        "Names the Redis encoding closest to how a value is stored",
+        |request| of(&request, ObjectField::Encoding),
+    ),
+    field(
+        "object|idletime",
+        "2.2.3",
+        "Replies with 0 if the key exists: reads are not recorded",
+        |request| of(&request, ObjectField::IdleTime),
+    ),
     Spec {
         name: "object|help",
         arity: 2,
@@ -42,17 +48,20 @@ pub(in crate::command::family) const OBJECT: &[Spec] = &[
         categories: "@keyspace @slow",
         group: "generic",
         since: "6.2.0",
-        summary: "Show helpful text about the different subcommands",
+        summary: "Lists the subcommands",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::ObjectHelp)),
         ..EMPTY
     },
-    field("object|freq", "4.0.0", "Get the logarithmic access frequency counter of a Redis object", |_| {
+    field("object|freq", "4.0.0", "Always refused: reads are not counted per key", |_| {
         Err(CommandError::Text(NO_FREQUENCY))
     }),
-    field("object|refcount", "2.2.3", "Get the number of references to the value of the key", |request| {
-        of(&request, ObjectField::RefCount)
-    }),
+    field(
+        "object|refcount",
+        "2.2.3",
+        "Imitates Redis's reference count: values are never shared",
+        |request| of(&request, ObjectField::RefCount),
+    ),
 ];
 
 fn of<'a>(request: &Request<'a>, field: ObjectField) -> Result<Action<'a>, CommandError<'a>> {

@@ -19,7 +19,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "The groups of the cluster, their ranges and the jobs, as JSON",
-        complexity: "O(N) where N is the number of groups",
+        complexity: "Grows with the number of groups",
         parse: |_| Ok(Action::Report(Report::Catalog)),
         ..EMPTY
     },
@@ -68,7 +68,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "Roles, lag, leases and bytes of the replicas of this node, page by page",
-        complexity: "O(N) where N is the number of tables of 256 groups",
+        complexity: "Grows with the number of tables of 256 groups",
         parse: groups,
         ..EMPTY
     },
@@ -92,7 +92,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "Ask for a split, a merge or a move, or abandon one",
-        complexity: "O(N) where N is the number of groups",
+        complexity: "Grows with the number of groups",
         parse: |_| Ok(Action::Report(Report::Job)),
         ..EMPTY
     },
@@ -105,7 +105,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "Reads and writes by slot and the hottest keys, for a number of columns of some milliseconds each",
-        complexity: "O(N) where N is the number of columns",
+        complexity: "Grows with the number of columns",
         parse: keyviz,
         ..EMPTY
     },
@@ -118,7 +118,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "Durations of stages, stalls and syncs with their buckets, by core",
-        complexity: "O(N) where N is the number of commands that were seen",
+        complexity: "Grows with the number of commands that were seen",
         parse: latency,
         ..EMPTY
     },
@@ -131,7 +131,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "The locks of transactions in the groups that this node leads, with their owners",
-        complexity: "O(N) where N is the number of locked keys",
+        complexity: "Grows with the number of locked keys",
         parse: |_| Ok(Action::Report(Report::Locks)),
         ..EMPTY
     },
@@ -156,7 +156,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "What the scheduler intends, as JSON. Empty unless this node leads group 0",
-        complexity: "O(N) where N is the number of groups",
+        complexity: "Grows with the number of groups",
         parse: |_| Ok(Action::Report(Report::Plan)),
         ..EMPTY
     },
@@ -180,7 +180,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "A request of one of the server's own gateways. Clients cannot use it",
-        complexity: "O(N) where N is the number of records",
+        complexity: "Grows with the number of records",
         parse: records,
         ..EMPTY
     },
@@ -192,7 +192,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "Start to make expiry time equal to the wall clock",
-        complexity: "O(N) where N is the number of groups",
+        complexity: "Grows with the number of groups",
         parse: |_| Ok(Action::Report(Report::ResetTime)),
         ..EMPTY
     },
@@ -204,7 +204,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "The names of the first 1,000 DynamoDB tables, S3 buckets and SQS queues",
-        complexity: "O(N) where N is the number of names",
+        complexity: "Grows with the number of names",
         parse: |_| Ok(Action::Resources),
         ..EMPTY
     },
@@ -217,7 +217,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "The requests that took longest, with the duration of each stage",
-        complexity: "O(N) where N is the number of requests that are kept",
+        complexity: "Grows with the number of requests that are kept",
         parse: slowest,
         ..EMPTY
     },
@@ -230,7 +230,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "Take, pin, list and read consistent snapshots of all keys, for backups",
-        complexity: "O(N) where N is the number of groups, or of the rows in a page",
+        complexity: "Grows with the number of groups, or of the rows in a page",
         parse: crate::command::snapshot::snapshot,
         ..EMPTY
     },
@@ -256,7 +256,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         group: "server",
         since: "0.1.0",
         summary: "What rows take and cost, by core, level and group, and the damage that is known",
-        complexity: "O(N) where N is the number of tables",
+        complexity: "Grows with the number of tables",
         parse: |_| Ok(Action::Report(Report::Storage)),
         ..EMPTY
     },

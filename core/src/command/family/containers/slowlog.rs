@@ -17,8 +17,8 @@ pub(in crate::command::family) const SLOWLOG: &[Spec] = &[
         tips: "request_policy:all_nodes response_policy:all_succeeded",
         group: "server",
         since: "2.2.12",
-        summary: "Clear all entries from the slow log",
-        complexity: "O(N) where N is the number of entries in the slowlog",
+        summary: "Forgets the recorded slow requests",
+        complexity: "One message to each core",
         parse: |_| Ok(Action::Report(Report::SlowlogReset)),
         ..EMPTY
     },
@@ -29,7 +29,7 @@ pub(in crate::command::family) const SLOWLOG: &[Spec] = &[
         categories: "@slow",
         group: "server",
         since: "6.2.0",
-        summary: "Show helpful text about the different subcommands",
+        summary: "Lists the subcommands",
         complexity: "O(1)",
         parse: |_| Ok(Action::Local(Local::SlowlogHelp)),
         ..EMPTY
@@ -42,8 +42,8 @@ pub(in crate::command::family) const SLOWLOG: &[Spec] = &[
         tips: "request_policy:all_nodes response_policy:agg_sum nondeterministic_output",
         group: "server",
         since: "2.2.12",
-        summary: "Get the slow log's length",
-        complexity: "O(1)",
+        summary: "Counts the recorded slow requests",
+        complexity: "Merges the logs of all cores",
         parse: |_| Ok(Action::Report(Report::SlowlogLen)),
         ..EMPTY
     },
@@ -55,8 +55,8 @@ pub(in crate::command::family) const SLOWLOG: &[Spec] = &[
         tips: "request_policy:all_nodes nondeterministic_output",
         group: "server",
         since: "2.2.12",
-        summary: "Get the slow log's entries",
-        complexity: "O(N) where N is the number of entries returned",
+        summary: "Lists the recorded slow requests, newest first",
+        complexity: "Merges the logs of all cores",
         parse: get,
         ..EMPTY
     },
