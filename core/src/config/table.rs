@@ -220,7 +220,8 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Count,
         "N",
         "4 per core",
-        "Number of Raft groups that hold data. Fixed at the first start",
+        "Initial number of Raft groups that hold data. Splits and merges change the number later. \
+         After the first start, keep this value or omit it",
     )
     .within(1, 16_384),
     setting("databases", Kind::Count, "N", "16", "Number of databases that clients can SELECT")
