@@ -2,7 +2,7 @@
 //!
 //! A command may start early once every earlier command that shares a key with it has retired. It
 //! then runs in a [`Tx`], which changes nothing, so that the disk reads of independent commands
-//! overlap, and so do their computations on other cores. At most [`Lanes`] commands run at a time.
+//! overlap, and so do their computations on other cores. At most [`Lanes`](super::Lanes) commands run at a time.
 //! Only the command at the front writes to the tree.
 //!
 //! Executing and writing out of order would save the buffering. But the memtable could then be
