@@ -84,7 +84,7 @@ impl Groups {
                 if members.is_reader(gone) {
                     return Err(Unchanged::ReplacesReader(gone.0));
                 }
-                members.take_out(gone)?;
+                take_out(members, gone)?;
             }
             if members.all().count() >= NODES_MAX {
                 return Err(Unchanged::Full);
@@ -128,7 +128,7 @@ impl Groups {
             if !members.has(node) {
                 return Ok(false);
             }
-            members.take_out(node)?;
+            take_out(members, node)?;
             if members.replicas.is_empty() { Err(Unchanged::Last) } else { Ok(true) }
         })
     }
@@ -329,14 +329,12 @@ impl Member {
     }
 }
 
-impl Members {
-    fn take_out(&mut self, node: NodeId) -> Result<(), Unchanged> {
-        if !self.has(node) {
-            return Err(Unchanged::Unknown(node.0));
-        }
-        for list in [&mut self.replicas, &mut self.readers] {
-            list.retain(|replica| replica.node() != node);
-        }
-        Ok(())
+fn take_out(members: &mut Members, node: NodeId) -> Result<(), Unchanged> {
+    if !members.has(node) {
+        return Err(Unchanged::Unknown(node.0));
     }
+    for list in [&mut members.replicas, &mut members.readers] {
+        list.retain(|replica| replica.node() != node);
+    }
+    Ok(())
 }
