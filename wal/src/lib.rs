@@ -67,6 +67,8 @@ pub mod mapping;
 pub mod planted;
 #[cfg(any(test, feature = "harness"))]
 pub mod seeds;
+#[cfg(any(test, feature = "harness"))]
+pub mod skip;
 pub mod task;
 mod time;
 

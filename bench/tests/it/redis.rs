@@ -21,8 +21,7 @@ pub fn installed() -> bool {
     if version.is_ok_and(|output| output.status.success()) {
         return true;
     }
-    assert!(std::env::var_os("CI").is_none(), "redis-server is not installed");
-    eprintln!("NOT RUN: redis-server is not installed (Debian: apt-get install redis-server)");
+    pinion_wal::skip::not_run("needs redis-server. On Debian: apt-get install redis-server");
     false
 }
 

@@ -22,11 +22,14 @@ fn filtered(calls: &[i64], action: SeccompAction, test: impl FnOnce() + Send) {
     let filter =
         SeccompFilter::new(rules, SeccompAction::Allow, action, std::env::consts::ARCH.try_into().unwrap());
     let filter = BpfProgram::try_from(filter.unwrap()).unwrap();
+    // The notice of a skipped check takes the test's name from the thread.
+    let name = std::thread::current().name().unwrap_or_default().to_owned();
     std::thread::scope(|scope| {
-        scope.spawn(|| {
+        let run = || {
             seccompiler::apply_filter(&filter).unwrap();
             test();
-        });
+        };
+        std::thread::Builder::new().name(name).spawn_scoped(scope, run).unwrap();
     });
 }
 
@@ -70,7 +73,7 @@ fn pinionctl(arguments: &[&str]) -> (bool, String) {
 #[test]
 fn auto_prefers_io_uring() {
     if let Err(why) = pinion_core::host::linux::missing_operations() {
-        return eprintln!("NOT RUN: {why}");
+        return pinion_wal::skip::not_run(&why.to_string());
     }
     let Some(outcome) = serve("auto", "auto") else { return };
     let (shown, log) = outcome.unwrap();

@@ -9,7 +9,6 @@ pub fn program(name: &str) -> Option<PathBuf> {
     if path.exists() {
         return Some(path);
     }
-    assert!(std::env::var_os("CI").is_none(), "{name} is not built");
-    eprintln!("NOT RUN: {name} is not built; `cargo test --workspace` builds it");
+    pinion_wal::skip::not_run(&format!("{name} is not built. Run `cargo test --workspace`"));
     None
 }

@@ -28,8 +28,9 @@ fn a_leader_that_stood_still_alone_answers_nothing_old() {
     let Some(program) = built::program("pinion") else { return };
     let network = match Network::make(3, 1) {
         Ok(network) => network,
-        Err(error) if std::env::var_os("CI").is_some() => panic!("it takes root and {DEVICE}: {error}"),
-        Err(error) => return eprintln!("NOT RUN: it takes root and {DEVICE}: {error}"),
+        Err(error) => {
+            return pinion_wal::skip::not_run(&format!("cannot use {DEVICE}: {error}. Run it as root"));
+        }
     };
     let dir = oracle::fresh_dir("alone");
     let options =

@@ -116,8 +116,9 @@ fn hold(thread: libc::pid_t) {
 fn a_stall_of_the_disk_is_named() {
     let disk = match Disk::serve(Image::default()) {
         Ok(disk) => disk,
-        Err(error) if std::env::var_os("CI").is_some() => panic!("{DEVICE}: {error}"),
-        Err(error) => return eprintln!("NOT RUN: it takes root and {DEVICE}: {error}"),
+        Err(error) => {
+            return pinion_wal::skip::not_run(&format!("cannot use {DEVICE}: {error}. Run it as root"));
+        }
     };
     let Some(server) = Watched::start("stalled-disk", Some(&disk)) else { return };
     let plant = |client: &mut Client| {
@@ -136,8 +137,11 @@ fn a_stall_of_the_disk_is_named() {
 #[test]
 fn a_stall_of_one_core_is_named() {
     let scope = std::fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope").unwrap_or_default();
-    if pinion_core::pin::available().len() < 2 || matches!(scope.trim(), "2" | "3") {
-        return eprintln!("NOT RUN: it takes two CPUs, and leave to trace a child");
+    if pinion_core::pin::available().len() < 2 {
+        return pinion_wal::skip::not_run("needs 2 CPUs. Run it on a machine with more");
+    }
+    if matches!(scope.trim(), "2" | "3") {
+        return pinion_wal::skip::not_run("needs ptrace. Set kernel.yama.ptrace_scope to 0 or 1");
     }
     let Some(server) = Watched::start("stalled-core", None) else { return };
     let thread = server.thread("pinion-1").expect("cores have names");

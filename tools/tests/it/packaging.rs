@@ -79,7 +79,7 @@ fn the_stateful_set_configures_a_cluster_of_three() {
 #[test]
 fn systemd_accepts_the_unit() {
     if Command::new("systemd-analyze").arg("--version").output().is_err() {
-        eprintln!("NOT RUN: systemd is not installed");
+        pinion_wal::skip::not_run("needs systemd-analyze. On Debian: apt-get install systemd");
         return;
     }
     let dir = fresh_dir("unit");

@@ -27,14 +27,21 @@ pub fn backend() -> IoBackend {
 pub fn backends() -> Vec<IoBackend> {
     let mut all = vec![IoBackend::IoUring, IoBackend::Epoll];
     all.extend(cfg!(feature = "glommio").then_some(IoBackend::Glommio));
-    all.retain(|&backend| choose_backend(backend).inspect_err(|why| eprintln!("NOT RUN: {why}")).is_ok());
+    all.retain(|&backend| {
+        let Err(why) = choose_backend(backend) else { return true };
+        // A run for epoll does not require the other back ends.
+        if self::backend() != IoBackend::Epoll {
+            pinion_wal::skip::not_run(&format!("back end {}: {why}", backend.name()));
+        }
+        false
+    });
     all
 }
 
 fn with_echo_on<T>(cores: usize, test: impl FnOnce(SocketAddr, &Siblings) -> T) -> Option<T> {
     let cpus: Vec<usize> = pin::available().into_iter().take(cores).collect();
     if cpus.len() < cores {
-        eprintln!("NOT RUN: needs {cores} CPUs");
+        pinion_wal::skip::not_run(&format!("needs {cores} CPUs. Run it on a machine with more"));
         return None;
     }
     Some(with_echo(LOOPBACK, cpus, test).expect("the host starts on this kernel"))
@@ -281,7 +288,7 @@ impl Machine for Relay {
 fn messages_reach_sleeping_cores_over_real_rings() {
     let cpus: Vec<usize> = pin::available().into_iter().take(2).collect();
     if cpus.len() < 2 {
-        return eprintln!("NOT RUN: needs 2 CPUs");
+        return pinion_wal::skip::not_run("needs 2 CPUs. Run it on a machine with more");
     }
     let (sockets, address) = bind(LOOPBACK, 2).expect("loopback can be bound");
     let cores = Cores::start(Plan::new(cpus, sockets), |opening| {

@@ -76,12 +76,10 @@ fn field_expiry_commands_give_the_recorded_replies() {
 }
 
 #[test]
+#[ignore = "needs redis-server 7.4 in PATH; `.ci/run field-expiry` runs it"]
 fn random_field_expiry_commands_match_redis_7_4() {
-    let Some(program) = std::env::var_os("PINION_REDIS_7_4") else {
-        return println!("skipped: PINION_REDIS_7_4 does not name a redis-server 7.4");
-    };
     let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_COMMANDS", 3_000));
-    let redis = Server::redis_at(program.as_ref(), &[]);
+    let redis = Server::redis_7_4();
     let mut redis = Connection::open(redis.address).expect("it answers");
     let mut pair: [&mut dyn Peer; 2] = [&mut redis, &mut Served::start("field-expiry", &[])];
     let mut generator = Generator::new(seed);

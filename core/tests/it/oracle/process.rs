@@ -39,6 +39,12 @@ impl Drop for Scratch {
     }
 }
 
+/// What `program --version` prints.
+fn version_of(program: &Path) -> String {
+    let output = Command::new(program).arg("--version").output().expect("the program runs");
+    String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+}
+
 /// A server; it ends with the test.
 pub(super) struct Server {
     child: Child,
@@ -51,22 +57,29 @@ impl Server {
     /// The oracle; nothing where it is not installed.
     pub(super) fn redis(arguments: &[&str]) -> Option<Server> {
         if !Path::new(REDIS).exists() {
-            assert!(std::env::var_os("CI").is_none(), "{REDIS} is not installed");
-            println!("NOT RUN: {REDIS} is not installed");
+            pinion_wal::skip::not_run(&format!("needs {REDIS}. On Debian 12: apt-get install redis-server"));
             return None;
         }
-        let version = Command::new(REDIS).arg("--version").output().expect("it was there just now").stdout;
-        let version = String::from_utf8_lossy(&version);
+        let version = version_of(Path::new(REDIS));
         if !version.contains("v=7.0.15 ") {
-            assert!(std::env::var_os("CI").is_none(), "another version: {version}");
-            println!("NOT RUN: the oracle is 7.0.15, here is {version}");
+            pinion_wal::skip::not_run(&format!("needs Redis 7.0.15 of Debian 12, but {REDIS} is {version}"));
             return None;
         }
         Some(Server::redis_at(Path::new(REDIS), arguments))
     }
 
+    /// The first `redis-server` in `PATH` that has version 7.4.
+    pub(super) fn redis_7_4() -> Server {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let program = std::env::split_paths(&path)
+            .map(|dir| dir.join("redis-server"))
+            .find(|program| program.is_file() && version_of(program).contains(" v=7.4."))
+            .expect("a redis-server 7.4 is in PATH; `.ci/run field-expiry` installs one");
+        Server::redis_at(&program, &[])
+    }
+
     /// A Redis server of any version.
-    pub(super) fn redis_at(program: &Path, arguments: &[&str]) -> Server {
+    fn redis_at(program: &Path, arguments: &[&str]) -> Server {
         Server::start(|address| {
             let mut command = Command::new(program);
             // SORT ALPHA follows the locale.

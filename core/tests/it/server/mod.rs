@@ -28,7 +28,7 @@ use process::{Client, Scratch, Server, outcome, pinion};
 fn cpus(cores: usize) -> Option<String> {
     let cpus: Vec<String> = pinion_core::pin::available().iter().take(cores).map(usize::to_string).collect();
     if cpus.len() < cores {
-        eprintln!("NOT RUN: needs {cores} CPUs");
+        pinion_wal::skip::not_run(&format!("needs {cores} CPUs. Run it on a machine with more"));
     }
     (cpus.len() == cores).then(|| cpus.join(","))
 }

@@ -204,8 +204,8 @@ fn many_operations_are_in_flight_together() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "somebody else writes the file")]
 fn a_registered_buffer_may_outlive_its_ring() {
-    if !backends().contains(&IoBackend::IoUring) {
-        return;
+    if let Err(why) = crate::host::linux::choose_backend(IoBackend::IoUring) {
+        return pinion_wal::skip::not_run(&why.to_string());
     }
     let dir = Directory::new("outlived");
     let mut buf = AlignedBuf::zeroed(BLOCK_BYTES);

@@ -49,10 +49,10 @@ mod tests {
 
     #[test]
     fn the_kernel_of_the_tests_knows_every_operation() {
-        if super::super::super::tests::backend() == crate::config::IoBackend::Epoll {
-            return eprintln!("NOT RUN: the tests are run for epoll");
+        match missing_operations() {
+            Ok(missing) => assert_eq!(missing, Vec::<&str>::new()),
+            Err(why) => pinion_wal::skip::not_run(&why.to_string()),
         }
-        assert_eq!(missing_operations().expect("a core can have a ring here"), Vec::<&str>::new());
     }
 
     /// An operation that the host submits and that nobody asks the kernel about is missed only by a running server.
