@@ -9,10 +9,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use pinion_bench::tls::Dialer;
+use pinion_core::resp::Protocol;
+use pinion_core::resp::reply::{Framer, Token};
 use rustls::StreamOwned;
-
-/// A reply longer than this is a fault of the server.
-const BULK_BYTES_MAX: usize = 512 << 20;
 
 /// A reply of the server (RESP2).
 #[derive(Clone, PartialEq, Eq)]
@@ -70,32 +69,31 @@ impl Value {
     /// # Errors
     /// When it is not RESP2.
     pub fn parse(bytes: &[u8]) -> io::Result<Option<(Self, usize)>> {
-        let Some(end) = bytes.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
-        let (line, after) = (&bytes[..end], end + 2);
-        let text = || String::from_utf8_lossy(&line[1..]).into_owned();
-        let number = || text().parse::<i64>().map_err(|_| not_resp(line));
-        match line.first() {
-            Some(b'+') => Ok(Some((Self::Simple(text()), after))),
-            Some(b'-') => Ok(Some((Self::Error(text()), after))),
-            Some(b':') => Ok(Some((Self::Int(number()?), after))),
-            Some(b'$') => {
-                let Ok(length) = usize::try_from(number()?) else {
-                    return Ok(Some((Self::Bulk(None), after)));
-                };
-                let whole = after + length + 2;
-                let bulk = bytes.get(after..after + length).filter(|_| bytes.len() >= whole);
-                Ok(bulk.map(|bulk| (Self::Bulk(Some(bulk.to_vec())), whole)))
+        let Some(len) = Framer::new(Protocol::Resp2).advance(bytes)? else { return Ok(None) };
+        Ok(Some((Self::from_resp2(&bytes[..len]), len)))
+    }
+
+    /// Converts a reply that a [`Framer`] has accepted. A null array becomes an empty one.
+    fn from_resp2(mut reply: &[u8]) -> Self {
+        Self::take(&mut reply, &Self::Array(Vec::new()))
+    }
+
+    /// Removes the first value from a reply that a [`Framer`] has accepted, which bounds the
+    /// recursion. RESP3 types get their RESP2 forms, and a null array becomes `null_array`.
+    pub(crate) fn take(reply: &mut &[u8], null_array: &Self) -> Self {
+        match Token::take(reply).expect("the reply is complete") {
+            Token::Simple(text) => Self::Simple(String::from_utf8_lossy(text).into_owned()),
+            Token::Error(text) => Self::Error(String::from_utf8_lossy(text).into_owned()),
+            Token::Integer(number) => Self::Int(number),
+            Token::Boolean(value) => Self::Int(value.into()),
+            Token::Bulk(bytes) | Token::Verbatim(bytes) | Token::Double(bytes) | Token::BigNumber(bytes) => {
+                Self::Bulk(Some(bytes.to_vec()))
             }
-            Some(b'*') => {
-                let (mut values, mut at) = (Vec::new(), after);
-                for _ in 0..number()?.max(0) {
-                    let Some((value, length)) = Self::parse(&bytes[at..])? else { return Ok(None) };
-                    values.push(value);
-                    at += length;
-                }
-                Ok(Some((Self::Array(values), at)))
+            Token::Null | Token::NullBulk => Self::Bulk(None),
+            Token::NullArray => null_array.clone(),
+            aggregate => {
+                Self::Array((0..aggregate.elements()).map(|_| Self::take(reply, null_array)).collect())
             }
-            _ => Err(not_resp(line)),
         }
     }
 }
@@ -182,26 +180,21 @@ impl Client {
     /// # Errors
     /// When the connection ends or fails, or the reply is not RESP2.
     pub fn reply(&mut self) -> io::Result<Value> {
-        let mut line = Vec::new();
-        self.reader.read_until(b'\n', &mut line)?;
-        if !line.ends_with(b"\r\n") {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        if line.len() < 3 {
-            return Err(not_resp(&line));
-        }
-        let text = String::from_utf8_lossy(&line[1..line.len() - 2]).into_owned();
-        let number = || text.parse::<i64>().map_err(|_| not_resp(&line));
-        match line[0] {
-            b'+' => Ok(Value::Simple(text)),
-            b'-' => Ok(Value::Error(text)),
-            b':' => Ok(Value::Int(number()?)),
-            b'$' => self.bulk(number()?),
-            b'*' => {
-                let count = number()?.max(0);
-                (0..count).map(|_| self.reply()).collect::<io::Result<Vec<_>>>().map(Value::Array)
+        let (mut framer, mut reply) = (Framer::new(Protocol::Resp2), Vec::new());
+        loop {
+            let received = match self.reader.fill_buf() {
+                Ok([]) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                received => received?,
+            };
+            let end = framer.advance(received);
+            // Invalid input is consumed too, so that the next call does not fail on it again.
+            let len = if let Ok(Some(len)) = end { len } else { received.len() };
+            reply.extend_from_slice(&received[..len]);
+            self.reader.consume(len);
+            if end?.is_some() {
+                return Ok(Value::from_resp2(&reply));
             }
-            _ => Err(not_resp(&line)),
         }
     }
 
@@ -214,17 +207,6 @@ impl Client {
         self.flush()?;
         self.reply()
     }
-
-    fn bulk(&mut self, length: i64) -> io::Result<Value> {
-        let Ok(length) = usize::try_from(length) else { return Ok(Value::Bulk(None)) };
-        if length > BULK_BYTES_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a bulk of {length} bytes")));
-        }
-        let mut bytes = vec![0; length + 2];
-        self.reader.read_exact(&mut bytes)?;
-        bytes.truncate(length);
-        Ok(Value::Bulk(Some(bytes)))
-    }
 }
 
 fn dial(address: impl ToSocketAddrs, patience: Duration) -> io::Result<TcpStream> {
@@ -235,6 +217,39 @@ fn dial(address: impl ToSocketAddrs, patience: Duration) -> io::Result<TcpStream
     Ok(socket)
 }
 
-fn not_resp(line: &[u8]) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("not RESP2: {}", line.escape_ascii()))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn client(input: &[u8]) -> Client {
+        Client::over(io::Cursor::new(input.to_vec()))
+    }
+
+    #[test]
+    fn pipelined_replies_are_read_across_buffers() {
+        let long = "x".repeat(200_000);
+        let input = format!("+OK\r\n*3\r\n$200000\r\n{long}\r\n$-1\r\n*-1\r\n-ERR no\r\n:1\r\n$2\r\na");
+        let array = vec![Value::Bulk(Some(long.into())), Value::Bulk(None), Value::Array(Vec::new())];
+        let replies =
+            [Value::Simple("OK".into()), Value::Array(array), Value::Error("ERR no".into()), Value::Int(1)];
+        let (mut client, mut rest) = (client(input.as_bytes()), input.as_bytes());
+        for expected in replies {
+            assert_eq!(client.reply().unwrap(), expected);
+            let (value, len) = Value::parse(rest).unwrap().unwrap();
+            assert_eq!(value, expected);
+            rest = &rest[len..];
+        }
+        assert_eq!(client.reply().unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(Value::parse(rest).unwrap(), None);
+    }
+
+    #[test]
+    fn resp3_and_excessive_nesting_are_refused() {
+        let nested = |depth| ("*1\r\n".repeat(depth) + ":1\r\n").into_bytes();
+        assert!(client(&nested(1024)).reply().is_ok());
+        for input in [b"_\r\n".to_vec(), nested(100_000)] {
+            assert_eq!(client(&input).reply().unwrap_err().kind(), io::ErrorKind::InvalidData);
+            assert_eq!(Value::parse(&input).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        }
+    }
 }

@@ -2,7 +2,8 @@
 
 use super::engine::{Done, Halt, Lua, Type, put_number, take_number};
 use super::library::{DEPTH_MAX, until_zero};
-use crate::protocol::resp::{Encoder, Protocol, parse_i64};
+use crate::protocol::resp::reply::Token;
+use crate::protocol::resp::{Encoder, Protocol};
 
 /// The reply of a script has at most this many bytes.
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
@@ -28,56 +29,54 @@ fn wrap(lua: &mut Lua<'_>, name: &str) {
 pub fn push_reply(lua: &mut Lua<'_>, input: &mut &[u8]) -> Done {
     assert!(lua.reserve(6), "replies are shallow");
     lua.charge(4)?;
-    let end = memchr::memchr(b'\r', input).expect("a value starts with a line");
-    let (tag, line) = (input[0], &input[1..end]);
-    *input = &input[end + 2..];
-    let number = || parse_i64(line).expect("the line is a number");
-    match tag {
-        b':' => lua.push_number(number() as f64),
-        b'$' | b'*' if line == b"-1" => lua.push_bool(false),
-        b'#' => lua.push_bool(line == b"t"),
-        b'_' => lua.push_nil(),
-        b'+' => {
-            lua.push_bytes(line);
+    match Token::take(input).expect("the encoder writes complete replies") {
+        Token::Integer(number) => lua.push_number(number as f64),
+        Token::NullBulk | Token::NullArray => lua.push_bool(false),
+        Token::Boolean(value) => lua.push_bool(value),
+        Token::Null => lua.push_nil(),
+        Token::Simple(text) => {
+            lua.push_bytes(text);
             wrap(lua, "ok");
         }
-        b'-' => lua.push_error_reply(&error_text(line)),
-        b',' => {
-            lua.push_number(take_number(line).0);
+        Token::Error(text) => lua.push_error_reply(&error_text(text)),
+        Token::Double(text) => {
+            lua.push_number(take_number(text).0);
             wrap(lua, "double");
         }
-        b'$' | b'=' => {
-            let (text, rest) = input.split_at(number() as usize);
-            *input = &rest[2..];
-            lua.push_built(if tag == b'$' { text } else { &text[4..] })?;
-            if tag == b'=' {
-                wrap(lua, "string");
-                lua.push_bytes(&text[..3]);
-                lua.set_field(-2, "format");
-                wrap(lua, "verbatim_string");
-            }
+        Token::Bulk(bytes) => {
+            lua.push_built(bytes)?;
         }
-        b'*' => {
-            lua.push_table(number().min(u16::MAX.into()) as u16);
-            for index in 1..=number() as i32 {
+        Token::Verbatim(text) => {
+            lua.push_built(&text[4..])?;
+            wrap(lua, "string");
+            lua.push_bytes(&text[..3]);
+            lua.set_field(-2, "format");
+            wrap(lua, "verbatim_string");
+        }
+        Token::Array(count) => {
+            lua.push_table(u16::try_from(count).unwrap_or(u16::MAX));
+            for index in 1..=count as i32 {
                 push_reply(lua, input)?;
                 lua.set_item(-2, index);
             }
         }
-        b'%' | b'~' => {
+        token @ (Token::Map(count) | Token::Set(count)) => {
+            let is_map = matches!(token, Token::Map(_));
             lua.push_table(0);
-            for _ in 0..number() {
+            for _ in 0..count {
                 push_reply(lua, input)?;
-                if tag == b'%' {
+                if is_map {
                     push_reply(lua, input)?
                 } else {
                     lua.push_bool(true)
                 }
                 lua.set(-3)?;
             }
-            wrap(lua, if tag == b'%' { "map" } else { "set" });
+            wrap(lua, if is_map { "map" } else { "set" });
         }
-        _ => unreachable!("no command in a script replies with the type {tag}"),
+        Token::BigNumber(_) | Token::Push(_) => {
+            unreachable!("no command in a script replies with a big number or a push")
+        }
     }
     Ok(())
 }

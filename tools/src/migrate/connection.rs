@@ -11,11 +11,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use pinion_bench::tls::Dialer;
+use pinion_core::resp::Protocol;
+use pinion_core::resp::reply::Framer;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustls::StreamOwned;
 
-use super::{parse, text};
+use super::text;
 use crate::client::Value;
 use crate::login::Login;
 
@@ -23,10 +25,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server that sends nothing for this long has failed.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 16 << 10;
-/// The longest line of a reply, and the largest buffer that an idle connection keeps.
+/// The longest line of the replication handshake, and the largest buffer that an idle connection keeps.
 const LINE_BYTES_MAX: usize = 1 << 20;
-/// Lua can nest replies deeply. A deeper one is refused, so that the stack cannot overflow.
-const DEPTH_MAX: usize = 1000;
+/// The DUMP of a collection is one string, which can far exceed the largest string value.
+const BULK_BYTES_MAX: usize = 64 << 30;
 /// A refused request is repeated this many times, with pauses that add up to about 30 seconds.
 pub const RETRIES: u32 = 36;
 
@@ -239,15 +241,34 @@ impl Connection {
     /// The next reply, and the bytes that it consists of.
     pub fn reply_with_bytes(&mut self) -> Result<(Value, &[u8]), String> {
         self.prepare()?;
-        let start = self.taken;
-        let value = self.value(0)?;
-        Ok((value, &self.input[start..self.taken]))
+        let mut framer = Framer::with_bulk_limit(Protocol::Resp3, BULK_BYTES_MAX);
+        let (start, mut scanned) = (self.taken, self.taken);
+        self.taken = loop {
+            match framer.advance(&self.input[scanned..]) {
+                Ok(Some(len)) => break scanned + len,
+                Ok(None) => scanned = self.input.len(),
+                Err(_) => return Err(format!("{} does not speak the Redis protocol", self.address)),
+            }
+            self.fill()?;
+        };
+        let bytes = &self.input[start..self.taken];
+        Ok((Value::take(&mut { bytes }, &Value::Bulk(None)), bytes))
     }
 
     /// The next line, without its end.
     pub fn line(&mut self) -> Result<Vec<u8>, String> {
         self.prepare()?;
-        self.take_line()
+        loop {
+            let rest = &self.input[self.taken..];
+            if let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
+                self.taken += end + 1;
+                return Ok(rest[..end].strip_suffix(b"\r").unwrap_or(&rest[..end]).to_vec());
+            }
+            if rest.len() > LINE_BYTES_MAX {
+                return Err(format!("{} does not speak the Redis protocol", self.address));
+            }
+            self.fill()?;
+        }
     }
 
     /// Between 1 and `most` bytes.
@@ -292,51 +313,6 @@ impl Connection {
             self.input.shrink_to(LINE_BYTES_MAX);
         }
         if self.output.is_empty() { Ok(()) } else { self.flush() }
-    }
-
-    fn value(&mut self, depth: usize) -> Result<Value, String> {
-        let line = self.take_line()?;
-        let rest = line.get(1..).unwrap_or_default();
-        let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Ok(match (line.first(), parse::<i64>(rest)) {
-            (Some(b'+'), _) => Value::Simple(lossy(rest)),
-            (Some(b'-'), _) => Value::Error(lossy(rest)),
-            (Some(b':'), Some(number)) => Value::Int(number),
-            (Some(b'#'), _) => Value::Int((rest == b"t").into()),
-            (Some(b',' | b'('), _) => Value::Bulk(Some(rest.to_vec())),
-            (Some(b'_'), _) | (Some(b'$' | b'*'), Some(-1)) => Value::Bulk(None),
-            (Some(&kind @ (b'$' | b'=' | b'!')), Some(len @ 0..)) => {
-                let (start, end) = (self.taken, self.taken + len as usize);
-                while self.input.len() < end + 2 {
-                    self.fill()?;
-                }
-                self.taken = end + 2;
-                let bytes = &self.input[start..end];
-                if kind == b'!' { Value::Error(lossy(bytes)) } else { Value::Bulk(Some(bytes.to_vec())) }
-            }
-            (Some(&kind @ (b'*' | b'~' | b'>' | b'%')), Some(len @ 0..)) if depth < DEPTH_MAX => {
-                let mut values = Vec::new();
-                for _ in 0..len.saturating_mul(if kind == b'%' { 2 } else { 1 }) {
-                    values.push(self.value(depth + 1)?);
-                }
-                Value::Array(values)
-            }
-            _ => return Err(format!("{} does not speak the Redis protocol", self.address)),
-        })
-    }
-
-    fn take_line(&mut self) -> Result<Vec<u8>, String> {
-        loop {
-            let rest = &self.input[self.taken..];
-            if let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-                self.taken += end + 1;
-                return Ok(rest[..end].strip_suffix(b"\r").unwrap_or(&rest[..end]).to_vec());
-            }
-            if rest.len() > LINE_BYTES_MAX {
-                return Err(format!("{} does not speak the Redis protocol", self.address));
-            }
-            self.fill()?;
-        }
     }
 
     fn fill(&mut self) -> Result<(), String> {

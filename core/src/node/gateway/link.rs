@@ -2,18 +2,27 @@
 
 use std::io::{self, ErrorKind};
 
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 use crate::host::GATEWAY_ADDRESS;
 use crate::host::linux::{Arrival, Siblings, Way};
-use crate::protocol::resp::parse_i64;
+use crate::protocol::resp::Protocol;
+use crate::protocol::resp::reply::{Framer, Token};
+
+/// The least room for a read, and the buffer that an idle link keeps.
+const READ_BYTES: usize = 8 << 10;
 
 /// The strings and integers of a reply, or its error.
 pub(super) type Reply = Result<Vec<Vec<u8>>, String>;
 
 /// After an error, or a call that was dropped, it must not be used again.
-pub(super) struct Link(BufReader<UnixStream>);
+pub(super) struct Link {
+    stream: UnixStream,
+    framer: Framer,
+    /// The bytes received after the last reply.
+    input: Vec<u8>,
+}
 
 impl Link {
     pub fn connect(cores: &Siblings, clients_max: usize) -> io::Result<Self> {
@@ -25,12 +34,13 @@ impl Link {
             return Err(io::Error::other("maxclients is reached"));
         }
         ours.set_nonblocking(true)?;
-        Ok(Self(BufReader::new(UnixStream::from_std(ours)?)))
+        let stream = UnixStream::from_std(ours)?;
+        Ok(Self { stream, framer: Framer::new(Protocol::Resp2), input: Vec::new() })
     }
 
     /// Whether the core has not closed it while it was idle.
     pub fn is_open(&self) -> bool {
-        self.0.get_ref().try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+        self.stream.try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     }
 
     pub async fn call(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
@@ -40,35 +50,43 @@ impl Link {
             request.extend_from_slice(word);
             request.extend_from_slice(b"\r\n");
         }
-        self.0.get_mut().write_all(&request).await?;
+        self.stream.write_all(&request).await?;
         self.receive().await
     }
 
     /// The next reply or message.
     pub async fn receive(&mut self) -> io::Result<Reply> {
-        let (mut strings, mut left, mut line) = (Vec::new(), 1, Vec::new());
-        while left > 0 {
-            line.clear();
-            self.0.read_until(b'\n', &mut line).await?;
-            let [kind, ref text @ .., b'\r', b'\n'] = line[..] else {
-                return Err(ErrorKind::UnexpectedEof.into());
-            };
-            let len =
-                || parse_i64(text).and_then(|len| usize::try_from(len).ok()).ok_or(ErrorKind::InvalidData);
-            left -= 1;
-            match kind {
-                b'-' => return Ok(Err(String::from_utf8_lossy(text).into_owned())),
-                b'*' => left += len()?,
-                b'$' => {
-                    let mut string = vec![0; len()? + 2];
-                    self.0.read_exact(&mut string).await?;
-                    string.truncate(string.len() - 2);
-                    strings.push(string);
-                }
-                b':' => strings.push(text.to_vec()),
-                _ => {}
+        let mut scanned = 0;
+        let end = loop {
+            if let Some(len) = self.framer.advance(&self.input[scanned..])? {
+                break scanned + len;
             }
+            scanned = self.input.len();
+            self.input.reserve(READ_BYTES);
+            if self.stream.read_buf(&mut self.input).await? == 0 {
+                return Err(ErrorKind::UnexpectedEof.into());
+            }
+        };
+        let reply = flatten(&self.input[..end]);
+        self.input.drain(..end);
+        if self.input.len() < READ_BYTES {
+            self.input.shrink_to(READ_BYTES);
         }
-        Ok(Ok(strings))
+        reply
     }
+}
+
+/// Converts a complete reply. No command of a gateway replies with a null.
+fn flatten(mut reply: &[u8]) -> io::Result<Reply> {
+    let mut strings = Vec::new();
+    while let Some(token) = Token::take(&mut reply) {
+        match token {
+            Token::Error(text) => return Ok(Err(String::from_utf8_lossy(text).into_owned())),
+            Token::Bulk(bytes) => strings.push(bytes.to_vec()),
+            Token::Integer(number) => strings.push(number.to_string().into_bytes()),
+            Token::Simple(_) | Token::Array(_) => {}
+            _ => return Err(ErrorKind::InvalidData.into()),
+        }
+    }
+    Ok(Ok(strings))
 }

@@ -2,8 +2,9 @@
 //!
 //! * [`Parser`] cuts a byte stream into requests. It copies nothing: a [`Request`] is a list of spans of the receive buffer.
 //! * [`Encoder`] writes replies in RESP2 or RESP3 ([`Protocol`]).
+//! * [`reply`] reads replies, for scripts, gateways, the console and the tools.
 //!
-//! Both follow redis-server 7.0.15 to the letter, what it does not check included: the byte after a carriage return and the
+//! The first two follow redis-server 7.0.15 to the letter, what it does not check included: the byte after a carriage return and the
 //! two bytes after a bulk are skipped unread. Differences, all of them bounds:
 //!
 //! | what | redis-server | here |
@@ -20,6 +21,7 @@ mod error;
 mod inline;
 pub mod limits;
 mod parse;
+pub mod reply;
 mod request;
 
 pub use decimal::parse_i64;
