@@ -32,6 +32,8 @@ mod turns;
 mod value;
 mod write;
 
+use std::rc::Rc;
+
 use futures_util::future::join;
 use hyper::http::request::Parts;
 use serde::Serialize;
@@ -41,8 +43,9 @@ use self::catalog::Catalog;
 use self::error::{Error, Kind, Result, require};
 use self::turns::Turns;
 use self::write::Verb;
-use crate::access::{Caller, Right};
-use crate::service::{Refusal, Request, Response, Service};
+use crate::access::{Caller, Directory, Right};
+use crate::http::{Front, Observer};
+use crate::service::{Refusal, Request, Response, Server, Service};
 use crate::store::{self, Store};
 
 /// The most JSON objects in a request. Each takes far more memory than text.
@@ -121,6 +124,13 @@ operations! {
     "UpdateItem" => write_item(Verb::Update),
     "UpdateTable" => update_table(),
     "UpdateTimeToLive" => update_time_to_live(),
+}
+
+/// The gateway as an HTTP server. A caller that wraps the service itself compiles all its operations again.
+#[inline(never)]
+#[must_use]
+pub fn server(store: Store, directory: Box<dyn Directory>, observer: Observer) -> Rc<dyn Server> {
+    Front::new(DynamoDb::new(store.clone()), store, directory, observer)
 }
 
 impl DynamoDb {

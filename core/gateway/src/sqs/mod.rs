@@ -38,7 +38,9 @@ use std::rc::Rc;
 
 use hyper::http::request::Parts;
 
-use crate::service::{Refusal, Request, Response, Service};
+use crate::access::Directory;
+use crate::http::{Front, Observer};
+use crate::service::{Refusal, Request, Response, Server, Service};
 use crate::store::Store;
 use call::{Call, OPERATIONS};
 use fault::Code;
@@ -57,6 +59,13 @@ pub struct Sqs {
     /// The wall time at which that copy was last read.
     observed_ms: Cell<u64>,
     tickets: Cell<u64>,
+}
+
+/// The gateway as an HTTP server. A caller that wraps the service itself compiles all its operations again.
+#[inline(never)]
+#[must_use]
+pub fn server(store: Store, directory: Box<dyn Directory>, observer: Observer) -> Rc<dyn Server> {
+    Front::new(Sqs::new(store.clone()), store, directory, observer)
 }
 
 impl Sqs {

@@ -16,7 +16,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use pinion_gateway::access::AccessKeys;
-use pinion_gateway::http::Front;
 use pinion_gateway::{Server, Store};
 use pinion_shard::Layout;
 use pinion_shard::members::Register;
@@ -165,8 +164,7 @@ impl Shared {
         match name {
             #[cfg(feature = "dynamodb")]
             "dynamodb" => {
-                let service = pinion_gateway::dynamodb::DynamoDb::new(store.clone());
-                self.listen(listener, "http/1.1", Front::new(service, store, users, observer));
+                self.listen(listener, "http/1.1", pinion_gateway::dynamodb::server(store, users, observer))
             }
             #[cfg(feature = "grpc")]
             "grpc" => self.listen(listener, "h2", pinion_gateway::grpc::Grpc::new(store, users, observer)),
@@ -181,10 +179,7 @@ impl Shared {
                 );
             }
             #[cfg(feature = "sqs")]
-            "sqs" => {
-                let service = pinion_gateway::sqs::Sqs::new(store.clone());
-                self.listen(listener, "http/1.1", Front::new(service, store, users, observer));
-            }
+            "sqs" => self.listen(listener, "http/1.1", pinion_gateway::sqs::server(store, users, observer)),
             _ => unreachable!("the settings refuse a gateway that is not built"),
         }
     }
