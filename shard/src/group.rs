@@ -365,7 +365,8 @@ impl Group {
         }
         let before = std::mem::replace(&mut self.configuration, next.clone());
         self.node.set_rank(self.rank());
-        self.conditions.retain(|(replica, _)| next.voters.contains(replica));
+        self.conditions
+            .retain(|(replica, _)| next.voters.contains(replica) || next.outgoing.contains(replica));
         if let Some(term) = self.led_term.filter(|_| self.node.is_leader())
             && (before.voters != next.voters || before.outgoing != next.outgoing)
             && !planted::is("lease-across-a-configuration")

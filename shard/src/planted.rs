@@ -64,7 +64,8 @@
 //! | `checkpoint-removed-before-flush` | the target of a hand-over removes the checkpoint before its tables hold the decision |
 //! | `logged-adoption-counts-as-copy` | a replica that has logged `Adopt` without its rows is promoted |
 //! | `staged-without-own-rows` | a replica that lacks the target's rows counts in the quorum for `Adopt` |
-//! | `voter-leaves-with-the-rows` | a joint configuration ends before a majority of the new voters holds the rows |
+//! | `voter-leaves-with-the-rows` | the voters change before a majority of the new ones holds the rows |
+//! | `stale-condition-believed` | an answer from before an `Adopt` counts as proof of its rows |
 //! | `repair-begins-late` | a replica without a checkpoint halts if an entry commits before its repair begins |
 
 pub use pinion_wal::planted::is;
@@ -119,6 +120,7 @@ mod tests {
                 "left-over-timestamps-used",
                 &["clock::fetched::tests::a_range_serves_what_came_before_it_was_asked_for"],
             ),
+            ("stale-condition-believed", &["group::tests::an_answer_from_before_an_adoption_proves_no_rows"]),
             ("two-changes-at-a-time", &["consensus::node::tests::one_change_is_under_way_at_a_time"]),
             ("lease-across-a-pause", &["consensus::lease::tests::a_lease_counts_from_the_sending"]),
         ] {

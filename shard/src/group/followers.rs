@@ -5,7 +5,7 @@ use pinion_wal::{LogIndex, Mono};
 use super::{Group, headers_of};
 use crate::consensus::peer::Condition;
 use crate::limits::{LEASE_MS, MEMBERS_MAX};
-use crate::{Copies, Milestone, ReplicaId, Replies, Reply, ReplyTo};
+use crate::{Copies, Milestone, ReplicaId, Replies, Reply, ReplyTo, planted};
 
 impl Group {
     /// How many voters shall lead the group rather than this replica.
@@ -27,6 +27,24 @@ impl Group {
     /// Whether a follower can rebuild the group's state at `index` from its own disk.
     pub fn has_copy(&self, replica: ReplicaId, index: LogIndex) -> bool {
         self.has_rows(replica) && self.node.confirmed_by(replica) >= Some(index)
+    }
+
+    /// Whether a leader may change to these voters, because a majority of them are copies. If no voter could
+    /// supply the rows, waiting would not help.
+    pub fn may_rely_on(&self, voters: &[ReplicaId], now: Mono) -> bool {
+        let (own, configuration) = (self.node.replica(), &self.configuration);
+        let is_copy = |voter: &&ReplicaId| {
+            if **voter == own { self.state.is_copy() } else { self.has_copy(**voter, configuration.index) }
+        };
+        voters.iter().filter(is_copy).count() > voters.len() / 2
+            || (self.needs_repair() && !self.voters_with_rows().any(|voter| self.has_heard(voter, now)))
+            || planted::is("voter-leaves-with-the-rows")
+    }
+
+    /// The followers that could lead, including those that a joint configuration removes.
+    pub fn voters_with_rows(&self) -> impl Iterator<Item = ReplicaId> {
+        let voters = self.configuration.voters.iter().chain(&self.configuration.outgoing).copied();
+        voters.filter(|voter| self.has_rows(*voter))
     }
 
     /// Whether a replica answers, and has the rows and the entries behind them.
@@ -76,15 +94,18 @@ impl Group {
         is_willing && self.has_caught_up(replica) && self.node.is_prompt(replica)
     }
 
-    /// Raft has taken the answer of a follower that had confirmed entries up to `before`.
+    /// Raft has taken the answer of a follower that had confirmed entries up to `before`. The answer
+    /// carries the follower's condition and commit index.
     pub fn hear(
         &mut self,
         from: ReplicaId,
-        condition: Condition,
+        (mut condition, committed): (Condition, LogIndex),
         before: LogIndex,
         now: Mono,
         out: &mut impl Replies,
     ) {
+        // A delayed answer says nothing about an `Adopt` that the follower has acknowledged since.
+        condition.lacks_rows |= committed < self.last_adoption && !planted::is("stale-condition-believed");
         match self.conditions.iter_mut().find(|(known, _)| *known == from) {
             Some((_, known)) => *known = (condition, now),
             None => self.conditions.push((from, (condition, now))),

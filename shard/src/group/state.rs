@@ -1,4 +1,4 @@
-//! The state of a replica. Every judgment of whether a replica is fit is derived from it here.
+//! The state of a replica, and what follows from it: whether it serves, counts as a copy or needs repair.
 //!
 //! The state has a [`Phase`] and the condition of the [`Rows`]. It is not stored: a restart finds it again.
 //!

@@ -252,3 +252,15 @@ fn a_key_that_one_read_saw_expired_is_not_found_by_the_next() {
         assert!(!group.waiting.lack_time());
     }
 }
+
+#[test]
+fn an_answer_from_before_an_adoption_proves_no_rows() {
+    let (machine, _tasks) = machine(&Late::default());
+    let mut group = Group::new(GroupId(16), leader(), Configuration::default(), machine);
+    group.last_adoption = LogIndex(5);
+    for (committed, has_rows) in [(4, false), (5, true)] {
+        let answer = (Default::default(), LogIndex(committed));
+        group.hear(ReplicaId(2), answer, LogIndex(0), Mono(0), &mut |_: ReplyTo, _: Reply<'_>| {});
+        assert_eq!(group.has_rows(ReplicaId(2)), has_rows);
+    }
+}

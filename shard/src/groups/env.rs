@@ -157,8 +157,7 @@ impl Env {
 
     /// Hands a leadership to the voter with the longest log, if one keeps up.
     pub fn give_leadership_away(&mut self, group: &mut Group) {
-        let heirs =
-            group.configuration.others(self.layout.replica()).filter(|heir| group.node.keeps_up(*heir));
+        let heirs = group.voters_with_rows().filter(|heir| group.node.keeps_up(*heir));
         if let Some(heir) = heirs.max_by_key(|heir| group.node.confirmed_by(*heir)) {
             self.hand_over_to(group, heir);
         }

@@ -133,7 +133,12 @@ impl Leadership {
             let others =
                 || group.configuration.succession(group.id).filter(|voter| *voter != group.node.replica());
             // Anybody is better than who is gone.
-            let anybody = || others().find(|voter| self.retires && group.node.keeps_up(*voter));
+            let anybody = || {
+                others()
+                    .filter(|voter| group.has_rows(*voter))
+                    .chain(others())
+                    .find(|voter| self.retires && group.node.keeps_up(*voter))
+            };
             return others().find(|voter| group.may_succeed(*voter)).or_else(anybody);
         }
         let has_led_long = group.ready_before(Mono(now.0.saturating_sub(HAND_OVER_AFTER_MS * 1_000_000)));

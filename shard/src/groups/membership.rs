@@ -9,7 +9,7 @@ use std::sync::Arc;
 use pinion_wal::Mono;
 use raft::eraftpb::HardState;
 
-use super::{Groups, Member};
+use super::Groups;
 use crate::apply::{Halt, HaltCause};
 use crate::group::Group;
 use crate::layout::FIRST_INCARNATION;
@@ -17,7 +17,7 @@ use crate::limits::{ATTENDED_TICKS, MEMBERS_MAX, NODES_MAX, READERS_MAX, TICK_MS
 use crate::membership::configuration::Configuration;
 use crate::membership::members::{Level, Members};
 use crate::membership::placement::{Order, Refusal};
-use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, ReplicaId, Term, planted};
+use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, ReplicaId, Term};
 
 /// Why a change of the list of members was not begun.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -258,15 +258,16 @@ impl Groups {
         {
             return;
         }
-        if self.members[at].needs_outgoing_voters() {
-            return;
-        }
         let Group { configuration, node, .. } = group;
         let keeps_up = |replica| replica == node.replica() || group.has_caught_up(replica);
         let (rule, shares) = (self.rule(group.id), !self.scheduler_fills_new_members());
         let Some(next) = configuration.next_sharing(&self.env.peers.members, rule, shares, keeps_up) else {
             return;
         };
+        let changes_voters = !configuration.outgoing.is_empty() || !next.outgoing.is_empty();
+        if changes_voters && !group.may_rely_on(&next.voters, self.env.now.mono) {
+            return;
+        }
         let stays = next.voters.contains(&self.env.layout.replica()) || !next.outgoing.is_empty();
         if stays {
             self.env.propose_configuration(&mut self.members[at].group, &next);
@@ -307,25 +308,6 @@ impl Groups {
             self.env.peers.register.publish(&next.members);
         }
         group.machine.apply.submit_configuration(index, term, next)
-    }
-}
-
-impl Member {
-    /// Whether a leader must stay in its joint configuration, because no majority of the new voters holds
-    /// the rows yet. A damaged leader does not wait, because it could not repair them.
-    fn needs_outgoing_voters(&self) -> bool {
-        let Configuration { voters, outgoing, index, .. } = &self.group.configuration;
-        let is_copy = |voter: &&ReplicaId| {
-            if **voter == self.group.node.replica() {
-                self.group.state.is_copy()
-            } else {
-                self.group.has_copy(**voter, *index)
-            }
-        };
-        !outgoing.is_empty()
-            && voters.iter().filter(is_copy).count() <= voters.len() / 2
-            && !self.group.needs_repair()
-            && !planted::is("voter-leaves-with-the-rows")
     }
 }
 

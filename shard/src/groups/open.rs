@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use pinion_lsm::{Boundary, Engine, Tree, TreeId};
-use pinion_wal::disk::Disk;
+use pinion_wal::disk::{Cause, Disk};
 use pinion_wal::task::{Spawner, together};
 use pinion_wal::{LogId, RecoveredGroup, Wal};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
@@ -367,6 +367,15 @@ impl Opening<'_> {
                     true => (Standing::Sound, Some(halt.to_string())),
                     false => (Standing::Halted(halt.to_string()), None),
                 })
+            }
+            Err(Stuck::Full(error))
+                if !is_alone && error.cause != Cause::NoSpace && apply.awaited().is_some() =>
+            {
+                apply.tree().forget_active();
+                Ok((
+                    Standing::Sound,
+                    Some(format!("cannot read the checkpoint of a hand-over: {error}; check the disk")),
+                ))
             }
             Err(Stuck::Full(error)) => Err(OpenError::NoRoom { group: id, error }),
             Err(Stuck::Poisoned(poison)) => Err(OpenError::Rows { group: id, error: poison.into() }),

@@ -191,12 +191,13 @@ impl Groups {
         let group = &mut self.members[at].group;
         let (kind, from, term) = (message.get_msg_type(), ReplicaId(message.from), Term(message.term));
         let had = group.node.confirmed_by(from).filter(|_| is_answer(kind) && term == group.node.term());
+        let committed = LogIndex(message.commit);
         if let Err(misuse) = group.node.step(message) {
             let id = group.id;
             return self.tell_contradiction(id, from.node(), misuse);
         }
         if let Some(had) = had {
-            group.hear(from, condition, had, self.env.now.mono, out);
+            group.hear(from, (condition, committed), had, self.env.now.mono, out);
         }
         group.notice_leadership(out);
         match kind {

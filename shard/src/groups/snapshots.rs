@@ -65,7 +65,7 @@ impl Snapshots {
         !matches!(self.takes, Takes::Nothing)
     }
 
-    /// Whether there is neither one for others nor one from them, and none is wanted.
+    /// Whether there is neither one for others nor one from them, and no other replica asks for one.
     pub const fn are_over(&self) -> bool {
         matches!(self.gives, Gives::Nothing) && !self.are_under_way() && self.repair.is_over()
     }

@@ -95,6 +95,8 @@ impl Groups {
         };
         let others = configuration.others(node.replica()).chain(configuration.learners.iter().copied());
         let learns = configuration.learners.contains(&node.replica());
+        let (awaited, checkpoints) = (group.machine.apply.awaited(), &self.env.view.posted.checkpoints);
+        let lacks_checkpoint = matches!(awaited, Some(Awaited::Rows(it)) if !checkpoints.contains(&it));
         let rows = group.machine.apply.tree().metrics();
         ReplicaStatus {
             group: group.id.0,
@@ -103,8 +105,7 @@ impl Groups {
             votes: configuration.has(node.replica()) && !learns,
             learns,
             configuration: configuration.index.0,
-            lacks_rows: member.group.needs_repair()
-                || matches!(group.machine.apply.awaited(), Some(Awaited::Rows(_))),
+            lacks_rows: member.group.needs_repair() || lacks_checkpoint,
             sleeps: member.sleep.is_asleep(),
             changes: self.env.is_changing(&member.group),
             leader: leader.map(|node| node.0),

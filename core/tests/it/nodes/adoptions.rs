@@ -3,8 +3,10 @@
 use std::ops::RangeInclusive;
 
 use pinion_shard::catalog::{Phase, Request, Voters};
-use pinion_shard::limits::{CHECKPOINT_WAIT_MS, SNAPSHOT_BYTES_PER_SECOND_MIN};
+use pinion_shard::limits::SNAPSHOT_BYTES_PER_SECOND_MIN;
 use pinion_shard::{GroupId, ReplicaStatus};
+use pinion_wal::disk::OpKind;
+use pinion_wal::disk::sim::{Fault, Faults, Rule};
 
 use super::ranges::{QUARTER, merge, options, scene_of, split};
 use super::transactions::Scene;
@@ -18,6 +20,8 @@ const E: usize = 4;
 /// A snapshot of these keys takes about 3 seconds.
 const KEYS: RangeInclusive<u32> = 1..=100;
 const VALUE_BYTES: usize = 2_000;
+/// How long a replica waits for a missing checkpoint.
+const CHECKPOINT_WAIT_MS: u64 = 2_000;
 
 fn place(group: u32, nodes: &[usize]) -> Request {
     let nodes = nodes.iter().map(|node| *node as u64 + 1).collect();
@@ -27,13 +31,17 @@ fn place(group: u32, nodes: &[usize]) -> Request {
 /// A cluster with slow snapshots, and with keys in the second quarter of the slots.
 fn filled(default: u64, nodes: usize, groups: u32, placements: &[Request]) -> Scene {
     let mut options = options(default, nodes, groups);
-    for (node, options) in options.iter_mut().enumerate() {
+    for options in &mut options {
         options.cores = 1;
+        // A replica that returns gets the entries that it has missed, and no snapshot.
+        options.shard.wal.retained_bytes_max = 64 << 20;
+        options.shard.append_bytes_max = 1;
         options.rows.table_bytes = 1 << 20;
         options.shard.snapshot_bytes_per_second = SNAPSHOT_BYTES_PER_SECOND_MIN;
-        options.shard.is_drained = node != A;
     }
     let mut scene = scene_of(options);
+    // A leads all its groups.
+    (0..nodes).for_each(|node| scene.core_of(node, 0).set_leading(node != A, true));
     placements.iter().for_each(|request| scene.run(request));
     let mut rng = fastrand::Rng::with_seed(seed(default));
     for key in KEYS {
@@ -53,8 +61,15 @@ impl Scene {
         self.status(node, group).is_some_and(|status| status.bytes as usize > KEYS.count() * VALUE_BYTES / 2)
     }
 
-    fn votes(&mut self, node: usize, group: u32) -> bool {
-        self.status(node, group).is_some_and(|status| status.votes)
+    fn fail_reads_of_checkpoints(&mut self, node: usize) {
+        let (path_part, fault) = ("handover".to_owned(), Fault::Error(libc::EIO));
+        let rules = vec![Rule { kind: Some(OpKind::Read), path_part, nth: 1, for_ever: true, fault }];
+        self.cluster
+            .node_mut(node)
+            .unwrap()
+            .disk_mut()
+            .unwrap()
+            .set_faults(Faults { rules, ..Faults::default() });
     }
 
     /// Runs until a job has left the phases up to `phase`.
@@ -99,36 +114,48 @@ fn voters_leave_only_when_a_majority_of_the_others_holds_the_rows() {
     scene.cluster.dismiss(B);
     for _ in 0..4 * MILLIS / 10 {
         scene.wait(10);
-        let configuration = scene.core_of(A, 17).machine(GroupId(17)).unwrap().state().configuration.clone();
-        if configuration.is_some_and(|it| it.voters.len() == 4 && it.outgoing.is_empty()) {
-            assert!([D, E].into_iter().any(|node| scene.votes(node, 17) && scene.stores_keys(node, 17)));
+        let configuration = scene.core_of(C, 17).machine(GroupId(17)).unwrap().state().configuration.clone();
+        if configuration.is_some_and(|it| it.voters.len() < 5 && it.outgoing.is_empty()) {
+            assert!([D, E].into_iter().any(|node| scene.stores_keys(node, 17)));
             return;
         }
     }
-    panic!("B never leaves");
+    panic!("B never leaves: {:?}", scene.status(C, 17));
 }
 
-/// S7: C has missed the first merge, and B misses the second. C has only the checkpoint of the second.
+/// S7: C links the checkpoint of a second merge before its log has reached the first, which it has missed.
 #[test]
 fn a_merge_waits_for_a_quorum_that_holds_both_ranges() {
     let mut scene = filled(522, 3, 4, &[]);
     scene.cluster.crash(C, Pattern::Nothing);
+    for _ in 0..1_000 {
+        scene.ask(A, "INCR @0");
+    }
     scene.run(&merge(QUARTER));
     scene.check_settled();
-    scene.cluster.restart(C);
-    scene.cluster.crash(B, Pattern::Nothing);
-    scene.wait(CHECKPOINT_WAIT_MS / 2);
+    scene.fail_reads_of_checkpoints(B);
     let job = scene.begin(&merge(2 * QUARTER));
+    scene.await_state(A, 18, |state| state.fence().is_some());
+    scene.cluster.restart(C);
+    scene.cluster.node_mut(C).unwrap().set_delay(100_000);
     scene.pass_phase(job, Phase::Handing);
-    assert!(scene.catalog().jobs[&job].abandon.is_some() || scene.stores_keys(C, 16));
-    scene.cluster.restart(B);
+    let slots = scene.core_of(C, 16).machine(GroupId(16)).unwrap().state().slots();
+    assert!(
+        scene.catalog().jobs[&job].abandon.is_some() || slots.contains(&QUARTER),
+        "only A has both ranges"
+    );
     scene.assert_keys_survive_the_loss_of(A);
 }
 
 /// D3: after a pause, the end of the wait for the checkpoint and new entries share a turn.
 #[test]
 fn a_replica_that_missed_a_merge_is_repaired_under_load() {
-    let mut scene = filled(523, 3, 4, &[]);
+    // A receive brings a random number of bytes, so not every seed has an entry in that turn.
+    (530..535).for_each(return_under_load);
+}
+
+fn return_under_load(default: u64) {
+    let mut scene = filled(default, 3, 4, &[]);
     scene.cluster.crash(C, Pattern::Nothing);
     scene.run(&merge(QUARTER));
     scene.check_settled();
@@ -145,6 +172,26 @@ fn a_replica_that_missed_a_merge_is_repaired_under_load() {
     let status = scene.status(C, 16).unwrap();
     assert_eq!((status.refuses, status.lacks_rows), (None, false));
     scene.assert_keys_survive_the_loss_of(B);
+}
+
+/// D3
+#[test]
+fn a_replica_that_cannot_read_its_checkpoint_is_repaired() {
+    for restarts in [false, true] {
+        let mut scene = filled(524, 3, 4, &[]);
+        scene.fail_reads_of_checkpoints(C);
+        scene.run(&merge(QUARTER));
+        // This entry records in C's log that `Adopt` is committed.
+        scene.ask(A, "INCR @0");
+        scene.wait(100);
+        assert!(!scene.stores_keys(C, 16), "the fault had no effect");
+        if restarts {
+            scene.cluster.crash(C, Pattern::Everything);
+            scene.cluster.restart(C);
+        }
+        scene.wait(MILLIS);
+        assert!(scene.stores_keys(C, 16));
+    }
 }
 
 #[cfg(debug_assertions)]

@@ -82,7 +82,9 @@ impl Staging {
         let counts = |from: &ReplicaId| {
             group.has_copy(*from, group.node.committed()) || planted::is("staged-without-own-rows")
         };
-        group.machine.apply.has_rows_of(job) && group.node.is_quorum(staged.filter(counts))
+        group.machine.apply.has_rows_of(job)
+            && !group.needs_repair()
+            && group.node.is_quorum(staged.filter(counts))
     }
 
     fn collect_checkpoint(&mut self, group: &mut Group, env: &mut Env) -> Option<u64> {
@@ -135,6 +137,15 @@ impl Staging {
             self.linking = None;
             match linked {
                 Ok(ingestion) => apply.offer_rows(job, ingestion),
+                // After the wait for the checkpoint, the leader is the better source.
+                Err(CheckpointError::Disk(_))
+                    if !group.node.is_only_voter()
+                        && self
+                            .waiting
+                            .is_some_and(|(_, since)| now >= since.plus_millis(CHECKPOINT_WAIT_MS)) =>
+                {
+                    self.unusable = job
+                }
                 Err(CheckpointError::Disk(_) | CheckpointError::NoSpace(_)) => {
                     self.not_before = now.plus_millis(PAUSE_MS)
                 }
