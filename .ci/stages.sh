@@ -132,6 +132,7 @@ install_packages() {
   type -P kill >/dev/null || missing+=(procps)
   command -v redis-server >/dev/null || missing+=(redis-server)
   command -v redis-benchmark >/dev/null || missing+=(redis-tools)
+  command -v systemd-analyze >/dev/null || missing+=(systemd)
   command -v valgrind >/dev/null || missing+=(valgrind)
   install_debian "${missing[@]}"
 }
@@ -150,7 +151,7 @@ check_format() {
 }
 
 clippy() {
-  cargo clippy --workspace --all-targets --locked --features pinion-core/glommio -- -D warnings
+  cargo clippy --workspace --all-targets --locked --features pinion-core/glommio,pinion-gateway/generate -- -D warnings
 }
 
 # Always selects the whole workspace. Another selection enables other features of the dependencies,
