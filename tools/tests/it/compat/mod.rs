@@ -2,15 +2,18 @@
 //!
 //! | Module | Checks | Data in `tools/testdata/compat` |
 //! |---|---|---|
-//! | `stores` | data directories of a release open whole | `stores/` |
+//! | `stores` | data directories of release 0.1 open whole | `stores/` |
+//! | `recorded` | so do the data directories and backups of later releases | `stores/` |
 //! | `upgrade` | a cluster upgrades one node at a time | none |
 //! | `surface` | commands, flags, settings, routes, metrics and output fields remain | `surface/` |
-//! | `rust_paths` | public Rust items remain | `rust-paths.txt` |
+//! | `rust_paths` | public Rust items remain | `rust-paths*.txt` |
 
 mod nodes;
+mod recorded;
 mod rust_paths;
 mod stores;
 mod surface;
+mod transcript;
 mod upgrade;
 
 use std::path::PathBuf;

@@ -43,6 +43,26 @@ pub fn site(program: &Path, dir: &Path, count: usize) -> Site {
     Site { servers: (0..count).map(server).collect(), network: None, disk: None }
 }
 
+/// Gives the first node up to `cores` CPUs.
+pub fn set_cores(site: &mut Site, cores: usize) {
+    let cpus: Vec<String> = pinion_core::pin::available().iter().take(cores).map(usize::to_string).collect();
+    site.servers[0].1 = cpus.join(",");
+}
+
+/// Enables all gateways on all nodes.
+pub fn add_gateways(site: &mut Site) {
+    for (server, ..) in &mut site.servers {
+        let flag = |gateway| format!("--{gateway}-port={}", unused_port());
+        server.arguments.extend(["dynamodb", "grpc", "s3", "sqs"].map(flag));
+    }
+}
+
+/// The port that [`add_gateways`] has chosen.
+pub fn gateway_port<'a>(site: &'a Site, node: usize, gateway: &str) -> &'a str {
+    let (arguments, flag) = (&site.servers[node].0.arguments, format!("--{gateway}-port="));
+    arguments.iter().find_map(|argument| argument.strip_prefix(&flag)).expect("the gateway is enabled")
+}
+
 /// Starts all nodes and waits until every group has a leader and all of its replicas.
 pub fn start_all(site: &Site) -> Vec<Running> {
     let start = |node| site.start(node, &[]).expect("the server starts");

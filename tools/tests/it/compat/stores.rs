@@ -1,7 +1,7 @@
-//! Data directories that a released server wrote and was killed on.
+//! Data directories that release 0.1 wrote and was killed on.
 //!
-//! `tools/compat/make-stores` writes the archives. Each has rows in tables, in blob files and only in
-//! the log, and the log tail holds every write command of its release.
+//! `tools/compat/make-stores-0.1` writes the archives. Each has rows in tables, in blob files and only
+//! in the log, and the log tail holds every write command of its release.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -83,7 +83,7 @@ fn modify(site: &Site, contents: &mut Contents, round: usize) {
     }
 }
 
-fn flush(site: &Site) {
+pub fn flush(site: &Site) {
     for node in 0..site.servers.len() {
         let mut connection = Connection::to(site, node);
         let flushed = || {
@@ -102,8 +102,7 @@ fn check_store(name: &str, node_count: usize, cores: usize) {
     let dir = oracle::fresh_dir(&format!("store-{name}"));
     let mut contents = unpack(name, &dir);
     let mut site = nodes::site(&program, &dir, node_count);
-    let cpus: Vec<String> = pinion_core::pin::available().iter().take(cores).map(usize::to_string).collect();
-    site.servers[0].1 = cpus.join(",");
+    nodes::set_cores(&mut site, cores);
 
     let running = nodes::start_all(&site);
     assert_contents(&site, &contents, "after the upgrade");

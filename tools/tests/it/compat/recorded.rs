@@ -1,0 +1,180 @@
+//! Data directories and backups of release 0.2 and later, with the answers that the release gave.
+//!
+//! `tools/compat/stores/make.py` writes the archives. Each holds all Redis types, scripts, functions and
+//! data of all gateways, in tables and only in the log. The release was killed while a transaction across
+//! groups was prepared.
+//!
+//! | Archive | The transaction | Also has |
+//! |---|---|---|
+//! | `single` | committed, not resolved | 2 cores, a full and an incremental backup |
+//! | `encrypted` | undecided | the key file, encrypted backups |
+//! | `cluster` | undecided | 3 nodes, 2 splits |
+//!
+//! | Field of `answers.json` | Contents |
+//! |---|---|
+//! | `reads`, `ranges` | the [transcript](super::transcript) of all data, and the ranges, before the kill |
+//! | `prepared` | the log entry of the transaction |
+//! | `transaction`, `writes`, `reads_after_writes` | transcripts of the release on a copy of the store |
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use pinion_tools::cluster::site::Site;
+use serde_json::Value as Json;
+
+use super::transcript::{difference, items, replay, text};
+use super::{nodes, stores};
+use crate::{built, oracle, tree};
+
+/// The releases that have archives, oldest first.
+pub const RELEASES: [&str; 1] = ["33a1895"];
+
+/// Unpacks an archive and returns its answers.
+pub fn unpack(name: &str, dir: &Path) -> Json {
+    let archive =
+        std::fs::read(super::testdata(&format!("stores/{name}.tar.zst"))).expect("the archive exists");
+    let mut tar = Command::new("tar");
+    tar.args(["--no-same-owner", "-xmf", "-"]).current_dir(dir).stdin(Stdio::piped());
+    let mut tar = tar.spawn().expect("tar is installed");
+    zstd::stream::copy_decode(&archive[..], tar.stdin.take().expect("it is a pipe")).expect("tar reads it");
+    assert!(tar.wait().expect("tar ends").success(), "cannot unpack {name}");
+    serde_json::from_str(&tree::text(&dir.join("answers.json"))).expect("the answers are JSON")
+}
+
+/// An unpacked archive.
+struct Store {
+    dir: PathBuf,
+    answers: Json,
+    /// Names the key file, if the store has one.
+    key_flag: Option<String>,
+}
+
+impl Store {
+    fn new(name: &str, purpose: &str) -> Self {
+        let dir = oracle::fresh_dir(&format!("{purpose}-{name}"));
+        let (answers, keys) = (unpack(name, &dir), dir.join("keys"));
+        let key_flag = keys.exists().then(|| format!("--encryption-key-file={}", keys.display()));
+        Self { dir, answers, key_flag }
+    }
+
+    fn pinionctl(&self, line: &str, flag: Option<&String>) -> String {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_pinionctl"));
+        let output =
+            command.args(line.split(' ')).args(flag).current_dir(&self.dir).output().expect("it runs");
+        let [out, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        assert!(output.status.success(), "pinionctl {line}: {out}{errors}");
+        out.into_owned()
+    }
+
+    fn offline(&self, line: &str) -> String {
+        self.pinionctl(line, self.key_flag.as_ref())
+    }
+
+    fn site(&self, program: &Path, node_count: usize) -> Site {
+        let mut site = nodes::site(program, &self.dir, node_count);
+        nodes::add_gateways(&mut site);
+        site.servers.iter_mut().for_each(|(server, ..)| server.arguments.extend(self.key_flag.clone()));
+        site
+    }
+
+    /// Checks that the secondary's log ends with a transaction that is prepared and not resolved.
+    fn assert_prepared(&self) {
+        let prepared = &self.answers["prepared"];
+        let (node, group, index) = (text(&prepared["node"]), &prepared["group"], &prepared["index"]);
+        let entries = self.offline(&format!("log dump {node} --json --group {group} --from {index}"));
+        let count = |name| entries.matches(&format!(r#""command":"{name}""#)).count();
+        assert_eq!((count("Prepare"), count("Resolve")), (1, 0), "{entries}");
+    }
+
+    fn assert_ranges(&self, site: &Site) {
+        let list = self.pinionctl(&format!("range list --json --address {}", nodes::address(site, 0)), None);
+        let ranges = serde_json::from_str(&list).expect("the list is JSON");
+        assert!(!items(&ranges).is_empty());
+        assert_eq!(difference(&self.answers["ranges"], &ranges), None);
+    }
+
+    /// Replays a transcript of reads against every replica.
+    fn assert_replicas(&self, site: &Site, transcript: &str, when: &str) {
+        for node in 0..site.servers.len() {
+            if site.servers.len() > 1 {
+                // Reads see only the leader's replica.
+                nodes::lead_from(site, node);
+            }
+            replay(site, node, &self.answers[transcript], when);
+        }
+    }
+}
+
+/// Opens a store three times, with SIGKILL in between. The second start replays old and new log
+/// entries together. The third reads old and new tables together.
+fn check_stores(kind: &str, node_count: usize, cores: usize) {
+    let Some(program) = built::program("pinion") else { return };
+    for release in RELEASES {
+        let store = Store::new(&format!("{release}-{kind}"), "store");
+        store.assert_prepared();
+        store.offline("table verify node-1");
+        let mut site = store.site(&program, node_count);
+        nodes::set_cores(&mut site, cores);
+
+        let running = nodes::start_all(&site);
+        store.assert_replicas(&site, "reads", "after the upgrade");
+        store.assert_ranges(&site);
+        replay(&site, 0, &store.answers["transaction"], "on the keys of the prepared transaction");
+        replay(&site, 0, &store.answers["writes"], "while writing");
+        drop(running);
+
+        let running = nodes::start_all(&site);
+        replay(&site, 0, &store.answers["reads_after_writes"], "after a restart");
+        stores::flush(&site);
+        drop(running);
+
+        let running = nodes::start_all(&site);
+        store.assert_replicas(&site, "reads_after_writes", "after a flush and a restart");
+        drop(running);
+        let _ = std::fs::remove_dir_all(&store.dir);
+    }
+}
+
+/// B2: a single node answers as the release did, and completes a committed transaction.
+#[test]
+fn released_stores_keep_all_types_and_gateway_data() {
+    check_stores("single", 1, 2);
+}
+
+/// B2: so does an encrypted node, which aborts an undecided transaction.
+#[test]
+fn released_encrypted_stores_open_whole() {
+    check_stores("encrypted", 1, 1);
+}
+
+/// B2: so does each replica of a cluster whose ranges were split.
+#[test]
+fn released_split_clusters_open_whole() {
+    check_stores("cluster", 3, 1);
+}
+
+/// B2: a node that is restored from the backups of a release answers as the release did.
+#[test]
+fn released_backups_restore_whole() {
+    let Some(program) = built::program("pinion") else { return };
+    for release in RELEASES {
+        for kind in ["single", "encrypted"] {
+            let store = Store::new(&format!("{release}-{kind}"), "restore");
+            std::fs::remove_dir_all(store.dir.join("node-1")).expect("the archive has a node");
+            store.offline("backup verify --from backup");
+            store.offline("backup restore --from backup --data-dir node-1 --groups 3");
+            let site = store.site(&program, 1);
+            let running = nodes::start_all(&site);
+            for transcript in ["reads", "writes", "reads_after_writes"] {
+                replay(
+                    &site,
+                    0,
+                    &store.answers[transcript],
+                    &format!("in {transcript} of the {kind} backup"),
+                );
+            }
+            drop(running);
+            let _ = std::fs::remove_dir_all(&store.dir);
+        }
+    }
+}
