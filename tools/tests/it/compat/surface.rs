@@ -26,7 +26,7 @@ use pinion_tools::cluster::survey::within;
 use serde_json::Value as Json;
 
 use super::nodes::{self, Connection, WAIT_SECONDS};
-use super::stores;
+use super::{recorded, stores, transcript};
 use crate::{built, oracle, tree};
 
 type Names = BTreeSet<String>;
@@ -101,7 +101,33 @@ fn released_settings_remain() {
     assert_kept("settings", &names);
 }
 
-/// A running cluster on the stores of the first release, which has served a few requests.
+/// B4: the gRPC services keep their methods, and their messages keep their fields.
+#[test]
+fn released_grpc_definitions_remain() {
+    let mut names = Names::new();
+    for (_, path) in tree::files("proto") {
+        let (source, file) = (tree::text(&path), path.file_name().expect("it is a file").to_string_lossy());
+        let mut scopes = vec![&*file];
+        for line in source.lines().filter_map(|line| line.split("//").next()).map(str::trim) {
+            if let Some(scope) = line.strip_suffix(" {") {
+                scopes.push(scope);
+            } else if line == "}" {
+                scopes.pop();
+            } else if !line.is_empty() && !line.starts_with("import ") {
+                names.insert(format!("{}: {line}", scopes.join(": ")));
+            }
+        }
+    }
+    assert_kept("grpc", &names);
+}
+
+/// The name of an archive of the last release.
+fn last_store(kind: &str) -> String {
+    let [.., release] = recorded::RELEASES;
+    format!("{release}-{kind}")
+}
+
+/// A running cluster on the stores of the last release, which has served a few requests.
 struct Cluster {
     site: Site,
     admin_port: u16,
@@ -110,8 +136,9 @@ struct Cluster {
 
 impl Cluster {
     fn start(program: &Path, dir: &Path) -> Self {
-        stores::unpack("0f5adf6-cluster", dir);
+        let answers = recorded::unpack(&last_store("cluster"), dir);
         let (mut site, admin_port) = (nodes::site(program, dir, 3), nodes::unused_port());
+        nodes::add_gateways(&mut site);
         for (server, ..) in &mut site.servers {
             server.arguments.extend(["--cluster-enabled", "yes", "--log-format", "json"].map(str::to_owned));
         }
@@ -121,7 +148,12 @@ impl Cluster {
         nodes::lead_from(&site, 0);
         let mut connection = Connection::to(&site, 0);
         connection.call(&["SET", "key", "value"]);
-        connection.call(&["GET", "large:2"]);
+        connection.call(&["MSET", "a", "across", "b", "groups"]);
+        connection.call(&["GET", "{table-rows}string"]);
+        for gateway in ["dynamodb", "grpc", "s3", "sqs"] {
+            let reads = transcript::items(&answers["reads"]).iter().filter(|step| step["kind"] == gateway);
+            transcript::replay(&site, 0, &reads.take(1).cloned().collect(), "in cluster mode");
+        }
         assert!(matches!(connection.call_once(&["INCR", "key"]), Value::Error(_)));
         Self { site, admin_port, _running: running }
     }
@@ -129,7 +161,7 @@ impl Cluster {
     /// The body of a GET request to the admin port, if its status is 200.
     fn http_get(&self, route: &str) -> Result<String, String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.admin_port)).expect("the admin port listens");
-        write!(stream, "GET {route} HTTP/1.1\r\nHost: pinion\r\nConnection: close\r\n\r\n")
+        write!(stream, "GET {route} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
             .expect("it reads");
         let mut response = String::new();
         stream.read_to_string(&mut response).expect("it responds");
@@ -139,11 +171,11 @@ impl Cluster {
         }
     }
 
-    /// The routes that the index page lists and that respond.
+    /// The console and the routes that the index page lists, if they respond.
     fn routes(&self) -> Names {
         let index = self.http_get("/").expect("the index page exists");
         let words = index.split(|c: char| !c.is_alphanumeric() && !"/_-".contains(c));
-        let listed = words.filter(|word| word.starts_with('/')).chain(["/"]);
+        let listed = words.filter(|word| word.starts_with('/')).chain(["/", "/console/"]);
         let responds = |route: &&str| within(WAIT_SECONDS, || self.http_get(route)).is_ok();
         listed.filter(responds).map(|route| format!("GET {route}")).collect()
     }
@@ -171,6 +203,16 @@ impl Cluster {
     /// Each field of INFO with its section, and the parts of fields like `calls=1,usec=2`.
     fn info_fields(&self) -> Names {
         let (mut connection, mut names) = (Connection::to(&self.site, 0), Names::new());
+        // These fields appear after background work.
+        let complete = || {
+            let text = connection.call(&["INFO"]).text().unwrap_or_default();
+            if text.contains("\ndb0:") && text.contains("\nobject_nodes_behind:") {
+                Ok(())
+            } else {
+                Err(text)
+            }
+        };
+        within(WAIT_SECONDS, complete).expect("INFO counts keys and object files");
         for command in [["INFO", "everything"], ["CLUSTER", "INFO"]] {
             let mut section = command.join(" ");
             for line in connection.call(&command).text().expect("the reply is text").lines() {
@@ -182,6 +224,7 @@ impl Cluster {
                     let is_per_error = field.starts_with("errorstat_");
                     if (is_per_command && !field.ends_with("_get"))
                         || (is_per_error && !field.ends_with("_ERR"))
+                        || (section == "INFO keyspace" && field != "db0")
                     {
                         continue;
                     }
@@ -303,13 +346,16 @@ fn released_json_fields_remain() {
     for reply in Connection::to(&cluster.site, 0).strings(&["PINION", "GROUPS"]) {
         fields.add("PINION GROUPS", &reply);
     }
-    for subcommand in ["status", "cluster status", "storage"] {
+    for subcommand in ["status", "cluster status", "cluster plan", "range list", "job list", "storage"] {
         fields.add_pinionctl(subcommand, &["--address", &address]);
     }
     fields.add_pinionctl("latency", &["--address", &address, "--since-start"]);
     let log = tree::text(&cluster.site.servers[0].2);
     fields.add("pinion --log-format json", log.lines().next().expect("the server logs its start"));
+    let data = cluster.site.servers[0].0.data_dir.display().to_string();
     drop(cluster);
+    // Only a store with splits has all fields of a manifest.
+    fields.add_pinionctl("table manifest", &[&data]);
 
     // Loads run on a single node, where no leader change can fail a request.
     let site = nodes::site(&program, &dir.join("single"), 1);
