@@ -1,7 +1,7 @@
-//! A rolling upgrade from the last release to this build, under load.
+//! A rolling upgrade from a release to this build, under load.
 //!
-//! The test needs the released server, so it runs only when `RELEASED_SERVER` names that program.
-//! `tools/compat/upgrade` builds it and runs the test.
+//! The test needs the released server, which `RELEASED_SERVER` names. `tools/compat/upgrade` builds the
+//! server of each release and runs the test with it.
 
 use std::path::Path;
 
@@ -18,6 +18,8 @@ const NODES: usize = 3;
 const CLIENTS: usize = 6;
 /// Keys written at each step of the upgrade, beside the load.
 const KEYS_PER_STEP: usize = 200;
+/// Collections of each type written at each step, if the release has them.
+const COLLECTIONS_PER_STEP: usize = 8;
 /// Increments of one counter of the load that each step waits for.
 const INCREMENTS_PER_STEP: u64 = 50;
 /// Seconds after the last upgrade within which every node must serve the new commands.
@@ -49,9 +51,9 @@ fn accepted(reply: Value) -> Result<(), String> {
     if let Value::Error(text) = reply { Err(text) } else { Ok(()) }
 }
 
-fn knows(site: &Site, node: usize, feature: &Feature) -> bool {
+fn knows(site: &Site, node: usize, command: &str) -> bool {
     let commands = Connection::to(site, node).strings(&["COMMAND", "LIST"]);
-    commands.iter().any(|name| name.eq_ignore_ascii_case(feature.command))
+    commands.iter().any(|name| name.eq_ignore_ascii_case(command))
 }
 
 /// Checks that an upgraded node of a mixed cluster refuses a feature and executes nothing.
@@ -97,12 +99,43 @@ fn write_step(site: &Site, node: usize, step: usize) {
         .expect("the load keeps writing");
 }
 
+/// The collections of one step: a write, a read, and the reply to that read.
+fn collections(step: usize) -> impl Iterator<Item = [String; 3]> {
+    (0..COLLECTIONS_PER_STEP).flat_map(move |n| {
+        // Collections above 1 KiB are stored in element rows.
+        let (key, value) = (format!("{step}:{n}"), format!("{step}-{n};").repeat(1 + 60 * n));
+        [
+            (format!("HSET hash:{key} field {value}"), format!("HGET hash:{key} field")),
+            (format!("RPUSH list:{key} {value}"), format!("LINDEX list:{key} 0")),
+            (format!("SADD set:{key} {value}"), format!("SRANDMEMBER set:{key}")),
+            (format!("ZADD zset:{key} 1 {value}"), format!("ZRANDMEMBER zset:{key}")),
+            // For most keys, this is a transaction across groups.
+            (format!("COPY hash:{key} copy:{key}"), format!("HGET copy:{key} field")),
+            (
+                format!("EVAL redis.call('COPY',KEYS[1],KEYS[2]) 2 list:{key} script:{key}"),
+                format!("LINDEX script:{key} 0"),
+            ),
+        ]
+        .map(|(write, read)| [write, read, value.clone()])
+    })
+}
+
+fn write_collections(site: &Site, node: usize, step: usize) {
+    let mut connection = Connection::to(site, node);
+    for [write, ..] in collections(step) {
+        connection.call(&Vec::from_iter(write.split(' ')));
+    }
+}
+
 /// Replaces the nodes of `old` by those of `new`, one at a time. Returns the number of steps written.
-fn upgrade(old: &Site, new: &Site, running: &mut Vec<Running>) -> usize {
-    let missing: Vec<&Feature> = FEATURES.iter().filter(|feature| !knows(old, 0, feature)).collect();
-    let added = || missing.iter().copied().filter(|feature| knows(new, 0, feature));
+fn upgrade(old: &Site, new: &Site, running: &mut Vec<Running>, has_collections: bool) -> usize {
+    let missing: Vec<&Feature> = FEATURES.iter().filter(|feature| !knows(old, 0, feature.command)).collect();
+    let added = || missing.iter().copied().filter(|feature| knows(new, 0, feature.command));
     let mut step = 0;
     let mut write = |node| {
+        if has_collections {
+            write_collections(new, node, step);
+        }
         write_step(new, node, step);
         step += 1;
     };
@@ -135,9 +168,13 @@ fn upgrade(old: &Site, new: &Site, running: &mut Vec<Running>) -> usize {
     step
 }
 
-fn assert_rows(site: &Site, steps: usize) {
+fn assert_rows(site: &Site, steps: usize, has_collections: bool) {
     for node in 0..NODES {
         let mut connection = Connection::to(site, node);
+        for [_, read, value] in (0..steps).filter(|_| has_collections).flat_map(collections) {
+            let found = connection.call(&Vec::from_iter(read.split(' ')));
+            assert_eq!(found, Value::Bulk(Some(value.into())), "{read} on node {node}");
+        }
         for (key, value) in (0..steps).flat_map(rows) {
             assert_eq!(
                 connection.call(&["GET", &key]),
@@ -151,11 +188,10 @@ fn assert_rows(site: &Site, steps: usize) {
 /// B3: the history of the load is linearizable, no acknowledged write is lost, and new commands wait for
 /// the last node.
 #[test]
+#[ignore = "needs a released server: run tools/compat/upgrade"]
 fn a_released_cluster_upgrades_one_node_at_a_time() {
-    let Some(released) = std::env::var_os("RELEASED_SERVER") else {
-        eprintln!("NOT RUN: the rolling upgrade needs the released server; run tools/compat/upgrade");
-        return;
-    };
+    let released =
+        std::env::var_os("RELEASED_SERVER").expect("RELEASED_SERVER is set: run tools/compat/upgrade");
     let current = built::program("pinion").expect("the server is built");
     let dir = oracle::fresh_dir("upgrade");
     println!("data and logs stay in {} if the test fails", dir.display());
@@ -164,14 +200,15 @@ fn a_released_cluster_upgrades_one_node_at_a_time() {
     new.servers.iter_mut().for_each(|(server, ..)| server.program.clone_from(&current));
 
     let mut running = nodes::start_all(&old);
-    let (steps, report) = under_load(&new, CLIENTS, 1, 0..NODES, || Ok(upgrade(&old, &new, &mut running)))
-        .expect("the history is linearizable");
+    let has_collections = knows(&old, 0, "HSET");
+    let work = || Ok(upgrade(&old, &new, &mut running, has_collections));
+    let (steps, report) = under_load(&new, CLIENTS, 1, 0..NODES, work).expect("the history is linearizable");
     println!("{report}");
-    assert_rows(&new, steps);
+    assert_rows(&new, steps, has_collections);
 
     drop(running);
     let running = nodes::start_all(&new);
-    assert_rows(&new, steps);
+    assert_rows(&new, steps, has_collections);
     drop(running);
     let _ = std::fs::remove_dir_all(&dir);
 }
