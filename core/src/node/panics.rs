@@ -206,6 +206,12 @@ mod tests {
     /// What the child of the test below is told: where its data is.
     const CHILD: &str = "PANICKING_CHILD_DATA";
 
+    /// Without debug information, a backtrace names only functions that are not inlined.
+    #[inline(never)]
+    fn fail_with_user_data() {
+        assert_eq!(b"the key".to_vec(), b"the value", "a row is {:?}", "the row");
+    }
+
     /// A process of its own panics on the thread of a core: it does not end well, leaves a report and names it.
     #[test]
     fn a_panic_ends_the_process_and_leaves_a_report() {
@@ -215,8 +221,7 @@ mod tests {
             logs.install();
             report_panics(Path::new(&dir), logs);
             let core = std::thread::Builder::new().name("pinion-3".to_owned());
-            let core =
-                core.spawn(|| assert_eq!(b"the key".to_vec(), b"the value", "a row is {:?}", "the row"));
+            let core = core.spawn(fail_with_user_data);
             let _ = core.expect("there is a thread for it").join();
             unreachable!("the process has ended");
         }

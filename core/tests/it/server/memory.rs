@@ -215,9 +215,19 @@ fn short_commands_that_write_much_stay_within_the_bound() {
 /// O1: the bound holds whatever the number of groups that share the memory, for the same data, while it is written and after a start.
 #[test]
 fn many_groups_take_no_more_memory_than_one() {
+    check_memory_of_groups(&["1", "64"]);
+}
+
+#[test]
+#[ignore = "takes minutes; run `.ci/soak memory`"]
+fn a_thousand_groups_take_no_more_memory_than_one() {
+    check_memory_of_groups(&["1000"]);
+}
+
+fn check_memory_of_groups(counts: &[&str]) {
     let Some(cpus) = super::cpus(2) else { return };
     let memory = format!("{GROUPS_MEMORY_MIB}MiB");
-    for groups in ["1", "64", "1000"] {
+    for &groups in counts {
         let scratch = Scratch::new(&format!("groups-{groups}"));
         let options = ["--cores", &cpus, "--memory", &memory, "--groups", groups];
         let mut server = Server::start(&scratch, &options);
