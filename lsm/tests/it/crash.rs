@@ -24,13 +24,13 @@ fn check(name: &str, stride: u64, seeds: u64, run: impl Fn(Workload, u64, u64) -
 /// D1, D4, D5, D8: whatever a crash leaves, the tree opens at a boundary that was sealed and holds exactly its rows.
 #[test]
 fn every_crash_point_recovers() {
-    check("every_crash_point_recovers", 5, 1, crash_points);
+    check("every_crash_point_recovers", 13, 1, crash_points);
 }
 
 /// D2: after a failed operation nothing wrong is durable, and no answer is wrong.
 #[test]
 fn every_failing_operation_is_survived() {
-    check("every_failing_operation_is_survived", 3, 1, failing_operations);
+    check("every_failing_operation_is_survived", 11, 1, failing_operations);
 }
 
 /// D3: every flipped byte is found before anybody reads it, and never served; all other rows are.

@@ -62,7 +62,7 @@ fn parts_of_the_groups_use_only_their_own_state_and_the_environment() {
         let part = format!("groups::{part}");
         let paths = imports.iter().filter(|(module, _)| is_within(module, &part)).map(|(_, path)| path);
         let siblings =
-            Vec::from_iter(paths.filter(|path| is_within(path, "groups") && !is_within(path, &part)));
+            Vec::from_iter(paths.filter(|path| path.starts_with("groups::") && !is_within(path, &part)));
         assert!(!siblings.is_empty(), "{part} was not found");
         assert!(siblings.iter().all(|path| is_within(path, "groups::env")), "{part} imports {siblings:?}");
     }

@@ -1,4 +1,5 @@
 //! Replicas that have logged the `Adopt` of a hand-over, but never had its checkpoint.
+#![expect(clippy::unwrap_used, reason = "a missing node or replica fails the test")]
 
 use std::ops::RangeInclusive;
 
