@@ -151,7 +151,9 @@ check_format() {
 }
 
 clippy() {
-  cargo clippy --workspace --all-targets --locked --features pinion-core/glommio,pinion-gateway/generate -- -D warnings
+  # This profile shares macros and C libraries with the test build.
+  cargo clippy --profile test --workspace --all-targets --locked \
+    --features pinion-core/glommio,pinion-gateway/generate -- -D warnings
 }
 
 # Always selects the whole workspace. Another selection enables other features of the dependencies,
