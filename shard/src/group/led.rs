@@ -4,7 +4,7 @@ use super::Group;
 use crate::limits::MEMBERS_MAX;
 use crate::{NodeId, ReplicaId, Term};
 
-/// Who leads a group.
+/// The leader and the voters of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Led {
     /// The node, if one is known.
@@ -22,7 +22,7 @@ pub struct Led {
 }
 
 impl Group {
-    /// Who leads it, as far as this replica knows.
+    /// The leader, as far as this replica knows.
     pub fn led(&self) -> Led {
         let (by, term) = match (&self.outside, &self.overheard) {
             (Some(notice), _) => (Some(notice.from), notice.term),

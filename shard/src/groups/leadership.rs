@@ -1,14 +1,15 @@
-//! Who shall lead a group, and how its leadership gets there.
+//! Decides which voter should lead a group.
 //!
-//! The voters of a group stand in an order of [succession](crate::Configuration::succession), and the first who does not *decline* shall lead. A core
-//! declines while its node is drained, removed or about to end, and while it is unfit: its disk is slow or full, or its turns come late. Followers say so
-//! in their answers. The order spreads leaderships by count; an operator, or an uneven load, puts another voter first.
+//! The voters have an order of [succession](crate::Configuration::succession), and the first that does not
+//! *decline* should lead. A core declines while its node is drained, removed or stopping, while its disk is
+//! slow or full, and while its turns are late. Followers report that in their answers. The order spreads
+//! leaderships evenly. An operator, or an uneven load, can put another voter first.
 //!
-//! | why nothing swings (S9) | |
+//! | rule against oscillation (S9) | effect |
 //! |---|---|
-//! | who does not decline hands over only to somebody before it in the order | so a leadership moves a few times at most |
-//! | a core is unfit for a while after the last sign of it | and a slow disk is slow for a follower, too |
-//! | the busiest core moves one group, with at most two thirds of what it has more than the heir | the two are closer then, and the move back fails the same test |
+//! | a leader that does not decline hands over only to an earlier voter | a leadership moves a few times at most |
+//! | a core stays unfit for a while after the last symptom | a slow disk, which is slow for a follower too, keeps it unfit |
+//! | the busiest core moves one group, with at most two thirds of the difference in load | the move back fails the same test |
 
 use pinion_wal::Mono;
 

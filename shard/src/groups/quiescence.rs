@@ -1,20 +1,16 @@
-//! Groups that sleep: nobody asks for anything in them, and all of their replicas are alike. No clock of theirs ticks, and no heartbeat is
-//! sent, so that ten thousand of them cost next to nothing.
+//! Lets idle groups sleep. A sleeping group has no ticks and no heartbeats.
 //!
-//! 1. A leader that was left alone for a while, and whose followers have everything, asks them to [rest](crate::peer::Rest). Its clock stands
-//!    for a few ticks, until they can have answered: a heartbeat would wake them again.
-//! 2. Who is like it agrees, and stops its election clock. From then on it trusts the *pulse* of the core that leads: one frame for each
-//!    node that has agreed, however many groups sleep.
-//! 3. When all have agreed, the leader sleeps, too.
+//! An idle leader whose followers have all entries asks them to sleep. It sends no heartbeats for a few
+//! ticks, because one would wake them. A follower with the same log agrees, and stops its election clock.
+//! It then relies on the *pulse* of the leader's core: one message per node, for all sleeping groups. The
+//! leader sleeps once all have agreed. In a large cluster it asks only replicas, because the other members
+//! have [lasting notices](super::outside).
 //!
-//! In a large cluster only the replicas are asked. The other members have [lasting notices](super::outside), and sleep by themselves.
+//! Any Raft work wakes a replica, and so does a read that needs a lease. A leader then sends heartbeats,
+//! and a follower tells its leader. A follower also wakes after an election timeout without a pulse.
 //!
-//! Whatever Raft has to say or to write wakes a replica, and so does a read that waits for a lease. A leader that wakes sends heartbeats, a
-//! follower that somebody else has woken tells its leader. Who misses the pulse for an election timeout wakes by itself.
-//! Whatever wakes a follower, its clock has run for as long as it has missed the pulse.
-//!
-//! Terms, votes and entries are what they were. Leases end by the time whether their groups sleep or not (L1), and who sleeps gives nobody a
-//! vote earlier than if it were awake: its clock stands while the pulse is heard.
+//! Leases expire during sleep as usual (L1). The election clock of a woken follower counts the time since
+//! the last pulse, so it never votes earlier than if it had been awake.
 
 use std::collections::BTreeSet;
 

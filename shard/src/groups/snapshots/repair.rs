@@ -1,18 +1,16 @@
-//! Repair: a replica whose rows are damaged, and whose log is whole, takes those of its leader (D3).
+//! Repairs a replica whose rows are damaged or missing, and whose log is intact (D3).
 //!
-//! | it finds | meanwhile it |
+//! | finding | until the repair, the replica |
 //! |---|---|
-//! | a damaged table | hands its leadership over; where nobody is better off it leads, and serves the rows that can be read |
-//! | that an entry cannot be executed for the damage, or that its tree cannot be opened | *lacks rows*: it neither leads nor campaigns, and executes nothing |
-//! | that its log lost records, or an entry that no rows would help with | is not repaired: it neither votes nor acknowledges, and only overhears who leads |
+//! | a damaged table | hands its leadership over, or serves the readable rows if no voter is healthier |
+//! | an entry or the tree needs rows that it lacks | neither leads, campaigns nor applies |
+//! | lost log records, or an entry that no rows would help with | only tracks the leader; it is never repaired |
 //!
-//! In the first two cases it votes and logs as ever: a quorum loses nothing by it. It holds committed entries back, and tells its leader at
-//! every tick that it wants rows that reach beyond what it has applied. They come as a [snapshot](super), which takes the place of the
-//! damaged ones in one durable step; what its log has behind that is applied then.
+//! In the first two cases the replica still votes and logs. It holds committed entries back, and asks its
+//! leader at every tick for a [snapshot](super) beyond its applied index. It then applies the rest of its log.
+//! A replica without rows sends a candidate the entries that it needs, within the limits of `node/tail.rs`.
 //!
-//! One that lacks rows gives who asks for its vote the entries which that one lacks for it, within the limits of `node/tail.rs`.
-//!
-//! Nothing of this is stored: after a crash the damage is found again, or the new rows are there.
+//! None of this is stored. After a crash, the replica finds either the damage or the new rows.
 
 use pinion_wal::{LogIndex, Mono};
 
