@@ -1,4 +1,4 @@
-//! Lays the server's code out for huge pages: see `src/node/code.rs`.
+//! Lays the server's code out for huge pages: see `node/src/code.rs`.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

@@ -1,4 +1,4 @@
-//! Bugs planted on purpose in this crate, by name; see `pinion_wal::planted` for how they are chosen.
+//! Bugs planted on purpose in the crates of `core`, by name; see `pinion_wal::planted` for how they are chosen.
 //!
 //! | name | what goes wrong |
 //! |---|---|
@@ -44,38 +44,3 @@
 pub use pinion_wal::planted::is;
 #[cfg(debug_assertions)]
 pub use pinion_wal::planted::{assert_caught, plant};
-
-#[cfg(all(test, debug_assertions))]
-mod tests {
-    use super::assert_caught;
-
-    /// D7, O6, O7: each check fails under the bug that the table of promises names.
-    #[test]
-    fn bugs_of_starting_are_caught() {
-        for (bug, tests) in [
-            ("directory-not-locked", &["node::directory::tests::a_directory_is_held_once"][..]),
-            (
-                "open-without-password",
-                &["config::tests::listening_beyond_loopback_needs_a_password_or_the_word"],
-            ),
-            (
-                "client-certificate-not-asked",
-                &["host::linux::tests::tls::only_certificates_that_are_asked_for_open_the_door"],
-            ),
-            ("password-shown", &["config::tests::a_password_is_read_and_never_shown"]),
-            ("only-the-first-key-checked", &["acl::tests::every_key_of_a_request_is_checked"]),
-            ("selectors-add-up", &["acl::tests::selectors_do_not_add_up"]),
-            ("deleted-user-stays", &["acl::tests::an_identity_follows_its_user_alone"]),
-            ("secrets-in-sketches", &["observe::slow::sketch::tests::secrets_are_not_in_a_sketch"]),
-            (
-                "error-without-remedy",
-                &[
-                    "host::linux::error::tests::every_refusal_names_its_remedy",
-                    "config::tests::errors_say_which_setting_from_where_and_what_was_expected",
-                ],
-            ),
-        ] {
-            assert_caught(bug, tests);
-        }
-    }
-}

@@ -28,7 +28,6 @@
 pub mod backup;
 pub mod client;
 pub mod cluster;
-pub mod crash_points;
 pub mod discard;
 pub mod doctor;
 pub mod key;
@@ -52,3 +51,5 @@ pub mod storage;
 pub mod storm;
 pub mod table;
 pub mod torture;
+
+pub use pinion_simulator::crash_points;

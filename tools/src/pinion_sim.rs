@@ -8,10 +8,14 @@ use pinion_shard::cluster::Plan;
 use pinion_tools::crash_points;
 use pinion_tools::sim::arguments::{Arguments, Command, Seeds};
 use pinion_tools::sim::campaign::{self, Clusters};
-use pinion_tools::sim::{self, RealNode, Report, broken};
+use pinion_tools::sim::{self, Report, broken};
 
 /// From so many seeds on, every kind of fault must have happened: a campaign without one proves nothing about it.
 const SEEDS_OF_EVERY_KIND: u64 = 500;
+
+/// The simulator allocates much, and runs faster with this allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -44,7 +48,7 @@ fn run_seeds(options: &Seeds) -> Result<String, String> {
     let mut total = Report::default();
     for seed in seeds(options, "--single") {
         let replay = format!("replay: pinion-sim --seeds 1 --first-seed {seed}");
-        let report = sim::run(&mut RealNode, &sim::Plan::draw(seed)).map_err(|e| format!("{e}\n{replay}"))?;
+        let report = pinion_simulator::run_seed(seed).map_err(|e| format!("{e}\n{replay}"))?;
         if options.verbose {
             println!("seed={seed} {report}");
         }

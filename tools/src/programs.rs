@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Command, CommandFactory as _};
 use clap_complete::Shell;
-
-use crate::sim;
+use pinion_simulator::{self as sim};
 
 /// For which shell, as flags.
 #[derive(Clone, Debug, Args)]

@@ -55,15 +55,22 @@ impl Sources {
     /// Each module with each path that it names. Paths start at the crate root.
     #[must_use]
     pub fn imports(&self) -> Vec<(&str, String)> {
+        let imports = self.imports_from(&["crate::", "super::"]);
+        imports.into_iter().map(|(module, path)| (module, self.resolve(module, &path))).collect()
+    }
+
+    /// Each module with each path that it names below one of these prefixes, as written.
+    #[must_use]
+    pub fn imports_from(&self, prefixes: &[&str]) -> Vec<(&str, String)> {
         let mut imports = Vec::new();
         for (module, code) in &self.modules {
             let mut paths = Vec::new();
-            for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+            for (at, _) in prefixes.iter().flat_map(|prefix| code.match_indices(prefix)) {
                 if !code[..at].ends_with(is_path_char) {
                     expand("", &code[at..], &mut paths);
                 }
             }
-            imports.extend(paths.iter().map(|(path, _)| (module.as_str(), self.resolve(module, path))));
+            imports.extend(paths.into_iter().map(|(path, _)| (module.as_str(), path)));
         }
         imports
     }

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use pinion_core::command::{LATER, Spec, TABLE};
 
-const DIFFERENCES: &str = include_str!("../../src/command/differences.txt");
+const DIFFERENCES: &str = include_str!("../../command/src/command/differences.txt");
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/redis-compatibility.md");
 const BLESS: &str = "PINION_BLESS=1 cargo test -p pinion-core --test it compatibility";
 const COLUMNS_MAX: usize = 100;

@@ -5,15 +5,17 @@
 //! transaction [`workloads`]. Ranges are split and merged all the while.
 #![expect(clippy::disallowed_methods, reason = "breaks processes in real time")]
 
-use std::fmt;
-use std::io;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use clap::Args;
+use pinion_simulator::linear::{Act, Increment, Operation, check_counter, check_register};
+use pinion_simulator::session::number_of;
+use pinion_simulator::{self as sim, workload};
 use pinion_wal::disk::sim::Image;
 
 use super::faults::{Counts, Plan, Realm};
@@ -23,9 +25,6 @@ use super::{nodes, reshape, workloads};
 use crate::client::{Client, Value};
 use crate::power::disk::{self, Disk};
 use crate::process::Running;
-use crate::sim::linear::{Act, Increment, Operation, check_counter, check_register};
-use crate::sim::session::number_of;
-use crate::sim::{self, workload};
 
 /// Keys of each kind.
 const KEYS: usize = 16;

@@ -1,4 +1,4 @@
-//! Runs the [workloads](crate::sim::workload) of the simulator on real servers.
+//! Runs the [workloads](pinion_simulator::workload) of the simulator on real servers.
 #![expect(clippy::disallowed_methods, reason = "the clients run in real time")]
 
 use std::ops::Range;
@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use pinion_simulator::Counts;
+use pinion_simulator::workload::{Call, Kind, Workload, is_io_error};
+
 use super::site::{REQUEST_PATIENCE, START, Site};
 use crate::client::{Client, Value};
-use crate::sim::Counts;
-use crate::sim::workload::{Call, Kind, Workload, is_io_error};
 
 /// The clients of each workload.
 const CLIENTS: u64 = 6;

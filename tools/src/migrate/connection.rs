@@ -11,8 +11,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use pinion_bench::tls::Dialer;
+use pinion_command::protocol::resp::reply::Framer;
 use pinion_core::resp::Protocol;
-use pinion_core::resp::reply::Framer;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustls::StreamOwned;

@@ -8,8 +8,6 @@
 
 pub mod full_disk;
 mod ground;
-pub(crate) mod mirror;
-pub mod model;
 mod small_disk;
 mod writer;
 
@@ -18,11 +16,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+pub use ground::{Ground, KeptCache};
+pub use pinion_simulator::model;
+use writer::{Ended, Observer, PATIENCE, Tally, Writer};
 
 use crate::client::{Client, Value};
 use crate::process::{Running, Server, free_port, sibling_program};
-pub use ground::{Ground, KeptCache};
-use writer::{Ended, Observer, PATIENCE, Tally, Writer};
 
 /// A stop that was asked for must end within this time.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);

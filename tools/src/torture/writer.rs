@@ -3,8 +3,10 @@
 use std::io;
 use std::time::Duration;
 
-use super::mirror::{self, RegisterKey, Requests};
-use super::model::{Broken, Counter, Register, State, describe};
+use pinion_simulator::mirror;
+use pinion_simulator::mirror::{RegisterKey, Requests};
+use pinion_simulator::model::{Broken, Counter, Register, State, describe};
+
 use crate::client::{Client, Value};
 
 /// Keys of a writer. Few, so that each is overwritten often.

@@ -20,7 +20,12 @@ mod packaging;
 mod promises;
 mod ranges;
 mod recover;
+mod sim;
 mod storm;
 mod torture;
 mod tree;
 mod upkeep;
+
+/// The simulator allocates much, and runs faster with this allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

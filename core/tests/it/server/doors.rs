@@ -1,6 +1,6 @@
 //! How clients come to the real server, and how they go.
 
-#[path = "../../../src/protocol/tls/testing.rs"]
+#[path = "../../../command/src/protocol/tls/testing.rs"]
 pub mod testing;
 
 use std::io::{Read, Write};

@@ -1,0 +1,381 @@
+//! Runs the jobs of this core that need a [transaction across groups](pinion_shard::transaction).
+//!
+//! A *job* is a command, a MULTI block or a script. Jobs that wait together form a *batch*, which
+//! locks the union of their keys and commits once. So a hot key is locked once for many jobs.
+//!
+//! | invariant | reason |
+//! |---|---|
+//! | the jobs of a connection take effect in their order | pipelining |
+//! | a job runs again only if its last run certainly had no effect | exactly once (T10) |
+//! | a job that keeps meeting new keys ends up locking whole groups | every job finishes |
+//! | jobs that a failed group has stopped wait in a lane of their own | the others go on |
+
+mod batch;
+mod flush;
+mod gateways;
+mod once;
+mod snapshot;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::rc::Rc;
+
+use batch::{Batch, Ended, Verdict};
+pub use once::Once;
+use pinion_host::ConnId;
+use pinion_host::observe::metrics::Counters;
+use pinion_shard::limits::{LOCK_LEASE_MS, LOCK_LEASE_MS_MAX, TRANSACTION_PAUSE_MS};
+use pinion_shard::operation::OperationBuf;
+use pinion_shard::part::Part;
+use pinion_shard::transaction::{Abort, Footprint, Link, Ranges, Recovery, Session};
+use pinion_shard::{GroupId, Keyspace, ReplyError};
+use pinion_wal::Mono;
+use rustc_hash::FxHashMap;
+
+/// The batches of one lane that may run at the same time.
+const LANE_BATCHES_MAX: usize = 4;
+/// A further batch of writes starts beside one that has run for this many milliseconds.
+const OVERDUE_MILLIS: u64 = 10;
+/// After this many conflicts, a job locks the whole group of its next one.
+const CONFLICTS_MAX: u32 = 2;
+/// The arguments of the jobs that wait or run.
+const QUEUED_BYTES_MAX: usize = 32 << 20;
+/// The memory of a declared key, besides its bytes.
+const KEY_BYTES: usize = 128;
+
+/// A run of a [`Program`]. It returns the reply, as [parts](pinion_shard::part).
+pub type Run<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, Abort>> + 'a>>;
+
+/// What a [`Program`] does before its batch locks anything.
+pub type Preparation<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+
+/// What a job does. It may run several times, and only its last run has an effect.
+pub trait Program {
+    /// Precedes each run. Only here may it read without locks: such a read waits for the locks of all sessions.
+    fn prepare<'a>(&'a self, _: &'a Link) -> Option<Preparation<'a>> {
+        None
+    }
+
+    /// Runs a program that needs no locks. If it returns a run, no session is opened and `run` is not called.
+    fn run_without_locks<'a>(&'a self, _: &'a Link) -> Option<Run<'a>> {
+        None
+    }
+
+    /// Runs it. After an error of the session, it must return that error at once.
+    fn run<'a>(&'a self, session: &'a mut Session, link: &'a Link) -> Run<'a>;
+}
+
+impl Program for (Keyspace, OperationBuf) {
+    fn run<'a>(&'a self, session: &'a mut Session, _: &'a Link) -> Run<'a> {
+        Box::pin(session.run(self.0, self.1.as_operation()))
+    }
+}
+
+/// An attempt of a blocking command. It takes nothing once it is cancelled.
+struct Attempt {
+    keyspace: Keyspace,
+    operation: OperationBuf,
+    is_cancelled: Rc<Cell<bool>>,
+}
+
+impl Program for Attempt {
+    fn run<'a>(&'a self, session: &'a mut Session, _: &'a Link) -> Run<'a> {
+        let (operation, mut blocked) = (self.operation.as_operation(), Vec::new());
+        if !self.is_cancelled.get() {
+            return Box::pin(session.run(self.keyspace, operation));
+        }
+        Part::Blocked(operation.bytes()).put(&mut blocked);
+        Box::pin(std::future::ready(Ok(blocked)))
+    }
+}
+
+/// A program with what is known of it in advance.
+pub struct Job {
+    pub program: Rc<dyn Program>,
+    /// The keys to lock before it runs.
+    pub declared: Footprint,
+    /// Whether it only reads, and only the declared keys.
+    pub is_shared: bool,
+    /// The size of its arguments.
+    pub bytes: usize,
+}
+
+impl Job {
+    /// The job of an attempt of a blocking command.
+    pub fn of_attempt(
+        link: &Link,
+        keyspace: Keyspace,
+        operation: OperationBuf,
+        is_cancelled: Rc<Cell<bool>>,
+    ) -> Self {
+        let job = Self::of_operation(link, keyspace, operation.clone());
+        Self { program: Rc::new(Attempt { keyspace, operation, is_cancelled }), ..job }
+    }
+
+    /// The job of one operation. A flush in it covers all groups.
+    pub fn of_operation(link: &Link, keyspace: Keyspace, operation: OperationBuf) -> Self {
+        let (mut declared, borrowed) = (Footprint::default(), operation.as_operation());
+        if declared.add_operation(link, keyspace, borrowed) {
+            declared.add_flush(link.groups().iter().copied());
+        }
+        let (is_shared, bytes) = (!borrowed.writes() && !borrowed.has_pattern(), borrowed.bytes().len());
+        Self { program: Rc::new((keyspace, operation)), declared, is_shared, bytes }
+    }
+}
+
+/// Jobs are batched only with those of the same lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lane {
+    Reads,
+    Writes,
+    /// Jobs that flush, need much memory or take no locks. They run one at a time.
+    Alone,
+    /// Jobs whose last attempt has failed in this group.
+    Retries(GroupId),
+}
+
+struct Queued {
+    job: Job,
+    conn: ConnId,
+    flight: u32,
+    lane: Lane,
+    is_running: bool,
+    not_before: Mono,
+    /// When it gives up on a group that fails. It is set by the first attempt.
+    until: Option<Mono>,
+    conflicts: u32,
+    lease_ms: u64,
+}
+
+/// What the settings say now.
+#[derive(Clone, Copy)]
+pub struct Rules {
+    pub timeout_ms: u64,
+    /// Whether keyspace events are on.
+    pub notifies: bool,
+}
+
+/// A job that has ended.
+pub struct Finished {
+    /// The flight that it was submitted with.
+    pub flight: u32,
+    pub reply: Result<Vec<u8>, ReplyError>,
+}
+
+/// The transactions of one core.
+pub struct Coordinator {
+    pub link: Link,
+    pub recovery: Recovery,
+    /// The jobs that wait or run, in the order of their arrival.
+    queue: BTreeMap<u64, Queued>,
+    queued_bytes: usize,
+    last_number: u64,
+    /// The lane and the start of each batch that runs.
+    running: Vec<(Lane, Mono)>,
+    ended: Rc<RefCell<Vec<Ended>>>,
+    /// When a batch may be able to start.
+    next_start: Option<Mono>,
+}
+
+impl Coordinator {
+    pub fn new(link: Link) -> Self {
+        Self {
+            link,
+            recovery: Recovery::default(),
+            queue: BTreeMap::new(),
+            queued_bytes: 0,
+            last_number: 0,
+            running: Vec::new(),
+            ended: Rc::default(),
+            next_start: None,
+        }
+    }
+
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.queue.is_empty() && self.link.is_idle()
+    }
+
+    /// Whether further jobs should wait or be refused.
+    pub const fn is_full(&self) -> bool {
+        self.queued_bytes >= QUEUED_BYTES_MAX
+    }
+
+    /// When it has something to do, if no reply comes.
+    pub fn next_deadline(&self) -> Option<Mono> {
+        let ended = (!self.ended.borrow().is_empty()).then_some(Mono(0));
+        [self.next_start, ended, self.link.next_deadline()].into_iter().flatten().min()
+    }
+
+    /// Queues a job of a connection. It ends as one [`Finished`] with this flight.
+    pub fn submit(&mut self, mut job: Job, conn: ConnId, flight: u32) {
+        let is_alone = job.declared.flushes() || job.program.run_without_locks(&self.link).is_some();
+        let lane = match (is_alone, job.is_shared) {
+            (true, _) => Lane::Alone,
+            (false, true) => Lane::Reads,
+            (false, false) => Lane::Writes,
+        };
+        job.bytes += job.declared.named_keys() * KEY_BYTES;
+        (self.last_number, self.queued_bytes) = (self.last_number + 1, self.queued_bytes + job.bytes);
+        let queued = Queued {
+            job,
+            conn,
+            flight,
+            lane,
+            is_running: false,
+            not_before: Mono(0),
+            until: None,
+            conflicts: 0,
+            lease_ms: LOCK_LEASE_MS,
+        };
+        self.queue.insert(self.last_number, queued);
+        let opens_at = opens_at(&self.running, lane);
+        self.next_start = self.next_start.into_iter().chain(opens_at).min();
+    }
+
+    /// Lets all further attempts use other ranges.
+    pub fn follow_ranges(&mut self, ranges: Rc<dyn Ranges>) {
+        let link = self.link.with_ranges(ranges);
+        for queued in self.queue.values_mut() {
+            queued.job.declared.regroup(&self.link, &link);
+            queued.not_before = Mono(0);
+        }
+        self.next_start = (!self.queue.is_empty()).then_some(Mono(0));
+        self.link = link;
+    }
+
+    /// Starts batches for the jobs that may run.
+    pub fn start_batches(&mut self, rules: Rules) {
+        let now = self.link.now();
+        if self.next_start.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let mut batches: Vec<(Lane, Batch)> = Vec::new();
+        // The lane of each connection's last job, if that job has joined a batch.
+        let mut joined: FxHashMap<ConnId, Option<Lane>> = FxHashMap::default();
+        for (&number, queued) in &mut self.queue {
+            let (lane, last) = (queued.lane, joined.entry(queued.conn).or_insert(Some(queued.lane)));
+            if last.take() != Some(lane) || queued.is_running {
+                continue;
+            }
+            let Some(at) = opens_at(&self.running, lane).map(|at| at.max(queued.not_before)) else {
+                continue;
+            };
+            if at > now {
+                self.next_start = self.next_start.into_iter().chain([at]).min();
+                continue;
+            }
+            let known = batches.iter().position(|(other, _)| *other == lane).unwrap_or_else(|| {
+                batches.push((lane, Batch::new(lane == Lane::Alone, rules.notifies)));
+                batches.len() - 1
+            });
+            if batches[known].1.is_full() {
+                self.next_start = Some(now);
+                continue;
+            }
+            let until = *queued.until.get_or_insert(now.plus_millis(rules.timeout_ms));
+            batches[known].1.add(number, queued.conn, &queued.job, queued.lease_ms, until);
+            (queued.is_running, *last) = (true, Some(lane));
+        }
+        for (lane, batch) in batches {
+            self.running.push((lane, now));
+            let (link, ended) = (self.link.clone(), self.ended.clone());
+            self.link.spawn(async move {
+                let verdicts = batch.run(&link).await;
+                ended.borrow_mut().push(Ended { lane, begun: now, verdicts, link });
+            });
+        }
+    }
+
+    /// Takes the results of batches. Returns the jobs that have ended, and queues the others again.
+    pub fn finish_batches(&mut self, counters: &mut Counters) -> Vec<Finished> {
+        let (mut finished, now) = (Vec::new(), self.link.now());
+        for Ended { lane, begun, verdicts, link } in self.ended.take() {
+            let at = self.running.iter().position(|running| *running == (lane, begun));
+            self.running.remove(at.expect("a batch runs until it has ended"));
+            for mut verdict in verdicts {
+                let conflicts = self.queue.get(&verdict.number).map_or(0, |queued| queued.conflicts);
+                if let (Some(Err(Abort::Conflict(group))), CONFLICTS_MAX..) = (&verdict.result, conflicts) {
+                    verdict.touched.add_group(*group);
+                }
+                verdict.touched.regroup(&link, &self.link);
+                let number = verdict.number;
+                let queued = self.queue.get_mut(&number).expect("a job stays while it runs");
+                counters.transaction_retries += u64::from(matches!(verdict.result, Some(Err(_))));
+                if let Some(reply) = queued.conclude(verdict, &self.link, begun) {
+                    counters.transactions += 1;
+                    finished.push(Finished { flight: queued.flight, reply });
+                    self.queued_bytes -= queued.job.bytes;
+                    self.queue.remove(&number);
+                }
+            }
+            self.next_start = (!self.queue.is_empty()).then_some(now);
+        }
+        finished
+    }
+}
+
+/// When a lane may start its next batch. `None` if one must end first.
+fn opens_at(running: &[(Lane, Mono)], lane: Lane) -> Option<Mono> {
+    let starts = || running.iter().filter(|(other, _)| *other == lane).map(|(_, begun)| *begun);
+    match (lane, starts().max()) {
+        (_, None) => Some(Mono(0)),
+        _ if lane == Lane::Alone || starts().count() >= LANE_BATCHES_MAX => None,
+        // Reads do not conflict with each other.
+        (Lane::Reads, _) => Some(Mono(0)),
+        (_, Some(newest)) => Some(newest.plus_millis(OVERDUE_MILLIS)),
+    }
+}
+
+impl Queued {
+    /// Returns the reply, or prepares the job for its next run.
+    fn conclude(
+        &mut self,
+        verdict: Verdict,
+        link: &Link,
+        begun: Mono,
+    ) -> Option<Result<Vec<u8>, ReplyError>> {
+        self.is_running = false;
+        let abort = match verdict.result? {
+            Ok(reply) => return Some(Ok(reply)),
+            Err(abort) => abort,
+        };
+        let (declared, now) = (&mut self.job.declared, link.now());
+        declared.merge(&verdict.touched);
+        match abort {
+            Abort::Refused(error) => return Some(Err(error)),
+            Abort::Unknown => return Some(Err(ReplyError::Unknown)),
+            Abort::Conflict(_) => self.conflicts += 1,
+            Abort::NeedsRoom => self.lane = Lane::Alone,
+            Abort::Flushes => {
+                declared.add_flush(link.groups().iter().copied());
+                self.lane = Lane::Alone;
+            }
+            // Another job of the batch has brought that group in.
+            Abort::Unavailable(group, _) if !declared.touches(group) && !declared.is_empty() => {}
+            Abort::Unavailable(group, error) => {
+                let is_transient =
+                    matches!(error, ReplyError::TryAgain | ReplyError::Overloaded | ReplyError::Moved { .. });
+                // The damaged row may belong to another job.
+                if matches!(error, ReplyError::Corrupt | ReplyError::TablesDamaged)
+                    && self.lane != Lane::Alone
+                {
+                    self.lane = Lane::Alone;
+                    return None;
+                }
+                if !is_transient || self.until.is_none_or(|until| until <= now) {
+                    return Some(Err(if is_transient { ReplyError::TryAgain } else { error }));
+                }
+                if begun.plus_millis(self.lease_ms) < now {
+                    self.lease_ms = (2 * self.lease_ms).min(LOCK_LEASE_MS_MAX);
+                }
+                self.not_before = now.plus_millis(TRANSACTION_PAUSE_MS);
+                if self.lane != Lane::Alone {
+                    self.lane = Lane::Retries(group);
+                }
+            }
+        }
+        None
+    }
+}

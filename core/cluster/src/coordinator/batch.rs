@@ -1,0 +1,115 @@
+//! One attempt at a batch of jobs: one session, and one commit.
+
+use std::rc::Rc;
+
+use pinion_host::ConnId;
+use pinion_shard::transaction::{Abort, Footprint, Link, Session, Terms};
+use pinion_wal::Mono;
+
+use super::{Job, Lane, Program};
+
+/// A batch takes no further job beyond these bounds.
+const JOBS_MAX: usize = 512;
+const BYTES_MAX: usize = 512 << 10;
+/// A batch begins no further job after this many milliseconds, because others wait for its locks.
+const RUN_MILLIS_MAX: u64 = 20;
+
+/// Jobs that run in one session.
+pub(super) struct Batch {
+    /// The number, the connection and the program of each.
+    jobs: Vec<(u64, ConnId, Rc<dyn Program>)>,
+    declared: Footprint,
+    terms: Terms,
+    bytes: usize,
+    until: Mono,
+}
+
+/// What became of a job in a batch.
+pub(super) struct Verdict {
+    pub number: u64,
+    /// `None` if it was not run.
+    pub result: Option<Result<Vec<u8>, Abort>>,
+    /// The keys that it has used or asked for.
+    pub touched: Footprint,
+}
+
+/// A batch that has ended.
+pub(super) struct Ended {
+    pub lane: Lane,
+    pub begun: Mono,
+    pub verdicts: Vec<Verdict>,
+    /// It has the ranges that the batch has used.
+    pub link: Link,
+}
+
+impl Batch {
+    pub fn new(is_alone: bool, notifies: bool) -> Self {
+        let terms = Terms { is_shared: true, is_alone, notifies, lease_ms: 0 };
+        Self { jobs: Vec::new(), declared: Footprint::default(), terms, bytes: 0, until: Mono(0) }
+    }
+
+    pub const fn is_full(&self) -> bool {
+        self.jobs.len() >= if self.terms.is_alone { 1 } else { JOBS_MAX } || self.bytes >= BYTES_MAX
+    }
+
+    pub fn add(&mut self, number: u64, conn: ConnId, job: &Job, lease_ms: u64, until: Mono) {
+        self.jobs.push((number, conn, job.program.clone()));
+        self.declared.merge(&job.declared);
+        self.terms.is_shared &= job.is_shared;
+        self.terms.lease_ms = self.terms.lease_ms.max(lease_ms);
+        (self.bytes, self.until) = (self.bytes + job.bytes, self.until.max(until));
+    }
+
+    pub async fn run(self, link: &Link) -> Vec<Verdict> {
+        let unrun = |(number, ..): &(u64, _, _)| Verdict {
+            number: *number,
+            result: None,
+            touched: Footprint::default(),
+        };
+        let mut verdicts: Vec<Verdict> = self.jobs.iter().map(unrun).collect();
+        if let Err(abort) = self.attempt(link, &mut verdicts).await {
+            // A job that has failed or was not run need not share the doubt of the others.
+            let is_affected =
+                |verdict: &&mut Verdict| abort != Abort::Unknown || matches!(verdict.result, Some(Ok(_)));
+            verdicts.iter_mut().filter(is_affected).for_each(|verdict| verdict.result = Some(Err(abort)));
+        }
+        verdicts
+    }
+
+    async fn attempt(&self, link: &Link, verdicts: &mut [Verdict]) -> Result<(), Abort> {
+        if let [(.., program)] = &self.jobs[..]
+            && let Some(run) = program.run_without_locks(link)
+        {
+            verdicts[0].result = Some(run.await);
+            return Ok(());
+        }
+        for preparation in self.jobs.iter().filter_map(|(.., program)| program.prepare(link)) {
+            preparation.await;
+        }
+        let mut session = Session::open(link, &self.declared, self.terms).await?;
+        let end = link.now().plus_millis(RUN_MILLIS_MAX);
+        // The connections with a job that must run again. Their later jobs wait for it.
+        let mut delayed: Vec<ConnId> = Vec::new();
+        for (index, ((_, conn, program), verdict)) in self.jobs.iter().zip(verdicts).enumerate() {
+            if delayed.contains(conn) {
+                continue;
+            }
+            session.begin_job();
+            let result = program.run(&mut session, link).await;
+            verdict.touched = session.end_job(result.is_ok());
+            match result {
+                Err(abort @ Abort::Unavailable(..)) => return Err(abort),
+                // The earlier jobs may have taken the room.
+                Err(Abort::NeedsRoom) if index > 0 => break,
+                Err(Abort::Conflict(_) | Abort::Flushes) => delayed.push(*conn),
+                _ => {}
+            }
+            let is_last = result == Err(Abort::NeedsRoom) || link.now() > end;
+            verdict.result = Some(result);
+            if is_last {
+                break;
+            }
+        }
+        session.commit(self.until).await
+    }
+}

@@ -1,0 +1,322 @@
+//! Sends operations to group leaders and collects their typed replies.
+//!
+//! The leader of a group is this core, a sibling core or another node. The caller need not know
+//! which. The exchange knows neither RESP nor connections. A caller has three duties:
+//!
+//! 1. Queue operations with [`Exchange::write`], [`Exchange::operate`] and [`Exchange::read`]. Each
+//!    names a [`Recipient`].
+//! 2. Call [`Context::send`] and [`Context::execute_own`] once per turn, and pass incoming messages
+//!    to the [`Context`].
+//! 3. Implement [`Collector`], which receives exactly one reply per operation.
+//!
+//! | module | job |
+//! |---|---|
+//! | `depart` | collects one turn's requests for one destination |
+//! | `flight` | tracks requests until their replies arrive |
+//! | `message` | encodes requests and replies |
+//! | `forward` | exchanges requests with other nodes |
+//! | `execute` | executes requests on the groups of this core |
+//! | `parking` | holds blocking requests until an attempt answers them |
+//! | `retry` | sends requests again after a leader change |
+//! | `responder` | returns replies to other cores and nodes |
+
+pub mod depart;
+pub mod execute;
+pub mod flight;
+mod forward;
+pub mod message;
+pub mod parking;
+mod responder;
+pub mod retry;
+
+use depart::{After, Departure, Spare, Written};
+use execute::Executor;
+use flight::{Flights, Recipient};
+use forward::Forwarder;
+use message::{Item, Items};
+use parking::Parked;
+use pinion_host::Outbox;
+use pinion_host::observe::TurnClock;
+use pinion_host::observe::metrics::Counters;
+use pinion_host::observe::stages::Stage;
+use pinion_shard::operation::Operation;
+use pinion_shard::{Command, CoreId, Freshness, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo};
+use pinion_wal::planted;
+pub use responder::Responder;
+
+use crate::cluster::Cluster;
+use crate::cluster::owner::Owner;
+use crate::cluster::peers::Neighbours;
+use crate::cluster::peers::links::BusPeer;
+use crate::cluster::route::{Route, argument_bytes};
+
+/// Receives the replies to this core's operations.
+///
+/// Groups reply synchronously through [`Replies`], and a reply borrows its bytes from the group. The
+/// collector therefore stores the flight table and the responder, so that it can route a reply
+/// without a copy. It passes every reply for another core or node to the responder.
+pub trait Collector: Replies {
+    /// Identifies the recipient of a reply.
+    type Recipient: Recipient;
+
+    /// The recipient of an attempt at the blocking request that is answered at `to`.
+    fn attempt(to: ReplyTo) -> Self::Recipient;
+
+    /// The flights of this core, and its replies to other cores and nodes.
+    fn in_flight(&mut self) -> (&mut Flights<Self::Recipient>, &mut Responder);
+
+    /// The counters of this core.
+    fn counters(&mut self) -> &mut Counters;
+
+    /// Delivers a reply, or one element of an array reply, to its recipient.
+    fn deliver(&mut self, flight: u32, index: u32, reply: Reply<'_>);
+
+    /// Delivers a reply from another node, with `rest` bytes left in its packet. Returns false, and
+    /// delivers nothing, if the reply is unexpected or malformed.
+    fn deliver_from(&mut self, link: usize, flight: u32, index: u32, reply: Reply<'_>, rest: usize) -> bool;
+
+    /// Takes a packet of the pub/sub bus from another node, in its order among the replies.
+    fn take_bus_packet(&mut self, from: BusPeer, body: &[u8]);
+
+    /// Whether an array reply still lacks elements.
+    fn is_open(&self) -> bool;
+
+    /// Fails an array reply whose remaining elements will not arrive.
+    fn end_open(&mut self);
+
+    #[inline]
+    fn flights(&mut self) -> &mut Flights<Self::Recipient> {
+        self.in_flight().0
+    }
+
+    #[inline]
+    fn responder(&mut self) -> &mut Responder {
+        self.in_flight().1
+    }
+
+    /// Fails every outstanding request of a flight.
+    fn give_up(&mut self, flight: u32, error: ReplyError) {
+        for index in self.flights().awaited(flight) {
+            self.deliver(flight, index, Reply::Error(error));
+        }
+    }
+
+    /// Records that a flight of any core passed a stage here.
+    fn mark(&mut self, core: CoreId, flight: u32, stage: Stage, ticks: u64) {
+        let (flights, responder) = self.in_flight();
+        responder.mark(flights, core, flight, stage, ticks);
+    }
+
+    /// Records the timestamps of what the groups did between `begun` and `now`.
+    fn mark_answered(&mut self, begun: u64, now: u64) {
+        let (flights, responder) = self.in_flight();
+        responder.mark_answered(flights, begun, now);
+    }
+}
+
+/// The operations that one core is sending or executing.
+pub struct Exchange {
+    node: NodeId,
+    core: CoreId,
+    cores: u16,
+    /// This turn's requests: one entry per core of this node, then one per link.
+    departures: Vec<Departure>,
+    spare: Spare,
+    executor: Executor,
+    forwarder: Forwarder,
+    parked: Parked,
+}
+
+impl Exchange {
+    pub fn new(node: NodeId, core: CoreId, cores: u16, neighbours: Option<&Neighbours>) -> Self {
+        Self {
+            node,
+            core,
+            cores,
+            departures: (0..cores).map(|_| Departure::default()).collect(),
+            spare: Spare::default(),
+            executor: Executor::default(),
+            forwarder: neighbours.map(Forwarder::new).unwrap_or_default(),
+            parked: Parked::default(),
+        }
+    }
+
+    /// Queues a write for the leader of a group. Returns its position in this turn's batch.
+    #[inline]
+    pub fn write<W: Recipient>(
+        &mut self,
+        cluster: &Cluster,
+        route: Route,
+        keyspace: Keyspace,
+        command: &Command<'_>,
+        recipient: W,
+        flights: &mut Flights<W>,
+    ) -> Written {
+        let destination = self.destination(cluster, route);
+        let bytes = argument_bytes(command);
+        self.departures[destination].push_write(
+            ((route.group, cluster.routes.epoch_of(route.group)), keyspace),
+            command,
+            bytes,
+            recipient,
+            flights,
+            &mut self.spare,
+        )
+    }
+
+    /// Like [`Exchange::write`], for an operation that writes. Send any other operation as a read.
+    pub fn operate<W: Recipient>(
+        &mut self,
+        cluster: &Cluster,
+        route: Route,
+        keyspace: Keyspace,
+        operation: Operation<'_>,
+        recipient: W,
+        flights: &mut Flights<W>,
+    ) -> Written {
+        let destination = self.destination(cluster, route);
+        self.departures[destination].push_operation(
+            ((route.group, cluster.routes.epoch_of(route.group)), keyspace),
+            operation,
+            recipient,
+            flights,
+            &mut self.spare,
+        )
+    }
+
+    /// Queues a read for the leader of a group. The read observes the writes that `after` names.
+    #[inline]
+    pub fn read<W: Recipient>(
+        &mut self,
+        cluster: &Cluster,
+        route: Route,
+        read: &Read<'_>,
+        after: After,
+        recipient: W,
+        flights: &mut Flights<W>,
+    ) {
+        self.read_in_epoch(
+            cluster,
+            (route, cluster.routes.epoch_of(route.group)),
+            read,
+            after,
+            recipient,
+            flights,
+        );
+    }
+
+    /// Like [`Exchange::read`], for a caller that has chosen the group by routes of its own.
+    #[inline]
+    pub fn read_in_epoch<W: Recipient>(
+        &mut self,
+        cluster: &Cluster,
+        (route, epoch): (Route, u64),
+        read: &Read<'_>,
+        after: After,
+        recipient: W,
+        flights: &mut Flights<W>,
+    ) {
+        let (destination, target) = (self.destination(cluster, route), (route.group, epoch));
+        let joined = self.departures[destination].push_read(target, read, after, recipient, flights);
+        if let Some(retries) = flights.retries_mut()
+            && recipient.is_retried()
+        {
+            retries.keep_read(joined, target, read, after, None);
+        }
+    }
+
+    /// Queues a read for this node's replica of a group. A retry goes to the leader.
+    pub fn read_on_replica<W: Recipient>(
+        &mut self,
+        cluster: &Cluster,
+        route: Route,
+        read: &Read<'_>,
+        freshness: Freshness,
+        recipient: W,
+        flights: &mut Flights<W>,
+    ) {
+        let target = (route.group, cluster.routes.epoch_of(route.group));
+        let departure = &mut self.departures[usize::from(route.core.0)];
+        message::put_freshness(&mut departure.reads, freshness);
+        let joined = departure.push_read(target, read, After::Nothing, recipient, flights);
+        if let Some(retries) = flights.retries_mut() {
+            retries.keep_read(joined, target, read, After::Nothing, None);
+        }
+    }
+
+    /// The index in `departures` of the core or node that leads a group.
+    #[inline]
+    fn destination(&mut self, cluster: &Cluster, route: Route) -> usize {
+        let link = cluster.peering.as_ref().and_then(|peering| self.forwarder.link_for(route.group, peering));
+        link.map_or(route.core.0.into(), |link| usize::from(self.cores) + link)
+    }
+
+    /// Whether operations are queued for the groups of this core.
+    pub fn has_local_requests(&self) -> bool {
+        !self.departures[usize::from(self.core.0)].is_empty()
+    }
+
+    /// Whether requests of other cores wait for the next turn.
+    pub fn has_postponed(&self) -> bool {
+        !self.executor.postponed.is_empty()
+    }
+
+    /// Asserts the invariants that hold between turns.
+    pub fn check(&self) {
+        assert!(self.departures.iter().all(Departure::is_empty), "a departure was left behind");
+        assert!(self.executor.foreign.is_empty());
+    }
+}
+
+/// The exchange together with the parts that it borrows.
+pub struct Context<'a, O, C> {
+    pub state: &'a mut Exchange,
+    /// The groups of this core.
+    pub owner: &'a mut O,
+    pub cluster: &'a mut Cluster,
+    pub clock: &'a TurnClock,
+    pub collector: &'a mut C,
+}
+
+impl<O: Owner, C: Collector> Context<'_, O, C> {
+    /// Sends the queued operations to other cores and nodes. `parsed` is the tick count at which
+    /// the caller finished queuing. [`Context::execute_own`] executes those for this core.
+    pub fn send(&mut self, parsed: u64, outbox: &mut Outbox) {
+        self.resend_reads();
+        for flight in self.state.departures.iter().flat_map(Departure::flights) {
+            self.collector.flights().get_mut(flight).trail.mark(Stage::Parse, parsed);
+        }
+        self.keep_batches();
+        self.resend_batches();
+        for index in 0..self.state.departures.len() {
+            let Exchange { node, core, cores, departures, spare, .. } = self.state;
+            if index == usize::from(core.0) || departures[index].is_empty() {
+                continue;
+            }
+            if let Some(link) = index.checked_sub((*cores).into()) {
+                self.forward(link);
+                continue;
+            }
+            let mut message = outbox.buffer();
+            departures[index].into_message(&mut message, *node, *core, spare);
+            self.collector.counters().requests_forwarded += 1;
+            if planted::is("message-delivered-twice") {
+                outbox.message(CoreId(index as u16), message.clone());
+            }
+            outbox.message(CoreId(index as u16), message);
+        }
+    }
+
+    /// Delivers the replies that a sibling core sent.
+    pub fn take_sibling_replies(&mut self, items: Items<'_>) {
+        for item in items {
+            match item {
+                Item::Reply { flight, index, reply } => self.collector.deliver(flight, index, reply),
+                Item::Trail { flight, trail } => self.collector.flights().get_mut(flight).trail.merge(&trail),
+                Item::Read { .. } | Item::Batch { .. } | Item::Parking { .. } => {
+                    unreachable!("replies hold no request")
+                }
+            }
+        }
+    }
+}

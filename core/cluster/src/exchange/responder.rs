@@ -1,0 +1,128 @@
+//! Returns the replies of this core's groups to requesters on other cores and nodes.
+//!
+//! Replies are buffered during the turn. Each requester receives one message per turn, which also
+//! carries the stage timestamps of its flights.
+
+mod guests;
+mod trails;
+
+use guests::Guests;
+use pinion_command::budget::ledger::Transit;
+use pinion_host::Outbox;
+use pinion_host::observe::stages::Trail;
+use pinion_shard::{CoreId, Milestone, Reply, ReplyError, ReplyTo};
+
+use super::message;
+use super::parking::Returned;
+use crate::cluster::peers::is_guest;
+
+/// Replies to one sibling core.
+#[derive(Default)]
+struct Outgoing {
+    message: Vec<u8>,
+    /// The trails of its flights that passed here, by flight.
+    trails: Vec<Trail>,
+    /// Flights that were answered in this turn.
+    answered: Vec<u32>,
+    /// How many of them are marked.
+    marked: usize,
+}
+
+/// The outgoing replies of one core.
+pub struct Responder {
+    core: CoreId,
+    /// Replies to sibling cores, by core.
+    outgoing: Vec<Outgoing>,
+    /// Replies to other nodes.
+    guests: Guests,
+    /// The bytes of both in this turn.
+    outgoing_bytes: usize,
+    /// Flights of this core that received a reply and have no timestamp for it yet.
+    answered: Vec<u32>,
+    /// Write milestones that have no timestamp yet.
+    reached: Vec<(CoreId, u32, Milestone)>,
+    /// The attempts at blocking requests that have ended. `None`: the attempt has answered its request.
+    pub attempts: Vec<(ReplyTo, Option<Returned>)>,
+}
+
+impl Responder {
+    pub fn new(core: CoreId, cores: u16) -> Self {
+        Self {
+            core,
+            outgoing: (0..cores).map(|_| Outgoing::default()).collect(),
+            guests: Guests::default(),
+            outgoing_bytes: 0,
+            answered: Vec::new(),
+            reached: Vec::new(),
+            attempts: Vec::new(),
+        }
+    }
+
+    /// The bytes of this turn's replies to other cores and nodes.
+    pub const fn outgoing_bytes(&self) -> usize {
+        self.outgoing_bytes
+    }
+
+    /// Notes that a flight of this core received a reply.
+    #[inline]
+    pub fn note_answered(&mut self, flight: u32) {
+        if self.answered.last() != Some(&flight) {
+            self.answered.push(flight);
+        }
+    }
+
+    /// Notes that the writes of a flight reached a milestone.
+    pub fn note_reached(&mut self, core: CoreId, flight: u32, milestone: Milestone) {
+        self.reached.push((core, flight, milestone));
+    }
+
+    /// Buffers a reply to another core or node.
+    #[inline]
+    pub fn reply(&mut self, to: ReplyTo, reply: Reply<'_>, transit: &Transit) {
+        if is_guest(to.core) {
+            self.outgoing_bytes += self.guests.reply(to, reply);
+            return;
+        }
+        let outgoing = &mut self.outgoing[to.core.0 as usize];
+        if outgoing.message.is_empty() {
+            message::begin_replies(&mut outgoing.message);
+        }
+        if outgoing.answered.last() != Some(&to.slot) {
+            outgoing.answered.push(to.slot);
+        }
+        // Values under way between cores are bounded; the rest becomes an error, which refuses a whole array.
+        // It is `Unknown`, because the command may be a write that was executed.
+        let reply = match reply {
+            Reply::Bulk(bytes) | Reply::Nested(bytes)
+                if !transit.has_room(outgoing.message.len(), bytes.len()) && !Returned::is(reply) =>
+            {
+                Reply::Error(ReplyError::Unknown)
+            }
+            reply => reply,
+        };
+        let before = outgoing.message.len();
+        message::put_reply(&mut outgoing.message, to.slot, to.index, reply);
+        self.outgoing_bytes += outgoing.message.len() - before;
+    }
+
+    /// Sends the replies to sibling cores.
+    pub fn send_replies(&mut self, transit: &Transit, outbox: &mut Outbox) {
+        self.outgoing_bytes = 0;
+        for (core, outgoing) in self.outgoing.iter_mut().enumerate() {
+            if outgoing.message.is_empty() {
+                continue;
+            }
+            let mut message = std::mem::take(&mut outgoing.message);
+            outgoing.marked = 0;
+            outgoing.answered.sort_unstable();
+            outgoing.answered.dedup();
+            for flight in outgoing.answered.drain(..) {
+                if let Some(trail) = outgoing.trails.get(flight as usize) {
+                    message::put_trail(&mut message, flight, trail);
+                }
+            }
+            transit.depart(message.len());
+            outbox.message(CoreId(core as u16), message);
+        }
+    }
+}

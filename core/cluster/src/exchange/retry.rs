@@ -1,0 +1,201 @@
+//! Keeps the requests of a cluster member until they are answered, and sends them again after a failure.
+//!
+//! Every reply passes [`Retries::screen`] before it reaches its recipient. A failure that a retry can
+//! mend is withheld, and the recipient keeps its place in the flight. A standalone node has no
+//! [`Retries`]. `docs/internals/retries.md` explains the protocol.
+//!
+//! | module | job |
+//! |---|---|
+//! | `writes` | the batches for one group, in order |
+//! | `reads` | the copies of reads, and the writes that each must see |
+//! | `resend` | sends what is due, and fails what is overdue |
+
+mod reads;
+mod resend;
+mod writes;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pinion_shard::{GroupId, Identity, Reply, Role};
+use pinion_wal::Mono;
+use reads::{KeptReads, WithheldRead};
+use rustc_hash::FxHashMap;
+use writes::Stream;
+
+use super::flight::Recipient;
+
+/// An identity outlives `request-timeout` by this long. It covers errors in the estimate of the oracle's time.
+const IDENTITY_MARGIN_MS: u64 = 600_000;
+/// The bounds on the pause before a retry. Between them it is an eighth of the request's age.
+const PAUSE_MS: (u64, u64) = (2, 100);
+/// New writes are refused once the kept bytes exceed twice their budget by the largest request.
+const REQUEST_BYTES_MAX: usize = 32 << 20;
+/// The blocking requests of one group whose replies wait to be acknowledged.
+const RECEIVED_MAX: usize = 256;
+
+/// What holds for the requests of one turn.
+#[derive(Clone, Copy, Default)]
+struct Terms {
+    session: u128,
+    now: Mono,
+    timeout_ms: u64,
+    /// The deadline of a new identity. `None` below feature level 1, where there are none.
+    deadline_ms: Option<u64>,
+}
+
+impl Terms {
+    fn is_overdue(&self, since: Mono) -> bool {
+        self.now >= since.plus_millis(self.timeout_ms)
+    }
+
+    /// When to retry a request from `since` that fails now.
+    fn retry_at(&self, since: Mono) -> Mono {
+        self.now.plus_millis((self.now.nanos_since(since) / 8_000_000).clamp(PAUSE_MS.0, PAUSE_MS.1))
+    }
+}
+
+/// What is kept of one flight.
+#[derive(Default)]
+struct Kept {
+    /// The group and number of its batch.
+    batch: Option<(GroupId, u64)>,
+    reads: KeptReads,
+}
+
+/// The unanswered requests of one core.
+pub struct Retries<W> {
+    terms: Terms,
+    by_flight: Vec<Kept>,
+    streams: FxHashMap<GroupId, Stream<W>>,
+    /// The groups with batches that wait to be sent.
+    stalled: BTreeSet<GroupId>,
+    withheld_reads: Vec<WithheldRead<W>>,
+    reads_due: Option<Mono>,
+    /// The number of reads so far.
+    read_count: u64,
+    /// The number of failed reads and leader changes so far.
+    disturbances: u64,
+    /// The number of the last blocking request.
+    last_blocking: u64,
+    /// The numbers of answered blocking requests whose replies the replicas still keep.
+    received: BTreeMap<GroupId, Vec<u64>>,
+    bytes: usize,
+    budget_bytes: usize,
+}
+
+impl<W: Recipient> Retries<W> {
+    /// `session` must differ between all runs of all cores, and must not be 0.
+    #[must_use]
+    pub fn new(session: u128, budget_bytes: usize) -> Self {
+        Self {
+            terms: Terms { session, ..Terms::default() },
+            by_flight: Vec::new(),
+            streams: FxHashMap::default(),
+            stalled: BTreeSet::new(),
+            withheld_reads: Vec::new(),
+            reads_due: None,
+            read_count: 0,
+            disturbances: 0,
+            last_blocking: 0,
+            received: BTreeMap::new(),
+            bytes: 0,
+            budget_bytes,
+        }
+    }
+
+    fn kept(&mut self, flight: u32) -> &mut Kept {
+        if self.by_flight.len() <= flight as usize {
+            self.by_flight.resize_with(flight as usize + 1, Kept::default);
+        }
+        &mut self.by_flight[flight as usize]
+    }
+
+    /// Returns true if a reply is withheld, so that its request is sent again.
+    pub(super) fn screen(&mut self, flight: u32, index: u32, recipient: W, reply: Reply<'_>) -> bool {
+        match self.kept(flight).batch {
+            Some(batch) => self.screen_write(batch, flight, (index, recipient), reply),
+            None => self.screen_read(flight, index, recipient, reply),
+        }
+    }
+
+    /// Drops what was kept of a flight that has ended.
+    pub(super) fn end_flight(&mut self, flight: u32) {
+        if let Some(kept) = self.by_flight.get_mut(flight as usize) {
+            self.bytes -= kept.reads.clear();
+        }
+    }
+
+    /// Ends all pauses, because a leader or a link has changed.
+    pub(super) fn wake(&mut self) {
+        self.disturbances += 1;
+        self.reads_due = self.reads_due.map(|_| Mono(0));
+        for group in &self.stalled {
+            self.streams.get_mut(group).expect("a stalled group has a stream").not_before = Mono(0);
+        }
+    }
+
+    /// When the next retry is due.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Mono> {
+        self.stalled.iter().filter_map(|group| self.streams[group].due()).chain(self.reads_due).min()
+    }
+
+    /// Whether a request from `since` has had its time.
+    #[must_use]
+    pub fn is_overdue(&self, since: Mono) -> bool {
+        self.terms.is_overdue(since)
+    }
+
+    /// Changes whenever a read that is in flight may be overtaken by a later one.
+    #[must_use]
+    pub const fn disturbances(&self) -> u64 {
+        self.disturbances
+    }
+
+    /// The bytes of the kept requests.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a connection should have only one request outstanding.
+    #[must_use]
+    pub const fn is_over_budget(&self) -> bool {
+        self.bytes > self.budget_bytes
+    }
+
+    /// Whether new writes should be refused.
+    #[must_use]
+    pub const fn is_full(&self) -> bool {
+        self.bytes > 2 * self.budget_bytes + REQUEST_BYTES_MAX
+    }
+
+    /// A new identity for the attempts of a blocking request.
+    pub fn identify_attempts(&mut self, group: GroupId) -> Option<Identity> {
+        let deadline_ms = self.terms.deadline_ms?;
+        self.last_blocking += 1;
+        let (session, number) = (self.terms.session, self.last_blocking);
+        let received = self.received.get_mut(&group).and_then(Vec::pop);
+        let distance = received.and_then(|received| u32::try_from(number - received).ok()).unwrap_or(0);
+        Some(Identity { session, role: Role::Attempt, number, distance, deadline_ms })
+    }
+
+    /// Notes that a blocking request has its reply. The next one tells the group.
+    pub fn note_received(&mut self, group: GroupId, identity: &Identity) {
+        let received = self.received.entry(group).or_default();
+        if received.len() < RECEIVED_MAX {
+            received.push(identity.number);
+        }
+    }
+
+    /// Asserts the invariants that hold between turns.
+    ///
+    /// # Panics
+    /// If one is violated.
+    pub fn check(&self) {
+        let batches = self.streams.iter().map(|(group, stream)| stream.check(self.stalled.contains(group)));
+        let reads = self.by_flight.iter().map(|kept| kept.reads.bytes());
+        assert_eq!(batches.chain(reads).sum::<usize>(), self.bytes, "kept bytes are counted wrongly");
+        assert_eq!(self.withheld_reads.is_empty(), self.reads_due.is_none(), "a read is forgotten");
+    }
+}

@@ -1,0 +1,150 @@
+//! The copies of unanswered reads.
+//!
+//! A read that follows a write can succeed although that write was refused, and would then miss it.
+//! So its reply counts only if the earlier batches are settled and none has left since the read did.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use pinion_shard::{GroupId, Read, Reply, ReplyError};
+use pinion_wal::{Mono, planted};
+
+use super::{Recipient, Retries};
+use crate::exchange::depart::{After, Target};
+
+/// A flight keeps buffers up to this size for its next use.
+const BUFFER_BYTES_KEPT: usize = 4 << 10;
+
+/// When a read first left, and its number among the reads of this core.
+#[derive(Clone, Copy)]
+pub(in crate::exchange) struct Age {
+    since: Mono,
+    number: u64,
+}
+
+#[derive(Clone)]
+struct KeptRead {
+    group: GroupId,
+    /// A retry keeps it, because the writes before the read may have been displaced.
+    epoch: u64,
+    archive: Range<usize>,
+    age: Age,
+    /// The last batch that it must see, and the passes of that stream when it left.
+    after: Option<(u64, u64)>,
+}
+
+/// The reads of one flight.
+#[derive(Default)]
+pub(super) struct KeptReads {
+    /// By index. `None`: it is not retried.
+    reads: Vec<Option<KeptRead>>,
+    archives: Vec<u8>,
+}
+
+impl KeptReads {
+    pub const fn bytes(&self) -> usize {
+        self.archives.len()
+    }
+
+    /// Returns the bytes that it held.
+    pub fn clear(&mut self) -> usize {
+        let bytes = self.bytes();
+        self.reads.clear();
+        self.reads.shrink_to(BUFFER_BYTES_KEPT / size_of::<KeptRead>());
+        self.archives.clear();
+        self.archives.shrink_to(BUFFER_BYTES_KEPT);
+        bytes
+    }
+}
+
+/// A read whose reply was withheld. Its flight lasts until it leaves again.
+pub(super) struct WithheldRead<W> {
+    pub flight: u32,
+    pub index: u32,
+    pub recipient: W,
+    read: KeptRead,
+}
+
+/// A withheld read that is due.
+pub(super) enum Due {
+    /// It leaves again, with this archive.
+    Again(Target, Vec<u8>, Age),
+    GivenUp,
+}
+
+impl<W: Recipient> Retries<W> {
+    /// Keeps a read. It has an `age` if it has left before.
+    pub(in crate::exchange) fn keep_read(
+        &mut self,
+        (flight, index): (u32, u32),
+        (group, epoch): Target,
+        read: &Read<'_>,
+        after: After,
+        age: Option<Age>,
+    ) {
+        let batch = match after {
+            After::Batch { flight, .. } => self.kept(flight).batch.map(|(_, number)| number),
+            After::Nothing | After::Earlier => None,
+        };
+        let stream = if after == After::Nothing { None } else { self.streams.get(&group) };
+        let after = stream.map(|stream| (batch.unwrap_or(stream.finished), stream.passes));
+        self.read_count += 1;
+        let age = age.unwrap_or(Age { since: self.terms.now, number: self.read_count });
+        let KeptReads { reads, archives } = &mut self.kept(flight).reads;
+        let start = archives.len();
+        read.archive(archives);
+        let archive = start..archives.len();
+        let bytes = archive.len();
+        reads.resize(index as usize, None);
+        reads.push(Some(KeptRead { group, epoch, archive, age, after }));
+        self.bytes += bytes;
+    }
+
+    pub(super) fn screen_read(&mut self, flight: u32, index: u32, recipient: W, reply: Reply<'_>) -> bool {
+        let Some(read) = self.kept(flight).reads.reads.get_mut(index as usize).and_then(Option::take) else {
+            return false;
+        };
+        let may_miss_a_write = read.after.is_some_and(|(number, passes)| {
+            let stream = &self.streams[&read.group];
+            (!stream.is_settled(number) || stream.passes != passes)
+                && !planted::is("read-misses-retried-write")
+        });
+        let is_withheld = may_miss_a_write || reply == Reply::Error(ReplyError::TryAgain);
+        if is_withheld {
+            let due = self.terms.retry_at(read.age.since);
+            self.reads_due = Some(self.reads_due.map_or(due, |earlier| earlier.min(due)));
+            self.disturbances += 1;
+            self.withheld_reads.push(WithheldRead { flight, index, recipient, read });
+        }
+        is_withheld
+    }
+
+    /// Takes the withheld reads that are due, oldest first. The reads of a group stay in order.
+    pub(super) fn take_due_reads(
+        &mut self,
+        is_hopeless: impl Fn(GroupId) -> bool,
+    ) -> Vec<(WithheldRead<W>, Due)> {
+        let (mut taken, mut blocked, terms) = (Vec::new(), BTreeSet::new(), self.terms);
+        if self.reads_due.take_if(|due| *due <= terms.now).is_none() {
+            return taken;
+        }
+        let mut all = std::mem::take(&mut self.withheld_reads);
+        all.sort_by_key(|withheld| withheld.read.age.number);
+        for withheld in all {
+            let KeptRead { group, epoch, ref archive, age, after } = withheld.read;
+            if terms.is_overdue(age.since) || is_hopeless(group) {
+                taken.push((withheld, Due::GivenUp));
+            } else if blocked.contains(&group)
+                || after.is_some_and(|(number, _)| !self.streams[&group].is_settled(number))
+            {
+                blocked.insert(group);
+                self.reads_due.get_or_insert(terms.retry_at(age.since));
+                self.withheld_reads.push(withheld);
+            } else {
+                let archive = self.kept(withheld.flight).reads.archives[archive.clone()].to_vec();
+                taken.push((withheld, Due::Again((group, epoch), archive, age)));
+            }
+        }
+        taken
+    }
+}

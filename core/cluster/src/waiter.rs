@@ -1,0 +1,120 @@
+//! The recipients of the replies that the exchange collects.
+
+use pinion_command::command::CommandId;
+use pinion_host::ConnId;
+use pinion_shard::catalog::FIRST_EPOCH;
+use pinion_shard::{Command, CoreId, GroupId, REDIS_KEYSPACE, Read, Role};
+
+use crate::exchange::depart::{After, Departure, Spare, Written};
+use crate::exchange::flight::{Flights, Recipient};
+
+/// The sequence number of a command on its connection. It starts at 0, and wraps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place(pub u32);
+
+impl Place {
+    /// Whether this place was taken before `other`.
+    #[doc(hidden)]
+    pub const fn is_before(self, other: Self) -> bool {
+        other.0.wrapping_sub(self.0).cast_signed() > 0
+    }
+}
+
+/// The recipient of a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Waiter {
+    /// A place of a connection.
+    Conn {
+        /// The connection.
+        conn: ConnId,
+        /// The place in its order of replies.
+        place: Place,
+        /// The command, which decides how a reply looks.
+        command: CommandId,
+    },
+    /// One part of a reply that is put together from several.
+    Part {
+        /// The gathering.
+        gathering: u32,
+        /// Which part.
+        part: u32,
+    },
+    /// All clients in WAIT.
+    Census {
+        /// The id of the data group that was asked for its copies.
+        place: u32,
+    },
+    /// A client in a blocking command. The reply may be one that it does not see.
+    Parked {
+        /// The connection.
+        conn: ConnId,
+        /// The place in its order of replies.
+        place: Place,
+        /// The command.
+        command: CommandId,
+        /// The role of the request's identity, if it has one.
+        role: Option<Role>,
+    },
+    /// An attempt at a blocking request that a group of this core holds.
+    Attempt {
+        /// The core or guest that sent the request.
+        core: CoreId,
+        /// Its flight there.
+        flight: u32,
+    },
+    /// A blocked client that waits in several groups.
+    Probe {
+        /// The connection.
+        conn: ConnId,
+        /// Tells its waits apart.
+        wait: u32,
+        /// Which of its groups is asked.
+        leg: u16,
+    },
+    /// A task of the coordinator.
+    Coordinator {
+        /// The ticket of its request.
+        ticket: u32,
+    },
+    /// The reply was already delivered.
+    Answered,
+    /// The same, and a retry of its batch brings the reply again.
+    Discarded,
+}
+
+impl Recipient for Waiter {
+    const ANSWERED: Self = Self::Answered;
+    const DISCARDED: Self = Self::Discarded;
+
+    fn is_retried(self) -> bool {
+        matches!(self, Self::Conn { .. } | Self::Part { .. })
+    }
+}
+
+impl Departure {
+    /// [`Departure::push_write`] in the Redis keyspace and the first epoch.
+    pub fn write(
+        &mut self,
+        group: GroupId,
+        command: &Command<'_>,
+        argument_bytes: usize,
+        waiter: Waiter,
+        flights: &mut Flights<Waiter>,
+        spare: &mut Spare,
+    ) -> Written {
+        let target = ((group, FIRST_EPOCH), REDIS_KEYSPACE);
+        self.push_write(target, command, argument_bytes, waiter, flights, spare)
+    }
+
+    /// [`Departure::push_read`] in the first epoch.
+    pub fn read(
+        &mut self,
+        group: GroupId,
+        read: &Read<'_>,
+        after: After,
+        waiter: Waiter,
+        flights: &mut Flights<Waiter>,
+    ) {
+        self.push_read((group, FIRST_EPOCH), read, after, waiter, flights);
+    }
+}

@@ -1,0 +1,277 @@
+//! A user: what it may do, and how it proves who it is.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use pinion_wal::planted;
+
+use super::catalog::Bit;
+use super::hash::Hash;
+use super::rule::RuleError;
+use super::selector::{Denied, Selector};
+use crate::command::{CommandId, Label, Spec};
+use crate::protocol::resp::Request;
+
+/// Whether payloads of RESTORE are looked through; kept and shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Payload {
+    /// Nothing was said about it.
+    Unsaid,
+    /// `skip-sanitize-payload`.
+    Trusted,
+    /// `sanitize-payload`.
+    Checked,
+}
+
+/// See the module page.
+#[derive(Clone, PartialEq, Eq)]
+pub struct User {
+    pub(super) id: u64,
+    pub(super) name: Vec<u8>,
+    enabled: bool,
+    /// Any password is right.
+    no_password: bool,
+    payload: Payload,
+    passwords: Vec<Hash>,
+    /// The same hashes, to find duplicates.
+    password_set: BTreeSet<Hash>,
+    /// Those in parentheses. A request must pass the root or one of them.
+    selectors: Vec<Selector>,
+    /// Whether one of those allows everything.
+    has_open_selector: bool,
+    root: Selector,
+    unrestricted: bool,
+}
+
+impl User {
+    /// One that may do nothing, and cannot log in.
+    pub(super) const fn new(id: u64, name: Vec<u8>) -> Self {
+        Self {
+            id,
+            name,
+            enabled: false,
+            no_password: false,
+            payload: Payload::Unsaid,
+            passwords: Vec::new(),
+            password_set: BTreeSet::new(),
+            selectors: Vec::new(),
+            has_open_selector: false,
+            root: Selector::new(),
+            unrestricted: false,
+        }
+    }
+
+    /// Its name.
+    #[must_use]
+    pub fn name(&self) -> &[u8] {
+        &self.name
+    }
+
+    /// Whether it is `on`.
+    #[must_use]
+    pub const fn is_enabled(&self) -> bool {
+        self.enabled
+    }
+
+    /// Whether anybody may act for it without a password.
+    #[must_use]
+    pub const fn is_open(&self) -> bool {
+        self.enabled && self.no_password
+    }
+
+    /// Whether it needs no password; it may be off all the same.
+    #[must_use]
+    pub const fn needs_no_password(&self) -> bool {
+        self.no_password
+    }
+
+    /// Whether the same passwords, or none, let somebody act for both.
+    #[must_use]
+    pub fn has_passwords_of(&self, other: &Self) -> bool {
+        self.no_password == other.no_password && self.passwords == other.passwords
+    }
+
+    /// Whether it may do everything.
+    #[must_use]
+    pub const fn is_unrestricted(&self) -> bool {
+        self.unrestricted
+    }
+
+    /// Whether the user is enabled and this is one of its passwords. False for a `nopass` user.
+    #[doc(hidden)]
+    pub fn is_protected_by(&self, password: &Hash) -> bool {
+        !self.no_password && self.accepts(password)
+    }
+
+    /// Whether somebody who says this may act for it.
+    pub(super) fn accepts(&self, password: &Hash) -> bool {
+        // All are compared, so that the time does not tell which one it was.
+        let known = self.passwords.iter().fold(false, |known, own| known | own.matches(password));
+        self.enabled && (self.no_password || known)
+    }
+
+    /// Takes the number of the user of its name that was there before, if it is the same in everything else.
+    pub(super) fn stay(&mut self, before: &Self) {
+        let own = std::mem::replace(&mut self.id, before.id);
+        if self != before {
+            self.id = own;
+        }
+    }
+
+    /// Follows one rule.
+    ///
+    /// # Errors
+    /// When it is none; the user is then to be forgotten, for a part of the rule may have been followed.
+    pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), RuleError> {
+        match &rule.to_ascii_lowercase()[..] {
+            b"" => {}
+            b"on" => self.enabled = true,
+            b"off" => self.enabled = false,
+            b"skip-sanitize-payload" => self.payload = Payload::Trusted,
+            b"sanitize-payload" => self.payload = Payload::Checked,
+            word @ (b"nopass" | b"resetpass") => {
+                self.no_password = word == b"nopass";
+                self.passwords.clear();
+                self.password_set.clear();
+            }
+            b"clearselectors" => (self.selectors, self.has_open_selector) = (Vec::new(), false),
+            b"reset" => {
+                let (id, name) = (self.id, std::mem::take(&mut self.name));
+                *self = Self { payload: Payload::Checked, ..Self::new(id, name) };
+            }
+            _ => match rule {
+                [b'>', password @ ..] => self.add(Hash::of(password)),
+                [b'#', digits @ ..] => self.add(Hash::from_hex(digits).ok_or(RuleError::Hash)?),
+                [b'<', password @ ..] => self.remove(&Hash::of(password))?,
+                [b'!', digits @ ..] => self.remove(&Hash::from_hex(digits).ok_or(RuleError::Hash)?)?,
+                [b'(', rules @ .., b')'] => {
+                    let selector = Selector::parse(rules)?;
+                    self.has_open_selector |= selector.is_all();
+                    self.selectors.push(selector);
+                }
+                rule => self.root.apply(rule)?,
+            },
+        }
+        self.unrestricted = self.root.is_all() || self.has_open_selector;
+        Ok(())
+    }
+
+    fn add(&mut self, password: Hash) {
+        if self.password_set.insert(password) {
+            self.passwords.push(password);
+        }
+        self.no_password = false;
+    }
+
+    fn remove(&mut self, password: &Hash) -> Result<(), RuleError> {
+        let at = self.passwords.iter().position(|own| own == password).ok_or(RuleError::NoSuchPassword)?;
+        self.passwords.remove(at);
+        self.password_set.remove(password);
+        Ok(())
+    }
+
+    /// Whether it may do what a request asks for. `spec` is that of the subcommand, where there is one.
+    ///
+    /// # Errors
+    /// When it may not, with what says most about it.
+    pub fn check(&self, command: CommandId, spec: &Spec, request: &Request<'_>) -> Result<(), Denied> {
+        if self.unrestricted {
+            return Ok(());
+        }
+        let bit = Label::of(command, request).place().expect("a command of the table has a label") as Bit;
+        let mut worst = match self.root.check(bit, spec, request) {
+            Ok(()) => return Ok(()),
+            Err(denied) => denied,
+        };
+        for selector in &self.selectors {
+            match selector.check(bit, spec, request) {
+                Ok(()) => return Ok(()),
+                Err(Denied::Command) if planted::is("selectors-add-up") => return Ok(()),
+                Err(denied) => worst = worst.max(denied),
+            }
+        }
+        Err(worst)
+    }
+
+    /// Whether any of its selectors allows a channel or a pattern.
+    #[doc(hidden)]
+    pub fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+        std::iter::once(&self.root)
+            .chain(&self.selectors)
+            .any(|selector| selector.allows_channel(name, is_pattern))
+    }
+
+    /// Whether any of its selectors allows reading a key. `None` stands for a key of unknown name.
+    #[doc(hidden)]
+    pub fn may_read_key(&self, name: Option<&[u8]>) -> bool {
+        let allows = |selector: &Selector| {
+            selector.reads_all_keys() || name.is_some_and(|name| selector.reads_key(name))
+        };
+        allows(&self.root) || self.selectors.iter().any(allows)
+    }
+
+    /// Whether one selector allows both the request and reading every key.
+    #[must_use]
+    pub fn may_read_all_keys(&self, command: CommandId, spec: &Spec, request: &Request<'_>) -> bool {
+        let bit = Label::of(command, request).place().expect("a command of the table has a label") as Bit;
+        let allows =
+            |selector: &Selector| selector.reads_all_keys() && selector.check(bit, spec, request).is_ok();
+        allows(&self.root) || self.selectors.iter().any(allows)
+    }
+
+    /// Its flags as rules, in the order of the oracle.
+    pub fn flags(&self) -> impl Iterator<Item = &'static str> {
+        let payload = match self.payload {
+            Payload::Unsaid => None,
+            Payload::Trusted => Some("skip-sanitize-payload"),
+            Payload::Checked => Some("sanitize-payload"),
+        };
+        let enabled = if self.enabled { "on" } else { "off" };
+        [Some(enabled), self.no_password.then_some("nopass"), payload].into_iter().flatten()
+    }
+
+    /// The hashes of its passwords.
+    #[must_use]
+    pub fn passwords(&self) -> &[Hash] {
+        &self.passwords
+    }
+
+    /// What its rules outside parentheses allow.
+    #[must_use]
+    pub const fn root(&self) -> &Selector {
+        &self.root
+    }
+
+    /// What those in parentheses allow, each by itself.
+    #[must_use]
+    pub fn selectors(&self) -> &[Selector] {
+        &self.selectors
+    }
+
+    /// The user as a line of an ACL file, without its end.
+    #[must_use]
+    pub fn line(&self) -> Vec<u8> {
+        let mut line = [b"user ", &self.name[..], b" "].concat();
+        for flag in self.flags() {
+            line.extend_from_slice(flag.as_bytes());
+            line.push(b' ');
+        }
+        for password in &self.passwords {
+            line.extend_from_slice(format!("#{password} ").as_bytes());
+        }
+        self.root.describe(&mut line);
+        for selector in &self.selectors {
+            line.extend_from_slice(b" (");
+            selector.describe(&mut line);
+            line.push(b')');
+        }
+        line
+    }
+}
+
+/// Its name: rules and hashes are nobody's business.
+impl fmt::Debug for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "user '{}'", self.name.escape_ascii())
+    }
+}

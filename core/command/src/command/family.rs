@@ -1,0 +1,86 @@
+//! The command families. Each file holds the declarations of a family's commands and their parsers.
+//!
+//! A declaration ([`Spec`]) gives a command's name, arity, flags, ACL categories and key positions.
+//! Its parser turns a request into an [`Action`](super::Action).
+
+mod bitfield;
+mod bitmap;
+mod blocking;
+mod cluster;
+mod connection;
+mod containers;
+mod database;
+mod generic;
+mod geo;
+mod hash;
+mod hash_expiry;
+mod hyperloglog;
+mod list;
+mod pubsub;
+mod restore;
+mod script;
+mod server;
+mod set;
+pub(super) mod sort;
+mod sorted_set;
+mod stream;
+mod string;
+mod transaction;
+
+pub use bitfield::BitField;
+pub use database::{BetweenDatabases, Databases};
+pub use restore::Restore;
+pub use script::{Callee, NO_SCRIPT, ScriptAsk};
+
+use super::table::{EMPTY, Spec};
+
+/// In the order of the table.
+const FAMILIES: &[&[Spec]] = &[
+    string::ROWS,
+    bitmap::ROWS,
+    generic::ROWS,
+    connection::ROWS,
+    server::ROWS,
+    cluster::ROWS,
+    hash::ROWS,
+    hash_expiry::ROWS,
+    transaction::ROWS,
+    database::ROWS,
+    sort::ROWS,
+    list::ROWS,
+    hyperloglog::ROWS,
+    set::ROWS,
+    sorted_set::ROWS,
+    geo::ROWS,
+    blocking::ROWS,
+    pubsub::ROWS,
+    stream::ROWS,
+    script::ROWS,
+];
+
+/// Count of commands, subcommands not included.
+pub const COUNT: usize = {
+    let mut count = 0;
+    let mut family = 0;
+    while family < FAMILIES.len() {
+        count += FAMILIES[family].len();
+        family += 1;
+    }
+    count
+};
+
+/// Every command there is. Its place here is its number.
+pub static TABLE: [Spec; COUNT] = {
+    let mut table = [EMPTY; COUNT];
+    let (mut at, mut family) = (0, 0);
+    while family < FAMILIES.len() {
+        let mut row = 0;
+        while row < FAMILIES[family].len() {
+            table[at] = FAMILIES[family][row];
+            at += 1;
+            row += 1;
+        }
+        family += 1;
+    }
+    table
+};

@@ -1,0 +1,64 @@
+//! Commands: from the arguments of a request to what is to be done, and from typed replies to the client's protocol.
+//!
+//! ```text
+//! Request -> resolve: lookup -> arity -> authentication -> permission -> parser of the command -> Action
+//!            Action::Write, Read, Keyed, Judge, Scan, DbSize, …   to the owners of the keys; replies through `encode`
+//!            Action::Operation                                    likewise; the owner's reply is final
+//!            Action::Transaction                                  by the connection, which queues commands until EXEC
+//!            Action::Local                                        answered at once by `answer`
+//!            Action::Acl                                          from the users and their log
+//!            Action::Report                                       by whoever knows all cores
+//!            Action::Clients                                      by all cores that have clients
+//!            Action::Chore                                        beside the cores, where files may be touched
+//! ```
+//!
+//! [`TABLE`] is the only list of commands. Replies and errors are those of redis-server 7.0.15, except for the differences
+//! that `docs/reference/redis-compatibility.md` lists.
+
+mod action;
+mod blocking;
+mod crossing;
+mod encode;
+mod error;
+mod family;
+mod filter;
+mod label;
+mod later;
+mod local;
+mod lookup;
+mod movable;
+mod parse;
+mod reads;
+mod snapshot;
+mod span;
+mod table;
+mod tracking;
+pub mod transaction;
+mod usage;
+mod verdict;
+
+pub use action::{
+    AclAsk, Action, ClientAsk, ClusterAsk, Grid, Keyed, KeyedKind, LatencyAsk, Local, PubSubAsk, Report,
+    TransactionAsk,
+};
+pub use blocking::{Awaited, Blocking};
+pub use crossing::{Crossing, crossing};
+pub use encode::encode;
+pub use error::{CommandError, text};
+pub use family::{BetweenDatabases, BitField, Callee, Databases, NO_SCRIPT, Restore, ScriptAsk};
+pub use filter::{Filter, Filtered};
+pub use label::{FAMILIES, Label, latency_families};
+pub use later::LATER;
+pub use local::{Client, Done, Replies, Server, acl_help, answer, cluster_help, debug_help};
+pub use lookup::{CommandId, lookup};
+pub use movable::{Begin, Extent, KeySpec, KeyUse, Movable, counted_keys};
+pub use parse::{find, resolve};
+pub use reads::{ReadMode, ReadsAsk};
+pub use snapshot::SnapshotAsk;
+pub use span::Span;
+pub use table::{COUNT, Keys, Kind, Spec, TABLE};
+pub use tracking::{Tracking, redirect_of};
+pub use usage::{key_uses, used_flags};
+pub use verdict::{Absent, Verdict};
+
+pub use crate::protocol::bus::Space;

@@ -1,0 +1,78 @@
+//! The file `PEERS`: the last known peer addresses of the other members.
+//!
+//! A node that joined may have been told of one member only. With this file it finds the cluster after a restart,
+//! even if that member is gone. The file is a hint: the handshake checks every node, and a damaged file is ignored.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use pinion_cluster::cluster::peers::leaders::Leaders;
+use pinion_command::protocol::endpoint::Endpoint;
+use pinion_host::host::text_file;
+use pinion_host::host::text_file::SETTINGS_BYTES_MAX;
+use pinion_host::observe::logging::NODE;
+use pinion_shard::members::Register;
+use pinion_shard::{ClusterId, NodeId};
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+const FILE: &str = "PEERS";
+
+/// The contents of the file, as JSON.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Contents {
+    /// A forced recovery changes it. The former members are then not dialed.
+    cluster: String,
+    members: BTreeMap<u64, Endpoint>,
+}
+
+/// Keeps the file up to date. It runs on the thread that started the cores.
+pub(super) struct AddressBook {
+    path: PathBuf,
+    stored: Contents,
+    leaders: Arc<Leaders>,
+    register: Arc<Register>,
+    /// Whether the last write failed, and was logged.
+    has_failed: bool,
+}
+
+impl AddressBook {
+    /// Reads the file, and makes the cores dial the members in it.
+    pub fn open(
+        directory: &Path,
+        cluster: ClusterId,
+        leaders: Arc<Leaders>,
+        register: Arc<Register>,
+    ) -> Self {
+        let (path, cluster) = (directory.join(FILE), format!("{:032x}", cluster.0));
+        let read = text_file::read_settings(&path).ok().and_then(|text| serde_json::from_str(&text).ok());
+        let stored = read.filter(|read: &Contents| read.cluster == cluster);
+        let stored = stored.unwrap_or(Contents { cluster, members: BTreeMap::new() });
+        leaders.meet_endpoints(&stored.members.values().cloned().collect::<Vec<_>>());
+        Self { path, stored, leaders, register, has_failed: false }
+    }
+
+    /// Rewrites the file if a member has come, gone or moved.
+    pub fn update(&mut self) {
+        let (mut contents, members) = (self.stored.clone(), self.register.members());
+        contents.members.extend(self.leaders.reached());
+        contents.members.retain(|node, _| members.has(NodeId(*node)));
+        if contents == self.stored {
+            return;
+        }
+        let text = serde_json::to_vec(&contents).expect("it is numbers and text");
+        let written = text_file::replace(&self.path, &text, SETTINGS_BYTES_MAX);
+        match &written {
+            Ok(()) => self.stored = contents,
+            Err(_) if self.has_failed => {}
+            Err(cause) => warn!(
+                target: NODE,
+                "cannot store the addresses of the members in {}: {cause}; retrying. Until then, a restart \
+                 needs a running member in --nodes",
+                self.path.display()
+            ),
+        }
+        self.has_failed = written.is_err();
+    }
+}

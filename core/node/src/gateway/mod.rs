@@ -1,0 +1,204 @@
+//! Runs the [gateways](pinion_gateway), each on a thread of its own.
+#![expect(clippy::disallowed_types, reason = "the port of a gateway is no core's")]
+#![cfg_attr(
+    not(all(feature = "dynamodb", feature = "grpc", feature = "s3", feature = "sqs")),
+    allow(dead_code, unused_variables, unused_imports)
+)]
+
+mod directory;
+mod host;
+mod link;
+mod listener;
+mod metrics;
+mod objects;
+pub mod records;
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use directory::Accounts;
+use host::CoreHost;
+use metrics::Metrics;
+use objects::ObjectStore;
+use pinion_cluster::cluster::objects::Objects;
+use pinion_command::acl::Users;
+use pinion_command::mesh::publish::Published;
+use pinion_gateway::access::AccessKeys;
+use pinion_gateway::{Server, Store};
+use pinion_host::config;
+use pinion_host::config::{Config, Live};
+use pinion_host::host::linux::Siblings;
+use pinion_host::host::text_file;
+use pinion_shard::Layout;
+use pinion_shard::members::Register;
+use prometheus_client::registry::Registry;
+use tokio::task::{LocalSet, spawn_local};
+
+use super::NodeError;
+
+/// Reads the file of access keys, if there is one.
+pub(super) fn read_access_keys(path: Option<&Path>) -> Result<Option<AccessKeys>, String> {
+    let read = |path: &Path| {
+        let text = text_file::read_settings(path).map_err(|error| error.to_string());
+        text.and_then(|text| AccessKeys::parse(&text))
+            .map_err(|why| format!("access-keys-file {}: {why}", path.display()))
+    };
+    path.map(read).transpose()
+}
+
+/// The gateways of a node, before they serve.
+pub(super) struct Gateways {
+    listeners: Vec<(&'static str, (TcpListener, SocketAddr))>,
+    object_store: Option<ObjectStore>,
+    config: config::Gateways,
+    /// `None` without a file.
+    pub access_keys: Published<Option<AccessKeys>>,
+    metrics: Metrics,
+}
+
+/// What the thread of a gateway shares with the node.
+#[derive(Clone)]
+struct Shared {
+    cores: Arc<Siblings>,
+    register: Arc<Register>,
+    live: Published<Live>,
+    accounts: Accounts,
+    metrics: Metrics,
+    config: config::Gateways,
+}
+
+impl Gateways {
+    /// Binds their ports.
+    pub fn bind(Config { gateways, .. }: &Config) -> Result<Self, NodeError> {
+        let keys = read_access_keys(gateways.access_keys_file.as_deref()).map_err(NodeError::Users)?;
+        let bind = |&(name, port)| {
+            listener::bind(name, SocketAddr::new(gateways.bind, port)).map(|bound| (name, bound))
+        };
+        let listeners = gateways.ports.iter().map(bind).collect::<Result<_, _>>()?;
+        Ok(Self {
+            listeners,
+            object_store: None,
+            config: gateways.clone(),
+            access_keys: Published::new(keys),
+            metrics: Metrics::default(),
+        })
+    }
+
+    /// Opens the files of S3 objects, if the node stores any.
+    pub fn open_objects(
+        &mut self,
+        config: &Config,
+        layout: &Layout,
+        register: &Arc<Register>,
+        objects: &Objects,
+    ) -> Result<(), NodeError> {
+        ObjectStore::open(config, layout, register, objects).map(|store| self.object_store = store)
+    }
+
+    /// Their metrics. There are none without a gateway.
+    pub fn registry(&self) -> Registry {
+        if self.listeners.is_empty() { Registry::default() } else { self.metrics.registry() }
+    }
+
+    /// Starts their threads, which run as long as the process.
+    pub fn serve(
+        self,
+        cores: &Arc<Siblings>,
+        register: &Arc<Register>,
+        live: &Published<Live>,
+        users: &Published<Users>,
+        say: &mut dyn FnMut(&str),
+    ) -> Result<(), NodeError> {
+        let Self { listeners, mut object_store, config, access_keys, metrics } = self;
+        let (accounts, scheme) =
+            (Accounts { users: users.clone(), access_keys }, if config.has_tls { "https" } else { "http" });
+        let shared = Shared {
+            cores: cores.clone(),
+            register: register.clone(),
+            live: live.clone(),
+            accounts,
+            metrics,
+            config,
+        };
+        for (name, (listener, address)) in listeners {
+            shared.clone().spawn(name, Some(listener), object_store.take_if(|_| name == "s3"))?;
+            say(&format!("{name} gateway on {scheme}://{address}"));
+        }
+        object_store.map_or(Ok(()), |store| shared.spawn("s3", None, Some(store)))
+    }
+}
+
+impl Shared {
+    fn spawn(
+        self,
+        name: &'static str,
+        listener: Option<TcpListener>,
+        objects: Option<ObjectStore>,
+    ) -> Result<(), NodeError> {
+        let failed = |cause| NodeError::System { what: "cannot start the thread of a gateway", cause };
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .thread_name("s3-disk")
+            .build()
+            .map_err(failed)?;
+        let run = move || {
+            let tasks = LocalSet::new();
+            tasks.spawn_local(async move { self.start(name, listener, objects) });
+            runtime.block_on(tasks);
+        };
+        std::thread::Builder::new()
+            .name(name.to_owned())
+            .stack_size(8 << 20)
+            .spawn(run)
+            .map(drop)
+            .map_err(failed)
+    }
+
+    /// Starts the tasks of a gateway on its thread.
+    fn start(&self, name: &'static str, listener: Option<TcpListener>, objects: Option<ObjectStore>) {
+        let host = Rc::new(CoreHost::new(name, self));
+        spawn_local(host.clone().send_signals());
+        spawn_local(host.clone().receive_signals());
+        let blobs = objects.map(|objects| objects.start(host.clone(), self));
+        let Some(listener) = listener else { return };
+        let (store, users, observer) =
+            (Store::new(host), Box::new(self.accounts.clone()), self.metrics.clone().observer(name));
+        match name {
+            #[cfg(feature = "dynamodb")]
+            "dynamodb" => {
+                self.listen(listener, "http/1.1", pinion_gateway::dynamodb::server(store, users, observer))
+            }
+            #[cfg(feature = "grpc")]
+            "grpc" => self.listen(listener, "h2", pinion_gateway::grpc::Grpc::new(store, users, observer)),
+            #[cfg(feature = "s3")]
+            "s3" => {
+                let (blobs, domains) =
+                    (blobs.expect("its port has opened them"), self.config.s3_domains.clone());
+                self.listen(
+                    listener,
+                    "http/1.1",
+                    pinion_gateway::s3::S3::new(store, blobs, domains, users, observer),
+                );
+            }
+            #[cfg(feature = "sqs")]
+            "sqs" => self.listen(listener, "http/1.1", pinion_gateway::sqs::server(store, users, observer)),
+            _ => unreachable!("the settings refuse a gateway that is not built"),
+        }
+    }
+
+    /// `protocol` is the name of the HTTP version in a TLS handshake.
+    fn listen(&self, listener: TcpListener, protocol: &'static str, server: Rc<dyn Server>) {
+        let (background, live, has_tls) = (server.clone(), self.live.clone(), self.config.has_tls);
+        spawn_local(async move { background.maintain().await });
+        let tls = move || {
+            let mut config = live.newest().tls.identity.as_ref()?.config();
+            Arc::make_mut(&mut config).alpn_protocols = vec![protocol.into()];
+            Some(config)
+        };
+        spawn_local(listener::accept(listener, has_tls.then_some(tls), move |stream| {
+            server.clone().serve(stream, has_tls)
+        }));
+    }
+}

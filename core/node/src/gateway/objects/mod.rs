@@ -1,0 +1,134 @@
+//! Runs the [blob store](pinion_gateway::blobs) of a node, on the thread of the S3 gateway.
+
+mod files;
+mod wire;
+
+use std::net::{SocketAddr, TcpListener};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use files::Files;
+use pinion_cluster::cluster::objects::{Fetch, Objects};
+use pinion_gateway::Store;
+use pinion_gateway::blobs::format::DIRECTORY;
+use pinion_gateway::blobs::{Blobs, Call, Cluster, Health, Options, View};
+use pinion_gateway::store::Error;
+use pinion_host::config::Config;
+use pinion_shard::Layout;
+use pinion_shard::members::Register;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::spawn_local;
+use wire::Dialer;
+
+use super::host::{Boxed, CoreHost};
+use super::{Shared, listener};
+use crate::NodeError;
+
+/// A blob store before its thread runs.
+pub(super) struct ObjectStore {
+    objects: Objects,
+    fetches: mpsc::Receiver<Fetch>,
+    files: Files,
+    /// The port for other nodes, in a cluster.
+    listener: Option<TcpListener>,
+    options: Options,
+}
+
+impl ObjectStore {
+    /// A node that has ever served S3 keeps its store, because other nodes and backups need its files.
+    pub fn open(
+        config: &Config,
+        layout: &Layout,
+        register: &Arc<Register>,
+        objects: &Objects,
+    ) -> Result<Option<Self>, NodeError> {
+        let gateways = &config.gateways;
+        if gateways.ports.iter().all(|(name, _)| *name != "s3") && !config.data_dir.join(DIRECTORY).exists() {
+            return Ok(None);
+        }
+        let failed =
+            |cause| NodeError::System { what: "cannot create the directory of the S3 objects", cause };
+        let (files, mut address, mut listener) =
+            (Files::open(&config.data_dir).map_err(failed)?, String::new(), None);
+        if let Some(nodes) = &config.nodes {
+            let (bound, at) =
+                listener::bind("s3-peer", SocketAddr::new(nodes.own.ip(), gateways.s3_peer_port))?;
+            (address, listener) = (nodes.own_endpoint().with_port(at.port()).to_string(), Some(bound));
+        }
+        let options = Options { node: layout.node.0, address, grace_ms: gateways.s3_grace_seconds * 1000 };
+        Ok(Some(Self {
+            objects: objects.clone(),
+            fetches: objects.enable(register.clone(), layout),
+            files,
+            listener,
+            options,
+        }))
+    }
+
+    /// Starts its tasks on the current thread.
+    pub fn start(self, host: Rc<CoreHost>, shared: &Shared) -> Rc<Blobs> {
+        let Self { objects, mut fetches, files, listener, options } = self;
+        let node = Node {
+            host: host.clone(),
+            objects,
+            dialer: Dialer::new(shared.live.clone()),
+            metrics: shared.metrics.clone(),
+        };
+        let blobs = Blobs::new(Store::new(host), Rc::new(files), Rc::new(node), options);
+        let (background, reader, callee, live) =
+            (blobs.clone(), blobs.clone(), blobs.clone(), shared.live.clone());
+        spawn_local(async move { background.maintain().await });
+        spawn_local(async move {
+            while let Some((id, bytes, answer)) = fetches.recv().await {
+                if !answer.is_closed() {
+                    let _ = answer.send(reader.fetch(id, bytes).await);
+                }
+            }
+        });
+        if let Some(listener) = listener {
+            let (calls, has_tls) =
+                (Rc::new(Semaphore::new(wire::CALLS_MAX)), live.newest().tls.node_identity.is_some());
+            let tls = move || {
+                live.newest().tls.node_identity.as_ref().map(|identity| identity.accepting().config())
+            };
+            spawn_local(listener::accept(listener, has_tls.then_some(tls), move |stream| {
+                wire::answer(callee.clone(), calls.clone(), stream)
+            }));
+        }
+        blobs
+    }
+}
+
+struct Node {
+    host: Rc<CoreHost>,
+    objects: Objects,
+    dialer: Dialer,
+    metrics: super::Metrics,
+}
+
+impl Cluster for Node {
+    fn view(&self) -> Option<View> {
+        self.objects.view()
+    }
+
+    fn call<'a>(&'a self, address: &'a str, call: Call) -> Boxed<'a, Result<Bytes, String>> {
+        Box::pin(self.dialer.call(address, call))
+    }
+
+    fn oldest_snapshot(&self) -> Boxed<'_, Result<Option<u64>, Error>> {
+        Box::pin(async {
+            let pinned =
+                self.host.call(&[b"PINION", b"SNAPSHOT", b"LIST"]).await.map_err(Error::Unavailable)?;
+            Ok(pinned
+                .iter()
+                .map(|at| pinion_command::protocol::resp::parse_i64(at).unwrap_or(0).cast_unsigned())
+                .min())
+        })
+    }
+
+    fn report(&self, health: Health) {
+        self.metrics.report(&health);
+        self.objects.report(health);
+    }
+}

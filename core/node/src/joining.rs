@@ -1,0 +1,201 @@
+//! Nodes that join a cluster that was founded before, and members that are taken out of one.
+//!
+//! Who wants that asks the members, one after the other and again and again: the one that leads the catalog begins the change, and all
+//! tell who is a member by now.
+
+use std::cmp::Reverse;
+use std::net::SocketAddr;
+
+use pinion_command::protocol::card::{Card, Change};
+use pinion_command::protocol::endpoint::Endpoint;
+use pinion_command::protocol::tls::NodeIdentity;
+use pinion_shard::layout::Founding;
+use pinion_shard::{ClusterId, NodeId};
+
+use super::calls::Caller;
+use super::founding::{FoundingError, ROUNDS_TOLD, wait};
+
+/// A member is taken out within so many rounds, or its cluster has no majority.
+const ROUNDS_MAX: usize = 300;
+/// For so many a refusal is not final: an election or the last change may be under way.
+const ROUNDS_REFUSED: usize = 100;
+
+/// Asks until the members call this node one of theirs. The caller has no cluster yet, and says how it joins. Answers how many data groups
+/// there are as well.
+///
+/// # Errors
+/// Why it will be no member.
+pub fn join(
+    caller: &Caller<'_>,
+    stop: &mut dyn FnMut() -> bool,
+    say: &mut dyn FnMut(&str),
+) -> Result<(Founding, u32), FoundingError> {
+    for round in 0.. {
+        if let Some(member) = ask_all(caller, |card| membership(&caller.own, card))? {
+            return Ok(member);
+        }
+        if stop() {
+            return Err(FoundingError::Stopped);
+        }
+        if round % ROUNDS_TOLD == 0 {
+            say("joining the cluster: waiting for a majority of its members to agree. A replacement also \
+                 waits until every group has a leader without the lost member, and an eighth node until the \
+                 cluster has feature level 1");
+        }
+        wait()?;
+    }
+    unreachable!("rounds never end")
+}
+
+/// Takes a member out of the cluster of these nodes. Groups that it leads go to others first, if it is there; it may be stopped as soon as
+/// none needs it any more.
+///
+/// # Errors
+/// Why it stays.
+pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> Result<(), FoundingError> {
+    remove_at(&Endpoint::join(nodes, &[]), tls, member)
+}
+
+/// Like [`remove`], for nodes that may have host names.
+///
+/// # Errors
+/// Why the member stays.
+pub fn remove_at(nodes: &[Endpoint], tls: Option<&NodeIdentity>, member: u64) -> Result<(), FoundingError> {
+    let cards = cards(nodes, tls)?;
+    if !cards[0].members.contains(&member) {
+        return Err(FoundingError::Disagreement(format!(
+            "{member:012x} is not a member, so nothing was changed. `pinionctl cluster members` lists \
+             the members"
+        )));
+    }
+    // A node that has missed its coming does not list it either.
+    let is_gone =
+        |card: &Card| card.members_version > cards[0].members_version && !card.members.contains(&member);
+    let caller = Caller::new(card_of_tool(nodes, Some(Change::Remove(member))), tls);
+    for round in 0..ROUNDS_MAX {
+        match ask_all(&caller, |card| is_gone(card).then_some(())) {
+            Err(FoundingError::Refused { .. }) if round < ROUNDS_REFUSED => {}
+            Err(FoundingError::Refused { address, refusal }) => {
+                return Err(FoundingError::Disagreement(format!(
+                    "the member was not removed: {address} answered that {refusal}"
+                )));
+            }
+            asked => {
+                if asked?.is_some() {
+                    return Ok(());
+                }
+            }
+        }
+        wait()?;
+    }
+    Err(unreached(
+        &caller,
+        "cannot reach a majority of the cluster. When it is back, `pinionctl cluster status` shows \
+         whether the member was removed",
+    ))
+}
+
+fn card_of_tool(nodes: &[Endpoint], change: Option<Change>) -> Card {
+    let (nodes, named_nodes) = Endpoint::split(nodes);
+    Card { named_nodes, ..Card::of_nobody(nodes, change) }
+}
+
+/// What came of asking, with the reasons that are known.
+fn unreached(caller: &Caller<'_>, outcome: &str) -> FoundingError {
+    let reasons: String =
+        caller.misfits().iter().map(|(address, why)| format!("; node {address}: {why}")).collect();
+    FoundingError::Disagreement(format!("{outcome}{reasons}"))
+}
+
+/// The members of the cluster of these nodes, by their ids, and what those say of themselves that can be reached.
+///
+/// # Errors
+/// When none of these nodes can be reached, or none belongs to a cluster.
+pub fn members(
+    nodes: &[SocketAddr],
+    tls: Option<&NodeIdentity>,
+) -> Result<Vec<(u64, Option<Card>)>, FoundingError> {
+    members_at(&Endpoint::join(nodes, &[]), tls)
+}
+
+/// Like [`members`], for nodes that may have host names.
+///
+/// # Errors
+/// Those of [`members`].
+pub fn members_at(
+    nodes: &[Endpoint],
+    tls: Option<&NodeIdentity>,
+) -> Result<Vec<(u64, Option<Card>)>, FoundingError> {
+    let cards = cards(nodes, tls)?;
+    let card_of = |member: u64| cards.iter().find(|card| card.node == member).cloned();
+    Ok(cards[0].members.iter().map(|&member| (member, card_of(member))).collect())
+}
+
+/// What the nodes of a cluster say that can be reached, one at least; first who has the newest list of members.
+fn cards(nodes: &[Endpoint], tls: Option<&NodeIdentity>) -> Result<Vec<Card>, FoundingError> {
+    let caller = Caller::new(card_of_tool(nodes, None), tls);
+    let mut cards: Vec<Card> = Vec::new();
+    let (mut addresses, mut asked) = (nodes.to_vec(), 0);
+    while let Some(address) = addresses.get(asked) {
+        asked += 1;
+        if let Some(Ok(card)) = caller.ask(address) {
+            learn(&mut addresses, &card.known_endpoints());
+            cards.push(card);
+        }
+    }
+    cards.sort_by_key(|card| Reverse((card.cluster.is_some(), card.members_version)));
+    if cards.first().is_none_or(|card| card.cluster.is_none()) {
+        return Err(unreached(&caller, "none of these nodes can be reached, or none belongs to a cluster"));
+    }
+    Ok(cards)
+}
+
+/// Asks every other node once, and those that they know of, until one says what is wanted.
+fn ask_all<T>(caller: &Caller<'_>, wanted: impl Fn(&Card) -> Option<T>) -> Result<Option<T>, FoundingError> {
+    let own = &caller.own;
+    let (mut addresses, mut asked, mut refused) = (vec![own.endpoint()], 1, None);
+    learn(&mut addresses, &own.listed());
+    while let Some(address) = addresses.get(asked) {
+        asked += 1;
+        let card = match caller.ask(address) {
+            Some(Ok(card)) => card,
+            // It may know less than who decides.
+            Some(Err((address, refusal))) => {
+                refused = Some(FoundingError::Refused { address, refusal });
+                continue;
+            }
+            None => continue,
+        };
+        if let Some(objection) = own.objection(&card).filter(|_| own.protocol_with(&card).is_none()) {
+            return Err(FoundingError::Disagreement(objection));
+        }
+        if let Some(found) = wanted(&card).filter(|_| card.cluster.is_some()) {
+            return Ok(Some(found));
+        }
+        learn(&mut addresses, &card.known_endpoints());
+    }
+    refused.map_or(Ok(None), Err)
+}
+
+/// Adds those that are new.
+fn learn(addresses: &mut Vec<Endpoint>, told: &[Endpoint]) {
+    for address in told {
+        if !addresses.contains(address) {
+            addresses.push(address.clone());
+        }
+    }
+}
+
+/// What this node is to a cluster, and how many data groups that has, if another node says that it is a member.
+pub(super) fn membership(own: &Card, card: &Card) -> Option<(Founding, u32)> {
+    let cluster = u128::from_str_radix(card.cluster.as_ref()?, 16).ok()?;
+    let founders = card.founders.iter().copied().map(NodeId).collect();
+    let founding = Founding {
+        cluster: ClusterId(cluster),
+        node: NodeId(own.node),
+        founders,
+        replication_factor: card.replication_factor,
+        placement: card.voter_sets(),
+    };
+    card.members.contains(&own.node).then_some((founding, card.groups))
+}

@@ -1,0 +1,52 @@
+//! Starts, reloads and stops a server, and runs the threads of its admin port and gateways.
+//!
+//! This crate is internal, and has no stable API. Use `pinion-core`, which re-exports the public items.
+//!
+//! Start with [`run`]. It takes over the signals, binds the addresses, locks the data directory and reads or
+//! creates the layout. It then opens each core on its own thread. The node listens only after all cores
+//! have opened, so a failed start leaves nothing running.
+//!
+//! This crate is compiled for size. Code that runs for each Redis request belongs in another crate.
+
+mod acl_file;
+mod address_book;
+pub mod admin;
+mod allocator;
+mod calls;
+mod cgroup;
+mod code;
+mod console;
+mod directory;
+mod doors;
+mod error;
+mod founding;
+mod gateway;
+mod hardware;
+mod joining;
+pub mod key_file;
+mod limits;
+mod names;
+mod panics;
+mod reload;
+pub mod signal;
+mod start;
+mod supervisor;
+mod troubles;
+mod watch;
+
+#[cfg(test)]
+mod tests;
+
+pub use allocator::Allocator;
+pub use directory::{Directory, DirectoryError, LOCK_FILE};
+pub use error::NodeError;
+pub use founding::FoundingError;
+pub use gateway::records;
+pub use hardware::{look as look_at_hardware, resources as look_at_resources};
+pub use joining::{members, members_at, remove as remove_member, remove_at as remove_member_at};
+pub use limits::{OPEN_FILES_MIN, make_room_for};
+pub use panics::report_panics;
+pub use reload::{Load, Reload};
+pub use start::{run, run_with_warnings};
+pub use supervisor::Supervisor;
+pub use watch::watch;

@@ -1,0 +1,717 @@
+//! From a configuration to serving cores, and to their end.
+
+use std::mem::ManuallyDrop;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use pinion_cluster::cluster::Advertising;
+use pinion_cluster::cluster::peers::Neighbours;
+use pinion_command::acl::{Seed, Users};
+use pinion_command::budget::ledger::{Leases, Ledger, RECEIVE_BUFFER_BYTES, Use};
+use pinion_command::mesh::publish::Published;
+use pinion_command::protocol::card::Card;
+use pinion_host::config::{ClientRules, Config, ConfigError, Live, Nodes, Notifications, TlsRules};
+use pinion_host::host::linux::{Cores, Doors, HostOptions, Opening, Plan, StartError, Way, choose_backend};
+use pinion_host::host::{Machine, Now, Tsc, text_file};
+use pinion_host::observe::board::Board;
+use pinion_host::observe::logging::{Logs, NODE};
+use pinion_host::observe::storage;
+use pinion_host::{Inbox, Outbox};
+use pinion_lsm::{Cache, Engine};
+use pinion_shard::clock::Word;
+use pinion_shard::layout::{self, Founding, Layout, Wanted};
+use pinion_shard::loss::accept_loss;
+use pinion_shard::members::{Level, Register};
+use pinion_shard::{ClusterId, GroupId, Groups, NodeId, OpenError, Standing, rehome};
+use pinion_turn::turn::reporter::Reporter;
+use pinion_turn::turn::{Core, Settings};
+use pinion_wal::Mono;
+use pinion_wal::crypto::Keys;
+use pinion_wal::disk::direct::DirectDisk;
+use pinion_wal::disk::{Disk, SyncTimes, block_on};
+use pinion_wal::task::Tasks;
+use rustix::rand::{GetRandomFlags, getrandom};
+use tracing::{debug, error, info, warn};
+
+use super::address_book::AddressBook;
+use super::calls::Caller;
+use super::doors::Entrance;
+use super::limits::fit_clients;
+use super::troubles::{Seen, Troubles};
+use super::watch::watch_with;
+use super::{
+    Directory, Load, NodeError, Reload, Supervisor, acl_file, allocator, doors, founding, joining, key_file,
+    make_room_for, reload, report_panics,
+};
+use crate::admin::http::Port;
+use crate::signal::{Asked, StopSignals};
+
+/// A member that has restarted waits so many milliseconds for the leaders of its groups before it lets clients in without them.
+const LEADERS_AWAITED_MS: u64 = 5_000;
+/// Of the memtable budget of a core, one memtable is sealed at this part, so that several can be on their way to disk.
+const MEMTABLE_SEAL_PART: usize = 4;
+
+/// Of the memory of a core for rows, the kernel gives so much at the start at most: half a second on a machine whose host
+/// has to find it first, a few hundredths on bare metal.
+const WARM_BYTES_MAX: usize = 256 << 20;
+
+/// Serves until a signal, or until a core must not go on. `load` reads the configuration again.
+///
+/// # Errors
+/// When the node cannot be started, or ended other than by being asked to.
+pub fn run(config: &Config, load: Load<'_>) -> Result<(), NodeError> {
+    run_with_warnings(config, load, &[])
+}
+
+/// Like [`run`], and first logs the warnings about the configuration.
+///
+/// # Errors
+/// See [`run`].
+pub fn run_with_warnings(config: &Config, load: Load<'_>, warnings: &[String]) -> Result<(), NodeError> {
+    allocator::give_back_what_is_freed();
+    super::code::put_on_huge_pages();
+    let signals = StopSignals::take_over()
+        .map_err(|cause| NodeError::System { what: "cannot install the signal handlers", cause })?;
+    let logs = Logs::start(&config.logs)
+        .map_err(|cause| NodeError::System { what: "cannot start the logging thread", cause })?;
+    logs.install();
+    report_panics(&config.data_dir, logs.clone());
+    for line in warnings {
+        warn!(target: NODE, "{line}");
+    }
+    for (name, value) in &config.shown {
+        debug!(target: NODE, name, value, "setting");
+    }
+    let served = serve(config, load, &signals, &logs, &mut |line| info!(target: NODE, "{line}"));
+    // In a terminal the caller's own words are enough.
+    if let Err(error) = &served
+        && !logs.is_plain()
+    {
+        error!(target: NODE, "{error}");
+    }
+    logs.flush();
+    served
+}
+
+fn serve(
+    config: &Config,
+    load: Load<'_>,
+    signals: &StopSignals,
+    logs: &Logs,
+    say: &mut dyn FnMut(&str),
+) -> Result<(), NodeError> {
+    let clients_possible = make_room_for(config.clients.clients_max)?;
+    let config = &fit_clients(config.clone(), clients_possible);
+    let load: Load<'_> = &|| load().map(|config| fit_clients(config, clients_possible));
+    let tls =
+        TlsRules { files: config.tls.clone(), node_files: config.nodes_tls.clone(), ..TlsRules::default() };
+    let tls = reload::read_identities(tls, config, &text_file::read_pem)?;
+    let keys = key_file::open(config.key_file.as_deref()).map_err(NodeError::KeyFile)?;
+    let io =
+        choose_backend(config.io_backend).map_err(|cause| NodeError::Backend(config.io_backend, cause))?;
+    let mut asked = || signals.next() == Some(Asked::Stop);
+    let config = &super::names::resolve(config, &pinion_host::host::resolver::lookup, &mut asked)?;
+    let Entrance { doors, names, port, core_ports, socket_file } = Entrance::open(config)?;
+    let unbound = |address, cause| NodeError::Admin { address, cause };
+    let admin = config
+        .admin
+        .map(|address| Port::bind(address).map_err(|cause| unbound(address, cause)))
+        .transpose()?;
+    let mut gateways = super::gateway::Gateways::bind(config)?;
+    // Held until the process is gone: on some ways out, cores that nobody waits for still write.
+    let directory = ManuallyDrop::new(Directory::hold(&config.data_dir)?);
+    let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
+    for line in
+        [doors::shortened(config.backlog, &allowed), doors::out_of_reach(config)].into_iter().flatten()
+    {
+        say(&line);
+    }
+    let (version, data) = (env!("CARGO_PKG_VERSION"), directory.path().display());
+    say(&format!("pinion {version} starts with the data in {data}"));
+    if let Some(path) = &config.key_file {
+        say(&key_file::describe(&keys));
+        key_file::exposure(path, directory.path()).inspect(|line| warn!(target: NODE, "{line}"));
+    }
+    say(&format!("I/O back end: {io}"));
+    let ledger = Ledger::divide(config.memory_bytes, config.cpus.len());
+    let ledger = if tls.identity.is_some() { ledger.with_tls() } else { ledger };
+    let ledger = if config.nodes.is_some() { ledger.with_nodes() } else { ledger };
+    say(&format!("memory: {} MiB ({ledger})", config.memory_bytes >> 20));
+    let stored = stored_layout(&directory)?;
+    let joins = stored.is_none() && config.nodes.as_ref().is_some_and(|nodes| nodes.join.is_some());
+    if (joins || stored.is_some()) && config.nodes.as_ref().is_some_and(|nodes| !nodes.placement.is_empty()) {
+        warn!(target: NODE, "--placement is ignored because the cluster already exists: remove it. `pinionctl cluster \
+         status` shows where the groups are");
+    }
+    let is_new = founding::is_joining(directory.path(), joins)? || stored.is_none();
+    let (founding, groups) = match stored {
+        Some(layout) => (founding_of(&layout, config), config.groups),
+        None => founding(config, &directory, &doors, port, &tls, &mut asked, say)?,
+    };
+    let layout = lay_out(config, (&directory, &keys), &ledger, founding, groups, say)?;
+    founding::forget_identity(directory.path())?;
+    let mut node = Node {
+        register: Arc::new(Register::new(layout.first_members())),
+        layout,
+        is_new,
+        board: admin
+            .is_some()
+            .then(|| Arc::new(Board::new(config.cpus.len()).with_metrics(gateways.registry()))),
+        ..Node::new(config, &ledger, port, live(config, clients_possible, tls))?
+    };
+    gateways.open_objects(config, &node.layout, &node.register, &node.settings.objects)?;
+    node.settings.keys = keys.clone();
+    node.settings.io_backend = io.backend;
+    if !core_ports.is_empty() {
+        say(&format!("ports of the cores: {core_ports:?}"));
+    }
+    if let Some(advertising) = &mut node.settings.cluster {
+        advertising.core_ports = core_ports;
+    }
+    node.settings.neighbours = config.nodes.as_ref().map(|nodes| Neighbours {
+        // The other half is for entries that they lack.
+        unsent_bytes_max: ledger.bytes_per_core(Use::Nodes) / 2,
+        ..Neighbours::new(card(config, nodes, &node.layout, port))
+            .announcing(Some(&config.announce.for_ports(config.has_plain_port())))
+    });
+    let (board, register) = (node.board.clone(), node.register.clone());
+    let mut address_book = node.settings.neighbours.as_ref().map(|neighbours| {
+        AddressBook::open(directory.path(), node.layout.cluster, neighbours.leaders.clone(), register.clone())
+    });
+    let (layout, cores) = (node.layout.clone(), config.cpus.len());
+    let (vitals, live) = (node.settings.vitals.clone(), node.settings.live.clone());
+    let users = node.settings.users.clone();
+    let plan = Plan {
+        cpus: config.cpus.clone(),
+        doors,
+        backlog: config.backlog,
+        data_dir: Some(directory.path().to_owned()),
+        options: HostOptions {
+            receive_buffers: ledger.receive_buffers(),
+            receive_buffer_bytes: usize::try_from(RECEIVE_BUFFER_BYTES).expect("small"),
+            backend: io.backend,
+            ..HostOptions::default()
+        },
+        live: live.clone(),
+        tls_memory: ledger.tls_memory(),
+    };
+    let cores_running = match Cores::start_unless(plan, &mut asked, move |opening| node.open(opening)) {
+        Err(StartError::Stopped) => {
+            say("stopped before it was ready");
+            return Ok(());
+        }
+        started => started.map_err(|error| NodeError::Start(error.to_string()))?,
+    };
+    if let (Some(admin), Some(board)) = (admin, board) {
+        let address = admin.address();
+        let console =
+            super::console::new(config, cores_running.siblings().clone(), live.clone(), users.clone());
+        admin.with_console(console).serve(board).map_err(|cause| unbound(address, cause))?;
+        say(&format!("metrics on http://{address}/metrics, health on /livez and /readyz"));
+        say(&format!("console on http://{address}/console/"));
+    }
+    let access_keys = gateways.access_keys.clone();
+    gateways.serve(cores_running.siblings(), &register, &live, &users, say)?;
+    if let Err(error) = founding::end_joining(directory.path()) {
+        warn!(target: NODE, "{error}; the next start will accept clients only when all groups have leaders");
+    }
+    warn_of_a_wrong_list(config, &register);
+    let mut store_addresses = || address_book.iter_mut().for_each(AddressBook::update);
+    store_addresses();
+    if names.len() > 1 {
+        say(&format!("listening on {}", names.join(", ")));
+    }
+    Supervisor::of_environment().ready(&format!("serving on {}", names[0]));
+    say(&format!(
+        "ready on {}: {cores} cores (CPUs {:?}), {} data groups, data in {}",
+        names[0],
+        config.cpus,
+        layout.groups.len(),
+        directory.path().display()
+    ));
+    let mut reload = Reload::new(load, config.clone(), live, users)
+        .with_logs(logs.clone())
+        .with_keys(keys)
+        .with_access_keys(access_keys);
+    watch_with(signals, cores_running, &vitals, &mut reload, say, &mut store_addresses)?;
+    drop(socket_file);
+    say("stopped");
+    Ok(())
+}
+
+/// Why a core cannot be opened.
+#[derive(Debug, thiserror::Error)]
+enum CoreError {
+    /// Its groups cannot.
+    #[error("the data directory cannot be opened: {0}")]
+    Groups(#[from] OpenError),
+    /// Other nodes have to be reached.
+    #[error("the data directory belongs to a node of a cluster: start it with --nodes and --node, as before")]
+    Company,
+    /// It may hold what this program cannot execute.
+    #[error("the cluster of this data directory uses feature level {}, which this version does not support: \
+     start a newer version", .0.0)]
+    Level(Level),
+    /// It waits for something that never comes.
+    #[error("the data directory cannot be opened: recovery has stalled. This is a bug in Pinion")]
+    Stalled,
+}
+
+/// A core whose clients come when its groups serve.
+struct Served {
+    core: Core<Groups>,
+    /// How many groups were told to have halted.
+    told: usize,
+    /// What clients went through that was told.
+    troubles: Troubles,
+    /// Who answers the admin port, if there is one.
+    reporter: Option<Reporter>,
+    /// Whether the node is new: then clients wait until it has everything (M5).
+    is_new: bool,
+    /// Since when leaders are all that it waits for.
+    leaderless_since: Option<Mono>,
+    /// Whether clients may come.
+    is_open: bool,
+    /// Whether some group has not served since the start.
+    is_starting: bool,
+}
+
+impl Served {
+    /// Looks whether clients may come. Groups without a majority must not keep them from the others, nor operators from asking why.
+    fn go_on_starting(&mut self, now: Mono) {
+        let groups = self.core.owner();
+        self.is_starting = !groups.is_ready();
+        self.is_open |= !self.is_starting;
+        if self.is_open || self.is_new {
+            return;
+        }
+        let Some((first, count)) = groups.leaderless() else {
+            self.leaderless_since = None;
+            return;
+        };
+        self.is_open = now >= self.leaderless_since.get_or_insert(now).plus_millis(LEADERS_AWAITED_MS);
+        if self.is_open {
+            warn!(
+                target: NODE,
+                "{count} groups have no known leader, such as {first}. They answer TRYAGAIN or CLUSTERDOWN until a \
+                 majority of their nodes is back. `pinionctl cluster status` shows which nodes are \
+                 missing"
+            );
+        }
+    }
+
+    /// Tells of damage that was found in tables.
+    fn tell_damages(&self) {
+        for damage in self.core.owner().engine().take_damages() {
+            error!(target: NODE, "{}", storage::tell(&damage));
+        }
+    }
+
+    /// Tells of groups that have halted while they served.
+    fn tell(&mut self) {
+        let groups = self.core.owner();
+        for &id in &groups.halted()[self.told..] {
+            if let Some(Standing::Halted(why)) = groups.standing(id) {
+                refuses(id, why);
+            }
+        }
+        self.told = groups.halted().len();
+    }
+}
+
+impl Machine for Served {
+    fn turn(&mut self, now: Now, inbox: &mut Inbox, outbox: &mut Outbox) {
+        self.core.turn(now, inbox, outbox);
+        if self.is_starting {
+            self.go_on_starting(now.mono);
+        }
+        if self.core.owner().halted().len() > self.told {
+            self.tell();
+        }
+        self.tell_damages();
+        for line in self.core.owner_mut().take_remarks() {
+            warn!(target: NODE, "{line}");
+        }
+        for line in self.core.take_told().into_iter().chain(self.core.owner_mut().take_decisions()) {
+            info!(target: NODE, "{line}");
+        }
+        let counted = self.core.counted();
+        self.troubles.tell(Seen {
+            clients_cut: counted.clients_cut,
+            inputs_refused: counted.inputs_refused,
+            replies_refused: counted.replies_refused,
+            no_space: self.core.owner().log().writable().is_err(),
+        });
+        if let Some(reporter) = &mut self.reporter {
+            reporter.after_turn(&self.core, self.is_starting, now.mono, outbox);
+        }
+    }
+
+    fn background(&mut self, outbox: &mut Outbox) {
+        self.core.background(outbox);
+        self.tell_damages();
+    }
+
+    fn is_ready(&self) -> bool {
+        self.is_open
+    }
+}
+
+fn refuses(id: GroupId, why: &str) {
+    error!(target: NODE, "group {id} refuses to serve: {why}");
+}
+
+/// What every core of a node is opened with.
+struct Node {
+    layout: Layout,
+    /// Whether its directory was laid out by this start, or it has not finished joining.
+    is_new: bool,
+    word: Arc<Word>,
+    register: Arc<Register>,
+    seed: u64,
+    settings: Settings,
+    log_buffer_bytes: usize,
+    /// A core's part of the memory for rows that are not flushed.
+    memtable_bytes: usize,
+    /// What all cores have for rows: nothing is cached yet while the log is replayed.
+    row_bytes: usize,
+    /// What a core keeps for other nodes that lack it.
+    laggard_bytes: usize,
+    /// What a core copies from other nodes in a second.
+    snapshot_bytes_per_second: u64,
+    zone: String,
+    apply_parallelism: u32,
+    blob_bytes_min: u64,
+    /// Where the admin port asks; `None`: there is none.
+    board: Option<Arc<Board>>,
+}
+
+impl Node {
+    fn new(config: &Config, ledger: &Ledger, port: u16, live: Live) -> Result<Self, NodeError> {
+        let cores = count_of(config);
+        let [a, b, c] = [random_number()?, random_number()?, random_number()?];
+        let mut settings = Settings::new(pinion_shard::CoreId(0), cores, NodeId(0));
+        let text = acl_file::read(config.acl_file.as_deref()).map_err(NodeError::Users)?;
+        let users = acl_file::users(config, text.as_deref(), &Users::default()).map_err(NodeError::Users)?;
+        if let Some(line) = acl_file::overridden(config, &users) {
+            warn!(target: NODE, "{line}");
+        }
+        let open = config.protected && users.default_user().is_open();
+        if let Some(bind) = config.beyond_loopback().filter(|_| open) {
+            return Err(NodeError::Exposed(ConfigError::Exposed { bind }));
+        }
+        settings.users = Published::new(users);
+        settings.password_seed = Seed(random()?);
+        settings.protected = config.protected;
+        settings.budgets = ledger.budgets();
+        settings.memory_bytes_max = config.memory_bytes;
+        settings.buffer_bytes = ledger.bytes(Use::ReceiveBuffers);
+        settings.debug = config.debug;
+        settings.databases = config.databases;
+        settings.port = port;
+        settings.cluster = config.cluster.then(|| Advertising {
+            announced: config.announced,
+            announce: config.announce.for_ports(config.has_plain_port()),
+            tls_port: config.tls_port.filter(|_| config.has_plain_port()),
+            ..Advertising::default()
+        });
+        settings.run_id = format!("{a:016x}{b:016x}{:08x}", c >> 32);
+        settings.process_id = std::process::id();
+        settings.live = Published::new(live);
+        // Replaced by the layout that the directory has.
+        let founding = Founding::alone(ClusterId(1), NodeId(1));
+        let layout = Layout::found(&Wanted { cores, groups: None, founding });
+        let log_buffer_bytes = ledger.bytes_per_core(Use::LogBuffers);
+        let memtable_bytes = ledger.bytes_per_core(Use::Memtables);
+        let row_bytes = usize::try_from(ledger.bytes(Use::Memtables) + ledger.bytes(Use::Cache))
+            .expect("memory is addressable");
+        Ok(Self {
+            layout,
+            is_new: true,
+            word: Arc::default(),
+            register: Arc::default(),
+            seed: random_number()?,
+            settings,
+            log_buffer_bytes,
+            memtable_bytes,
+            row_bytes,
+            laggard_bytes: ledger.bytes_per_core(Use::Nodes) / 2,
+            snapshot_bytes_per_second: config.snapshot_bytes_per_second.div_ceil(cores.into()),
+            zone: config.zone.clone(),
+            apply_parallelism: config.apply_parallelism,
+            blob_bytes_min: config.blob_bytes_min,
+            board: None,
+        })
+    }
+
+    /// Opens the machine of a core, on its thread and ring.
+    fn open(&self, opening: Opening<'_>) -> Result<Served, CoreError> {
+        let Opening { core, host, disk } = opening;
+        let ticks = host.ticks();
+        let mut tasks = Tasks::new(ticks.clone());
+        let spawner = tasks.spawner();
+        let times = Rc::new(SyncTimes::new(ticks.clone()));
+        let disk = disk.timed(&times).with_keys(self.settings.keys.clone());
+        // What cores lease begins with its floor.
+        let floors = Leases::of(&self.settings.budgets);
+        let cache = Cache::new(floors.cache.bytes());
+        let rows = rows(floors.memtables.bytes(), self.blob_bytes_min);
+        let engine = Engine::new(disk.clone(), spawner.clone(), cache, rows);
+        engine.warm(floors.memtables.bytes().min(WARM_BYTES_MAX));
+        let mut options = groups(floors.proposals.bytes(), self.log_buffer_bytes, self.memtable_bytes);
+        if self.settings.neighbours.is_some() {
+            options.wal = options.wal.patient();
+        }
+        let setup = pinion_shard::Setup {
+            core,
+            layout: self.layout.clone(),
+            disk,
+            spawner,
+            engine,
+            word: self.word.clone(),
+            register: self.register.clone(),
+            seed: self.seed ^ u64::from(core.0) << 48,
+            options: pinion_shard::Options {
+                stores_load_history: true,
+                lanes: self.apply_parallelism,
+                replay_bytes_max: self.row_bytes,
+                laggard_bytes_max: self.laggard_bytes,
+                census_bytes_max: (self.settings.memory_bytes_max / 64) as usize
+                    / usize::from(self.settings.cores),
+                snapshot_bytes_per_second: self.snapshot_bytes_per_second,
+                zone: self.zone.clone(),
+                ..options
+            },
+        };
+        let now = host.now();
+        let groups =
+            host.complete(Some(&mut tasks), Groups::open(setup, now)).ok_or(CoreError::Stalled)??;
+        if groups.cluster_members().level > Level::OWN {
+            return Err(CoreError::Level(groups.cluster_members().level));
+        }
+        if self.settings.neighbours.is_none() && !groups.cluster_members().all().eq([self.layout.replica()]) {
+            return Err(CoreError::Company);
+        }
+        for id in groups.ids() {
+            if let Some(Standing::Damaged(why) | Standing::Halted(why)) = groups.standing(id) {
+                refuses(id, why);
+            }
+        }
+        let mut settings =
+            Settings { core, node: self.layout.node, started: now.mono, ..self.settings.clone() };
+        if let Some(advertising) = &mut settings.cluster {
+            advertising.cluster = self.layout.cluster;
+        }
+        let told = groups.halted().len();
+        let reporter = self.board.clone().map(|board| Reporter::new(board, usize::from(core.0)));
+        let core = Core::over(Rc::new(settings), groups, tasks, ticks).timing_syncs(times);
+        Ok(Served {
+            core,
+            told,
+            troubles: Troubles::default(),
+            reporter,
+            is_new: self.is_new,
+            leaderless_since: None,
+            is_open: false,
+            is_starting: true,
+        })
+    }
+}
+
+/// What is in force, and what clients see of it: our own settings, and those of Redis that its tools ask for, as they are
+/// here.
+fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
+    let fixed = [
+        ("appendfsync", "always"),
+        ("appendonly", "yes"),
+        ("maxmemory-policy", "noeviction"),
+        ("proto-max-bulk-len", "16777216"),
+        ("save", ""),
+    ];
+    let own = config.shown.iter().map(|(name, value)| (*name, value.as_str()));
+    Live {
+        latency_tracking: config.latency_tracking,
+        socket_timestamps: config.socket_timestamps,
+        is_drained: config.is_drained,
+        spreads_leaderships: config.spreads_leaderships,
+        log_level: config.logs.level,
+        slowlog_above_micros: config.slowlog_above_micros,
+        slowlog_max: config.slowlog_max,
+        acl_log_max: config.acl_log_max,
+        maxmemory: config.maxmemory,
+        disk_bytes_per_second: config.disk_bytes_per_second,
+        scrub_bytes_per_second: config.scrub_bytes_per_second,
+        clients: ClientRules { clients_possible, ..config.clients.clone() },
+        latency_monitor_millis: config.latency_monitor_millis,
+        request_timeout_ms: config.request_timeout_ms,
+        reads: config.reads,
+        notifications: Notifications { classes: config.event_classes, ..Notifications::default() },
+        tls,
+        shown: own.chain(fixed).map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+    }
+}
+
+/// What this node says of itself to the others.
+fn card(config: &Config, nodes: &Nodes, layout: &Layout, port: u16) -> Card {
+    Card {
+        cluster_name: nodes.cluster_name.clone(),
+        named_nodes: nodes.named.clone(),
+        host_name: nodes.own_name.clone(),
+        client_host: config.announced,
+        client_port: port,
+        client_tls_port: config.tls_port,
+        ..Card::of(layout, nodes.all.clone(), nodes.own)
+    }
+}
+
+/// The layout of a directory that is not new.
+fn stored_layout(directory: &Directory) -> Result<Option<Layout>, NodeError> {
+    let disk = Disk::new();
+    Ok(block_on(&disk, &mut DirectDisk::new(directory.path())?, None, layout::load(&disk))?)
+}
+
+/// What a node wants that was founded before.
+fn founding_of(layout: &Layout, config: &Config) -> Founding {
+    let founders = layout.founders.iter().map(|founder| founder.node()).collect();
+    Founding {
+        cluster: layout.cluster,
+        node: layout.node,
+        founders,
+        replication_factor: replication_factor(config),
+        placement: layout.placement.clone(),
+    }
+}
+
+/// The one that is asked for. Who joins takes that of the cluster.
+fn replication_factor(config: &Config) -> Option<u8> {
+    config.nodes.as_ref().filter(|nodes| nodes.join.is_none()).and_then(|nodes| nodes.replication_factor)
+}
+
+/// A node that began alone and has kept its settings would found a second cluster, should it lose its directory.
+/// A node that was recovered and has kept its settings has no replicas, although they name other nodes.
+fn warn_of_a_wrong_list(config: &Config, register: &Register) {
+    let members = register.members().all().count();
+    if members > 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.endpoints().len() == 1) {
+        warn!(
+            target: NODE,
+            "--nodes names only this node, but its cluster has {members}. List other members too: otherwise a \
+             start with an empty directory creates a second cluster while the others are down"
+        );
+    }
+    if members == 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.endpoints().len() > 1) {
+        warn!(
+            target: NODE,
+            "--nodes names other nodes, but this node is the only member of its cluster and serves alone. To \
+             add one, start it with an empty data directory and --join yes. After `pinionctl recover`, former \
+             members are refused while they have their old data"
+        );
+    }
+}
+
+/// With whom a node with a new directory is founded, or whom it joins, and how many data groups it has.
+fn founding(
+    config: &Config,
+    directory: &Directory,
+    doors: &[Doors],
+    port: u16,
+    tls: &TlsRules,
+    stop: &mut dyn FnMut() -> bool,
+    say: &mut dyn FnMut(&str),
+) -> Result<(Founding, Option<u32>), NodeError> {
+    // 48 bits, and never zero.
+    let drawn = NodeId(random_number()? >> 16 | 1);
+    // A single server gets one too, because it may grow into a cluster.
+    let replication_factor = replication_factor(config).or(Some(pinion_shard::limits::REPLICATION_FACTOR));
+    let Some(nodes) = &config.nodes else {
+        let cluster = u128::from(random_number()?) << 64 | u128::from(random_number()?);
+        return Ok((
+            Founding { replication_factor, ..Founding::alone(ClusterId(cluster), drawn) },
+            config.groups,
+        ));
+    };
+    let node = founding::identity(directory.path(), drawn)?;
+    let alone = Founding { replication_factor, ..Founding::alone(ClusterId(1), node) };
+    let layout = Layout::found(&Wanted { cores: count_of(config), groups: config.groups, founding: alone });
+    let own =
+        Card { cluster: None, members: Vec::new(), change: nodes.join, ..card(config, nodes, &layout, port) };
+    let placement = if nodes.join.is_none() { &nodes.placement[..] } else { &[] };
+    let caller = Caller::new(own.placing(placement), tls.node_identity.as_ref());
+    if nodes.join.is_some() {
+        let (founding, groups) = joining::join(&caller, stop, say)?;
+        return Ok((founding, Some(groups)));
+    }
+    let door = doors[0]
+        .iter()
+        .find(|door| door.way == Way::Guest)
+        .expect("a node of a cluster has a port for the others");
+    Ok((founding::found(&caller, &door.socket, stop, say)?, config.groups))
+}
+
+/// Reads the layout of the directory, or founds it, gives up what a person said is lost, and homes the groups on the cores
+/// there are.
+fn lay_out(
+    config: &Config,
+    (directory, keys): (&Directory, &Keys),
+    ledger: &Ledger,
+    founding: Founding,
+    groups_wanted: Option<u32>,
+    say: &mut dyn FnMut(&str),
+) -> Result<Layout, NodeError> {
+    let wanted = Wanted { cores: count_of(config), groups: groups_wanted, founding };
+    let disk = Disk::new().with_keys(keys.clone());
+    let mut driver = DirectDisk::new(directory.path())?;
+    let layout = block_on(&disk, &mut driver, None, layout::open(&disk, &wanted))?;
+    let [proposals, buffers, memtables] =
+        [Use::Proposals, Use::LogBuffers, Use::Memtables].map(|of| ledger.bytes_per_core(of));
+    let wal = groups(proposals, buffers, memtables).wal;
+    for group in config.accept_losses.iter().copied().map(GroupId) {
+        let tasks = Tasks::new(Rc::new(Tsc::new()));
+        let engine =
+            Engine::new(disk.clone(), tasks.spawner(), Cache::new(0), rows(memtables, config.blob_bytes_min));
+        let accepted = accept_loss(&disk, &engine, &layout, group, &wal);
+        say(&block_on(&disk, &mut driver, None, accepted)?.to_string());
+    }
+    Ok(block_on(&disk, &mut driver, None, rehome::rehome(&disk, layout, wanted.cores, &wal))?)
+}
+
+fn rows(memtable_bytes: usize, blob_bytes_min: u64) -> pinion_lsm::Options {
+    pinion_lsm::Options {
+        memtable_bytes_seal: memtable_bytes / MEMTABLE_SEAL_PART,
+        memtable_bytes_max: memtable_bytes,
+        blob_bytes_min: usize::try_from(blob_bytes_min).ok().filter(|&bytes| bytes > 0).unwrap_or(usize::MAX),
+        ..pinion_lsm::Options::default()
+    }
+}
+
+fn groups(
+    proposal_bytes_max: usize,
+    log_buffer_bytes: usize,
+    memtable_bytes: usize,
+) -> pinion_shard::Options {
+    let wal = pinion_wal::Options::default().with_buffer_bytes(log_buffer_bytes);
+    // A start holds what the log retains, which is two segments at least.
+    let wal =
+        pinion_wal::Options { segment_bytes: wal.segment_bytes.min(1 << memtable_bytes.ilog2()), ..wal };
+    // What memtables cannot hold need not be replayed, nor read again at every start.
+    let retained_bytes_max = (memtable_bytes as u64).clamp(2 * wal.segment_bytes, wal.retained_bytes_max);
+    let wal = pinion_wal::Options { retained_bytes_max, ..wal };
+    pinion_shard::Options { proposal_bytes_max, wal, ..pinion_shard::Options::default() }
+}
+
+fn count_of(config: &Config) -> u16 {
+    u16::try_from(config.cpus.len()).unwrap_or(u16::MAX)
+}
+
+fn random_number() -> Result<u64, NodeError> {
+    Ok(u64::from_ne_bytes(random()?))
+}
+
+fn random<const N: usize>() -> Result<[u8; N], NodeError> {
+    let mut bytes = [0; N];
+    let filled = getrandom(&mut bytes, GetRandomFlags::empty()).map_err(|errno| NodeError::System {
+        what: "cannot get random bytes from the kernel",
+        cause: errno.into(),
+    })?;
+    assert_eq!(filled, bytes.len(), "short requests are filled whole");
+    Ok(bytes)
+}

@@ -1,0 +1,276 @@
+//! Runs the commands that a script calls, with the permissions of its client.
+
+use pinion_command::acl::{Denied, Users};
+use pinion_command::command::transaction::{has_no_effect, lists_keys, step_of};
+use pinion_command::command::{
+    Action, Client, CommandError, CommandId, Databases, Local, PubSubAsk, Server, answer, find, resolve,
+};
+use pinion_command::protocol::resp::{Encoder, Protocol, Request};
+use pinion_shard::part::{Part, reply_of};
+use pinion_shard::transaction::{Abort, Session};
+use pinion_shard::{Keyspace, ReplyError, TypeFilter};
+
+use super::convert::REPLY_BYTES_MAX;
+use super::{Caller, Scripts};
+
+/// The messages of one script have at most this many bytes.
+const MESSAGES_BYTES_MAX: usize = 16 << 20;
+/// The denials of a core that wait for the ACL log.
+const DENIALS_MAX: usize = 128;
+/// KEYS and DBSIZE read this many keys at a time.
+const PAGE_KEYS: usize = 1024;
+/// Inside MULTI they read at most this many pages, because all groups are locked meanwhile.
+const QUEUED_PAGES_MAX: usize = 64;
+
+/// The state of one run of a script, outside Lua.
+pub struct Commands<'a> {
+    pub scripts: &'a Scripts,
+    pub caller: &'a Caller,
+    /// SELECT changes it until the script ends.
+    pub database: u8,
+    pub is_read_only: bool,
+    /// Whether commands that may need memory are refused. The first write ends that, so that a
+    /// script does not stop halfway.
+    pub lacks_memory: bool,
+    pub random: fastrand::Rng,
+    /// The name, the channel and the text of each PUBLISH, as parts.
+    pub messages: Vec<u8>,
+    pub message_count: u32,
+}
+
+/// What the commands without keys may know of the server.
+struct Face<'a> {
+    users: &'a Users,
+    databases: Databases,
+    time_ms: u64,
+}
+
+impl Server for Face<'_> {
+    fn users(&self) -> &Users {
+        self.users
+    }
+
+    fn time_us(&self) -> u64 {
+        self.time_ms * 1000
+    }
+
+    fn is_cluster(&self) -> bool {
+        self.databases.is_cluster
+    }
+
+    fn databases(&self) -> u16 {
+        self.databases.count
+    }
+
+    fn set(&self, _: &[(&str, &str)], _: Option<&[u8]>) -> Result<(), String> {
+        Err("a script cannot change settings".into())
+    }
+
+    fn settings(&self, _: &mut dyn FnMut(&str, &str)) {}
+}
+
+impl Commands<'_> {
+    /// `redis.acl_check_cmd`.
+    pub fn may_call(&self, request: Request<'_>) -> Vec<u8> {
+        match find(request) {
+            Ok((_, spec)) if !spec.takes(request.len()) => {
+                b"-ERR Wrong number of args calling Redis command from script\r\n".into()
+            }
+            Ok((command, spec)) if self.caller.identity.user().check(command, spec, &request).is_ok() => {
+                b"#t\r\n".into()
+            }
+            Ok(_) => b"#f\r\n".into(),
+            Err(_) => b"-ERR Invalid command passed to redis.acl_check_cmd()\r\n".into(),
+        }
+    }
+
+    fn deny(&self, name: &str, denied: Denied, request: &Request<'_>) -> CommandError<'static> {
+        let (object, text) = match denied {
+            Denied::Command => {
+                (name.as_bytes(), "ERR The user executing the script can't run this command or subcommand")
+            }
+            Denied::Key(at) => (
+                request.arg(at),
+                "ERR The user executing the script can't access at least one of the keys mentioned in the command arguments",
+            ),
+            Denied::Channel(at) => (
+                request.arg(at),
+                "ERR The user executing the script can't publish to the channel mentioned in the command",
+            ),
+        };
+        let denials = &mut *self.scripts.denials.borrow_mut();
+        if denials.len() < DENIALS_MAX {
+            denials.push((self.caller.conn, denied, object[..object.len().min(1024)].to_vec()));
+        }
+        CommandError::Text(text)
+    }
+
+    /// Checks and parses a command.
+    fn admit<'r>(&mut self, request: Request<'r>) -> Result<(CommandId, Action<'r>), CommandError<'r>> {
+        let spec = match find(request) {
+            Ok((_, spec)) => spec,
+            Err(error @ CommandError::Later(_)) => return Err(error),
+            Err(_) => return Err(CommandError::Text("ERR Unknown Redis command called from script")),
+        };
+        if !spec.takes(request.len()) {
+            return Err(CommandError::Text("ERR Wrong number of args calling Redis command from script"));
+        }
+        if spec.has_flag("noscript") {
+            return Err(CommandError::Text("ERR This Redis command is not allowed from script"));
+        }
+        let resolved = resolve(request, &self.caller.identity);
+        if let Err(CommandError::NoPermission(name, denied)) = resolved {
+            return Err(self.deny(name, denied, &request));
+        }
+        if self.is_read_only
+            && (spec.has_flag("write") || matches!(spec.name, "publish" | "spublish" | "pfcount"))
+        {
+            return Err(CommandError::Text("ERR Write commands are not allowed from read-only scripts."));
+        }
+        if self.lacks_memory && spec.has_flag("denyoom") {
+            return Err(CommandError::OutOfMemory);
+        }
+        self.lacks_memory = self.lacks_memory && !spec.has_flag("write");
+        match resolved? {
+            (command, Action::BetweenDatabases(between)) => Ok((command, between.resolve(self.databases())?)),
+            (_, Action::Blocking(_)) if spec.group == "stream" => Err(CommandError::Quoting(
+                "ERR ",
+                request.name(),
+                " command is not allowed with BLOCK option from scripts",
+            )),
+            resolved => Ok(resolved),
+        }
+    }
+
+    const fn databases(&self) -> Databases {
+        Databases { selected: self.database, ..self.caller.databases }
+    }
+
+    /// `redis.call`. Returns the encoded reply.
+    pub async fn call(
+        &mut self,
+        session: &mut Session,
+        request: Request<'_>,
+        protocol: Protocol,
+    ) -> Result<Vec<u8>, Abort> {
+        let mut reply = Vec::new();
+        let encoder = &mut Encoder::new(&mut reply, protocol);
+        match self.admit(request) {
+            Err(error) => error.encode(encoder),
+            Ok((_, Action::Local(local))) if has_no_effect(local) => {
+                return Ok(self.answer(local, &request, protocol, session.time_ms()));
+            }
+            Ok((_, Action::PubSub(PubSubAsk::Publish(_)))) => self.publish(&request, encoder),
+            Ok((_, action)) if lists_keys(&action) => {
+                Box::pin(self.list_keys(session, action, usize::MAX, encoder)).await?;
+            }
+            Ok((command, action)) => match step_of(self.database, command, action) {
+                Ok((keyspace, operation, source)) => {
+                    let parts = session.run(keyspace, operation.as_operation()).await?;
+                    source.encode(|| reply_of(&parts), encoder);
+                }
+                Err(_) => {
+                    let complaint = "' is not supported in scripts: send it as a command of its own";
+                    CommandError::Quoting("ERR '", command.spec().name.as_bytes(), complaint).encode(encoder);
+                }
+            },
+        }
+        Ok(reply)
+    }
+
+    fn answer(&mut self, local: Local, request: &Request<'_>, protocol: Protocol, time_ms: u64) -> Vec<u8> {
+        let face = Face { users: &self.scripts.no_users, databases: self.databases(), time_ms };
+        let (mut client, mut reply) =
+            (Client { protocol, database: self.database, ..Client::new(0, face.users) }, Vec::new());
+        // None of these commands closes the connection.
+        let _ = answer(local, request, &mut client, &face, &mut reply);
+        self.database = client.database;
+        reply
+    }
+
+    /// Keeps a message until the commit. Its receivers are not known before that, so it counts none.
+    fn publish(&mut self, request: &Request<'_>, encoder: &mut Encoder<'_>) {
+        if self.messages.len() + request.args(0).map(<[u8]>::len).sum::<usize>() > MESSAGES_BYTES_MAX {
+            return encoder.error(b"TOOLONG a script may publish 16 MiB: send the other messages after it");
+        }
+        request.args(0).for_each(|argument| Part::Bulk(argument).put(&mut self.messages));
+        self.message_count += 1;
+        encoder.integer(0);
+    }
+
+    /// KEYS, SCAN, DBSIZE or RANDOMKEY inside MULTI. Returns the encoded reply, or `None` if there are too many keys.
+    pub async fn list_queued(
+        &mut self,
+        session: &mut Session,
+        request: Request<'_>,
+    ) -> Result<Option<Vec<u8>>, Abort> {
+        let mut reply = Vec::new();
+        let encoder = &mut Encoder::new(&mut reply, self.caller.protocol);
+        match resolve(request, &self.caller.identity) {
+            Ok((_, action)) => {
+                Ok(self.list_keys(session, action, QUEUED_PAGES_MAX, encoder).await?.then_some(reply))
+            }
+            Err(error) => {
+                error.encode(encoder);
+                Ok(Some(reply))
+            }
+        }
+    }
+
+    /// KEYS, SCAN, DBSIZE or RANDOMKEY. Returns false, without a reply, if it needs more than `pages_max` pages.
+    async fn list_keys(
+        &mut self,
+        session: &mut Session,
+        action: Action<'_>,
+        pages_max: usize,
+        encoder: &mut Encoder<'_>,
+    ) -> Result<bool, Abort> {
+        let keyspace = Keyspace::of_database(self.database);
+        let put_all = |keys: &[Vec<u8>], encoder: &mut Encoder<'_>| {
+            encoder.array(keys.len());
+            keys.iter().for_each(|key| encoder.bulk(key));
+        };
+        let (mut cursor, pattern, kind) = match action {
+            Action::Scan { cursor, count, pattern, kind } => {
+                let (next, keys) = session
+                    .scan(keyspace, cursor, (count as usize).min(64 * PAGE_KEYS), pattern, kind)
+                    .await?;
+                encoder.array(2);
+                encoder.bulk_integer(next.cast_signed());
+                put_all(&keys, encoder);
+                return Ok(true);
+            }
+            Action::Keys { pattern, kind } => (0, pattern, kind),
+            Action::RandomKey => (self.random.u64(1..1 << 53), &b""[..], TypeFilter::Any),
+            _ => (0, &b""[..], TypeFilter::Any),
+        };
+        let is_random = matches!(action, Action::RandomKey);
+        let (mut keys, mut count, mut bytes, mut wraps) = (Vec::new(), 0, 0, is_random);
+        for pages in 1.. {
+            let page;
+            (cursor, page) =
+                session.scan(keyspace, cursor, if is_random { 16 } else { PAGE_KEYS }, pattern, kind).await?;
+            count += page.len();
+            if !matches!(action, Action::DbSize) {
+                bytes += page.iter().map(|key| key.len() + size_of_val(key)).sum::<usize>();
+                keys.extend(page);
+            }
+            if bytes > REPLY_BYTES_MAX {
+                return Err(Abort::Refused(ReplyError::AnswerTooLong));
+            }
+            if (is_random && count > 0) || (cursor == 0 && !std::mem::take(&mut wraps)) {
+                break;
+            }
+            if pages >= pages_max && !is_random {
+                return Ok(false);
+            }
+        }
+        match action {
+            Action::DbSize => encoder.integer(count as i64),
+            Action::RandomKey if keys.is_empty() => encoder.null(),
+            Action::RandomKey => encoder.bulk(&keys[self.random.usize(..keys.len())]),
+            _ => put_all(&keys, encoder),
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,455 @@
+//! The job of a command on scripts, or of a MULTI block that has one or lists keys.
+//!
+//! It replies like EXEC, with an array of the replies of its steps. The reply of a script step is an
+//! array too: the encoded reply, and then the arguments of each PUBLISH.
+
+use std::rc::Rc;
+
+use pinion_cluster::coordinator::{Job, Preparation, Program, Run};
+use pinion_command::command::transaction::Step;
+use pinion_command::command::{Callee, NO_SCRIPT, ScriptAsk};
+use pinion_command::protocol::resp::{Encoder, OwnedRequest};
+use pinion_shard::operation::{Operation, OperationBuf};
+use pinion_shard::part::{Part, parts};
+use pinion_shard::transaction::{Abort, Footprint, Link, Session};
+use pinion_shard::{Key, Keyspace, REDIS_KEYSPACE, ReplyError};
+
+use super::commands::Commands;
+use super::convert::REPLY_BYTES_MAX;
+use super::engine::{Ask, Halt, Lua, STEPS_MAX, Step as Progress};
+use super::libraries::{Libraries, Library, sources_of_payload};
+use super::registry::{self, Ticket, Wanted};
+use super::source::{Digest, Failure, Flags, SOURCE_BYTES_MAX, Source, failure};
+use super::task::{self, Call};
+use super::{Caller, Scripts};
+
+/// A script that exceeds one of these bounds starts again in a session of its own. There it holds no
+/// locks of other jobs, and it can be killed. A core runs one such session at a time.
+const SHARED_MILLIS_MAX: u64 = 1_000;
+const SHARED_STEPS_MAX: u64 = 4_000_000;
+const SHARED_BYTES_MAX: usize = 32 << 20;
+/// Any script can be killed after this long.
+const KILLABLE_MILLIS: u64 = 100;
+/// A step can take milliseconds, so steps alone do not end every endless script.
+const RUN_MILLIS_MAX: u64 = 30_000;
+/// The steps for loading one library.
+const LOAD_STEPS_MAX: u64 = 20_000_000;
+
+const TOO_SLOW: &str = "TOOLONG the script exceeded 30 seconds and was undone: split its work";
+const TOO_MANY_KEYS: &str = "TOOLONG KEYS and DBSIZE read at most 65536 keys inside MULTI, so the transaction was undone: send them outside MULTI";
+
+/// Why a step has no reply of its own.
+enum Stop {
+    /// It fails with this error, and the job goes on.
+    Failed(Failure),
+    /// The whole job is undone, and fails with this error.
+    Ended(&'static str),
+    Aborted(Abort),
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+impl From<Abort> for Stop {
+    fn from(abort: Abort) -> Self {
+        Self::Aborted(abort)
+    }
+}
+
+impl From<Halt> for Stop {
+    fn from(halt: Halt) -> Self {
+        Self::Ended(match halt {
+            Halt::Steps => "TOOLONG the script exceeded 250 million steps and was undone: split its work",
+            Halt::Memory => "TOOLONG the script exceeded 128 MiB of memory and was undone: split its work",
+            Halt::Reply => "TOOLONG the reply of the script exceeded 64 MiB, so it was undone: return less",
+            Halt::Cancelled => "ERR Script killed by user with SCRIPT KILL...",
+        })
+    }
+}
+
+struct ScriptJob {
+    scripts: Rc<Scripts>,
+    caller: Caller,
+    /// An EXEC without steps, which checks the watched keys.
+    watches: Option<OperationBuf>,
+    /// Each step with what it will look up.
+    steps: Vec<(Step, Option<Wanted>)>,
+    ticket: Ticket,
+    /// Whether it may change the epoch of the registry.
+    is_writer: bool,
+}
+
+/// The job that checks `watches` and then runs `steps`.
+pub fn job(
+    scripts: &Rc<Scripts>,
+    link: &Link,
+    caller: Caller,
+    watches: Option<OperationBuf>,
+    steps: Vec<Step>,
+) -> Job {
+    let (mut declared, mut bytes, mut is_writer) = (Footprint::default(), 0, false);
+    let mut declare = |declared: &mut Footprint, keyspace, operation: Operation<'_>| {
+        bytes += operation.bytes().len();
+        if declared.add_operation(link, keyspace, operation) {
+            declared.add_flush(link.groups().iter().copied());
+        }
+    };
+    watches.iter().for_each(|watches| declare(&mut declared, REDIS_KEYSPACE, watches.as_operation()));
+    let mut script_bytes = 0;
+    let mut plan = |step: Step| {
+        let mut wanted = None;
+        match &step {
+            Step::Operation(keyspace, operation) => {
+                declare(&mut declared, *keyspace, operation.as_operation())
+            }
+            Step::Listing { request, .. } => {
+                script_bytes += request.bytes();
+                link.groups().iter().for_each(|&group| declared.add_group(group));
+            }
+            Step::Script { ask, request, database } => {
+                script_bytes += request.bytes();
+                is_writer |= *ask == ScriptAsk::Flush || ask.changes_libraries();
+                if let (ScriptAsk::Run { callee, key_count, .. }, request) = (*ask, request.as_request()) {
+                    let keys = request.args(3).take(key_count).map(Key::new);
+                    keys.for_each(|key| declared.add_key(link, Keyspace::of_database(*database), key));
+                    wanted = match (callee, request.arg(1)) {
+                        (Callee::Text, text) => {
+                            (text.len() <= SOURCE_BYTES_MAX).then(|| Wanted::Script(Digest::of(text)))
+                        }
+                        (Callee::Digest, digest) => Digest::parse(digest).map(Wanted::Script),
+                        (Callee::Function, _) => Some(Wanted::Libraries),
+                    };
+                }
+            }
+        }
+        (step, wanted)
+    };
+    let steps = steps.into_iter().map(&mut plan).collect();
+    let ticket = scripts.registry.admit(is_writer);
+    let program = Rc::new(ScriptJob { scripts: scripts.clone(), caller, watches, steps, ticket, is_writer });
+    Job { program, declared, is_shared: false, bytes: bytes + script_bytes }
+}
+
+impl Drop for ScriptJob {
+    fn drop(&mut self) {
+        if self.is_writer {
+            self.scripts.registry.end_writer();
+        }
+    }
+}
+
+impl Program for ScriptJob {
+    fn prepare<'a>(&'a self, link: &'a Link) -> Option<Preparation<'a>> {
+        Some(Box::pin(async move {
+            for wanted in self.steps.iter().filter_map(|(_, wanted)| *wanted) {
+                self.scripts.registry.fetch(link, self.ticket, wanted).await;
+            }
+        }))
+    }
+
+    fn run<'a>(&'a self, session: &'a mut Session, link: &'a Link) -> Run<'a> {
+        Box::pin(self.run_steps(session, link))
+    }
+}
+
+impl ScriptJob {
+    async fn run_steps(&self, session: &mut Session, link: &Link) -> Result<Vec<u8>, Abort> {
+        if let Some(watches) = &self.watches {
+            let verdict = session.run(REDIS_KEYSPACE, watches.as_operation()).await?;
+            if parts(&verdict).next() != Some(Part::Array(0)) {
+                return Ok(verdict);
+            }
+        }
+        let mut out = Vec::new();
+        Part::Array(self.steps.len() as u32).put(&mut out);
+        for (number, (step, wanted)) in (0..).zip(&self.steps) {
+            let database = match step {
+                Step::Operation(keyspace, operation) => {
+                    out.extend(session.run(*keyspace, operation.as_operation()).await?);
+                    check_reply(&out, session)?;
+                    continue;
+                }
+                Step::Script { database, .. } | Step::Listing { database, .. } => *database,
+            };
+            let commands = Commands {
+                scripts: &self.scripts,
+                caller: &self.caller,
+                database,
+                is_read_only: false,
+                lacks_memory: self.caller.is_out_of_memory,
+                random: fastrand::Rng::with_seed(self.caller.seed.wrapping_add(number)),
+                messages: Vec::new(),
+                message_count: 0,
+            };
+            let mut runner = Runner { job: self, session: &mut *session, link, commands };
+            let reply = match runner.step(step, *wanted).await {
+                Ok(reply) => reply,
+                Err(Stop::Failed(text)) => runner.encoded(|encoder| encoder.error(&text)),
+                Err(Stop::Aborted(abort)) => return Err(abort),
+                Err(Stop::Ended(text)) => {
+                    if !pinion_wal::planted::is("halted-script-keeps-writes") {
+                        session.end_job(false);
+                        session.begin_job();
+                    }
+                    out.clear();
+                    Part::Failure(text.as_bytes()).put(&mut out);
+                    return Ok(out);
+                }
+            };
+            Part::Array(1 + 3 * runner.commands.message_count).put(&mut out);
+            Part::Bulk(&reply).put(&mut out);
+            out.extend(runner.commands.messages);
+            check_reply(&out, session)?;
+        }
+        Ok(out)
+    }
+}
+
+/// Limits the replies of all steps together. One script may reach its own limits on its reply and its messages.
+fn check_reply(reply: &[u8], session: &Session) -> Result<(), Abort> {
+    match reply.len() {
+        len if len > 2 * REPLY_BYTES_MAX => Err(Abort::Refused(ReplyError::TransactionTooLarge)),
+        len if len > SHARED_BYTES_MAX && !session.is_alone() => Err(Abort::NeedsRoom),
+        _ => Ok(()),
+    }
+}
+
+/// Runs one script step.
+struct Runner<'a> {
+    job: &'a ScriptJob,
+    session: &'a mut Session,
+    link: &'a Link,
+    commands: Commands<'a>,
+}
+
+impl Runner<'_> {
+    fn encoded(&self, write: impl FnOnce(&mut Encoder<'_>)) -> Vec<u8> {
+        let mut reply = Vec::new();
+        write(&mut Encoder::new(&mut reply, self.job.caller.protocol));
+        reply
+    }
+
+    /// Returns the encoded reply.
+    async fn step(&mut self, step: &Step, wanted: Option<Wanted>) -> Result<Vec<u8>, Stop> {
+        let (ask, request) = match step {
+            Step::Script { ask, request, .. } => (*ask, request),
+            Step::Listing { request, .. } => {
+                let reply = Box::pin(self.commands.list_queued(self.session, request.as_request())).await?;
+                return reply.ok_or(Stop::Ended(TOO_MANY_KEYS));
+            }
+            Step::Operation(..) => unreachable!("the session runs it"),
+        };
+        match ask {
+            ScriptAsk::Run { callee: Callee::Function, is_read_only, key_count } => {
+                self.call_function(request.clone(), is_read_only, key_count).await
+            }
+            ScriptAsk::Run { callee, is_read_only, key_count } => {
+                let (script, is_stored) =
+                    self.find_script(callee, request.as_request().arg(1), wanted).await?;
+                self.check_flags(script.script_flags()?, is_read_only)?;
+                let (source, request, protocol) = (script.clone(), request.clone(), self.job.caller.protocol);
+                let evaluate = move |lua: &mut Lua<'_>| {
+                    task::evaluate(lua, &source, Call { request: request.as_request(), key_count, protocol })
+                };
+                let reply = self.drive(false, STEPS_MAX, evaluate).await?;
+                // It is stored last, so that a long script does not hold the locks of the registry.
+                if !is_stored {
+                    Box::pin(registry::store_script(self.session, &script)).await?;
+                }
+                Ok(reply)
+            }
+            _ => Box::pin(self.manage(ask, request)).await,
+        }
+    }
+
+    /// Runs a task on a Lua state, and serves what it asks for.
+    async fn drive<T: 'static>(
+        &mut self,
+        is_function: bool,
+        steps_max: u64,
+        task: impl FnOnce(&mut Lua<'_>) -> Result<T, Failure> + 'static,
+    ) -> Result<T, Stop> {
+        let scripts = &*self.job.scripts;
+        let mut run = scripts.engine.start(self.commands.random.u64(..), steps_max, task);
+        let (mut answer, mut running, begun) = (Vec::new(), None, self.link.now());
+        loop {
+            answer = match run.resume(answer) {
+                Progress::Ask(Ask::Call(request, protocol)) => {
+                    self.commands.call(self.session, request.as_request(), protocol).await?
+                }
+                Progress::Ask(Ask::MayCall(request)) => self.commands.may_call(request.as_request()),
+                Progress::Ask(Ask::Pause) => {
+                    self.link.pace().await;
+                    Vec::new()
+                }
+                Progress::Done(Err(Halt::Steps)) if steps_max == LOAD_STEPS_MAX => {
+                    return Err(failure(&[b"Error registering functions: ERR FUNCTION LOAD timeout"]).into());
+                }
+                Progress::Done(result) => return Ok(result??),
+            };
+            let ((steps, bytes), millis) = (run.usage(), self.link.now().nanos_since(begun) / 1_000_000);
+            let is_long = steps > SHARED_STEPS_MAX || bytes > SHARED_BYTES_MAX || millis > SHARED_MILLIS_MAX;
+            if (is_long || millis > KILLABLE_MILLIS)
+                && running.get_or_insert_with(|| scripts.busy.enter(is_function)).is_killed()
+            {
+                return Err(Halt::Cancelled.into());
+            }
+            if is_long && !self.session.is_alone() {
+                return Err(Abort::NeedsRoom.into());
+            }
+            if millis > RUN_MILLIS_MAX {
+                return Err(Stop::Ended(TOO_SLOW));
+            }
+        }
+    }
+
+    /// The script that EVAL or EVALSHA names, and whether it is known to be stored.
+    async fn find_script(
+        &mut self,
+        callee: Callee,
+        named: &[u8],
+        wanted: Option<Wanted>,
+    ) -> Result<(Rc<Source>, bool), Stop> {
+        let digest = if let Some(Wanted::Script(digest)) = wanted { Some(digest) } else { None };
+        match (digest.and_then(|digest| self.job.scripts.registry.script(self.job.ticket, digest)), digest) {
+            (Some(script), _) => Ok((script, true)),
+            (None, Some(digest)) if callee == Callee::Digest => {
+                let stored = Box::pin(registry::read_script(self.session, digest)).await?;
+                Ok((Rc::new(stored.ok_or_else(|| Failure::from(NO_SCRIPT))?), true))
+            }
+            _ => Ok((Rc::new(Source::new(named)?), false)),
+        }
+    }
+
+    /// SCRIPT LOAD.
+    async fn load_script(&mut self, text: &[u8]) -> Result<Digest, Stop> {
+        let script = Rc::new(Source::new(text)?);
+        script.script_flags()?;
+        let compiled = script.clone();
+        self.drive(false, STEPS_MAX, move |lua| task::compile(lua, &compiled)).await?;
+        registry::store_script(self.session, &script).await?;
+        Ok(script.digest)
+    }
+
+    /// Applies the flags of a script or function. Without a `#!` line, a script has none.
+    fn check_flags(&mut self, flags: Option<Flags>, is_read_only: bool) -> Result<(), Failure> {
+        self.commands.is_read_only = is_read_only || flags.is_some_and(Flags::forbids_writes);
+        let Some(flags) = flags else { return Ok(()) };
+        if flags.forbids_cluster() && self.job.caller.databases.is_cluster {
+            return Err(failure(&[b"Can not run script on cluster, 'no-cluster' flag is set."]));
+        }
+        if is_read_only && !flags.forbids_writes() {
+            return Err(failure(&[b"Can not execute a script with write flag using *_ro command."]));
+        }
+        if std::mem::take(&mut self.commands.lacks_memory)
+            && !flags.allows_full_memory()
+            && !flags.forbids_writes()
+        {
+            return Err("OOM command not allowed when used memory > 'maxmemory'.".into());
+        }
+        Ok(())
+    }
+
+    async fn call_function(
+        &mut self,
+        request: Rc<OwnedRequest>,
+        is_read_only: bool,
+        key_count: usize,
+    ) -> Result<Vec<u8>, Stop> {
+        let libraries = match self.job.scripts.registry.libraries(self.job.ticket) {
+            Some(libraries) => libraries,
+            None => Rc::new(Box::pin(registry::read_libraries(self.session)).await?),
+        };
+        let found = libraries.function(request.as_request().arg(1));
+        let (library, function) = found.ok_or_else(|| failure(&[b"Function not found"]))?;
+        self.check_flags(Some(function.flags), is_read_only)?;
+        let (source, name, protocol) =
+            (library.source.clone(), function.name.clone(), self.job.caller.protocol);
+        let invoke = move |lua: &mut Lua<'_>| {
+            task::invoke(lua, &source, &name, Call { request: request.as_request(), key_count, protocol })
+        };
+        self.drive(true, STEPS_MAX, invoke).await
+    }
+
+    /// The subcommands of SCRIPT and FUNCTION.
+    async fn manage(&mut self, ask: ScriptAsk, request: &OwnedRequest) -> Result<Vec<u8>, Stop> {
+        let request = request.as_request();
+        match ask {
+            ScriptAsk::Kill { functions } => {
+                return Ok(self.encoded(|encoder| self.job.scripts.busy.kill(functions, encoder)));
+            }
+            ScriptAsk::Load => {
+                let digest = self.load_script(request.arg(2)).await?;
+                return Ok(self.encoded(|encoder| encoder.bulk(digest.hex())));
+            }
+            ScriptAsk::Exists => {
+                let mut reply = self.encoded(|encoder| encoder.array(request.len() - 2));
+                for named in request.args(2) {
+                    let exists = match Digest::parse(named) {
+                        Some(digest) => registry::has_script(self.session, digest).await?,
+                        None => false,
+                    };
+                    reply.extend(self.encoded(|encoder| encoder.integer(exists.into())));
+                }
+                return Ok(reply);
+            }
+            ScriptAsk::Flush => {
+                registry::flush_scripts(self.session).await?;
+                return Ok(self.encoded(|encoder| encoder.ok()));
+            }
+            _ => {}
+        }
+        let mut libraries = match ask {
+            ScriptAsk::FlushLibraries | ScriptAsk::RestoreLibraries { flushes: true, .. } => {
+                Libraries::default()
+            }
+            _ => registry::read_libraries(self.session).await?,
+        };
+        let mut reply = self.encoded(|encoder| encoder.ok());
+        match ask {
+            ScriptAsk::ListLibraries { with_code, pattern } => {
+                return Ok(self.encoded(|encoder| {
+                    libraries.list(pattern.map(|at| request.arg(at)), with_code, encoder)
+                }));
+            }
+            ScriptAsk::DumpLibraries => return Ok(self.encoded(|encoder| encoder.bulk(&libraries.dump()))),
+            ScriptAsk::Statistics => return Ok(self.encoded(|encoder| libraries.statistics(encoder))),
+            ScriptAsk::DeleteLibrary if !libraries.remove(request.arg(2)) => {
+                return Err(failure(&[b"Library not found"]).into());
+            }
+            ScriptAsk::LoadLibrary { replaces } => {
+                let source = Source::new(request.arg(request.len() - 1))?;
+                let name = source.library_name()?;
+                if libraries.remove(name) && !replaces {
+                    return Err(failure(&[b"Library '", name, b"' already exists"]).into());
+                }
+                reply = self.encoded(|encoder| encoder.bulk(name));
+                libraries.add(self.load_library(source).await?)?;
+            }
+            ScriptAsk::RestoreLibraries { replaces, .. } => {
+                let sources = sources_of_payload(request.arg(2))?;
+                for name in sources.iter().flat_map(Source::library_name) {
+                    if libraries.remove(name) && !replaces {
+                        return Err(failure(&[b"Library ", name, b" already exists"]).into());
+                    }
+                }
+                for source in sources {
+                    libraries.add(self.load_library(source).await?)?;
+                }
+            }
+            _ => {}
+        }
+        registry::store_libraries(self.session, &libraries.encode()?).await?;
+        Ok(reply)
+    }
+
+    async fn load_library(&mut self, source: Source) -> Result<Library, Stop> {
+        let (name, source) = (source.library_name()?.to_vec(), Rc::new(source));
+        let loaded = source.clone();
+        let functions = self.drive(true, LOAD_STEPS_MAX, move |lua| task::load(lua, &loaded)).await?;
+        Ok(Library { name, source, functions })
+    }
+}

@@ -1,0 +1,73 @@
+//! Lua scripts and functions. A script runs once, on the core of its client, as a job of the
+//! coordinator. Only its effects are replicated.
+//!
+//! This crate is internal, and has no stable API. Start with [`job`]. Each core has its own [`Scripts`].
+//!
+//! | module | job |
+//! |---|---|
+//! | `engine` | runs Lua on a stack of its own, within limits; it knows nothing of keys |
+//! | `library` | everything that a script can reach |
+//! | `source`, `task`, `convert` | headers and digests; compiling and calling; replies |
+//! | `libraries` | the set of function libraries |
+//! | `registry` | stores scripts and libraries for all nodes, and caches them |
+//! | `job` | EVAL, FCALL, SCRIPT and FUNCTION as a program of the coordinator |
+//! | `commands` | the commands that a script calls |
+//! | `busy` | SCRIPT KILL |
+
+mod busy;
+mod commands;
+mod convert;
+mod engine;
+mod job;
+mod libraries;
+mod library;
+mod registry;
+mod source;
+mod task;
+#[cfg(test)]
+mod tests;
+
+use std::cell::RefCell;
+
+pub use busy::Busy;
+pub use job::job;
+use pinion_command::acl::{Denied, Identity, Users};
+use pinion_command::command::Databases;
+use pinion_command::protocol::resp::Protocol;
+use pinion_host::ConnId;
+
+/// What the scripts of one core share.
+pub struct Scripts {
+    engine: engine::Engine,
+    registry: registry::Registry,
+    /// The scripts that SCRIPT KILL can stop.
+    pub busy: Busy,
+    /// The commands that answer without keys need some users, but never look at them.
+    no_users: Users,
+    /// The commands that scripts were denied, each with the command's name, the key or the channel.
+    pub denials: RefCell<Vec<(ConnId, Denied, Vec<u8>)>>,
+}
+
+impl Scripts {
+    /// An engine with an empty cache of scripts.
+    pub fn new(busy: Busy) -> Self {
+        let (engine, registry, no_users, denials) = Default::default();
+        Self { engine, registry, busy, no_users, denials }
+    }
+}
+
+/// The client of a job, as it was when the job was made.
+pub struct Caller {
+    /// Its connection.
+    pub conn: ConnId,
+    /// Its user.
+    pub identity: Identity,
+    /// The protocol of its replies.
+    pub protocol: Protocol,
+    /// Its selected database, and the number of databases.
+    pub databases: Databases,
+    /// Whether the server holds more than `maxmemory`.
+    pub is_out_of_memory: bool,
+    /// Seeds random choices, so that every run of the job makes the same ones.
+    pub seed: u64,
+}

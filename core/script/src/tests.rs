@@ -1,0 +1,228 @@
+//! The sandbox and the limits of the engine. `tests/it/oracle/scripts.rs` compares its results with Redis.
+
+use pinion_command::protocol::resp::{OwnedRequest, Protocol};
+
+use super::engine::{Ask, Engine, Halt, Run, Step};
+use super::source::Source;
+use super::task::{Call, evaluate};
+
+const STEPS: u64 = 20_000_000;
+
+fn start<'a>(engine: &'a Engine, steps_max: u64, script: &str) -> Run<'a, String> {
+    let source = Source::new(script.as_bytes()).expect("it is short");
+    engine.start(1, steps_max, move |lua| {
+        let request = OwnedRequest::from_parts(b"eval0".to_vec(), &[4, 4, 5]);
+        let call = Call { request: request.as_request(), key_count: 0, protocol: Protocol::Resp2 };
+        String::from_utf8_lossy(&evaluate(lua, &source, call).unwrap_or_else(|failure| failure)).into_owned()
+    })
+}
+
+/// Runs a script whose commands all reply OK. Returns its outcome and how often it offered to pause.
+fn run(engine: &Engine, steps_max: u64, script: &str) -> (Result<String, Halt>, u64) {
+    let (mut run, mut pauses) = (start(engine, steps_max, script), 0);
+    loop {
+        match run.resume(b"+OK\r\n".to_vec()) {
+            Step::Ask(ask) => pauses += u64::from(matches!(ask, Ask::Pause)),
+            Step::Done(outcome) => return (outcome, pauses),
+        }
+    }
+}
+
+fn reply(engine: &Engine, script: &str) -> String {
+    run(engine, 10 * STEPS, script).0.unwrap_or_else(|halt| panic!("{script}: {halt:?}"))
+}
+
+/// Ways to run `body` and to go on after it fails.
+fn catchers(body: &str) -> [String; 7] {
+    [
+        "while true do pcall(f) end",
+        "while true do xpcall(f, function() while true do end end) end",
+        "while true do coroutine.resume(coroutine.create(f)) end",
+        "while true do pcall(coroutine.wrap(function() pcall(f) end)) end",
+        "while true do load(f) end",
+        "while true do pcall(string.gsub, 'a', 'a', f) end",
+        "pcall(table.sort, {1, 2}, f) return 1",
+    ]
+    .map(|catcher| format!("local function f() {body} end {catcher}"))
+}
+
+#[test]
+fn a_script_cannot_catch_a_limit() {
+    let engine = Engine::default();
+    for script in catchers("while true do end") {
+        assert_eq!(run(&engine, 100_000, &script).0, Err(Halt::Steps), "{script}");
+    }
+    for script in catchers("string.rep('x', 2^30)") {
+        assert_eq!(run(&engine, STEPS, &script).0, Err(Halt::Memory), "{script}");
+    }
+    assert_eq!(reply(&engine, "return 1"), ":1\r\n");
+}
+
+#[test]
+fn a_dropped_script_ends_and_returns_its_state() {
+    let engine = Engine::default();
+    for script in catchers("redis.pcall('ping') while true do end") {
+        let mut run = start(&engine, u64::MAX, &script);
+        while !matches!(run.resume(Vec::new()), Step::Ask(Ask::Call(..))) {}
+        drop(run);
+        assert_eq!(reply(&engine, "return redis.call('ping')"), "+OK\r\n");
+    }
+    drop(start(&engine, STEPS, "return 1"));
+}
+
+#[test]
+fn long_library_calls_pause_and_count_as_steps() {
+    let engine = Engine::default();
+    let sparse = "local t = {} for i = 30, 0, -1 do t[2^i] = 1 end t[3] = 1";
+    for script in [
+        "string.find(string.rep('a', 60), string.rep('a*', 30) .. 'b')",
+        "string.gsub(string.rep('(', 1e5), '%b()', '')",
+        "for _ in string.gmatch(string.rep('a', 1e5), '.-b') do end",
+        "local t = {} for i = 1, 1e5 do t[i] = i * 7919 % 1e5 end while true do table.sort(t) end",
+        "table.insert({}, -2^31 + 1, 1)",
+        &format!("{sparse} cjson.encode_sparse_array(false, 0) while true do cjson.encode(t) end"),
+        "local t = {} for i = 1, 9 do t[i] = t end cmsgpack.pack(t)",
+        "local t = {} t[1] = t t[2] = t return t",
+        "loadstring('return ' .. string.rep('1+', 2e6) .. '1')",
+        "local s = string.rep('x', 1e5) while true do redis.sha1hex(s) end",
+    ] {
+        let (outcome, pauses) = run(&engine, STEPS / 10, script);
+        assert_eq!(outcome, Err(Halt::Steps), "{script}");
+        assert!(pauses > STEPS / 10 / 20_000, "{script}: {pauses} pauses");
+    }
+    assert_eq!(reply(&engine, "return #string.rep('', 2^31 - 1)"), ":0\r\n");
+}
+
+#[test]
+fn instructions_on_large_strings_pause_more_often() {
+    let engine = Engine::default();
+    let script = "local a = string.rep('x', 2^24) local b = a .. 'y' for i = 1, 50 do local c = a == b end";
+    let (_, without_loop) = run(&Engine::default(), STEPS, &script.replace("50", "0"));
+    assert!(run(&engine, STEPS, script).1 >= without_loop + 10);
+}
+
+#[test]
+fn every_comparison_of_long_strings_can_pause() {
+    let body = "local a = string.rep('x', 9e6) local b = a .. 'y' for i = 1, 20 do local c = a < b end";
+    for script in [body.to_owned(), format!("coroutine.wrap(function() {body} end)()")] {
+        let (_, without_loop) = run(&Engine::default(), STEPS, &script.replace("20", "0"));
+        assert!(run(&Engine::default(), STEPS, &script).1 >= without_loop + 20, "{script}");
+    }
+}
+
+#[test]
+fn no_shared_function_keeps_an_environment() {
+    let engine = Engine::default();
+    for name in ["foreach", "foreachi"] {
+        let change = format!(
+            "pcall(setfenv, table.{name}, {{mark = 1}})
+            table.{name}({{1}}, function() for level = 2, 5 do pcall(setfenv, level, {{mark = 1}}) end end)"
+        );
+        reply(&engine, &change);
+        let look =
+            format!("return table.{name}({{1}}, function() return rawget(getfenv(2), 'mark') or 0 end)");
+        assert_eq!(reply(&engine, &look), ":0\r\n", "{name}");
+    }
+}
+
+#[test]
+fn a_reply_beyond_the_limit_halts_the_script() {
+    let script = "local s = string.rep('x', 2^24) return {s, s, s, s, s}";
+    assert_eq!(run(&Engine::default(), STEPS, script).0, Err(Halt::Reply));
+}
+
+#[test]
+fn memory_is_limited_and_garbage_is_collected_in_time() {
+    let engine = Engine::default();
+    for script in [
+        "local s = 'x' while true do s = s .. s end",
+        "local t, s = {}, string.rep('x', 5e4) while true do t[#t + 1] = #t .. s end",
+        "string.gsub(string.rep('x', 1000), '.', string.rep('y', 1e6))",
+    ] {
+        assert_eq!(run(&engine, 10 * STEPS, script).0, Err(Halt::Memory), "{script}");
+    }
+    let churn = "local s = string.rep('x', 2^22) for i = 1, 80 do local copy = i .. s end return 1";
+    assert_eq!(reply(&engine, churn), ":1\r\n");
+    assert_eq!(reply(&engine, "return collectgarbage('count') < 17000"), ":1\r\n");
+}
+
+#[test]
+fn deep_nesting_is_an_error() {
+    let engine = Engine::default();
+    let deep = "local t = {} for i = 1, 1e5 do t = {t} end";
+    for (script, error) in [
+        ("cjson.decode_max_depth(2^30) cjson.decode(string.rep('[', 1e6))", "too many nested"),
+        (&format!("{deep} cjson.encode_max_depth(2^30) cjson.encode(t)"), "excessive nesting (1001)"),
+        ("cmsgpack.unpack(string.rep('\\145', 1e6))", "nested more than 1000"),
+        (&format!("{deep} return t"), "reached lua stack limit"),
+        ("string.find(string.rep('a', 1e5), string.rep('a?', 1e5))", "pattern too complex"),
+        ("local function f() return 1 + f() end f()", "stack overflow"),
+        ("local function f() string.gsub('a', 'a', f) end f()", "C stack overflow"),
+        ("local function f() coroutine.wrap(f)() end f()", "C stack overflow"),
+        ("return assert(loadstring(string.rep('(', 1e5)))", "too many syntax levels"),
+        ("return unpack({}, 0, 2^31 - 1)", "too many results"),
+        (
+            "local function f(n) if n > 0 then string.gsub('a', 'a', function() f(n - 1) end) \
+             else cjson.decode(string.rep('{\"a\":', 2000)) end end f(190)",
+            "too many nested",
+        ),
+    ] {
+        let reply = reply(&engine, script);
+        assert!(reply.contains(error), "{script}: {}", &reply[..reply.len().min(200)]);
+    }
+}
+
+#[test]
+fn nothing_outside_the_state_is_reachable() {
+    let engine = Engine::default();
+    for name in
+        ["os", "io", "debug", "package", "require", "module", "dofile", "loadfile", "print", "newproxy"]
+    {
+        assert!(reply(&engine, &format!("return {name}")).contains("nonexistent global variable"), "{name}");
+    }
+    for load in ["loadstring(code)", "load(function() local piece = code code = nil return piece end)"] {
+        let script = format!("local code = string.dump(function() end) return select(2, {load})");
+        assert!(reply(&engine, &script).contains("precompiled chunks are not allowed"));
+    }
+}
+
+#[test]
+fn no_reachable_table_can_be_changed() {
+    let script = "
+        local seen, count = {}, 0
+        local function visit(value)
+            if type(value) == 'function' then return visit(getfenv(value)) end
+            if type(value) ~= 'table' or seen[value] or value == KEYS or value == ARGV then return end
+            seen[value], count = true, count + 1
+            assert(not pcall(function() value.new_field = 1 end))
+            assert(not pcall(rawset, value, 'new_field', 1))
+            assert(not pcall(table.insert, value, 1))
+            assert(not pcall(setmetatable, value, nil))
+            visit(getmetatable(value))
+            visit((select(2, pairs(value))))
+            for key, field in pairs(value) do
+                assert(not pcall(function() value[key] = nil end))
+                visit(field)
+            end
+        end
+        visit(_G) visit(getfenv(0)) visit(getfenv(loadstring(''))) visit(getmetatable(''))
+        return count > 20";
+    assert_eq!(reply(&Engine::default(), script), ":1\r\n");
+}
+
+#[test]
+fn a_run_leaves_nothing_to_the_next() {
+    let engine = Engine::default();
+    let script = "
+        local before = {type(redis), loadstring('return type(redis)')(), cjson.encode(1/3), type(KEYS.mark)}
+        KEYS.mark = 1
+        cjson.encode_number_precision(2)
+        redis.setresp(3)
+        local setfenv = setfenv
+        setfenv(0, {}) setfenv(1, {})
+        return before";
+    let first = reply(&engine, script);
+    assert!(first.contains("0.33333333333333"), "{first}");
+    assert_eq!(reply(&engine, script), first);
+    assert_eq!(reply(&engine, "return false"), "$-1\r\n");
+}

@@ -1,0 +1,148 @@
+//! ACL subcommands, and the log of denied requests.
+
+use pinion_cluster::cluster::owner::Owner;
+use pinion_cluster::exchange::message::Subject;
+use pinion_command::acl;
+use pinion_command::acl::{Denial, Reason, answer, encode_denials, merged, read_denials};
+use pinion_command::command::{AclAsk, CommandError, CommandId};
+use pinion_command::mesh::chore::Chore;
+use pinion_command::protocol::resp::{Encoder, Request, parse_i64};
+use pinion_host::ConnId;
+
+use super::Context;
+use crate::connection::gathering::Report as Kind;
+
+/// Entries that ACL LOG shows unless it is told.
+const LOG_SHOWN: i64 = 10;
+
+impl<O: Owner> Context<'_, O> {
+    pub fn acl(&mut self, conn: ConnId, command: CommandId, ask: AclAsk, request: Request<'_>) {
+        let done = match ask {
+            AclAsk::SetUser => self.set_user(conn, command, &request),
+            AclAsk::DelUser => self.delete_users(conn, command, &request),
+            AclAsk::Log => self.denials(conn, command, &request),
+            AclAsk::Load => {
+                self.chore(conn, command, Chore::LoadUsers);
+                Ok(())
+            }
+            AclAsk::Save => {
+                self.chore(conn, command, Chore::SaveUsers);
+                Ok(())
+            }
+            _ => self.tell_users(conn, ask, &request),
+        };
+        if let Err(error) = done {
+            self.connections.refuse(conn, &error);
+        }
+    }
+
+    fn tell_users<'a>(
+        &mut self,
+        conn: ConnId,
+        ask: AclAsk,
+        request: &Request<'a>,
+    ) -> Result<(), CommandError<'a>> {
+        let Some(connection) = self.connections.router.conns.get(conn) else { return Ok(()) };
+        let client = &connection.session.client;
+        let mut reply = std::mem::take(&mut self.state.reply);
+        reply.clear();
+        let mut encoder = Encoder::new(&mut reply, client.protocol);
+        let told = answer(
+            ask,
+            request,
+            &client.identity,
+            &self.access.users,
+            &mut self.access.passwords,
+            &mut encoder,
+        );
+        if told.is_ok() {
+            self.connections.answer_encoded(conn, &reply);
+        }
+        self.state.reply = reply;
+        told
+    }
+
+    fn set_user<'a>(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        request: &Request<'a>,
+    ) -> Result<(), CommandError<'a>> {
+        let name = request.arg(2);
+        if acl::has_blanks(name) {
+            return Err(CommandError::Text("ERR Usernames can't contain spaces or null characters"));
+        }
+        let changed = self.access.users.published().update(|users| users.with(name, request.args(3)));
+        match changed {
+            // Every core takes a turn, and disconnects the subscribers that have lost a channel.
+            Ok(()) => self.ask_cores(conn, command, Kind::Done, Subject::Look, &[]),
+            Err(error) => self.connections.answer(conn, |encoder| encoder.error(&error.text())),
+        }
+        self.refresh_users();
+        Ok(())
+    }
+
+    /// Answers when every core has seen that the users are gone, and ends their connections.
+    fn delete_users<'a>(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        request: &Request<'a>,
+    ) -> Result<(), CommandError<'a>> {
+        if request.args(2).any(|name| name == acl::DEFAULT) {
+            return Err(CommandError::Text("ERR The 'default' user cannot be removed"));
+        }
+        let mut deleted = 0;
+        let without = |users: &acl::Users| {
+            let (users, gone) = users.without(request.args(2));
+            deleted = gone;
+            Ok::<_, CommandError<'a>>(users)
+        };
+        self.access.users.published().update(without)?;
+        self.ask_cores(conn, command, Kind::Counted(deleted), Subject::Look, &[]);
+        self.refresh_users();
+        Ok(())
+    }
+
+    fn denials<'a>(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        request: &Request<'a>,
+    ) -> Result<(), CommandError<'a>> {
+        let count = match request.get(2) {
+            None => LOG_SHOWN,
+            Some(_) if request.len() > 3 => return Err(CommandError::SubcommandSyntax(*request)),
+            Some(word) if word.eq_ignore_ascii_case(b"reset") => {
+                self.ask_cores(conn, command, Kind::Done, Subject::ResetDenials, &[]);
+                return Ok(());
+            }
+            Some(count) => parse_i64(count).ok_or(CommandError::NotAnInteger)?,
+        };
+        let count = usize::try_from(count).unwrap_or(0);
+        self.ask_cores(conn, command, Kind::Denials { count }, Subject::Denials, &[]);
+        Ok(())
+    }
+
+    pub fn encode_denials(&self, count: usize, answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
+        let denials = merged(read_denials(answers), self.live.acl_log_max);
+        encode_denials(&denials[..count.min(denials.len())], self.clock.now.wall_ms, encoder);
+    }
+
+    /// Notes that a connection was refused something; `username` if it tried to act for another user than its own.
+    pub fn note_denial(&mut self, conn: ConnId, reason: Reason, object: &[u8], username: Option<&[u8]>) {
+        let counters = &mut self.connections.router.counters;
+        match reason {
+            Reason::Command => counters.denied_commands += 1,
+            Reason::Key => counters.denied_keys += 1,
+            Reason::Channel => counters.denied_channels += 1,
+            Reason::Auth => counters.denied_logins += 1,
+        }
+        let Some(connection) = self.connections.router.conns.get(conn) else { return };
+        let own = connection.session.client.identity.user();
+        let client = self.client_line(connection);
+        let denial =
+            Denial::new(reason, object, username.unwrap_or(own.name()), self.clock.now.wall_ms, client);
+        self.access.denied.note(denial, self.live.acl_log_max);
+    }
+}

@@ -1,0 +1,86 @@
+//! Connects the router to the exchange.
+
+use pinion_cluster::exchange::flight::Flights;
+use pinion_cluster::exchange::{Collector, Responder};
+use pinion_host::Outbox;
+use pinion_host::observe::metrics::Counters;
+use pinion_host::observe::stages::{Stage, Trail};
+use pinion_shard::{CoreId, Reply, ReplyError, ReplyTo};
+
+use super::{ReplyRouter, Waiter};
+
+impl Collector for ReplyRouter {
+    type Recipient = Waiter;
+
+    fn attempt(to: ReplyTo) -> Waiter {
+        Waiter::Attempt { core: to.core, flight: to.slot }
+    }
+
+    #[inline]
+    fn in_flight(&mut self) -> (&mut Flights<Waiter>, &mut Responder) {
+        (&mut self.flights, &mut self.responder)
+    }
+
+    #[inline]
+    fn counters(&mut self) -> &mut Counters {
+        &mut self.counters
+    }
+
+    #[inline]
+    fn deliver(&mut self, flight: u32, index: u32, reply: Reply<'_>) {
+        Self::deliver(self, flight, index, reply);
+    }
+
+    fn deliver_from(&mut self, link: usize, flight: u32, index: u32, reply: Reply<'_>, rest: usize) -> bool {
+        Self::deliver_from(self, link, flight, index, reply, rest)
+    }
+
+    fn take_bus_packet(&mut self, from: pinion_cluster::cluster::peers::links::BusPeer, body: &[u8]) {
+        self.note_packet(from, body);
+    }
+
+    fn is_open(&self) -> bool {
+        Self::is_open(self)
+    }
+
+    fn end_open(&mut self) {
+        Self::end_open(self);
+    }
+}
+
+impl ReplyRouter {
+    /// Sends this turn's replies to sibling cores.
+    pub fn send_replies(&mut self, outbox: &mut Outbox) {
+        self.responder.send_replies(&self.transit, outbox);
+    }
+
+    /// Takes the replies to other nodes, and converts their timestamps with `convert`. Replies until
+    /// the next call may hold `room` bytes of values.
+    pub fn take_guest_replies(
+        &mut self,
+        room: usize,
+        convert: impl Fn(&Trail) -> Trail,
+    ) -> Vec<(CoreId, Vec<u8>)> {
+        self.responder.take_guest_replies(room, convert)
+    }
+
+    /// Fails every outstanding request of a flight.
+    pub fn give_up(&mut self, flight: u32, error: ReplyError) {
+        Collector::give_up(self, flight, error);
+    }
+
+    /// Records that a flight of any core passed a stage here.
+    pub fn mark(&mut self, core: CoreId, flight: u32, stage: Stage, ticks: u64) {
+        Collector::mark(self, core, flight, stage, ticks);
+    }
+
+    /// Clears the timestamps for a new flight of another core.
+    pub fn begin_foreign(&mut self, core: CoreId, flight: u32) {
+        self.responder.begin_foreign(core, flight);
+    }
+
+    /// Records the timestamps of what the groups did between `begun` and `now`.
+    pub fn mark_answered(&mut self, begun: u64, now: u64) {
+        Collector::mark_answered(self, begun, now);
+    }
+}

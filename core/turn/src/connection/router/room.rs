@@ -1,0 +1,116 @@
+//! Decides whether a reply fits in memory, and paces the reads of connections with large replies.
+//!
+//! The size of a reply is unknown until the read has run, and a read cannot run twice: later
+//! writes of its connection may have been applied. So a pipeline can ask for more than fits. Two
+//! rules keep that rare, and make a retry succeed:
+//!
+//! - Reads of whole collections are expected to be as large as the connection's recent ones.
+//! - After a refusal, the connection's reads run one at a time for a while.
+
+use std::sync::LazyLock;
+
+use pinion_command::command::{COUNT, CommandId, TABLE};
+use pinion_host::ConnId;
+
+use super::{ReplyRouter, Waiter};
+use crate::connection::Connections;
+use crate::connection::conn::{Conns, UNSENT_BYTES_MAX};
+use crate::connection::gathering::Gatherings;
+
+/// Whether a command may return a whole collection, as HGETALL and LRANGE do.
+fn reads_collection(command: CommandId) -> bool {
+    static BY_COMMAND: LazyLock<[bool; COUNT]> = LazyLock::new(|| {
+        TABLE.each_ref().map(|spec| {
+            let is_collection = ["hash", "list", "set", "sorted-set", "geo", "stream"].contains(&spec.group);
+            is_collection && spec.has_flag("readonly") && !spec.has_flag("fast")
+                || ["dump", "sort", "sort_ro"].contains(&spec.name)
+        })
+    });
+    BY_COMMAND[command.index()]
+}
+
+/// The bytes of a connection's replies that are unsent or incomplete.
+fn bytes_of(conns: &Conns, gatherings: &Gatherings, conn: ConnId) -> usize {
+    conns.get(conn).map_or(0, |connection| connection.reply_bytes()) + gatherings.held_by(conn)
+}
+
+impl ReplyRouter {
+    /// Leases what the replies of the moment need, and gives back what they do not. Call it at the end of a turn.
+    pub fn follow_lease(&mut self) {
+        let Self { send_buffers, conns, gatherings, .. } = self;
+        let used = self.unsent_bytes + self.gathered_bytes;
+        send_buffers.follow(used, |conn| bytes_of(conns, gatherings, conn));
+        self.full = !self.send_buffers.reach(used + 1);
+    }
+
+    /// Whether `conn` may get a complete reply of `bytes`.
+    #[inline]
+    pub(super) fn admits(&mut self, conn: ConnId, bytes: usize) -> bool {
+        bytes == 0 || self.send_buffers.reach(self.unsent_bytes + bytes) || self.overdraw(conn, bytes)
+    }
+
+    /// Whether the incomplete replies of `waiter` may grow by `bytes`.
+    #[inline]
+    pub(super) fn admits_part(&mut self, waiter: Waiter, bytes: usize) -> bool {
+        self.send_buffers.reach(self.unsent_bytes + self.gathered_bytes + bytes)
+            || self.conn_of(waiter).is_some_and(|conn| self.overdraw(conn, bytes))
+    }
+
+    #[cold]
+    fn overdraw(&mut self, conn: ConnId, bytes: usize) -> bool {
+        let own_bytes = bytes_of(&self.conns, &self.gatherings, conn) + bytes;
+        let is_there = self.conns.get(conn).is_some_and(|connection| !connection.is_gone());
+        let admitted = is_there && self.send_buffers.overdraw(conn, own_bytes);
+        // Disconnecting other clients does not help a reply that is too large by itself.
+        self.pressed |= is_there && !admitted && own_bytes <= self.send_buffers.bytes_max();
+        admitted
+    }
+
+    pub(super) fn conn_of(&mut self, waiter: Waiter) -> Option<ConnId> {
+        match waiter {
+            Waiter::Conn { conn, .. } => Some(conn),
+            Waiter::Part { gathering, .. } => Some(self.gatherings.get_mut(gathering).conn),
+            Waiter::Census { .. }
+            | Waiter::Coordinator { .. }
+            | Waiter::Probe { .. }
+            | Waiter::Parked { .. }
+            | Waiter::Attempt { .. }
+            | Waiter::Discarded
+            | Waiter::Answered => None,
+        }
+    }
+
+    /// Runs the reads of a connection one at a time, because one of them did not fit in memory.
+    #[cold]
+    pub(super) fn throttle(&mut self, waiter: Waiter) {
+        if let Some(conn) = self.conn_of(waiter)
+            && let Some(connection) = self.conns.get_mut(conn)
+            && std::mem::replace(&mut connection.expected_bytes_min, UNSENT_BYTES_MAX) == 0
+        {
+            self.throttled.push(conn);
+        }
+    }
+
+    /// Remembers the size of a nested reply, if it is a whole collection.
+    pub(super) fn note_nested(&mut self, waiter: Waiter, bytes: usize) {
+        if let Waiter::Conn { conn, command, .. } = waiter
+            && reads_collection(command)
+            && let Some(connection) = self.conns.get_mut(conn)
+        {
+            connection.collection_bytes = Some(bytes.max(connection.collection_bytes.unwrap_or(0) / 2));
+        }
+    }
+}
+
+impl Connections {
+    /// Whether an operation may start now. Until a connection has read a whole collection, such a
+    /// read waits for the earlier replies.
+    pub fn may_start_operation(&mut self, conn: ConnId, command: CommandId) -> bool {
+        if !reads_collection(command) {
+            return true;
+        }
+        let Some(connection) = self.router.conns.get_mut(conn) else { return true };
+        connection.newest_bytes = connection.newest_bytes.max(connection.collection_bytes);
+        connection.collection_bytes.is_some() || connection.ring.is_empty()
+    }
+}

@@ -1,0 +1,151 @@
+//! The last phase of a turn: sends replies, applies backpressure and closes finished connections.
+
+use pinion_host::config::ClientRules;
+use pinion_host::{ConnId, Outbox};
+use pinion_wal::{Mono, planted};
+
+use super::Connections;
+use super::conn::{Connection, Phase};
+
+/// While replies are refused for want of memory, a client that seems to have taken nothing for so long is looked at, in
+/// milliseconds. If it has taken nothing since it was looked at before, it is closed. So is one that has not halved its
+/// [arrears](crate::connection::conn::Arrears) in that time.
+const UNTAKEN_MILLIS_MAX: u64 = 10_000;
+/// Within such spans of time a planted delay holds replies back, three in a row.
+const HELD_BACK_NANOS: u64 = 4_000_000;
+/// One such client at a time: the memory of one that was closed is free by then.
+pub const LOOK_MILLIS: u64 = 1_000;
+
+/// Whether [`UNTAKEN_MILLIS_MAX`] have passed since `time`.
+pub fn is_long_ago(time: Mono, now: Mono) -> bool {
+    now >= time.plus_millis(UNTAKEN_MILLIS_MAX)
+}
+
+impl Connections {
+    /// Closes the client that holds the most memory with replies that it does not take, if others have less for it.
+    pub fn disconnect_under_pressure(&mut self, outbox: &mut Outbox) {
+        self.reclaim_input_overdraft();
+        let now = self.now.mono;
+        if now < self.timeouts.cut_after {
+            return;
+        }
+        let pressure = &self.timeouts.pressure;
+        if self.router.take_pressure() {
+            pressure.tell(now);
+        } else if !(self.router.takes_from_siblings() && pressure.is_told(now)) {
+            return;
+        }
+        self.timeouts.cut_after = now.plus_millis(LOOK_MILLIS);
+        let is_idle = |conn: &Connection| conn.unsent_bytes > 0 && is_long_ago(conn.taken_at, now);
+        let is_behind = |conn: &Connection| {
+            conn.arrears.is_some_and(|arrears| is_long_ago(arrears.since, now))
+                && !planted::is("slow-reader-spared")
+        };
+        let suspects = self
+            .router
+            .conns
+            .iter()
+            .filter(|conn| conn.phase != Phase::Closing && (is_idle(conn) || is_behind(conn)));
+        let worst = suspects.max_by_key(|conn| conn.unsent_bytes).map(|conn| conn.id);
+        let Some(connection) = worst.and_then(|conn| self.router.conns.get_mut(conn)) else { return };
+        let conn = connection.id;
+        if is_idle(connection) {
+            connection.taken_at = now;
+            outbox.break_idle(conn);
+        } else {
+            self.cut_for_untaken(conn);
+        }
+    }
+
+    /// Settles every connection to which something happened. Answers whether input waits that could be parsed at once.
+    pub fn settle(&mut self, rules: &ClientRules, outbox: &mut Outbox) -> bool {
+        let listed = self.router.take_listed();
+        for &conn in &listed {
+            self.settle_one(conn, rules, outbox);
+        }
+        self.router.listed_done(listed);
+        let crowded = self.router.is_crowded();
+        let relieved = !crowded && self.intake.was_crowded && !self.intake.backlog.is_empty();
+        self.intake.was_crowded |= crowded;
+        relieved || self.has_next()
+    }
+
+    fn settle_one(&mut self, conn: ConnId, rules: &ClientRules, outbox: &mut Outbox) {
+        let crowded = self.router.is_crowded();
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        connection.listed = false;
+        if connection.phase == Phase::Closing {
+            return;
+        }
+        let untaken_bytes = connection.reply_bytes();
+        if untaken_bytes >= rules.output.of(connection.is_subscriber()).least_bytes()
+            || connection.above_soft_since.is_some()
+        {
+            self.limit_untaken(conn, rules);
+        }
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        connection.listed = false;
+        if !connection.out.is_empty() && planted::is("reply-held-back") {
+            // Its stages have ended, and it is sent within every fourth span of time only.
+            let span = self.now.mono.0 / HELD_BACK_NANOS;
+            if span % 4 < 3 {
+                outbox.wake_at(Mono((span + 3 - span % 4) * HELD_BACK_NANOS));
+                return self.router.list(conn);
+            }
+        }
+        let mut sent = false;
+        if !connection.out.is_empty() {
+            // An idle connection holds no buffer: ten thousand of them would take the memory of the others.
+            let full = std::mem::take(&mut connection.out);
+            if connection.unsent_bytes == 0 {
+                connection.taken_at = self.now.mono;
+            }
+            connection.unsent_bytes += full.len();
+            self.router.counters.output_bytes += full.len() as u64;
+            outbox.send(conn, full);
+            sent = true;
+        }
+        // All that was received before the end has been parsed, unless it waits in the backlog.
+        let over = connection.phase == Phase::Open && connection.ended && !connection.stalled;
+        if sent {
+            self.router.keep_buffer(|| outbox.buffer());
+        }
+        if over {
+            self.drain(conn);
+        }
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        connection.listed = false;
+        if connection.phase == Phase::Draining && connection.ring.is_empty() {
+            if connection.discard_until.is_some() && !connection.ended {
+                if std::mem::take(&mut connection.paused) {
+                    outbox.resume_receive(conn);
+                }
+                return;
+            }
+            connection.phase = Phase::Closing;
+            outbox.recycle(std::mem::take(&mut connection.out));
+            if connection.cut {
+                outbox.cut(conn);
+            }
+            return outbox.close(conn);
+        }
+        if connection.is_on_probation() && connection.must_pause(crowded) {
+            connection.probation_bytes = 0;
+        }
+        if connection.stalled && connection.phase == Phase::Open && connection.may_go_on(crowded) {
+            self.queue(conn);
+        }
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        let full = connection.must_pause(crowded);
+        if full && !connection.paused {
+            connection.paused = true;
+            outbox.pause_receive(conn);
+        } else if connection.paused && !connection.stalled && connection.may_resume(crowded) {
+            connection.paused = false;
+            outbox.resume_receive(conn);
+        }
+        if connection.may_be_deadlocked() {
+            self.timeouts.watch(connection, self.now.mono);
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! The subscriptions of one core's clients, and the delivery of messages to them.
+//!
+//! A command that changes subscriptions starts only when its connection is owed no reply. So no
+//! message overtakes the confirmation of its subscription, and none follows that of its end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use pinion_command::command::CommandError;
+use pinion_command::protocol::bus::Space;
+use pinion_command::protocol::resp::{Encoder, Protocol, Request};
+use pinion_host::ConnId;
+use pinion_shard::glob_matches;
+
+use super::Connections;
+use super::conn::{Connection, UNSENT_BYTES_MAX};
+
+/// What a subscription costs besides its name.
+const OVERHEAD_BYTES: usize = 256;
+
+const NO_MEMORY: CommandError<'static> = CommandError::Text(
+    "OVERLOADED The memory for subscriptions is used up: end some, or give the server more memory",
+);
+
+/// The names that one client subscribes to, by [`Space`].
+pub(crate) type Subscribed = [BTreeSet<Rc<[u8]>>; 3];
+
+/// The subscribers of each name, by [`Space`].
+#[derive(Default)]
+pub struct Subscriptions {
+    tables: [BTreeMap<Rc<[u8]>, BTreeSet<ConnId>>; 3],
+    /// The memory of all subscriptions.
+    pub bytes: usize,
+}
+
+impl Subscriptions {
+    pub fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    /// The number of subscribers of a name.
+    pub fn count(&self, space: Space, name: &[u8]) -> usize {
+        self.tables[space as usize].get(name).map_or(0, BTreeSet::len)
+    }
+
+    /// The names that have subscribers.
+    pub fn names(&self, space: Space) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.tables[space as usize].keys().map(|name| &name[..])
+    }
+
+    fn remove(&mut self, space: Space, name: &[u8], conn: ConnId) {
+        let table = &mut self.tables[space as usize];
+        let subscribers = table.get_mut(name).expect("the client subscribes to it");
+        subscribers.remove(&conn);
+        if subscribers.is_empty() {
+            table.remove(name);
+        }
+        self.bytes -= name.len() + OVERHEAD_BYTES;
+    }
+}
+
+impl Connection {
+    /// Whether it has a subscription.
+    pub(crate) const fn is_subscriber(&self) -> bool {
+        self.subscribed.is_some()
+    }
+
+    /// Whether it may send only the commands of RESP2's subscriber mode.
+    pub(crate) fn is_in_subscriber_mode(&self) -> bool {
+        self.is_subscriber() && self.protocol() == Protocol::Resp2
+    }
+
+    /// The number of its subscriptions in one namespace.
+    pub(crate) fn subscriptions(&self, space: Space) -> usize {
+        self.subscribed.as_ref().map_or(0, |subscribed| subscribed[space as usize].len())
+    }
+
+    /// Whether its user may still use all its subscriptions.
+    pub(super) fn may_keep_subscriptions(&self) -> bool {
+        let Some(subscribed) = &self.subscribed else { return true };
+        let user = self.session.client.identity.user();
+        let is_allowed = |space| {
+            subscribed[space as usize].iter().all(|name| user.allows_channel(name, space == Space::Pattern))
+        };
+        Space::ALL.into_iter().all(is_allowed)
+    }
+
+    /// Writes the confirmation of one change to its subscriptions.
+    fn confirm(&self, space: Space, verb: &str, name: Option<&[u8]>, out: &mut Vec<u8>) {
+        let unsharded = self.subscriptions(Space::Channel) + self.subscriptions(Space::Pattern);
+        let (prefix, count) = match space {
+            Space::Channel => ("", unsharded),
+            Space::Pattern => ("p", unsharded),
+            Space::Shard => ("s", self.subscriptions(space)),
+        };
+        let mut encoder = Encoder::new(out, self.protocol());
+        encoder.push(3);
+        encoder.bulk([prefix, verb].concat().as_bytes());
+        match name {
+            Some(name) => encoder.bulk(name),
+            None => encoder.null(),
+        }
+        encoder.integer(count as i64);
+    }
+}
+
+impl Connections {
+    /// Subscribes to the names of a request. All subscriptions of this core may take `bytes_max`.
+    pub fn subscribe(&mut self, conn: ConnId, space: Space, request: &Request<'_>, bytes_max: usize) {
+        let bytes: usize = request.args(1).map(|name| name.len() + OVERHEAD_BYTES).sum();
+        if self.subscriptions.bytes + bytes > bytes_max {
+            return self.refuse(conn, &NO_MEMORY);
+        }
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        let mut reply = Vec::new();
+        for name in request.args(1) {
+            let shared: Rc<[u8]> = name.into();
+            if connection.subscribed.get_or_insert_default()[space as usize].insert(shared.clone()) {
+                self.subscriptions.tables[space as usize].entry(shared).or_default().insert(conn);
+                self.subscriptions.bytes += name.len() + OVERHEAD_BYTES;
+            }
+            connection.confirm(space, "subscribe", Some(name), &mut reply);
+        }
+        self.send_confirmations(conn, &reply);
+    }
+
+    /// Ends the subscriptions to the names of a request, or all in the namespace if it has none.
+    pub fn unsubscribe(&mut self, conn: ConnId, space: Space, request: &Request<'_>) {
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        let all: Vec<Rc<[u8]>> = match &connection.subscribed {
+            Some(subscribed) if request.len() == 1 => subscribed[space as usize].iter().cloned().collect(),
+            _ => Vec::new(),
+        };
+        let mut reply = Vec::new();
+        for name in all.iter().map(|name| &name[..]).chain(request.args(1).map(|name| -> &[u8] { name })) {
+            if connection
+                .subscribed
+                .as_mut()
+                .is_some_and(|subscribed| subscribed[space as usize].remove(name))
+            {
+                self.subscriptions.remove(space, name, conn);
+            }
+            connection.confirm(space, "unsubscribe", Some(name), &mut reply);
+        }
+        if reply.is_empty() {
+            connection.confirm(space, "unsubscribe", None, &mut reply);
+        }
+        connection.subscribed.take_if(|subscribed| subscribed.iter().all(BTreeSet::is_empty));
+        self.send_confirmations(conn, &reply);
+    }
+
+    /// Sends confirmations. They are pushes, so CLIENT REPLY does not suppress them. No error may
+    /// take their place, because the subscriptions have changed.
+    fn send_confirmations(&mut self, conn: ConnId, reply: &[u8]) {
+        self.portion().take_unpacked(reply.len());
+        self.count_subscriptions();
+        self.answer(conn, |_| {});
+        self.push_or_cut(conn, reply);
+    }
+
+    /// Ends all subscriptions of a connection without confirmations.
+    pub fn end_subscriptions(&mut self, conn: ConnId) {
+        let Some(subscribed) = self.router.conns.get_mut(conn).and_then(|conn| conn.subscribed.take()) else {
+            return;
+        };
+        for (space, names) in Space::ALL.into_iter().zip(*subscribed) {
+            names.iter().for_each(|name| self.subscriptions.remove(space, name, conn));
+        }
+        self.count_subscriptions();
+    }
+
+    fn count_subscriptions(&mut self) {
+        let counters = &mut self.router.counters;
+        [counters.pubsub_channels, counters.pubsub_patterns, counters.pubsub_shard_channels] =
+            self.subscriptions.tables.each_ref().map(|table| table.len() as u64);
+        self.refresh_listeners();
+    }
+
+    /// Delivers a message to the subscribers on this core, and returns their number.
+    pub fn publish(&mut self, space: Space, channel: &[u8], message: &[u8]) -> u64 {
+        let Self { subscriptions, router, .. } = self;
+        let (mut count, mut slow) = (0, Vec::new());
+        let mut deliver = |subscribers: &BTreeSet<ConnId>, parts: &[&[u8]]| {
+            // RESP2 and RESP3 differ only in the first byte.
+            let mut encoded = Vec::with_capacity(parts.iter().map(|part| part.len() + 16).sum());
+            let mut encoder = Encoder::new(&mut encoded, Protocol::Resp2);
+            encoder.array(parts.len());
+            parts.iter().for_each(|part| encoder.bulk(part));
+            for &conn in subscribers {
+                let Some(connection) = router.conns.get(conn) else { continue };
+                encoded[0] = if connection.protocol() == Protocol::Resp2 { b'*' } else { b'>' };
+                if !router.push_unless_slow(conn, &encoded) {
+                    slow.push(conn);
+                }
+            }
+            count += subscribers.len() as u64;
+        };
+        if let Some(subscribers) = subscriptions.tables[space as usize].get(channel) {
+            let kind: &[u8] = if space == Space::Shard { b"smessage" } else { b"message" };
+            deliver(subscribers, &[kind, channel, message]);
+        }
+        if space == Space::Channel {
+            for (pattern, subscribers) in &subscriptions.tables[Space::Pattern as usize] {
+                if glob_matches(pattern, channel) {
+                    deliver(subscribers, &[b"pmessage", pattern, channel, message]);
+                }
+            }
+        }
+        slow.sort_unstable();
+        slow.dedup();
+        slow.into_iter().for_each(|conn| self.cut_for_untaken(conn));
+        count
+    }
+
+    /// Sends a push, or disconnects a client for which there is no room.
+    pub(super) fn push_or_cut(&mut self, conn: ConnId, bytes: &[u8]) {
+        if !self.router.push_unless_slow(conn, bytes) {
+            self.cut_for_untaken(conn);
+        }
+    }
+}
+
+impl super::router::ReplyRouter {
+    /// Like [`Self::push`], but a client that is far behind gets none of the second half of the reply
+    /// memory. That half stays free for the clients that read.
+    fn push_unless_slow(&mut self, conn: ConnId, bytes: &[u8]) -> bool {
+        let is_behind =
+            self.conns.get(conn).is_some_and(|connection| connection.unsent_bytes > UNSENT_BYTES_MAX);
+        (!is_behind || self.spare_bytes() >= bytes.len()) && self.push(conn, bytes)
+    }
+}

@@ -1,0 +1,324 @@
+//! The bus: delivers messages, keyspace events and invalidations to the cores of all nodes.
+//!
+//! A core sends the queries of a turn as one batch: to its siblings that have subscribers, and to
+//! each other node, where one core relays it in the same way. The results return along the same
+//! paths and are merged. Every path is first in, first out. `docs/internals/pubsub.md` states the
+//! guarantees.
+//!
+//! Subscriptions are not replicated between nodes. That would save traffic, but SUBSCRIBE would
+//! have to wait for every node, and a node that reconnects would have to catch up.
+//!
+//! | module | job |
+//! |---|---|
+//! | `queries` | turns commands into queries, and results into replies |
+//! | `batches` | sends batches and collects their results |
+//! | `changes` | routes changed keys and redirected invalidations |
+//! | `setting` | spreads `notify-keyspace-events` through the cluster |
+
+mod batches;
+mod changes;
+mod queries;
+mod setting;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use batches::Pending;
+use pinion_cluster::cluster::Cluster;
+use pinion_cluster::cluster::peers::links::{BusPeer, Links};
+use pinion_cluster::exchange::message;
+use pinion_command::mesh::publish::Seen;
+use pinion_command::protocol::bus::Packet;
+use pinion_host::Outbox;
+use pinion_host::config::{Live, Notifications};
+use pinion_host::observe::TurnClock;
+use pinion_shard::{CoreId, EventClass, Interest, NodeId, Term};
+use pinion_wal::Mono;
+use queries::Batch;
+
+use crate::connection::Connections;
+
+/// A core's subscriptions may take this fraction of its share of the memory, and its tracked keys too.
+const TABLE_PART_OF: u64 = 32;
+/// The same limit in bytes if the memory is not limited.
+const TABLE_BYTES_DEFAULT: usize = 64 << 20;
+
+/// The cores of a node that want to hear from the bus.
+#[derive(Clone, Debug, Default)]
+pub struct Audience {
+    /// Those with subscribers.
+    messages: BTreeSet<u16>,
+    /// Those with tracking clients, or that relay changes to another node.
+    changes: BTreeSet<u16>,
+}
+
+/// Where a packet came from.
+#[derive(Clone, Copy)]
+enum Source {
+    Sibling(CoreId),
+    Peer(BusPeer),
+}
+
+/// The places of some links.
+type LinkSet = BTreeSet<usize>;
+
+/// The state of the links to other nodes. Every set is a part of `up`.
+#[derive(Default)]
+struct Peers {
+    up: LinkSet,
+    /// They have missed a deadline, and are not waited for until they answer again.
+    late: LinkSet,
+    /// They were asked for their changed keys.
+    tracked: LinkSet,
+    /// They have the current version of the setting.
+    informed: LinkSet,
+}
+
+/// One core's end of the bus.
+pub struct Bus {
+    node: NodeId,
+    core: CoreId,
+    cores: u16,
+    /// The limit on this core's subscriptions, and on its tracked keys.
+    pub table_bytes_max: usize,
+    audience: Seen<Audience>,
+    /// Whether this core has entered itself for messages, and for changes.
+    listens: [bool; 2],
+    /// The queries of this turn.
+    open: Batch,
+    /// The batches whose results are incomplete, by ticket.
+    pending: BTreeMap<u64, Pending>,
+    last_ticket: u64,
+    /// The bytes of this core's own batches among them.
+    unanswered_bytes: usize,
+    /// Receivers per query in the last batch.
+    fan_out: usize,
+    peers: Peers,
+    /// The newest value of `notify-keyspace-events` that this core knows.
+    setting: Notifications,
+    /// The version of it that `peers.informed` refers to.
+    informed_version: (u64, u64),
+    /// CLIENT TRACKING ON commands that are not answered yet.
+    starting_trackers: usize,
+    /// The leader and term of each data group.
+    leaders: Vec<(Option<NodeId>, Term)>,
+    /// Whether changed keys were dropped, so that siblings must flush.
+    owes_flush: bool,
+}
+
+impl Bus {
+    pub fn new(node: NodeId, core: CoreId, cores: u16, memory_bytes: u64, audience: Seen<Audience>) -> Self {
+        let share = (memory_bytes / u64::from(cores) / TABLE_PART_OF) as usize;
+        Self {
+            node,
+            core,
+            cores,
+            table_bytes_max: if memory_bytes == 0 { TABLE_BYTES_DEFAULT } else { share },
+            audience,
+            listens: [false; 2],
+            open: Batch::default(),
+            pending: BTreeMap::new(),
+            last_ticket: 0,
+            unanswered_bytes: 0,
+            fan_out: 0,
+            peers: Peers::default(),
+            setting: Notifications::default(),
+            informed_version: (0, 0),
+            starting_trackers: 0,
+            leaders: Vec::new(),
+            owes_flush: false,
+        }
+    }
+
+    /// When the bus needs the next turn.
+    pub fn next_deadline(&self, now: Mono) -> Option<Mono> {
+        let retry = self.owes_flush.then(|| now.plus_millis(changes::RETRY_MILLIS));
+        self.first_awaiting_peers().map(|(deadline, _)| deadline).into_iter().chain(retry).min()
+    }
+}
+
+/// The bus together with the parts that it borrows.
+pub struct Context<'a> {
+    pub bus: &'a mut Bus,
+    pub connections: &'a mut Connections,
+    pub cluster: &'a mut Cluster,
+    pub live: &'a Seen<Live>,
+    pub clock: &'a TurnClock,
+}
+
+impl Context<'_> {
+    /// Tells the groups which changes to report in this turn.
+    #[inline]
+    pub fn begin_turn(&mut self) {
+        self.bus.audience.look();
+        self.follow_interest();
+    }
+
+    #[inline]
+    fn follow_interest(&mut self) {
+        let (feed, classes) = (&mut self.connections.router.feed, self.live.notifications.classes);
+        feed.classes = classes;
+        let events =
+            classes.is_on() && (self.cluster.peering.is_some() || !self.bus.audience.messages.is_empty());
+        let new_keys = events && classes.contains(EventClass::New);
+        feed.interest = Interest { events, new_keys, keys: !self.bus.audience.changes.is_empty() };
+    }
+
+    /// Enters this core in the audience, or removes it. Call it before the groups apply entries, and
+    /// before a subscription is confirmed.
+    #[inline]
+    pub fn follow_listeners(&mut self) {
+        let relays =
+            self.cluster.peering.as_ref().is_some_and(|it| it.links.tracking_guests().next().is_some());
+        let listens = [!self.connections.subscriptions.is_empty(), self.has_trackers() || relays];
+        if listens != self.bus.listens {
+            self.publish_audience(listens);
+        }
+        self.follow_interest();
+    }
+
+    #[cold]
+    fn publish_audience(&mut self, listens: [bool; 2]) {
+        let Bus { core, audience, .. } = &mut *self.bus;
+        let Ok(()) = audience.published().update(|old| {
+            let mut new = old.clone();
+            for (cores, listens) in [&mut new.messages, &mut new.changes].into_iter().zip(listens) {
+                _ = if listens { cores.insert(core.0) } else { cores.remove(&core.0) };
+            }
+            Ok::<_, std::convert::Infallible>(new)
+        });
+        audience.look();
+        self.bus.listens = listens;
+    }
+
+    fn has_trackers(&self) -> bool {
+        !self.connections.trackers.is_empty() || self.bus.starting_trackers > 0
+    }
+
+    /// Sends what this turn has produced. Call it before the turn's replies leave for other cores
+    /// and nodes: a change must arrive before the reply to its write.
+    #[inline]
+    pub fn flush(&mut self, outbox: &mut Outbox) {
+        if self.live.notifications.is_new {
+            self.stamp_setting();
+        }
+        if self.cluster.peering.is_some() {
+            self.follow_links();
+        }
+        let feed = &self.connections.router.feed;
+        if !feed.changes.is_empty() || self.bus.owes_flush {
+            self.send_changes(outbox);
+        }
+        if !self.connections.router.feed.events.is_empty() {
+            self.send_events(outbox);
+        }
+        if !self.connections.router.feed.committed.is_empty() {
+            self.run_committed(outbox);
+        }
+        if !self.bus.open.is_empty() {
+            self.send_batch(outbox);
+        }
+    }
+
+    fn follow_links(&mut self) {
+        let Some(peering) = &self.cluster.peering else { return };
+        let (peers, mut new) = (&mut self.bus.peers, LinkSet::new());
+        if !peering.links.bus_links().eq(peers.up.iter().copied()) {
+            let up: LinkSet = peering.links.bus_links().collect();
+            let lost = &peers.up - &up;
+            new = &up - &peers.up;
+            *peers = Peers {
+                late: &peers.late & &up,
+                tracked: &peers.tracked & &up,
+                informed: &peers.informed & &up,
+                up,
+            };
+            if !lost.is_empty() {
+                self.connections.invalidate_all(false);
+                self.stop_awaiting(&lost);
+            }
+        }
+        self.send_setting();
+        self.track_peers(&new);
+        self.expire_batches();
+    }
+
+    fn links(&mut self) -> Option<&mut Links> {
+        self.cluster.peering.as_mut().map(|peering| &mut peering.links)
+    }
+
+    /// Handles the packets that other nodes have just sent.
+    pub fn take_peer_packets(&mut self, outbox: &mut Outbox) {
+        for (from, packet) in std::mem::take(&mut self.connections.router.feed.packets) {
+            self.take_packet(Source::Peer(from), &packet, outbox);
+        }
+    }
+
+    /// Handles a packet of a sibling core.
+    pub fn take_sibling_packet(&mut self, from: CoreId, packet: &[u8], outbox: &mut Outbox) {
+        self.connections.router.transit.arrive(packet.len());
+        self.take_packet(Source::Sibling(from), packet, outbox);
+    }
+
+    fn take_packet(&mut self, from: Source, mut bytes: &[u8], outbox: &mut Outbox) {
+        use BusPeer::{Guest, Link};
+        use Source::{Peer, Sibling};
+        match (Packet::take(&mut bytes), from) {
+            (Some(Packet::Ask { ticket, is_foreign, queries }), Sibling(core)) => {
+                self.answer_sibling(core, ticket, is_foreign, queries, outbox);
+            }
+            (Some(Packet::Ask { ticket, queries, .. }), Peer(Guest(guest))) => {
+                self.relay(guest, ticket, queries, outbox);
+            }
+            (Some(Packet::Answer { ticket, results }), Sibling(_)) => self.take_answer(None, ticket, results),
+            (Some(Packet::Answer { ticket, results }), Peer(Link(place))) => {
+                self.take_answer(Some(place), ticket, results);
+            }
+            (Some(Packet::Changes { changes, .. }), Sibling(_)) => self.take_sibling_changes(changes),
+            (Some(Packet::Changes { changes, .. }), Peer(Link(_))) => self.connections.invalidate(changes),
+            (Some(Packet::Track { is_on, flush }), Peer(Guest(guest))) => self.track_for(guest, is_on, flush),
+            (Some(Packet::Setting { classes, time_ms, node }), Peer(Guest(_))) => {
+                self.adopt_setting(classes, (time_ms, node));
+            }
+            (Some(Packet::Redirect { from, to, keys }), Sibling(_)) => {
+                self.take_redirect(from, to, keys, outbox)
+            }
+            (Some(Packet::Gone { from, to }), Sibling(_)) => self.connections.break_redirect(from, to),
+            (_, Peer(Guest(guest))) => self.links().into_iter().for_each(|links| links.turn_out(guest)),
+            (_, Peer(Link(place))) => self.links().into_iter().for_each(|links| links.give_up(place)),
+            (_, Sibling(core)) => panic!("core {core} sent a malformed packet on the bus"),
+        }
+    }
+
+    /// Whether the memory for messages between cores has room for `bytes` more.
+    fn has_transit_room(&self, bytes: usize) -> bool {
+        self.connections.router.transit.has_room(0, bytes)
+    }
+
+    fn send_to_sibling(&mut self, core: CoreId, packet: Packet<'_>, outbox: &mut Outbox) {
+        let mut message = outbox.buffer();
+        message::begin_bus(&mut message);
+        let header_bytes = message.len();
+        packet.put(&mut message);
+        self.connections.router.transit.depart(message.len() - header_bytes);
+        outbox.message(core, message);
+    }
+
+    fn send_to_guest(&mut self, guest: CoreId, packet: Packet<'_>) {
+        self.links().into_iter().for_each(|links| links.reply_bus(guest, &encoded(packet)));
+    }
+
+    /// Sends a packet that is small and rare, so that it needs no room.
+    fn send_control(&mut self, to: &LinkSet, packet: Packet<'_>) {
+        for &place in to {
+            self.links()
+                .into_iter()
+                .for_each(|links| _ = links.send_bus(place, usize::MAX, &encoded(packet)));
+        }
+    }
+}
+
+fn encoded(packet: Packet<'_>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    packet.put(&mut bytes);
+    bytes
+}

@@ -1,0 +1,276 @@
+//! Sends batches of queries to other cores and nodes, and collects their results.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pinion_command::protocol::bus::{Item, Items, Packet};
+use pinion_host::Outbox;
+use pinion_shard::{CoreId, glob_matches};
+use pinion_wal::Mono;
+
+use super::queries::Waiter;
+use super::{Bus, Context, LinkSet, encoded};
+
+/// A reply waits this long for another node.
+const PEER_MILLIS_MAX: u64 = 500;
+/// The bytes of names in the results of one batch.
+const NAME_BYTES_MAX: usize = 16 << 20;
+/// What a name costs besides its bytes.
+const NAME_OVERHEAD_BYTES: usize = 48;
+
+/// The merged results of a batch, by the number of the query.
+#[derive(Default)]
+pub(super) struct Results {
+    counts: BTreeMap<u32, u64>,
+    names: BTreeMap<u32, BTreeSet<Vec<u8>>>,
+    name_bytes: usize,
+}
+
+impl Results {
+    pub fn count(&self, query: u32) -> u64 {
+        self.counts.get(&query).copied().unwrap_or(0)
+    }
+
+    pub fn names(&self, query: u32) -> Option<&BTreeSet<Vec<u8>>> {
+        self.names.get(&query)
+    }
+
+    fn add(&mut self, query: u32, count: u64) {
+        if count > 0 {
+            let sum = self.counts.entry(query).or_default();
+            *sum = sum.saturating_add(count);
+        }
+    }
+
+    fn add_name(&mut self, query: u32, name: &[u8]) {
+        if self.name_bytes > NAME_BYTES_MAX {
+            self.add(query, 1);
+        } else if self.names.entry(query).or_default().insert(name.to_vec()) {
+            self.name_bytes += name.len() + NAME_OVERHEAD_BYTES;
+        }
+    }
+
+    fn merge(&mut self, results: Items<'_>) {
+        for result in results.iter() {
+            match result {
+                Item::Counted { query, count } => self.add(query, count),
+                Item::Named { query, name } => self.add_name(query, name),
+                _ => {}
+            }
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.counts.iter().for_each(|(&query, &count)| Item::Counted { query, count }.put(&mut out));
+        for (&query, names) in &self.names {
+            names.iter().for_each(|name| Item::Named { query, name }.put(&mut out));
+        }
+        out
+    }
+}
+
+/// Who waits for the results of a batch.
+enum Origin {
+    Clients {
+        waiters: Vec<Waiter>,
+        bytes: usize,
+        queries: u32,
+    },
+    /// A core of another node, and its ticket.
+    Guest(CoreId, u64),
+}
+
+/// A batch whose results are incomplete.
+pub(super) struct Pending {
+    origin: Origin,
+    results: Results,
+    /// The siblings that have not answered.
+    siblings: usize,
+    /// The links that have not answered.
+    peers: LinkSet,
+    deadline: Mono,
+}
+
+impl Bus {
+    /// The deadline and the missing links of the oldest batch that waits for another node.
+    pub(super) fn first_awaiting_peers(&self) -> Option<(Mono, &LinkSet)> {
+        self.pending
+            .values()
+            .find(|pending| !pending.peers.is_empty())
+            .map(|pending| (pending.deadline, &pending.peers))
+    }
+
+    const fn next_ticket(&mut self) -> u64 {
+        self.last_ticket += 1;
+        self.last_ticket
+    }
+}
+
+impl Context<'_> {
+    /// Runs queries on this core.
+    fn evaluate(&mut self, queries: Items<'_>, is_foreign: bool) -> Results {
+        let mut results = Results::default();
+        // A cluster client asks every node, and adds the replies itself.
+        let is_counted = !(is_foreign && self.cluster.is_advertised());
+        for (query, item) in (0..).zip(queries.iter()) {
+            match item {
+                Item::Publish { space, channel, message } => {
+                    results.add(query, self.connections.publish(space, channel, message));
+                }
+                Item::Count { space, channel } if is_counted => {
+                    results.add(query, self.connections.subscriptions.count(space, channel) as u64);
+                }
+                Item::List { space, pattern } if is_counted => {
+                    let names = self.connections.subscriptions.names(space);
+                    let names = names.filter(|name| pattern == b"*" || glob_matches(pattern, name));
+                    names.for_each(|name| results.add_name(query, name));
+                }
+                Item::Find { client } if !is_foreign => {
+                    results.add(query, self.connections.find_client(client).is_some().into());
+                }
+                _ => {}
+            }
+        }
+        results
+    }
+
+    /// Sends a batch to the siblings with subscribers, or to all. Returns to how many it went.
+    fn ask_siblings(&mut self, ask: Packet<'_>, bytes: usize, asks_all: bool, outbox: &mut Outbox) -> usize {
+        let (audience, own) = (self.bus.audience.snapshot().clone(), self.bus.core.0);
+        let mut asked = 0;
+        for core in
+            (0..self.bus.cores).filter(|core| *core != own && (asks_all || audience.messages.contains(core)))
+        {
+            if self.has_transit_room(bytes) {
+                self.send_to_sibling(CoreId(core), ask, outbox);
+                asked += 1;
+            } else {
+                self.connections.router.counters.pubsub_drops += 1;
+            }
+        }
+        asked
+    }
+
+    /// Sends a batch on the links whose queue is at most `quarters` full. Returns those links.
+    fn ask_peers(&mut self, ticket: u64, queries: Items<'_>, quarters: usize) -> LinkSet {
+        let Some(peering) = self.cluster.peering.as_mut().filter(|_| !self.bus.peers.up.is_empty()) else {
+            return LinkSet::new();
+        };
+        let packet = encoded(Packet::Ask { ticket, is_foreign: true, queries });
+        let bytes_max = peering.links.queue_bytes_max() / 4 * quarters;
+        let mut asked = LinkSet::new();
+        for &place in &self.bus.peers.up {
+            if peering.links.send_bus(place, bytes_max, &packet) {
+                asked.insert(place);
+            } else {
+                self.connections.router.counters.pubsub_drops += 1;
+            }
+        }
+        asked
+    }
+
+    /// Sends the keyspace events of this turn. They need no answer.
+    pub(super) fn send_events(&mut self, outbox: &mut Outbox) {
+        let events = std::mem::take(&mut self.connections.router.feed.events);
+        let queries = Items(&events);
+        self.ask_siblings(Packet::Ask { ticket: 0, is_foreign: false, queries }, events.len(), false, outbox);
+        self.ask_peers(0, queries, 2);
+        self.evaluate(queries, false);
+    }
+
+    /// Sends the queries of this core's clients.
+    pub(super) fn send_batch(&mut self, outbox: &mut Outbox) {
+        let (batch, ticket) = (std::mem::take(&mut self.bus.open), self.bus.next_ticket());
+        let (queries, bytes) = (Items(&batch.queries), batch.queries.len());
+        let ask = Packet::Ask { ticket, is_foreign: false, queries };
+        let siblings = self.ask_siblings(ask, bytes, batch.needs_all_cores, outbox);
+        let mut peers = if batch.needs_peers { self.ask_peers(ticket, queries, 3) } else { LinkSet::new() };
+        peers.retain(|place| !self.bus.peers.late.contains(place));
+        self.bus.unanswered_bytes += bytes;
+        let origin = Origin::Clients { waiters: batch.waiters, bytes, queries: batch.count };
+        let results = self.evaluate(queries, false);
+        let deadline = self.clock.now.mono.plus_millis(PEER_MILLIS_MAX);
+        self.await_results(ticket, Pending { origin, results, siblings, peers, deadline });
+    }
+
+    /// Passes the batch of another node to the cores of this one.
+    pub(super) fn relay(&mut self, guest: CoreId, its_ticket: u64, queries: Items<'_>, outbox: &mut Outbox) {
+        let ticket = if its_ticket == 0 { 0 } else { self.bus.next_ticket() };
+        let ask = Packet::Ask { ticket, is_foreign: true, queries };
+        let siblings = self.ask_siblings(ask, queries.0.len(), false, outbox);
+        let results = self.evaluate(queries, true);
+        if ticket != 0 {
+            let (origin, deadline) = (Origin::Guest(guest, its_ticket), self.clock.now.mono);
+            self.await_results(
+                ticket,
+                Pending { origin, results, siblings, peers: LinkSet::new(), deadline },
+            );
+        }
+    }
+
+    pub(super) fn answer_sibling(
+        &mut self,
+        core: CoreId,
+        ticket: u64,
+        is_foreign: bool,
+        queries: Items<'_>,
+        outbox: &mut Outbox,
+    ) {
+        let results = self.evaluate(queries, is_foreign);
+        if ticket != 0 {
+            self.send_to_sibling(core, Packet::Answer { ticket, results: Items(&results.encode()) }, outbox);
+        }
+    }
+
+    /// Takes the answer that came on a link, or from a sibling.
+    pub(super) fn take_answer(&mut self, link: Option<usize>, ticket: u64, results: Items<'_>) {
+        if let Some(place) = link {
+            self.bus.peers.late.remove(&place);
+        }
+        let Some(mut pending) = self.bus.pending.remove(&ticket) else { return };
+        if link.is_none_or(|place| pending.peers.remove(&place)) {
+            pending.siblings -= usize::from(link.is_none());
+            pending.results.merge(results);
+        }
+        self.await_results(ticket, pending);
+    }
+
+    /// Stops waiting for the links that have missed a deadline.
+    pub(super) fn expire_batches(&mut self) {
+        while let Some((deadline, links)) = self.bus.first_awaiting_peers()
+            && deadline <= self.clock.now.mono
+        {
+            let links = links.clone();
+            self.bus.peers.late.extend(&links);
+            self.stop_awaiting(&links);
+        }
+    }
+
+    /// Completes batches without the answers of some links.
+    pub(super) fn stop_awaiting(&mut self, links: &LinkSet) {
+        for (ticket, mut pending) in std::mem::take(&mut self.bus.pending) {
+            pending.peers.retain(|place| !links.contains(place));
+            self.await_results(ticket, pending);
+        }
+    }
+
+    /// Keeps a batch that lacks answers, and completes any other.
+    fn await_results(&mut self, ticket: u64, pending: Pending) {
+        if pending.siblings > 0 || !pending.peers.is_empty() {
+            self.bus.pending.insert(ticket, pending);
+            return;
+        }
+        let Pending { origin, results, .. } = pending;
+        match origin {
+            Origin::Guest(guest, ticket) => {
+                self.send_to_guest(guest, Packet::Answer { ticket, results: Items(&results.encode()) });
+            }
+            Origin::Clients { waiters, bytes, queries } => {
+                let receivers = results.counts.values().fold(0u64, |sum, count| sum.saturating_add(*count));
+                self.bus.fan_out = (receivers / u64::from(queries.max(1))) as usize;
+                self.bus.unanswered_bytes -= bytes;
+                self.reply(waiters, &results);
+            }
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! A whole simulated node: real cores over real groups, logs and trees, on one simulated disk.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use pinion_cluster::cluster::Advertising;
+use pinion_cluster::cluster::peers::Neighbours;
+use pinion_command::acl::Users;
+use pinion_command::mesh::publish::Published;
+use pinion_command::protocol::card::{Card, PROTOCOL_OF_BUS};
+use pinion_command::protocol::endpoint::{Endpoint, HostName};
+use pinion_host::config::{DebugAccess, Live};
+use pinion_lsm::{Cache, Engine};
+use pinion_shard::clock::Word;
+use pinion_shard::layout::{self, Founding, LayoutError, Wanted};
+use pinion_shard::limits::PEERS_MAX;
+use pinion_shard::members::{Level, Register};
+use pinion_shard::placement::VoterSet;
+use pinion_shard::rehome::{RehomeError, rehome};
+use pinion_shard::{ClusterId, CoreId, Digest, GroupId, Groups, Layout, NodeId, OpenError, Setup};
+use pinion_wal::Ticks;
+use pinion_wal::crypto::{KeyRing, Keys};
+use pinion_wal::disk::sim::{Pattern, SimDisk};
+use pinion_wal::disk::{Disk, SyncTimes, run_until};
+use pinion_wal::task::Tasks;
+
+use super::{SimHost, SimTicks, World};
+use crate::turn::{Core, Settings};
+
+/// How a simulated node is started.
+#[derive(Clone, Debug)]
+pub struct NodeOptions {
+    /// Cores.
+    pub cores: u16,
+    /// Data groups; what a first start decides holds for ever.
+    pub groups: u32,
+    /// Voters of each of them; `None`: one on every member.
+    pub replication_factor: Option<u8>,
+    /// On which founders they begin, if that is said.
+    pub placement: Vec<VoterSet>,
+    /// Seeds everything random.
+    pub seed: u64,
+    /// The world around the cores.
+    pub world: World,
+    /// The groups of each core.
+    pub shard: pinion_shard::Options,
+    /// The rows of each core.
+    pub rows: pinion_lsm::Options,
+    /// Bytes of the block cache of each core.
+    pub cache_bytes: usize,
+    /// What clients must give, if anything.
+    pub password: Option<Vec<u8>>,
+    /// Who may use DEBUG.
+    pub debug: DebugAccess,
+    /// What cluster clients are told; `None`: that this is no cluster.
+    pub cluster: Option<Advertising>,
+    /// Its place, from 0 on, and how many nodes were founded together.
+    pub member: (usize, usize),
+    /// How many nodes had its place before.
+    pub predecessors: u64,
+    /// The level that it says its program has.
+    pub level: Level,
+    /// The places of the nodes that its configuration names.
+    pub listed: Vec<usize>,
+    /// Whether its configuration gives the nodes by host name.
+    pub uses_names: bool,
+    /// Its `request-timeout`, in milliseconds.
+    pub request_timeout_ms: u64,
+    /// Its setting `reads`.
+    pub reads: pinion_command::command::ReadMode,
+    /// Its key file, if it has one.
+    pub key_ring: Option<KeyRing>,
+}
+
+impl NodeOptions {
+    /// Small segments, memtables and caches, so that little work reaches every corner.
+    #[must_use]
+    pub fn small(cores: u16, groups: u32, seed: u64) -> Self {
+        Self {
+            cores,
+            groups,
+            seed,
+            world: World::default(),
+            shard: pinion_shard::Options {
+                wal: pinion_wal::Options::tiny(),
+                ..pinion_shard::Options::default()
+            },
+            rows: pinion_lsm::Options {
+                memtable_bytes_seal: 8 << 10,
+                block_bytes: 512,
+                partition_blocks: 2,
+                table_bytes: 4 << 10,
+                lent_bytes_min: 0,
+                ..pinion_lsm::Options::default()
+            },
+            cache_bytes: 1 << 20,
+            replication_factor: None,
+            placement: Vec::new(),
+            password: None,
+            debug: DebugAccess::No,
+            cluster: None,
+            member: (0, 1),
+            predecessors: 0,
+            level: Level::OWN,
+            listed: Vec::new(),
+            uses_names: false,
+            request_timeout_ms: 5_000,
+            reads: pinion_command::command::ReadMode::Leader,
+            key_ring: None,
+        }
+    }
+
+    /// Who the node is.
+    #[must_use]
+    pub fn id(&self) -> NodeId {
+        // Places are numbered in blocks, which keeps the ids of a small cluster short.
+        let (place, block) = (self.member.0 as u64, 2 * PEERS_MAX as u64);
+        NodeId(((place / block) << 24) + place % block + 1 + self.predecessors * block)
+    }
+}
+
+/// Why a node did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The disk completes nothing any more.
+    #[error("the disk has stopped")]
+    Stalled,
+    /// The layout cannot be used.
+    #[error("{0}")]
+    Layout(#[from] LayoutError),
+    /// The groups cannot be moved to this number of cores.
+    #[error("{0}")]
+    Rehome(#[from] RehomeError),
+    /// The groups of a core cannot be opened.
+    #[error("{0}")]
+    Open(#[from] OpenError),
+}
+
+/// A simulated node with its clients.
+pub type Node = SimHost<Core<Groups>>;
+
+impl Node {
+    /// Opens the directory on a disk: founds it when it is new, moves groups when the number of cores has changed, and
+    /// opens the groups of every core.
+    ///
+    /// # Errors
+    /// The disk, and why not.
+    pub fn start(mut sim: SimDisk, options: &NodeOptions) -> Result<Self, Box<(SimDisk, StartError)>> {
+        match open(&mut sim, options) {
+            Ok((disk, ticks, cores)) => {
+                let started = Some((disk, sim));
+                Ok(Self::new(options.seed, options.world, cores, ticks, started))
+            }
+            Err(error) => Err(Box::new((sim, error))),
+        }
+    }
+
+    /// Crashes: of what was not synced, `pattern` is left. Answers the disk, for the next start.
+    #[must_use]
+    pub fn crash_with(self, pattern: Pattern) -> SimDisk {
+        let mut disk = self.crash().expect("a node has a disk");
+        disk.crash(pattern);
+        disk
+    }
+
+    /// Whether every group serves, or refuses for good.
+    #[must_use]
+    pub fn serves(&self) -> bool {
+        self.machines().all(|core| core.owner().is_ready())
+    }
+
+    /// The digests of all groups, by id.
+    #[must_use]
+    pub fn digests(&self) -> Vec<(GroupId, Digest)> {
+        let mut digests: Vec<(GroupId, Digest)> = self
+            .machines()
+            .flat_map(|core| {
+                let groups = core.owner();
+                groups.ids().filter_map(|id| Some((id, groups.machine(id)?.digest()?)))
+            })
+            .collect();
+        digests.sort_by_key(|(id, _)| *id);
+        digests
+    }
+
+    /// Executes the invariants of every core and every group.
+    ///
+    /// # Panics
+    /// When one is broken.
+    pub fn check(&self) {
+        for core in self.machines() {
+            core.check();
+            core.owner().check();
+        }
+    }
+}
+
+/// The settings that CONFIG SET can change on a simulated node, with their defaults.
+const LIVE_SETTINGS: [(&str, &str); 3] =
+    [("notify-keyspace-events", ""), ("timeout", "0"), ("tracking-table-max-keys", "1000000")];
+
+type Opened = (Disk, SimTicks, Vec<Core<Groups>>);
+
+fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> {
+    let keys = options.key_ring.clone().map(|ring| Keys::simulated(ring, options.seed)).unwrap_or_default();
+    let (disk, ticks, word) = (Disk::new().with_keys(keys.clone()), SimTicks::new(), Arc::new(Word::new()));
+    let layout =
+        run_until(&disk, sim, None, layout_for(&disk, options)).map_err(|_| StartError::Stalled)??;
+    let mut settings = Settings::new(CoreId(0), options.cores, layout.node);
+    settings.run_id = format!("{:040x}", options.seed);
+    settings.cluster = options.cluster.clone();
+    settings.users = Published::new(Users::new(options.password.as_deref()));
+    settings.debug = options.debug;
+    settings.keys = keys;
+    let timeout = ("request-timeout".to_owned(), options.request_timeout_ms.to_string());
+    let shown = LIVE_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let spreads_leaderships = options.shard.spreads_leaderships;
+    settings.live = Published::new(Live {
+        spreads_leaderships,
+        request_timeout_ms: options.request_timeout_ms,
+        reads: options.reads,
+        disk_bytes_per_second: options.rows.disk_bytes_per_second,
+        shown: shown.into_iter().chain([timeout, ("reads".to_owned(), options.reads.to_string())]).collect(),
+        ..Live::default()
+    });
+    settings.neighbours = (!options.listed.is_empty()).then(|| {
+        let nodes: Vec<SocketAddr> = options.listed.iter().copied().map(address_of).collect();
+        let mut card = Card::of(&layout, nodes, address_of(options.member.0));
+        if options.uses_names {
+            card.nodes.clear();
+            card.named_nodes =
+                options.listed.iter().map(|&node| Endpoint::Name(name_of(node), PORT)).collect();
+            card.host_name = Some(name_of(options.member.0));
+        }
+        let client_host = settings.cluster.as_ref().and_then(|it| it.announced);
+        let card = Card { client_host, client_port: 6_379, level: options.level.0, ..card };
+        // The program with level 0 has no bus.
+        let protocol = if options.level == Level(0) { PROTOCOL_OF_BUS - 1 } else { card.protocol };
+        let card = Card { protocol, ..card };
+        let neighbours = Neighbours::new(card).announcing(settings.cluster.as_ref().map(|it| &it.announce));
+        // Values are shorter here, and shall travel in parts all the same.
+        Neighbours { ahead_bytes_max: 16 << 10, ..neighbours }
+    });
+    let register = Arc::new(Register::new(layout.first_members()));
+    let mut cores = Vec::new();
+    for core in (0..options.cores).map(CoreId) {
+        let shared: Rc<dyn Ticks> = Rc::new(ticks.clone());
+        let mut tasks = Tasks::new(shared.clone());
+        let spawner = tasks.spawner();
+        let times = Rc::new(SyncTimes::new(shared.clone()));
+        let own = disk.timed(&times);
+        let cache = Cache::new(options.cache_bytes);
+        let setup = Setup {
+            core,
+            layout: layout.clone(),
+            disk: own.clone(),
+            spawner: spawner.clone(),
+            engine: Engine::new(own, spawner, cache, options.rows.clone()),
+            word: word.clone(),
+            register: register.clone(),
+            seed: options.seed ^ u64::from(core.0) << 32,
+            options: options.shard.clone(),
+        };
+        let now = pinion_shard::Now { mono: sim.clock(), wall_ms: options.world.wall_at(sim.clock()) };
+        let opening = Groups::open(setup, now);
+        let groups = run_until(&disk, sim, Some(&mut tasks), opening).map_err(|_| StartError::Stalled)??;
+        let settings = Settings { core, ..settings.clone() };
+        cores.push(Core::over(Rc::new(settings), groups, tasks, shared).timing_syncs(times));
+    }
+    Ok((disk, ticks, cores))
+}
+
+/// Where the first core of a simulated node listens to the others.
+pub(super) fn address_of(node: usize) -> SocketAddr {
+    let [high, low] = u16::try_from(node + 1).expect("the nodes of a cluster are limited").to_be_bytes();
+    SocketAddr::from((Ipv4Addr::new(10, 0, high, low), PORT))
+}
+
+/// That port of the others.
+pub(super) const PORT: u16 = 7_400;
+
+/// The host name of the node in a place.
+pub(super) fn name_of(node: usize) -> HostName {
+    format!("node{node}").parse().expect("it is a name")
+}
+
+/// What a node is founded with.
+pub(super) fn wanted_of(options: &NodeOptions) -> Wanted {
+    let founders = (0..options.member.1 as u64).map(|node| NodeId(node + 1)).collect();
+    let founding = Founding {
+        cluster: ClusterId(1),
+        node: options.id(),
+        founders,
+        replication_factor: options.replication_factor,
+        placement: options.placement.clone(),
+    };
+    Wanted { cores: options.cores, groups: Some(options.groups), founding }
+}
+
+async fn layout_for(disk: &Disk, options: &NodeOptions) -> Result<Layout, StartError> {
+    let stored = layout::open(disk, &wanted_of(options)).await?;
+    Ok(rehome(disk, stored, options.cores, &options.shard.wal).await?)
+}

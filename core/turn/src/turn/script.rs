@@ -1,0 +1,69 @@
+//! Dispatches the commands on scripts and functions.
+
+use pinion_cluster::cluster::owner::Owner;
+use pinion_cluster::coordinator::Job;
+use pinion_command::command::transaction::{ReplyPlan, Step};
+use pinion_command::command::{CommandId, ScriptAsk, Span};
+use pinion_command::protocol::resp::Request;
+use pinion_host::ConnId;
+use pinion_script::{self as script, Caller};
+use pinion_shard::Key;
+use pinion_shard::operation::OperationBuf;
+
+use super::Core;
+use crate::connection::Flow;
+
+impl<O: Owner> Core<O> {
+    #[inline(never)]
+    pub(super) fn script(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        ask: ScriptAsk,
+        request: Request<'_>,
+    ) -> Flow {
+        match ask {
+            ScriptAsk::Kill { functions } => {
+                self.connections.answer(conn, |encoder| self.scripts.busy.kill(functions, encoder));
+                return Flow::Next;
+            }
+            _ if self.must_delay_job(conn) => return Flow::Wait,
+            ScriptAsk::Run { key_count, .. }
+                if self.redirect_span(conn, Span::of_keys(request.args(3).take(key_count).map(Key::new))) =>
+            {
+                return Flow::Next;
+            }
+            _ => {}
+        }
+        let step = Step::script(ask, &request, self.databases(conn).selected);
+        let job = self.script_job(conn, None, vec![step]);
+        self.submit_block(conn, command, job, ReplyPlan::of_script());
+        Flow::Next
+    }
+
+    /// The job of steps that include a script.
+    pub(super) fn script_job(
+        &mut self,
+        conn: ConnId,
+        watches: Option<OperationBuf>,
+        steps: Vec<Step>,
+    ) -> Job {
+        let connection = self.connections.router.conns.get(conn).expect("a command comes from a connection");
+        let caller = Caller {
+            conn,
+            identity: connection.session.client.identity.clone(),
+            protocol: connection.protocol(),
+            databases: self.databases(conn),
+            is_out_of_memory: self.account.out_of_memory,
+            seed: self.random.u64(..),
+        };
+        script::job(&self.scripts, &self.coordinator.link, caller, watches, steps)
+    }
+
+    /// Adds the commands that scripts were denied to the ACL log.
+    pub(super) fn note_script_denials(&mut self) {
+        for (conn, denied, object) in self.scripts.denials.take() {
+            self.admin().note_denial(conn, denied.into(), &object, None);
+        }
+    }
+}
