@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use pinion_wal::collect::CollectTree as _;
+
 use crate::blob::BlobFile;
 use crate::compact::{Span, stack};
 use crate::format::FileNumber;
@@ -55,8 +57,12 @@ impl Version {
         for (level, table) in tables {
             levels[level].push(table);
         }
-        levels[0].sort_by(|a, b| (b.info.file, &a.info.min).cmp(&(a.info.file, &b.info.min)));
-        levels[1..].iter_mut().for_each(|level| level.sort_by(|a, b| a.info.min.cmp(&b.info.min)));
+        tiny_sort::stable::sort_by(&mut levels[0], |a, b| {
+            (b.info.file, &a.info.min).cmp(&(a.info.file, &b.info.min))
+        });
+        levels[1..]
+            .iter_mut()
+            .for_each(|level| tiny_sort::stable::sort_by(level, |a, b| a.info.min.cmp(&b.info.min)));
         let mut runs = stack(levels[0].iter().rev().cloned());
         runs.reverse();
         let level0_runs = runs.len();
@@ -102,7 +108,7 @@ impl Version {
 
     /// One table of each file.
     pub fn by_file(&self) -> BTreeMap<FileNumber, &Rc<Table>> {
-        self.tables().map(|(_, table)| (table.info.file, table)).collect()
+        self.tables().map(|(_, table)| (table.info.file, table)).collect_tree()
     }
 
     pub fn tables(&self) -> impl Iterator<Item = (usize, &Rc<Table>)> {
@@ -113,7 +119,7 @@ impl Version {
     /// The blob files that the tables refer to.
     pub fn blob_files(&self) -> BTreeMap<FileNumber, Rc<BlobFile>> {
         let files = self.tables().flat_map(|(_, table)| &table.blobs);
-        files.map(|file| (file.info.number, file.clone())).collect()
+        files.map(|file| (file.info.number, file.clone())).collect_tree()
     }
 
     /// The tables that may hold versions of `key` at or before `at`, newest first.

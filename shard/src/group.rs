@@ -30,8 +30,16 @@ mod waiting;
 
 use std::collections::VecDeque;
 
+use gate::Gate;
+pub use led::Led;
+pub(crate) use machine::{Late, Machine};
+use outsiders::Outsiders;
 use pinion_lsm::FlushState;
 use pinion_wal::{GroupId, LogIndex, Mono, Position, Term};
+pub use state::Standing;
+pub(crate) use state::{Event, ReplicaState, Rows};
+pub use waiting::After;
+use waiting::{BatchNumber, Place, Wait, WaitingReads};
 
 use crate::clock::{Fetched, Word};
 use crate::consensus::lease::Lease;
@@ -43,15 +51,6 @@ use crate::{
     BatchBuf, FIRST_DATA_GROUP, Header, Origin, Prepared, Read, ReplicaId, Replies, Reply, ReplyError,
     ReplyTo, Timestamp, batches, planted,
 };
-
-use gate::Gate;
-pub use led::Led;
-pub(crate) use machine::{Late, Machine};
-use outsiders::Outsiders;
-pub use state::Standing;
-pub(crate) use state::{Event, ReplicaState, Rows};
-pub use waiting::After;
-use waiting::{BatchNumber, Place, Wait, WaitingReads};
 
 /// A batch that waits to be proposed.
 struct Pending {
@@ -314,7 +313,7 @@ impl Group {
 
     /// Notices that leadership was won or lost: call it whenever Raft was told something, before anything else. Who waits for what
     /// was proposed, and may be replaced now, hears that its outcome is not known.
-    pub fn notice_leadership(&mut self, out: &mut impl Replies) {
+    pub fn notice_leadership(&mut self, out: &mut dyn Replies) {
         let leads = self.node.is_leader().then(|| self.node.term());
         if leads == self.led_term {
             return;
@@ -343,7 +342,7 @@ impl Group {
     }
 
     /// A leader of another term decides about what is not committed.
-    fn give_up_proposed(&mut self, out: &mut impl Replies) {
+    fn give_up_proposed(&mut self, out: &mut dyn Replies) {
         let submitted = self.machine.apply.last_submitted();
         while let Some(proposed) = self.proposed.pop_back_if(|proposed| proposed.index > submitted) {
             self.proposed_bytes -= proposed.bytes;
@@ -424,7 +423,7 @@ impl Group {
     }
 
     /// Takes a batch. It is proposed in [`Group::propose`], once the gate has let it pass.
-    pub fn submit(&mut self, batch: BatchBuf, since: Mono, out: &mut impl Replies) {
+    pub fn submit(&mut self, batch: BatchBuf, since: Mono, out: &mut dyn Replies) {
         match (batch.is_record(), self.gate.is_open) {
             (true, _) => self.submit_record(batch, since, out),
             (false, true) => self.enqueue(batch, since),
@@ -456,7 +455,7 @@ impl Group {
         after: After,
         moment: &Moment<'_>,
         time_ms: u64,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         let is_message =
             matches!(read.read(), Read::Operation { operation } if operation.is_transaction_message());
@@ -474,7 +473,7 @@ impl Group {
         after: After,
         moment: &Moment<'_>,
         time_ms: u64,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         let now = moment.mono;
         self.load.reads += 1;
@@ -511,7 +510,7 @@ impl Group {
         at: Timestamp,
         moment: &Moment<'_>,
         time_ms: u64,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         self.load.reads += 1;
         if let Some(error) = self.state.refusal().or_else(|| self.elsewhere()) {
@@ -539,7 +538,7 @@ impl Group {
     }
 
     /// Gives up every read that waits.
-    pub fn refuse_waiting(&mut self, error: ReplyError, out: &mut impl Replies) {
+    pub fn refuse_waiting(&mut self, error: ReplyError, out: &mut dyn Replies) {
         self.reset_gate(false, error, out);
         self.replica_reads.refuse(error, out);
         while let Some(to) = self.waiting.next_overdue(Mono(u64::MAX)) {
@@ -570,20 +569,20 @@ impl Group {
     }
 
     /// Answers what a halted replica was handed and will not apply: it takes no part of the budget any more.
-    pub fn abandon(&mut self, out: &mut impl Replies) {
+    pub fn abandon(&mut self, out: &mut dyn Replies) {
         self.machine.apply.abandon(out);
         self.count_off(self.node.committed());
     }
 
     /// Leads no more, whatever it thinks, and hears no more of its group: others decide about what it proposed.
-    pub fn resign(&mut self, out: &mut impl Replies) {
+    pub fn resign(&mut self, out: &mut dyn Replies) {
         if self.led_term.take().is_some() {
             self.give_up_proposed(out);
         }
     }
 
     /// Answers what has been applied, and the reads that waited for it.
-    pub fn publish(&mut self, moment: &Moment<'_>, time_ms: u64, out: &mut impl Replies) {
+    pub fn publish(&mut self, moment: &Moment<'_>, time_ms: u64, out: &mut dyn Replies) {
         let applied = self.machine.applied().index;
         self.count_off(applied);
         if self.waiting.is_empty() {
@@ -634,7 +633,7 @@ impl Group {
         to: ReplyTo,
         at: Timestamp,
         time_ms: u64,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         if matches!(read.read(), Read::Copies) {
             return self.tell_copies(to, out);
@@ -653,13 +652,13 @@ fn headers_of(node: &Node, index: LogIndex) -> impl Iterator<Item = Header> {
 }
 
 /// Answers every command of a batch with an error.
-pub(crate) fn refuse(batch: &BatchBuf, error: ReplyError, out: &mut impl Replies) {
+pub(crate) fn refuse(batch: &BatchBuf, error: ReplyError, out: &mut dyn Replies) {
     if batch.kind().is_answered() {
         refuse_all(&batch.origin(), batch.count(), error, out);
     }
 }
 
-fn refuse_all(origin: &Origin, count: u32, error: ReplyError, out: &mut impl Replies) {
+fn refuse_all(origin: &Origin, count: u32, error: ReplyError, out: &mut dyn Replies) {
     for command in 0..count {
         out.reply(origin.reply_to(command), Reply::Error(error));
     }

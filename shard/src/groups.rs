@@ -47,18 +47,6 @@ mod transfers;
 
 use std::collections::BTreeMap;
 
-use pinion_lsm::{Engine, FlushState};
-use pinion_wal::disk::Cause;
-use pinion_wal::{Mono, Wal};
-
-use crate::clock::{Oracle, Word};
-use crate::group::{After, Group, Late, Led, Standing};
-use crate::layout::Layout;
-use crate::{
-    BatchBuf, CoreId, GroupId, Now, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, Term, Timestamp,
-    planted,
-};
-
 pub use counting::Counting;
 use duties::Duties;
 use env::Env;
@@ -68,12 +56,23 @@ use leadership::{Leadership, Used};
 pub use membership::Unchanged;
 pub use open::Setup;
 pub use options::Options;
+use pinion_lsm::{Engine, FlushState};
+use pinion_wal::disk::Cause;
+use pinion_wal::{Mono, Wal};
 use quiescence::{Quiescence, Sleep};
 use reclamation::Reclamation;
 use scheduling::Reported;
 use snapshots::Snapshots;
 pub use status::{FollowerStatus, ReplicaStatus};
 pub use time::NotReset;
+
+use crate::clock::{Oracle, Word};
+use crate::group::{After, Group, Late, Led, Standing};
+use crate::layout::Layout;
+use crate::{
+    BatchBuf, CoreId, GroupId, Now, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, Term, Timestamp,
+    planted,
+};
 
 /// A replica, and what each part keeps about it.
 struct Member {
@@ -130,7 +129,7 @@ pub struct Groups {
 impl Groups {
     /// Begins a turn: takes what the disk has completed, applies what became stable, answers it. Call it before the
     /// batches and reads of a turn are handed over: they are judged by this `now`.
-    pub fn begin(&mut self, now: Now, out: &mut impl Replies) {
+    pub fn begin(&mut self, now: Now, out: &mut dyn Replies) {
         assert!(now.mono >= self.env.now.mono, "time never goes back");
         self.env.now = now;
         self.read_time();
@@ -146,7 +145,7 @@ impl Groups {
     }
 
     /// Takes a batch for a group of this core. It is proposed in [`Groups::turn`], and refused there when it must be.
-    pub fn submit(&mut self, group: GroupId, batch: BatchBuf, out: &mut impl Replies) {
+    pub fn submit(&mut self, group: GroupId, batch: BatchBuf, out: &mut dyn Replies) {
         let Some(at) = self.position_of(group) else {
             return crate::group::refuse(&batch, self.absence(group), out);
         };
@@ -218,7 +217,7 @@ impl Groups {
         read: &Prepared<'_>,
         to: ReplyTo,
         after: After,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         let Some(at) = self.position_of(group) else {
             return out.reply(to, Reply::Error(self.absence(group)));
@@ -242,7 +241,7 @@ impl Groups {
         read: &Read<'_>,
         to: ReplyTo,
         after: After,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         match self.prepare(group, *read) {
             Some(prepared) => self.read_prepared(group, &prepared, to, after, out),
@@ -258,7 +257,7 @@ impl Groups {
         read: &Prepared<'_>,
         at: Timestamp,
         to: ReplyTo,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         let Some(position) = self.position_of(group) else {
             return out.reply(to, Reply::Error(self.absence(group)));
@@ -281,7 +280,7 @@ impl Groups {
 
     /// Ends a turn: proposes what was submitted, appends the records of all groups to the log, and sends them to the
     /// disk.
-    pub fn turn(&mut self, now: Now, out: &mut impl Replies) {
+    pub fn turn(&mut self, now: Now, out: &mut dyn Replies) {
         if now.mono > self.env.now.mono {
             self.begin(now, out);
         }
@@ -544,7 +543,7 @@ impl Groups {
     }
 
     /// Proposes, logs, applies and answers for one group.
-    fn advance(&mut self, at: usize, out: &mut impl Replies) {
+    fn advance(&mut self, at: usize, out: &mut dyn Replies) {
         let member = &self.members[at];
         if !member.group.state.is_running() {
             let moment = self.env.moment(None);
@@ -628,7 +627,7 @@ impl Groups {
         self.stopped = Some(why);
     }
 
-    fn refuse_everything(&mut self, out: &mut impl Replies) {
+    fn refuse_everything(&mut self, out: &mut dyn Replies) {
         for member in &mut self.members {
             member.group.refuse_pending(Mono(u64::MAX), ReplyError::Poisoned, out);
             member.group.refuse_waiting(ReplyError::Poisoned, out);

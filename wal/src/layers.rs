@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use crate::collect::CollectTree as _;
+
 /// The code of a crate.
 #[derive(Debug)]
 pub struct Sources {
@@ -19,7 +21,7 @@ impl Sources {
     /// Takes the text of `lib.rs`, and the path and text of each module.
     #[must_use]
     pub fn new(lib: &str, modules: &[(&str, &str)]) -> Self {
-        let modules = modules.iter().map(|&(path, text)| (path.to_owned(), code_of(text))).collect();
+        let modules = modules.iter().map(|&(path, text)| (path.to_owned(), code_of(text))).collect_tree();
         Self { modules, aliases: aliases_of(&code_of(lib)) }
     }
 

@@ -55,6 +55,8 @@
 //! which on the log asks to be pruned. Whoever does not ask, or does not prune, goes beyond both. For each entry that it holds the log
 //! keeps an address of 8 bytes in memory.
 
+#[doc(hidden)]
+pub mod collect;
 #[cfg(any(test, feature = "harness"))]
 pub mod crash;
 pub mod crypto;

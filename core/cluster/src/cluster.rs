@@ -26,6 +26,7 @@ use peering::Peering;
 use peers::Neighbours;
 use pinion_shard::{CoreId, GroupId, NodeId, Slot};
 use pinion_wal::Mono;
+use pinion_wal::collect::CollectTree as _;
 use route::Routes;
 pub use topology::{Advertised, Advertising, Told, Topology, Upstream};
 
@@ -208,7 +209,7 @@ impl Cluster {
             announce.port.unwrap_or(self.port)
         };
         let cards: std::collections::BTreeMap<u64, _> =
-            peering.cards().map(|card| (card.node, card)).collect();
+            peering.cards().map(|card| (card.node, card)).collect_tree();
         let contact = |node: NodeId| {
             let card = *cards.get(&node.0)?;
             Some((card.client_address(over_tls)?, card.client_host_name.as_ref()))

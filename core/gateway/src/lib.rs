@@ -17,6 +17,9 @@
 pub mod access;
 pub mod blobs;
 mod codec;
+// Shared as source, so that a change in the log does not rebuild the gateways.
+#[path = "../../../wal/src/collect.rs"]
+mod collect;
 #[cfg(feature = "dynamodb")]
 pub mod dynamodb;
 #[cfg(feature = "grpc")]

@@ -143,7 +143,9 @@ fn cards(nodes: &[Endpoint], tls: Option<&NodeIdentity>) -> Result<Vec<Card>, Fo
             cards.push(card);
         }
     }
-    cards.sort_by_key(|card| Reverse((card.cluster.is_some(), card.members_version)));
+    tiny_sort::stable::sort_by_key(&mut cards, |card| {
+        Reverse((card.cluster.is_some(), card.members_version))
+    });
     if cards.first().is_none_or(|card| card.cluster.is_none()) {
         return Err(unreached(&caller, "none of these nodes can be reached, or none belongs to a cluster"));
     }

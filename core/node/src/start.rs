@@ -26,6 +26,7 @@ use pinion_shard::{ClusterId, GroupId, Groups, NodeId, OpenError, Standing, reho
 use pinion_turn::turn::reporter::Reporter;
 use pinion_turn::turn::{Core, Settings};
 use pinion_wal::Mono;
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::crypto::Keys;
 use pinion_wal::disk::direct::DirectDisk;
 use pinion_wal::disk::{Disk, SyncTimes, block_on};
@@ -547,7 +548,7 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
         reads: config.reads,
         notifications: Notifications { classes: config.event_classes, ..Notifications::default() },
         tls,
-        shown: own.chain(fixed).map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        shown: own.chain(fixed).map(|(name, value)| (name.to_owned(), value.to_owned())).collect_tree(),
     }
 }
 

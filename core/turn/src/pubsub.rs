@@ -33,6 +33,7 @@ use pinion_host::config::{Live, Notifications};
 use pinion_host::observe::TurnClock;
 use pinion_shard::{CoreId, EventClass, Interest, NodeId, Term};
 use pinion_wal::Mono;
+use pinion_wal::collect::CollectTree as _;
 use queries::Batch;
 
 use crate::connection::Connections;
@@ -223,7 +224,7 @@ impl Context<'_> {
         let Some(peering) = &self.cluster.peering else { return };
         let (peers, mut new) = (&mut self.bus.peers, LinkSet::new());
         if !peering.links.bus_links().eq(peers.up.iter().copied()) {
-            let up: LinkSet = peering.links.bus_links().collect();
+            let up: LinkSet = peering.links.bus_links().collect_tree();
             let lost = &peers.up - &up;
             new = &up - &peers.up;
             *peers = Peers {

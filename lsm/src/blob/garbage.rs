@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::crypto::KeyId;
 
 use super::BlobInfo;
@@ -83,7 +84,7 @@ impl Usage {
             taken_bytes += if fits { self.live[file] } else { 0 };
             fits
         };
-        let mut files: BTreeSet<_> = self.stale.iter().copied().filter(&mut fits).collect();
+        let mut files: BTreeSet<_> = self.stale.iter().copied().filter(&mut fits).collect_tree();
         let small: Vec<_> = self.small.iter().copied().filter(fits).collect();
         if small.len() > 1 {
             files.extend(small);
@@ -114,6 +115,6 @@ impl Usage {
         let room = room.saturating_sub(concerned.iter().map(|table| table.bytes).max().unwrap_or(0));
         let oldest = files.filter(|file| self.stale.contains(file) && self.live[file] <= room).min();
         let has_oldest = |table: &&TableInfo| table.blobs.iter().any(|share| Some(share.file) == oldest);
-        concerned.into_iter().filter(has_oldest).map(|table| table.number).collect()
+        concerned.into_iter().filter(has_oldest).map(|table| table.number).collect_tree()
     }
 }

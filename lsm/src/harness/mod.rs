@@ -16,17 +16,17 @@ mod world;
 
 use std::collections::BTreeSet;
 
+use copies::check_copies;
+use model::Model;
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::crypto::{KeyRing, Keys};
 use pinion_wal::disk::sim::{Faults, Image, PATTERNS, Pattern};
-
 pub use random::{RandomRun, Reopens, Setting, operations_under, random_operations};
 pub use workload::{WORKLOADS, Workload};
+use world::{Stop, World, ensure, options};
 
 use crate::ids::Timestamp;
 use crate::table::Damage;
-use copies::check_copies;
-use model::Model;
-use world::{Stop, World, ensure, options};
 
 const CACHE_BYTES: usize = 256 << 10;
 
@@ -229,7 +229,7 @@ fn find_damage(image: Image, path: &str, at: u64, before: &World, seed: u64) -> 
         path.ends_with(&damage.file) && (is_told || damage.bytes > at)
     };
     // Tables that were taken in from a checkpoint are further names of the same bytes: each is told, once.
-    let files: BTreeSet<&String> = damages.iter().map(|damage| &damage.file).collect();
+    let files: BTreeSet<&String> = damages.iter().map(|damage| &damage.file).collect_tree();
     let is_one_place =
         damages.windows(2).all(|two| (two[0].offset, two[0].bytes) == (two[1].offset, two[1].bytes));
     let is_found = files.len() == damages.len() && is_one_place && damages.iter().any(is_there);

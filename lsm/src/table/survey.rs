@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::crypto::{DataKey, Keys};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -141,7 +142,7 @@ pub fn describe_with_keys(
         tombstones: info.tombstones,
         at: (info.at_min, info.at_max),
         keys: (info.min.clone(), info.max.clone()),
-        blobs: info.blobs.iter().map(|share| (share.name, state.blobs[&share.file].clone())).collect(),
+        blobs: info.blobs.iter().map(|share| (share.name, state.blobs[&share.file].clone())).collect_tree(),
         info,
     };
     let live = garbage::live(state.tables.values().map(|(_, table)| table));

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::disk::{BLOCK_BYTES, Disk};
 
 use super::Tree;
@@ -132,7 +133,7 @@ pub async fn contents(
     let manifest = ManifestFile { number: loaded.manifest.number().0, bytes: loaded.manifest.bytes() };
     let mut files = Vec::from(manifest.with_current(tree).expect("it was read"));
     let tables = loaded.state.tables.values().map(|(_, info)| (info.file, info.bytes));
-    let tables: BTreeMap<FileNumber, u64> = tables.collect();
+    let tables: BTreeMap<FileNumber, u64> = tables.collect_tree();
     files.extend(tables.into_iter().map(|(file, bytes)| CopiedFile { path: table_path(tree, file), bytes }));
     let blobs = loaded.state.blobs.values();
     files.extend(

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::disk::{Access, DiskError, DiskOp, FileId};
 
 use super::checkpoint::unreadable;
@@ -166,8 +167,9 @@ impl TreeShared {
             .flat_map(|(level, info)| spans.iter().filter_map(move |span| Some((*level, span.clip(info)?))));
         // One table may yield several parts, and each needs a number of its own.
         let numbered = (state.next_number..).map(FileNumber).zip(parts);
-        state.tables =
-            numbered.map(|(number, (level, info))| (number, (level, TableInfo { number, ..info }))).collect();
+        state.tables = numbered
+            .map(|(number, (level, info))| (number, (level, TableInfo { number, ..info })))
+            .collect_tree();
         state.drop_blobs();
         // What is damaged there is told by the error alone.
         let reads = Rc::new(Reads::new(Rc::default()));

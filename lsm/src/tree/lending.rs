@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::planted;
 
 use super::TreeShared;
@@ -90,12 +91,12 @@ impl TreeShared {
     fn job(&self, pick: &Pick, version: &Version, inputs: &Version, span: &Span) -> Job {
         let clipped =
             |(level, table): (usize, &Rc<Table>)| Some((table.info.number, (level, span.clip(&table.info)?)));
-        let tables: BTreeMap<_, _> = inputs.tables().filter_map(clipped).collect();
+        let tables: BTreeMap<_, _> = inputs.tables().filter_map(clipped).collect_tree();
         let read = inputs.tables().filter(|(_, table)| tables.contains_key(&table.info.number));
         let blobs = read
             .flat_map(|(_, table)| &table.blobs)
             .map(|file| (file.info.number, file.info.clone()))
-            .collect();
+            .collect_tree();
         let (min, max) = &pick.span;
         let beneath = |level: &Vec<Rc<Table>>| {
             let infos = level.iter().map(|table| &table.info);

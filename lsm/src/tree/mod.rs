@@ -26,16 +26,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-use pinion_wal::LogIndex;
-use pinion_wal::disk::DiskError;
-
 use author::Progress;
 use brake::Brake;
+use bytes::Bytes;
 use cached::Asked;
 pub use cursor::{Cursor, KeyRange, Row};
+use excise::Excision;
 pub use ingest::Ingestion;
 pub(crate) use open::Opening;
+use pinion_wal::LogIndex;
+use pinion_wal::collect::CollectTree as _;
+use pinion_wal::disk::DiskError;
 pub use size::Sizes;
 pub(crate) use subcompaction::Job;
 pub use view::View;
@@ -58,7 +59,6 @@ use crate::row_cache::{self, Owner};
 use crate::table::{BlockPlace, Damage, Look, Table};
 use crate::tokens::IoClass;
 use crate::version::{TablePlace, Version};
-use excise::Excision;
 
 /// The versioned rows of one group, with one writer. Clones share it; it stays on its thread.
 ///
@@ -607,7 +607,7 @@ impl Tree {
     /// again after each opening.
     pub fn set_pins(&self, pins: impl IntoIterator<Item = Timestamp>) {
         let before = self.shared.drop_rules();
-        *self.shared.pins.borrow_mut() = pins.into_iter().collect();
+        *self.shared.pins.borrow_mut() = pins.into_iter().collect_tree();
         self.shared.follow_drop_rules(&before);
     }
 
@@ -636,7 +636,7 @@ impl Tree {
     ///
     /// Like the safe point, they are named again after each opening.
     pub fn set_guards<'a>(&self, keys: impl IntoIterator<Item = &'a [u8]>) {
-        *self.shared.guards.borrow_mut() = keys.into_iter().map(Bytes::copy_from_slice).collect();
+        *self.shared.guards.borrow_mut() = keys.into_iter().map(Bytes::copy_from_slice).collect_tree();
     }
 
     /// Declares the versions at or below `at` of keys that start with `prefix` dead, once the safe point has passed

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use pinion_wal::LogIndex;
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::disk::{Access, Cause, Disk, DiskError, FileId};
 
 use super::checkpoint::{remove_all, unfinished_dir};
@@ -75,7 +76,7 @@ pub(super) async fn open(
     if state.boundary.index.next() < first {
         return Err(OpenError::Behind { tree, rows: state.boundary.index, first });
     }
-    let files: BTreeSet<FileNumber> = state.tables.values().map(|(_, table)| table.file).collect();
+    let files: BTreeSet<FileNumber> = state.tables.values().map(|(_, table)| table.file).collect_tree();
     let is_live = |name: &str| {
         name == manifest_name(manifest.number())
             || number_of_name(name).is_some_and(|number| {

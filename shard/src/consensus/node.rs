@@ -20,9 +20,11 @@ mod tail;
 mod tests;
 
 use bytes::Bytes;
+pub use checks::Misuse;
 use pinion_wal::{LogIndex, Term};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, Config, ProgressState, RawNode, StateRole};
+use tail::Tail;
 
 use crate::consensus::storage::{EntryCache, LogPoint};
 use crate::limits::{
@@ -31,9 +33,6 @@ use crate::limits::{
 };
 use crate::membership::configuration::changes;
 use crate::{ReplicaId, planted};
-
-pub use checks::Misuse;
-use tail::Tail;
 
 /// Everything a node starts from: what recovery found.
 pub struct Start {
@@ -401,9 +400,9 @@ impl Node {
     /// Who votes and who listens, each list rising.
     fn configuration(&self) -> ConfState {
         let mut state = self.raw.raft.prs().conf().to_conf_state();
-        state.voters.sort_unstable();
-        state.voters_outgoing.sort_unstable();
-        state.learners.sort_unstable();
+        tiny_sort::unstable::sort(&mut state.voters);
+        tiny_sort::unstable::sort(&mut state.voters_outgoing);
+        tiny_sort::unstable::sort(&mut state.learners);
         state
     }
 

@@ -41,23 +41,23 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
+pub(crate) use forecast::fits_ranges;
+use forecast::{Course, Forecast};
+use owners::Assignment;
 use pinion_lsm::{Cache, CheckpointError, Engine};
+pub use pinion_state::layout::MARKER;
 use pinion_wal::disk::{Disk, DiskError, Driver, run_until};
 use pinion_wal::task::{Spawner, Tasks};
 use pinion_wal::{LogId, Recovered, Ticks, Wal};
+use replica::Replica;
+pub use restore::Restore;
+pub use rewrite::recover;
 
 use crate::apply::{Halt, State, StateError};
 use crate::catalog::{Catalog, Checkpoint};
 use crate::layout::{self, Layout, LayoutError};
 use crate::membership::members::{Level, Members};
 use crate::{CoreId, GroupId, LogIndex, NodeId};
-pub(crate) use forecast::fits_ranges;
-use forecast::{Course, Forecast};
-use owners::Assignment;
-pub use pinion_state::layout::MARKER;
-use replica::Replica;
-pub use restore::Restore;
-pub use rewrite::recover;
 
 /// How a directory is read and rewritten.
 #[derive(Clone, Debug)]
@@ -273,7 +273,7 @@ pub fn plan(driver: &mut dyn Driver, options: &Options) -> Result<Option<Plan>, 
     }
     let Assignment { catalog, lost, outdated, .. } = inventory.assign(&layout, &options.emptied);
     members.level = if catalog.version > 0 { level.max(Level::OPERATIONS) } else { level };
-    groups.sort_by_key(|plan: &GroupPlan| plan.group);
+    tiny_sort::stable::sort_by_key(&mut groups, |plan: &GroupPlan| plan.group);
     for plan in &mut groups {
         plan.slots = catalog.groups[&plan.group.0].slots.clone();
         if let Some(stop) = stops.get(&plan.group) {

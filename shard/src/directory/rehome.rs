@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::disk::{Cause, Disk, DiskError};
 use pinion_wal::{Damage, EntryRef, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
 
@@ -144,7 +145,7 @@ type Logs = BTreeMap<LogId, OpenLog>;
 async fn open_logs(disk: &Disk, cores: u16, options: &pinion_wal::Options) -> Result<Logs, RehomeError> {
     let mut ids: Vec<LogId> = (0..cores).map(|core| LogId(core.into())).collect();
     ids.extend(log_ids(disk).await?);
-    ids.sort_unstable();
+    tiny_sort::unstable::sort(&mut ids);
     ids.dedup();
     let mut logs = Logs::new();
     for log in ids {
@@ -256,12 +257,12 @@ async fn carry(logs: &mut Logs, moves: &[Move]) -> Result<(), RehomeError> {
 
 /// Releases every group wherever it does not belong, durably.
 async fn release(logs: &mut Logs, moves: &[Move]) -> Result<(), RehomeError> {
-    let home: BTreeMap<GroupId, LogId> = moves.iter().map(|step| (step.group, step.to)).collect();
+    let home: BTreeMap<GroupId, LogId> = moves.iter().map(|step| (step.group, step.to)).collect_tree();
     for (log, open) in logs.iter_mut() {
         let mut stale: Vec<GroupId> = open.recovered.groups.keys().copied().collect();
         // What was carried away was taken out of the list.
         stale.extend(moves.iter().filter(|step| step.from == Some(*log)).map(|step| step.group));
-        stale.sort_unstable();
+        tiny_sort::unstable::sort(&mut stale);
         stale.dedup();
         for group in stale {
             if home.get(&group) != Some(log) {

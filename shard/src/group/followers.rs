@@ -82,7 +82,7 @@ impl Group {
 
     /// Answers [`Read::Copies`](crate::Read::Copies), as a leader that may read.
     #[cold]
-    pub(super) fn tell_copies(&self, to: ReplyTo, out: &mut impl Replies) {
+    pub(super) fn tell_copies(&self, to: ReplyTo, out: &mut dyn Replies) {
         let is_sound = |replica| replica == self.node.replica() || self.has_rows(replica);
         let held = self.node.confirmed().filter(|(replica, _)| is_sound(*replica)).map(|(_, index)| index);
         out.reply(to, Reply::Bulk(&Copies::new(self.node.committed(), held).to_bytes()));
@@ -102,7 +102,7 @@ impl Group {
         (mut condition, committed): (Condition, LogIndex),
         before: LogIndex,
         now: Mono,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         // A delayed answer says nothing about an `Adopt` that the follower has acknowledged since.
         condition.lacks_rows |= committed < self.last_adoption && !planted::is("stale-condition-believed");
@@ -120,7 +120,7 @@ impl Group {
     }
 
     /// Tells who waits for batches that these were proposed, or have become stable here, since the last call.
-    pub fn tell_milestones(&mut self, now: Mono, out: &mut impl Replies) {
+    pub fn tell_milestones(&mut self, now: Mono, out: &mut dyn Replies) {
         let mut tell = |index, milestone| {
             for header in headers_of(&self.node, index) {
                 out.reached(header.origin.core, header.origin.slot, milestone);

@@ -18,7 +18,7 @@ type Answer = (ReplyTo, Result<OwnedReply, ReplyError>);
 
 impl Late {
     /// Gives out what has come.
-    pub fn deliver(&self, out: &mut impl Replies) {
+    pub fn deliver(&self, out: &mut dyn Replies) {
         loop {
             let Some((to, answer)) = self.0.borrow_mut().pop_front() else { return };
             match answer {
@@ -69,7 +69,7 @@ impl Machine {
         at: Timestamp,
         time_ms: u64,
         to: ReplyTo,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         self.read_or(ReplyError::Corrupt, prepared, (at, time_ms), to, out);
     }
@@ -82,7 +82,7 @@ impl Machine {
         prepared: &Prepared<'_>,
         (at, time_ms): (Timestamp, u64),
         to: ReplyTo,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         let Some(pending) = self.apply.read(prepared, at, time_ms, to, out) else { return };
         let (late, forgotten) = (self.late.clone(), self.forgotten.clone());

@@ -11,7 +11,7 @@ use crate::{RangeId, Replies, ReplyError, Stamp, Timestamp, planted};
 
 impl Group {
     /// Stamps and proposes what waits, as few entries as the limit allows. Refuses what has waited too long.
-    pub fn propose(&mut self, moment: &Moment<'_>, out: &mut impl Replies) {
+    pub fn propose(&mut self, moment: &Moment<'_>, out: &mut dyn Replies) {
         if self.pending.is_empty() {
             return;
         }
@@ -27,7 +27,7 @@ impl Group {
     }
 
     /// Refuses what has waited too long.
-    pub fn refuse_overdue(&mut self, moment: &Moment<'_>, error: ReplyError, out: &mut impl Replies) {
+    pub fn refuse_overdue(&mut self, moment: &Moment<'_>, error: ReplyError, out: &mut dyn Replies) {
         let limit = Mono(moment.mono.0.saturating_sub(moment.wait_ms_max * 1_000_000));
         self.refuse_pending(limit, error, out);
     }
@@ -151,7 +151,7 @@ impl Group {
     }
 
     /// Refuses batches that came before `limit`.
-    pub fn refuse_pending(&mut self, limit: Mono, error: ReplyError, out: &mut impl Replies) {
+    pub fn refuse_pending(&mut self, limit: Mono, error: ReplyError, out: &mut dyn Replies) {
         while self.pending.front().is_some_and(|pending| pending.since < limit) {
             let Some(Pending { number, batch, .. }) = self.pending.pop_front() else { return };
             self.pending_bytes -= batch.as_bytes().len();

@@ -101,7 +101,7 @@ impl ReplicaReads {
     }
 
     /// Gives up the open question, and returns the waiting reads to their origins.
-    pub fn refuse(&mut self, error: ReplyError, out: &mut impl Replies) {
+    pub fn refuse(&mut self, error: ReplyError, out: &mut dyn Replies) {
         (self.asked, self.wants_vouch, self.archives) = (None, false, Vec::new());
         self.waiting.drain(..).for_each(|read| out.reply(read.to, Reply::Error(error)));
     }
@@ -121,7 +121,7 @@ impl Group {
         to: ReplyTo,
         freshness: Freshness,
         now: Mono,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         let current = self.replica_reads.current.as_ref().filter(|current| current.satisfies(freshness));
         if let Some(current) = current.filter(|current| self.has_state_of(&current.vouch)) {
@@ -159,7 +159,7 @@ impl Group {
             && !planted::is("replica-ignores-locks")
     }
 
-    fn read_vouched(&mut self, read: &Prepared<'_>, to: ReplyTo, out: &mut impl Replies) {
+    fn read_vouched(&mut self, read: &Prepared<'_>, to: ReplyTo, out: &mut dyn Replies) {
         let may_serve = |current: &&Vouched| {
             self.has_state_of(&current.vouch)
                 && self.machine.apply.state().tenure.serves(read.epoch)
@@ -197,7 +197,7 @@ impl Group {
         &mut self,
         now: Mono,
         number: u64,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Option<(ReplicaId, Question)> {
         let leader = self.node.leader().filter(|_| self.node.follows() && self.outside.is_none());
         let reads = &mut self.replica_reads;
@@ -226,7 +226,7 @@ impl Group {
     }
 
     /// Answers the waiting reads that the new vouch settles.
-    fn serve_waiting(&mut self, out: &mut impl Replies) {
+    fn serve_waiting(&mut self, out: &mut dyn Replies) {
         let mut archives = std::mem::take(&mut self.replica_reads.archives);
         let (waiting, mut kept_archives) = (std::mem::take(&mut self.replica_reads.waiting), Vec::new());
         let mut window = Vec::with_capacity(WINDOW);

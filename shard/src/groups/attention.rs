@@ -167,7 +167,7 @@ impl Groups {
     }
 
     /// Lets every group that has something to do go on.
-    pub(super) fn settle(&mut self, out: &mut impl Replies) {
+    pub(super) fn settle(&mut self, out: &mut dyn Replies) {
         let mut dirty = std::mem::take(&mut self.env.attention.spare);
         self.env.attention.dirty.take_into(&mut dirty);
         for at in dirty.drain(..) {

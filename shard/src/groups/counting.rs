@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::task::{Class, Join};
 
 use super::Groups;
@@ -46,7 +47,7 @@ impl Counting {
     pub fn counts(&self) -> KeyCounts {
         let mut counts = self.shared.estimates();
         counts.extend(self.shared.exact.borrow().iter());
-        counts.into_iter().map(|(id, count)| (self.databases.number_of(id), count)).collect()
+        counts.into_iter().map(|(id, count)| (self.databases.number_of(id), count)).collect_tree()
     }
 
     /// This node's time when it began, on the scale of the expiry times.
@@ -124,7 +125,7 @@ impl Shared {
     async fn run(self: Rc<Self>, snapshots: Vec<(Snapshot, u64)>) {
         self.survey(&snapshots).await;
         let by_size: BTreeSet<_> =
-            self.estimates().iter().map(|(database, count)| (count.keys, *database)).collect();
+            self.estimates().iter().map(|(database, count)| (count.keys, *database)).collect_tree();
         for (_, database) in by_size.into_iter().take_while(|(keys, _)| *keys <= EXACT_COUNT_KEYS_MAX) {
             if let Some(count) = self.count(&snapshots, database).await {
                 self.exact.borrow_mut().insert(database, count);

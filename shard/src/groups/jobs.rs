@@ -8,6 +8,8 @@ mod removal;
 mod staging;
 
 use pinion_wal::Mono;
+pub(super) use removal::CheckpointRemoval;
+use staging::Staging;
 
 use super::env::{Env, POLL_MS};
 use crate::apply::{Fence, State, Step};
@@ -18,10 +20,6 @@ use crate::members::Level;
 use crate::placement::Placement;
 use crate::register::board::Note;
 use crate::{Configuration, Control, ReplicaId, Replies};
-
-use staging::Staging;
-
-pub(super) use removal::CheckpointRemoval;
 
 /// How often a leader repeats a report, and looks at replicas that move, in milliseconds.
 const REPEAT_MS: u64 = 50;
@@ -131,7 +129,7 @@ impl Jobs {
         group: &mut Group,
         env: &mut Env,
         stall: StallWatch,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Option<u64> {
         let (catalog, own) = (env.catalog()?.clone(), group.id.0);
         let Some((id, job)) = catalog.job_of(own) else {
@@ -308,7 +306,7 @@ impl Jobs {
         (id, job): (u64, &Job),
         HandOver { target, slots }: &HandOver,
         is_placed: bool,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Option<Progress> {
         let now = env.now.mono;
         let tenure = &group.machine.apply.state().tenure;
@@ -339,7 +337,7 @@ impl Jobs {
         env: &mut Env,
         (id, job): (u64, &Job),
         is_placed: bool,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Option<Progress> {
         let checkpoint = Staging::checkpoint_for(group, env);
         let apply = &group.machine.apply;
@@ -362,7 +360,7 @@ impl Jobs {
         group: &mut Group,
         env: &mut Env,
         (id, job): (u64, &Job),
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Option<Progress> {
         let is_done = job.phase == Phase::Releasing;
         let tenure = &group.machine.apply.state().tenure;
@@ -398,7 +396,7 @@ impl Jobs {
         env: &mut Env,
         step: &Step,
         floor: Option<&State>,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         let moment = env.moment(None);
         if !group.is_locked_for_step() && self.tries(step, moment.mono) {

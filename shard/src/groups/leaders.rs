@@ -71,7 +71,7 @@ impl Groups {
     }
 
     /// Hands leaderships over to the voters that shall have them. Once in a tick.
-    pub(super) fn spread_leaderships(&mut self, out: &mut impl Replies) {
+    pub(super) fn spread_leaderships(&mut self, out: &mut dyn Replies) {
         let (env, mut handed) = (&mut self.env, 0);
         for number in 0..env.attention.awake.len() {
             let Member { group, used, .. } = &mut self.members[env.attention.awake.get(number)];

@@ -158,7 +158,7 @@ impl Leadership {
     }
 
     /// Hands a leadership over if another voter shall have it. Returns whether a transfer has begun.
-    pub fn transfer(&self, group: &mut Group, env: &mut Env, used: &Used, out: &mut impl Replies) -> bool {
+    pub fn transfer(&self, group: &mut Group, env: &mut Env, used: &Used, out: &mut dyn Replies) -> bool {
         if !group.node.takes_proposals() {
             return false;
         }

@@ -65,7 +65,7 @@ impl Lifecycle {
 
 impl Groups {
     /// Returns when to look again, in milliseconds.
-    pub(super) fn run_lifecycle(&mut self, out: &mut impl Replies) -> Option<u64> {
+    pub(super) fn run_lifecycle(&mut self, out: &mut dyn Replies) -> Option<u64> {
         if let Some(running) = self.lifecycle.running.take() {
             let (group, verb) = (running.home.group, if running.is_creating { "created" } else { "retired" });
             if let Err(why) = self.go_on_with(running) {
@@ -210,7 +210,7 @@ impl Groups {
     }
 
     /// Stops the replica of a group for ever. Its log has nothing in flight.
-    fn take_out(&mut self, group: GroupId, out: &mut impl Replies) {
+    fn take_out(&mut self, group: GroupId, out: &mut dyn Replies) {
         self.closed.remove(&group);
         let Some(at) = self.position_of(group) else { return };
         self.rouse(at);

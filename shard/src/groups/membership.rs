@@ -93,7 +93,7 @@ impl Groups {
                 return Err(Unchanged::FullAtLevel);
             }
             members.replicas.push(ReplicaId::new(node, FIRST_INCARNATION));
-            members.replicas.sort_unstable();
+            tiny_sort::unstable::sort(&mut members.replicas);
             Ok(true)
         })
     }
@@ -114,7 +114,7 @@ impl Groups {
                 return Err(Unchanged::Readers);
             }
             members.readers.push(ReplicaId::new(node, FIRST_INCARNATION));
-            members.readers.sort_unstable();
+            tiny_sort::unstable::sort(&mut members.readers);
             Ok(true)
         })
     }

@@ -59,7 +59,7 @@ impl Groups {
         }
     }
 
-    pub(super) fn take_notice(&mut self, notice: Notice, out: &mut impl Replies) {
+    pub(super) fn take_notice(&mut self, notice: Notice, out: &mut dyn Replies) {
         if notice.group == CATALOG_GROUP {
             return self.env.peers.register.publish(&notice.configuration.members);
         }

@@ -93,7 +93,7 @@ impl Peers {
 
 impl Groups {
     /// Takes a frame of another node. What Raft has no use for, or must not see, changes nothing.
-    pub fn receive(&mut self, frame: Frame, out: &mut impl Replies) {
+    pub fn receive(&mut self, frame: Frame, out: &mut dyn Replies) {
         if self.stopped.is_some() {
             return;
         }
@@ -176,7 +176,7 @@ impl Groups {
         round: u64,
         common: LogIndex,
         condition: Condition,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         if message.get_msg_type() == MessageType::MsgHeartbeat {
             // Raft gives it back with the answer.

@@ -12,7 +12,7 @@ use crate::{CoreId, GroupId, ReplicaId, Replies, planted};
 impl Groups {
     /// Does the work of this turn on the catalog, on jobs and on the list of groups.
     #[inline]
-    pub(super) fn oversee_ranges(&mut self, out: &mut impl Replies) {
+    pub(super) fn oversee_ranges(&mut self, out: &mut dyn Replies) {
         if self.env.view.next_look.is_some() {
             let looks = [self.run_lifecycle(out), self.sweep_checkpoints(), self.drive_jobs(out)];
             self.env.view.next_look =
@@ -56,7 +56,7 @@ impl Groups {
     }
 
     /// Returns when to look again, in milliseconds.
-    fn drive_jobs(&mut self, out: &mut impl Replies) -> Option<u64> {
+    fn drive_jobs(&mut self, out: &mut dyn Replies) -> Option<u64> {
         let (mut places, mut soonest) = (Vec::new(), None);
         self.env.attention.moving.take_into(&mut places);
         for at in places {
@@ -68,7 +68,7 @@ impl Groups {
         soonest
     }
 
-    fn drive_job(&mut self, at: usize, out: &mut impl Replies) -> Option<u64> {
+    fn drive_job(&mut self, at: usize, out: &mut dyn Replies) -> Option<u64> {
         let Member { group, jobs, reclamation, .. } = &mut self.members[at];
         if jobs.follow_epoch(group) {
             reclamation.restart();

@@ -13,7 +13,7 @@ use crate::{CLOCK_GROUP, LogIndex, Replies, ReplyError, Term, planted};
 
 impl Groups {
     /// Takes what Raft has ready: logs the entries, applies what is committed.
-    pub(super) fn apply(&mut self, at: usize, out: &mut impl Replies) {
+    pub(super) fn apply(&mut self, at: usize, out: &mut dyn Replies) {
         loop {
             let mut progressed = false;
             while let Some(mut ready) = self.members[at].group.node.ready() {
@@ -120,7 +120,7 @@ impl Groups {
     }
 
     /// Answers what a halted group has in flight: what is committed by now, and in later turns what will be.
-    pub(super) fn abandon(&mut self, at: usize, out: &mut impl Replies) {
+    pub(super) fn abandon(&mut self, at: usize, out: &mut dyn Replies) {
         if self.members[at].group.machine.apply.halted().is_none() {
             return;
         }
@@ -137,7 +137,7 @@ impl Groups {
     }
 
     /// An entry cannot be executed: the replica goes on without rows if those of another one would help, and halts otherwise.
-    pub(super) fn repair_or_halt(&mut self, at: usize, halt: &Halt, out: &mut impl Replies) {
+    pub(super) fn repair_or_halt(&mut self, at: usize, halt: &Halt, out: &mut dyn Replies) {
         if !halt.is_of_damaged_rows() || self.members[at].group.node.is_only_voter() {
             return self.halt(at, halt.to_string(), out);
         }
@@ -157,7 +157,7 @@ impl Groups {
         self.mark(at);
     }
 
-    fn halt(&mut self, at: usize, text: String, out: &mut impl Replies) {
+    fn halt(&mut self, at: usize, text: String, out: &mut dyn Replies) {
         let group = &mut self.members[at].group;
         self.halted.push(group.id);
         group.state.handle(Event::Halted(text));

@@ -33,7 +33,7 @@ impl Groups {
         read: &Prepared<'_>,
         to: ReplyTo,
         freshness: Freshness,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         let follows = |at: &usize| self.stopped.is_none() && !self.members[*at].group.node.is_leader();
         let Some(at) = self.position_of(group).filter(follows) else {
@@ -69,7 +69,7 @@ impl Groups {
 
     /// Lets a group ask, vouch and serve. Call it after the group has applied what it can.
     #[inline(never)]
-    pub(super) fn attend_to_replica_reads(&mut self, at: usize, out: &mut impl Replies) {
+    pub(super) fn attend_to_replica_reads(&mut self, at: usize, out: &mut dyn Replies) {
         let mut outgoing = std::mem::take(&mut self.env.peers.outgoing);
         let (moment, member) = (self.env.moment(None), &mut self.members[at]);
         if !member.group.keeps_keys() {
@@ -93,7 +93,7 @@ impl Groups {
     }
 
     #[cold]
-    pub(super) fn answer_tokens(&mut self, out: &mut impl Replies) {
+    pub(super) fn answer_tokens(&mut self, out: &mut dyn Replies) {
         let now = self.env.now.mono;
         self.questions.tokens.retain(|&(to, since)| {
             match self.env.word.take(1, now).or_else(|_| self.env.fetched.take(1, since)) {

@@ -8,7 +8,7 @@ use crate::{FIRST_DATA_GROUP, Replies};
 
 impl Groups {
     /// Lets the election clocks tick. Between two ticks passes at least the time of one, also after a pause.
-    pub(super) fn tick(&mut self, out: &mut impl Replies) {
+    pub(super) fn tick(&mut self, out: &mut dyn Replies) {
         let now = self.env.now.mono;
         let Some(due) = self.env.peers.next_tick.filter(|due| now >= *due && self.stopped.is_none()) else {
             return;
@@ -60,7 +60,7 @@ impl Groups {
     }
 
     /// Begins as many of the campaigns that are due as a tick has room for: those of system groups, then those with the lowest numbers.
-    fn begin_campaigns(&mut self, mut due: Vec<(isize, usize)>, out: &mut impl Replies) {
+    fn begin_campaigns(&mut self, mut due: Vec<(isize, usize)>, out: &mut dyn Replies) {
         due.sort_unstable_by_key(|&(number, at)| (self.members[at].group.id >= FIRST_DATA_GROUP, number, at));
         for (begun, (_, at)) in due.into_iter().enumerate() {
             let group = &mut self.members[at].group;
@@ -97,7 +97,7 @@ impl Groups {
     }
 
     /// Another replica has asked this one to sleep, or agrees to sleep.
-    pub(super) fn receive_rest(&mut self, rest: &Rest, out: &mut impl Replies) {
+    pub(super) fn receive_rest(&mut self, rest: &Rest, out: &mut dyn Replies) {
         let Some(at) = self.position_of(rest.group).filter(|_| rest.to == self.env.layout.replica()) else {
             return;
         };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pinion_wal::collect::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use super::history::History;
@@ -172,7 +173,7 @@ impl Scheduler {
             record.is_leaving &= members.replicas.len() > 1;
             (record != NodeRecord::default()).then_some((node, record))
         };
-        members.replicas.iter().filter_map(|replica| record(replica.node().0)).collect()
+        members.replicas.iter().filter_map(|replica| record(replica.node().0)).collect_tree()
     }
 }
 

@@ -31,7 +31,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use pinion_lsm::Cell;
-
 pub use point::Point;
 use segments::{Count, SEGMENT_BYTES, Segments};
 use snapshot::Page;
@@ -307,7 +306,7 @@ impl Census {
             taken_keys += self.segment_keys(range.start);
             due.push(range);
         }
-        due.sort_by_key(|range| range.start);
+        tiny_sort::stable::sort_by_key(&mut due, |range| range.start);
         due
     }
 

@@ -12,15 +12,15 @@ mod homes;
 
 use std::ops::Range;
 
+pub use file::{FILE, LayoutError, MARKER, load, load_for_recovery, open, store, store_for_recovery};
+pub use format::FormatError;
+pub use homes::{Home, Homes};
+
 use crate::ids::{ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, ReplicaId};
 use crate::limits::{CORES_MAX, DATA_GROUPS_MAX, MEMBERS_MAX, NODES_MAX};
 use crate::membership::members::Members;
 use crate::membership::placement::{Rule, VoterSet};
 use crate::{Configuration, SLOT_COUNT, Slot};
-
-pub use file::{FILE, LayoutError, MARKER, load, load_for_recovery, open, store, store_for_recovery};
-pub use format::FormatError;
-pub use homes::{Home, Homes};
 
 /// The level of features that this version of the program can use.
 pub const FEATURE_LEVEL: u32 = 3;
@@ -129,7 +129,7 @@ impl Layout {
         let Founding { cluster, node, founders, replication_factor, placement } = &wanted.founding;
         let replica = |&node: &NodeId| ReplicaId::new(node, FIRST_INCARNATION);
         let mut founders: Vec<ReplicaId> = founders.iter().map(replica).collect();
-        founders.sort_unstable();
+        tiny_sort::unstable::sort(&mut founders);
         let mut layout = Self {
             cluster: *cluster,
             node: *node,

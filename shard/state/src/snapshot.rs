@@ -19,6 +19,7 @@ mod serve;
 
 use std::collections::BTreeSet;
 
+use pinion_wal::collect::CollectTree as _;
 pub(crate) use serve::serve;
 
 use crate::encoding::key::Keyspace;
@@ -153,7 +154,7 @@ pub fn survey(link: &Link) -> BoxFuture<'_, Result<Survey, Abort>> {
             };
             let (pins, databases): (Sequence<'_, u64>, &[u8]) =
                 Argument::take(&mut &bytes[..]).map_err(|_| retry)?;
-            let pins: BTreeSet<Timestamp> = pins.iter().map(Timestamp).collect();
+            let pins: BTreeSet<Timestamp> = pins.iter().map(Timestamp).collect_tree();
             survey.databases.extend(databases.iter().chain(&[SYSTEM_DATABASE]));
             survey.pinned.extend(&pins);
             complete = Some(complete.map_or_else(|| pins.clone(), |complete| &complete & &pins));

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+use crate::collect::CollectTree as _;
 use crate::{Entry, GroupId, HardState, HomeEpoch, LogIndex, Position, Recovered, RecoveredGroup, Term};
 
 /// One record.
@@ -120,7 +121,7 @@ impl Model {
     #[must_use]
     pub fn recovered(recovered: &Recovered) -> Self {
         let groups = recovered.groups.iter().map(|(id, group)| (*id, ModelGroup::recovered(group)));
-        let durable: State = groups.collect();
+        let durable: State = groups.collect_tree();
         Self { latest: durable.clone(), durable, pending: VecDeque::new() }
     }
 

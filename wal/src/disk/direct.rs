@@ -145,7 +145,7 @@ impl DirectDisk {
                 names.push(name);
             }
         }
-        names.sort();
+        tiny_sort::stable::sort(&mut names);
         Ok(Done::Names(names))
     }
 }

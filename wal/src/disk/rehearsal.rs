@@ -11,6 +11,7 @@ use super::{
     Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError, DiskOp, Done, Driver, FileId, Outcome,
     Submission,
 };
+use crate::collect::CollectTree as _;
 
 /// A number that no open file has: for looking whether something is there.
 const PROBE: FileId = FileId(u32::MAX);
@@ -189,7 +190,7 @@ impl Rehearsal {
 
     fn list(&mut self, dir: &str) -> Result<Done, Cause> {
         let mut names: BTreeSet<String> = match self.real.call(DiskOp::List { dir: dir.to_owned() }) {
-            Ok(Done::Names(names)) => names.into_iter().collect(),
+            Ok(Done::Names(names)) => names.into_iter().collect_tree(),
             Ok(other) => unreachable!("a listing answers names, not {other:?}"),
             Err(Cause::NotFound) if matches!(self.paths.get(dir), Some(Some(_))) => BTreeSet::new(),
             Err(cause) => return Err(cause),

@@ -22,6 +22,7 @@ use super::format::RecordHeader;
 use super::ids::Epoch;
 use super::pool::wake;
 use super::wal::{Segment, SegmentFile, Wal};
+use crate::collect::CollectTree as _;
 use crate::crypto::{FileKey, KeyError, KeyId, Keys, Opener, Sealer, Unopened};
 use crate::disk::BLOCK_BYTES;
 use crate::{LogId, Mono};
@@ -105,7 +106,7 @@ impl Encryption {
     pub fn keys_due(&self, listed: &KeySet) -> Option<KeySet> {
         match &self.next {
             Some(next) if listed.0.contains(&next.key().id()) => None,
-            Some(next) => Some(KeySet(listed.0.iter().copied().chain([next.key().id()]).collect())),
+            Some(next) => Some(KeySet(listed.0.iter().copied().chain([next.key().id()]).collect_tree())),
             None if self.cleanup.is_none() && listed.0.len() > 1 => {
                 Some(KeySet([self.sealer.key().id()].into()))
             }

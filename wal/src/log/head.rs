@@ -4,17 +4,17 @@
 //! It is replaced in place ([twin]) at every open, before the first append, and when a segment is begun or dropped. A block
 //! counts only if `start <= number < end` of its incarnation; so nothing that was cut can come back.
 
-use crate::LogId;
-use crate::crypto::KeyId;
-use crate::disk::twin::{self, TwinError};
-use crate::disk::{Disk, DiskError};
-
 use super::encryption::KeySet;
 use super::error::{Damage, OpenError};
 use super::format::{BlockHeader, u32_at, u64_at};
 use super::group::LossMark;
 use super::ids::{BlockNumber, Epoch, Incarnation};
 use super::wal::Wal;
+use crate::LogId;
+use crate::collect::CollectTree as _;
+use crate::crypto::KeyId;
+use crate::disk::twin::{self, TwinError};
+use crate::disk::{Disk, DiskError};
 
 const MAGIC: u32 = u32::from_le_bytes(*b"PWHD");
 const VERSION: u32 = 2;
@@ -135,7 +135,7 @@ impl Head {
             return Err(damage(12, (rest.len() / LIFE_BYTES) as u32, u32_at(from, 12)));
         };
         let ids = keys.chunks_exact(4).map(|id| Some(KeyId(u32_at(id, 0))).filter(|id| id.0 != 0));
-        let keys = if keys.is_empty() { KeySet::default() } else { KeySet(ids.collect()) };
+        let keys = if keys.is_empty() { KeySet::default() } else { KeySet(ids.collect_tree()) };
         let found = LogId(u32_at(from, 8));
         if found != log {
             return Err(OpenError::WrongLog { file: file.to_owned(), found, expected: log });

@@ -11,15 +11,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::disk::{Disk, DiskError};
-use crate::{GroupId, LogId};
-
 use super::error::{OpenError, Unwritable};
 use super::ids::HomeEpoch;
 use super::open::{Recovered, dir_of};
 use super::options::Options;
 use super::replay::RecoveredGroup;
 use super::wal::{EntryRef, Wal};
+use crate::collect::CollectTree as _;
+use crate::disk::{Disk, DiskError};
+use crate::{GroupId, LogId};
 
 /// Bytes that may wait in memory before the new log is synced.
 const BUFFERED_BYTES_MAX: usize = 8 << 20;
@@ -58,7 +58,7 @@ pub async fn rehome(
     home: impl Fn(GroupId) -> LogId,
 ) -> Result<Rehomed, OpenError> {
     remove_retired(disk).await?;
-    let all: BTreeSet<LogId> = logs(disk).await?.into_iter().chain(keep.iter().copied()).collect();
+    let all: BTreeSet<LogId> = logs(disk).await?.into_iter().chain(keep.iter().copied()).collect_tree();
     let mut open: BTreeMap<LogId, (Wal, Recovered)> = BTreeMap::new();
     for log in all {
         open.insert(log, Wal::open(disk, log, options.clone()).await?);

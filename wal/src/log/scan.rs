@@ -13,16 +13,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::LogId;
-use crate::disk::BLOCK_BYTES;
-use crate::planted;
-
 use super::format::{Block, BlockHeader};
 use super::group::{LossMark, NO_FILE};
 use super::head::Head;
 use super::ids::{BlockNumber, Epoch};
 use super::read::{Scanned, valid};
 use super::wal::Segment;
+use crate::disk::BLOCK_BYTES;
+use crate::{LogId, planted};
 
 /// A whole flush, or a place where records were lost.
 #[derive(Debug)]
@@ -104,7 +102,7 @@ impl<'a> Walk<'a> {
             .enumerate()
             .filter_map(|(index, file)| Some((self.identify(file)?, index)))
             .collect();
-        segments.sort_by_key(|(segment, _)| segment.epoch);
+        tiny_sort::stable::sort_by_key(&mut segments, |(segment, _)| segment.epoch);
         // A later segment begins at a later block; what says otherwise is missed where it should stand.
         let mut base = BlockNumber(0);
         segments.retain(|(segment, file)| {

@@ -75,7 +75,7 @@ impl Forwarder {
             } else {
                 let there = peering.groups().filter(|(_, it)| it.away == Some(place));
                 let mut led: Vec<_> = there.map(|(group, it)| (group, it.led.term)).collect();
-                led.sort_unstable();
+                tiny_sort::unstable::sort(&mut led);
                 self.breakers[place].failed(led, self.now);
             }
         }

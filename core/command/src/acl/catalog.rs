@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use pinion_wal::collect::CollectTree as _;
+
 use super::redis;
 use crate::command::{Spec, TABLE};
 
@@ -167,7 +169,7 @@ struct Catalog {
 
 static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
     let mut known: Vec<Known> = served().map(Known::served).collect();
-    let mut by_name: BTreeMap<&str, Bit> = (0..).zip(&known).map(|(bit, one)| (one.name, bit)).collect();
+    let mut by_name: BTreeMap<&str, Bit> = (0..).zip(&known).map(|(bit, one)| (one.name, bit)).collect_tree();
     for (categories, names) in redis::COMMANDS {
         for name in *names {
             let bit = *by_name.entry(name).or_insert_with(|| {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use pinion_wal::collect::CollectTree as _;
+
 use super::parse::{integer, is};
 use super::{CommandError, text};
 use crate::protocol::resp::{Encoder, Request};
@@ -100,7 +102,7 @@ impl Tracking {
         if self.is_broadcast && self.prefixes.is_empty() {
             self.prefixes.push(Vec::new());
         }
-        let prefixes: BTreeSet<Vec<u8>> = self.prefixes.drain(..).chain(known.iter().cloned()).collect();
+        let prefixes: BTreeSet<Vec<u8>> = self.prefixes.drain(..).chain(known.iter().cloned()).collect_tree();
         if prefixes.len() > PREFIXES_MAX {
             return Err(TOO_MANY_PREFIXES.into());
         }

@@ -324,7 +324,7 @@ impl Card {
         self.members_version = members.version;
         self.level_in_force = members.level.0;
         self.members = nodes_of(&members.all().collect::<Vec<_>>());
-        self.members.sort_unstable();
+        tiny_sort::unstable::sort(&mut self.members);
         self.readers = nodes_of(&members.readers);
     }
 
@@ -339,7 +339,7 @@ impl Card {
         }
         let sorted = |card: &Self| {
             let mut nodes = card.listed();
-            nodes.sort_unstable();
+            tiny_sort::unstable::sort(&mut nodes);
             nodes
         };
         if sorted(self) != sorted(other) {
@@ -418,7 +418,7 @@ pub fn member_id(text: &str) -> Option<u64> {
 #[must_use]
 pub fn cluster_of(members: &[NodeId]) -> ClusterId {
     let mut members = members.to_vec();
-    members.sort_unstable();
+    tiny_sort::unstable::sort(&mut members);
     let mut hash = Sha256::new();
     members.iter().for_each(|node| hash.update(node.0.to_le_bytes()));
     let bytes = hash.finalize();

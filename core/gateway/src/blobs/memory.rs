@@ -10,6 +10,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::format::section_of;
 use super::{Blobs, Call, Cluster, File, Health, Member, Options, Placement, View, Volume};
+use crate::collect::CollectTree as _;
 use crate::store::{Error, Store};
 
 /// The grace period of simulated nodes.
@@ -138,7 +139,7 @@ impl Volume for Machine {
             Ok(rest
                 .take_while(|(node, (id, _))| (*node, section_of(*id)) == (self.node, section))
                 .map(|(_, file)| file)
-                .collect())
+                .collect_tree())
         })
     }
 }

@@ -111,14 +111,14 @@ impl Roster {
     /// any has a second one.
     pub fn ranking(&self, id: u128) -> Vec<u64> {
         let mut members = Vec::from_iter(&self.head.view.placement.members);
-        members.sort_by_key(|member| (member.is_leaving, weight(id, member.node)));
+        tiny_sort::stable::sort_by_key(&mut members, |member| (member.is_leaving, weight(id, member.node)));
         let mut turns = BTreeMap::<&str, u32>::new();
         let mut ranked = Vec::from_iter(members.into_iter().map(|member| {
             let turn = turns.entry(&member.zone).or_default();
             *turn = if member.zone.is_empty() { 1 } else { *turn + 1 };
             (member.is_leaving, *turn, member.node)
         }));
-        ranked.sort_by_key(|&(is_leaving, turn, _)| (is_leaving, turn));
+        tiny_sort::stable::sort_by_key(&mut ranked, |&(is_leaving, turn, _)| (is_leaving, turn));
         ranked.into_iter().map(|(.., node)| node).collect()
     }
 

@@ -15,6 +15,7 @@ use super::reply::{Capacity, Detail, read_units};
 use super::table::{Index, ProjectionType, Space, Table};
 use super::value::{Item, item_size};
 use crate::access::{Caller, Right};
+use crate::collect::CollectTree as _;
 use crate::store::Range;
 
 /// A page ends with the item that brings it to this size, before the filter.
@@ -226,7 +227,8 @@ impl Reader {
         let is_full = page.scanned_count == self.limit || page.bytes >= PAGE_BYTES;
         if is_full {
             let key = item.iter().filter(|(name, _)| table.is_key(index, name));
-            page.last_evaluated_key = Some(key.map(|(name, value)| (name.clone(), value.clone())).collect());
+            page.last_evaluated_key =
+                Some(key.map(|(name, value)| (name.clone(), value.clone())).collect_tree());
         }
         if self.filter.as_ref().is_none_or(|filter| filter.holds(&item)) {
             page.count += 1;

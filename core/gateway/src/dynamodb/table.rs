@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{Result, invalid, require};
 use super::value::{Item, Value};
+use crate::collect::CollectTree as _;
 
 const PARTITION_KEY_BYTES_MAX: usize = 2_048;
 const SORT_KEY_BYTES_MAX: usize = 1_024;
@@ -169,7 +170,7 @@ impl Table {
 
     pub fn project(&self, index: &Index, item: &Item) -> Item {
         let projected = item.iter().filter(|(name, _)| self.is_projected(index, name));
-        projected.map(|(name, value)| (name.clone(), value.clone())).collect()
+        projected.map(|(name, value)| (name.clone(), value.clone())).collect_tree()
     }
 
     /// Checks the index keys that a write sets. An older item may keep a value that an index cannot hold.

@@ -36,9 +36,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::Catalog;
+use fault::Result;
 use futures_util::future::{Either, FutureExt as _, LocalBoxFuture, join, select};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
+use operation::Operation;
+use payload::{Payload, Source};
+pub use reply::Body;
+use reply::Reply;
+use request::Request;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -48,13 +55,6 @@ use crate::http::{BODIES_BYTES_MAX, Observer, serve_connection};
 use crate::ordered::Ordered;
 use crate::service::Socket;
 use crate::{Server, Store};
-use catalog::Catalog;
-use fault::Result;
-use operation::Operation;
-use payload::{Payload, Source};
-pub use reply::Body;
-use reply::Reply;
-use request::Request;
 
 /// The S3 gateway of one node.
 pub struct S3 {
@@ -92,7 +92,7 @@ impl S3 {
     ) -> Rc<Self> {
         domains.push("localhost".to_owned());
         domains.iter_mut().for_each(|domain| domain.make_ascii_lowercase());
-        domains.sort_by_key(|domain| std::cmp::Reverse(domain.len()));
+        tiny_sort::stable::sort_by_key(&mut domains, |domain| std::cmp::Reverse(domain.len()));
         let (catalog, ordered) = (Catalog::new(store.clone()), Ordered::new(store, "s3"));
         let (store, memory) = (ordered.store(), Arc::new(Semaphore::new(BODIES_BYTES_MAX)));
         Rc::new(Self { ordered, store, blobs, catalog, domains, directory, observer, memory })

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::fault::{Code, Fault, Result};
 use super::layout::Queue;
+use crate::collect::CollectTree as _;
 
 pub const ACCOUNT: &str = "000000000000";
 pub const DELAY_S_MAX: u64 = 900;
@@ -78,7 +79,7 @@ fn name_in(arn: &str) -> Option<&str> {
 pub fn defaults(queue_name: &str) -> Attributes {
     let numbers = NUMBERS.map(|(name, .., default)| (name.to_owned(), default.to_string()));
     let choices = FIFO_CHOICES.map(|(name, values)| (name.to_owned(), values[0].to_owned()));
-    numbers.into_iter().chain(choices.into_iter().filter(|_| is_fifo(queue_name))).collect()
+    numbers.into_iter().chain(choices.into_iter().filter(|_| is_fifo(queue_name))).collect_tree()
 }
 
 pub struct Redrive {

@@ -14,6 +14,7 @@ use super::claim::Delivery;
 use super::fault::{Code, Fault, Result};
 use super::layout::{Attribute, Message, id_of};
 use super::wire::{in_range, is_xml_char};
+use crate::collect::CollectTree as _;
 use crate::signature::hex;
 
 const ATTRIBUTES_MAX: usize = 10;
@@ -236,7 +237,8 @@ impl Submitted {
         }
         let traced =
             traced.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text.value).into_owned()));
-        let mut system: BTreeMap<_, _> = traced.chain([("SenderId".to_owned(), sender.to_owned())]).collect();
+        let mut system: BTreeMap<_, _> =
+            traced.chain([("SenderId".to_owned(), sender.to_owned())]).collect_tree();
         if let Some(group) = &self.message_group_id {
             check_id("MessageGroupId", group)?;
             system.insert("MessageGroupId".to_owned(), group.clone());

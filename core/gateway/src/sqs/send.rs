@@ -12,6 +12,7 @@ use super::layout::{
     by_number, id_of,
 };
 use super::partition::{Edit, Open, value_of};
+use crate::collect::CollectTree as _;
 use crate::store::Record;
 
 /// How long a deduplication id or a receive attempt id is remembered, in milliseconds.
@@ -83,7 +84,7 @@ impl Sqs {
         }
         let (mut edit, found) = Edit::begin(self, open, 0, &names).await?;
         let mut sequence = edit.last_sequence(&found[0])?;
-        let found: BTreeMap<_, _> = names.into_iter().zip(found).collect();
+        let found: BTreeMap<_, _> = names.into_iter().zip(found).collect_tree();
         let (mut accepted, mut new_tokens, mut new_groups) = (Vec::new(), BTreeMap::new(), Vec::new());
         for Outgoing { message, entry, token } in messages {
             if let Some(id) = *token {

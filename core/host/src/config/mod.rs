@@ -52,6 +52,7 @@ pub use pinion_command::protocol::endpoint::{Endpoint, HostName};
 use pinion_command::protocol::text::excerpt;
 use pinion_command::protocol::tls::{Files, NodeFiles};
 use pinion_shard::members::Level;
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::planted;
 pub use print::{as_toml, print};
 pub use redis::translate_arguments;
@@ -687,5 +688,5 @@ pub fn flags(matches: &clap::ArgMatches) -> BTreeMap<String, String> {
     let given = |setting: &Setting| {
         matches.get_one::<String>(setting.name).map(|value| (setting.name.to_owned(), value.clone()))
     };
-    SETTINGS.iter().filter_map(given).collect()
+    SETTINGS.iter().filter_map(given).collect_tree()
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use pinion_command::protocol::endpoint::HostName;
+use pinion_wal::collect::CollectTree as _;
 
 use super::{Kind, Setting};
 
@@ -105,7 +106,7 @@ pub fn parse_groups(text: &str) -> Result<Vec<u32>, String> {
     let expected = || "distinct group ids, like 16 or 16,17".to_owned();
     let numbers = text.split(',').map(|part| part.trim().parse::<u32>().map_err(|_| expected()));
     let groups = numbers.collect::<Result<Vec<u32>, String>>()?;
-    let twice = groups.iter().collect::<std::collections::BTreeSet<_>>().len() < groups.len();
+    let twice = groups.iter().collect_tree::<std::collections::BTreeSet<u32>>().len() < groups.len();
     if twice { Err(expected()) } else { Ok(groups) }
 }
 
@@ -126,7 +127,7 @@ pub fn parse_cpus(text: &str, available: &[usize]) -> Result<Vec<usize>, String>
         cpus.extend(first..=last);
     }
     let mut sorted = cpus.clone();
-    sorted.sort_unstable();
+    tiny_sort::unstable::sort(&mut sorted);
     sorted.dedup();
     let sound = sorted.len() == cpus.len() && cpus.iter().all(|cpu| available.contains(cpu));
     if sound { Ok(cpus) } else { Err(expected()) }

@@ -234,7 +234,7 @@ impl Slow {
 /// Puts what several cores logged in order, newest first, and keeps what one core would.
 #[must_use]
 pub fn newest(mut records: Vec<Record>, count: usize) -> Vec<Record> {
-    records.sort_by_key(|record| Reverse((record.wall_ms, record.id)));
+    tiny_sort::stable::sort_by_key(&mut records, |record| Reverse((record.wall_ms, record.id)));
     records.truncate(count);
     records
 }
@@ -242,7 +242,7 @@ pub fn newest(mut records: Vec<Record>, count: usize) -> Vec<Record> {
 /// Puts the slowest of several cores in order, slowest first, and keeps `count` of them.
 #[must_use]
 pub fn slowest(mut records: Vec<Record>, count: usize) -> Vec<Record> {
-    records.sort_by_key(|record| (Reverse(record.elapsed_nanos()), record.id));
+    tiny_sort::stable::sort_by_key(&mut records, |record| (Reverse(record.elapsed_nanos()), record.id));
     records.truncate(count);
     records
 }

@@ -13,6 +13,7 @@ mod text;
 use std::collections::{BTreeMap, VecDeque};
 
 use pinion_command::command::Label;
+use pinion_wal::collect::CollectTree as _;
 pub use text::{doctor, graph};
 
 use crate::observe::stalls::{CLASS_COUNT, CLASSES, Stall};
@@ -177,7 +178,7 @@ pub fn merge(answers: &[Vec<u8>]) -> BTreeMap<Event, History> {
         let samples = seconds.into_iter().rev().take(SAMPLES_MAX).rev().collect();
         (event, History { samples, longest })
     };
-    merged.into_iter().map(newest).collect()
+    merged.into_iter().map(newest).collect_tree()
 }
 
 fn number(bytes: &mut &[u8]) -> u64 {

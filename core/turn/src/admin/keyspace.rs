@@ -69,7 +69,7 @@ impl<O: Owner> Context<'_, O> {
         let routes = &self.cluster.routes;
         let range = |place: usize| [routes.groups()[place].group.0, routes.slots_of(place).len() as u32];
         let mut scope: Vec<_> = self.cluster.scope(port).map(range).collect();
-        scope.sort_unstable();
+        tiny_sort::unstable::sort(&mut scope);
         scope.into_iter().flatten().flat_map(u32::to_le_bytes).chain([0]).collect()
     }
 

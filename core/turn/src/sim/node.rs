@@ -20,6 +20,7 @@ use pinion_shard::placement::VoterSet;
 use pinion_shard::rehome::{RehomeError, rehome};
 use pinion_shard::{ClusterId, CoreId, Digest, GroupId, Groups, Layout, NodeId, OpenError, Setup};
 use pinion_wal::Ticks;
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::crypto::{KeyRing, Keys};
 use pinion_wal::disk::sim::{Pattern, SimDisk};
 use pinion_wal::disk::{Disk, SyncTimes, run_until};
@@ -180,7 +181,7 @@ impl Node {
                 groups.ids().filter_map(|id| Some((id, groups.machine(id)?.digest()?)))
             })
             .collect();
-        digests.sort_by_key(|(id, _)| *id);
+        tiny_sort::stable::sort_by_key(&mut digests, |(id, _)| *id);
         digests
     }
 
@@ -221,7 +222,10 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
         request_timeout_ms: options.request_timeout_ms,
         reads: options.reads,
         disk_bytes_per_second: options.rows.disk_bytes_per_second,
-        shown: shown.into_iter().chain([timeout, ("reads".to_owned(), options.reads.to_string())]).collect(),
+        shown: shown
+            .into_iter()
+            .chain([timeout, ("reads".to_owned(), options.reads.to_string())])
+            .collect_tree(),
         ..Live::default()
     });
     settings.neighbours = (!options.listed.is_empty()).then(|| {

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use pinion_lsm::{Boundary, OpenError, TreeId};
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::disk::{Cause, Disk, DiskError};
 use pinion_wal::{Entry, LogId, Recovered, Wal};
 use raft::eraftpb::EntryType;
@@ -142,10 +143,12 @@ impl Forecast {
                 break;
             }
         }
-        let stops =
-            courses.iter().filter_map(|(group, course)| Some((*group, course.steps.front()?.0))).collect();
+        let stops = courses
+            .iter()
+            .filter_map(|(group, course)| Some((*group, course.steps.front()?.0)))
+            .collect_tree();
         let missed = courses.values().filter_map(Course::missed).collect();
-        let states = courses.into_iter().map(|(group, course)| (group, course.state)).collect();
+        let states = courses.into_iter().map(|(group, course)| (group, course.state)).collect_tree();
         Self { inventory: Inventory { catalog, states, checkpoints, missed }, fences, stops }
     }
 }

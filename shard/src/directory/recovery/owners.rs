@@ -14,6 +14,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use pinion_wal::collect::CollectTree as _;
+
 use crate::apply::State;
 use crate::catalog::{Catalog, Checkpoint, GroupRecord};
 use crate::transaction::Standing;
@@ -141,8 +143,8 @@ impl Inventory {
         let (best, (new_epoch, mut next_group)) = (self.winners(emptied), self.unused_ids(layout));
         let mut runs = runs(|slot| best[slot].1);
         // A group takes empty slots only if it keeps none of its own.
-        runs.sort_by_key(|(_, source)| matches!(source, Source::Nothing(_)));
-        let mut ranges: BTreeMap<_, _> = self.states.keys().map(|group| (*group, 0..0)).collect();
+        tiny_sort::stable::sort_by_key(&mut runs, |(_, source)| matches!(source, Source::Nothing(_)));
+        let mut ranges: BTreeMap<_, _> = self.states.keys().map(|group| (*group, 0..0)).collect_tree();
         let mut sources = BTreeMap::new();
         for (slots, source) in runs {
             let group = match source {
@@ -171,7 +173,7 @@ impl Inventory {
             let epoch = kept.unwrap_or(new_epoch);
             (group.0, GroupRecord { slots, epoch, ..listed.cloned().unwrap_or_default() })
         };
-        let groups: BTreeMap<_, _> = ranges.into_iter().map(record).collect();
+        let groups: BTreeMap<_, _> = ranges.into_iter().map(record).collect_tree();
         let next_job = new_epoch + u64::from(groups.values().any(|record| record.epoch == new_epoch));
         let mut catalog = Catalog { groups, next_group, next_job, ..self.catalog.clone() };
         catalog.jobs.retain(|_, job| !job.is_running());

@@ -57,7 +57,7 @@ impl Group {
     }
 
     /// Ends the locks of a transaction that has logged nothing.
-    fn unlock(&mut self, id: &TransactionId, out: &mut impl Replies) {
+    fn unlock(&mut self, id: &TransactionId, out: &mut dyn Replies) {
         let is_own = |claim: &Claim| claim.owner == Some(*id) && !matches!(claim.stage, Stage::Logged { .. });
         self.gate.refuse_where(is_own, ReplyError::TryAgain, out);
     }
@@ -68,7 +68,7 @@ impl Group {
         (read, to): (&Prepared<'_>, ReplyTo),
         moment: &Moment<'_>,
         time_ms: u64,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         let (now, refusal) = (moment.mono, Reply::Error(ReplyError::TryAgain));
         match message {
@@ -141,7 +141,7 @@ impl Group {
         (to, epoch): (ReplyTo, u64),
         moment: &Moment<'_>,
         time_ms: u64,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         let Lock { id, positions, is_shared, is_first, waits, wants_timestamp, lease_ms } = *lock;
         let (now, state) = (moment.mono, self.machine.apply.state());
@@ -178,7 +178,7 @@ impl Group {
         earlier: &mut [Claim],
         moment: &Moment<'_>,
         time_ms: u64,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Option<bool> {
         let holder = earlier.iter_mut().find(|other| other.is_granted_to(claim.owner));
         let lost = (!request.is_first && holder.is_none()).then_some(ReplyError::TryAgain);
@@ -216,7 +216,7 @@ impl Group {
 
     /// Takes a batch with one record. It passes every claim, because others wait for it.
     #[inline(never)]
-    pub(in crate::group) fn submit_record(&mut self, batch: BatchBuf, now: Mono, out: &mut impl Replies) {
+    pub(in crate::group) fn submit_record(&mut self, batch: BatchBuf, now: Mono, out: &mut dyn Replies) {
         let split = Batch::split(batch.as_bytes()).ok().map(|(batch, _)| batch);
         let split = split.filter(|batch| batch.header.kind == Kind::Operations && batch.header.count == 1);
         let record = split.and_then(|batch| batch.operations().next()?.ok()?.transaction_message());

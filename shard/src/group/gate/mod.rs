@@ -20,7 +20,10 @@ mod keys;
 mod locks;
 mod steps;
 
+pub(super) use keys::KeySet;
+use locks::Request;
 use pinion_wal::{LogIndex, Mono};
+pub(super) use steps::displace;
 
 use super::waiting::BatchNumber;
 use super::{After, Group, Moment, refuse};
@@ -28,9 +31,6 @@ use crate::transaction::{Standing, TransactionId};
 use crate::{
     BatchBuf, CoreId, FIRST_DATA_GROUP, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, planted,
 };
-pub(super) use keys::KeySet;
-use locks::Request;
-pub(super) use steps::displace;
 
 /// What a waiting claim counts against the budget of proposals, besides its bytes.
 const CLAIM_BYTES: usize = 128;
@@ -128,7 +128,7 @@ impl Claim {
     }
 
     /// Answers everybody who waits for it.
-    fn refuse(&mut self, error: ReplyError, out: &mut impl Replies) {
+    fn refuse(&mut self, error: ReplyError, out: &mut dyn Replies) {
         match &self.stage {
             Stage::Held { batch: Some(batch), .. } => refuse(batch, error, out),
             Stage::Requested(request) => out.reply(request.to, Reply::Error(error)),
@@ -164,12 +164,7 @@ impl Gate {
     }
 
     /// Removes the claims that `is_doomed` selects, and answers those who wait for them.
-    fn refuse_where(
-        &mut self,
-        is_doomed: impl Fn(&Claim) -> bool,
-        error: ReplyError,
-        out: &mut impl Replies,
-    ) {
+    fn refuse_where(&mut self, is_doomed: impl Fn(&Claim) -> bool, error: ReplyError, out: &mut dyn Replies) {
         self.claims.extract_if(.., |claim| is_doomed(claim)).for_each(|mut claim| claim.refuse(error, out));
         self.recount();
     }
@@ -199,7 +194,7 @@ impl Group {
         after: After,
         moment: &Moment<'_>,
         time_ms: u64,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) {
         if let Some(error) = self.state.refusal().or_else(|| self.elsewhere()) {
             return out.reply(to, Reply::Error(error));
@@ -271,7 +266,7 @@ impl Group {
     }
 
     /// Ends all locks, because the term has changed. Batches and reads stay only if `keeps_requests`.
-    pub fn reset_gate(&mut self, keeps_requests: bool, error: ReplyError, out: &mut impl Replies) {
+    pub fn reset_gate(&mut self, keeps_requests: bool, error: ReplyError, out: &mut dyn Replies) {
         let is_kept = |claim: &Claim| keeps_requests && matches!(claim.stage, Stage::Held { .. });
         self.gate.refuse_where(|claim| !is_kept(claim), error, out);
         (self.gate.is_open, self.gate.is_restored) = (self.id < FIRST_DATA_GROUP, false);
@@ -279,14 +274,14 @@ impl Group {
 
     /// Lets every claim go ahead that can, and ends those that are over.
     #[inline]
-    pub fn admit(&mut self, moment: &Moment<'_>, time_ms: u64, out: &mut impl Replies) {
+    pub fn admit(&mut self, moment: &Moment<'_>, time_ms: u64, out: &mut dyn Replies) {
         if !self.gate.is_open {
             self.advance_claims(moment, time_ms, out);
         }
     }
 
     #[inline(never)]
-    fn advance_claims(&mut self, moment: &Moment<'_>, time_ms: u64, out: &mut impl Replies) {
+    fn advance_claims(&mut self, moment: &Moment<'_>, time_ms: u64, out: &mut dyn Replies) {
         if let Some(error) = self.state.refusal().or_else(|| self.elsewhere()) {
             return self.reset_gate(false, error, out);
         }
@@ -332,7 +327,7 @@ impl Group {
         earlier: &mut [Claim],
         moment: &Moment<'_>,
         time_ms: u64,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> bool {
         let blocks = |other: &Claim| {
             let is_held_write = || matches!(other.stage, Stage::Held { batch: Some(_), .. });

@@ -18,7 +18,7 @@ pub(super) const OWNER: TransactionId = [u8::MAX; 24];
 
 /// Returns a read to its origin.
 #[cold]
-pub(in crate::group) fn displace(read: &Prepared<'_>, to: ReplyTo, out: &mut impl Replies) {
+pub(in crate::group) fn displace(read: &Prepared<'_>, to: ReplyTo, out: &mut dyn Replies) {
     Displaced::return_read(read.whole(&mut Vec::new()), |reply| out.reply(to, reply));
 }
 

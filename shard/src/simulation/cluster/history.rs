@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pinion_wal::Mono;
+use pinion_wal::collect::CollectTree as _;
 
 use super::Cluster;
 use crate::simulation::crash::SimNode;
@@ -97,7 +98,7 @@ impl History {
     pub fn new(seed: u64, groups: Vec<GroupId>) -> Self {
         let rng = fastrand::Rng::with_seed(seed ^ 0x6869_7374);
         let open = BTreeMap::new();
-        let counters = groups.into_iter().map(|group| (group, Counter::default())).collect();
+        let counters = groups.into_iter().map(|group| (group, Counter::default())).collect_tree();
         Self {
             rng,
             counters,

@@ -256,7 +256,7 @@ impl Plan {
                 _ => steps.push(Step { at_ms, fault: Fault::Change(Change::draw(&mut rng)) }),
             }
         }
-        steps.sort_by_key(|step| step.at_ms);
+        tiny_sort::stable::sort_by_key(&mut steps, |step| step.at_ms);
         Self { seed, size, steps, operations_max: u64::MAX }
     }
 

@@ -29,7 +29,7 @@ impl InFlight {
     }
 
     /// Tells who waits for entries that came since the last call that they are committed.
-    pub fn tell(&mut self, out: &mut impl Replies) {
+    pub fn tell(&mut self, out: &mut dyn Replies) {
         for (_, entry) in self.entries.iter().rev().take_while(|(index, _)| *index > self.told) {
             for header in batches(entry).map_while(Result::ok).map(|batch| batch.header) {
                 if header.kind.is_answered() {
@@ -42,7 +42,7 @@ impl InFlight {
 
     /// Answers every command behind the one that was published last, of this entry at this timestamp, with `Unknown`, and
     /// forgets them all. A batch that cannot be read does not say whom to answer.
-    pub fn abandon(&mut self, published: (LogIndex, Timestamp), out: &mut impl Replies) {
+    pub fn abandon(&mut self, published: (LogIndex, Timestamp), out: &mut dyn Replies) {
         for (index, entry) in self.entries.drain(..) {
             let headers = batches(&entry).map_while(Result::ok).map(|batch| batch.header);
             for header in headers.filter(|header| header.kind.is_answered()) {

@@ -51,7 +51,7 @@ impl Journal {
 
     /// Begins a command, or resumes one that takes several runs.
     #[inline]
-    pub fn begin(&mut self, item: &Item, out: &mut impl Replies) {
+    pub fn begin(&mut self, item: &Item, out: &mut dyn Replies) {
         if self.interest.events | self.interest.keys {
             self.current = if item.is_reported { self.interest } else { Interest::default() };
             if self.current.keys {
@@ -120,14 +120,14 @@ impl Journal {
 
     /// Reports the changes of the command that was just published.
     #[inline]
-    pub fn end(&mut self, out: &mut impl Replies) {
+    pub fn end(&mut self, out: &mut dyn Replies) {
         if self.current.events | self.current.keys {
             self.report(out);
         }
     }
 
     #[cold]
-    fn report(&mut self, out: &mut impl Replies) {
+    fn report(&mut self, out: &mut dyn Replies) {
         std::mem::take(&mut self.keys).iter().for_each(|key| out.changed(Change::Key(key)));
         if std::mem::take(&mut self.has_flushed) {
             out.changed(Change::Flush);

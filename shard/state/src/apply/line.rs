@@ -226,7 +226,7 @@ impl Line {
         store: &mut Store,
         replies: &mut ReplyCache,
         may_write: bool,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Result<Option<Retired>, Halt> {
         if planted::is("retired-in-completion-order")
             && self.steps.front().is_some_and(Step::is_running)
@@ -330,7 +330,7 @@ impl Queued {
         store: &mut Store,
         replies: &mut ReplyCache,
         launcher: &Launcher,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Result<bool, HaltCause> {
         store.journal.begin(&self.item, out);
         // A task that started early must end, even if its command turns out to be a duplicate.

@@ -32,32 +32,29 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use pinion_lsm::{Boundary, Tree};
-use pinion_wal::task::Spawner;
-
+use decode::{Item, Reading, Work};
 pub use halt::{Halt, HaltCause};
+pub use hand_over::{Awaited, Step, ingest};
 use in_flight::InFlight;
 pub use line::Metrics;
-
-pub use crate::command::tx::Lanes;
-pub use crate::replicated::{Owned, State, StateError};
-pub use crate::reply::{Change, Interest};
-
-use crate::census::{Census, Snapshot};
-use crate::command::execute::Env;
-use crate::command::operation::Program;
-use crate::command::tx::{Context, Lookups};
-use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, REPLY_CACHE_BYTES_MIN};
-pub use crate::replicated::{DatabaseMap, Fence, FlushMarks};
-use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timestamp};
-use decode::{Item, Reading, Work};
-pub use hand_over::{Awaited, Step, ingest};
 use line::{Line, Retired};
+use pinion_lsm::{Boundary, Tree};
+use pinion_wal::task::Spawner;
 pub(crate) use prefetch::Prefetch;
 use reply_cache::ReplyCache;
 pub use store::{Garbage, keyspace_guards};
 use store::{Performed, Store};
 pub(crate) use store::{Place, live};
+
+use crate::census::{Census, Snapshot};
+use crate::command::execute::Env;
+use crate::command::operation::Program;
+pub use crate::command::tx::Lanes;
+use crate::command::tx::{Context, Lookups};
+use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, REPLY_CACHE_BYTES_MIN};
+pub use crate::replicated::{DatabaseMap, Fence, FlushMarks, Owned, State, StateError};
+pub use crate::reply::{Change, Interest};
+use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timestamp};
 
 /// An entry that is committed and stable.
 #[derive(Clone, Debug)]
@@ -425,7 +422,7 @@ impl Apply {
     ///
     /// # Errors
     /// When an entry cannot be executed: for ever, and nothing after it is.
-    pub fn run(&mut self, commands_max: usize, out: &mut impl Replies) -> Result<bool, Halt> {
+    pub fn run(&mut self, commands_max: usize, out: &mut dyn Replies) -> Result<bool, Halt> {
         if let Some(halt) = &self.halted {
             return Err(halt.clone());
         }
@@ -446,12 +443,12 @@ impl Apply {
 
     /// Answers every submitted command that has no answer yet with `Unknown`: the replica has halted, and what the log holds is
     /// executed when it starts again.
-    pub fn abandon(&mut self, out: &mut impl Replies) {
+    pub fn abandon(&mut self, out: &mut dyn Replies) {
         assert!(self.halted.is_some(), "a replica that goes on answers by itself");
         self.in_flight.abandon((self.published_of, self.published), out);
     }
 
-    fn advance(&mut self, commands_max: usize, out: &mut impl Replies) -> Result<bool, Halt> {
+    fn advance(&mut self, commands_max: usize, out: &mut dyn Replies) -> Result<bool, Halt> {
         let mut left = commands_max;
         loop {
             self.retire(out)?;
@@ -489,7 +486,7 @@ impl Apply {
     }
 
     /// Retires queued commands until one has to wait.
-    fn retire(&mut self, out: &mut impl Replies) -> Result<(), Halt> {
+    fn retire(&mut self, out: &mut dyn Replies) -> Result<(), Halt> {
         loop {
             let may_write = self.may_write();
             match self.line.retire(&mut self.store, &mut self.replies, may_write, out)? {
@@ -525,7 +522,7 @@ impl Apply {
 
     /// Decodes some commands; executes them when nothing is in flight, else puts them in line. Answers how many units of work
     /// that was: 0 when it must wait.
-    fn admit(&mut self, left: usize, out: &mut impl Replies) -> Result<usize, Halt> {
+    fn admit(&mut self, left: usize, out: &mut dyn Replies) -> Result<usize, Halt> {
         let Some(mut reading) = self.next_entry() else { return Ok(0) };
         // Controls write next to nothing, and others wait for them.
         if !self.may_write() && reading.next_kind().is_some_and(|kind| kind != Kind::Control) {
@@ -579,7 +576,7 @@ impl Apply {
         &mut self,
         reading: &mut Reading,
         left: usize,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Result<usize, HaltCause> {
         let data = reading.data.clone();
         let mut done = 0;
@@ -650,7 +647,7 @@ impl Apply {
         entry: LogIndex,
         data: &Bytes,
         opened: Opened<'_>,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Result<(), HaltCause> {
         let Opened { item, work, place } = opened;
         self.store.journal.begin(&item, out);

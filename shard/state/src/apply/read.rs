@@ -139,7 +139,7 @@ impl Apply {
         at: Timestamp,
         time_ms: u64,
         to: ReplyTo,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> Option<PendingRead> {
         debug_assert!(at <= self.published() && at >= self.state().safe_point);
         if let (Some(Prefetch { place, .. }), Some(key)) = (&prepared.prefetch, prepared.read.single_key()) {

@@ -89,7 +89,7 @@ impl ReplyCache {
         sessions: &mut Sessions,
         data: &[u8],
         item: &Item,
-        out: &mut impl Replies,
+        out: &mut dyn Replies,
     ) -> bool {
         let Some(identity) = item.identity(data) else { return true };
         let base = Timestamp(item.env.at.0 - u64::from(item.number));

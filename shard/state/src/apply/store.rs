@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use pinion_lsm::{Cell, Get, KeyRange, Tree};
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::planted;
 use pinion_wal::task::Spawner;
 
@@ -443,7 +444,7 @@ impl Store {
         self.tree.set_pins(self.state.pins().filter(|_| !planted::is("pins-ignored")));
         self.tree.set_tombstone_horizon(horizon);
         self.tree.set_safe_point(self.state.safe_point);
-        let scopes: BTreeSet<_> = self.state.marks().all().iter().map(|mark| mark.database).collect();
+        let scopes: BTreeSet<_> = self.state.marks().all().iter().map(|mark| mark.database).collect_tree();
         let mut withholds_flush = false;
         for database in scopes {
             // The range may have changed since the flush.
@@ -467,7 +468,7 @@ impl Store {
         self.census.borrow_mut().own(self.state.owned());
         let first_row =
             |owned: &Owned| ScanPosition(u64::from(owned.first.0) << 48).first_row(REDIS_KEYSPACE);
-        let guards: BTreeSet<_> = self.state.owned().iter().map(first_row).collect();
+        let guards: BTreeSet<_> = self.state.owned().iter().map(first_row).collect_tree();
         let [system, elements] = keyspace_guards();
         self.tree
             .set_guards(guards.iter().skip(1).map(|guard| &guard[..]).chain([&system[..], &elements[..]]));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pinion_wal::collect::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, GroupRecord, Job, NodeRecord};
@@ -30,7 +31,7 @@ fn changes<K: Ord + Clone, V: PartialEq + Clone>(
     new: &BTreeMap<K, V>,
 ) -> Changes<K, V> {
     let changed = old.keys().chain(new.keys()).filter(|key| old.get(key) != new.get(key));
-    changed.map(|key| (key.clone(), new.get(key).cloned())).collect()
+    changed.map(|key| (key.clone(), new.get(key).cloned())).collect_tree()
 }
 
 fn apply<K: Ord, V>(changes: Changes<K, V>, map: &mut BTreeMap<K, V>) {

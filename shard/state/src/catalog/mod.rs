@@ -19,17 +19,16 @@ pub mod settings;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+pub use change::{Progress, Refusal, Request};
+pub use checkpoint::Checkpoint;
+pub use delta::Delta;
+use pinion_wal::collect::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::settings::Kind;
-use crate::{FIRST_DATA_GROUP, GroupId, Layout, SLOT_COUNT};
-
 pub use crate::encoding::to_json;
 pub use crate::membership::Voters;
-pub use change::Progress;
-pub use change::{Refusal, Request};
-pub use checkpoint::Checkpoint;
-pub use delta::Delta;
+use crate::{FIRST_DATA_GROUP, GroupId, Layout, SLOT_COUNT};
 
 /// The epoch of a group that no job has changed.
 pub const FIRST_EPOCH: u64 = 1;
@@ -163,7 +162,7 @@ impl Catalog {
             version: 0,
             next_group: layout.groups.last().map_or(FIRST_DATA_GROUP.0, |spec| spec.id.0 + 1),
             next_job: FIRST_EPOCH + 1,
-            groups: layout.groups.iter().map(|spec| (spec.id.0, record(spec.slots.clone()))).collect(),
+            groups: layout.groups.iter().map(|spec| (spec.id.0, record(spec.slots.clone()))).collect_tree(),
             ranges_chosen: layout.groups.len() as u32,
             ..Self::default()
         }
@@ -174,7 +173,7 @@ impl Catalog {
     pub fn ranges(&self) -> Vec<(GroupId, &GroupRecord)> {
         let owners = self.groups.iter().filter(|(_, record)| !record.slots.is_empty());
         let mut ranges: Vec<_> = owners.map(|(id, record)| (GroupId(*id), record)).collect();
-        ranges.sort_unstable_by_key(|(_, record)| record.slots.start);
+        tiny_sort::stable::sort_by_key(&mut ranges, |(_, record)| record.slots.start);
         ranges
     }
 

@@ -108,7 +108,7 @@ impl Layout {
         homes.catalog_version = homes.catalog_version.max(catalog_version);
         homes.groups.retain(|home| home.group != group.0);
         homes.groups.extend(home);
-        homes.groups.sort_unstable_by_key(|home| home.group);
+        tiny_sort::stable::sort_by_key(&mut homes.groups, |home| home.group);
         Self { homes: Some(homes), ..self.clone() }
     }
 }

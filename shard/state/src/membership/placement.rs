@@ -39,7 +39,7 @@ impl VoterSet {
     #[must_use]
     pub fn among<T: Ord + Copy>(self, all: &[T]) -> Vec<T> {
         let mut all = all.to_vec();
-        all.sort_unstable();
+        tiny_sort::unstable::sort(&mut all);
         (0..u8::BITS).zip(all).filter(|(place, _)| self.0 >> place & 1 == 1).map(|(_, node)| node).collect()
     }
 
@@ -142,11 +142,11 @@ impl Rule {
         let is_young = now.members.version == 0 && now.members.level >= Level::OPERATIONS;
         let grows = shares && !is_pinned && !is_young && members.len() > now.members.replicas.len();
         let mut best: Vec<ReplicaId> = self.ring(members).collect();
-        best.sort_by_key(|member| {
+        tiny_sort::stable::sort_by_key(&mut best, |member| {
             (!(grows && is_new(member) && seats.contains(member)), !voters.contains(member), !is_new(member))
         });
         voters = best.into_iter().take(count).collect();
-        voters.sort_unstable();
+        tiny_sort::unstable::sort(&mut voters);
         learners.retain(|learner| members.contains(learner) && !voters.contains(learner));
         Some(Placement { voters, learners, is_pinned })
     }
@@ -220,8 +220,8 @@ impl Order {
             return Err(Refusal::TooFew);
         }
         learners.retain(|learner| !voters.contains(learner));
-        voters.sort_unstable();
-        learners.sort_unstable();
+        tiny_sort::unstable::sort(&mut voters);
+        tiny_sort::unstable::sort(&mut learners);
         Ok(Placement { voters, learners, is_pinned: true })
     }
 }

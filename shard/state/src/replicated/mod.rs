@@ -13,13 +13,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
 pub use databases::DatabaseMap;
 pub use marks::FlushMarks;
 use marks::Mark;
 use records::Records;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use sessions::Sessions;
 pub use tenure::Fence;
 use tenure::Tenure;
@@ -241,7 +240,7 @@ impl State {
             None => self.owned.push(owned),
         }
         self.owned.retain(|owned| owned.first <= owned.last);
-        self.owned.sort_by_key(|owned| owned.range);
+        tiny_sort::stable::sort_by_key(&mut self.owned, |owned| owned.range);
         self.is_founded = true;
     }
 

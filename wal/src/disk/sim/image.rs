@@ -426,7 +426,7 @@ impl Image {
                 open.extend(dir.seen.iter().map(|(name, node)| (join(name), *node)));
             }
         }
-        found.sort();
+        tiny_sort::stable::sort(&mut found);
         found
     }
 

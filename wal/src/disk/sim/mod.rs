@@ -20,6 +20,7 @@ use super::{
     SECTOR_BYTES, Submission,
 };
 use crate::Mono;
+use crate::collect::CollectTree as _;
 
 /// Files without a name take nothing but memory: they are looked for once in so many operations at most.
 const COLLECT_OPERATIONS: u64 = 256;
@@ -291,7 +292,7 @@ impl SimDisk {
                 self.image.sync_dir(&dir, since)?;
                 if self.completed >= self.collect_at {
                     self.collect_at = self.completed + COLLECT_OPERATIONS;
-                    let open: BTreeSet<Node> = self.files.values().map(|(node, _)| *node).collect();
+                    let open: BTreeSet<Node> = self.files.values().map(|(node, _)| *node).collect_tree();
                     self.image.collect(&open);
                 }
             }

@@ -11,6 +11,7 @@ use pinion_command::protocol::card::Card;
 use pinion_command::protocol::endpoint::Endpoint;
 use pinion_shard::limits::MEMBERS_MAX;
 use pinion_shard::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, Led};
+use pinion_wal::collect::CollectTree as _;
 
 use super::PLACES_MAX;
 use crate::cluster::route::Routes;
@@ -46,7 +47,7 @@ impl Leaders {
     pub fn new(groups: usize) -> Self {
         Self {
             led: Mutex::new(
-                (FIRST_DATA_GROUP.0..).map(|id| (GroupId(id), Led::default())).take(groups).collect(),
+                (FIRST_DATA_GROUP.0..).map(|id| (GroupId(id), Led::default())).take(groups).collect_tree(),
             ),
             clock: Mutex::default(),
             met: Mutex::default(),
@@ -106,7 +107,7 @@ impl Leaders {
 
     /// Notes the members that the first core has reached.
     pub(crate) fn note_reached<'a>(&self, cards: impl Iterator<Item = &'a Card>) {
-        let reached = cards.map(|card| (card.node, card.endpoint())).collect();
+        let reached = cards.map(|card| (card.node, card.endpoint())).collect_tree();
         *self.reached.lock().unwrap_or_else(PoisonError::into_inner) = reached;
     }
 

@@ -35,6 +35,7 @@ use pinion_shard::members::{Level, Members};
 use pinion_shard::peer::{Frame, Urgency};
 use pinion_shard::{CoreId, NodeId};
 use pinion_wal::Mono;
+use pinion_wal::collect::CollectTree as _;
 use stream::Stream;
 
 use super::card::{Card, Change, PROTOCOL_OF_PARTS};
@@ -296,7 +297,8 @@ impl Links {
     pub fn meet_endpoints(&mut self, endpoints: &[Endpoint], now: Mono) {
         let others =
             self.peers.iter().filter(|peer| peer.known != Known::Gone).map(|peer| peer.address.clone());
-        let mut known: BTreeSet<_> = others.chain([self.own.endpoint(), self.own.address.into()]).collect();
+        let mut known: BTreeSet<_> =
+            others.chain([self.own.endpoint(), self.own.address.into()]).collect_tree();
         for address in endpoints.iter().filter(|address| known.insert((*address).clone())) {
             let peer = Peer::new(address.clone(), Known::Learned(now));
             match self.peers.iter().position(|peer| peer.known == Known::Gone) {

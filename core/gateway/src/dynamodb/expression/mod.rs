@@ -18,6 +18,7 @@ pub use update::Update;
 
 use super::error::{Kind, Result, require};
 use super::value::{Item, Value};
+use crate::collect::CollectTree as _;
 
 const PLACEHOLDER_BYTES_MAX: usize = 255;
 /// All names and values that the placeholders of a request stand for.
@@ -48,9 +49,9 @@ impl Scope {
             );
         }
         Ok(Self {
-            unused: names.keys().chain(values.keys()).cloned().collect(),
-            names: names.into_iter().map(|(key, name)| (key, name.into())).collect(),
-            values: values.into_iter().map(|(key, value)| (key, value.into())).collect(),
+            unused: names.keys().chain(values.keys()).cloned().collect_tree(),
+            names: names.into_iter().map(|(key, name)| (key, name.into())).collect_tree(),
+            values: values.into_iter().map(|(key, value)| (key, value.into())).collect_tree(),
         })
     }
 

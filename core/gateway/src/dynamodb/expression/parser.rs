@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 
 use super::Scope;
 use super::path::{Path, Step};
+use crate::collect::CollectTree as _;
 use crate::dynamodb::error::{Error, Kind, Result, invalid, require};
 use crate::dynamodb::value::{DEPTH_MAX, Value};
 
@@ -16,7 +17,7 @@ const OPERATORS_MAX: u32 = 300;
 
 /// The words that AWS does not allow as attribute names in an expression.
 static RESERVED: LazyLock<BTreeSet<&str>> =
-    LazyLock::new(|| include_str!("reserved.txt").split_whitespace().collect());
+    LazyLock::new(|| include_str!("reserved.txt").split_whitespace().collect_tree());
 
 pub struct Parser<'a> {
     scope: &'a mut Scope,

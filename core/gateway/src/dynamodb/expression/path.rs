@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use crate::collect::CollectTree as _;
 use crate::dynamodb::error::{Error, Kind, Result, require};
 use crate::dynamodb::value::{Item, Value};
 
@@ -120,7 +121,7 @@ impl Projection {
             Step::Name(name) => Some((name.to_string(), below.select(item.get(&**name)?)?)),
             Step::Index(_) => None,
         };
-        self.0.iter().filter_map(select).collect()
+        self.0.iter().filter_map(select).collect_tree()
     }
 
     fn select(&self, value: &Value) -> Option<Value> {

@@ -390,7 +390,7 @@ impl DiskOps {
                 names.push(name);
             }
         }
-        names.sort();
+        tiny_sort::stable::sort(&mut names);
         Ok(names)
     }
 }

@@ -54,7 +54,7 @@ impl Scrape {
     fn groups(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let mut groups: Vec<[u64; 4]> =
             self.cores.iter().flatten().flat_map(|core| core.storage.groups.iter().copied()).collect();
-        groups.sort_unstable();
+        tiny_sort::unstable::sort(&mut groups);
         let groups = groups.into_iter().map(|[group, numbers @ ..]| (group.to_string(), numbers));
         let groups = bounded(groups, GROUPS_MAX, |sum, more| {
             sum.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);

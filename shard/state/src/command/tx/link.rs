@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use pinion_wal::Mono;
+use pinion_wal::collect::CollectTree as _;
 use pinion_wal::task::{Class, Spawner};
 use rustc_hash::FxHashMap;
 
@@ -155,7 +156,7 @@ impl Link {
     /// The groups that own a slot which `group` owned in the ranges of `earlier`.
     pub(crate) fn heirs_of(&self, group: GroupId, earlier: &Self) -> BTreeSet<GroupId> {
         let slots = earlier.1.range_of(group).map_or(0..0, |(slots, _)| slots);
-        slots.map(|slot| self.group_of(Slot(slot))).collect()
+        slots.map(|slot| self.group_of(Slot(slot))).collect_tree()
     }
 
     /// Whether it has the ranges of another link.

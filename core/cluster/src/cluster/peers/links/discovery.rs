@@ -48,7 +48,7 @@ impl Links {
     /// The endpoints for this node's card.
     pub(super) fn successors(&self) -> Vec<Endpoint> {
         let mut cards: Vec<&Card> = self.cards().flatten().collect();
-        cards.sort_by_key(|card| card.node.wrapping_sub(self.own.node));
+        tiny_sort::stable::sort_by_key(&mut cards, |card| card.node.wrapping_sub(self.own.node));
         cards.into_iter().take(KNOWN_MAX).map(Card::endpoint).collect()
     }
 
@@ -61,7 +61,7 @@ impl Links {
         self.lookup.round += 1;
         let mut reached: Vec<u64> =
             self.cards().flatten().map(|card| card.node).chain([self.own.node]).collect();
-        reached.sort_unstable();
+        tiny_sort::unstable::sort(&mut reached);
         let missing: Vec<u64> = self
             .own
             .members
