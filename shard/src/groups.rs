@@ -129,7 +129,7 @@ pub struct Groups {
 impl Groups {
     /// Begins a turn: takes what the disk has completed, applies what became stable, answers it. Call it before the
     /// batches and reads of a turn are handed over: they are judged by this `now`.
-    pub fn begin(&mut self, now: Now, out: &mut dyn Replies) {
+    pub fn begin(&mut self, now: Now, out: &mut impl Replies) {
         assert!(now.mono >= self.env.now.mono, "time never goes back");
         self.env.now = now;
         self.read_time();
@@ -145,7 +145,7 @@ impl Groups {
     }
 
     /// Takes a batch for a group of this core. It is proposed in [`Groups::turn`], and refused there when it must be.
-    pub fn submit(&mut self, group: GroupId, batch: BatchBuf, out: &mut dyn Replies) {
+    pub fn submit(&mut self, group: GroupId, batch: BatchBuf, out: &mut impl Replies) {
         let Some(at) = self.position_of(group) else {
             return crate::group::refuse(&batch, self.absence(group), out);
         };
@@ -217,7 +217,7 @@ impl Groups {
         read: &Prepared<'_>,
         to: ReplyTo,
         after: After,
-        out: &mut dyn Replies,
+        out: &mut impl Replies,
     ) {
         let Some(at) = self.position_of(group) else {
             return out.reply(to, Reply::Error(self.absence(group)));
@@ -241,7 +241,7 @@ impl Groups {
         read: &Read<'_>,
         to: ReplyTo,
         after: After,
-        out: &mut dyn Replies,
+        out: &mut impl Replies,
     ) {
         match self.prepare(group, *read) {
             Some(prepared) => self.read_prepared(group, &prepared, to, after, out),
@@ -257,7 +257,7 @@ impl Groups {
         read: &Prepared<'_>,
         at: Timestamp,
         to: ReplyTo,
-        out: &mut dyn Replies,
+        out: &mut impl Replies,
     ) {
         let Some(position) = self.position_of(group) else {
             return out.reply(to, Reply::Error(self.absence(group)));
@@ -280,7 +280,7 @@ impl Groups {
 
     /// Ends a turn: proposes what was submitted, appends the records of all groups to the log, and sends them to the
     /// disk.
-    pub fn turn(&mut self, now: Now, out: &mut dyn Replies) {
+    pub fn turn(&mut self, now: Now, out: &mut impl Replies) {
         if now.mono > self.env.now.mono {
             self.begin(now, out);
         }

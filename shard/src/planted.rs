@@ -41,6 +41,9 @@
 //! | `garbage-released-before-flush` | compactions drop tombstones that a replayed EXEC still looks at |
 //! | `missed-wake-of-a-fetch` | a row that was read asks for no run of what waits for it |
 //! | `snapshot-installed-before-sync` | the log goes on behind a snapshot before its rows are durable |
+//! | `tail-awaits-timeout` | a candidate fetches one part of a longer log per election timeout |
+//! | `damaged-leader-drops-voter` | a damaged leader removes a voter that could have repaired it |
+//! | `missing-rows-ignored` | a leader ignores that a follower reports missing rows |
 //! | `tail-kept-behind-a-snapshot` | entries that contradict a snapshot stay in the log behind it |
 //! | `repair-forgets-the-log` | entries behind the rows that repair a replica leave its log |
 //! | `lagging-learner-promoted` | a learner gets a vote whatever it lacks |
@@ -114,6 +117,21 @@ mod tests {
             (
                 "tail-kept-behind-a-snapshot",
                 &["simulation::cluster::tests::a_tail_that_nobody_else_has_goes_with_a_snapshot"],
+            ),
+            (
+                "tail-awaits-timeout",
+                &["consensus::node::tests::a_long_tail_is_fetched_without_an_election_timeout"],
+            ),
+            (
+                "damaged-leader-drops-voter",
+                &["group::tests::a_damaged_leader_keeps_a_voter_that_could_repair_it"],
+            ),
+            (
+                "missing-rows-ignored",
+                &[
+                    "simulation::cluster::repair::a_damaged_leader_hands_over_to_a_voter_with_rows",
+                    "simulation::cluster::repair::a_stopping_leader_prefers_a_voter_with_rows",
+                ],
             ),
             ("vote-after-restart", &["simulation::cluster::tests::who_has_restarted_helps_nobody_to_power"]),
             (

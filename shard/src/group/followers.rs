@@ -38,6 +38,7 @@ impl Group {
         };
         voters.iter().filter(is_copy).count() > voters.len() / 2
             || (self.needs_repair() && !self.voters_with_rows().any(|voter| self.has_heard(voter, now)))
+            || (self.needs_repair() && planted::is("damaged-leader-drops-voter"))
             || planted::is("voter-leaves-with-the-rows")
     }
 
@@ -72,7 +73,8 @@ impl Group {
 
     /// Whether a follower has said that its rows are sound.
     pub fn has_rows(&self, replica: ReplicaId) -> bool {
-        self.condition_of(replica).is_some_and(|condition| !condition.lacks_rows)
+        self.condition_of(replica)
+            .is_some_and(|condition| !condition.lacks_rows || planted::is("missing-rows-ignored"))
     }
 
     /// Whether the last answer of any follower reported missing rows.

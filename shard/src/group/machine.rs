@@ -84,7 +84,7 @@ impl Machine {
         to: ReplyTo,
         out: &mut dyn Replies,
     ) {
-        let Some(pending) = self.apply.read(prepared, at, time_ms, to, out) else { return };
+        let Some(pending) = self.apply.read_dyn(prepared, at, time_ms, to, out) else { return };
         let (late, forgotten) = (self.late.clone(), self.forgotten.clone());
         self.spawner.spawn(Class::Client, async move {
             let answer = match (pending.await, forgotten.get()) {

@@ -264,3 +264,21 @@ fn an_answer_from_before_an_adoption_proves_no_rows() {
         assert_eq!(group.has_rows(ReplicaId(2)), has_rows);
     }
 }
+
+/// M2: replica 2 is about to leave, and may have the only healthy rows.
+#[test]
+fn a_damaged_leader_keeps_a_voter_that_could_repair_it() {
+    let (machine, _tasks) = machine(&Late::default());
+    let (own, other) = (ReplicaId(1), ReplicaId(2));
+    let joint = Configuration { voters: vec![own], outgoing: vec![own, other], ..Configuration::default() };
+    let mut group = Group::new(GroupId(16), leader(), joint, machine);
+    group.state.handle(Event::DamageFound);
+    for (lacks_rows, silent_ms, may_leave) in
+        [(false, 0, false), (true, 0, true), (false, crate::limits::LEASE_MS, true)]
+    {
+        let answer = (Condition { lacks_rows, ..Condition::default() }, LogIndex(0));
+        group.hear(other, answer, LogIndex(0), Mono(0), &mut nobody);
+        let now = Mono(0).plus_millis(silent_ms);
+        assert_eq!(group.may_rely_on(&[own], now), may_leave, "{lacks_rows} {silent_ms}");
+    }
+}

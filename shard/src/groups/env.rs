@@ -155,7 +155,7 @@ impl Env {
         begun
     }
 
-    /// Hands a leadership to the voter with the longest log, if one keeps up.
+    /// Hands a leadership to the voter with the longest log among those that have their rows and keep up.
     pub fn give_leadership_away(&mut self, group: &mut Group) {
         let heirs = group.voters_with_rows().filter(|heir| group.node.keeps_up(*heir));
         if let Some(heir) = heirs.max_by_key(|heir| group.node.confirmed_by(*heir)) {

@@ -93,7 +93,7 @@ impl Peers {
 
 impl Groups {
     /// Takes a frame of another node. What Raft has no use for, or must not see, changes nothing.
-    pub fn receive(&mut self, frame: Frame, out: &mut dyn Replies) {
+    pub fn receive(&mut self, frame: Frame, out: &mut impl Replies) {
         if self.stopped.is_some() {
             return;
         }
@@ -381,6 +381,33 @@ impl Groups {
             group.overheard = Some((led, self.env.now.mono));
             self.mark(at);
         }
+    }
+
+    /// Hands a leadership over as a stopping or a damaged leader does, after all followers have declined and
+    /// one has reported missing rows. Returns false, and does nothing, unless all followers keep up.
+    #[cfg(test)]
+    pub(crate) fn abdicate(&mut self, group: GroupId, without_rows: ReplicaId, is_stopping: bool) -> bool {
+        let at = self.position_of(group).expect("it lives here");
+        let group = &mut self.members[at].group;
+        let followers = Vec::from_iter(group.configuration.others(group.node.replica()));
+        if !followers.iter().all(|follower| group.node.keeps_up(*follower)) {
+            return false;
+        }
+        let (last, mut out) = (group.node.last().index, |_: crate::ReplyTo, _: crate::Reply<'_>| {});
+        for follower in followers {
+            let lacks_rows = follower == without_rows;
+            let condition =
+                crate::consensus::peer::Condition { declines: true, lacks_rows, ..Default::default() };
+            group.hear(follower, (condition, last), last, self.env.now.mono, &mut out);
+        }
+        if is_stopping {
+            self.leadership.retires = true;
+            self.leadership.transfer(group, &mut self.env, &Default::default(), &mut out);
+        } else {
+            self.env.give_leadership_away(group);
+        }
+        assert!(!group.node.takes_proposals(), "no transfer has begun");
+        true
     }
 
     /// Begins to hand a leadership over to this replica, if it can take it.

@@ -27,7 +27,7 @@ impl Groups {
             let group = &mut self.members[at].group;
             group.notice_leadership(out);
             let before = group.machine.applied().index;
-            let more = match group.machine.apply.run(APPLY_COMMANDS_MAX, out) {
+            let more = match group.machine.apply.run_dyn(APPLY_COMMANDS_MAX, out) {
                 Ok(more) => more,
                 Err(halt) => return self.repair_or_halt(at, &halt, out),
             };

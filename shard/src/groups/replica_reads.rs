@@ -33,7 +33,7 @@ impl Groups {
         read: &Prepared<'_>,
         to: ReplyTo,
         freshness: Freshness,
-        out: &mut dyn Replies,
+        out: &mut impl Replies,
     ) {
         let follows = |at: &usize| self.stopped.is_none() && !self.members[*at].group.node.is_leader();
         let Some(at) = self.position_of(group).filter(follows) else {

@@ -220,7 +220,7 @@ pub enum Milestone {
     Committed,
 }
 
-/// Receives replies. The groups take it as a trait object, so that they are compiled only once.
+/// Receives replies. The groups pass it on as a trait object, so that they are compiled only once.
 pub trait Replies {
     /// Takes one answer, or the next part of an array.
     fn reply(&mut self, to: ReplyTo, reply: Reply<'_>);
@@ -299,7 +299,7 @@ impl From<Reply<'_>> for OwnedReply {
 
 impl OwnedReply {
     /// Hands the answer out, part by part.
-    pub fn deliver(&self, to: ReplyTo, out: &mut dyn Replies) {
+    pub fn deliver(&self, to: ReplyTo, out: &mut (impl Replies + ?Sized)) {
         match self {
             Self::Plain(reply) => out.reply(to, *reply),
             Self::Bulk(bytes) => out.reply(to, Reply::Bulk(bytes)),

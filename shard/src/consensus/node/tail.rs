@@ -19,6 +19,7 @@ use raft::{GetEntriesContext, StateRole};
 use super::Node;
 use crate::consensus::storage::LogPoint;
 use crate::limits::FRAME_ENTRIES_MAX;
+use crate::planted;
 
 /// Entries that came with the refusal of a pre-vote.
 pub(super) struct Tail {
@@ -99,6 +100,12 @@ impl Node {
             self.step_down();
             self.raw.raft.raft_log.commit_to(committed.0);
             self.raw.raft.raft_log.append(&tail.entries);
+            // The next pre-vote fetches more entries, or wins. A silent replica may have confirmed a lease.
+            let may_campaign =
+                self.is_voter() && !self.is_only_voter() && !self.abstains && !self.is_silent();
+            if may_campaign && !planted::is("tail-awaits-timeout") {
+                self.campaign();
+            }
         }
     }
 }

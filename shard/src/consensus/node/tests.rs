@@ -373,6 +373,20 @@ fn a_replica_without_rows_gives_its_tail_to_who_can_lead() {
 }
 
 #[test]
+fn a_long_tail_is_fetched_without_an_election_timeout() {
+    let long = vec![3; crate::limits::FRAME_ENTRIES_MAX + 2];
+    let (mut healthy, mut rowless) = (voter_with(1, &[3]), voter_with(2, &long));
+    rowless.abstain();
+    healthy.campaign();
+    // Two parts of the tail, the pre-vote and the vote.
+    for _ in 0..4 {
+        said_to(&mut healthy, 2).into_iter().for_each(|message| rowless.step(message).unwrap());
+        said_to(&mut rowless, 1).into_iter().for_each(|message| healthy.step(message).unwrap());
+    }
+    assert!(healthy.is_leader(), "{healthy:?}");
+}
+
+#[test]
 fn a_tail_replaces_no_entry() {
     let healthy = campaign_beside_one_without_rows(&[3, 3], &[3, 4, 4], 3);
     assert!(!healthy.is_leader());

@@ -408,3 +408,27 @@ fn a_slow_repair_keeps_its_rate_and_the_log() {
     assert!(most > 16 << 10 && replica.last().index > copied_to, "{most} bytes, {replica:?}");
     scene.assert_whole(at);
 }
+
+/// Both runs have the same seed, so a choice that ignores the rows is wrong in one of them.
+fn assert_heir_has_rows(is_stopping: bool) {
+    for (without_rows, with_rows) in [(1, 2), (2, 1)] {
+        let mut scene = Scene::of(0, SIZE);
+        scene.serve();
+        let roles = scene.roles();
+        let (leader, replica) = (roles[0], scene.node(roles[without_rows]).layout().replica());
+        scene.until(true, |scene| scene.node(leader).cores_mut()[0].abdicate(GROUP, replica, is_stopping));
+        scene.until(false, |scene| scene.cluster.leader_of(GROUP).is_some_and(|next| next != leader));
+        assert_eq!(scene.cluster.leader_of(GROUP), Some(roles[with_rows]));
+    }
+}
+
+/// D3: a follower that waits for a checkpoint keeps up with the log, but could repair nobody.
+#[test]
+fn a_damaged_leader_hands_over_to_a_voter_with_rows() {
+    assert_heir_has_rows(false);
+}
+
+#[test]
+fn a_stopping_leader_prefers_a_voter_with_rows() {
+    assert_heir_has_rows(true);
+}

@@ -42,7 +42,7 @@ impl InFlight {
 
     /// Answers every command behind the one that was published last, of this entry at this timestamp, with `Unknown`, and
     /// forgets them all. A batch that cannot be read does not say whom to answer.
-    pub fn abandon(&mut self, published: (LogIndex, Timestamp), out: &mut dyn Replies) {
+    pub fn abandon(&mut self, published: (LogIndex, Timestamp), out: &mut (impl Replies + ?Sized)) {
         for (index, entry) in self.entries.drain(..) {
             let headers = batches(&entry).map_while(Result::ok).map(|batch| batch.header);
             for header in headers.filter(|header| header.kind.is_answered()) {

@@ -422,7 +422,13 @@ impl Apply {
     ///
     /// # Errors
     /// When an entry cannot be executed: for ever, and nothing after it is.
-    pub fn run(&mut self, commands_max: usize, out: &mut dyn Replies) -> Result<bool, Halt> {
+    pub fn run(&mut self, commands_max: usize, out: &mut impl Replies) -> Result<bool, Halt> {
+        self.run_dyn(commands_max, out)
+    }
+
+    /// [`Apply::run`] for a trait object.
+    #[doc(hidden)]
+    pub fn run_dyn(&mut self, commands_max: usize, out: &mut dyn Replies) -> Result<bool, Halt> {
         if let Some(halt) = &self.halted {
             return Err(halt.clone());
         }
@@ -443,7 +449,7 @@ impl Apply {
 
     /// Answers every submitted command that has no answer yet with `Unknown`: the replica has halted, and what the log holds is
     /// executed when it starts again.
-    pub fn abandon(&mut self, out: &mut dyn Replies) {
+    pub fn abandon(&mut self, out: &mut (impl Replies + ?Sized)) {
         assert!(self.halted.is_some(), "a replica that goes on answers by itself");
         self.in_flight.abandon((self.published_of, self.published), out);
     }

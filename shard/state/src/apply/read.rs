@@ -139,6 +139,19 @@ impl Apply {
         at: Timestamp,
         time_ms: u64,
         to: ReplyTo,
+        out: &mut impl Replies,
+    ) -> Option<PendingRead> {
+        self.read_dyn(prepared, at, time_ms, to, out)
+    }
+
+    /// [`Apply::read`] for a trait object.
+    #[doc(hidden)]
+    pub fn read_dyn(
+        &self,
+        prepared: &Prepared<'_>,
+        at: Timestamp,
+        time_ms: u64,
+        to: ReplyTo,
         out: &mut dyn Replies,
     ) -> Option<PendingRead> {
         debug_assert!(at <= self.published() && at >= self.state().safe_point);
