@@ -57,13 +57,15 @@ stage() {
 
 # timed NAME COMMAND...: runs the command and prints its duration. A failure ends the script.
 timed() {
-  local name=$1 from=$SECONDS status
+  local name=$1 from=$SECONDS status cpu
+  cpu=$(mktemp "$scratch/XXXXXX")
   shift
   echo "== $name"
   # Bash ignores `set -e` inside a condition, so the command must not run in one.
   set +e
   (
     set -e
+    trap 'times >"$cpu"' EXIT
     "$@"
   )
   status=$?
@@ -72,8 +74,9 @@ timed() {
     echo "== $name FAILED after $((SECONDS - from)) s. Rerun: ${PINION_SEED:+PINION_SEED=$PINION_SEED }$script ${name%% *}"
     exit 1
   fi
-  printf '%-14s %4d s\n' "$name" $((SECONDS - from)) >>"$scratch/summary"
-  echo "== $name ok, $((SECONDS - from)) s"
+  cpu=$(awk -F '[ms]' '{ total += ($1 + $3) * 60 + $2 + $4 } END { printf "%.0f", total }' "$cpu")
+  printf '%-14s %4d s %5d s of CPU\n' "$name" $((SECONDS - from)) "$cpu" >>"$scratch/summary"
+  echo "== $name ok, $((SECONDS - from)) s, $cpu s of CPU"
 }
 
 # in_background COMMAND...: runs the command at the lowest CPU priority, in its own process group.

@@ -121,12 +121,13 @@ pub mod cluster {
 pub mod command {
     pub use pinion_command::command::{
         Absent, AclAsk, Action, Awaited, Begin, BetweenDatabases, BitField, Blocking, COUNT, Callee, Client,
-        ClientAsk, ClusterAsk, CommandError, CommandId, Crossing, Done, Extent, FAMILIES, Filter, Grid,
-        KeySpec, KeyUse, Keyed, KeyedKind, Keys, Kind, LATER, Label, LatencyAsk, Local, Movable, PubSubAsk,
-        ReadMode, ReadsAsk, Replies, Report, Restore, ScriptAsk, Server, SnapshotAsk, Space, Spec, TABLE,
-        Tracking, TransactionAsk, Verdict, acl_help, answer, cluster_help, counted_keys, crossing,
-        debug_help, encode, find, key_uses, lookup, resolve, text, used_flags,
+        ClientAsk, ClusterAsk, CommandError, CommandId, Crossing, Done, Extent, FAMILIES, Grid, KeySpec,
+        KeyUse, Keyed, KeyedKind, Keys, Kind, LATER, Label, LatencyAsk, Local, Movable, PubSubAsk, ReadMode,
+        ReadsAsk, Replies, Report, Restore, ScriptAsk, Server, SnapshotAsk, Space, Spec, TABLE, Tracking,
+        TransactionAsk, Verdict, acl_help, answer, cluster_help, counted_keys, crossing, debug_help, encode,
+        find, key_uses, lookup, resolve, text, used_flags,
     };
+    pub use pinion_turn::clients::Filter;
 }
 
 /// Settings from flags, the environment and the file.

@@ -9,8 +9,6 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use pinion_wal::collect::CollectTree as _;
-
 use crate::blob::BlobFile;
 use crate::compact::{Span, stack};
 use crate::format::FileNumber;
@@ -60,9 +58,7 @@ impl Version {
         tiny_sort::stable::sort_by(&mut levels[0], |a, b| {
             (b.info.file, &a.info.min).cmp(&(a.info.file, &b.info.min))
         });
-        levels[1..]
-            .iter_mut()
-            .for_each(|level| tiny_sort::stable::sort_by(level, |a, b| a.info.min.cmp(&b.info.min)));
+        levels[1..].iter_mut().for_each(|level| level.sort_by(|a, b| a.info.min.cmp(&b.info.min)));
         let mut runs = stack(levels[0].iter().rev().cloned());
         runs.reverse();
         let level0_runs = runs.len();
@@ -108,7 +104,7 @@ impl Version {
 
     /// One table of each file.
     pub fn by_file(&self) -> BTreeMap<FileNumber, &Rc<Table>> {
-        self.tables().map(|(_, table)| (table.info.file, table)).collect_tree()
+        self.tables().map(|(_, table)| (table.info.file, table)).collect()
     }
 
     pub fn tables(&self) -> impl Iterator<Item = (usize, &Rc<Table>)> {
@@ -119,7 +115,7 @@ impl Version {
     /// The blob files that the tables refer to.
     pub fn blob_files(&self) -> BTreeMap<FileNumber, Rc<BlobFile>> {
         let files = self.tables().flat_map(|(_, table)| &table.blobs);
-        files.map(|file| (file.info.number, file.clone())).collect_tree()
+        files.map(|file| (file.info.number, file.clone())).collect()
     }
 
     /// The tables that may hold versions of `key` at or before `at`, newest first.

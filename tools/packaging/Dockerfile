@@ -6,9 +6,7 @@
 FROM rust:1.95-trixie AS build
 WORKDIR /src
 COPY . .
-# Separately, so that the server does not get the test features that the tools need.
-RUN cargo build --release --locked -p pinion-core \
-    && cargo build --release --locked -p pinion-tools --bin pinionctl
+RUN cargo build --release --locked --workspace --bin pinion --bin pinionctl
 
 FROM debian:trixie-slim
 RUN groupadd --gid 10001 pinion \

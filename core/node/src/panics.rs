@@ -228,7 +228,7 @@ mod tests {
         }
         let dir = std::env::temp_dir().join(format!("pinion-panics-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("a directory for the test");
-        let name = "node::panics::tests::a_panic_ends_the_process_and_leaves_a_report";
+        let name = "panics::tests::a_panic_ends_the_process_and_leaves_a_report";
         let mut child = Command::new(std::env::current_exe().expect("this test is a program"));
         child
             .args(["--exact", name, "--nocapture", "--test-threads=1"])

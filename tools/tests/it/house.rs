@@ -201,11 +201,12 @@ fn every_source_has_a_room_in_the_architecture() {
     assert!(!has_room("`a/src/{b,c}.rs` `a/src/d`", "a", "e"));
     let mut homeless = std::collections::BTreeSet::new();
     for (relative, _) in files("rs") {
-        let parts: Vec<&str> = relative.split('/').collect();
-        let [krate, "src", first, ..] = parts[..] else { continue };
-        let stem = first.strip_suffix(".rs").unwrap_or(first);
-        let known = ["lib", "main"].contains(&stem) || has_room(&architecture, krate, stem);
-        if !known && krate != "bench" {
+        let Some((krate, path)) = relative.split_once("/src/") else { continue };
+        let stem = path.split(['/', '.']).next().unwrap_or_default();
+        let is_listed_whole = architecture.contains(&format!("`{krate}/src`"));
+        let known =
+            ["lib", "main"].contains(&stem) || is_listed_whole || has_room(&architecture, krate, stem);
+        if !known && !krate.starts_with("bench/peers") {
             homeless.insert(format!("{krate}/src/{stem}"));
         }
     }

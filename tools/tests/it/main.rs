@@ -20,7 +20,7 @@ mod packaging;
 mod promises;
 mod ranges;
 mod recover;
-mod sim;
+mod simulator;
 mod storm;
 mod torture;
 mod tree;

@@ -48,6 +48,21 @@ fn a_seed_replays_to_the_same_hash() {
     assert_eq!((first.lives, first.judged), (second.lives, second.judged));
 }
 
+/// Puts the seeds first that are known to find a rare bug. That shortens the search, and cannot change
+/// whether it succeeds.
+#[cfg(debug_assertions)]
+fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<Item = u64> {
+    let likely: &[u64] = match bug {
+        "commit-in-another-term" => &[54],
+        "fence-lost-in-restart" => &[41],
+        "ignored-sync-error" | "retry-failed-sync" => &[28, 75],
+        "read-passes-lock" => &[31],
+        _ => &[],
+    };
+    let (first, rest): (Vec<_>, Vec<_>) = seeds.partition(|seed| likely.contains(seed));
+    first.into_iter().chain(rest)
+}
+
 /// Bugs of every layer that the simulator must find. `cut-record-comes-back` is not among them: it takes whole nodes some
 /// 300 seeds to meet it, and the crash points of the log find it in their first.
 #[cfg(debug_assertions)]
@@ -71,7 +86,7 @@ const PLANTED: [&str; 10] = [
 fn bugs_of_every_layer_are_caught() {
     for bug in PLANTED {
         pinion_wal::planted::plant(bug);
-        let caught = (1..=200).find_map(|seed| run_seed(seed).err());
+        let caught = likely_first(bug, 1..=200).find_map(|seed| run_seed(seed).err());
         pinion_wal::planted::plant("");
         println!("{bug}: {}", caught.unwrap_or_else(|| panic!("{bug} was not caught")));
     }
@@ -83,7 +98,8 @@ fn bugs_of_every_layer_are_caught() {
 fn whole_nodes_catch_bugs_between_them() {
     for bug in pinion_shard::cluster::PLANTED {
         pinion_wal::planted::plant(bug);
-        let caught = (1..=200).find_map(|seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?)));
+        let caught = likely_first(bug, 1..=200)
+            .find_map(|seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?)));
         pinion_wal::planted::plant("");
         let (seed, broken) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
         println!("{bug}: seed {seed}: {broken:.120}");
@@ -122,7 +138,7 @@ fn assert_workload_catches(kind: Kind, bug: &str, anomalies: &[&str]) {
     pinion_wal::planted::plant(bug);
     let run = |seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?));
     let is_expected = |(_, report): &(u64, String)| anomalies.iter().any(|anomaly| report.contains(anomaly));
-    let caught = seeds_of(kind).take(100).filter_map(run).find(is_expected);
+    let caught = likely_first(bug, seeds_of(kind).take(100)).filter_map(run).find(is_expected);
     pinion_wal::planted::plant("");
     let (seed, report) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
     println!("{bug}: seed {seed}: {report}");
@@ -243,7 +259,7 @@ fn two_owners_and_a_missing_timestamp_floor_are_caught() {
     {
         pinion_wal::planted::plant(bug);
         let run = |seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?));
-        let caught = (1..400)
+        let caught = likely_first(bug, 1..400)
             .filter(|&seed| changes_ranges(seed))
             .filter_map(run)
             .find(|(_, report)| report.contains(anomaly));

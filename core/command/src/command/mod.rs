@@ -17,11 +17,11 @@
 
 mod action;
 mod blocking;
+mod client_condition;
 mod crossing;
 mod encode;
 mod error;
 mod family;
-mod filter;
 mod label;
 mod later;
 mod local;
@@ -42,11 +42,11 @@ pub use action::{
     TransactionAsk,
 };
 pub use blocking::{Awaited, Blocking};
+pub use client_condition::ClientCondition;
 pub use crossing::{Crossing, crossing};
 pub use encode::encode;
 pub use error::{CommandError, text};
 pub use family::{BetweenDatabases, BitField, Callee, Databases, NO_SCRIPT, Restore, ScriptAsk};
-pub use filter::{Filter, Filtered};
 pub use label::{FAMILIES, Label, latency_families};
 pub use later::LATER;
 pub use local::{Client, Done, Replies, Server, acl_help, answer, cluster_help, debug_help};

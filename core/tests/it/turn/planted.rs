@@ -1,7 +1,8 @@
 //! What these tests check can fail: each planted bug is caught by one of them, and the same run is clean without it.
 
-use super::*;
 use pinion_core::planted::{assert_caught, plant};
+
+use super::*;
 
 /// Runs `check` with a bug and without it, in threads of their own.
 fn caught(bug: &'static str, check: fn()) {
@@ -84,6 +85,10 @@ fn bugs_of_a_server_are_caught() {
         ("strangers-let-in", "turn::users::strangers_are_refused_while_no_password_is_asked"),
         ("secrets-in-sketches", "turn::users::secrets_come_out_nowhere"),
         ("error-without-remedy", "server::a_busy_port_leaves_nothing_half_started"),
+        (
+            "node-certificate-not-asked",
+            "server::nodes::tls::only_who_has_a_certificate_of_nodes_is_heard_at_their_ports",
+        ),
         ("trail-of-another-flight", "turn::latency::clients_wait_for_what_stages_name"),
         ("replies-after-background", "turn::latency::replies_leave_before_background_work_begins"),
         ("reply-held-back", "turn::latency::clients_wait_for_what_stages_name"),

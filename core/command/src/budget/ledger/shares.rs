@@ -67,7 +67,7 @@ impl Claimant {
         Self { shares: shares.clone(), core, told: Default::default(), has_need: false }
     }
 
-    /// Has `lease` follow the share of this core; `spared` is [`CacheMetrics::spared_by_tib`](pinion_lsm::CacheMetrics::spared_by_tib).
+    /// Has `lease` follow the share of this core; `spared` is `CacheMetrics::spared_by_tib`.
     #[inline]
     pub fn follow(&mut self, lease: &mut Lease, spared: u64, now: Mono) {
         let (told_at, before) = self.told;

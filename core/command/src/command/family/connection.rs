@@ -5,7 +5,7 @@ use crate::command::action::{Action, ClientAsk, Local};
 use crate::command::error::CommandError;
 use crate::command::parse::{Parsed, is};
 use crate::command::table::{EMPTY, Spec};
-use crate::command::{Filter, PubSubAsk, Tracking};
+use crate::command::{ClientCondition, PubSubAsk, Tracking};
 use crate::protocol::resp::{Request, parse_i64};
 
 pub(super) const ROWS: &[Spec] = &[
@@ -130,13 +130,13 @@ fn timeout<'a>(argument: &[u8]) -> Result<u64, CommandError<'a>> {
 
 /// CLIENT LIST [TYPE type | ID id ...].
 pub(super) fn list(request: Request<'_>) -> Parsed<'_> {
-    Filter::of_list(&request)?;
+    ClientCondition::parse_list(&request, &mut drop)?;
     Ok(Action::Clients(ClientAsk::List))
 }
 
 /// CLIENT KILL address, or with options.
 pub(super) fn kill(request: Request<'_>) -> Parsed<'_> {
-    Filter::of_kill(&request, 0)?;
+    ClientCondition::parse_kill(&request, &mut drop)?;
     Ok(Action::Clients(ClientAsk::Kill))
 }
 

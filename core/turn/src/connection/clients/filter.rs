@@ -4,8 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::CommandError;
-use crate::protocol::resp::{Request, parse_i64};
+use pinion_command::command::{ClientCondition, CommandError};
+use pinion_command::protocol::resp::Request;
+use pinion_wal::collect::CollectTree as _;
+
+use crate::connection::conn::Connection;
 
 const ID: u8 = 0;
 const PEER: u8 = 1;
@@ -45,101 +48,65 @@ pub struct Filter {
     pub subscribes: Option<bool>,
 }
 
-/// Parses a type of clients into [`Filter::nobody`] and [`Filter::subscribes`].
-fn parse_type<'a>(name: &'a [u8]) -> Result<(bool, Option<bool>), CommandError<'a>> {
-    let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
-    match name {
-        _ if is("normal") || is("pubsub") => Ok((false, Some(is("pubsub")))),
-        _ if ["master", "slave", "replica"].into_iter().any(is) => Ok((true, None)),
-        _ => Err(CommandError::Quoting("ERR Unknown client type '", name, "'")),
-    }
-}
-
-/// A client connection, as a [`Filter`] sees it.
-pub trait Filtered {
-    /// The reply to CLIENT ID.
-    fn client_id(&self) -> u64;
-
-    /// Whether the connection is open and meets every condition.
-    fn matches(&self, filter: &Filter) -> bool;
-}
-
-impl<T: std::ops::Deref<Target: Filtered>> Filtered for T {
-    fn client_id(&self) -> u64 {
-        (**self).client_id()
-    }
-
-    fn matches(&self, filter: &Filter) -> bool {
-        (**self).matches(filter)
-    }
-}
-
 impl Filter {
-    /// Whether this connection sent the command.
+    /// Whether this is who asks.
     #[must_use]
-    pub fn is_asking(&self, connection: &dyn Filtered) -> bool {
-        self.asking == Some(connection.client_id())
+    pub fn is_asking(&self, connection: &Connection) -> bool {
+        self.asking == Some(connection.session.client.id)
     }
 
-    /// Whether the filter selects this connection. It never selects one that is closing.
+    /// Whether a client is meant. One that is being closed is not there any more.
     #[must_use]
-    pub fn means(&self, connection: &dyn Filtered) -> bool {
-        connection.matches(self)
+    pub fn means(&self, connection: &Connection) -> bool {
+        let session = &connection.session;
+        let is = |wanted: &Option<Vec<u8>>, address: &dyn std::fmt::Display| {
+            wanted.as_ref().is_none_or(|wanted| address.to_string().as_bytes() == wanted)
+        };
+        !self.nobody
+            && !connection.is_gone()
+            && self.subscribes.is_none_or(|subscribes| subscribes == connection.is_subscriber())
+            && (self.ids.is_empty() || self.ids.contains(&session.client.id))
+            && self.spared != Some(session.client.id)
+            && self.user.as_ref().is_none_or(|user| session.user() == user)
+            && is(&self.peer, &session.peer)
+            && is(&self.local, &session.local)
     }
 
     /// CLIENT LIST [TYPE type | ID id ...].
     ///
     /// # Errors
-    /// What makes no sense.
+    /// If an option is invalid.
     pub fn of_list<'a>(request: &Request<'a>) -> Result<Self, CommandError<'a>> {
         let mut filter = Self::default();
-        match request.get(2) {
-            None => {}
-            Some(option) if request.len() == 4 && option.eq_ignore_ascii_case(b"type") => {
-                (filter.nobody, filter.subscribes) = parse_type(request.arg(3))?;
-            }
-            Some(option) if request.len() > 3 && option.eq_ignore_ascii_case(b"id") => {
-                for id in request.args(3) {
-                    let id = parse_i64(id).ok_or(CommandError::Text("ERR Invalid client ID"))?;
-                    filter.ids.extend(u64::try_from(id));
-                }
-                // None of these numbers is ever given out.
-                filter.nobody = filter.ids.is_empty();
-            }
-            Some(_) => return Err(CommandError::Syntax),
-        }
+        ClientCondition::parse_list(request, &mut |condition| filter.require(condition))?;
         Ok(filter)
     }
 
     /// CLIENT KILL address, or CLIENT KILL option value ..., as `asking` sends it.
     ///
     /// # Errors
-    /// What makes no sense.
+    /// If an option is invalid.
     pub fn of_kill<'a>(request: &Request<'a>, asking: u64) -> Result<Self, CommandError<'a>> {
         let mut filter = Self { asking: Some(asking), ..Self::default() };
-        if request.len() == 3 {
-            filter.peer = Some(request.arg(2).to_vec());
-            return Ok(filter);
-        }
-        filter.spared = Some(asking);
-        let mut arguments = request.args(2);
-        while let (Some(option), Some(value)) = (arguments.next(), arguments.next()) {
-            match option.to_ascii_lowercase().as_slice() {
-                b"id" => {
-                    let id = parse_i64(value).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0);
-                    let id = id.ok_or(CommandError::Text("ERR client-id should be greater than 0"))?;
-                    filter.ids = BTreeSet::from([id]);
-                }
-                b"type" => (filter.nobody, filter.subscribes) = parse_type(value)?,
-                b"addr" => filter.peer = Some(value.to_vec()),
-                b"laddr" => filter.local = Some(value.to_vec()),
-                b"user" => filter.user = Some(value.to_vec()),
-                b"skipme" if value.eq_ignore_ascii_case(b"yes") => filter.spared = Some(asking),
-                b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.spared = None,
-                _ => return Err(CommandError::Syntax),
+        ClientCondition::parse_kill(request, &mut |condition| filter.require(condition))?;
+        Ok(filter)
+    }
+
+    /// A condition replaces an earlier one of its kind.
+    fn require(&mut self, condition: ClientCondition<'_>) {
+        match condition {
+            ClientCondition::Ids(ids) => {
+                self.nobody |= ids.is_empty();
+                self.ids = ids.into_iter().collect_tree();
             }
+            ClientCondition::Type { subscribes } => {
+                (self.nobody, self.subscribes) = (subscribes.is_none(), subscribes)
+            }
+            ClientCondition::Peer(address) => self.peer = Some(address.to_vec()),
+            ClientCondition::Local(address) => self.local = Some(address.to_vec()),
+            ClientCondition::User(name) => self.user = Some(name.to_vec()),
+            ClientCondition::SkipMe(skips) => self.spared = self.asking.filter(|_| skips),
         }
-        if request.len().is_multiple_of(2) { Ok(filter) } else { Err(CommandError::Syntax) }
     }
 
     /// The user that it names.
@@ -197,8 +164,9 @@ impl Filter {
 
 #[cfg(test)]
 mod tests {
+    use pinion_command::protocol::resp::{Arguments, Encoder, Limits, Next, Parser, Protocol};
+
     use super::*;
-    use crate::protocol::resp::{Arguments, Encoder, Limits, Next, Parser, Protocol};
 
     /// What a line of KILL or LIST means, or the error.
     fn parsed(line: &str) -> Result<Filter, String> {
