@@ -46,7 +46,7 @@ impl Label {
     }
 
     /// That of a request: of its subcommand, where the command is a container.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn of(command: CommandId, request: &Request<'_>) -> Self {
         let own = Self::of_command(command);

@@ -41,7 +41,7 @@ pub fn resolve<'a>(
 }
 
 /// The command of a request, and its row: that of the subcommand, where one is named.
-#[inline]
+#[inline(always)]
 pub fn find<'a>(request: Request<'a>) -> Result<(CommandId, &'static Spec), CommandError<'a>> {
     let Some(id) = lookup(request.name()) else { return Err(unknown(request)) };
     let spec = id.spec();
