@@ -223,13 +223,13 @@ full_disk() {
   "$bin/pinionctl" full-disk --seed "$1" --rounds "$2" --server "$bin/pinion"
 }
 
-# chaos SEED SECONDS: a three-node cluster under load and faults. Network and disk faults need root,
+# chaos SEED SECONDS [FLAG...]: a cluster under load and faults. Network and disk faults need root,
 # and CI requires them.
 chaos() {
   local dir faults=()
   dir=$(new_directory)
   if [[ -n ${CI:-} ]]; then faults=(--faults "processes,network,disks"); fi
-  if ! "$bin/pinionctl" chaos "${faults[@]}" --seed "$1" --seconds "$2" --port 7300 --dir "$dir"; then
+  if ! "$bin/pinionctl" chaos "${faults[@]}" --seed "$1" --seconds "$2" --port 7300 --dir "$dir" "${@:3}"; then
     tail -n 20 "$dir"/*.log
     return 1
   fi
