@@ -352,8 +352,8 @@ fn campaign_beside_one_without_rows(own: &[i64], other: &[i64], times: usize) ->
     rowless.abstain();
     for _ in 0..times {
         healthy.campaign();
-        // Who would vote, then who does.
-        for _ in 0..2 {
+        // The tail, the pre-vote and the vote.
+        for _ in 0..3 {
             said_to(&mut healthy, 2).into_iter().for_each(|message| rowless.step(message).unwrap());
             said_to(&mut rowless, 1).into_iter().for_each(|message| healthy.step(message).unwrap());
         }
