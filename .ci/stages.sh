@@ -79,12 +79,13 @@ timed() {
   echo "== $name ok, $((SECONDS - from)) s, $cpu s of CPU"
 }
 
-# in_background COMMAND...: runs the command at the lowest CPU priority, in its own process group.
+# in_background NICENESS COMMAND...: runs the command at a low CPU priority, in its own process group.
 in_background() {
   set -m
   (
-    renice -n 19 -p "$BASHPID" >/dev/null
-    "$@"
+    # Without root, this fails if the priority is lower already.
+    renice -n "$1" -p "$BASHPID" >/dev/null || true
+    "${@:2}"
   ) </dev/null >"$scratch/background-${#background[@]}" 2>&1 &
   background+=($!)
   set +m

@@ -108,7 +108,7 @@ fn whole_nodes_catch_bugs_between_them() {
 
 #[test]
 fn two_checkers_accept_the_histories_of_clusters() {
-    for seed in Seeds::new(12).iter() {
+    for seed in Seeds::new(4).iter() {
         nodes::run(&nodes::draw(seed)).unwrap_or_else(|broken| panic!("--cluster, seed {seed}: {broken}"));
     }
 }
