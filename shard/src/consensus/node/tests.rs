@@ -387,6 +387,20 @@ fn a_long_tail_is_fetched_without_an_election_timeout() {
 }
 
 #[test]
+fn a_tail_starts_no_campaign_while_a_confirmed_lease_may_last() {
+    for is_silent in [false, true] {
+        let (mut asker, mut rowless) = (voter_with(1, &[3]), voter_with(2, &[3, 4]));
+        rowless.abstain();
+        asker.campaign();
+        said_to(&mut asker, 2).into_iter().for_each(|message| rowless.step(message).unwrap());
+        asker.silent_ticks = usize::from(is_silent);
+        said_to(&mut rowless, 1).into_iter().for_each(|message| asker.step(message).unwrap());
+        assert_eq!(asker.last().index, LogIndex(2));
+        assert_eq!(said_to(&mut asker, 2).is_empty(), is_silent);
+    }
+}
+
+#[test]
 fn a_tail_replaces_no_entry() {
     let healthy = campaign_beside_one_without_rows(&[3, 3], &[3, 4, 4], 3);
     assert!(!healthy.is_leader());
