@@ -13,10 +13,6 @@ use pinion_tools::sim::{self, Report, broken};
 /// From so many seeds on, every kind of fault must have happened: a campaign without one proves nothing about it.
 const SEEDS_OF_EVERY_KIND: u64 = 500;
 
-/// The simulator allocates much, and runs faster with this allocator.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     // Simulated nodes live for milliseconds and use a few pages of each huge one that the kernel would zero for them. If it refuses, that takes longer.

@@ -25,7 +25,3 @@ mod storm;
 mod torture;
 mod tree;
 mod upkeep;
-
-/// The simulator allocates much, and runs faster with this allocator.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
