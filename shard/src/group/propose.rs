@@ -63,10 +63,10 @@ impl Group {
         self.waiting.tell_time(time_ms);
         let index = self.node.last().index.next();
         let mut next = base;
-        let range = RangeId(u64::from(self.id.0));
+        let (range, level) = (RangeId(u64::from(self.id.0)), self.configuration.members.level);
         for pending in self.pending.iter_mut().take(batches) {
             let range_version = pending.batch.epoch();
-            pending.batch.stamp(&Stamp { base: next, time_ms, range, range_version });
+            pending.batch.stamp_at(level, &Stamp { base: next, time_ms, range, range_version });
             let count = u64::from(pending.batch.count());
             let last = Point { index, at: Timestamp(next.0 + count - 1), time_ms };
             self.last_place = Place::Entry { base: next, last };

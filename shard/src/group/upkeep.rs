@@ -42,7 +42,8 @@ impl Group {
         }
         let count = u64::from(batch.count());
         let (base, time_ms) = self.take_stamps(moment, count, Mono(0)).ok()?;
-        batch.stamp(&Stamp { base, time_ms, range: RangeId(u64::from(self.id.0)), range_version: 1 });
+        let stamp = Stamp { base, time_ms, range: RangeId(u64::from(self.id.0)), range_version: 1 };
+        batch.stamp_at(self.configuration.members.level, &stamp);
         self.propose_entry(batch.into_bytes().into(), None, base.plus(count), time_ms).ok()?;
         self.written = true;
         Some(self.last_stamp)

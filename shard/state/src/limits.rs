@@ -226,13 +226,14 @@ pub(crate) struct ExecLimits {
     pub inline_bytes_max: u16,
 }
 
-/// The newest behaviour version. This version writes it, and executes every one from 1 on.
-pub(crate) const EXEC_LEVEL: u16 = 1;
+/// The newest behaviour version. This version executes every one from 1 on. The feature level in
+/// force decides which one it writes.
+pub(crate) const EXEC_LEVEL: u16 = 2;
 
 impl ExecLimits {
     /// The limits of an exec level that a batch header has accepted.
     pub fn at(level: u16) -> Self {
-        const LEVELS: [ExecLimits; EXEC_LEVEL as usize] = [ExecLimits {
+        const FIRST: ExecLimits = ExecLimits {
             // A request has at most 32 MiB and 2^20 keys, and escaping at most doubles a key. So
             // every MSET and DEL fits.
             written_bytes_max: 128 << 20,
@@ -243,7 +244,8 @@ impl ExecLimits {
             reply_value_bytes_max: 64 << 20,
             reply_bytes_max: 72 << 20,
             inline_bytes_max: 1024,
-        }];
+        };
+        const LEVELS: [ExecLimits; EXEC_LEVEL as usize] = [FIRST, FIRST];
         const _: () = assert!(LEVELS[LEVELS.len() - 1].reply_value_bytes_max == READ_BYTES_MAX);
         LEVELS[usize::from(level) - 1]
     }

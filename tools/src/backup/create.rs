@@ -270,6 +270,7 @@ fn point_of(snapshot: &Snapshot, users: Vec<String>, other: &Point) -> Point {
         timestamp: cut.at.0,
         time_ms: cut.time_ms,
         time_shift_ms: cut.time_shift_ms,
+        level: snapshot.level,
         users,
         ..other.clone()
     }

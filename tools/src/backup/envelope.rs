@@ -2,10 +2,10 @@
 //!
 //! Checksums and the authentication tag cover the object's name, so a misplaced object is refused.
 
+use pinion_shard::members::Level;
 use pinion_wal::crypto::{KeyError, KeyRing, WRAPPED_KEY_BYTES, WrappedKey, nonce};
 
 const MAGIC: &[u8; 8] = b"PINIONBK";
-const VERSION: u16 = 1;
 const FLAG_ENCRYPTED: u16 = 1;
 /// Magic, version, flags, and the length of all without checksums.
 const HEADER_BYTES: usize = 8 + 2 + 2 + 4;
@@ -22,6 +22,8 @@ pub(super) const BYTES_MAX: usize = CONTENTS_BYTES_MAX + (1 << 20);
 pub(super) struct Opened {
     pub contents: Vec<u8>,
     pub is_encrypted: bool,
+    /// The format version, which is the feature level that a reader needs.
+    pub level: Level,
 }
 
 fn checksum(name: &str, number: usize, block: &[u8]) -> [u8; CHECKSUM_BYTES] {
@@ -30,7 +32,12 @@ fn checksum(name: &str, number: usize, block: &[u8]) -> [u8; CHECKSUM_BYTES] {
 }
 
 /// Wraps the contents of the object `name`. With keys, it encrypts them under a new data key.
-pub(super) fn seal(name: &str, contents: &[u8], keys: Option<&KeyRing>) -> Result<Vec<u8>, String> {
+pub(super) fn seal(
+    name: &str,
+    contents: &[u8],
+    level: Level,
+    keys: Option<&KeyRing>,
+) -> Result<Vec<u8>, String> {
     if contents.len() > CONTENTS_BYTES_MAX {
         return Err(format!("it would exceed {CONTENTS_BYTES_MAX} bytes"));
     }
@@ -41,8 +48,9 @@ pub(super) fn seal(name: &str, contents: &[u8], keys: Option<&KeyRing>) -> Resul
         body = [&key.wrapped().0[..], &body, &tag].concat();
     }
     let (flags, len) = (if keys.is_some() { FLAG_ENCRYPTED } else { 0 }, (HEADER_BYTES + body.len()) as u32);
+    let Level(version) = level.max(Level::OPERATIONS);
     let whole =
-        [&MAGIC[..], &VERSION.to_le_bytes(), &flags.to_le_bytes(), &len.to_le_bytes(), &body].concat();
+        [&MAGIC[..], &version.to_le_bytes(), &flags.to_le_bytes(), &len.to_le_bytes(), &body].concat();
     let mut object = Vec::with_capacity(whole.len() + whole.len().div_ceil(BLOCK_BYTES) * CHECKSUM_BYTES);
     for (number, block) in whole.chunks(BLOCK_BYTES).enumerate() {
         object.extend_from_slice(block);
@@ -88,7 +96,7 @@ fn check(name: &str, object: &[u8]) -> Result<Vec<u8>, String> {
 pub(super) fn open(name: &str, object: &[u8], keys: Option<&KeyRing>) -> Result<Opened, String> {
     let mut whole = check(name, object)?;
     let [version, flags] = [8, 10].map(|at| u16::from_le_bytes([whole[at], whole[at + 1]]));
-    if version != VERSION || flags & !FLAG_ENCRYPTED != 0 {
+    if !(Level::OPERATIONS..=Level::OWN).contains(&Level(version)) || flags & !FLAG_ENCRYPTED != 0 {
         return Err(format!(
             "has format version {version}, flags {flags}: use the pinionctl that wrote it, or a newer one"
         ));
@@ -110,7 +118,7 @@ pub(super) fn open(name: &str, object: &[u8], keys: Option<&KeyRing>) -> Result<
         .filter(|len| *len <= CONTENTS_BYTES_MAX as u64);
     let len = len.ok_or_else(|| damaged(&"its contents have no valid length"))?;
     let contents = zstd::bulk::decompress(body, len as usize).map_err(|error| damaged(&error))?;
-    Ok(Opened { contents, is_encrypted })
+    Ok(Opened { contents, is_encrypted, level: Level(version) })
 }
 
 #[cfg(test)]
@@ -125,8 +133,8 @@ mod tests {
     #[test]
     fn damage_and_truncation_are_reported_with_their_offset() {
         let (contents, second) = (contents(), BLOCK_BYTES + CHECKSUM_BYTES);
-        let object = seal("a", &contents, None).expect("it is small");
-        assert_eq!(open("a", &object, None), Ok(Opened { contents, is_encrypted: false }));
+        let object = seal("a", &contents, Level(1), None).expect("it is small");
+        assert_eq!(open("a", &object, None), Ok(Opened { contents, is_encrypted: false, level: Level(1) }));
         assert!(open("b", &object, None).is_err_and(|why| why.contains("offset 0")));
         for at in (0..40).chain(second - 8..object.len()) {
             let why = open("a", &object[..at], None).expect_err("it is cut");
@@ -141,12 +149,22 @@ mod tests {
     }
 
     #[test]
+    fn an_object_of_a_higher_feature_level_is_refused() {
+        let object = seal("a", b"point", Level(Level::OWN.0 + 1), None).expect("it is small");
+        assert!(open("a", &object, None).is_err_and(|why| why.contains("or a newer one")));
+    }
+
+    #[test]
     fn an_encrypted_object_needs_its_key_and_has_a_data_key_of_its_own() {
         let (contents, keys) = (contents(), KeyRing::with_key([1; 32]));
-        let [object, again] = [(); 2].map(|()| seal("a", &contents, Some(&keys)).expect("it is small"));
+        let [object, again] =
+            [(); 2].map(|()| seal("a", &contents, Level(2), Some(&keys)).expect("it is small"));
         assert_ne!(object[100..132], again[100..132]);
         assert!(!object.windows(16).any(|window| window == &contents[..16]));
-        assert_eq!(open("a", &object, Some(&keys)), Ok(Opened { contents, is_encrypted: true }));
+        assert_eq!(
+            open("a", &object, Some(&keys)),
+            Ok(Opened { contents, is_encrypted: true, level: Level(2) })
+        );
         assert!(open("a", &object, None).is_err_and(|why| why.contains("--encryption-key-file")));
         let other = KeyRing::with_key([2; 32]);
         assert!(open("a", &object, Some(&other)).is_err_and(|why| why.contains("not in the key file")));

@@ -8,6 +8,7 @@
 
 use chrono::{DateTime, NaiveDateTime};
 use pinion_shard::Timestamp;
+use pinion_shard::members::Level;
 use pinion_shard::snapshot::Cut;
 use pinion_wal::crypto::KeyRing;
 use serde::{Deserialize, Serialize};
@@ -96,6 +97,9 @@ pub(super) struct Point {
     pub seed: u64,
     #[serde(skip)]
     pub is_encrypted: bool,
+    /// The feature level that its rows need. The envelope stores it.
+    #[serde(skip)]
+    pub level: Level,
 }
 
 impl Point {
@@ -112,7 +116,12 @@ pub(super) struct Repository {
 impl Repository {
     /// Stores an object, and returns its size.
     pub fn put(&self, name: &str, contents: &[u8]) -> Result<u64, String> {
-        let object = envelope::seal(name, contents, self.keys.as_ref());
+        self.put_at(Level::OPERATIONS, name, contents)
+    }
+
+    /// Stores an object that programs without a feature level refuse.
+    fn put_at(&self, level: Level, name: &str, contents: &[u8]) -> Result<u64, String> {
+        let object = envelope::seal(name, contents, level, self.keys.as_ref());
         let object = object.map_err(|why| format!("cannot write {}: {why}", self.store.describe(name)))?;
         let bytes = object.len() as u64;
         self.store.put(name, object).map(|()| bytes)
@@ -126,7 +135,7 @@ impl Repository {
 
     /// The contents of an object that belongs to a point.
     pub fn get(&self, name: &str, point: &Point) -> Result<Vec<u8>, String> {
-        let Opened { contents, is_encrypted } = self.open(name)?;
+        let Opened { contents, is_encrypted, .. } = self.open(name)?;
         if is_encrypted == point.is_encrypted { Ok(contents) } else { Err(self.foreign(name)) }
     }
 
@@ -170,16 +179,17 @@ impl Repository {
     }
 
     pub fn write(&self, name: &Name, point: &Point) -> Result<(), String> {
-        self.put(&name.path(), &serde_json::to_vec(point).map_err(|error| error.to_string())?).map(drop)
+        let contents = serde_json::to_vec(point).map_err(|error| error.to_string())?;
+        self.put_at(point.level, &name.path(), &contents).map(drop)
     }
 
     pub fn read(&self, name: &Name) -> Result<Point, String> {
-        let Opened { contents, is_encrypted } = self.open(&name.path())?;
+        let Opened { contents, is_encrypted, level } = self.open(&name.path())?;
         let point = serde_json::from_slice::<Point>(&contents).ok().filter(|point| {
             let ids = point.layers.iter().map(|layer| &layer.id);
             ids.chain(point.parent.iter().map(|parent| &parent.id)).all(|id| time_of(id).is_some())
         });
-        Ok(Point { is_encrypted, ..point.ok_or_else(|| self.foreign(&name.path()))? })
+        Ok(Point { is_encrypted, level, ..point.ok_or_else(|| self.foreign(&name.path()))? })
     }
 
     /// The layers of a point and of all its ancestors, oldest first.

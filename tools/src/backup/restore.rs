@@ -162,6 +162,7 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
         }
     }
     write_file(dir, USERS, &(point.users.join("\n") + "\n")).map_err(|error| stopped(&unwritable(error)))?;
+    restore.require_level(point.level);
     restore.finish(total, point.cut()).map_err(|error| stopped(&error))?;
     std::fs::remove_file(dir.join(MARKER)).map_err(unwritable)?;
     Ok(format!(

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use pinion_gateway::blobs::format::{chunks, file_bytes_of, is_intact};
 use pinion_shard::Timestamp;
+use pinion_shard::members::Level;
 use pinion_shard::snapshot::{Cut, Page};
 
 use super::objects::{blob_of, chunk_row};
@@ -52,6 +53,8 @@ pub(super) struct Source {
 /// A pinned snapshot. A thread renews the pin, and removes it when this is dropped.
 pub(super) struct Snapshot {
     pub cut: Cut,
+    /// No row needs a higher feature level.
+    pub level: Level,
     /// Where the rows of each keyspace begin.
     cursors: Vec<Vec<u8>>,
     renewer: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
@@ -157,6 +160,13 @@ impl Source {
         Ok(info.lines().find_map(|line| Some(line.strip_prefix(field)?.strip_prefix(':')?.to_owned())))
     }
 
+    /// The feature level in force. Release 0.2 does not report it.
+    fn level(&mut self) -> Result<Level, String> {
+        let Some(text) = self.info("server", "feature_level")? else { return Ok(Level::OPERATIONS) };
+        let level = text.parse().ok().map(Level).filter(|level| *level <= Level::OWN);
+        level.ok_or_else(|| self.unexpected())
+    }
+
     /// Takes and pins a new snapshot.
     pub fn snapshot(&mut self) -> Result<Snapshot, String> {
         let mut attempts = 0;
@@ -168,13 +178,18 @@ impl Source {
                 _ => return Err(self.unexpected()),
             };
             // It also removes a pin that only some groups have accepted.
-            let mut snapshot =
-                Snapshot { cut, cursors: Vec::new(), renewer: Some(self.start_renewer(cut.at)) };
+            let mut snapshot = Snapshot {
+                cut,
+                level: Level::OWN,
+                cursors: Vec::new(),
+                renewer: Some(self.start_renewer(cut.at)),
+            };
             attempts += 1;
             match self.pin(cut.at, LEASE_MS, RECONNECT_TIMEOUT) {
                 Err(Failure::Snapshot(_)) if attempts < PIN_ATTEMPTS => {}
                 reply => {
                     snapshot.cursors = strings(reply?);
+                    snapshot.level = self.level()?;
                     return if snapshot.cursors.is_empty() { Err(self.unexpected()) } else { Ok(snapshot) };
                 }
             }

@@ -102,6 +102,25 @@ fn a_level_is_in_force_only_when_all_have_it() {
     );
 }
 
+/// M1: each level waits for the last node, and members can still be replaced after two rises.
+#[test]
+fn a_cluster_passes_through_every_level() {
+    let mut cluster = start_old(103, 1);
+    for level in 1..=Level::OWN.0 {
+        (0..2).for_each(|node| restart_with(&mut cluster, node, level));
+        assert!(!cluster.run_until(MILLIS, |cluster| in_force(cluster).contains(&level)));
+        restart_with(&mut cluster, 2, level);
+        assert!(
+            cluster.run_until(2 * MILLIS, |cluster| in_force(cluster) == [level; 3] && cluster.is_whole())
+        );
+        let client = cluster.connect(0, 0);
+        let info = settled(&mut cluster, client, "INFO server");
+        assert!(info.contains(&format!("\r\nfeature_level:{level}\r\n")), "{info}");
+    }
+    cluster.replace(1);
+    assert!(cluster.run_until(4 * MILLIS, |cluster| cluster.is_whole()));
+}
+
 fn transactions(cluster: &Cluster, node: usize) -> u64 {
     cluster.node(node).expect("it runs").machines().map(|core| core.counted().transactions).sum()
 }
@@ -122,11 +141,11 @@ fn start_without_level(default: u64, count: usize) -> (Cluster, usize, usize) {
     (cluster, leader, other)
 }
 
-/// Starts the last node, and runs until only the catalog's leader knows of level 1.
+/// Starts the last node, and runs until only the catalog's leader knows of the level.
 fn raise_level(cluster: &mut Cluster, leader: usize) {
     cluster.restart(cluster.count() - 1);
     assert!(cluster.run_until(MILLIS, |cluster| in_force(cluster) != [0; 3]));
-    assert_eq!(in_force(cluster), [0, 1, 2].map(|node| u16::from(node == leader)));
+    assert_eq!(in_force(cluster), [0, 1, 2].map(|node| if node == leader { Level::OWN.0 } else { 0 }));
 }
 
 #[test]
@@ -177,7 +196,7 @@ fn an_isolated_node_splits_no_write() {
 #[test]
 fn a_joining_node_splits_no_command() {
     let mut cluster = Cluster::start(vec![NodeOptions::small(1, 4, seed(102))]);
-    assert!(cluster.run_until(MILLIS, |cluster| groups(cluster, 0).register().level() == Level(1)));
+    assert!(cluster.run_until(MILLIS, |cluster| groups(cluster, 0).register().level() == Level::OWN));
     let joined = cluster.join().expect("there is room");
     assert!(cluster.run_until(MILLIS, |cluster| cluster.node(joined).is_some()));
     assert_eq!(groups(&cluster, joined).register().level(), Level(0));
@@ -188,7 +207,7 @@ fn a_joining_node_splits_no_command() {
         client
     });
     // The founder announces the level before it sends any entry.
-    assert!(cluster.run_until(MILLIS, |cluster| groups(cluster, joined).register().level() == Level(1)));
+    assert!(cluster.run_until(MILLIS, |cluster| groups(cluster, joined).register().level() == Level::OWN));
     assert!(
         groups(&cluster, joined).ids().all(|id| groups(&cluster, joined).replica(id).is_none_or(|own| own
             .last()

@@ -51,7 +51,7 @@ fn a_member_that_restarts_alone_gives_up_waiting() {
 /// Whether the list of members has changed only to raise the feature level.
 fn has_its_founders(cluster: &mut Cluster, node: usize) -> bool {
     let members = groups(cluster, node).cluster_members();
-    members.version == u64::from(members.level.0)
+    members.version == u64::from(members.level.0 > 0)
 }
 
 /// M4: of two operators who saw the same configuration, the second is refused.

@@ -11,6 +11,7 @@ use pinion_cluster::cluster::Upstream;
 use pinion_host::host::Now;
 use pinion_host::observe::metrics::Counters;
 use pinion_host::observe::tally::Tally;
+use pinion_shard::members::Level;
 use pinion_wal::crypto::{KeyId, Keys};
 
 use crate::admin::memory::Memory;
@@ -70,12 +71,13 @@ pub(super) fn needs_keys(asked: &[Vec<u8>]) -> bool {
 /// The sections that were asked for, all lower case; none: those that Redis shows then.
 #[must_use]
 pub fn render(seen: &Seen<'_>, settings: &Settings, now: Now, asked: &[Vec<u8>]) -> String {
-    render_under(None, seen, settings, now, asked)
+    render_under(None, None, seen, settings, now, asked)
 }
 
-/// The same on a node that cluster clients see as a replica of `primary`.
+/// The same with the feature level in force, on a node that cluster clients may see as a replica of `primary`.
 pub(super) fn render_under(
     primary: Option<&Upstream>,
+    level: Option<Level>,
     seen: &Seen<'_>,
     settings: &Settings,
     now: Now,
@@ -100,6 +102,9 @@ pub(super) fn render_under(
                 let primary = primary.filter(|_| name == "replication");
                 for (field, value) in primary.map_or_else(|| fields(name, seen, settings, now), replica) {
                     let _ = write!(text, "{field}:{value}\r\n");
+                }
+                if let Some(Level(level)) = level.filter(|_| name == "server") {
+                    let _ = write!(text, "feature_level:{level}\r\n");
                 }
             }
         }

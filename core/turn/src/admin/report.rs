@@ -328,7 +328,9 @@ impl<O: Owner> Context<'_, O> {
         let ticks_per_micro = self.clock.ticks.per_micro();
         let seen = Seen { counters: &counters, tally: &tally, ticks_per_micro, stalls: &stalls.join(",") };
         let primary = self.cluster.upstream();
-        info::render_under(primary.as_ref(), &seen, self.settings, self.clock.now, sections) + &key_counts
+        let level = self.owner.register().map(|register| register.level());
+        info::render_under(primary.as_ref(), level, &seen, self.settings, self.clock.now, sections)
+            + &key_counts
     }
 }
 

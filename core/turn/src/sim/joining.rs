@@ -85,9 +85,13 @@ impl Cluster {
     #[must_use]
     pub fn is_whole(&self) -> bool {
         let has_followed = |groups: &pinion_shard::Groups| {
-            // The list also gets a new version when the feature level rises.
+            // Each rise of the feature level adds a version too, and may skip levels.
             let members = groups.cluster_members();
-            groups.groups_changing() == 0 && members.version == self.changes + u64::from(members.level.0)
+            let belonging = || self.members.iter().filter(|member| member.belongs);
+            groups.groups_changing() == 0
+                && members.version >= self.changes + u64::from(members.level.0 > 0)
+                && members.all().count() == belonging().count()
+                && belonging().all(|member| members.has(member.options.id()))
         };
         let follows = |node: &Node| node.machines().all(|core| has_followed(core.owner()));
         self.members.iter().all(|member| {

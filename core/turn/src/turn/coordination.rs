@@ -257,6 +257,7 @@ impl<O: Owner> Core<O> {
     fn run_rounds(&mut self) {
         let (link, now, ticks) = (self.coordinator.link.clone(), self.clock.now, self.clock.ticks.clone());
         link.tick(pinion_shard::Now { mono: now.mono, wall_ms: now.wall_ms });
+        link.set_level(self.level());
         if self.coordinator.recovery.next_look() <= now.mono && !self.shutdown.has_begun() {
             self.coordinator.recovery.look(&link, self.owner.open_transactions());
         }

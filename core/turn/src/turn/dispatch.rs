@@ -191,9 +191,14 @@ impl<O: Owner> Core<O> {
         self.admin().note_denial(conn, denied.into(), object, None);
     }
 
+    /// The feature level that is known to be in force.
+    pub(super) fn level(&self) -> Level {
+        self.owner.register().map_or(Level(0), |register| register.level())
+    }
+
     /// Whether feature level 1 is known to be in force.
     pub(super) fn has_operations(&self) -> bool {
-        self.owner.register().is_some_and(|register| register.level() >= Level::OPERATIONS)
+        self.level() >= Level::OPERATIONS
     }
 
     /// Fails while another member may be unable to decode operations (M1). On a lone node they

@@ -34,6 +34,7 @@ pub struct Restore<'a> {
     groups: Vec<Group>,
     /// The number of the last chunk that was added.
     chunk: LogIndex,
+    level: Level,
 }
 
 struct Group {
@@ -74,7 +75,13 @@ impl<'a> Restore<'a> {
             groups.push(Group { id, tree, state, stored: boundary.index });
         }
         let chunk = groups.iter().map(|group| group.stored).min().unwrap_or_default();
-        Ok(Self { directory, workspace, layout, groups, chunk })
+        Ok(Self { directory, workspace, layout, groups, chunk, level: Level::OPERATIONS })
+    }
+
+    /// Raises the feature level of the new directory to that of the backup, so that no older release opens it.
+    #[doc(hidden)]
+    pub fn require_level(&mut self, level: Level) {
+        self.level = self.level.max(level);
     }
 
     /// The number of chunks that have been added, also before an interruption.
@@ -129,7 +136,7 @@ impl<'a> Restore<'a> {
         let members = Members {
             version: 1,
             replicas: own.into(),
-            level: Level::OPERATIONS,
+            level: self.level,
             time_shift_ms,
             readers: Vec::new(),
         };

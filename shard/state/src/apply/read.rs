@@ -15,7 +15,7 @@ use crate::command::operation::Program;
 use crate::command::read::{Page, tell_one};
 use crate::command::tx::{self, Interrupt, Tx};
 use crate::encoding::part::{array_items, reply_of};
-use crate::limits::{EXEC_LEVEL, READ_TASK_BYTES_MAX};
+use crate::limits::READ_TASK_BYTES_MAX;
 use crate::{
     Keyspace, OwnedReply, Read, ReadFailure, Replies, Reply, ReplyError, ReplyTo, Timestamp, TypeFilter,
 };
@@ -244,9 +244,8 @@ impl Apply {
             out.reply(to, redirect);
             return None;
         }
-        let time_shift_ms = self.state().time_shift_ms();
-        let env =
-            Env { at, time_ms, time_shift_ms, keyspace: Keyspace::of_database(*database), level: EXEC_LEVEL };
+        let (time_shift_ms, level) = (self.state().time_shift_ms(), self.state().level().exec_level());
+        let env = Env { at, time_ms, time_shift_ms, keyspace: Keyspace::of_database(*database), level };
         self.lookups().transactions.update(|count| count + 1);
         let seed = at.0 ^ self.lookups().transactions.get().rotate_left(32);
         let context = || tx::Context { is_logged: false, seed, ..self.context(&env) };

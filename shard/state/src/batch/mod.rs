@@ -12,11 +12,12 @@ use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Encode, Operation};
 use crate::command::{Command, Control};
 use crate::encoding::header::{
-    BatchError, HEADER_BYTES, Header, Kind, Origin, SCHEMA_ID, Stamp, core, count, get, keyspace_kind, kind,
-    node, slot,
+    BatchError, HEADER_BYTES, Header, Kind, Origin, SCHEMA_ID, Stamp, core, count, exec_level, get,
+    keyspace_kind, kind, node, put, slot,
 };
 use crate::encoding::key::{Keyspace, RECORD_KEYSPACE, REDIS_KEYSPACE, SYSTEM_KEYSPACE};
-use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, EXEC_LEVEL};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+use crate::membership::members::Level;
 use crate::{CoreId, Identity, Malformed, NodeId};
 
 pub(crate) mod displaced;
@@ -42,6 +43,14 @@ impl BatchBuf {
     /// Writes the owner's stamp into the header.
     pub fn stamp(&mut self, stamp: &Stamp) {
         stamp.write(&mut self.bytes);
+    }
+
+    /// Like [`BatchBuf::stamp`], and sets the exec level that the group's feature level allows.
+    #[doc(hidden)]
+    #[inline]
+    pub fn stamp_at(&mut self, level: Level, stamp: &Stamp) {
+        put!(self.bytes, exec_level, level.exec_level());
+        self.stamp(stamp);
     }
 
     /// The epoch of its group that its origin knew. 0 if it names none.
@@ -236,7 +245,8 @@ impl BatchBuilder {
         let header = Header {
             kind,
             schema: SCHEMA_ID,
-            exec_level: EXEC_LEVEL,
+            // The leader may run an older release. It raises the level when it stamps the batch.
+            exec_level: kind.level().exec_level(),
             flags: 0,
             key_id: 0,
             keyspace: match kind {

@@ -217,3 +217,15 @@ fn malformed_bodies_are_refused() {
     }
     assert!(refused > 100, "{refused}");
 }
+
+/// M1: releases 0.1 and 0.2 accept only exec level 1, also in a batch that is forwarded to them.
+#[test]
+fn the_exec_level_follows_the_feature_level_of_the_group() {
+    let exec_level = |batch: &BatchBuf| Header::decode(batch.as_bytes()).map(|header| header.exec_level);
+    let mut batch = sample_batch();
+    assert_eq!(exec_level(&batch), Ok(1));
+    for (level, expected) in [(Level(0), 1), (Level::OPERATIONS, 1), (Level::LONG_MEMBERS, 2)] {
+        batch.stamp_at(level, &stamp());
+        assert_eq!(exec_level(&batch), Ok(expected));
+    }
+}

@@ -13,8 +13,15 @@ pub struct Level(pub u16);
 impl Level {
     /// Adds [operations](crate::operation): hashes and MULTI blocks. Allows [large](Members::is_large) clusters.
     pub const OPERATIONS: Self = Self(1);
+    /// Adds the formats of release 0.3, such as fields and members above 32 KiB, and exec level 2.
+    pub const LONG_MEMBERS: Self = Self(2);
     /// The highest that this program has.
-    pub const OWN: Self = Self::OPERATIONS;
+    pub const OWN: Self = Self::LONG_MEMBERS;
+
+    /// The exec level at which commands run while this feature level is in force.
+    pub(crate) const fn exec_level(self) -> u16 {
+        if self.0 >= Self::LONG_MEMBERS.0 { 2 } else { 1 }
+    }
 }
 
 /// The nodes of a cluster.

@@ -144,6 +144,11 @@ impl State {
         floors.min().unwrap_or_default()
     }
 
+    /// The feature level of the last applied configuration.
+    pub(crate) fn level(&self) -> Level {
+        self.configuration.as_ref().map_or(Level(0), |configuration| configuration.members.level)
+    }
+
     /// The oracle's time minus expiry time, in milliseconds.
     #[doc(hidden)]
     pub fn time_shift_ms(&self) -> i64 {
@@ -223,8 +228,7 @@ impl State {
     /// Records a flush of one database, or of all, in every range that the group owns.
     pub(crate) fn flush(&mut self, database: Option<u8>, at: Timestamp) {
         // Only database 0 exists before that level, and older versions cannot read other marks.
-        let level = self.configuration.as_ref().map_or(Level(0), |configuration| configuration.members.level);
-        let database = database.or((level < Level::OPERATIONS).then_some(0));
+        let database = database.or((self.level() < Level::OPERATIONS).then_some(0));
         for (first, last) in self.spans().collect::<Vec<_>>() {
             self.marks.push(Mark { at, database, first, last });
         }

@@ -12,7 +12,7 @@ use pinion_wal::Mono;
 
 use crate::command::execute::Env;
 use crate::command::tx::{Context, Interrupt, JobStart, Pool, Remote, Stop, Tx};
-use crate::limits::{EXEC_LEVEL, SESSION_BYTES_MAX};
+use crate::limits::SESSION_BYTES_MAX;
 use crate::operation::Operation;
 use crate::operation::transaction::{Grant, Release};
 use crate::transaction::commit::Ballot;
@@ -101,12 +101,13 @@ impl Session {
             remote.fix_time();
             let waited = link.now().nanos_since(begun);
             link.count(|statistics| statistics.lock_nanos.push(waited));
+            let level = link.level().exec_level();
             let context = Context {
                 spawner: link.spawner().clone(),
                 marks: Default::default(),
                 databases: remote.databases.clone(),
                 safe_point: Timestamp::ZERO,
-                env: Env { at, time_ms, time_shift_ms, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL },
+                env: Env { at, time_ms, time_shift_ms, keyspace: REDIS_KEYSPACE, level },
                 is_logged: true,
                 lanes: Default::default(),
                 seed: xxhash_rust::xxh3::xxh3_64(&remote.id),

@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use pinion_shard::members::Level;
 use pinion_tools::client::Value;
 use pinion_tools::cluster::chaos::under_load;
 use pinion_tools::cluster::site::{START, Site};
@@ -206,7 +207,17 @@ fn a_released_cluster_upgrades_one_node_at_a_time() {
     println!("{report}");
     assert_rows(&new, steps, has_collections);
 
+    let level = format!("feature_level:{}\r\n", Level::OWN.0);
+    for node in 0..NODES {
+        let info = || Connection::to(&new, node).call(&["INFO", "server"]).text().unwrap_or_default();
+        within(ENABLE_SECONDS, || info().contains(&level).then_some(()).ok_or_else(info))
+            .expect("the level rises");
+    }
+
     drop(running);
+    let mut outdated = old.start(0, &[]).expect("the released program runs");
+    assert!(old.wait_for(0, &mut outdated).is_err(), "the released server opens an upgraded store");
+    drop(outdated);
     let running = nodes::start_all(&new);
     assert_rows(&new, steps, has_collections);
     drop(running);

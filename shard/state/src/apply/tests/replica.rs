@@ -9,6 +9,7 @@ use pinion_wal::disk::Disk;
 use pinion_wal::disk::sim::{Faults, SimDisk};
 use pinion_wal::task::{Class, Tasks};
 
+use crate::members::Level;
 use crate::reply::OwnedReply;
 use crate::{
     Apply, BatchBuilder, Command, Committed, Control, CoreId, Halt, Kind, Lanes, LogIndex, NodeId, Origin,
@@ -52,7 +53,7 @@ fn origin() -> Origin {
 /// An entry of one batch.
 pub fn committed(index: u64, base: u64, time_ms: u64, builder: BatchBuilder, kind: Kind) -> Committed {
     let mut batch = builder.finish(kind, origin());
-    batch.stamp(&Stamp { base: Timestamp(base), time_ms, ..Stamp::default() });
+    batch.stamp_at(Level::OWN, &Stamp { base: Timestamp(base), time_ms, ..Stamp::default() });
     Committed { index: LogIndex(index), term: Term(1), data: batch.into_bytes().into(), answer: true }
 }
 

@@ -17,6 +17,7 @@ use pinion_wal::task::{Class, Spawner};
 use rustc_hash::FxHashMap;
 
 use crate::limits::{FORGET_MS, LOCK_RENEWAL_MS};
+use crate::membership::members::Level;
 use crate::operation::transaction::{Decoded, Forget, Outcome, Renew, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
 use crate::replicated::records::TransactionId;
@@ -101,6 +102,7 @@ impl Future for Answer {
 #[derive(Default)]
 struct State {
     now: Now,
+    level: Level,
     outgoing: Vec<Request>,
     awaited: FxHashMap<u32, Rc<Mailbox>>,
     last_ticket: u32,
@@ -186,6 +188,16 @@ impl Link {
     #[must_use]
     pub fn now(&self) -> Mono {
         self.0.state.borrow().now.mono
+    }
+
+    /// Sets the feature level that is known to be in force. It applies to sessions that open later.
+    #[doc(hidden)]
+    pub fn set_level(&self, level: Level) {
+        self.0.state.borrow_mut().level = level;
+    }
+
+    pub(crate) fn level(&self) -> Level {
+        self.0.state.borrow().level
     }
 
     /// Runs a task that keeps the link from being [idle](Link::is_idle).
