@@ -2,6 +2,7 @@
 
 import argparse
 import hashlib
+import json
 import os
 import random
 import re
@@ -9,6 +10,7 @@ import subprocess
 import tempfile
 import time
 import urllib.request
+from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -18,6 +20,7 @@ from botocore.config import Config
 
 MIB = 1 << 20
 MEMORY_MIB = 256
+FIRST_DATA_GROUP = 16
 SECRET = "a-secret-for-tests"
 TLS = "--nodes-tls-cert-file node.crt --nodes-tls-key-file node.key --nodes-tls-ca-cert-file ca.crt"
 
@@ -157,10 +160,56 @@ def check_life_cycle(stack: ExitStack, nodes: list[Node], peers: list[str]) -> N
     print("object files: catch-up, repair, garbage collection, backup, restore and decommissioning work")
 
 
+def check_losses(nodes: list[Node]) -> None:
+    """Changes the replication factor of five nodes, and then loses two of them in turn."""
+    first, rng = nodes[0], random.Random(2)
+    objects: dict[str, bytes] = {}
+
+    def upload() -> None:
+        s3 = first.s3()
+        for _ in range(20):
+            name = str(len(objects))
+            objects[name] = rng.randbytes(20_000)
+            s3.put_object(Bucket="data", Key=name, Body=objects[name])
+
+    def wait_for_copies(count: int) -> None:
+        def copies() -> list[int]:
+            paths = (path for node in nodes for path in Path(node.name).glob("objects/*/" + "?" * 32))
+            return list(Counter(path.name for path in paths).values())
+
+        until(f"each object has {count} copies", lambda: copies() == [count] * len(objects))
+
+    def wait_for_groups(count: int) -> None:
+        def is_rebuilt() -> bool:
+            members = json.loads(first.control("cluster status --json", check=False).stdout)["members"].values()
+            voters = Counter(int(group) for it in members for group, one in it["replicas"].items() if one["votes"])
+            return {voters[group] for group in voters if group >= FIRST_DATA_GROUP} == {count}
+
+        until(f"each range has {count} live voters", is_rebuilt)
+
+    for setting in ["report-interval 500ms", "dead-after 5s"]:
+        first.control(f"cluster settings {setting}")
+    upload()
+    for factor in [5, 3]:
+        first.control(f"cluster settings replication-factor {factor}")
+        wait_for_copies(factor)
+        wait_for_groups(factor)
+    for _ in range(2):
+        nodes.pop().kill()
+        wait_for_copies(3)
+        wait_for_groups(3)
+        upload()
+        wait_for_copies(3)
+    for node in nodes:
+        node.check_contents(objects)
+    print("object files: the copies follow the replication factor, and are made again after two losses")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("bin", type=Path, help="the directory of pinion and pinionctl")
     parser.add_argument("--upload-mib", type=int, help="only measure the log and the memory for one upload")
+    parser.add_argument("--losses", action="store_true", help="only lose two of five nodes in turn")
     arguments = parser.parse_args()
     os.environ.update(
         PATH=f"{arguments.bin.resolve()}:{os.environ['PATH']}",
@@ -178,14 +227,17 @@ def main() -> None:
             f"{new} -subj /CN=node -CA ca.crt -CAkey ca.key -keyout node.key -out node.crt "
             "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
         )
-        peers = [f"127.0.0.1:{24000 + os.getpid() % 1000 * 4 + node}" for node in range(4)]
-        flags = f"{TLS} --groups 2 --nodes {','.join(peers[:3])}"
-        nodes = [Node(stack, f"node-{node}", f"{flags} --node {peers[node]}") for node in range(3)]
+        peers = [f"127.0.0.1:{24000 + os.getpid() % 1000 * 5 + node}" for node in range(5)]
+        count = 5 if arguments.losses else 3
+        flags = f"{TLS} --groups 2 --replication-factor 3 --nodes {','.join(peers[:count])}"
+        nodes = [Node(stack, f"node-{node}", f"{flags} --node {peers[node]}") for node in range(count)]
         try:
             nodes[0].wait_until_healthy()
             nodes[0].s3().create_bucket(Bucket="data")
             if arguments.upload_mib:
                 measure_upload(nodes, arguments.upload_mib)
+            elif arguments.losses:
+                check_losses(nodes)
             else:
                 check_life_cycle(stack, nodes, peers)
         except Exception:

@@ -27,8 +27,16 @@ pub mod grpc;
 pub mod http;
 pub mod memory;
 pub mod ordered;
+// Also shared as source. Its `plant` affects only this crate.
+#[cfg_attr(debug_assertions, expect(dead_code, reason = "the gateways need only a part of it"))]
+#[path = "../../../wal/src/planted.rs"]
+mod planted;
 #[cfg(feature = "s3")]
 pub mod s3;
+#[cfg(test)]
+#[expect(dead_code, reason = "the gateways need only a part of it")]
+#[path = "../../../wal/src/seeds.rs"]
+mod seeds;
 pub mod service;
 pub mod signature;
 #[cfg(feature = "sqs")]

@@ -67,6 +67,14 @@ impl Objects {
         })
     }
 
+    /// The setting `dead-after`, unless the operator has turned repairs off.
+    #[doc(hidden)]
+    pub fn dead_after_ms(&self) -> Option<u64> {
+        let catalog = self.0.get()?.register.catalog()?;
+        let value = |name| Setting::named(name).expect("it is a setting").value(&catalog.settings);
+        value("dead-after").filter(|_| value("scheduler") == Some(1) && value("repair-jobs") != Some(0))
+    }
+
     #[doc(hidden)]
     pub fn report(&self, health: Health) {
         if let Some(store) = self.0.get() {

@@ -95,8 +95,9 @@ impl Blobs {
         let mut steps = Vec::new();
         for (name, _) in &tombstones {
             let id = id_of(name)?;
-            let holders = self.roster().holders(id).into_iter().filter(|node| !self.is_suspect(*node));
-            join_all(holders.map(|node| self.call(node, Verb::Delete, id, 0..0, Bytes::new()))).await;
+            let nodes = self.roster().ranking(id).until_complete(|node| self.is_usable(node));
+            let nodes = nodes.into_iter().filter(|node| !self.is_unresponsive(*node));
+            join_all(nodes.map(|node| self.call(node, Verb::Delete, id, 0..0, Bytes::new()))).await;
             steps.push(Step::delete(key, name));
         }
         self.store.request(&steps).await.map(drop)

@@ -78,10 +78,10 @@ impl Blobs {
         self.ask_in_turn(id, &bytes).await
     }
 
-    /// Former holders are asked too, because they keep a blob until the new ones have it.
+    /// All members are asked, because a stand-in or a former holder may have the blob.
     async fn ask_in_turn(&self, id: u128, bytes: &Range<u64>) -> Result<Bytes, String> {
-        let (mut nodes, mut causes) = (self.roster().ranking(id), Vec::new());
-        nodes.sort_by_cached_key(|&node| (self.is_suspect(node), node != self.options.node));
+        let (mut nodes, mut causes) = (Vec::from_iter(self.roster().ranking(id).nodes()), Vec::new());
+        nodes.sort_by_cached_key(|&node| (self.is_unresponsive(node), node != self.options.node));
         for node in nodes {
             match self.call(node, Verb::Read, id, bytes.clone(), Bytes::new()).await {
                 Ok(found) => return Ok(found),

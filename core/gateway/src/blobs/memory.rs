@@ -1,6 +1,6 @@
 //! Simulated volumes, and the network between them, for tests.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::rc::{Rc, Weak};
@@ -33,6 +33,20 @@ pub struct Network {
     pub snapshot: Cell<Option<u64>>,
     /// The last report of any node.
     pub health: RefCell<Health>,
+    /// The setting `dead-after`.
+    pub(super) dead_after_ms: Cell<Option<u64>>,
+    /// The nodes whose disks refuse writes.
+    pub(super) full: RefCell<BTreeSet<u64>>,
+    /// The nodes whose disk operations wait.
+    pub(super) frozen: RefCell<BTreeSet<u64>>,
+    /// The callers and callees between which calls get no answer.
+    pub(super) cut: RefCell<BTreeSet<(u64, u64)>>,
+    /// Runs after a node has deleted its copy of a blob.
+    pub(super) on_delete: OnceCell<Box<dyn Fn(u128)>>,
+    /// The last file that each node has deleted. Deletions are not synced.
+    deleted: RefCell<BTreeMap<u64, (File, Vec<u8>)>>,
+    /// The power cuts of each node so far.
+    power_cuts: RefCell<BTreeMap<u64, u64>>,
     nodes: RefCell<BTreeMap<String, Weak<Blobs>>>,
 }
 
@@ -56,17 +70,38 @@ impl Network {
     /// Starts or restarts the blob store of a node. Run its [`Blobs::maintain`], so that the others find it.
     #[must_use]
     pub fn start(self: &Rc<Self>, node: u64, store: Store) -> Rc<Blobs> {
-        let machine = Rc::new(Machine { network: self.clone(), node, store: store.clone() });
+        let power_cuts = *self.power_cuts.borrow_mut().entry(node).or_default();
+        let machine = Rc::new(Machine { network: self.clone(), node, power_cuts, store: store.clone() });
         let options = Options { node, address: node.to_string(), grace_ms: GRACE_MS };
         let blobs = Blobs::new(store, machine.clone(), machine, options);
         self.nodes.borrow_mut().insert(node.to_string(), Rc::downgrade(&blobs));
         blobs
+    }
+
+    /// Fails the operations of a node, and randomly undoes what a [`Volume`] need not have synced.
+    #[cfg(test)]
+    pub(super) fn cut_power(&self, node: u64, store: &Store) {
+        self.nodes.borrow_mut().remove(&node.to_string());
+        *self.power_cuts.borrow_mut().entry(node).or_default() += 1;
+        let (files, toss) = (&mut *self.files.borrow_mut(), || store.random_below(2) == 0);
+        if let Some((file, bytes)) = self.deleted.borrow_mut().remove(&node).filter(|_| toss()) {
+            files.entry((node, file)).or_insert(bytes);
+        }
+        // A partial file loses its name, or ends with a torn write.
+        files.retain(|&(owner, (_, is_complete)), bytes| {
+            owner != node || is_complete || {
+                bytes.push(0);
+                toss()
+            }
+        });
     }
 }
 
 struct Machine {
     network: Rc<Network>,
     node: u64,
+    /// The power cuts before its start.
+    power_cuts: u64,
     store: Store,
 }
 
@@ -76,7 +111,8 @@ impl Machine {
             self.store.sleep(millis).await;
         }
         let fails = may_fail && self.store.random_below(100) < self.network.failure_percent.get();
-        if fails || self.network.down.borrow().contains(&self.node) {
+        let has_power = self.network.power_cuts.borrow()[&self.node] == self.power_cuts;
+        if fails || !has_power || self.network.down.borrow().contains(&self.node) {
             Err(io::Error::other("an injected fault"))
         } else {
             Ok(())
@@ -86,11 +122,14 @@ impl Machine {
     fn on_disk<'a, T: 'a>(
         &'a self,
         may_fail: bool,
-        work: impl FnOnce(&mut BTreeMap<(u64, File), Vec<u8>>) -> io::Result<T> + 'a,
+        work: impl FnOnce(RefMut<BTreeMap<(u64, File), Vec<u8>>>) -> io::Result<T> + 'a,
     ) -> LocalBoxFuture<'a, io::Result<T>> {
         Box::pin(async move {
+            while self.network.frozen.borrow().contains(&self.node) {
+                self.store.sleep(1000).await;
+            }
             self.delay(may_fail).await?;
-            let result = work(&mut self.network.files.borrow_mut());
+            let result = work(self.network.files.borrow_mut());
             self.delay(may_fail).await.and(result)
         })
     }
@@ -104,7 +143,10 @@ impl Volume for Machine {
         bytes: Bytes,
         is_last: bool,
     ) -> LocalBoxFuture<'_, io::Result<()>> {
-        self.on_disk(true, move |files| {
+        self.on_disk(true, move |mut files| {
+            if self.network.full.borrow().contains(&self.node) {
+                return Err(ErrorKind::StorageFull.into());
+            }
             let (partial, start) = ((self.node, (id, false)), offset as usize);
             if files.get(&partial).map_or(0, Vec::len) < start {
                 return Err(ErrorKind::UnexpectedEof.into());
@@ -126,8 +168,13 @@ impl Volume for Machine {
     }
 
     fn delete(&self, file: File) -> LocalBoxFuture<'_, io::Result<()>> {
-        self.on_disk(true, move |files| {
-            files.remove(&(self.node, file));
+        self.on_disk(true, move |mut files| {
+            let Some(bytes) = files.remove(&(self.node, file)) else { return Ok(()) };
+            drop(files);
+            self.network.deleted.borrow_mut().insert(self.node, (file, bytes));
+            if let (Some(on_delete), (id, true)) = (self.network.on_delete.get(), file) {
+                on_delete(id);
+            }
             Ok(())
         })
     }
@@ -152,6 +199,9 @@ impl Cluster for Machine {
     fn call<'a>(&'a self, address: &'a str, call: Call) -> LocalBoxFuture<'a, Result<Bytes, String>> {
         Box::pin(async move {
             self.delay(true).await.map_err(|error| error.to_string())?;
+            if address.parse().is_ok_and(|callee| self.network.cut.borrow().contains(&(self.node, callee))) {
+                return std::future::pending().await;
+            }
             let callee = self.network.nodes.borrow().get(address).and_then(Weak::upgrade);
             let answer = callee.ok_or("it is not running")?.answer(call).await;
             self.delay(true).await.map_err(|error| error.to_string()).and(answer)
@@ -164,5 +214,9 @@ impl Cluster for Machine {
 
     fn report(&self, health: Health) {
         self.network.health.replace(health);
+    }
+
+    fn dead_after_ms(&self) -> Option<u64> {
+        self.network.dead_after_ms.get()
     }
 }

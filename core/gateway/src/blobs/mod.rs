@@ -1,22 +1,25 @@
 //! Large immutable values, whose bytes stay out of the Raft log. `docs/internals/blobs.md` describes the design.
 //!
-//! A *blob* is one file on each of its *holders*. Only a few small records describe it. Its life is:
-//! [`Blobs::put`], [`Blob::claim`] in the transaction that stores the reference, and [`release`] in the one that
-//! drops it. A blob has one reference. A blob that is never claimed is deleted by itself.
+//! A *blob* is one file on each of its *holders*, or on a *stand-in* for a holder that has failed.
+//! Only a few small records describe it. Its life is: [`Blobs::put`], [`Blob::claim`] in the transaction that
+//! stores the reference, and [`release`] in the one that drops it. A blob has one reference. A blob that is never
+//! claimed is deleted by itself.
 //!
 //! | Invariant | Kept by |
 //! |---|---|
 //! | A blob has a record from before its first byte until its files may be deleted. | `upload`, `collect` |
-//! | An upload ends only when a majority of its current holders has synced it. | `upload` |
+//! | An upload ends only when a majority of its copies is synced on current members. | `upload` |
 //! | An upload is either claimed or cancelled. | both delete its lease in a transaction |
-//! | A node deletes a live blob only after all its holders have verified their copies. | `repair` |
+//! | A node deletes a live blob only after enough higher-ranked nodes have verified all its copies. | `repair` |
 //! | A released blob stays for the grace period, and while an older snapshot is pinned. | `collect` |
 
 mod collect;
 mod download;
 pub mod format;
+mod liveness;
 pub mod memory;
 mod peer;
+mod ranking;
 mod repair;
 mod roster;
 #[cfg(test)]
@@ -30,7 +33,7 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use futures_util::future::{Either, LocalBoxFuture, join4, select};
+use futures_util::future::{Either, LocalBoxFuture, join5, select};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::codec::stored;
@@ -89,6 +92,12 @@ pub trait Cluster {
 
     /// Takes the newest state of all nodes.
     fn report(&self, health: Health);
+
+    /// The silence after which the files of a node are copied to other nodes. `None` disables that.
+    #[doc(hidden)]
+    fn dead_after_ms(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The settings of one node.
@@ -115,6 +124,12 @@ pub struct Blobs {
     damaged: RefCell<BTreeSet<u128>>,
     /// When a call to a node last timed out.
     suspects: RefCell<BTreeMap<u64, u64>>,
+    /// What the probes have found.
+    failures: RefCell<BTreeMap<u64, liveness::Failure>>,
+    /// Whether the newest pass could not write a file.
+    is_full: Cell<bool>,
+    /// Whether the last poll of the roster failed.
+    is_cut_off: Cell<bool>,
     uploads: Semaphore,
     downloads: Semaphore,
 }
@@ -131,6 +146,9 @@ impl Blobs {
             pass_version: Cell::new(None),
             damaged: RefCell::default(),
             suspects: RefCell::default(),
+            failures: RefCell::default(),
+            is_full: Cell::new(false),
+            is_cut_off: Cell::new(false),
             uploads: Semaphore::new(TRANSFERS_MAX),
             downloads: Semaphore::new(TRANSFERS_MAX),
         })
@@ -139,7 +157,8 @@ impl Blobs {
     /// Follows the members, repairs, moves and verifies files, and collects garbage, for ever.
     pub fn maintain(&self) -> LocalBoxFuture<'_, ()> {
         Box::pin(async {
-            join4(self.follow_members(), self.repair(), self.scrub(), self.collect()).await;
+            join5(self.follow_members(), self.probe_members(), self.repair(), self.scrub(), self.collect())
+                .await;
         })
     }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::Blobs;
 use super::format::{CHUNK_BYTES, is_intact, path_of};
+use super::liveness::PROBE_ID;
 use crate::codec::{decode, encode, stored};
 
 /// The longest head, body or answer of a call.
@@ -36,6 +37,8 @@ pub(super) enum Verb {
     Confirm = 3,
     /// Deletes the whole file.
     Delete = 4,
+    /// Checks that the file exists. Only a node that has said that it is full is asked, so never release 0.2.
+    Find = 5,
 }
 
 stored! {
@@ -63,7 +66,7 @@ impl Blobs {
         if (Some(cluster), node) != (self.cluster.view().map(|view| view.cluster), self.options.node) {
             return Err("another node has its address, or it is still starting".to_owned());
         }
-        let verbs = [Verb::Write, Verb::WriteLast, Verb::Read, Verb::Confirm, Verb::Delete];
+        let verbs = [Verb::Write, Verb::WriteLast, Verb::Read, Verb::Confirm, Verb::Delete, Verb::Find];
         let verb = verbs
             .into_iter()
             .find(|known| *known as u64 == verb && len <= CHUNK_BYTES)
@@ -74,6 +77,9 @@ impl Blobs {
                 return Err("it follows another roster".to_owned());
             }
             Verb::Confirm => return self.read_file(id, offset, len).await.map(|_| Bytes::new()),
+            Verb::Find if self.damaged.borrow().contains(&id) => return Err("its copy is damaged".to_owned()),
+            Verb::Find => self.volume.read(id, 0, 0).await.map(drop),
+            Verb::Delete if id == PROBE_ID => return self.answer_probe().await,
             Verb::Delete => self.volume.delete((id, false)).await.and(self.volume.delete((id, true)).await),
             _ if body.len() as u64 != len || !is_intact(id, offset, &body) => {
                 return Err("the network has damaged a chunk".to_owned());
@@ -139,7 +145,8 @@ impl Blobs {
             self.suspect(node);
             Err("it does not answer".to_owned())
         });
-        if answer.is_ok() {
+        // A node with slow writes can answer a probe quickly.
+        if answer.is_ok() && id != PROBE_ID {
             self.suspects.borrow_mut().remove(&node);
         }
         answer.map_err(|why| format!("node {node:012x}: {why}"))

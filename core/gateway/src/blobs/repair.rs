@@ -1,6 +1,9 @@
 //! Makes the files of this node agree with the records and the roster.
 //!
 //! One mechanism, the *pass*, covers restarts, missed uploads, damage, new and lost members, and missed deletions.
+//!
+//! A node keeps a blob unless the nodes that rank higher can keep all its copies. It deletes its file only after
+//! those have verified theirs under the same roster, so two nodes never rely on each other.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +14,13 @@ use super::format::{
     LEASE, SENTINEL, SHARDS, STORED, TOMBSTONE, chunks, file_bytes_of, id_of, key_of, record_of, section_of,
     shard_key,
 };
+use super::liveness::Failure;
 use super::peer::Verb;
+use super::ranking::Ranking;
 use super::roster::{self, POLL_MS, Pass, Roster};
 use super::{Blobs, File};
 use crate::codec::encode;
+use crate::planted;
 use crate::store::{Error, Range, Step};
 
 /// The pause after a pass that has left nothing to do.
@@ -29,8 +35,10 @@ const SCRUB_SECTION_MS: u64 = 60_000;
 impl Blobs {
     pub(super) async fn repair(&self) {
         let (node, mut retry_polls) = (self.options.node, 1);
+        // The failures that the published result of this node accounts for.
+        let mut covered = None;
         loop {
-            let roster = self.roster();
+            let (roster, failures) = (self.roster(), self.lasting_failures());
             let (clean, is_current) = (
                 roster.clean_pass(node),
                 self.cluster.view().is_some_and(|view| view.cluster == roster.head.view.cluster),
@@ -39,15 +47,18 @@ impl Blobs {
             let is_done = is_current
                 && roster.has(node)
                 && self
-                    .pass(&roster)
+                    .pass(&roster, covered.as_ref() != Some(&failures))
                     .await
+                    .inspect(|_| covered = Some(failures.clone()))
                     .inspect_err(|error| tracing::warn!("cannot check the object files: {error}"))
                     .is_ok_and(|pass| pass == clean);
             retry_polls = if is_done { 1 } else { (retry_polls * 2).min(RETRY_POLLS_MAX) };
             for _ in 0..if is_done { IDLE_POLLS } else { retry_polls } {
                 self.store.sleep(POLL_MS).await;
                 let has_work = self.roster().clean_pass(node) != clean || !self.damaged.borrow().is_empty();
-                if self.roster().head.version != clean.version || is_done && has_work {
+                let has_changed =
+                    self.roster().head.version != clean.version || self.lasting_failures() != failures;
+                if has_changed || is_done && has_work {
                     break;
                 }
             }
@@ -69,11 +80,11 @@ impl Blobs {
     }
 
     /// Copies what this node lacks, deletes what it need not have, and publishes the result.
-    async fn pass(&self, roster: &Roster) -> Result<Pass, Error> {
-        let (node, mut cause) = (self.options.node, None);
+    async fn pass(&self, roster: &Roster, is_result_outdated: bool) -> Result<Pass, Error> {
+        let (node, mut cause, mut is_full) = (self.options.node, None, false);
         let (mut pass, name) = (roster.clean_pass(node), roster::name_of(roster::PASS, node));
-        if self.pass_version.get().is_none() {
-            // Files may have gone while the node was stopped.
+        if is_result_outdated {
+            // Files may have gone while the node was stopped, or it may have to stand in for another.
             self.store.request(&[Step::delete(roster::KEY, &name)]).await?;
         }
         self.pass_version.set(Some(pass.version));
@@ -82,15 +93,15 @@ impl Blobs {
             let kept = self.kept_in(section).await?;
             // The files of a section that cannot be listed count as missing.
             let mut files = self.volume.list(section).await.unwrap_or_default();
-            let is_needed = |id: &u128| kept.contains_key(id) && roster.holders(*id).contains(&node);
-            self.damaged.borrow_mut().retain(|id| section_of(*id) != section || is_needed(id));
+            self.damaged.borrow_mut().retain(|id| section_of(*id) != section || kept.contains_key(id));
             let mut is_writable = true;
             for (id, file_bytes) in kept {
-                let (holders, is_here) = (roster.holders(id), files.remove(&(id, true)));
+                let is_here = files.remove(&(id, true));
                 let is_lacking = !is_here || self.damaged.borrow().contains(&id);
-                if !holders.contains(&node) {
+                if let Some(keepers) = self.other_keepers(&roster.ranking(id), id, is_here).await {
+                    self.damaged.borrow_mut().remove(&id);
                     let is_gone = !is_here
-                        || self.is_confirmed(id, file_bytes, &holders).await
+                        || self.is_confirmed(id, file_bytes, &keepers).await
                             && self.volume.delete((id, true)).await.is_ok();
                     pass.surplus += u64::from(!is_gone);
                 } else if is_lacking && !is_writable {
@@ -100,6 +111,8 @@ impl Blobs {
                         Ok(()) => drop(self.damaged.borrow_mut().remove(&id)),
                         Err(why) => {
                             is_writable = matches!(why, CopyError::Read(_));
+                            is_full |= !is_writable;
+                            self.is_full.update(|was_full| was_full || is_full);
                             (pass.missing, cause) = (pass.missing + 1, Some(why));
                         }
                     }
@@ -111,6 +124,7 @@ impl Blobs {
                 }
             }
         }
+        self.is_full.set(is_full);
         if let Some(cause) = cause {
             tracing::warn!("this node lacks {} object files, and will try again: {cause}", pass.missing);
         }
@@ -118,18 +132,45 @@ impl Blobs {
         Ok(pass)
     }
 
-    /// Whether all holders have verified their copies.
-    async fn is_confirmed(&self, id: u128, file_bytes: u64, holders: &[u64]) -> bool {
+    /// The higher-ranked nodes that have all copies of a blob, or will make them. `None` if this node must keep one.
+    async fn other_keepers(&self, ranking: &Ranking<'_>, id: u128, is_here: bool) -> Option<Vec<u64>> {
+        let mut higher = Vec::from_iter(ranking.nodes().take_while(|node| *node != self.options.node));
+        higher.retain(|node| self.failure_of(*node) != Some(Failure::Dead));
+        if !ranking.is_complete(&higher) {
+            return None;
+        }
+        let (is_full, mut keepers) = (|node| self.failure_of(node) == Some(Failure::Full), Vec::new());
+        if !is_here {
+            // Any keepers will do, so ask a full node only if the others are too few.
+            tiny_sort::stable::sort_by_key(&mut higher, |node| is_full(*node));
+        }
+        for node in higher {
+            if !is_full(node) || self.call(node, Verb::Find, id, 0..0, Bytes::new()).await.is_ok() {
+                keepers.push(node);
+            }
+            if ranking.is_complete(&keepers) {
+                return Some(keepers);
+            }
+        }
+        None
+    }
+
+    /// Whether all these nodes have verified their copies.
+    async fn is_confirmed(&self, id: u128, file_bytes: u64, keepers: &[u64]) -> bool {
+        if planted::is("copy-deleted-unconfirmed") {
+            return true;
+        }
+        if keepers.iter().any(|node| self.is_unresponsive(*node)) {
+            return false;
+        }
         for chunk in chunks(0..file_bytes) {
-            for &node in holders {
-                if self.is_suspect(node)
-                    || self.call(node, Verb::Confirm, id, chunk.clone(), Bytes::new()).await.is_err()
-                {
+            for &node in keepers {
+                if self.call(node, Verb::Confirm, id, chunk.clone(), Bytes::new()).await.is_err() {
                     return false;
                 }
             }
         }
-        !holders.is_empty()
+        true
     }
 
     /// Only an upload needs a partial file, because the copies of this pass have ended.

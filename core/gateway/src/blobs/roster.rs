@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::Blobs;
+use super::ranking::Ranking;
 use crate::codec::{decode, encode, stored, unreadable};
 use crate::store::{Error, Range, Step};
 
@@ -97,35 +98,9 @@ pub(super) fn name_of(kind: u8, node: u64) -> Vec<u8> {
     [&[kind][..], &node.to_be_bytes()].concat()
 }
 
-/// A hash of a blob and a node. It is part of the stored format.
-fn weight(id: u128, node: u64) -> u64 {
-    let mix = |word: u64| {
-        let product = u128::from(word) * 0x9e37_79b9_7f4a_7c15;
-        product as u64 ^ (product >> 64) as u64
-    };
-    mix(mix(mix(node) ^ id as u64))
-}
-
 impl Roster {
-    /// All members in the order in which they hold a blob, by rendezvous hashing. Each zone has a turn before
-    /// any has a second one.
-    pub fn ranking(&self, id: u128) -> Vec<u64> {
-        let mut members = Vec::from_iter(&self.head.view.placement.members);
-        tiny_sort::stable::sort_by_key(&mut members, |member| (member.is_leaving, weight(id, member.node)));
-        let mut turns = BTreeMap::<&str, u32>::new();
-        let mut ranked = Vec::from_iter(members.into_iter().map(|member| {
-            let turn = turns.entry(&member.zone).or_default();
-            *turn = if member.zone.is_empty() { 1 } else { *turn + 1 };
-            (member.is_leaving, *turn, member.node)
-        }));
-        tiny_sort::stable::sort_by_key(&mut ranked, |&(is_leaving, turn, _)| (is_leaving, turn));
-        ranked.into_iter().map(|(.., node)| node).collect()
-    }
-
-    pub fn holders(&self, id: u128) -> Vec<u64> {
-        let mut ranking = self.ranking(id);
-        ranking.truncate(self.head.view.placement.copies as usize);
-        ranking
+    pub fn ranking(&self, id: u128) -> Ranking<'_> {
+        Ranking::new(&self.head.view.placement, id)
     }
 
     pub fn has(&self, node: u64) -> bool {
@@ -214,7 +189,9 @@ impl Blobs {
 
     pub(super) async fn follow_members(&self) {
         loop {
-            if let Ok(roster) = self.update_roster().await {
+            let roster = self.update_roster().await;
+            self.is_cut_off.set(roster.is_err());
+            if let Ok(roster) = roster {
                 self.suspects.borrow_mut().retain(|node, _| roster.has(*node));
                 self.cluster.report(roster.health());
             }

@@ -1,4 +1,4 @@
-//! Stores a new blob on its holders.
+//! Stores a new blob on its holders, or on stand-ins for those that fail.
 
 use std::pin::pin;
 
@@ -10,14 +10,18 @@ use super::collect::LEASE_MS;
 use super::format::{
     CHUNK_BYTES, Cipher, FRAME_BYTES, LEASE, STORED, file_bytes, key_of, name_of, record_of,
 };
+use super::ranking::Ranking;
 use super::{Blob, Blobs, roster};
 use crate::codec::encode;
+use crate::planted;
 use crate::store::{Error, Step, Transaction};
 
 /// How long a chunk waits for a further holder after a majority has it.
 const STRAGGLER_MS: u64 = 2000;
 /// The same for a holder that was slow before.
 const SUSPECT_STRAGGLER_MS: u64 = 50;
+/// An upload tries at most this many nodes more than it needs.
+const SPARES_MAX: usize = 8;
 
 /// Cuts a stream into encrypted chunks.
 struct Chunker<S> {
@@ -84,7 +88,7 @@ impl Blobs {
     /// Stores a stream durably. [Claim](Blob::claim) the blob within 40 seconds. The future may be dropped.
     ///
     /// # Errors
-    /// That of the stream, or [`Error::Unavailable`] under overload and without a majority of the holders.
+    /// That of the stream, or [`Error::Unavailable`] under overload and if too few nodes can store it.
     pub async fn put<E: From<Error>>(&self, body: impl Stream<Item = Result<Bytes, E>>) -> Result<Blob, E> {
         let _permit = self.admit(&self.uploads).await?;
         let (id, key) =
@@ -95,10 +99,11 @@ impl Blobs {
             self.update_roster(),
         )
         .await;
-        let holders = lease.and(roster)?.holders(id);
+        let roster = lease.and(roster)?;
+        let ranking = roster.ranking(id);
         let chunker =
             Chunker { body: pin!(body.fuse()), cipher: Cipher::of(&blob)?, rest: Bytes::new(), size: 0 };
-        match select(pin!(self.upload(id, holders, chunker)), pin!(self.renew(id))).await {
+        match select(pin!(self.upload(id, &ranking, chunker)), pin!(self.renew(id))).await {
             Either::Left((size, _)) => Ok(Blob { size: size?, ..blob }),
             Either::Right((never, _)) => never,
         }
@@ -122,35 +127,52 @@ impl Blobs {
     async fn upload<E: From<Error>>(
         &self,
         id: u128,
-        mut writers: Vec<u64>,
+        ranking: &Ranking<'_>,
         mut chunker: Chunker<impl Stream<Item = Result<Bytes, E>> + Unpin>,
     ) -> Result<u64, E> {
-        let (majority, mut offset) = (writers.len() / 2 + 1, 0);
+        let (mut writers, mut offset) = (self.targets(ranking), 0);
         let (mut chunk, mut is_last) = chunker.next().await?;
         while !is_last {
             let (written, next) =
-                join(self.send_all(&writers, majority, (id, offset), chunk, false), chunker.next()).await;
+                join(self.send_all(&writers, ranking, (id, offset), chunk, false), chunker.next()).await;
             (writers, (chunk, is_last), offset) = (written?, next?, offset + CHUNK_BYTES);
         }
-        let writers = self.send_all(&writers, majority, (id, offset), chunk, true).await?;
-        self.seal(id, chunker.size, &writers).await?;
+        let writers = self.send_all(&writers, ranking, (id, offset), chunk, true).await?;
+        self.seal(id, chunker.size, writers, &ranking.holders()).await?;
         Ok(chunker.size)
     }
 
-    /// Writes a chunk on some nodes, and returns those that have it.
+    /// The nodes that an upload tries, in order.
+    fn targets(&self, ranking: &Ranking) -> Vec<u64> {
+        if planted::is("upload-only-to-holders") {
+            return ranking.holders();
+        }
+        let (usable, others): (Vec<_>, Vec<_>) = ranking.candidates().partition(|node| self.is_usable(*node));
+        usable.into_iter().chain(others).take(ranking.holders().len() + SPARES_MAX).collect()
+    }
+
+    /// Writes a chunk on the first of some nodes, and returns those that have it. The next node replaces one that fails.
     async fn send_all(
         &self,
         nodes: &[u64],
-        majority: usize,
+        ranking: &Ranking<'_>,
         (id, offset): (u128, u64),
         chunk: Bytes,
         is_last: bool,
     ) -> Result<Vec<u64>, Error> {
-        let send = async |&node| (node, self.send(node, id, offset, chunk.clone(), is_last).await);
-        let (mut calls, mut awaited) = (FuturesUnordered::from_iter(nodes.iter().map(send)), nodes.to_vec());
+        let send = async |node| (node, self.send(node, id, offset, chunk.clone(), is_last).await);
+        let (mut calls, mut awaited, mut spares) = (FuturesUnordered::new(), Vec::new(), nodes.iter());
         let (mut writers, mut causes) = (Vec::new(), Vec::new());
-        while !awaited.is_empty() {
-            let answer = if writers.len() < majority {
+        loop {
+            while !ranking.is_complete(&[&writers[..], &awaited].concat())
+                && let Some(&node) = spares.next()
+            {
+                awaited.push(node);
+                calls.push(send(node));
+            }
+            let answer = if awaited.is_empty() {
+                break;
+            } else if !ranking.is_quorum(&writers) {
                 calls.next().await
             } else if awaited.iter().all(|node| self.is_suspect(*node)) {
                 self.within(SUSPECT_STRAGGLER_MS, calls.next()).await.flatten()
@@ -164,11 +186,17 @@ impl Blobs {
             awaited.retain(|other| *other != node);
             result.map_or_else(|why| causes.push(why), |()| writers.push(node));
         }
-        if writers.len() < majority { Err(no_majority(&causes)) } else { Ok(writers) }
+        if ranking.is_quorum(&writers) { Ok(writers) } else { Err(no_majority(&causes)) }
     }
 
-    /// Makes the nodes keep a blob, and makes sure that a majority of its current holders has it.
-    async fn seal(&self, id: u128, size: u64, writers: &[u64]) -> Result<(), Error> {
+    /// Makes the nodes keep a blob, and makes sure that it has a quorum under the current roster.
+    async fn seal(
+        &self,
+        id: u128,
+        size: u64,
+        mut writers: Vec<u64>,
+        first_holders: &[u64],
+    ) -> Result<(), Error> {
         let record = async |transaction: &mut Transaction| {
             read_lease(transaction, id).await?;
             transaction.put(&key_of(id), &name_of(STORED, id), encode(&size));
@@ -176,27 +204,27 @@ impl Blobs {
         };
         self.store.transact(record).await?;
         // A pass for a later roster than this one sees the record. One for this roster may have missed it.
-        let holders = self.read_roster().await?.holders(id);
-        let mut copies = holders.iter().filter(|node| writers.contains(node)).count();
-        let (mut behind, mut causes) =
-            (Vec::from_iter(writers.iter().filter(|node| !holders.contains(node))), Vec::new());
-        for node in holders.iter().filter(|node| !writers.contains(node)) {
-            if copies <= holders.len() / 2
-                && self
-                    .copy(id, file_bytes(size), *node)
-                    .await
-                    .map_err(|why| causes.push(why.to_string()))
-                    .is_ok()
-            {
-                copies += 1;
-            } else {
-                behind.push(node);
+        let roster = self.read_roster().await?;
+        let (ranking, mut causes) = (roster.ranking(id), Vec::new());
+        for node in self.targets(&ranking) {
+            if !writers.contains(&node) && !ranking.is_quorum(&writers) {
+                let copied = self.copy(id, file_bytes(size), node).await;
+                copied.map_or_else(|why| causes.push(why.to_string()), |()| writers.push(node));
             }
         }
-        if copies <= holders.len() / 2 {
+        if !ranking.is_quorum(&writers) {
             return Err(no_majority(&causes));
         }
-        let remind = |&node| Step::put(roster::KEY, &roster::name_of(roster::MISSED, node), encode(&id));
+        // A holder that has missed the upload may have failed for good, so its stand-in gets a note too.
+        let holders = ranking.holders();
+        let mut behind = ranking.until_complete(|node| {
+            self.is_usable(node) && (writers.contains(&node) || !holders.contains(&node))
+        });
+        behind.retain(|node| !writers.contains(node));
+        if holders != first_holders {
+            behind.extend(writers.iter().filter(|node| roster.has(**node) && !holders.contains(node)));
+        }
+        let remind = |node| Step::put(roster::KEY, &roster::name_of(roster::MISSED, node), encode(&id));
         self.store.request(&Vec::from_iter(behind.into_iter().map(remind))).await.map(drop)
     }
 }

@@ -131,4 +131,8 @@ impl Cluster for Node {
         self.metrics.report(&health);
         self.objects.report(health);
     }
+
+    fn dead_after_ms(&self) -> Option<u64> {
+        self.objects.dead_after_ms()
+    }
 }

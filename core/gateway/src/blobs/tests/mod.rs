@@ -1,3 +1,5 @@
+mod simulation;
+
 use futures_util::future::{join, join_all};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::task::{JoinHandle, spawn_local};
@@ -46,11 +48,20 @@ impl World {
         self.start(node);
     }
 
-    /// Destroys a node with its files, and removes it.
-    fn lose(&self, node: u64) {
+    fn cut_power(&self, node: u64) {
         self.nodes.borrow_mut().remove(&node).unwrap().1.abort();
-        self.network.down.borrow_mut().insert(node);
+        self.network.cut_power(node, &self.memory.store());
+    }
+
+    /// Destroys a node with its files. It stays a member.
+    fn destroy(&self, node: u64) {
+        self.cut_power(node);
         self.network.files.borrow_mut().retain(|(holder, _), _| *holder != node);
+    }
+
+    /// Destroys a node, and removes it.
+    fn lose(&self, node: u64) {
+        self.destroy(node);
         self.network.change(|placement| placement.members.retain(|member| member.node != node));
     }
 
@@ -267,11 +278,64 @@ fn copies_spread_evenly_and_over_all_zones() {
         (0..9).map(|node| Member { node, zone: (node % 3).to_string(), is_leaving: false }).collect();
     roster.head.view.placement = Placement { copies: 3, members };
     for _ in 0..3000 {
-        let holders = roster.holders(rng.u128(..));
+        let holders = roster.ranking(rng.u128(..)).holders();
         assert_eq!(BTreeSet::from_iter(holders.iter().map(|node| node % 3)).len(), 3);
         holders.into_iter().for_each(|node| counts[node as usize] += 1);
     }
     assert!(counts.iter().all(|count| (900..1100).contains(count)), "{counts:?}");
+}
+
+#[test]
+fn stand_ins_in_a_single_zone_are_no_quorum() {
+    run(async {
+        let world = World::new(13, 6).await;
+        world.network.change(|placement| {
+            placement.members.iter_mut().for_each(|member| member.zone = (member.node / 2).to_string());
+        });
+        world.network.full.replace([2, 3, 4, 5].into());
+        assert!(world.put(&world.any(), 10, 0).await.is_err());
+        world.network.full.replace([2, 3, 4].into());
+        assert_eq!(world.copies(&world.put(&world.any(), 10, 0).await.unwrap()), [0, 1, 5]);
+    });
+}
+
+#[test]
+fn copies_follow_the_replication_factor() {
+    run(async {
+        let world = World::new(14, 6).await;
+        let blobs = join_all((0..10).map(async |size| world.put(&world.any(), size, 0).await.unwrap())).await;
+        for factor in [5, 3] {
+            world.network.change(|placement| placement.copies = factor as u64);
+            world.settle().await;
+            assert!(blobs.iter().all(|blob| world.copies(blob).len() >= factor));
+            world.memory.sleep(10_000).await;
+            for blob in &blobs {
+                assert!(world.copies(blob).len() == factor && is_readable(&world.any(), blob).await);
+            }
+        }
+    });
+}
+
+#[test]
+fn a_stand_in_keeps_a_copy_only_from_dead_after_until_the_holder_returns() {
+    run(async {
+        let world = World::new(15, 5).await;
+        world.network.dead_after_ms.set(Some(30_000));
+        let blob = world.put(&world.any(), 10, 0).await.unwrap();
+        let holders = world.copies(&blob);
+        // An outage of the whole cluster does not count.
+        world.memory.failure_percent.set(100);
+        world.cut_power(holders[0]);
+        world.memory.sleep(40_000).await;
+        world.memory.failure_percent.set(0);
+        world.memory.sleep(20_000).await;
+        assert_eq!(world.copies(&blob), holders);
+        world.memory.sleep(20_000).await;
+        assert_eq!(world.copies(&blob).len(), 4);
+        world.start(holders[0]);
+        world.memory.sleep(20_000).await;
+        assert_eq!(world.copies(&blob), holders);
+    });
 }
 
 /// D1: in each round, nodes join, restart and fail beside uploads, and one is destroyed.
@@ -400,5 +464,5 @@ fn files_and_their_holders_keep_their_format() {
     );
     let mut roster = roster::Roster::default();
     roster.head.view = Network::new(6).view.take();
-    assert_eq!(roster.ranking(id), [2, 0, 1, 4, 3, 5]);
+    assert_eq!(Vec::from_iter(roster.ranking(id).nodes()), [2, 0, 1, 4, 3, 5]);
 }
