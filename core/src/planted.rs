@@ -19,6 +19,13 @@
 //! | `script-cache-unchecked` | a core validates its cache of scripts only once |
 //! | `message-delivered-twice` | a message of requests reaches another core twice |
 //! | `reply-out-of-turn` | the reply of a later command leaves before that of an earlier one |
+//! | `upload-only-to-holders` | an upload does not replace the holders of its blob that have failed |
+//! | `dead-holder-not-replaced` | the object files of a dead node are not copied to other nodes |
+//! | `full-holder-not-replaced` | no other node takes the object files that a full node lacks |
+//! | `copy-deleted-unconfirmed` | a node deletes an object file before the others have verified theirs |
+//! | `object-file-not-synced` | the bytes of an object file are not synced |
+//! | `object-name-not-synced` | the name of an object file is not synced |
+//! | `object-read-before-sync` | an object file can be read before its name is durable |
 //! | `directory-not-locked` | a server uses a data directory without locking it |
 //! | `overload-is-final` | overload is answered with an error after which no client tries again |
 //! | `replies-never-pause` | a client that takes no replies is read on |

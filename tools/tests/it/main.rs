@@ -15,6 +15,7 @@ mod house;
 mod latency;
 mod manual;
 mod migrate;
+mod objects;
 mod oracle;
 mod packaging;
 mod promises;

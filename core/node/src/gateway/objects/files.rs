@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use pinion_gateway::blobs::format::{DIRECTORY, file_named, path_of, section_name};
 use pinion_gateway::blobs::{File, Volume};
+use pinion_wal::planted;
 use tokio::sync::Semaphore;
 
 use crate::gateway::host::Boxed;
@@ -28,6 +29,7 @@ pub(super) struct Files {
 struct Directory {
     path: PathBuf,
     /// Between its write and its rename, a partial file must not be replaced by a shorter one.
+    /// A file must not be read before its name is durable, because the reader may then delete its own copy.
     locks: [Mutex<()>; 256],
 }
 
@@ -54,18 +56,29 @@ impl Directory {
         }
         // After a failed sync, the content is unknown.
         file.write_all_at(bytes, offset)
-            .and_then(|()| file.sync_data())
+            .and_then(|()| if planted::is("object-file-not-synced") { Ok(()) } else { file.sync_data() })
             .inspect_err(|_| drop(fs::remove_file(&partial)))?;
-        if is_last {
-            fs::rename(&partial, self.path.join(path_of((id, true))))?;
-            sync(partial.parent().expect("it is in a section"))?;
+        if !is_last {
+            return Ok(());
         }
-        Ok(())
+        let complete = self.path.join(path_of((id, true)));
+        let is_new = !complete.try_exists()?;
+        fs::rename(&partial, &complete)?;
+        if planted::is("object-name-not-synced") {
+            return Ok(());
+        }
+        let synced = sync(partial.parent().expect("it is in a section"));
+        if synced.is_err() && is_new {
+            fs::remove_file(&complete)?;
+        }
+        synced
     }
 
     fn read(&self, id: u128, offset: u64, len: usize) -> io::Result<Bytes> {
+        let lock = (!planted::is("object-read-before-sync")).then(|| self.lock(id));
         let (mut file, mut bytes) =
             (fs::File::open(self.path.join(path_of((id, true))))?, Vec::with_capacity(len));
+        drop(lock);
         file.seek(SeekFrom::Start(offset))?;
         if file.take(len as u64).read_to_end(&mut bytes)? < len {
             Err(ErrorKind::UnexpectedEof.into())
@@ -133,5 +146,28 @@ impl Volume for Files {
 
     fn list(&self, section: u8) -> Boxed<'_, io::Result<BTreeSet<File>>> {
         self.run(move |directory| directory.list(section))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_not_read_before_its_name_is_durable() {
+        let path = std::env::temp_dir().join(format!("pinion-object-files-{}", std::process::id()));
+        fs::create_dir_all(path.join(section_name(0))).unwrap();
+        let directory = Directory { path: path.clone(), locks: [const { Mutex::new(()) }; 256] };
+        let read = std::thread::scope(|scope| {
+            // This thread acts as a writer whose sync of the directory fails after a while.
+            let lock = directory.lock(7);
+            fs::write(path.join(path_of((7, true))), b"a").unwrap();
+            let reader = scope.spawn(|| directory.read(7, 0, 1));
+            std::thread::sleep(std::time::Duration::from_millis(100));
+            fs::remove_dir_all(&path).unwrap();
+            drop(lock);
+            reader.join().unwrap()
+        });
+        assert_eq!(read.unwrap_err().kind(), ErrorKind::NotFound);
     }
 }

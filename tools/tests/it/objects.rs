@@ -1,0 +1,140 @@
+//! The object files of a real server, on a disk that loses power or fills up.
+#![expect(clippy::disallowed_types, reason = "these tests are clients of a real server")]
+
+use std::io::{self, Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use pinion_tools::power::disk::{DEVICE, Dark, Disk};
+use pinion_tools::process::{Running, Server, free_port};
+use pinion_wal::disk::sim::{Image, PATTERNS, Pattern};
+
+use crate::{built, oracle};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A client of the S3 gateway on this port.
+#[derive(Clone, Copy)]
+struct S3(u16);
+
+/// Every third object has two chunks.
+fn content(object: u64) -> Vec<u8> {
+    let mut bytes = vec![0; if object % 3 == 1 { 1_100_000 } else { 20_000 }];
+    fastrand::Rng::with_seed(object).fill(&mut bytes);
+    bytes
+}
+
+impl S3 {
+    /// Returns the status and the body of the response.
+    fn ask(self, method: &str, key: &str, body: &[u8]) -> io::Result<(u16, Vec<u8>)> {
+        let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", self.0))?, Vec::new());
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        let head = format!(
+            "{method} /data/{key} HTTP/1.1\r\nHost: localhost\r\nAuthorization: any\r\n\
+             Connection: close\r\nContent-Length: {}\r\n\r\n",
+            body.len()
+        );
+        stream.write_all(&[head.as_bytes(), body].concat())?;
+        stream.read_to_end(&mut response)?;
+        let end = memchr::memmem::find(&response, b"\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
+        let status = String::from_utf8_lossy(&response[9..12]).parse().map_err(io::Error::other)?;
+        Ok((status, response.split_off(end + 4)))
+    }
+
+    fn put(self, object: u64) -> Option<u16> {
+        self.ask("PUT", &object.to_string(), &content(object)).ok().map(|(status, _)| status)
+    }
+
+    /// Whether an object exists. If so, it must be whole.
+    fn has(self, object: u64) -> bool {
+        let (status, body) = self.ask("GET", &object.to_string(), b"").expect("the server answers");
+        assert!(status == 404 || body == content(object), "object {object} is damaged: status {status}");
+        status == 200
+    }
+}
+
+fn wait_until(what: &str, is_done: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !is_done() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+struct Machine {
+    running: Running,
+    disk: Disk,
+    s3: S3,
+    log_dir: PathBuf,
+}
+
+impl Machine {
+    fn start(name: &str, image: Image) -> Option<Self> {
+        let skip = |error: &io::Error| {
+            pinion_wal::skip::not_run(&format!("cannot use {DEVICE}: {error}. Run it as root"));
+        };
+        let (program, disk) = (built::program("pinion")?, Disk::serve(image).inspect_err(skip).ok()?);
+        let [port, s3_port] = [(); 2].map(|()| free_port().expect("a port is free"));
+        let arguments =
+            ["--memory", "256MiB", "--groups", "1", "--s3-port", &s3_port.to_string()].map(str::to_owned);
+        let server =
+            Server { program, data_dir: disk.path().join("data"), port, arguments: arguments.into() };
+        let (cpu, log_dir, s3) = (pinion_core::pin::available()[0], oracle::fresh_dir(name), S3(s3_port));
+        let mut running = server.start_with_log(&cpu.to_string(), log_dir.join("log")).expect("it starts");
+        running.wait_until_ready(TIMEOUT).expect("it serves");
+        wait_until("the bucket exists", || matches!(s3.ask("PUT", "", b""), Ok((200 | 409, _))));
+        Some(Self { running, disk, s3, log_dir })
+    }
+
+    fn cut_power(self, pattern: Pattern, seed: u64) -> Image {
+        let Dark { mut image, device, root: _root } = self.disk.cut();
+        self.running.kill_and(|| drop(device)).expect("it was running");
+        std::fs::remove_dir_all(self.log_dir).expect("it exists");
+        image.lose_power(pattern, seed);
+        image
+    }
+}
+
+/// D1: an interrupted upload is either whole or absent.
+#[test]
+fn acknowledged_objects_survive_power_cuts() {
+    let Some(mut machine) = Machine::start("object-power", Image::default()) else { return };
+    let (mut rng, mut stored, mut first) =
+        (fastrand::Rng::with_seed(pinion_wal::seeds::seed(1)), Vec::new(), 0);
+    for pattern in PATTERNS {
+        let (s3, (sender, acknowledged)) = (machine.s3, mpsc::channel());
+        let uploader = std::thread::spawn(move || {
+            (first..u64::MAX).find(|&object| s3.put(object) != Some(200) || sender.send(object).is_err())
+        });
+        stored.extend([(); 3].map(|()| acknowledged.recv().expect("uploads succeed")));
+        std::thread::sleep(Duration::from_micros(rng.u64(..20_000)));
+        let image = machine.cut_power(pattern, rng.u64(..));
+        let interrupted = uploader.join().unwrap().unwrap();
+        machine = Machine::start("object-power", image).unwrap();
+        stored.extend(acknowledged.iter().chain(machine.s3.has(interrupted).then_some(interrupted)));
+        assert_eq!(stored.iter().find(|object| !machine.s3.has(**object)), None, "lost with {pattern:?}");
+        first = interrupted + 1;
+    }
+    machine.cut_power(Pattern::Nothing, 0);
+}
+
+#[test]
+fn a_full_disk_refuses_uploads_and_keeps_its_objects() {
+    let Some(machine) = Machine::start("object-space", Image::default()) else { return };
+    let s3 = machine.s3;
+    assert_eq!(s3.put(0), Some(200));
+    machine.disk.trouble.is_full.store(true, Ordering::Relaxed);
+    let (status, body) = s3.ask("PUT", "0", &content(2)).unwrap();
+    let text = String::from_utf8_lossy(&body);
+    assert!(status == 503 && text.contains("space"), "{status}: {text}");
+    assert_eq!(s3.put(2), Some(503));
+    assert!(s3.has(0) && !s3.has(2));
+    machine.disk.trouble.is_full.store(false, Ordering::Relaxed);
+    wait_until("uploads work again", || s3.put(1) == Some(200));
+    let machine = Machine::start("object-space", machine.cut_power(Pattern::Nothing, 0)).unwrap();
+    assert_eq!([0, 1, 2].map(|object| machine.s3.has(object)), [true, true, false]);
+    machine.cut_power(Pattern::Nothing, 0);
+}
