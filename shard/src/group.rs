@@ -252,7 +252,7 @@ impl Group {
 
     /// Whether the group's feature level allows a batch (M1).
     fn allows(&self, pending: &Pending) -> bool {
-        pending.batch.kind().level() <= self.configuration.members.level
+        pending.batch.is_allowed_at(self.configuration.members.level)
     }
 
     /// Whether the oldest pending batch waits for a higher feature level.

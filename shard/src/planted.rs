@@ -33,6 +33,7 @@
 //! | `retired-in-completion-order` | a finished command writes and replies before an earlier one that still runs |
 //! | `offloaded-items-reversed` | the inputs that waited for another core are folded last first |
 //! | `stale-key-count` | DBSIZE reuses the count of a segment that was written since |
+//! | `long-members-ordered-by-name` | a sorted set ignores the tails of long members |
 //! | `popped-member-stays` | SPOP leaves the member in a large set |
 //! | `entry-delivered-twice` | XREADGROUP moves its group past only the first entry that it delivers |
 //! | `pins-ignored` | compactions drop the versions that a pinned snapshot sees |

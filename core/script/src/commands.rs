@@ -1,7 +1,7 @@
 //! Runs the commands that a script calls, with the permissions of its client.
 
 use pinion_command::acl::{Denied, Users};
-use pinion_command::command::transaction::{has_no_effect, lists_keys, step_of};
+use pinion_command::command::transaction::{Source, has_no_effect, lists_keys, step_of};
 use pinion_command::command::{
     Action, Client, CommandError, CommandId, Databases, Local, PubSubAsk, Server, answer, find, resolve,
 };
@@ -11,6 +11,7 @@ use pinion_shard::transaction::{Abort, Session};
 use pinion_shard::{Keyspace, ReplyError, TypeFilter};
 
 use super::convert::REPLY_BYTES_MAX;
+use super::stop::Stop;
 use super::{Caller, Scripts};
 
 /// The messages of one script have at most this many bytes.
@@ -36,6 +37,9 @@ pub struct Commands<'a> {
     /// The name, the channel and the text of each PUBLISH, as parts.
     pub messages: Vec<u8>,
     pub message_count: u32,
+    /// Whether it has called a command that only Redis runs in scripts. A script may probe for such a
+    /// command, so it is undone only if it then fails.
+    pub has_unsupported_call: bool,
 }
 
 /// What the commands without keys may know of the server.
@@ -109,7 +113,10 @@ impl Commands<'_> {
     fn admit<'r>(&mut self, request: Request<'r>) -> Result<(CommandId, Action<'r>), CommandError<'r>> {
         let spec = match find(request) {
             Ok((_, spec)) => spec,
-            Err(error @ CommandError::Later(_)) => return Err(error),
+            Err(error @ CommandError::Later(_)) => {
+                self.has_unsupported_call = true;
+                return Err(error);
+            }
             Err(_) => return Err(CommandError::Text("ERR Unknown Redis command called from script")),
         };
         if !spec.takes(request.len()) {
@@ -131,6 +138,10 @@ impl Commands<'_> {
             return Err(CommandError::OutOfMemory);
         }
         self.lacks_memory = self.lacks_memory && !spec.has_flag("write");
+        // Redis also denies patterns to a user who may not read all keys.
+        if let (Err(CommandError::Unsupported(denial)), "sort" | "sort_ro") = (&resolved, spec.name) {
+            return Err(CommandError::Text(denial));
+        }
         match resolved? {
             (command, Action::BetweenDatabases(between)) => Ok((command, between.resolve(self.databases())?)),
             (_, Action::Blocking(_)) if spec.group == "stream" => Err(CommandError::Quoting(
@@ -152,24 +163,34 @@ impl Commands<'_> {
         session: &mut Session,
         request: Request<'_>,
         protocol: Protocol,
-    ) -> Result<Vec<u8>, Abort> {
+    ) -> Result<Vec<u8>, Stop> {
         let mut reply = Vec::new();
         let encoder = &mut Encoder::new(&mut reply, protocol);
         match self.admit(request) {
+            Err(error) if error.is_limitation() => return Err(Stop::at_limit(error)),
             Err(error) => error.encode(encoder),
             Ok((_, Action::Local(local))) if has_no_effect(local) => {
                 return Ok(self.answer(local, &request, protocol, session.time_ms()));
             }
-            Ok((_, Action::PubSub(PubSubAsk::Publish(_)))) => self.publish(&request, encoder),
+            Ok((_, Action::PubSub(PubSubAsk::Publish(_)))) => self.publish(&request, encoder)?,
             Ok((_, action)) if lists_keys(&action) => {
                 Box::pin(self.list_keys(session, action, usize::MAX, encoder)).await?;
             }
             Ok((command, action)) => match step_of(self.database, command, action) {
                 Ok((keyspace, operation, source)) => {
+                    if let Source::Verdict(_, verdict) = &source
+                        && let Some(error) = verdict.limitation()
+                    {
+                        return Err(Stop::at_limit(error));
+                    }
+                    if !session.allows(operation.as_operation()) {
+                        return Err(Stop::at_limit(CommandError::NO_LONG_MEMBERS_YET));
+                    }
                     let parts = session.run(keyspace, operation.as_operation()).await?;
                     source.encode(|| reply_of(&parts), encoder);
                 }
                 Err(_) => {
+                    self.has_unsupported_call = true;
                     let complaint = "' is not supported in scripts: send it as a command of its own";
                     CommandError::Quoting("ERR '", command.spec().name.as_bytes(), complaint).encode(encoder);
                 }
@@ -189,13 +210,15 @@ impl Commands<'_> {
     }
 
     /// Keeps a message until the commit. Its receivers are not known before that, so it counts none.
-    fn publish(&mut self, request: &Request<'_>, encoder: &mut Encoder<'_>) {
+    fn publish(&mut self, request: &Request<'_>, encoder: &mut Encoder<'_>) -> Result<(), Stop> {
         if self.messages.len() + request.args(0).map(<[u8]>::len).sum::<usize>() > MESSAGES_BYTES_MAX {
-            return encoder.error(b"TOOLONG a script may publish 16 MiB: send the other messages after it");
+            let text = "TOOLONG a script may publish 16 MiB, so it was undone: send the messages after it";
+            return Err(Stop::Ended(text.into()));
         }
         request.args(0).for_each(|argument| Part::Bulk(argument).put(&mut self.messages));
         self.message_count += 1;
         encoder.integer(0);
+        Ok(())
     }
 
     /// KEYS, SCAN, DBSIZE or RANDOMKEY inside MULTI. Returns the encoded reply, or `None` if there are too many keys.

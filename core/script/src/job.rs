@@ -20,6 +20,7 @@ use super::engine::{Ask, Halt, Lua, STEPS_MAX, Step as Progress};
 use super::libraries::{Libraries, Library, sources_of_payload};
 use super::registry::{self, Ticket, Wanted};
 use super::source::{Digest, Failure, Flags, SOURCE_BYTES_MAX, Source, failure};
+use super::stop::Stop;
 use super::task::{self, Call};
 use super::{Caller, Scripts};
 
@@ -37,38 +38,6 @@ const LOAD_STEPS_MAX: u64 = 20_000_000;
 
 const TOO_SLOW: &str = "TOOLONG the script exceeded 30 seconds and was undone: split its work";
 const TOO_MANY_KEYS: &str = "TOOLONG KEYS and DBSIZE read at most 65536 keys inside MULTI, so the transaction was undone: send them outside MULTI";
-
-/// Why a step has no reply of its own.
-enum Stop {
-    /// It fails with this error, and the job goes on.
-    Failed(Failure),
-    /// The whole job is undone, and fails with this error.
-    Ended(&'static str),
-    Aborted(Abort),
-}
-
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Self {
-        Self::Failed(failure)
-    }
-}
-
-impl From<Abort> for Stop {
-    fn from(abort: Abort) -> Self {
-        Self::Aborted(abort)
-    }
-}
-
-impl From<Halt> for Stop {
-    fn from(halt: Halt) -> Self {
-        Self::Ended(match halt {
-            Halt::Steps => "TOOLONG the script exceeded 250 million steps and was undone: split its work",
-            Halt::Memory => "TOOLONG the script exceeded 128 MiB of memory and was undone: split its work",
-            Halt::Reply => "TOOLONG the reply of the script exceeded 64 MiB, so it was undone: return less",
-            Halt::Cancelled => "ERR Script killed by user with SCRIPT KILL...",
-        })
-    }
-}
 
 struct ScriptJob {
     scripts: Rc<Scripts>,
@@ -183,9 +152,16 @@ impl ScriptJob {
                 random: fastrand::Rng::with_seed(self.caller.seed.wrapping_add(number)),
                 messages: Vec::new(),
                 message_count: 0,
+                has_unsupported_call: false,
             };
             let mut runner = Runner { job: self, session: &mut *session, link, commands };
-            let reply = match runner.step(step, *wanted).await {
+            let outcome = match runner.step(step, *wanted).await {
+                Ok(reply) if runner.commands.has_unsupported_call && reply.starts_with(b"-") => {
+                    Err(Stop::with_encoded(&reply))
+                }
+                outcome => outcome,
+            };
+            let reply = match outcome {
                 Ok(reply) => reply,
                 Err(Stop::Failed(text)) => runner.encoded(|encoder| encoder.error(&text)),
                 Err(Stop::Aborted(abort)) => return Err(abort),
@@ -195,7 +171,7 @@ impl ScriptJob {
                         session.begin_job();
                     }
                     out.clear();
-                    Part::Failure(text.as_bytes()).put(&mut out);
+                    Part::Failure(&text).put(&mut out);
                     return Ok(out);
                 }
             };
@@ -238,7 +214,7 @@ impl Runner<'_> {
             Step::Script { ask, request, .. } => (*ask, request),
             Step::Listing { request, .. } => {
                 let reply = Box::pin(self.commands.list_queued(self.session, request.as_request())).await?;
-                return reply.ok_or(Stop::Ended(TOO_MANY_KEYS));
+                return reply.ok_or_else(|| Stop::Ended(TOO_MANY_KEYS.into()));
             }
             Step::Operation(..) => unreachable!("the session runs it"),
         };
@@ -301,7 +277,7 @@ impl Runner<'_> {
                 return Err(Abort::NeedsRoom.into());
             }
             if millis > RUN_MILLIS_MAX {
-                return Err(Stop::Ended(TOO_SLOW));
+                return Err(Stop::Ended(TOO_SLOW.into()));
             }
         }
     }
@@ -320,13 +296,13 @@ impl Runner<'_> {
                 let stored = Box::pin(registry::read_script(self.session, digest)).await?;
                 Ok((Rc::new(stored.ok_or_else(|| Failure::from(NO_SCRIPT))?), true))
             }
-            _ => Ok((Rc::new(Source::new(named)?), false)),
+            _ => Ok((Rc::new(Source::new(named).map_err(Stop::Ended)?), false)),
         }
     }
 
     /// SCRIPT LOAD.
     async fn load_script(&mut self, text: &[u8]) -> Result<Digest, Stop> {
-        let script = Rc::new(Source::new(text)?);
+        let script = Rc::new(Source::new(text).map_err(Stop::Ended)?);
         script.script_flags()?;
         let compiled = script.clone();
         self.drive(false, STEPS_MAX, move |lua| task::compile(lua, &compiled)).await?;
@@ -421,7 +397,7 @@ impl Runner<'_> {
                 return Err(failure(&[b"Library not found"]).into());
             }
             ScriptAsk::LoadLibrary { replaces } => {
-                let source = Source::new(request.arg(request.len() - 1))?;
+                let source = Source::new(request.arg(request.len() - 1)).map_err(Stop::Ended)?;
                 let name = source.library_name()?;
                 if libraries.remove(name) && !replaces {
                     return Err(failure(&[b"Library '", name, b"' already exists"]).into());
@@ -442,7 +418,7 @@ impl Runner<'_> {
             }
             _ => {}
         }
-        registry::store_libraries(self.session, &libraries.encode()?).await?;
+        registry::store_libraries(self.session, &libraries.encode().map_err(Stop::Ended)?).await?;
         Ok(reply)
     }
 

@@ -23,6 +23,7 @@ mod libraries;
 mod library;
 mod registry;
 mod source;
+mod stop;
 mod task;
 #[cfg(test)]
 mod tests;

@@ -55,6 +55,13 @@ fn a_script_cannot_catch_a_limit() {
     for script in catchers("string.rep('x', 2^30)") {
         assert_eq!(run(&engine, STEPS, &script).0, Err(Halt::Memory), "{script}");
     }
+    for (script, halt) in [
+        ("pcall(cmsgpack.unpack, string.rep('\\145', 1e6))", Halt::Depth),
+        ("pcall(string.find, string.rep('a', 1e5), string.rep('a?', 1e5))", Halt::Depth),
+        ("redis.pcall('set', 'k', string.rep('x', 2^24 + 1))", Halt::Request),
+    ] {
+        assert_eq!(run(&engine, 10 * STEPS, script).0, Err(halt), "{script}");
+    }
     assert_eq!(reply(&engine, "return 1"), ":1\r\n");
 }
 
@@ -153,9 +160,7 @@ fn deep_nesting_is_an_error() {
     for (script, error) in [
         ("cjson.decode_max_depth(2^30) cjson.decode(string.rep('[', 1e6))", "too many nested"),
         (&format!("{deep} cjson.encode_max_depth(2^30) cjson.encode(t)"), "excessive nesting (1001)"),
-        ("cmsgpack.unpack(string.rep('\\145', 1e6))", "nested more than 1000"),
         (&format!("{deep} return t"), "reached lua stack limit"),
-        ("string.find(string.rep('a', 1e5), string.rep('a?', 1e5))", "pattern too complex"),
         ("local function f() return 1 + f() end f()", "stack overflow"),
         ("local function f() string.gsub('a', 'a', f) end f()", "C stack overflow"),
         ("local function f() coroutine.wrap(f)() end f()", "C stack overflow"),

@@ -15,6 +15,7 @@ mod hashes;
 mod hyperloglogs;
 mod interruption;
 mod lists;
+mod long_members;
 mod patterns;
 mod payloads;
 mod process;

@@ -34,7 +34,7 @@ impl Group {
     /// Proposes a batch that changes keys. If a transaction has locked one of them, the batch waits in
     /// the gate. Returns the last timestamp proposed so far, unless the batch was dropped.
     pub fn propose_maintenance(&mut self, mut batch: BatchBuf, moment: &Moment<'_>) -> Option<Timestamp> {
-        if !self.leads_ready() || batch.kind().level() > self.configuration.members.level {
+        if !self.leads_ready() || !batch.is_allowed_at(self.configuration.members.level) {
             return None;
         }
         if self.is_locked(&batch) {

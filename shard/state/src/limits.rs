@@ -182,7 +182,8 @@ pub const PAGE_DEAD_ROWS: u32 = 1_024;
 /// Bytes of a pattern: what it costs to match one grows with its length times that of the name.
 pub const PATTERN_BYTES_MAX: usize = 1 << 10;
 
-/// Bytes of the name of a hash field. Like a key, it is part of a row key.
+/// Bytes of a name that is part of a row key: that of a consumer or its group, or a short field or
+/// member. Longer fields and members have another stored form, which needs feature level 2.
 pub const FIELD_BYTES_MAX: usize = KEY_BYTES_MAX;
 /// Bytes of the fields and values of one stream entry, which is one row.
 pub const STREAM_ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
@@ -224,6 +225,8 @@ pub(crate) struct ExecLimits {
     pub reply_bytes_max: usize,
     /// A collection is stored in its metadata row while it takes at most this many bytes there.
     pub inline_bytes_max: u16,
+    /// Bytes of a hash field, or of a member of a set or sorted set.
+    pub member_bytes_max: usize,
 }
 
 /// The newest behaviour version. This version executes every one from 1 on. The feature level in
@@ -244,8 +247,10 @@ impl ExecLimits {
             reply_value_bytes_max: 64 << 20,
             reply_bytes_max: 72 << 20,
             inline_bytes_max: 1024,
+            member_bytes_max: FIELD_BYTES_MAX,
         };
-        const LEVELS: [ExecLimits; EXEC_LEVEL as usize] = [FIRST, FIRST];
+        const LEVELS: [ExecLimits; EXEC_LEVEL as usize] =
+            [FIRST, ExecLimits { member_bytes_max: VALUE_BYTES_MAX, ..FIRST }];
         const _: () = assert!(LEVELS[LEVELS.len() - 1].reply_value_bytes_max == READ_BYTES_MAX);
         LEVELS[usize::from(level) - 1]
     }

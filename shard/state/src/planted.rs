@@ -22,6 +22,12 @@ mod tests {
                 "garbage-released-before-flush",
                 &["apply::tests::operations::a_replayed_exec_sees_the_tombstone_that_the_first_run_saw"],
             ),
+            (
+                "long-members-ordered-by-name",
+                &[
+                    "apply::tests::sorted_sets::long_members_with_one_prefix_keep_their_order_and_free_their_rows",
+                ],
+            ),
             ("key-written-twice", &["apply::tests::one_command_writes_a_key_once"]),
             (
                 "expiry-ignores-the-given-time",

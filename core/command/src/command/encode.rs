@@ -108,7 +108,7 @@ fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>
         }
         ReplyError::StringTooLong if command == RESTORE || command == RESTORE_ASKING => {
             return encoder.error(
-                b"ERR the payload exceeds a limit: 16 MiB for a value, 17 MiB for a stream entry, 32 KiB for a field, member or name",
+                b"ERR the payload exceeds a limit: 16 MiB for a value, field or member, 17 MiB for a stream entry, 32 KiB for a name. Below feature level 2, a field or member may have 32 KiB",
             );
         }
         ReplyError::WrongType => {

@@ -60,6 +60,12 @@ pub enum CommandError<'a> {
 }
 
 impl CommandError<'_> {
+    /// A field or member above 32 KiB, while a node may still run release 0.2.
+    #[doc(hidden)]
+    pub const NO_LONG_MEMBERS_YET: Self = Self::Unsupported(
+        "TRYAGAIN fields and members above 32 KiB need feature level 2: the cluster enables it once every node is running and upgraded",
+    );
+
     /// Whether the connection is closed after it.
     pub fn closes(&self) -> bool {
         matches!(self, CommandError::Http)

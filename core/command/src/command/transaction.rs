@@ -18,8 +18,7 @@ use pinion_shard::{ALL_DATABASES, Command, Key, Keyspace, Read, Reply, ReplyErro
 pub use script::Step;
 
 use super::{
-    Absent, Action, CommandError, CommandId, Local, PubSubAsk, Report, Restore, Span, TransactionAsk,
-    Verdict, encode,
+    Action, CommandError, CommandId, Local, PubSubAsk, Report, Restore, Span, TransactionAsk, Verdict, encode,
 };
 use crate::protocol::resp::limits::REQUEST_BYTES_MAX;
 use crate::protocol::resp::{Encoder, OwnedRequest, Request};
@@ -244,19 +243,14 @@ impl Transaction {
             Some(Action::Operation(operation)) => self.span.add_operation(operation.as_operation()),
             Some(Action::Blocking(blocking)) => blocking.operation.as_operation().for_each_key(claim),
             Some(Action::BitField(field)) => claim(field.key),
-            Some(Action::Restore(restore)) => match restore.value() {
-                Err(Verdict { absent: Absent::Error(error), .. }) if error.is_limitation() => {
-                    return Err(error);
-                }
-                _ => claim(restore.key),
-            },
-            Some(Action::Judge {
-                verdict: Verdict { absent: Absent::Error(error @ CommandError::Payload(_)), .. },
-                ..
-            }) => {
-                return Err(*error);
+            Some(Action::Restore(restore)) => {
+                restore.value().err().and_then(|verdict| verdict.limitation()).map_or(Ok(()), Err)?;
+                claim(restore.key);
             }
-            Some(Action::Judge { key, .. }) => claim(*key),
+            Some(Action::Judge { key, verdict }) => {
+                verdict.limitation().map_or(Ok(()), Err)?;
+                claim(*key);
+            }
             Some(Action::BetweenDatabases(command)) if command.swaps() => self.span.needs_session = true,
             Some(Action::BetweenDatabases(command)) => command.keys().into_iter().for_each(claim),
             Some(Action::FlushAll | Action::FlushDb) => self.span.add_all(),

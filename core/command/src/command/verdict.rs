@@ -54,6 +54,13 @@ impl Verdict {
         }
     }
 
+    /// Its error, if only Pinion refuses the request.
+    #[doc(hidden)]
+    pub fn limitation(&self) -> Option<CommandError<'static>> {
+        let absent = if let Absent::Error(error) = self.absent { Some(error) } else { None };
+        absent.into_iter().chain([self.present]).find(CommandError::is_limitation)
+    }
+
     /// Over this key.
     pub(super) fn on<'a>(self, key: Key<'a>) -> super::Action<'a> {
         super::Action::Judge { key, verdict: self }

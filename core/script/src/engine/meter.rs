@@ -33,6 +33,10 @@ pub enum Halt {
     Memory,
     /// Its reply is too long.
     Reply,
+    /// It called a command that is too long.
+    Request,
+    /// A pattern or a MessagePack value is nested too deeply.
+    Depth,
     /// Its caller dropped it.
     Cancelled,
 }

@@ -1,7 +1,7 @@
 //! The `cmsgpack` library. It converts between Lua values and MessagePack without an intermediate tree.
 
 use super::DEPTH_MAX;
-use crate::engine::{Done, Error, Lua, Return, Type, truncate};
+use crate::engine::{Done, Error, Halt, Lua, Return, Type, truncate};
 
 /// A table at this depth is packed as nil, which also ends cycles.
 const PACK_DEPTH_MAX: usize = 16;
@@ -142,7 +142,7 @@ fn take_bits(input: &mut &[u8], size: u64) -> Done<u64> {
 /// Pushes the first value of `input`.
 fn take(lua: &mut Lua<'_>, input: &mut &[u8], depth: usize) -> Done {
     if depth > DEPTH_MAX {
-        return Err(Error::message(format!("MessagePack value is nested more than {DEPTH_MAX} levels deep")));
+        lua.halt(Halt::Depth)?;
     }
     if !lua.reserve(2) {
         return Err(Error::message(

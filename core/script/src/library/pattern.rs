@@ -1,6 +1,6 @@
 //! Lua's patterns. Lua's own matcher can take exponential time without a pause, and can overflow the stack.
 
-use crate::engine::{Done, Error, Lua};
+use crate::engine::{Done, Error, Halt, Lua};
 
 const CAPTURES_MAX: usize = 32;
 /// The deepest nesting of choices. Each repetition, optional item and capture is one.
@@ -71,7 +71,7 @@ impl<'a> Matcher<'a> {
         depth: usize,
     ) -> Done<Option<usize>> {
         if depth > DEPTH_MAX {
-            return Err(Error::message("pattern too complex"));
+            lua.halt(Halt::Depth)?;
         }
         loop {
             lua.charge(1)?;

@@ -5,7 +5,7 @@ use pinion_command::protocol::resp::{OwnedRequest, Protocol};
 
 use super::until_zero;
 use crate::convert::{error_text, push_reply};
-use crate::engine::{Ask, Done, Error, Lua, Return, Slot, Type, put_number, truncate};
+use crate::engine::{Ask, Done, Error, Halt, Lua, Return, Slot, Type, put_number, truncate};
 use crate::source::{Digest, Flags, Function, check_name};
 
 /// What a command costs besides its bytes.
@@ -77,11 +77,7 @@ fn request(lua: &mut Lua<'_>) -> Done<OwnedRequest> {
                 text if text.len() <= BULK_BYTES_MAX && bytes.len() + text.len() <= REQUEST_BYTES_MAX => {
                     bytes.extend_from_slice(text);
                 }
-                _ => {
-                    return Err(Error::Reply(
-                        "TOOLONG a command may have 32 MiB, and each argument 16 MiB".into(),
-                    ));
-                }
+                _ => lua.halt(Halt::Request)?,
             },
             _ => return Err(Error::reply("Lua redis lib command arguments must be strings or integers")),
         }

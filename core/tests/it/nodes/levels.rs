@@ -6,7 +6,9 @@ use pinion_shard::{CATALOG_GROUP, CLOCK_GROUP};
 
 use super::admission::greet;
 use super::leadership::keys_led;
+use super::transactions::Scene;
 use super::*;
+use crate::turn::roomy;
 
 fn restart_with(cluster: &mut Cluster, node: usize, level: u16) {
     cluster.crash(node, Pattern::Nothing);
@@ -119,6 +121,41 @@ fn a_cluster_passes_through_every_level() {
     }
     cluster.replace(1);
     assert!(cluster.run_until(4 * MILLIS, |cluster| cluster.is_whole()));
+}
+
+/// M1: no route adds a long member while a node runs release 0.2, and a script that tries loses nothing.
+#[test]
+fn long_members_wait_for_the_last_upgrade() {
+    let mut options = vec![roomy(1, 2, seed(104)); 3];
+    options[2].level = Level::OPERATIONS;
+    let mut cluster = Cluster::start(options);
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves() && in_force(cluster) == [1; 3]));
+    let long = "x".repeat(32_769);
+    let mut scene = Scene::of(cluster, [long.clone(), long[1..].to_owned(), String::new()]);
+    assert_eq!(scene.ask(0, "RPUSH ready @0, HSET short @1 @0, HDEL short @0"), ":1 :1 :0");
+    let writes = [
+        "HSET a f v @0 1",
+        "HSETNX a @0 1",
+        "HINCRBY a @0 1",
+        "HINCRBYFLOAT a @0 1",
+        "SADD b @0",
+        "ZINCRBY c 1 @0",
+        "GEOADD c 1 1 @0",
+        "MULTI, SET d 1, SADD b @0, EXEC",
+        "EVAL redis.pcall('zadd','e',1,redis.call('lpop','ready')) 0",
+    ];
+    for write in writes {
+        let reply = scene.ask(0, write);
+        assert!(reply.contains("-TRYAGAIN fields and members above 32 KiB"), "{write}: {reply}");
+    }
+    assert_eq!(scene.ask(0, "EXISTS a b c d e, LLEN ready"), ":0 :1");
+
+    restart_with(&mut scene.cluster, 2, 2);
+    assert!(scene.cluster.run_until(2 * MILLIS, |cluster| cluster.serves() && in_force(cluster) == [2; 3]));
+    for write in writes {
+        scene.ask(0, write);
+    }
+    assert_eq!(scene.ask(2, "EXISTS a b c d e, LLEN ready, HGET a @0, ZSCORE e @0"), ":5 :0 3 1");
 }
 
 fn transactions(cluster: &Cluster, node: usize) -> u64 {

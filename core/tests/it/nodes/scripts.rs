@@ -116,6 +116,32 @@ fn a_script_beyond_a_limit_is_undone_with_its_transaction() {
 }
 
 #[test]
+fn a_command_that_only_pinion_refuses_undoes_its_script() {
+    let mut cluster = start_alone(907, 1);
+    let client = cluster.connect(0, 0);
+    ask(&mut cluster, client, &["RPUSH", "ready", "a", "b", "c"]);
+    for (call, reply, left) in [
+        ("redis.call('set', long, 1)", "-ERR key exceeds", 3),
+        ("redis.pcall('set', long, 1)", "-ERR key exceeds", 3),
+        ("pcall(redis.call, 'keys', long)", "-ERR pattern exceeds", 3),
+        ("redis.pcall('hscan', 'h', 0, 'match', long)", "-ERR pattern exceeds", 3),
+        ("redis.pcall('xgroup', 'create', 's', long, 0, 'mkstream')", "-ERR group or consumer name", 3),
+        ("redis.pcall('setrange', 's', 2e7, 'x')", "-ERR string exceeds", 3),
+        ("redis.pcall('sadd', 's', long:rep(500))", "-TOOLONG a command", 3),
+        ("for i = 1, 500 do redis.pcall('publish', 'c', long) end", "-TOOLONG a script may publish", 3),
+        ("redis.call('info')", "-ERR 'info' is not supported", 3),
+        // A probe, and an error that Redis has too, leave the writes in place.
+        ("redis.pcall('info')", "$-1", 2),
+        ("redis.call('incr', 'ready')", "-WRONGTYPE", 1),
+    ] {
+        let script = format!("local long = string.rep('x', 40000) redis.call('lpop', 'ready') {call}");
+        let found = eval(&mut cluster, client, &script);
+        assert!(found.starts_with(reply), "{call}: {found}");
+        assert_eq!(ask(&mut cluster, client, &["LLEN", "ready"]), format!(":{left}\r\n"), "{call}");
+    }
+}
+
+#[test]
 fn an_endless_script_of_slow_steps_can_be_killed_and_ends_by_itself() {
     let mut cluster = super::leadership::spread(906);
     let [client, other] = [0; 2].map(|node| cluster.connect(node, 0));

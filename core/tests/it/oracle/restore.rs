@@ -256,7 +256,7 @@ fn a_malformed_payload_changes_nothing() {
         (unhex("01 01 c4"), "ERR Bad data format: unknown string encoding 4"),
         (unhex("09 00"), "ERR the payload holds a hash in an unsupported encoding (RDB type 9)"),
         (unhex(&released), "ERR the stream has pending entries without a consumer"),
-        ([&[2, 1][..], &repetitive(b"x", 125)].concat(), "ERR the payload exceeds a limit"),
+        ([&[2, 1][..], &repetitive(b"x", 64_000)].concat(), "ERR the payload exceeds a limit"),
         ([&[1, 1][..], &repetitive(b"x", 510_000)].concat(), "would write more than 128 MiB"),
     ];
     for (case, content) in malformed {

@@ -202,13 +202,7 @@ fn input_beyond_each_limit_gets_a_final_error() {
             &["-ERR Protocol error: request exceeds 33554432 bytes"],
         );
         check(server, &request("ACL SETUSER v", &vec!["~k"; 100_000]), &["+OK"]);
-        let field = |bytes| request("HSET h", &[text(bytes), text(1)]);
-        check(server, &field(32 << 10), &[":"]);
-        check(
-            server,
-            &field((32 << 10) + 1),
-            &["-ERR hash field exceeds maximum allowed size (32768 bytes)"],
-        );
+        check(server, &request("HSET h", &[text(16 << 20), text(1)]), &[":"]);
         let inline = |bytes: usize| [b"ECHO ", &text(bytes - 5)[..], b"\n"].concat();
         check(server, &inline(64 << 10), &["$65531"]);
         check(server, &inline((64 << 10) + 1), &["-ERR Protocol error: too big inline request"]);

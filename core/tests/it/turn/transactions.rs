@@ -84,10 +84,6 @@ fn a_transaction_that_cannot_be_served_executes_nothing() {
     let mut node = Clients::new(4);
     let long = "x".repeat(40_000);
     for (command, error) in [
-        (
-            format!("HSET {{a}}h {long} v").as_str(),
-            "-ERR hash field exceeds maximum allowed size (32768 bytes)",
-        ),
         (format!("SET {{a}}{long} v").as_str(), "-ERR key exceeds maximum allowed size (32768 bytes)"),
         ("SLOWLOG RESET", "-ERR Command not allowed inside a transaction"),
         ("GET", "-ERR wrong number of arguments for 'get' command"),

@@ -208,6 +208,18 @@ impl<O: Owner> Core<O> {
         if !self.has_operations() && has_peers() { Err(LEVEL_TOO_LOW) } else { Ok(()) }
     }
 
+    /// Refuses an operation with a long member that another node may be unable to store (M1).
+    /// Returns whether it did.
+    pub(super) fn refuse_long_member(&mut self, conn: ConnId, operation: &OperationBuf) -> bool {
+        let is_refused = operation.as_operation().adds_long_member()
+            && self.cluster.peering.is_some()
+            && self.level() < Level::LONG_MEMBERS;
+        if is_refused {
+            self.connections.refuse(conn, &CommandError::NO_LONG_MEMBERS_YET);
+        }
+        is_refused
+    }
+
     /// Returns false if an operation of one group has been refused or redirected.
     fn admit(&mut self, conn: ConnId, span: Span) -> bool {
         if let Err(error) = self.check_level() {
@@ -219,6 +231,9 @@ impl<O: Owner> Core<O> {
 
     /// Sends an operation to the group of its keys, or else to the coordinator.
     fn operation(&mut self, conn: ConnId, command: CommandId, operation: OperationBuf) -> Flow {
+        if self.refuse_long_member(conn, &operation) {
+            return Flow::Next;
+        }
         let span = Span::of_operation(operation.as_operation());
         if self.is_spread(span) {
             return self.coordinate(conn, command, |core| core.job_of(conn, operation));

@@ -79,6 +79,11 @@ impl<O: Owner> Core<O> {
         action: Option<&Action<'_>>,
         request: &Request<'_>,
     ) {
+        if let Some(Action::Operation(operation)) = action
+            && self.refuse_long_member(conn, operation)
+        {
+            return;
+        }
         let queue = |transaction: &mut Transaction| transaction.queue(command, request, action);
         match self.connections.grow_transaction(conn, queue) {
             Ok(()) => self.connections.answer(conn, |encoder| encoder.simple("QUEUED")),

@@ -76,6 +76,15 @@ impl BatchBuf {
         Kind::decode(get!(self.bytes, kind)).expect("the header was checked or encoded here")
     }
 
+    /// Whether a group with this feature level may log it (M1).
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn is_allowed_at(&self, level: Level) -> bool {
+        level >= Level::OWN
+            || self.kind().level() <= level && get!(self.bytes, exec_level) <= level.exec_level()
+    }
+
     /// Whether it holds a record of a transaction across groups.
     #[must_use]
     #[inline]
@@ -109,6 +118,8 @@ pub struct BatchBuilder {
     bytes: Vec<u8>,
     count: u32,
     holds_operations: bool,
+    /// The lowest exec level that can run the commands. The leader raises it when it stamps the batch.
+    exec_level: u16,
     /// `None`: database 0, or the system keyspace for controls.
     keyspace: Option<Keyspace>,
     epoch: u64,
@@ -126,7 +137,7 @@ impl BatchBuilder {
     pub fn reuse(mut bytes: Vec<u8>) -> Self {
         bytes.clear();
         bytes.resize(HEADER_BYTES, 0);
-        Self { bytes, count: 0, holds_operations: false, keyspace: None, epoch: 0 }
+        Self { bytes, count: 0, holds_operations: false, exec_level: 1, keyspace: None, epoch: 0 }
     }
 
     /// Lets the group execute the batch only in this epoch.
@@ -201,6 +212,9 @@ impl BatchBuilder {
     pub fn push_operation(&mut self, operation: Operation<'_>) -> u32 {
         assert!(self.takes_operations(), "the batch holds commands that are not wrapped as operations");
         self.holds_operations = true;
+        if operation.adds_long_member() {
+            self.exec_level = Level::LONG_MEMBERS.exec_level();
+        }
         self.framed(|bytes| bytes.extend_from_slice(operation.bytes()))
     }
 
@@ -245,8 +259,7 @@ impl BatchBuilder {
         let header = Header {
             kind,
             schema: SCHEMA_ID,
-            // The leader may run an older release. It raises the level when it stamps the batch.
-            exec_level: kind.level().exec_level(),
+            exec_level: self.exec_level,
             flags: 0,
             key_id: 0,
             keyspace: match kind {

@@ -229,3 +229,16 @@ fn the_exec_level_follows_the_feature_level_of_the_group() {
         assert_eq!(exec_level(&batch), Ok(expected));
     }
 }
+
+#[test]
+fn a_batch_with_a_long_member_waits_for_feature_level_2() {
+    use crate::operation::Sequence;
+    use crate::operation::set::SAdd;
+    for (len, is_allowed) in [(32_768, true), (32_769, false)] {
+        let (mut builder, member, mut packed) = (BatchBuilder::default(), vec![0; len], Vec::new());
+        let add = SAdd { key: crate::Key::new(b"s"), members: Sequence::pack([&member[..]], &mut packed) };
+        builder.push_operation(add.encode().as_operation());
+        let batch = builder.take(Origin::default());
+        assert_eq!([0, 1, 2].map(|level| batch.is_allowed_at(Level(level))), [false, is_allowed, true]);
+    }
+}

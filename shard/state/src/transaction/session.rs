@@ -13,6 +13,7 @@ use pinion_wal::Mono;
 use crate::command::execute::Env;
 use crate::command::tx::{Context, Interrupt, JobStart, Pool, Remote, Stop, Tx};
 use crate::limits::SESSION_BYTES_MAX;
+use crate::membership::members::Level;
 use crate::operation::Operation;
 use crate::operation::transaction::{Grant, Release};
 use crate::transaction::commit::Ballot;
@@ -155,6 +156,13 @@ impl Session {
         !self.tx.has_reservation()
     }
 
+    /// Whether its exec level can run an operation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn allows(&self, operation: Operation<'_>) -> bool {
+        self.tx.context().env.level >= Level::LONG_MEMBERS.exec_level() || !operation.adds_long_member()
+    }
+
     /// Begins a job. The limits on work apply to each job anew.
     pub fn begin_job(&mut self) {
         self.job_start = self.tx.begin_job();
@@ -182,6 +190,9 @@ impl Session {
         Box::pin(async move {
             if self.is_shared && operation.writes() {
                 return Err(Abort::Refused(ReplyError::ReadOnly));
+            }
+            if !self.allows(operation) {
+                return Err(Abort::Refused(ReplyError::TryAgain));
             }
             let mut keys = Footprint::default();
             if keys.add_operation(&self.remote().link, keyspace, operation) && !self.may_flush {

@@ -65,7 +65,7 @@ fn unsupported_and_oversized_keys_are_reported_and_field_expiry_is_kept() {
     let mut records = b"\x02\x04wide".to_vec();
     put_length(2, &mut records);
     put_string(b"short", usize::MAX, &mut records);
-    put_string(&[b'm'; 40_000], usize::MAX, &mut records);
+    put_string(&vec![b'm'; (16 << 20) + 1], usize::MAX, &mut records);
     write_rdb(&servers, "wide.rdb", 10, &records);
     let report = servers.ctl("import wide.rdb --address NEW --overwrite", false);
     assert!(report.contains("db 0 key \"wide\" (set)") && report.contains("INCOMPLETE"), "{report}");

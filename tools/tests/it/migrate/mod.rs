@@ -150,6 +150,12 @@ pub fn fill(client: &mut Client) {
         ok(client, &format!("SADD numbers {}", repeat(&|n| n.to_string())));
         ok(client, &format!("ZADD zset -inf low {}", repeat(&|n| format!("{n}.1 m{n}"))));
         ok(client, &format!("HSET hash {}", repeat(&|n| format!("f{n} {n}"))));
+        if db == 3 {
+            let long = "long".repeat(10_000);
+            ok(client, &format!("SADD set {long}"));
+            ok(client, &format!("ZADD zset 0 {long}b 0 {long}a"));
+            ok(client, &format!("HSET hash {long} v"));
+        }
         ok(client, &format!("PFADD visitors {}", repeat(&|n| n.to_string())));
         for line in [
             "SET number -12345",

@@ -6,7 +6,7 @@ use pinion_shard::operation::geo::{
 };
 use pinion_shard::operation::sorted_set::{ZAdd, add, parse_score};
 
-use super::sorted_set::parsers::{NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, new_member};
+use super::sorted_set::parsers::{NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX};
 use crate::command::movable::{Begin, Extent, KeySpec, KeyUse, Movable};
 use crate::command::parse::{Parsed, is, key, key_at};
 use crate::command::table::{EMPTY, Keys, Spec};
@@ -192,7 +192,7 @@ fn geoadd(request: Request<'_>) -> Parsed<'_> {
     let mut entries = Vec::new();
     for at in (first..request.len()).step_by(3) {
         match point(&request, at) {
-            Ok(point) => entries.push((point.score(), new_member(request.arg(at + 2))?)),
+            Ok(point) => entries.push((point.score(), request.arg(at + 2))),
             Err(error) => {
                 return Ok(Action::operation(&GeoRefuse { key, search: None, error: error.as_bytes() }));
             }

@@ -1,6 +1,5 @@
 //! The hash commands: declarations and parsers. `pinion_shard::operation::hash` executes them.
 
-use pinion_shard::limits::FIELD_BYTES_MAX;
 use pinion_shard::operation::Sequence;
 use pinion_shard::operation::hash::{
     HDel, HExists, HGet, HGetAll, HIncrBy, HIncrByFloat, HLen, HMGet, HRandField, HScan, HSet, HSetNx,
@@ -231,28 +230,18 @@ pub(super) const ROWS: &[Spec] = &[
     },
 ];
 
-/// Checks the name of a field that is about to be written.
-fn new_field(field: &[u8]) -> Result<&[u8], CommandError<'static>> {
-    const _: () = assert!(FIELD_BYTES_MAX == 32_768);
-    if field.len() > FIELD_BYTES_MAX {
-        return Err(CommandError::Unsupported("ERR hash field exceeds maximum allowed size (32768 bytes)"));
-    }
-    Ok(field)
-}
-
 fn hset<'a>(name: &'static str, request: Request<'a>) -> Parsed<'a> {
     if !request.len().is_multiple_of(2) {
         return Err(CommandError::Arity(name));
     }
     let fields = request.args(2).step_by(2);
-    fields.clone().try_for_each(|field| new_field(field).map(drop))?;
     let mut packed = Vec::new();
     let pairs = Sequence::pack(fields.zip(request.args(3).step_by(2)), &mut packed);
     Ok(Action::operation(&HSet { key: key(&request)?, pairs, replies_ok: name == "hmset" }))
 }
 
 fn hsetnx(request: Request<'_>) -> Parsed<'_> {
-    let (field, value) = (new_field(request.arg(2))?, request.arg(3));
+    let (field, value) = (request.arg(2), request.arg(3));
     Ok(Action::operation(&HSetNx { key: key(&request)?, field, value }))
 }
 
@@ -272,7 +261,7 @@ fn hmget(request: Request<'_>) -> Parsed<'_> {
 
 fn hincrby(request: Request<'_>) -> Parsed<'_> {
     let delta = integer(request.arg(3))?;
-    Ok(Action::operation(&HIncrBy { key: key(&request)?, field: new_field(request.arg(2))?, delta }))
+    Ok(Action::operation(&HIncrBy { key: key(&request)?, field: request.arg(2), delta }))
 }
 
 fn hincrbyfloat(request: Request<'_>) -> Parsed<'_> {
@@ -282,7 +271,7 @@ fn hincrbyfloat(request: Request<'_>) -> Parsed<'_> {
             if is_float(delta) { "ERR value is NaN or Infinity" } else { "ERR value is not a valid float" };
         return Err(CommandError::Text(text));
     }
-    Ok(Action::operation(&HIncrByFloat { key: key(&request)?, field: new_field(request.arg(2))?, delta }))
+    Ok(Action::operation(&HIncrByFloat { key: key(&request)?, field: request.arg(2), delta }))
 }
 
 fn hscan(request: Request<'_>) -> Parsed<'_> {

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use pinion_shard::Key;
-use pinion_shard::limits::FIELD_BYTES_MAX;
 use pinion_shard::operation::Sequence;
 use pinion_shard::operation::set::{
     Operator, SAdd, SCard, SCombine, SInterCard, SIsMember, SMIsMember, SMembers, SMove, SPop, SRandMember,
@@ -276,10 +275,6 @@ where
 }
 
 fn sadd(request: Request<'_>) -> Parsed<'_> {
-    const _: () = assert!(FIELD_BYTES_MAX == 32_768);
-    if request.args(2).any(|member| member.len() > FIELD_BYTES_MAX) {
-        return Err(CommandError::Unsupported("ERR set member exceeds maximum allowed size (32768 bytes)"));
-    }
     Ok(Action::operation(&SAdd {
         key: key(&request)?,
         members: Sequence::pack(request.args(2), &mut Vec::new()),

@@ -200,6 +200,34 @@ fn random_operations_agree_with_a_model_across_flushes_and_restarts() {
 }
 
 #[test]
+fn long_members_with_one_prefix_keep_their_order_and_free_their_rows() {
+    let seed = seeds::seed(1);
+    let (mut rng, mut replica, mut model) =
+        (fastrand::Rng::with_seed(seed), Replica::open(4), Model::default());
+    let anchor = [(9, vec![b'a'; 2_000])];
+    run(&mut replica, &zadd(0, &anchor));
+    for step in 0..300 {
+        let mut member = vec![b'm'; rng.usize(32_767..32_770)];
+        member.extend((0..rng.u8(..3)).map(|_| [0, 1, 255][rng.usize(..3)]));
+        let entry = [(rng.i64(0..2), member.clone())];
+        if rng.u8(..4) < [1, 3][step / 100 % 2] {
+            let remove =
+                ZRem { key: key(), members: Sequence::pack([&member[..]], &mut Vec::new()) }.encode();
+            assert_eq!(run(&mut replica, &remove), model.remove(&entry), "seed {seed}, step {step}");
+            continue;
+        }
+        run(&mut replica, &zadd(0, &entry));
+        model.0.insert(member.clone(), entry[0].0);
+        let rank = model.0.iter().filter(|(other, score)| (**score, *other) < (entry[0].0, &member)).count();
+        let found = run(&mut replica, &ZRank { key: key(), member: &member, is_reverse: false }.encode());
+        assert_eq!(found, [rank.to_string()], "seed {seed}, step {step}");
+    }
+    let pop = ZPop { key: key(), is_max: false, count: Some(model.0.len() as u64) };
+    assert!(run(&mut replica, &pop.encode()) == listed(model.sorted().iter()), "seed {seed}");
+    assert_eq!(element_rows(&mut replica).len(), 2, "the anchor and its leaf");
+}
+
+#[test]
 fn a_queue_writes_few_bytes_and_frees_its_pages() {
     let mut replica = Replica::open(4);
     assert_eq!(run(&mut replica, &zadd(0, &numbered(0..5_000))), ["5000"]);

@@ -47,6 +47,7 @@ pub mod transaction;
 
 pub use argument::{Argument, Piece, Sequence};
 pub(crate) use dictionary::entry_name_of;
+use dictionary::is_long;
 use exec::Exec;
 use rkyv::rancor::Fallible;
 use rkyv::ser::Writer;
@@ -129,6 +130,26 @@ impl<'a> Decoded<'a> {
         };
         if bytes.is_empty() { Ok(decoded) } else { Err(Malformed) }
     }
+
+    #[cold]
+    fn adds_long_member(self) -> bool {
+        use hash::Decoded::{HIncrBy, HIncrByFloat, HSet, HSetNx};
+        let step = match self {
+            Self::Exec(exec) => return exec.steps.iter().any(|(_, step)| step.adds_long_member()),
+            Self::Step(step) => step,
+        };
+        match step {
+            Step::Hash(HSet(set)) => set.pairs.iter().any(|(field, _)| is_long(field)),
+            Step::Hash(HSetNx(set)) => is_long(set.field),
+            Step::Hash(HIncrBy(increment)) => is_long(increment.field),
+            Step::Hash(HIncrByFloat(increment)) => is_long(increment.field),
+            Step::Set(set::Decoded::SAdd(add)) => add.members.iter().any(is_long),
+            Step::SortedSet(sorted_set::Decoded::ZAdd(add)) => {
+                add.entries.iter().any(|(_, member)| is_long(member))
+            }
+            _ => false,
+        }
+    }
 }
 
 impl<'a> Operation<'a> {
@@ -177,6 +198,15 @@ impl<'a> Operation<'a> {
         visited.expect(CHECKED);
     }
 
+    /// Whether an argument is a field or member above 32 KiB that the operation may add. That needs
+    /// feature level 2: release 0.2 would store it in another form.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn adds_long_member(&self) -> bool {
+        is_long(self.0) && self.decode().adds_long_member()
+    }
+
     /// Whether it is SWAPDB, which only a session can run.
     #[must_use]
     pub fn swaps_databases(&self) -> bool {
@@ -195,7 +225,7 @@ impl<'a> Operation<'a> {
     }
 
     /// The first key of an operation on a collection. For a hash, set or sorted set, also the first
-    /// byte string among its arguments, which is nearly always a member of that key.
+    /// byte string among its arguments, which is nearly always a member of that key, unless it is long.
     pub(crate) fn first_key_and_member(&self) -> Option<(Key<'a>, Option<&'a [u8]>)> {
         let has_members = match self.0[0] {
             hash::FAMILY | set::FAMILY | sorted_set::FAMILY => true,
@@ -208,7 +238,7 @@ impl<'a> Operation<'a> {
             Piece::Bytes(bytes) if has_members && member.is_none() => member = Some(bytes),
             _ => {}
         });
-        Some((first_key?, member))
+        Some((first_key?, member.filter(|member| !is_long(member))))
     }
 
     /// Passes each key of the operation to `each`, including repetitions.

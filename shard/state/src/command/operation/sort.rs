@@ -14,7 +14,7 @@ use super::sorted_set::{SortedSet, parse_score};
 use super::{Argument, Piece, Sequence};
 use crate::command::tx::{Class, Done, Gradual, Need, Stop, Tx};
 use crate::encoding::part::Part;
-use crate::limits::{FIELD_BYTES_MAX, KEY_BYTES_MAX, OFFLOAD_BYTES_MIN};
+use crate::limits::{KEY_BYTES_MAX, OFFLOAD_BYTES_MIN};
 use crate::{Key, Malformed, ReplyError, ValueType};
 
 /// The memory that a held element or result takes besides its bytes.
@@ -107,7 +107,8 @@ impl Pattern<'_> {
         let arrow = text[star..].windows(3).position(|bytes| bytes.starts_with(b"->")).map(|at| star + at);
         let field = arrow.map(|arrow| &self.0[arrow + 2..]);
         let name = [&self.0[..star], element, &self.0[star + 1..arrow.unwrap_or(self.0.len())]].concat();
-        if name.len() > KEY_BYTES_MAX || field.is_some_and(|field| field.len() > FIELD_BYTES_MAX) {
+        if name.len() > KEY_BYTES_MAX || field.is_some_and(|field| field.len() > tx.limits().member_bytes_max)
+        {
             return Ok(None);
         }
         let value = match field {

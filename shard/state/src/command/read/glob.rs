@@ -4,30 +4,48 @@
 /// lengths.
 #[must_use]
 pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut p, mut t) = (0, 0);
-    let mut retry: Option<(usize, usize)> = None;
-    loop {
-        if pattern.get(p) == Some(&b'*') {
-            p += 1;
-            retry = Some((p, t));
-            continue;
-        }
-        let matched = match (pattern.get(p), text.get(t)) {
-            (None, None) => return true,
-            (Some(_), Some(&byte)) => match_one(&pattern[p..], byte),
-            _ => None,
-        };
-        match (matched, retry) {
-            (Some(used), _) => {
-                p += used;
-                t += 1;
+    Glob::default().advance(pattern, text, std::iter::repeat(())) == Some(true)
+}
+
+/// A match in progress.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Glob {
+    /// The offsets in the pattern and in the text.
+    at: (usize, usize),
+    /// The same after the last star.
+    retry: Option<(usize, usize)>,
+}
+
+impl Glob {
+    /// Takes one step for each item of `steps`. Returns the result once it is known.
+    #[inline]
+    pub fn advance(&mut self, pattern: &[u8], text: &[u8], steps: impl Iterator) -> Option<bool> {
+        let Self { at: (mut p, mut t), mut retry } = *self;
+        for _ in steps {
+            if pattern.get(p) == Some(&b'*') {
+                p += 1;
+                retry = Some((p, t));
+                continue;
             }
-            (None, Some((after_star, from))) if from < text.len() => {
-                retry = Some((after_star, from + 1));
-                (p, t) = (after_star, from + 1);
+            let matched = match (pattern.get(p), text.get(t)) {
+                (None, None) => return Some(true),
+                (Some(_), Some(&byte)) => match_one(&pattern[p..], byte),
+                _ => None,
+            };
+            match (matched, retry) {
+                (Some(used), _) => {
+                    p += used;
+                    t += 1;
+                }
+                (None, Some((after_star, from))) if from < text.len() => {
+                    retry = Some((after_star, from + 1));
+                    (p, t) = (after_star, from + 1);
+                }
+                (None, _) => return Some(false),
             }
-            (None, _) => return false,
         }
+        *self = Self { at: (p, t), retry };
+        None
     }
 }
 

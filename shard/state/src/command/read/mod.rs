@@ -4,6 +4,7 @@ mod glob;
 mod page;
 mod subsequence;
 
+pub(crate) use glob::Glob;
 pub use glob::glob_matches;
 pub(crate) use page::Page;
 pub(crate) use subsequence::longest_common_subsequence;

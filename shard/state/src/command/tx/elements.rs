@@ -10,7 +10,7 @@ use pinion_lsm::{Cursor, KeyRange, OwnedCell, Row};
 use super::remote::Pages;
 use super::{Done, Interrupt, Source, Tx};
 use crate::encoding::key::{element_prefix, prefix_end};
-use crate::limits::{TX_PACE_ROW_BYTES, TX_STACK_SCAN_BYTES_MAX};
+use crate::limits::{FIELD_BYTES_MAX, TX_PACE_ROW_BYTES, TX_STACK_SCAN_BYTES_MAX};
 use crate::{Key, Timestamp};
 
 /// The element rows of one generation of a key.
@@ -101,6 +101,16 @@ impl Tx {
             self.pace_bytes(cell.len()).await?;
         }
         Ok(Some(cell))
+    }
+
+    /// Counts the work of hashing a long member. Exec level 1 counts none.
+    #[inline]
+    pub async fn pace_member(&mut self, member: &[u8]) -> Done {
+        if member.len() <= FIELD_BYTES_MAX || member.len() > self.limits.member_bytes_max {
+            return Ok(());
+        }
+        self.element_bytes += member.len();
+        self.pace_bytes(member.len()).await
     }
 
     /// Writes an element row. The command must also write the metadata row, which WATCH checks.

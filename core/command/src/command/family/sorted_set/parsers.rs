@@ -1,7 +1,6 @@
 //! The parsers of the sorted set commands.
 
 use pinion_shard::Key;
-use pinion_shard::limits::FIELD_BYTES_MAX;
 use pinion_shard::operation::Sequence;
 use pinion_shard::operation::sorted_set::{
     Aggregate, Combination, Limit, Span, ZAdd, ZCombine, ZCombineStore, ZCount, ZInterCard, ZMPop, ZMScore,
@@ -17,17 +16,6 @@ use crate::protocol::resp::{Request, parse_i64};
 pub const SYNTAX: &str = "ERR syntax error";
 pub const NOT_A_FLOAT: &str = "ERR value is not a valid float";
 pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-
-/// Checks a member that is about to be written.
-pub fn new_member(member: &[u8]) -> Result<&[u8], CommandError<'static>> {
-    const _: () = assert!(FIELD_BYTES_MAX == 32_768);
-    if member.len() > FIELD_BYTES_MAX {
-        return Err(CommandError::Unsupported(
-            "ERR sorted set member exceeds maximum allowed size (32768 bytes)",
-        ));
-    }
-    Ok(member)
-}
 
 /// Parses an integer of at least `min`. Any other text gets `error`.
 fn at_least(text: &[u8], min: u64, error: &'static str) -> Result<u64, &'static str> {
@@ -66,7 +54,7 @@ pub fn add_members(request: Request<'_>, mut options: u8) -> Parsed<'_> {
     let mut entries = Vec::with_capacity(rest / 2);
     for at in (first..request.len()).step_by(2) {
         let score = parse_score(request.arg(at)).ok_or(CommandError::Text(NOT_A_FLOAT))?;
-        entries.push((score, new_member(request.arg(at + 1))?));
+        entries.push((score, request.arg(at + 1)));
     }
     let mut packed = Vec::new();
     Ok(Action::operation(&ZAdd {

@@ -184,3 +184,39 @@ fn expiry_operations_keep_their_encoding() {
         assert_eq!(operation.as_operation().bytes(), bytes);
     }
 }
+
+#[test]
+fn long_fields_expire_and_leave_no_rows() {
+    let (mut replica, key) = (Replica::open(4), Key::new(b"h"));
+    let names = [40_000, 40_001, 40_002].map(|len| vec![b'f'; len]);
+    let mut model = Fields::new();
+    for (base, name) in (100..).zip(&names) {
+        replica.operate(base, 0, &HSetNx { key, field: name, value: b"5" }.encode());
+        model.insert(name.clone(), (5, (base > 100).then_some(50)));
+    }
+    let mut packed = Vec::new();
+    let fields = Sequence::pack(names[1..].iter().map(Vec::as_slice), &mut packed);
+    replica.operate(
+        200,
+        0,
+        &HExpire { key, millis: 50, absolute: false, condition: Condition::Always, fields }.encode(),
+    );
+    replica.flush();
+    check(&mut replica, key, 10, &model, None);
+
+    model.retain(|_, (_, deadline)| deadline.is_none());
+    check(&mut replica, key, 60, &model, None);
+    // This write replaces one expired field, and reclaims the other.
+    assert_eq!(replica.operate(300, 60, &HIncrBy { key, field: &names[1], delta: 1 }.encode()), int(1));
+    model.insert(names[1].clone(), (1, None));
+    check(&mut replica, key, 60, &model, None);
+    let mut cursor = replica.apply.tree().cursor(Default::default(), crate::Timestamp::MAX);
+    let rows = replica.finish(async move {
+        let mut rows = 0;
+        while cursor.next().await.expect("the disk is sound").is_some() {
+            rows += 1;
+        }
+        rows
+    });
+    assert_eq!(rows, 5, "the metadata row, and an entry and a tail for each field");
+}

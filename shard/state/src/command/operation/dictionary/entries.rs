@@ -1,12 +1,16 @@
 //! Iteration over a dictionary, and the pages of HSCAN and SSCAN.
 
 use super::inline::split_entry;
-use super::{POSITION_BYTES, split_cell};
-use crate::command::tx::{Done, Scan, Tx};
+use super::{POSITION_BYTES, is_long, resolve, split_cell};
+use crate::command::read::Glob;
+use crate::command::tx::{Done, Elements, Scan, Tx};
 use crate::encoding::part::Part;
 use crate::encoding::row::RowError;
 use crate::glob_matches;
 use crate::limits::PAGE_BYTES_MAX;
+
+/// Steps of matching a long field that count as one row of work.
+const GLOB_STEPS: usize = 1024;
 
 /// A field and its value.
 #[derive(Default)]
@@ -27,7 +31,7 @@ pub(crate) enum Entries<'d> {
     /// Fields and their values.
     Pairs(std::vec::IntoIter<(Vec<u8>, Vec<u8>)>),
     /// Entry rows in the order of their positions.
-    Large { scan: Scan, index_key_min: u64 },
+    Large { elements: &'d Elements, scan: Scan, index_key_min: u64 },
 }
 
 /// The options of HSCAN and SSCAN.
@@ -41,6 +45,20 @@ pub(crate) struct Page<'a> {
 
 impl Entries<'_> {
     pub async fn next(&mut self, tx: &mut Tx) -> Done<Option<Entry>> {
+        match self.next_named(tx).await? {
+            Some(entry) if is_long(&entry.field) => self.resolve(tx, entry).await.map(Some),
+            entry => Ok(entry),
+        }
+    }
+
+    /// Replaces the name of an entry's field by the field.
+    pub async fn resolve(&self, tx: &mut Tx, entry: Entry) -> Done<Entry> {
+        let Self::Large { elements, .. } = self else { return Ok(entry) };
+        Ok(Entry { field: resolve(tx, elements, entry.field).await?, ..entry })
+    }
+
+    /// The next entry, with the [name](super::Name) of its field in place of the field.
+    pub async fn next_named(&mut self, tx: &mut Tx) -> Done<Option<Entry>> {
         loop {
             match self.next_stored(tx).await? {
                 Some(entry) if self.hides(&entry) => {}
@@ -96,12 +114,14 @@ impl Entries<'_> {
             if is_full && last.is_some_and(|last| last != entry.position) {
                 break entry.position;
             }
+            let entry = self.resolve(tx, entry).await?;
             (seen, last) = (seen + 1, Some(entry.position));
             seen_bytes += entry.field.len() + entry.value.len();
-            if let Some(pattern) = pattern {
-                tx.pace_bytes(pattern.len() * entry.field.len()).await?;
-            }
-            if !self.hides(&entry) && pattern.is_none_or(|pattern| glob_matches(pattern, &entry.field)) {
+            let is_match = match pattern {
+                Some(pattern) => matches(tx, pattern, &entry.field).await?,
+                None => true,
+            };
+            if is_match && !self.hides(&entry) {
                 page.push(entry);
             }
         };
@@ -115,5 +135,19 @@ impl Entries<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Whether a field matches a pattern. A long field can take seconds, so other tasks run meanwhile.
+async fn matches(tx: &mut Tx, pattern: &[u8], field: &[u8]) -> Done<bool> {
+    if !is_long(field) {
+        return tx.pace_bytes(pattern.len() * field.len()).await.map(|()| glob_matches(pattern, field));
+    }
+    let mut glob = Glob::default();
+    loop {
+        match glob.advance(pattern, field, 0..GLOB_STEPS) {
+            Some(is_match) => return Ok(is_match),
+            None => tx.pace().await?,
+        }
     }
 }

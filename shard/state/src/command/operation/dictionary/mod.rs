@@ -10,19 +10,23 @@
 //! | cell of an entry row | 0 and the value, or 1, a `u64` index key and the value |
 //! | name of an index row | 1, the index key (8 bytes, big endian), what the type adds |
 //!
-//! The position of a field is the upper 48 bits of its XXH3-64. It orders scans, and gives them a
-//! stateless cursor that a JavaScript number can hold.
+//! A field above 32 KiB appears in these rows under a shorter [name](name).
+//!
+//! The position of a field is the upper 48 bits of its name's XXH3-64. It orders scans, and gives
+//! them a stateless cursor that a JavaScript number can hold.
 //!
 //! The index is a second order of the entries. Its key is the deadline of a hash field, or the
 //! rank of a set member.
 
 mod entries;
 mod inline;
+mod name;
 mod ranks;
 
 use bytes::{Buf, Bytes};
 pub(super) use entries::{Entries, Entry, Page};
 pub(super) use inline::Inline;
+pub(super) use name::{Name, PREFIX_BYTES, is_long, resolve};
 pub(super) use ranks::{draw_ranks, sample_size};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -44,7 +48,7 @@ fn entry_name(position: u64, field: &[u8]) -> Vec<u8> {
     [&[ENTRY_ROW], &position.to_be_bytes()[8 - POSITION_BYTES..], field].concat()
 }
 
-/// The name of the entry row of a field.
+/// The name of the entry row of the field with this [`Name`].
 pub(crate) fn entry_name_of(field: &[u8]) -> Vec<u8> {
     entry_name(position_of(field), field)
 }
@@ -146,8 +150,8 @@ impl Large {
         Self { elements: tx.new_elements(key), len: 0, bytes: 0 }
     }
 
-    pub async fn get(&self, tx: &mut Tx, field: &[u8]) -> Done<Option<Stored>> {
-        let Some(mut cell) = tx.element(&self.elements, &entry_name_of(field)).await? else {
+    pub async fn get(&self, tx: &mut Tx, field: &Name<'_>) -> Done<Option<Stored>> {
+        let Some(mut cell) = tx.element(&self.elements, &entry_name_of(field.bytes())).await? else {
             return Ok(None);
         };
         let (index_key, value) = split_cell(&cell)?;
@@ -160,35 +164,44 @@ impl Large {
     pub fn put(
         &mut self,
         tx: &mut Tx,
-        (field, value): (&[u8], &[u8]),
+        (field, value): (&Name<'_>, &[u8]),
         index_key: Option<u64>,
         old_bytes: Option<usize>,
     ) -> Done {
-        self.len += u64::from(old_bytes.is_none());
-        self.bytes += (field.len() + value.len()) as u64;
-        self.bytes -= old_bytes.map_or(0, |old| field.len() + old) as u64;
+        if old_bytes.is_none() {
+            self.len += 1;
+            field.put_tail(tx, &self.elements)?;
+        }
+        self.bytes += (field.member_bytes() + value.len()) as u64;
+        self.bytes -= old_bytes.map_or(0, |old| field.member_bytes() + old) as u64;
         let cell = match index_key {
             None => [&[0], value].concat(),
             Some(index_key) => [&[1][..], &index_key.to_le_bytes(), value].concat(),
         };
-        tx.put_element(&self.elements, &entry_name_of(field), cell)
+        tx.put_element(&self.elements, &entry_name_of(field.bytes()), cell)
     }
 
-    /// Deletes an entry row that exists and whose value has `old_bytes`.
-    pub fn delete(&mut self, tx: &mut Tx, field: &[u8], old_bytes: usize) -> Done {
+    /// Deletes a field that exists and whose value has `old_bytes`.
+    pub fn delete(&mut self, tx: &mut Tx, field: &Name<'_>, old_bytes: usize) -> Done {
+        field.delete_tail(tx, &self.elements)?;
+        self.delete_entry(tx, field, old_bytes)
+    }
+
+    /// Like [`Large::delete`], but leaves the tail of a long field to the caller.
+    pub fn delete_entry(&mut self, tx: &mut Tx, field: &Name<'_>, old_bytes: usize) -> Done {
         self.len -= 1;
-        self.bytes -= (field.len() + old_bytes) as u64;
+        self.bytes -= (field.member_bytes() + old_bytes) as u64;
         tx.removed.bytes += old_bytes;
-        tx.delete_element(&self.elements, &entry_name_of(field))
+        tx.delete_element(&self.elements, &entry_name_of(field.bytes()))
     }
 
     /// The entries from `position` on, without those whose index key is below `index_key_min`.
-    pub fn entries(&self, tx: &Tx, position: u64, index_key_min: u64) -> Done<Entries<'static>> {
+    pub fn entries(&self, tx: &Tx, position: u64, index_key_min: u64) -> Done<Entries<'_>> {
         if position >= POSITIONS {
             return Ok(Entries::Inline(b""));
         }
         let scan = tx.scan_range(&self.elements, &entry_name(position, b""), Some(&[INDEX_ROW]), false)?;
-        Ok(Entries::Large { scan, index_key_min })
+        Ok(Entries::Large { elements: &self.elements, scan, index_key_min })
     }
 }
 

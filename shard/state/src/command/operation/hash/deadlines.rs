@@ -8,7 +8,7 @@
 //! of the whole hash (see [`Row::deadline_ms`]), then the fields of [`Deadlines`] in order.
 
 use crate::ValueType;
-use crate::command::operation::dictionary::{Large, inconsistent, index_name, position_of};
+use crate::command::operation::dictionary::{Large, Name, inconsistent, index_name, position_of};
 use crate::command::tx::{Done, Tx};
 use crate::encoding::row::Row;
 use crate::limits::PAGE_BYTES_MAX;
@@ -77,14 +77,14 @@ impl Deadlines {
         &mut self,
         tx: &mut Tx,
         large: &Large,
-        field: &[u8],
+        field: &Name<'_>,
         old: Option<u64>,
         new: Option<u64>,
     ) -> Done {
         if old == new {
             return Ok(());
         }
-        let position = position_of(field);
+        let (field, position) = (field.bytes(), position_of(field.bytes()));
         if let Some(old) = old {
             tx.delete_element(&large.elements, &row_name((old, position), field))?;
             self.count -= 1;
@@ -138,10 +138,11 @@ impl Deadlines {
                 self.floor = mark;
                 break;
             }
+            let field = &Name::stored(field);
             let value_bytes = large.get(tx, field).await?.ok_or_else(inconsistent)?.value.len();
             large.delete(tx, field, value_bytes)?;
             self.change(tx, large, field, Some(mark.0), None)?;
-            (fields, bytes) = (fields + 1, bytes + field.len() + value_bytes);
+            (fields, bytes) = (fields + 1, bytes + field.bytes().len() + value_bytes);
         }
         Ok(fields)
     }

@@ -73,7 +73,7 @@ async fn in_one_pass(
     let (mut entries, mut next_rank, mut held_bytes) = (hash.entries(tx, 0)?, 0, 0);
     for (&rank, slot) in &mut drawn {
         for _ in next_rank..rank {
-            entries.next(tx).await?;
+            entries.next_named(tx).await?;
         }
         next_rank = rank + 1;
         let mut entry = entries.next(tx).await?.ok_or_else(inconsistent)?;
@@ -99,9 +99,9 @@ async fn by_seeking(tx: &mut Tx, hash: &Hash<'_>) -> Done<Entry> {
     // A window that reaches the end continues at the first field.
     for position in [position, 0] {
         let mut entries = hash.entries(tx, position)?;
-        while let Some(entry) = entries.next(tx).await? {
+        while let Some(entry) = entries.next_named(tx).await? {
             if skips == 0 {
-                return Ok(entry);
+                return entries.resolve(tx, entry).await;
             }
             skips -= 1;
         }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use super::deadlines::Deadlines;
-use crate::command::operation::dictionary::{Entries, Head, Inline, Large, Stored};
+use crate::command::operation::dictionary::{Entries, Head, Inline, Large, Name, Stored};
 use crate::command::tx::{Class, Done, Tx};
 use crate::limits::EXPIRED_FIELDS_PER_PASS;
 use crate::{Key, ValueType};
@@ -77,7 +77,8 @@ impl<'k> Hash<'k> {
                     .map(|value| Field { value: Bytes::copy_from_slice(value), deadline_ms: None })
             }
             Body::Large(large, _) => {
-                let stored = large.get(tx, field).await?.filter(|stored| is_live(tx, stored));
+                tx.pace_member(field).await?;
+                let stored = large.get(tx, &Name::of(field)).await?.filter(|stored| is_live(tx, stored));
                 stored.map(|Stored { index_key, value }| Field { value, deadline_ms: index_key })
             }
         })
@@ -102,12 +103,16 @@ impl<'k> Hash<'k> {
                 return tx.pace().await.map(|()| inline.len() > before);
             }
             let mut large = Large::new(tx, self.head.key);
-            inline.iter().try_for_each(|entry| large.put(tx, entry, None, None))?;
+            inline
+                .iter()
+                .try_for_each(|(field, value)| large.put(tx, (&Name::of(field), value), None, None))?;
             self.body = Body::Large(large, Deadlines::default());
         }
         let Body::Large(large, deadlines) = &mut self.body else {
             unreachable!("the hash was converted above")
         };
+        tx.pace_member(field).await?;
+        let field = &Name::of(field);
         let old = large.get(tx, field).await?;
         large.put(tx, (field, value), deadline_ms, old.as_ref().map(|old| old.value.len()))?;
         deadlines.change(tx, large, field, old.as_ref().and_then(|old| old.index_key), deadline_ms)?;
@@ -120,6 +125,8 @@ impl<'k> Hash<'k> {
         match &mut self.body {
             Body::Inline(inline) => tx.pace().await.map(|()| inline.remove(field)),
             Body::Large(large, deadlines) => {
+                tx.pace_member(field).await?;
+                let field = &Name::of(field);
                 let Some(old) = large.get(tx, field).await?.filter(|old| is_live(tx, old)) else {
                     return Ok(false);
                 };

@@ -133,7 +133,7 @@ async fn hash(tx: &mut Tx, key: Key<'_>, out: &mut Payload) -> Done {
     let mut earliest_ms: Option<u64> = None;
     if hash.has_deadlines() {
         let mut entries = hash.entries(tx, 0)?;
-        while let Some(entry) = entries.next(tx).await? {
+        while let Some(entry) = entries.next_named(tx).await? {
             earliest_ms = earliest_ms.into_iter().chain(entry.index_key.map(unix_ms)).min();
         }
     }

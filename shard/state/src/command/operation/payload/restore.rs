@@ -156,17 +156,18 @@ impl Sink for Builder<'_, '_> {
 
     async fn item(&mut self, item: Item<'_>) -> Done {
         let tx = &mut *self.tx;
+        let member_bytes_max = tx.limits().member_bytes_max;
         let is_new = match (&mut self.collection, item) {
             (Collection::List(list), Item::Element(element)) => {
                 admit(tx, element, VALUE_BYTES_MAX).await?;
                 list.push(tx, End::Right, element).await.map(|()| true)?
             }
             (Collection::Set(set), Item::Element(member)) => {
-                admit(tx, member, FIELD_BYTES_MAX).await?;
+                admit(tx, member, member_bytes_max).await?;
                 set.insert(tx, member).await?
             }
             (Collection::SortedSet(set), Item::Scored { member, score }) => {
-                admit(tx, member, FIELD_BYTES_MAX).await?;
+                admit(tx, member, member_bytes_max).await?;
                 let is_new = set.score(tx, member).await?.is_none();
                 if is_new {
                     set.change(tx, member, None, Some(score))?;
@@ -174,7 +175,7 @@ impl Sink for Builder<'_, '_> {
                 is_new
             }
             (Collection::Hash(hash), Item::Field { field, value, deadline_ms }) => {
-                admit(tx, field, FIELD_BYTES_MAX).await?;
+                admit(tx, field, member_bytes_max).await?;
                 admit(tx, value, VALUE_BYTES_MAX).await?;
                 let env = tx.context().env;
                 let deadline_ms = deadline_ms.map(|unix_ms| {

@@ -10,7 +10,7 @@ use super::integers::INTEGERS_MAX;
 use super::storage::{MEMBER_OVERHEAD_BYTES, SHORT_BYTES_MAX};
 use super::{SCombine, SInterCard, SStore, Set};
 use crate::command::execute::number::parse_int;
-use crate::command::operation::dictionary::{Entries, position_of};
+use crate::command::operation::dictionary::{Entries, PREFIX_BYTES, inconsistent, is_long, position_of};
 use crate::command::operation::{Argument, Piece, Sequence};
 use crate::command::tx::{Class, Done, Need, Stop, Tx};
 use crate::encoding::part::Part;
@@ -56,7 +56,8 @@ pub(super) struct Pending {
 
 impl Pending {
     pub fn push(&mut self, tx: &mut Tx, member: &[u8]) -> Done {
-        self.written_bytes += 2 * (member.len() + tx.limits().row_overhead_bytes);
+        self.written_bytes +=
+            member.len() + member.len().min(PREFIX_BYTES) + 2 * tx.limits().row_overhead_bytes;
         if self.written_bytes > tx.limits().written_bytes_max {
             return Err(Stop::Limit(ReplyError::TransactionTooLarge));
         }
@@ -69,6 +70,7 @@ impl Pending {
         let mut rest = &self.packed[..];
         while let Ok(member) = <&[u8]>::take(&mut rest) {
             tx.pace().await?;
+            tx.pace_member(member).await?;
             set.add(tx, member)?;
         }
         Ok(())
@@ -128,11 +130,11 @@ async fn filter(tx: &mut Tx, first: &Set<'_>, others: &[Set<'_>], in_all: bool, 
     Ok(())
 }
 
-/// Members in the order of positions, each with the streams that have reached it.
+/// Names of members in the order of positions, each with the streams that have reached it.
 type Frontier = BTreeMap<(u64, Vec<u8>), Vec<usize>>;
 
 async fn advance(tx: &mut Tx, streams: &mut [Entries<'_>], stream: usize, frontier: &mut Frontier) -> Done {
-    if let Some(entry) = streams[stream].next(tx).await? {
+    if let Some(entry) = streams[stream].next_named(tx).await? {
         frontier.entry((entry.position, entry.field)).or_default().push(stream);
     }
     Ok(())
@@ -145,13 +147,23 @@ fn enter(frontier: &mut Frontier, member: Vec<u8>) -> isize {
     ((frontier.len() - before) * bytes).cast_signed()
 }
 
+/// Reads a long member from the first set that has it.
+async fn long_member(tx: &mut Tx, sets: &[Set<'_>], name: &[u8]) -> Done<Vec<u8>> {
+    for set in sets {
+        if let Some(member) = set.find_named(tx, name).await? {
+            return Ok(member);
+        }
+    }
+    Err(inconsistent())
+}
+
 /// Passes on the union. Short sets enter the frontier whole, and the others one member at a time.
 async fn merge(tx: &mut Tx, sets: &[Set<'_>], mut held: Held, sink: Sink<'_>) -> Done {
     let (mut frontier, mut streams, mut backlog) =
         (Frontier::new(), Vec::new(), tx.backlog(OFFLOAD_BYTES_MIN));
     for set in sets.iter().filter(|set| set.is_short()) {
         let mut members = set.members(tx)?;
-        while let Some(member) = members.next(tx).await? {
+        while let Some(member) = members.next_name(tx).await? {
             tx.pace().await?;
             let (bytes, room_bytes) = (member.len() + MEMBER_OVERHEAD_BYTES, INPUT_BYTES_MAX - held.0);
             let growth = backlog.add(tx, (&mut frontier, room_bytes), (member, bytes), enter).await?;
@@ -166,8 +178,9 @@ async fn merge(tx: &mut Tx, sets: &[Set<'_>], mut held: Held, sink: Sink<'_>) ->
         streams.push(set.entries(tx, 0)?);
         advance(tx, &mut streams, stream, &mut frontier).await?;
     }
-    while let Some(((_, member), reached)) = frontier.pop_first() {
+    while let Some(((_, name), reached)) = frontier.pop_first() {
         tx.pace().await?;
+        let member = if is_long(&name) { long_member(tx, sets, &name).await? } else { name };
         if !sink(tx, &member)? {
             break;
         }

@@ -4,15 +4,17 @@
 //! other byte is the width of the [integers](Integers) that follow.
 //!
 //! A large set is a [dictionary](crate::command::operation::dictionary) whose index key is the rank
-//! of a member. The cell of an index row is the member. Ranks are dense: a new member gets the next
+//! of a member. The cell of an index row is its name. Ranks are dense: a new member gets the next
 //! rank, and the last member takes over the rank of a removed one. A random member is therefore one
 //! lookup. A seek to a random position would save the index rows, but would step over the tombstones
 //! of all earlier pops.
 
 use super::integers::Integers;
 use crate::command::execute::number::parse_int;
-use crate::command::operation::dictionary::{Entries, Head, Inline, Large, inconsistent, index_name};
-use crate::command::tx::{Done, Scan, Tx};
+use crate::command::operation::dictionary::{
+    Entries, Head, Inline, Large, Name, inconsistent, index_name, resolve,
+};
+use crate::command::tx::{Done, Elements, Scan, Tx};
 use crate::{Key, ValueType};
 
 const INLINE_FORMAT: u8 = 0;
@@ -38,7 +40,7 @@ pub(crate) struct Members<'s>(Source<'s>);
 
 enum Source<'s> {
     Entries(Entries<'s>),
-    Index(Scan),
+    Index(&'s Elements, Scan),
 }
 
 /// Whether the value of a metadata row without a generation holds only integers.
@@ -51,22 +53,22 @@ fn text(number: i64) -> Vec<u8> {
 }
 
 /// Writes both rows of a member of a large set.
-fn place(large: &mut Large, tx: &mut Tx, member: &[u8], rank: u64, is_new: bool) -> Done {
+fn place(large: &mut Large, tx: &mut Tx, member: &Name<'_>, rank: u64, is_new: bool) -> Done {
     large.put(tx, (member, b""), Some(rank), (!is_new).then_some(0))?;
-    tx.put_element(&large.elements, &index_name(rank, b""), member.to_vec())
+    tx.put_element(&large.elements, &index_name(rank, b""), member.bytes().to_vec())
 }
 
-async fn member_at(large: &Large, tx: &mut Tx, rank: u64) -> Done<Vec<u8>> {
+async fn name_at(large: &Large, tx: &mut Tx, rank: u64) -> Done<Vec<u8>> {
     Ok(tx.element(&large.elements, &index_name(rank, b"")).await?.ok_or_else(inconsistent)?.into())
 }
 
-async fn remove_ranked(large: &mut Large, tx: &mut Tx, member: &[u8], rank: u64) -> Done {
+async fn remove_ranked(large: &mut Large, tx: &mut Tx, member: &Name<'_>, rank: u64) -> Done {
     large.delete(tx, member, 0)?;
-    tx.removed.bytes += member.len();
+    tx.removed.bytes += member.bytes().len();
     let last_rank = large.len;
     if rank != last_rank {
-        let last = member_at(large, tx, last_rank).await?;
-        place(large, tx, &last, rank, false)?;
+        let last = name_at(large, tx, last_rank).await?;
+        place(large, tx, &Name::stored(&last), rank, false)?;
     }
     tx.delete_element(&large.elements, &index_name(last_rank, b""))
 }
@@ -136,7 +138,10 @@ impl<'k> Set<'k> {
                 parse_int(member).is_some_and(|number| integers.search(number).is_ok())
             }
             Body::Inline(inline) => inline.get(member).is_some(),
-            Body::Large(large) => return Ok(large.get(tx, member).await?.is_some()),
+            Body::Large(large) => {
+                tx.pace_member(member).await?;
+                return Ok(large.get(tx, &Name::of(member)).await?.is_some());
+            }
         };
         tx.pace().await.map(|()| found)
     }
@@ -168,14 +173,14 @@ impl<'k> Set<'k> {
                 }
                 let mut large = Large::new(tx, self.head.key);
                 for (rank, member) in (0..).zip(inline.iter().map(|(old, _)| old).chain([member])) {
-                    place(&mut large, tx, member, rank, true)?;
+                    place(&mut large, tx, &Name::of(member), rank, true)?;
                 }
                 self.body = Body::Large(large);
                 Ok(())
             }
             Body::Large(large) => {
                 let rank = large.len;
-                place(large, tx, member, rank, true)
+                place(large, tx, &Name::of(member), rank, true)
             }
         }
     }
@@ -186,6 +191,8 @@ impl<'k> Set<'k> {
             Body::Integers(integers) => parse_int(member).is_some_and(|number| integers.remove(number)),
             Body::Inline(inline) => inline.remove(member),
             Body::Large(large) => {
+                tx.pace_member(member).await?;
+                let member = &Name::of(member);
                 let Some(stored) = large.get(tx, member).await? else { return Ok(false) };
                 let rank = stored.index_key.ok_or_else(inconsistent)?;
                 return remove_ranked(large, tx, member, rank).await.map(|()| true);
@@ -199,9 +206,22 @@ impl<'k> Set<'k> {
         let member = match &self.body {
             Body::Integers(integers) => text(integers.get(rank as usize)),
             Body::Inline(inline) => inline.iter().nth(rank as usize).ok_or_else(inconsistent)?.0.to_vec(),
-            Body::Large(large) => return member_at(large, tx, rank).await,
+            Body::Large(large) => {
+                let name = name_at(large, tx, rank).await?;
+                return resolve(tx, &large.elements, name).await;
+            }
         };
         tx.pace().await.map(|()| member)
+    }
+
+    /// The member with a [name](Name), if the set has it in element rows.
+    pub(super) async fn find_named(&self, tx: &mut Tx, name: &[u8]) -> Done<Option<Vec<u8>>> {
+        match &self.body {
+            Body::Large(large) if large.get(tx, &Name::stored(name)).await?.is_some() => {
+                resolve(tx, &large.elements, name.to_vec()).await.map(Some)
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Removes and returns a random member. The set must not be empty.
@@ -210,7 +230,7 @@ impl<'k> Set<'k> {
         let member = self.nth(tx, rank).await?;
         match &mut self.body {
             Body::Large(_) if crate::planted::is("popped-member-stays") => {}
-            Body::Large(large) => remove_ranked(large, tx, &member, rank).await?,
+            Body::Large(large) => remove_ranked(large, tx, &Name::of(&member), rank).await?,
             _ => _ = self.remove(tx, &member).await?,
         }
         Ok(member)
@@ -230,7 +250,7 @@ impl<'k> Set<'k> {
     pub fn members(&self, tx: &Tx) -> Done<Members<'_>> {
         let Body::Large(large) = &self.body else { return self.entries(tx, 0).map(Members::from) };
         let [from, to] = [0, large.len].map(|rank| index_name(rank, b""));
-        Ok(Members(Source::Index(tx.scan_range(&large.elements, &from, Some(&to), false)?)))
+        Ok(Members(Source::Index(&large.elements, tx.scan_range(&large.elements, &from, Some(&to), false)?)))
     }
 
     /// The members of a large set in the order of positions, from `position` on. A small set always
@@ -256,7 +276,18 @@ impl Members<'_> {
     pub async fn next(&mut self, tx: &mut Tx) -> Done<Option<Vec<u8>>> {
         Ok(match &mut self.0 {
             Source::Entries(entries) => entries.next(tx).await?.map(|entry| entry.field),
-            Source::Index(scan) => scan.next(tx).await?.map(|(_, member)| member),
+            Source::Index(elements, scan) => match scan.next(tx).await? {
+                Some((_, name)) => Some(resolve(tx, elements, name).await?),
+                None => None,
+            },
+        })
+    }
+
+    /// The [name](Name) of the next member.
+    pub(super) async fn next_name(&mut self, tx: &mut Tx) -> Done<Option<Vec<u8>>> {
+        Ok(match &mut self.0 {
+            Source::Entries(entries) => entries.next_named(tx).await?.map(|entry| entry.field),
+            Source::Index(_, scan) => scan.next(tx).await?.map(|(_, name)| name),
         })
     }
 }

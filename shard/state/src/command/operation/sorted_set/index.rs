@@ -19,11 +19,17 @@
 //! | the separator of a first child is never compared | `seek` |
 //! | only the root may be empty, and a root branch has at least 2 children | `remove` |
 //!
+//! A key holds the [name](Name) of its member. The keys of long members with one score and one prefix
+//! form a *run*, whose order only the tails show. The invariants treat the keys of a run as equal, and
+//! a run may span children. No search by key looks inside a run: it is searched and changed by rank.
+//!
 //! A page is freed when it is empty. Pages are never merged.
+
+use std::ops::Range;
 
 use super::page::{Page, put_varint, take_varint};
 use super::score::SCORE_BYTES;
-use crate::command::operation::dictionary::inconsistent;
+use crate::command::operation::dictionary::{Name, PREFIX_BYTES, inconsistent};
 use crate::command::tx::{Done, Elements, Tx};
 
 const PAGE_ROW: u8 = 1;
@@ -34,6 +40,8 @@ const LEAF_BYTES_MAX: usize = 512;
 const CHILDREN_MAX: usize = 64;
 /// A larger branch is split, unless it has fewer than 4 children.
 const BRANCH_BYTES_MAX: usize = 3_072;
+/// Bytes of the score and the prefix that the keys of a run share. Only such keys are longer.
+const RUN_PREFIX_BYTES: usize = SCORE_BYTES + PREFIX_BYTES;
 
 type Id = [u8; ID_BYTES];
 
@@ -73,6 +81,10 @@ enum Target<'a> {
 
 fn row_name(kind: u8, [a, b, c, d, e, f]: Id) -> [u8; 1 + ID_BYTES] {
     [kind, a, b, c, d, e, f]
+}
+
+fn is_in_run(key: &[u8]) -> bool {
+    key.len() > RUN_PREFIX_BYTES && !crate::planted::is("long-members-ordered-by-name")
 }
 
 fn decode_counts(mut bytes: &[u8], children: usize) -> Option<Vec<u64>> {
@@ -236,10 +248,70 @@ impl Index {
         Ok(())
     }
 
-    /// The number of keys that are less than `key`.
+    /// The number of members before `key`, which holds a whole member and not its name.
     pub async fn rank(&mut self, tx: &mut Tx, key: &[u8]) -> Done<u64> {
+        if is_in_run(key) {
+            let (prefix, tail) = key.split_at(RUN_PREFIX_BYTES);
+            return Box::pin(async {
+                let run = self.seek_run(tx, prefix).await?;
+                self.search_run(tx, run, tail).await
+            })
+            .await;
+        }
         self.seek(tx, Target::Key(key)).await?;
-        Ok(self.leaf_rank + self.path[self.height].page.position(key) as u64)
+        Ok(self.rank_in_leaf(key))
+    }
+
+    fn rank_in_leaf(&self, key: &[u8]) -> u64 {
+        self.leaf_rank + self.path[self.height].page.position(key) as u64
+    }
+
+    /// The ranks of a run. The path then ends at the leaf to which a new first key of the run belongs.
+    async fn seek_run(&mut self, tx: &mut Tx, prefix: &[u8]) -> Done<Range<u64>> {
+        // Every key of the run has a 0 after the prefix.
+        let [first, after] = [0, 1].map(|byte| [prefix, &[byte]].concat());
+        self.seek(tx, Target::Key(&after)).await?;
+        let end = self.rank_in_leaf(&after);
+        self.seek(tx, Target::Key(prefix)).await?;
+        Ok(self.rank_in_leaf(&first)..end)
+    }
+
+    /// The rank at which the member with this tail is, or belongs, in its run.
+    async fn search_run(&mut self, tx: &mut Tx, mut run: Range<u64>, tail: &[u8]) -> Done<u64> {
+        let elements = self.elements.clone();
+        while !run.is_empty() {
+            let middle = run.start.midpoint(run.end);
+            let name = Name::stored(&self.key_at(tx, middle).await?[SCORE_BYTES..]);
+            let is_before = name.read_tail(tx, &elements).await?[..] < *tail;
+            run = if is_before { middle + 1..run.end } else { run.start..middle };
+        }
+        Ok(run.start)
+    }
+
+    /// Makes the path end at the leaf where the key of a long member is, or belongs if it `is_new`.
+    /// Returns its index there.
+    async fn seek_in_run(&mut self, tx: &mut Tx, key: &[u8], is_new: bool) -> Done<usize> {
+        let prefix = &key[..RUN_PREFIX_BYTES];
+        let run = self.seek_run(tx, prefix).await?;
+        let mut rank = run.start;
+        if run.end - run.start > u64::from(!is_new) {
+            let tail = Name::stored(&key[SCORE_BYTES..]).read_tail(tx, &self.elements).await?;
+            rank = self.search_run(tx, run.clone(), &tail).await?;
+        }
+        let target = match is_new {
+            false => Target::Rank(rank),
+            true if rank > run.start => Target::Rank(rank - 1),
+            true => Target::Key(prefix),
+        };
+        self.seek(tx, target).await.map(|()| (rank - self.leaf_rank) as usize)
+    }
+
+    /// Like [`Index::seek_in_run`], for any key.
+    async fn seek_key(&mut self, tx: &mut Tx, key: &[u8], is_new: bool) -> Done<usize> {
+        if is_in_run(key) {
+            return Box::pin(self.seek_in_run(tx, key, is_new)).await;
+        }
+        self.seek(tx, Target::Key(key)).await.map(|()| self.path[self.height].page.position(key))
     }
 
     /// The index of a rank in the leaf at the end of the path.
@@ -270,9 +342,8 @@ impl Index {
 
     /// Inserts a key that is not in the index.
     pub async fn insert(&mut self, tx: &mut Tx, key: &[u8]) -> Done {
-        self.seek(tx, Target::Key(key)).await?;
+        let index = self.seek_key(tx, key, true).await?;
         let leaf = &mut self.path[self.height].page;
-        let index = leaf.position(key);
         leaf.insert(index, key);
         // Keys that arrive in order, as in a queue, leave full pages.
         let is_last = index + 1 == leaf.len()
@@ -299,9 +370,8 @@ impl Index {
 
     /// Removes a key that is in the index.
     pub async fn remove(&mut self, tx: &mut Tx, key: &[u8]) -> Done {
-        self.seek(tx, Target::Key(key)).await?;
+        let index = self.seek_key(tx, key, false).await?;
         let leaf = &mut self.path[self.height].page;
-        let index = leaf.position(key);
         if index == leaf.len() || leaf.item(index) != key {
             return Err(inconsistent());
         }

@@ -73,8 +73,8 @@ impl SortedSet<'_> {
         if end.starts_with(b"[") == is_upper {
             first_after.push(0);
         }
-        let score = self.at(tx, 0).await?.0;
-        if self.at(tx, len - 1).await?.0 == score {
+        let score = self.name_at(tx, 0).await?.0;
+        if self.name_at(tx, len - 1).await?.0 == score {
             return self.rank(tx, &sort_key(score, &first_after)).await;
         }
         // Redis leaves the result unspecified, but gives the expected one if the members are in order.

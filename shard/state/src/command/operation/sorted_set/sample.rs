@@ -28,7 +28,8 @@ pub(super) async fn zrandmember(
 }
 
 pub(super) async fn zscan(tx: &mut Tx, ZScan { key, cursor, count, pattern }: ZScan<'_>) -> Done {
-    let entries = SortedSet::open(tx, key).await?.entries(tx, cursor)?;
+    let set = SortedSet::open(tx, key).await?;
+    let entries = set.entries(tx, cursor)?;
     let reply_score =
         |tx: &mut Tx, score: &[u8]| tx.reply(Part::Bulk(ScoreText::new(score_of(score)?).bytes()));
     entries.reply_page_with(tx, Page { count, pattern, values: true }, reply_score).await

@@ -13,7 +13,9 @@ use std::ops::Range;
 use super::index::Index;
 use super::page::Page;
 use super::score::{SCORE_BYTES, sort_key, split_sort_key};
-use crate::command::operation::dictionary::{self, Entries, Head, inconsistent};
+use crate::command::operation::dictionary::{
+    self, Entries, Head, Name, PREFIX_BYTES, inconsistent, is_long, resolve,
+};
 use crate::command::tx::{Class, Done, Gradual, Need, Stop, Tx};
 use crate::{Key, ReplyError, ValueType};
 
@@ -42,6 +44,8 @@ struct Large {
     /// Sort keys to insert into the index (true) or to remove from it. They are applied in order,
     /// so that a command with many members writes each page about once.
     changes: Gradual<BTreeMap<Vec<u8>, bool>>,
+    /// The long member that [`SortedSet::at`] has returned last.
+    long_member: Vec<u8>,
 }
 
 /// The memory that a command holds besides its reply and its writes.
@@ -97,7 +101,7 @@ impl<'k> SortedSet<'k> {
         let decode = |members: Option<dictionary::Large>, rest: &[u8]| match members {
             None => Page::decode(rest.to_vec(), SCORE_BYTES).map(Body::Inline),
             Some(members) => Index::open(members.elements.clone(), rest)
-                .map(|index| Body::Large(Large { members, index, changes })),
+                .map(|index| Body::Large(Large { members, index, changes, long_member: Vec::new() })),
         };
         let (head, body) = Head::open(tx, key, ValueType::SortedSet, decode).await?;
         Ok(Self { head, body: body.unwrap_or(Body::Inline(Page::default())) })
@@ -122,7 +126,13 @@ impl<'k> SortedSet<'k> {
                 page.items().find(|key| &key[SCORE_BYTES..] == member).map(score_of).transpose()
             }
             Body::Large(large) => {
-                large.members.get(tx, member).await?.map(|stored| score_of(&stored.value)).transpose()
+                tx.pace_member(member).await?;
+                large
+                    .members
+                    .get(tx, &Name::of(member))
+                    .await?
+                    .map(|stored| score_of(&stored.value))
+                    .transpose()
             }
         }
     }
@@ -130,11 +140,11 @@ impl<'k> SortedSet<'k> {
     /// Changes the score of a member from `old`, which must be its current one, to `new`. `None`
     /// means that the member is absent.
     pub fn change(&mut self, tx: &mut Tx, member: &[u8], old: Option<f64>, new: Option<f64>) -> Done {
-        let [old, new] = [old, new].map(|score| score.map(|score| sort_key(score, member)));
         let page = match &mut self.body {
             Body::Inline(page) => page,
-            Body::Large(large) => return large.change(tx, member, old, new),
+            Body::Large(large) => return large.change(tx, &Name::of(member), old, new),
         };
+        let [old, new] = [old, new].map(|score| score.map(|score| sort_key(score, member)));
         if let Some(old) = old {
             page.remove(page.position(&old));
         }
@@ -143,10 +153,14 @@ impl<'k> SortedSet<'k> {
         }
         if page.bytes().len() > usize::from(tx.limits().inline_bytes_max) {
             let members = dictionary::Large::new(tx, self.head.key);
-            let mut large =
-                Large { index: Index::new(members.elements.clone()), members, changes: tx.gradual() };
+            let mut large = Large {
+                index: Index::new(members.elements.clone()),
+                members,
+                changes: tx.gradual(),
+                long_member: Vec::new(),
+            };
             for key in page.items() {
-                large.change(tx, &key[SCORE_BYTES..], None, Some(key.to_vec()))?;
+                large.change(tx, &Name::of(&key[SCORE_BYTES..]), None, Some(score_of(key)?))?;
             }
             self.body = Body::Large(large);
         }
@@ -165,6 +179,21 @@ impl<'k> SortedSet<'k> {
     /// direction, is the way to iterate.
     pub async fn at(&mut self, tx: &mut Tx, rank: u64) -> Done<(f64, &[u8])> {
         tx.pace().await?;
+        let Large { members, index, long_member, .. } = match &mut self.body {
+            Body::Inline(page) => return split_sort_key(page.item(rank as usize)).ok_or_else(inconsistent),
+            Body::Large(large) => large,
+        };
+        let (score, name) = split_sort_key(index.key_at(tx, rank).await?).ok_or_else(inconsistent)?;
+        if !is_long(name) {
+            return Ok((score, name));
+        }
+        *long_member = resolve(tx, &members.elements, name.to_vec()).await?;
+        Ok((score, long_member))
+    }
+
+    /// Like [`SortedSet::at`], with the [name](Name) of the member.
+    pub(super) async fn name_at(&mut self, tx: &mut Tx, rank: u64) -> Done<(f64, &[u8])> {
+        tx.pace().await?;
         let key = match &mut self.body {
             Body::Inline(page) => page.item(rank as usize),
             Body::Large(large) => large.index.key_at(tx, rank).await?,
@@ -175,11 +204,14 @@ impl<'k> SortedSet<'k> {
     /// Removes the members with these ranks. If few remain, they become a new generation instead.
     pub(super) async fn remove_ranks(&mut self, tx: &mut Tx, ranks: Range<u64>) -> Done {
         let (len, removed) = (self.len(), ranks.end - ranks.start);
-        let rebuilds = removed == len || removed >= REBUILD_REMOVED_MIN.max(2 * (len - removed));
+        // Removing a long member costs far less than writing it again.
+        let is_heavy = matches!(&self.body, Body::Large(large) if large.members.bytes > len * (SCORE_BYTES + PREFIX_BYTES) as u64);
+        let rebuilds = removed == len || !is_heavy && removed >= REBUILD_REMOVED_MIN.max(2 * (len - removed));
         // A new generation may reuse the rows of the old one, so all members are read first.
         let (mut entries, mut held) = (tx.gradual::<Vec<_>>(), Held::default());
         for rank in if rebuilds { (0..ranks.start).chain(ranks.end..len) } else { ranks.chain(0..0) } {
-            let (score, member) = self.at(tx, rank).await?;
+            let (score, member) =
+                if rebuilds { self.at(tx, rank).await } else { self.name_at(tx, rank).await }?;
             held.add(tx, member.len())?;
             entries.push((score, member.to_vec()));
         }
@@ -188,7 +220,12 @@ impl<'k> SortedSet<'k> {
         }
         for (score, member) in entries.into_items() {
             tx.pace().await?;
-            self.change(tx, &member, (!rebuilds).then_some(score), rebuilds.then_some(score))?;
+            tx.pace_member(&member).await?;
+            match &mut self.body {
+                _ if rebuilds => self.change(tx, &member, None, Some(score))?,
+                Body::Inline(_) => self.change(tx, &member, Some(score), None)?,
+                Body::Large(large) => large.change(tx, &Name::stored(&member), Some(score), None)?,
+            }
         }
         Ok(())
     }
@@ -215,6 +252,7 @@ impl<'k> SortedSet<'k> {
         let mut set = Self::new(key);
         for (score, member) in entries {
             tx.pace().await?;
+            tx.pace_member(&member).await?;
             set.change(tx, &member, None, Some(score))?;
         }
         let len = set.len();
@@ -228,7 +266,7 @@ impl<'k> SortedSet<'k> {
     }
 
     /// The members from `position` on, with their encoded scores. A small set yields all of them.
-    pub(super) fn entries(&self, tx: &Tx, position: u64) -> Done<Entries<'static>> {
+    pub(super) fn entries(&self, tx: &Tx, position: u64) -> Done<Entries<'_>> {
         match &self.body {
             Body::Inline(page) => {
                 let pair = |key: &[u8]| (key[SCORE_BYTES..].to_vec(), key[..SCORE_BYTES].to_vec());
@@ -241,15 +279,27 @@ impl<'k> SortedSet<'k> {
 
 impl Large {
     async fn save(mut self, tx: &mut Tx, head: Head<'_>) -> Done {
+        let mut removed_long_keys = Vec::new();
         for (key, is_insert) in self.changes.into_items() {
             tx.pace().await?;
             if is_insert { self.index.insert(tx, &key).await } else { self.index.remove(tx, &key).await }?;
+            if !is_insert && is_long(&key[SCORE_BYTES..]) {
+                removed_long_keys.push(key);
+            }
+        }
+        // The index compares tails, so they are deleted last. A member with a new score keeps its tail.
+        for key in removed_long_keys {
+            let name = Name::stored(&key[SCORE_BYTES..]);
+            if self.members.get(tx, &name).await?.is_none() {
+                name.delete_tail(tx, &self.members.elements)?;
+            }
         }
         let header = self.index.close(tx)?;
         head.save(tx, Some(&self.members), &[&header])
     }
 
-    fn change(&mut self, tx: &mut Tx, member: &[u8], old: Option<Vec<u8>>, new: Option<Vec<u8>>) -> Done {
+    fn change(&mut self, tx: &mut Tx, member: &Name<'_>, old: Option<f64>, new: Option<f64>) -> Done {
+        let [old, new] = [old, new].map(|score| score.map(|score| sort_key(score, member.bytes())));
         match &new {
             Some(key) => self.members.put(
                 tx,
@@ -257,7 +307,7 @@ impl Large {
                 None,
                 old.as_ref().map(|_| SCORE_BYTES),
             )?,
-            None => self.members.delete(tx, member, SCORE_BYTES)?,
+            None => self.members.delete_entry(tx, member, SCORE_BYTES)?,
         }
         for (key, is_insert) in old.map(|key| (key, false)).into_iter().chain(new.map(|key| (key, true))) {
             tx.reserve(key.len() + ENTRY_OVERHEAD_BYTES)?;
