@@ -38,6 +38,7 @@
 //! | `entry-delivered-twice` | XREADGROUP moves its group past only the first entry that it delivers |
 //! | `pins-ignored` | compactions drop the versions that a pinned snapshot sees |
 //! | `snapshot-reads-newest` | a page of a snapshot has the newest rows |
+//! | `watch-misses-swapped-key` | EXEC runs although a watched key was written and then swapped away |
 //! | `watch-ignored` | EXEC runs although a watched key has changed |
 //! | `garbage-released-before-flush` | compactions drop tombstones that a replayed EXEC still looks at |
 //! | `missed-wake-of-a-fetch` | a row that was read asks for no run of what waits for it |

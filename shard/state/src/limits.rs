@@ -227,6 +227,8 @@ pub(crate) struct ExecLimits {
     pub inline_bytes_max: u16,
     /// Bytes of a hash field, or of a member of a set or sorted set.
     pub member_bytes_max: usize,
+    /// Whether EXEC notices a watched key that appeared, and that a swap or a flush took away again.
+    pub sees_transient_keys: bool,
 }
 
 /// The newest behaviour version. This version executes every one from 1 on. The feature level in
@@ -248,9 +250,10 @@ impl ExecLimits {
             reply_bytes_max: 72 << 20,
             inline_bytes_max: 1024,
             member_bytes_max: FIELD_BYTES_MAX,
+            sees_transient_keys: false,
         };
         const LEVELS: [ExecLimits; EXEC_LEVEL as usize] =
-            [FIRST, ExecLimits { member_bytes_max: VALUE_BYTES_MAX, ..FIRST }];
+            [FIRST, ExecLimits { member_bytes_max: VALUE_BYTES_MAX, sees_transient_keys: true, ..FIRST }];
         const _: () = assert!(LEVELS[LEVELS.len() - 1].reply_value_bytes_max == READ_BYTES_MAX);
         LEVELS[usize::from(level) - 1]
     }

@@ -107,6 +107,45 @@ fn a_transaction_that_cannot_be_served_executes_nothing() {
     node.check(0, "MULTI, SET c 1, EXEC", "+OK +QUEUED *1 +OK");
 }
 
+#[test]
+fn exec_fails_if_an_absent_key_has_come_and_gone() {
+    let mut node = Clients::new(2);
+    let other = |node: &mut Clients, pipeline: &str| {
+        let (client, pipeline) = (node.clients[1], format!("SELECT 0, {pipeline}, ECHO done"));
+        node.node.send(client, &pipeline.split(", ").flat_map(words).collect::<Vec<u8>>());
+        assert!(node.node.run_until(MILLIS, |node| node.received(client).ends_with(b"done\r\n")));
+        assert!(!node.node.take_received(client).contains(&b'-'), "{pipeline}");
+    };
+    for (before, between, commits) in [
+        ("PING", "SET k 1, SWAPDB 0 1", false),
+        ("PING", "SET k 1, DEL k, SWAPDB 0 1", false),
+        ("PING", "SET k 1, SWAPDB 0 1, SWAPDB 1 2, FLUSHALL", false),
+        ("PING", "SWAPDB 0 1, SET k 1, SWAPDB 0 1", false),
+        ("PING", "SET k 1, FLUSHDB", false),
+        ("PING", "SET k 1, FLUSHALL", false),
+        ("PING", "SET k 1, MOVE k 1", false),
+        ("PING", "MULTI, SET k 1, SWAPDB 0 1, EXEC", false),
+        ("PING", "MULTI, SET k 1, FLUSHDB, FLUSHALL, EXEC", false),
+        ("SET k 1", "SELECT 1, MOVE k 0, SWAPDB 0 2", false),
+        ("SET k 1", "SWAPDB 0 1, SWAPDB 0 1", false),
+        ("SET k 1", "SWAPDB 0 1, FLUSHDB", false),
+        ("SET k 1", "SWAPDB 1 2, FLUSHALL", true),
+        ("SET k 1", "SWAPDB 0 2", true),
+        ("SET k 1, DEL k", "SWAPDB 0 1", true),
+        ("SET k 1, FLUSHDB", "SWAPDB 0 1, FLUSHALL", true),
+    ] {
+        // A read, a logged block, and a transaction across groups.
+        for (command, reply) in [("EXISTS k", "*1 :0"), ("SET k 2", "*1 +OK"), ("MSET a 1 b 1", "*1 +OK")] {
+            println!("in database 1: {before}; after WATCH: {between}");
+            other(&mut node, &format!("FLUSHALL, SELECT 1, {before}"));
+            node.check(0, "WATCH k", "+OK");
+            other(&mut node, between);
+            let expected = format!("+OK +QUEUED {}", if commits { reply } else { "*-1" });
+            node.check(0, &format!("MULTI, {command}, EXEC"), &expected);
+        }
+    }
+}
+
 /// A client that pipelines by itself may send its read before the WATCH is answered.
 #[test]
 fn a_read_after_watch_never_returns_an_older_value() {

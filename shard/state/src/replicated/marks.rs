@@ -40,6 +40,11 @@ impl FlushMarks {
         self.span_floor(Some(database), slot, slot, at)
     }
 
+    /// The first flush that hides a version with this timestamp.
+    pub(crate) fn first_after(&self, database: u8, slot: Slot, at: Timestamp) -> Option<Timestamp> {
+        self.0.iter().find(|mark| mark.at > at && mark.covers(Some(database), slot, slot)).map(|mark| mark.at)
+    }
+
     /// A floor that holds for every slot from `first` to `last`.
     #[inline]
     pub fn span_floor(&self, database: Option<u8>, first: Slot, last: Slot, at: Timestamp) -> Timestamp {

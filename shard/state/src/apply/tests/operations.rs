@@ -14,10 +14,11 @@ use crate::command::operation::keyspace::{Query, Watch, Write};
 use crate::command::operation::reclaim::Reclaim;
 use crate::command::operation::{Encode, OperationBuf, Sequence};
 use crate::encoding::part::{Part, parts};
+use crate::members::Level;
 use crate::reply::OwnedReply;
 use crate::{
-    BatchBuilder, Command, Committed, Control, Expire, ExpireWhen, Key, Kind, List, Read, Reply, ReplyError,
-    Timestamp,
+    BatchBuf, BatchBuilder, Command, Committed, Control, Expire, ExpireWhen, Key, Kind, List, Read, Reply,
+    ReplyError, Stamp, Timestamp,
 };
 
 fn wrap(command: Command<'_>) -> OperationBuf {
@@ -274,6 +275,21 @@ fn exec_fails_exactly_when_a_watched_key_has_changed() {
         let expected = if passes { nested(&[Part::Array(1), Part::Ok]) } else { nested(&[Part::NilArray]) };
         assert_eq!(reply, expected, "case {number}");
         assert_eq!(replica.read_at(&get(b"done"), 300, 10) != NIL, passes, "case {number}");
+    }
+}
+
+/// T12: an entry of release 0.2 keeps its result.
+#[test]
+fn only_exec_level_2_shows_watch_a_key_that_one_block_wrote_and_flushed() {
+    for (level, verdict) in [(1, Part::Array(0)), (2, Part::NilArray)] {
+        let mut replica = Replica::open(4);
+        let watched = replica.watch(b"k");
+        let entry =
+            replica.operation_entry(100, 0, &exec(&[], &[wrap(set(b"k", b"v")), wrap(Command::FlushAll)]));
+        let mut batch = BatchBuf::from_bytes(entry.data.to_vec()).expect("it is one batch");
+        batch.stamp_at(Level(level), &Stamp { base: Timestamp(100), ..Stamp::default() });
+        replica.submit(Committed { data: batch.into_bytes().into(), ..entry });
+        assert_eq!(replica.operate(200, 0, &exec(&[watched], &[])), nested(&[verdict]));
     }
 }
 

@@ -92,8 +92,28 @@ impl Watched<'_> {
         // Expiry, FLUSHALL and SWAPDB remove a key without writing a version.
         let has_vanished = self.existed && found.live()?.is_none();
         let is_unknown = !self.existed && self.at < tx.context().safe_point;
-        let was_swapped =
-            tx.context().databases.swapped_at(self.keyspace.id) > self.at && found.live()?.is_some();
-        Ok(was_written || has_vanished || is_unknown || was_swapped)
+        if was_written || has_vanished || is_unknown {
+            return Ok(true);
+        }
+        if tx.context().databases.swapped_at(self.keyspace.id) <= self.at {
+            return Ok(false);
+        }
+        let looks_further = tx.limits().sees_transient_keys && !planted::is("watch-misses-swapped-key");
+        Ok(found.live()?.is_some() || looks_further && Box::pin(self.was_in_swapped_database(tx)).await?)
+    }
+
+    /// Whether the key has had a row since the WATCH, in any database that was swapped since. Only the
+    /// last swap of a database is known, so each of them may have had the watched number.
+    async fn was_in_swapped_database(&self, tx: &mut Tx) -> Done<bool> {
+        let databases = tx.context().databases.clone();
+        for (number, id, _) in databases.entries().filter(|&(.., swapped_at)| swapped_at > self.at) {
+            tx.select(Keyspace::of_database(number));
+            let found = tx.find(self.key, Need::Head).await?;
+            let floor = tx.context().marks.floor(id, self.key.slot(), self.at);
+            if found.written_at().is_some_and(|at| at > self.at || at >= floor && !found.is_deletion()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }

@@ -68,7 +68,7 @@ async fn write(tx: &mut Tx, Write { command }: Write<'_>) -> Done {
         Command::Transfer { keys, replace, remove } => rename(tx, keys, replace, remove).await,
         Command::BitOp { op, keys } => bit_op(tx, op, keys).await,
         Command::FlushAll => {
-            tx.flush_database();
+            tx.flush_database().await?;
             tx.reply(Part::Ok)
         }
         _ => write_one(tx, &command, |write| single_row_events(&command, write)).await,

@@ -353,6 +353,10 @@ impl Tx {
                 OwnedCell::Inline(cell) if *at >= floor => {
                     (at.0, Some((*bytes as u64, &cell[..cell.len().min(bytes_max)])))
                 }
+                // WATCH needs to know until when the row existed.
+                OwnedCell::Inline(_) if self.limits.sees_transient_keys => {
+                    (self.context.marks.first_after(row[1], position(row).slot(), *at).unwrap_or(*at).0, None)
+                }
                 _ => (at.0, None),
             });
             version.put(&mut reply);

@@ -1,5 +1,7 @@
 //! Reading and writing the metadata rows of keys.
 
+use std::ops::Bound;
+
 use bytes::Bytes;
 use pinion_lsm::{Cell, Get, OwnedCell, Probe, ReadError, Tree};
 use pinion_wal::task::{Class, Join};
@@ -7,7 +9,7 @@ use pinion_wal::task::{Class, Join};
 use super::{Done, Source, Tx};
 use crate::encoding::row::{DEADLINE_BYTES, HEAD_BYTES_MAX, Row};
 use crate::limits::{FETCH_AHEAD_ROWS, READ_ROWS_IN_FLIGHT};
-use crate::{Key, RowKey, RowKind, Timestamp};
+use crate::{Key, Keyspace, RowKey, RowKind, Timestamp};
 
 /// The newest version of a row, if there is one.
 pub(super) type Version = Option<Stored>;
@@ -68,6 +70,11 @@ impl Found {
     /// The timestamp of the last write to the key, including a deletion that is still stored.
     pub fn written_at(&self) -> Option<Timestamp> {
         self.version.as_ref().map(|stored| stored.at)
+    }
+
+    /// Whether the last write to the key has deleted it.
+    pub const fn is_deletion(&self) -> bool {
+        matches!(self.version, Some(Stored { cell: OwnedCell::Tombstone, .. }))
     }
 
     /// The length of the stored cell, however little of it was read.
@@ -285,7 +292,25 @@ impl Tx {
     }
 
     /// Deletes the group's keys in the selected keyspace. The command must not fail afterwards.
-    pub fn flush_database(&mut self) {
-        self.overlay.flush(self.keyspace().flush_scope());
+    ///
+    /// Each key that this transaction has written there leaves a tombstone, which WATCH checks.
+    pub async fn flush_database(&mut self) -> Done {
+        let (scope, mut written) = (self.keyspace().flush_scope(), Vec::<Vec<u8>>::new());
+        let [prefix, _] = Keyspace::flushed_prefixes(scope);
+        while self.limits.sees_transient_keys
+            && let Some((row, _)) =
+                self.overlay.first_from(Bound::Excluded(written.last().unwrap_or(&prefix)))
+            && row.starts_with(&prefix)
+        {
+            let row = row.to_vec();
+            self.pace_bytes(row.len()).await?;
+            written.push(row);
+        }
+        self.overlay.flush(scope);
+        for row in written {
+            self.pace().await?;
+            self.overlay.insert(row, None);
+        }
+        Ok(())
     }
 }
