@@ -47,6 +47,10 @@
 //! | `trail-of-another-flight` | the stages of a request that another core serves begin with those of an earlier one |
 //! | `core-kept-busy` | no bug, but what `pinionctl latency` is to find: the last core works 20 ms on every request |
 //! | `error-without-remedy` | errors of start-up give the bare reason of the system, or none |
+//! | `retried-read-overtaken` | a read keeps its reply although an earlier read of its connection is sent again |
+//! | `rerouted-wait-fails` | a blocked client gets `TRYAGAIN` if ranges change as its time runs out |
+//! | `announcement-overtakes` | a push or PUBLISH does not wait for the earlier writes of its pipeline |
+//! | `failed-write-announced` | a push or PUBLISH runs although an earlier write of its pipeline has failed |
 
 pub use pinion_wal::planted::is;
 #[cfg(debug_assertions)]

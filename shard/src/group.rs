@@ -485,7 +485,17 @@ impl Group {
         }
         let waits = after != After::Nothing && !(self.pending.is_empty() && self.proposed.is_empty());
         if !waits && self.may_read(now) && self.knows_enough(now, moment) {
-            return self.read_at(read, to, self.machine.apply.published(), time_ms, out);
+            let published = self.machine.apply.published();
+            let Some(wait) = self.waiting.ahead_of(read.read(), to.core) else {
+                return self.read_at(read, to, published, time_ms, out);
+            };
+            // A wait for the newest batch would make the next read wait too, and so on for as long as writes come.
+            if !self.waiting.lack_time() {
+                let time_ms = self.read_time(time_ms);
+                let wait =
+                    Wait { placed: wait.placed.map(|place| place.not_before(published, time_ms)), ..wait };
+                return self.waiting.push(&read.whole(&mut Vec::new()), to, wait, now);
+            }
         }
         let position = match after {
             After::Batch { position } if waits && !self.turned_away => Some(position),

@@ -19,6 +19,7 @@ mod counting;
 mod duties;
 mod env;
 mod error;
+mod fitness;
 mod jobs;
 mod laggards;
 mod leaders;
@@ -37,6 +38,7 @@ mod replica_reads;
 mod scheduling;
 mod snapshots;
 mod space;
+mod starts;
 mod status;
 mod system_voters;
 mod ticks;
@@ -106,6 +108,7 @@ pub struct Groups {
     member_ids: Vec<GroupId>,
     /// Groups of this core whose rows cannot be opened, and why: they refuse to serve, and hold their part of the log.
     closed: BTreeMap<GroupId, Standing>,
+    fitness: fitness::Fitness,
     leadership: Leadership,
     quiescence: Quiescence,
     checkpoints: CheckpointRemoval,
@@ -116,8 +119,9 @@ pub struct Groups {
     scheduling: scheduling::Scheduling,
     sampling: traffic::Sampling,
     late: Late,
-    /// The bytes in the reply caches of all groups.
-    reply_bytes: std::rc::Rc<std::cell::Cell<usize>>,
+    /// What the reply caches of all groups share.
+    reply_pool: std::rc::Rc<crate::apply::ReplyPool>,
+    writing_starts: starts::Writing,
     stopped: Option<Stopped>,
     /// In the order in which they halted.
     halted: Vec<GroupId>,
@@ -505,11 +509,9 @@ impl Groups {
     }
 
     fn read_time(&mut self) {
-        // On a full disk nobody keeps the clock: it stands where it may have come to before.
         let time_ms = self.env.word.time_ms(self.env.now.mono);
         self.env.fetched.set_here(time_ms.is_some());
-        let bound = || self.env.wal.writable().is_err().then(|| self.env.word.grant().time_ms_max);
-        if let Some(time_ms) = time_ms.or_else(bound) {
+        if let Some(time_ms) = time_ms.or_else(|| self.time_without_oracle()) {
             self.learn_time(time_ms);
         }
     }
@@ -566,7 +568,13 @@ impl Groups {
         if self.members[at].group.is_waiting() {
             self.wake(at);
         }
-        let refuse = self.refusal(at);
+        let refuse = self.refusal(at).map(|error| match error {
+            // The origin sends the write again, to the next leader.
+            ReplyError::NoSpace if Leadership::has_relief(&self.members[at].group, &self.env) => {
+                ReplyError::TryAgain
+            }
+            error => error,
+        });
         let moment = self.env.moment(refuse);
         let member = &mut self.members[at];
         member.group.notice_ready(self.env.now.mono);

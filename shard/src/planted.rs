@@ -72,6 +72,16 @@
 //! | `voter-leaves-with-the-rows` | the voters change before a majority of the new ones holds the rows |
 //! | `stale-condition-believed` | an answer from before an `Adopt` counts as proof of its rows |
 //! | `repair-begins-late` | a replica without a checkpoint halts if an entry commits before its repair begins |
+//! | `diverged-tail-ignored` | a candidate takes no entries from a replica without rows if their logs have diverged |
+//! | `cut-link-ignored` | the two ends of a cut link keep their leaderships |
+//! | `full-tables-ignored` | a node keeps its leaderships, and reports health, while its tables find no space |
+//! | `time-resumes-at-ceiling` | a new oracle starts expiry time at the stored bound, ahead of the wall clock |
+//! | `needed-snapshot-throttled` | the rate limit also slows a snapshot that a quorum waits for |
+//! | `older-copy-admitted` | a member runs although a peer has seen a start that its directory lacks |
+//! | `committed-entries-unchecked` | a follower accepts a leader whose log contradicts its committed entries |
+//! | `joiner-votes-early` | the second node of a cluster votes in one group while it still copies another |
+//! | `large-reply-dropped` | a reply that is too large for its group's cache is not kept for a retry |
+//! | `waiting-read-overtaken` | a read is answered at once although an earlier read of its key waits for newer writes |
 
 pub use pinion_wal::planted::is;
 #[cfg(debug_assertions)]
@@ -134,6 +144,14 @@ mod tests {
                     "simulation::cluster::repair::a_damaged_leader_hands_over_to_a_voter_with_rows",
                     "simulation::cluster::repair::a_stopping_leader_prefers_a_voter_with_rows",
                 ],
+            ),
+            (
+                "diverged-tail-ignored",
+                &["consensus::node::tests::a_diverged_candidate_takes_a_newer_log_in_a_new_term"],
+            ),
+            (
+                "committed-entries-unchecked",
+                &["consensus::node::tests::an_append_that_contradicts_any_committed_entry_is_refused"],
             ),
             ("vote-after-restart", &["simulation::cluster::tests::who_has_restarted_helps_nobody_to_power"]),
             (

@@ -1,6 +1,7 @@
 //! What the cores of a node share about the cluster: its members, their liveness and the catalog.
 
 pub(crate) mod board;
+pub(crate) mod starts;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
@@ -8,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use board::Board;
 
+use crate::CoreId;
 use crate::consensus::peer::Pulse;
 use crate::limits::CORES_MAX;
 use crate::membership::members::{Level, Members};
@@ -20,7 +22,11 @@ pub struct Register {
     level: AtomicU16,
     /// How often each core of another node was heard.
     pulses: Mutex<BTreeMap<Pulse, u64>>,
+    /// By core: the version of the last list whose new members have copies of all that only this node had.
+    copied: Mutex<BTreeMap<CoreId, u64>>,
     pub(crate) board: Board,
+    #[doc(hidden)]
+    pub starts: starts::Starts,
 }
 
 impl Register {
@@ -32,7 +38,9 @@ impl Register {
             level: AtomicU16::new(members.level.0),
             members: Mutex::new(Arc::new(members)),
             pulses: Mutex::default(),
+            copied: Mutex::default(),
             board: Board::default(),
+            starts: starts::Starts::default(),
         }
     }
 
@@ -71,6 +79,21 @@ impl Register {
     /// How often a core of another node was heard since it has started.
     pub(crate) fn pulses_of(&self, pulse: Pulse) -> u64 {
         self.pulses.lock().unwrap_or_else(PoisonError::into_inner).get(&pulse).copied().unwrap_or(0)
+    }
+
+    /// Notes that the new members of a list have copies of all groups of `core` that have no other voter.
+    pub(crate) fn note_copied(&self, core: CoreId, version: u64) {
+        self.copied.lock().unwrap_or_else(PoisonError::into_inner).insert(core, version);
+    }
+
+    /// How many cores have noted that.
+    pub(crate) fn cores_copied(&self, version: u64) -> usize {
+        self.copied
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .values()
+            .filter(|it| **it >= version)
+            .count()
     }
 
     /// The version of the newest list.

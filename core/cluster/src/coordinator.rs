@@ -234,6 +234,13 @@ impl Coordinator {
         self.next_start = self.next_start.into_iter().chain(opens_at).min();
     }
 
+    /// Lets the newest job share a batch with writes, even if it only reads.
+    pub fn batch_last_with_writes(&mut self) {
+        if let Some(last) = self.queue.values_mut().next_back().filter(|last| last.lane == Lane::Reads) {
+            last.lane = Lane::Writes;
+        }
+    }
+
     /// Lets all further attempts use other ranges.
     pub fn follow_ranges(&mut self, ranges: Rc<dyn Ranges>) {
         let link = self.link.with_ranges(ranges);

@@ -35,10 +35,10 @@ use flight::{Flights, Recipient};
 use forward::Forwarder;
 use message::{Item, Items};
 use parking::Parked;
-use pinion_host::Outbox;
 use pinion_host::observe::TurnClock;
 use pinion_host::observe::metrics::Counters;
 use pinion_host::observe::stages::Stage;
+use pinion_host::{ConnId, Outbox};
 use pinion_shard::operation::Operation;
 use pinion_shard::{Command, CoreId, Freshness, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo};
 use pinion_wal::planted;
@@ -77,6 +77,15 @@ pub trait Collector: Replies {
 
     /// Takes a packet of the pub/sub bus from another node, in its order among the replies.
     fn take_bus_packet(&mut self, from: BusPeer, body: &[u8]);
+
+    /// The connection for which a recipient is waiting.
+    fn conn_of(&mut self, recipient: Self::Recipient) -> Option<ConnId>;
+
+    /// The same for a recipient whose reply can be revoked. It may have been answered.
+    fn revocable(recipient: Self::Recipient) -> Option<ConnId>;
+
+    /// Takes back a reply of `flight` that waits for an earlier one. Returns whether it did.
+    fn revoke(&mut self, flight: u32, recipient: Self::Recipient) -> bool;
 
     /// Whether an array reply still lacks elements.
     fn is_open(&self) -> bool;
@@ -221,7 +230,7 @@ impl Exchange {
         if let Some(retries) = flights.retries_mut()
             && recipient.is_retried()
         {
-            retries.keep_read(joined, target, read, after, None);
+            retries.keep_read(joined, target, read, after, recipient, None);
         }
     }
 
@@ -240,7 +249,7 @@ impl Exchange {
         message::put_freshness(&mut departure.reads, freshness);
         let joined = departure.push_read(target, read, After::Nothing, recipient, flights);
         if let Some(retries) = flights.retries_mut() {
-            retries.keep_read(joined, target, read, After::Nothing, None);
+            retries.keep_read(joined, target, read, After::Nothing, recipient, None);
         }
     }
 

@@ -71,6 +71,8 @@ use tracking::Trackers;
 pub struct Connections {
     /// The connection table, and the replies that each connection awaits.
     pub router: ReplyRouter,
+    /// The setting `strict-order`.
+    pub is_strict: bool,
     intake: Intake,
     timeouts: Timeouts,
     blocked: Blocked,
@@ -103,6 +105,7 @@ impl Connections {
     ) -> Self {
         Self {
             router: ReplyRouter::new(core, cores, budgets),
+            is_strict: false,
             intake: Intake::new(budgets, value_bytes_max),
             timeouts: Timeouts::new(budgets.pressure.clone()),
             blocked: Blocked::default(),

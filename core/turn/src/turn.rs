@@ -33,6 +33,7 @@ mod coordination;
 mod dispatch;
 mod events;
 mod figures;
+mod order;
 mod pubsub;
 mod ranges;
 mod records;
@@ -163,6 +164,7 @@ impl<O: Owner> Core<O> {
         let link = Link::new(node, seed, tasks.spawner(), Owners::of(&routes));
         let mut connections =
             Connections::new(core, cores, budgets, value_bytes_max, settings.traffic.seen());
+        connections.is_strict = live.is_order_strict();
         if neighbours.is_some() {
             let session = u128::from(seed) << 64 | u128::from(node.0);
             connections
@@ -170,6 +172,16 @@ impl<O: Owner> Core<O> {
                 .flights
                 .enable_retries(Retries::new(session, budgets.proposals.lease().bytes()));
         }
+        let mut cluster = Cluster::new(
+            node,
+            core,
+            port,
+            routes,
+            settings.cluster.as_ref(),
+            neighbours,
+            settings.objects.clone(),
+        );
+        cluster.peering.iter_mut().for_each(|peering| peering.links.check_starts(owner.register().cloned()));
         Self {
             coordinator: Coordinator::new(link),
             scripts: Rc::new(Scripts::new(settings.busy_scripts.clone())),
@@ -177,15 +189,7 @@ impl<O: Owner> Core<O> {
             connections,
             exchange: Exchange::new(node, core, cores, neighbours),
             bus: Bus::new(node, core, cores, settings.memory_bytes_max, settings.audience.seen()),
-            cluster: Cluster::new(
-                node,
-                core,
-                port,
-                routes,
-                settings.cluster.as_ref(),
-                neighbours,
-                settings.objects.clone(),
-            ),
+            cluster,
             catalog_changes: 0,
             owner,
             admin: Admin::default(),

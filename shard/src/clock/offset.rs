@@ -11,8 +11,7 @@ use super::Stored;
 use crate::Now;
 use crate::limits::{CEILING_WINDOW_MS, CLOCK_STEP_MS_MAX};
 
-/// A larger offset is reported, and can be reset. A quick restart causes a smaller one, which the
-/// oracle removes by slewing.
+/// A larger offset is reported, and can be reset. The oracle removes a smaller one by slewing.
 pub const OFFSET_MS_MAX: u64 = CEILING_WINDOW_MS + 2_000;
 /// The warning about a large offset is repeated at this interval.
 const WARNING_INTERVAL_MS: u64 = 600_000;

@@ -26,6 +26,19 @@ impl Stored {
     pub const fn proposed_ms(&self) -> u64 {
         self.time_ms.saturating_sub(CEILING_WINDOW_MS)
     }
+
+    /// The time at which a new oracle starts, given its wall clock.
+    ///
+    /// A start at the bound would expire keys early. Only a clock that is clearly behind leads there, because
+    /// expired keys would otherwise come back.
+    pub(crate) fn resume_ms(&self, wall_ms: u64) -> u64 {
+        let is_behind = wall_ms.saturating_add_signed(CLOCK_STEP_MS_MAX) < self.proposed_ms();
+        wall_ms.max(if is_behind || planted::is("time-resumes-at-ceiling") {
+            self.time_ms
+        } else {
+            self.proposed_ms()
+        })
+    }
 }
 
 /// See the module page.
@@ -61,11 +74,9 @@ impl Oracle {
         &self.word
     }
 
-    /// This replica leads and has applied an entry of its own term: `stored` is what every predecessor left. Time
-    /// starts at the wall clock; while that lies below the bound of what was served, at the bound, and goes slower until
-    /// the wall clock has caught up.
+    /// This replica leads and has applied an entry of its own term: `stored` is what every predecessor left.
     pub fn lead(&mut self, now: Now, stored: Stored) {
-        let millis = now.wall_ms.max(stored.time_ms);
+        let millis = stored.resume_ms(now.wall_ms);
         let anchor = Anchor { mono: now.mono, unix_nanos: millis * 1_000_000, rate: Rate::Even };
         let floor = if planted::is("oracle-forgets-the-ceiling") { Timestamp::ZERO } else { stored.ceiling };
         self.word.raise(floor);
@@ -121,11 +132,7 @@ impl Oracle {
             let base = Timestamp::from_millis(time_ms).max(self.word.next());
             // It always rises: it is also the timestamp of the entry that carries it.
             let ceiling = base.plus(CEILING_WINDOW_MS << 16).max(leading.stored.ceiling.plus(1));
-            // A start takes the time ahead to the bound. While the wall clock catches up with that the bound follows the
-            // wall clock, so that starts in a row do not add up.
-            let catches_up = time_ms.saturating_sub(now.wall_ms) <= CEILING_WINDOW_MS;
-            let from_ms = if catches_up { time_ms.min(now.wall_ms) } else { time_ms };
-            let time_ms = (from_ms + CEILING_WINDOW_MS).max(leading.stored.time_ms);
+            let time_ms = (time_ms + CEILING_WINDOW_MS).max(leading.stored.time_ms);
             Stored { ceiling, time_ms }
         })
     }
@@ -286,32 +293,25 @@ mod tests {
         assert_eq!(slow, held + 7_000, "an eighth slower while the wall clock is behind");
     }
 
-    /// T3: after a restart time starts at the wall clock, or at the stored floor when the clock lies below it.
+    /// T3: after a restart time starts at the wall clock, unless that is behind the last renewal.
     #[test]
     fn time_starts_at_the_wall_clock_unless_it_lies_below_the_floor() {
-        for (floor_ms, start_ms) in [(70_000, 70_000), (50_001, 50_001), (50_000, 50_000), (10_000, 50_000)] {
+        for (floor_ms, start_ms) in [(70_000, 70_000), (53_500, 50_500), (53_000, 50_000), (10_000, 50_000)] {
             let mut oracle = leading(Stored { ceiling: Timestamp::ZERO, time_ms: floor_ms });
             renew(&mut oracle, at(0, 50_000));
             assert_eq!(oracle.word().time_ms(Mono(0)), Some(start_ms));
         }
     }
 
-    /// T3: starts in a row take the time no further ahead of the wall clock than one of them, and it goes on meanwhile.
+    /// T3: starts in a row never take the time ahead of the wall clock.
     #[test]
     fn quick_starts_do_not_add_up() {
         let mut stored = Stored::default();
-        for start in 0..20 {
-            let wall_ms = 50_000 + start * 100;
+        for wall_ms in (50_000..52_000).step_by(100) {
             let mut oracle = Oracle::new(Arc::default());
             oracle.lead(at(0, wall_ms), stored);
             stored = renew(&mut oracle, at(0, wall_ms));
-            assert_eq!(stored.time_ms, wall_ms + CEILING_WINDOW_MS);
-            let before = oracle.word().time_ms(Mono(0)).unwrap();
-            assert!(before <= wall_ms + CEILING_WINDOW_MS);
-            stored = renew(&mut oracle, at(1_000, wall_ms + 1_000));
-            let after = oracle.word().time_ms(at(1_000, 0).mono).unwrap();
-            assert!(after > before && after - before <= 1_000, "{before}, then {after}");
-            stored.time_ms -= 900;
+            assert_eq!(oracle.word().time_ms(Mono(0)), Some(wall_ms));
         }
     }
 

@@ -441,7 +441,8 @@ impl Node {
         let hears = message.get_msg_type() == MessageType::MsgHeartbeat;
         let answers = (message.get_msg_type() == MessageType::MsgAppendResponse).then_some(message.from);
         let gives_tail = self.abstains && message.get_msg_type() == MessageType::MsgRequestPreVote;
-        let (asked_with, said) = (tail::point_of(&message), self.raw.raft.msgs.len());
+        let (asked_with, said) =
+            ((tail::point_of(&message), LogIndex(message.commit)), self.raw.raft.msgs.len());
         let given = Tail::take_from(&mut message);
         let stepped = self.step_probing(message);
         if gives_tail {

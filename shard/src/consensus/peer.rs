@@ -9,18 +9,17 @@ mod heartbeats;
 mod vouch;
 
 use bytes::Bytes;
+pub use frame::FrameError;
+pub(crate) use heartbeats::{Beat, Heartbeats, Role};
 use pinion_lsm::copy::ManifestFile;
 use pinion_wal::LogIndex;
 use raft::eraftpb::{Message, MessageType};
+pub(crate) use vouch::{Question, Vouch};
 
 use crate::consensus::storage::LogPoint;
 use crate::{
     CATALOG_GROUP, CLOCK_GROUP, Configuration, CoreId, GroupId, Layout, NodeId, ReplicaId, Term, Timestamp,
 };
-
-pub use frame::FrameError;
-pub(crate) use heartbeats::{Beat, Heartbeats, Role};
-pub(crate) use vouch::{Question, Vouch};
 
 /// A frame on its way to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -198,6 +197,23 @@ pub(crate) struct Condition {
     pub load: u32,
     /// How long this answer waited for its disk.
     pub persist_micros: u32,
+    /// Releases before 0.3 report none.
+    pub handicap: Option<Handicap>,
+}
+
+/// How much a core would hinder the groups that it leads. Lower is better.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Handicap(u8);
+
+impl Handicap {
+    pub const NONE: Self = Self(0);
+    /// Its disk is full or hangs.
+    pub const DISK: Self = Self(6);
+
+    /// That of a core that cannot reach this many members.
+    pub fn of_links(unreachable: usize) -> Self {
+        Self(unreachable.min(usize::from(Self::DISK.0) - 1) as u8)
+    }
 }
 
 /// Whether a follower answers its leader with such a message.

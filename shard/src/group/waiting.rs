@@ -5,8 +5,9 @@
 use std::collections::VecDeque;
 
 use pinion_wal::{LogIndex, Mono};
+use rustc_hash::FxHashMap;
 
-use crate::{Read, ReplyTo, Timestamp};
+use crate::{CoreId, Read, ReplyTo, Timestamp};
 
 /// What a read of a connection must see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,6 +137,10 @@ pub(crate) struct WaitingReads {
     placed: usize,
     /// Whether any of them may lack the time.
     lack_time: bool,
+    /// How many reads have left the queue.
+    taken: u64,
+    /// By core and key hash: the number of the last read that may see more than its connection has written.
+    last_of_key: FxHashMap<(CoreId, u64), u64>,
 }
 
 impl WaitingReads {
@@ -156,9 +161,28 @@ impl WaitingReads {
             assert_eq!(self.placed, self.queue.len(), "batches are placed in order");
             self.placed += 1;
         }
+        if position.is_none() {
+            let number = self.taken + self.queue.len() as u64;
+            read.for_each_key(|key| _ = self.last_of_key.insert((to.core, key.hash()), number));
+        }
         read.archive(&mut self.archives);
         let end = self.archives.len();
         self.queue.push_back(Waiting { batch, position, placed, at, to, since, end, lacks_time: false });
+    }
+
+    /// What a read from `core` must wait for, so that it sees no less than the waiting reads of its keys will.
+    /// They may be earlier reads of its connection.
+    #[inline]
+    pub fn ahead_of(&self, read: &Read<'_>, core: CoreId) -> Option<Wait> {
+        let last = self.queue.back().filter(|_| self.shares_key(read, core))?;
+        Some(Wait { batch: last.batch, position: None, placed: last.placed, at: None })
+    }
+
+    #[inline(never)]
+    fn shares_key(&self, read: &Read<'_>, core: CoreId) -> bool {
+        let mut shares = false;
+        read.for_each_key(|key| shares |= self.last_of_key.get(&(core, key.hash())) >= Some(&self.taken));
+        shares && !crate::planted::is("waiting-read-overtaken")
     }
 
     /// Whether an earlier read may still take a newer time. A later read must then take it too, or it
@@ -227,7 +251,7 @@ impl WaitingReads {
 
     fn take_first(&mut self, point: Option<Point>) -> Due<'_> {
         let first = self.queue.pop_front().expect("the caller saw it");
-        self.placed = self.placed.saturating_sub(1);
+        (self.placed, self.taken) = (self.placed.saturating_sub(1), self.taken + 1);
         let start = std::mem::replace(&mut self.start, first.end);
         let archive = &self.archives[start..first.end];
         let read = Read::open(archive).expect("it was archived here");
@@ -239,9 +263,11 @@ impl WaitingReads {
     pub fn tidy(&mut self) {
         if self.queue.is_empty() {
             self.archives.clear();
+            self.last_of_key = FxHashMap::default();
             (self.start, self.lack_time) = (0, false);
         } else if self.start > self.archives.len() / 2 {
             self.archives.drain(..self.start);
+            self.last_of_key.retain(|_, number| *number >= self.taken);
             for waiting in &mut self.queue {
                 waiting.end -= self.start;
             }

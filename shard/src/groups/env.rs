@@ -87,6 +87,11 @@ impl Env {
         Moment { mono, word, fetched, entry_bytes_max, wait_ms_max, lock_wait_ms_max, refuse, is_alone }
     }
 
+    /// Whether a write of the log had been outstanding for too long at `then`.
+    pub fn is_disk_hung(&self, then: Mono) -> bool {
+        self.flights.front().is_some_and(|oldest| then > oldest.since.plus_millis(self.options.wait_ms_max))
+    }
+
     pub const fn catalog(&self) -> Option<&Arc<Catalog>> {
         self.view.posted.catalog.as_ref()
     }
@@ -111,7 +116,8 @@ impl Env {
     }
 
     pub fn request_seal(&mut self, group: &mut Group) {
-        if group.state.is_installing() {
+        // A replica without rows never seals, so each request would cause another turn.
+        if group.state.is_installing() || group.state.lacks_rows() {
             return;
         }
         let apply = &group.machine.apply;

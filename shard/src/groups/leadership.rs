@@ -5,21 +5,30 @@
 //! slow or full, and while its turns are late. Followers report that in their answers. The order spreads
 //! leaderships evenly. An operator, or an uneven load, can put another voter first.
 //!
+//! The [`Handicap`] overrides that order. Both ends of a cut link have one, so their leaderships move to nodes
+//! that reach both. That restores timestamps, transactions and range jobs without relaying any message.
+//!
 //! | rule against oscillation (S9) | effect |
 //! |---|---|
 //! | a leader that does not decline hands over only to an earlier voter | a leadership moves a few times at most |
+//! | only a stopping leader hands over to a higher handicap | a leadership does not return during the fault |
 //! | a core stays unfit for a while after the last symptom | a slow disk, which is slow for a follower too, keeps it unfit |
 //! | the busiest core moves one group, with at most two thirds of the difference in load | the move back fails the same test |
 
 use pinion_wal::Mono;
 
 use super::env::Env;
-use crate::consensus::peer::Condition;
+use crate::consensus::peer::{Condition, Handicap};
 use crate::group::Group;
 use crate::limits::{
     HAND_OVER_AFTER_MS, HAND_OVER_PAUSE_MS, LOAD_MOVED_MIN, LOAD_WINDOW_MS, SLOW_MS, UNEVEN_WINDOWS, UNFIT_MS,
 };
 use crate::{FIRST_DATA_GROUP, ReplicaId, Replies};
+
+/// The nodes notice the failure or the return of a peer at different times. So a voter must reach more members
+/// than its leader for this many ticks.
+const OUTRANKED_TICKS: usize = 10;
+const FULL_DISK: &str = "full disk";
 
 /// What a core knows of how well it can lead.
 #[derive(Default)]
@@ -28,6 +37,7 @@ pub(super) struct Leadership {
     pub retires: bool,
     /// Until when it is unfit, and why.
     unfit: Option<(Mono, &'static str)>,
+    handicap: Handicap,
     /// Whether the last tick came late.
     was_late: bool,
     /// No leadership is handed over before, unless this core declines.
@@ -49,6 +59,8 @@ pub(super) struct Used {
     lately: u64,
     /// For so many ticks it counts as used all the same.
     pub attended_ticks: usize,
+    /// The ticks in a row at which a follower had a lower handicap.
+    outranked_ticks: usize,
 }
 
 impl Used {
@@ -93,24 +105,66 @@ impl Leadership {
             declines: self.declines(env).is_some(),
             load: self.load,
             persist_micros,
+            handicap: Some(self.handicap),
         }
     }
 
-    /// Looks whether this core is fit to lead, in the tick that was `due` then. Returns true when it becomes fit again.
-    pub(super) fn judge_fitness(&mut self, env: &Env, due: Mono) -> bool {
+    /// Looks whether this core is fit to lead, in the tick that was `due` then. Returns true if it has improved.
+    pub(super) fn judge_fitness(
+        &mut self,
+        env: &mut Env,
+        due: Mono,
+        is_full: bool,
+        handicap: Handicap,
+    ) -> bool {
+        if is_full && self.unfit.is_none_or(|(_, why)| why != FULL_DISK) {
+            env.say(
+                "the disk is full, so this node hands its leaderships to others: free space on it".to_owned(),
+            );
+        }
+        let has_improved = handicap < std::mem::replace(&mut self.handicap, handicap);
         let now = env.now.mono;
         let is_late = now >= due.plus_millis(SLOW_MS);
         // After a late turn the disk may have been done for long.
         let is_slow = env.flights.front().is_some_and(|flight| due >= flight.since.plus_millis(SLOW_MS));
         let signs = [
+            (is_full, FULL_DISK),
             (std::mem::replace(&mut self.was_late, is_late) && is_late, "stalled core"),
-            (env.wal.writable().is_err(), "full disk"),
             (is_slow, "slow disk"),
         ];
         if let Some((_, why)) = signs.into_iter().find(|(is_seen, _)| *is_seen) {
             self.unfit = Some((now.plus_millis(UNFIT_MS), why));
         }
-        self.unfit.take_if(|(until, _)| now >= *until).is_some()
+        self.unfit.take_if(|(until, _)| now >= *until).is_some() || has_improved
+    }
+
+    /// The voters that have reported a handicap below `limit`, in their order of succession.
+    fn voters_below(group: &Group, limit: Handicap) -> impl Iterator<Item = (Handicap, ReplicaId)> {
+        let voters =
+            (limit > Handicap::NONE).then(|| group.configuration.succession(group.id)).into_iter().flatten();
+        voters.filter_map(move |voter| {
+            Some((group.condition_of(voter)?.handicap.filter(|it| *it < limit)?, voter))
+        })
+    }
+
+    /// Whether another voter with a working disk is likely to lead the group soon.
+    pub fn has_relief(group: &Group, env: &Env) -> bool {
+        let mut others = group.configuration.others(group.node.replica());
+        let has_disk = |it: Condition| it.handicap.map_or(!it.declines, |handicap| handicap < Handicap::DISK);
+        others.any(|voter| {
+            !env.peers.unreachable.contains(&voter.node()) && group.condition_of(voter).is_none_or(has_disk)
+        })
+    }
+
+    /// The voter that can take over and has the lowest handicap, if that is below this core's.
+    fn fitter_voter(&self, group: &Group, env: &Env) -> Option<(Handicap, ReplicaId)> {
+        Self::voters_below(group, self.handicap)
+            .filter(|&(_, voter)| group.has_heard(voter, env.now.mono) && group.has_rows(voter))
+            .min_by_key(|&(handicap, voter)| (handicap, !group.may_succeed(voter)))
+    }
+
+    fn is_worse(&self, group: &Group, voter: ReplicaId) -> bool {
+        group.condition_of(voter).is_some_and(|condition| condition.handicap > Some(self.handicap))
     }
 
     /// The voters to whom a group that leads here belongs rather than to this one, the best first.
@@ -123,11 +177,23 @@ impl Leadership {
     /// Whether a group that leads here shall go on to do so.
     pub(super) fn shall_lead(&self, group: &Group, env: &Env) -> bool {
         let declines = |voter| group.condition_of(voter).is_some_and(|condition| condition.declines);
-        self.withdraws(env).is_none() && Self::betters(group, env).all(declines)
+        self.withdraws(env).is_none()
+            && self.fitter_voter(group, env).is_none()
+            && Self::betters(group, env).all(|voter| declines(voter) || self.is_worse(group, voter))
     }
 
     /// To whom a group is handed over now, if to anybody.
-    fn heir_of(&self, group: &Group, env: &Env, used: &Used) -> Option<ReplicaId> {
+    fn heir_of(&self, group: &Group, env: &Env, used: &mut Used) -> Option<ReplicaId> {
+        let fitter = self.fitter_voter(group, env);
+        used.outranked_ticks = if fitter.is_some() { used.outranked_ticks + 1 } else { 0 };
+        if let Some((_, heir)) = fitter
+            && (self.handicap == Handicap::DISK || used.outranked_ticks >= OUTRANKED_TICKS)
+            && group.has_caught_up(heir)
+        {
+            used.outranked_ticks = 0;
+            return Some(heir);
+        }
+        let may_succeed = |voter: &ReplicaId| group.may_succeed(*voter) && !self.is_worse(group, *voter);
         let now = env.now.mono;
         let is_used = group.id < FIRST_DATA_GROUP || used.lately > 0 || group.has_proposed();
         if self.withdraws(env).is_some() || (self.unfit.is_some() && is_used) {
@@ -140,11 +206,11 @@ impl Leadership {
                     .chain(others())
                     .find(|voter| self.retires && group.node.keeps_up(*voter))
             };
-            return others().find(|voter| group.may_succeed(*voter)).or_else(anybody);
+            return others().find(may_succeed).or_else(anybody);
         }
         let has_led_long = group.ready_before(Mono(now.0.saturating_sub(HAND_OVER_AFTER_MS * 1_000_000)));
         let is_due = has_led_long && now >= self.next_transfer && group.configuration.is_settled();
-        Self::betters(group, env).find(|voter| is_due && group.may_succeed(*voter))
+        Self::betters(group, env).find(|voter| is_due && may_succeed(voter))
     }
 
     /// Whether this replica should take or give up the leadership.
@@ -158,7 +224,7 @@ impl Leadership {
     }
 
     /// Hands a leadership over if another voter shall have it. Returns whether a transfer has begun.
-    pub fn transfer(&self, group: &mut Group, env: &mut Env, used: &Used, out: &mut dyn Replies) -> bool {
+    pub fn transfer(&self, group: &mut Group, env: &mut Env, used: &mut Used, out: &mut dyn Replies) -> bool {
         if !group.node.takes_proposals() {
             return false;
         }

@@ -246,6 +246,26 @@ impl Groups {
         }
     }
 
+    /// Tells the other cores once a new member has each group of this core that has only one voter. Once in a tick.
+    pub(super) fn note_first_copies(&self) {
+        let version = self.env.peers.members.version;
+        let lacks_copy = |group: &Group| {
+            let now = &group.configuration;
+            let mut joiners = now.learners.iter().filter(|it| !now.keeps_learning(**it)).peekable();
+            now.members.version < version
+                || (joiners.peek().is_some() && !joiners.any(|it| group.has_copy(*it, now.index)))
+        };
+        let mut awake = self.env.attention.awake.iter().map(|at| &self.members[at].group);
+        if !awake.any(|group| {
+            group.node.is_only_voter()
+                && group.state.is_running()
+                && group.outside.is_none()
+                && lacks_copy(group)
+        }) {
+            self.env.peers.register.note_copied(self.env.core, version);
+        }
+    }
+
     /// Proposes the next step of a group towards the members that it shall have.
     pub(super) fn follow_members(&mut self, at: usize) {
         let group = &self.members[at].group;
@@ -266,6 +286,14 @@ impl Groups {
         };
         let changes_voters = !configuration.outgoing.is_empty() || !next.outgoing.is_empty();
         if changes_voters && !group.may_rely_on(&next.voters, self.env.now.mono) {
+            return;
+        }
+        // A second voter makes the cluster depend on its node. That node must first have all groups, or its failure
+        // would stop the cluster during the whole copy.
+        let is_copied =
+            || self.env.peers.register.cores_copied(wanted.version) == usize::from(self.env.layout.cores);
+        if changes_voters && node.is_only_voter() && !is_copied() && !crate::planted::is("joiner-votes-early")
+        {
             return;
         }
         let stays = next.voters.contains(&self.env.layout.replica()) || !next.outgoing.is_empty();

@@ -3,7 +3,6 @@
 //! For each group: its tables end at entry `b`; the entries `b + 1 ..` of the log are applied before the Raft node is
 //! built, as far as they are committed. Of the only voter everything that is stable is: nobody else can have another opinion.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -101,7 +100,7 @@ impl Groups {
         if let Some(&group) = recovered.groups.keys().find(|group| ids.binary_search(group).is_err()) {
             return Err(OpenError::Stray { log, group });
         }
-        let (late, reply_bytes) = (Late::default(), Rc::default());
+        let (late, reply_pool) = (Late::default(), Rc::default());
         let memtable_bytes_max = engine.memtable_bytes_max();
         let opening = Opening {
             disk: &disk,
@@ -111,7 +110,7 @@ impl Groups {
             late: &late,
             seal: memtable_bytes_max / 2 / ids.len().max(1),
             seed,
-            reply_bytes: &reply_bytes,
+            reply_pool: &reply_pool,
         };
         let whole = |id| recovered.groups.get(id).is_some_and(|found| found.lost.is_none());
         let concerns_nobody = ids.iter().all(whole);
@@ -207,6 +206,7 @@ impl Groups {
             member_ids: members.iter().map(|member| member.group.id).collect(),
             members,
             closed,
+            fitness: Default::default(),
             leadership: Leadership::new(now.mono),
             quiescence: Quiescence::default(),
             checkpoints: CheckpointRemoval::default(),
@@ -217,7 +217,8 @@ impl Groups {
             scheduling: Scheduling::new(now.mono),
             sampling,
             late,
-            reply_bytes,
+            reply_pool,
+            writing_starts: None,
             stopped: None,
             halted: Vec::new(),
             rewrote_at: 0,
@@ -228,6 +229,7 @@ impl Groups {
             groups.env.word.forsake();
         }
         lacks.iter().for_each(|(id, why)| groups.env.say_rows_lack(*id, why));
+        groups.record_start().await;
         groups.tell_the_time_before();
         groups.open_board(&checkpoints);
         groups.campaign();
@@ -268,11 +270,11 @@ impl Groups {
         let (disk, spawner, engine) =
             (self.env.disk.clone(), self.env.spawner.clone(), self.env.engine.clone());
         let (late, options, seed) = (self.late.clone(), self.env.options.clone(), self.env.peers.life);
-        let reply_bytes = self.reply_bytes.clone();
+        let reply_pool = self.reply_pool.clone();
         async move {
-            let (disk, spawner, engine, late, reply_bytes) = (&disk, &spawner, &engine, &late, &reply_bytes);
+            let (disk, spawner, engine, late, reply_pool) = (&disk, &spawner, &engine, &late, &reply_pool);
             let opening =
-                Opening { disk, layout: &layout, spawner, engine, late, seal: usize::MAX, seed, reply_bytes };
+                Opening { disk, layout: &layout, spawner, engine, late, seal: usize::MAX, seed, reply_pool };
             let tree =
                 engine.open_tree(TreeId(id.0)).await.map_err(|error| OpenError::Rows { group: id, error })?;
             Ok(opening.member(id, Ok(tree), fresh(), &options).await?.0)
@@ -291,7 +293,7 @@ struct Opening<'a> {
     seal: usize,
     seed: u64,
     /// The bytes in the reply caches of all groups.
-    reply_bytes: &'a Rc<Cell<usize>>,
+    reply_pool: &'a Rc<crate::apply::ReplyPool>,
 }
 
 impl Opening<'_> {
@@ -398,7 +400,7 @@ impl Opening<'_> {
         let groups = groups.div_ceil(self.layout.cores.into()).max(1);
         apply.census().borrow_mut().set_bytes_max(options.census_bytes_max / groups);
         apply.set_reply_bytes_max(crate::limits::REPLY_CACHE_BYTES_MAX / groups);
-        apply.share_reply_bytes(self.reply_bytes.clone());
+        apply.share_reply_pool(self.reply_pool.clone());
         let is_hollow = apply.state().hollow;
         let lack = lack.or_else(|| is_hollow.then(String::new));
         let is_alone = lack.is_none() && self.is_alone(id, apply.state(), &found);

@@ -33,6 +33,8 @@ pub(super) struct Peers {
     /// Tells this start of the core from others.
     pub life: u64,
     pub outgoing: Vec<Outgoing>,
+    /// The voting members to which this core has no link.
+    pub unreachable: Vec<NodeId>,
     pub walls: Walls,
     pub gauge: Gauge,
     /// When people were last told of a message that contradicts a log.
@@ -53,6 +55,7 @@ impl Peers {
             next_tick: None,
             life,
             outgoing: Vec::new(),
+            unreachable: Vec::new(),
             walls: Walls::default(),
             gauge: Gauge::default(),
             contradicted: None,
@@ -94,7 +97,7 @@ impl Peers {
 impl Groups {
     /// Takes a frame of another node. What Raft has no use for, or must not see, changes nothing.
     pub fn receive(&mut self, frame: Frame, out: &mut impl Replies) {
-        if self.stopped.is_some() {
+        if self.stopped.is_some() || self.env.peers.register.starts.is_retired() {
             return;
         }
         match frame.0 {
@@ -214,28 +217,25 @@ impl Groups {
         self.mark(at);
     }
 
-    /// Tells people of a refused message, unless delays and changes of members explain it.
+    /// Reports a refused message, unless delays and changes of members explain it. The node retires if the
+    /// message shows that a member has lost acknowledged entries.
     fn tell_contradiction(&mut self, id: GroupId, from: NodeId, misuse: Misuse) {
-        let (now, from) = (self.env.now.mono, from.0);
-        let was_told =
-            self.env.peers.contradicted.is_some_and(|at| now < at.plus_millis(CONTRADICTION_TOLD_MS));
-        if was_told || matches!(misuse, Misuse::WrongReceiver | Misuse::WrongSender | Misuse::Ignored) {
-            return;
-        }
-        self.env.peers.contradicted = Some(now);
-        self.env.say(match misuse {
-            Misuse::Forgotten => format!(
+        let (now, from, peers) = (self.env.now.mono, from.0, &mut self.env.peers);
+        match misuse {
+            Misuse::WrongReceiver | Misuse::WrongSender | Misuse::Ignored => return,
+            Misuse::Forgotten => peers.register.starts.retire(format!(
                 "group {id} lacks entries here that node {from:012x} says were confirmed, as when a directory is put back from a copy or a \
                  disk loses synced writes; {}",
                 loss::replacement(self.env.layout.node)
-            ),
-            // Which of the two is wrong, neither can tell.
-            Misuse::Committed => format!(
-                "group {id} has committed other entries here than node {from:012x} sends: a member has lost data, or was restored from a copy; \
-                 keep the directories of all nodes before you replace any"
-            ),
-            _ => format!("group {id} refuses what node {from:012x} says: {misuse}; if this goes on, replace that node"),
-        });
+            )),
+            Misuse::Committed => peers.register.starts.retire(format!(
+                "group {id} has committed other entries here than node {from:012x} sends: another member has lost data, or was restored from \
+                 a copy. This node stops to keep its entries. Save its directory, and see \"Older copy\" in the recovery manual"
+            )),
+            _ if peers.contradicted.is_some_and(|at| now < at.plus_millis(CONTRADICTION_TOLD_MS)) => return,
+            _ => self.env.say(format!("group {id} refuses what node {from:012x} says: {misuse}; if this goes on, replace that node")),
+        }
+        self.env.peers.contradicted = Some(now);
     }
 
     /// Whether a member was found to contradict the logs of this core, for the judge of a simulation.
@@ -268,10 +268,7 @@ impl Groups {
     /// Lets answers to heartbeats leave before entries are stable (O5): they promise nothing but the term. Else slow disks would cost the leader
     /// its lease. Behind a disk that hangs they do wait, so that a leader without a quorum of disks steps down and tells its clients.
     pub(super) fn hasten_heartbeats(&self, at: usize, ready: &mut Ready) {
-        let hangs =
-            self.env.flights.front().is_some_and(|oldest| {
-                self.env.now.mono > oldest.since.plus_millis(self.env.options.wait_ms_max)
-            });
+        let hangs = self.env.is_disk_hung(self.env.now.mono);
         if ready.hard_state.is_none() && self.members[at].group.log.voted <= self.env.wal.stable() && !hangs {
             let is_heartbeat =
                 |message: &mut Message| message.get_msg_type() == MessageType::MsgHeartbeatResponse;
@@ -402,7 +399,7 @@ impl Groups {
         }
         if is_stopping {
             self.leadership.retires = true;
-            self.leadership.transfer(group, &mut self.env, &Default::default(), &mut out);
+            self.leadership.transfer(group, &mut self.env, &mut Default::default(), &mut out);
         } else {
             self.env.give_leadership_away(group);
         }

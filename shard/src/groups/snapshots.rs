@@ -25,17 +25,16 @@ mod take;
 
 use std::cell::{Cell, RefCell};
 
+use give::Gives;
 use pinion_wal::{LogIndex, Mono};
 use raft::eraftpb::Message;
+use repair::Repair;
+use take::Takes;
 
 use super::env::Env;
 use crate::ReplicaId;
 use crate::consensus::peer::{Outgoing, Part, Said, Snapshot, Transfer};
 use crate::group::Group;
-
-use give::Gives;
-use repair::Repair;
-use take::Takes;
 
 /// What a group has to do with snapshots.
 #[derive(Default)]
@@ -44,6 +43,8 @@ pub(super) struct Snapshots {
     takes: Takes,
     /// A snapshot for which files of this replica were used was damaged: the next one is copied whole.
     distrusts_rows: bool,
+    /// When the last copy was complete.
+    copied_at: Option<Mono>,
     repair: Repair,
     /// The pieces that other replicas have asked this one for.
     pub pieces_given: u64,

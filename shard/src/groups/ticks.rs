@@ -14,11 +14,11 @@ impl Groups {
             return;
         };
         self.env.peers.next_tick = Some(now.plus_millis(TICK_MS));
-        if self.leadership.judge_fitness(&self.env, due) {
-            self.wake_misled();
-        }
+        self.judge_fitness(due);
         self.env.attention.awake.retain(|at| !self.members[at].sleep.is_asleep());
         self.notice_damage();
+        self.store_starts();
+        self.note_first_copies();
         let mut campaigns = Vec::new();
         for number in 0..self.env.attention.awake.len() {
             let at = self.env.attention.awake.get(number);

@@ -138,6 +138,16 @@ impl Groups {
         (self.env.time_ms, self.env.time_known_at) = (self.env.time_ms.max(time_ms), Some(self.env.now.mono));
     }
 
+    /// A single node cannot elect an oracle on a full disk. Its reads go by the wall clock, up to the stored bound.
+    pub(super) fn time_without_oracle(&self) -> Option<u64> {
+        if self.env.peers.has_company() || self.env.wal.writable().is_ok() {
+            return None;
+        }
+        let stored = Stored { time_ms: self.env.word.grant().time_ms_max, ..Stored::default() };
+        let wall = self.env.now.shifted(self.env.peers.members.time_shift_ms);
+        Some(stored.resume_ms(wall.wall_ms).min(stored.time_ms))
+    }
+
     fn oracle_time_ms(&self) -> Option<u64> {
         let now = self.env.now.mono;
         // `Word::time_ms` stands still until a late ceiling is renewed, which says nothing about the wall clock.

@@ -259,8 +259,8 @@ fn without_a_disk_the_ceiling_runs_out() {
     assert_eq!(node.take_reply(to(1, 0)), error(ReplyError::TryAgain), "writes wait for a bounded time");
 }
 
-/// T3, T6: after a restart timestamps go on above everything issued before, and time goes on behind everything served, also
-/// when the wall clock went back, by much or by little, and when more were issued than time had passed.
+/// T3, T6: after a restart, timestamps continue above all earlier ones, whatever the wall clock shows. Time follows
+/// the wall clock back only by a small step, which a correct clock could have taken.
 #[test]
 fn timestamps_rise_across_restarts() {
     let mut sim = SimDisk::new(1, Faults::default());
@@ -276,7 +276,8 @@ fn timestamps_rise_across_restarts() {
         assert_eq!(write(&mut node, 1, &[("k", &format!("{run}"))]), ok());
         assert!(node.run_idle());
         let time_ms = node.cores()[0].time_ms();
-        assert!(time_ms >= last.1, "run {run}: {time_ms} lies before {}", last.1);
+        let expected = if run == 1 { wall_ms..wall_ms + 100 } else { last.1..u64::MAX };
+        assert!(expected.contains(&time_ms), "run {run}: {time_ms} is outside {expected:?}");
         node.pass(900_000);
         let time_ms = node.cores()[0].time_ms();
         let burst = node.cores()[0].word().take(2_000 << 16, node.now().mono);

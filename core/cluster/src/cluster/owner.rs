@@ -154,6 +154,16 @@ pub trait Owner {
     /// Changes what this core leads, as [`Groups::set_leading`].
     fn set_leading(&mut self, _is_drained: bool, _spreads: bool) {}
 
+    /// Names the voting members to which this core has no link.
+    #[doc(hidden)]
+    fn set_unreachable(&mut self, _nodes: Vec<NodeId>) {}
+
+    /// Why this core cannot serve, unless its counters show that.
+    #[doc(hidden)]
+    fn outage(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Why this core would rather not lead.
     fn declines(&self) -> Option<&'static str> {
         None
@@ -434,6 +444,14 @@ impl Owner for Groups {
         Self::retire(self)
     }
 
+    fn set_unreachable(&mut self, nodes: Vec<NodeId>) {
+        Self::set_unreachable(self, nodes);
+    }
+
+    fn outage(&self) -> Option<&'static str> {
+        Self::outage(self)
+    }
+
     fn set_leading(&mut self, is_drained: bool, spreads: bool) {
         Self::set_leading(self, is_drained, spreads);
     }
@@ -509,7 +527,7 @@ impl Owner for Groups {
     }
 
     fn poisoned(&self) -> Option<String> {
-        self.stopped().map(ToString::to_string)
+        self.stopped().map(ToString::to_string).or_else(|| self.retirement())
     }
 
     fn flush(&mut self) {
@@ -602,7 +620,7 @@ impl Owner for Groups {
             entries_read_back: self.entries_read_back(),
             snapshots_taken: self.snapshots_taken(),
             tables_damaged: self.damaged_tables() as u64,
-            no_space: self.log().writable().is_err(),
+            no_space: self.lacks_space(),
             lookups: self.lookups(),
             expired_keys: self.expired_keys(),
             reads_overlapped: self.reads_overlapped(),

@@ -107,6 +107,10 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             owes_replies
         });
         if has_changed {
+            self.cluster
+                .peering
+                .iter()
+                .for_each(|peering| self.owner.set_unreachable(peering.links.unreachable()));
             self.make_room_for_links();
             self.follow_leaders();
             self.collector.flights().retries_mut().into_iter().for_each(Retries::wake);

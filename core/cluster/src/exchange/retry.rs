@@ -55,17 +55,16 @@ impl Terms {
 }
 
 /// What is kept of one flight.
-#[derive(Default)]
-struct Kept {
+struct Kept<W> {
     /// The group and number of its batch.
     batch: Option<(GroupId, u64)>,
-    reads: KeptReads,
+    reads: KeptReads<W>,
 }
 
 /// The unanswered requests of one core.
 pub struct Retries<W> {
     terms: Terms,
-    by_flight: Vec<Kept>,
+    by_flight: Vec<Kept<W>>,
     streams: FxHashMap<GroupId, Stream<W>>,
     /// The groups with batches that wait to be sent.
     stalled: BTreeSet<GroupId>,
@@ -103,9 +102,9 @@ impl<W: Recipient> Retries<W> {
         }
     }
 
-    fn kept(&mut self, flight: u32) -> &mut Kept {
+    fn kept(&mut self, flight: u32) -> &mut Kept<W> {
         if self.by_flight.len() <= flight as usize {
-            self.by_flight.resize_with(flight as usize + 1, Kept::default);
+            self.by_flight.resize_with(flight as usize + 1, || Kept { batch: None, reads: KeptReads::EMPTY });
         }
         &mut self.by_flight[flight as usize]
     }
@@ -114,7 +113,7 @@ impl<W: Recipient> Retries<W> {
     pub(super) fn screen(&mut self, flight: u32, index: u32, recipient: W, reply: Reply<'_>) -> bool {
         match self.kept(flight).batch {
             Some(batch) => self.screen_write(batch, flight, (index, recipient), reply),
-            None => self.screen_read(flight, index, recipient, reply),
+            None => self.screen_read(flight, index, reply),
         }
     }
 

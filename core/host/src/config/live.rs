@@ -119,6 +119,13 @@ pub(super) fn between(text: &str, min: i64, max: i64) -> String {
 }
 
 impl Live {
+    /// The setting `strict-order`. It is stored only as text.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_order_strict(&self) -> bool {
+        self.shown.get("strict-order").is_some_and(|value| value == "yes")
+    }
+
     /// What is in force after all of these changes: names in any case, and values as in a file.
     ///
     /// # Errors
@@ -163,6 +170,7 @@ impl Live {
         let shown = match name {
             "latency-tracking" => switch(&mut self.latency_tracking)?,
             "socket-timestamps" => switch(&mut self.socket_timestamps)?,
+            "strict-order" => switch(&mut false)?,
             "drained" => switch(&mut self.is_drained)?,
             "spread-leaderships" => switch(&mut self.spreads_leaderships)?,
             "log-level" => {
@@ -247,6 +255,7 @@ mod tests {
             ("notify-keyspace-events", ""),
             ("tracking-table-max-keys", "1000000"),
             ("drained", "no"),
+            ("strict-order", "no"),
             ("spread-leaderships", "yes"),
             ("log-level", "info"),
             ("slowlog-log-slower-than", "10000"),
@@ -304,7 +313,7 @@ mod tests {
     fn every_setting_that_is_said_to_reload_does() {
         let other = |name: &str| match name {
             "latency-tracking" | "spread-leaderships" => "no",
-            "drained" | "socket-timestamps" => "yes",
+            "drained" | "strict-order" | "socket-timestamps" => "yes",
             "log-level" => "debug",
             "reads" => "stale 7",
             "slowlog-log-slower-than" => "-1",

@@ -439,7 +439,10 @@ impl Given {
         if let Some(bind) = config.beyond_loopback().filter(|_| open) {
             return Err(ConfigError::Exposed { bind });
         }
-        Ok(Config { shown: config.show(), ..config })
+        let (mut shown, is_strict) = (config.show(), self.value("strict-order", parse_bool)? == Some(true));
+        // `Config` cannot gain a field, so newer settings are stored only as text.
+        shown.push(("strict-order", if is_strict { "yes" } else { "no" }.to_owned()));
+        Ok(Config { shown, ..config })
     }
 }
 

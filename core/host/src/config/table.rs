@@ -288,6 +288,14 @@ pub const SETTINGS: &[Setting] = &[
     )
     .reloads(),
     setting(
+        "strict-order",
+        Kind::Bool,
+        "yes|no",
+        "no",
+        "Apply all pipelined commands of a connection in the order sent, also across ranges. Pipelines are slower",
+    )
+    .reloads(),
+    setting(
         "tcp-keepalive",
         Kind::Count,
         "SECONDS",

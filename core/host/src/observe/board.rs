@@ -16,6 +16,8 @@ pub struct Board {
     asked: AtomicU64,
     /// By core: the question that was answered last, and the answer.
     answers: Vec<Mutex<(u64, CoreFigures)>>,
+    /// By core: why it could not serve when it last answered.
+    outages: Mutex<Vec<Option<&'static str>>>,
     /// The metrics that belong to no core.
     others: Registry,
 }
@@ -36,6 +38,7 @@ impl Board {
         Self {
             asked: AtomicU64::new(0),
             answers: (0..cores).map(|_| Mutex::default()).collect(),
+            outages: Mutex::new(vec![None; cores]),
             others: Registry::default(),
         }
     }
@@ -107,10 +110,14 @@ impl Board {
             lines.push("the server is stopping".to_owned());
         }
         for (core, figures) in answers.iter().enumerate() {
-            let Some(CoreFigures { counters, .. }) = figures else { continue };
+            let Some(CoreFigures { counters, replicas, .. }) = figures else { continue };
+            // The node forwards the requests for a replica that its leader is repairing.
+            let mut impaired = replicas.iter().filter(|it| it.lacks_rows || it.refuses.is_some()).peekable();
+            let is_under_repair =
+                impaired.peek().is_some() && impaired.all(|it| it.refuses.is_none() && it.leader.is_some());
             let faults = [
                 (
-                    counters.groups_damaged,
+                    if is_under_repair { 0 } else { counters.groups_damaged },
                     "groups lost records or rows and refuse to serve; see the server's output",
                 ),
                 (counters.groups_halted, "groups halted and refuse to serve; see the server's output"),
@@ -124,6 +131,24 @@ impl Board {
                     .map(|(count, what)| format!("core {core}: {count}: {what}")),
             );
         }
+        of_lines(lines)
+    }
+
+    /// Notes why a core cannot serve. Call it before [`Board::answer`].
+    #[doc(hidden)]
+    pub fn note_outage(&self, core: usize, outage: Option<&'static str>) {
+        self.outages.lock().unwrap_or_else(PoisonError::into_inner)[core] = outage;
+    }
+
+    /// [`Board::readiness`], together with the outages that the cores have noted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn health(&self, answers: &[Option<CoreFigures>]) -> Health {
+        let mut lines = if let Health::Bad(lines) = Self::readiness(answers) { lines } else { Vec::new() };
+        let outages = self.outages.lock().unwrap_or_else(PoisonError::into_inner);
+        lines.extend(
+            outages.iter().enumerate().filter_map(|(core, why)| why.map(|why| format!("core {core}: {why}"))),
+        );
         of_lines(lines)
     }
 

@@ -130,7 +130,7 @@ async fn respond(
             shown
         }
         "/livez" => verdict(&Board::liveness(&answers(&board).await)),
-        "/readyz" => verdict(&Board::readiness(&answers(&board).await)),
+        "/readyz" => verdict(&board.health(&answers(&board).await)),
         "/" => text(StatusCode::OK, INDEX),
         _ => text(StatusCode::NOT_FOUND, INDEX),
     })

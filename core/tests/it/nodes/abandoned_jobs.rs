@@ -96,16 +96,17 @@ fn a_leader_with_an_old_catalog_does_not_repeat_a_move() {
     assert_eq!(scene.placement(2, 17), (vec![2, 3, 4], true));
 }
 
-/// Node 1 leads the group. Node 3 reports to the scheduler on node 0, but cannot reach node 1.
+/// Node 3 reports to the scheduler, which moves to node 4, but it reaches no voter of the group.
 #[test]
 fn a_repair_without_progress_is_abandoned_and_goes_to_another_node() {
     let mut scene = scene_of(options(533, 5, 1));
     scene.run(&place(16, [1, 2, 3], false));
     scene.set(&[("report-interval", 200), ("dead-after", 2_000), ("free-bytes-min", 0)]);
-    scene.wait(3_000);
+    for (from, to) in [(0, 3), (3, 0), (1, 3), (3, 1)] {
+        scene.cluster.cut(from, to, 4 * MILLIS);
+    }
+    scene.wait(5_000);
     scene.cluster.crash(2, Pattern::Nothing);
-    scene.cluster.cut(1, 3, 3 * MILLIS);
-    scene.cluster.cut(3, 1, 3 * MILLIS);
     let repairs = |cluster: &Cluster| {
         let jobs = cluster.catalog().expect("a node runs").jobs.values();
         let repairs = jobs.filter(|job| job.kind == Some(Kind::Repair));

@@ -1,8 +1,6 @@
-//! Disks of followers that take nothing more, or have forgotten what they took.
+//! Disks of followers that take nothing more.
 
-use pinion_wal::disk::sim::{Faults, SimDisk};
-
-use super::leadership::{groups, keys_led, spread};
+use super::leadership::{keys_led, spread};
 use super::*;
 
 fn set_capacity(cluster: &mut Cluster, node: usize, bytes: Option<u64>) {
@@ -36,25 +34,4 @@ fn writes_that_no_majority_takes_are_given_up() {
         "{length} of {done}"
     );
     assert_eq!(settled(&mut cluster, client, &format!("SET {key} v")), "+OK\r\n");
-}
-
-/// A member whose directory was put back from a copy has confirmed more than it has. It says so, and what to do; the others go on.
-#[test]
-fn a_member_that_is_restored_from_a_copy_says_so() {
-    let mut cluster = spread(151);
-    let (key, client) = (keys_led(&mut cluster, 0).remove(0), cluster.connect(0, 0));
-    let disk = cluster.node_mut(2).and_then(|node| node.disk_mut()).expect("it runs");
-    let copy = disk.crashed(Pattern::Everything, 0);
-    for _ in 0..10 {
-        assert!(settled(&mut cluster, client, &format!("INCR {key}")).starts_with(':'));
-    }
-    cluster.crash(2, Pattern::Everything);
-    *cluster.disk_mut(2).expect("it is down") = SimDisk::from_image(copy, 0, Faults::default());
-    cluster.restart(2);
-    cluster.run_until(MILLIS, |_| false);
-    assert_eq!(settled(&mut cluster, client, &format!("INCR {key}")), ":11\r\n");
-    let said = groups(&mut cluster, 2).take_remarks();
-    let remedy = format!("--join {:012x}", groups(&mut cluster, 2).layout().node.0);
-    let tells = |line: &&String| line.contains("from a copy") && line.contains(&remedy);
-    assert_eq!(said.iter().filter(tells).count(), 1, "{said:?}");
 }

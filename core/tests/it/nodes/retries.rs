@@ -1,5 +1,6 @@
 //! Retries inside the server: the clients of a live node see a pause, and each write applies once.
 
+use pinion_command::protocol::resp::reply::Value;
 use pinion_shard::CLOCK_GROUP;
 use pinion_shard::members::Level;
 use pinion_wal::seeds::Seeds;
@@ -86,12 +87,12 @@ fn a_write_whose_reply_was_lost_applies_once() {
     for kills_leader in [false, true] {
         let mut scene = Scene::of(spread(400));
         scene.delay_replies();
-        scene.send("INCR $k; INCR $k; RPUSH {$k}l a b; LPOP {$k}l 2");
+        scene.send("RPUSH {$k}l a b; INCR $k; INCR $k; LPOP {$k}l 2");
         scene.wait(20);
         assert_eq!(scene.elsewhere("INCR $k"), ":3\r\n");
         scene.lose_replies(kills_leader);
         scene.send("INCR $k");
-        scene.expect(":1 :2 :2 a b :4");
+        scene.expect(":2 :1 :2 a b :4");
         assert_eq!(scene.duplicates(), 4);
         let counters = scene.cluster.node_mut(scene.client.node).expect("it runs").machine_mut(0).counters();
         assert!(counters.requests_retried >= 4 && counters.retry_bytes == 0, "{counters:?}");
@@ -163,6 +164,32 @@ fn a_blocked_pop_whose_reply_was_lost_gets_its_element() {
         scene.send("LRANGE $k 0 -1");
         scene.expect("$k first second");
     }
+}
+
+#[test]
+fn a_large_element_survives_the_loss_of_its_reply() {
+    let mut options = NodeOptions::small(1, 6, 409);
+    (options.shard, options.rows) = Default::default();
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(MILLIS, |_| false);
+    let (mut scene, element) = (Scene::of(cluster), "x".repeat(5 << 20));
+    assert_eq!(scene.elsewhere(&format!("RPUSH $k {element}")), ":1\r\n");
+    scene.wait(200);
+    scene.delay_replies();
+    scene.send("BLPOP $k 0");
+    assert_eq!(scene.elsewhere("LLEN $k"), ":0\r\n");
+    scene.lose_replies(true);
+    let expected = Value::Array([scene.key, element].map(|it| Value::Bulk(Some(it.into()))).into());
+    assert!(super::order::replies(&mut scene.cluster, scene.client, 1) == [expected]);
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn a_dropped_large_reply_is_caught() {
+    pinion_core::planted::assert_caught(
+        "large-reply-dropped",
+        &["nodes::retries::a_large_element_survives_the_loss_of_its_reply"],
+    );
 }
 
 #[test]

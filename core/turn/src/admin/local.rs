@@ -113,6 +113,7 @@ impl<O: Owner> Context<'_, O> {
         if local == Local::Reset {
             self.connections.end_subscriptions(conn);
             self.connections.end_tracking(conn);
+            self.connections.router.conns.get_mut(conn).into_iter().for_each(|it| it.order = None);
         }
         let mut reply = std::mem::take(&mut self.state.reply);
         reply.clear();

@@ -24,6 +24,7 @@
 //! A connection ends in steps: no more is parsed; what is owed is answered and sent; the host closes; it is forgotten.
 
 mod arrivals;
+pub(crate) mod order;
 mod reads;
 mod replica_reads;
 mod ring;
@@ -213,6 +214,10 @@ pub struct Connection {
     pub(crate) transaction: Option<Box<Transaction>>,
     /// Set if the next command must wait until every earlier one is answered.
     pub(crate) fence: Option<Fence>,
+    /// Whether its client has gone, while commands that it had sent still run.
+    pub(crate) is_lost: bool,
+    /// The order of its pipeline across groups.
+    pub(crate) order: Option<Box<order::Order>>,
     /// Its subscriptions, if it has any.
     pub(crate) subscribed: Option<Box<super::subscriptions::Subscribed>>,
 }
@@ -276,6 +281,8 @@ impl Connection {
             replica_reads: None,
             transaction: None,
             fence: None,
+            is_lost: false,
+            order: None,
             subscribed: None,
         }
     }
@@ -320,6 +327,11 @@ impl Connection {
         };
         ahead_bytes_max.is_none_or(|most| self.input.len() > most)
             && (self.stalled || !self.may_parse(crowded))
+    }
+
+    /// Whether it waits for a client that has gone to take replies.
+    pub(crate) fn is_lost_and_full(&self, crowded: bool) -> bool {
+        self.is_lost && self.ring.is_empty() && !self.may_resume(crowded)
     }
 
     /// Whether its client has yet to show that it reads.

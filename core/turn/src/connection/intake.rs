@@ -298,6 +298,11 @@ impl Connections {
         consumed
     }
 
+    /// The length of the held input that is being parsed.
+    pub const fn parsed_bytes(&self) -> usize {
+        self.intake.parsed_bytes
+    }
+
     pub fn begin_portion(&mut self) {
         self.intake.portion.begin();
         self.router.made = Made::default();

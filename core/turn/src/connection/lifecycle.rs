@@ -115,6 +115,19 @@ impl Connections {
         self.router.list(conn);
     }
 
+    /// Notes that a client has reset its connection. Commands that wait only for earlier ones still run, as they
+    /// would have in Redis. Some producers close without reading any reply.
+    pub fn lose_client(&mut self, conn: ConnId) {
+        let holds_commands = |it: &&mut Connection| {
+            it.phase == Phase::Open && it.stalled && it.halt.is_none() && (it.barrier || it.order.is_some())
+        };
+        let Some(connection) = self.router.conns.get_mut(conn).filter(holds_commands) else {
+            return self.break_off(conn);
+        };
+        connection.is_lost = true;
+        self.end_input(conn);
+    }
+
     /// A connection failed: nothing can be answered any more.
     pub fn break_off(&mut self, conn: ConnId) {
         self.drain(conn);

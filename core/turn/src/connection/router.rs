@@ -571,7 +571,7 @@ impl ReplyRouter {
             let large = large_buffers.pop_if(|_| connection.ring.awaited_bytes() >= LONG_BYTES);
             connection.out = large.or_else(|| buffers.pop()).unwrap_or_else(Outbox::fresh_buffer);
         }
-        let mut newest_bytes = 0;
+        let (mut newest_bytes, mut is_outage) = (0, false);
         let expected = connection.ring.fill(
             place,
             flight,
@@ -583,10 +583,17 @@ impl ReplyRouter {
                 if let Some((b'-', text)) = out[at..].split_first() {
                     counters.errors += 1;
                     tally.error(text);
+                    is_outage = super::conn::order::is_outage(text);
                 }
             },
             |passed, sketch| left.push(Left { conn, passed, sketch }),
         );
+        if is_outage {
+            let since_left = connection.ring.first_place().0.wrapping_sub(place.0) as usize;
+            let label =
+                connection.ring.label_of(place).unwrap_or_else(|| left[left.len() - since_left].passed.label);
+            connection.note_outage(label);
+        }
         let expected_long = connection.asks_for_long();
         connection.newest_bytes = Some(newest_bytes.max(connection.expected_bytes_min));
         self.awaited_bytes -= long_bytes(expected);

@@ -106,7 +106,9 @@ impl Connections {
             sent = true;
         }
         // All that was received before the end has been parsed, unless it waits in the backlog.
-        let over = connection.phase == Phase::Open && connection.ended && !connection.stalled;
+        let over = connection.phase == Phase::Open
+            && connection.ended
+            && (!connection.stalled || connection.is_lost_and_full(crowded));
         if sent {
             self.router.keep_buffer(|| outbox.buffer());
         }
@@ -136,6 +138,9 @@ impl Connections {
             self.queue(conn);
         }
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        if connection.order.is_some() {
+            connection.end_pipeline(self.now.mono);
+        }
         let full = connection.must_pause(crowded);
         if full && !connection.paused {
             connection.paused = true;

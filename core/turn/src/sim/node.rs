@@ -11,6 +11,7 @@ use pinion_command::mesh::publish::Published;
 use pinion_command::protocol::card::{Card, PROTOCOL_OF_BUS};
 use pinion_command::protocol::endpoint::{Endpoint, HostName};
 use pinion_host::config::{DebugAccess, Live};
+use pinion_host::observe::board::{Board, Health};
 use pinion_lsm::{Cache, Engine};
 use pinion_shard::clock::Word;
 use pinion_shard::layout::{self, Founding, LayoutError, Wanted};
@@ -27,6 +28,7 @@ use pinion_wal::disk::{Disk, SyncTimes, run_until};
 use pinion_wal::task::Tasks;
 
 use super::{SimHost, SimTicks, World};
+use crate::turn::reporter::Reporter;
 use crate::turn::{Core, Settings};
 
 /// How a simulated node is started.
@@ -171,6 +173,21 @@ impl Node {
         self.machines().all(|core| core.owner().is_ready())
     }
 
+    /// What `/readyz` would answer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let board = Arc::new(Board::new(self.machines().count()));
+        let question = board.ask();
+        for (number, core) in self.machines().enumerate() {
+            let mut reporter = Reporter::new(board.clone(), number);
+            while board.answers(question)[number].is_none() {
+                reporter.after_turn(core, false, self.now().mono, &mut pinion_host::Outbox::new());
+            }
+        }
+        board.health(&board.answers(question))
+    }
+
     /// The digests of all groups, by id.
     #[must_use]
     pub fn digests(&self) -> Vec<(GroupId, Digest)> {
@@ -198,8 +215,12 @@ impl Node {
 }
 
 /// The settings that CONFIG SET can change on a simulated node, with their defaults.
-const LIVE_SETTINGS: [(&str, &str); 3] =
-    [("notify-keyspace-events", ""), ("timeout", "0"), ("tracking-table-max-keys", "1000000")];
+const LIVE_SETTINGS: [(&str, &str); 4] = [
+    ("strict-order", "no"),
+    ("notify-keyspace-events", ""),
+    ("timeout", "0"),
+    ("tracking-table-max-keys", "1000000"),
+];
 
 type Opened = (Disk, SimTicks, Vec<Core<Groups>>);
 

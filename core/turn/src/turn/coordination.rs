@@ -81,8 +81,10 @@ impl<O: Owner> Core<O> {
         let transaction = self.connections.transaction(conn).filter(|transaction| transaction.is_open());
         match (action, transaction) {
             (Action::Transaction(TransactionAsk::Multi), _) => true,
-            (Action::Transaction(TransactionAsk::Exec), Some(open)) => self.needs_coordinator(open),
+            (Action::Transaction(TransactionAsk::Exec), Some(open)) => self.runs_as_job(conn, open),
             (_, Some(_)) => is_queued(action),
+            (Action::Local(_), _) => self.is_batching(conn),
+            _ if super::order::may_batch(action) && self.is_batching(conn) => true,
             (Action::Script(ask), _) => !matches!(ask, ScriptAsk::Kill { .. }),
             (Action::Keyed(keyed), _) => {
                 self.is_spread(Span::of_keys(keyed.keys())) && self.has_transactions()

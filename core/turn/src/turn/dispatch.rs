@@ -44,6 +44,7 @@ fn refused(error: &CommandError<'_>, request: &Request<'_>) -> Label {
     }
 }
 
+const PINION: CommandId = CommandId::named("pinion").expect("it is in the table");
 const DUMP: CommandId = CommandId::named("dump").expect("it is in the table");
 
 const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
@@ -307,6 +308,9 @@ impl<O: Owner> Core<O> {
             self.queue(conn, command, Some(&action), &request);
             return Flow::Next;
         }
+        let may_need_order = connection.order.is_some()
+            || (!connection.ring.is_empty()
+                && (self.connections.is_strict || super::order::may_announce(&action)));
         // SELECT itself succeeds. Some clients would otherwise go on in database 0.
         if connection.session.client.database != 0
             && (command.spec().kind() != Kind::Local || matches!(action, Action::Operation(_)))
@@ -315,7 +319,11 @@ impl<O: Owner> Core<O> {
             self.connections.refuse(conn, &NO_DATABASES_YET);
             return Flow::Next;
         }
-        let flow = self.act(conn, command, action, request);
+        let flow = if may_need_order && let Some(flow) = self.keep_order(conn, command, &action, &request) {
+            flow
+        } else {
+            self.act(conn, command, action, request)
+        };
         if flow == Flow::Wait
             && let Some(connection) = self.connections.router.conns.get_mut(conn)
         {
@@ -407,6 +415,8 @@ impl<O: Owner> Core<O> {
             Action::BetweenDatabases(between) => {
                 return self.between_databases(conn, command, &between, request);
             }
+            // `Action` cannot gain a variant, so PINION ORDER shares the one that leaves parsing to its handler.
+            Action::Debug if command == PINION => self.choose_order(conn, &request),
             Action::Debug => self.admin().debug(conn, command, request),
             Action::Cluster(ask) => self.admin().cluster(conn, command, ask, request),
             Action::Acl(ask) => self.admin().acl(conn, command, ask, request),

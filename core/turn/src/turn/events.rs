@@ -83,9 +83,11 @@ impl<O: Owner> Core<O> {
             Event::HandshakeFailed => connections.router.counters.handshakes_failed += 1,
             Event::Refused => connections.router.counters.connections_refused += 1,
             Event::ReceiveEnded { conn, end: ReceiveEnd::Eof } => connections.end_input(conn),
-            Event::ReceiveEnded { conn, .. } => connections.break_off(conn),
-            Event::Broken { conn, idle } => {
-                connections.router.counters.clients_cut += u64::from(idle);
+            Event::ReceiveEnded { conn, .. } | Event::Broken { conn, idle: false } => {
+                connections.lose_client(conn)
+            }
+            Event::Broken { conn, idle: true } => {
+                connections.router.counters.clients_cut += 1;
                 connections.break_off(conn);
             }
             Event::Closed { conn } => connections.forget(conn),

@@ -89,7 +89,7 @@ impl<O: Owner> Core<O> {
     }
 
     /// In cluster mode, refuses sharded channels of several slots or of another node. Returns whether it did.
-    fn refuse_sharded(&mut self, conn: ConnId, ask: PubSubAsk, request: &Request<'_>) -> bool {
+    pub(super) fn refuse_sharded(&mut self, conn: ConnId, ask: PubSubAsk, request: &Request<'_>) -> bool {
         let count = match ask {
             _ if !self.cluster.is_advertised() => return false,
             PubSubAsk::Subscribe(Space::Shard) => request.len(),

@@ -19,7 +19,7 @@ use crate::connection::Flow;
 use crate::connection::conn::{Connection, Fence};
 use crate::connection::gathering::Shape;
 
-const EXEC: CommandId = CommandId::named("exec").expect("it is in the table");
+pub(super) const EXEC: CommandId = CommandId::named("exec").expect("it is in the table");
 const WATCH: CommandId = CommandId::named("watch").expect("it is in the table");
 
 /// Whether MULTI queues this action. The others run at once.
@@ -41,7 +41,7 @@ impl<O: Owner> Core<O> {
             (TransactionAsk::Discard, false) => "ERR DISCARD without MULTI",
             (TransactionAsk::Once(_), _) => "ERR PINION ONCE works only inside MULTI",
             (TransactionAsk::Exec, true) => {
-                if transaction.is_some_and(|open| self.needs_coordinator(open)) && self.must_delay_job(conn) {
+                if transaction.is_some_and(|open| self.runs_as_job(conn, open)) && self.must_delay_job(conn) {
                     return Flow::Wait;
                 }
                 // The key counts of INFO must include the connection's earlier writes.
@@ -206,6 +206,11 @@ impl<O: Owner> Core<O> {
                 if self.redirect_span(conn, transaction.span()) {
                     return;
                 }
+                if self.runs_as_job(conn, &transaction) {
+                    let job = self.guard_block(conn, &transaction, self.job_of(conn, operation));
+                    self.submit_block(conn, EXEC, job, plan);
+                    return self.show_block(conn, &transaction);
+                }
                 let operation = operation.as_operation();
                 self.connections.portion().take_unpacked(operation.bytes().len() + plan.local_bytes());
                 let gathering = self.connections.gather(conn, EXEC, Shape::Exec(plan), 1);
@@ -217,6 +222,11 @@ impl<O: Owner> Core<O> {
                 );
             }
         }
+        self.show_block(conn, &transaction);
+    }
+
+    /// Shows the commands of an executed block to MONITOR.
+    fn show_block(&mut self, conn: ConnId, transaction: &Transaction) {
         if self.connections.is_monitored() {
             for request in transaction.requests() {
                 let command = lookup(request.name()).expect("only known commands are queued");

@@ -1,16 +1,17 @@
-//! The end of a log, passed from a replica that does not campaign to one that lacks it.
+//! The end of a log, passed from a replica that cannot lead to a candidate that lacks it.
 //!
-//! A replica without rows refuses its vote to a shorter log, and cannot lead by its own. With the third of three voters gone nobody would
-//! ever be elected. So it adds to the refusal of a pre-vote the entries that follow the last one of who asked.
+//! A replica without rows refuses its vote to an older log, and does not campaign. With the third of three
+//! voters gone, nobody would be elected. So its refusal of a pre-vote carries the entries that the candidate lacks.
 //!
 //! | what Raft rests on | why it still holds |
 //! |---|---|
-//! | a log is the beginning of one that a leader had | entries are taken only behind the last one, if the other log has that too; none is replaced |
-//! | a leader counts only copies that were confirmed in its term | nothing is confirmed to anybody |
+//! | a log is a prefix of one that a leader had | entries are taken only after an entry that both logs have |
+//! | no committed entry is lost | only a log that ends in a later term replaces entries, and its leader had all committed ones |
+//! | a leader may rely on what a follower has confirmed | a candidate raises its term before it replaces an entry |
 //! | a vote is given for the log that was asked for | a candidate takes nothing, and a pre-candidate begins anew |
-//! | who campaigns is one configuration behind its log at most | no change is taken behind one that is not known to be committed |
+//! | a candidate is at most one configuration behind its log | no change is taken after one that is not known to be committed |
 //!
-//! Who ends in an entry that the other lacks gets nothing, nor does who needs entries that have left its memory.
+//! Entries that have left the memory of the sender are not passed on.
 
 use pinion_wal::{LogIndex, Term};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -25,6 +26,8 @@ use crate::planted;
 pub(super) struct Tail {
     /// That of who refused: no entry has a higher one.
     term: Term,
+    /// The term of the sender's last entry. Releases before 0.3 send 0.
+    last_term: Term,
     /// What they follow.
     behind: LogPoint,
     entries: Vec<Entry>,
@@ -37,6 +40,7 @@ impl Tail {
     pub fn take_from(message: &mut Message) -> Option<Self> {
         (is_refusal(message) && !message.entries.is_empty()).then(|| Self {
             term: Term(message.term),
+            last_term: Term(message.reject_hint),
             behind: point_of(message),
             committed: LogIndex(message.commit),
             entries: message.take_entries().into(),
@@ -58,11 +62,17 @@ fn is_change(entry: &Entry) -> bool {
 }
 
 impl Node {
-    /// Adds what follows `behind` here, as much as an append would carry, to the refusal that was written after `before` other messages.
-    pub(super) fn give_tail(&mut self, behind: LogPoint, before: usize) {
+    /// Adds the entries that a candidate lacks, as many as an append would carry, to the refusal that was written
+    /// after `before` other messages. The candidate's log ends at `last`.
+    pub(super) fn give_tail(&mut self, (last, committed): (LogPoint, LogIndex), before: usize) {
+        let (log, own) = (&self.raw.raft.raft_log, self.last());
+        let (index, term) = log.find_conflict_by_term(last.index.min(own.index).0, last.term.0);
+        // Without an entry of the candidate's last term, only its committed entries are certainly shared.
+        let index = if term == Some(last.term.0) { LogIndex(index) } else { committed };
         // Until the next Ready the cache may hold entries that a leader has replaced.
-        let is_cache_current = self.raw.raft.raft_log.unstable_entries().is_empty();
-        if !is_cache_current || self.term_of(behind.index) != Some(behind.term) {
+        let Some(term) = self.term_of(index).filter(|_| log.unstable_entries().is_empty()) else { return };
+        let behind = LogPoint { index, term };
+        if (own.term, own.index) <= (last.term, last.index) {
             return;
         }
         let (mut entries, mut bytes) = (Vec::new(), 0);
@@ -76,30 +86,45 @@ impl Node {
         }
         if let Some(refusal) = self.raw.raft.msgs.get_mut(before).filter(|answer| is_refusal(answer)) {
             (refusal.index, refusal.log_term) = (behind.index.0, behind.term.0);
-            refusal.entries = entries.into();
+            (refusal.entries, refusal.reject_hint) = (entries.into(), own.term.0);
         }
     }
 
     /// Appends as much of a tail as the rules of the module page allow.
     pub(super) fn take_tail(&mut self, mut tail: Tail) {
         let has_no_leader = self.leader().is_none() && self.raw.raft.state != StateRole::Candidate;
-        if !has_no_leader || tail.term != self.term() || tail.behind != self.last() {
+        if !has_no_leader
+            || tail.term > self.term()
+            || self.term_of(tail.behind.index) != Some(tail.behind.term)
+        {
             return;
         }
-        // Up to there both logs are alike.
-        let committed = tail.committed.min(tail.behind.index).max(self.committed());
         let log = &self.raw.raft.raft_log;
-        let Ok(open) = log.entries(committed.0 + 1, None, GetEntriesContext::empty(false)) else { return };
+        let known = tail.entries.iter().take_while(|entry| log.match_term(entry.index, entry.term)).count();
+        let shared =
+            tail.entries.drain(..known).next_back().map_or(tail.behind.index, |entry| LogIndex(entry.index));
+        let replaces = shared < self.last().index;
+        let may_replace = tail.last_term > self.last().term && !planted::is("diverged-tail-ignored");
+        if shared < self.committed() || (replaces && !may_replace) {
+            return;
+        }
+        let committed = tail.committed.min(shared).max(self.committed());
+        let Ok(open) = log.slice(committed.0 + 1, shared.0 + 1, None, GetEntriesContext::empty(false)) else {
+            return;
+        };
         let mut changes = open.iter().filter(|entry| is_change(entry)).count();
         let second = tail.entries.iter().position(|entry| {
             changes += usize::from(is_change(entry));
             is_change(entry) && changes > 1
         });
         tail.entries.truncate(second.unwrap_or(usize::MAX));
-        if !tail.entries.is_empty() {
+        if !tail.entries.is_empty() || committed > self.committed() {
             self.step_down();
-            self.raw.raft.raft_log.commit_to(committed.0);
-            self.raw.raft.raft_log.append(&tail.entries);
+            if replaces && !tail.entries.is_empty() {
+                self.hear_of(Term(self.term().0 + 1));
+            }
+            let term = self.term_of(shared).expect("both logs have this entry");
+            self.raw.raft.raft_log.maybe_append(shared.0, term.0, committed.0, &tail.entries);
             // The next pre-vote fetches more entries, or wins. A silent replica may have confirmed a lease.
             let may_campaign =
                 self.is_voter() && !self.is_only_voter() && !self.abstains && !self.is_silent();

@@ -401,10 +401,37 @@ fn a_tail_starts_no_campaign_while_a_confirmed_lease_may_last() {
 }
 
 #[test]
-fn a_tail_replaces_no_entry() {
-    let healthy = campaign_beside_one_without_rows(&[3, 3], &[3, 4, 4], 3);
-    assert!(!healthy.is_leader());
-    assert_eq!(healthy.last(), LogPoint { index: LogIndex(2), term: Term(3) });
+fn a_diverged_candidate_takes_a_newer_log_in_a_new_term() {
+    for (own, other) in [(&[3, 3][..], &[3, 4, 4][..]), (&[1, 1, 3, 3], &[1, 2, 4]), (&[1, 1, 2], &[1, 1, 4])]
+    {
+        let healthy = campaign_beside_one_without_rows(own, other, 1);
+        assert!(healthy.is_leader() && healthy.term() == Term(6), "{healthy:?}");
+        let terms = (1..=3).map(|index| healthy.term_of(LogIndex(index)).unwrap().0.cast_signed());
+        assert!(terms.eq(other.iter().copied()));
+    }
+}
+
+/// A delayed tail may be older than what the candidate has received since.
+#[test]
+fn an_older_tail_replaces_no_entry() {
+    let (mut before, mut rowless) = (voter_with(1, &[1]), voter_with(2, &[1, 2, 2]));
+    rowless.abstain();
+    before.campaign();
+    said_to(&mut before, 2).into_iter().for_each(|message| rowless.step(message).unwrap());
+    let (mut since, tail) = (voter_with(1, &[1, 3]), said_to(&mut rowless, 1).remove(0));
+    assert_eq!(tail.entries.len(), 2);
+    since.step(tail).unwrap();
+    assert_eq!(since.last(), LogPoint { index: LogIndex(2), term: Term(3) });
+}
+
+#[test]
+fn an_append_that_contradicts_any_committed_entry_is_refused() {
+    let append = |term| {
+        let entries = vec![Entry { index: 1, term, ..Entry::default() }].into();
+        Message { msg_type: MessageType::MsgAppend, from: 2, to: 1, term: 4, entries, ..Message::default() }
+    };
+    let mut node = voter_with(1, &[3, 3]);
+    assert_eq!([4, 3].map(|term| node.step(append(term))), [Err(Misuse::Committed), Ok(())]);
 }
 
 #[test]
@@ -433,7 +460,7 @@ fn a_tail_that_comes_late_or_has_gaps_is_not_taken() {
     let from_third = |kind, term| Message { msg_type: kind, from: 3, to: 1, term, ..Message::default() };
     let mut follower = voter_with(1, &[3]);
     follower.step(from_third(MessageType::MsgHeartbeat, 4)).unwrap();
-    let mut longer = voter_with(1, &[3, 3]);
+    let mut longer = voter_with(1, &[3, 4, 4]);
     let mut candidate = voter_with(1, &[3]);
     candidate.campaign();
     candidate.step(from_third(MessageType::MsgRequestPreVoteResponse, 5)).unwrap();

@@ -33,6 +33,8 @@ const DECLINES: u8 = 4;
 const LACKS_ROWS: u8 = 8;
 /// A beat that answers one.
 const ANSWERS: u8 = 16;
+/// The top 3 bits hold the handicap plus 1, or 0.
+const HANDICAP_SHIFT: u8 = 5;
 
 /// What a frame carries. Messages of Raft are followed by their kind.
 const RAFT: u8 = 1;
@@ -184,12 +186,17 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
 fn encode_condition(condition: &Condition) -> (u8, u64) {
     let flags =
         if condition.declines { DECLINES } else { 0 } | if condition.lacks_rows { LACKS_ROWS } else { 0 };
-    (flags, u64::from(condition.load) << 32 | u64::from(condition.persist_micros))
+    let handicap = condition.handicap.map_or(0, |handicap| handicap.0 + 1);
+    (
+        flags | handicap << HANDICAP_SHIFT,
+        u64::from(condition.load) << 32 | u64::from(condition.persist_micros),
+    )
 }
 
 fn decode_condition(flags: u8, number: u64) -> Condition {
     let [declines, lacks_rows] = [DECLINES, LACKS_ROWS].map(|flag| flags & flag != 0);
-    Condition { declines, lacks_rows, load: (number >> 32) as u32, persist_micros: number as u32 }
+    let handicap = (flags >> HANDICAP_SHIFT).checked_sub(1).map(super::Handicap);
+    Condition { declines, lacks_rows, handicap, load: (number >> 32) as u32, persist_micros: number as u32 }
 }
 
 fn encode_heartbeats(Heartbeats { from, to, wall_ms, beats }: &Heartbeats) -> Vec<u8> {
@@ -448,7 +455,16 @@ mod tests {
                 _ => {}
             }
             let (common, condition) = if is_answer(kind) {
-                (LogIndex(0), Condition { declines: true, lacks_rows: false, load: 5, persist_micros: 2 })
+                (
+                    LogIndex(0),
+                    Condition {
+                        declines: true,
+                        lacks_rows: false,
+                        load: 5,
+                        persist_micros: 2,
+                        handicap: None,
+                    },
+                )
             } else {
                 (LogIndex(2), Condition::default())
             };
@@ -482,7 +498,8 @@ mod tests {
     }
 
     fn heartbeats() -> Heartbeats {
-        let condition = Condition { declines: false, lacks_rows: true, load: 5, persist_micros: 2 };
+        let condition =
+            Condition { declines: false, lacks_rows: true, load: 5, persist_micros: 2, handicap: None };
         let beat =
             |group, by| Beat { group: GroupId(group), term: Term(8), commit: LogIndex(3), round: 10, by };
         let beats = vec![beat(17, Role::Leader(LogIndex(2))), beat(18, Role::Follower(condition))];

@@ -22,6 +22,9 @@ use crate::limits::{
 };
 use crate::{CATALOG_GROUP, ReplicaId, ReplyError, planted};
 
+/// A copy that begins this soon after another one repeats it.
+const REPEATED_WITHIN_MS: u64 = 10_000;
+
 /// What a group takes in.
 #[derive(Default)]
 pub(super) enum Takes {
@@ -42,6 +45,8 @@ pub(super) enum Takes {
 pub(super) struct Copying {
     from: ReplicaId,
     snapshot: Snapshot,
+    /// The leader outran the copy before this one. At the same rate, it would do so again and again.
+    is_repeated: bool,
     desk: Rc<Desk>,
     task: Join<Result<Ingestion, Abandoned>>,
 }
@@ -87,6 +92,14 @@ fn snapshot_rate(env: &Env) -> Option<u64> {
     (rate > 0).then(|| rate.max(SNAPSHOT_BYTES_PER_SECOND_MIN))
 }
 
+/// Whether this replica votes, and another voter is away. The group may then be waiting for the copy.
+fn is_needed_for_quorum(group: &Group, env: &Env) -> bool {
+    let mut others = group.configuration.others(group.node.replica());
+    group.node.is_voter()
+        && others.any(|voter| env.peers.unreachable.contains(&voter.node()))
+        && !planted::is("needed-snapshot-throttled")
+}
+
 fn piece_bytes(env: &Env) -> u32 {
     let block = BLOCK_BYTES as u64;
     let paced = snapshot_rate(env).map_or(u64::MAX, |rate| rate / PIECES_PER_SECOND_MIN / block * block);
@@ -122,7 +135,9 @@ impl Snapshots {
                     shared.ended.set(true);
                     taken
                 });
-                self.takes = Takes::Copying(Copying { from, snapshot, desk, task });
+                let is_repeated =
+                    self.copied_at.is_some_and(|at| env.now.mono < at.plus_millis(REPEATED_WITHIN_MS));
+                self.takes = Takes::Copying(Copying { from, snapshot, is_repeated, desk, task });
             }
             Takes::Copying(copying) if copying.snapshot != snapshot && copying.desk.is_late(env.now.mono) => {
                 copying.desk.give_up();
@@ -142,7 +157,10 @@ impl Snapshots {
                 copying.desk.ended.set(false);
                 let Copying { from, snapshot, .. } = copying;
                 self.takes = match copying.task.take() {
-                    Some(Ok(ingestion)) => Takes::Copied(from, snapshot, ingestion),
+                    Some(Ok(ingestion)) => {
+                        self.copied_at = Some(env.now.mono);
+                        Takes::Copied(from, snapshot, ingestion)
+                    }
                     Some(Err(abandoned)) => {
                         self.distrusts_rows = abandoned == Abandoned::Damaged;
                         if abandoned == Abandoned::Damaged {
@@ -158,7 +176,9 @@ impl Snapshots {
                         Takes::Resting(env.now.mono.plus_millis(SNAPSHOT_PAUSE_MS))
                     }
                     None => {
-                        let share = snapshot_rate(env).map(|rate| rate / copies as u64);
+                        let share = snapshot_rate(env)
+                            .filter(|_| !copying.is_repeated && !is_needed_for_quorum(group, env))
+                            .map(|rate| rate / copies as u64);
                         for piece in copying.desk.due(env.now.mono, share) {
                             tell(group, env, from, snapshot, Part::Ask(piece));
                         }

@@ -42,6 +42,8 @@ use pinion_lsm::{Boundary, Tree};
 use pinion_wal::task::Spawner;
 pub(crate) use prefetch::Prefetch;
 use reply_cache::ReplyCache;
+#[doc(hidden)]
+pub use reply_cache::ReplyPool;
 pub use store::{Garbage, keyspace_guards};
 use store::{Performed, Store};
 pub(crate) use store::{Place, live};
@@ -180,7 +182,7 @@ impl Apply {
 
     /// Lets it keep more replies while the other users of `pool` keep few. Call it before any entry is applied.
     #[doc(hidden)]
-    pub fn share_reply_bytes(&mut self, pool: Rc<std::cell::Cell<usize>>) {
+    pub fn share_reply_pool(&mut self, pool: Rc<ReplyPool>) {
         self.replies.pool = Some(pool);
     }
 

@@ -1,11 +1,12 @@
 //! The recent replies of identified batches, so that any replica can answer a retry when it leads.
 //!
 //! The cache is not replicated state: it decides what a retry is answered, never what is executed.
-//! A reply leaves when its session has acknowledged it, or when the cache is full.
+//! A reply leaves when its session has acknowledged it, or when the cache is full. A reply that would
+//! take much of its cache is stored in the [`ReplyPool`] of the core.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use super::decode::Item;
 use crate::encoding::part::{Part, parts, put_reply, reply_of};
@@ -23,6 +24,32 @@ fn key_of(identity: &Identity) -> Key {
     (identity.session, identity.role != Role::Writes, identity.number)
 }
 
+/// The bytes of a core's large replies, besides the newest one.
+const LARGE_BYTES_MAX: usize = 32 << 20;
+
+/// What the reply caches of a core share.
+#[derive(Default)]
+pub struct ReplyPool {
+    /// The bytes in all caches.
+    bytes: Cell<usize>,
+    /// Oldest first. The caches have weak references, so an idle group cannot keep the room from a busy one.
+    large: RefCell<Vec<Rc<Vec<u8>>>>,
+}
+
+impl ReplyPool {
+    fn keep(&self, reply: Reply<'_>) -> Weak<Vec<u8>> {
+        let (mut large, mut encoded) = (self.large.borrow_mut(), Vec::new());
+        let mut bytes: usize = large.iter().map(|old| old.len()).sum();
+        while bytes > LARGE_BYTES_MAX {
+            bytes -= large.remove(0).len();
+        }
+        put_reply(reply, &mut encoded);
+        let encoded = Rc::new(encoded);
+        large.push(encoded.clone());
+        Rc::downgrade(&encoded)
+    }
+}
+
 /// The replies of one batch.
 #[derive(Default)]
 struct Entry {
@@ -31,11 +58,15 @@ struct Entry {
     encoded: Vec<u8>,
     /// Where each one ends. An empty one is missing.
     ends: Vec<u32>,
+    /// Those in the pool, with their indexes.
+    large: Vec<(u32, Weak<Vec<u8>>)>,
 }
 
 impl Entry {
     const fn bytes(&self) -> usize {
-        ENTRY_BYTES + self.encoded.capacity() + self.ends.capacity() * size_of::<u32>()
+        ENTRY_BYTES * (1 + self.large.len())
+            + self.encoded.capacity()
+            + self.ends.capacity() * size_of::<u32>()
     }
 
     fn get(&self, index: usize) -> Option<Reply<'_>> {
@@ -53,12 +84,13 @@ pub(super) struct ReplyCache {
     bytes: usize,
     /// It may always hold this much.
     pub bytes_max: usize,
-    /// The bytes of all caches of the core. A cache may use what the others leave of [`REPLY_CACHE_BYTES_MAX`].
-    pub pool: Option<Rc<Cell<usize>>>,
+    /// A cache may use what the others of its pool leave of [`REPLY_CACHE_BYTES_MAX`].
+    pub pool: Option<Rc<ReplyPool>>,
 }
 
 impl Drop for ReplyCache {
     fn drop(&mut self) {
+        self.entries.clear();
         self.set_bytes(0);
     }
 }
@@ -71,14 +103,21 @@ impl ReplyCache {
     }
 
     fn set_bytes(&mut self, bytes: usize) {
-        self.pool.iter().for_each(|pool| pool.set(pool.get() - self.bytes + bytes));
+        if let Some(pool) = &self.pool {
+            pool.bytes.set(pool.bytes.get() - self.bytes + bytes);
+            if bytes < self.bytes {
+                pool.large.borrow_mut().retain(|reply| Rc::weak_count(reply) > 0);
+            }
+        }
         self.bytes = bytes;
     }
 
     /// The bytes that it may hold now.
     fn room_bytes(&self) -> usize {
-        let left =
-            self.pool.as_ref().map(|pool| REPLY_CACHE_BYTES_MAX.saturating_sub(pool.get() - self.bytes));
+        let left = self
+            .pool
+            .as_ref()
+            .map(|pool| REPLY_CACHE_BYTES_MAX.saturating_sub(pool.bytes.get() - self.bytes));
         self.bytes_max.max(left.unwrap_or(0))
     }
 
@@ -104,7 +143,14 @@ impl ReplyCache {
             (Verdict::Execute, _) | (_, None) => {}
             (Verdict::Refuse(error), Some(to)) => out.reply(to, Reply::Error(error)),
             (Verdict::Recall, Some(to)) => {
-                let reply = self.recall(&identity, item.number);
+                let mut large =
+                    self.entries.get(&key_of(&identity)).into_iter().flat_map(|entry| &entry.large);
+                let large = large.find(|(index, _)| *index == item.number).map(|(_, reply)| reply.upgrade());
+                let reply = match &large {
+                    Some(Some(encoded)) => reply_of(encoded),
+                    Some(None) => Reply::Error(ReplyError::ReplyLost),
+                    None => self.recall(&identity, item.number),
+                };
                 if identity.role == Role::Writes || reply != Reply::Ok {
                     out.duplicate();
                 }
@@ -148,7 +194,9 @@ impl ReplyCache {
             return;
         }
         let (key, room_bytes, mut bytes) = (key_of(&identity), self.room_bytes(), self.bytes);
-        if reply_bytes > room_bytes / 4 {
+        let is_large = reply_bytes > room_bytes / 4;
+        let pool = self.pool.as_ref().filter(|_| is_large && !crate::planted::is("large-reply-dropped"));
+        if is_large && pool.is_none() {
             return self.note_missing(key);
         }
         let entry = self.entries.entry(key).or_insert_with(|| {
@@ -157,7 +205,10 @@ impl ReplyCache {
         });
         let before = entry.bytes();
         entry.ends.resize(item.number as usize, entry.encoded.len() as u32);
-        put_reply(reply, &mut entry.encoded);
+        match pool {
+            Some(pool) => entry.large.push((item.number, pool.keep(reply))),
+            None => put_reply(reply, &mut entry.encoded),
+        }
         entry.ends.push(entry.encoded.len() as u32);
         entry.at = item.env.at;
         bytes += entry.bytes() - before;

@@ -16,6 +16,7 @@
 mod bus;
 mod discovery;
 mod levels;
+mod starts;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -159,6 +160,8 @@ struct Guest {
     /// When it was last told that this core is there.
     answered_at: Mono,
     bus: BusUse,
+    /// Its node and the start in its hello, until they are noted.
+    start: Option<(u64, starts::Start)>,
 }
 
 impl Guest {
@@ -187,6 +190,7 @@ pub struct Links {
     /// Numbers are used again only after all others.
     last_number: u16,
     lookup: Lookup,
+    starts: starts::Starts,
     next_look: Mono,
     /// Bytes that all nodes together have not taken, at most: beyond its part of them, frames for one are dropped and requests refused.
     unsent_bytes_max: usize,
@@ -209,6 +213,7 @@ impl Links {
             guests: Vec::new(),
             last_number: 0,
             lookup: Lookup::default(),
+            starts: starts::Starts::default(),
             next_look: Mono(0),
             unsent_bytes_max,
             ahead_bytes_max: AHEAD_BYTES_MAX,
@@ -370,7 +375,7 @@ impl Links {
                 peer.known = Known::Gone;
             }
             let is_late = match &mut peer.state {
-                State::Down(due) if now >= *due && peer.known != Known::Gone => {
+                State::Down(due) if now >= *due && peer.known != Known::Gone && self.starts.may_connect() => {
                     peer.state = State::Dialing(now);
                     let ticket = u32::try_from(place).expect("a cluster has few nodes");
                     outbox.connect_to(ticket, peer.address_for(CoreId(self.own.core)));
@@ -531,7 +536,8 @@ impl Links {
             return outbox.close(conn);
         }
         let mut stream = Stream::new(conn, now);
-        let hello = self.card(Some(self.peers[place].address.clone()));
+        let hello =
+            starts::with_start(self.card(Some(self.peers[place].address.clone())), self.starts.current());
         packet::put(&mut stream.out, Kind::Hello, |out| out.extend(hello));
         self.peers[place].state = State::Greeting(stream);
     }
@@ -540,7 +546,7 @@ impl Links {
         let (names, nodes) = (self.guest_names(), self.own.members.len().max(self.peers.len()).max(1));
         let guests_max =
             (GUESTS_MAX * nodes.div_ceil(MEMBERS_MAX)).min(usize::from(names.per_core()) - SPARE_NAMES);
-        if self.guests.len() >= guests_max || self.stopped {
+        if self.guests.len() >= guests_max || self.stopped || !self.starts.may_connect() {
             return outbox.close(conn);
         }
         let name = loop {
@@ -556,6 +562,7 @@ impl Links {
             from: None,
             answered_at: now,
             bus: BusUse::None,
+            start: None,
         });
     }
 
@@ -608,6 +615,7 @@ impl Links {
                 if let Some(objection) = self.own.objection(&card) {
                     return Err(objection);
                 }
+                self.starts.verify(self.own.node, card.node, &body)?;
                 let State::Greeting(mut stream) = std::mem::replace(&mut peer.state, State::Down(now)) else {
                     unreachable!("it was looked at")
                 };
@@ -649,6 +657,7 @@ impl Links {
         let welcome = if kind == Kind::Hello { self.card(None) } else { Vec::new() };
         let own = &self.own;
         let guest = &mut self.guests[place];
+        guest.start.take().into_iter().for_each(|start| self.starts.note(start));
         match (kind, guest.from) {
             (Kind::Hello, None) => {
                 let card = Card::read(&body)?;
@@ -680,13 +689,15 @@ impl Links {
                     guest.stream.flush(outbox);
                     return Err(objection);
                 }
+                let welcome = starts::with_start(welcome, self.starts.seen(card.node));
                 packet::put(&mut guest.stream.out, Kind::Welcome, |out| out.extend(welcome));
                 if card.cluster.is_none() {
                     guest.stream.flush(outbox);
                     return Err(String::new());
                 }
                 let from = (card.node, card.core);
-                guest.from = Some(from);
+                (guest.from, guest.start) =
+                    (Some(from), starts::start_in(&body).map(|start| (card.node, start)));
                 guest.announce(self.announced);
                 // The other core has given up the connection that it had before.
                 for (at, other) in self.guests.iter_mut().enumerate() {

@@ -2,6 +2,9 @@
 //!
 //! A read that follows a write can succeed although that write was refused, and would then miss it.
 //! So its reply counts only if the earlier batches are settled and none has left since the read did.
+//!
+//! A read that is sent again may see a newer state than the later reads of its connection have seen. Their
+//! replies cannot have left yet, so they are taken back, and those reads are sent again too.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -22,8 +25,18 @@ pub(in crate::exchange) struct Age {
     number: u64,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    InFlight,
+    /// It is in flight, and its reply will not count.
+    Outdated,
+    Answered,
+}
+
 #[derive(Clone)]
-struct KeptRead {
+struct KeptRead<W> {
+    recipient: W,
+    state: State,
     group: GroupId,
     /// A retry keeps it, because the writes before the read may have been displaced.
     epoch: u64,
@@ -34,14 +47,15 @@ struct KeptRead {
 }
 
 /// The reads of one flight.
-#[derive(Default)]
-pub(super) struct KeptReads {
-    /// By index. `None`: it is not retried.
-    reads: Vec<Option<KeptRead>>,
+pub(super) struct KeptReads<W> {
+    /// By index. `None`: it is not retried, or its reply was withheld.
+    reads: Vec<Option<KeptRead<W>>>,
     archives: Vec<u8>,
 }
 
-impl KeptReads {
+impl<W> KeptReads<W> {
+    pub const EMPTY: Self = Self { reads: Vec::new(), archives: Vec::new() };
+
     pub const fn bytes(&self) -> usize {
         self.archives.len()
     }
@@ -50,7 +64,7 @@ impl KeptReads {
     pub fn clear(&mut self) -> usize {
         let bytes = self.bytes();
         self.reads.clear();
-        self.reads.shrink_to(BUFFER_BYTES_KEPT / size_of::<KeptRead>());
+        self.reads.shrink_to(BUFFER_BYTES_KEPT / size_of::<KeptRead<W>>());
         self.archives.clear();
         self.archives.shrink_to(BUFFER_BYTES_KEPT);
         bytes
@@ -62,7 +76,7 @@ pub(super) struct WithheldRead<W> {
     pub flight: u32,
     pub index: u32,
     pub recipient: W,
-    read: KeptRead,
+    read: KeptRead<W>,
 }
 
 /// A withheld read that is due.
@@ -80,6 +94,7 @@ impl<W: Recipient> Retries<W> {
         (group, epoch): Target,
         read: &Read<'_>,
         after: After,
+        recipient: W,
         age: Option<Age>,
     ) {
         let batch = match after {
@@ -96,12 +111,12 @@ impl<W: Recipient> Retries<W> {
         let archive = start..archives.len();
         let bytes = archive.len();
         reads.resize(index as usize, None);
-        reads.push(Some(KeptRead { group, epoch, archive, age, after }));
+        reads.push(Some(KeptRead { recipient, state: State::InFlight, group, epoch, archive, age, after }));
         self.bytes += bytes;
     }
 
-    pub(super) fn screen_read(&mut self, flight: u32, index: u32, recipient: W, reply: Reply<'_>) -> bool {
-        let Some(read) = self.kept(flight).reads.reads.get_mut(index as usize).and_then(Option::take) else {
+    pub(super) fn screen_read(&mut self, flight: u32, index: u32, reply: Reply<'_>) -> bool {
+        let Some(Some(read)) = self.by_flight[flight as usize].reads.reads.get_mut(index as usize) else {
             return false;
         };
         let may_miss_a_write = read.after.is_some_and(|(number, passes)| {
@@ -109,14 +124,46 @@ impl<W: Recipient> Retries<W> {
             (!stream.is_settled(number) || stream.passes != passes)
                 && !planted::is("read-misses-retried-write")
         });
-        let is_withheld = may_miss_a_write || reply == Reply::Error(ReplyError::TryAgain);
+        let is_outdated = std::mem::replace(&mut read.state, State::Answered) == State::Outdated;
+        let is_withheld = is_outdated || may_miss_a_write || reply == Reply::Error(ReplyError::TryAgain);
         if is_withheld {
-            let due = self.terms.retry_at(read.age.since);
-            self.reads_due = Some(self.reads_due.map_or(due, |earlier| earlier.min(due)));
-            self.disturbances += 1;
-            self.withheld_reads.push(WithheldRead { flight, index, recipient, read });
+            self.withhold_read(flight, index);
         }
         is_withheld
+    }
+
+    pub(super) fn withhold_read(&mut self, flight: u32, index: u32) {
+        let read = self.kept(flight).reads.reads[index as usize].take().expect("the read is kept");
+        let due = self.terms.retry_at(read.age.since);
+        self.reads_due = Some(self.reads_due.map_or(due, |earlier| earlier.min(due)));
+        self.disturbances += 1;
+        self.withheld_reads.push(WithheldRead { flight, index, recipient: read.recipient, read });
+    }
+
+    /// The recipient, the group and the number of each withheld read that may leave again in this turn.
+    pub(super) fn reads_to_repeat(&self) -> Vec<(W, GroupId, u64)> {
+        if self.reads_due.is_none_or(|due| due > self.terms.now) || planted::is("retried-read-overtaken") {
+            return Vec::new();
+        }
+        let timely = self.withheld_reads.iter().filter(|it| !self.terms.is_overdue(it.read.age.since));
+        timely.map(|it| (it.recipient, it.read.group, it.read.age.number)).collect()
+    }
+
+    /// Outdates the reads in flight that `is_later` selects. Returns the selected ones that were answered.
+    pub(super) fn outdate_reads(&mut self, is_later: impl Fn(W, GroupId, u64) -> bool) -> Vec<(u32, u32, W)> {
+        let mut answered = Vec::new();
+        for (flight, kept) in (0..).zip(&mut self.by_flight) {
+            for (index, read) in (0..).zip(&mut kept.reads.reads) {
+                match read.as_mut().filter(|read| is_later(read.recipient, read.group, read.age.number)) {
+                    Some(read) if read.state == State::Answered => {
+                        answered.push((flight, index, read.recipient))
+                    }
+                    Some(read) => read.state = State::Outdated,
+                    None => {}
+                }
+            }
+        }
+        answered
     }
 
     /// Takes the withheld reads that are due, oldest first. The reads of a group stay in order.
@@ -131,7 +178,7 @@ impl<W: Recipient> Retries<W> {
         let mut all = std::mem::take(&mut self.withheld_reads);
         all.sort_by_key(|withheld| withheld.read.age.number);
         for withheld in all {
-            let KeptRead { group, epoch, ref archive, age, after } = withheld.read;
+            let KeptRead { group, epoch, ref archive, age, after, .. } = withheld.read;
             if terms.is_overdue(age.since) || is_hopeless(group) {
                 taken.push((withheld, Due::GivenUp));
             } else if blocked.contains(&group)

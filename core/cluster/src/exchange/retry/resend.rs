@@ -32,6 +32,11 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     /// Queues the withheld reads that are due, and fails those that are overdue.
     pub(in crate::exchange) fn resend_reads(&mut self) {
         let Some(retries) = self.collector.flights().retries_mut() else { return };
+        let repeated = retries.reads_to_repeat();
+        if !repeated.is_empty() {
+            self.withhold_later_reads(repeated);
+        }
+        let retries = self.collector.flights().retries_mut().expect("it was just found");
         for (withheld, due) in retries.take_due_reads(|group| self.cluster.is_down(group)) {
             let WithheldRead { flight, index, recipient, .. } = withheld;
             let Due::Again(target @ (group, _), archive, age) = due else {
@@ -57,7 +62,26 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 flights,
             );
             flights.release(flight);
-            self.retries().keep_read(joined, target, &read, After::Nothing, Some(age));
+            self.retries().keep_read(joined, target, &read, After::Nothing, recipient, Some(age));
+        }
+    }
+
+    /// Withholds each read that follows one of these in its connection and its group.
+    #[cold]
+    fn withhold_later_reads(&mut self, repeated: Vec<(C::Recipient, GroupId, u64)>) {
+        let mut oldest = rustc_hash::FxHashMap::default();
+        for (recipient, group, number) in repeated {
+            let known = oldest.entry((self.collector.conn_of(recipient), group)).or_insert(number);
+            *known = number.min(*known);
+        }
+        let is_later = |recipient, group, number| {
+            let first = C::revocable(recipient).and_then(|conn| oldest.get(&(Some(conn), group)));
+            first.is_some_and(|first| *first < number)
+        };
+        for (flight, index, recipient) in self.retries().outdate_reads(is_later) {
+            if self.collector.revoke(flight, recipient) {
+                self.retries().withhold_read(flight, index);
+            }
         }
     }
 

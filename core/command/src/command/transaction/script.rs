@@ -69,6 +69,12 @@ impl ReplyPlan {
         Self { sources: vec![Source::Script(Vec::new())], is_bare: true, ..Self::default() }
     }
 
+    /// The plan of a single pub/sub command that waits for a job.
+    #[doc(hidden)]
+    pub fn of_deferred(ask: PubSubAsk, request: &Request<'_>) -> Self {
+        Self { sources: vec![Source::Deferred(ask, request.into())], is_bare: true, ..Self::default() }
+    }
+
     /// A checksum of what it expects from a job. It may decode the kept reply of a plan with the same one.
     pub fn checksum(&self, protocol: Protocol) -> u32 {
         self.sources.iter().fold(0, |sum, source| {

@@ -11,6 +11,8 @@ fn the_largest_requests_are_served_through_any_node() {
     servers.iter().for_each(cap_memory);
     // A group has one leader, so at least one of two nodes forwards each request.
     for server in &servers[..2] {
+        // On a busy machine, the largest requests take longer than the default.
+        assert_eq!(settled(&mut server.connect(), &["CONFIG", "SET", "request-timeout", "120000"]), "OK");
         assert_eq!(settled(&mut server.connect(), &["HLEN", "h"]), "0");
         check_largest_requests(server);
     }

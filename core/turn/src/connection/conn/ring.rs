@@ -236,7 +236,8 @@ impl ReplyRing {
             self.early_live += len;
             entry.flight = flight;
             entry.failed = failed;
-            let expected = std::mem::replace(&mut entry.at, at);
+            // `early` may be cleared before a muted reply leaves.
+            let expected = std::mem::replace(&mut entry.at, if len == 0 { 0 } else { at });
             entry.len = len;
             self.awaited_bytes -= expected;
             self.pack_if_worth();
@@ -250,6 +251,31 @@ impl ReplyRing {
         self.hand_over(entry, &mut passed);
         self.release(out, passed);
         expected
+    }
+
+    /// Makes a place that `flight` has filled wait again. Returns the length of the dropped reply.
+    pub(crate) fn revoke(&mut self, place: Place, flight: u32) -> Option<usize> {
+        let entry = self.entries.get_mut(place.0.wrapping_sub(self.head) as usize);
+        let entry = entry.filter(|entry| entry.len != WAITING && entry.flight == flight)?;
+        let len = std::mem::replace(&mut entry.len, WAITING);
+        (entry.at, entry.failed) = (0, false);
+        self.early_live -= len;
+        Some(len)
+    }
+
+    /// The commands whose replies have not come, oldest first.
+    pub(crate) fn awaited_labels(&self) -> impl DoubleEndedIterator<Item = Label> + '_ {
+        self.entries.iter().filter(|entry| entry.len == WAITING).map(|entry| entry.label)
+    }
+
+    /// The command of a place, unless its reply has left.
+    pub(crate) fn label_of(&self, place: Place) -> Option<Label> {
+        self.entries.get(place.0.wrapping_sub(self.head) as usize).map(|entry| entry.label)
+    }
+
+    /// Whether an error waits for an earlier reply.
+    pub(crate) fn holds_error(&self) -> bool {
+        self.entries.iter().any(|entry| entry.failed)
     }
 
     /// Moves filled places from the front into `out`.
@@ -349,6 +375,19 @@ impl ReplyRing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_muted_reply_can_outlast_the_early_replies_before_it() {
+        let (mut ring, mut out) = (ReplyRing::default(), Vec::new());
+        for is_muted in [false, false, false, true] {
+            ring.mute(is_muted);
+            ring.take_place(0);
+        }
+        for place in [1, 3, 0, 2] {
+            ring.fill(Place(place), 0, &mut out, |to| to.push(place as u8), |_, _| ());
+        }
+        assert_eq!((out, ring.len()), (vec![0, 1, 2], 0));
+    }
 
     /// Replies in any order of arrival leave in the order of the commands, each once.
     #[test]

@@ -70,6 +70,7 @@ pub(super) struct Spread {
     attempt: Option<Rc<Cell<bool>>>,
     /// Whether an attempt has found the keys empty.
     has_blocked: bool,
+    has_attempted: bool,
 }
 
 impl Spread {
@@ -82,7 +83,7 @@ impl Spread {
             }
             count += 1;
         });
-        Self { legs, ticket, wants_attempt: true, attempt: None, has_blocked: false }
+        Self { legs, ticket, wants_attempt: true, attempt: None, has_blocked: false, has_attempted: false }
     }
 
     pub const fn is_attempting(&self) -> bool {
@@ -91,7 +92,7 @@ impl Spread {
 
     /// Notes the end of an attempt that has not answered the client.
     pub fn end_attempt(&mut self, has_blocked: bool) {
-        self.attempt = None;
+        (self.attempt, self.has_attempted) = (None, true);
         self.has_blocked |= has_blocked;
         self.wants_attempt |= !has_blocked;
     }
@@ -139,7 +140,11 @@ impl Sender<'_> {
         let spread = client.spread.as_deref_mut().expect("the caller has checked it");
         let mut alarm = client.until.filter(|_| client.end.is_none());
         let mut wake_at = |at: Mono| alarm = Some(alarm.map_or(at, |other| other.min(at)));
-        match (&spread.attempt, client.end) {
+        // After a change of the ranges, a client whose time is up gets one attempt by the new routes.
+        let is_there = router.conns.get(conn).is_some_and(|it| !it.ended && !it.is_gone());
+        let is_due_attempt =
+            !spread.has_attempted && is_there && !pinion_wal::planted::is("rerouted-wait-fails");
+        match (&spread.attempt, client.end.filter(|end| *end != End::Timeout || !is_due_attempt)) {
             (Some(is_cancelled), end) => {
                 is_cancelled.set(end.is_some_and(|end| spread.has_blocked || end == End::Closed))
             }

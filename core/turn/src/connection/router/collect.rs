@@ -2,12 +2,13 @@
 
 use pinion_cluster::exchange::flight::Flights;
 use pinion_cluster::exchange::{Collector, Responder};
-use pinion_host::Outbox;
 use pinion_host::observe::metrics::Counters;
 use pinion_host::observe::stages::{Stage, Trail};
+use pinion_host::{ConnId, Outbox};
 use pinion_shard::{CoreId, Reply, ReplyError, ReplyTo};
 
 use super::{ReplyRouter, Waiter};
+use crate::connection::conn::Way;
 
 impl Collector for ReplyRouter {
     type Recipient = Waiter;
@@ -37,6 +38,23 @@ impl Collector for ReplyRouter {
 
     fn take_bus_packet(&mut self, from: pinion_cluster::cluster::peers::links::BusPeer, body: &[u8]) {
         self.note_packet(from, body);
+    }
+
+    fn conn_of(&mut self, waiter: Waiter) -> Option<ConnId> {
+        Self::conn_of(self, waiter)
+    }
+
+    fn revocable(waiter: Waiter) -> Option<ConnId> {
+        if let Waiter::Conn { conn, .. } = waiter { Some(conn) } else { None }
+    }
+
+    fn revoke(&mut self, flight: u32, waiter: Waiter) -> bool {
+        let Waiter::Conn { conn, place, .. } = waiter else { return false };
+        let Some(connection) = self.conns.get_mut(conn) else { return false };
+        let Some(bytes) = connection.ring.revoke(place, flight) else { return false };
+        connection.replica_reads.iter_mut().for_each(|state| state.note(place, Way::Leader));
+        self.sent(bytes);
+        true
     }
 
     fn is_open(&self) -> bool {

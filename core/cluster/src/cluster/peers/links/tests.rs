@@ -140,6 +140,7 @@ fn a_member_speaks_in_its_own_name_only() {
         let (mut links, mut outbox, mut news) = (connected(), Outbox::new(), Vec::new());
         let stream = Stream::new(ConnId { slot: 9, generation: 0 }, Mono(0));
         links.guests.push(Guest {
+            start: None,
             bus: BusUse::None,
             stream,
             name: guest(CoreId(0), 1),
@@ -171,6 +172,7 @@ fn a_long_packet_on_a_slow_way_is_not_taken_for_silence() {
         name: guest(CoreId(0), 1),
         from: Some((2, 0)),
         answered_at: Mono(0),
+        start: None,
         bus: BusUse::None,
     });
     let mut bytes = Vec::new();

@@ -148,6 +148,18 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         ..EMPTY
     },
     Spec {
+        name: "pinion|order",
+        arity: -2,
+        flags: "noscript loading stale fast",
+        categories: "@fast @connection",
+        group: "connection",
+        since: "0.3.0",
+        summary: "Show or choose whether all pipelined commands of this connection take effect in the order sent",
+        complexity: "O(1)",
+        parse: |_| Ok(Action::Debug),
+        ..EMPTY
+    },
+    Spec {
         name: "pinion|plan",
         arity: 2,
         flags: "admin loading stale",

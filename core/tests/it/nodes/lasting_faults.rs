@@ -1,0 +1,133 @@
+//! Faults of a minority that do not pass by themselves.
+
+use pinion_command::protocol::resp::reply::Value;
+use pinion_host::observe::board::Health;
+use pinion_shard::CLOCK_GROUP;
+use pinion_wal::disk::OpKind;
+use pinion_wal::disk::sim::{Fault, Faults, Rule};
+
+use super::leadership::{groups, keys_led, spread};
+use super::order::pipeline;
+use super::*;
+
+fn oracle(cluster: &mut Cluster) -> usize {
+    (0..cluster.count()).find(|node| groups(cluster, *node).leads(CLOCK_GROUP).is_some()).expect("one leads")
+}
+
+/// Writes 30 keys, and requires that all writes succeed.
+#[track_caller]
+fn write_all_groups(cluster: &mut Cluster, node: usize, value: &str) {
+    let client = cluster.connect(node, 0);
+    let sets = Vec::from_iter((0..30).map(|key| format!("SET key:{key} {value}")));
+    assert_eq!(pipeline(cluster, client, &sets.join("; ")), vec![Value::Simple("OK".into()); 30]);
+}
+
+#[test]
+fn all_nodes_serve_all_keys_soon_after_a_link_to_the_oracle_is_cut() {
+    let mut cluster = spread(710);
+    let (first, begun) = (oracle(&mut cluster), cluster.now());
+    let [second, third] = [1, 2].map(|ahead| (first + ahead) % 3);
+    cluster.cut(first, second, 10 * MILLIS);
+    cluster.cut(second, first, 10 * MILLIS);
+    [third, second, first].into_iter().for_each(|node| write_all_groups(&mut cluster, node, "v"));
+    assert!(cluster.now() < begun.plus_millis(5_000), "from {begun:?} to {:?}", cluster.now());
+    cluster.mend();
+    cluster.run_until(MILLIS, |_| false);
+    assert_eq!([0, 1, 2].map(|node| keys_led(&mut cluster, node).len()), [2; 3], "the leaderships return");
+}
+
+#[test]
+fn a_node_whose_tables_find_no_space_hands_over_and_says_why() {
+    let mut cluster = spread(711);
+    let rule = Rule {
+        kind: Some(OpKind::Write),
+        path_part: ".table".into(),
+        nth: 1,
+        for_ever: true,
+        fault: Fault::NoSpace,
+    };
+    let disk = cluster.node_mut(1).and_then(|node| node.disk_mut()).expect("it runs");
+    disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
+    for _ in 0..10 {
+        write_all_groups(&mut cluster, 0, &"x".repeat(3_000));
+        cluster.run_until(100, |_| false);
+    }
+    assert_eq!((keys_led(&mut cluster, 1).len(), groups(&mut cluster, 1).declines()), (0, Some("full disk")));
+    assert!(groups(&mut cluster, 1).take_remarks().iter().any(|line| line.contains("the disk is full")));
+    assert_ne!(cluster.node(1).expect("it runs").health(), Health::Good);
+}
+
+#[test]
+fn a_lock_outlasts_a_change_of_the_oracle() {
+    for nodes in [1, 3] {
+        let mut cluster = Cluster::start(vec![NodeOptions::small(1, 2, 712); nodes]);
+        cluster.run_until(3_000, |_| false);
+        let (node, begun) = (oracle(&mut cluster), cluster.now());
+        let mut client = cluster.connect(node, 0);
+        assert_eq!(settled(&mut cluster, client, "SET lock a NX PX 5000"), "+OK\r\n");
+        if nodes == 1 {
+            cluster.crash(node, Pattern::Nothing);
+            cluster.restart(node);
+            client = cluster.connect(node, 0);
+        } else {
+            groups(&mut cluster, node).set_leading(true, true);
+        }
+        while settled(&mut cluster, client, "SET lock b NX") != "+OK\r\n" {
+            cluster.run_until(50, |_| false);
+        }
+        let held_ms = cluster.now().nanos_since(begun) / 1_000_000;
+        assert!((5_000..5_500).contains(&held_ms), "{held_ms} ms on {nodes} nodes");
+    }
+}
+
+/// Nodes with 1 MB in one group, whose snapshot takes more than 15 seconds.
+fn with_slow_snapshots(nodes: usize, before_writes: impl FnOnce(&mut Cluster)) -> Cluster {
+    let mut options = NodeOptions::small(2, 2, 713);
+    (options.shard.snapshot_bytes_per_second, options.shard.laggard_bytes_max) = (64 << 10, 4 << 10);
+    let (mut cluster, mut rng) = (Cluster::start(vec![options; nodes]), fastrand::Rng::with_seed(1));
+    cluster.run_until(3_000, |_| false);
+    before_writes(&mut cluster);
+    let client = cluster.connect(0, 0);
+    for key in 0..50 {
+        let value = String::from_iter(std::iter::repeat_with(|| rng.alphanumeric()).take(20_000));
+        assert_eq!(settled(&mut cluster, client, &format!("SET {{a}}{key} {value}")), "+OK\r\n");
+    }
+    cluster.run_until(1_000, |_| false);
+    cluster
+}
+
+#[test]
+fn a_single_node_outlives_a_joiner_that_dies_during_its_copy() {
+    let mut cluster = with_slow_snapshots(1, |_| ());
+    let joiner = cluster.join().expect("there is room");
+    cluster.run_until(4_000, |_| false);
+    assert!(cluster.node(joiner).is_some_and(|node| !node.serves()), "the copy is under way");
+    cluster.crash(joiner, Pattern::Nothing);
+    cluster.run_until(3_000, |_| false);
+    write_all_groups(&mut cluster, 0, "v");
+    cluster.restart(joiner);
+    assert!(cluster.run_until(10 * MILLIS, |cluster| cluster.serves() && cluster.is_whole()));
+}
+
+#[test]
+fn a_snapshot_that_a_quorum_needs_is_not_throttled() {
+    let mut cluster = with_slow_snapshots(3, |cluster| cluster.crash(2, Pattern::Nothing));
+    cluster.restart(2);
+    cluster.crash(1, Pattern::Nothing);
+    write_all_groups(&mut cluster, 0, "v");
+    assert!(cluster.snapshots() > 0);
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn lasting_outages_are_caught() {
+    for (bug, test) in [
+        ("cut-link-ignored", "all_nodes_serve_all_keys_soon_after_a_link_to_the_oracle_is_cut"),
+        ("full-tables-ignored", "a_node_whose_tables_find_no_space_hands_over_and_says_why"),
+        ("time-resumes-at-ceiling", "a_lock_outlasts_a_change_of_the_oracle"),
+        ("joiner-votes-early", "a_single_node_outlives_a_joiner_that_dies_during_its_copy"),
+        ("needed-snapshot-throttled", "a_snapshot_that_a_quorum_needs_is_not_throttled"),
+    ] {
+        pinion_core::planted::assert_caught(bug, &[&format!("nodes::lasting_faults::{test}")]);
+    }
+}

@@ -1,0 +1,220 @@
+//! The order of a pipeline across groups.
+
+use pinion_command::protocol::resp::reply::Value;
+
+use super::leadership::{groups, keys_led, slow_disk, spread};
+use super::*;
+
+pub fn send(cluster: &mut Cluster, client: ClusterClient, commands: &str) {
+    cluster.send(client, &Vec::from_iter(commands.split("; ").flat_map(words)));
+}
+
+/// Waits for so many replies.
+pub fn replies(cluster: &mut Cluster, client: ClusterClient, count: usize) -> Vec<Value> {
+    let (mut input, mut replies) = (Vec::new(), Vec::new());
+    cluster.run_until(2 * MILLIS, |cluster| {
+        input.extend(cluster.take_received(client).expect("its node runs"));
+        while let Some((reply, length)) = Value::parse(&input).expect("it is RESP") {
+            input.drain(..length);
+            replies.push(reply);
+        }
+        replies.len() >= count
+    });
+    assert_eq!(replies.len(), count, "{:?}", replies.last());
+    replies
+}
+
+pub fn pipeline(cluster: &mut Cluster, client: ClusterClient, commands: &str) -> Vec<Value> {
+    send(cluster, client, commands);
+    replies(cluster, client, commands.split("; ").count())
+}
+
+fn repeated(count: usize, commands: impl Fn(usize) -> String) -> String {
+    Vec::from_iter((0..count).map(commands)).join("; ")
+}
+
+fn is_refusal(reply: &Value) -> bool {
+    matches!(reply, Value::Error(text) if text.starts_with("TRYAGAIN") || text.starts_with("UNKNOWN"))
+}
+
+/// A cluster, a client of node 0, a key that node 0 leads, and one that a node without the oracle leads.
+fn scene(seed: u64) -> (Cluster, ClusterClient, String, (usize, String)) {
+    let mut cluster = spread(seed);
+    let other = if groups(&mut cluster, 1).leads(pinion_shard::CLOCK_GROUP).is_some() { 2 } else { 1 };
+    let [near, far] = [0, other].map(|node| keys_led(&mut cluster, node).remove(0));
+    let client = cluster.connect(0, 0);
+    assert_eq!(pipeline(&mut cluster, client, &format!("DEL {near}; DEL {far}")), [0, 0].map(Value::Int));
+    (cluster, client, near, (other, far))
+}
+
+/// Returns whether `second` takes effect on a near key while a write to a far key before it is delayed.
+fn overtakes(setup: &str, second: &str) -> bool {
+    let (mut cluster, client, near, (other, far)) = scene(700);
+    let (observer, subscriber) = (cluster.connect(0, 0), cluster.connect(0, 0));
+    pipeline(&mut cluster, subscriber, "SUBSCRIBE news");
+    pipeline(&mut cluster, client, setup);
+    cluster.cut(0, other, 400);
+    let commands = format!("HSET {far} f v; {}", second.replace("$k", &near));
+    send(&mut cluster, client, &commands);
+    let has_effect = |cluster: &mut Cluster| {
+        pipeline(cluster, observer, &format!("EXISTS {near}")) == [Value::Int(1)]
+            || cluster.take_received(subscriber).is_some_and(|bytes| !bytes.is_empty())
+    };
+    cluster.run_until(100, |_| false);
+    let is_early = has_effect(&mut cluster);
+    replies(&mut cluster, client, commands.split("; ").count());
+    assert!(is_early || has_effect(&mut cluster), "{second} has no effect");
+    is_early
+}
+
+#[test]
+fn an_announcement_follows_the_earlier_writes_of_its_pipeline() {
+    for second in ["PUBLISH news a", "LPUSH $k a", "ZADD $k 1 a", "XADD $k * a b", "MULTI; RPUSH $k a; EXEC"]
+    {
+        assert!(!overtakes("PING", second), "{second}");
+    }
+}
+
+#[test]
+fn strict_order_is_chosen_by_a_connection_or_a_setting() {
+    for (setup, is_strict) in [
+        ("PING", false),
+        ("PINION ORDER STRICT", true),
+        ("PINION ORDER STRICT; RESET", false),
+        ("CONFIG SET strict-order yes", true),
+        ("CONFIG SET strict-order yes; PINION ORDER RELAXED", false),
+    ] {
+        assert_eq!(overtakes(setup, "SET $k v"), !is_strict, "{setup}");
+    }
+}
+
+/// The write fails on the plain path, or as a job after 10 pairs.
+#[test]
+fn an_announcement_is_refused_after_a_failed_write_until_the_pipeline_ends() {
+    for pairs in [0, 10] {
+        let (mut cluster, client, near, (other, far)) = scene(701);
+        pipeline(&mut cluster, client, "CONFIG SET request-timeout 50");
+        cluster.cut(0, other, 600);
+        cluster.reset(other);
+        cluster.run_until(10, |_| false);
+        let before = format!("SET {{{near}}}a v; RPUSH {{{near}}}b v; ").repeat(pairs);
+        let commands = format!("{before}HSET {far} f v; LPUSH {near} a; PUBLISH news a");
+        // The leader stays unreachable until the coordinator gives up.
+        (0..3).for_each(|node| cluster.cut(other, node, 600));
+        let found = pipeline(&mut cluster, client, &commands);
+        assert!(found[2 * pairs..].iter().all(is_refusal), "{found:?}");
+        cluster.run_until(3_000, |_| false);
+        assert_eq!(pipeline(&mut cluster, client, &commands)[2 * pairs..], [1, 1, 0].map(Value::Int));
+    }
+}
+
+#[test]
+fn long_ordered_pipelines_take_few_syncs_and_keep_their_order() {
+    const SYNC_MS: u64 = 50;
+    let mut options = NodeOptions::small(1, 4, 702);
+    (options.shard, options.rows) = Default::default();
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(3_000, |_| false);
+    let (client, subscriber) = (cluster.connect(0, 0), cluster.connect(1, 0));
+    pipeline(&mut cluster, subscriber, "SUBSCRIBE news");
+    (0..3).for_each(|node| slow_disk(&mut cluster, node, SYNC_MS));
+    let mut check = |setup: &str, pair: &str, second_reply: &dyn Fn(i64) -> Value| {
+        pipeline(&mut cluster, client, setup);
+        let begun = cluster.now();
+        let found = pipeline(&mut cluster, client, &repeated(1_000, |n| pair.replace('#', &n.to_string())));
+        assert!(found.into_iter().eq((0..1_000).flat_map(|n| [Value::Int(1), second_reply(n)])), "{pair}");
+        let syncs = cluster.now().nanos_since(begun) / 1_000_000 / SYNC_MS;
+        println!("{pair}: {syncs} syncs");
+        assert!(syncs < 40, "{pair} took {syncs} syncs");
+    };
+    check("PING", "HSET a:# f v; RPUSH jobs #", &|n| Value::Int(n + 1));
+    check("PING", "HSET b:# f v; PUBLISH news #", &|_| Value::Int(1));
+    check("PINION ORDER STRICT", "INCR c:#; GET c:#", &|_| Value::Bulk(Some(b"1".to_vec())));
+    let message = |n: u32| {
+        Value::Array(["message", "news", &n.to_string()].map(|it| Value::Bulk(Some(it.into()))).into())
+    };
+    assert!(replies(&mut cluster, subscriber, 1_000).into_iter().eq((0..1_000).map(message)));
+}
+
+#[test]
+fn local_commands_blocks_and_scripts_join_a_batched_pipeline_in_order() {
+    let (mut cluster, client, ..) = scene(704);
+    let subscriber = cluster.connect(0, 0);
+    pipeline(&mut cluster, subscriber, "SUBSCRIBE c");
+    (0..3).for_each(|node| slow_disk(&mut cluster, node, 20));
+    let (begun, script) = (cluster.now(), "EVAL redis.call('publish','c','b') 0");
+    let round = |n| format!("SET k{n} v; PING; MULTI; RPUSH q {n}; EXEC; PUBLISH c a; {script}");
+    let found = pipeline(&mut cluster, client, &repeated(100, round));
+    assert!(cluster.now() < begun.plus_millis(1_000), "from {begun:?} to {:?}", cluster.now());
+    assert!(found.into_iter().skip(4).step_by(7).eq((1..=100).map(|n| Value::Array(vec![Value::Int(n)]))));
+    let messages = replies(&mut cluster, subscriber, 200);
+    assert!(messages.windows(2).all(|pair| pair[0] != pair[1]), "{messages:?}");
+}
+
+#[test]
+fn a_pipeline_runs_to_its_end_after_its_client_has_reset_the_connection() {
+    let (mut cluster, client, near, (other, far)) = scene(705);
+    cluster.cut(0, other, 400);
+    send(&mut cluster, client, &repeated(3, |n| format!("SET {far} {n}; RPUSH {near} {n}")));
+    cluster.run_until(100, |_| false);
+    cluster.vanish(client);
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.take_received(client).is_none()), "it is closed");
+    let client = cluster.connect(0, 0);
+    assert_eq!(pipeline(&mut cluster, client, &format!("LLEN {near}")), [Value::Int(3)]);
+}
+
+/// A script holds the counter for long. The leader refuses the first read after 2 seconds, and serves the second.
+#[test]
+fn reads_do_not_go_back_when_only_the_first_is_retried() {
+    let (mut cluster, reader, near, (other, far)) = scene(706);
+    let [holder, writer, next_holder] = [0, 0, 3 - other].map(|node| cluster.connect(node, 0));
+    cluster.node_mut(other).expect("it runs").set_delay(50_000);
+    let script =
+        format!("for\ti=1,300\tdo\tredis.call('get','{{{far}}}'..i)end\treturn\tredis.call('incr',KEYS[1])");
+    let (hold, read, write) =
+        (format!("EVAL {script} 1 {near}"), format!("GET {near}"), format!("INCR {near}"));
+    for (client, command, millis) in [
+        (holder, &hold, 1_500),
+        (reader, &read, 1_500),
+        (writer, &write, 20),
+        (reader, &read, 20),
+        (next_holder, &hold, 900),
+    ] {
+        send(&mut cluster, client, command);
+        cluster.run_until(millis, |_| false);
+    }
+    cluster.node_mut(other).expect("it runs").set_delay(50);
+    assert_eq!(replies(&mut cluster, reader, 2), vec![Value::Bulk(Some(b"3".to_vec())); 2]);
+}
+
+#[test]
+fn a_bulk_load_returns_to_the_plain_path() {
+    let (mut cluster, client, ..) = scene(703);
+    let found = pipeline(
+        &mut cluster,
+        client,
+        &format!("DEL list; {}", repeated(1_000, |n| format!("RPUSH list {n}"))),
+    );
+    assert!(found.into_iter().eq((0..=1_000).map(Value::Int)));
+    let jobs: u64 =
+        cluster.node(0).expect("it runs").machines().map(|core| core.counted().transactions).sum();
+    assert!(jobs < 100, "{jobs} jobs");
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn bugs_in_the_order_are_caught() {
+    use pinion_core::planted::assert_caught;
+    assert_caught(
+        "retried-read-overtaken",
+        &["nodes::order::reads_do_not_go_back_when_only_the_first_is_retried"],
+    );
+    assert_caught(
+        "announcement-overtakes",
+        &["nodes::order::an_announcement_follows_the_earlier_writes_of_its_pipeline"],
+    );
+    assert_caught(
+        "failed-write-announced",
+        &["nodes::order::an_announcement_is_refused_after_a_failed_write_until_the_pipeline_ends"],
+    );
+}
