@@ -5,20 +5,23 @@ use std::time::Instant;
 
 use clap::Parser as _;
 use pinion_shard::cluster::Plan;
+use pinion_simulator::arguments::{Command, CommandLine, Seeds};
+use pinion_simulator::campaign::{self, Clusters};
 use pinion_tools::crash_points;
-use pinion_tools::sim::arguments::{Arguments, Command, Seeds};
-use pinion_tools::sim::campaign::{self, Clusters};
 use pinion_tools::sim::{self, Report, broken};
 
 /// From so many seeds on, every kind of fault must have happened: a campaign without one proves nothing about it.
 const SEEDS_OF_EVERY_KIND: u64 = 500;
+/// From so many mixed seeds on, every feature must have overlapped every fault.
+const SEEDS_OF_EVERY_PAIR: u64 = 150;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let CommandLine { arguments, mixed } = CommandLine::parse();
     // Simulated nodes live for milliseconds and use a few pages of each huge one that the kernel would zero for them. If it refuses, that takes longer.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let outcome = match &arguments.command {
         Some(Command::CrashPoints(options)) => crash_points::run(options),
+        None if mixed => run_mixed(&arguments.seeds),
         None if arguments.seeds.groups => run_clusters(&arguments.seeds, Clusters::Groups),
         None if arguments.seeds.cluster => {
             run_clusters(&arguments.seeds, arguments.seeds.nodes.map_or(Clusters::Nodes, Clusters::Sized))
@@ -71,7 +74,25 @@ fn run_clusters(options: &Seeds, clusters: Clusters) -> Result<String, String> {
     if options.shrink || options.steps.is_some() {
         return run_plan(options, clusters);
     }
-    let flag = clusters.flags();
+    let total = run_campaign(options, &clusters.flags(), |seed| clusters.run(&clusters.draw(seed)))?;
+    Ok(format!("first_seed={} {total}", options.first_seed))
+}
+
+fn run_mixed(options: &Seeds) -> Result<String, String> {
+    let total = run_campaign(options, "--mixed", pinion_simulator::mixed::run)?;
+    let missing = total.missing_pairs();
+    if options.seeds >= SEEDS_OF_EVERY_PAIR && !missing.is_empty() {
+        return Err(format!("in {total} these never overlapped: {}", missing.join(" ")));
+    }
+    Ok(format!("first_seed={} {total}", options.first_seed))
+}
+
+/// Runs the seeds on all CPUs, and returns the sum of their reports.
+fn run_campaign<R: Default + Send + std::ops::AddAssign + std::fmt::Display>(
+    options: &Seeds,
+    flag: &str,
+    run: impl Fn(u64) -> Result<R, String> + Sync,
+) -> Result<R, String> {
     let prepare = || {
         if let Some(bug) = &options.plant {
             plant(bug).expect("a bug was planted before");
@@ -80,23 +101,29 @@ fn run_clusters(options: &Seeds, clusters: Clusters) -> Result<String, String> {
     if let Some(bug) = &options.plant {
         plant(bug)?;
     }
-    let each = |seed: u64, outcome: &Result<_, String>| match outcome {
-        Ok(report) if options.verbose => println!("seed={seed} {report}"),
-        Err(error) => {
-            eprintln!("seed {seed}: {error}\nreplay: pinion-sim {flag} --seeds 1 --first-seed {seed}");
+    let each = |seed: u64| {
+        let outcome = run(seed);
+        match &outcome {
+            Ok(report) if options.verbose => println!("seed={seed} {report}"),
+            Err(error) => {
+                eprintln!("seed {seed}: {error}\nreplay: pinion-sim {flag} --seeds 1 --first-seed {seed}")
+            }
+            Ok(_) => {}
         }
-        Ok(_) => {}
+        outcome
     };
-    let seeds = seeds(options, &flag);
+    let seeds = seeds(options, flag);
     let begun = now();
-    let outcome = campaign::run_all(clusters, &seeds, options.keep_going, prepare, each);
+    let (total, broken) = campaign::run_seeds(&seeds, options.keep_going, prepare, each);
     let minutes = begun.elapsed().as_secs_f64() / 60.0;
     // Beside the report, which is the same in every process.
     eprintln!("{:.0} seeds a minute", seeds.len() as f64 / minutes);
-    let told = format!("first_seed={} {}", options.first_seed, outcome.total);
-    match outcome.broken.len() {
-        0 => Ok(told),
-        count => Err(format!("{count} seeds broke a promise; the others: {told}")),
+    match broken.len() {
+        0 => Ok(total),
+        count => Err(format!(
+            "{count} seeds broke a promise; the others: first_seed={} {total}",
+            options.first_seed
+        )),
     }
 }
 

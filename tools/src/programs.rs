@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Command, CommandFactory as _};
 use clap_complete::Shell;
-use pinion_simulator::{self as sim};
 
 /// For which shell, as flags.
 #[derive(Clone, Debug, Args)]
@@ -29,7 +28,7 @@ pub fn definitions(pinionctl: Command) -> [Command; 4] {
     [
         pinion_core::config::command(),
         pinionctl,
-        sim::arguments::Arguments::command(),
+        pinion_simulator::arguments::CommandLine::command(),
         pinion_bench::arguments::Arguments::command(),
     ]
 }

@@ -5,12 +5,14 @@ use clap::{Args, Parser, Subcommand};
 use super::workload::Kind;
 use crate::crash_points;
 
+const ABOUT: &str = "Deterministic simulator for Pinion: a seed determines the workload and every fault";
+
 /// What `pinion-sim` is told.
 #[derive(Parser)]
 #[command(
     name = "pinion-sim",
     version = pinion_host::config::version(),
-    about = "Deterministic simulator for Pinion: a seed determines the workload and every fault"
+    about = ABOUT
 )]
 pub struct Arguments {
     /// Something else than running seeds.
@@ -19,6 +21,18 @@ pub struct Arguments {
     /// The seeds.
     #[command(flatten)]
     pub seeds: Seeds,
+}
+
+/// [`Arguments`], and the flags that were added after that type was released.
+#[derive(Parser)]
+#[command(name = "pinion-sim", about = ABOUT)]
+pub struct CommandLine {
+    /// The other arguments.
+    #[command(flatten)]
+    pub arguments: Arguments,
+    /// Simulate clusters in which many features run together under lasting faults, and require progress
+    #[arg(long, conflicts_with_all = ["cluster", "groups", "shrink", "steps"], help_heading = "Simulation")]
+    pub mixed: bool,
 }
 
 /// Which seeds are run, and how.

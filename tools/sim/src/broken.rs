@@ -27,7 +27,7 @@ mod tests {
     #[test]
     fn every_line_of_the_list_names_a_seed() {
         let lines = LIST.lines().count();
-        let kinds = ["--cluster", "--groups", "--single"].map(|kind| seeds(kind).len());
+        let kinds = ["--cluster", "--groups", "--mixed", "--single"].map(|kind| seeds(kind).len());
         assert!(lines > 0 && kinds.iter().sum::<usize>() == lines, "{kinds:?} of {lines}");
     }
 }

@@ -53,16 +53,20 @@ impl Clusters {
     /// # Errors
     /// The first broken promise.
     pub fn run(self, plan: &Plan) -> Result<Report, String> {
-        let run = || match self {
+        catch_panic(|| match self {
             Self::Groups => cluster::run(plan),
             Self::Nodes | Self::Sized(_) => nodes::run(plan),
-        };
-        catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-            Err(format!("panicked: {}", text.unwrap_or("without a word")))
         })
     }
+}
+
+/// Turns a panic into a violation.
+pub(crate) fn catch_panic<R>(run: impl FnOnce() -> Result<R, String>) -> Result<R, String> {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        Err(format!("panicked: {}", text.unwrap_or("without a word")))
+    })
 }
 
 /// What a campaign came to: the sum, and the seeds that broke a promise, with how they did.
@@ -81,15 +85,28 @@ pub fn run_all(
     prepare: impl Fn() + Sync,
     each: impl Fn(u64, &Result<Report, String>) + Sync,
 ) -> Outcome {
+    let (total, broken) = run_seeds(seeds, goes_on, prepare, |seed| {
+        let outcome = clusters.run(&clusters.draw(seed));
+        each(seed, &outcome);
+        outcome
+    });
+    Outcome { total, broken }
+}
+
+/// The same for any kind of seed. Returns the sum of the reports, and the failures.
+pub fn run_seeds<R: Default + Send + std::ops::AddAssign>(
+    seeds: &[u64],
+    goes_on: bool,
+    prepare: impl Fn() + Sync,
+    run: impl Fn(u64) -> Result<R, String> + Sync,
+) -> (R, Vec<(u64, String)>) {
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let (next, broken) = (AtomicU64::new(0), Mutex::new(Vec::new()));
     let some = || {
         prepare();
-        let mut total = Report::default();
+        let mut total = R::default();
         while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
-            let outcome = clusters.run(&clusters.draw(seed));
-            each(seed, &outcome);
-            match outcome {
+            match run(seed) {
                 Ok(report) => total += report,
                 Err(error) => {
                     broken.lock().expect("nobody panics with it").push((seed, error));
@@ -101,14 +118,14 @@ pub fn run_all(
         }
         total
     };
-    let mut total = Report::default();
+    let mut total = R::default();
     std::thread::scope(|scope| {
         let started: Vec<_> = (0..threads).map(|_| scope.spawn(some)).collect();
         started.into_iter().for_each(|thread| total += thread.join().expect("panics are caught"));
     });
     let mut broken = broken.into_inner().expect("nobody panics with it");
     broken.sort();
-    Outcome { total, broken }
+    (total, broken)
 }
 
 /// Leaves out of a plan that fails all that it can fail without: steps, then operations of clients from the end on. Answers the numbers

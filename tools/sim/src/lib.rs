@@ -2,8 +2,8 @@
 //!
 //! This crate is internal, and has no stable API. Use `pinion-tools`, which re-exports the public items.
 //!
-//! Start with [`run`] for a single node, and with [`nodes`] for a cluster. One seed decides everything, so
-//! its event hash is the same in every process.
+//! Start with [`run`] for a single node, and with [`nodes`] or [`mixed`] for a cluster. One seed decides
+//! everything, so its event hash is the same in every process.
 //!
 //! For a single node, the seed draws the cores, delays, workload and disk faults. The node then goes through
 //! several lives. In each, it recovers, is checked, serves simulated clients and crashes. It may also crash
@@ -26,6 +26,7 @@ mod life;
 pub mod linear;
 mod load;
 pub mod mirror;
+pub mod mixed;
 pub mod model;
 mod node;
 pub mod nodes;

@@ -140,7 +140,7 @@ impl Patient {
     }
 
     /// The node that a fault names.
-    fn named(&self, number: usize) -> usize {
+    pub fn named(&self, number: usize) -> usize {
         let count = self.cluster.count();
         let Some(behind) = number.checked_sub(KEEPER) else { return number % count };
         let term =

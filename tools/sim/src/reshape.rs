@@ -57,6 +57,10 @@ pub const fn runs_scheduler(seed: u64) -> bool {
 
 pub(super) struct Reshaper {
     runs_scheduler: bool,
+    /// Requests are this many times rarer.
+    thinning: u64,
+    /// Whether an interruption may take nodes out of service.
+    causes_outages: bool,
     rng: fastrand::Rng,
     next_request: Mono,
     /// The newest version of the catalog that was seen.
@@ -115,12 +119,19 @@ impl Reshaper {
         let rng = fastrand::Rng::with_seed(seed ^ 0x7261_6e67);
         Self {
             runs_scheduler: runs_scheduler(seed),
+            thinning: if runs_scheduler(seed) { THINNING } else { 1 },
+            causes_outages: true,
             rng,
             next_request: Mono(0),
             version: 0,
             jobs: BTreeMap::new(),
             interruption: None,
         }
+    }
+
+    /// For seeds that require progress: no interruption crashes or isolates a node.
+    pub fn without_outages(seed: u64, runs_scheduler: bool, thinning: u64) -> Self {
+        Self { runs_scheduler, thinning, causes_outages: false, ..Self::new(seed) }
     }
 
     /// Sends the request and causes the interruption that are due.
@@ -135,10 +146,9 @@ impl Reshaper {
             let catalog = patient.cluster.catalog();
             let setting =
                 catalog.filter(|_| self.runs_scheduler).and_then(|catalog| missing_setting(catalog));
-            self.next_request = now.plus_micros(match (&setting, self.runs_scheduler) {
-                (Some(_), _) => SETTING_MICROS,
-                (None, true) => THINNING * self.rng.u64(..PAUSE_MICROS_MAX),
-                (None, false) => self.rng.u64(..PAUSE_MICROS_MAX),
+            self.next_request = now.plus_micros(match &setting {
+                Some(_) => SETTING_MICROS,
+                None => self.thinning * self.rng.u64(..PAUSE_MICROS_MAX),
             });
             let request = setting.or_else(|| self.draw(catalog?, &patient.cluster));
             request.into_iter().for_each(|request| self.send(&mut patient.cluster, request));
@@ -213,6 +223,7 @@ impl Reshaper {
             0..4 => self.send(&mut patient.cluster, Request::Abandon { job }),
             4..8 => (0..4).for_each(|_| _ = patient.hand_over(self.rng.u16(..).into())),
             8..10 => patient.cluster.reset(node),
+            _ if !self.causes_outages => {}
             10..12 => _ = patient.suffer(Fault::CutOff { node, millis }),
             12..14 => _ = patient.suffer(crash(node)),
             14 => (0..count).for_each(|node| _ = patient.suffer(crash(node))),

@@ -3,7 +3,7 @@
 use pinion_simulator::campaign::Clusters;
 use pinion_simulator::workload::Kind;
 use pinion_simulator::{
-    Counts, Report, broken, changes_ranges, nodes, run_seed, runs_scheduler, workload_of,
+    Counts, Report, broken, changes_ranges, mixed, nodes, run_seed, runs_scheduler, workload_of,
 };
 use pinion_wal::seeds::{Seeds, seed};
 
@@ -29,6 +29,9 @@ fn acknowledged_writes_survive_whatever_a_seed_draws() {
 fn seeds_that_broke_a_promise_keep_it() {
     for seed in broken::seeds("--single") {
         run_seed(seed).unwrap_or_else(|broken| panic!("{broken}"));
+    }
+    for seed in broken::seeds("--mixed") {
+        mixed::run(seed).unwrap_or_else(|broken| panic!("seed {seed} of --mixed: {broken}"));
     }
     for clusters in [Clusters::Groups, Clusters::Nodes] {
         for seed in broken::seeds(clusters.flag()) {
@@ -57,6 +60,14 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
         "fence-lost-in-restart" => &[41],
         "ignored-sync-error" | "retry-failed-sync" => &[28, 75],
         "read-passes-lock" => &[31],
+        "announcement-overtakes" => &[17],
+        "cut-link-ignored" => &[23],
+        "full-tables-ignored" => &[6],
+        "logged-adoption-counts-as-copy" => &[28],
+        "rerouted-wait-fails" => &[16],
+        "retried-read-overtaken" => &[42],
+        "time-resumes-at-ceiling" => &[7],
+        "waiting-read-overtaken" => &[14],
         _ => &[],
     };
     let (first, rest): (Vec<_>, Vec<_>) = seeds.partition(|seed| likely.contains(seed));
@@ -266,5 +277,27 @@ fn two_owners_and_a_missing_timestamp_floor_are_caught() {
         pinion_wal::planted::plant("");
         let (seed, report) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
         println!("{bug}: seed {seed}: {report:.120}");
+    }
+}
+
+/// Random seeds find the bugs that show only when features and lasting faults meet.
+#[cfg(debug_assertions)]
+#[test]
+fn mixed_seeds_catch_bugs_between_features() {
+    for (bug, violation) in [
+        ("logged-adoption-counts-as-copy", "only a minority holds the rows"),
+        ("cut-link-ignored", "no progress"),
+        ("full-tables-ignored", "no progress"),
+        ("time-resumes-at-ceiling", "expired early"),
+        ("announcement-overtakes", "announced before it was stored"),
+        ("retried-read-overtaken", "a read went back"),
+        ("waiting-read-overtaken", "a read went back"),
+        ("rerouted-wait-fails", "Blocking: no progress"),
+    ] {
+        pinion_wal::planted::plant(bug);
+        let caught = likely_first(bug, 1..=200).find_map(|seed| Some((seed, mixed::run(seed).err()?)));
+        pinion_wal::planted::plant("");
+        let (seed, report) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
+        assert!(report.contains(violation), "{bug}, seed {seed}: {report}");
     }
 }

@@ -1,0 +1,242 @@
+//! Cluster seeds in which many features run together under lasting faults.
+//!
+//! A seed draws 3 to 7 nodes with correct clocks, a subset of the features, and a series of faults. Ranges
+//! split, merge and move throughout. One fault is active at a time. It lasts for a drawn time, and then
+//! until the waiting clients have their replies. So the cluster cannot wait a fault out.
+//!
+//! | invariant | checked in |
+//! |---|---|
+//! | each reply agrees with the model of its feature, and no key expires early | `features` |
+//! | under the fault of a minority, a client of a healthy node gets no error | `client` |
+//! | no replica halts, and voters change only if a majority of them holds the rows | `copies` |
+//! | `/readyz` fails on a node that cannot serve, and on no healthy node | `faults` |
+//! | Raft's invariants | `watch` |
+//! | after the faults, all replicas agree and every acknowledged write is there | here |
+
+mod client;
+mod copies;
+mod faults;
+mod features;
+mod report;
+
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+use client::{Scene, World};
+use copies::Copies;
+use faults::{Episode, Fault};
+use features::Feature;
+use pinion_command::command::ReadMode;
+use pinion_shard::cluster::agree;
+use pinion_shard::limits::{MEMBERS_MAX, REPLICATION_FACTOR};
+use pinion_shard::placement::VoterSet;
+use pinion_turn::sim::{Cluster, NodeOptions};
+use pinion_wal::Mono;
+pub use report::Report;
+
+use crate::patient::Patient;
+use crate::reshape::{self, Reshaper};
+use crate::watch::Watch;
+
+/// The faults of one seed.
+const EPISODES: usize = 3;
+/// No phase of a seed may take longer. Throttled snapshots need a minute for the data of one node.
+const PHASE_MS_MAX: u64 = 120_000;
+/// Ranges keep changing for this long while a node is replaced.
+const DISTURBED_REPAIR_MS: u64 = 3_000;
+/// The default of the server. It bounds the pause that a fault may cause.
+const REQUEST_TIMEOUT_MS: u64 = 10_000;
+/// The interval between two checks of the replicas, and of the end of a phase.
+const CHECK_MS: u64 = 10;
+
+type Task = Pin<Box<dyn Future<Output = Result<(), String>>>>;
+
+struct Run {
+    world: World,
+    rng: fastrand::Rng,
+    turn_micros: u64,
+    tasks: Vec<Task>,
+    watch: Watch,
+    copies: Copies,
+    reshaper: Reshaper,
+    /// No range job is requested or abandoned from then on.
+    reshapes_until: Mono,
+    /// The faults so far, for the report of a failure.
+    episodes: Vec<Episode>,
+}
+
+/// Runs one seed.
+///
+/// # Errors
+/// The first violation, with the faults that led to it.
+pub fn run(seed: u64) -> Result<Report, String> {
+    let mut rng = fastrand::Rng::with_seed(seed ^ 0x6d69_7865);
+    let mut run = Run {
+        world: World(Rc::new(RefCell::new(Scene::new(start_cluster(seed, &mut rng), rng.fork())))),
+        turn_micros: [500, 2_000, 2_000][rng.usize(..3)],
+        reshaper: Reshaper::without_outages(seed, rng.bool(), [1, 2, 8][rng.usize(..3)]),
+        rng,
+        reshapes_until: Mono(u64::MAX),
+        tasks: Vec::new(),
+        watch: Watch::default(),
+        copies: Copies::default(),
+        episodes: Vec::new(),
+    };
+    crate::campaign::catch_panic(|| run.phases()).map_err(|violation| {
+        let patient = &run.world.scene().patient;
+        let (now, jobs) = (patient.cluster.now(), reshape::describe(&patient.cluster));
+        format!("{violation}\nat {now:?} after {:?}\n{jobs}\n{}", run.episodes, patient.describe())
+    })?;
+    let mut scene = run.world.scene();
+    let mut report = std::mem::take(&mut scene.report);
+    report.counts.join(&run.reshaper.counts());
+    report.counts.add("seeds", 1);
+    report.counts.add("snapshots", scene.patient.cluster.snapshots());
+    report.hash = scene.patient.cluster.event_hash();
+    Ok(report)
+}
+
+fn start_cluster(seed: u64, rng: &mut fastrand::Rng) -> Patient {
+    let nodes = [3, 3, 3, 4, 5, 5, 5, rng.usize(6..=MEMBERS_MAX)][rng.usize(..8)];
+    let cores_max = if rng.u8(..4) == 0 { 2 } else { 1 };
+    let mut options = NodeOptions::small(1, 4, seed);
+    options.replication_factor = Some(REPLICATION_FACTOR);
+    options.request_timeout_ms = REQUEST_TIMEOUT_MS;
+    options.shard.linger_ms = reshape::LINGER_MS;
+    // Tables without space stop a core only once its memtables are full.
+    options.rows.memtable_bytes_max = 1 << 20;
+    (options.rows.memtable_bytes_seal, options.rows.table_bytes) = (32 << 10, 32 << 10);
+    if nodes >= 5 && rng.bool() {
+        options.placement = vec![VoterSet(0b00111), VoterSet(0b11001)];
+    }
+    if rng.u8(..3) == 0 {
+        options.shard.laggard_bytes_max = 4 << 10;
+    }
+    if rng.u8(..4) == 0 {
+        options.shard.snapshot_bytes_per_second = 64 << 10;
+    }
+    if rng.u8(..4) == 0 {
+        (options.shard.reclaim_ms, options.shard.reclaim_bytes_min) = (1_000, 1);
+    }
+    if rng.u8(..5) == 0 {
+        options.reads = ReadMode::Replica;
+    }
+    let node = |node: usize| NodeOptions {
+        cores: rng.u16(1..=cores_max),
+        key_ring: crate::key_ring(seed, node as u64),
+        ..options.clone()
+    };
+    Patient::new(Cluster::start((0..nodes).map(node).collect()), MEMBERS_MAX, cores_max, seed)
+}
+
+/// Whether all members run, and the loss of any one of them would leave every group a majority.
+fn is_whole(cluster: &Cluster) -> bool {
+    cluster.is_whole() && cluster.serves() && reshape::is_replicated(cluster, cluster.belonging().count())
+}
+
+/// Whether the new node in a place serves, and all groups have their full number of voters without the lost one.
+fn has_replaced(cluster: &Cluster, node: usize) -> bool {
+    let new = cluster.node(node).filter(|new| new.serves()).and_then(|new| new.machines().next());
+    let Some(new) = new.map(|core| core.owner().layout().node) else { return false };
+    let machines = cluster.running_cores().flat_map(|core| core.ids().filter_map(|id| core.machine(id)));
+    machines.filter(|it| !it.lacks_rows()).filter_map(|it| it.state().configuration.as_ref()).all(|it| {
+        it.members.has(new)
+            && it.voters.len() >= REPLICATION_FACTOR.into()
+            && it.voters.iter().chain(&it.outgoing).all(|voter| it.members.replicas.contains(voter))
+    })
+}
+
+impl Run {
+    fn phases(&mut self) -> Result<(), String> {
+        self.run_until("the start", |_, scene| is_whole(&scene.patient.cluster))?;
+        self.finish("the first writes", features::prepare(self.world.clone()))?;
+        self.world.scene().is_loaded = true;
+        for feature in Feature::ALL {
+            if feature.is_essential() || self.rng.u8(..5) < 2 {
+                self.tasks.extend(feature.start(&self.world));
+            }
+        }
+        for _ in 0..EPISODES {
+            let gap_ms = if self.rng.bool() { self.rng.u64(..100) } else { self.rng.u64(..2_000) };
+            let end = self.world.now().plus_millis(gap_ms);
+            self.run_until("a gap", |_, scene| scene.now() >= end)?;
+            self.episode()?;
+        }
+        self.world.scene().is_loaded = false;
+        self.run_until("the recovery", |run, scene| {
+            let cluster = &scene.patient.cluster;
+            run.tasks.is_empty()
+                && reshape::is_idle(cluster)
+                && is_whole(cluster)
+                && agree(cluster.running_cores())
+        })?;
+        self.finish("the audit", features::audit(self.world.clone()))
+    }
+
+    fn episode(&mut self) -> Result<(), String> {
+        let episode =
+            Episode::draw(self.episodes.last().copied(), &self.world.scene().patient, &mut self.rng);
+        self.episodes.push(episode);
+        episode.begin(&mut self.world.scene());
+        self.run_until("a fault", |_, scene| scene.now() >= episode.end && scene.oldest_wait >= episode.end)?;
+        episode.check_health(&self.world.scene())?;
+        episode.finish(&mut self.world.scene());
+        if episode.fault == Fault::LostNode {
+            // A throttled repair would never end if it were abandoned again and again.
+            self.reshapes_until = self.world.now().plus_millis(DISTURBED_REPAIR_MS);
+            // A second loss before the replacement has its rows would be that of a majority.
+            self.run_until("a replacement", |_, scene| has_replaced(&scene.patient.cluster, episode.node))?;
+            self.reshapes_until = Mono(u64::MAX);
+        }
+        self.world.scene().end_fault();
+        Ok(())
+    }
+
+    fn finish(
+        &mut self,
+        phase: &str,
+        task: impl Future<Output = Result<(), String>> + 'static,
+    ) -> Result<(), String> {
+        self.tasks.push(Box::pin(task));
+        self.run_until(phase, |run, _| run.tasks.is_empty())
+    }
+
+    fn run_until(&mut self, phase: &str, is_over: impl Fn(&Self, &Scene) -> bool) -> Result<(), String> {
+        let deadline = self.world.now().plus_millis(PHASE_MS_MAX);
+        while self.world.now() < deadline {
+            let check_at = self.world.now().plus_millis(CHECK_MS);
+            while self.world.now() < check_at {
+                self.step()?;
+            }
+            let mut scene = self.world.scene();
+            self.copies.check(&scene.patient.cluster)?;
+            if is_over(self, &scene) {
+                return Ok(());
+            }
+            self.episodes.last().into_iter().for_each(|episode| episode.sustain(&mut scene));
+        }
+        Err(format!("{phase} did not end within {PHASE_MS_MAX} ms"))
+    }
+
+    fn step(&mut self) -> Result<(), String> {
+        self.world.scene().oldest_wait = Mono(u64::MAX);
+        for at in (0..self.tasks.len()).rev() {
+            if let Poll::Ready(outcome) =
+                self.tasks[at].as_mut().poll(&mut Context::from_waker(Waker::noop()))
+            {
+                drop(self.tasks.swap_remove(at));
+                outcome?;
+            }
+        }
+        let Scene { patient, is_loaded, .. } = &mut *self.world.scene();
+        patient.end_due(patient.cluster.now());
+        if *is_loaded && patient.cluster.now() < self.reshapes_until {
+            self.reshaper.step(patient);
+        }
+        patient
+            .cluster
+            .pass_moment(self.turn_micros, |cluster, node, core| self.watch.turned(cluster, node, core))
+    }
+}

@@ -1,0 +1,148 @@
+//! The lasting faults of a mixed seed.
+
+use pinion_host::observe::board::Health;
+use pinion_shard::cluster::{self, KEEPER, Subject as _};
+use pinion_turn::sim::Node;
+use pinion_wal::Mono;
+use pinion_wal::disk::OpKind;
+use pinion_wal::disk::sim::{self, Faults, PATTERNS, Rule, SimDisk};
+
+use super::client::Scene;
+use crate::patient::Patient;
+
+/// A node must notice its outage within this time.
+const NOTICE_MS: u64 = 5_000;
+/// Longer than any seed.
+const FOREVER_MS: u64 = 3_600_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// Two nodes cannot reach each other, in one direction or both.
+    CutLink,
+    IsolatedNode,
+    FullDisk,
+    /// Tables and blob files find no space, while the log reuses its segments.
+    FullTables,
+    /// No disk operation completes.
+    FrozenDisk,
+    DownNode,
+    /// A node loses its disk. It is replaced when the fault ends.
+    LostNode,
+    /// A node pauses again and again.
+    StutteringNode,
+    /// All nodes crash, and restart at different times. Only this fault hits a majority.
+    PowerCut,
+}
+
+impl Fault {
+    pub const ALL: [Self; 9] = [
+        Self::CutLink,
+        Self::IsolatedNode,
+        Self::FullDisk,
+        Self::FullTables,
+        Self::FrozenDisk,
+        Self::DownNode,
+        Self::LostNode,
+        Self::StutteringNode,
+        Self::PowerCut,
+    ];
+}
+
+/// One occurrence of a fault.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Episode {
+    pub fault: Fault,
+    pub node: usize,
+    /// The other end of a cut link.
+    other: usize,
+    pub start: Mono,
+    /// The fault lasts at least until then.
+    pub end: Mono,
+}
+
+impl Episode {
+    pub fn draw(previous: Option<Self>, patient: &Patient, rng: &mut fastrand::Rng) -> Self {
+        let (count, start) = (patient.cluster.count(), patient.cluster.now());
+        let node = patient.named(if rng.u8(..3) == 0 { KEEPER } else { rng.usize(..count) });
+        let (fault, other) =
+            (Fault::ALL[rng.usize(..Fault::ALL.len())], (node + rng.usize(1..count)) % count);
+        // Pauses make the timers of a node that catches up coincide with its messages.
+        let returned =
+            previous.filter(|it| matches!(it.fault, Fault::DownNode | Fault::IsolatedNode) && rng.bool());
+        let (fault, node) = returned.map_or((fault, node), |it| (Fault::StutteringNode, it.node));
+        Self { fault, node, other, start, end: start.plus_millis(rng.u64(500..6_000)) }
+    }
+
+    pub fn begin(self, scene: &mut Scene) {
+        let (Self { fault, node, other, .. }, count) = (self, scene.patient.cluster.count());
+        let victims = match fault {
+            Fault::PowerCut => (0..count).collect(),
+            Fault::CutLink => vec![node, other],
+            _ => vec![node],
+        };
+        scene.begin_fault(fault, &victims);
+        let Scene { patient, rng, .. } = scene;
+        let pattern = PATTERNS[rng.usize(..PATTERNS.len())];
+        let crash = |node, away_ms| cluster::Fault::Crash { node, pattern, away_ms, halt: None };
+        match fault {
+            Fault::CutLink => {
+                let ways = [(node, other), (other, node)];
+                let cut = [&ways[..], &ways[..], &ways[..1], &ways[1..]][rng.usize(..4)];
+                cut.iter().for_each(|&(from, to)| patient.cluster.cut(from, to, FOREVER_MS));
+            }
+            Fault::IsolatedNode => _ = patient.suffer(cluster::Fault::CutOff { node, millis: FOREVER_MS }),
+            Fault::FullDisk => self.disk(patient).set_capacity(Some(0)),
+            Fault::FullTables => {
+                let rule = |suffix: &str| Rule {
+                    kind: Some(OpKind::Write),
+                    path_part: suffix.to_owned(),
+                    nth: 1,
+                    for_ever: true,
+                    fault: sim::Fault::NoSpace,
+                };
+                self.disk(patient)
+                    .set_faults(Faults { rules: vec![rule(".table"), rule(".blob")], ..Faults::default() });
+            }
+            Fault::FrozenDisk => self.disk(patient).halt_after(Some(0)),
+            Fault::DownNode => _ = patient.suffer(crash(node, FOREVER_MS)),
+            Fault::LostNode => patient.cluster.crash(node, pattern),
+            Fault::StutteringNode => {}
+            Fault::PowerCut => (0..count).for_each(|node| _ = patient.suffer(crash(node, rng.u64(1..3_000)))),
+        }
+    }
+
+    /// Repeats the faults that consist of short events.
+    pub fn sustain(self, scene: &mut Scene) {
+        if scene.fault == Some(Fault::StutteringNode) && scene.rng.u8(..30) == 0 {
+            let millis = scene.rng.u64(10..400);
+            scene.patient.suffer(cluster::Fault::Pause { node: self.node, millis, deaf_ms: None });
+        }
+    }
+
+    /// Checks the readiness of all nodes, if the fault has lasted long enough to show.
+    pub fn check_health(self, scene: &Scene) -> Result<(), String> {
+        let (cluster, now) = (&scene.patient.cluster, scene.now());
+        for node in (0..cluster.count()).filter(|_| now >= self.start.plus_millis(NOTICE_MS)) {
+            let Some(health) = cluster.node(node).map(Node::health) else { continue };
+            let is_out = node == self.node && matches!(self.fault, Fault::IsolatedNode | Fault::FrozenDisk);
+            if if health == Health::Good { is_out } else { !scene.is_excused(node, now) } {
+                return Err(format!("wrong readiness: {health:?} on node {node}"));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn finish(self, scene: &mut Scene) {
+        let patient = &mut scene.patient;
+        patient.heal();
+        if self.fault == Fault::LostNode {
+            return patient.cluster.replace(self.node);
+        }
+        self.disk(patient).set_faults(Faults::default());
+        self.disk(patient).halt_after(None);
+    }
+
+    fn disk(self, patient: &mut Patient) -> &mut SimDisk {
+        patient.cluster.node_mut(self.node).and_then(|node| node.disk_mut()).expect("the node runs")
+    }
+}

@@ -1,0 +1,91 @@
+//! Rounds that store, move and delete data.
+
+use crate::mixed::client::{Outcome, World};
+use crate::mixed::faults::Fault;
+
+/// The pairs that the databases 1 to 14 form.
+const DATABASE_PAIRS: u64 = 7;
+/// A collection of this many long elements is not stored inline.
+const ELEMENTS: u64 = 140;
+
+fn list(count: u64, item: impl Fn(u64) -> String) -> String {
+    Vec::from_iter((0..count).map(item)).join(" ")
+}
+
+/// Leaves rows in all ranges that only a flush hides.
+pub(super) async fn flush_all(world: &World) -> Outcome {
+    let pairs = list(16, |key| format!("flushed:{key} x"));
+    world.connect()?.expect(&format!("MSET {pairs}; FLUSHALL"), "OK; OK").await?;
+    (0..16).for_each(|key| world.add_fact(format!("GET flushed:{key}"), "nil"));
+    Ok(())
+}
+
+/// Writes and reads several keys in one pipeline.
+pub(super) async fn pipeline(world: &World, round: u64) -> Outcome {
+    // A full disk shows only once the log or the memtables are full too.
+    let fills = matches!(world.scene().fault, Some(Fault::FullDisk | Fault::FullTables));
+    let (mut client, bytes) = (world.connect()?, world.draw(..if fills { 16_000 } else { 300 }) as usize);
+    let (value, keys) = (format!("{round:-<bytes$}"), (0..6).map(|key| format!("key:{round}:{key}")));
+    keys.clone().for_each(|key| client.send(&format!("INCR {key}; INCR {key}; GET {key}")));
+    keys.clone().for_each(|key| client.send(&format!("SET {key} {value}")));
+    for _ in keys.clone() {
+        client.expect_replies("1; 2; 2").await?;
+    }
+    for key in keys {
+        client.expect_replies("OK").await?;
+        world.add_fact(format!("GET {key}"), &value);
+    }
+    Ok(())
+}
+
+/// Fills, swaps and flushes two databases, which are empty before and after.
+pub(super) async fn databases(world: &World, round: u64) -> Outcome {
+    let (mut client, mut other) = (world.connect()?, world.connect()?);
+    let pair = world.scene().models.spoiled_databases;
+    if pair == DATABASE_PAIRS {
+        return Ok(());
+    }
+    world.scene().models.spoiled_databases = pair + 1;
+    let (first, second) = (2 * pair + 1, 2 * pair + 2);
+    let (pairs, keys) =
+        (list(6, |key| format!("{round}:{key} {key}")), list(6, |key| format!("{round}:{key}")));
+    client
+        .expect(&format!("SELECT {first}; DBSIZE; MSET {pairs}; MOVE {round}:0 {second}"), "OK; 0; OK; 1")
+        .await?;
+    world.pause(300).await;
+    other.expect(&format!("SWAPDB {first} {second}"), "OK").await?;
+    world.pause(300).await;
+    client
+        .expect(&format!("MGET {keys}; FLUSHDB; GET {round}:0"), "[0 nil nil nil nil nil]; OK; nil")
+        .await?;
+    other
+        .expect(&format!("SELECT {second}; MGET {keys}; DBSIZE; FLUSHDB"), "OK; [nil 1 2 3 4 5]; 5; OK")
+        .await?;
+    world.add_fact(format!("SELECT {second}; EXISTS {keys}; SELECT 0"), "OK; 0; OK");
+    world.scene().models.spoiled_databases = pair;
+    Ok(())
+}
+
+/// Renames, copies and deletes a large collection across groups.
+pub(super) async fn collections(world: &World, round: u64) -> Outcome {
+    let [first, second, third] = ["first", "second", "third"].map(|name| format!("{name}:{round}"));
+    let (add, store, read) = match world.draw(..4) {
+        0 => ("SADD", format!("SUNIONSTORE {third} {second} {first}"), "SORT KEY ALPHA"),
+        1 => ("ZADD", format!("ZRANGESTORE {third} {second} 0 -1"), "ZRANGE KEY 0 -1"),
+        2 => ("RPUSH", format!("SORT {second} ALPHA STORE {third}"), "LRANGE KEY 0 -1"),
+        _ => ("HSET", format!("COPY {second} {third}"), "HVALS KEY"),
+    };
+    let element = |number: u64| format!("{:032}", if add == "HSET" { round } else { number });
+    let arguments = list(ELEMENTS, |number| match add {
+        "ZADD" | "HSET" => format!("{number} {}", element(number)),
+        _ => element(number),
+    });
+    let mut client = world.connect()?;
+    client.expect(&format!("{add} {first} {arguments}"), &ELEMENTS.to_string()).await?;
+    world.pause(300).await;
+    client.call(&format!("RENAME {first} {second}; {store}")).await?;
+    world.add_fact(read.replace("KEY", &third), format!("[{}]", list(ELEMENTS, element)));
+    client.expect(&format!("DEL {first} {second}; RPUSH {second} new"), "1; 1").await?;
+    world.add_fact(format!("EXISTS {first}; LRANGE {second} 0 -1"), "0; [new]");
+    Ok(())
+}
