@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `read-forgets-own-write` | a read does not wait for the earlier writes of its connection |
 //! | `cut-without-locks` | the timestamp of a snapshot is taken while transactions commit |
-//! | `read-overtakes-watch` | a GET does not wait for the WATCH before it |
 //! | `blocked-served-in-reverse` | the newest blocked client of a round is attempted first |
 //! | `blocked-client-not-recalled` | the leader keeps the request of a client that has stopped waiting |
 //! | `timed-out-waiter-drops-element` | a blocked pop whose attempt succeeds after its timeout replies with a null |

@@ -56,10 +56,8 @@ fn a_seed_replays_to_the_same_hash() {
 #[cfg(debug_assertions)]
 fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<Item = u64> {
     let likely: &[u64] = match bug {
-        "commit-in-another-term" => &[54],
-        "fence-lost-in-restart" => &[41],
-        "ignored-sync-error" | "retry-failed-sync" => &[28, 75],
-        "read-passes-lock" => &[31],
+        "ignored-sync-error" | "retry-failed-sync" => &[24, 75],
+        "report-before-stable" => &[18],
         "announcement-overtakes" => &[17],
         "cut-link-ignored" => &[23],
         "full-tables-ignored" => &[6],

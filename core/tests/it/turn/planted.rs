@@ -63,7 +63,6 @@ fn bugs_of_a_server_are_caught() {
     for (bug, test) in [
         ("level-of-a-silent-node", "nodes::levels::a_level_is_in_force_only_when_all_have_it"),
         ("watch-misses-swapped-key", "turn::transactions::exec_fails_if_an_absent_key_has_come_and_gone"),
-        ("read-overtakes-watch", "turn::transactions::a_read_after_watch_never_returns_an_older_value"),
         ("blocked-served-in-reverse", "nodes::blocking::waiters_are_served_in_the_order_in_which_they_came"),
         ("blocked-client-not-recalled", "nodes::blocking::a_client_that_has_stopped_waiting_takes_nothing"),
         (

@@ -96,9 +96,7 @@ impl<O: Owner> Server for Core<O> {
             }
             connection = self.connections.router.conns.get(conn).expect("it was just found");
         }
-        if connection.transaction.as_deref().is_some_and(Transaction::awaits_watch)
-            && !(pinion_wal::planted::is("read-overtakes-watch") && request.name() == b"GET")
-        {
+        if connection.transaction.as_deref().is_some_and(Transaction::awaits_watch) {
             return Flow::Wait;
         }
         match self.resolve(connection, request) {
