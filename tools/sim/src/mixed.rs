@@ -7,6 +7,7 @@
 //! | invariant | checked in |
 //! |---|---|
 //! | each reply agrees with the model of its feature, and no key expires early | `features` |
+//! | a restored backup has whole transactions, and every write acknowledged before its cut | `features` |
 //! | under the fault of a minority, a client of a healthy node gets no error | `client` |
 //! | no replica halts, and voters change only if a majority of them holds the rows | `copies` |
 //! | `/readyz` fails on a node that cannot serve, and on no healthy node | `faults` |
@@ -18,10 +19,9 @@ mod copies;
 mod faults;
 mod features;
 mod report;
+mod restore;
 
-use std::cell::RefCell;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use client::{Scene, World};
@@ -74,7 +74,7 @@ struct Run {
 pub fn run(seed: u64) -> Result<Report, String> {
     let mut rng = fastrand::Rng::with_seed(seed ^ 0x6d69_7865);
     let mut run = Run {
-        world: World(Rc::new(RefCell::new(Scene::new(start_cluster(seed, &mut rng), rng.fork())))),
+        world: World::new(start_cluster(seed, &mut rng), rng.fork()),
         turn_micros: [500, 2_000, 2_000][rng.usize(..3)],
         reshaper: Reshaper::without_outages(seed, rng.bool(), [1, 2, 8][rng.usize(..3)]),
         rng,
@@ -154,7 +154,7 @@ impl Run {
         self.finish("the first writes", features::prepare(self.world.clone()))?;
         self.world.scene().is_loaded = true;
         for feature in Feature::ALL {
-            if feature.is_essential() || self.rng.u8(..5) < 2 {
+            if feature.is_essential() || self.rng.u8(..3) == 0 {
                 self.tasks.extend(feature.start(&self.world));
             }
         }
@@ -215,7 +215,7 @@ impl Run {
             if is_over(self, &scene) {
                 return Ok(());
             }
-            self.episodes.last().into_iter().for_each(|episode| episode.sustain(&mut scene));
+            self.episodes.last_mut().into_iter().for_each(|episode| episode.sustain(&mut scene));
         }
         Err(format!("{phase} did not end within {PHASE_MS_MAX} ms"))
     }
@@ -227,7 +227,10 @@ impl Run {
                 self.tasks[at].as_mut().poll(&mut Context::from_waker(Waker::noop()))
             {
                 drop(self.tasks.swap_remove(at));
-                outcome?;
+                // A halted replica explains the errors of its clients.
+                outcome.map_err(|symptom| {
+                    self.copies.check(&self.world.scene().patient.cluster).err().unwrap_or(symptom)
+                })?;
             }
         }
         let Scene { patient, is_loaded, .. } = &mut *self.world.scene();

@@ -284,6 +284,8 @@ fn two_owners_and_a_missing_timestamp_floor_are_caught() {
 fn mixed_seeds_catch_bugs_between_features() {
     for (bug, violation) in [
         ("logged-adoption-counts-as-copy", "only a minority holds the rows"),
+        ("repair-begins-late", "a replica has halted"),
+        ("cut-without-locks", "in the restored"),
         ("cut-link-ignored", "no progress"),
         ("full-tables-ignored", "no progress"),
         ("time-resumes-at-ceiling", "expired early"),

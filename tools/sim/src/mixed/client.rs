@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use pinion_command::protocol::resp::reply::Value;
-use pinion_turn::sim::ClusterClient;
+use pinion_turn::sim::{Cluster, ClusterClient};
 use pinion_wal::Mono;
 
 use super::Report;
@@ -57,7 +57,7 @@ pub(super) struct Scene {
 }
 
 impl Scene {
-    pub fn new(patient: Patient, rng: fastrand::Rng) -> Self {
+    fn new(patient: Patient, rng: fastrand::Rng) -> Self {
         Self {
             excused_until: vec![Mono(0); patient.cluster.count()],
             patient,
@@ -92,9 +92,13 @@ impl Scene {
 
 /// A task's handle on the scene.
 #[derive(Clone)]
-pub(super) struct World(pub Rc<RefCell<Scene>>);
+pub(super) struct World(Rc<RefCell<Scene>>);
 
 impl World {
+    pub fn new(patient: Patient, rng: fastrand::Rng) -> Self {
+        Self(Rc::new(RefCell::new(Scene::new(patient, rng))))
+    }
+
     pub fn scene(&self) -> RefMut<'_, Scene> {
         self.0.borrow_mut()
     }
@@ -115,15 +119,26 @@ impl World {
 
     /// Connects to a random node. Most connections go to healthy nodes.
     pub fn connect(&self) -> Outcome<Client> {
+        self.connect_with(|cluster, node, core| Some(cluster.connect(node, core)))
+    }
+
+    /// The same as a gateway of that node.
+    pub fn connect_gateway(&self) -> Outcome<Client> {
+        self.connect_with(Cluster::connect_gateway)
+    }
+
+    fn connect_with(&self, open: fn(&mut Cluster, usize, usize) -> Option<ClusterClient>) -> Outcome<Client> {
         let scene = &mut *self.scene();
         let count = scene.excused_until.len();
         let drawn: [usize; 3] = std::array::from_fn(|_| scene.rng.usize(..count));
         let node = drawn.into_iter().find(|&node| !scene.is_excused(node, scene.now())).unwrap_or(drawn[0]);
         let cores = scene.patient.cluster.node(node).ok_or(Stop::Excused)?.machines().count();
-        let line = scene.patient.cluster.connect(node, scene.rng.usize(..cores));
+        let line = open(&mut scene.patient.cluster, node, scene.rng.usize(..cores)).ok_or(Stop::Excused)?;
         Ok(Client {
             world: self.clone(),
             line,
+            starts: scene.patient.cluster.starts(node),
+            accepted: &[],
             input: Vec::new(),
             sent: VecDeque::new(),
             last: (Mono(0), String::new()),
@@ -135,6 +150,10 @@ impl World {
 pub(super) struct Client {
     world: World,
     line: ClusterClient,
+    /// How often its node had been started when it connected.
+    starts: u32,
+    /// The error codes that are regular replies to its requests.
+    accepted: &'static [&'static str],
     input: Vec<u8>,
     /// The time and the text of each unanswered request.
     sent: VecDeque<(Mono, String)>,
@@ -149,6 +168,16 @@ impl Drop for Client {
 }
 
 impl Client {
+    /// Makes errors with these codes regular replies.
+    pub const fn accepting(mut self, codes: &'static [&'static str]) -> Self {
+        self.accepted = codes;
+        self
+    }
+
+    fn accepts(&self, error: &str) -> bool {
+        self.accepted.iter().any(|code| error.starts_with(code))
+    }
+
     /// Sends commands. Semicolons separate the commands, and spaces their words.
     pub fn send(&mut self, commands: &str) {
         let mut requests = Requests::default();
@@ -166,6 +195,22 @@ impl Client {
         self.world.scene().patient.cluster.send(self.line, &requests.bytes);
     }
 
+    /// Sends one command whose words may contain any bytes.
+    pub fn send_words(&mut self, words: &[&[u8]]) {
+        self.send_requests(&Requests::of(words));
+    }
+
+    /// Waits until there is unread input, or until `end`.
+    pub async fn has_input_before(&mut self, end: Mono) -> bool {
+        poll_fn(|_| {
+            let mut scene = self.world.scene();
+            self.input.extend(scene.patient.cluster.take_received(self.line).iter().flatten());
+            let has_input = !self.input.is_empty();
+            if has_input || scene.now() >= end { Poll::Ready(has_input) } else { Poll::Pending }
+        })
+        .await
+    }
+
     /// The next reply, which may be an excused error.
     pub async fn reply_or_error(&mut self) -> Outcome<Value> {
         self.last = self.sent.pop_front().unwrap_or_else(|| (self.world.now(), "a subscription".to_owned()));
@@ -174,7 +219,8 @@ impl Client {
 
     fn poll(&mut self) -> Outcome<Option<Value>> {
         let (scene, sent) = (&mut *self.world.scene(), self.last.0);
-        let is_excused = scene.is_excused(self.line.node, sent);
+        let has_crashed = scene.patient.cluster.starts(self.line.node) != self.starts;
+        let is_excused = has_crashed || scene.is_excused(self.line.node, sent);
         let waited_ms = scene.now().nanos_since(sent) / 1_000_000;
         let received = scene.patient.cluster.take_received(self.line);
         self.input.extend(received.iter().flatten());
@@ -193,7 +239,9 @@ impl Client {
         };
         self.input.drain(..length);
         scene.report.counts.add("replies", 1);
-        if let Value::Error(text) = &reply {
+        if let Value::Error(text) = &reply
+            && !self.accepts(text)
+        {
             if !["TRYAGAIN", "UNKNOWN", "NOSPACE", "EXECABORT"].iter().any(|code| text.starts_with(code)) {
                 return Err(self.violation(&format!("unexpected error: {text}")));
             }
@@ -204,12 +252,17 @@ impl Client {
         Ok(Some(reply))
     }
 
+    /// The next reply. An excused error ends the round.
+    pub async fn value(&mut self) -> Outcome<Value> {
+        match self.reply_or_error().await? {
+            Value::Error(text) if !self.accepts(&text) => Err(Stop::Excused),
+            reply => Ok(reply),
+        }
+    }
+
     /// The next reply as text, such as `[1 a nil]`. A null array is `[]`.
     pub async fn reply(&mut self) -> Outcome<String> {
-        match self.reply_or_error().await? {
-            Value::Error(_) => Err(Stop::Excused),
-            reply => Ok(text_of(&reply)),
-        }
+        Ok(text_of(&self.value().await?))
     }
 
     /// Sends commands, and returns the last reply.

@@ -12,6 +12,8 @@ use crate::patient::Patient;
 
 /// A node must notice its outage within this time.
 const NOTICE_MS: u64 = 5_000;
+/// Bytes reach another node within this time.
+const DELIVERY_MS: u64 = 5;
 /// Longer than any seed.
 const FOREVER_MS: u64 = 3_600_000;
 
@@ -58,6 +60,8 @@ pub(super) struct Episode {
     pub start: Mono,
     /// The fault lasts at least until then.
     pub end: Mono,
+    /// When the node pauses again, if it stutters.
+    next_pause: Option<Mono>,
 }
 
 impl Episode {
@@ -70,7 +74,10 @@ impl Episode {
         let returned =
             previous.filter(|it| matches!(it.fault, Fault::DownNode | Fault::IsolatedNode) && rng.bool());
         let (fault, node) = returned.map_or((fault, node), |it| (Fault::StutteringNode, it.node));
-        Self { fault, node, other, start, end: start.plus_millis(rng.u64(500..6_000)) }
+        // A node without space misses hand-overs while it still runs.
+        let is_full = matches!(fault, Fault::FullDisk | Fault::FullTables);
+        let next_pause = (fault == Fault::StutteringNode || is_full && rng.bool()).then_some(start);
+        Self { fault, node, other, start, end: start.plus_millis(rng.u64(500..6_000)), next_pause }
     }
 
     pub fn begin(self, scene: &mut Scene) {
@@ -112,11 +119,18 @@ impl Episode {
     }
 
     /// Repeats the faults that consist of short events.
-    pub fn sustain(self, scene: &mut Scene) {
-        if scene.fault == Some(Fault::StutteringNode) && scene.rng.u8(..30) == 0 {
-            let millis = scene.rng.u64(10..400);
-            scene.patient.suffer(cluster::Fault::Pause { node: self.node, millis, deaf_ms: None });
+    pub fn sustain(&mut self, scene: &mut Scene) {
+        if scene.fault.is_none() || self.next_pause.is_none_or(|next| scene.now() < next) {
+            return;
         }
+        let (node, millis) = (self.node, scene.rng.u64(10..400));
+        let running_ms_max = if scene.rng.u8(..8) == 0 { 600 } else { 60 };
+        self.next_pause = Some(scene.now().plus_millis(millis + scene.rng.u64(10..running_ms_max)));
+        scene.patient.suffer(cluster::Fault::Pause { node, millis, deaf_ms: None });
+        // A simulated receive brings one send, but a real one brings all that has piled up in the socket.
+        // Bytes that are held back arrive as one send, so they share a turn with the overdue timers.
+        let cluster = &mut scene.patient.cluster;
+        (0..cluster.count()).for_each(|from| cluster.cut(from, node, millis - DELIVERY_MS));
     }
 
     /// Checks the readiness of all nodes, if the fault has lasted long enough to show.

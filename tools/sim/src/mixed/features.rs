@@ -3,8 +3,11 @@
 //! A feature runs in *rounds*. Most rounds use new keys, so they know every reply in advance, and an unknown
 //! outcome spoils only its own round. A round leaves *facts*: reads whose replies must never change.
 
+mod backups;
 mod data;
+mod messages;
 mod order;
+mod records;
 mod scripts;
 mod time;
 
@@ -32,16 +35,27 @@ pub(super) enum Feature {
     MonotonicReads,
     Scripts,
     NumberedTransactions,
+    Backups,
+    Records,
+    Messages,
     /// One of the [workloads](crate::workload) whose clients share their keys.
     SharedKeys,
+}
+
+#[derive(Clone, Default)]
+struct Facts {
+    /// Commands with their replies.
+    reads: Vec<(String, String)>,
+    records: Vec<records::Fact>,
 }
 
 /// What the rounds of a seed share.
 #[derive(Default)]
 pub(super) struct Models {
     rounds: u64,
-    /// Reads with their replies.
-    facts: Vec<(String, String)>,
+    facts: Facts,
+    /// Whether a SWAPDB was sent. It and the flushes after it may spoil a backup.
+    has_swapped: bool,
     /// The pairs of databases in which an outcome was unknown.
     spoiled_databases: u64,
     /// The times in which a client certainly held the lock.
@@ -50,7 +64,7 @@ pub(super) struct Models {
 }
 
 impl Feature {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 15] = [
         Self::Pipelines,
         Self::OldFacts,
         Self::Databases,
@@ -62,6 +76,9 @@ impl Feature {
         Self::MonotonicReads,
         Self::Scripts,
         Self::NumberedTransactions,
+        Self::Backups,
+        Self::Records,
+        Self::Messages,
         Self::SharedKeys,
     ];
 
@@ -96,7 +113,8 @@ impl Feature {
             fault
                 .into_iter()
                 .for_each(|fault| world.scene().report.overlaps[self as usize][fault as usize] += 1);
-            world.pause(if matches!(self, Self::Databases | Self::Collections) { 1_500 } else { 500 }).await;
+            let is_costly = matches!(self, Self::Databases | Self::Collections | Self::Backups);
+            world.pause(if is_costly { 1_500 } else { 500 }).await;
         }
         Ok(())
     }
@@ -105,7 +123,7 @@ impl Feature {
         match self {
             Self::Pipelines => data::pipeline(world, round).await,
             Self::OldFacts => {
-                let count = world.scene().models.facts.len() as u64;
+                let count = world.scene().models.facts.reads.len() as u64;
                 check_facts(world, &[(); 8].map(|()| world.draw(..count) as usize)).await
             }
             Self::Databases => data::databases(world, round).await,
@@ -117,6 +135,9 @@ impl Feature {
             Self::MonotonicReads => order::monotonic_reads(world, round).await,
             Self::Scripts => scripts::scripts(world, round).await,
             Self::NumberedTransactions => scripts::numbered_transaction(world, round).await,
+            Self::Backups => backups::backup(world).await,
+            Self::Records => records::transactions(world, round).await,
+            Self::Messages => messages::publish(world, round).await,
             Self::SharedKeys => converse(world, world.with_workload(Workload::begin)).await,
         }
     }
@@ -130,7 +151,7 @@ impl World {
     }
 
     fn add_fact(&self, read: String, reply: impl ToString) {
-        self.scene().models.facts.push((read, reply.to_string()));
+        self.scene().models.facts.reads.push((read, reply.to_string()));
     }
 
     fn with_workload<T>(&self, step: impl FnOnce(&mut Workload, u64) -> T) -> Option<T> {
@@ -155,7 +176,7 @@ async fn converse(world: &World, mut next: Option<Call>) -> Outcome {
 
 async fn check_facts(world: &World, numbers: &[usize]) -> Outcome {
     let (reads, replies): (Vec<_>, Vec<_>) =
-        numbers.iter().map(|&number| world.scene().models.facts[number].clone()).unzip();
+        numbers.iter().map(|&number| world.scene().models.facts.reads[number].clone()).unzip();
     world.connect()?.expect(&reads.join("; "), &replies.join("; ")).await
 }
 
@@ -177,9 +198,13 @@ pub(super) async fn prepare(world: World) -> Result<(), String> {
 
 /// Checks all facts, and the history of the workload.
 pub(super) async fn audit(world: World) -> Result<(), String> {
-    let numbers = Vec::from_iter(0..world.scene().models.facts.len());
+    let numbers = Vec::from_iter(0..world.scene().models.facts.reads.len());
     for numbers in numbers.chunks(AUDIT_FACTS) {
         insist(&world, async || check_facts(&world, numbers).await).await?;
+    }
+    let facts = world.scene().models.facts.records.clone();
+    for facts in facts.chunks(AUDIT_FACTS) {
+        insist(&world, async || records::check(&world, facts).await).await?;
     }
     let read_final_state = async || {
         while let Some(call) = world.with_workload(Workload::audit).flatten() {

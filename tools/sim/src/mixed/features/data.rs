@@ -53,6 +53,7 @@ pub(super) async fn databases(world: &World, round: u64) -> Outcome {
         .expect(&format!("SELECT {first}; DBSIZE; MSET {pairs}; MOVE {round}:0 {second}"), "OK; 0; OK; 1")
         .await?;
     world.pause(300).await;
+    world.scene().models.has_swapped = true;
     other.expect(&format!("SWAPDB {first} {second}"), "OK").await?;
     world.pause(300).await;
     client

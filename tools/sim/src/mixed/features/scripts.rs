@@ -1,7 +1,6 @@
 //! Rounds with scripts, functions and numbered transactions.
 
 use super::insist;
-use crate::mirror::Requests;
 use crate::mixed::client::{Outcome, World};
 
 /// Loads code through one node, and calls it through another. The code also uses an undeclared key.
@@ -11,13 +10,13 @@ pub(super) async fn scripts(world: &World, round: u64) -> Outcome {
         let body =
             format!("redis.call('INCR', 'calls:{round}') return redis.call('INCRBY', KEYS[1], {step})");
         let call = if round.is_multiple_of(2) {
-            loader.send_requests(&Requests::of(&[b"SCRIPT", b"LOAD", body.as_bytes()]));
+            loader.send_words(&[b"SCRIPT", b"LOAD", body.as_bytes()]);
             format!("EVALSHA {}", loader.reply().await?)
         } else {
             let library = format!(
                 "#!lua name=f{round}\nredis.register_function('f{round}', function(KEYS) {body} end)"
             );
-            loader.send_requests(&Requests::of(&[b"FUNCTION", b"LOAD", b"REPLACE", library.as_bytes()]));
+            loader.send_words(&[b"FUNCTION", b"LOAD", b"REPLACE", library.as_bytes()]);
             format!("FCALL {}", loader.reply().await?)
         };
         world.pause(300).await;
