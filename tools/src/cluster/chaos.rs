@@ -3,6 +3,8 @@
 //! Clients write, read and count in keys that they share. In the end everything that they were answered must be explained by one order of
 //! all operations on each key ([`linear`]), and every node must know the last of it. Further clients run the queue and
 //! transaction [`workloads`]. Ranges are split and merged all the while.
+//!
+//! Half of the shared keys are hash fields. The workloads use lists, sets, sorted sets and streams.
 #![expect(clippy::disallowed_methods, reason = "breaks processes in real time")]
 
 use std::ops::Range;
@@ -28,6 +30,8 @@ use crate::process::Running;
 
 /// Keys of each kind.
 const KEYS: usize = 16;
+/// A hash with a field this long is not stored inline.
+const LONG_FIELD_BYTES: usize = 1_100;
 /// Commands that a client sends at a time.
 const PIPELINE: usize = 8;
 /// Some clients ask another node when they were not answered for so long: what they asked may have been done.
@@ -88,6 +92,8 @@ impl fmt::Display for Report {
 /// What clients share.
 struct Shared<'a> {
     site: &'a Site,
+    /// Whether some registers and counters are hash fields. Release 0.1 has only strings.
+    uses_hashes: bool,
     begun: Instant,
     next_value: AtomicU64,
     over: AtomicBool,
@@ -120,8 +126,13 @@ pub fn run(options: &Options) -> Result<Report, String> {
         || reshape::beside(&site, options.seed, || plan.carry_out(Duration::from_secs(options.seconds)));
     let all = || 0..site.servers.len();
     let work = || workloads::run(&site, all(), options.seed, breaking);
-    let ((((_running, faults), jobs), workloads), report) =
-        under_load(&site, options.clients, options.seed, all(), work)?;
+    let ((((_running, faults), jobs), workloads), report) = run_clients(
+        Shared { uses_hashes: true, ..Shared::new(&site) },
+        options.clients,
+        options.seed,
+        all(),
+        work,
+    )?;
     Ok(Report { faults, jobs, workloads, ..report })
 }
 
@@ -136,7 +147,16 @@ pub fn under_load<T>(
     left: Range<usize>,
     work: impl FnOnce() -> Result<T, String>,
 ) -> Result<(T, Report), String> {
-    let shared = Shared::new(site);
+    run_clients(Shared::new(site), clients, seed, left, work)
+}
+
+fn run_clients<T>(
+    shared: Shared<'_>,
+    clients: usize,
+    seed: u64,
+    left: Range<usize>,
+    work: impl FnOnce() -> Result<T, String>,
+) -> Result<(T, Report), String> {
     let done = std::thread::scope(|scope| {
         let shared = &shared;
         let clients: Vec<_> = (0..clients as u64)
@@ -198,6 +218,7 @@ impl<'a> Shared<'a> {
     fn new(site: &'a Site) -> Self {
         Self {
             site,
+            uses_hashes: false,
             begun: Instant::now(),
             next_value: AtomicU64::new(1),
             over: AtomicBool::new(false),
@@ -250,17 +271,24 @@ impl<'a> Shared<'a> {
         (0..rng.usize(1..=PIPELINE)).map(|_| command(rng)).collect()
     }
 
+    /// A string command on a register or counter, or its counterpart for a field of a small or a large hash.
+    fn command(&self, name: &str, kind: &str, key: usize) -> String {
+        match key % 4 {
+            1 if self.uses_hashes => format!("H{name} small:{key} {kind}"),
+            3 if self.uses_hashes => format!("H{name} large:{key} {kind:-<LONG_FIELD_BYTES$}"),
+            _ => format!("{name} {kind}:{key}"),
+        }
+    }
+
     /// Sends commands and takes their answers. Answers whether the connection is of use still.
     fn ask(&self, client: &mut Client, asked: &[Asked]) -> Result<bool, String> {
         let begun = self.now();
         for act in asked {
-            match act {
-                Asked::Set(key, value) => {
-                    client.push(&[b"SET", register_name(*key).as_bytes(), value.to_string().as_bytes()]);
-                }
-                Asked::Get(key) => client.push(&[b"GET", register_name(*key).as_bytes()]),
-                Asked::Count(key) => client.push(&[b"INCR", counter_name(*key).as_bytes()]),
-            }
+            client.push(&words(&match *act {
+                Asked::Set(key, value) => format!("{} {value}", self.command("SET", "shared", key)),
+                Asked::Get(key) => self.command("GET", "shared", key),
+                Asked::Count(key) => format!("{} 1", self.command("INCRBY", "counter", key)),
+            }));
         }
         let mut is_open = client.flush().is_ok();
         for &act in asked {
@@ -296,7 +324,7 @@ impl<'a> Shared<'a> {
                 let sum = match reply {
                     Some(Value::Int(sum)) => Some((now, sum)),
                     None => None,
-                    Some(other) => return Err(format!("INCR was answered {other:?}")),
+                    Some(other) => return Err(format!("an increment was answered {other:?}")),
                 };
                 self.counters[key].lock().expect("no client panics").push(Increment { begun, ended: sum });
             }
@@ -311,11 +339,13 @@ impl<'a> Shared<'a> {
         for node in nodes {
             for (key, sums) in sums.iter_mut().enumerate() {
                 let begun = self.now();
-                let value = number_of(&read(self.site, node, &register_name(key))?)?;
+                let value = number_of(&read(self.site, node, &self.command("GET", "shared", key))?)?;
                 let ended = Some(self.now());
                 let operation = Operation { act: Act::Read(value), begun, ended };
                 self.registers[key].lock().expect("no client panics").push(operation);
-                sums.push(number_of(&read(self.site, node, &counter_name(key))?)?.cast_signed());
+                sums.push(
+                    number_of(&read(self.site, node, &self.command("GET", "counter", key))?)?.cast_signed(),
+                );
             }
         }
         let registers =
@@ -342,12 +372,8 @@ impl<'a> Shared<'a> {
     }
 }
 
-fn register_name(key: usize) -> String {
-    format!("shared:{key}")
-}
-
-fn counter_name(key: usize) -> String {
-    format!("counter:{key}")
+fn words(command: &str) -> Vec<&[u8]> {
+    command.split(' ').map(str::as_bytes).collect()
 }
 
 /// The longest time between two answers, given when each came in nanoseconds.
@@ -357,16 +383,13 @@ fn longest_pause(answers: &mut [u64]) -> Duration {
 }
 
 /// Reads a key when nothing is broken any more.
-fn read(site: &Site, node: usize, key: &str) -> Result<Value, String> {
+fn read(site: &Site, node: usize, command: &str) -> Result<Value, String> {
     let end = Instant::now() + START;
     while Instant::now() < end {
-        match site
-            .connect(node, REQUEST_PATIENCE)
-            .and_then(|mut client| client.call(&[b"GET", key.as_bytes()]))
-        {
+        match site.connect(node, REQUEST_PATIENCE).and_then(|mut client| client.call(&words(command))) {
             Ok(value @ Value::Bulk(_)) => return Ok(value),
             _ => std::thread::sleep(Duration::from_millis(50)),
         }
     }
-    Err(format!("{key} cannot be read when nothing is broken any more"))
+    Err(format!("{command:.30} still fails after the last fault"))
 }
