@@ -18,6 +18,7 @@ mod laggards;
 mod lasting_faults;
 mod leadership;
 mod levels;
+mod merged_flushes;
 mod names;
 mod older_copies;
 mod order;
