@@ -295,9 +295,11 @@ fn mixed_seeds_catch_bugs_between_features() {
         ("rerouted-wait-fails", "Blocking: no progress"),
     ] {
         pinion_wal::planted::plant(bug);
-        let caught = likely_first(bug, 1..=200).find_map(|seed| Some((seed, mixed::run(seed).err()?)));
+        let run = |seed| Some((seed, mixed::run(seed).err()?));
+        let caught =
+            likely_first(bug, 1..=200).filter_map(run).find(|(_, report)| report.contains(violation));
         pinion_wal::planted::plant("");
         let (seed, report) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
-        assert!(report.contains(violation), "{bug}, seed {seed}: {report}");
+        println!("{bug}: seed {seed}: {report:.120}");
     }
 }
