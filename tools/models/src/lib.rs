@@ -1,0 +1,20 @@
+//! Model checks of the cross-group commit, and of hand-overs together with replica moves.
+//!
+//! This crate is internal and consists of tests. `docs/internals/models.md` says what they assume.
+//!
+//! | module | job |
+//! |---|---|
+//! | `check` | explores a protocol with `stateright`, on one thread |
+//! | `product` | compiles private source files of the product into this crate |
+//! | `commit`, `hand_over` | the models, each with its properties and broken variants in `checks` |
+#![cfg(test)]
+
+mod check;
+mod commit;
+mod hand_over;
+mod product;
+mod set;
+
+// The files in `product` import these from the root of their crate.
+use pinion_state::{FIRST_DATA_GROUP, GroupId, Malformed, ReplyError, Timestamp, operation};
+use product::encoding;
