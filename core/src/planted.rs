@@ -16,6 +16,7 @@
 //! | `displaced-request-overtaken` | a connection sends new requests while an earlier one waits for new routes |
 //! | `halted-script-keeps-writes` | a script that exceeds a limit or is killed is not undone |
 //! | `script-cache-unchecked` | a core validates its cache of scripts only once |
+//! | `stale-libraries-reused` | a call that runs again does not read the epoch of the registry again |
 //! | `message-delivered-twice` | a message of requests reaches another core twice |
 //! | `reply-out-of-turn` | the reply of a later command leaves before that of an earlier one |
 //! | `upload-only-to-holders` | an upload does not replace the holders of its blob that have failed |

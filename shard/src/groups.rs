@@ -573,6 +573,7 @@ impl Groups {
             ReplyError::NoSpace if Leadership::has_relief(&self.members[at].group, &self.env) => {
                 ReplyError::TryAgain
             }
+            ReplyError::TablesDamaged if self.members[at].group.machine.has_fallback => ReplyError::TryAgain,
             error => error,
         });
         let moment = self.env.moment(refuse);

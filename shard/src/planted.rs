@@ -82,6 +82,14 @@
 //! | `joiner-votes-early` | the second node of a cluster votes in one group while it still copies another |
 //! | `large-reply-dropped` | a reply that is too large for its group's cache is not kept for a retry |
 //! | `waiting-read-overtaken` | a read is answered at once although an earlier read of its key waits for newer writes |
+//! | `replies-not-stored` | a restart or a snapshot loses the replies that retries need |
+//! | `unreadable-row-not-retried` | a read fails on a damaged replica although another one has the row |
+//! | `failing-tables-ignored` | a core whose flushes fail with I/O errors keeps its leaderships |
+//! | `hung-tables-unnoticed` | a core keeps its leaderships while reads or writes of its tables hang |
+//! | `stuck-requests-kept` | a former leader keeps the requests that its disk cannot finish |
+//! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |
+//! | `shared-tail-repeated` | a diverged candidate keeps fetching entries that it has |
+//! | `assumption-unchecked` | a call commits although its function was replaced while it ran |
 
 pub use pinion_wal::planted::is;
 #[cfg(debug_assertions)]
@@ -153,6 +161,15 @@ mod tests {
                 "committed-entries-unchecked",
                 &["consensus::node::tests::an_append_that_contradicts_any_committed_entry_is_refused"],
             ),
+            (
+                "evicted-tail-withheld",
+                &["simulation::cluster::repair::a_replica_without_rows_reads_its_log_for_a_candidate"],
+            ),
+            (
+                "shared-tail-repeated",
+                &["consensus::node::tests::logs_that_diverge_after_many_uncommitted_entries_elect_a_leader"],
+            ),
+            ("ceiling-ignored", &["clock::tests::nothing_is_issued_beyond_the_bound_on_the_time"]),
             ("vote-after-restart", &["simulation::cluster::tests::who_has_restarted_helps_nobody_to_power"]),
             (
                 "left-over-timestamps-used",

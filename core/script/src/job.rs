@@ -3,6 +3,7 @@
 //! It replies like EXEC, with an array of the replies of its steps. The reply of a script step is an
 //! array too: the encoded reply, and then the arguments of each PUBLISH.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use pinion_cluster::coordinator::{Job, Preparation, Program, Run};
@@ -33,6 +34,8 @@ const SHARED_BYTES_MAX: usize = 32 << 20;
 const KILLABLE_MILLIS: u64 = 100;
 /// A step can take milliseconds, so steps alone do not end every endless script.
 const RUN_MILLIS_MAX: u64 = 30_000;
+/// After this many failed commits, a call locks the libraries, so that changes of them cannot starve it.
+const CACHED_COMMITS_MAX: u32 = 3;
 /// The steps for loading one library.
 const LOAD_STEPS_MAX: u64 = 20_000_000;
 
@@ -46,9 +49,13 @@ struct ScriptJob {
     watches: Option<OperationBuf>,
     /// Each step with what it will look up.
     steps: Vec<(Step, Option<Wanted>)>,
-    ticket: Ticket,
+    ticket: Cell<Ticket>,
     /// Whether it may change the epoch of the registry.
     is_writer: bool,
+    /// Whether its last run may have used the cached libraries.
+    has_used_libraries: Cell<bool>,
+    /// The runs that have come as far as their commit.
+    commits: Cell<u32>,
 }
 
 /// The job that checks `watches` and then runs `steps`.
@@ -97,8 +104,17 @@ pub fn job(
         (step, wanted)
     };
     let steps = steps.into_iter().map(&mut plan).collect();
-    let ticket = scripts.registry.admit(is_writer);
-    let program = Rc::new(ScriptJob { scripts: scripts.clone(), caller, watches, steps, ticket, is_writer });
+    let ticket = Cell::new(scripts.registry.admit(is_writer));
+    let program = Rc::new(ScriptJob {
+        scripts: scripts.clone(),
+        caller,
+        watches,
+        steps,
+        ticket,
+        is_writer,
+        has_used_libraries: Cell::new(false),
+        commits: Cell::new(0),
+    });
     Job { program, declared, is_shared: false, bytes: bytes + script_bytes }
 }
 
@@ -113,14 +129,20 @@ impl Drop for ScriptJob {
 impl Program for ScriptJob {
     fn prepare<'a>(&'a self, link: &'a Link) -> Option<Preparation<'a>> {
         Some(Box::pin(async move {
+            // The last run may have failed because the libraries have changed.
+            if self.has_used_libraries.take() && !pinion_wal::planted::is("stale-libraries-reused") {
+                self.ticket.set(self.scripts.registry.admit(false));
+            }
             for wanted in self.steps.iter().filter_map(|(_, wanted)| *wanted) {
-                self.scripts.registry.fetch(link, self.ticket, wanted).await;
+                self.scripts.registry.fetch(link, self.ticket.get(), wanted).await;
             }
         }))
     }
 
     fn run<'a>(&'a self, session: &'a mut Session, link: &'a Link) -> Run<'a> {
-        Box::pin(self.run_steps(session, link))
+        Box::pin(async {
+            self.run_steps(session, link).await.inspect(|_| self.commits.update(|count| count + 1))
+        })
     }
 }
 
@@ -290,7 +312,10 @@ impl Runner<'_> {
         wanted: Option<Wanted>,
     ) -> Result<(Rc<Source>, bool), Stop> {
         let digest = if let Some(Wanted::Script(digest)) = wanted { Some(digest) } else { None };
-        match (digest.and_then(|digest| self.job.scripts.registry.script(self.job.ticket, digest)), digest) {
+        match (
+            digest.and_then(|digest| self.job.scripts.registry.script(self.job.ticket.get(), digest)),
+            digest,
+        ) {
             (Some(script), _) => Ok((script, true)),
             (None, Some(digest)) if callee == Callee::Digest => {
                 let stored = Box::pin(registry::read_script(self.session, digest)).await?;
@@ -335,7 +360,11 @@ impl Runner<'_> {
         is_read_only: bool,
         key_count: usize,
     ) -> Result<Vec<u8>, Stop> {
-        let libraries = match self.job.scripts.registry.libraries(self.job.ticket) {
+        let ScriptJob { scripts, ticket, has_used_libraries, commits, .. } = self.job;
+        let may_use_cache = commits.get() < CACHED_COMMITS_MAX;
+        let cached = may_use_cache.then(|| scripts.registry.libraries(ticket.get(), self.session)).flatten();
+        has_used_libraries.set(may_use_cache);
+        let libraries = match cached {
             Some(libraries) => libraries,
             None => Rc::new(Box::pin(registry::read_libraries(self.session)).await?),
         };

@@ -15,6 +15,7 @@
 //! |---|---|
 //! | a job uses the cache only after a read of the epoch that began after the job was made | it sees every acknowledged change |
 //! | no job uses the cache while a job of this core may change the epoch | it must see the uncommitted changes of its batch |
+//! | a batch that has called a cached function reads the epoch again before it commits | old code must not run after new code |
 //! | only reads outside sessions fill the cache | a session may not commit |
 
 use std::cell::{Cell, RefCell};
@@ -213,8 +214,13 @@ impl Registry {
         self.cache.borrow().scripts.get(&digest).filter(|_| self.is_valid(ticket)).cloned()
     }
 
-    pub fn libraries(&self, ticket: Ticket) -> Option<Rc<Libraries>> {
-        self.cache.borrow().libraries.clone().filter(|_| self.is_valid(ticket))
+    /// The cached libraries. The session then commits only if they are still current.
+    pub fn libraries(&self, ticket: Ticket, session: &mut Session) -> Option<Rc<Libraries>> {
+        let cache = self.cache.borrow();
+        let (libraries, epoch) =
+            (cache.libraries.clone().filter(|_| self.is_valid(ticket))?, cache.epoch.to_le_bytes());
+        session.assume(KEYSPACE, EPOCH, if cache.epoch == 0 { &[] } else { &epoch });
+        Some(libraries)
     }
 
     /// Validates the cache and fills it, if possible. The caller must hold no lock: the reads wait for locks.

@@ -9,6 +9,7 @@ mod copies;
 mod disks;
 mod encryption;
 mod expiry_time;
+mod failing_disks;
 mod flushes;
 mod forwarding;
 mod gateways;

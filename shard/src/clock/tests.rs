@@ -65,3 +65,14 @@ fn threads_share_the_word() {
     all.dedup();
     assert_eq!((issued, all.len()), (20_000, 20_000));
 }
+
+/// T4: after a change of the oracle, the ceiling is ahead of the bound on the time.
+#[test]
+fn nothing_is_issued_beyond_the_bound_on_the_time() {
+    let word = word(7_000);
+    word.publish(Grant { time_ms_max: 4_000, ..word.grant() });
+    for (millis, time_ms) in [(3_000, Ok(4_000)), (3_001, Err(NoTime::Ceiling))] {
+        let now = Mono(0).plus_millis(millis);
+        assert_eq!((word.take(1, now).map(|it| it.time_ms), word.issues(now)), (time_ms, time_ms.is_ok()));
+    }
+}

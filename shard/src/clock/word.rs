@@ -140,7 +140,11 @@ impl Word {
         if now >= grant.lease_end {
             return Err(NoTime::Lease);
         }
-        let time_ms = grant.anchor.millis_at(now).min(grant.time_ms_max);
+        let time_ms = grant.anchor.millis_at(now);
+        // With a time that stands still, a new TTL would end early.
+        if time_ms > grant.time_ms_max && !planted::is("ceiling-ignored") {
+            return Err(NoTime::Ceiling);
+        }
         let ceiling = if planted::is("ceiling-ignored") { u64::MAX } else { grant.ceiling.0 };
         let granted = if planted::is("range-one-too-short") { count - 1 } else { count };
         let mut next = self.next.0.load(Ordering::Relaxed);
@@ -167,7 +171,9 @@ impl Word {
     /// Whether there is a timestamp to be taken at `now`.
     pub fn issues(&self, now: Mono) -> bool {
         let grant = self.grant();
-        now < grant.lease_end && self.next() < grant.ceiling
+        now < grant.lease_end
+            && self.next() < grant.ceiling
+            && grant.anchor.millis_at(now) <= grant.time_ms_max
     }
 
     /// The clock group of this node refuses to serve: no grant comes any more, and nobody need wait for one.

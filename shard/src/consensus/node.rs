@@ -91,6 +91,8 @@ pub struct Node {
     rank: usize,
     /// It votes, and asks for no votes.
     abstains: bool,
+    /// The last pre-vote whose tail begins with an evicted entry, and the index of that entry.
+    unserved: Option<Box<(Message, LogIndex)>>,
     /// Replicas that are handed no leadership, and get no vote if they have none.
     passed_over: Vec<ReplicaId>,
     seen: Seen,
@@ -174,6 +176,7 @@ impl Node {
             timeout_ticks: 0,
             rank: MEMBERS_MAX,
             abstains: false,
+            unserved: None,
             passed_over: Vec::new(),
             seen,
             announced: None,
@@ -441,12 +444,11 @@ impl Node {
         let hears = message.get_msg_type() == MessageType::MsgHeartbeat;
         let answers = (message.get_msg_type() == MessageType::MsgAppendResponse).then_some(message.from);
         let gives_tail = self.abstains && message.get_msg_type() == MessageType::MsgRequestPreVote;
-        let (asked_with, said) =
-            ((tail::point_of(&message), LogIndex(message.commit)), self.raw.raft.msgs.len());
+        let (request, said) = (gives_tail.then(|| message.clone()), self.raw.raft.msgs.len());
         let given = Tail::take_from(&mut message);
         let stepped = self.step_probing(message);
-        if gives_tail {
-            self.give_tail(asked_with, said);
+        if let Some(request) = request {
+            self.give_tail(request, said);
         }
         if let Some(tail) = given {
             self.take_tail(tail);

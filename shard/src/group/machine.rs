@@ -1,18 +1,27 @@
 //! The state machine of a group, and the reads of it that await the disk.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+use pinion_lsm::ReadError;
 use pinion_wal::task::{Class, Spawner};
 
 use crate::apply::Apply;
 use crate::consensus::storage::LogPoint;
-use crate::{OwnedReply, Prepared, Replies, Reply, ReplyError, ReplyTo, Timestamp, planted};
+use crate::{
+    OwnedReply, PendingRead, Prepared, ReadFailure, Replies, Reply, ReplyError, ReplyTo, Timestamp, planted,
+};
 
 /// Answers of reads that awaited the disk, to be given out in the next turn.
 #[derive(Clone, Default)]
-pub(crate) struct Late(Rc<RefCell<VecDeque<Answer>>>);
+pub(crate) struct Late(Rc<Finished>);
+
+#[derive(Default)]
+struct Finished {
+    answers: RefCell<VecDeque<Answer>>,
+    has_disk_failed: Cell<bool>,
+}
 
 type Answer = (ReplyTo, Result<OwnedReply, ReplyError>);
 
@@ -20,7 +29,7 @@ impl Late {
     /// Gives out what has come.
     pub fn deliver(&self, out: &mut dyn Replies) {
         loop {
-            let Some((to, answer)) = self.0.borrow_mut().pop_front() else { return };
+            let Some((to, answer)) = self.0.answers.borrow_mut().pop_front() else { return };
             match answer {
                 Ok(reply) => reply.deliver(to, out),
                 Err(error) => out.reply(to, Reply::Error(error)),
@@ -29,8 +38,20 @@ impl Late {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.borrow().is_empty()
+        self.0.answers.borrow().is_empty()
     }
+
+    /// Whether the disk has failed a read since the last call.
+    pub fn take_disk_failure(&self) -> bool {
+        self.0.has_disk_failed.take()
+    }
+}
+
+/// The reads of one group that run as tasks and have no answer yet.
+#[derive(Default)]
+struct Unanswered {
+    last: u64,
+    by_number: BTreeMap<u64, ReplyTo>,
 }
 
 /// See the module page.
@@ -38,22 +59,34 @@ pub(crate) struct Machine {
     pub apply: Apply,
     spawner: Spawner,
     late: Late,
-    /// What reads that are under way are answered, whatever they find.
-    forgotten: Rc<Cell<Option<ReplyError>>>,
+    unanswered: Rc<RefCell<Unanswered>>,
+    /// Whether another voter could serve the rows that this replica cannot read.
+    pub has_fallback: bool,
 }
 
 impl Machine {
     pub fn new(apply: Apply, spawner: Spawner, late: Late) -> Self {
-        Self { apply, spawner, late, forgotten: Rc::default() }
+        Self { apply, spawner, late, unanswered: Rc::default(), has_fallback: false }
     }
 
     /// Forgets the rows in memory of a group that has no use for them any more. Reads that are under way are refused with `error`.
     pub fn forget_rows(&mut self, error: ReplyError) {
-        std::mem::take(&mut self.forgotten).set(Some(error));
+        self.refuse_reads(error);
         self.apply.tree().forget_active();
         if !planted::is("flushes-outlast-a-snapshot") {
             self.apply.forget_flushes();
         }
+    }
+
+    /// Whether a read awaits the disk.
+    pub fn is_reading(&self) -> bool {
+        !self.unanswered.borrow().by_number.is_empty()
+    }
+
+    /// Refuses the reads that await the disk. Their results will be dropped.
+    pub fn refuse_reads(&self, error: ReplyError) {
+        let reads = std::mem::take(&mut self.unanswered.borrow_mut().by_number);
+        self.late.0.answers.borrow_mut().extend(reads.into_values().map(|to| (to, Err(error))));
     }
 
     /// The last entry applied.
@@ -85,14 +118,31 @@ impl Machine {
         out: &mut dyn Replies,
     ) {
         let Some(pending) = self.apply.read_dyn(prepared, at, time_ms, to, out) else { return };
-        let (late, forgotten) = (self.late.clone(), self.forgotten.clone());
+        self.await_disk(pending, to, failure);
+    }
+
+    #[inline(never)]
+    fn await_disk(&self, read: PendingRead, to: ReplyTo, failure: ReplyError) {
+        let (late, unanswered, has_fallback) =
+            (self.late.clone(), self.unanswered.clone(), self.has_fallback);
+        let number = {
+            let Unanswered { last, by_number } = &mut *unanswered.borrow_mut();
+            *last += 1;
+            by_number.insert(*last, to);
+            *last
+        };
         self.spawner.spawn(Class::Client, async move {
-            let answer = match (pending.await, forgotten.get()) {
-                // It may have looked at what was left.
-                (_, Some(error)) => Err(error),
-                (answer, None) => answer.map_err(|_| failure),
-            };
-            late.0.borrow_mut().push_back((to, answer));
+            let answer = read.await.map_err(|cause| match cause {
+                ReadFailure::Disk(cause) if has_fallback => {
+                    // Damage starts a repair. Both move the leadership, so the retry finds another replica.
+                    late.0.has_disk_failed.update(|before| before || matches!(cause, ReadError::Disk(_)));
+                    ReplyError::TryAgain
+                }
+                _ => failure,
+            });
+            if let Some(to) = unanswered.borrow_mut().by_number.remove(&number) {
+                late.0.answers.borrow_mut().push_back((to, answer));
+            }
         });
     }
 }

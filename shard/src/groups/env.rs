@@ -25,6 +25,8 @@ use crate::{Control, CoreId, GroupId, NodeId, Now, ReplicaId, ReplyError};
 
 /// How often a core looks at work whose end nothing announces, in milliseconds.
 pub(super) const POLL_MS: u64 = 1;
+/// A disk hangs if any operation takes longer. A write of the log has a lower limit than the sync of a large table.
+const DISK_STALL_MS_MAX: u64 = 3_000;
 
 /// A Ready of a group whose records are in the log, not stable yet.
 pub(super) struct Flight {
@@ -55,6 +57,8 @@ pub(super) struct Env {
     pub disk: Disk,
     pub wal: Wal,
     pub flights: VecDeque<Flight>,
+    /// For how long one disk operation has been the oldest. Only ticks count, so a pause adds nothing.
+    pub disk_stalled_ms: u64,
     pub engine: Engine,
     pub spawner: Spawner,
     pub attention: Attention,
@@ -87,9 +91,13 @@ impl Env {
         Moment { mono, word, fetched, entry_bytes_max, wait_ms_max, lock_wait_ms_max, refuse, is_alone }
     }
 
-    /// Whether a write of the log had been outstanding for too long at `then`.
+    /// Whether a disk operation had been outstanding for too long at `then`.
     pub fn is_disk_hung(&self, then: Mono) -> bool {
-        self.flights.front().is_some_and(|oldest| then > oldest.since.plus_millis(self.options.wait_ms_max))
+        self.disk_stalled_ms > DISK_STALL_MS_MAX
+            || self
+                .flights
+                .front()
+                .is_some_and(|oldest| then > oldest.since.plus_millis(self.options.wait_ms_max))
     }
 
     pub const fn catalog(&self) -> Option<&Arc<Catalog>> {

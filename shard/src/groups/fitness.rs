@@ -1,21 +1,39 @@
 //! Judges whether a core can serve, and how well it could lead.
 
 use pinion_wal::Mono;
+use pinion_wal::disk::OpId;
 
-use super::Groups;
+use super::leadership::DiskFault;
+use super::{Groups, Member};
 use crate::consensus::peer::Handicap;
-use crate::{CLOCK_GROUP, NodeId, ReplyError, planted};
+use crate::limits::TICK_MS;
+use crate::{CLOCK_GROUP, NodeId, Replies, ReplyError, planted};
 
 /// A core reports an outage after this long without a leader of the timestamp group. An election is shorter.
 const LEADERLESS_MS_MAX: u64 = 3_000;
-/// A disk counts as full for this long after the last sign of it, because a flush that tries again shows none.
+/// A disk counts as full or failing for this long after the last sign of it, because a flush that tries again shows none.
 const FULL_MS: u64 = 1_000;
+
+const FULL_DISK: DiskFault = DiskFault {
+    name: "full disk",
+    warning: "the disk is full, so this node hands its leaderships to others: free space on it",
+};
+const HUNG_DISK: DiskFault = DiskFault {
+    name: "hung disk",
+    warning: "a disk operation hangs, so this node hands its leaderships to others: check its disk",
+};
+const FAILING_DISK: DiskFault = DiskFault {
+    name: "failing disk",
+    warning: "tables cannot be read or written, so this node hands its leaderships to others: check its disk",
+};
 
 /// The signs that a core remembers between its ticks.
 #[derive(Default)]
 pub(super) struct Fitness {
     full_until: Mono,
+    failing_until: Mono,
     leaderless_since: Option<Mono>,
+    oldest_operation: Option<OpId>,
 }
 
 impl Groups {
@@ -44,15 +62,38 @@ impl Groups {
     pub fn outage(&self) -> Option<&'static str> {
         let now = self.env.now.mono;
         if self.env.is_disk_hung(now) {
-            return Some("the disk does not complete writes; check the disk and its file system");
+            return Some("the disk does not complete reads or writes; check the disk and its file system");
         }
         let is_leaderless =
             self.fitness.leaderless_since.is_some_and(|it| now >= it.plus_millis(LEADERLESS_MS_MAX));
         is_leaderless.then_some("no majority of the cluster is reachable; see `pinionctl cluster status`")
     }
 
+    /// Notices a hung disk even if the log is idle, or still works.
+    fn watch_disk(&mut self) {
+        let before = std::mem::replace(&mut self.fitness.oldest_operation, self.env.disk.oldest_operation());
+        let is_stalled = before.is_some()
+            && before == self.fitness.oldest_operation
+            && !planted::is("hung-tables-unnoticed");
+        self.env.disk_stalled_ms = if is_stalled { self.env.disk_stalled_ms + TICK_MS } else { 0 };
+    }
+
+    /// Refuses the requests that wait for this disk in groups that it no longer leads. Their origins retry them.
+    fn give_up_requests(&mut self, out: &mut dyn Replies) {
+        let is_hung = self.env.is_disk_hung(self.env.now.mono);
+        for Member { group, .. } in &mut self.members {
+            if !group.node.is_leader() {
+                group.machine.apply.give_up_replies(out);
+                if is_hung {
+                    group.machine.refuse_reads(ReplyError::TryAgain);
+                }
+            }
+        }
+    }
+
     /// Updates the judgment in the tick that was `due` then.
-    pub(super) fn judge_fitness(&mut self, due: Mono) {
+    pub(super) fn judge_fitness(&mut self, due: Mono, out: &mut dyn Replies) {
+        self.watch_disk();
         let now = self.env.now.mono;
         let is_leaderless = self.member(CLOCK_GROUP).is_some_and(|clock| {
             clock.group.led().by.is_none_or(|leader| self.env.peers.unreachable.contains(&leader))
@@ -61,13 +102,23 @@ impl Groups {
         if self.shows_full_disk(self.env.attention.awake.iter()) {
             self.fitness.full_until = now.plus_millis(FULL_MS);
         }
-        let is_full = now < self.fitness.full_until;
+        let has_failed_flush = self.env.engine.paused().is_some_and(|error| !error.is_full());
+        if self.late.take_disk_failure() || (has_failed_flush && !planted::is("failing-tables-ignored")) {
+            self.fitness.failing_until = now.plus_millis(FULL_MS);
+        }
+        let fault = [(self.fitness.full_until, FULL_DISK), (self.fitness.failing_until, FAILING_DISK)]
+            .into_iter()
+            .find_map(|(until, fault)| (now < until).then_some(fault))
+            .or(self.env.is_disk_hung(due).then_some(HUNG_DISK));
         let handicap = match self.env.peers.unreachable.len() {
-            _ if is_full || self.env.is_disk_hung(due) => Handicap::DISK,
+            _ if fault.is_some() => Handicap::DISK,
             _ if planted::is("cut-link-ignored") => Handicap::NONE,
             unreachable => Handicap::of_links(unreachable),
         };
-        if self.leadership.judge_fitness(&mut self.env, due, is_full, handicap) {
+        if handicap == Handicap::DISK && !planted::is("stuck-requests-kept") {
+            self.give_up_requests(out);
+        }
+        if self.leadership.judge_fitness(&mut self.env, due, fault, handicap) {
             self.wake_misled();
         }
     }

@@ -109,7 +109,7 @@ impl Groups {
         drops
     }
 
-    /// A replica has answered its leader here: the log is read if it awaits something of it.
+    /// Reads the log for a follower that has answered, or for a candidate, if it awaits evicted entries.
     pub(super) fn read_for(&mut self, at: usize, replica: ReplicaId) {
         let Laggards { waiting, reads, .. } = &mut self.laggards;
         if self.members[at].group.node.awaited_by(replica).is_some()

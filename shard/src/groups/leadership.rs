@@ -2,7 +2,7 @@
 //!
 //! The voters have an order of [succession](crate::Configuration::succession), and the first that does not
 //! *decline* should lead. A core declines while its node is drained, removed or stopping, while its disk is
-//! slow or full, and while its turns are late. Followers report that in their answers. The order spreads
+//! slow, failing or full, and while its turns are late. Followers report that in their answers. The order spreads
 //! leaderships evenly. An operator, or an uneven load, can put another voter first.
 //!
 //! The [`Handicap`] overrides that order. Both ends of a cut link have one, so their leaderships move to nodes
@@ -28,7 +28,15 @@ use crate::{FIRST_DATA_GROUP, ReplicaId, Replies};
 /// The nodes notice the failure or the return of a peer at different times. So a voter must reach more members
 /// than its leader for this many ticks.
 const OUTRANKED_TICKS: usize = 10;
-const FULL_DISK: &str = "full disk";
+
+/// A fault of the disk that keeps a core from leading.
+#[derive(Clone, Copy)]
+pub(super) struct DiskFault {
+    /// The reason in status reports.
+    pub name: &'static str,
+    /// The line that is logged when it begins.
+    pub warning: &'static str,
+}
 
 /// What a core knows of how well it can lead.
 #[derive(Default)]
@@ -114,13 +122,11 @@ impl Leadership {
         &mut self,
         env: &mut Env,
         due: Mono,
-        is_full: bool,
+        fault: Option<DiskFault>,
         handicap: Handicap,
     ) -> bool {
-        if is_full && self.unfit.is_none_or(|(_, why)| why != FULL_DISK) {
-            env.say(
-                "the disk is full, so this node hands its leaderships to others: free space on it".to_owned(),
-            );
+        if let Some(fault) = fault.filter(|fault| self.unfit.is_none_or(|(_, why)| why != fault.name)) {
+            env.say(fault.warning.to_owned());
         }
         let has_improved = handicap < std::mem::replace(&mut self.handicap, handicap);
         let now = env.now.mono;
@@ -128,11 +134,11 @@ impl Leadership {
         // After a late turn the disk may have been done for long.
         let is_slow = env.flights.front().is_some_and(|flight| due >= flight.since.plus_millis(SLOW_MS));
         let signs = [
-            (is_full, FULL_DISK),
             (std::mem::replace(&mut self.was_late, is_late) && is_late, "stalled core"),
             (is_slow, "slow disk"),
         ];
-        if let Some((_, why)) = signs.into_iter().find(|(is_seen, _)| *is_seen) {
+        let sign = signs.into_iter().find_map(|(is_seen, why)| is_seen.then_some(why));
+        if let Some(why) = fault.map(|fault| fault.name).or(sign) {
             self.unfit = Some((now.plus_millis(UNFIT_MS), why));
         }
         self.unfit.take_if(|(until, _)| now >= *until).is_some() || has_improved

@@ -189,6 +189,7 @@ impl Groups {
             disk,
             wal,
             flights: VecDeque::new(),
+            disk_stalled_ms: 0,
             engine,
             spawner,
             attention: Attention::default(),

@@ -211,7 +211,7 @@ impl Groups {
             MessageType::MsgHeartbeatResponse => group.confirm(from, term, round),
             _ => {}
         }
-        if had.is_some() {
+        if had.is_some() || kind == MessageType::MsgRequestPreVote {
             self.read_for(at, from);
         }
         self.mark(at);

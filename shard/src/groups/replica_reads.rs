@@ -40,7 +40,11 @@ impl Groups {
             return self.read_prepared(group, read, to, After::Nothing, out);
         };
         let member = &self.members[at];
-        if !member.group.keeps_keys() || member.group.needs_repair() || member.group.outside.is_some() {
+        if !member.group.keeps_keys()
+            || member.group.needs_repair()
+            || member.group.outside.is_some()
+            || self.env.is_disk_hung(self.env.now.mono)
+        {
             return out.reply(to, Reply::Error(ReplyError::TryAgain));
         }
         self.sample_replica_read(read);

@@ -14,7 +14,7 @@ impl Groups {
             return;
         };
         self.env.peers.next_tick = Some(now.plus_millis(TICK_MS));
-        self.judge_fitness(due);
+        self.judge_fitness(due, out);
         self.env.attention.awake.retain(|at| !self.members[at].sleep.is_asleep());
         self.notice_damage();
         self.store_starts();
@@ -117,7 +117,11 @@ impl Groups {
         let is_busy = self.env.attention.busy.has(at) && !self.members[at].is_quiet(self.env.now.mono);
         let Member { group, sleep, snapshots, used, .. } = &mut self.members[at];
         let activity = Activity {
-            is_idle: !is_busy && !group.state.is_stopped() && snapshots.are_over(),
+            // A sleeping leader would not hand over if that read hangs.
+            is_idle: !is_busy
+                && !group.machine.is_reading()
+                && !group.state.is_stopped()
+                && snapshots.are_over(),
             // Most requests come and are answered between two ticks.
             is_used: used.count(group),
             shall_lead: group.node.is_leader() && self.leadership.shall_lead(group, &self.env),

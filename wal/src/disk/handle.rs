@@ -201,6 +201,19 @@ impl Disk {
         self.shared.borrow().submissions.len()
     }
 
+    /// The oldest operation that has not completed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn oldest_operation(&self) -> Option<OpId> {
+        let shared = self.shared.borrow();
+        shared
+            .in_flight
+            .iter()
+            .filter(|(_, waiting)| !matches!(waiting, Waiting::Ready(_)))
+            .map(|(id, _)| *id)
+            .min()
+    }
+
     /// Operations submitted and not completed.
     #[must_use]
     pub fn in_flight(&self) -> usize {

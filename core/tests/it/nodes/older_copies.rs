@@ -43,6 +43,7 @@ fn roll_back(is_restart_seen_by_all: bool) -> Cluster {
     cluster
 }
 
+/// D1
 #[test]
 fn an_older_copy_stops_before_it_can_erase_writes() {
     let mut cluster = roll_back(true);
@@ -57,7 +58,7 @@ fn an_older_copy_stops_before_it_can_erase_writes() {
     assert!(cluster.run_until(MILLIS, |cluster| cluster.is_whole()));
 }
 
-/// Node 2 has not seen the later start, so it forms a majority with the copy.
+/// D1: node 2 has not seen the later start, so it forms a majority with the copy.
 #[test]
 fn a_node_stops_instead_of_dropping_committed_entries() {
     let mut cluster = roll_back(false);

@@ -67,6 +67,7 @@ fn overtakes(setup: &str, second: &str) -> bool {
     is_early
 }
 
+/// O8
 #[test]
 fn an_announcement_follows_the_earlier_writes_of_its_pipeline() {
     for second in ["PUBLISH news a", "LPUSH $k a", "ZADD $k 1 a", "XADD $k * a b", "MULTI; RPUSH $k a; EXEC"]
@@ -163,7 +164,7 @@ fn a_pipeline_runs_to_its_end_after_its_client_has_reset_the_connection() {
     assert_eq!(pipeline(&mut cluster, client, &format!("LLEN {near}")), [Value::Int(3)]);
 }
 
-/// A script holds the counter for long. The leader refuses the first read after 2 seconds, and serves the second.
+/// O8: a script holds the counter for long. The leader refuses the first read after 2 seconds, and serves the second.
 #[test]
 fn reads_do_not_go_back_when_only_the_first_is_retried() {
     let (mut cluster, reader, near, (other, far)) = scene(706);

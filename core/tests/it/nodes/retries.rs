@@ -99,6 +99,26 @@ fn a_write_whose_reply_was_lost_applies_once() {
     }
 }
 
+/// T10: the only replica that can lead next has the command in its tables, and no longer replays it.
+#[test]
+fn a_reply_outlasts_a_flush_and_a_restart() {
+    for (command, reply) in [("LPOP $k", "a"), ("BLPOP $k 0", "$k a"), ("BLPOP {$k}empty 4", "*-1")] {
+        let mut scene = Scene::of(spread(410));
+        let heir = (scene.leader + 2) % 3;
+        scene.elsewhere("RPUSH $k a b");
+        scene.cluster.cut(scene.leader, scene.client.node, 700);
+        scene.send(command);
+        scene.wait(300);
+        groups(&mut scene.cluster, heir).flush();
+        scene.wait(100);
+        scene.cluster.crash(heir, Pattern::Nothing);
+        scene.cluster.restart(heir);
+        groups(&mut scene.cluster, scene.client.node).set_leading(true, true);
+        scene.lose_replies(true);
+        scene.expect(reply);
+    }
+}
+
 #[test]
 fn a_group_keeps_a_large_reply_in_the_memory_that_others_leave() {
     let mut cluster = start(409, 1, 48);
@@ -166,6 +186,7 @@ fn a_blocked_pop_whose_reply_was_lost_gets_its_element() {
     }
 }
 
+/// T10
 #[test]
 fn a_large_element_survives_the_loss_of_its_reply() {
     let mut options = NodeOptions::small(1, 6, 409);
@@ -316,6 +337,7 @@ fn pipelines_see_no_error_through_kills_drains_and_cut_links() {
 fn bugs_in_retries_are_caught() {
     for (bug, test) in [
         ("retry-applied-twice", "a_write_whose_reply_was_lost_applies_once"),
+        ("replies-not-stored", "a_reply_outlasts_a_flush_and_a_restart"),
         ("retry-overtaken", "a_write_does_not_overtake_one_that_is_retried"),
         ("read-misses-retried-write", "a_read_sees_an_earlier_write_that_is_retried"),
         ("retried-read-sees-later-write", "a_retried_read_sees_no_later_write_of_its_connection"),

@@ -199,3 +199,39 @@ fn the_oldest_scripts_make_room_for_new_ones() {
     assert_eq!(ask(&mut cluster, client, &["SCRIPT", "EXISTS", ONE]), "*1\r\n:0\r\n");
     assert_eq!(ask(&mut cluster, client, &["SCRIPT", "FLUSH"]), "+OK\r\n");
 }
+
+#[test]
+fn a_replaced_function_does_not_take_effect_after_its_successor() {
+    replace_running_function("");
+    // With that much memory, the old code is sent to a session of its own before it commits.
+    replace_running_function("local large = string.rep('x', args[1] * 70000)");
+}
+
+fn replace_running_function(last_step: &str) {
+    let library = |version| {
+        let body = format!(
+            "for i = 1, args[1] do redis.call('get', i) end {last_step} return redis.call('append', 'log', '{version}')"
+        );
+        format!("#!lua name=l\nredis.register_function('f', function(_, args) {body} end)")
+    };
+    let mut cluster = start(908, 1, 4);
+    let [slow, fast] = [0, 1].map(|node| cluster.connect(node, 0));
+    ask(&mut cluster, fast, &["FUNCTION", "LOAD", &library("old")]);
+    assert_eq!(settled(&mut cluster, slow, "FCALL f 0 0"), ":3\r\n");
+    let counters = cluster.node_mut(0).expect("it runs").machine_mut(0).counters();
+    assert_eq!(counters.transaction_retries, 0, "a current function runs once");
+    send(&mut cluster, slow, &["FCALL", "f", "0", "500"]);
+    cluster.run_until(5, |_| false);
+    ask(&mut cluster, fast, &["FUNCTION", "LOAD", "REPLACE", &library("new")]);
+    assert_eq!(settled(&mut cluster, fast, "FCALL f 0 0"), ":6\r\n");
+    assert_eq!(lines(&mut cluster, slow, 1), ":9\r\n");
+    assert_eq!(settled(&mut cluster, fast, "GET log"), "$9\r\noldnewnew\r\n");
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn a_call_of_replaced_code_is_caught() {
+    let test = "nodes::scripts::a_replaced_function_does_not_take_effect_after_its_successor";
+    pinion_core::planted::assert_caught("stale-libraries-reused", &[test]);
+    pinion_core::planted::assert_caught("assumption-unchecked", &[test]);
+}

@@ -19,9 +19,12 @@ impl Node {
         self.raw.store().evicted().index
     }
 
-    /// The entry that this replica, if it leads, would send to another one now, had it not been evicted.
+    /// The entry that this replica would send to another one now, had it not been evicted.
     #[must_use]
     pub fn awaited_by(&self, replica: ReplicaId) -> Option<LogIndex> {
+        if let Some((request, next)) = self.unserved.as_deref() {
+            return (request.from == replica.0 && self.raw.store().is_evicted(*next)).then_some(*next);
+        }
         let progress = self.raw.raft.prs().get(replica.0).filter(|_| self.is_leader())?;
         let next = LogIndex(progress.next_idx);
         (!progress.is_paused() && self.raw.store().is_evicted(next)).then_some(next)
@@ -33,7 +36,10 @@ impl Node {
         let lent = first.index..=last.index;
         self.raw.mut_store().lend(entries);
         while self.awaited_by(to).is_some_and(|next| lent.contains(&next.0)) {
-            self.raw.raft.send_append(to.0);
+            match self.unserved.take() {
+                Some(unserved) => _ = self.step(unserved.0),
+                None => self.raw.raft.send_append(to.0),
+            }
         }
         self.raw.mut_store().lend(Vec::new());
     }

@@ -11,11 +11,11 @@
 //! | a vote is given for the log that was asked for | a candidate takes nothing, and a pre-candidate begins anew |
 //! | a candidate is at most one configuration behind its log | no change is taken after one that is not known to be committed |
 //!
-//! Entries that have left the memory of the sender are not passed on.
+//! The sender reads evicted entries back from its log, and then answers the same pre-vote again.
 
 use pinion_wal::{LogIndex, Term};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use raft::{GetEntriesContext, StateRole};
+use raft::{GetEntriesContext, StateRole, Storage};
 
 use super::Node;
 use crate::consensus::storage::LogPoint;
@@ -24,6 +24,7 @@ use crate::planted;
 
 /// Entries that came with the refusal of a pre-vote.
 pub(super) struct Tail {
+    from: u64,
     /// That of who refused: no entry has a higher one.
     term: Term,
     /// The term of the sender's last entry. Releases before 0.3 send 0.
@@ -39,6 +40,7 @@ impl Tail {
     /// Takes them out of a message that was checked.
     pub fn take_from(message: &mut Message) -> Option<Self> {
         (is_refusal(message) && !message.entries.is_empty()).then(|| Self {
+            from: message.from,
             term: Term(message.term),
             last_term: Term(message.reject_hint),
             behind: point_of(message),
@@ -53,7 +55,7 @@ pub(super) fn is_refusal(message: &Message) -> bool {
 }
 
 /// The last entry of who asks for a vote, or the one before the entries of a message.
-pub(super) const fn point_of(message: &Message) -> LogPoint {
+const fn point_of(message: &Message) -> LogPoint {
     LogPoint { index: LogIndex(message.index), term: Term(message.log_term) }
 }
 
@@ -63,31 +65,46 @@ fn is_change(entry: &Entry) -> bool {
 
 impl Node {
     /// Adds the entries that a candidate lacks, as many as an append would carry, to the refusal that was written
-    /// after `before` other messages. The candidate's log ends at `last`.
-    pub(super) fn give_tail(&mut self, (last, committed): (LogPoint, LogIndex), before: usize) {
+    /// after `before` other messages.
+    pub(super) fn give_tail(&mut self, request: Message, before: usize) {
+        let (last, shared) = (point_of(&request), LogIndex(request.commit.max(request.reject_hint)));
         let (log, own) = (&self.raw.raft.raft_log, self.last());
         let (index, term) = log.find_conflict_by_term(last.index.min(own.index).0, last.term.0);
-        // Without an entry of the candidate's last term, only its committed entries are certainly shared.
-        let index = if term == Some(last.term.0) { LogIndex(index) } else { committed };
+        // Without an entry of the candidate's last term, only the candidate knows which entries are shared.
+        let index = if term == Some(last.term.0) { LogIndex(index) } else { shared };
         // Until the next Ready the cache may hold entries that a leader has replaced.
         let Some(term) = self.term_of(index).filter(|_| log.unstable_entries().is_empty()) else { return };
         let behind = LogPoint { index, term };
         if (own.term, own.index) <= (last.term, last.index) {
             return;
         }
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        let following = (behind.index.0 + 1..).map_while(|index| self.raw.store().entry(LogIndex(index)));
-        for entry in following.take(FRAME_ENTRIES_MAX) {
-            bytes += entry.data.len() as u64;
-            if bytes > self.raw.raft.max_msg_size && !entries.is_empty() {
-                break;
-            }
-            entries.push(entry.clone());
-        }
+        let end = own.index.0.min(index.0 + FRAME_ENTRIES_MAX as u64) + 1;
+        let (bytes_max, context) = (self.raw.raft.max_msg_size, GetEntriesContext::empty(false));
+        let Ok(entries) = self.raw.store().entries(index.0 + 1, end, bytes_max, context) else {
+            self.unserved =
+                (!planted::is("evicted-tail-withheld")).then(|| Box::new((request, index.next())));
+            return;
+        };
         if let Some(refusal) = self.raw.raft.msgs.get_mut(before).filter(|answer| is_refusal(answer)) {
             (refusal.index, refusal.log_term) = (behind.index.0, behind.term.0);
             (refusal.entries, refusal.reject_hint) = (entries.into(), own.term.0);
         }
+    }
+
+    /// Asks one replica for the entries after `shared`, because the logs diverge beyond the part that it has sent.
+    fn ask_for_tail(&mut self, to: u64, shared: LogIndex) {
+        let (LogPoint { index, term }, raft) = (self.last(), &mut self.raw.raft);
+        let request = Message {
+            msg_type: MessageType::MsgRequestPreVote,
+            from: raft.id,
+            to,
+            term: raft.term + 1,
+            index: index.0,
+            log_term: term.0,
+            reject_hint: shared.0,
+            ..Message::default()
+        };
+        raft.msgs.extend((!planted::is("shared-tail-repeated")).then_some(request));
     }
 
     /// Appends as much of a tail as the rules of the module page allow.
@@ -109,6 +126,9 @@ impl Node {
             return;
         }
         let committed = tail.committed.min(shared).max(self.committed());
+        if replaces && tail.entries.is_empty() && committed == self.committed() {
+            return self.ask_for_tail(tail.from, shared);
+        }
         let Ok(open) = log.slice(committed.0 + 1, shared.0 + 1, None, GetEntriesContext::empty(false)) else {
             return;
         };

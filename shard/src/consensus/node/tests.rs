@@ -374,7 +374,7 @@ fn a_replica_without_rows_gives_its_tail_to_who_can_lead() {
 
 #[test]
 fn a_long_tail_is_fetched_without_an_election_timeout() {
-    let long = vec![3; crate::limits::FRAME_ENTRIES_MAX + 2];
+    let long = vec![3; TAIL_ENTRIES + 2];
     let (mut healthy, mut rowless) = (voter_with(1, &[3]), voter_with(2, &long));
     rowless.abstain();
     healthy.campaign();
@@ -487,3 +487,13 @@ fn no_tail_is_given_of_entries_that_were_just_replaced() {
     let refusal = said_to(&mut rowless, 1).remove(0);
     assert!(refusal.reject && refusal.entries.is_empty(), "{refusal:?}");
 }
+
+#[test]
+fn logs_that_diverge_after_many_uncommitted_entries_elect_a_leader() {
+    let log = |last| [vec![1; TAIL_ENTRIES + 5], vec![last]].concat();
+    let healthy = campaign_beside_one_without_rows(&log(2), &log(4), 2);
+    assert!(healthy.is_leader(), "{healthy:?}");
+}
+
+/// The empty entries that one message carries.
+const TAIL_ENTRIES: usize = crate::limits::ENTRY_BYTES_MAX / 64;

@@ -58,6 +58,11 @@ impl Snapshots {
         let wants = &mut self.repair.wants;
         wants.retain(|want| !is_old(want.heard));
         group.node.pass_over(wants.iter().map(|want| want.by));
+        let is_healthy = |voter: ReplicaId| {
+            !env.peers.unreachable.contains(&voter.node()) && wants.iter().all(|want| want.by != voter)
+        };
+        group.machine.has_fallback = group.configuration.others(group.node.replica()).any(is_healthy)
+            && !crate::planted::is("unreadable-row-not-retried");
         if group.state.is_stopped() {
             if group.overheard.take_if(|(_, heard)| is_old(*heard)).is_some() {
                 env.mark(group);

@@ -409,6 +409,29 @@ fn a_slow_repair_keeps_its_rate_and_the_log() {
     scene.assert_whole(at);
 }
 
+/// D3: the only replica with rows is behind, and the other one has the missing entries only on its disk.
+#[test]
+fn a_replica_without_rows_reads_its_log_for_a_candidate() {
+    let mut scene = Scene::new(0);
+    let [leader, rowless, behind] = scene.roles();
+    scene.stop(behind);
+    scene.serve();
+    scene.idle(500);
+    scene.stop(leader);
+    let group = scene.node(rowless).cores_mut()[0].all_mut().find(|it| it.id == GROUP).expect("it is open");
+    group.node.evict(0);
+    assert_eq!(group.node.cached_bytes(), 0);
+    group.machine.apply.stop();
+    scene.idle(1_000);
+    assert_eq!(scene.core(rowless).groups_without_rows(), 1);
+    // The leader's messages are still waiting for the stopped node.
+    scene.cluster.network.reset(behind);
+    scene.start(behind);
+    scene.until(true, |scene| scene.is_repaired(rowless));
+    scene.serve();
+    assert!(scene.core(rowless).entries_read_back() > 0);
+}
+
 /// Both runs have the same seed, so a choice that ignores the rows is wrong in one of them.
 fn assert_heir_has_rows(is_stopping: bool) {
     for (without_rows, with_rows) in [(1, 2), (2, 1)] {

@@ -19,7 +19,7 @@ pub(super) struct Reading {
     pub index: LogIndex,
     pub term: Term,
     pub data: Bytes,
-    answer: bool,
+    pub answer: bool,
     /// Commands up to here were executed before the rows were written out, and are passed over.
     executed: Option<Timestamp>,
     /// Where the batch at hand begins, and its header if its commands are not all decoded.

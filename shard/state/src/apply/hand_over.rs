@@ -211,8 +211,7 @@ impl Apply {
     #[inline]
     pub(super) fn end_step(&mut self) {
         let Some(change) = self.store.handing.change.take() else { return };
-        let (index, term) = self.applied;
-        let boundary = Boundary { index, term, state: self.store.state.encode() };
+        let boundary = self.boundary(self.store.state.clone());
         match change {
             TreeChange::Ingest(ingestion) => ingestion.enter(boundary),
             TreeChange::Excise(spans) => {

@@ -21,6 +21,10 @@ impl InFlight {
         self.entries.push_back((index, entry));
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// Forgets what is applied.
     pub fn forget(&mut self, applied: LogIndex) {
         while self.entries.front().is_some_and(|(index, _)| *index <= applied) {

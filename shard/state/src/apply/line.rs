@@ -166,6 +166,15 @@ impl Line {
         }
     }
 
+    /// Lets the queued commands retire without a reply.
+    pub fn give_up_replies(&mut self) {
+        for step in &mut self.steps {
+            if let Step::Command(queued) = step {
+                queued.item.to = None;
+            }
+        }
+    }
+
     pub fn end(&mut self, entry: LogIndex, term: Term) {
         self.steps.push_back(Step::End(entry, term));
     }

@@ -54,6 +54,7 @@ use crate::command::operation::Program;
 pub use crate::command::tx::Lanes;
 use crate::command::tx::{Context, Lookups};
 use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, REPLY_CACHE_BYTES_MIN};
+use crate::membership::members::Level;
 pub use crate::replicated::{DatabaseMap, Fence, FlushMarks, Owned, State, StateError};
 pub use crate::reply::{Change, Interest};
 use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timestamp};
@@ -144,7 +145,7 @@ impl Apply {
         Ok(Self {
             published: state.last,
             published_time_ms: state.time_ms,
-            replies: ReplyCache::new(&state.sessions),
+            replies: ReplyCache::open(&state.sessions, &std::mem::take(&mut state.replies)),
             store: Store::open(tree, state, lanes, spawner),
             submitted: VecDeque::new(),
             submitted_bytes: 0,
@@ -168,8 +169,7 @@ impl Apply {
         let mut reopened = Self::open(self.tree().clone(), boundary, lanes, self.spawner().clone())?;
         reopened.store.lookups = self.lookups().clone();
         reopened.store.garbage = self.store.garbage;
-        reopened.replies.bytes_max = self.replies.bytes_max;
-        reopened.replies.pool.clone_from(&self.replies.pool);
+        reopened.replies.inherit(&self.replies);
         reopened.census().borrow_mut().set_bytes_max(self.census().borrow().bytes_max());
         Ok(reopened)
     }
@@ -183,7 +183,7 @@ impl Apply {
     /// Lets it keep more replies while the other users of `pool` keep few. Call it before any entry is applied.
     #[doc(hidden)]
     pub fn share_reply_pool(&mut self, pool: Rc<ReplyPool>) {
-        self.replies.pool = Some(pool);
+        self.replies.join(pool);
     }
 
     /// Lets entries wait that were not begun, or go on again.
@@ -456,6 +456,23 @@ impl Apply {
         self.in_flight.abandon((self.published_of, self.published), out);
     }
 
+    /// Answers every unfinished command with `Unknown`, so that its origin asks another replica. The commands
+    /// are still executed here.
+    #[doc(hidden)]
+    pub fn give_up_replies(&mut self, out: &mut dyn Replies) {
+        if self.in_flight.is_empty() {
+            return;
+        }
+        self.in_flight.abandon((self.published_of, self.published), out);
+        self.line.give_up_replies();
+        self.reading.iter_mut().for_each(|reading| reading.answer = false);
+        for waiting in &mut self.submitted {
+            if let Waiting::Entry(entry) = waiting {
+                entry.answer = false;
+            }
+        }
+    }
+
     fn advance(&mut self, commands_max: usize, out: &mut dyn Replies) -> Result<bool, Halt> {
         let mut left = commands_max;
         loop {
@@ -519,13 +536,22 @@ impl Apply {
         if !self.sealing || is_begun && !self.is_starved() {
             return;
         }
-        let (index, term) = self.applied;
         // Decoding may have run ahead of what the memtable holds.
         let mut state = self.store.state.clone();
         (state.last, state.time_ms) = (self.published, self.published_time_ms);
-        state.within_entry = self.published_of > index;
-        self.store.tree.seal(Boundary { index, term, state: state.encode() });
+        state.within_entry = self.published_of > self.applied.0;
+        self.store.tree.seal(self.boundary(state));
         self.sealing = false;
+    }
+
+    /// The boundary after the last applied entry, with this state and the recent replies.
+    #[inline(never)]
+    fn boundary(&self, mut state: State) -> Boundary {
+        let may_store = state.level() >= Level::LONG_MEMBERS && !crate::planted::is("replies-not-stored");
+        if may_store && !state.sessions.is_empty() {
+            state.replies = self.replies.encode(&state.sessions, state.last).into();
+        }
+        Boundary { index: self.applied.0, term: self.applied.1, state: state.encode() }
     }
 
     /// Decodes some commands; executes them when nothing is in flight, else puts them in line. Answers how many units of work

@@ -4,6 +4,8 @@
 //! A reply leaves when its session has acknowledged it, or when the cache is full. A reply that would
 //! take much of its cache is stored in the [`ReplyPool`] of the core.
 
+mod stored;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -22,6 +24,16 @@ type Key = (u128, bool, u64);
 
 fn key_of(identity: &Identity) -> Key {
     (identity.session, identity.role != Role::Writes, identity.number)
+}
+
+/// By session: a blocking request up to this number may have succeeded although it has no entry.
+type Missing = BTreeMap<u128, u64>;
+
+fn note_missing(missing: &mut Missing, (session, is_blocking, number): Key) {
+    if is_blocking {
+        let missing = missing.entry(session).or_default();
+        *missing = number.max(*missing);
+    }
 }
 
 /// The bytes of a core's large replies, besides the newest one.
@@ -79,13 +91,12 @@ impl Entry {
 /// The replies that one replica keeps.
 pub(super) struct ReplyCache {
     entries: BTreeMap<Key, Entry>,
-    /// By session: a blocking request up to this number may have succeeded although it has no entry.
-    missing: BTreeMap<u128, u64>,
+    missing: Missing,
     bytes: usize,
     /// It may always hold this much.
     pub bytes_max: usize,
     /// A cache may use what the others of its pool leave of [`REPLY_CACHE_BYTES_MAX`].
-    pub pool: Option<Rc<ReplyPool>>,
+    pool: Option<Rc<ReplyPool>>,
 }
 
 impl Drop for ReplyCache {
@@ -96,10 +107,24 @@ impl Drop for ReplyCache {
 }
 
 impl ReplyCache {
-    /// An empty cache for a replica that starts with these sessions.
-    pub fn new(sessions: &Sessions) -> Self {
-        let missing = sessions.attempted().collect();
-        Self { entries: BTreeMap::new(), missing, bytes: 0, bytes_max: REPLY_CACHE_BYTES_MAX, pool: None }
+    /// The cache of a replica that starts with these sessions, and with what [`ReplyCache::encode`] has stored.
+    pub fn open(sessions: &Sessions, stored: &[u8]) -> Self {
+        let (missing, entries) =
+            stored::decode(stored).unwrap_or_else(|_| (sessions.attempted().collect(), BTreeMap::new()));
+        let bytes = entries.values().map(Entry::bytes).sum();
+        Self { entries, missing, bytes, bytes_max: REPLY_CACHE_BYTES_MAX, pool: None }
+    }
+
+    /// Counts its bytes in a pool from now on. Call it at most once.
+    pub fn join(&mut self, pool: Rc<ReplyPool>) {
+        pool.bytes.update(|bytes| bytes + self.bytes);
+        self.pool = Some(pool);
+    }
+
+    /// Takes the limit and the pool of the cache that it replaces.
+    pub fn inherit(&mut self, old: &Self) {
+        self.bytes_max = old.bytes_max;
+        old.pool.iter().for_each(|pool| self.join(pool.clone()));
     }
 
     fn set_bytes(&mut self, bytes: usize) {
@@ -197,7 +222,7 @@ impl ReplyCache {
         let is_large = reply_bytes > room_bytes / 4;
         let pool = self.pool.as_ref().filter(|_| is_large && !crate::planted::is("large-reply-dropped"));
         if is_large && pool.is_none() {
-            return self.note_missing(key);
+            return note_missing(&mut self.missing, key);
         }
         let entry = self.entries.entry(key).or_insert_with(|| {
             bytes += ENTRY_BYTES;
@@ -218,25 +243,23 @@ impl ReplyCache {
         }
     }
 
-    fn note_missing(&mut self, (session, is_blocking, number): Key) {
-        if is_blocking {
-            let missing = self.missing.entry(session).or_default();
-            *missing = number.max(*missing);
-        }
+    /// The entries, oldest first.
+    fn by_age(&self) -> Vec<(Timestamp, Key)> {
+        let mut by_age: Vec<_> = self.entries.iter().map(|(key, entry)| (entry.at, *key)).collect();
+        by_age.sort_unstable();
+        by_age
     }
 
     /// Drops the oldest entries until a quarter of the cache is free.
     #[cold]
     fn evict(&mut self, room_bytes: usize) {
-        let mut by_age: Vec<_> = self.entries.iter().map(|(key, entry)| (entry.at, *key)).collect();
-        by_age.sort_unstable();
-        for (_, key) in by_age {
+        for (_, key) in self.by_age() {
             if self.bytes <= room_bytes / 4 * 3 {
                 return;
             }
             let freed = self.entries.remove(&key).map_or(0, |entry| entry.bytes());
             self.set_bytes(self.bytes - freed);
-            self.note_missing(key);
+            note_missing(&mut self.missing, key);
         }
     }
 }

@@ -50,9 +50,11 @@ const SESSIONS: u16 = 128;
 const SWAPPED: u16 = 256;
 /// Added to the version when the tenure follows.
 const TENURE: u16 = 512;
-/// Added to the version when the catalog comes last.
+/// Added to the version when the catalog follows.
 const CATALOG: u16 = 1024;
-const VERSION_MAX: u16 = VERSION + (2 * CATALOG - 1);
+/// Added to the version when replies come last.
+const REPLIES: u16 = 2048;
+const VERSION_MAX: u16 = VERSION + (2 * REPLIES - 1);
 
 /// The replicated state of a group besides its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,6 +81,8 @@ pub struct State {
     pub copied: bool,
     /// Of a boundary: the replica has moved to another node, and nothing is left here but the configuration.
     pub hollow: bool,
+    /// Of a boundary: the encoded reply cache of the replica that wrote it. Replicas may differ in it.
+    pub(crate) replies: Bytes,
     #[doc(hidden)]
     pub transactions: Records,
     pub(crate) sessions: Sessions,
@@ -273,6 +277,7 @@ impl State {
             + more(is_spanned, SPANNED)
             + more(self.tenure != Tenure::default(), TENURE)
             + more(self.catalog.is_some(), CATALOG)
+            + more(!self.replies.is_empty(), REPLIES)
             + more(!self.databases.is_identity(), SWAPPED)
             + more(self.is_founded && self.owned.is_empty(), EMPTIED)
             + more(self.within_entry, WITHIN)
@@ -326,6 +331,7 @@ impl State {
         if let Some(catalog) = &self.catalog {
             put_json(&mut out, &**catalog);
         }
+        out.extend_from_slice(&self.replies);
         out.into()
     }
 
@@ -344,6 +350,10 @@ impl State {
         state.within_entry = (version - VERSION) & WITHIN != 0;
         state.copied = (version - VERSION) & COPIED != 0;
         state.hollow = (version - VERSION) & HOLLOW != 0;
+        if (version - VERSION) & REPLIES != 0 {
+            state.replies =
+                Some(bytes.slice_ref(std::mem::take(&mut rest))).filter(|it| !it.is_empty()).ok_or(error)?;
+        }
         let is_configured = (version - VERSION) & CONFIGURED != 0;
         if rest.is_empty() && is_configured == state.configuration.is_some() { Ok(state) } else { Err(error) }
     }

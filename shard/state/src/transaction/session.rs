@@ -18,7 +18,7 @@ use crate::operation::Operation;
 use crate::operation::transaction::{Grant, Release};
 use crate::transaction::commit::Ballot;
 use crate::transaction::{Abort, Footprint, Link};
-use crate::{BoxFuture, Keyspace, REDIS_KEYSPACE, ReplyError, Timestamp};
+use crate::{BoxFuture, Key, Keyspace, REDIS_KEYSPACE, ReplyError, Timestamp};
 
 /// A moment between transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +50,8 @@ pub struct Session {
     is_shared: bool,
     may_flush: bool,
     job_start: JobStart,
+    /// See [`Session::assume`].
+    assumptions: Vec<(Keyspace, &'static [u8], Vec<u8>)>,
 }
 
 /// Locks the declared keys: first in all groups at once, and after a conflict one group at a time.
@@ -123,6 +125,7 @@ impl Session {
                 is_shared: terms.is_shared,
                 may_flush: declared.flushes,
                 job_start: JobStart::default(),
+                assumptions: Vec::new(),
             })
         })
     }
@@ -203,6 +206,26 @@ impl Session {
         })
     }
 
+    /// Makes the commit depend on a string that was read without a lock, and that never returns to an earlier value.
+    /// The commit reads it again while it holds all its locks, which is the moment at which the jobs take effect.
+    #[doc(hidden)]
+    pub fn assume(&mut self, keyspace: Keyspace, key: &'static [u8], value: &[u8]) {
+        if !self.assumptions.iter().any(|known| (known.0, known.1, &known.2[..]) == (keyspace, key, value)) {
+            self.assumptions.push((keyspace, key, value.to_vec()));
+        }
+    }
+
+    async fn check_assumptions(&mut self) -> Result<(), Abort> {
+        for (keyspace, key, value) in std::mem::take(&mut self.assumptions) {
+            let (key, remote) = (Key::new(key), self.remote());
+            let holds = matches!(Box::pin(remote.has_value(keyspace, key, &value)).await, Ok(true));
+            if !holds && !crate::planted::is("assumption-unchecked") {
+                return Err(Abort::Unavailable(remote.link.group_of(key.slot()), ReplyError::TryAgain));
+            }
+        }
+        Ok(())
+    }
+
     /// Commits the jobs that have succeeded. If the primary's reply is lost, it asks for the outcome
     /// `until` then. No reply of a job may be used before this has succeeded.
     ///
@@ -211,6 +234,7 @@ impl Session {
     #[inline(never)]
     pub fn commit(mut self, until: Mono) -> BoxFuture<'static, Result<(), Abort>> {
         Box::pin(async move {
+            self.check_assumptions().await?;
             let Env { at: started, time_ms, .. } = self.tx.context().env;
             let Remote { link, id, locked, .. } = self.remote();
             let (link, id, locked) = (&link.clone(), *id, std::mem::take(locked));

@@ -24,7 +24,8 @@ use crate::replicated::records::TransactionId;
 use crate::{GroupId, NodeId, Now, OwnedReply, Reply, ReplyError, Slot};
 
 /// An operation for the leader of a group. One that writes is a record of a transaction, and needs a
-/// batch of its own in the [`RECORD_KEYSPACE`](crate::encoding::key::RECORD_KEYSPACE). It must not be sent twice.
+/// batch of its own in the [`RECORD_KEYSPACE`](crate::encoding::key::RECORD_KEYSPACE). No request may
+/// be sent twice: a second `Lock` would revive locks that have ended.
 #[derive(Debug)]
 pub struct Request {
     /// The group.

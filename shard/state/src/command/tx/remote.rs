@@ -18,7 +18,10 @@ use crate::operation::transaction::{Fetch, FetchRange, Grant, Lock, Release, Row
 use crate::operation::{Argument, Sequence};
 use crate::replicated::DatabaseMap;
 use crate::replicated::records::TransactionId;
-use crate::{GroupId, Malformed, OwnedReply, Reply, ReplyError, Row, RowKey, ScanPosition, Timestamp};
+use crate::{
+    GroupId, Key, Keyspace, Malformed, OwnedReply, Reply, ReplyError, Row, RowKey, RowKind, ScanPosition,
+    Timestamp,
+};
 
 /// The rows in one `Fetch`. A leader reads them one after the other, and several requests side by side.
 const ROWS_PER_FETCH: usize = 16;
@@ -260,6 +263,25 @@ impl Remote {
     fn cached(&self, row: &[u8], bytes_max: usize) -> Option<(Version, Timestamp)> {
         let is_enough = |stored: &Stored| stored.cell.borrow().bytes().len() >= stored.bytes.min(bytes_max);
         self.cache.get(row).filter(|(version, _)| version.as_ref().is_none_or(is_enough)).cloned()
+    }
+
+    /// Whether a string without a TTL has this committed value now. An absent key counts as empty. The read
+    /// leaves no new lock, and waits for no running session.
+    pub async fn has_value(&mut self, keyspace: Keyspace, key: Key<'_>, value: &[u8]) -> Done<bool> {
+        let mut reader;
+        let remote = if self.locked.covers(self.link.group_of(key.slot()), key.position()) {
+            self
+        } else {
+            let mut wanted = Footprint::default();
+            wanted.add_key(&self.link, keyspace, key);
+            reader = Self::new(&self.link, true, self.lease_ms);
+            reader.lock_missing(wanted).await?;
+            &mut reader
+        };
+        Ok(match remote.version(&key.row(keyspace, RowKind::Metadata), usize::MAX, 0).await?.0 {
+            Some(Stored { cell: OwnedCell::Inline(cell), .. }) => Row::decode(&cell)?.value == value,
+            _ => value.is_empty(),
+        })
     }
 
     /// Reads a row, and locks its key first if necessary. `time_ms` is the time of the session.
