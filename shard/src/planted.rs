@@ -86,6 +86,7 @@
 //! | `unreadable-row-not-retried` | a read fails on a damaged replica although another one has the row |
 //! | `failing-tables-ignored` | a core whose flushes fail with I/O errors keeps its leaderships |
 //! | `hung-tables-unnoticed` | a core keeps its leaderships while reads or writes of its tables hang |
+//! | `short-stalls-ignored` | a core keeps its leaderships although many short stalls take most of its time |
 //! | `stuck-requests-kept` | a former leader keeps the requests that its disk cannot finish |
 //! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |
 //! | `shared-tail-repeated` | a diverged candidate keeps fetching entries that it has |

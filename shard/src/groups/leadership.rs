@@ -21,7 +21,8 @@ use super::env::Env;
 use crate::consensus::peer::{Condition, Handicap};
 use crate::group::Group;
 use crate::limits::{
-    HAND_OVER_AFTER_MS, HAND_OVER_PAUSE_MS, LOAD_MOVED_MIN, LOAD_WINDOW_MS, SLOW_MS, UNEVEN_WINDOWS, UNFIT_MS,
+    HAND_OVER_AFTER_MS, HAND_OVER_PAUSE_MS, LOAD_MOVED_MIN, LOAD_WINDOW_MS, SLOW_MS, TICK_MS, UNEVEN_WINDOWS,
+    UNFIT_MS,
 };
 use crate::{FIRST_DATA_GROUP, ReplicaId, Replies};
 
@@ -46,8 +47,8 @@ pub(super) struct Leadership {
     /// Until when it is unfit, and why.
     unfit: Option<(Mono, &'static str)>,
     handicap: Handicap,
-    /// Whether the last tick came late.
-    was_late: bool,
+    /// The time that recent stalls have cost. See [`Leadership::note_delay`].
+    stalled_ms: u64,
     /// No leadership is handed over before, unless this core declines.
     next_transfer: Mono,
     /// Since when the load is counted.
@@ -130,18 +131,26 @@ impl Leadership {
         }
         let has_improved = handicap < std::mem::replace(&mut self.handicap, handicap);
         let now = env.now.mono;
-        let is_late = now >= due.plus_millis(SLOW_MS);
+        let is_stalled = self.note_delay(now.nanos_since(due) / 1_000_000);
         // After a late turn the disk may have been done for long.
         let is_slow = env.flights.front().is_some_and(|flight| due >= flight.since.plus_millis(SLOW_MS));
-        let signs = [
-            (std::mem::replace(&mut self.was_late, is_late) && is_late, "stalled core"),
-            (is_slow, "slow disk"),
-        ];
+        let signs = [(is_stalled, "stalled core"), (is_slow, "slow disk")];
         let sign = signs.into_iter().find_map(|(is_seen, why)| is_seen.then_some(why));
         if let Some(why) = fault.map(|fault| fault.name).or(sign) {
             self.unfit = Some((now.plus_millis(UNFIT_MS), why));
         }
         self.unfit.take_if(|(until, _)| now >= *until).is_some() || has_improved
+    }
+
+    /// Takes the delay of a tick, and returns whether the core keeps stalling. One stall is never enough. Two of
+    /// [`SLOW_MS`] in a row are, and so are shorter ones that keep taking more than a quarter of the time.
+    fn note_delay(&mut self, delay_ms: u64) -> bool {
+        const FORGIVEN_MS: u64 = TICK_MS / 3;
+        const LIMIT_MS: u64 = 2 * SLOW_MS - FORGIVEN_MS;
+        let shortest_ms = if crate::planted::is("short-stalls-ignored") { SLOW_MS } else { TICK_MS };
+        let stall_ms = if delay_ms < shortest_ms { 0 } else { delay_ms.min(SLOW_MS) };
+        self.stalled_ms = LIMIT_MS.min(self.stalled_ms.saturating_sub(FORGIVEN_MS) + stall_ms);
+        self.stalled_ms == LIMIT_MS
     }
 
     /// The voters that have reported a handicap below `limit`, in their order of succession.

@@ -144,6 +144,8 @@ fn has_replaced(cluster: &Cluster, node: usize) -> bool {
     machines.filter(|it| !it.lacks_rows()).filter_map(|it| it.state().configuration.as_ref()).all(|it| {
         it.members.has(new)
             && it.voters.len() >= REPLICATION_FACTOR.into()
+// A joint configuration still needs both of two old voters.
+&& (it.outgoing.is_empty() || it.outgoing.len() >= REPLICATION_FACTOR.into())
             && it.voters.iter().chain(&it.outgoing).all(|voter| it.members.replicas.contains(voter))
     })
 }

@@ -83,6 +83,20 @@ fn a_lock_outlasts_a_change_of_the_oracle() {
     }
 }
 
+#[test]
+fn the_oracle_leaves_a_node_that_keeps_stalling_but_not_one_that_stalls_once() {
+    let mut cluster = spread(714);
+    let node = oracle(&mut cluster);
+    for (stalls, millis, stays) in [(1, 450, true), (12, 200, false)] {
+        for _ in 0..stalls {
+            cluster.node_mut(node).expect("it runs").pause(0, millis);
+            cluster.run_until(millis + 20, |_| false);
+        }
+        cluster.run_until(1_000, |_| false);
+        assert_eq!(oracle(&mut cluster) == node, stays, "after {stalls} stalls");
+    }
+}
+
 /// Nodes with 1 MB in one group, whose snapshot takes more than 15 seconds.
 fn with_slow_snapshots(nodes: usize, before_writes: impl FnOnce(&mut Cluster)) -> Cluster {
     let mut options = NodeOptions::small(2, 2, 713);
@@ -128,6 +142,7 @@ fn lasting_outages_are_caught() {
         ("cut-link-ignored", "all_nodes_serve_all_keys_soon_after_a_link_to_the_oracle_is_cut"),
         ("full-tables-ignored", "a_node_whose_tables_find_no_space_hands_over_and_says_why"),
         ("time-resumes-at-ceiling", "a_lock_outlasts_a_change_of_the_oracle"),
+        ("short-stalls-ignored", "the_oracle_leaves_a_node_that_keeps_stalling_but_not_one_that_stalls_once"),
         ("joiner-votes-early", "a_single_node_outlives_a_joiner_that_dies_during_its_copy"),
         ("needed-snapshot-throttled", "a_snapshot_that_a_quorum_needs_is_not_throttled"),
     ] {
