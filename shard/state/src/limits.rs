@@ -129,7 +129,7 @@ pub const RANK_TICKS: usize = 2;
 pub const ELECTIONS_PER_TICK_MAX: usize = 128;
 /// Where more are due, a campaign counts as so many ticks younger for each voter that shall rather lead.
 pub const RANK_PATIENCE_TICKS: usize = 100;
-/// A core is unfit to lead when a write to its log takes so many milliseconds, or two ticks in a row come so late.
+/// A core is unfit to lead when a write to its log takes this many milliseconds. One stall counts for at most as long.
 pub const SLOW_MS: u64 = 300;
 /// It stays so for so many milliseconds after the last sign of it.
 pub const UNFIT_MS: u64 = 10_000;
