@@ -69,6 +69,21 @@ impl Scene {
         }
     }
 
+    /// Sends a command, and loses its reply with the leader. The only replica that can lead next has the command in
+    /// its tables, and no longer replays it.
+    fn leave_reply_to_restarted_replica(&mut self, command: &str) {
+        let heir = (self.leader + 2) % 3;
+        self.cluster.cut(self.leader, self.client.node, 700);
+        self.send(command);
+        self.wait(300);
+        groups(&mut self.cluster, heir).flush();
+        self.wait(100);
+        self.cluster.crash(heir, Pattern::Nothing);
+        self.cluster.restart(heir);
+        groups(&mut self.cluster, self.client.node).set_leading(true, true);
+        self.lose_replies(true);
+    }
+
     /// Runs a command on the third node.
     fn elsewhere(&mut self, command: &str) -> String {
         let client = self.cluster.connect((self.leader + 2) % 3, 0);
@@ -99,22 +114,13 @@ fn a_write_whose_reply_was_lost_applies_once() {
     }
 }
 
-/// T10: the only replica that can lead next has the command in its tables, and no longer replays it.
+/// T10
 #[test]
 fn a_reply_outlasts_a_flush_and_a_restart() {
     for (command, reply) in [("LPOP $k", "a"), ("BLPOP $k 0", "$k a"), ("BLPOP {$k}empty 4", "*-1")] {
         let mut scene = Scene::of(spread(410));
-        let heir = (scene.leader + 2) % 3;
         scene.elsewhere("RPUSH $k a b");
-        scene.cluster.cut(scene.leader, scene.client.node, 700);
-        scene.send(command);
-        scene.wait(300);
-        groups(&mut scene.cluster, heir).flush();
-        scene.wait(100);
-        scene.cluster.crash(heir, Pattern::Nothing);
-        scene.cluster.restart(heir);
-        groups(&mut scene.cluster, scene.client.node).set_leading(true, true);
-        scene.lose_replies(true);
+        scene.leave_reply_to_restarted_replica(command);
         scene.expect(reply);
     }
 }
@@ -189,6 +195,21 @@ fn a_blocked_pop_whose_reply_was_lost_gets_its_element() {
 /// T10
 #[test]
 fn a_large_element_survives_the_loss_of_its_reply() {
+    pop_large_element(|scene| {
+        scene.delay_replies();
+        scene.send("BLPOP $k 0");
+        assert_eq!(scene.elsewhere("LLEN $k"), ":0\r\n");
+        scene.lose_replies(true);
+    });
+}
+
+/// T10
+#[test]
+fn a_large_reply_outlasts_a_flush_and_a_restart() {
+    pop_large_element(|scene| scene.leave_reply_to_restarted_replica("BLPOP $k 0"));
+}
+
+fn pop_large_element(pop: fn(&mut Scene)) {
     let mut options = NodeOptions::small(1, 6, 409);
     (options.shard, options.rows) = Default::default();
     let mut cluster = Cluster::start(vec![options; 3]);
@@ -196,10 +217,7 @@ fn a_large_element_survives_the_loss_of_its_reply() {
     let (mut scene, element) = (Scene::of(cluster), "x".repeat(5 << 20));
     assert_eq!(scene.elsewhere(&format!("RPUSH $k {element}")), ":1\r\n");
     scene.wait(200);
-    scene.delay_replies();
-    scene.send("BLPOP $k 0");
-    assert_eq!(scene.elsewhere("LLEN $k"), ":0\r\n");
-    scene.lose_replies(true);
+    pop(&mut scene);
     let expected = Value::Array([scene.key, element].map(|it| Value::Bulk(Some(it.into()))).into());
     assert!(super::order::replies(&mut scene.cluster, scene.client, 1) == [expected]);
 }
@@ -337,6 +355,7 @@ fn pipelines_see_no_error_through_kills_drains_and_cut_links() {
 fn bugs_in_retries_are_caught() {
     for (bug, test) in [
         ("retry-applied-twice", "a_write_whose_reply_was_lost_applies_once"),
+        ("large-reply-not-stored", "a_large_reply_outlasts_a_flush_and_a_restart"),
         ("replies-not-stored", "a_reply_outlasts_a_flush_and_a_restart"),
         ("retry-overtaken", "a_write_does_not_overtake_one_that_is_retried"),
         ("read-misses-retried-write", "a_read_sees_an_earlier_write_that_is_retried"),

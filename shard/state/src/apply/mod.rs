@@ -540,15 +540,15 @@ impl Apply {
         let mut state = self.store.state.clone();
         (state.last, state.time_ms) = (self.published, self.published_time_ms);
         state.within_entry = self.published_of > self.applied.0;
-        self.store.tree.seal(self.boundary(state));
+        let boundary = self.boundary(state);
+        self.store.tree.seal(boundary);
         self.sealing = false;
     }
 
     /// The boundary after the last applied entry, with this state and the recent replies.
     #[inline(never)]
-    fn boundary(&self, mut state: State) -> Boundary {
-        let may_store = state.level() >= Level::LONG_MEMBERS && !crate::planted::is("replies-not-stored");
-        if may_store && !state.sessions.is_empty() {
+    fn boundary(&mut self, mut state: State) -> Boundary {
+        if state.level() >= Level::LONG_MEMBERS && !crate::planted::is("replies-not-stored") {
             state.replies = self.replies.encode(&state.sessions, state.last).into();
         }
         Boundary { index: self.applied.0, term: self.applied.1, state: state.encode() }

@@ -10,6 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
+use self::stored::RESTORED_BYTES_MAX;
 use super::decode::Item;
 use crate::encoding::part::{Part, parts, put_reply, reply_of};
 use crate::limits::{REPLY_CACHE_BYTES_MAX, SESSIONS_MAX};
@@ -44,6 +45,8 @@ const LARGE_BYTES_MAX: usize = 32 << 20;
 pub struct ReplyPool {
     /// The bytes in all caches.
     bytes: Cell<usize>,
+    /// The bytes that the last flushes of all caches have stored.
+    stored_bytes: Cell<usize>,
     /// Oldest first. The caches have weak references, so an idle group cannot keep the room from a busy one.
     large: RefCell<Vec<Rc<Vec<u8>>>>,
 }
@@ -81,6 +84,17 @@ impl Entry {
             + self.ends.capacity() * size_of::<u32>()
     }
 
+    /// Adds the reply with this index. It goes into the pool, if one is given.
+    #[inline]
+    fn push(&mut self, index: u32, reply: Reply<'_>, pool: Option<&Rc<ReplyPool>>) {
+        self.ends.resize(index as usize, self.encoded.len() as u32);
+        match pool {
+            Some(pool) => self.large.push((index, pool.keep(reply))),
+            None => put_reply(reply, &mut self.encoded),
+        }
+        self.ends.push(self.encoded.len() as u32);
+    }
+
     fn get(&self, index: usize) -> Option<Reply<'_>> {
         let end = *self.ends.get(index)?;
         let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
@@ -93,6 +107,8 @@ pub(super) struct ReplyCache {
     entries: BTreeMap<Key, Entry>,
     missing: Missing,
     bytes: usize,
+    /// What its last flush has stored. The tree holds that in memory.
+    stored_bytes: usize,
     /// It may always hold this much.
     pub bytes_max: usize,
     /// A cache may use what the others of its pool leave of [`REPLY_CACHE_BYTES_MAX`].
@@ -103,6 +119,7 @@ impl Drop for ReplyCache {
     fn drop(&mut self) {
         self.entries.clear();
         self.set_bytes(0);
+        self.set_stored_bytes(0);
     }
 }
 
@@ -112,12 +129,24 @@ impl ReplyCache {
         let (missing, entries) =
             stored::decode(stored).unwrap_or_else(|_| (sessions.attempted().collect(), BTreeMap::new()));
         let bytes = entries.values().map(Entry::bytes).sum();
-        Self { entries, missing, bytes, bytes_max: REPLY_CACHE_BYTES_MAX, pool: None }
+        Self {
+            entries,
+            missing,
+            bytes,
+            stored_bytes: stored.len(),
+            bytes_max: REPLY_CACHE_BYTES_MAX,
+            pool: None,
+        }
     }
 
     /// Counts its bytes in a pool from now on. Call it at most once.
     pub fn join(&mut self, pool: Rc<ReplyPool>) {
+        for entry in self.entries.values_mut().filter(|entry| entry.encoded.len() > RESTORED_BYTES_MAX) {
+            *entry = entry.with_large_replies_in(&pool);
+        }
+        self.bytes = self.entries.values().map(Entry::bytes).sum();
         pool.bytes.update(|bytes| bytes + self.bytes);
+        pool.stored_bytes.update(|bytes| bytes + self.stored_bytes);
         self.pool = Some(pool);
     }
 
@@ -229,12 +258,7 @@ impl ReplyCache {
             Entry::default()
         });
         let before = entry.bytes();
-        entry.ends.resize(item.number as usize, entry.encoded.len() as u32);
-        match pool {
-            Some(pool) => entry.large.push((item.number, pool.keep(reply))),
-            None => put_reply(reply, &mut entry.encoded),
-        }
-        entry.ends.push(entry.encoded.len() as u32);
+        entry.push(item.number, reply, pool);
         entry.at = item.env.at;
         bytes += entry.bytes() - before;
         self.set_bytes(bytes);

@@ -3,14 +3,20 @@
 //! The log rebuilds the replies to later entries. `shard/FORMAT.md` has the bytes.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use super::{ENTRY_BYTES, Entry, Key, Missing, ReplyCache, note_missing};
+use super::{ENTRY_BYTES, Entry, Key, Missing, ReplyCache, ReplyPool, note_missing};
+use crate::encoding::part::reply_of;
 use crate::operation::Argument;
 use crate::replicated::sessions::Sessions;
 use crate::{Malformed, Timestamp};
 
-/// The bytes of replies in one flush. The newest that fit are stored.
-const STORED_BYTES_MAX: usize = 256 << 10;
+/// Every flush may store this many bytes of replies. The newest that fit are stored.
+const STORED_BYTES_MIN: usize = 256 << 10;
+/// It may store more while the last flushes of all groups of its core stay within this.
+const POOL_STORED_BYTES_MAX: usize = 32 << 20;
+/// A larger reply moves to the pool when it is restored, so that the next write does not evict it.
+pub(super) const RESTORED_BYTES_MAX: usize = 256 << 10;
 /// Older replies are not stored. Most of them have arrived, but their idle sessions have not said so.
 const STORED_AGE_MS_MAX: u64 = 60_000;
 
@@ -23,18 +29,63 @@ fn take_request(input: &mut &[u8]) -> Result<(u128, u64), Malformed> {
     Ok((u128::from(high) << 64 | u128::from(low), number))
 }
 
+impl Entry {
+    /// The bytes of its replies in the pool, unless the pool has dropped one.
+    fn large_bytes(&self) -> Option<usize> {
+        self.large.iter().map(|(_, reply)| Some(reply.upgrade()?.len())).sum()
+    }
+
+    /// A copy that holds its large replies itself.
+    fn with_large_replies_inline(&self) -> Self {
+        let (mut copy, mut large) = (Self { at: self.at, ..Self::default() }, self.large.iter().peekable());
+        for index in 0..self.ends.len() as u32 {
+            let pooled = large.next_if(|(at, _)| *at == index).and_then(|(_, reply)| reply.upgrade());
+            if let Some(reply) = pooled.as_ref().map(|it| reply_of(it)).or_else(|| self.get(index as usize)) {
+                copy.push(index, reply, None);
+            }
+        }
+        copy
+    }
+
+    /// The inverse of [`Entry::with_large_replies_inline`].
+    pub(super) fn with_large_replies_in(&self, pool: &Rc<ReplyPool>) -> Self {
+        let (mut copy, mut start) = (Self { at: self.at, ..Self::default() }, 0);
+        for (index, &end) in (0..).zip(&self.ends) {
+            if let Some(reply) = self.get(index as usize) {
+                copy.push(index, reply, Some(pool).filter(|_| (end - start) as usize > RESTORED_BYTES_MAX));
+            }
+            start = end;
+        }
+        copy
+    }
+}
+
 impl ReplyCache {
+    pub(super) fn set_stored_bytes(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.stored_bytes, bytes);
+        self.pool.iter().for_each(|pool| pool.stored_bytes.update(|all| all - before + bytes));
+    }
+
     /// Encodes the recent replies. `now` is the timestamp of the last command.
-    pub fn encode(&self, sessions: &Sessions, now: Timestamp) -> Vec<u8> {
+    pub fn encode(&mut self, sessions: &Sessions, now: Timestamp) -> Vec<u8> {
+        self.set_stored_bytes(0);
+        if sessions.is_empty() {
+            return Vec::new();
+        }
+        let pool = self.pool.as_ref().filter(|_| !crate::planted::is("large-reply-not-stored"));
+        let left_bytes = pool.map_or(0, |pool| POOL_STORED_BYTES_MAX.saturating_sub(pool.stored_bytes.get()));
+        let room_bytes = left_bytes.max(STORED_BYTES_MIN);
         let (mut missing, mut entries) = (self.missing.clone(), Vec::new());
         for (at, key @ (session, is_blocking, number)) in self.by_age().into_iter().rev() {
             let entry = &self.entries[&key];
             let bytes = ENTRY_BYTES + entry.encoded.len() + size_of_val(&entry.ends[..]);
             let is_old = at.millis() + STORED_AGE_MS_MAX < now.millis();
-            if is_old || !entry.large.is_empty() || entries.len() + bytes > STORED_BYTES_MAX {
+            if is_old || entry.large_bytes().is_none_or(|large| entries.len() + bytes + large > room_bytes) {
                 note_missing(&mut missing, key);
                 continue;
             }
+            let inline = (!entry.large.is_empty()).then(|| entry.with_large_replies_inline());
+            let entry = inline.as_ref().unwrap_or(entry);
             let ends = Vec::from_iter(entry.ends.iter().flat_map(|end| end.to_le_bytes()));
             put_request(session, number, &mut entries);
             ((is_blocking, at.0), (&ends[..], &entry.encoded[..])).put(&mut entries);
@@ -44,6 +95,7 @@ impl ReplyCache {
         (missing.len() as u64).put(&mut out);
         missing.into_iter().for_each(|(session, number)| put_request(session, number, &mut out));
         out.extend(entries);
+        self.set_stored_bytes(out.len());
         out
     }
 }
