@@ -1,7 +1,7 @@
 //! Judges whether a core can serve, and how well it could lead.
 
 use pinion_wal::Mono;
-use pinion_wal::disk::OpId;
+use pinion_wal::disk::{Failures, OpId};
 
 use super::leadership::DiskFault;
 use super::{Groups, Member};
@@ -24,7 +24,7 @@ const HUNG_DISK: DiskFault = DiskFault {
 };
 const FAILING_DISK: DiskFault = DiskFault {
     name: "failing disk",
-    warning: "tables cannot be read or written, so this node hands its leaderships to others: check its disk",
+    warning: "files cannot be read or written, so this node hands its leaderships to others: check its disk",
 };
 
 /// The signs that a core remembers between its ticks.
@@ -34,6 +34,7 @@ pub(super) struct Fitness {
     failing_until: Mono,
     leaderless_since: Option<Mono>,
     oldest_operation: Option<OpId>,
+    failures: Option<Failures>,
 }
 
 impl Groups {
@@ -69,8 +70,25 @@ impl Groups {
         is_leaderless.then_some("no majority of the cluster is reachable; see `pinionctl cluster status`")
     }
 
-    /// Notices a hung disk even if the log is idle, or still works.
+    /// Notices a full, failing or hung disk even if the log is idle, or still works.
     fn watch_disk(&mut self) {
+        let (failures, until) = (self.env.disk.failures(), self.env.now.mono.plus_millis(FULL_MS));
+        let known =
+            self.fitness.failures.replace(failures).filter(|_| !planted::is("failed-checkpoint-ignored"));
+        let known = known.unwrap_or(failures);
+        if (failures.no_space > known.no_space && !planted::is("full-tables-ignored"))
+            || self.shows_full_disk(self.env.attention.awake.iter())
+        {
+            self.fitness.full_until = until;
+        }
+        // Reads and flushes also count with other causes, such as a file that is too short.
+        let is_failing = self.late.take_disk_failure()
+            || self.env.engine.paused().is_some_and(|error| !error.is_full())
+            || failures.io_errors > known.io_errors;
+        if is_failing && !planted::is("failing-tables-ignored") {
+            self.fitness.failing_until = until;
+        }
+
         let before = std::mem::replace(&mut self.fitness.oldest_operation, self.env.disk.oldest_operation());
         let is_stalled = before.is_some()
             && before == self.fitness.oldest_operation
@@ -99,13 +117,6 @@ impl Groups {
             clock.group.led().by.is_none_or(|leader| self.env.peers.unreachable.contains(&leader))
         });
         self.fitness.leaderless_since = self.fitness.leaderless_since.or(Some(now)).filter(|_| is_leaderless);
-        if self.shows_full_disk(self.env.attention.awake.iter()) {
-            self.fitness.full_until = now.plus_millis(FULL_MS);
-        }
-        let has_failed_flush = self.env.engine.paused().is_some_and(|error| !error.is_full());
-        if self.late.take_disk_failure() || (has_failed_flush && !planted::is("failing-tables-ignored")) {
-            self.fitness.failing_until = now.plus_millis(FULL_MS);
-        }
         let fault = [(self.fitness.full_until, FULL_DISK), (self.fitness.failing_until, FAILING_DISK)]
             .into_iter()
             .find_map(|(until, fault)| (now < until).then_some(fault))

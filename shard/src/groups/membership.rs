@@ -247,8 +247,11 @@ impl Groups {
     }
 
     /// Tells the other cores once a new member has each group of this core that has only one voter. Once in a tick.
-    pub(super) fn note_first_copies(&self) {
+    pub(super) fn note_first_copies(&mut self) {
         let version = self.env.peers.members.version;
+        if self.env.peers.copied_version == Some(version) {
+            return;
+        }
         let lacks_copy = |group: &Group| {
             let now = &group.configuration;
             let mut joiners = now.learners.iter().filter(|it| !now.keeps_learning(**it)).peekable();
@@ -263,6 +266,7 @@ impl Groups {
                 && lacks_copy(group)
         }) {
             self.env.peers.register.note_copied(self.env.core, version);
+            self.env.peers.copied_version = Some(version);
         }
     }
 

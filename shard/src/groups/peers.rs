@@ -28,6 +28,8 @@ pub(super) struct Peers {
     pub register: Arc<Register>,
     /// What the register held in the last turn.
     pub members: Arc<Members>,
+    /// The last version of the member list for which this core has called [`Register::note_copied`].
+    pub copied_version: Option<u64>,
     /// When the election clocks tick next; none without replicas on other nodes.
     pub next_tick: Option<Mono>,
     /// Tells this start of the core from others.
@@ -52,6 +54,7 @@ impl Peers {
         Self {
             members: register.members(),
             register,
+            copied_version: None,
             next_tick: None,
             life,
             outgoing: Vec::new(),

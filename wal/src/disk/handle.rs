@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use rustc_hash::FxHashMap;
 
 use super::{
-    Access, AlignedBuf, BLOCK_BYTES, DiskError, DiskOp, Done, FileId, OpId, Outcome, SECTOR_BYTES,
+    Access, AlignedBuf, BLOCK_BYTES, Cause, DiskError, DiskOp, Done, FileId, OpId, Outcome, SECTOR_BYTES,
     Submission, SyncKind, SyncTimes,
 };
 use crate::crypto::Keys;
@@ -42,6 +42,16 @@ struct Shared {
     /// Durable operations that are measured.
     timed: BTreeMap<OpId, Rc<SyncTimes>>,
     keys: Keys,
+    failures: Failures,
+}
+
+/// Counts the operations that have failed because of the device or its file system.
+#[doc(hidden)]
+#[derive(Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Failures {
+    pub no_space: u64,
+    pub io_errors: u64,
 }
 
 struct OpenFile {
@@ -214,6 +224,13 @@ impl Disk {
             .min()
     }
 
+    /// The failures of this handle and its clones so far.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn failures(&self) -> Failures {
+        self.shared.borrow().failures
+    }
+
     /// Operations submitted and not completed.
     #[must_use]
     pub fn in_flight(&self) -> usize {
@@ -350,6 +367,15 @@ impl Shared {
         }
         if let Some(times) = self.timed.remove(&id) {
             times.end(id);
+        }
+        match outcome.as_ref().map_err(|error| error.cause) {
+            Err(Cause::NoSpace) => self.failures.no_space += 1,
+            // These describe the request, and callers expect them.
+            Err(Cause::Os(
+                libc::ENOTEMPTY | libc::ENOTDIR | libc::EISDIR | libc::EXDEV | libc::EOPNOTSUPP,
+            )) => {}
+            Err(Cause::Os(_)) => self.failures.io_errors += 1,
+            _ => {}
         }
         let waiting = self.in_flight.remove(&id);
         match waiting.unwrap_or_else(|| panic!("disk operation {id:?} completed but was not in flight")) {

@@ -29,7 +29,7 @@ pub use buffer::{AlignedBuf, Fixed};
 pub use driver::{Driver, Stalled, block_on, run_until};
 pub use error::{Cause, DiskError};
 pub(crate) use handle::MailboxId;
-pub use handle::{Disk, OpFuture};
+pub use handle::{Disk, Failures, OpFuture};
 pub use op::{Access, DiskOp, Done, FileId, OpId, OpKind, Outcome, Submission};
 pub use syncs::{SYNC_KINDS, SyncKind, SyncTimes};
 

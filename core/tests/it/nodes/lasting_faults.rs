@@ -135,6 +135,33 @@ fn a_snapshot_that_a_quorum_needs_is_not_throttled() {
     assert!(cluster.snapshots() > 0);
 }
 
+/// D6
+#[test]
+fn a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot() {
+    for fault in [Fault::NoSpace, Fault::Error(libc::EACCES)] {
+        let mut options = NodeOptions::small(1, 6, 715);
+        options.shard.laggard_bytes_max = 4 << 10;
+        let mut cluster = Cluster::start(vec![options; 3]);
+        cluster.run_until(MILLIS, |_| false);
+        cluster.crash(2, Pattern::Nothing);
+        for _ in 0..10 {
+            write_all_groups(&mut cluster, 0, &"x".repeat(3_000));
+            cluster.run_until(100, |_| false);
+        }
+        let rule = Rule {
+            kind: Some(OpKind::MakeDir),
+            path_part: String::new(),
+            nth: 1,
+            for_ever: true,
+            fault,
+        };
+        let disk = cluster.node_mut(1).and_then(|node| node.disk_mut()).expect("it runs");
+        disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
+        cluster.restart(2);
+        assert!(cluster.run_until(MILLIS, |cluster| cluster.snapshots() >= 6), "{fault:?}");
+    }
+}
+
 #[cfg(debug_assertions)]
 #[test]
 fn lasting_outages_are_caught() {
@@ -143,6 +170,10 @@ fn lasting_outages_are_caught() {
         ("full-tables-ignored", "a_node_whose_tables_find_no_space_hands_over_and_says_why"),
         ("time-resumes-at-ceiling", "a_lock_outlasts_a_change_of_the_oracle"),
         ("short-stalls-ignored", "the_oracle_leaves_a_node_that_keeps_stalling_but_not_one_that_stalls_once"),
+        (
+            "failed-checkpoint-ignored",
+            "a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot",
+        ),
         ("joiner-votes-early", "a_single_node_outlives_a_joiner_that_dies_during_its_copy"),
         ("needed-snapshot-throttled", "a_snapshot_that_a_quorum_needs_is_not_throttled"),
     ] {
