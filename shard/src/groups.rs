@@ -25,6 +25,7 @@ mod laggards;
 mod leaders;
 mod leadership;
 mod lifecycle;
+mod local;
 mod membership;
 mod open;
 mod options;

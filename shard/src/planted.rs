@@ -57,6 +57,13 @@
 //! | `read-only-participant-not-validated` | a group that a transaction only read logs no `Prepare` |
 //! | `late-prepare-accepted` | a `Prepare` is logged although its locks have ended |
 //! | `commit-in-another-term` | a `Commit` is logged although its locks have ended |
+//! | `local-read-passes-lock` | a read within one core ignores the locks of transactions |
+//! | `local-read-without-lease` | it ignores the lease |
+//! | `local-read-revives-key` | it judges expiry by the earliest time of its groups |
+//! | `one-sync-with-replicas` | a transaction logs all its records at once although its groups have other voters |
+//! | `records-logged-by-group` | those records reach the log in the order of their groups |
+//! | `commit-behind-refused-prepare` | among them, `Commit` follows a `Prepare` that was not appended |
+//! | `resolve-behind-refused-commit` | among them, `Resolve` follows a `Commit` that was not appended |
 //! | `timestamp-before-prepares` | a `Commit` is stamped and logged before the prepares are acknowledged |
 //! | `read-passes-lock` | a read does not wait for the transaction that has locked its key |
 //! | `prepared-locks-forgotten` | a new leader does not restore the locks of prepared transactions |

@@ -216,7 +216,7 @@ impl Coordinator {
             (false, true) => Lane::Reads,
             (false, false) => Lane::Writes,
         };
-        job.bytes += job.declared.named_keys() * KEY_BYTES;
+        job.bytes += job.declared.named_keys_max() * KEY_BYTES;
         (self.last_number, self.queued_bytes) = (self.last_number + 1, self.queued_bytes + job.bytes);
         let queued = Queued {
             job,

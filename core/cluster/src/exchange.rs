@@ -16,6 +16,7 @@
 //! | `message` | encodes requests and replies |
 //! | `forward` | exchanges requests with other nodes |
 //! | `execute` | executes requests on the groups of this core |
+//! | `local` | gives the coordinator direct access to those groups |
 //! | `parking` | holds blocking requests until an attempt answers them |
 //! | `retry` | sends requests again after a leader change |
 //! | `responder` | returns replies to other cores and nodes |
@@ -24,6 +25,7 @@ pub mod depart;
 pub mod execute;
 pub mod flight;
 mod forward;
+mod local;
 pub mod message;
 pub mod parking;
 mod responder;

@@ -10,7 +10,7 @@ use pinion_shard::part::{Part, reply_of};
 use pinion_shard::transaction::{Abort, Session};
 use pinion_shard::{Keyspace, ReplyError, TypeFilter};
 
-use super::convert::REPLY_BYTES_MAX;
+use super::convert::{REPLY_BYTES_MAX, SHORT_REPLY_BYTES};
 use super::stop::Stop;
 use super::{Caller, Scripts};
 
@@ -164,7 +164,7 @@ impl Commands<'_> {
         request: Request<'_>,
         protocol: Protocol,
     ) -> Result<Vec<u8>, Stop> {
-        let mut reply = Vec::new();
+        let mut reply = Vec::with_capacity(SHORT_REPLY_BYTES);
         let encoder = &mut Encoder::new(&mut reply, protocol);
         match self.admit(request) {
             Err(error) if error.is_limitation() => return Err(Stop::at_limit(error)),

@@ -8,6 +8,8 @@ use super::library::{DEPTH_MAX, until_zero};
 
 /// The reply of a script has at most this many bytes.
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
+/// Most replies fit into this many bytes.
+pub const SHORT_REPLY_BYTES: usize = 64;
 
 /// The text of an error reply. One without a code gets `ERR`.
 pub fn error_text(text: &[u8]) -> Vec<u8> {
@@ -95,8 +97,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub const fn new(protocol: Protocol) -> Self {
-        Self { out: Vec::new(), protocol, charged_bytes: 0 }
+    pub fn new(protocol: Protocol) -> Self {
+        Self { out: Vec::with_capacity(SHORT_REPLY_BYTES), protocol, charged_bytes: 0 }
     }
 
     pub fn encoder(&mut self) -> Encoder<'_> {

@@ -16,7 +16,7 @@ use pinion_shard::transaction::{Abort, Footprint, Link, Session};
 use pinion_shard::{Key, Keyspace, REDIS_KEYSPACE, ReplyError};
 
 use super::commands::Commands;
-use super::convert::REPLY_BYTES_MAX;
+use super::convert::{REPLY_BYTES_MAX, SHORT_REPLY_BYTES};
 use super::engine::{Ask, Halt, Lua, STEPS_MAX, Step as Progress};
 use super::libraries::{Libraries, Library, sources_of_payload};
 use super::registry::{self, Ticket, Wanted};
@@ -128,6 +128,11 @@ impl Drop for ScriptJob {
 
 impl Program for ScriptJob {
     fn prepare<'a>(&'a self, link: &'a Link) -> Option<Preparation<'a>> {
+        let is_ready = |wanted| self.scripts.registry.is_ready(self.ticket.get(), wanted);
+        if !self.has_used_libraries.get() && self.steps.iter().filter_map(|(_, wanted)| *wanted).all(is_ready)
+        {
+            return None;
+        }
         Some(Box::pin(async move {
             // The last run may have failed because the libraries have changed.
             if self.has_used_libraries.take() && !pinion_wal::planted::is("stale-libraries-reused") {
@@ -154,7 +159,7 @@ impl ScriptJob {
                 return Ok(verdict);
             }
         }
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(SHORT_REPLY_BYTES);
         Part::Array(self.steps.len() as u32).put(&mut out);
         for (number, (step, wanted)) in (0..).zip(&self.steps) {
             let database = match step {

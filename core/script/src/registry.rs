@@ -223,19 +223,27 @@ impl Registry {
         Some(libraries)
     }
 
-    /// Validates the cache and fills it, if possible. The caller must hold no lock: the reads wait for locks.
-    pub async fn fetch(&self, link: &Link, ticket: Ticket, wanted: Wanted) {
-        let is_cached = || match wanted {
+    fn is_cached(&self, wanted: Wanted) -> bool {
+        match wanted {
             Wanted::Script(digest) => self.cache.borrow().scripts.contains_key(&digest),
             Wanted::Libraries => self.cache.borrow().libraries.is_some(),
-        };
+        }
+    }
+
+    /// Whether [`Registry::fetch`] has nothing to do.
+    pub fn is_ready(&self, ticket: Ticket, wanted: Wanted) -> bool {
+        self.is_valid(ticket) && self.is_cached(wanted)
+    }
+
+    /// Validates the cache and fills it, if possible. The caller must hold no lock: the reads wait for locks.
+    pub async fn fetch(&self, link: &Link, ticket: Ticket, wanted: Wanted) {
         if self.writers.get() > 0 || ticket <= self.failed.get() {
             return;
         }
-        if is_cached() && !self.is_valid(ticket) {
+        if self.is_cached(wanted) && !self.is_valid(ticket) {
             self.read(link, None).await;
         }
-        if !is_cached() {
+        if !self.is_cached(wanted) {
             self.read(link, Some(wanted)).await;
         }
     }

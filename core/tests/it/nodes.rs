@@ -19,6 +19,7 @@ mod laggards;
 mod lasting_faults;
 mod leadership;
 mod levels;
+mod local;
 mod merged_flushes;
 mod names;
 mod older_copies;

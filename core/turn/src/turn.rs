@@ -22,6 +22,7 @@
 //! | `dispatch` | routes one command to the exchange or to an admin handler |
 //! | `transaction` | MULTI, EXEC and WATCH |
 //! | `coordination` | commands with keys in several groups |
+//! | `local_reads` | MGET and EXISTS, if this core leads all their groups |
 //! | `script` | scripts and functions |
 //! | `pubsub` | pub/sub commands and CLIENT TRACKING |
 //! | `ranges` | new routes, and requests that old ones have misled |
@@ -33,6 +34,7 @@ mod coordination;
 mod dispatch;
 mod events;
 mod figures;
+mod local_reads;
 mod order;
 mod pubsub;
 mod ranges;
@@ -161,7 +163,7 @@ impl<O: Owner> Core<O> {
         let (live, neighbours) = (settings.live.seen(), settings.neighbours.as_ref());
         admin::configure_groups(&mut owner, &live, &settings);
         let seed = seed_of(&settings.run_id, core);
-        let link = Link::new(node, seed, tasks.spawner(), Owners::of(&routes));
+        let link = Link::new(node, seed, tasks.spawner(), Owners::of(&routes)).with_local_groups();
         let mut connections =
             Connections::new(core, cores, budgets, value_bytes_max, settings.traffic.seen());
         connections.is_strict = live.is_order_strict();

@@ -399,6 +399,13 @@ impl Tree {
         Get::Absent
     }
 
+    /// The highest value that was passed to [`Tree::set_safe_point`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn safe_point(&self) -> Timestamp {
+        self.shared.safe_point.get()
+    }
+
     /// Finishes a point read with the disk. It sees the tree as it was when [`Tree::get`] answered the probe.
     ///
     /// # Errors

@@ -222,7 +222,7 @@ impl Groups {
         group.resign(out);
         group.refuse_pending(Mono(u64::MAX), ReplyError::TryAgain, out);
         group.refuse_waiting(ReplyError::TryAgain, out);
-        group.machine.forget_rows(ReplyError::TryAgain);
+        group.forget_rows(ReplyError::TryAgain);
     }
 
     fn renumber(&mut self, place_of: &impl Fn(usize) -> Option<usize>) {

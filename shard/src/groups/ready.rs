@@ -15,15 +15,10 @@ impl Groups {
     /// Takes what Raft has ready: logs the entries, applies what is committed.
     pub(super) fn apply(&mut self, at: usize, out: &mut dyn Replies) {
         loop {
-            let mut progressed = false;
-            while let Some(mut ready) = self.members[at].group.node.ready() {
-                progressed = true;
-                self.wake(at);
-                self.log_ready(at, &mut ready);
-                if let Err(halt) = self.commit(at, ready) {
-                    return self.repair_or_halt(at, &halt, out);
-                }
-            }
+            let mut progressed = match self.take_ready(at) {
+                Ok(progressed) => progressed,
+                Err(halt) => return self.repair_or_halt(at, &halt, out),
+            };
             let group = &mut self.members[at].group;
             group.notice_leadership(out);
             let before = group.machine.applied().index;
@@ -47,6 +42,18 @@ impl Groups {
                 return;
             }
         }
+    }
+
+    /// Logs new entries, and hands committed ones to the pipeline. Returns whether Raft had anything ready.
+    pub(super) fn take_ready(&mut self, at: usize) -> Result<bool, Halt> {
+        let mut progressed = false;
+        while let Some(mut ready) = self.members[at].group.node.ready() {
+            progressed = true;
+            self.wake(at);
+            self.log_ready(at, &mut ready);
+            self.commit(at, ready)?;
+        }
+        Ok(progressed)
     }
 
     fn log_ready(&mut self, at: usize, ready: &mut Ready) {
@@ -147,7 +154,7 @@ impl Groups {
         group.node.abstain();
         group.notice_leadership(out);
         group.abandon(out);
-        group.machine.forget_rows(ReplyError::TryAgain);
+        group.forget_rows(ReplyError::TryAgain);
         let apply = &mut group.machine.apply;
         group.state.handle(Event::RowsLost);
         apply.give_up_rows(apply.last_submitted());
@@ -162,7 +169,7 @@ impl Groups {
         self.halted.push(group.id);
         group.state.handle(Event::Halted(text));
         // Nobody reads it any more, and the others of the core need the room.
-        group.machine.forget_rows(ReplyError::ReadOnly);
+        group.forget_rows(ReplyError::ReadOnly);
         group.lease.step_down();
         if group.id == CLOCK_GROUP && !self.env.peers.has_company() {
             self.env.word.forsake();

@@ -10,8 +10,8 @@ use crate::operation::Operation;
 use crate::traffic::keys::Source;
 use crate::traffic::{HeatMap, History, HistoryFile, Sampler, Traffic};
 use crate::{
-    Batch, BatchBuf, Command, CoreId, FIRST_DATA_GROUP, Identity, Keyspace, Kind, Prepared, Role,
-    SYSTEM_DATABASE,
+    Batch, BatchBuf, Command, CoreId, FIRST_DATA_GROUP, Identity, Key, Keyspace, Kind, List, Prepared, Read,
+    Role, SYSTEM_DATABASE,
 };
 
 /// The samples and the history of a core.
@@ -94,6 +94,14 @@ impl Groups {
     pub(super) fn sample_read(&mut self, at: usize, read: &Prepared<'_>) {
         if !self.sampling.sampler.skips(1) {
             self.pick_read(self.serves_clients(at, read.epoch), read);
+        }
+    }
+
+    /// Counts a read of keys in several groups.
+    pub(super) fn sample_keys(&mut self, keys: &[Key<'_>]) {
+        if !self.sampling.sampler.skips(1) {
+            let keys = Vec::from_iter(keys.iter().map(Key::bytes));
+            self.sampling.sampler.pick(1, |_| Some(Source::Read(Read::MGet { keys: List::new(&keys) })));
         }
     }
 

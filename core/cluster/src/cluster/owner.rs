@@ -236,6 +236,12 @@ pub trait Owner {
         HeatMap::new(column_ms, columns)
     }
 
+    /// The groups, if this core may use them without the exchange.
+    #[doc(hidden)]
+    fn local(&mut self) -> Option<&mut Groups> {
+        None
+    }
+
     /// Whether [`Owner::open_transactions`] has any.
     fn has_open_transactions(&self) -> bool {
         false
@@ -508,6 +514,10 @@ impl Owner for Groups {
 
     fn outlook(&self) -> Option<Outlook> {
         Self::outlook(self)
+    }
+
+    fn local(&mut self) -> Option<&mut Groups> {
+        Some(self)
     }
 
     fn has_open_transactions(&self) -> bool {

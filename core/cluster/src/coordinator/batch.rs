@@ -29,7 +29,7 @@ pub(super) struct Verdict {
     pub number: u64,
     /// `None` if it was not run.
     pub result: Option<Result<Vec<u8>, Abort>>,
-    /// The keys that it has used or asked for.
+    /// The keys that it has asked for beyond those of its batch.
     pub touched: Footprint,
 }
 

@@ -148,13 +148,8 @@ fn a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot() {
             write_all_groups(&mut cluster, 0, &"x".repeat(3_000));
             cluster.run_until(100, |_| false);
         }
-        let rule = Rule {
-            kind: Some(OpKind::MakeDir),
-            path_part: String::new(),
-            nth: 1,
-            for_ever: true,
-            fault,
-        };
+        let rule =
+            Rule { kind: Some(OpKind::MakeDir), path_part: String::new(), nth: 1, for_ever: true, fault };
         let disk = cluster.node_mut(1).and_then(|node| node.disk_mut()).expect("it runs");
         disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
         cluster.restart(2);

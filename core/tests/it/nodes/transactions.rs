@@ -89,7 +89,9 @@ impl Scene {
     }
 
     fn open_transactions(&mut self, is_counted: fn(&Standing) -> bool) -> usize {
-        let cores = (0..3).filter_map(|node| self.cluster.node(node)).flat_map(|node| node.machines());
+        let cores = (0..self.cluster.count())
+            .filter_map(|node| self.cluster.node(node))
+            .flat_map(|node| node.machines());
         cores
             .flat_map(|core| core.owner().open_transactions())
             .filter(|open| is_counted(&open.standing))

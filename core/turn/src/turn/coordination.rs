@@ -281,9 +281,12 @@ impl<O: Owner> Core<O> {
                     reply.as_ref().map_or_else(|&error| Reply::Error(error), |parts| reply_of(parts)),
                 );
             }
+            let has_run_errands = self.exchange().run_errands(&link, |ticket| Waiter::Coordinator { ticket });
             link.take_requests().into_iter().for_each(|request| self.send_request(&request));
             self.exchange().execute_reads();
-            if self.connections.router.coordinated.is_empty() && finished.is_empty() || ticks.now() >= end {
+            let has_news =
+                has_run_errands || !self.connections.router.coordinated.is_empty() || !finished.is_empty();
+            if !has_news || ticks.now() >= end {
                 break;
             }
         }

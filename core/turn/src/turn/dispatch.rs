@@ -360,6 +360,7 @@ impl<O: Owner> Core<O> {
                 let waiter = self.connections.take_place(conn, command);
                 self.sender().read(conn, route, &read, waiter);
             }
+            Action::Keyed(keyed) if self.read_locally(conn, &keyed).is_some() => {}
             Action::Keyed(keyed) => match self.cluster.routes.owner_of(Span::of_keys(keyed.keys()).slots()) {
                 Some(route) => self.sender().keyed(conn, command, route, &keyed),
                 None if keyed.kind.splits() && !self.has_transactions() => self.split(conn, command, &keyed),

@@ -19,6 +19,9 @@ impl KeySet {
     /// `None` stands for all keys.
     pub fn of_positions(positions: Option<impl Iterator<Item = u64>>) -> Self {
         let Some(positions) = positions else { return Self::All };
+        if positions.size_hint().0 > 1 {
+            return Self::Many(positions.collect());
+        }
         let mut keys = Self::Empty;
         positions.for_each(|position| keys.insert(position));
         keys

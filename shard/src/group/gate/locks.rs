@@ -48,7 +48,7 @@ impl Group {
     }
 
     /// Extends the lease of a running transaction. Returns its claim, unless it has lost its locks.
-    fn renew(&mut self, id: &TransactionId, now: Mono) -> Option<&mut Claim> {
+    pub(super) fn renew(&mut self, id: &TransactionId, now: Mono) -> Option<&mut Claim> {
         let claim = self.gate.claims.iter_mut().find(|claim| claim.is_granted_to(Some(*id)))?;
         if let Stage::Granted { until, lease_ms } = &mut claim.stage {
             *until = now.plus_millis(*lease_ms);

@@ -17,17 +17,20 @@
 //! While no transaction is about, the gate is open and looks at nothing.
 
 mod keys;
+mod local;
 mod locks;
 mod steps;
 
 pub(super) use keys::KeySet;
+use std::rc::Rc;
+
 use locks::Request;
 use pinion_wal::{LogIndex, Mono};
 pub(super) use steps::displace;
 
 use super::waiting::BatchNumber;
 use super::{After, Group, Moment, refuse};
-use crate::transaction::{Standing, TransactionId};
+use crate::transaction::{LentRows, Standing, TransactionId};
 use crate::{
     BatchBuf, CoreId, FIRST_DATA_GROUP, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, planted,
 };
@@ -66,6 +69,8 @@ struct Claim {
     /// The reads that follow when it goes ahead.
     reads: Vec<HeldRead>,
     bytes: usize,
+    /// Its owner has a weak reference.
+    loan: Option<Rc<LentRows>>,
 }
 
 enum Stage {
@@ -88,7 +93,16 @@ struct HeldRead {
 
 impl Claim {
     const fn new(keys: KeySet, is_shared: bool, owner: Option<TransactionId>, stage: Stage) -> Self {
-        Self { keys, is_shared, owner, locked_at: Mono(0), stage, reads: Vec::new(), bytes: CLAIM_BYTES }
+        Self {
+            keys,
+            is_shared,
+            owner,
+            locked_at: Mono(0),
+            stage,
+            reads: Vec::new(),
+            bytes: CLAIM_BYTES,
+            loan: None,
+        }
     }
 
     fn conflicts(&self, later: &Self) -> bool {

@@ -213,7 +213,7 @@ impl Snapshots {
         }
         state.copied = true;
         group.replica_reads.forget_vouch();
-        group.machine.forget_rows(ReplyError::TryAgain);
+        group.forget_rows(ReplyError::TryAgain);
         group.machine.apply.tree().set_pins(state.pins());
         group.state.handle(Event::InstallBegan);
         ingestion.enter(Boundary { index: point.index, term: point.term, state: state.encode() });
@@ -235,7 +235,7 @@ impl Snapshots {
         }
         let mut state = State::default();
         (state.configuration, state.copied, state.hollow) = (Some(configuration), true, true);
-        group.machine.forget_rows(ReplyError::TryAgain);
+        group.forget_rows(ReplyError::TryAgain);
         let boundary = Boundary { index: kept.index, term: kept.term, state: state.encode() };
         group.machine.apply.tree().excise(KeyRange { from: &[], to: None }, boundary);
         group.state.handle(Event::InstallBegan);

@@ -26,6 +26,7 @@ mod reply_cache;
 mod store;
 #[cfg(test)]
 mod tests;
+mod together;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -20,13 +20,19 @@ use crate::catalog::Delta;
 use crate::census::Census;
 use crate::command::execute::{Env, Footprint, Write, execute_one};
 use crate::command::operation::Program;
+use crate::command::tx::effects::PackedRows;
 use crate::command::tx::{Context, Interrupt, Outcome, StateUpdate, Tx};
 use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element, prefix_end};
 use crate::encoding::part::reply_of;
 use crate::encoding::row::{Row, RowError};
-use crate::limits::{APPLY_CELL_BYTES_KEPT, APPLY_WRITTEN_BYTES_MAX, WITHHELD_TOMBSTONES_MAX};
+use crate::limits::{
+    APPLY_CELL_BYTES_KEPT, APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, WITHHELD_TOMBSTONES_MAX,
+};
 use crate::replicated::Owned;
 use crate::{Command, Control, Key, LogIndex, RangeId, Reply, ReplyError, RowKey, RowKind, Slot, Timestamp};
+
+/// Inserting a row takes about as long as copying this many bytes.
+const ROW_COST_BYTES: usize = 512;
 
 /// The encoded key of a metadata row, with its hash.
 pub(crate) struct Place {
@@ -301,8 +307,6 @@ impl Store {
 
     /// Moves some writes of an outcome to the tree. Returns true when none is left.
     pub fn write_some(&mut self, outcome: &mut Outcome, env: &Env) -> bool {
-        /// Inserting a row takes about as long as copying this many bytes.
-        const ROW_COST_BYTES: usize = 512;
         while let Some(database) = outcome.writes.pop_flush() {
             self.flush(database, env.at, outcome.writes.is_empty());
         }
@@ -324,10 +328,30 @@ impl Store {
             self.write(&row, Tree::hash(&row), env.at, cell);
             cost_bytes += ROW_COST_BYTES + row.len() + cell.bytes().len();
         }
+        while cost_bytes < APPLY_WRITTEN_BYTES_MAX && !outcome.writes.effects.is_empty() {
+            self.write_effects(&mut outcome.writes.effects, env.at, &mut cost_bytes);
+        }
         if let Some(update) = outcome.update.take_if(|_| outcome.writes.is_empty()) {
             self.update(*update);
         }
         outcome.writes.is_empty()
+    }
+
+    /// Writes a few rows, so that their cache misses overlap.
+    #[inline(never)]
+    fn write_effects(&mut self, rows: &mut PackedRows, at: Timestamp, cost_bytes: &mut usize) {
+        let mut window = [None; PREFETCH_COMMANDS];
+        for (slot, (row, cell)) in window.iter_mut().zip(rows.drain()) {
+            let (hash, cell) = (Tree::hash(row), cell.map_or(Cell::Tombstone, Cell::Inline));
+            self.tree.prefetch_slot(hash);
+            *slot = Some((row, hash, cell));
+            *cost_bytes += ROW_COST_BYTES + row.len() + cell.bytes().len();
+            if *cost_bytes >= APPLY_WRITTEN_BYTES_MAX {
+                break;
+            }
+        }
+        window.iter().flatten().for_each(|&(row, hash, _)| self.tree.prefetch_put(row, hash));
+        window.iter().flatten().for_each(|&(row, hash, cell)| self.write(row, hash, at, cell));
     }
 
     #[inline(never)]

@@ -3,14 +3,16 @@
 //! | rule | without it |
 //! |---|---|
 //! | a secondary that was only read logs a `Prepare` too (T7) | its keys change before the commit |
-//! | `Commit` is sent after every `Prepare` is acknowledged | a committed transaction lacks a part |
+//! | `Commit` is sent after every `Prepare` is acknowledged, or [after them in one log](super::one_log) | a committed transaction lacks a part |
 //! | a `Commit` without a reply is never taken for refused | the jobs run twice |
 
 use std::collections::BTreeMap;
 
 use pinion_wal::Mono;
 
-use super::{Abort, Answer, Footprint, Link, TransactionId};
+use super::one_log::{Answers, Records, Sent};
+use super::{Abort, Link, TransactionId};
+use crate::command::tx::Locks;
 use crate::command::tx::effects::Share;
 use crate::limits::{RECORD_BYTES_MAX, RESOLVE_TRIES, TRANSACTION_PAUSE_MS};
 use crate::operation::transaction::{Commit, Outcome, Prepare, Release, Resolve, Verdict};
@@ -24,7 +26,7 @@ pub(crate) struct Ballot<'a> {
     /// No commit timestamp is below this one.
     pub started: Timestamp,
     pub time_ms: u64,
-    pub locked: &'a Footprint,
+    pub locked: &'a Locks,
     pub shares: BTreeMap<GroupId, Share>,
 }
 
@@ -38,10 +40,9 @@ impl Ballot<'_> {
         let validates = |group: &GroupId| {
             self.shares.contains_key(group) || !planted::is("read-only-participant-not-validated")
         };
-        let has_keys =
-            |group: &GroupId| self.locked.groups[group].as_ref().is_none_or(|keys| !keys.is_empty());
+        let has_keys = |group: &GroupId| self.locked.has_keys_in(*group);
         let secondaries = self.locked.groups.keys().copied().filter(|&group| group != primary);
-        let mut secondaries: Vec<GroupId> = secondaries.filter(has_keys).filter(validates).collect();
+        let secondaries: Vec<GroupId> = secondaries.filter(has_keys).filter(validates).collect();
         let prepares: Vec<_> = secondaries.iter().map(|&group| self.prepare_record(group, primary)).collect();
         let commit = self.commit_record(primary, &secondaries);
         if prepares
@@ -55,41 +56,55 @@ impl Ballot<'_> {
         drop(self.shares);
 
         let begun = link.now();
-        let send = |(&group, record)| (group, link.read(group, 0, record));
-        let prepares: Vec<(GroupId, Answer)> = secondaries.iter().zip(prepares).map(send).collect();
-        for (group, answer) in prepares.into_iter().filter(|_| !planted::is("timestamp-before-prepares")) {
-            if let Err(error) = answer.await {
-                link.spawn(finish(link.clone(), id, primary, secondaries, None));
-                // A prepare that may have been logged is rolled back like any other.
-                let error = if error == ReplyError::Unknown { ReplyError::TryAgain } else { error };
-                return Err(Abort::Unavailable(group, error));
+        let records =
+            Records { id, primary, commit, prepares: secondaries.iter().copied().zip(prepares).collect() };
+        let (decision, mut resolves) = match link.locally(|link, local| records.send(link, local)).await {
+            Sent::Commit { decision, resolves } => (decision, resolves),
+            Sent::Prepares { answers, commit } => {
+                if let Err(abort) = await_prepares(answers).await {
+                    link.spawn(finish(
+                        link.clone(),
+                        id,
+                        primary,
+                        resolve(link, &id, &secondaries, None),
+                        None,
+                    ));
+                    return Err(abort);
+                }
+                (link.read(primary, 0, commit), Vec::new())
             }
-        }
-        let prepared = link.now();
-        let verdict = match link.read(primary, 0, commit).await.map(|reply| Verdict::of(&reply)) {
+        };
+        let (prepared, is_resolved) = (link.now(), !resolves.is_empty());
+        let verdict = match decision.await.map(|reply| Verdict::of(&reply)) {
             Ok(Verdict::Committed(at)) => Ok(at),
-            Ok(_) | Err(ReplyError::Unknown) => {
-                learn_outcome(link, &id, primary, self.started, until).await?.ok_or(ReplyError::TryAgain)
-            }
-            Err(error) => Err(error),
+            Err(error) if error != ReplyError::Unknown && !is_resolved => Err(error),
+            _ => match learn_outcome(link, &id, primary, self.started, until).await? {
+                None if is_resolved => return Err(Abort::Unknown),
+                committed => committed.ok_or(ReplyError::TryAgain),
+            },
         };
         let ended = link.now();
         link.count(|statistics| {
-            statistics.prepare_nanos.extend((!secondaries.is_empty()).then(|| prepared.nanos_since(begun)));
+            statistics
+                .prepare_nanos
+                .extend((!secondaries.is_empty() && !is_resolved).then(|| prepared.nanos_since(begun)));
             statistics.commit_nanos.push(ended.nanos_since(prepared));
         });
+        if !is_resolved {
+            resolves = resolve(link, &id, &secondaries, verdict.ok());
+        }
         // INFO does not wait for locks, and must not count the keys of a flush that was acknowledged.
         if changes_databases {
-            resolve(link, &id, &mut secondaries, verdict.ok()).await;
+            resolves = resolve(link, &id, &unresolved(resolves).await, verdict.ok());
         }
-        link.spawn(finish(link.clone(), id, primary, secondaries, verdict.ok()));
+        link.spawn(finish(link.clone(), id, primary, resolves, verdict.ok()));
         verdict.map(drop).map_err(|error| Abort::Unavailable(primary, error))
     }
 
     fn prepare_record(&self, group: GroupId, primary: GroupId) -> OperationBuf {
         let mut packed = Vec::new();
         let keys = self.locked.groups[&group].as_ref();
-        let positions = keys.map(|keys| Sequence::pack(keys.keys().copied(), &mut packed));
+        let positions = keys.map(|keys| Sequence::pack(keys.iter().copied(), &mut packed));
         let (id, primary, time_ms) = (&self.id, primary.0.into(), self.time_ms);
         self.shares.get(&group).unwrap_or(&Share::default()).with_arguments(|keys, effects| {
             Prepare { id, primary, time_ms, positions, keys, effects }.encode()
@@ -126,33 +141,52 @@ async fn learn_outcome(
     }
 }
 
-/// Tells groups the outcome. Returns whether all have logged it.
-pub(super) async fn resolve(
-    link: &Link,
-    id: &TransactionId,
-    groups: &mut Vec<GroupId>,
-    committed: Option<Timestamp>,
-) -> bool {
-    let record = Resolve { id, committed: committed.map(|at| at.0) };
-    let answers: Vec<_> = groups.drain(..).map(|group| (group, link.ask(group, &record))).collect();
-    for (group, answer) in answers {
-        groups.extend(answer.await.is_err().then_some(group));
+async fn await_prepares(answers: Answers) -> Result<(), Abort> {
+    for (group, answer) in answers.into_iter().filter(|_| !planted::is("timestamp-before-prepares")) {
+        match answer.await {
+            Ok(_) => {}
+            // A prepare that may have been logged is rolled back like any other.
+            Err(ReplyError::Unknown) => return Err(Abort::Unavailable(group, ReplyError::TryAgain)),
+            Err(error) => return Err(Abort::Unavailable(group, error)),
+        }
     }
-    groups.is_empty()
+    Ok(())
 }
 
-/// Resolves the secondaries. Recovery takes care of those that do not answer in time.
+/// Tells groups the outcome.
+pub(super) fn resolve(
+    link: &Link,
+    id: &TransactionId,
+    groups: &[GroupId],
+    committed: Option<Timestamp>,
+) -> Answers {
+    let record = Resolve { id, committed: committed.map(|at| at.0) };
+    groups.iter().map(|&group| (group, link.ask(group, &record))).collect()
+}
+
+/// Returns the groups that may not have logged it.
+pub(super) async fn unresolved(resolves: Answers) -> Vec<GroupId> {
+    let mut groups = Vec::new();
+    for (group, answer) in resolves {
+        groups.extend(answer.await.is_err().then_some(group));
+    }
+    groups
+}
+
+/// Waits until the secondaries are resolved. Recovery takes care of those that do not answer in time.
 async fn finish(
     link: Link,
     id: TransactionId,
     primary: GroupId,
-    mut secondaries: Vec<GroupId>,
+    resolves: Answers,
     committed: Option<Timestamp>,
 ) {
-    for _ in 0..RESOLVE_TRIES {
-        if resolve(&link, &id, &mut secondaries, committed).await {
-            return committed.into_iter().for_each(|_| link.forget(primary, id));
-        }
+    let (mut groups, mut tries) = (unresolved(resolves).await, 1);
+    while !groups.is_empty() && tries < RESOLVE_TRIES {
         link.pause(TRANSACTION_PAUSE_MS).await;
+        (groups, tries) = (unresolved(resolve(&link, &id, &groups, committed)).await, tries + 1);
+    }
+    if groups.is_empty() && committed.is_some() {
+        link.forget(primary, id);
     }
 }

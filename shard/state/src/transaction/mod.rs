@@ -13,19 +13,23 @@
 //! |---|---|
 //! | `session` | steps 1 and 2 |
 //! | `commit` | steps 3 to 5 |
+//! | `one_log` | the same with one sync, if all participants share a log |
 //! | `recovery` | finishes the transactions of a coordinator that has failed |
 //!
 //! The [messages](crate::operation::transaction) are operations. `command::tx` fetches remote rows through
 //! a [`Link`]. A participant keeps its records in `replicated::records`, and its locks in `group::gate`.
 
 mod commit;
+mod one_log;
 mod recovery;
 pub(crate) mod session;
 
 pub use recovery::Recovery;
 pub use session::{Session, Terms};
 
-pub use crate::command::tx::{Abort, Answer, Footprint, Link, Ranges, Request, Statistics};
+pub use crate::command::tx::{
+    Abort, Answer, Footprint, LentRows, Link, LocalGroups, Ranges, Request, Statistics,
+};
 pub use crate::encoding::key::RECORD_KEYSPACE;
 pub use crate::replicated::records::{Open, Standing, TransactionId};
 use crate::{GroupId, Slot};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use pinion_wal::Mono;
 
-use super::commit::resolve;
+use super::commit::{resolve, unresolved};
 use super::{Link, Open, Standing, TransactionId};
 use crate::GroupId;
 use crate::limits::{DECISION_KEPT_MS, PREPARED_PATIENCE_MS, RECOVERY_LOOK_MS};
@@ -55,12 +55,12 @@ async fn recover(link: Link, Open { group, id, standing }: Open) {
                 Ok(Verdict::Aborted) => None,
                 _ => return,
             };
-            if resolve(&link, &id, &mut vec![group], committed).await {
+            if unresolved(resolve(&link, &id, &[group], committed)).await.is_empty() {
                 link.count(|statistics| statistics.recoveries += 1);
             }
         }
-        Standing::Committed { at, mut secondaries } => {
-            if resolve(&link, &id, &mut secondaries, Some(at)).await {
+        Standing::Committed { at, secondaries } => {
+            if unresolved(resolve(&link, &id, &secondaries, Some(at))).await.is_empty() {
                 let mut packed = Vec::new();
                 drop(link.ask(group, &Forget { ids: Sequence::pack([&id], &mut packed), is_awaited: true }));
             }

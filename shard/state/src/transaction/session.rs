@@ -11,7 +11,7 @@ mod scan;
 use pinion_wal::Mono;
 
 use crate::command::execute::Env;
-use crate::command::tx::{Context, Interrupt, JobStart, Pool, Remote, Stop, Tx};
+use crate::command::tx::{Context, GroupKeys, Interrupt, JobStart, Pool, Remote, Stop, Tx};
 use crate::limits::SESSION_BYTES_MAX;
 use crate::membership::members::Level;
 use crate::operation::Operation;
@@ -57,20 +57,19 @@ pub struct Session {
 /// Locks the declared keys: first in all groups at once, and after a conflict one group at a time.
 async fn lock_declared(link: &Link, declared: &Footprint, terms: Terms) -> Result<(Remote, Grant), Abort> {
     let mut remote = Remote::new(link, terms.is_shared, terms.lease_ms);
-    if declared.groups.is_empty() {
+    let mut declared = declared.by_group();
+    if declared.is_empty() {
         // Any group can tell the time. Another attempt asks another one.
-        let (mut nothing, turn) = (Footprint::default(), usize::from(remote.id[remote.id.len() - 1]));
-        nothing.groups.insert(link.groups()[turn % link.groups().len()], Some(Default::default()));
-        return remote.lock(&nothing, true).await.map(|grant| (remote, grant));
+        let group = link.groups()[usize::from(remote.id[remote.id.len() - 1]) % link.groups().len()];
+        declared.push(GroupKeys { group, positions: Some(Vec::new()), rows: Vec::new() });
     }
-    match remote.lock(declared, declared.groups.len() == 1).await {
+    match remote.lock(&declared, declared.len() == 1).await {
         Err(Abort::Conflict(_)) => drop(remote),
         result => return result.map(|grant| (remote, grant)),
     }
     let (mut remote, mut first) = (Remote::new(link, terms.is_shared, terms.lease_ms), None);
-    for (&group, keys) in &declared.groups {
-        let one = Footprint { groups: [(group, keys.clone())].into(), flushes: false };
-        let grant = remote.lock(&one, true).await?;
+    for one in declared.chunks(1) {
+        let grant = remote.lock(one, true).await?;
         let (time_ms, first) = (grant.time_ms, first.get_or_insert(grant));
         first.time_ms = first.time_ms.max(time_ms);
     }
@@ -99,9 +98,8 @@ impl Session {
     ) -> BoxFuture<'a, Result<Self, Abort>> {
         Box::pin(async move {
             let begun = link.now();
-            let (mut remote, grant) = lock_declared(link, declared, terms).await?;
+            let (remote, grant) = lock_declared(link, declared, terms).await?;
             let Grant { timestamp: at, time_ms, time_shift_ms, .. } = grant;
-            remote.fix_time();
             let waited = link.now().nanos_since(begun);
             link.count(|statistics| statistics.lock_nanos.push(waited));
             let level = link.level().exec_level();
@@ -171,7 +169,8 @@ impl Session {
         self.job_start = self.tx.begin_job();
     }
 
-    /// Ends a job, and undoes its writes unless it `succeeded`. Returns the keys that it has used or asked for.
+    /// Ends a job, and undoes its writes unless it `succeeded`. Returns the keys that it has asked for
+    /// because they were not locked.
     pub fn end_job(&mut self, succeeded: bool) -> Footprint {
         if !succeeded {
             self.tx.roll_back_job(self.job_start);
@@ -197,11 +196,13 @@ impl Session {
             if !self.allows(operation) {
                 return Err(Abort::Refused(ReplyError::TryAgain));
             }
-            let mut keys = Footprint::default();
-            if keys.add_operation(&self.remote().link, keyspace, operation) && !self.may_flush {
+            let (missing, flushes) = self.remote().missing_keys(keyspace, operation);
+            if flushes && !self.may_flush {
                 return Err(Abort::Flushes);
             }
-            self.remote().lock_missing(keys).await?;
+            if !missing.is_empty() {
+                Box::pin(self.remote().lock_missing(missing)).await?;
+            }
             self.tx.run_in_job(keyspace, operation).await.map_err(abort_of)
         })
     }
@@ -240,7 +241,12 @@ impl Session {
             let (link, id, locked) = (&link.clone(), *id, std::mem::take(locked));
             let shares = self.tx.take_shares(link, &locked).await;
             if !shares.is_empty() {
-                return Ballot { link, id, started, time_ms, locked: &locked, shares }.commit(until).await;
+                Ballot { link, id, started, time_ms, locked: &locked, shares }.commit(until).await?;
+                // The records end the locks in all other groups.
+                for group in link.end(&id).into_iter().filter(|&group| !locked.has_keys_in(group)) {
+                    drop(link.ask(group, &Release { id: &id, time_ms: 0, hits: 0, misses: 0 }));
+                }
+                return Ok(());
             }
             // Nothing is logged. Each leader confirms under its lease that the locks have held until now.
             let time_ms = if self.remote().saw_expiry { time_ms } else { 0 };
@@ -249,7 +255,8 @@ impl Session {
                 let [misses, hits] = std::mem::take(&mut lookups);
                 answers.push((group, link.ask(group, &Release { id: &id, time_ms, hits, misses })));
             }
-            for (group, answer) in answers.into_iter().filter(|(group, _)| locked.touches(*group)) {
+            for (group, answer) in answers.into_iter().filter(|(group, _)| locked.groups.contains_key(group))
+            {
                 answer.await.map_err(|error| Abort::Unavailable(group, error))?;
             }
             Ok(())

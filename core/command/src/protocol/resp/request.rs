@@ -40,7 +40,7 @@ pub struct Request<'a> {
 /// A copy of a request that outlives the receive buffer.
 #[derive(Debug)]
 pub struct OwnedRequest {
-    bytes: Box<[u8]>,
+    bytes: Vec<u8>,
     spans: Box<[Span]>,
 }
 
@@ -52,7 +52,7 @@ impl From<&Request<'_>> for OwnedRequest {
             Span::new(bytes.len() - argument.len(), argument.len())
         };
         let spans = request.args(0).map(copy).collect();
-        Self { bytes: bytes.into(), spans }
+        Self { bytes, spans }
     }
 }
 
@@ -65,7 +65,7 @@ impl OwnedRequest {
             let start = std::mem::replace(&mut start, end);
             Span::new(start, end - start)
         };
-        Self { spans: ends.iter().map(span).collect(), bytes: bytes.into() }
+        Self { spans: ends.iter().map(span).collect(), bytes }
     }
 
     /// Borrows the request.

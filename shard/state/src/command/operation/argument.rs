@@ -239,6 +239,15 @@ impl<'a, T: Argument<'a>> Sequence<'a, T> {
         Self { count, items: buffer, item: PhantomData }
     }
 
+    /// `items` must be exactly `count` encoded items.
+    pub(crate) const fn of_encoded(count: u32, items: &'a [u8]) -> Self {
+        Self { count, items, item: PhantomData }
+    }
+
+    pub(crate) const fn encoded_bytes(&self) -> usize {
+        self.items.len()
+    }
+
     /// The number of items.
     #[must_use]
     pub const fn count(&self) -> u32 {

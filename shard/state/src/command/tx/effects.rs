@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use pinion_lsm::OwnedCell;
 
-use super::{Class, Done, Event, Footprint, Link, Source, Tx};
+use super::{Class, Done, Event, Link, Locks, Source, Tx};
 use crate::encoding::key::is_element;
 use crate::encoding::row::RowError;
 use crate::operation::transaction::RowName;
@@ -78,14 +78,46 @@ impl<'a> Argument<'a> for Effects<'a> {
     }
 }
 
+/// Rows with their new cells, encoded as in [`Effects`].
+#[derive(Default)]
+pub(crate) struct PackedRows {
+    bytes: Vec<u8>,
+    /// Where the rows begin that are not taken yet, and their number.
+    start: usize,
+    count: u32,
+}
+
+impl PackedRows {
+    fn push(&mut self, row: &[u8], cell: Option<&[u8]>) {
+        (row, cell).put(&mut self.bytes);
+        self.count += 1;
+    }
+
+    pub const fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Takes rows from the front, as far as the iterator is advanced.
+    pub fn drain(&mut self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        let (bytes, start, count) = (&self.bytes, &mut self.start, &mut self.count);
+        std::iter::from_fn(move || {
+            let mut rest = &bytes[*start..];
+            let write = Argument::take(&mut rest).ok()?;
+            (*start, *count) = (bytes.len() - rest.len(), *count - 1);
+            Some(write)
+        })
+    }
+}
+
 /// The effects on one group, before they are encoded.
 #[derive(Default)]
 pub(crate) struct Share {
     flushes: Vec<Option<u8>>,
     swaps: Vec<(u8, u8)>,
-    rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// The keys whose metadata rows are among those.
-    keys: Vec<Vec<u8>>,
+    rows: PackedRows,
+    /// The encoded keys whose metadata rows are among those.
+    keys: Vec<u8>,
+    key_count: u32,
     events: Vec<Event>,
     removed_bytes: u64,
     bytes: usize,
@@ -107,8 +139,7 @@ impl Share {
         &self,
         encode: impl for<'a> FnOnce(Sequence<'a, Key<'a>>, Effects<'a>) -> R,
     ) -> R {
-        let [keys, flushes, swaps, rows, events] = &mut <[Vec<u8>; 5]>::default();
-        let written = self.rows.iter().map(|(row, cell)| (RowName(row), cell.as_deref()));
+        let [flushes, swaps, events] = &mut <[Vec<u8>; 3]>::default();
         let reported = self.events.iter().map(|Event { class, name, database, key }| {
             let code = CLASSES.iter().position(|known| known == class).expect("every class is listed");
             ((code as u8, *database), (name.as_bytes(), &key[..]))
@@ -116,11 +147,11 @@ impl Share {
         let effects = Effects {
             flushes: Sequence::pack(self.flushes.iter().copied(), flushes),
             swaps: Sequence::pack(self.swaps.iter().copied(), swaps),
-            rows: Sequence::pack(written, rows),
+            rows: Sequence::of_encoded(self.rows.count, &self.rows.bytes),
             events: Sequence::pack(reported, events),
             removed_bytes: self.removed_bytes,
         };
-        encode(Sequence::pack(self.keys.iter().map(|key| Key::new(key)), keys), effects)
+        encode(Sequence::of_encoded(self.key_count, &self.keys), effects)
     }
 }
 
@@ -130,7 +161,7 @@ fn chunk_name(id: &TransactionId, number: usize) -> Vec<u8> {
 
 impl Tx {
     /// Divides the writes among the groups. A flush or a swap goes to every group in `locked`.
-    pub async fn take_shares(&mut self, link: &Link, locked: &Footprint) -> BTreeMap<GroupId, Share> {
+    pub async fn take_shares(&mut self, link: &Link, locked: &Locks) -> BTreeMap<GroupId, Share> {
         let mut shares = BTreeMap::<GroupId, Share>::new();
         while let Some(database) = self.overlay.pop_flush() {
             locked.groups.keys().for_each(|&group| shares.entry(group).or_default().flushes.push(database));
@@ -140,18 +171,17 @@ impl Tx {
         for (number, id, _) in swapped {
             locked.groups.keys().for_each(|&group| shares.entry(group).or_default().swaps.push((number, id)));
         }
-        let (mut keys, mut rows) = (0, 0_usize);
-        while let Some((row, cell)) = self.overlay.pop() {
+        let (mut keys, mut key) = (0, Vec::new());
+        for (row, cell) in self.overlay.take_rows() {
             let share = shares.entry(link.group_of(super::remote::position(&row).slot())).or_default();
-            let mut key = Vec::new();
+            key.clear();
             if !is_element(&row) && decode_row(&row, &mut key).is_some() {
-                share.keys.push(key);
-                keys += 1;
+                key.as_slice().put(&mut share.keys);
+                (share.key_count, keys) = (share.key_count + 1, keys + 1);
             }
             share.bytes += row.len() + cell.as_ref().map_or(0, Vec::len);
-            share.rows.push((row, cell));
-            rows += 1;
-            if rows.is_multiple_of(64) {
+            share.rows.push(&row, cell.as_deref());
+            if share.rows.count.is_multiple_of(64) {
                 link.pace().await;
             }
         }
@@ -160,7 +190,7 @@ impl Tx {
             share.into_iter().zip([event]).for_each(|(share, event)| share.events.push(event));
         }
         for share in shares.values_mut() {
-            share.removed_bytes = self.removed.bytes as u64 * share.keys.len() as u64 / keys.max(1);
+            share.removed_bytes = self.removed.bytes as u64 * u64::from(share.key_count) / keys.max(1);
         }
         shares
     }
@@ -199,9 +229,11 @@ impl Tx {
             .for_each(|(number, old)| self.context.databases.set(number, before.id_of(old), at));
         self.has_swapped = effects.swaps.count() > 0;
         effects.flushes.iter().for_each(|database| self.overlay.flush(database.map(|old| before.id_of(old))));
+        self.overlay.effects.bytes.reserve(effects.rows.encoded_bytes());
         for (RowName(row), cell) in effects.rows.iter() {
             self.pace_bytes(cell.map_or(0, <[u8]>::len)).await?;
-            self.write(before.stored_row(row).into_owned(), cell.map(<[u8]>::to_vec))?;
+            self.overlay.effects.push(&before.stored_row(row), cell);
+            self.count_write(self.limits.row_overhead_bytes + row.len() + cell.map_or(0, <[u8]>::len), 0)?;
         }
         self.removed.bytes += effects.removed_bytes as usize;
         for ((code, database), (name, key)) in effects.events.iter().filter(|_| self.context.notifies) {
@@ -217,7 +249,7 @@ impl Tx {
         if effects.flushes.count() + effects.swaps.count() + effects.rows.count() == 0 {
             return Ok(());
         }
-        let mut encoded = Vec::new();
+        let mut encoded = Vec::with_capacity(effects.rows.encoded_bytes() + 64);
         effects.put(&mut encoded);
         self.select(SYSTEM_KEYSPACE);
         for number in 0..=encoded.len() / CHUNK_BYTES {

@@ -7,7 +7,7 @@ use std::ops::Bound;
 
 use pinion_lsm::{Cursor, KeyRange, OwnedCell, Row};
 
-use super::remote::Pages;
+use super::pages::Pages;
 use super::{Done, Interrupt, Source, Tx};
 use crate::encoding::key::{element_prefix, prefix_end};
 use crate::limits::{FIELD_BYTES_MAX, TX_PACE_ROW_BYTES, TX_STACK_SCAN_BYTES_MAX};
@@ -145,7 +145,7 @@ impl Tx {
                 Some(Reader::Tree(Box::new(tree.cursor(range, self.context.visible_at()))))
             }
             Source::Pinned(_, view) => Some(Reader::Tree(Box::new(view.cursor(range)))),
-            Source::Remote(_) => Some(Reader::Leader(Box::new(Pages::new(&from, &to)))),
+            Source::Remote(remote) => Some(Reader::Leader(Box::new(Pages::new(remote, &from, &to)))),
         };
         let (position, end) =
             if is_reverse { (Bound::Excluded(to), from) } else { (Bound::Included(from), to) };
@@ -190,7 +190,11 @@ impl Scan {
         let (None, Some(cursor)) = (&self.stored, &mut self.cursor) else { return Ok(()) };
         let (is_reverse, own) = (self.is_reverse, |row: Row<'_>| (row.key.to_vec(), row.value.to_vec()));
         self.stored = match (cursor, &tx.source) {
-            (Reader::Leader(pages), _) => Box::pin(pages.next(tx, is_reverse)).await?,
+            (Reader::Leader(pages), Source::Remote(remote)) => match pages.next_lent(remote, is_reverse) {
+                None => Box::pin(pages.next(remote, is_reverse)).await?,
+                row => row,
+            },
+            (Reader::Leader(_), _) => unreachable!("only a session has pages"),
             (_, Source::Memory(_)) if tx.processed_bytes > TX_STACK_SCAN_BYTES_MAX => {
                 return Err(Interrupt::NeedsTask.into());
             }

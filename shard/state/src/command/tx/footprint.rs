@@ -3,74 +3,150 @@
 //! A lock is named by the [position](Key::position) of its key, so it covers the key in every
 //! database, with all its elements. Two keys with one position only conflict needlessly.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::Link;
 use crate::limits::LOCKED_KEYS_MAX;
 use crate::operation::{Operation, Piece};
-use crate::{Command, GroupId, Key, Keyspace, RowKey, RowKind, ScanPosition};
+use crate::{Command, GroupId, Key, Keyspace, RowKind, ScanPosition};
 
-/// Keys by position. Each comes with its metadata row, if that is worth fetching ahead.
-pub(crate) type Keys = BTreeMap<u64, Option<RowKey>>;
+#[derive(Clone, Debug)]
+struct Named {
+    group: GroupId,
+    position: u64,
+    /// Its metadata row in [`Footprint::rows`]. It is empty unless the row is worth fetching ahead.
+    row: Range<u32>,
+}
 
 /// A set of keys. Beyond a limit, it holds all keys of a group instead of many.
 #[derive(Clone, Debug, Default)]
 pub struct Footprint {
-    /// `None` stands for all keys of the group.
-    pub(crate) groups: BTreeMap<GroupId, Option<Keys>>,
+    /// Unsorted, and with repetitions: each job has a footprint, but only that of a batch is read.
+    keys: Vec<Named>,
+    rows: Vec<u8>,
+    whole_groups: BTreeSet<GroupId>,
+    /// The number of keys after the last compaction.
+    compacted: usize,
     /// Whether the transaction may flush its groups.
     pub(crate) flushes: bool,
 }
 
+/// The keys of a footprint in one group.
+pub(crate) struct GroupKeys<'a> {
+    pub group: GroupId,
+    /// `None` stands for all keys.
+    pub positions: Option<Vec<u64>>,
+    /// The rows to fetch ahead.
+    pub rows: Vec<&'a [u8]>,
+}
+
+/// Passes each key of an operation to `each`, and whether it will probably be read. Returns whether the
+/// operation flushes or swaps databases.
+pub(super) fn for_each_key<'a>(operation: Operation<'a>, mut each: impl FnMut(Key<'a>, bool)) -> bool {
+    let (mut reads, mut flushes) = (true, false);
+    operation.visit(&mut |piece| match piece {
+        Piece::Key(key) => each(key, reads),
+        Piece::Command(Command::FlushAll) | Piece::AllKeys => flushes = true,
+        Piece::Command(Command::MSet { only_new: false, .. }) => reads = false,
+        Piece::Name(_) => reads = true,
+        _ => {}
+    });
+    flushes
+}
+
 impl Footprint {
-    pub(crate) fn insert(&mut self, group: GroupId, position: u64, row: Option<RowKey>) {
-        let entry = self.groups.entry(group).or_insert_with(|| Some(Keys::new()));
-        if let Some(keys) = entry {
-            let known = keys.entry(position).or_default();
-            *known = known.take().or(row);
-            entry.take_if(|keys| keys.len() > LOCKED_KEYS_MAX);
+    pub(super) fn insert(&mut self, group: GroupId, position: u64, row: &[u8]) {
+        if !self.whole_groups.contains(&group) {
+            self.push(group, position, row);
         }
+        if self.keys.len() > 2 * self.compacted + LOCKED_KEYS_MAX {
+            *self = self.compact();
+        }
+    }
+
+    fn push(&mut self, group: GroupId, position: u64, row: &[u8]) {
+        let start = self.rows.len() as u32;
+        self.rows.extend_from_slice(row);
+        self.keys.push(Named { group, position, row: start..self.rows.len() as u32 });
+    }
+
+    fn row(&self, key: &Named) -> &[u8] {
+        &self.rows[key.row.start as usize..key.row.end as usize]
+    }
+
+    /// Its distinct keys in order, and its whole groups. Those include the groups with too many keys.
+    fn distinct(&self) -> (Vec<Named>, BTreeSet<GroupId>) {
+        let (mut keys, mut whole_groups) = (self.keys.clone(), self.whole_groups.clone());
+        keys.sort_unstable_by_key(|key| (key.group, key.position));
+        keys.dedup_by(|later, kept| {
+            let is_same = later.position == kept.position;
+            if is_same && kept.row.is_empty() {
+                kept.row = later.row.clone();
+            }
+            is_same
+        });
+        let crowded = keys.chunk_by(|a, b| a.group == b.group).filter(|keys| keys.len() > LOCKED_KEYS_MAX);
+        whole_groups.extend(crowded.map(|keys| keys[0].group));
+        keys.retain(|key| !whole_groups.contains(&key.group));
+        (keys, whole_groups)
+    }
+
+    #[cold]
+    fn compact(&self) -> Self {
+        let (keys, whole_groups) = self.distinct();
+        let mut compact =
+            Self { whole_groups, compacted: keys.len(), flushes: self.flushes, ..Self::default() };
+        keys.iter().for_each(|key| compact.push(key.group, key.position, self.row(key)));
+        compact
+    }
+
+    /// Its keys, in the ascending order of their groups.
+    pub(crate) fn by_group(&self) -> Vec<GroupKeys<'_>> {
+        let (keys, whole_groups) = self.distinct();
+        let mut all = Vec::from_iter(keys.chunk_by(|a, b| a.group == b.group).map(|keys| GroupKeys {
+            group: keys[0].group,
+            positions: Some(keys.iter().map(|key| key.position).collect()),
+            rows: keys.iter().map(|key| self.row(key)).filter(|row| !row.is_empty()).collect(),
+        }));
+        for group in whole_groups {
+            let at = all.partition_point(|other| other.group < group);
+            all.insert(at, GroupKeys { group, positions: None, rows: Vec::new() });
+        }
+        all
     }
 
     /// Adds a key that will probably be read.
     pub fn add_key(&mut self, link: &Link, keyspace: Keyspace, key: Key<'_>) {
-        self.insert(link.group_of(key.slot()), key.position().0, Some(key.row(keyspace, RowKind::Metadata)));
+        self.add(link, keyspace, key, true);
+    }
+
+    pub(super) fn add(&mut self, link: &Link, keyspace: Keyspace, key: Key<'_>, is_read: bool) {
+        let row = is_read.then(|| key.row(keyspace, RowKind::Metadata));
+        self.insert(link.group_of(key.slot()), key.position().0, row.as_deref().unwrap_or_default());
     }
 
     /// Adds the keys that an operation names. Returns whether the operation flushes or swaps databases.
     pub fn add_operation(&mut self, link: &Link, keyspace: Keyspace, operation: Operation<'_>) -> bool {
-        let (mut reads, mut flushes) = (true, false);
-        operation.visit(&mut |piece| match piece {
-            Piece::Key(key) if reads => self.add_key(link, keyspace, key),
-            Piece::Key(key) => self.insert(link.group_of(key.slot()), key.position().0, None),
-            Piece::Command(Command::FlushAll) | Piece::AllKeys => flushes = true,
-            Piece::Command(Command::MSet { only_new: false, .. }) => reads = false,
-            Piece::Name(_) => reads = true,
-            _ => {}
-        });
-        flushes
+        for_each_key(operation, |key, is_read| self.add(link, keyspace, key, is_read))
     }
 
     /// Adds all keys of a group.
     pub fn add_group(&mut self, group: GroupId) {
-        self.groups.insert(group, None);
+        self.whole_groups.insert(group);
     }
 
     /// Adds all keys of some groups, and lets the transaction flush those groups.
     pub fn add_flush(&mut self, groups: impl IntoIterator<Item = GroupId>) {
-        groups.into_iter().for_each(|group| self.add_group(group));
+        self.whole_groups.extend(groups);
         self.flushes = true;
     }
 
     /// Adds the keys of another footprint.
     pub fn merge(&mut self, other: &Self) {
         self.flushes |= other.flushes;
-        for (&group, keys) in &other.groups {
-            match keys {
-                Some(keys) => keys.iter().for_each(|(&at, row)| self.insert(group, at, row.clone())),
-                None => self.add_group(group),
-            }
-        }
+        self.whole_groups.extend(&other.whole_groups);
+        other.keys.iter().for_each(|key| self.insert(key.group, key.position, other.row(key)));
     }
 
     /// Assigns its keys to the groups of `link`, after they were assigned to those of `earlier`.
@@ -78,13 +154,9 @@ impl Footprint {
         if link.has_ranges_of(earlier) {
             return;
         }
-        for (group, keys) in std::mem::take(&mut self.groups) {
-            match keys {
-                Some(keys) => keys.into_iter().for_each(|(position, row)| {
-                    self.insert(link.group_of(ScanPosition(position).slot()), position, row);
-                }),
-                None => link.heirs_of(group, earlier).into_iter().for_each(|heir| self.add_group(heir)),
-            }
+        self.keys.iter_mut().for_each(|key| key.group = link.group_of(ScanPosition(key.position).slot()));
+        for group in std::mem::take(&mut self.whole_groups) {
+            self.whole_groups.extend(link.heirs_of(group, earlier));
         }
     }
 
@@ -97,23 +169,25 @@ impl Footprint {
     /// Whether it has a key of a group.
     #[must_use]
     pub fn touches(&self, group: GroupId) -> bool {
-        self.groups.contains_key(&group)
+        self.whole_groups.contains(&group) || self.keys.iter().any(|key| key.group == group)
     }
 
     /// Whether it has no key.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.groups.is_empty()
+        self.keys.is_empty() && self.whole_groups.is_empty()
     }
 
     /// The number of keys that it names singly.
     #[must_use]
     pub fn named_keys(&self) -> usize {
-        self.groups.values().flatten().map(Keys::len).sum()
+        self.distinct().0.len()
     }
 
-    pub(crate) fn covers(&self, group: GroupId, position: ScanPosition) -> bool {
-        let keys = self.groups.get(&group);
-        keys.is_some_and(|keys| keys.as_ref().is_none_or(|keys| keys.contains_key(&position.0)))
+    /// An upper bound on [`Footprint::named_keys`] that costs nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn named_keys_max(&self) -> usize {
+        self.keys.len()
     }
 }

@@ -10,7 +10,7 @@ use pinion_wal::task::{Class, Spawner};
 use super::Tx;
 
 /// This many items are freed without a chance to yield.
-const STEP_ITEMS: usize = 1024;
+pub(super) const STEP_ITEMS: usize = 1024;
 
 /// Drops the items at once if they are few, and otherwise in a paced task.
 pub(super) fn release(spawner: &Spawner, mut items: impl ExactSizeIterator + 'static) {

@@ -16,12 +16,13 @@ use pinion_wal::collect::CollectTree as _;
 use pinion_wal::task::{Class, Spawner};
 use rustc_hash::FxHashMap;
 
+use super::LocalGroups;
 use crate::limits::{FORGET_MS, LOCK_RENEWAL_MS};
 use crate::membership::members::Level;
 use crate::operation::transaction::{Decoded, Forget, Outcome, Renew, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
 use crate::replicated::records::TransactionId;
-use crate::{GroupId, NodeId, Now, OwnedReply, Reply, ReplyError, Slot};
+use crate::{GroupId, NodeId, Now, OwnedReply, Reply, ReplyError, Slot, Timestamp};
 
 /// An operation for the leader of a group. One that writes is a record of a transaction, and needs a
 /// batch of its own in the [`RECORD_KEYSPACE`](crate::encoding::key::RECORD_KEYSPACE). No request may
@@ -100,11 +101,17 @@ impl Future for Answer {
     }
 }
 
+/// Work that a task leaves for its core, with the ranges of that task.
+type Errand = (Rc<dyn Ranges>, Box<dyn FnOnce(&Link, &mut dyn LocalGroups)>);
+
 #[derive(Default)]
 struct State {
     now: Now,
     level: Level,
     outgoing: Vec<Request>,
+    errands: Vec<Errand>,
+    /// Whether the core calls [`Link::run_errands`].
+    has_local_groups: bool,
     awaited: FxHashMap<u32, Rc<Mailbox>>,
     last_ticket: u32,
     timers: BTreeMap<(Mono, u32), Rc<Mailbox>>,
@@ -223,12 +230,64 @@ impl Link {
     /// Sends an operation that only reads. It takes no lock, and waits for those of others.
     #[must_use]
     pub fn read(&self, group: GroupId, database: u8, operation: OperationBuf) -> Answer {
+        let (request, answer) = self.request(group, database, operation);
+        self.0.state.borrow_mut().outgoing.push(request);
+        answer
+    }
+
+    fn request(&self, group: GroupId, database: u8, operation: OperationBuf) -> (Request, Answer) {
         let (state, mailbox) = (&mut *self.0.state.borrow_mut(), Rc::<Mailbox>::default());
         state.last_ticket = state.last_ticket.wrapping_add(1);
         state.awaited.insert(state.last_ticket, mailbox.clone());
         let epoch = self.1.range_of(group).map_or(0, |(_, epoch)| epoch);
-        state.outgoing.push(Request { group, epoch, database, operation, ticket: state.last_ticket });
-        Answer(mailbox)
+        (Request { group, epoch, database, operation, ticket: state.last_ticket }, Answer(mailbox))
+    }
+
+    /// Sends a record through [`LocalGroups::append`].
+    pub(crate) fn append(
+        &self,
+        local: &mut dyn LocalGroups,
+        group: GroupId,
+        record: OperationBuf,
+    ) -> (Answer, Option<Timestamp>) {
+        let (request, answer) = self.request(group, 0, record);
+        (answer, local.append(&request))
+    }
+
+    /// Runs `work` on the groups of this core, which a task cannot borrow itself.
+    pub(crate) async fn locally<R: 'static>(
+        &self,
+        work: impl FnOnce(&Self, &mut dyn LocalGroups) -> R + 'static,
+    ) -> R {
+        if !self.0.state.borrow().has_local_groups {
+            return work(self, &mut ());
+        }
+        let (mailbox, result) = (Rc::<Mailbox>::default(), Rc::new(Cell::new(None)));
+        let (done, slot) = (Answer(mailbox.clone()), result.clone());
+        let errand = Box::new(move |link: &Self, local: &mut dyn LocalGroups| {
+            slot.set(Some(work(link, local)));
+            mailbox.fill(OwnedReply::Plain(Reply::Ok));
+        });
+        self.0.state.borrow_mut().errands.push((self.1.clone(), errand));
+        let _ = done.await;
+        result.take().expect("the errand has run")
+    }
+
+    /// Promises that the core calls [`Link::run_errands`] whenever it takes requests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_local_groups(self) -> Self {
+        self.0.state.borrow_mut().has_local_groups = true;
+        self
+    }
+
+    /// Does what tasks have left for the groups of this core. Returns whether there was anything.
+    #[doc(hidden)]
+    pub fn run_errands(&self, local: &mut dyn LocalGroups) -> bool {
+        let errands = std::mem::take(&mut self.0.state.borrow_mut().errands);
+        let has_some = !errands.is_empty();
+        errands.into_iter().for_each(|(ranges, errand)| errand(&self.with_ranges(ranges), local));
+        has_some
     }
 
     /// Sends a message of the protocol.
@@ -321,7 +380,7 @@ impl Link {
     pub fn next_deadline(&self) -> Option<Mono> {
         let state = self.0.state.borrow();
         let deadlines = [
-            (!state.outgoing.is_empty()).then_some(Mono(0)),
+            (!state.outgoing.is_empty() || !state.errands.is_empty()).then_some(Mono(0)),
             state.timers.first_key_value().map(|((at, _), _)| *at),
             (!state.sessions.is_empty()).then_some(state.next_renewal),
             (!state.obsolete.is_empty()).then_some(state.next_forgetting),

@@ -23,9 +23,12 @@ mod gradual;
 mod job;
 mod lanes;
 mod link;
+mod local;
+mod locks;
 mod lookups;
 mod offload;
 mod overlay;
+mod pages;
 mod remote;
 mod reservation;
 mod rows;
@@ -41,11 +44,14 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) use elements::{Elements, Scan};
 pub(crate) use events::{Event, single_row_events};
 pub use footprint::Footprint;
+pub(crate) use footprint::GroupKeys;
 pub(crate) use gradual::Gradual;
 pub use job::Abort;
 pub(crate) use job::JobStart;
 pub use lanes::Lanes;
 pub use link::{Answer, Link, Ranges, Request, Statistics};
+pub use local::{LentRows, LocalGroups};
+pub(crate) use locks::Locks;
 pub(crate) use lookups::Lookups;
 pub(crate) use overlay::Overlay;
 pub(crate) use remote::Remote;
@@ -488,15 +494,18 @@ impl Tx {
     }
 
     fn write(&mut self, row: Vec<u8>, cell: Option<Vec<u8>>) -> Done {
-        let size =
-            |cell: Option<&[u8]>| self.limits.row_overhead_bytes + row.len() + cell.map_or(0, <[u8]>::len);
-        let (bytes, replaced) = (size(cell.as_deref()), self.overlay.get(&row).map_or(0, size));
+        let row_bytes = self.limits.row_overhead_bytes + row.len();
+        let bytes = row_bytes + cell.as_ref().map_or(0, Vec::len);
+        let replaced = self.overlay.insert(row, cell).map_or(0, |cell_bytes| row_bytes + cell_bytes);
+        self.count_write(bytes, replaced)
+    }
+
+    fn count_write(&mut self, bytes: usize, replaced: usize) -> Done {
         self.processed_bytes += bytes;
         self.written_bytes = self.written_bytes + bytes - replaced;
         if self.written_bytes > self.limits.written_bytes_max {
             return Err(Stop::Limit(ReplyError::TransactionTooLarge));
         }
-        self.overlay.insert(row, cell);
         self.reserve(bytes)
     }
 }

@@ -1,46 +1,49 @@
 //! The writes of a transaction that have not reached the tree, in row order.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use pinion_wal::task::Spawner;
 
-use super::gradual::release;
+use super::effects::PackedRows;
+use super::gradual::{STEP_ITEMS, release};
 use crate::Keyspace;
 
 /// A row's new cell, or `None` for a deletion.
 type Write = Option<Vec<u8>>;
 
-/// The earlier content of rows. `None` means that the overlay did not have the row.
-type Undo = BTreeMap<Vec<u8>, Option<Write>>;
+struct Written {
+    cell: Write,
+    /// The [`Overlay::step`] that wrote it. The undo log needs only the first change of a row in each step.
+    step: u64,
+}
 
-/// The writes of a transaction, with an undo log for its current command.
+/// The writes of a transaction, with an undo log for its current command and its current job.
 #[derive(Default)]
 pub(crate) struct Overlay {
     /// Frees large maps gradually.
     spawner: Option<Spawner>,
-    rows: BTreeMap<Vec<u8>, Write>,
+    rows: BTreeMap<Vec<u8>, Written>,
+    /// The effects of a transaction across groups. Nothing reads them before they are in the tree.
+    pub effects: PackedRows,
     /// The databases that the transaction flushes before it writes `rows`. `None` stands for all.
     flushes: BTreeSet<Option<u8>>,
-    /// The earlier content of each row that changed since the savepoint. `None` without a savepoint.
-    undo: Option<Undo>,
-    /// The same since the current job of a session began.
-    job_undo: Option<Undo>,
-    /// Whether the current job began without rows. It then needs no undo log.
-    is_first_job: bool,
+    /// Changed rows with their earlier content, oldest first. `None` means that the overlay did not have the row.
+    undo: Vec<(Vec<u8>, Option<Written>)>,
+    /// The length of `undo` at the savepoint.
+    savepoint: Option<usize>,
+    /// Counts savepoints and jobs.
+    step: u64,
+    /// Whether the current job began after other writes. `undo` then reaches back to its start, within the memory
+    /// that such a job may reserve.
+    is_later_job: bool,
 }
 
 impl Drop for Overlay {
     fn drop(&mut self) {
-        discard(self.spawner.as_ref(), Some(std::mem::take(&mut self.rows)));
-        discard(self.spawner.as_ref(), self.undo.take());
-        discard(self.spawner.as_ref(), self.job_undo.take());
-    }
-}
-
-fn discard<T: 'static>(spawner: Option<&Spawner>, rows: Option<BTreeMap<Vec<u8>, T>>) {
-    if let Some((spawner, rows)) = spawner.zip(rows.filter(|rows| !rows.is_empty())) {
-        release(spawner, rows.into_iter());
+        self.clear_rows();
+        self.clear_undo();
     }
 }
 
@@ -52,28 +55,59 @@ impl Overlay {
     }
 
     pub(super) fn get(&self, row: &[u8]) -> Option<Option<&[u8]>> {
-        self.rows.get(row).map(Option::as_deref)
+        self.rows.get(row).map(|written| written.cell.as_deref())
     }
 
     /// Returns the first write after `from`.
     pub(super) fn first_from(&self, from: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
-        let (row, cell) = self.rows.range::<[u8], _>((from, Bound::Unbounded)).next()?;
+        let (row, Written { cell, .. }) = self.rows.range::<[u8], _>((from, Bound::Unbounded)).next()?;
         Some((row, cell.as_deref()))
     }
 
     /// Returns the last write before `to`.
     pub(super) fn last_before(&self, to: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
-        let (row, cell) = self.rows.range::<[u8], _>((Bound::Unbounded, to)).next_back()?;
+        let (row, Written { cell, .. }) = self.rows.range::<[u8], _>((Bound::Unbounded, to)).next_back()?;
         Some((row, cell.as_deref()))
     }
 
-    pub(super) fn insert(&mut self, row: Vec<u8>, cell: Write) {
-        if let Some(undo) = self.job_undo.as_mut().filter(|undo| !undo.contains_key(&row)) {
-            undo.insert(row.clone(), self.rows.get(&row).cloned());
+    fn clear_rows(&mut self) {
+        let rows = std::mem::take(&mut self.rows);
+        if let Some(spawner) = self.spawner.as_ref().filter(|_| !rows.is_empty()) {
+            release(spawner, rows.into_iter());
         }
-        match &mut self.undo {
-            Some(undo) => _ = undo.entry(row.clone()).or_insert(self.rows.insert(row, cell)),
-            None => drop(self.rows.insert(row, cell)),
+    }
+
+    fn clear_undo(&mut self) {
+        match self.spawner.as_ref().filter(|_| self.undo.len() > STEP_ITEMS) {
+            Some(spawner) => release(spawner, std::mem::take(&mut self.undo).into_iter()),
+            None => self.undo.clear(),
+        }
+        self.savepoint = None;
+    }
+
+    const fn may_roll_back(&self) -> bool {
+        self.savepoint.is_some() || self.is_later_job
+    }
+
+    /// Returns the length of the cell that it replaces, if the row was written before.
+    pub(super) fn insert(&mut self, row: Vec<u8>, cell: Write) -> Option<usize> {
+        let (written, may_roll_back) = (Written { cell, step: self.step }, self.may_roll_back());
+        match self.rows.entry(row) {
+            Entry::Vacant(entry) => {
+                if may_roll_back {
+                    self.undo.push((entry.key().clone(), None));
+                }
+                entry.insert(written);
+                None
+            }
+            Entry::Occupied(mut entry) => {
+                let earlier = entry.insert(written);
+                let bytes = earlier.cell.as_ref().map_or(0, Vec::len);
+                if may_roll_back && earlier.step != self.step {
+                    self.undo.push((entry.key().clone(), Some(earlier)));
+                }
+                Some(bytes)
+            }
         }
     }
 
@@ -83,19 +117,16 @@ impl Overlay {
             self.first_from(Bound::Included(prefix)).filter(|(row, _)| row.starts_with(prefix))
         {
             let row = row.to_vec();
-            let earlier = self.rows.remove(&row);
-            if let Some(undo) = &mut self.job_undo {
-                undo.entry(row.clone()).or_insert_with(|| earlier.clone());
-            }
-            if let Some(undo) = &mut self.undo {
-                undo.entry(row).or_insert(earlier);
+            let earlier = self.rows.remove(&row).filter(|earlier| earlier.step != self.step);
+            if earlier.is_some() && self.may_roll_back() {
+                self.undo.push((row, earlier));
             }
         }
     }
 
     /// Records a flush of one database or of all, and discards the writes there. This cannot be undone.
     pub(super) fn flush(&mut self, database: Option<u8>) {
-        discard(self.spawner.as_ref(), self.undo.take());
+        self.savepoint = None;
         Keyspace::flushed_prefixes(database).iter().for_each(|prefix| self.clear_prefix(prefix));
         self.flushes.insert(database);
     }
@@ -108,39 +139,47 @@ impl Overlay {
     }
 
     pub(super) fn savepoint(&mut self) {
-        discard(self.spawner.as_ref(), self.undo.replace(BTreeMap::new()));
+        if !self.is_later_job {
+            self.clear_undo();
+        }
+        (self.savepoint, self.step) = (Some(self.undo.len()), self.step + 1);
     }
 
     /// Undoes every change since the savepoint.
     pub(super) fn roll_back(&mut self) {
-        let undo = self.undo.take();
-        self.restore(undo);
+        if let Some(savepoint) = self.savepoint.take() {
+            self.restore(savepoint);
+        }
     }
 
     pub(super) fn begin_job(&mut self) {
-        discard(self.spawner.as_ref(), self.job_undo.take());
-        self.is_first_job = self.rows.is_empty();
-        self.job_undo = (!self.is_first_job).then(Undo::new);
+        self.clear_undo();
+        (self.is_later_job, self.step) = (!self.rows.is_empty(), self.step + 1);
     }
 
     /// Undoes every change of the current job. A job that flushes is the only one of its session.
     pub(super) fn roll_back_job(&mut self) {
-        let undo = self.job_undo.take();
-        self.restore(undo);
-        if self.is_first_job {
-            discard(self.spawner.as_ref(), Some(std::mem::take(&mut self.rows)));
+        if self.is_later_job {
+            self.restore(0)
+        } else {
+            self.clear_rows()
         }
-        discard(self.spawner.as_ref(), self.undo.take());
+        self.clear_undo();
         self.flushes.clear();
     }
 
-    fn restore(&mut self, undo: Option<Undo>) {
-        for (row, earlier) in undo.into_iter().flatten() {
+    fn restore(&mut self, undo_len: usize) {
+        for (row, earlier) in self.undo.drain(undo_len..).rev() {
             match earlier {
-                Some(cell) => self.rows.insert(row, cell),
+                Some(written) => self.rows.insert(row, written),
                 None => self.rows.remove(&row),
             };
         }
+    }
+
+    /// Removes and returns all writes, in order.
+    pub(super) fn take_rows(&mut self) -> impl Iterator<Item = (Vec<u8>, Write)> + use<> {
+        std::mem::take(&mut self.rows).into_iter().map(|(row, written)| (row, written.cell))
     }
 
     /// Removes and returns the first flush.
@@ -150,11 +189,11 @@ impl Overlay {
 
     /// Removes and returns the first write.
     pub fn pop(&mut self) -> Option<(Vec<u8>, Write)> {
-        self.rows.pop_first()
+        self.rows.pop_first().map(|(row, written)| (row, written.cell))
     }
 
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.rows.is_empty() && self.effects.is_empty()
     }
 }
 
@@ -163,33 +202,50 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_job_leaves_only_the_rows_of_successful_ones() {
-        let mut overlay = Overlay::default();
-        for (row, succeeds) in [("a", false), ("b", true), ("c", false), ("d", true)] {
-            overlay.begin_job();
-            overlay.insert(row.into(), None);
-            if !succeeds {
-                overlay.roll_back_job();
+    fn rollbacks_restore_the_rows_at_the_start_of_a_command_or_job() {
+        for seed in 0..200 {
+            let (mut rng, mut overlay, mut model) =
+                (fastrand::Rng::with_seed(seed), Overlay::default(), BTreeMap::new());
+            for _ in 0..6 {
+                let before_job = model.clone();
+                overlay.begin_job();
+                for _ in 0..rng.u8(..4) {
+                    let before_command = model.clone();
+                    overlay.savepoint();
+                    (0..rng.u8(..6)).for_each(|_| change(&mut rng, &mut overlay, &mut model));
+                    if rng.u8(..3) == 0 {
+                        overlay.roll_back();
+                        model = before_command;
+                    }
+                }
+                if rng.u8(..3) == 0 {
+                    overlay.roll_back_job();
+                    model = before_job;
+                }
             }
+            assert!(overlay.take_rows().eq(model), "seed {seed}");
         }
-        assert_eq!(overlay.rows.keys().collect::<Vec<_>>(), [b"b", b"d"]);
+    }
+
+    fn change(rng: &mut fastrand::Rng, overlay: &mut Overlay, model: &mut BTreeMap<Vec<u8>, Write>) {
+        let (row, cell) =
+            (vec![rng.u8(..3), rng.u8(..2)], rng.bool().then(|| vec![rng.u8(..); rng.usize(1..9)]));
+        if rng.u8(..5) == 0 {
+            overlay.clear_prefix(&row[..1]);
+            model.retain(|other, _| other[0] != row[0]);
+        } else {
+            let replaced = model.insert(row.clone(), cell.clone()).map(|cell| cell.map_or(0, |it| it.len()));
+            assert_eq!(overlay.insert(row, cell), replaced);
+        }
     }
 
     #[test]
-    fn a_rollback_restores_overwritten_new_and_cleared_rows() {
+    fn the_undo_log_keeps_one_version_of_a_row_for_a_command() {
         let mut overlay = Overlay::default();
-        for (row, cell) in [("a", Some("1")), ("p1", Some("2")), ("p2", None), ("q", Some("3"))] {
-            overlay.insert(row.into(), cell.map(Into::into));
+        for _ in 0..3 {
+            overlay.savepoint();
+            (0..10).for_each(|cell| _ = overlay.insert("a".into(), Some(vec![cell])));
+            assert_eq!(overlay.undo.len(), 1);
         }
-        let before = overlay.rows.clone();
-        overlay.savepoint();
-        overlay.insert("a".into(), None);
-        overlay.insert("b".into(), Some("4".into()));
-        overlay.clear_prefix(b"p");
-        overlay.insert("p1".into(), Some("5".into()));
-        let rows: Vec<_> = overlay.rows.keys().map(Vec::as_slice).collect();
-        assert_eq!(rows, [&b"a"[..], b"b", b"p1", b"q"]);
-        overlay.roll_back();
-        assert_eq!(overlay.rows, before);
     }
 }

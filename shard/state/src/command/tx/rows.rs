@@ -25,7 +25,7 @@ pub(super) struct Stored {
 
 impl Stored {
     /// Copies at most `bytes_max` bytes of a cell.
-    fn copy(at: Timestamp, cell: Cell<'_>, bytes_max: usize) -> Self {
+    pub(super) fn copy(at: Timestamp, cell: Cell<'_>, bytes_max: usize) -> Self {
         let Cell::Inline(whole) = cell else { return (at, OwnedCell::Tombstone).into() };
         Self { at, cell: Cell::Inline(&whole[..whole.len().min(bytes_max)]).to_owned(), bytes: whole.len() }
     }
@@ -172,7 +172,10 @@ impl Tx {
     pub(super) async fn version(&mut self, row: &[u8], bytes_max: usize) -> Done<Version> {
         self.pace().await?;
         if matches!(self.source, Source::Remote(_)) {
-            return Box::pin(self.remote_version(row, bytes_max)).await;
+            return match self.known_remote_version(row, bytes_max)? {
+                Some(version) => Ok(version),
+                None => Box::pin(self.remote_version(row, bytes_max)).await,
+            };
         }
         match self.peek(row, bytes_max)? {
             Ok(version) => Ok(version),
@@ -184,13 +187,23 @@ impl Tx {
         }
     }
 
-    async fn remote_version(&mut self, row: &[u8], bytes_max: usize) -> Done<Version> {
-        if let Some(version) = self.written(row, bytes_max) {
-            return Ok(version);
+    #[inline(never)]
+    fn known_remote_version(&mut self, row: &[u8], bytes_max: usize) -> Done<Option<Version>> {
+        if let written @ Some(_) = self.written(row, bytes_max) {
+            return Ok(written);
         }
-        let Source::Remote(remote) = &mut self.source else { unreachable!("the caller has checked it") };
-        let version;
-        (version, self.context.safe_point) = remote.version(row, bytes_max, self.context.env.time_ms).await?;
+        let time_ms = self.context.env.time_ms;
+        let Some((version, safe_point)) = self.remote_mut().known_version(row, bytes_max, time_ms)? else {
+            return Ok(None);
+        };
+        self.context.safe_point = safe_point;
+        Ok(Some(version))
+    }
+
+    async fn remote_version(&mut self, row: &[u8], bytes_max: usize) -> Done<Version> {
+        let time_ms = self.context.env.time_ms;
+        let (version, safe_point) = self.remote_mut().version(row, bytes_max, time_ms).await?;
+        self.context.safe_point = safe_point;
         Ok(version)
     }
 
@@ -254,8 +267,8 @@ impl Tx {
                 return Ok(());
             }
             let rows: Vec<RowKey> = window.iter().map(|key| self.metadata_row(key)).collect();
-            if let Source::Remote(remote) = &mut self.source {
-                remote.fetch_ahead(&rows).await?;
+            if rows.len() > 1 {
+                self.remote_mut().fetch_ahead(&rows).await?;
             }
             for key in window {
                 let found = self.find(key, need).await?;

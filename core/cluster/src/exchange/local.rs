@@ -1,0 +1,54 @@
+//! Gives the coordinator direct access to the groups of its core.
+
+use std::rc::Weak;
+
+use pinion_shard::operation::Operation;
+use pinion_shard::transaction::{LentRows, Link, LocalGroups, RECORD_KEYSPACE, Request};
+use pinion_shard::{BatchBuilder, GroupId, Groups, Origin, Timestamp};
+
+use super::{Collector, Context, Exchange};
+use crate::cluster::owner::Owner;
+
+struct Local<'a, C: Collector> {
+    state: &'a mut Exchange,
+    groups: &'a mut Groups,
+    collector: &'a mut C,
+    recipient_of: fn(u32) -> C::Recipient,
+}
+
+impl<O: Owner, C: Collector> Context<'_, O, C> {
+    /// See [`Link::run_errands`]. `recipient_of` takes the ticket of a request.
+    pub fn run_errands(&mut self, link: &Link, recipient_of: fn(u32) -> C::Recipient) -> bool {
+        let Some(groups) = self.owner.local() else { return link.run_errands(&mut ()) };
+        link.run_errands(&mut Local { state: self.state, groups, collector: self.collector, recipient_of })
+    }
+}
+
+impl<C: Collector> LocalGroups for Local<'_, C> {
+    fn leads(&self, group: GroupId) -> bool {
+        self.groups.leads(group).is_some()
+    }
+
+    fn lend_rows(&mut self, group: GroupId, fetch: Operation<'_>) -> Weak<LentRows> {
+        self.groups.lend_rows(group, fetch)
+    }
+
+    fn commits_alone(&self, group: GroupId) -> bool {
+        self.groups.commits_alone(group)
+    }
+
+    fn append(
+        &mut self,
+        &Request { group, epoch, ref operation, ticket, .. }: &Request,
+    ) -> Option<Timestamp> {
+        let flight = self.collector.flights().start(Some(group));
+        self.collector.flights().join(flight, (self.recipient_of)(ticket));
+        self.collector.counters().batches += 1;
+        let mut builder =
+            BatchBuilder::reuse(self.state.spare.take()).in_keyspace(RECORD_KEYSPACE).in_epoch(epoch);
+        builder.push_operation(operation.as_operation());
+        let record = builder.take(Origin { node: self.state.node, core: self.state.core, slot: flight });
+        self.state.parked.note_batch(group, record.as_bytes());
+        self.groups.append_record(group, record, self.collector)
+    }
+}

@@ -1,0 +1,75 @@
+//! What a leader lets its own core do without messages.
+
+use std::rc::{Rc, Weak};
+
+use pinion_wal::Mono;
+
+use super::{Claim, KeySet, Stage};
+use crate::group::waiting::Place;
+use crate::group::{Group, Moment};
+use crate::transaction::{LentRows, TransactionId};
+use crate::{BatchBuf, Key, Replies, ReplyError, Timestamp, planted};
+
+impl Group {
+    /// Begins a read that is answered at once. Returns the time by which it judges expiry.
+    pub fn begin_local_read(&mut self, moment: &Moment<'_>, time_ms: u64) -> Option<u64> {
+        let serves = self.state.refusal().or_else(|| self.elsewhere()).is_none()
+            && self.gate.is_restored
+            && self.machine.apply.state().tenure.serves(0);
+        let is_current = self.may_read(moment.mono) && self.knows_enough(moment.mono, moment);
+        (serves && (is_current || planted::is("local-read-without-lease"))).then(|| {
+            self.raise_served(self.machine.apply.published());
+            self.read_time(time_ms)
+        })
+    }
+
+    /// Whether such a read may look at a key: the group owns it, and no writer at the gate has claimed it.
+    #[inline]
+    pub fn is_readable(&self, key: &Key<'_>) -> bool {
+        let blocks = |claim: &Claim| {
+            !claim.is_shared
+                && (claim.owner.is_some() || matches!(claim.stage, Stage::Held { .. }))
+                && claim.keys.overlaps(&KeySet::One(key.position().0))
+                && !planted::is("local-read-passes-lock")
+        };
+        self.machine.apply.state().owns(key.slot()) && !self.gate.claims.iter().any(blocks)
+    }
+
+    /// Lends the rows to a running transaction until its locks end.
+    pub fn lend_rows(&mut self, id: &TransactionId, now: Mono) -> Weak<LentRows> {
+        let rows = LentRows::new(self.machine.apply.tree(), self.machine.apply.state());
+        let is_running = self.state.is_running();
+        self.load.reads += 1;
+        let claim = self.renew(id, now).filter(|claim| is_running && !matches!(claim.keys, KeySet::Empty));
+        claim.map_or_else(Weak::new, |claim| Rc::downgrade(claim.loan.insert(rows.into())))
+    }
+
+    /// Forgets the rows in memory. It ends their loans, and refuses the reads under way with `error`.
+    pub fn forget_rows(&mut self, error: ReplyError) {
+        self.gate.claims.iter_mut().for_each(|claim| claim.loan = None);
+        self.machine.forget_rows(error);
+    }
+
+    /// Whether its next entry commits exactly when this core's log has it.
+    pub fn commits_alone(&self) -> bool {
+        (self.node.is_only_voter() || planted::is("one-sync-with-replicas"))
+            && self.node.takes_changes()
+            && self.state.is_running()
+    }
+
+    /// Takes a record and tries to propose it. Returns its timestamp if that has succeeded.
+    pub fn propose_record(
+        &mut self,
+        record: BatchBuf,
+        moment: &Moment<'_>,
+        out: &mut dyn Replies,
+    ) -> Option<Timestamp> {
+        let number = self.next_batch;
+        self.submit_record(record, moment.mono, out);
+        self.propose(moment, out);
+        match self.last_place {
+            Place::Entry { base, .. } if self.last_batch() == number && self.pending.is_empty() => Some(base),
+            _ => None,
+        }
+    }
+}

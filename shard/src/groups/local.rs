@@ -1,0 +1,87 @@
+//! Serves the commands and transactions of this core directly, if it leads their groups.
+
+use std::rc::Weak;
+
+use super::Groups;
+use crate::operation::Operation;
+use crate::operation::transaction::{Decoded, Fetch};
+use crate::transaction::LentRows;
+use crate::{Apply, BatchBuf, GroupId, Key, Read, Replies, Row, Timestamp, planted};
+
+#[doc(hidden)]
+impl Groups {
+    /// Passes the row of each key to `each`. `groups` has the group of each key. No entry applies meanwhile,
+    /// so the read is atomic without locks. After `None`, discard the rows and use a transaction.
+    pub fn read_together(
+        &mut self,
+        keys: &[Key<'_>],
+        groups: &[GroupId],
+        database: u8,
+        each: &mut dyn FnMut(Option<Row<'_>>) -> Option<()>,
+    ) -> Option<()> {
+        let (moment, mut places) = (self.env.moment(None), Vec::with_capacity(keys.len()));
+        // A direct-mapped cache of the groups that have begun the read, with their places.
+        let mut begun = [None; 16];
+        let (mut earliest_ms, mut latest_ms) = (u64::MAX, 0);
+        for (key, &group) in keys.iter().zip(groups) {
+            let at = match &mut begun[group.0 as usize % 16] {
+                Some((known, at)) if *known == group => *at,
+                slot => {
+                    let at = self.position_of(group).filter(|_| self.stopped.is_none())?;
+                    let time_ms = self.members[at].group.begin_local_read(&moment, self.env.time_ms)?;
+                    (earliest_ms, latest_ms) = (earliest_ms.min(time_ms), latest_ms.max(time_ms));
+                    slot.insert((group, at)).1
+                }
+            };
+            places.push(self.members[at].group.is_readable(key).then_some(at)?);
+        }
+        let machines = Vec::from_iter(places.into_iter().map(|at| &self.members[at].group.machine.apply));
+        Apply::read_together(keys, &machines, database, earliest_ms..=latest_ms, each)?;
+        begun.into_iter().flatten().for_each(|(_, at)| self.members[at].group.load.reads += 1);
+        self.sample_keys(keys);
+        Some(())
+    }
+
+    /// See [`LocalGroups::lend_rows`](crate::transaction::LocalGroups::lend_rows).
+    pub fn lend_rows(&mut self, group: GroupId, operation: Operation<'_>) -> Weak<LentRows> {
+        let (Some(at), Some(Decoded::Fetch(Fetch { id, .. }))) =
+            (self.position_of(group), operation.transaction_message())
+        else {
+            return Weak::new();
+        };
+        let read = self.members[at].group.machine.apply.prepare(Read::Operation { operation });
+        self.sample_read(at, &read);
+        self.members[at].group.lend_rows(id, self.env.now.mono)
+    }
+
+    /// Whether [`Groups::append_record`] may be called for a group now.
+    #[must_use]
+    pub fn commits_alone(&self, group: GroupId) -> bool {
+        self.position_of(group).filter(|_| self.stopped.is_none()).is_some_and(|at| {
+            let (group, tree) = (&self.members[at].group, self.members[at].group.machine.apply.tree());
+            group.commits_alone() && tree.room() && !tree.is_slowed() && self.refusal(at).is_none()
+        })
+    }
+
+    /// Submits the record of a transaction. Returns its timestamp if it is now in the log, which a turn
+    /// would fill group by group.
+    pub fn append_record(
+        &mut self,
+        group: GroupId,
+        record: BatchBuf,
+        out: &mut dyn Replies,
+    ) -> Option<Timestamp> {
+        let at = self.position_of(group).expect("the group commits alone");
+        self.sample_batch(at, &record);
+        self.mark(at);
+        let moment = self.env.moment(self.refusal(at));
+        let proposed = self.members[at].group.propose_record(record, &moment, out);
+        if !planted::is("records-logged-by-group")
+            && let Err(halt) = self.take_ready(at)
+        {
+            self.repair_or_halt(at, &halt, out);
+            return None;
+        }
+        proposed
+    }
+}

@@ -1,0 +1,105 @@
+//! Direct access to the groups that the coordinator's own core leads.
+//!
+//! Such a leader *lends* its rows to a session that holds locks there. The session then reads them without
+//! messages. The lock owns the loan, so the session cannot read after the lock has ended.
+
+use std::rc::Weak;
+
+use pinion_lsm::{Cell, Cursor, Get, Hint, KeyRange, Tree};
+
+use super::Request;
+use super::remote::as_fetched;
+use super::rows::{Stored, Version};
+use crate::limits::{ExecLimits, PREFETCH_COMMANDS};
+use crate::operation::Operation;
+use crate::replicated::{DatabaseMap, FlushMarks, State};
+use crate::{GroupId, Timestamp};
+
+/// A longer cell is fetched, so that the session caches it instead of copying it at every read.
+const COPIED_BYTES_MAX: usize = 16 << 10;
+
+/// The groups of the coordinator's core. The defaults describe a core without any.
+#[doc(hidden)]
+pub trait LocalGroups {
+    /// Whether this core leads a group.
+    fn leads(&self, _: GroupId) -> bool {
+        false
+    }
+
+    /// Lends the rows of a group, if the session of a `Fetch` holds locks there. The rows that the `Fetch`
+    /// names count as read.
+    fn lend_rows(&mut self, _: GroupId, _fetch: Operation<'_>) -> Weak<LentRows> {
+        Weak::new()
+    }
+
+    /// Whether the next entry of a group commits exactly when this core's log has it.
+    fn commits_alone(&self, _: GroupId) -> bool {
+        false
+    }
+
+    /// Submits a record to such a group. Returns its timestamp if it is now in this core's log.
+    fn append(&mut self, _: &Request) -> Option<Timestamp> {
+        unreachable!("no group commits alone")
+    }
+}
+
+impl LocalGroups for () {}
+
+/// The rows of a group. No flush or swap applies while a key is locked, so its copies of that state stay current.
+#[doc(hidden)]
+pub struct LentRows {
+    tree: Tree,
+    marks: FlushMarks,
+    databases: DatabaseMap,
+    limits: ExecLimits,
+}
+
+impl LentRows {
+    pub fn new(tree: &Tree, state: &State) -> Self {
+        let limits = ExecLimits::at(state.level().exec_level());
+        Self { tree: tree.clone(), marks: state.marks().clone(), databases: state.databases.clone(), limits }
+    }
+
+    /// A row and the safe point, as a `Fetch` would return them. `None` if the row must be fetched.
+    pub(super) fn get(&self, row: &[u8], bytes_max: usize) -> Option<(Version, Timestamp)> {
+        let row = &*self.databases.stored_row(row);
+        let copy = |at, cell: Cell<'_>| {
+            let (at, cell) = as_fetched(&self.marks, &self.limits, row, at, cell);
+            (cell.bytes().len().min(bytes_max) <= COPIED_BYTES_MAX).then(|| Stored::copy(at, cell, bytes_max))
+        };
+        let version = match self.tree.get(row, Tree::hash(row), Timestamp::MAX, copy) {
+            Get::Found(stored) => Some(stored?),
+            Get::Absent => None,
+            Get::OnDisk(_) => return None,
+        };
+        Some((version, self.tree.safe_point()))
+    }
+
+    /// Prefetches rows into the CPU's cache. Returns those that are not in memory.
+    pub(super) fn on_disk<'r>(&self, rows: &[&'r [u8]]) -> Vec<&'r [u8]> {
+        let (mut cold, mut window) = (Vec::new(), Vec::with_capacity(rows.len().min(PREFETCH_COMMANDS)));
+        for rows in rows.chunks(PREFETCH_COMMANDS) {
+            for row in rows.iter().map(|row| self.databases.stored_row(row)) {
+                let hash = Tree::hash(&row);
+                self.tree.prefetch_slot(hash);
+                window.push((row, hash, Some(Hint::default())));
+            }
+            while window.iter().any(|(.., hint)| hint.is_some()) {
+                for (row, hash, hint) in &mut window {
+                    hint.take_if(|hint| !self.tree.prefetch_next(row, *hash, hint));
+                }
+            }
+            for (named, (row, hash, _)) in rows.iter().zip(window.drain(..)) {
+                if matches!(self.tree.get(&row, hash, Timestamp::MAX, |_, _| ()), Get::OnDisk(_)) {
+                    cold.push(*named);
+                }
+            }
+        }
+        cold
+    }
+
+    pub(super) fn cursor(&self, from: &[u8], to: &[u8]) -> Cursor {
+        let [from, to] = [from, to].map(|row| self.databases.stored_row(row));
+        self.tree.cursor(KeyRange { from: &from, to: Some(&to) }, Timestamp::MAX)
+    }
+}
