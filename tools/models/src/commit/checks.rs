@@ -20,12 +20,16 @@ const LATE_INQUIRY: &str = "a late inquiry calls a committed attempt aborted";
 const SEES_WRITE: &str = "a commit builds on the plain write";
 const SECOND_COMMITS: &str = "the second attempt commits while the first has a request in flight";
 const SEES_FIRST: &str = "the second attempt commits and has read the first";
+const ONE_SYNC: &str = "all records wait for one sync";
+const FALLS_BACK: &str = "the coordinator awaits its prepares";
+const RESOLVES_FIRST: &str = "a secondary applies the writes before the primary";
+const REPLIES_FIRST: &str = "the client has its reply before a secondary applies its prepare";
+const PASSES_READER: &str = "a local read sees a commit through the lock of a reader";
 
 impl Commit {
-    /// A plain read passes the gate of any unlocked key. It must see exactly the committed writes.
+    /// A read without locks must see exactly the committed writes.
     fn is_atomic(&self, state: &State) -> bool {
-        let unlocked = self.groups.filter(|group| state.groups[group].lock.is_none());
-        unlocked.iter().all(|group| state.groups[group].value == self.true_value(state, group))
+        self.readable(state).iter().all(|group| state.groups[group].value == self.true_value(state, group))
     }
 
     /// An attempt that is reported as aborted never commits, so a retry cannot run a job twice.
@@ -37,12 +41,15 @@ impl Commit {
         })
     }
 
-    /// A successful attempt has seen all writes of another one, or none.
+    /// A successful attempt or a local read sees all writes of an attempt to its keys, or none.
     fn has_consistent_reads(&self, state: &State) -> bool {
-        state.attempts.iter().filter(|it| it.is(Outcome::Committed)).all(|reader| {
+        let local = (self.readable(state), state.groups.each_ref().map(|it| it.value));
+        let readers = state.attempts.iter().filter(|it| it.is(Outcome::Committed));
+        readers.map(|it| (self.groups, it.fetched)).chain([local]).all(|(groups, values)| {
             self.plans.iter().enumerate().all(|(writer, plan)| {
-                let seen = plan.writes.filter(|group| reader.fetched[group].has(writer));
-                seen.is_empty() || seen == plan.writes
+                let written = plan.writes.and(groups);
+                let seen = written.filter(|group| values[group].has(writer));
+                seen.is_empty() || seen == written
             })
         })
     }
@@ -81,6 +88,19 @@ pub fn properties() -> Vec<Property<Search<Commit>>> {
         sometimes(SEES_FIRST, |_, Hashed(state, _)| {
             state.attempts[1].is(Outcome::Committed) && state.attempts[1].fetched[1].has(0)
         }),
+        sometimes(ONE_SYNC, |_, Hashed(state, _)| state.unsynced == [1, 2, 0, 1, 2]),
+        sometimes(FALLS_BACK, |_, Hashed(state, _)| state.attempts[0].phase == Phase::Preparing),
+        sometimes(RESOLVES_FIRST, |_, Hashed(state, _)| {
+            state.groups[1].value.has(0) && !state.groups[0].value.has(0)
+        }),
+        sometimes(REPLIES_FIRST, |_, Hashed(state, _)| {
+            state.attempts[0].is(Outcome::Committed) && state.groups[1].is_logging(0)
+        }),
+        sometimes(PASSES_READER, |it, Hashed(state, _)| {
+            it.protocol.readable(state) == BOTH
+                && state.groups[1].lock.is_some()
+                && state.groups[1].value.has(0)
+        }),
     ]
 }
 
@@ -89,7 +109,13 @@ const WRITER: Plan = Plan { primary: 0, writes: BOTH, is_retry: false };
 
 /// The third group is only read.
 fn three_groups() -> Commit {
-    Commit { groups: Set::of(0..3), plans: vec![WRITER], bug: None }
+    Commit {
+        groups: Set::of(0..3),
+        plans: vec![WRITER],
+        has_one_log: false,
+        has_plain_write: true,
+        bug: None,
+    }
 }
 
 fn two_attempts(second: Plan) -> Commit {
@@ -104,6 +130,14 @@ fn reader() -> Commit {
     Commit { groups: BOTH, ..two_attempts(Plan { writes: Set::EMPTY, ..WRITER }) }
 }
 
+fn rivals() -> Commit {
+    Commit { groups: BOTH, ..two_attempts(Plan { primary: 1, ..WRITER }) }
+}
+
+fn one_log(bounds: Commit) -> Commit {
+    Commit { has_one_log: true, ..bounds }
+}
+
 #[test]
 fn one_transaction_in_three_groups() {
     assert_correct(three_groups(), &[ROLLS_FORWARD, ROLLS_BACK, FORGOTTEN, LATE_INQUIRY, SEES_WRITE]);
@@ -116,17 +150,35 @@ fn a_transaction_and_its_retry() {
 
 #[test]
 fn a_writer_and_a_reader() {
-    assert_correct(reader(), &[SEES_FIRST, SEES_WRITE]);
+    assert_correct(reader(), &[SEES_FIRST, SEES_WRITE, PASSES_READER]);
 }
 
 #[test]
 fn two_writers_with_different_primaries() {
-    let rivals = two_attempts(Plan { primary: 1, ..WRITER });
-    assert_correct(Commit { groups: BOTH, ..rivals }, &[SEES_FIRST, ROLLS_FORWARD, ROLLS_BACK]);
+    assert_correct(rivals(), &[SEES_FIRST, ROLLS_FORWARD, ROLLS_BACK]);
+}
+
+#[test]
+fn one_transaction_on_one_log() {
+    let situations =
+        [ONE_SYNC, FALLS_BACK, RESOLVES_FIRST, REPLIES_FIRST, ROLLS_FORWARD, ROLLS_BACK, SEES_WRITE];
+    assert_correct(one_log(three_groups()), &situations);
+}
+
+#[test]
+fn a_writer_and_a_reader_on_one_log() {
+    assert_correct(one_log(reader()), &[SEES_FIRST, PASSES_READER]);
+}
+
+#[test]
+fn two_writers_on_one_log() {
+    let bounds = Commit { has_plain_write: false, ..one_log(rivals()) };
+    assert_correct(bounds, &[SEES_FIRST, SECOND_COMMITS, RESOLVES_FIRST]);
 }
 
 #[test]
 fn each_broken_variant_violates_its_invariant() {
+    let primary_last = Commit { groups: BOTH, plans: vec![Plan { primary: 1, ..WRITER }], ..three_groups() };
     for (bug, bounds, invariant) in [
         (Bug::LockBeforeEarlierWrites, three_groups(), SERIALIZABLE),
         (Bug::LockSentTwice, three_groups(), SERIALIZABLE),
@@ -137,10 +189,16 @@ fn each_broken_variant_violates_its_invariant() {
         (Bug::VerdictIgnoresLocks, three_groups(), ATOMIC),
         (Bug::ForgetBeforeResolve, three_groups(), ATOMIC),
         (Bug::PreparedLocksNotRestored, three_groups(), ATOMIC),
+        (Bug::RecordsLoggedByGroup, one_log(three_groups()), ATOMIC),
+        (Bug::RecordsLoggedByGroup, one_log(primary_last), ATOMIC),
+        (Bug::OneSyncWithReplicas, three_groups(), ATOMIC),
+        (Bug::CommitAfterRefusedPrepare, one_log(three_groups()), ATOMIC),
+        (Bug::ResolveAfterRefusedCommit, one_log(three_groups()), ATOMIC),
         (Bug::CommitSentTwice, three_groups(), TRUE_REPLIES),
         (Bug::LostReplyMeansAborted, three_groups(), TRUE_REPLIES),
         (Bug::ForgottenMeansAborted, three_groups(), TRUE_REPLIES),
         (Bug::ReadsNotConfirmed, reader(), CONSISTENT_READS),
+        (Bug::LocalReadPassesLock, one_log(three_groups()), CONSISTENT_READS),
         (Bug::SecondaryNeverAsks, three_groups(), CAN_FINISH),
         (Bug::PrimaryNeverForgets, three_groups(), CAN_FINISH),
     ] {

@@ -25,6 +25,8 @@ pub enum Phase {
     Locking,
     /// It has written nothing, and asks whether its locks have held.
     Confirming,
+    /// It has all grants, and will append its records without waiting for acknowledgements.
+    Appending,
     Preparing,
     Committing,
     /// The reply to `Commit` was lost.
@@ -59,6 +61,7 @@ impl Commit {
     fn request_of(&self, attempt: usize, phase: Phase) -> (Request, Set) {
         match phase {
             Phase::Idle | Phase::Locking => (Request::Lock, self.groups),
+            Phase::Appending => (Request::Prepare, Set::EMPTY),
             Phase::Preparing => (Request::Prepare, self.secondaries(attempt)),
             Phase::Committing => (Request::Commit, self.primary(attempt)),
             Phase::Inquiring => (Request::Outcome, self.primary(attempt)),
@@ -98,7 +101,8 @@ impl Commit {
         match own.phase {
             _ if !own.awaited.is_empty() => {}
             Phase::Locking if !self.plans[attempt].writes.is_empty() => {
-                self.enter(state, attempt, Phase::Preparing)
+                let appends = self.has_one_log || self.has(Bug::OneSyncWithReplicas);
+                self.enter(state, attempt, if appends { Phase::Appending } else { Phase::Preparing })
             }
             Phase::Locking if !self.has(Bug::ReadsNotConfirmed) => {
                 self.enter(state, attempt, Phase::Confirming)
@@ -128,7 +132,9 @@ impl Commit {
             Outcome::Unknown => {}
         }
         // Dropping what can no longer have an effect merges equivalent states.
-        if state.attempts[attempt].phase == Phase::Locking && outcome != Outcome::Committed {
+        if matches!(state.attempts[attempt].phase, Phase::Locking | Phase::Appending)
+            && outcome != Outcome::Committed
+        {
             state.attempts[attempt].fetched = Default::default();
         }
         state.network[attempt][Request::Outcome as usize] = Set::EMPTY;

@@ -13,9 +13,11 @@
 
 mod checks;
 mod coordinator;
+mod one_log;
 mod participant;
 
 use coordinator::{Attempt, Outcome, Phase};
+use one_log::Delays;
 use participant::{Entry, Group, Lock};
 use stateright::Property;
 
@@ -31,6 +33,9 @@ const PLAIN: usize = ATTEMPTS_MAX;
 struct Commit {
     groups: Set,
     plans: Vec<Plan>,
+    /// Whether the groups are sole voters on one log. Otherwise they commit independently.
+    has_one_log: bool,
+    has_plain_write: bool,
     bug: Option<Bug>,
 }
 
@@ -60,6 +65,11 @@ enum Bug {
     ReadsNotConfirmed,
     SecondaryNeverAsks,
     PrimaryNeverForgets,
+    RecordsLoggedByGroup,
+    OneSyncWithReplicas,
+    CommitAfterRefusedPrepare,
+    ResolveAfterRefusedCommit,
+    LocalReadPassesLock,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -68,6 +78,8 @@ struct State {
     groups: [Group; GROUPS_MAX],
     /// For each attempt and request, the groups that it was sent to.
     network: [[Set; REQUESTS.len()]; ATTEMPTS_MAX],
+    /// The group of each entry in the shared log that is not durable, oldest first.
+    unsynced: Vec<usize>,
     history: History,
 }
 
@@ -131,6 +143,9 @@ enum Action {
     Apply { group: usize },
     ExpireLock { group: usize },
     ChangeLeader { group: usize },
+    Append { attempt: usize, delays: Delays },
+    Sync,
+    Crash,
 }
 
 impl State {
@@ -177,15 +192,25 @@ impl Protocol for Commit {
                 Phase::Ended(_) => {}
                 _ => actions.extend([Action::TimeOut { attempt }, Action::KillCoordinator { attempt }]),
             }
+            if state.attempts[attempt].phase == Phase::Appending {
+                self.append_actions(attempt, actions);
+            }
             for request in REQUESTS {
                 let groups = state.network[attempt][request as usize].iter();
                 actions.extend(groups.map(|group| Action::Deliver(Message { request, attempt, group })));
             }
         }
-        let may_write = state.history.written.is_empty() && !state.groups.iter().any(Group::is_writing);
+        actions.extend(state.unsynced.first().map(|_| Action::Sync));
+        // The entries that a restart replays count as applied before the crash.
+        if self.has_one_log && self.groups.iter().all(|group| state.applicable(group) == 0) {
+            actions.push(Action::Crash);
+        }
+        let may_write = self.has_plain_write
+            && state.history.written.is_empty()
+            && !state.groups.iter().any(Group::is_writing);
         for group in self.groups.iter() {
-            actions.push(Action::ChangeLeader { group });
-            actions.extend(state.groups[group].proposed.first().map(|_| Action::Apply { group }));
+            actions.extend((!self.has_one_log).then_some(Action::ChangeLeader { group }));
+            actions.extend((state.applicable(group) > 0).then_some(Action::Apply { group }));
             match state.groups[group].lock {
                 None if may_write => actions.push(Action::Write { group }),
                 Some(Lock::Granted(_)) => actions.push(Action::ExpireLock { group }),
@@ -201,16 +226,19 @@ impl Protocol for Commit {
             // This also sends `Release`, which need not arrive.
             Action::KillCoordinator { attempt } => self.end(state, attempt, Outcome::Unknown),
             Action::Deliver(message) => self.deliver(state, message),
-            Action::Write { group } => state.groups[group].proposed.push(Entry::Write),
+            Action::Write { group } => self.propose(state, group, Entry::Write),
             Action::Apply { group } => self.apply(state, group),
             Action::ExpireLock { group } => state.groups[group].lock = None,
             Action::ChangeLeader { group } => self.change_leader(&mut state.groups[group]),
+            Action::Append { attempt, delays } => self.append_records(state, attempt, delays),
+            Action::Sync => self.sync(state),
+            Action::Crash => self.crash(state),
         }
     }
 
     fn is_reliable(&self, state: &State, action: Action) -> bool {
         match action {
-            Action::Apply { .. } | Action::ExpireLock { .. } | Action::TimeOut { .. } => true,
+            Action::Sync | Action::Apply { .. } | Action::ExpireLock { .. } | Action::TimeOut { .. } => true,
             Action::Deliver(message) => self.is_repeated_by_recovery(state, message),
             _ => false,
         }

@@ -53,7 +53,7 @@ impl Group {
         self.records.open.contains_key(&id(attempt))
     }
 
-    fn is_logging(&self, attempt: usize) -> bool {
+    pub fn is_logging(&self, attempt: usize) -> bool {
         [Request::Prepare, Request::Commit]
             .iter()
             .any(|it| self.proposed.contains(&Entry::Record(*it, attempt)))
@@ -63,16 +63,27 @@ impl Group {
     fn unlock(&mut self, attempt: usize) -> bool {
         self.lock.take_if(|lock| *lock == Lock::Granted(attempt)).is_some()
     }
-
-    /// At most one copy of a record is in flight.
-    fn propose(&mut self, request: Request, attempt: usize) {
-        if !self.proposed.contains(&Entry::Record(request, attempt)) {
-            self.proposed.push(Entry::Record(request, attempt));
-        }
-    }
 }
 
 impl Commit {
+    /// At most one copy of an entry is in flight.
+    pub(super) fn propose(&self, state: &mut State, group: usize, entry: Entry) {
+        if !state.groups[group].proposed.contains(&entry) {
+            state.groups[group].proposed.push(entry);
+            state.unsynced.extend(self.has_one_log.then_some(group));
+        }
+    }
+
+    /// The groups whose keys a read without locks may see. `read_together` sees any of them in one step.
+    pub(super) fn readable(&self, state: &State) -> Set {
+        self.groups.filter(|group| match state.groups[group].lock {
+            Some(Lock::Granted(owner) | Lock::Logged(owner)) => {
+                self.plans[owner].writes.is_empty() || self.has(Bug::LocalReadPassesLock)
+            }
+            None => true,
+        })
+    }
+
     pub(super) fn deliver(&self, state: &mut State, message @ Message { request, attempt, group }: Message) {
         let own = &mut state.groups[group];
         let reply = match request {
@@ -108,7 +119,7 @@ impl Commit {
                 if own.unlock(attempt) || self.has(bug) {
                     *is_accepted |= is_commit;
                     own.lock.get_or_insert(Lock::Logged(attempt));
-                    return own.propose(request, attempt);
+                    return self.propose(state, group, Entry::Record(request, attempt));
                 }
                 Reply::Refused
             }
@@ -126,7 +137,7 @@ impl Commit {
                 }
                 // An entry that will find no record commutes with those before it.
                 return if own.has_record(attempt) || own.is_logging(attempt) {
-                    own.propose(request, attempt)
+                    self.propose(state, group, Entry::Record(request, attempt))
                 } else {
                     self.acknowledge(state, message)
                 };
@@ -155,7 +166,16 @@ impl Commit {
         }
     }
 
-    /// Commits and applies the oldest proposed entry. Recovery begins as soon as a record exists.
+    /// Notes in the history that a `Commit` can no longer be lost.
+    pub(super) fn decide(&self, state: &mut State, attempt: usize) {
+        let fetched = state.attempts[attempt].fetched;
+        let is_stale = self.groups.iter().any(|it| fetched[it] != self.true_value(state, it));
+        state.history.has_committed_stale_read |= is_stale;
+        state.history.committed = state.history.committed.with(attempt);
+    }
+
+    /// Applies the oldest proposed entry. Without a shared log, this step also commits it.
+    /// Recovery begins as soon as a record exists.
     pub(super) fn apply(&self, state: &mut State, group: usize) {
         let Entry::Record(request, attempt) = state.groups[group].proposed.remove(0) else {
             state.groups[group].value = state.groups[group].value.with(PLAIN);
@@ -172,9 +192,9 @@ impl Commit {
                 Update::Insert(id, Standing::Prepared { primary, positions: None, time_ms: 0 })
             }
             Request::Commit => {
-                let is_stale = self.groups.iter().any(|it| fetched[it] != self.true_value(state, it));
-                state.history.has_committed_stale_read |= is_stale;
-                state.history.committed = state.history.committed.with(attempt);
+                if !self.has_one_log {
+                    self.decide(state, attempt);
+                }
                 state.send(Request::ResolveCommitted, attempt, self.secondaries(attempt));
                 let secondaries = self.secondaries(attempt).iter().map(|it| GroupId(it as u32)).collect();
                 Update::Insert(id, Standing::Committed { at: Timestamp(started(attempt).0 + 1), secondaries })
