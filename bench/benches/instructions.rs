@@ -1,9 +1,9 @@
-//! A fixed script of GETs and SETs for callgrind. `tools/compat/instructions` builds and runs it.
+//! Fixed workloads for callgrind. `tools/compat/instructions` builds and runs them.
 //!
-//! One core with 4 groups serves 50 connections, each with 16 pipelined requests. The core runs on the
-//! simulated host, so every run does the same work. Requests are encoded before the measured part.
+//! One core with 4 groups serves 50 connections, each with 16 pipelined operations. The core runs on
+//! the simulated host, so every run does the same work. Requests are encoded before the measured part.
 //!
-//! The script is compiled against released commits too, so it uses only their public API.
+//! This file is compiled against released commits too, so it uses only their public API.
 
 use pinion_core::host::sim::{ClientId, Node, NodeOptions, World};
 use pinion_wal::disk::sim::{Faults, SimDisk};
@@ -12,44 +12,73 @@ const CONNECTIONS: usize = 50;
 const PIPELINE: usize = 16;
 const KEYS: usize = 20_000;
 const VALUE: [u8; 128] = [b'v'; 128];
-/// Rounds that are measured. In a round, every connection sends one pipeline.
-const ROUNDS: usize = 100;
+const MGET_KEYS: usize = 10;
+const SCRIPT: &str =
+    "local count = redis.call('INCR', KEYS[1]) redis.call('PEXPIRE', KEYS[1], ARGV[1]) return count";
+const SCRIPT_SHA1: &str = "9285968e4e6915c9023e342959b6a2ec49272dab";
 
 #[derive(Clone, Copy)]
 enum Operation {
     Get,
     Set,
+    Mget,
+    Script,
+    /// MULTI, DECR, INCR and EXEC. The two keys are always in different halves of the slot range.
+    Transfer,
 }
 
 impl Operation {
-    fn request(self, key: usize) -> Vec<u8> {
-        let key = bulk(format!("key:{key:012}").as_bytes());
+    fn request(self, number: usize) -> Vec<u8> {
+        // A stride coprime to `KEYS` visits every key in scattered order.
+        let name = |number: usize| format!("key:{:012}", number * 7_919 % KEYS);
+        let key = name(number);
         match self {
-            Self::Get => [b"*2\r\n$3\r\nGET\r\n", &key[..]].concat(),
-            Self::Set => [b"*3\r\n$3\r\nSET\r\n", &key[..], &bulk(&VALUE)].concat(),
+            Self::Get => array(&["GET", &key]),
+            Self::Set => array(&[b"SET", key.as_bytes(), &VALUE]),
+            Self::Mget => {
+                let keys = (0..MGET_KEYS).map(|index| name(number * MGET_KEYS + index));
+                array(&["MGET".to_owned()].into_iter().chain(keys).collect::<Vec<_>>())
+            }
+            Self::Script => array(&["EVALSHA", SCRIPT_SHA1, "1", &key, "3600000"]),
+            Self::Transfer => [
+                array(&["MULTI"]),
+                array(&["DECR", &format!("source:{key}")]),
+                array(&["INCR", &format!("target:{key}")]),
+                array(&["EXEC"]),
+            ]
+            .concat(),
         }
     }
 
-    fn reply(self) -> Vec<u8> {
-        match self {
+    /// The replies to one pipeline, in pass number `pass` over the keys.
+    fn replies(self, pass: usize) -> Vec<u8> {
+        let reply = match self {
             Self::Get => bulk(&VALUE),
             Self::Set => b"+OK\r\n".to_vec(),
-        }
+            Self::Mget => array(&[VALUE; MGET_KEYS]),
+            Self::Script => format!(":{pass}\r\n").into(),
+            Self::Transfer => format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:-{pass}\r\n:{pass}\r\n").into(),
+        };
+        reply.repeat(PIPELINE)
     }
 
-    /// The pipelines of `rounds` rounds. A stride coprime to `KEYS` visits every key in scattered order.
-    fn pipelines(self, rounds: usize) -> Vec<Vec<u8>> {
-        let pipeline =
-            |first| (first..first + PIPELINE).flat_map(|n| self.request(n * 7_919 % KEYS)).collect();
-        (0..rounds * CONNECTIONS * PIPELINE).step_by(PIPELINE).map(pipeline).collect()
+    /// The pipelines of `passes` passes. A pass has one operation for every key.
+    fn pipelines(self, passes: usize) -> Vec<Vec<u8>> {
+        let pipeline = |first| (first..first + PIPELINE).flat_map(|number| self.request(number)).collect();
+        (0..passes * KEYS).step_by(PIPELINE).map(pipeline).collect()
     }
+}
+
+fn array(items: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let header = format!("*{}\r\n", items.len());
+    header.bytes().chain(items.iter().flat_map(|item| bulk(item.as_ref()))).collect()
 }
 
 fn bulk(bytes: &[u8]) -> Vec<u8> {
     [format!("${}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat()
 }
 
-/// Sends the pipelines round by round. Each must be answered with `replies`.
+/// Sends one pipeline on every connection at a time. Each must be answered with `replies`.
 fn exchange(node: &mut Node, clients: &[ClientId], pipelines: &[Vec<u8>], replies: &[u8]) {
     for round in pipelines.chunks(CONNECTIONS) {
         for (&client, pipeline) in clients.iter().zip(round) {
@@ -72,9 +101,13 @@ fn measured(work: &mut dyn FnMut()) {
 }
 
 fn main() {
-    let operation = match std::env::args().nth(1).as_deref() {
-        Some("get") => Operation::Get,
-        Some("set") => Operation::Set,
+    // The operation that creates the keys, the measured one, and its number of passes.
+    let (preload, operation, passes) = match std::env::args().nth(1).as_deref() {
+        Some("get") => (Operation::Set, Operation::Get, 4),
+        Some("set") => (Operation::Set, Operation::Set, 4),
+        Some("mget") => (Operation::Set, Operation::Mget, 1),
+        Some("script") => (Operation::Script, Operation::Script, 1),
+        Some("transfer") => (Operation::Transfer, Operation::Transfer, 1),
         _ => return println!("run tools/compat/instructions to count instructions"),
     };
     let mut options = NodeOptions::small(1, 4, 1);
@@ -87,10 +120,13 @@ fn main() {
     assert!(node.run_until(10_000, |node| node.serves()), "the node does not serve");
     let clients: Vec<ClientId> = (0..CONNECTIONS).map(|_| node.connect(0)).collect();
 
-    let preload = Operation::Set.pipelines(KEYS / (CONNECTIONS * PIPELINE));
-    exchange(&mut node, &clients, &preload, &Operation::Set.reply().repeat(PIPELINE));
+    if matches!(operation, Operation::Script) {
+        let load = array(&["SCRIPT", "LOAD", SCRIPT]);
+        exchange(&mut node, &clients[..1], &[load], &bulk(SCRIPT_SHA1.as_bytes()));
+    }
+    exchange(&mut node, &clients, &preload.pipelines(1), &preload.replies(1));
 
-    let (pipelines, replies) = (operation.pipelines(ROUNDS), operation.reply().repeat(PIPELINE));
+    let (pipelines, replies) = (operation.pipelines(passes), operation.replies(2));
     measured(&mut || exchange(&mut node, &clients, &pipelines, &replies));
     println!("{}", pipelines.len() * PIPELINE);
 }
