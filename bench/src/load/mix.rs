@@ -16,8 +16,9 @@ const ASKING: &[u8] = b"*1\r\n$6\r\nASKING\r\n";
 const PREFIX_BYTES: usize = KEY_BYTES - 3;
 const RANDOM_BYTES: usize = 16;
 /// The placeholders of a command, each with its length. That of a value is added separately.
-const PLACEHOLDERS: [(&str, Part, usize); 4] = [
+const PLACEHOLDERS: [(&str, Part, usize); 5] = [
     ("__key__", Part::Key, KEY_BYTES),
+    ("__any_key__", Part::AnyKey, KEY_BYTES),
     ("__prefix__", Part::Prefix, PREFIX_BYTES),
     ("__random__", Part::Random, RANDOM_BYTES),
     ("__value__", Part::Value, 0),
@@ -28,6 +29,7 @@ const PLACEHOLDERS: [(&str, Part, usize); 4] = [
 enum Part {
     Text(Vec<u8>),
     Key,
+    AnyKey,
     Prefix,
     Random,
     /// The length of an argument: so many bytes and so many values.
@@ -91,9 +93,16 @@ impl Choice {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Mix {
     templates: Vec<Template>,
+    /// The highest key that `__any_key__` chooses.
+    key_max: u64,
 }
 
 impl Mix {
+    /// An empty mix, in which each `__any_key__` is a separate, uniform choice among `keys` keys.
+    pub(super) const fn with_keys(keys: u64) -> Self {
+        Self { templates: Vec::new(), key_max: keys.saturating_sub(1) }
+    }
+
     /// Adds `COMMAND ARGUMENT...`, optionally with `=WEIGHT` or `=WEIGHT%` at its end. `__key__` and `__value__` are
     /// replaced wherever they stand; all of them in one request are the same. `__prefix__` is the key
     /// without its last three digits. Each `__random__` becomes 16 random digits of its own.
@@ -146,7 +155,7 @@ impl Mix {
 
     fn push_template(&mut self, command: String, requests: Vec<Vec<Part>>, naming: Naming, weight: f64) {
         let has = |part: &Part| requests.iter().flatten().any(|other| other == part);
-        let has_random = has(&Part::Random);
+        let has_random = has(&Part::Random) || has(&Part::AnyKey);
         let has_key = has(&Part::Key) || has(&Part::Prefix) || has_random || naming == Naming::Scanned;
         let draws = (has_key, has(&Part::Value));
         let until = self.templates.last().map_or(0.0, |t| t.until) + weight;
@@ -214,6 +223,7 @@ impl Mix {
                 match part {
                     Part::Text(text) => out.extend_from_slice(text),
                     Part::Key => push_key(out, choice.key),
+                    Part::AnyKey => push_key(out, digits.u64(..=self.key_max)),
                     Part::Prefix => out.extend_from_slice(&key_name(choice.key)[..PREFIX_BYTES]),
                     Part::Random => push_digits(out, digits.u64(..)),
                     Part::Length(bytes, count) => {
@@ -401,6 +411,14 @@ mod tests {
             numbers.extend([first, second].map(|digits| digits.parse::<u64>().expect("digits")));
         }
         assert_eq!(numbers.len(), 60, "the 10 keys repeat, but no number does");
+    }
+
+    #[test]
+    fn any_keys_are_chosen_separately_among_all_keys() {
+        let mut mix = Mix::with_keys(4);
+        mix.add_command("MGET __any_key__ __any_key__").expect("sound");
+        let requests: std::collections::BTreeSet<_> = sent(&mix, 500).into_iter().collect();
+        assert_eq!(requests.len(), 4 * 4);
     }
 
     #[test]

@@ -86,7 +86,8 @@ pub struct Options {
     #[arg(long, help_heading = "Workload")]
     pub mix: Option<String>,
     /// Any command, such as "SETRANGE __key__ 10 __value__=5%". The weight follows the last `=`. Repeat it
-    /// for a mix. `__prefix__` is the key without its last 3 digits, and `__random__` is 16 random digits
+    /// for a mix. `__prefix__` is the key without its last 3 digits, and `__random__` is 16 random digits.
+    /// Each `__any_key__` is another key, chosen uniformly
     #[arg(long, help_heading = "Workload")]
     pub command: Vec<String>,
     /// YCSB core workload, which sets the mix and the key distribution
@@ -239,7 +240,7 @@ impl Options {
     /// # Errors
     /// When a command or a weight has no meaning.
     pub fn mix(&self) -> Result<Mix, LoadError> {
-        let mut mix = Mix::default();
+        let mut mix = Mix::with_keys(self.keys);
         let preset = self.preset.map(|preset| match preset {
             Preset::A => "get=50,set=50",
             Preset::B => "get=95,set=5",

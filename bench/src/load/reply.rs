@@ -63,6 +63,9 @@ fn any_reply(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, LoadError> {
 
 /// Where the reply that begins at `at` ends; `None` when it is cut.
 fn whole(bytes: &[u8], at: usize, depth: u32) -> Result<Option<usize>, LoadError> {
+    if let Some(length) = value_length(&bytes[at..]) {
+        return Ok(Some(at + length).filter(|end| *end <= bytes.len()));
+    }
     match bytes.get(at) {
         None => return Ok(None),
         // Before the line is whole: who speaks another protocol may never end one.
