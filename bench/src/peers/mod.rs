@@ -2,6 +2,7 @@
 //!
 //! A [`Suite`] is a set of servers with their data, and each [`Row`] is one load on a suite. The
 //! servers take turns under that load. The table shows Pinion beside the best peer of each row.
+//! The rows of the [`scoreboard`] also get a [`summary`] by family.
 #![expect(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -10,19 +11,23 @@
 
 mod programs;
 mod rows;
+mod scoreboard;
 mod side;
 mod suites;
+mod summary;
 mod table;
 
-use std::path::PathBuf;
+use std::ops::RangeFrom;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
 use crate::text::say;
 use crate::{compare, machine};
-use programs::Programs;
+use programs::{Peer, Programs};
 use rows::{ELEMENTS, Row, Suite};
 use side::Side;
+use summary::Score;
 use table::Outcome;
 
 /// The flags of the comparison.
@@ -35,19 +40,31 @@ pub struct Options {
     /// Number of runs of each server per row
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pairs: u32,
-    /// Duration of one run in seconds. Latency rows and etcd rows run twice as long
-    #[arg(long, default_value_t = 2.0)]
-    seconds: f64,
-    /// Number of keys, and of elements of each collection type: a multiple of 1000
-    #[arg(long, default_value_t = 1_000_000)]
-    keys: u64,
+    /// Duration of one run in seconds: by default 2, or 1 on the scoreboard. Latency rows and etcd rows
+    /// run twice as long, and sustained SET 30 times as long
+    #[arg(long)]
+    seconds: Option<f64>,
+    /// Number of keys, and of elements of each collection type: a multiple of 1000. The default is
+    /// 1000000, or 200000 on the scoreboard
+    #[arg(long)]
+    keys: Option<u64>,
+    /// Run Pinion with its default settings, and let servers and clients use all CPUs
+    #[arg(long)]
+    defaults: bool,
+    /// Run Pinion as a cluster of three nodes. A peer remains a single server
+    #[arg(long, conflicts_with = "defaults")]
+    three_nodes: bool,
+    /// Compare with this other Pinion server instead of the peers
+    #[arg(long, value_name = "PINION", value_parser = |path: &str| std::fs::canonicalize(path))]
+    against: Option<PathBuf>,
     /// The Pinion server to measure
     #[arg(long, default_value = "target/release/pinion")]
     pinion: PathBuf,
     /// Directory into which missing peers are installed
     #[arg(long, default_value = "target/comparison")]
     install_dir: PathBuf,
-    /// Write a bar chart to this SVG file. It shows the headline rows, if any are selected
+    /// Write a bar chart to this SVG file. It shows the selected headline rows, or else those of the
+    /// scoreboard, or else all
     #[arg(long, default_value = "target/comparison/chart.svg")]
     svg: PathBuf,
     /// Measure even if the machine is not idle
@@ -56,77 +73,121 @@ pub struct Options {
 }
 
 impl Options {
-    fn check(&self) -> Result<(), String> {
-        if self.keys == 0 || !self.keys.is_multiple_of(ELEMENTS) || self.keys > 1_000_000_000 {
+    fn keys(&self, suite: Suite) -> u64 {
+        self.keys.unwrap_or(if suite.is_scoreboard() { 200_000 } else { 1_000_000 })
+    }
+
+    fn seconds(&self, suite: Suite) -> f64 {
+        self.seconds.unwrap_or(if suite.is_scoreboard() { 1.0 } else { 2.0 })
+    }
+
+    fn peers(&self, suite: Suite) -> &'static [Peer] {
+        if self.against.is_some() { &[] } else { suite.peers() }
+    }
+
+    fn check(&self, suite: Suite) -> Result<(), String> {
+        let (keys, seconds) = (self.keys(suite), self.seconds(suite));
+        if keys == 0 || !keys.is_multiple_of(ELEMENTS) || keys > 1_000_000_000 {
             return Err(format!("--keys must be a multiple of {ELEMENTS}, from {ELEMENTS} to 1000000000"));
         }
-        if !(self.seconds > 0.0 && self.seconds <= 3600.0) {
+        if !(seconds > 0.0 && seconds <= 3600.0) {
             return Err("--seconds must be above 0 and at most 3600".to_owned());
         }
-        Ok(())
+        let flag = match suite {
+            Suite::Kvrocks | Suite::Etcd | Suite::Growth | Suite::Replicated if self.defaults => "--defaults",
+            Suite::Cache | Suite::Growth if self.three_nodes => "--three-nodes",
+            Suite::Etcd | Suite::Growth if self.against.is_some() => "--against",
+            _ => return Ok(()),
+        };
+        Err(format!(
+            "the suite {} does not support {flag}. Name other rows, such as scoreboard",
+            suite.name()
+        ))
     }
 }
 
 /// Installs the missing peers, prints the table row by row, and writes the chart.
 ///
 /// # Errors
-/// When a flag is invalid, a peer cannot be installed or the machine is not idle. A suite that fails
-/// is reported after the other suites have run.
+/// When a flag is invalid, a peer cannot be installed or the machine is not idle. A row that fails
+/// is reported after the other rows have run.
 pub fn run(options: &Options) -> Result<(), String> {
-    options.check()?;
     let rows = rows::select(&options.rows)?;
-    let suites: Vec<&[Row]> = rows.chunk_by(|a, b| a.suite == b.suite).collect();
-    let peers = suites.iter().flat_map(|rows| rows[0].suite.peers());
+    rows.iter().try_for_each(|row| options.check(row.suite))?;
+    let peers = rows.iter().flat_map(|row| options.peers(row.suite));
     let programs = Programs::install(&options.pinion, &options.install_dir, peers.copied())?;
     compare::introduce(options.busy).map_err(|e| e.to_string())?;
+    if options.defaults {
+        say("Pinion has its default settings, and nothing is pinned");
+    } else if options.three_nodes {
+        say("Pinion runs on three nodes");
+    }
     say(format_args!("runs of each server per row: {}\n\n{}", options.pairs, table::HEADER));
     let (mut outcomes, mut failures) = (Vec::new(), Vec::new());
-    for rows in suites {
-        if let Err(error) = run_suite(options, &programs, rows, &mut outcomes) {
-            failures.push(format!("suite {} failed: {error}", rows[0].suite.name()));
+    // The fills use seed 1.
+    let mut seeds = 2..;
+    for rows in rows.chunk_by(|a, b| a.suite == b.suite && !a.suite.is_scoreboard()) {
+        let sides = suites::start(options, &programs, rows);
+        for row in rows {
+            let sides = sides.as_ref().map_err(String::clone);
+            match sides.and_then(|sides| measure(options, sides, row, &mut seeds)) {
+                Ok(measured) => {
+                    measured.iter().map(Outcome::line).for_each(say);
+                    outcomes.extend(measured);
+                }
+                Err(error) => {
+                    say(format_args!("| {} | failed | | | |", row.title));
+                    failures.push(format!("{} failed: {error}", row.id));
+                }
+            }
         }
     }
-    if outcomes.iter().any(|outcome| outcome.suite == Suite::Headline) {
-        outcomes.retain(|outcome| outcome.suite == Suite::Headline);
-    }
     if !outcomes.is_empty() {
-        let failed = |e| format!("cannot write {}: {e}", options.svg.display());
-        options.svg.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;
-        std::fs::write(&options.svg, table::chart(&outcomes)?).map_err(failed)?;
-        say(format_args!("\nchart: {}", options.svg.display()));
+        failures.extend(summarize(outcomes, &options.svg).err());
     }
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
 }
 
-/// Starts the servers of one suite and measures its rows.
-fn run_suite(
+/// Runs a row on the sides in turn. Returns one outcome per figure.
+fn measure(
     options: &Options,
-    programs: &Programs,
-    rows: &[Row],
-    outcomes: &mut Vec<Outcome>,
-) -> Result<(), String> {
-    let sides: Vec<Side> = suites::start(options, programs, rows)?;
-    // All servers get the same keys in a pair. No pair repeats the keys of an earlier one, which
-    // would be cached.
-    let mut seed = 1;
-    for row in rows {
-        let mut runs = vec![Vec::new(); sides.len()];
-        for _ in 0..options.pairs {
-            seed += 1;
-            for (side, runs) in sides.iter().zip(&mut runs) {
-                if !options.busy {
-                    machine::let_disks_settle();
-                }
-                let run = side.measure(row, options.seconds * row.times(), seed);
-                runs.push(run.map_err(|e| format!("{}, {}: {e}", row.id, side.name))?);
+    sides: &[Side],
+    row: &Row,
+    seeds: &mut RangeFrom<u64>,
+) -> Result<Vec<Outcome>, String> {
+    let mut turns: Vec<_> = sides.iter().map(|side| (&side.name, side, row)).collect();
+    if let ([side], Some(baseline)) = (sides, &row.baseline) {
+        turns.push((&baseline.title, side, baseline));
+    }
+    // The scoreboard saves this wait if all servers are suspended, because it has so many short runs.
+    let waits_for_disks = !options.busy && (options.three_nodes || !row.suite.is_scoreboard());
+    let seconds = options.seconds(row.suite) * row.times();
+    let mut runs: Vec<_> = turns.iter().map(|&(name, ..)| (name.clone(), Vec::new())).collect();
+    for _ in 0..options.pairs {
+        // Each run has a new seed, because the keys of an earlier run would be cached.
+        for (((name, side, row), (_, runs)), seed) in turns.iter().zip(&mut runs).zip(&mut *seeds) {
+            if waits_for_disks {
+                machine::let_disks_settle();
             }
-        }
-        let runs: Vec<_> = sides.iter().map(|side| side.name.clone()).zip(runs).collect();
-        for &figure in row.figures {
-            let outcome = Outcome::new(row, figure, runs.clone());
-            say(outcome.line());
-            outcomes.push(outcome);
+            runs.push(side.measure(row, seconds, seed).map_err(|e| format!("{name}: {e}"))?);
         }
     }
+    Ok(row.figures.iter().map(|&figure| Outcome::new(row, figure, runs.clone())).collect())
+}
+
+/// Prints the summary of the scoreboard, and writes the chart.
+fn summarize(mut outcomes: Vec<Outcome>, svg: &Path) -> Result<(), String> {
+    let scores = Score::collect(&outcomes);
+    if !scores.is_empty() {
+        say(format_args!("\n{}", summary::text(&scores)));
+    }
+    let has_headline = outcomes.iter().any(|outcome| outcome.suite == Suite::Headline);
+    outcomes.retain(|outcome| !has_headline || outcome.suite == Suite::Headline);
+    let chart =
+        if has_headline || scores.is_empty() { table::chart(&outcomes) } else { summary::chart(&scores) };
+    let failed = |e| format!("cannot write {}: {e}", svg.display());
+    svg.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;
+    std::fs::write(svg, chart?).map_err(failed)?;
+    say(format_args!("\nchart: {}", svg.display()));
     Ok(())
 }

@@ -1,11 +1,13 @@
 //! Finds the peers, and installs the missing ones from conda-forge.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// The client for etcd, relative to the top of the source tree.
 const ETCD_CLIENT_MANIFEST: &str = "bench/peers/etcd/Cargo.toml";
+/// The BullMQ workload, relative to the top of the source tree.
+const BULLMQ_SOURCE: &str = "bench/peers/bullmq";
 /// Debian keeps PostgreSQL's programs in `VERSION/bin` below this directory, off the `PATH`.
 const DEBIAN_POSTGRES: &str = "/usr/lib/postgresql";
 
@@ -96,7 +98,7 @@ impl Programs {
         let remedy = "Run bench/peers/compare, which builds it, or give --pinion";
         let pinion = pinion.canonicalize().map_err(|e| format!("{}: {e}. {remedy}", pinion.display()))?;
         let mut installed = BTreeMap::new();
-        for peer in peers {
+        for peer in peers.collect::<BTreeSet<_>>() {
             installed.insert(peer, peer.install(install_dir)?);
         }
         let target = install_dir.join("etcd-load");
@@ -113,6 +115,20 @@ impl Programs {
     pub fn peer(&self, peer: Peer) -> &Program {
         &self.peers[&peer]
     }
+}
+
+/// Copies the BullMQ workload into `install_dir`, installs its libraries, and returns its path.
+pub fn install_bullmq(install_dir: &Path) -> Result<PathBuf, String> {
+    let dir = install_dir.join("bullmq");
+    std::fs::create_dir_all(&dir).map_err(|e| format!("cannot create {}: {e}", dir.display()))?;
+    for file in ["package.json", "jobs.mjs"] {
+        std::fs::copy(Path::new(BULLMQ_SOURCE).join(file), dir.join(file)).map_err(|e| {
+            format!("cannot copy {BULLMQ_SOURCE}/{file}: {e}. Run this at the top of the source tree")
+        })?;
+    }
+    let flags = ["install", "--omit=dev", "--ignore-scripts", "--no-audit", "--no-fund"];
+    output(Command::new("npm").args(flags).current_dir(&dir))?;
+    Ok(dir.join("jobs.mjs"))
 }
 
 /// Runs a command to its end. Returns its standard output, followed by its standard error.

@@ -1,16 +1,15 @@
 //! The rows of the comparison, and the load of each.
 
 use std::fmt::Write as _;
+use std::sync::LazyLock;
 
 use super::programs::Peer;
+use super::scoreboard::{self, Family, VALUE};
 use super::table::Figure;
-use crate::cpus::Cpus;
 use crate::load::keys::Distribution;
 use crate::load::options::Preset;
 use crate::load::{self, Operation, Progress};
 
-/// The CPU of the clients. Servers run on CPU 0.
-pub const CLIENT_CPU: usize = 1;
 /// Elements of one collection: the keys that share a `__prefix__`.
 pub const ELEMENTS: u64 = 1_000;
 
@@ -24,6 +23,11 @@ pub enum Suite {
     Postgres,
     Etcd,
     Growth,
+    Scoreboard(Family),
+    Sustained,
+    Bullmq,
+    Bystanders,
+    Replicated,
 }
 
 impl Suite {
@@ -36,17 +40,34 @@ impl Suite {
             Self::Postgres => "postgres",
             Self::Etcd => "etcd",
             Self::Growth => "growth",
+            Self::Scoreboard(Family::Strings) => "scoreboard/strings",
+            Self::Scoreboard(Family::SeveralKeys) => "scoreboard/several-keys",
+            Self::Scoreboard(Family::Scripts) => "scoreboard/scripts",
+            Self::Scoreboard(Family::Collections) => "scoreboard/collections",
+            Self::Sustained => "sustained",
+            Self::Bullmq => "bullmq",
+            Self::Bystanders => "bystanders",
+            Self::Replicated => "replicated",
         }
     }
 
     pub const fn peers(self) -> &'static [Peer] {
         match self {
-            Self::Headline | Self::Cache | Self::Collections => &[Peer::Valkey, Peer::Redis],
+            Self::Headline
+            | Self::Cache
+            | Self::Collections
+            | Self::Scoreboard(_)
+            | Self::Sustained
+            | Self::Bullmq => &[Peer::Valkey, Peer::Redis],
             Self::Kvrocks => &[Peer::Kvrocks],
             Self::Postgres => &[Peer::Postgres],
             Self::Etcd => &[Peer::Etcd],
-            Self::Growth => &[],
+            Self::Growth | Self::Bystanders | Self::Replicated => &[],
         }
+    }
+
+    pub const fn is_scoreboard(self) -> bool {
+        matches!(self, Self::Scoreboard(_))
     }
 }
 
@@ -57,16 +78,28 @@ pub struct Row {
     /// The name that selects it.
     pub id: String,
     pub title: String,
-    /// The address, the keys, the duration and the seed are set for each run.
+    /// The address, the CPU, the keys, the duration and the seed are set for each run.
     pub load: load::Options,
     /// Each figure becomes one line of the table.
     pub figures: &'static [Figure],
-    /// Whether the load only reads, and must find everything that it asks for.
+    /// Whether the load must find everything that it asks for.
     pub reads: bool,
+    /// A command that is sent once for every key, before the first run on new servers.
+    pub fill: Option<String>,
+    /// A row with large values divides `--keys` by this.
+    pub keys_divisor: u64,
+    /// Whether the load removes elements. Before each run, `fill` adds as many as the run removes.
+    pub pops: bool,
+    /// The Lua script whose digest replaces `__sha__` in the load.
+    pub script: Option<&'static str>,
+    /// A mix that 50 more connections send during a run.
+    pub background: Option<&'static str>,
+    /// In a suite without peers, the load on the same servers that this row is compared with.
+    pub baseline: Option<Box<Self>>,
 }
 
 impl Row {
-    fn new(suite: Suite, id: &str, title: &str, load: load::Options) -> Self {
+    pub fn new(suite: Suite, id: &str, title: &str, load: load::Options) -> Self {
         Self {
             suite,
             id: id.to_owned(),
@@ -74,28 +107,47 @@ impl Row {
             load,
             figures: &[Figure::Rate],
             reads: false,
+            fill: None,
+            keys_divisor: 1,
+            pops: false,
+            script: None,
+            background: None,
+            baseline: None,
         }
     }
 
-    fn reading(self) -> Self {
+    pub fn filled_by(self, command: &str) -> Self {
+        Self { fill: Some(command.to_owned()), ..self }
+    }
+
+    fn compared_with(self, title: &str, baseline: Self) -> Self {
+        Self { baseline: Some(Box::new(Self { title: title.to_owned(), ..baseline })), ..self }
+    }
+
+    pub fn reading(self) -> Self {
         Self { reads: true, ..self }
     }
 
     /// A run lasts this many times `--seconds`. Percentiles need more samples than rates.
     pub fn times(&self) -> f64 {
-        if self.figures == [Figure::Rate] { 1.0 } else { 2.0 }
+        match (self.suite, self.figures) {
+            (Suite::Sustained, _) => 30.0,
+            (_, [Figure::Rate]) => 1.0,
+            _ => 2.0,
+        }
     }
 }
 
 /// A closed loop of these commands, with equal weights.
 pub fn closed_loop(pipeline: u32, commands: &[&str]) -> load::Options {
+    // Computing the defaults parses a command line, and every start of the program lists all rows.
+    static DEFAULTS: LazyLock<load::Options> = LazyLock::new(load::Options::default);
     load::Options {
         command: commands.iter().map(|&command| command.to_owned()).collect(),
         pipeline,
-        cpus: Some(Cpus(vec![CLIENT_CPU])),
         progress: Progress::Never,
         password: None,
-        ..load::Options::default()
+        ..DEFAULTS.clone()
     }
 }
 
@@ -176,16 +228,55 @@ fn other_rows() -> Vec<Row> {
     ]
 }
 
+fn sustained_row() -> Row {
+    let set = format!("SET __key__ {VALUE}");
+    let row = Row::new(Suite::Sustained, "set-sustained", "Sustained SET, P16", closed_loop(16, &[&set]));
+    Row { figures: &[Figure::Rate, Figure::P999], ..row.filled_by(&set) }
+}
+
+fn bystander_rows() -> Vec<Row> {
+    let row = |id, title, rate, baseline_title, background| {
+        let load = load::Options { operation: Operation::Set, rate, ..closed_loop(1, &[]) };
+        let sets = Row::new(Suite::Bystanders, id, &format!("{title} beside hot-key transfers"), load);
+        let baseline = Row { background, ..sets.clone() };
+        Row { background: Some("hot-transfer"), ..sets }.compared_with(baseline_title, baseline)
+    };
+    let paced = row("bystander-latency", "SET at 5,000/s", Some(5_000.0), "alone", None);
+    vec![
+        row("bystander-rate", "SET", None, "alone", None),
+        row("bystander-share", "SET", None, "beside other SETs", Some("set")),
+        Row { figures: &[Figure::P50, Figure::P99], ..paced },
+    ]
+}
+
+fn replicated_row() -> Row {
+    // The rate is so low that a request rarely waits for the previous one.
+    let row = |load| {
+        let load = load::Options { connections: 1, rate: Some(100.0), ..load };
+        Row::new(Suite::Replicated, "queue-latency", "Three nodes, one client's queue script", load)
+    };
+    let (queue, set) = (scoreboard::queue(), row(closed_loop(1, &[&format!("SET __key__ {VALUE}")])));
+    Row { script: queue.script, figures: &[Figure::P50], ..row(queue.load) }.compared_with("its SET", set)
+}
+
 /// All rows, in the order in which they run.
 fn all() -> Vec<Row> {
     let in_memory = collection_rows(Suite::Collections, "", "");
     let on_disk = collection_rows(Suite::Kvrocks, "kvrocks-", ", larger than memory");
-    [string_rows(), in_memory, on_disk, other_rows()].concat()
+    let mut rows = [string_rows(), in_memory, on_disk, other_rows()].concat();
+    rows.extend(Family::ALL.into_iter().flat_map(Family::rows));
+    rows.push(sustained_row());
+    rows.push(Row::new(Suite::Bullmq, "empty-jobs", "BullMQ, empty jobs", closed_loop(1, &[])));
+    rows.extend(bystander_rows());
+    rows.push(replicated_row());
+    rows
 }
 
-/// The rows that `names` select, by suite or by id. No names select all rows.
+/// The rows that `names` select, by suite, by id or as `scoreboard`. No names select all rows.
 pub fn select(names: &[String]) -> Result<Vec<Row>, String> {
-    let selects = |name: &String, row: &Row| *name == row.id || name == row.suite.name();
+    let selects = |name: &String, row: &Row| {
+        *name == row.id || name == row.suite.name() || (name == "scoreboard" && row.suite.is_scoreboard())
+    };
     let mut rows = all();
     if let Some(name) = names.iter().find(|name| !rows.iter().any(|row| selects(name, row))) {
         return Err(format!("unknown row or suite {name:?}\n\n{}", help()));
@@ -199,12 +290,12 @@ pub fn help() -> String {
     let mut text = "Suites and their rows:".to_owned();
     for rows in all().chunk_by(|a, b| a.suite == b.suite) {
         let mut suite = rows[0].suite.name();
-        for line in rows.chunks(5) {
-            let ids: Vec<&str> = line.iter().map(|row| row.id.as_str()).collect();
-            let _ = write!(text, "\n  {:<13}{}", std::mem::take(&mut suite), ids.join(" "));
+        for line in rows.chunks(4) {
+            let ids: Vec<&str> = line.iter().filter_map(|row| row.id.rsplit('/').next()).collect();
+            let _ = write!(text, "\n  {:<25}{}", std::mem::take(&mut suite), ids.join(" "));
         }
     }
-    text
+    text + "\n\n`scoreboard` selects its four families. Name one of their rows like scoreboard/scripts/queue."
 }
 
 #[cfg(test)]
@@ -219,6 +310,8 @@ mod tests {
     #[test]
     fn rows_are_selected_by_id_or_suite_and_keep_their_order() {
         assert_eq!(ids(&["postgres", "hget", "transfer"]).unwrap(), ["hget", "transfer", "hot-transfer"]);
+        let count = |name| ids(&[name]).unwrap().len();
+        assert_eq!(["scoreboard", "scoreboard/collections", "collections"].map(count), [29, 14, 9]);
         let error = ids(&["headline", "get"]).unwrap_err();
         assert!(error.contains("\"get\"") && error.contains("get-p16"), "{error}");
     }

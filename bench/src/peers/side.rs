@@ -7,14 +7,20 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal};
 
 use super::programs::output;
-use super::rows::{CLIENT_CPU, Row};
+use super::rows::{Row, closed_loop};
 use super::table::Run;
 use crate::compare::server::Server;
+use crate::cpus::Cpus;
 use crate::load::keys::Distribution;
 use crate::load::{self, Operation, Report};
 use crate::machine;
 
-const WARM_UP_SECONDS: f64 = 0.3;
+const CLIENT_CPU: usize = 1;
+/// The warm-up takes this share of a run's duration, up to a limit.
+const WARM_UP_SHARE: f64 = 0.15;
+const WARM_UP_SECONDS_MAX: f64 = 0.3;
+/// A run of pops has this many requests for each second that another run would take.
+const POPS_PER_SECOND: f64 = 100_000.0;
 /// A server has finished its background work when it uses less CPU time than this in a second.
 const QUIET_NANOS: u64 = 50_000_000;
 const SETTLE_MAX: Duration = Duration::from_secs(900);
@@ -22,6 +28,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(900);
 const TICK_NANOS: u64 = 10_000_000;
 
 /// The program that generates the load.
+#[derive(Clone)]
 pub enum Client {
     /// The load generator of this crate.
     Resp,
@@ -29,6 +36,8 @@ pub enum Client {
     Postgres(PathBuf),
     /// `etcd-load` at this path.
     Etcd(PathBuf),
+    /// The BullMQ workload at this path.
+    Bullmq(PathBuf),
 }
 
 /// One server, or one cluster.
@@ -38,6 +47,8 @@ pub struct Side {
     pub client: Client,
     /// The loads choose among this many keys.
     pub keys: u64,
+    /// Whether the client is pinned to its own CPU.
+    pub is_pinned: bool,
 }
 
 impl Side {
@@ -49,22 +60,36 @@ impl Side {
         }
     }
 
-    /// Measures one run of a row.
+    /// Resumes the servers for one run of a row.
     pub fn measure(&self, row: &Row, seconds: f64, seed: u64) -> Result<Run, String> {
         self.signal(Signal::CONT);
-        let flags = load::Options { seconds, seed, ..row.load.clone() };
-        let run = match &self.client {
-            Client::Resp => self.run_resp(flags, row.reads),
-            Client::Postgres(pgbench) => self.run_postgres(pgbench, &flags),
-            Client::Etcd(client) => self.run_etcd(client, &flags),
-        };
+        let run = self.run(row, seconds, seed);
         self.suspend();
         run
     }
 
+    /// Measures one run of a row on servers that are not suspended.
+    pub fn run(&self, row: &Row, seconds: f64, seed: u64) -> Result<Run, String> {
+        let flags = load::Options { seconds, seed, ..row.load.clone() };
+        match &self.client {
+            Client::Resp => self.run_resp(row, flags),
+            Client::Postgres(pgbench) => self.run_postgres(pgbench, &flags),
+            Client::Etcd(client) => self.run_etcd(client, &flags),
+            Client::Bullmq(workload) => self.run_bullmq(workload, seconds),
+        }
+    }
+
+    /// Creates the data of a row.
+    pub fn fill(&self, row: &Row) -> Result<(), String> {
+        let Some(fill) = &row.fill else { return Ok(()) };
+        self.load_every_key(load::Options { value_bytes: row.load.value_bytes, ..closed_loop(16, &[fill]) })
+    }
+
     /// Runs a load on the first server. Any error reply fails it.
     pub fn load(&self, flags: load::Options) -> Result<Report, String> {
-        let flags = load::Options { address: self.servers[0].address.clone(), keys: self.keys, ..flags };
+        let cpus = self.is_pinned.then(|| Cpus(vec![CLIENT_CPU]));
+        let flags =
+            load::Options { address: self.servers[0].address.clone(), cpus, keys: self.keys, ..flags };
         let report = load::run(&flags).map_err(|e| e.to_string())?;
         report.complaint().map_or(Ok(report), Err)
     }
@@ -93,11 +118,23 @@ impl Side {
         self.servers[0].address.rsplit(':').next().unwrap_or_default()
     }
 
-    fn run_resp(&self, flags: load::Options, reads: bool) -> Result<Run, String> {
-        self.load(load::Options { seconds: WARM_UP_SECONDS, seed: !flags.seed, ..flags.clone() })?;
+    fn run_resp(&self, row: &Row, mut flags: load::Options) -> Result<Run, String> {
+        if let Some(script) = row.script {
+            let reply = self.servers[0].say(&format!("SCRIPT LOAD {script:?}"), &[])?;
+            let digest = reply.text().ok_or("SCRIPT LOAD returned no digest")?;
+            flags.command = flags.command.iter().map(|command| command.replace("__sha__", digest)).collect();
+        }
+        if row.pops {
+            // The same seed chooses the same collections, so each returns to its size and none runs empty.
+            flags.requests = Some((flags.seconds * POPS_PER_SECOND).ceil() as u64);
+            self.load(load::Options { command: row.fill.iter().cloned().collect(), ..flags.clone() })?;
+        } else {
+            let seconds = (flags.seconds * WARM_UP_SHARE).min(WARM_UP_SECONDS_MAX);
+            self.load_beside(row.background, load::Options { seconds, seed: !flags.seed, ..flags.clone() })?;
+        }
         let before = self.cpu_nanos();
-        let report = self.load(flags)?;
-        if reads && report.tally().nils() > 0 {
+        let report = self.load_beside(row.background, flags)?;
+        if row.reads && report.tally().nils() > 0 {
             return Err(format!("{} reads found nothing", report.tally().nils()));
         }
         let cpu_micros = self.cpu_micros_since(before, report.operations() as f64);
@@ -105,8 +142,29 @@ impl Side {
             rate: report.rate(),
             p50_micros: report.micros(0.5),
             p99_micros: report.micros(0.99),
+            p999_micros: report.micros(0.999),
             cpu_micros,
         })
+    }
+
+    /// Runs a load while other connections send the mix `background`, if there is one.
+    fn load_beside(&self, background: Option<&str>, flags: load::Options) -> Result<Report, String> {
+        let Some(mix) = background else { return self.load(flags) };
+        let (mix, seconds, seed) = (Some(mix.to_owned()), flags.seconds, flags.seed.swap_bytes());
+        std::thread::scope(|scope| {
+            let other =
+                scope.spawn(|| self.load(load::Options { mix, seconds, seed, ..closed_loop(1, &[]) }));
+            let report = self.load(flags);
+            other.join().expect("a load does not panic").and(report)
+        })
+    }
+
+    fn run_bullmq(&self, workload: &Path, seconds: f64) -> Result<Run, String> {
+        let before = self.cpu_nanos();
+        let mut node = self.client_command(Path::new("node"));
+        let text = output(node.arg(workload).arg(self.port()).arg(seconds.to_string()))?;
+        let cpu_micros = self.cpu_micros_since(before, figure(&text, "jobs=")?);
+        Ok(Run::without_latencies(figure(&text, "rate=")?, cpu_micros))
     }
 
     /// A transfer is one prepared UPDATE of both rows. It is repeated after a serialization failure.
@@ -128,7 +186,7 @@ impl Side {
             flags.seconds.ceil() + 2.0
         );
         let before = self.cpu_nanos();
-        let text = output(on_client_cpu(pgbench).args(line.split(' ')).arg(script).arg("postgres"))?;
+        let text = output(self.client_command(pgbench).args(line.split(' ')).arg(script).arg("postgres"))?;
         // The server counts the CPU time of a connection's process when it has reaped it.
         std::thread::sleep(Duration::from_millis(200));
         let rates: Vec<f64> = numbers_after(&text, " s, ").skip(1).collect();
@@ -136,7 +194,7 @@ impl Side {
         let transfers = transfers.ok_or_else(|| format!("pgbench printed no rate: {text}"))?;
         let rate = rates.iter().sum::<f64>() / rates.len() as f64;
         let cpu_micros = self.cpu_micros_since(before, transfers);
-        Ok(Run { rate, p50_micros: f64::NAN, p99_micros: f64::NAN, cpu_micros })
+        Ok(Run::without_latencies(rate, cpu_micros))
     }
 
     fn run_etcd(&self, client: &Path, flags: &load::Options) -> Result<Run, String> {
@@ -152,13 +210,19 @@ impl Side {
             self.keys
         );
         let before = self.cpu_nanos();
-        let text = output(on_client_cpu(client).args(line.split(' ')))?;
-        let number = |name| {
-            numbers_after(&text, name).next().ok_or_else(|| format!("etcd-load printed no {name}: {text}"))
-        };
-        let rate = number("rate=")?;
-        let cpu_micros = self.cpu_micros_since(before, rate * seconds);
-        Ok(Run { rate, p50_micros: number("p50_us=")?, p99_micros: number("p99_us=")?, cpu_micros })
+        let text = output(self.client_command(client).args(line.split(' ')))?;
+        let rate = figure(&text, "rate=")?;
+        let run = Run::without_latencies(rate, self.cpu_micros_since(before, rate * seconds));
+        Ok(Run { p50_micros: figure(&text, "p50_us=")?, p99_micros: figure(&text, "p99_us=")?, ..run })
+    }
+
+    fn client_command(&self, program: &Path) -> Command {
+        if !self.is_pinned {
+            return Command::new(program);
+        }
+        let mut command = Command::new("taskset");
+        command.arg("-c").arg(CLIENT_CPU.to_string()).arg(program);
+        command
     }
 
     /// The servers and their child processes. PostgreSQL has one child per connection.
@@ -204,10 +268,8 @@ impl Drop for Side {
     }
 }
 
-fn on_client_cpu(program: &Path) -> Command {
-    let mut command = Command::new("taskset");
-    command.arg("-c").arg(CLIENT_CPU.to_string()).arg(program);
-    command
+fn figure(text: &str, name: &str) -> Result<f64, String> {
+    numbers_after(text, name).next().ok_or_else(|| format!("the client printed no {name}: {text}"))
 }
 
 /// The number that follows each occurrence of `mark`.

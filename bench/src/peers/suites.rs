@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::Options;
-use super::programs::{Peer, Programs, output};
+use super::programs::{Peer, Programs, install_bullmq, output};
 use super::rows::{ELEMENTS, Row, Suite, closed_loop, member, value};
 use super::side::{Client, Side};
 use crate::compare::server::Server;
@@ -22,8 +22,10 @@ const MEMBER_CPUS: [usize; 3] = [0, 1, 0];
 const ELECTIONS: Duration = Duration::from_secs(7);
 const ANSWER_MAX: Duration = Duration::from_secs(120);
 
+const FOUR_GROUPS: &str = "--memory 4GiB --groups 4";
 const REDIS_FLAGS: &str = "--port {port} --bind 127.0.0.1 --dir {dir} --save '' --appendonly yes \
-    --appendfsync always --auto-aof-rewrite-percentage 0";
+    --appendfsync always";
+const NO_REWRITES: &str = "--auto-aof-rewrite-percentage 0";
 /// A worker of Kvrocks waits for the sync of each write, so only different workers share a sync.
 const KVROCKS_FLAGS: &str = "--port {port} --bind 127.0.0.1 --dir {dir} --workers 8 \
     --rocksdb.write_options.sync yes --rocksdb.block_cache_size 96 --rocksdb.write_buffer_size 16";
@@ -33,10 +35,21 @@ const POSTGRES_FLAGS: &str = "--port={port} --listen_addresses=127.0.0.1 --unix_
 
 /// Starts and fills the servers for `rows`, which are of one suite. Pinion comes first.
 pub fn start(options: &Options, programs: &Programs, rows: &[Row]) -> Result<Vec<Side>, String> {
-    let starter = Starter { options, programs };
     let suite = rows[0].suite;
+    let keys = match suite {
+        Suite::Sustained => options.keys(suite) * 5,
+        // A transfer debits one of these accounts and credits one of as many others.
+        Suite::Postgres | Suite::Bystanders => options.keys(suite) / 2,
+        Suite::Etcd => options.keys(suite) / 10,
+        _ => options.keys(suite) / rows[0].keys_divisor,
+    };
+    let client = match suite {
+        Suite::Bullmq => Client::Bullmq(install_bullmq(&options.install_dir)?),
+        _ => Client::Resp,
+    };
+    let starter = Starter { options, programs, suite, keys, client };
     match suite {
-        Suite::Headline | Suite::Cache => starter.beside_peers(suite, "--memory 4GiB", |side, is_pinion| {
+        Suite::Headline | Suite::Cache => starter.beside_peers("--memory 4GiB", |side, is_pinion| {
             fill_strings(side)?;
             if is_pinion && suite == Suite::Cache {
                 flush(side)?;
@@ -44,18 +57,28 @@ pub fn start(options: &Options, programs: &Programs, rows: &[Row]) -> Result<Vec
             }
             side.settle()
         }),
-        Suite::Collections => starter.beside_peers(suite, "--memory 4GiB", |side, is_pinion| {
+        Suite::Collections => starter.beside_peers("--memory 4GiB", |side, is_pinion| {
             fill_collections(side)?;
             side.settle()?;
             // Elements that were flushed during the fill return to the block cache.
             let mut reads = rows.iter().filter(|_| is_pinion).filter_map(cache_warmer);
             reads.try_for_each(|read| side.load_every_key(closed_loop(16, &[&read])))
         }),
-        Suite::Kvrocks => starter.beside_peers(suite, "--memory 128MiB", |side, _| {
+        Suite::Kvrocks => starter.beside_peers("--memory 128MiB", |side, _| {
             fill_collections(side)?;
             side.settle()
         }),
-        Suite::Postgres => Ok(vec![starter.pinion_with_accounts()?, starter.postgres()?]),
+        Suite::Postgres | Suite::Bystanders => starter.beside_peers(FOUR_GROUPS, |side, _| {
+            side.load_every_key(closed_loop(16, &["SET source:__key__ 0"]))?;
+            side.load_every_key(closed_loop(16, &["SET target:__key__ 0"]))
+        }),
+        Suite::Scoreboard(_) | Suite::Sustained | Suite::Bullmq | Suite::Replicated => {
+            starter.beside_peers(FOUR_GROUPS, |side, is_pinion| {
+                side.fill(&rows[0])?;
+                // A peer's only background work is the rewrite after a large fill.
+                if is_pinion || suite == Suite::Sustained { side.settle() } else { Ok(()) }
+            })
+        }
         Suite::Etcd => starter.clusters(&rows[0]),
         Suite::Growth => [10, 1].into_iter().map(|times| starter.grown(times, &rows[0])).collect(),
     }
@@ -64,67 +87,82 @@ pub fn start(options: &Options, programs: &Programs, rows: &[Row]) -> Result<Vec
 struct Starter<'a> {
     options: &'a Options,
     programs: &'a Programs,
+    suite: Suite,
+    keys: u64,
+    client: Client,
 }
 
 impl Starter<'_> {
-    /// Starts one server that speaks the Redis protocol, prepares it and suspends it.
-    fn single(
-        name: &str,
-        line: &str,
-        keys: u64,
-        prepare: impl FnOnce(&Side) -> Result<(), String>,
-    ) -> Result<Side, String> {
-        let servers = vec![Server::new(line, name, &[SERVER_CPU], None)?];
-        let side = Side { name: name.to_owned(), servers, client: Client::Resp, keys };
-        prepare(&side).map_err(|e| format!("filling {name}: {e}"))?;
-        side.suspend();
-        Ok(side)
+    fn side(&self, name: &str, servers: Vec<Server>) -> Side {
+        let (client, is_pinned) = (self.client.clone(), !self.options.defaults);
+        Side { name: name.to_owned(), servers, client, keys: self.keys, is_pinned }
     }
 
-    fn pinion_line(&self, cpu: usize, flags: &str) -> String {
-        format!(
-            "{} --port {{port}} --data-dir {{dir}}/data --cores {cpu} {flags}",
-            quoted(&self.programs.pinion)
-        )
+    fn single(&self, name: &str, line: &str) -> Result<Side, String> {
+        let cpus: &[usize] = if self.options.defaults { &[] } else { &[SERVER_CPU] };
+        Ok(self.side(name, vec![Server::new(line, name, cpus, None)?]))
     }
 
-    /// Pinion and the peers of the suite. The second argument of `prepare` is true for Pinion.
+    /// Starts one node or three. `--defaults` drops the `flags`.
+    fn pinion(&self, name: &str, program: &Path, flags: &str) -> Result<Side, String> {
+        let line = format!("{} --port {{port}} --data-dir {{dir}}/data", quoted(program));
+        if self.options.three_nodes || matches!(self.suite, Suite::Etcd | Suite::Replicated) {
+            let servers = start_cluster(name, |member, addresses| {
+                let (cpu, nodes) = (MEMBER_CPUS[member], addresses.join(" "));
+                format!("{line} --cores {cpu} {flags} --nodes '{nodes}' --node {}", addresses[member])
+            })?;
+            std::thread::sleep(ELECTIONS);
+            Ok(self.side(name, servers))
+        } else if self.options.defaults {
+            self.single(name, &line)
+        } else {
+            self.single(name, &format!("{line} --cores {SERVER_CPU} {flags}"))
+        }
+    }
+
+    /// Starts a peer that speaks the Redis protocol.
+    fn peer(&self, peer: Peer) -> Result<Side, String> {
+        let program = self.programs.peer(peer);
+        let flags = match peer {
+            Peer::Kvrocks => KVROCKS_FLAGS,
+            _ if self.options.defaults || self.suite == Suite::Sustained => REDIS_FLAGS,
+            _ => &format!("{REDIS_FLAGS} {NO_REWRITES}"),
+        };
+        self.single(&program.name, &format!("{} {flags}", quoted(&program.path)))
+    }
+
+    /// Pinion and its peers, prepared and suspended. The second argument of `prepare` is true for Pinion.
     fn beside_peers(
         &self,
-        suite: Suite,
         flags: &str,
         prepare: impl Fn(&Side, bool) -> Result<(), String>,
     ) -> Result<Vec<Side>, String> {
-        let (line, keys) = (self.pinion_line(SERVER_CPU, flags), self.options.keys);
-        let mut sides = vec![Self::single("Pinion", &line, keys, |side| prepare(side, true))?];
-        for &peer in suite.peers() {
-            let program = self.programs.peer(peer);
-            let flags = if peer == Peer::Kvrocks { KVROCKS_FLAGS } else { REDIS_FLAGS };
-            let line = format!("{} {flags}", quoted(&program.path));
-            sides.push(Self::single(&program.name, &line, keys, |side| prepare(side, false))?);
+        let pinion = |name, program| prepared(self.pinion(name, program, flags)?, |side| prepare(side, true));
+        let mut sides = vec![pinion("Pinion", &self.programs.pinion)?];
+        if let Some(other) = &self.options.against {
+            sides.push(pinion("other Pinion", other)?);
+        }
+        for &peer in self.options.peers(self.suite) {
+            sides.push(match peer {
+                Peer::Postgres => self.postgres()?,
+                _ => prepared(self.peer(peer)?, |side| prepare(side, false))?,
+            });
         }
         Ok(sides)
     }
 
     /// Pinion with 1 GiB of memory, `times` as many keys in tables, and a warm cache.
     fn grown(&self, times: u64, row: &Row) -> Result<Side, String> {
-        let keys = times * self.options.keys;
+        let keys = times * self.keys;
         let name = format!("Pinion with {} keys", thousands(keys as f64));
-        Self::single(&name, &self.pinion_line(SERVER_CPU, "--memory 1GiB"), keys, |side| {
+        let mut side = self.pinion(&name, &self.programs.pinion, "--memory 1GiB")?;
+        side.keys = keys;
+        prepared(side, |side| {
             fill_strings(side)?;
             flush(side)?;
             // The cache holds about 3 million keys. Most requests ask for keys that it already has.
             let requests = Some(5 * keys.min(3_000_000));
             side.load(load::Options { requests, ..row.load.clone() }).map(drop)
-        })
-    }
-
-    /// A transfer debits one of `--keys` / 2 accounts and credits one of as many others.
-    fn pinion_with_accounts(&self) -> Result<Side, String> {
-        let line = self.pinion_line(SERVER_CPU, "--memory 4GiB --groups 4");
-        Self::single("Pinion", &line, self.options.keys / 2, |side| {
-            side.load_every_key(closed_loop(16, &["SET source:__key__ 0"]))?;
-            side.load_every_key(closed_loop(16, &["SET target:__key__ 0"]))
         })
     }
 
@@ -142,9 +180,8 @@ impl Starter<'_> {
             quoted(&sibling("initdb")),
             quoted(&program.path)
         );
-        let servers = vec![Server::new(&line, &program.name, &[SERVER_CPU], None)?];
-        let (client, keys) = (Client::Postgres(sibling("pgbench")), self.options.keys / 2);
-        let side = Side { name: program.name.clone(), servers, client, keys };
+        let mut side = self.single(&program.name, &line)?;
+        side.client = Client::Postgres(sibling("pgbench"));
         let sql = |statement: &str| {
             let login = ["-X", "-h", "127.0.0.1", "-p", side.port(), "-U", "bench", "-d", "postgres"];
             output(Command::new(sibling("psql")).args(login).args(["-c", statement]))
@@ -155,7 +192,7 @@ impl Starter<'_> {
             std::thread::sleep(Duration::from_millis(100));
         }
         sql("CREATE TABLE accounts (id int PRIMARY KEY, balance bigint NOT NULL) WITH (fillfactor = 90)")?;
-        sql(&format!("INSERT INTO accounts SELECT generate_series(0, 2 * {keys}), 0"))?;
+        sql(&format!("INSERT INTO accounts SELECT generate_series(0, 2 * {}), 0", side.keys))?;
         sql("VACUUM ANALYZE accounts")?;
         sql("CHECKPOINT")?;
         // The first change of a page after a checkpoint logs the whole page. This keeps that out of the runs.
@@ -164,14 +201,8 @@ impl Starter<'_> {
         Ok(side)
     }
 
-    /// Three Pinion nodes and three etcd members, each cluster with `--keys` / 10 keys.
+    /// Three Pinion nodes and three etcd members.
     fn clusters(&self, row: &Row) -> Result<Vec<Side>, String> {
-        let keys = self.options.keys / 10;
-        let pinion = start_cluster("Pinion", |member, addresses| {
-            let flags =
-                format!("--memory 1GiB --nodes '{}' --node {}", addresses.join(" "), addresses[member]);
-            self.pinion_line(MEMBER_CPUS[member], &flags)
-        })?;
         let program = self.programs.peer(Peer::Etcd);
         let etcd = start_cluster(&program.name, |member, addresses| {
             let members: Vec<String> =
@@ -185,20 +216,25 @@ impl Starter<'_> {
                 peer = format_args!("http://{}", addresses[member]),
             )
         })?;
-        std::thread::sleep(ELECTIONS);
-        let client = Client::Etcd(self.programs.etcd_client.clone());
-        let sides = vec![
-            Side { name: "Pinion".to_owned(), servers: pinion, client: Client::Resp, keys },
-            Side { name: program.name.clone(), servers: etcd, client, keys },
-        ];
+        let mut etcd = self.side(&program.name, etcd);
+        etcd.client = Client::Etcd(self.programs.etcd_client.clone());
+        // The wait for Pinion's elections covers those of etcd.
+        let sides = vec![self.pinion("Pinion", &self.programs.pinion, "--memory 1GiB")?, etcd];
         // These puts create the keys, and let both logs reach the size at which they reuse their files.
         let load = load::Options { operation: Operation::Set, connections: 256, ..row.load.clone() };
         let puts = Row { load, ..row.clone() };
         for side in &sides {
-            side.measure(&puts, 10.0 * self.options.seconds, 1)?;
+            side.measure(&puts, 10.0 * self.options.seconds(self.suite), 1)?;
         }
         Ok(sides)
     }
+}
+
+/// Prepares a side and suspends it.
+fn prepared(side: Side, prepare: impl FnOnce(&Side) -> Result<(), String>) -> Result<Side, String> {
+    prepare(&side).map_err(|e| format!("filling {}: {e}", side.name))?;
+    side.suspend();
+    Ok(side)
 }
 
 /// Starts three members at once, because a member may not listen before it has reached the others.

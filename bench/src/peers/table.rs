@@ -15,8 +15,15 @@ pub struct Run {
     pub rate: f64,
     pub p50_micros: f64,
     pub p99_micros: f64,
+    pub p999_micros: f64,
     /// The servers' CPU time per request.
     pub cpu_micros: f64,
+}
+
+impl Run {
+    pub const fn without_latencies(rate: f64, cpu_micros: f64) -> Self {
+        Self { rate, p50_micros: f64::NAN, p99_micros: f64::NAN, p999_micros: f64::NAN, cpu_micros }
+    }
 }
 
 /// The measure that a line of the table compares.
@@ -25,6 +32,7 @@ pub enum Figure {
     Rate,
     P50,
     P99,
+    P999,
 }
 
 impl Figure {
@@ -33,6 +41,7 @@ impl Figure {
             Self::Rate => run.rate,
             Self::P50 => run.p50_micros,
             Self::P99 => run.p99_micros,
+            Self::P999 => run.p999_micros,
         }
     }
 
@@ -40,7 +49,7 @@ impl Figure {
         match self {
             Self::Rate if value >= 10_000.0 => format!("{}k/s", thousands(value / 1e3)),
             Self::Rate => format!("{}/s", thousands(value)),
-            Self::P50 | Self::P99 => duration(value),
+            Self::P50 | Self::P99 | Self::P999 => duration(value),
         }
     }
 }
@@ -48,7 +57,7 @@ impl Figure {
 /// One figure of a row, with the runs of every side.
 pub struct Outcome {
     pub suite: Suite,
-    title: String,
+    pub title: String,
     figure: Figure,
     /// The name and the runs of Pinion, and then of each peer.
     sides: Vec<(String, Vec<Run>)>,
@@ -60,6 +69,7 @@ impl Outcome {
             Figure::Rate => row.title.clone(),
             Figure::P50 => format!("{}, p50", row.title),
             Figure::P99 => format!("{}, p99", row.title),
+            Figure::P999 => format!("{}, p99.9", row.title),
         };
         Self { suite: row.suite, title, figure, sides }
     }
@@ -79,7 +89,7 @@ impl Outcome {
     }
 
     /// The median, lowest and highest ratio of Pinion's runs to the best peer's.
-    fn ratio(&self) -> (f64, f64, f64) {
+    pub fn ratio(&self) -> (f64, f64, f64) {
         Metric { name: String::new(), unit: "", a: self.values(0), b: self.values(self.best_peer()) }.ratio()
     }
 
@@ -125,7 +135,7 @@ mod tests {
 
     fn outcome(figure: Figure) -> Outcome {
         let side = |name: &str, values: [f64; 3], cpu_micros| {
-            let run = |value| Run { rate: value * 1e3, p50_micros: value, p99_micros: 0.0, cpu_micros };
+            let run = |value| Run { p50_micros: value, ..Run::without_latencies(value * 1e3, cpu_micros) };
             (name.to_owned(), values.map(run).to_vec())
         };
         // The first peer has the fastest single run, but the second has the higher median.

@@ -1,4 +1,4 @@
-//! Groups of horizontal bars. Each group has its own scale, which starts at zero.
+//! Groups of horizontal bars. Every scale starts at zero.
 
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, VPos};
@@ -34,26 +34,44 @@ impl Group {
         self.bars.len() as i32 * BAR_STEP + GROUP_GAP
     }
 
-    fn draw(&self, root: &Area<'_>, top: i32) -> Drawn {
+    fn longest(&self) -> f64 {
+        self.bars.iter().map(|bar| bar.value).fold(f64::MIN_POSITIVE, f64::max)
+    }
+
+    /// In a chart of ratios, `ratio_max` is the end of the common scale.
+    fn draw(&self, root: &Area<'_>, top: i32, ratio_max: Option<f64>) -> Drawn {
         let middle = |bar: i32| top + GROUP_GAP / 2 + bar * BAR_STEP + BAR_STEP / 2;
         let (left, right) = ((HPos::Left, VPos::Center), (HPos::Right, VPos::Center));
         write(root, &self.title, (MARGIN, middle(0)), (15.0, INK), left)?;
         write(root, &self.note, (MARGIN, middle(1) + 2), (12.0, FAINT), left)?;
-        let longest = self.bars.iter().map(|bar| bar.value).fold(f64::MIN_POSITIVE, f64::max);
+        let longest = ratio_max.unwrap_or_else(|| self.longest());
+        let x = |value: f64| BARS.0 + (value / longest * f64::from(BARS.1 - BARS.0)) as i32;
         for (number, bar) in (0..).zip(&self.bars) {
             let (fill, ink) = if number == 0 { (LINES[0], INK) } else { (PEER, FAINT) };
-            let (end, y) =
-                (BARS.0 + (bar.value / longest * f64::from(BARS.1 - BARS.0)) as i32, middle(number));
+            let (end, y) = (x(bar.value), middle(number));
             write(root, &bar.name, (NAMES_END, y), (12.0, ink), right)?;
             root.draw(&Rectangle::new([(BARS.0, y - 7), (end, y + 7)], fill.filled()))?;
-            write(root, &bar.label, (end + 8, y), (12.0, ink), left)?;
+            let label_x = if ratio_max.is_some() { end.max(x(1.0)) } else { end };
+            write(root, &bar.label, (label_x + 8, y), (12.0, ink), left)?;
+        }
+        if ratio_max.is_some() {
+            root.draw(&PathElement::new([(x(1.0), top), (x(1.0), top + self.height())], INK))?;
         }
         Ok(())
     }
 }
 
-/// Draws the groups below one another, and returns an SVG document.
+/// Draws the groups below one another, each on its own scale, and returns an SVG document.
 pub fn draw(groups: &[Group]) -> Result<String, String> {
+    document(groups, None)
+}
+
+/// Like [`draw`], but with one scale for all groups and a line at 1.
+pub fn draw_ratios(groups: &[Group]) -> Result<String, String> {
+    document(groups, Some(groups.iter().map(Group::longest).fold(1.0, f64::max)))
+}
+
+fn document(groups: &[Group], ratio_max: Option<f64>) -> Result<String, String> {
     let mut svg = String::new();
     let height = groups.iter().map(Group::height).sum::<i32>() + MARGIN;
     {
@@ -65,7 +83,7 @@ pub fn draw(groups: &[Group]) -> Result<String, String> {
                 if number > 0 {
                     root.draw(&PathElement::new([(MARGIN, top), (WIDTH - MARGIN, top)], GRID))?;
                 }
-                group.draw(&root, top)?;
+                group.draw(&root, top, ratio_max)?;
                 top += group.height();
             }
             Ok(root.present()?)

@@ -9,6 +9,7 @@ mod cluster;
 mod compare;
 mod cost;
 mod ends;
+mod peers;
 mod redis;
 mod shapes;
 mod storage;
