@@ -21,7 +21,7 @@ const WARM_UP_SHARE: f64 = 0.15;
 const WARM_UP_SECONDS_MAX: f64 = 0.3;
 /// A run of pops has this many requests for each second that another run would take.
 const POPS_PER_SECOND: f64 = 100_000.0;
-/// A server has finished its background work when it uses less CPU time than this in a second.
+/// A server has finished its background work when it uses less CPU time than this per core and second.
 const QUIET_NANOS: u64 = 50_000_000;
 const SETTLE_MAX: Duration = Duration::from_secs(900);
 /// The unit of the times in `/proc/PID/stat`.
@@ -102,11 +102,13 @@ impl Side {
 
     /// Waits until the flushes and compactions have ended.
     pub fn settle(&self) -> Result<(), String> {
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        let cores = if self.is_pinned { self.servers.len() } else { cpus };
         let begun = Instant::now();
         while begun.elapsed() < SETTLE_MAX {
             let before = self.cpu_nanos();
             std::thread::sleep(Duration::from_secs(1));
-            if self.cpu_nanos().saturating_sub(before) < QUIET_NANOS {
+            if self.cpu_nanos().saturating_sub(before) < QUIET_NANOS * cores as u64 {
                 return Ok(());
             }
         }
