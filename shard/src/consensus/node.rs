@@ -229,6 +229,11 @@ impl Node {
         self.stuck_ticks >= STUCK_TICKS && self.is_leader() && !self.is_only_voter()
     }
 
+    /// The same for an eighth of that time.
+    pub(crate) fn lacks_quorum(&self) -> bool {
+        self.stuck_ticks >= STUCK_TICKS / 8 && self.is_leader()
+    }
+
     /// Names the replicas that do not [keep up](Node::keeps_up) whatever they have logged, in place of those named before.
     pub fn pass_over(&mut self, replicas: impl Iterator<Item = ReplicaId>) {
         self.passed_over = replicas.collect();

@@ -272,8 +272,8 @@ impl Snapshot {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// It is there to be asked for.
-    Offer,
+    /// It is there to be asked for. It is urgent if the receiver votes, and the group cannot commit.
+    Offer { is_urgent: bool },
     /// Asks for a piece.
     Ask(Piece),
     /// The bytes of a piece.

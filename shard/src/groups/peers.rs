@@ -47,6 +47,8 @@ pub(super) struct Peers {
     #[cfg(feature = "harness")]
     overheard: Option<Vec<Outgoing>>,
     pub pieces: Rc<Pieces>,
+    /// Until then, snapshots are copied without a rate limit.
+    pub hurries_until: Mono,
 }
 
 impl Peers {
@@ -66,6 +68,7 @@ impl Peers {
             #[cfg(feature = "harness")]
             overheard: None,
             pieces: Rc::default(),
+            hurries_until: Mono(0),
         }
     }
 

@@ -36,6 +36,9 @@ use crate::ReplicaId;
 use crate::consensus::peer::{Outgoing, Part, Said, Snapshot, Transfer};
 use crate::group::Group;
 
+/// An urgent offer lifts the rate limit for this long. That outlasts an election.
+const HURRY_MS: u64 = 3_000;
+
 /// What a group has to do with snapshots.
 #[derive(Default)]
 pub(super) struct Snapshots {
@@ -87,7 +90,12 @@ impl Snapshots {
     ) -> Option<Message> {
         let Transfer { from, snapshot, part, .. } = transfer;
         match part {
-            Part::Offer => return self.consider(group, env, from, snapshot, copies),
+            Part::Offer { is_urgent } => {
+                if is_urgent {
+                    env.peers.hurries_until = env.now.mono.plus_millis(HURRY_MS);
+                }
+                return self.consider(group, env, from, snapshot, copies);
+            }
             Part::Want => self.hear_want(group, env, from, snapshot.point.index),
             Part::Spoilt => self.withdraw(group, env, snapshot),
             Part::Ask(piece) => self.read_piece(group, env, from, snapshot, piece),

@@ -47,7 +47,7 @@ impl Groups {
             self.wake(at);
         }
         // Only an offer needs the count, which visits all busy groups.
-        let copies = if matches!(transfer.part, Part::Offer) { self.copies() } else { 0 };
+        let copies = if matches!(transfer.part, Part::Offer { .. }) { self.copies() } else { 0 };
         let Member { group, snapshots, .. } = &mut self.members[at];
         if let Some(confirmation) = snapshots.receive(group, &mut self.env, transfer, copies) {
             self.post(at, vec![confirmation]);

@@ -135,6 +135,20 @@ fn a_snapshot_that_a_quorum_needs_is_not_throttled() {
     assert!(cluster.snapshots() > 0);
 }
 
+#[test]
+fn a_snapshot_that_replaces_a_hung_disk_in_the_quorum_is_not_throttled() {
+    let mut cluster = with_slow_snapshots(3, |cluster| cluster.crash(2, Pattern::Nothing));
+    cluster.restart(2);
+    cluster.run_until(1_000, |_| false);
+    let routes = pinion_core::route::Routes::of(groups(&mut cluster, 0).layout());
+    let group = routes.of_key(&pinion_shard::Key::new(b"a")).group;
+    let follower = usize::from(groups(&mut cluster, 0).leads(group).is_some());
+    cluster.node_mut(follower).and_then(|node| node.disk_mut()).expect("it runs").halt_after(Some(0));
+    let (client, begun) = (cluster.connect(1 - follower, 0), cluster.now());
+    assert_eq!(settled(&mut cluster, client, "SET a v"), "+OK\r\n");
+    assert!(cluster.snapshots() > 0 && cluster.now() < begun.plus_millis(6_000), "at {:?}", cluster.now());
+}
+
 /// D6
 #[test]
 fn a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot() {
@@ -169,6 +183,7 @@ fn lasting_outages_are_caught() {
             "failed-checkpoint-ignored",
             "a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot",
         ),
+        ("needed-snapshot-throttled", "a_snapshot_that_replaces_a_hung_disk_in_the_quorum_is_not_throttled"),
         ("joiner-votes-early", "a_single_node_outlives_a_joiner_that_dies_during_its_copy"),
         ("needed-snapshot-throttled", "a_snapshot_that_a_quorum_needs_is_not_throttled"),
     ] {

@@ -233,7 +233,8 @@ fn encode_transfer(Transfer { group, from, to, snapshot, part }: &Transfer) -> V
     let Snapshot { point, manifest } = snapshot;
     let nothing = Piece { file: 0, offset: 0, bytes: 0 };
     let (kind, piece, data) = match part {
-        Part::Offer => (OFFER, &nothing, &[][..]),
+        // Older releases ignore the piece of an offer.
+        Part::Offer { is_urgent } => (OFFER, &Piece { file: (*is_urgent).into(), ..nothing }, &[][..]),
         Part::Want => (WANT, &nothing, &[][..]),
         Part::Spoilt => (SPOILT, &nothing, &[][..]),
         Part::Ask(piece) => (ASK_PIECE, piece, &[][..]),
@@ -385,7 +386,7 @@ fn decode_transfer(
         return Err(FrameError::Value("piece"));
     }
     let part = match kind {
-        OFFER => Part::Offer,
+        OFFER => Part::Offer { is_urgent: file == 1 },
         WANT => Part::Want,
         SPOILT => Part::Spoilt,
         ASK_PIECE => Part::Ask(piece),
@@ -473,7 +474,11 @@ mod tests {
         let ask = Ask { node: NodeId(3), core: CoreId(1), number: 5, count: 40 };
         let grant = Grant { core: CoreId(1), number: 5, base: Timestamp(900), count: 40, time_ms: 77 };
         let piece = Piece { file: 2, offset: 8_192, bytes: 3 };
-        let parts = [Part::Offer, Part::Ask(piece), Part::Bytes(piece, Bytes::from_static(b"row"))];
+        let parts = [
+            Part::Offer { is_urgent: true },
+            Part::Ask(piece),
+            Part::Bytes(piece, Bytes::from_static(b"row")),
+        ];
         let transfer = |part| {
             let point = LogPoint { index: LogIndex(90), term: Term(7) };
             let snapshot = Snapshot { point, manifest: ManifestFile { number: 12, bytes: 4_096 } };

@@ -86,7 +86,10 @@ impl Snapshots {
                 takers.extend(behind.into_iter().filter(|_| goes_on));
                 if !takers.is_empty() {
                     *used = now;
-                    takers.into_iter().for_each(|to| tell(group, env, to, snapshot, Part::Offer));
+                    for to in takers {
+                        let is_urgent = group.node.lacks_quorum() && group.node.counts(to);
+                        tell(group, env, to, snapshot, Part::Offer { is_urgent });
+                    }
                 } else if now >= used.plus_millis(kept_ms) {
                     let (disk, dir) = (env.disk.clone(), dir_of(GIVEN, group.id));
                     let removed = env.spawner.spawn_join(Class::Background, async move {

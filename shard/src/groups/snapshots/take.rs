@@ -92,11 +92,12 @@ fn snapshot_rate(env: &Env) -> Option<u64> {
     (rate > 0).then(|| rate.max(SNAPSHOT_BYTES_PER_SECOND_MIN))
 }
 
-/// Whether this replica votes, and another voter is away. The group may then be waiting for the copy.
+/// Whether a group may be waiting for this copy. After an urgent offer that holds for all copies of the core,
+/// because they keep further ones from starting.
 fn is_needed_for_quorum(group: &Group, env: &Env) -> bool {
     let mut others = group.configuration.others(group.node.replica());
-    group.node.is_voter()
-        && others.any(|voter| env.peers.unreachable.contains(&voter.node()))
+    let is_voter_away = others.any(|voter| env.peers.unreachable.contains(&voter.node()));
+    (env.now.mono < env.peers.hurries_until || (group.node.is_voter() && is_voter_away))
         && !planted::is("needed-snapshot-throttled")
 }
 

@@ -231,7 +231,7 @@ fn of_entry(entry: &Entry) -> String {
 
 fn of_snapshot(transfer: &Transfer) -> String {
     let what = match &transfer.part {
-        Part::Offer => "offered".to_owned(),
+        Part::Offer { .. } => "offered".to_owned(),
         Part::Ask(piece) => format!("send file {}", piece.file),
         Part::Bytes(piece, _) => format!("file {}", piece.file),
         Part::Want => "want".to_owned(),

@@ -46,12 +46,11 @@ pub(super) async fn announcement(world: &World, round: u64) -> Outcome {
 
 /// Pipelines reads of a counter while commands and transactions increment it.
 pub(super) async fn monotonic_reads(world: &World, round: u64) -> Outcome {
-    const READS: usize = 12;
     let (mut reader, mut writers) = (world.connect()?, Vec::new());
-    let pause_ms = [1, 4, 4, 300][world.draw(..4) as usize];
+    let (reads, pause_ms) = [(12, 1), (12, 4), (40, 2), (12, 300)][world.draw(..4) as usize];
     // A replica refuses the read of a locked key, so that it is sent again.
-    reader.call(if world.draw(..2) == 0 { "PINION READS REPLICA" } else { "PING" }).await?;
-    for _ in 0..READS {
+    reader.call(if reads > 12 || world.draw(..2) == 0 { "PINION READS REPLICA" } else { "PING" }).await?;
+    for _ in 0..reads {
         reader.send("GET counter");
         let mut writer = world.connect()?;
         writer.send(&match world.draw(..4) {
@@ -62,7 +61,7 @@ pub(super) async fn monotonic_reads(world: &World, round: u64) -> Outcome {
         world.pause(pause_ms).await;
     }
     let mut last = 0;
-    for _ in 0..READS {
+    for _ in 0..reads {
         let value: u64 = reader.reply().await?.parse().unwrap_or(0);
         if value < last {
             return Err(reader.violation(&format!("a read went back from {last} to {value}")));
