@@ -89,7 +89,8 @@
 //! | `joiner-votes-early` | the second node of a cluster votes in one group while it still copies another |
 //! | `large-reply-dropped` | a reply that is too large for its group's cache is not kept for a retry |
 //! | `waiting-read-overtaken` | a read is answered at once although an earlier read of its key waits for newer writes |
-//! | `large-reply-not-stored` | a flush stores only 256 KiB of replies |
+//! | `large-reply-not-stored` | a flush stores no large replies |
+//! | `stale-replies-kept` | idle groups keep their stored replies without a limit |
 //! | `replies-not-stored` | a restart or a snapshot loses the replies that retries need |
 //! | `unreadable-row-not-retried` | a read fails on a damaged replica although another one has the row |
 //! | `failed-checkpoint-ignored` | a core judges its disk only by its log, its flushes and its reads |

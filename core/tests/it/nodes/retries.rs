@@ -209,12 +209,45 @@ fn a_large_reply_outlasts_a_flush_and_a_restart() {
     pop_large_element(|scene| scene.leave_reply_to_restarted_replica("BLPOP $k 0"));
 }
 
-fn pop_large_element(pop: fn(&mut Scene)) {
+#[test]
+fn the_stored_replies_of_idle_groups_make_room_for_new_ones() {
+    const BYTES: usize = 9 << 20;
+    let mut cluster = with_default_sizes();
+    let stored = |cluster: &mut Cluster| {
+        let core = groups(cluster, 0);
+        Vec::from_iter(
+            core.ids()
+                .filter(|id| core.machine(*id).is_some_and(|it| it.tree().flushed().state.len() > BYTES)),
+        )
+    };
+    for key in [0, 1, 2].map(|node| keys_led(&mut cluster, node)).concat() {
+        let (client, before) = (cluster.connect(0, 0), stored(&mut cluster));
+        super::order::pipeline(&mut cluster, client, &format!("SETRANGE {key} {BYTES} x; GETDEL {key}"));
+        cluster.run_until(300, |_| false);
+        groups(&mut cluster, 0).flush();
+        cluster.run_until(1_000, |_| false);
+        let after = stored(&mut cluster);
+        assert!(
+            after.len() <= 5 && after.iter().any(|id| !before.contains(id)),
+            "{before:?}, then {after:?}"
+        );
+    }
+    let before = stored(&mut cluster);
+    cluster.crash(0, Pattern::Nothing);
+    cluster.restart(0);
+    assert_eq!(stored(&mut cluster), before);
+}
+
+fn with_default_sizes() -> Cluster {
     let mut options = NodeOptions::small(1, 6, 409);
     (options.shard, options.rows) = Default::default();
     let mut cluster = Cluster::start(vec![options; 3]);
     cluster.run_until(MILLIS, |_| false);
-    let (mut scene, element) = (Scene::of(cluster), "x".repeat(5 << 20));
+    cluster
+}
+
+fn pop_large_element(pop: fn(&mut Scene)) {
+    let (mut scene, element) = (Scene::of(with_default_sizes()), "x".repeat(5 << 20));
     assert_eq!(scene.elsewhere(&format!("RPUSH $k {element}")), ":1\r\n");
     scene.wait(200);
     pop(&mut scene);
@@ -356,6 +389,7 @@ fn bugs_in_retries_are_caught() {
     for (bug, test) in [
         ("retry-applied-twice", "a_write_whose_reply_was_lost_applies_once"),
         ("large-reply-not-stored", "a_large_reply_outlasts_a_flush_and_a_restart"),
+        ("stale-replies-kept", "the_stored_replies_of_idle_groups_make_room_for_new_ones"),
         ("replies-not-stored", "a_reply_outlasts_a_flush_and_a_restart"),
         ("retry-overtaken", "a_write_does_not_overtake_one_that_is_retried"),
         ("read-misses-retried-write", "a_read_sees_an_earlier_write_that_is_retried"),

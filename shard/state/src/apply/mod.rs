@@ -181,6 +181,13 @@ impl Apply {
         self.replies.bytes_max = bytes.max(REPLY_CACHE_BYTES_MIN);
     }
 
+    /// The bytes of replies that its last flush has stored, and that another one would not.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stale_reply_bytes(&self) -> usize {
+        self.replies.stale_bytes()
+    }
+
     /// Lets it keep more replies while the other users of `pool` keep few. Call it before any entry is applied.
     #[doc(hidden)]
     pub fn share_reply_pool(&mut self, pool: Rc<ReplyPool>) {

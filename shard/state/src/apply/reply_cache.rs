@@ -1,16 +1,17 @@
 //! The recent replies of identified batches, so that any replica can answer a retry when it leads.
 //!
 //! The cache is not replicated state: it decides what a retry is answered, never what is executed.
-//! A reply leaves when its session has acknowledged it, or when the cache is full. A reply that would
-//! take much of its cache is stored in the [`ReplyPool`] of the core.
+//! A reply leaves when its session has acknowledged it, or when the cache is full. A large reply is
+//! kept in the [`ReplyPool`] of the core.
 
+mod pool;
 mod stored;
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 
-use self::stored::RESTORED_BYTES_MAX;
+use self::pool::Pooled;
+pub use self::pool::ReplyPool;
 use super::decode::Item;
 use crate::encoding::part::{Part, parts, put_reply, reply_of};
 use crate::limits::{REPLY_CACHE_BYTES_MAX, SESSIONS_MAX};
@@ -37,33 +38,8 @@ fn note_missing(missing: &mut Missing, (session, is_blocking, number): Key) {
     }
 }
 
-/// The bytes of a core's large replies, besides the newest one.
-const LARGE_BYTES_MAX: usize = 32 << 20;
-
-/// What the reply caches of a core share.
-#[derive(Default)]
-pub struct ReplyPool {
-    /// The bytes in all caches.
-    bytes: Cell<usize>,
-    /// The bytes that the last flushes of all caches have stored.
-    stored_bytes: Cell<usize>,
-    /// Oldest first. The caches have weak references, so an idle group cannot keep the room from a busy one.
-    large: RefCell<Vec<Rc<Vec<u8>>>>,
-}
-
-impl ReplyPool {
-    fn keep(&self, reply: Reply<'_>) -> Weak<Vec<u8>> {
-        let (mut large, mut encoded) = (self.large.borrow_mut(), Vec::new());
-        let mut bytes: usize = large.iter().map(|old| old.len()).sum();
-        while bytes > LARGE_BYTES_MAX {
-            bytes -= large.remove(0).len();
-        }
-        put_reply(reply, &mut encoded);
-        let encoded = Rc::new(encoded);
-        large.push(encoded.clone());
-        Rc::downgrade(&encoded)
-    }
-}
+/// A longer reply is large. Only the pool can take the room of an idle group for a busy one.
+const SMALL_BYTES_MAX: usize = 2 << 10;
 
 /// The replies of one batch.
 #[derive(Default)]
@@ -74,7 +50,7 @@ struct Entry {
     /// Where each one ends. An empty one is missing.
     ends: Vec<u32>,
     /// Those in the pool, with their indexes.
-    large: Vec<(u32, Weak<Vec<u8>>)>,
+    large: Vec<(u32, Pooled)>,
 }
 
 impl Entry {
@@ -89,7 +65,7 @@ impl Entry {
     fn push(&mut self, index: u32, reply: Reply<'_>, pool: Option<&Rc<ReplyPool>>) {
         self.ends.resize(index as usize, self.encoded.len() as u32);
         match pool {
-            Some(pool) => self.large.push((index, pool.keep(reply))),
+            Some(pool) => self.large.push((index, pool.keep(self.at, reply))),
             None => put_reply(reply, &mut self.encoded),
         }
         self.ends.push(self.encoded.len() as u32);
@@ -141,7 +117,7 @@ impl ReplyCache {
 
     /// Counts its bytes in a pool from now on. Call it at most once.
     pub fn join(&mut self, pool: Rc<ReplyPool>) {
-        for entry in self.entries.values_mut().filter(|entry| entry.encoded.len() > RESTORED_BYTES_MAX) {
+        for entry in self.entries.values_mut().filter(|entry| entry.encoded.len() > SMALL_BYTES_MAX) {
             *entry = entry.with_large_replies_in(&pool);
         }
         self.bytes = self.entries.values().map(Entry::bytes).sum();
@@ -159,9 +135,6 @@ impl ReplyCache {
     fn set_bytes(&mut self, bytes: usize) {
         if let Some(pool) = &self.pool {
             pool.bytes.set(pool.bytes.get() - self.bytes + bytes);
-            if bytes < self.bytes {
-                pool.large.borrow_mut().retain(|reply| Rc::weak_count(reply) > 0);
-            }
         }
         self.bytes = bytes;
     }
@@ -199,7 +172,7 @@ impl ReplyCache {
             (Verdict::Recall, Some(to)) => {
                 let mut large =
                     self.entries.get(&key_of(&identity)).into_iter().flat_map(|entry| &entry.large);
-                let large = large.find(|(index, _)| *index == item.number).map(|(_, reply)| reply.upgrade());
+                let large = large.find(|(index, _)| *index == item.number).map(|(_, reply)| reply.get());
                 let reply = match &large {
                     Some(Some(encoded)) => reply_of(encoded),
                     Some(None) => Reply::Error(ReplyError::ReplyLost),
@@ -248,9 +221,9 @@ impl ReplyCache {
             return;
         }
         let (key, room_bytes, mut bytes) = (key_of(&identity), self.room_bytes(), self.bytes);
-        let is_large = reply_bytes > room_bytes / 4;
+        let is_large = reply_bytes > SMALL_BYTES_MAX.min(room_bytes / 4);
         let pool = self.pool.as_ref().filter(|_| is_large && !crate::planted::is("large-reply-dropped"));
-        if is_large && pool.is_none() {
+        if reply_bytes > room_bytes / 4 && pool.is_none() {
             return note_missing(&mut self.missing, key);
         }
         let entry = self.entries.entry(key).or_insert_with(|| {
@@ -258,8 +231,8 @@ impl ReplyCache {
             Entry::default()
         });
         let before = entry.bytes();
-        entry.push(item.number, reply, pool);
         entry.at = item.env.at;
+        entry.push(item.number, reply, pool);
         bytes += entry.bytes() - before;
         self.set_bytes(bytes);
         if bytes > room_bytes {

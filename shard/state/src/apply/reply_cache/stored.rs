@@ -5,18 +5,12 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::{ENTRY_BYTES, Entry, Key, Missing, ReplyCache, ReplyPool, note_missing};
+use super::{Entry, Key, Missing, ReplyCache, ReplyPool, SMALL_BYTES_MAX, note_missing};
 use crate::encoding::part::reply_of;
 use crate::operation::Argument;
 use crate::replicated::sessions::Sessions;
 use crate::{Malformed, Timestamp};
 
-/// Every flush may store this many bytes of replies. The newest that fit are stored.
-const STORED_BYTES_MIN: usize = 256 << 10;
-/// It may store more while the last flushes of all groups of its core stay within this.
-const POOL_STORED_BYTES_MAX: usize = 32 << 20;
-/// A larger reply moves to the pool when it is restored, so that the next write does not evict it.
-pub(super) const RESTORED_BYTES_MAX: usize = 256 << 10;
 /// Older replies are not stored. Most of them have arrived, but their idle sessions have not said so.
 const STORED_AGE_MS_MAX: u64 = 60_000;
 
@@ -32,14 +26,14 @@ fn take_request(input: &mut &[u8]) -> Result<(u128, u64), Malformed> {
 impl Entry {
     /// The bytes of its replies in the pool, unless the pool has dropped one.
     fn large_bytes(&self) -> Option<usize> {
-        self.large.iter().map(|(_, reply)| Some(reply.upgrade()?.len())).sum()
+        self.large.iter().map(|(_, reply)| Some(reply.get()?.len())).sum()
     }
 
     /// A copy that holds its large replies itself.
     fn with_large_replies_inline(&self) -> Self {
         let (mut copy, mut large) = (Self { at: self.at, ..Self::default() }, self.large.iter().peekable());
         for index in 0..self.ends.len() as u32 {
-            let pooled = large.next_if(|(at, _)| *at == index).and_then(|(_, reply)| reply.upgrade());
+            let pooled = large.next_if(|(at, _)| *at == index).and_then(|(_, reply)| reply.get());
             if let Some(reply) = pooled.as_ref().map(|it| reply_of(it)).or_else(|| self.get(index as usize)) {
                 copy.push(index, reply, None);
             }
@@ -52,7 +46,7 @@ impl Entry {
         let (mut copy, mut start) = (Self { at: self.at, ..Self::default() }, 0);
         for (index, &end) in (0..).zip(&self.ends) {
             if let Some(reply) = self.get(index as usize) {
-                copy.push(index, reply, Some(pool).filter(|_| (end - start) as usize > RESTORED_BYTES_MAX));
+                copy.push(index, reply, Some(pool).filter(|_| (end - start) as usize > SMALL_BYTES_MAX));
             }
             start = end;
         }
@@ -66,21 +60,28 @@ impl ReplyCache {
         self.pool.iter().for_each(|pool| pool.stored_bytes.update(|all| all - before + bytes));
     }
 
+    /// At least this many stored bytes would be freed by another flush.
+    pub fn stale_bytes(&self) -> usize {
+        let large_bytes: usize = self.entries.values().filter_map(Entry::large_bytes).sum();
+        let missing_bytes = (self.missing.len() + 1) * size_of::<(u128, u64)>();
+        self.stored_bytes.saturating_sub(self.bytes + large_bytes + missing_bytes)
+    }
+
     /// Encodes the recent replies. `now` is the timestamp of the last command.
     pub fn encode(&mut self, sessions: &Sessions, now: Timestamp) -> Vec<u8> {
         self.set_stored_bytes(0);
         if sessions.is_empty() {
             return Vec::new();
         }
-        let pool = self.pool.as_ref().filter(|_| !crate::planted::is("large-reply-not-stored"));
-        let left_bytes = pool.map_or(0, |pool| POOL_STORED_BYTES_MAX.saturating_sub(pool.stored_bytes.get()));
-        let room_bytes = left_bytes.max(STORED_BYTES_MIN);
         let (mut missing, mut entries) = (self.missing.clone(), Vec::new());
         for (at, key @ (session, is_blocking, number)) in self.by_age().into_iter().rev() {
             let entry = &self.entries[&key];
-            let bytes = ENTRY_BYTES + entry.encoded.len() + size_of_val(&entry.ends[..]);
             let is_old = at.millis() + STORED_AGE_MS_MAX < now.millis();
-            if is_old || entry.large_bytes().is_none_or(|large| entries.len() + bytes + large > room_bytes) {
+            if is_old
+                || entry
+                    .large_bytes()
+                    .is_none_or(|bytes| bytes > 0 && crate::planted::is("large-reply-not-stored"))
+            {
                 note_missing(&mut missing, key);
                 continue;
             }
