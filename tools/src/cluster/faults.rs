@@ -258,7 +258,7 @@ impl<'a> Plan<'a> {
             };
             self.rng.fill(&mut value);
             for key in 0..LARGE_KEYS {
-                client.push(&[b"SET", format!("large:{key}").as_bytes(), &value]);
+                client.push(&[b"SET", format!("filler:{key}").as_bytes(), &value]);
             }
             if client.flush().is_err() {
                 continue;
