@@ -3,7 +3,7 @@
 use pinion_wal::{LogIndex, Mono};
 
 use super::{Group, headers_of};
-use crate::consensus::peer::Condition;
+use crate::consensus::peer::{Condition, Handicap};
 use crate::limits::{LEASE_MS, MEMBERS_MAX};
 use crate::{Copies, Milestone, ReplicaId, Replies, Reply, ReplyTo, planted};
 
@@ -40,6 +40,18 @@ impl Group {
             || (self.needs_repair() && !self.voters_with_rows().any(|voter| self.has_heard(voter, now)))
             || (self.needs_repair() && planted::is("damaged-leader-drops-voter"))
             || planted::is("voter-leaves-with-the-rows")
+    }
+
+    /// Whether a follower has a faulty disk, and the others that have the rows are no quorum. The group may still
+    /// commit, because a log reuses its files.
+    pub fn lacks_quorum_of_disks(&self, now: Mono) -> bool {
+        let is_faulty = |voter| {
+            self.has_heard(voter, now)
+                && self.condition_of(voter).is_some_and(|it| it.handicap == Some(Handicap::DISK))
+        };
+        let is_able = |voter: &ReplicaId| !is_faulty(*voter) && self.has_copy(*voter, self.node.prev().index);
+        let others = || self.configuration.others(self.node.replica());
+        others().any(is_faulty) && !self.node.is_quorum(others().filter(is_able))
     }
 
     /// The followers that could lead, including those that a joint configuration removes.

@@ -156,6 +156,16 @@ impl Jobs {
             (Phase::Placing, ..) => {
                 (is_placed && job.anchor() != own).then_some(Progress::Placed { job: id })
             }
+            // The source would stay fenced until its time is up.
+            (Phase::Handing, ..)
+                if job.abandon.is_none()
+                    && !group.machine.apply.state().tenure.has_finished(id)
+                    && group.lacks_quorum_of_disks(env.now.mono)
+                    && !crate::planted::is("hopeless-fence") =>
+            {
+                let why = "too few voters have the rows and a working disk; check the disks of its nodes";
+                Some(Progress::Stuck { job: id, why: why.to_owned() })
+            }
             (Phase::Handing, Some(hand_over), true) => {
                 self.fence(group, env, (id, job), hand_over, is_placed, out)
             }

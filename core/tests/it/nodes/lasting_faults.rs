@@ -149,6 +149,32 @@ fn a_snapshot_that_replaces_a_hung_disk_in_the_quorum_is_not_throttled() {
     assert!(cluster.snapshots() > 0 && cluster.now() < begun.plus_millis(6_000), "at {:?}", cluster.now());
 }
 
+/// Node 2 is down, and node 1 can write only its log.
+#[test]
+fn a_split_that_no_quorum_can_store_does_not_pause_its_range() {
+    let mut cluster = with_slow_snapshots(3, |cluster| cluster.crash(2, Pattern::Nothing));
+    let rule = Rule {
+        kind: Some(OpKind::Write),
+        path_part: ".table".into(),
+        nth: 1,
+        for_ever: true,
+        fault: Fault::NoSpace,
+    };
+    let disk = cluster.node_mut(1).and_then(|node| node.disk_mut()).expect("it runs");
+    disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
+    write_all_groups(&mut cluster, 0, &"x".repeat(1_000));
+    cluster.run_until(2_000, |_| false);
+    let mut scene = super::transactions::Scene::of(cluster, Default::default());
+    let (job, begun) = (scene.begin(&super::ranges::split(12_000)), scene.cluster.now());
+    while scene.catalog().running().any(|(id, _)| id == job) {
+        let sent = scene.cluster.now();
+        assert_eq!(scene.ask(0, "STRLEN {a}0"), ":20000");
+        assert!(scene.cluster.now() < sent.plus_millis(1_000) && sent < begun.plus_millis(MILLIS));
+        scene.wait(50);
+    }
+    assert!(scene.catalog().jobs[&job].abandon.as_ref().is_some_and(|why| why.contains("working disk")));
+}
+
 /// D6
 #[test]
 fn a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot() {
@@ -184,6 +210,7 @@ fn lasting_outages_are_caught() {
             "a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot",
         ),
         ("needed-snapshot-throttled", "a_snapshot_that_replaces_a_hung_disk_in_the_quorum_is_not_throttled"),
+        ("hopeless-fence", "a_split_that_no_quorum_can_store_does_not_pause_its_range"),
         ("joiner-votes-early", "a_single_node_outlives_a_joiner_that_dies_during_its_copy"),
         ("needed-snapshot-throttled", "a_snapshot_that_a_quorum_needs_is_not_throttled"),
     ] {
