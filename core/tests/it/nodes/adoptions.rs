@@ -62,8 +62,8 @@ impl Scene {
         self.status(node, group).is_some_and(|status| status.bytes as usize > KEYS.count() * VALUE_BYTES / 2)
     }
 
-    fn fail_reads_of_checkpoints(&mut self, node: usize) {
-        let (path_part, fault) = ("handover".to_owned(), Fault::Error(libc::EIO));
+    fn fail_reads_of_checkpoints(&mut self, node: usize, fault: Fault) {
+        let path_part = "handover".to_owned();
         let rules = vec![Rule { kind: Some(OpKind::Read), path_part, nth: 1, for_ever: true, fault }];
         self.cluster
             .node_mut(node)
@@ -134,7 +134,8 @@ fn a_merge_waits_for_a_quorum_that_holds_both_ranges() {
     }
     scene.run(&merge(QUARTER));
     scene.check_settled();
-    scene.fail_reads_of_checkpoints(B);
+    // An I/O error would mark the disk as failing, and end the job before C returns.
+    scene.fail_reads_of_checkpoints(B, Fault::Short);
     let job = scene.begin(&merge(2 * QUARTER));
     scene.await_state(A, 18, |state| state.fence().is_some());
     scene.cluster.restart(C);
@@ -180,7 +181,7 @@ fn return_under_load(default: u64) {
 fn a_replica_that_cannot_read_its_checkpoint_is_repaired() {
     for restarts in [false, true] {
         let mut scene = filled(524, 3, 4, &[]);
-        scene.fail_reads_of_checkpoints(C);
+        scene.fail_reads_of_checkpoints(C, Fault::Error(libc::EIO));
         scene.run(&merge(QUARTER));
         // This entry records in C's log that `Adopt` is committed.
         scene.ask(A, "INCR @0");
