@@ -475,7 +475,7 @@ mod tests {
         let grant = Grant { core: CoreId(1), number: 5, base: Timestamp(900), count: 40, time_ms: 77 };
         let piece = Piece { file: 2, offset: 8_192, bytes: 3 };
         let parts = [
-            Part::Offer { is_urgent: true },
+            Part::Offer { is_urgent: false },
             Part::Ask(piece),
             Part::Bytes(piece, Bytes::from_static(b"row")),
         ];
