@@ -12,6 +12,9 @@
 //! | `session-forgets-its-writes` | a session reads from a replica that lacks the session's own writes |
 //! | `session-token-ignored` | a connection reads from a replica that lacks the writes before its token |
 //! | `stale-bound-ignored` | a stale read may be a thousand times as old as its bound |
+//! | `retirement-leaves-doubt` | a write gets `UNKNOWN` although its retired group cannot have executed it |
+//! | `retirement-clears-all-doubt` | a write that a retired group has executed runs again in the new owner |
+//! | `replies-unacknowledged` | an idle origin leaves its large replies in the caches |
 //! | `lost-pop-not-inquired` | a blocked pop whose reply was lost is simply attempted again |
 //! | `displaced-request-overtaken` | a connection sends new requests while an earlier one waits for new routes |
 //! | `halted-script-keeps-writes` | a script that exceeds a limit or is killed is not undone |

@@ -94,6 +94,8 @@
 //! | `replies-not-stored` | a restart or a snapshot loses the replies that retries need |
 //! | `unreadable-row-not-retried` | a read fails on a damaged replica although another one has the row |
 //! | `failed-checkpoint-ignored` | a core judges its disk only by its log, its flushes and its reads |
+//! | `unheard-voter-written-off` | a new leader abandons a hand-over before a healthy voter has answered |
+//! | `replaced-replies-kept` | the replies of a group count twice while it installs a snapshot |
 //! | `hopeless-fence` | a hand-over pauses its source although no quorum can make a checkpoint |
 //! | `failing-tables-ignored` | a core whose flushes fail with I/O errors keeps its leaderships |
 //! | `hung-tables-unnoticed` | a core keeps its leaderships while reads or writes of its tables hang |

@@ -294,6 +294,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     /// the caller finished queuing. [`Context::execute_own`] executes those for this core.
     pub fn send(&mut self, parsed: u64, outbox: &mut Outbox) {
         self.resend_reads();
+        self.acknowledge_replies();
         for flight in self.state.departures.iter().flat_map(Departure::flights) {
             self.collector.flights().get_mut(flight).trail.mark(Stage::Parse, parsed);
         }

@@ -32,6 +32,7 @@ mod recovery;
 mod recovery_ranges;
 mod replica_reads;
 mod replica_topology;
+mod retirements;
 mod retries;
 mod scale;
 mod scheduler;

@@ -49,8 +49,17 @@ impl Group {
             self.has_heard(voter, now)
                 && self.condition_of(voter).is_some_and(|it| it.handicap == Some(Handicap::DISK))
         };
-        let is_able = |voter: &ReplicaId| !is_faulty(*voter) && self.has_copy(*voter, self.node.prev().index);
-        let others = || self.configuration.others(self.node.replica());
+        // A new leader has not heard from every voter yet.
+        let may_answer = |voter| {
+            let asked_since = Mono(now.0.saturating_sub(LEASE_MS * 1_000_000));
+            (self.condition_of(voter).is_none() || self.node.confirmed_by(voter) <= Some(LogIndex(0)))
+                && !self.ready_before(asked_since)
+                && !planted::is("unheard-voter-written-off")
+        };
+        let is_able = |&voter: &ReplicaId| {
+            !is_faulty(voter) && (self.has_copy(voter, self.node.prev().index) || may_answer(voter))
+        };
+        let others = || self.configuration.voters.iter().chain(&self.configuration.outgoing).copied();
         others().any(is_faulty) && !self.node.is_quorum(others().filter(is_able))
     }
 

@@ -24,7 +24,7 @@ const HUNG_DISK: DiskFault = DiskFault {
 };
 const FAILING_DISK: DiskFault = DiskFault {
     name: "failing disk",
-    warning: "files cannot be read or written, so this node hands its leaderships to others: check its disk",
+    warning: "files cannot be read or written, so this node hands its leaderships to others: check its disk and its limit on open files",
 };
 
 /// The signs that a core remembers between its ticks.

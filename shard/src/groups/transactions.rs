@@ -25,6 +25,13 @@ impl Groups {
         &self.env.peers.register
     }
 
+    /// See [`Options::linger_ms`](crate::Options::linger_ms).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn linger_ms(&self) -> u64 {
+        self.env.options.linger_ms
+    }
+
     /// Changes [`Options::lock_wait_ms_max`](crate::Options::lock_wait_ms_max).
     pub const fn set_lock_wait_ms_max(&mut self, millis: u64) {
         self.env.options.lock_wait_ms_max = millis;

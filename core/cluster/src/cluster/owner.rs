@@ -136,6 +136,12 @@ pub trait Owner {
     /// Sets how long a request waits for a lock, as [`Groups::set_lock_wait_ms_max`].
     fn set_lock_wait_ms_max(&mut self, _millis: u64) {}
 
+    /// How long a group has no slots before it is retired.
+    #[doc(hidden)]
+    fn linger_ms(&self) -> u64 {
+        0
+    }
+
     /// The oracle's time according to the last applied ceiling, if this core has the timestamp group.
     fn ceiling_time_ms(&self) -> Option<u64> {
         None
@@ -436,6 +442,10 @@ impl Owner for Groups {
 
     fn set_lock_wait_ms_max(&mut self, millis: u64) {
         Self::set_lock_wait_ms_max(self, millis);
+    }
+
+    fn linger_ms(&self) -> u64 {
+        Self::linger_ms(self)
     }
 
     fn ceiling_time_ms(&self) -> Option<u64> {

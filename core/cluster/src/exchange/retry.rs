@@ -9,20 +9,23 @@
 //! | `writes` | the batches for one group, in order |
 //! | `reads` | the copies of reads, and the writes that each must see |
 //! | `resend` | sends what is due, and fails what is overdue |
+//! | `acknowledge` | frees large replies in the caches of the replicas |
 
+mod acknowledge;
 mod reads;
 mod resend;
 mod writes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use pinion_shard::{GroupId, Identity, Reply, Role};
-use pinion_wal::Mono;
+use pinion_wal::{Mono, planted};
 use reads::{KeptReads, WithheldRead};
 use rustc_hash::FxHashMap;
 use writes::Stream;
 
 use super::flight::Recipient;
+use crate::cluster::route::Routes;
 
 /// An identity outlives `request-timeout` by this long. It covers errors in the estimate of the oracle's time.
 const IDENTITY_MARGIN_MS: u64 = 600_000;
@@ -41,11 +44,22 @@ struct Terms {
     timeout_ms: u64,
     /// The deadline of a new identity. `None` below feature level 1, where there are none.
     deadline_ms: Option<u64>,
+    /// How long a group has no slots before it is retired.
+    linger_ms: u64,
+    /// The version of the routes that the core had before it read `now`.
+    routes_version: u64,
 }
 
 impl Terms {
     fn is_overdue(&self, since: Mono) -> bool {
         self.now >= since.plus_millis(self.timeout_ms)
+    }
+
+    /// Whether every group that `routes_version` shows as retired had lost its slots before `since`. A quarter of
+    /// the time covers the drift of both clocks.
+    fn is_after_hand_overs(&self, since: Mono) -> bool {
+        let is_recent = self.now < since.plus_millis(self.linger_ms / 4 * 3);
+        (is_recent || planted::is("retirement-clears-all-doubt")) && !planted::is("retirement-leaves-doubt")
     }
 
     /// When to retry a request from `since` that fails now.
@@ -78,6 +92,8 @@ pub struct Retries<W> {
     last_blocking: u64,
     /// The numbers of answered blocking requests whose replies the replicas still keep.
     received: BTreeMap<GroupId, Vec<u64>>,
+    /// When to acknowledge the replies of which group, in that order.
+    acknowledgements: VecDeque<(Mono, GroupId)>,
     bytes: usize,
     budget_bytes: usize,
 }
@@ -97,6 +113,7 @@ impl<W: Recipient> Retries<W> {
             disturbances: 0,
             last_blocking: 0,
             received: BTreeMap::new(),
+            acknowledgements: VecDeque::new(),
             bytes: 0,
             budget_bytes,
         }
@@ -136,13 +153,22 @@ impl<W: Recipient> Retries<W> {
     /// When the next retry is due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        self.stalled.iter().filter_map(|group| self.streams[group].due()).chain(self.reads_due).min()
+        let batches = self.stalled.iter().filter_map(|group| self.streams[group].due());
+        batches.chain(self.reads_due).chain(self.acknowledgements.front().map(|(at, _)| *at)).min()
     }
 
     /// Whether a request from `since` has had its time.
     #[must_use]
     pub fn is_overdue(&self, since: Mono) -> bool {
         self.terms.is_overdue(since)
+    }
+
+    /// Whether `group` is retired, and cannot have executed a request that was first sent at `since`.
+    #[must_use]
+    pub fn has_missed(&self, routes: &Routes, group: GroupId, since: Mono) -> bool {
+        routes.is_retired(group)
+            && routes.version() == self.terms.routes_version
+            && self.terms.is_after_hand_overs(since)
     }
 
     /// Changes whenever a read that is in flight may be overtaken by a later one.

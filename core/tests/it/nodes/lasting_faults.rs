@@ -149,19 +149,31 @@ fn a_snapshot_that_replaces_a_hung_disk_in_the_quorum_is_not_throttled() {
     assert!(cluster.snapshots() > 0 && cluster.now() < begun.plus_millis(6_000), "at {:?}", cluster.now());
 }
 
+fn fill_table_disk(cluster: &mut Cluster, node: usize) {
+    let (kind, path_part) = (Some(OpKind::Write), ".table".into());
+    let rule = Rule { kind, path_part, nth: 1, for_ever: true, fault: Fault::NoSpace };
+    let disk = cluster.node_mut(node).and_then(|node| node.disk_mut()).expect("it runs");
+    disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
+}
+
+/// The flush for the split shows the fault, so the leader changes during the job.
+#[test]
+fn a_split_ends_well_beside_one_full_disk() {
+    use super::ranges::{options, scene_of, split};
+    for (full, slow) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
+        let mut scene = scene_of(options(716, 3, 1));
+        assert_eq!(scene.ask(0, "MSET @0 a @2 b"), "+OK");
+        fill_table_disk(&mut scene.cluster, full);
+        super::leadership::slow_disk(&mut scene.cluster, slow, 30);
+        scene.run(&split(12_000));
+    }
+}
+
 /// Node 2 is down, and node 1 can write only its log.
 #[test]
 fn a_split_that_no_quorum_can_store_does_not_pause_its_range() {
     let mut cluster = with_slow_snapshots(3, |cluster| cluster.crash(2, Pattern::Nothing));
-    let rule = Rule {
-        kind: Some(OpKind::Write),
-        path_part: ".table".into(),
-        nth: 1,
-        for_ever: true,
-        fault: Fault::NoSpace,
-    };
-    let disk = cluster.node_mut(1).and_then(|node| node.disk_mut()).expect("it runs");
-    disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
+    fill_table_disk(&mut cluster, 1);
     write_all_groups(&mut cluster, 0, &"x".repeat(1_000));
     cluster.run_until(2_000, |_| false);
     let mut scene = super::transactions::Scene::of(cluster, Default::default());
@@ -210,6 +222,7 @@ fn lasting_outages_are_caught() {
             "a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot",
         ),
         ("needed-snapshot-throttled", "a_snapshot_that_replaces_a_hung_disk_in_the_quorum_is_not_throttled"),
+        ("unheard-voter-written-off", "a_split_ends_well_beside_one_full_disk"),
         ("hopeless-fence", "a_split_that_no_quorum_can_store_does_not_pause_its_range"),
         ("joiner-votes-early", "a_single_node_outlives_a_joiner_that_dies_during_its_copy"),
         ("needed-snapshot-throttled", "a_snapshot_that_a_quorum_needs_is_not_throttled"),

@@ -221,9 +221,17 @@ fn the_stored_replies_of_idle_groups_make_room_for_new_ones() {
         )
     };
     for key in [0, 1, 2].map(|node| keys_led(&mut cluster, node)).concat() {
-        let (client, before) = (cluster.connect(0, 0), stored(&mut cluster));
-        super::order::pipeline(&mut cluster, client, &format!("SETRANGE {key} {BYTES} x; GETDEL {key}"));
-        cluster.run_until(300, |_| false);
+        let (client, before) = (cluster.connect(1, 0), stored(&mut cluster));
+        answer(&mut cluster, client, &format!("SETRANGE {key} {BYTES} x"));
+        cluster.send(client, &words(&format!("GETDEL {key}")));
+        assert!(
+            cluster
+                .run_until(MILLIS, |cluster| cluster.take_received(client).is_some_and(|it| !it.is_empty()))
+        );
+        // The origin dies before it acknowledges the reply.
+        cluster.crash(1, Pattern::Nothing);
+        cluster.restart(1);
+        cluster.run_until(3_000, |_| false);
         groups(&mut cluster, 0).flush();
         cluster.run_until(1_000, |_| false);
         let after = stored(&mut cluster);
@@ -236,6 +244,23 @@ fn the_stored_replies_of_idle_groups_make_room_for_new_ones() {
     cluster.crash(0, Pattern::Nothing);
     cluster.restart(0);
     assert_eq!(stored(&mut cluster), before);
+}
+
+#[test]
+fn a_flush_stores_no_large_reply_that_has_arrived() {
+    for pop in ["LPOP $k", "BLPOP $k 0"] {
+        let mut scene = Scene::of(with_default_sizes());
+        scene.elsewhere(&format!("RPUSH $k {0} {0} {0}", "x".repeat(40_000)));
+        let clients = [(); 3].map(|()| scene.cluster.connect(scene.client.node, 0));
+        clients.iter().for_each(|&client| scene.cluster.send(client, &words(&pop.replace("$k", &scene.key))));
+        scene.wait(1_000);
+        assert_eq!(scene.elsewhere("EXISTS $k"), ":0\r\n");
+        groups(&mut scene.cluster, scene.leader).flush();
+        scene.wait(500);
+        let core = groups(&mut scene.cluster, scene.leader);
+        let stored = core.ids().filter_map(|id| Some(core.machine(id)?.tree().flushed().state.len())).max();
+        assert!(stored < Some(10_000), "{pop}: {stored:?}");
+    }
 }
 
 fn with_default_sizes() -> Cluster {
@@ -394,6 +419,7 @@ fn bugs_in_retries_are_caught() {
         ("retry-overtaken", "a_write_does_not_overtake_one_that_is_retried"),
         ("read-misses-retried-write", "a_read_sees_an_earlier_write_that_is_retried"),
         ("retried-read-sees-later-write", "a_retried_read_sees_no_later_write_of_its_connection"),
+        ("replies-unacknowledged", "a_flush_stores_no_large_reply_that_has_arrived"),
         ("lost-pop-not-inquired", "a_blocked_pop_whose_reply_was_lost_gets_its_element"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::retries::{test}")]);

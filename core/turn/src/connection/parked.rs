@@ -81,6 +81,8 @@ struct Client {
     failing_since: Option<Mono>,
     /// The identity with which it was last sent. It is that of an inquiry while the request is in doubt.
     identity: Option<Identity>,
+    /// When it was first sent with that identity.
+    identified_at: Mono,
     /// The next message about the request leaves no sooner.
     quiet_until: Mono,
     alarm: Option<Mono>,
@@ -221,6 +223,7 @@ impl Sender<'_> {
             sent: None,
             failing_since: None,
             identity: None,
+            identified_at: Mono(0),
             quiet_until: Mono(0),
             alarm: None,
             is_misrouted: false,
@@ -292,8 +295,11 @@ impl Sender<'_> {
     /// Chooses the groups of a client again, as soon as no attempt of it can be running.
     fn reroute(&mut self, conn: ConnId) {
         let client = &self.connections.parked.clients[&conn];
+        let has_missed = self.connections.router.flights.retries().is_some_and(|retries| {
+            retries.has_missed(&self.cluster.routes, client.route.group, client.identified_at)
+        });
         let may_run = client.sent.is_some()
-            || client.is_in_doubt()
+            || client.is_in_doubt() && !has_missed
             || client.spread.as_deref().is_some_and(Spread::is_attempting);
         if !client.is_misrouted || may_run {
             return;
@@ -347,6 +353,7 @@ impl Sender<'_> {
                     let retries = router.flights.retries_mut();
                     client.identity =
                         retries.and_then(|retries| retries.identify_attempts(client.route.group));
+                    client.identified_at = now;
                 }
                 let Client { place, command, identity, .. } = *client;
                 let waiter =

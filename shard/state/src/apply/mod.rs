@@ -166,11 +166,11 @@ impl Apply {
 
     /// The state machine at another boundary of the same tree. What reads looked for is counted on.
     #[doc(hidden)]
-    pub fn reopen(&self, boundary: &Boundary, lanes: Lanes) -> Result<Self, StateError> {
+    pub fn reopen(&mut self, boundary: &Boundary, lanes: Lanes) -> Result<Self, StateError> {
         let mut reopened = Self::open(self.tree().clone(), boundary, lanes, self.spawner().clone())?;
         reopened.store.lookups = self.lookups().clone();
         reopened.store.garbage = self.store.garbage;
-        reopened.replies.inherit(&self.replies);
+        reopened.replies.inherit(&mut self.replies);
         reopened.census().borrow_mut().set_bytes_max(self.census().borrow().bytes_max());
         Ok(reopened)
     }

@@ -127,7 +127,11 @@ impl ReplyCache {
     }
 
     /// Takes the limit and the pool of the cache that it replaces.
-    pub fn inherit(&mut self, old: &Self) {
+    pub fn inherit(&mut self, old: &mut Self) {
+        // Both may hold the same replies, which would push others out of the pool.
+        if !crate::planted::is("replaced-replies-kept") {
+            old.entries.clear();
+        }
         self.bytes_max = old.bytes_max;
         old.pool.iter().for_each(|pool| self.join(pool.clone()));
     }
@@ -215,7 +219,8 @@ impl ReplyCache {
                 (bytes.len(), matches!(parts(bytes).next(), Some(Part::Blocked(_) | Part::Displaced(_))))
             }
             Reply::Bulk(bytes) => (bytes.len(), false),
-            reply => (0, matches!(reply, Reply::Error(_))),
+            // An attempt that only acknowledges an earlier one replies 0.
+            reply => (0, matches!(reply, Reply::Error(_) | Reply::Int(0))),
         };
         if identity.role == Role::Attempt && took_nothing {
             return;
@@ -258,5 +263,32 @@ impl ReplyCache {
             self.set_bytes(self.bytes - freed);
             note_missing(&mut self.missing, key);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_cache_frees_its_room_in_the_pool_first() {
+        let (pool, value) = (Rc::<ReplyPool>::default(), vec![0; 12 << 20]);
+        let of_other_group = pool.keep(Timestamp::ZERO, Reply::Ok);
+        let [mut old, mut new] = [(); 2].map(|()| {
+            let (mut cache, mut entry) = (ReplyCache::open(&Sessions::default(), &[]), Entry::default());
+            (0..2).for_each(|index| entry.push(index, Reply::Bulk(&value), None));
+            cache.entries.insert((1, false, 1), entry);
+            cache
+        });
+        old.join(pool);
+        new.inherit(&mut old);
+        assert!(of_other_group.get().is_some());
+    }
+
+    #[cfg(debug_assertions)]
+    #[test]
+    fn replies_that_count_twice_are_caught() {
+        let test = "apply::reply_cache::tests::a_replaced_cache_frees_its_room_in_the_pool_first";
+        pinion_wal::planted::assert_caught("replaced-replies-kept", &[test]);
     }
 }

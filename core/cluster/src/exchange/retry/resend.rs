@@ -15,7 +15,7 @@ use crate::exchange::{Collector, Context};
 const TURN_BYTES_MAX: usize = 4 << 20;
 
 impl<O: Owner, C: Collector> Context<'_, O, C> {
-    fn retries(&mut self) -> &mut Retries<C::Recipient> {
+    pub(super) fn retries(&mut self) -> &mut Retries<C::Recipient> {
         self.collector.flights().retries_mut().expect("only a member retries")
     }
 
@@ -25,8 +25,9 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let has_identities = self.owner.members().is_some_and(|members| members.level >= Level::OPERATIONS);
         let deadline_ms =
             has_identities.then(|| peering.oracle_time_ms(now) + timeout_ms + IDENTITY_MARGIN_MS);
+        let (linger_ms, routes_version) = (self.owner.linger_ms(), self.cluster.routes.version());
         let terms = &mut self.retries().terms;
-        *terms = Terms { now, timeout_ms, deadline_ms, ..*terms };
+        *terms = Terms { now, timeout_ms, deadline_ms, linger_ms, routes_version, ..*terms };
     }
 
     /// Queues the withheld reads that are due, and fails those that are overdue.
@@ -113,9 +114,17 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             return;
         };
         let is_due = |group: &GroupId| streams[group].due().is_some_and(|due| due <= terms.now);
+        let has_new_routes = terms.routes_version != self.cluster.routes.version();
         let mut room_bytes = TURN_BYTES_MAX;
         for group in stalled.iter().copied().filter(is_due).collect::<Vec<_>>() {
             let is_retired = self.cluster.routes.is_retired(group);
+            if is_retired {
+                // The core may have stalled since it read the clock, so the next turn judges the age of the batches.
+                if has_new_routes {
+                    continue;
+                }
+                self.retries().note_retirement(group);
+            }
             let is_hopeless = is_retired || self.cluster.is_down(group);
             while let Some((batch, error)) = self.retries().next_given_up(group, is_hopeless) {
                 self.collector.flights().restore(batch.flight, batch.withheld);
@@ -145,7 +154,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         }
     }
 
-    fn destination_of(&mut self, group: GroupId) -> usize {
+    pub(super) fn destination_of(&mut self, group: GroupId) -> usize {
         self.state.destination(self.cluster, self.cluster.routes.of_group(group))
     }
 }

@@ -63,6 +63,8 @@ pub(super) struct Stream<W> {
     pub passes: u64,
     /// The last batch without an identity that was not refused.
     unrefused: u64,
+    /// The bytes of the replies since the last acknowledgement.
+    pub reply_bytes: usize,
 }
 
 impl<W> Default for Stream<W> {
@@ -77,6 +79,7 @@ impl<W> Default for Stream<W> {
             not_before: Mono(0),
             passes: 0,
             unrefused: 0,
+            reply_bytes: 0,
         }
     }
 }
@@ -185,6 +188,9 @@ impl<W: Recipient> Retries<W> {
         command: (u32, W),
         reply: Reply<'_>,
     ) -> bool {
+        if let Reply::Bulk(bytes) | Reply::Nested(bytes) = reply {
+            self.count_reply(group, bytes.len());
+        }
         let stream = self.streams.get_mut(&group).expect("the batch is kept");
         let at = stream.position(number);
         let batch = &mut stream.batches[at];
@@ -219,6 +225,15 @@ impl<W: Recipient> Retries<W> {
             }
         }
         failure.is_some()
+    }
+
+    /// Marks the batches that a retired group cannot have executed as refused.
+    pub(super) fn note_retirement(&mut self, group: GroupId) {
+        for batch in &mut self.streams.get_mut(&group).expect("it is stalled").batches {
+            if !batch.is_in_doubt || self.terms.is_after_hand_overs(batch.since) {
+                (batch.is_in_doubt, batch.error) = (false, ReplyError::TryAgain);
+            }
+        }
     }
 
     /// Removes the oldest batch of a group if it is given up. Returns it with its error.

@@ -55,6 +55,9 @@ impl ReplyRouter {
             _ => Returned::of(reply).map_or(Outcome::Answered, Outcome::Returned),
         };
         if matches!(outcome, Outcome::Answered) {
+            if let Some((group, retries)) = self.flights.get(flight).writes.zip(self.flights.retries_mut()) {
+                retries.count_reply(group, value_bytes);
+            }
             // A later WAIT covers this write.
             if let Some((group, connection)) = self.flights.get(flight).writes.zip(self.conns.get_mut(conn)) {
                 connection.wrote(group, 0, flight, 0);
