@@ -15,6 +15,10 @@ const SEEDS_OF_EVERY_KIND: u64 = 500;
 /// From so many mixed seeds on, every feature must have overlapped every fault.
 const SEEDS_OF_EVERY_PAIR: u64 = 150;
 
+/// Simulations allocate as much as servers do.
+#[global_allocator]
+static ALLOCATOR: pinion_core::node::Allocator = pinion_core::node::Allocator;
+
 fn main() -> ExitCode {
     let CommandLine { arguments, mixed } = CommandLine::parse();
     // Simulated nodes live for milliseconds and use a few pages of each huge one that the kernel would zero for them. If it refuses, that takes longer.

@@ -8,10 +8,12 @@
 //!
 //! | part | job |
 //! |---|---|
+//! | [`allocator`] | the heap |
 //! | [`observe`] | metrics, latency, the slow log, logging |
 //! | [`config`] | settings from flags, the environment and the file |
 //! | [`host`] | sockets, disks and clocks: io_uring, epoll and glommio |
 
+pub mod allocator;
 pub mod config;
 pub mod host;
 pub mod observe;

@@ -11,7 +11,6 @@
 mod acl_file;
 mod address_book;
 pub mod admin;
-mod allocator;
 mod calls;
 mod cgroup;
 mod code;
@@ -37,7 +36,6 @@ mod watch;
 #[cfg(test)]
 mod tests;
 
-pub use allocator::Allocator;
 pub use directory::{Directory, DirectoryError, LOCK_FILE};
 pub use error::NodeError;
 pub use founding::FoundingError;
@@ -46,6 +44,7 @@ pub use hardware::{look as look_at_hardware, resources as look_at_resources};
 pub use joining::{members, members_at, remove as remove_member, remove_at as remove_member_at};
 pub use limits::{OPEN_FILES_MIN, make_room_for};
 pub use panics::report_panics;
+pub use pinion_host::allocator::Allocator;
 pub use reload::{Load, Reload};
 pub use start::{run, run_with_warnings};
 pub use supervisor::Supervisor;

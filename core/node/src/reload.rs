@@ -220,7 +220,7 @@ impl<'a> Reload<'a> {
                 acl_file::save(path, &self.users)
             }
             Chore::TrimMemory => {
-                super::allocator::trim();
+                pinion_host::allocator::trim();
                 Ok(())
             }
             Chore::SetConfig(changes) => {

@@ -10,6 +10,7 @@ use pinion_command::acl::{Seed, Users};
 use pinion_command::budget::ledger::{Leases, Ledger, RECEIVE_BUFFER_BYTES, Use};
 use pinion_command::mesh::publish::Published;
 use pinion_command::protocol::card::Card;
+use pinion_host::allocator;
 use pinion_host::config::{ClientRules, Config, ConfigError, Live, Nodes, Notifications, TlsRules};
 use pinion_host::host::linux::{Cores, Doors, HostOptions, Opening, Plan, StartError, Way, choose_backend};
 use pinion_host::host::{Machine, Now, Tsc, text_file};
@@ -41,7 +42,7 @@ use super::limits::fit_clients;
 use super::troubles::{Seen, Troubles};
 use super::watch::watch_with;
 use super::{
-    Directory, Load, NodeError, Reload, Supervisor, acl_file, allocator, doors, founding, joining, key_file,
+    Directory, Load, NodeError, Reload, Supervisor, acl_file, doors, founding, joining, key_file,
     make_room_for, reload, report_panics,
 };
 use crate::admin::http::Port;
@@ -447,6 +448,7 @@ impl Node {
 
     /// Opens the machine of a core, on its thread and ring.
     fn open(&self, opening: Opening<'_>) -> Result<Served, CoreError> {
+        allocator::keep_recent_blocks();
         let Opening { core, host, disk } = opening;
         let ticks = host.ticks();
         let mut tasks = Tasks::new(ticks.clone());

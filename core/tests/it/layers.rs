@@ -7,7 +7,7 @@ use pinion_wal::layers::{Sources, is_within};
 const LAYERS: [(&str, &[&[&str]]); 4] = [
     // Permissions name commands of the table, and the parser checks permissions.
     ("command", &[&["protocol"], &["budget"], &["mesh"], &["acl", "command"]]),
-    ("host", &[&["observe"], &["config"], &["host"]]),
+    ("host", &[&["allocator"], &["observe"], &["config"], &["host"]]),
     ("cluster", &[&["cluster"], &["exchange"], &["waiter"], &["coordinator"]]),
     ("turn", &[&["connection"], &["pubsub"], &["settings"], &["admin"], &["turn"], &["sim"]]),
 ];

@@ -8,3 +8,7 @@ mod nodes;
 mod oracle;
 mod server;
 mod turn;
+
+/// Simulations allocate as much as servers do.
+#[global_allocator]
+static ALLOCATOR: pinion_core::node::Allocator = pinion_core::node::Allocator;

@@ -26,3 +26,7 @@ mod storm;
 mod torture;
 mod tree;
 mod upkeep;
+
+/// Simulations allocate as much as servers do.
+#[global_allocator]
+static ALLOCATOR: pinion_core::node::Allocator = pinion_core::node::Allocator;

@@ -187,7 +187,11 @@ impl Owners {
 
 impl Ranges for Owners {
     fn group_of(&self, slot: Slot) -> GroupId {
-        self.routes.of_slot(slot).group
+        // A short search is faster than the table of all slots, which jobs push out of the CPU's cache.
+        match &*self.routes.ends {
+            ends if ends.len() <= 64 => self.groups[ends.partition_point(|end| *end <= slot.0)],
+            _ => self.routes.of_slot(slot).group,
+        }
     }
 
     fn groups(&self) -> &[GroupId] {

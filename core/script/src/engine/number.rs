@@ -4,7 +4,10 @@
 /// Appends `number` in the format `%.{digits}g`. `digits` is at most 17.
 pub fn put_number(number: f64, digits: u8, out: &mut Vec<u8>) {
     let whole = number as i64;
-    if whole as f64 == number && whole != 0 && whole.unsigned_abs() < 10_u64.pow(digits.into()) {
+    if whole as f64 == number
+        && (whole != 0 || number.is_sign_positive())
+        && whole.unsigned_abs() < 10_u64.pow(digits.into())
+    {
         return out.extend_from_slice(itoa::Buffer::new().format(whole).as_bytes());
     }
     let mut text = [0_u8; 40];

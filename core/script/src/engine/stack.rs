@@ -220,25 +220,31 @@ impl<'a> Lua<'a> {
     /// The positive index of an existing slot.
     #[inline]
     pub fn absolute(&self, index: i32) -> i32 {
+        self.given(index).expect("no such slot on the Lua stack")
+    }
+
+    /// The same, or `None` for an argument that was not given.
+    #[inline(always)]
+    fn given(&self, index: i32) -> Option<i32> {
         let top = self.top();
         let index = if index < 0 { top + 1 + index } else { index };
-        assert!((1..=top).contains(&index), "no such slot on the Lua stack");
-        index
+        assert!(index >= 1, "no such slot on the Lua stack");
+        (index <= top).then_some(index)
     }
 
     #[inline]
     fn table(&self, index: i32) -> i32 {
-        assert_eq!(self.type_of(index), Type::Table);
+        // SAFETY: the slot exists.
+        let kind = unsafe { ffi::lua_type(self.state, self.absolute(index)) };
+        assert!(kind == ffi::LUA_TTABLE, "it is no table");
         index
     }
 
     #[inline]
     pub fn type_of(&self, index: i32) -> Type {
-        if index > self.top() {
-            return Type::None;
-        }
+        let Some(index) = self.given(index) else { return Type::None };
         // SAFETY: the slot exists.
-        match unsafe { ffi::lua_type(self.state, self.absolute(index)) } {
+        match unsafe { ffi::lua_type(self.state, index) } {
             ffi::LUA_TNIL => Type::Nil,
             ffi::LUA_TBOOLEAN => Type::Boolean,
             ffi::LUA_TNUMBER => Type::Number,
@@ -263,10 +269,7 @@ impl<'a> Lua<'a> {
     /// A number, or a string that can be read as one.
     #[inline]
     pub fn number(&self, index: i32) -> Option<f64> {
-        if index > self.top() {
-            return None;
-        }
-        let index = self.absolute(index);
+        let index = self.given(index)?;
         // SAFETY: the slot exists.
         unsafe {
             let number = ffi::lua_tonumber(self.state, index);
@@ -277,14 +280,11 @@ impl<'a> Lua<'a> {
     /// A string. A number is converted in place.
     #[inline]
     pub fn bytes(&self, index: i32) -> Option<&[u8]> {
-        if index > self.top() {
-            return None;
-        }
-        let mut len = 0;
+        let (index, mut len) = (self.given(index)?, 0);
         // SAFETY: the slot exists. The string lives while it is on the stack, and only methods that
         // take `&mut self` remove or replace a string there.
         unsafe {
-            let start = ffi::lua_tolstring(self.state, self.absolute(index), &raw mut len);
+            let start = ffi::lua_tolstring(self.state, index, &raw mut len);
             (!start.is_null()).then(|| std::slice::from_raw_parts(start.cast(), len))
         }
     }

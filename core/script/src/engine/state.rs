@@ -9,6 +9,7 @@
 //! | a halted script cannot go on | every function that catches errors is behind the trampoline, which raises again |
 #![expect(unsafe_code, reason = "Lua is a C library")]
 
+use std::alloc::{self, Layout};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::ptr::{self, NonNull};
@@ -138,18 +139,28 @@ unsafe extern "C" fn allocate(
             return ptr::null_mut();
         }
     }
+    // SAFETY: the meter has limited the size, and no Lua value is aligned more strictly than a double.
+    let layout = |bytes| unsafe { Layout::from_size_align_unchecked(bytes, align_of::<f64>()) };
     if new == 0 {
-        // SAFETY: the block is null, or it came from `realloc`.
-        unsafe { libc::free(block) };
+        if !block.is_null() {
+            // SAFETY: this function has allocated the block with that layout.
+            unsafe { alloc::dealloc(block.cast(), layout(old)) };
+        }
         return ptr::null_mut();
     }
-    // SAFETY: likewise.
-    let block = unsafe { libc::realloc(block, new) };
+    // SAFETY: likewise, and the new size is not 0.
+    let block = unsafe {
+        if block.is_null() {
+            alloc::alloc(layout(new))
+        } else {
+            alloc::realloc(block.cast(), layout(old), new)
+        }
+    };
     if block.is_null() {
         // As for every other allocation of the process.
         std::process::abort();
     }
-    block
+    block.cast()
 }
 
 /// Counts instructions.

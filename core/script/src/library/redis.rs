@@ -66,13 +66,14 @@ fn boolean(lua: &Lua<'_>, value: bool) -> Done<Return> {
 
 /// The command that the arguments spell.
 fn request(lua: &mut Lua<'_>) -> Done<OwnedRequest> {
-    if lua.top() == 0 {
+    let count = lua.top();
+    if count == 0 {
         return Err(Error::reply("Please specify at least one argument for this redis lib call"));
     }
-    let (mut bytes, mut ends) = (Vec::with_capacity(128), Vec::with_capacity(lua.top() as usize));
-    for index in 1..=lua.top() {
+    let (mut bytes, mut ends) = (Vec::with_capacity(128), Vec::with_capacity(count as usize));
+    for index in 1..count + 1 {
         match lua.type_of(index) {
-            Type::Number => put_number(lua.check_number(index)?, 17, &mut bytes),
+            Type::Number => put_number(lua.number(index).unwrap_or_default(), 17, &mut bytes),
             Type::String => match lua.bytes(index).unwrap_or_default() {
                 text if text.len() <= BULK_BYTES_MAX && bytes.len() + text.len() <= REQUEST_BYTES_MAX => {
                     bytes.extend_from_slice(text);

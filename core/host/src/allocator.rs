@@ -1,9 +1,12 @@
 //! The server's allocator: mimalloc for small blocks, and the C library for large ones.
 #![expect(unsafe_code, reason = "an allocator is unsafe to implement, and calls into C configure it")]
 
+mod recent;
+
 use std::alloc::{GlobalAlloc, Layout, System};
 
-use mimalloc::MiMalloc;
+use recent::Class;
+pub use recent::keep_recent_blocks;
 
 /// The largest block that mimalloc serves, in bytes.
 const SMALL_BYTES_MAX: usize = 8 << 10;
@@ -28,49 +31,52 @@ extern "C" fn reserve_in_small_steps() {
     unsafe { mimalloc::sys::mi_option_set(mimalloc::sys::mi_option_arena_reserve, RESERVE_KIB) };
 }
 
-const fn is_small(bytes: usize) -> bool {
-    bytes <= SMALL_BYTES_MAX
-}
-
-// SAFETY: the size of a block selects its allocator, and callers pass the same size to free or resize it.
+// SAFETY: the layout of a block selects its allocator, and callers pass the same layout to free or resize it.
 unsafe impl GlobalAlloc for Allocator {
-    #[inline]
+    #[inline(never)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's guarantees are passed on.
-        unsafe { if is_small(layout.size()) { MiMalloc.alloc(layout) } else { System.alloc(layout) } }
+        Class::of(layout).map_or_else(|| unsafe { System.alloc(layout) }, Class::allocate)
     }
 
-    #[inline]
+    #[inline(never)]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as in `alloc`.
+        // SAFETY: as in `alloc`. A block that is not null has the size of the layout.
         unsafe {
-            if is_small(layout.size()) { MiMalloc.alloc_zeroed(layout) } else { System.alloc_zeroed(layout) }
+            let Some(block) = Class::of(layout).map(Class::allocate) else {
+                return System.alloc_zeroed(layout);
+            };
+            if !block.is_null() {
+                block.write_bytes(0, layout.size());
+            }
+            block
         }
     }
 
-    #[inline]
+    // SAFETY: the layout selects the allocator that made the block.
+    #[inline(never)]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: the block came from the allocator that its size selects.
+        // SAFETY: the block came from the allocator that its layout selects.
         unsafe {
-            if is_small(layout.size()) {
-                MiMalloc.dealloc(block, layout)
-            } else {
-                System.dealloc(block, layout)
+            match Class::of(layout) {
+                Some(class) => class.free(block),
+                None => System.dealloc(block, layout),
             }
         }
     }
 
-    // SAFETY: the returned block belongs to the allocator that its new size selects.
-    #[inline]
+    // SAFETY: the returned block belongs to the allocator and the class that its new layout selects.
+    #[inline(never)]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         // SAFETY: as in `dealloc`. The caller guarantees that `bytes` is valid with this alignment. A
-        // block that changes its allocator is copied to a distinct one, and both hold the copied bytes.
+        // block that changes its class is copied to a distinct one, and both hold the copied bytes.
         unsafe {
-            match (is_small(layout.size()), is_small(bytes)) {
-                (true, true) => MiMalloc.realloc(block, layout, bytes),
-                (false, false) => System.realloc(block, layout, bytes),
+            let resized = Layout::from_size_align_unchecked(bytes, layout.align());
+            match (Class::of(layout), Class::of(resized)) {
+                (None, None) => System.realloc(block, layout, bytes),
+                (old, new) if old == new => block,
                 _ => {
-                    let moved = self.alloc(Layout::from_size_align_unchecked(bytes, layout.align()));
+                    let moved = self.alloc(resized);
                     if !moved.is_null() {
                         std::ptr::copy_nonoverlapping(block, moved, bytes.min(layout.size()));
                         self.dealloc(block, layout);
@@ -118,17 +124,20 @@ mod tests {
 
     #[test]
     fn a_block_keeps_its_bytes_and_alignment_when_it_changes_its_allocator() {
-        let mut layout = Layout::from_size_align(100, 64).unwrap();
-        // SAFETY: `layout` always describes `block`, which has at least 100 initialized bytes.
-        unsafe {
-            let mut block = Allocator.alloc_zeroed(layout);
-            *block.add(99) = 7;
-            for bytes in [SMALL_BYTES_MAX, SMALL_BYTES_MAX + 1, 1 << 20, 100] {
-                block = Allocator.realloc(block, layout, bytes);
-                layout = Layout::from_size_align(bytes, 64).unwrap();
-                assert_eq!((*block, *block.add(99), block.addr() % 64), (0, 7, 0));
+        keep_recent_blocks();
+        for align in [1, 16, 64] {
+            let mut layout = Layout::from_size_align(100, align).unwrap();
+            // SAFETY: `layout` always describes `block`, which has at least 100 initialized bytes.
+            unsafe {
+                let mut block = Allocator.alloc_zeroed(layout);
+                *block.add(99) += 7;
+                for bytes in [101, SMALL_BYTES_MAX, SMALL_BYTES_MAX + 1, 1 << 20, 100] {
+                    block = Allocator.realloc(block, layout, bytes);
+                    layout = Layout::from_size_align(bytes, align).unwrap();
+                    assert_eq!((*block, *block.add(99), block.addr() % align), (0, 7, 0));
+                }
+                Allocator.dealloc(block, layout);
             }
-            Allocator.dealloc(block, layout);
         }
     }
 
