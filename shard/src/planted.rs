@@ -60,6 +60,10 @@
 //! | `local-read-passes-lock` | a read within one core ignores the locks of transactions |
 //! | `local-read-without-lease` | it ignores the lease |
 //! | `local-read-revives-key` | it judges expiry by the earliest time of its groups |
+//! | `later-lock-passes`, `second-lock-passes` | a running session passes a lock without inheriting its rows, in a new group or in one that it has locked |
+//! | `unlocked-rows-inherited` | a session inherits the rows of keys that it has not locked |
+//! | `inherited-rows-shown-early` | a session that logs nothing replies before its predecessor is durable |
+//! | `block-fetches-singly` | a long block makes a round trip for each key |
 //! | `one-sync-with-replicas` | a transaction logs all its records at once although its groups have other voters |
 //! | `records-logged-by-group` | those records reach the log in the order of their groups |
 //! | `commit-behind-refused-prepare` | among them, `Commit` follows a `Prepare` that was not appended |
@@ -96,6 +100,7 @@
 //! | `failed-checkpoint-ignored` | a core judges its disk only by its log, its flushes and its reads |
 //! | `unheard-voter-written-off` | a new leader abandons a hand-over before a healthy voter has answered |
 //! | `replaced-replies-kept` | the replies of a group count twice while it installs a snapshot |
+//! | `full-disk-made-heir` | a leader that leaves its group keeps handing it to a voter with a full disk |
 //! | `hopeless-fence` | a hand-over pauses its source although no quorum can make a checkpoint |
 //! | `failing-tables-ignored` | a core whose flushes fail with I/O errors keeps its leaderships |
 //! | `hung-tables-unnoticed` | a core keeps its leaderships while reads or writes of its tables hang |

@@ -35,6 +35,8 @@ use rustc_hash::FxHashMap;
 
 /// The batches of one lane that may run at the same time.
 const LANE_BATCHES_MAX: usize = 4;
+/// At most this many batches of writes make way for the next one while the log syncs them.
+const CHAINED_BATCHES_MAX: usize = 16;
 /// A further batch of writes starts beside one that has run for this many milliseconds.
 const OVERDUE_MILLIS: u64 = 10;
 /// After this many conflicts, a job locks the whole group of its next one.
@@ -135,6 +137,15 @@ enum Lane {
     Retries(GroupId),
 }
 
+/// A batch that has not ended.
+struct Running {
+    /// `None` once the next batch may follow it.
+    lane: Option<Lane>,
+    begun: Mono,
+    /// Its session sets this if later sessions can pass its locks.
+    is_appended: Rc<Cell<bool>>,
+}
+
 struct Queued {
     job: Job,
     conn: ConnId,
@@ -171,8 +182,7 @@ pub struct Coordinator {
     queue: BTreeMap<u64, Queued>,
     queued_bytes: usize,
     last_number: u64,
-    /// The lane and the start of each batch that runs.
-    running: Vec<(Lane, Mono)>,
+    running: Vec<Running>,
     ended: Rc<RefCell<Vec<Ended>>>,
     /// When a batch may be able to start.
     next_start: Option<Mono>,
@@ -255,6 +265,11 @@ impl Coordinator {
     /// Starts batches for the jobs that may run.
     pub fn start_batches(&mut self, rules: Rules) {
         let now = self.link.now();
+        let room = CHAINED_BATCHES_MAX - self.running.iter().filter(|batch| batch.lane.is_none()).count();
+        let makes_way = |batch: &&mut Running| batch.lane == Some(Lane::Writes) && batch.is_appended.get();
+        for batch in self.running.iter_mut().filter(makes_way).take(room) {
+            (batch.lane, self.next_start) = (None, Some(now));
+        }
         if self.next_start.take_if(|at| *at <= now).is_none() {
             return;
         }
@@ -286,11 +301,12 @@ impl Coordinator {
             (queued.is_running, *last) = (true, Some(lane));
         }
         for (lane, batch) in batches {
-            self.running.push((lane, now));
+            let is_appended = batch.is_appended.clone();
+            self.running.push(Running { lane: Some(lane), begun: now, is_appended: is_appended.clone() });
             let (link, ended) = (self.link.clone(), self.ended.clone());
             self.link.spawn(async move {
                 let verdicts = batch.run(&link).await;
-                ended.borrow_mut().push(Ended { lane, begun: now, verdicts, link });
+                ended.borrow_mut().push(Ended { is_appended, verdicts, link });
             });
         }
     }
@@ -298,9 +314,9 @@ impl Coordinator {
     /// Takes the results of batches. Returns the jobs that have ended, and queues the others again.
     pub fn finish_batches(&mut self, counters: &mut Counters) -> Vec<Finished> {
         let (mut finished, now) = (Vec::new(), self.link.now());
-        for Ended { lane, begun, verdicts, link } in self.ended.take() {
-            let at = self.running.iter().position(|running| *running == (lane, begun));
-            self.running.remove(at.expect("a batch runs until it has ended"));
+        for Ended { is_appended, verdicts, link } in self.ended.take() {
+            let at = self.running.iter().position(|running| Rc::ptr_eq(&running.is_appended, &is_appended));
+            let Running { begun, .. } = self.running.remove(at.expect("a batch runs until it has ended"));
             for mut verdict in verdicts {
                 let conflicts = self.queue.get(&verdict.number).map_or(0, |queued| queued.conflicts);
                 if let (Some(Err(Abort::Conflict(group))), CONFLICTS_MAX..) = (&verdict.result, conflicts) {
@@ -324,8 +340,8 @@ impl Coordinator {
 }
 
 /// When a lane may start its next batch. `None` if one must end first.
-fn opens_at(running: &[(Lane, Mono)], lane: Lane) -> Option<Mono> {
-    let starts = || running.iter().filter(|(other, _)| *other == lane).map(|(_, begun)| *begun);
+fn opens_at(running: &[Running], lane: Lane) -> Option<Mono> {
+    let starts = || running.iter().filter(|batch| batch.lane == Some(lane)).map(|batch| batch.begun);
     match (lane, starts().max()) {
         (_, None) => Some(Mono(0)),
         _ if lane == Lane::Alone || starts().count() >= LANE_BATCHES_MAX => None,

@@ -21,7 +21,7 @@ const DENIALS_MAX: usize = 128;
 /// KEYS and DBSIZE read this many keys at a time.
 const PAGE_KEYS: usize = 1024;
 /// Inside MULTI they read at most this many pages, because all groups are locked meanwhile.
-const QUEUED_PAGES_MAX: usize = 64;
+const QUEUED_PAGES_MAX: usize = 256;
 
 /// The state of one run of a script, outside Lua.
 pub struct Commands<'a> {

@@ -40,7 +40,7 @@ const CACHED_COMMITS_MAX: u32 = 3;
 const LOAD_STEPS_MAX: u64 = 20_000_000;
 
 const TOO_SLOW: &str = "TOOLONG the script exceeded 30 seconds and was undone: split its work";
-const TOO_MANY_KEYS: &str = "TOOLONG KEYS and DBSIZE read at most 65536 keys inside MULTI, so the transaction was undone: send them outside MULTI";
+const TOO_MANY_KEYS: &str = "TOOLONG KEYS and DBSIZE read at most 262144 keys inside MULTI, so the transaction was undone: send them outside MULTI";
 
 struct ScriptJob {
     scripts: Rc<Scripts>,
@@ -162,6 +162,13 @@ impl ScriptJob {
         let mut out = Vec::with_capacity(SHORT_REPLY_BYTES);
         Part::Array(self.steps.len() as u32).put(&mut out);
         for (number, (step, wanted)) in (0..).zip(&self.steps) {
+            let rest = self.steps[number as usize..].iter().map(|(step, _)| match step {
+                Step::Operation(keyspace, operation) => Some((*keyspace, operation.as_operation())),
+                _ => None,
+            });
+            if let Some(fetch) = session.fetch_ahead(number as usize, rest) {
+                fetch.await?;
+            }
             let database = match step {
                 Step::Operation(keyspace, operation) => {
                     out.extend(session.run(*keyspace, operation.as_operation()).await?);

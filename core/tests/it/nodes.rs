@@ -4,6 +4,8 @@ mod abandoned_jobs;
 mod admission;
 mod adoptions;
 mod blocking;
+mod bulk;
+mod chains;
 mod clocks;
 mod copies;
 mod disks;

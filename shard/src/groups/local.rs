@@ -1,11 +1,11 @@
 //! Serves the commands and transactions of this core directly, if it leads their groups.
 
-use std::rc::Weak;
+use std::rc::{Rc, Weak};
 
 use super::Groups;
 use crate::operation::Operation;
 use crate::operation::transaction::{Decoded, Fetch};
-use crate::transaction::LentRows;
+use crate::transaction::{AppendedRows, LentRows, TransactionId};
 use crate::{Apply, BatchBuf, GroupId, Key, Read, Replies, Row, Timestamp, planted};
 
 #[doc(hidden)]
@@ -52,6 +52,26 @@ impl Groups {
         let read = self.members[at].group.machine.apply.prepare(Read::Operation { operation });
         self.sample_read(at, &read);
         self.members[at].group.lend_rows(id, self.env.now.mono)
+    }
+
+    /// See [`LocalGroups::note_appended`](crate::transaction::LocalGroups::note_appended).
+    pub fn note_appended(&mut self, group: GroupId, id: &TransactionId, rows: AppendedRows) {
+        if let Some(at) = self.position_of(group) {
+            self.members[at].group.note_appended(id, rows);
+        }
+    }
+
+    /// See [`LocalGroups::let_pass`](crate::transaction::LocalGroups::let_pass).
+    pub fn let_pass(&mut self, group: GroupId, id: &TransactionId) {
+        if let Some(at) = self.position_of(group) {
+            self.members[at].group.let_pass(id);
+        }
+    }
+
+    /// See [`LocalGroups::passed_rows`](crate::transaction::LocalGroups::passed_rows).
+    #[must_use]
+    pub fn passed_rows(&self, group: GroupId, id: &TransactionId) -> Vec<Rc<AppendedRows>> {
+        self.position_of(group).map_or_else(Vec::new, |at| self.members[at].group.passed_rows(id))
     }
 
     /// Whether [`Groups::append_record`] may be called for a group now.

@@ -334,6 +334,10 @@ pub(crate) const SESSION_BYTES_MAX: usize = 4 << 20;
 pub(crate) const FETCHED_BYTES_MAX: usize = 4 << 20;
 /// A session fetches at most this many rows before it needs them.
 pub(crate) const FETCH_AHEAD_ROWS: usize = 1_024;
+/// A session that has more keys fetches the rows of this many commands of a block at a time.
+pub(crate) const FETCH_AHEAD_STEPS: usize = 512;
+/// A later session inherits the rows of a transaction only if they have at most this many bytes.
+pub(crate) const INHERITED_BYTES_MAX: usize = 256 << 10;
 /// It fetches this many bytes of each.
 pub(crate) const FETCH_AHEAD_BYTES: usize = 4 << 10;
 /// Locks that are not prepared end after this many milliseconds without a message.

@@ -1,4 +1,4 @@
-//! Model checks of the cross-group commit, and of hand-overs together with replica moves.
+//! Model checks of the cross-group commit, of chained batches, and of hand-overs together with replica moves.
 //!
 //! This crate is internal and consists of tests. `docs/internals/models.md` says what they assume.
 //!
@@ -6,9 +6,10 @@
 //! |---|---|
 //! | `check` | explores a protocol with `stateright`, on one thread |
 //! | `product` | compiles private source files of the product into this crate |
-//! | `commit`, `hand_over` | the models, each with its properties and broken variants in `checks` |
+//! | `commit`, `chain`, `hand_over` | the models, each with its properties and broken variants in `checks` |
 #![cfg(test)]
 
+mod chain;
 mod check;
 mod commit;
 mod hand_over;

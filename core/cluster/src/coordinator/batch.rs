@@ -1,12 +1,13 @@
 //! One attempt at a batch of jobs: one session, and one commit.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use pinion_host::ConnId;
 use pinion_shard::transaction::{Abort, Footprint, Link, Session, Terms};
 use pinion_wal::Mono;
 
-use super::{Job, Lane, Program};
+use super::{Job, Program};
 
 /// A batch takes no further job beyond these bounds.
 const JOBS_MAX: usize = 512;
@@ -22,6 +23,8 @@ pub(super) struct Batch {
     terms: Terms,
     bytes: usize,
     until: Mono,
+    /// See [`Session::report_append`].
+    pub is_appended: Rc<Cell<bool>>,
 }
 
 /// What became of a job in a batch.
@@ -35,8 +38,8 @@ pub(super) struct Verdict {
 
 /// A batch that has ended.
 pub(super) struct Ended {
-    pub lane: Lane,
-    pub begun: Mono,
+    /// It identifies the batch.
+    pub is_appended: Rc<Cell<bool>>,
     pub verdicts: Vec<Verdict>,
     /// It has the ranges that the batch has used.
     pub link: Link,
@@ -45,7 +48,14 @@ pub(super) struct Ended {
 impl Batch {
     pub fn new(is_alone: bool, notifies: bool) -> Self {
         let terms = Terms { is_shared: true, is_alone, notifies, lease_ms: 0 };
-        Self { jobs: Vec::new(), declared: Footprint::default(), terms, bytes: 0, until: Mono(0) }
+        Self {
+            jobs: Vec::new(),
+            declared: Footprint::default(),
+            terms,
+            bytes: 0,
+            until: Mono(0),
+            is_appended: Rc::default(),
+        }
     }
 
     pub const fn is_full(&self) -> bool {
@@ -110,6 +120,7 @@ impl Batch {
                 break;
             }
         }
+        session.report_append(self.is_appended.clone());
         session.commit(self.until).await
     }
 }

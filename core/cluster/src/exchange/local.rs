@@ -1,9 +1,11 @@
 //! Gives the coordinator direct access to the groups of its core.
 
-use std::rc::Weak;
+use std::rc::{Rc, Weak};
 
 use pinion_shard::operation::Operation;
-use pinion_shard::transaction::{LentRows, Link, LocalGroups, RECORD_KEYSPACE, Request};
+use pinion_shard::transaction::{
+    AppendedRows, LentRows, Link, LocalGroups, RECORD_KEYSPACE, Request, TransactionId,
+};
 use pinion_shard::{BatchBuilder, GroupId, Groups, Origin, Timestamp};
 
 use super::{Collector, Context, Exchange};
@@ -31,6 +33,18 @@ impl<C: Collector> LocalGroups for Local<'_, C> {
 
     fn lend_rows(&mut self, group: GroupId, fetch: Operation<'_>) -> Weak<LentRows> {
         self.groups.lend_rows(group, fetch)
+    }
+
+    fn note_appended(&mut self, group: GroupId, id: &TransactionId, rows: AppendedRows) {
+        self.groups.note_appended(group, id, rows);
+    }
+
+    fn let_pass(&mut self, group: GroupId, id: &TransactionId) {
+        self.groups.let_pass(group, id);
+    }
+
+    fn passed_rows(&self, group: GroupId, id: &TransactionId) -> Vec<Rc<AppendedRows>> {
+        self.groups.passed_rows(group, id)
     }
 
     fn commits_alone(&self, group: GroupId) -> bool {

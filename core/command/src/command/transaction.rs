@@ -24,10 +24,12 @@ use crate::protocol::resp::limits::REQUEST_BYTES_MAX;
 use crate::protocol::resp::{Encoder, OwnedRequest, Request};
 
 /// The queued commands and watched keys of a connection take at most this much memory.
-const HELD_BYTES_MAX: usize = REQUEST_BYTES_MAX;
+const HELD_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
 /// The operations that EXEC builds from them take at most this much.
-const BUILT_BYTES_MAX: usize = 48 << 20;
-const _: () = assert!(BUILT_BYTES_MAX < pinion_shard::limits::BATCH_BYTES_MAX - (1 << 20));
+const BUILT_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
+/// The same for a transaction that holds no more than a request. Only that may become one log entry.
+const ENTRY_BYTES_MAX: usize = 48 << 20;
+const _: () = assert!(ENTRY_BYTES_MAX < pinion_shard::limits::BATCH_BYTES_MAX - (1 << 20));
 /// The replies that EXEC makes without a group, such as those to PING, take at most this much.
 const LOCAL_BYTES_MAX: usize = 1 << 20;
 /// What the reply to an INFO counts against that limit.
@@ -36,7 +38,9 @@ const INFO_BYTES: usize = 4 << 10;
 const OVERHEAD_BYTES: usize = 96;
 
 const TOO_LONG: CommandError<'static> =
-    CommandError::Text("TOOLONG the transaction exceeds 32 MiB: split it into smaller ones");
+    CommandError::Text("TOOLONG the transaction exceeds 64 MiB: split it into smaller ones");
+const ENTRY_TOO_LONG: CommandError<'static> =
+    CommandError::Text("TOOLONG the encoded transaction exceeds 48 MiB: split it into smaller ones");
 const LOCAL_TOO_LONG: CommandError<'static> =
     CommandError::Text("TOOLONG the replies to commands without keys exceed 1 MiB: send them outside MULTI");
 const UNSUPPORTED: CommandError<'static> = CommandError::Text("ERR Command not allowed inside a transaction");
@@ -203,6 +207,7 @@ impl Transaction {
     fn hold(&mut self, bytes: usize) -> Result<(), CommandError<'static>> {
         self.held_bytes =
             Some(self.held_bytes + bytes).filter(|&held| held <= HELD_BYTES_MAX).ok_or(TOO_LONG)?;
+        self.span.needs_session |= self.held_bytes > REQUEST_BYTES_MAX;
         Ok(())
     }
 
@@ -487,6 +492,9 @@ impl Block {
         };
         let operation = exec.encode();
         self.count(watches.len())?;
+        if self.bytes > ENTRY_BYTES_MAX && !transaction.span.needs_session {
+            return Err(ENTRY_TOO_LONG);
+        }
         if has_scripts {
             return Ok(Execution::Scripts(is_watched.then_some(operation), self.steps, self.plan));
         }

@@ -10,7 +10,7 @@ use super::transactions::Scene;
 use super::*;
 
 /// A node with one core, and a key in each of its three groups.
-fn single(seed: u64) -> Scene {
+pub fn single(seed: u64) -> Scene {
     let mut cluster = Cluster::start(vec![NodeOptions::small(1, 3, seed)]);
     cluster.run_until(3_000, |_| false);
     let keys = keys_led(&mut cluster, 0).try_into().expect("it leads all groups");
@@ -18,7 +18,7 @@ fn single(seed: u64) -> Scene {
 }
 
 /// Waits no longer than asked. The end of a cut that affects nothing keeps the time from jumping further.
-fn wait(scene: &mut Scene, millis: u64) {
+pub fn wait(scene: &mut Scene, millis: u64) {
     let end = scene.cluster.now().plus_millis(millis);
     scene.cluster.cut(0, 0, millis);
     scene.cluster.run_until(millis, |cluster| cluster.now() >= end);

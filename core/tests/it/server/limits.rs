@@ -126,6 +126,16 @@ pub(super) fn check_largest_requests(server: &Server) {
 }
 
 #[test]
+fn a_server_with_enough_memory_takes_a_transaction_of_100_000_values() {
+    let Some(cpus) = cpus(2) else { return };
+    let scratch = Scratch::new("limits-bulk");
+    let server = Server::start(&scratch, &["--cores", &cpus, "--memory", "2GiB"]);
+    let sets = Vec::from_iter((0..100_000).map(|key| request(&format!("SET key:{key}"), &[text(300)])));
+    let block = [words("MULTI"), sets.concat(), words("DBSIZE"), words("EXEC"), words("DBSIZE")];
+    assert_eq!(ask(&server, &block.concat(), 100_004)[100_001..], ["+QUEUED", "*100001", ":100000"]);
+}
+
+#[test]
 fn the_largest_requests_are_served_with_the_least_memory() {
     for cores in [1, 2] {
         on_smallest_server("largest", cores, check_largest_requests);

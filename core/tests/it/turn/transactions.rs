@@ -188,8 +188,8 @@ fn a_transaction_beyond_the_size_limit_executes_nothing() {
     options.world.receive_bytes_max = 1 << 20;
     let mut node = Clients::of(fresh(&options));
     let set = format!("SET a {}", "v".repeat(12 << 20));
-    node.check(0, &format!("MULTI, {set}, {set}"), "+OK +QUEUED +QUEUED");
-    node.check(0, &set, "-TOOLONG the transaction exceeds 32 MiB: split it into smaller ones");
+    node.check(0, &format!("MULTI, {}", [&*set; 5].join(", ")), &format!("+OK{}", " +QUEUED".repeat(5)));
+    node.check(0, &set, "-TOOLONG the transaction exceeds 64 MiB: split it into smaller ones");
     node.check(0, "EXEC, EXISTS a", &format!("{ABORTED} :0"));
 }
 
@@ -273,8 +273,8 @@ fn a_write_waits_for_a_lock_until_the_request_timeout() {
 #[test]
 fn a_block_that_counts_too_many_keys_executes_nothing() {
     let mut node = Clients::new(4);
-    let pairs: String = (0..66_000).map(|key| format!(" {{a}}{key} v")).collect();
-    let too_long = "-TOOLONG KEYS and DBSIZE read at most 65536 keys inside MULTI, so the transaction was undone: send them outside MULTI";
+    let pairs: String = (0..263_000).map(|key| format!(" {{a}}{key} v")).collect();
+    let too_long = "-TOOLONG KEYS and DBSIZE read at most 262144 keys inside MULTI, so the transaction was undone: send them outside MULTI";
     node.check(
         0,
         &format!("MULTI, MSET{pairs}, DBSIZE, EXEC, DBSIZE"),

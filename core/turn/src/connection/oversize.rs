@@ -39,12 +39,16 @@ impl Connections {
 
     /// Whether the input and the transaction that a connection holds fit in memory.
     pub(super) fn has_room_for_input(&mut self, conn: ConnId) -> bool {
-        let counted_bytes = self.counted_input_bytes();
-        let allowance = &mut self.intake.partial_commands;
-        allowance.reach(counted_bytes) || {
+        self.has_budget_for_input() || {
             let own_bytes = self.router.conns.get(conn).map_or(0, Connection::input_bytes);
-            allowance.overdraw(conn, own_bytes + self.intake.parsed_bytes)
+            self.intake.partial_commands.overdraw(conn, own_bytes + self.intake.parsed_bytes)
         }
+    }
+
+    /// Whether the input of all connections is within its budget.
+    pub(super) fn has_budget_for_input(&mut self) -> bool {
+        let counted_bytes = self.counted_input_bytes();
+        self.intake.partial_commands.reach(counted_bytes)
     }
 
     /// Ends the full window of a connection. If writes are outstanding, its input waits for their

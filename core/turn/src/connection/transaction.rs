@@ -2,6 +2,7 @@
 
 use pinion_command::command::CommandError;
 use pinion_command::command::transaction::Transaction;
+use pinion_command::protocol::resp::limits::REQUEST_BYTES_MAX;
 use pinion_host::ConnId;
 
 use super::Connections;
@@ -11,6 +12,10 @@ const FLOOR_BYTES: usize = 16 << 10;
 
 const NO_MEMORY: CommandError<'static> =
     CommandError::Text("OVERLOADED The memory for queued commands is used up: try again later");
+
+const BEYOND_BUDGET: CommandError<'static> = CommandError::Text(
+    "TOOLONG the transaction exceeds 32 MiB, and the memory for input is used up: split it, or raise --memory",
+);
 
 impl Connections {
     pub fn transaction(&self, conn: ConnId) -> Option<&Transaction> {
@@ -38,6 +43,10 @@ impl Connections {
         let (grown, bytes) =
             self.change_transaction(conn, |transaction| (grow(transaction), transaction.held_bytes()));
         let grown = grown?;
+        // One connection may overdraw the budget, but only by the size of a request.
+        if bytes > REQUEST_BYTES_MAX && !self.has_budget_for_input() {
+            return Err(BEYOND_BUDGET);
+        }
         if bytes > FLOOR_BYTES && !self.has_room_for_input(conn) { Err(NO_MEMORY) } else { Ok(grown) }
     }
 

@@ -7,8 +7,18 @@ use pinion_wal::Mono;
 use super::{Claim, KeySet, Stage};
 use crate::group::waiting::Place;
 use crate::group::{Group, Moment};
-use crate::transaction::{LentRows, TransactionId};
+use crate::transaction::{AppendedRows, LentRows, TransactionId};
 use crate::{BatchBuf, Key, Replies, ReplyError, Timestamp, planted};
+
+impl Claim {
+    /// Whether a later lock is granted beside this one. A lock on all keys is not: its owner may take a cut.
+    pub(super) fn lets_pass(&self, later: &Self) -> bool {
+        self.heir.is_some()
+            && self.heir == later.owner
+            && !matches!(later.keys, KeySet::All)
+            && matches!(later.stage, Stage::Requested(request) if request.is_first || planted::is("second-lock-passes"))
+    }
+}
 
 impl Group {
     /// Begins a read that is answered at once. Returns the time by which it judges expiry.
@@ -42,6 +52,32 @@ impl Group {
         self.load.reads += 1;
         let claim = self.renew(id, now).filter(|claim| is_running && !matches!(claim.keys, KeySet::Empty));
         claim.map_or_else(Weak::new, |claim| Rc::downgrade(claim.loan.insert(rows.into())))
+    }
+
+    /// Leaves the writes of a transaction with its locks.
+    pub fn note_appended(&mut self, id: &TransactionId, rows: AppendedRows) {
+        if let Some(claim) = self.gate.claims.iter_mut().find(|claim| claim.owner == Some(*id)) {
+            claim.appended = Some(rows.into());
+        }
+    }
+
+    /// Lets a session pass the locks that have such writes.
+    pub fn let_pass(&mut self, id: &TransactionId) {
+        self.gate
+            .claims
+            .iter_mut()
+            .filter(|claim| claim.appended.is_some())
+            .for_each(|claim| claim.heir = Some(*id));
+    }
+
+    /// The writes of the locks that a running session has passed, oldest first.
+    pub fn passed_rows(&self, id: &TransactionId) -> Vec<Rc<AppendedRows>> {
+        let claims = &self.gate.claims;
+        let at = claims.iter().position(|claim| claim.is_granted_to(Some(*id))).unwrap_or(0);
+        let passed = claims[..at]
+            .iter()
+            .filter(|claim| claim.appended.is_some() && claim.keys.overlaps(&claims[at].keys));
+        passed.filter_map(|claim| claim.appended.clone()).collect()
     }
 
     /// Forgets the rows in memory. It ends their loans, and refuses the reads under way with `error`.

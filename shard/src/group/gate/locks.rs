@@ -18,14 +18,14 @@ use crate::{
 pub(super) struct Request {
     pub to: ReplyTo,
     pub since: Mono,
-    is_first: bool,
+    pub is_first: bool,
     wants_timestamp: bool,
     lease_ms: u64,
     epoch: u64,
 }
 
 impl Claim {
-    fn is_granted_to(&self, id: Option<TransactionId>) -> bool {
+    pub(super) fn is_granted_to(&self, id: Option<TransactionId>) -> bool {
         self.owner == id && matches!(self.stage, Stage::Granted { .. })
     }
 }

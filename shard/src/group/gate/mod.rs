@@ -9,7 +9,7 @@
 //! |---|---|
 //! | a write waits here, before it is stamped | in apply it would wait for a `Resolve` behind it |
 //! | a held request stays behind a held batch on the same key | that batch may have woken a blocked client |
-//! | a lock is granted after earlier writes to its keys are applied | its rows must not change |
+//! | a lock is granted after earlier writes to its keys are applied, or it inherits them | its rows must not change |
 //! | locks that are not prepared end with the term, or with their lease | the coordinator may be dead |
 //! | `Prepare` and `Commit` pass only while their locks hold, and are logged in that term | T9 |
 //! | a new leader lets nothing pass before it has the prepared locks | T11 |
@@ -30,7 +30,7 @@ pub(super) use steps::displace;
 
 use super::waiting::BatchNumber;
 use super::{After, Group, Moment, refuse};
-use crate::transaction::{LentRows, Standing, TransactionId};
+use crate::transaction::{AppendedRows, LentRows, Standing, TransactionId};
 use crate::{
     BatchBuf, CoreId, FIRST_DATA_GROUP, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, planted,
 };
@@ -71,6 +71,10 @@ struct Claim {
     bytes: usize,
     /// Its owner has a weak reference.
     loan: Option<Rc<LentRows>>,
+    /// The writes of its owner, once all its records are in this core's log.
+    appended: Option<Rc<AppendedRows>>,
+    /// The session that may pass it then.
+    heir: Option<TransactionId>,
 }
 
 enum Stage {
@@ -102,11 +106,16 @@ impl Claim {
             reads: Vec::new(),
             bytes: CLAIM_BYTES,
             loan: None,
+            appended: None,
+            heir: None,
         }
     }
 
     fn conflicts(&self, later: &Self) -> bool {
-        self.owner != later.owner && !(self.is_shared && later.is_shared) && self.keys.overlaps(&later.keys)
+        self.owner != later.owner
+            && !(self.is_shared && later.is_shared)
+            && !self.lets_pass(later)
+            && self.keys.overlaps(&later.keys)
     }
 
     fn is_held_from(&self, core: CoreId) -> bool {

@@ -6,7 +6,9 @@
 //! | `Commit` is sent after every `Prepare` is acknowledged, or [after them in one log](super::one_log) | a committed transaction lacks a part |
 //! | a `Commit` without a reply is never taken for refused | the jobs run twice |
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use pinion_wal::Mono;
 
@@ -14,7 +16,7 @@ use super::one_log::{Answers, Records, Sent};
 use super::{Abort, Link, TransactionId};
 use crate::command::tx::Locks;
 use crate::command::tx::effects::Share;
-use crate::limits::{RECORD_BYTES_MAX, RESOLVE_TRIES, TRANSACTION_PAUSE_MS};
+use crate::limits::{INHERITED_BYTES_MAX, RECORD_BYTES_MAX, RESOLVE_TRIES, TRANSACTION_PAUSE_MS};
 use crate::operation::transaction::{Commit, Outcome, Prepare, Release, Resolve, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
 use crate::{GroupId, ReplyError, Timestamp, planted};
@@ -28,6 +30,7 @@ pub(crate) struct Ballot<'a> {
     pub time_ms: u64,
     pub locked: &'a Locks,
     pub shares: BTreeMap<GroupId, Share>,
+    pub is_appended: Rc<Cell<bool>>,
 }
 
 impl Ballot<'_> {
@@ -53,11 +56,12 @@ impl Ballot<'_> {
             return Err(Abort::Refused(ReplyError::TransactionTooLarge));
         }
         let changes_databases = self.shares[&primary].changes_databases();
-        drop(self.shares);
+        let is_small = self.shares.values().map(Share::bytes).sum::<usize>() <= INHERITED_BYTES_MAX;
+        let shares = Some(self.shares).filter(|_| is_small && !changes_databases);
 
         let begun = link.now();
-        let records =
-            Records { id, primary, commit, prepares: secondaries.iter().copied().zip(prepares).collect() };
+        let prepares = secondaries.iter().copied().zip(prepares).collect();
+        let records = Records { id, primary, commit, prepares, shares, is_appended: self.is_appended };
         let (decision, mut resolves) = match link.locally(|link, local| records.send(link, local)).await {
             Sent::Commit { decision, resolves } => (decision, resolves),
             Sent::Prepares { answers, commit } => {

@@ -28,7 +28,7 @@ pub use recovery::Recovery;
 pub use session::{Session, Terms};
 
 pub use crate::command::tx::{
-    Abort, Answer, Footprint, LentRows, Link, LocalGroups, Ranges, Request, Statistics,
+    Abort, Answer, AppendedRows, Footprint, LentRows, Link, LocalGroups, Ranges, Request, Statistics,
 };
 pub use crate::encoding::key::RECORD_KEYSPACE;
 pub use crate::replicated::records::{Open, Standing, TransactionId};

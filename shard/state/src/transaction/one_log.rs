@@ -10,7 +10,12 @@
 //! | a `Resolve` follows only a `Commit` that is appended | a secondary applies a transaction that aborts |
 //! | apply never fails a record: the gate and the session have checked all that it checks | only a part commits |
 
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
 use super::{Answer, Link, LocalGroups, TransactionId};
+use crate::command::tx::effects::Share;
 use crate::operation::transaction::Resolve;
 use crate::operation::{Encode, OperationBuf};
 use crate::{GroupId, Timestamp, planted};
@@ -24,6 +29,10 @@ pub(super) struct Records {
     pub primary: GroupId,
     pub prepares: Vec<(GroupId, OperationBuf)>,
     pub commit: OperationBuf,
+    /// The writes, if later sessions may inherit them.
+    pub shares: Option<BTreeMap<GroupId, Share>>,
+    /// Set as soon as they can.
+    pub is_appended: Rc<Cell<bool>>,
 }
 
 /// The last step that needed no acknowledgement.
@@ -42,7 +51,7 @@ pub(super) enum Sent {
 impl Records {
     /// Sends the prepares, and as many later records as can follow them at once.
     pub fn send(self, link: &Link, local: &mut dyn LocalGroups) -> Sent {
-        let Self { id, primary, prepares, commit } = self;
+        let Self { id, primary, prepares, commit, shares, is_appended } = self;
         let mut groups = prepares.iter().map(|(group, _)| *group).chain([primary]);
         if !groups.all(|group| local.commits_alone(group)) {
             let answers =
@@ -64,8 +73,18 @@ impl Records {
             return Sent::Commit { decision, resolves: Vec::new() };
         };
         let resolve = Resolve { id: &id, committed: Some(at.0) }.encode();
-        let resolves =
-            answers.iter().map(|&(group, _)| (group, link.append(local, group, resolve.clone()).0)).collect();
+        let mut resolves = Vec::new();
+        for &(group, _) in &answers {
+            let (answer, appended) = link.append(local, group, resolve.clone());
+            resolves.push((group, answer));
+            are_appended &= appended.is_some();
+        }
+        if let Some(mut shares) = shares.filter(|_| are_appended) {
+            for group in answers.iter().map(|(group, _)| *group).chain([primary]) {
+                local.note_appended(group, &id, shares.remove(&group).unwrap_or_default().into_rows());
+            }
+            is_appended.set(true);
+        }
         Sent::Commit { decision, resolves }
     }
 }

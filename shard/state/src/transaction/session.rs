@@ -8,11 +8,14 @@
 
 mod scan;
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use pinion_wal::Mono;
 
 use crate::command::execute::Env;
 use crate::command::tx::{Context, GroupKeys, Interrupt, JobStart, Pool, Remote, Stop, Tx};
-use crate::limits::SESSION_BYTES_MAX;
+use crate::limits::{FETCH_AHEAD_STEPS, SESSION_BYTES_MAX};
 use crate::membership::members::Level;
 use crate::operation::Operation;
 use crate::operation::transaction::{Grant, Release};
@@ -52,11 +55,14 @@ pub struct Session {
     job_start: JobStart,
     /// See [`Session::assume`].
     assumptions: Vec<(Keyspace, &'static [u8], Vec<u8>)>,
+    /// See [`Session::report_append`].
+    is_appended: Rc<Cell<bool>>,
 }
 
 /// Locks the declared keys: first in all groups at once, and after a conflict one group at a time.
 async fn lock_declared(link: &Link, declared: &Footprint, terms: Terms) -> Result<(Remote, Grant), Abort> {
     let mut remote = Remote::new(link, terms.is_shared, terms.lease_ms);
+    remote.predecessors = (!terms.is_shared && !terms.is_alone).then(Vec::new);
     let mut declared = declared.by_group();
     if declared.is_empty() {
         // Any group can tell the time. Another attempt asks another one.
@@ -117,13 +123,15 @@ impl Session {
                 lookups: Default::default(),
             };
             let reservation = (!terms.is_alone).then(|| Pool::new(0).reserve(SESSION_BYTES_MAX));
-            let tx = Tx::over_remote(context, remote, reservation);
+            let mut tx = Tx::over_remote(context, remote, reservation);
+            tx.inherit_rows();
             Ok(Self {
                 tx,
                 is_shared: terms.is_shared,
                 may_flush: declared.flushes,
                 job_start: JobStart::default(),
                 assumptions: Vec::new(),
+                is_appended: Rc::default(),
             })
         })
     }
@@ -207,6 +215,25 @@ impl Session {
         })
     }
 
+    /// Fetches rows for the `rest` of a block, if that is due before its step with this index.
+    #[doc(hidden)]
+    pub fn fetch_ahead<'a>(
+        &'a mut self,
+        index: usize,
+        rest: impl Iterator<Item = Option<(Keyspace, Operation<'a>)>> + 'a,
+    ) -> Option<BoxFuture<'a, Result<(), Abort>>> {
+        if !(index.is_multiple_of(FETCH_AHEAD_STEPS) && self.tx.has_unfetched_keys()) {
+            return None;
+        }
+        Some(Box::pin(async move { self.tx.fetch_steps(&mut rest.take(FETCH_AHEAD_STEPS).flatten()).await }))
+    }
+
+    /// Makes the commit set `flag` if later sessions of this core can pass its locks.
+    #[doc(hidden)]
+    pub fn report_append(&mut self, flag: Rc<Cell<bool>>) {
+        self.is_appended = flag;
+    }
+
     /// Makes the commit depend on a string that was read without a lock, and that never returns to an earlier value.
     /// The commit reads it again while it holds all its locks, which is the moment at which the jobs take effect.
     #[doc(hidden)]
@@ -241,7 +268,10 @@ impl Session {
             let (link, id, locked) = (&link.clone(), *id, std::mem::take(locked));
             let shares = self.tx.take_shares(link, &locked).await;
             if !shares.is_empty() {
-                Ballot { link, id, started, time_ms, locked: &locked, shares }.commit(until).await?;
+                let is_appended = self.is_appended.clone();
+                Ballot { link, id, started, time_ms, locked: &locked, shares, is_appended }
+                    .commit(until)
+                    .await?;
                 // The records end the locks in all other groups.
                 for group in link.end(&id).into_iter().filter(|&group| !locked.has_keys_in(group)) {
                     drop(link.ask(group, &Release { id: &id, time_ms: 0, hits: 0, misses: 0 }));
@@ -249,7 +279,7 @@ impl Session {
                 return Ok(());
             }
             // Nothing is logged. Each leader confirms under its lease that the locks have held until now.
-            let time_ms = if self.remote().saw_expiry { time_ms } else { 0 };
+            let time_ms = if self.remote().awaits_proposed { time_ms } else { 0 };
             let (mut lookups, mut answers) = (self.tx.lookup_counts(), Vec::new());
             for group in link.end(&id) {
                 let [misses, hits] = std::mem::take(&mut lookups);

@@ -3,6 +3,7 @@
 use super::{Argument, Decoded, Encode, Operation, Piece, Sequence};
 use crate::command::tx::{Done, Need, Tx};
 use crate::encoding::part::Part;
+use crate::limits::FETCH_AHEAD_STEPS;
 use crate::{Key, Keyspace, Malformed, Timestamp, planted};
 
 /// EXEC. Replies with a null array if a watched key has changed. Otherwise it runs the steps in
@@ -69,7 +70,11 @@ impl<'a> Exec<'a> {
             }
         }
         tx.reply(Part::Array(self.steps.count()))?;
-        for (keyspace, operation) in self.steps.iter() {
+        let mut unfetched = tx.has_unfetched_keys().then(|| self.steps.iter());
+        for (index, (keyspace, operation)) in self.steps.iter().enumerate() {
+            if let Some(unfetched) = unfetched.as_mut().filter(|_| index.is_multiple_of(FETCH_AHEAD_STEPS)) {
+                Box::pin(tx.fetch_steps(&mut unfetched.take(FETCH_AHEAD_STEPS))).await?;
+            }
             let Decoded::Step(step) = operation.decode() else { unreachable!("blocks do not nest") };
             tx.pace().await?;
             tx.select(keyspace);

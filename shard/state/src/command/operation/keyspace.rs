@@ -91,7 +91,7 @@ async fn write_one(
     let Footprint::One { key, reads } = command.footprint() else { unreachable!("it has one key") };
     let found = if reads { Some(tx.find(key, Need::Value).await?) } else { None };
     let row = found.as_ref().map(|found| found.live()).transpose()?.flatten();
-    let (env, mut cell, mut replied) = (tx.context().env, Vec::new(), Ok(()));
+    let (env, mut cell, mut replied) = (tx.context().env, Vec::with_capacity(32), Ok(()));
     let write = execute_one(command, &env, row, &mut cell, |reply| replied = tx.forward(reply));
     replied?;
     events(write).iter().for_each(|&(class, name)| tx.notify(class, name, key));

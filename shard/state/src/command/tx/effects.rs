@@ -97,6 +97,11 @@ impl PackedRows {
         self.count == 0
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        let mut rest = &self.bytes[self.start..];
+        std::iter::from_fn(move || Argument::take(&mut rest).ok())
+    }
+
     /// Takes rows from the front, as far as the iterator is advanced.
     pub fn drain(&mut self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let (bytes, start, count) = (&self.bytes, &mut self.start, &mut self.count);
@@ -132,6 +137,10 @@ impl Share {
     /// Whether it flushes or swaps databases.
     pub const fn changes_databases(&self) -> bool {
         !self.flushes.is_empty() || !self.swaps.is_empty()
+    }
+
+    pub fn into_rows(self) -> super::AppendedRows {
+        super::AppendedRows(self.rows)
     }
 
     /// Passes its keys and its effects to `encode`.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::Link;
+use crate::command::execute::Footprint as Touched;
 use crate::limits::LOCKED_KEYS_MAX;
 use crate::operation::{Operation, Piece};
 use crate::{Command, GroupId, Key, Keyspace, RowKind, ScanPosition};
@@ -49,6 +50,7 @@ pub(super) fn for_each_key<'a>(operation: Operation<'a>, mut each: impl FnMut(Ke
         Piece::Key(key) => each(key, reads),
         Piece::Command(Command::FlushAll) | Piece::AllKeys => flushes = true,
         Piece::Command(Command::MSet { only_new: false, .. }) => reads = false,
+        Piece::Command(command) => reads = !matches!(command.footprint(), Touched::One { reads: false, .. }),
         Piece::Name(_) => reads = true,
         _ => {}
     });

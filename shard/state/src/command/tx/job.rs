@@ -1,8 +1,10 @@
 //! Runs the jobs of a [session](crate::transaction::Session) on one [`Tx`] over remote rows.
 
+use super::footprint::for_each_key;
 use super::{Context, Done, Interrupt, Remote, Removed, Reservation, Source, Stop, Tx};
+use crate::limits::FETCH_AHEAD_ROWS;
 use crate::operation::{Operation, Program};
-use crate::{GroupId, Keyspace, ReplyError, Timestamp};
+use crate::{GroupId, Keyspace, ReplyError, RowKind, Timestamp};
 
 /// Why a session cannot go on with a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +81,29 @@ impl Tx {
             stop => stop,
         };
         self.conclude(&savepoint, result).map(|()| std::mem::take(&mut self.reply))
+    }
+
+    /// Whether it is a session that had too many keys to fetch their rows with the locks.
+    #[inline]
+    pub fn has_unfetched_keys(&self) -> bool {
+        matches!(&self.source, Source::Remote(remote) if remote.has_unfetched_keys)
+            && !crate::planted::is("block-fetches-singly")
+    }
+
+    /// Fetches the metadata rows that some steps will read, side by side.
+    pub async fn fetch_steps(
+        &mut self,
+        steps: &mut dyn Iterator<Item = (Keyspace, Operation<'_>)>,
+    ) -> Result<(), Abort> {
+        let mut rows = Vec::new();
+        for (keyspace, operation) in steps {
+            for_each_key(operation, |key, is_read| {
+                if is_read && rows.len() < FETCH_AHEAD_ROWS {
+                    rows.push(key.row(self.context.databases.stored(keyspace), RowKind::Metadata));
+                }
+            });
+        }
+        self.remote_mut().fetch_ahead(&rows).await
     }
 
     /// A timestamp that no other operation has. For the keys that it has locked, or for its group if it is

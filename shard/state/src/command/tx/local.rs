@@ -3,15 +3,16 @@
 //! Such a leader *lends* its rows to a session that holds locks there. The session then reads them without
 //! messages. The lock owns the loan, so the session cannot read after the lock has ended.
 
-use std::rc::Weak;
+use std::rc::{Rc, Weak};
 
 use pinion_lsm::{Cell, Cursor, Get, Hint, KeyRange, Tree};
 
-use super::Request;
 use super::remote::as_fetched;
 use super::rows::{Stored, Version};
+use super::{AppendedRows, Request};
 use crate::limits::{ExecLimits, PREFETCH_COMMANDS};
 use crate::operation::Operation;
+use crate::replicated::records::TransactionId;
 use crate::replicated::{DatabaseMap, FlushMarks, State};
 use crate::{GroupId, Timestamp};
 
@@ -40,6 +41,17 @@ pub trait LocalGroups {
     /// Submits a record to such a group. Returns its timestamp if it is now in this core's log.
     fn append(&mut self, _: &Request) -> Option<Timestamp> {
         unreachable!("no group commits alone")
+    }
+
+    /// Notes that all records of a transaction are in this core's log.
+    fn note_appended(&mut self, _: GroupId, _: &TransactionId, _: AppendedRows) {}
+
+    /// Lets the first lock request of a session pass the locks of such transactions.
+    fn let_pass(&mut self, _: GroupId, _: &TransactionId) {}
+
+    /// The rows of those that it has passed and that still hold their locks, oldest first.
+    fn passed_rows(&self, _: GroupId, _: &TransactionId) -> Vec<Rc<AppendedRows>> {
+        Vec::new()
     }
 }
 

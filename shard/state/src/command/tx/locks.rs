@@ -97,6 +97,7 @@ impl Remote {
         let local = Vec::from_iter(wanted.iter().filter(|keys| lenders.binary_search(&keys.group).is_ok()));
         self.borrow_rows(&local).await;
         local.iter().for_each(|keys| self.ask_for_rows(keys.group, &keys.rows, &mut room, &mut fetches));
+        self.has_unfetched_keys |= room == 0 || wanted.iter().any(|keys| keys.positions.is_none());
         self.cache_all(fetches).await.map(|()| latest)
     }
 

@@ -15,6 +15,7 @@
 //! | the overlay holds one version of a row | all writes share one timestamp (T13) |
 //! | a program on the stack never suspends | its future is dropped after one poll |
 
+mod chain;
 pub(crate) mod effects;
 mod elements;
 mod events;
@@ -41,6 +42,7 @@ use pinion_lsm::{ReadError, Tree, View};
 use pinion_wal::task::{Spawner, Turn};
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use chain::AppendedRows;
 pub(crate) use elements::{Elements, Scan};
 pub(crate) use events::{Event, single_row_events};
 pub use footprint::Footprint;

@@ -13,6 +13,9 @@ use crate::Keyspace;
 /// A row's new cell, or `None` for a deletion.
 type Write = Option<Vec<u8>>;
 
+/// The step of a row that an earlier transaction writes.
+const INHERITED: u64 = u64::MAX;
+
 struct Written {
     cell: Write,
     /// The [`Overlay::step`] that wrote it. The undo log needs only the first change of a row in each step.
@@ -89,6 +92,13 @@ impl Overlay {
         self.savepoint.is_some() || self.is_later_job
     }
 
+    /// Shows the write of an earlier transaction, unless it has a newer one. Call it before the first job.
+    pub(super) fn inherit(&mut self, row: &[u8], cell: Option<&[u8]>) {
+        self.rows
+            .entry(row.to_vec())
+            .or_insert_with(|| Written { cell: cell.map(<[u8]>::to_vec), step: INHERITED });
+    }
+
     /// Returns the length of the cell that it replaces, if the row was written before.
     pub(super) fn insert(&mut self, row: Vec<u8>, cell: Write) -> Option<usize> {
         let (written, may_roll_back) = (Written { cell, step: self.step }, self.may_roll_back());
@@ -102,11 +112,11 @@ impl Overlay {
             }
             Entry::Occupied(mut entry) => {
                 let earlier = entry.insert(written);
-                let bytes = earlier.cell.as_ref().map_or(0, Vec::len);
+                let bytes = (earlier.step != INHERITED).then(|| earlier.cell.as_ref().map_or(0, Vec::len));
                 if may_roll_back && earlier.step != self.step {
                     self.undo.push((entry.key().clone(), Some(earlier)));
                 }
-                Some(bytes)
+                bytes
             }
         }
     }
@@ -179,7 +189,8 @@ impl Overlay {
 
     /// Removes and returns all writes, in order.
     pub(super) fn take_rows(&mut self) -> impl Iterator<Item = (Vec<u8>, Write)> + use<> {
-        std::mem::take(&mut self.rows).into_iter().map(|(row, written)| (row, written.cell))
+        let own = std::mem::take(&mut self.rows).into_iter().filter(|(_, written)| written.step != INHERITED);
+        own.map(|(row, written)| (row, written.cell))
     }
 
     /// Removes and returns the first flush.

@@ -9,7 +9,9 @@ use pinion_lsm::{Cell, OwnedCell};
 use rustc_hash::FxHashMap;
 
 use super::rows::{Stored, Version};
-use super::{Abort, Answer, Done, Footprint, GroupKeys, Interrupt, LentRows, Link, Locks, Stop, Tx};
+use super::{
+    Abort, Answer, AppendedRows, Done, Footprint, GroupKeys, Interrupt, LentRows, Link, Locks, Stop, Tx,
+};
 use crate::encoding::key::is_element;
 use crate::encoding::part::Part;
 use crate::limits::{ExecLimits, FETCH_AHEAD_BYTES, FETCH_AHEAD_ROWS, FETCHED_BYTES_MAX};
@@ -54,8 +56,12 @@ pub(crate) struct Remote {
     /// The keys that the current job has asked for because they were not locked.
     pub touched: Footprint,
     loans: FxHashMap<GroupId, Weak<LentRows>>,
-    /// Whether a key or a field may have counted as expired.
-    pub saw_expiry: bool,
+    /// The rows of the transactions whose locks it has [passed](super::chain). `None` if it may pass none.
+    pub predecessors: Option<Vec<Rc<AppendedRows>>>,
+    /// Whether its reads hold only after the proposed entries: it has inherited a row, or may have found one expired.
+    pub awaits_proposed: bool,
+    /// Whether it has locked keys without fetching their rows ahead.
+    pub(super) has_unfetched_keys: bool,
     /// Each row with the safe point of its group at the time.
     cache: FxHashMap<Vec<u8>, (Version, Timestamp)>,
     cached_bytes: usize,
@@ -93,7 +99,9 @@ impl Remote {
             databases: DatabaseMap::default(),
             touched: Footprint::default(),
             loans: FxHashMap::default(),
-            saw_expiry: false,
+            predecessors: None,
+            awaits_proposed: false,
+            has_unfetched_keys: false,
             cache: FxHashMap::default(),
             cached_bytes: 0,
         }
@@ -106,22 +114,35 @@ impl Remote {
             groups.retain(|group| self.loans.contains_key(group));
             return groups;
         }
-        self.link.locally(|_, local| groups.into_iter().filter(|&group| local.leads(group)).collect()).await
+        let heir = self.predecessors.is_some().then_some(self.id);
+        let lenders = self.link.locally(move |_, local| {
+            groups.retain(|&group| local.leads(group));
+            if let Some(heir) = heir {
+                groups.iter().for_each(|&group| local.let_pass(group, &heir));
+            }
+            groups
+        });
+        lenders.await
     }
 
     /// Borrows the rows of groups that have just granted locks.
     pub(super) async fn borrow_rows(&mut self, locked: &[&GroupKeys<'_>]) {
         let fetches =
             Vec::from_iter(locked.iter().map(|keys| (keys.group, self.encode_fetch(&keys.rows, 0))));
-        if !fetches.is_empty() {
-            let loans = self.link.locally(move |_, local| {
-                Vec::from_iter(
-                    fetches
-                        .iter()
-                        .map(|(group, fetch)| (*group, local.lend_rows(*group, fetch.as_operation()))),
-                )
-            });
-            self.loans.extend(loans.await);
+        if fetches.is_empty() {
+            return;
+        }
+        let id = self.id;
+        let loans = self.link.locally(move |_, local| {
+            Vec::from_iter(fetches.into_iter().map(|(group, fetch)| {
+                (group, local.lend_rows(group, fetch.as_operation()), local.passed_rows(group, &id))
+            }))
+        });
+        for (group, loan, passed) in loans.await {
+            self.loans.insert(group, loan);
+            if let Some(predecessors) = &mut self.predecessors {
+                predecessors.extend(passed);
+            }
         }
     }
 
@@ -259,7 +280,7 @@ impl Remote {
             let row = Row::decode(cell)?;
             let fields = Deadlines::of_row(&row).map(|deadlines| deadlines.due_ms());
             let deadline_ms = row.deadline_ms().into_iter().chain(fields).min().unwrap_or(u64::MAX);
-            self.saw_expiry |= deadline_ms < time_ms;
+            self.awaits_proposed |= deadline_ms < time_ms;
             // A reader may already have seen it expired, so this session must not find it alive.
             if granted_ms > time_ms && deadline_ms < granted_ms && !row.expired(time_ms) {
                 let group = self.link.group_of(at.slot());
