@@ -125,6 +125,8 @@ pub(crate) struct Group {
     pub outside: Option<Box<Notice>>,
     /// Ticks since a leader was heard, or asked for, by who has no vote.
     pub unheard_ticks: usize,
+    /// The last other leader that it has followed, and when.
+    last_leader: Option<(crate::NodeId, Mono)>,
     pub outsiders: Outsiders,
     pub lease: Lease,
     /// Nobody else votes, and the log has no room for what an election writes: nothing is proposed before, and everything that ever
@@ -187,6 +189,7 @@ impl Group {
             overheard: None,
             outside: None,
             unheard_ticks: 0,
+            last_leader: None,
             outsiders: Outsiders::default(),
             lease: Lease::default(),
             stranded: false,

@@ -42,13 +42,15 @@ impl Group {
             || planted::is("voter-leaves-with-the-rows")
     }
 
+    /// Whether a follower has reported a full, failing or hung disk.
+    pub fn has_faulty_disk(&self, replica: ReplicaId) -> bool {
+        self.condition_of(replica).is_some_and(|it| it.handicap == Some(Handicap::DISK))
+    }
+
     /// Whether a follower has a faulty disk, and the others that have the rows are no quorum. The group may still
     /// commit, because a log reuses its files.
     pub fn lacks_quorum_of_disks(&self, now: Mono) -> bool {
-        let is_faulty = |voter| {
-            self.has_heard(voter, now)
-                && self.condition_of(voter).is_some_and(|it| it.handicap == Some(Handicap::DISK))
-        };
+        let is_faulty = |voter| self.has_heard(voter, now) && self.has_faulty_disk(voter);
         // A new leader has not heard from every voter yet.
         let may_answer = |voter| {
             let asked_since = Mono(now.0.saturating_sub(LEASE_MS * 1_000_000));

@@ -51,6 +51,22 @@ impl Group {
         }
     }
 
+    /// Remembers another leader for [`Group::reported_leader`].
+    pub(crate) fn note_leader(&mut self, now: pinion_wal::Mono) {
+        if let Some(leader) = self.node.leader().filter(|_| !self.node.is_leader()) {
+            self.last_leader = Some((leader.node(), now));
+        }
+    }
+
+    /// The leader in status reports. A replica in repair that has none makes its node unready. So it names the last
+    /// one until the next heartbeat or election is overdue.
+    pub(crate) fn reported_leader(&self, now: pinion_wal::Mono) -> Option<NodeId> {
+        const REMEMBERED_MS: u64 = 3_000;
+        let last =
+            self.last_leader.filter(|(_, at)| self.needs_repair() && now < at.plus_millis(REMEMBERED_MS));
+        self.led().by.or(last.map(|(leader, _)| leader))
+    }
+
     /// The newest configuration that this member has heard of.
     pub(crate) fn known_configuration(&self) -> &crate::Configuration {
         self.outside.as_ref().map_or(&self.configuration, |notice| &notice.configuration)

@@ -170,9 +170,12 @@ impl Env {
     }
 
     /// Hands a leadership to the voter with the longest log among those that have their rows and keep up.
+    /// It prefers those with a working disk.
     pub fn give_leadership_away(&mut self, group: &mut Group) {
         let heirs = group.voters_with_rows().filter(|heir| group.node.keeps_up(*heir));
-        if let Some(heir) = heirs.max_by_key(|heir| group.node.confirmed_by(*heir)) {
+        if let Some(heir) =
+            heirs.max_by_key(|heir| (!group.has_faulty_disk(*heir), group.node.confirmed_by(*heir)))
+        {
             self.hand_over_to(group, heir);
         }
     }

@@ -305,8 +305,10 @@ impl Groups {
             self.env.propose_configuration(&mut self.members[at].group, &next);
             return;
         }
-        // Who has no vote any more leads no more.
-        let heir = next.voters.iter().copied().find(|voter| group.has_caught_up(*voter));
+        // This leader loses its vote. A voter with a faulty disk may be unable to campaign, and each failed
+        // transfer pauses the group.
+        let can_lead = |voter| !group.has_faulty_disk(voter) || crate::planted::is("full-disk-made-heir");
+        let heir = next.voters.iter().copied().find(|voter| group.has_caught_up(*voter) && can_lead(*voter));
         if let Some(heir) = heir {
             self.env.hand_over_to(&mut self.members[at].group, heir);
         }

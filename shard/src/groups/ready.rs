@@ -151,6 +151,7 @@ impl Groups {
         // Who has all entries need not wait for an election.
         self.env.give_leadership_away(&mut self.members[at].group);
         let group = &mut self.members[at].group;
+        group.note_leader(self.env.now.mono);
         group.node.abstain();
         group.notice_leadership(out);
         group.abandon(out);

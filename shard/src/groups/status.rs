@@ -83,7 +83,8 @@ impl Groups {
 
     fn status_of(&self, member: &Member) -> ReplicaStatus {
         let group = &member.group;
-        let (node, configuration, leader) = (&group.node, group.known_configuration(), group.led().by);
+        let (node, configuration, leader) =
+            (&group.node, group.known_configuration(), group.reported_leader(self.env.now.mono));
         let follower = |replica: ReplicaId| {
             let lag = node.committed().0.saturating_sub(node.confirmed_by(replica)?.0);
             Some(FollowerStatus {

@@ -26,6 +26,7 @@ impl Groups {
             self.lull(at);
             self.look_for_leader(at);
             let Member { group, snapshots, sleep, .. } = &mut self.members[at];
+            group.note_leader(self.env.now.mono);
             snapshots.oversee_repair(group, &mut self.env);
             if group.state.is_running() && !sleep.is_hushed() {
                 if group.outside.is_some() && !group.node.is_leader() {

@@ -156,6 +156,25 @@ fn fill_table_disk(cluster: &mut Cluster, node: usize) {
     disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
 }
 
+/// Node 0 comes first among the new voters, and cannot apply their configuration.
+#[test]
+fn a_leader_leaves_its_group_beside_a_full_disk() {
+    use pinion_shard::catalog::{Request, Voters};
+    let place = |nodes| Request::Place { group: 16, voters: Voters { nodes, is_pinned: false } };
+    let mut scene = super::ranges::scene_of(super::ranges::options(717, 4, 1));
+    scene.run(&place(vec![1, 2, 3]));
+    fill_table_disk(&mut scene.cluster, 0);
+    for key in 0..60 {
+        assert_eq!(scene.ask(1, &format!("SETRANGE key{key} 49999 x")), ":50000");
+    }
+    scene.wait(2_000);
+    let stays =
+        if groups(&mut scene.cluster, 1).leads(pinion_shard::FIRST_DATA_GROUP).is_some() { 3 } else { 2 };
+    scene.begin(&place(vec![1, stays, 4]));
+    let has_ended = |cluster: &mut Cluster| cluster.catalog().is_some_and(|it| it.running().next().is_none());
+    assert!(scene.cluster.run_until(MILLIS, has_ended), "{:?}", scene.catalog());
+}
+
 /// The flush for the split shows the fault, so the leader changes during the job.
 #[test]
 fn a_split_ends_well_beside_one_full_disk() {
@@ -223,6 +242,7 @@ fn lasting_outages_are_caught() {
         ),
         ("needed-snapshot-throttled", "a_snapshot_that_replaces_a_hung_disk_in_the_quorum_is_not_throttled"),
         ("unheard-voter-written-off", "a_split_ends_well_beside_one_full_disk"),
+        ("full-disk-made-heir", "a_leader_leaves_its_group_beside_a_full_disk"),
         ("hopeless-fence", "a_split_that_no_quorum_can_store_does_not_pause_its_range"),
         ("joiner-votes-early", "a_single_node_outlives_a_joiner_that_dies_during_its_copy"),
         ("needed-snapshot-throttled", "a_snapshot_that_a_quorum_needs_is_not_throttled"),
