@@ -215,13 +215,13 @@ fn short_commands_that_write_much_stay_within_the_bound() {
 /// O1: the bound holds whatever the number of groups that share the memory, for the same data, while it is written and after a start.
 #[test]
 fn many_groups_take_no_more_memory_than_one() {
-    check_memory_of_groups(&["1", "64"]);
+    check_memory_of_groups(&["64"]);
 }
 
 #[test]
 #[ignore = "takes minutes; run `.ci/soak memory`"]
 fn a_thousand_groups_take_no_more_memory_than_one() {
-    check_memory_of_groups(&["1000"]);
+    check_memory_of_groups(&["1", "1000"]);
 }
 
 fn check_memory_of_groups(counts: &[&str]) {
