@@ -156,22 +156,31 @@ fn fill_table_disk(cluster: &mut Cluster, node: usize) {
     disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
 }
 
-/// Node 0 comes first among the new voters, and cannot apply their configuration.
+/// Node 0 comes first among the new voters. With enough writes, it cannot apply their configuration.
 #[test]
 fn a_leader_leaves_its_group_beside_a_full_disk() {
+    [3, 15, 60].into_iter().for_each(move_leader_beside_full_disk);
+}
+
+fn move_leader_beside_full_disk(writes: usize) {
     use pinion_shard::catalog::{Request, Voters};
     let place = |nodes| Request::Place { group: 16, voters: Voters { nodes, is_pinned: false } };
     let mut scene = super::ranges::scene_of(super::ranges::options(717, 4, 1));
     scene.run(&place(vec![1, 2, 3]));
     fill_table_disk(&mut scene.cluster, 0);
-    for key in 0..60 {
-        assert_eq!(scene.ask(1, &format!("SETRANGE key{key} 49999 x")), ":50000");
+    for key in 0..writes {
+        assert_eq!(scene.ask(1, &format!("SETRANGE key{key} 19999 x")), ":20000");
     }
+    groups(&mut scene.cluster, 0).flush();
     scene.wait(2_000);
     let stays =
         if groups(&mut scene.cluster, 1).leads(pinion_shard::FIRST_DATA_GROUP).is_some() { 3 } else { 2 };
     scene.begin(&place(vec![1, stays, 4]));
-    let has_ended = |cluster: &mut Cluster| cluster.catalog().is_some_and(|it| it.running().next().is_none());
+    let has_ended = |cluster: &mut Cluster| {
+        let replica = groups(cluster, 0).replica(pinion_shard::FIRST_DATA_GROUP);
+        assert!(replica.is_some_and(|it| !it.is_leader()), "the node with the full disk leads");
+        cluster.catalog().is_some_and(|it| it.running().next().is_none())
+    };
     assert!(scene.cluster.run_until(MILLIS, has_ended), "{:?}", scene.catalog());
 }
 

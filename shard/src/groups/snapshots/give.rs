@@ -82,15 +82,18 @@ impl Snapshots {
                     false => STALE_MS,
                 };
                 // Who is damaged has them in its own log.
-                let mut takers = damaged;
-                takers.extend(behind.into_iter().filter(|_| goes_on));
-                if !takers.is_empty() {
+                let is_wanted = !damaged.is_empty() || (goes_on && !behind.is_empty());
+                if is_wanted {
                     *used = now;
-                    for to in takers {
-                        let is_urgent = group.node.lacks_quorum() && group.node.counts(to);
-                        tell(group, env, to, snapshot, Part::Offer { is_urgent });
+                }
+                if is_wanted || now < used.plus_millis(kept_ms) {
+                    // A slow copy of a stale checkpoint delays the next one, so it must hear of the urgency too.
+                    let is_urgent = |to| node.lacks_quorum() && node.counts(to);
+                    let behind = behind.into_iter().filter(|to| goes_on || is_urgent(*to));
+                    for to in damaged.into_iter().chain(behind) {
+                        tell(group, env, to, snapshot, Part::Offer { is_urgent: is_urgent(to) });
                     }
-                } else if now >= used.plus_millis(kept_ms) {
+                } else {
                     let (disk, dir) = (env.disk.clone(), dir_of(GIVEN, group.id));
                     let removed = env.spawner.spawn_join(Class::Background, async move {
                         // What stays is removed before the next one is made.
