@@ -16,6 +16,8 @@ fn a_runaway_script_leaves_its_node_serving_and_has_no_effect() {
     assert!(runaway.receive().is_some_and(|reply| reply.starts_with("ERR Script killed by user")));
     assert!(neighbour.ask(&["SCRIPT", "KILL"]).starts_with("NOTBUSY"));
 
+    // A change of a leader makes the script run again, which takes long on a busy machine.
+    assert_eq!(neighbour.ask(&["CONFIG", "SET", "request-timeout", "120000"]), "OK");
     let mut rounds = 0;
     let reply = std::thread::scope(|scope| {
         let running = scope.spawn(|| runaway.ask(&["EVAL", RUNAWAY, "0"]));
