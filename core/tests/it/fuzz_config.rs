@@ -214,3 +214,10 @@ fn fuzzed_configurations_are_refused_with_reasons_or_printed_truthfully() {
         "{accepted} of {tried} were accepted: they are one-sided"
     );
 }
+
+#[test]
+fn a_read_replica_without_other_nodes_is_printed_truthfully() {
+    let flags = [("config", FILE), ("join", "yes"), ("read-replica", "yes")];
+    let flags = flags.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    assert!(check(&Input { flags, env: BTreeMap::new(), file: String::new() }));
+}

@@ -405,7 +405,7 @@ impl Given {
                 .value("reads", |text| {
                     ReadMode::parse(text.trim_matches('"')).ok_or_else(|| ReadMode::EXPECTED.to_owned())
                 })?
-                .unwrap_or(if self.join()? == Some(Change::JoinAsReader) {
+                .unwrap_or(if self.join()? == Some(Change::JoinAsReader) && self.listed_nodes()?.is_some() {
                     ReadMode::Replica
                 } else {
                     ReadMode::Leader
