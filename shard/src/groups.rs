@@ -120,8 +120,6 @@ pub struct Groups {
     scheduling: scheduling::Scheduling,
     sampling: traffic::Sampling,
     late: Late,
-    /// What the reply caches of all groups share.
-    reply_pool: std::rc::Rc<crate::apply::ReplyPool>,
     writing_starts: starts::Writing,
     stopped: Option<Stopped>,
     /// In the order in which they halted.

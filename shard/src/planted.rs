@@ -91,15 +91,14 @@
 //! | `older-copy-admitted` | a member runs although a peer has seen a start that its directory lacks |
 //! | `committed-entries-unchecked` | a follower accepts a leader whose log contradicts its committed entries |
 //! | `joiner-votes-early` | the second node of a cluster votes in one group while it still copies another |
-//! | `large-reply-dropped` | a reply that is too large for its group's cache is not kept for a retry |
+//! | `evicted-replies-dropped` | a full reply cache does not move replies to the tree |
 //! | `waiting-read-overtaken` | a read is answered at once although an earlier read of its key waits for newer writes |
-//! | `large-reply-not-stored` | a flush stores no large replies |
-//! | `stale-replies-kept` | idle groups keep their stored replies without a limit |
+//! | `replies-expire-early` | a compaction drops replies that a retry still needs |
+//! | `acknowledged-replies-kept` | large stored replies stay on the disk until they expire |
 //! | `replies-not-stored` | a restart or a snapshot loses the replies that retries need |
 //! | `unreadable-row-not-retried` | a read fails on a damaged replica although another one has the row |
 //! | `failed-checkpoint-ignored` | a core judges its disk only by its log, its flushes and its reads |
 //! | `unheard-voter-written-off` | a new leader abandons a hand-over before a healthy voter has answered |
-//! | `replaced-replies-kept` | the replies of a group count twice while it installs a snapshot |
 //! | `full-disk-made-heir` | a leader that leaves its group keeps handing it to a voter with a full disk |
 //! | `hopeless-fence` | a hand-over pauses its source although no quorum can make a checkpoint |
 //! | `failing-tables-ignored` | a core whose flushes fail with I/O errors keeps its leaderships |

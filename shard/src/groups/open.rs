@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use pinion_lsm::{Boundary, Engine, Tree, TreeId};
@@ -100,7 +99,7 @@ impl Groups {
         if let Some(&group) = recovered.groups.keys().find(|group| ids.binary_search(group).is_err()) {
             return Err(OpenError::Stray { log, group });
         }
-        let (late, reply_pool) = (Late::default(), Rc::default());
+        let late = Late::default();
         let memtable_bytes_max = engine.memtable_bytes_max();
         let opening = Opening {
             disk: &disk,
@@ -110,7 +109,6 @@ impl Groups {
             late: &late,
             seal: memtable_bytes_max / 2 / ids.len().max(1),
             seed,
-            reply_pool: &reply_pool,
         };
         let whole = |id| recovered.groups.get(id).is_some_and(|found| found.lost.is_none());
         let concerns_nobody = ids.iter().all(whole);
@@ -218,7 +216,6 @@ impl Groups {
             scheduling: Scheduling::new(now.mono),
             sampling,
             late,
-            reply_pool,
             writing_starts: None,
             stopped: None,
             halted: Vec::new(),
@@ -271,11 +268,9 @@ impl Groups {
         let (disk, spawner, engine) =
             (self.env.disk.clone(), self.env.spawner.clone(), self.env.engine.clone());
         let (late, options, seed) = (self.late.clone(), self.env.options.clone(), self.env.peers.life);
-        let reply_pool = self.reply_pool.clone();
         async move {
-            let (disk, spawner, engine, late, reply_pool) = (&disk, &spawner, &engine, &late, &reply_pool);
-            let opening =
-                Opening { disk, layout: &layout, spawner, engine, late, seal: usize::MAX, seed, reply_pool };
+            let (disk, spawner, engine, late) = (&disk, &spawner, &engine, &late);
+            let opening = Opening { disk, layout: &layout, spawner, engine, late, seal: usize::MAX, seed };
             let tree =
                 engine.open_tree(TreeId(id.0)).await.map_err(|error| OpenError::Rows { group: id, error })?;
             Ok(opening.member(id, Ok(tree), fresh(), &options).await?.0)
@@ -293,8 +288,6 @@ struct Opening<'a> {
     /// See [`Memtables`].
     seal: usize,
     seed: u64,
-    /// The bytes in the reply caches of all groups.
-    reply_pool: &'a Rc<crate::apply::ReplyPool>,
 }
 
 impl Opening<'_> {
@@ -400,8 +393,9 @@ impl Opening<'_> {
         let groups = self.layout.homes.as_ref().map_or(self.layout.groups.len(), |homes| homes.groups.len());
         let groups = groups.div_ceil(self.layout.cores.into()).max(1);
         apply.census().borrow_mut().set_bytes_max(options.census_bytes_max / groups);
-        apply.set_reply_bytes_max(crate::limits::REPLY_CACHE_BYTES_MAX / groups);
-        apply.share_reply_pool(self.reply_pool.clone());
+        // A flush moves the cached replies to the memtable.
+        let reply_bytes_max = crate::limits::REPLY_CACHE_BYTES_MAX.min(self.engine.memtable_bytes_max() / 4);
+        apply.set_reply_bytes_max(reply_bytes_max / groups);
         let is_hollow = apply.state().hollow;
         let lack = lack.or_else(|| is_hollow.then(String::new));
         let is_alone = lack.is_none() && self.is_alone(id, apply.state(), &found);

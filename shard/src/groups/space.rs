@@ -28,22 +28,6 @@ impl Member {
 }
 
 impl Groups {
-    /// Bounds the stored replies. An idle group would keep those of its last flush for ever.
-    pub(super) fn drop_stale_replies(&mut self) {
-        if !self.reply_pool.stores_too_much() || crate::planted::is("stale-replies-kept") {
-            return;
-        }
-        let groups = self.members.iter_mut().map(|member| &mut member.group);
-        let able = groups.filter(|it| it.state.is_running() && !it.state.lacks_rows() && !it.is_sealing());
-        let stalest = able
-            .map(|group| (group.machine.apply.stale_reply_bytes(), group))
-            .max_by_key(|(bytes, _)| *bytes);
-        if let Some((1.., group)) = stalest {
-            group.machine.apply.request_seal();
-            self.env.mark(group);
-        }
-    }
-
     /// Asks every group to flush its memtable, at its next entry boundary.
     pub fn flush(&mut self) {
         for at in 0..self.members.len() {

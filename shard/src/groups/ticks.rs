@@ -18,7 +18,6 @@ impl Groups {
         self.env.attention.awake.retain(|at| !self.members[at].sleep.is_asleep());
         self.notice_damage();
         self.store_starts();
-        self.drop_stale_replies();
         self.note_first_copies();
         let mut campaigns = Vec::new();
         for number in 0..self.env.attention.awake.len() {

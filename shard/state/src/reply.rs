@@ -129,7 +129,9 @@ pub enum ReplyError {
     #[error("The specified keys must contain string values")]
     NotStrings,
     /// A command or a MULTI block exceeds the write limit or the work limit. It wrote nothing.
-    #[error("the command or transaction would write more than 128 MiB or process more than 1 GiB: split it")]
+    #[error(
+        "the command or transaction would write more than 128 MiB (48 MiB to one group, in a script or across groups) or process more than 1 GiB: split it"
+    )]
     TransactionTooLarge,
     /// A retry found that the command may have been executed, and no reply to it.
     #[error("the reply was lost in a failover, so the outcome is not known")]

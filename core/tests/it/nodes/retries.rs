@@ -125,21 +125,6 @@ fn a_reply_outlasts_a_flush_and_a_restart() {
     }
 }
 
-#[test]
-fn a_group_keeps_a_large_reply_in_the_memory_that_others_leave() {
-    let mut cluster = start(409, 1, 48);
-    cluster.run_until(MILLIS, |_| false);
-    let mut scene = Scene::of(cluster);
-    scene.send("SETRANGE $k 99999 x");
-    scene.expect(":100000");
-    scene.delay_replies();
-    scene.send("GETDEL $k");
-    scene.wait(20);
-    scene.lose_replies(false);
-    scene.expect(&format!("{}x", "\0".repeat(99_999)));
-    assert_eq!(scene.duplicates(), 1);
-}
-
 /// The leader refuses a large write for lack of memory, and accepts the commands after it.
 fn refuse_a_write_before(commands: &str) -> Scene {
     let mut scene = Scene::of(spread(401));
@@ -209,41 +194,16 @@ fn a_large_reply_outlasts_a_flush_and_a_restart() {
     pop_large_element(|scene| scene.leave_reply_to_restarted_replica("BLPOP $k 0"));
 }
 
+/// T10: the replies exceed the cache, and some are in tables when the retry comes.
 #[test]
-fn the_stored_replies_of_idle_groups_make_room_for_new_ones() {
-    const BYTES: usize = 9 << 20;
-    let mut cluster = with_default_sizes();
-    let stored = |cluster: &mut Cluster| {
-        let core = groups(cluster, 0);
-        Vec::from_iter(
-            core.ids()
-                .filter(|id| core.machine(*id).is_some_and(|it| it.tree().flushed().state.len() > BYTES)),
-        )
-    };
-    for key in [0, 1, 2].map(|node| keys_led(&mut cluster, node)).concat() {
-        let (client, before) = (cluster.connect(1, 0), stored(&mut cluster));
-        answer(&mut cluster, client, &format!("SETRANGE {key} {BYTES} x"));
-        cluster.send(client, &words(&format!("GETDEL {key}")));
-        assert!(
-            cluster
-                .run_until(MILLIS, |cluster| cluster.take_received(client).is_some_and(|it| !it.is_empty()))
-        );
-        // The origin dies before it acknowledges the reply.
-        cluster.crash(1, Pattern::Nothing);
-        cluster.restart(1);
-        cluster.run_until(3_000, |_| false);
-        groups(&mut cluster, 0).flush();
-        cluster.run_until(1_000, |_| false);
-        let after = stored(&mut cluster);
-        assert!(
-            after.len() <= 5 && after.iter().any(|id| !before.contains(id)),
-            "{before:?}, then {after:?}"
-        );
-    }
-    let before = stored(&mut cluster);
-    cluster.crash(0, Pattern::Nothing);
-    cluster.restart(0);
-    assert_eq!(stored(&mut cluster), before);
+fn a_pipeline_of_large_pops_survives_the_loss_of_its_leader() {
+    let mut scene = Scene::of(spread(411));
+    let elements = Vec::from_iter((100..300).map(|number| number.to_string().repeat(number * 20)));
+    elements.iter().for_each(|element| drop(scene.elsewhere(&format!("RPUSH $k {element}"))));
+    scene.leave_reply_to_restarted_replica(&["LPOP $k"; 200].join("; "));
+    let expected = Vec::from_iter(elements.into_iter().map(|it| Value::Bulk(Some(it.into()))));
+    assert!(super::order::replies(&mut scene.cluster, scene.client, 200) == expected);
+    assert_eq!(scene.duplicates(), 200);
 }
 
 #[test]
@@ -255,11 +215,21 @@ fn a_flush_stores_no_large_reply_that_has_arrived() {
         clients.iter().for_each(|&client| scene.cluster.send(client, &words(&pop.replace("$k", &scene.key))));
         scene.wait(1_000);
         assert_eq!(scene.elsewhere("EXISTS $k"), ":0\r\n");
-        groups(&mut scene.cluster, scene.leader).flush();
-        scene.wait(500);
         let core = groups(&mut scene.cluster, scene.leader);
-        let stored = core.ids().filter_map(|id| Some(core.machine(id)?.tree().flushed().state.len())).max();
-        assert!(stored < Some(10_000), "{pop}: {stored:?}");
+        core.flush();
+        let replies = pinion_lsm::KeyRange { from: &[0, 1], to: Some(&[0, 2]) };
+        let cursors =
+            Vec::from_iter(core.ids().filter_map(|id| {
+                Some(core.machine(id)?.tree().cursor(replies, pinion_shard::Timestamp::MAX))
+            }));
+        scene.wait(500);
+        let mut stored_bytes = 0;
+        for mut cursor in cursors {
+            while let Some(row) = cursor.try_step(false).expect("it holds the memtable").unwrap() {
+                stored_bytes += row.value.len();
+            }
+        }
+        assert!((1..10_000).contains(&stored_bytes), "{pop}: {stored_bytes}");
     }
 }
 
@@ -278,15 +248,6 @@ fn pop_large_element(pop: fn(&mut Scene)) {
     pop(&mut scene);
     let expected = Value::Array([scene.key, element].map(|it| Value::Bulk(Some(it.into()))).into());
     assert!(super::order::replies(&mut scene.cluster, scene.client, 1) == [expected]);
-}
-
-#[cfg(debug_assertions)]
-#[test]
-fn a_dropped_large_reply_is_caught() {
-    pinion_core::planted::assert_caught(
-        "large-reply-dropped",
-        &["nodes::retries::a_large_element_survives_the_loss_of_its_reply"],
-    );
 }
 
 #[test]
@@ -413,8 +374,7 @@ fn pipelines_see_no_error_through_kills_drains_and_cut_links() {
 fn bugs_in_retries_are_caught() {
     for (bug, test) in [
         ("retry-applied-twice", "a_write_whose_reply_was_lost_applies_once"),
-        ("large-reply-not-stored", "a_large_reply_outlasts_a_flush_and_a_restart"),
-        ("stale-replies-kept", "the_stored_replies_of_idle_groups_make_room_for_new_ones"),
+        ("evicted-replies-dropped", "a_pipeline_of_large_pops_survives_the_loss_of_its_leader"),
         ("replies-not-stored", "a_reply_outlasts_a_flush_and_a_restart"),
         ("retry-overtaken", "a_write_does_not_overtake_one_that_is_retried"),
         ("read-misses-retried-write", "a_read_sees_an_earlier_write_that_is_retried"),

@@ -13,13 +13,14 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use pinion_lsm::ReadError;
 use pinion_wal::planted;
 use pinion_wal::task::{Class, Join};
 use rustc_hash::FxHashMap;
 
 use super::decode::{Item, Work};
 use super::halt::{Halt, HaltCause};
-use super::reply_cache::ReplyCache;
+use super::reply_cache::{Admission, Entry, ReplyCache};
 use super::store::{Performed, Store};
 use crate::command::execute::Footprint;
 use crate::command::operation::Program;
@@ -52,7 +53,7 @@ enum Step {
 
 impl Step {
     fn is_running(&self) -> bool {
-        matches!(self, Self::Command(Queued { progress: Progress::Running(task), .. }) if !task.is_finished())
+        matches!(self, Self::Command(queued) if queued.progress.is_running())
     }
 }
 
@@ -76,6 +77,18 @@ enum Progress {
     Executed(Outcome),
     /// Some of its rows are in the tree.
     Writing(Outcome),
+    /// It is a duplicate, and a task reads its first reply from the disk.
+    Recalling(Join<Result<Option<Entry>, ReadError>>),
+}
+
+impl Progress {
+    fn is_running(&self) -> bool {
+        match self {
+            Self::Running(task) => !task.is_finished(),
+            Self::Recalling(task) => !task.is_finished(),
+            _ => false,
+        }
+    }
 }
 
 /// What has left the front of the queue.
@@ -160,10 +173,7 @@ impl Line {
 
     /// Whether the front command could be executed or written if there were room for its rows.
     pub fn is_front_ready(&self) -> bool {
-        match self.steps.front() {
-            Some(Step::Command(Queued { progress: Progress::Running(task), .. })) => task.is_finished(),
-            front => front.is_some(),
-        }
+        self.steps.front().is_some_and(|front| !front.is_running())
     }
 
     /// Lets the queued commands retire without a reply.
@@ -179,18 +189,19 @@ impl Line {
         self.steps.push_back(Step::End(entry, term));
     }
 
-    /// Queues a command. If the queue is empty, the caller has found that it needs a task.
+    /// Queues a command. `needs_task` says that the caller has tried to execute it.
     pub fn admit(
         &mut self,
         store: &Store,
         entry: LogIndex,
         data: &Bytes,
         item: Item,
+        needs_task: bool,
     ) -> Result<(), BatchError> {
         let work = item.open(data)?;
         let after = self.order(&work);
         let progress = match work {
-            _ if self.is_empty() => self.launcher.spawn(store, data, &item, usize::MAX),
+            _ if needs_task => self.launcher.spawn(store, data, &item, usize::MAX),
             // A blind write reads nothing, so it gains nothing from an early start.
             Work::Program(Program::Command(command))
                 if matches!(command.footprint(), Footprint::One { reads: false, .. }) =>
@@ -316,14 +327,24 @@ impl Launcher {
     /// Runs a program as a task, which gives up when the queue holds more than `limit_bytes`.
     fn spawn(&self, store: &Store, data: &Bytes, item: &Item, limit_bytes: usize) -> Progress {
         let tx = Tx::pinned(&store.tree, store.context(&item.env), Some(self.pool.reserve(limit_bytes)));
-        let (data, item, shared) = (data.clone(), item.clone(), self.shared.clone());
+        let (data, item) = (data.clone(), item.clone());
+        Progress::Running(self.start(store, move || async move { tx.run(program_of(&data, &item)).await }))
+    }
+
+    /// `work` is a closure, so that the task holds its large future only once.
+    fn start<F: Future + 'static>(
+        &self,
+        store: &Store,
+        work: impl FnOnce() -> F + 'static,
+    ) -> Join<F::Output> {
+        let shared = self.shared.clone();
         shared.running.update(|tasks| tasks + 1);
-        Progress::Running(store.spawner.spawn_join(Class::Apply, async move {
-            let outcome = tx.run(program_of(&data, &item)).await;
+        store.spawner.spawn_join(Class::Apply, async move {
+            let result = work().await;
             shared.running.update(|tasks| tasks - 1);
             shared.stirred.set(true);
-            outcome
-        }))
+            result
+        })
     }
 }
 
@@ -343,11 +364,29 @@ impl Queued {
     ) -> Result<bool, HaltCause> {
         store.journal.begin(&self.item, out);
         // A task that started early must end, even if its command turns out to be a duplicate.
-        if matches!(&self.progress, Progress::Running(task) if !task.is_finished()) {
+        if self.progress.is_running() {
             return Ok(false);
         }
-        if self.item.is_identified && !replies.admit(&mut store.state.sessions, &self.data, &self.item, out) {
-            return Ok(true);
+        if let Progress::Recalling(task) = &self.progress {
+            match task.take().expect("it has finished") {
+                Ok(stored) => {
+                    let identity = self.item.identity(&self.data).expect("it is a duplicate");
+                    replies.answer_from(stored, &identity, &self.item, out);
+                    return Ok(true);
+                }
+                Err(_) if self.failures < APPLY_READS_AGAIN_MAX => self.failures += 1,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        match replies.admit(store, &self.data, &self.item, out) {
+            Admission::Execute => {}
+            Admission::Answered => return Ok(true),
+            Admission::NeedsDisk(mut cursor) => {
+                let read =
+                    move || async move { Ok(cursor.next().await?.map(|row| Entry::of_cell(row.value))) };
+                self.progress = Progress::Recalling(launcher.start(store, read));
+                return Ok(false);
+            }
         }
         let (to, env) = (self.item.to, &self.item.env);
         let mut answer = |reply: Reply<'_>| {
@@ -379,6 +418,7 @@ impl Queued {
                     Some(Err(Interrupt::Failed(failure))) => return Err(failure.into()),
                     Some(Err(Interrupt::Aborted(_))) => unreachable!("only a session is aborted"),
                 },
+                Progress::Recalling(_) => unreachable!("a duplicate is not executed"),
                 Progress::Executed(mut outcome) | Progress::Writing(mut outcome) => {
                     if store.write_some(&mut outcome, env) {
                         answer(reply_of(&outcome.reply));

@@ -42,9 +42,7 @@ use line::{Line, Retired};
 use pinion_lsm::{Boundary, Tree};
 use pinion_wal::task::Spawner;
 pub(crate) use prefetch::Prefetch;
-use reply_cache::ReplyCache;
-#[doc(hidden)]
-pub use reply_cache::ReplyPool;
+use reply_cache::{Admission, ReplyCache};
 pub use store::{Garbage, keyspace_guards};
 use store::{Performed, Store};
 pub(crate) use store::{Place, live};
@@ -55,7 +53,6 @@ use crate::command::operation::Program;
 pub use crate::command::tx::Lanes;
 use crate::command::tx::{Context, Lookups};
 use crate::limits::{APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, REPLY_CACHE_BYTES_MIN};
-use crate::membership::members::Level;
 pub use crate::replicated::{DatabaseMap, Fence, FlushMarks, Owned, State, StateError};
 pub use crate::reply::{Change, Interest};
 use crate::{Configuration, Digest, Kind, LogIndex, Replies, Reply, Term, Timestamp};
@@ -170,7 +167,7 @@ impl Apply {
         let mut reopened = Self::open(self.tree().clone(), boundary, lanes, self.spawner().clone())?;
         reopened.store.lookups = self.lookups().clone();
         reopened.store.garbage = self.store.garbage;
-        reopened.replies.inherit(&mut self.replies);
+        reopened.replies.bytes_max = self.replies.bytes_max;
         reopened.census().borrow_mut().set_bytes_max(self.census().borrow().bytes_max());
         Ok(reopened)
     }
@@ -179,19 +176,6 @@ impl Apply {
     #[doc(hidden)]
     pub fn set_reply_bytes_max(&mut self, bytes: usize) {
         self.replies.bytes_max = bytes.max(REPLY_CACHE_BYTES_MIN);
-    }
-
-    /// The bytes of replies that its last flush has stored, and that another one would not.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn stale_reply_bytes(&self) -> usize {
-        self.replies.stale_bytes()
-    }
-
-    /// Lets it keep more replies while the other users of `pool` keep few. Call it before any entry is applied.
-    #[doc(hidden)]
-    pub fn share_reply_pool(&mut self, pool: Rc<ReplyPool>) {
-        self.replies.join(pool);
     }
 
     /// Lets entries wait that were not begun, or go on again.
@@ -524,6 +508,7 @@ impl Apply {
             let may_write = self.may_write();
             match self.line.retire(&mut self.store, &mut self.replies, may_write, out)? {
                 Some(Retired::Command(entry, item)) => {
+                    self.replies.trim(&mut self.store, item.env.at);
                     self.publish(entry, &item);
                     self.store.journal.end(out);
                 }
@@ -553,12 +538,10 @@ impl Apply {
         self.sealing = false;
     }
 
-    /// The boundary after the last applied entry, with this state and the recent replies.
+    /// The boundary after the last applied entry, with this state. The memtable receives the cached replies.
     #[inline(never)]
     fn boundary(&mut self, mut state: State) -> Boundary {
-        if state.level() >= Level::LONG_MEMBERS && !crate::planted::is("replies-not-stored") {
-            state.replies = self.replies.encode(&state.sessions, state.last).into();
-        }
+        state.replies = self.replies.flush(&mut self.store, state.last).into();
         Boundary { index: self.applied.0, term: self.applied.1, state: state.encode() }
     }
 
@@ -693,9 +676,17 @@ impl Apply {
     ) -> Result<(), HaltCause> {
         let Opened { item, work, place } = opened;
         self.store.journal.begin(&item, out);
-        if item.is_identified && !self.replies.admit(&mut self.store.state.sessions, data, &item, out) {
-            self.publish(entry, &item);
-            return Ok(());
+        if item.is_identified {
+            match self.replies.admit(&mut self.store, data, &item, out) {
+                Admission::Execute => {}
+                Admission::Answered => {
+                    self.publish(entry, &item);
+                    return Ok(());
+                }
+                Admission::NeedsDisk(_) => {
+                    return Ok(self.line.admit(&self.store, entry, data, item, false)?);
+                }
+            }
         }
         let answer = |reply: Reply<'_>| {
             if item.is_identified {
@@ -708,10 +699,11 @@ impl Apply {
         match self.store.perform(&work, place.as_ref(), &item.env, answer)? {
             Performed::Done => {
                 self.line.metrics.straight += 1;
+                self.replies.trim(&mut self.store, item.env.at);
                 self.publish(entry, &item);
                 self.store.journal.end(out);
             }
-            Performed::NeedsTask => self.line.admit(&self.store, entry, data, item)?,
+            Performed::NeedsTask => self.line.admit(&self.store, entry, data, item, true)?,
         }
         Ok(())
     }
@@ -721,7 +713,7 @@ impl Apply {
         let mut done = 0;
         while done < left && self.line.has_room() {
             let Some(item) = reading.next(&mut self.store.state)? else { break };
-            self.line.admit(&self.store, reading.index, &reading.data, item)?;
+            self.line.admit(&self.store, reading.index, &reading.data, item, false)?;
             done += 1;
         }
         Ok(done)

@@ -89,7 +89,7 @@ pub struct Garbage {
 }
 
 impl Garbage {
-    const fn add(&mut self, bytes: u64, at: Timestamp) {
+    pub(super) const fn add(&mut self, bytes: u64, at: Timestamp) {
         *self = Self { bytes: self.bytes.saturating_add(bytes), at };
     }
 }
@@ -396,6 +396,12 @@ impl Store {
         let bytes = row.len() + cell.bytes().len();
         self.written_bytes += bytes;
         *self.database_bytes.of(row[1]) += bytes as u64;
+    }
+
+    /// Writes a row that no command reads, and in which replicas may differ.
+    pub fn write_unreplicated(&mut self, row: &[u8], at: Timestamp, cell: Cell<'_>) {
+        self.tree.put(row, Tree::hash(row), at, cell);
+        self.written_bytes += row.len() + cell.bytes().len();
     }
 
     fn control(&mut self, control: &Control<'_>, env: &Env) -> Result<(), HaltCause> {

@@ -52,7 +52,7 @@ const SWAPPED: u16 = 256;
 const TENURE: u16 = 512;
 /// Added to the version when the catalog follows.
 const CATALOG: u16 = 1024;
-/// Added to the version when replies come last.
+/// Added to the version when the list of missing replies comes last.
 const REPLIES: u16 = 2048;
 const VERSION_MAX: u16 = VERSION + (2 * REPLIES - 1);
 
@@ -81,7 +81,7 @@ pub struct State {
     pub copied: bool,
     /// Of a boundary: the replica has moved to another node, and nothing is left here but the configuration.
     pub hollow: bool,
-    /// Of a boundary: the encoded reply cache of the replica that wrote it. Replicas may differ in it.
+    /// Of a boundary: which replies the tables lack. Replicas may differ in it.
     pub(crate) replies: Bytes,
     #[doc(hidden)]
     pub transactions: Records,

@@ -56,6 +56,11 @@ impl Sessions {
         self.by_id.contains_key(&session)
     }
 
+    /// The latest deadline of the batches that were judged and are not refused yet.
+    pub fn deadline_ms(&self) -> u64 {
+        self.by_id.values().map(|session| session.deadline_ms).max().unwrap_or(0)
+    }
+
     /// Each session, with the highest number of a blocking request that had an attempt.
     pub fn attempted(&self) -> impl Iterator<Item = (u128, u64)> {
         self.by_id.iter().map(|(id, session)| (*id, session.attempted))

@@ -1,121 +1,102 @@
-//! The form in which a flush stores the reply cache, so that it outlasts a restart and travels with a snapshot.
+//! The replies that have left memory before they were acknowledged. They are rows of the group's tree, so they
+//! outlast a restart and travel with a snapshot.
 //!
-//! The log rebuilds the replies to later entries. `shard/FORMAT.md` has the bytes.
+//! Replicas differ in these rows, so the digest omits them. `shard/FORMAT.md` has the bytes.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::ops::Range;
 
-use super::{Entry, Key, Missing, ReplyCache, ReplyPool, SMALL_BYTES_MAX, note_missing};
-use crate::encoding::part::reply_of;
-use crate::operation::Argument;
-use crate::replicated::sessions::Sessions;
-use crate::{Malformed, Timestamp};
+use pinion_lsm::{Cell, Cursor, KeyRange, Tree};
 
-/// Older replies are not stored. Most of them have arrived, but their idle sessions have not said so.
-const STORED_AGE_MS_MAX: u64 = 60_000;
+use super::{Entry, Key};
+use crate::apply::store::Store;
+use crate::{SYSTEM_KEYSPACE, Timestamp, planted};
 
-fn put_request(session: u128, number: u64, out: &mut Vec<u8>) {
-    ((session as u64, (session >> 64) as u64), number).put(out);
+/// The keyspace, and the slot 0.
+const PREFIX: [u8; 4] = [SYSTEM_KEYSPACE.kind, 1, 0, 0];
+/// A row of this size is deleted when it is acknowledged. Smaller ones only expire.
+const LARGE_BYTES_MIN: usize = 16 << 10;
+/// Further large rows of a group only expire too.
+const LARGE_ROWS_MAX: usize = 16_384;
+
+/// A row is named by the index of its last reply, so that a seek finds the row of any reply.
+fn row_key((session, is_blocking, number): Key, last: u32) -> Vec<u8> {
+    [&PREFIX[..], &session.to_be_bytes(), &[is_blocking.into()], &number.to_be_bytes(), &last.to_be_bytes()]
+        .concat()
 }
 
-fn take_request(input: &mut &[u8]) -> Result<(u128, u64), Malformed> {
-    let ((low, high), number): ((u64, u64), u64) = Argument::take(input)?;
-    Ok((u128::from(high) << 64 | u128::from(low), number))
+/// A cursor whose first row has the reply with this index, if any row has it.
+pub(super) fn seek(tree: &Tree, key: Key, index: u32) -> Cursor {
+    tree.cursor(KeyRange { from: &row_key(key, index), to: Some(&row_key(key, u32::MAX)) }, Timestamp::MAX)
 }
 
 impl Entry {
-    /// The bytes of its replies in the pool, unless the pool has dropped one.
-    fn large_bytes(&self) -> Option<usize> {
-        self.large.iter().map(|(_, reply)| Some(reply.get()?.len())).sum()
+    fn into_cell(mut self) -> Vec<u8> {
+        self.ends.extend([self.first, self.ends.len() as u32]);
+        self.encoded.reserve_exact(size_of_val(&self.ends[..]));
+        self.encoded.extend(self.ends.iter().flat_map(|word| word.to_le_bytes()));
+        self.encoded
     }
 
-    /// A copy that holds its large replies itself.
-    fn with_large_replies_inline(&self) -> Self {
-        let (mut copy, mut large) = (Self { at: self.at, ..Self::default() }, self.large.iter().peekable());
-        for index in 0..self.ends.len() as u32 {
-            let pooled = large.next_if(|(at, _)| *at == index).and_then(|(_, reply)| reply.get());
-            if let Some(reply) = pooled.as_ref().map(|it| reply_of(it)).or_else(|| self.get(index as usize)) {
-                copy.push(index, reply, None);
-            }
-        }
-        copy
-    }
-
-    /// The inverse of [`Entry::with_large_replies_inline`].
-    pub(super) fn with_large_replies_in(&self, pool: &Rc<ReplyPool>) -> Self {
-        let (mut copy, mut start) = (Self { at: self.at, ..Self::default() }, 0);
-        for (index, &end) in (0..).zip(&self.ends) {
-            if let Some(reply) = self.get(index as usize) {
-                copy.push(index, reply, Some(pool).filter(|_| (end - start) as usize > SMALL_BYTES_MAX));
-            }
-            start = end;
-        }
-        copy
+    /// A malformed cell gives an entry without replies.
+    pub(in crate::apply) fn of_cell(cell: &[u8]) -> Self {
+        let decode = || {
+            let (rest, count) = cell.split_last_chunk()?;
+            let (rest, first) = rest.split_last_chunk()?;
+            let ends_bytes = u32::from_le_bytes(*count) as usize * size_of::<u32>();
+            let (encoded, ends) = rest.split_at(rest.len().checked_sub(ends_bytes)?);
+            let ends = ends.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
+            Some(Self {
+                first: u32::from_le_bytes(*first),
+                encoded: encoded.to_vec(),
+                ends,
+                ..Self::default()
+            })
+        };
+        decode().unwrap_or_default()
     }
 }
 
-impl ReplyCache {
-    pub(super) fn set_stored_bytes(&mut self, bytes: usize) {
-        let before = std::mem::replace(&mut self.stored_bytes, bytes);
-        self.pool.iter().for_each(|pool| pool.stored_bytes.update(|all| all - before + bytes));
-    }
-
-    /// At least this many stored bytes would be freed by another flush.
-    pub fn stale_bytes(&self) -> usize {
-        let large_bytes: usize = self.entries.values().filter_map(Entry::large_bytes).sum();
-        let missing_bytes = (self.missing.len() + 1) * size_of::<(u128, u64)>();
-        self.stored_bytes.saturating_sub(self.bytes + large_bytes + missing_bytes)
-    }
-
-    /// Encodes the recent replies. `now` is the timestamp of the last command.
-    pub fn encode(&mut self, sessions: &Sessions, now: Timestamp) -> Vec<u8> {
-        self.set_stored_bytes(0);
-        if sessions.is_empty() {
-            return Vec::new();
-        }
-        let (mut missing, mut entries) = (self.missing.clone(), Vec::new());
-        for (at, key @ (session, is_blocking, number)) in self.by_age().into_iter().rev() {
-            let entry = &self.entries[&key];
-            let is_old = at.millis() + STORED_AGE_MS_MAX < now.millis();
-            if is_old
-                || entry
-                    .large_bytes()
-                    .is_none_or(|bytes| bytes > 0 && crate::planted::is("large-reply-not-stored"))
-            {
-                note_missing(&mut missing, key);
-                continue;
-            }
-            let inline = (!entry.large.is_empty()).then(|| entry.with_large_replies_inline());
-            let entry = inline.as_ref().unwrap_or(entry);
-            let ends = Vec::from_iter(entry.ends.iter().flat_map(|end| end.to_le_bytes()));
-            put_request(session, number, &mut entries);
-            ((is_blocking, at.0), (&ends[..], &entry.encoded[..])).put(&mut entries);
-        }
-        missing.retain(|session, number| *number > 0 && sessions.contains(*session));
-        let mut out = Vec::new();
-        (missing.len() as u64).put(&mut out);
-        missing.into_iter().for_each(|(session, number)| put_request(session, number, &mut out));
-        out.extend(entries);
-        self.set_stored_bytes(out.len());
-        out
-    }
+/// Writes the rows, and returns their disk space.
+#[derive(Default)]
+pub(super) struct StoredReplies {
+    /// The timestamp and the size of each large row that was written since the tree was opened.
+    large: BTreeMap<(Key, u32), (Timestamp, usize)>,
+    /// No retry asks for the rows up to this timestamp after this time.
+    expiring: (Timestamp, u64),
 }
 
-pub(super) fn decode(mut input: &[u8]) -> Result<(Missing, BTreeMap<Key, Entry>), Malformed> {
-    let (mut missing, mut entries) = (Missing::new(), BTreeMap::new());
-    for _ in 0..u64::take(&mut input)? {
-        missing.extend([take_request(&mut input)?]);
-    }
-    while !input.is_empty() {
-        let (session, number) = take_request(&mut input)?;
-        let (is_blocking, at) = Argument::take(&mut input)?;
-        let (ends, encoded): (&[u8], &[u8]) = Argument::take(&mut input)?;
-        let ends = Vec::from_iter(ends.as_chunks().0.iter().copied().map(u32::from_le_bytes));
-        if ends.iter().any(|&end| end as usize > encoded.len()) {
-            return Err(Malformed);
+impl StoredReplies {
+    pub fn write(&mut self, store: &mut Store, key: Key, entry: Entry, at: Timestamp) {
+        let (last, cell) = (entry.last(), entry.into_cell());
+        store.write_unreplicated(&row_key(key, last), at, Cell::Inline(&cell));
+        if cell.len() >= LARGE_BYTES_MIN && self.large.len() < LARGE_ROWS_MAX {
+            self.large.insert((key, last), (at, cell.len()));
         }
-        let entry = Entry { at: Timestamp(at), encoded: encoded.to_vec(), ends, large: Vec::new() };
-        entries.insert((session, is_blocking, number), entry);
     }
-    Ok((missing, entries))
+
+    #[inline]
+    pub fn acknowledge(&mut self, store: &mut Store, keys: Range<Key>, at: Timestamp) {
+        if self.large.is_empty() || planted::is("acknowledged-replies-kept") {
+            return;
+        }
+        for ((key, last), (_, bytes)) in self.large.extract_if((keys.start, 0)..(keys.end, 0), |_, _| true) {
+            store.write_unreplicated(&row_key(key, last), at, Cell::Tombstone);
+            store.garbage.add(bytes as u64, at);
+        }
+    }
+
+    /// Lets compactions drop the rows whose batches the group now refuses. Call it when a batch has been
+    /// judged, with its timestamp and its time.
+    #[inline]
+    pub fn expire(&mut self, store: &mut Store, at: Timestamp, time_ms: u64) {
+        let (through, deadline_ms) = self.expiring;
+        if time_ms > deadline_ms || planted::is("replies-expire-early") {
+            store.tree.set_drop_below(&PREFIX, through);
+            for (_, (_, bytes)) in self.large.extract_if(.., |_, (written, _)| *written <= through) {
+                store.garbage.add(bytes as u64, at);
+            }
+            self.expiring = (at, store.state.sessions.deadline_ms());
+        }
+    }
 }

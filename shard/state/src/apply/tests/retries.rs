@@ -105,3 +105,77 @@ fn a_replay_inside_an_entry_skips_the_same_duplicates() {
     }
     assert_eq!(states[0], states[1]);
 }
+
+fn at_newest_level() -> Replica {
+    let mut replica = Replica::open(8);
+    let mut configuration = crate::Configuration::founded(&[crate::ReplicaId(1 << 16)]);
+    configuration.members.level = crate::membership::members::Level::OWN;
+    replica.apply.submit_configuration(replica.next_index(), Term(1), configuration).expect("it is the next");
+    replica.settle();
+    replica.apply.set_reply_bytes_max(0);
+    replica
+}
+
+/// Compacts the tree, and returns the bytes of the replies in it.
+fn stored_bytes(replica: &mut Replica) -> usize {
+    let (at, time_ms) = (replica.apply.published().0 + 1, replica.apply.state().time_ms);
+    replica.control(at, time_ms, &[Control::SafePoint { at }]);
+    replica.flush();
+    replica.apply.tree().compact();
+    replica.flush();
+    let mut cursor =
+        replica.apply.tree().cursor(pinion_lsm::KeyRange { from: &[], to: Some(&[1]) }, Timestamp::MAX);
+    replica.finish(async move {
+        let mut bytes = 0;
+        while let Some(row) = cursor.next().await.unwrap() {
+            bytes += row.value.len();
+        }
+        bytes
+    })
+}
+
+/// T10
+#[test]
+fn replies_beyond_the_cache_are_stored_until_they_are_not_needed() {
+    let (mut replica, value) = (at_newest_level(), vec![7; 100_000]);
+    let large = [set(b"k", &value), Command::GetDel { key: Key::new(b"k") }];
+    let commands = [&[incr(); 1_000][..], &large, &[incr(); 10]].concat();
+    let replies = run(&mut replica, (Role::Writes, 1, 0), &commands);
+    assert_eq!(run(&mut replica, (Role::Attempt, 2, 0), &[incr()]), [int(1_011)]);
+    assert_eq!(run(&mut replica, (Role::Attempt, 3, 0), &[incr()]), [int(1_012)]);
+    for _ in 0..2 {
+        assert!(run(&mut replica, (Role::Writes, 1, 0), &commands) == replies);
+        assert_eq!(run(&mut replica, (Role::Inquiry, 1, 0), &[incr()]), [OK]);
+        assert_eq!(run(&mut replica, (Role::Inquiry, 2, 0), &[incr()]), [int(1_011)]);
+        assert!(stored_bytes(&mut replica) > value.len());
+        replica = restart(replica);
+    }
+    run(&mut replica, (Role::Writes, 2, 0), &large);
+    assert!(stored_bytes(&mut replica) > 2 * value.len());
+    run(&mut replica, (Role::Writes, 3, 0), &[incr()]);
+    assert!(stored_bytes(&mut replica) < 2 * value.len());
+
+    // A row expires after at most two deadlines.
+    for number in 1..=2 {
+        let later = entry(0, replica.apply.published().0 + 1, 1_001 * number, &[incr()]);
+        let mut later = BatchBuf::from_bytes(later.data.to_vec()).unwrap();
+        later.identify(&Identity {
+            session: 2,
+            role: Role::Writes,
+            number,
+            distance: 0,
+            deadline_ms: 1_000 * (number + 1),
+        });
+        replica.submit(next_entry(&replica, later.into_bytes()));
+    }
+    assert!(stored_bytes(&mut replica) < 100);
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn bugs_in_stored_replies_are_caught() {
+    let test = "apply::tests::retries::replies_beyond_the_cache_are_stored_until_they_are_not_needed";
+    for bug in ["evicted-replies-dropped", "replies-expire-early", "acknowledged-replies-kept"] {
+        pinion_wal::planted::assert_caught(bug, &[test]);
+    }
+}
