@@ -62,6 +62,12 @@
 //! | `local-read-revives-key` | it judges expiry by the earliest time of its groups |
 //! | `later-lock-passes`, `second-lock-passes` | a running session passes a lock without inheriting its rows, in a new group or in one that it has locked |
 //! | `unlocked-rows-inherited` | a session inherits the rows of keys that it has not locked |
+//! | `lost-stage-means-aborted` | a coordinator runs jobs again that recovery has committed |
+//! | `staged-commit-aborted` | recovery aborts a parallel commit that was acknowledged |
+//! | `incomplete-stage-committed` | recovery commits although a secondary has not prepared |
+//! | `peek-passes-lock` | a read without locks misses a transaction that is not resolved |
+//! | `peek-misses-write` | it returns a key that has changed during the read |
+//! | `peek-misses-flush` | it returns a key that was flushed or swapped during the read |
 //! | `inherited-rows-shown-early` | a session that logs nothing replies before its predecessor is durable |
 //! | `block-fetches-singly` | a long block makes a round trip for each key |
 //! | `one-sync-with-replicas` | a transaction logs all its records at once although its groups have other voters |

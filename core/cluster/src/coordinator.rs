@@ -14,6 +14,7 @@ mod batch;
 mod flush;
 mod gateways;
 mod once;
+mod peeks;
 mod snapshot;
 
 use std::cell::{Cell, RefCell};
@@ -28,7 +29,7 @@ use pinion_host::observe::metrics::Counters;
 use pinion_shard::limits::{LOCK_LEASE_MS, LOCK_LEASE_MS_MAX, TRANSACTION_PAUSE_MS};
 use pinion_shard::operation::OperationBuf;
 use pinion_shard::part::Part;
-use pinion_shard::transaction::{Abort, Footprint, Link, Ranges, Recovery, Session};
+use pinion_shard::transaction::{Abort, Footprint, Link, Peekable, Ranges, Recovery, Session};
 use pinion_shard::{GroupId, Keyspace, ReplyError};
 use pinion_wal::Mono;
 use rustc_hash::FxHashMap;
@@ -61,6 +62,11 @@ pub trait Program {
 
     /// Runs a program that needs no locks. If it returns a run, no session is opened and `run` is not called.
     fn run_without_locks<'a>(&'a self, _: &'a Link) -> Option<Run<'a>> {
+        None
+    }
+
+    /// The same as a read that tries to do without locks.
+    fn peekable(&self) -> Option<&Peekable> {
         None
     }
 
@@ -129,6 +135,8 @@ impl Job {
 /// Jobs are batched only with those of the same lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lane {
+    /// Reads that try to do without locks.
+    Peeks,
     Reads,
     Writes,
     /// Jobs that flush, need much memory or take no locks. They run one at a time.
@@ -223,6 +231,7 @@ impl Coordinator {
         let is_alone = job.declared.flushes() || job.program.run_without_locks(&self.link).is_some();
         let lane = match (is_alone, job.is_shared) {
             (true, _) => Lane::Alone,
+            (false, true) if job.program.peekable().is_some() => Lane::Peeks,
             (false, true) => Lane::Reads,
             (false, false) => Lane::Writes,
         };
@@ -305,7 +314,8 @@ impl Coordinator {
             self.running.push(Running { lane: Some(lane), begun: now, is_appended: is_appended.clone() });
             let (link, ended) = (self.link.clone(), self.ended.clone());
             self.link.spawn(async move {
-                let verdicts = batch.run(&link).await;
+                let verdicts =
+                    if lane == Lane::Peeks { batch.peek(&link).await } else { batch.run(&link).await };
                 ended.borrow_mut().push(Ended { is_appended, verdicts, link });
             });
         }
@@ -346,7 +356,7 @@ fn opens_at(running: &[Running], lane: Lane) -> Option<Mono> {
         (_, None) => Some(Mono(0)),
         _ if lane == Lane::Alone || starts().count() >= LANE_BATCHES_MAX => None,
         // Reads do not conflict with each other.
-        (Lane::Reads, _) => Some(Mono(0)),
+        (Lane::Peeks | Lane::Reads, _) => Some(Mono(0)),
         (_, Some(newest)) => Some(newest.plus_millis(OVERDUE_MILLIS)),
     }
 }
@@ -360,6 +370,10 @@ impl Queued {
         begun: Mono,
     ) -> Option<Result<Vec<u8>, ReplyError>> {
         self.is_running = false;
+        if self.lane == Lane::Peeks && verdict.result.is_none() {
+            (self.lane, self.job.declared) = (Lane::Reads, verdict.touched);
+            return None;
+        }
         let abort = match verdict.result? {
             Ok(reply) => return Some(Ok(reply)),
             Err(abort) => abort,

@@ -3,7 +3,7 @@
 //! A command counts for each key that it names, and as a write if it is logged. A transaction across
 //! groups, or a script, counts a read for each key that it fetches and a write for each that it changes.
 
-use crate::operation::transaction::{Commit, Decoded, Fetch, Prepare, RowName};
+use crate::operation::transaction::{Commit, Decoded, Fetch, Peek, Prepare, RowName, Stage};
 use crate::operation::{Operation, Program};
 use crate::{Command, Key, REDIS_KEYSPACE, Read, decode_row};
 
@@ -33,9 +33,17 @@ pub(super) fn for_each_key(source: Source<'_>, name: &mut Vec<u8>, each: &mut dy
     };
     match (message, source) {
         (Some(Decoded::Fetch(Fetch { rows, .. })), _) => rows.iter().for_each(|row| each_row(row, false)),
-        (Some(Decoded::Prepare(Prepare { effects, .. }) | Decoded::Commit(Commit { effects, .. })), _) => {
+        (
+            Some(
+                Decoded::Prepare(Prepare { effects, .. })
+                | Decoded::Commit(Commit { effects, .. })
+                | Decoded::Stage(Stage { effects, .. }),
+            ),
+            _,
+        ) => {
             effects.row_names().for_each(|row| each_row(row, true));
         }
+        (Some(Decoded::Peek(Peek { keys, .. })), _) => keys.iter().for_each(|key| each(Key::new(key), false)),
         (Some(_), _) => {}
         (None, Source::Read(read)) => read.for_each_key(|key| each(key, false)),
         (None, Source::Command(command)) => _ = Program::Command(command).for_each_key(|key| each(key, true)),

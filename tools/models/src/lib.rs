@@ -1,4 +1,4 @@
-//! Model checks of the cross-group commit, of chained batches, and of hand-overs together with replica moves.
+//! Model checks of the cross-group commit, chained batches, reads without locks, and hand-overs with replica moves.
 //!
 //! This crate is internal and consists of tests. `docs/internals/models.md` says what they assume.
 //!
@@ -6,13 +6,14 @@
 //! |---|---|
 //! | `check` | explores a protocol with `stateright`, on one thread |
 //! | `product` | compiles private source files of the product into this crate |
-//! | `commit`, `chain`, `hand_over` | the models, each with its properties and broken variants in `checks` |
+//! | `commit`, `chain`, `peek`, `hand_over` | the models, each with its properties and broken variants in `checks` |
 #![cfg(test)]
 
 mod chain;
 mod check;
 mod commit;
 mod hand_over;
+mod peek;
 mod product;
 mod set;
 

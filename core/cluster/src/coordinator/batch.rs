@@ -18,7 +18,7 @@ const RUN_MILLIS_MAX: u64 = 20;
 /// Jobs that run in one session.
 pub(super) struct Batch {
     /// The number, the connection and the program of each.
-    jobs: Vec<(u64, ConnId, Rc<dyn Program>)>,
+    pub jobs: Vec<(u64, ConnId, Rc<dyn Program>)>,
     declared: Footprint,
     terms: Terms,
     bytes: usize,

@@ -2,7 +2,7 @@
 
 use pinion_core::route::Routes;
 use pinion_shard::Key;
-use pinion_shard::transaction::Standing;
+use pinion_shard::transaction::{Open, Standing};
 
 use super::leadership::{groups, keys_led, slow_disk, spread};
 use super::*;
@@ -88,18 +88,18 @@ impl Scene {
         client
     }
 
-    fn open_transactions(&mut self, is_counted: fn(&Standing) -> bool) -> usize {
+    pub fn open_transactions(&mut self, is_counted: fn(&Open) -> bool) -> usize {
         let cores = (0..self.cluster.count())
             .filter_map(|node| self.cluster.node(node))
             .flat_map(|node| node.machines());
-        cores
-            .flat_map(|core| core.owner().open_transactions())
-            .filter(|open| is_counted(&open.standing))
-            .count()
+        cores.flat_map(|core| core.owner().open_transactions()).filter(is_counted).count()
     }
 
+    /// The secondaries that are prepared.
     pub fn prepared(&mut self) -> usize {
-        self.open_transactions(|standing| matches!(standing, Standing::Prepared { .. }))
+        self.open_transactions(
+            |open| matches!(open.standing, Standing::Prepared { primary, .. } if primary != open.group),
+        )
     }
 }
 
@@ -324,6 +324,7 @@ fn planted_bugs_of_transactions_are_caught() {
         ("late-prepare-accepted", "a_prepare_whose_locks_have_ended_fails"),
         ("timestamp-before-prepares", "a_prepare_whose_locks_have_ended_fails"),
         ("commit-in-another-term", "a_commit_in_a_later_term_fails"),
+        ("staged-commit-aborted", "a_transaction_applies_once_although_its_primary_crashes"),
         ("read-passes-lock", "a_read_waits_until_a_committed_transaction_is_resolved"),
         ("prepared-locks-forgotten", "a_new_leader_keeps_the_locks_of_a_prepared_transaction"),
     ] {

@@ -364,7 +364,7 @@ impl<O: Owner> Core<O> {
             Action::Keyed(keyed) => match self.cluster.routes.owner_of(Span::of_keys(keyed.keys()).slots()) {
                 Some(route) => self.sender().keyed(conn, command, route, &keyed),
                 None if keyed.kind.splits() && !self.has_transactions() => self.split(conn, command, &keyed),
-                None => return self.coordinate(conn, command, |core| core.job_of(conn, keyed.operation())),
+                None => return self.coordinate(conn, command, |core| core.job_of_keyed(conn, &keyed)),
             },
             Action::BitField(field) => {
                 let (key, fields) = (field.key, &field.packed());

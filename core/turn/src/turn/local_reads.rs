@@ -1,10 +1,13 @@
-//! Answers MGET and EXISTS in one step, if this core leads the groups of all their keys.
+//! Answers MGET and EXISTS in one step, if this core leads the groups of all their keys, or else without locks.
 
 use pinion_cluster::cluster::owner::Owner;
+use pinion_cluster::coordinator::Job;
 use pinion_command::command::{Keyed, KeyedKind};
 use pinion_command::protocol::resp::Encoder;
 use pinion_host::ConnId;
 use pinion_shard::ValueType;
+use pinion_shard::members::Level;
+use pinion_shard::transaction::Peekable;
 
 use super::Core;
 
@@ -14,15 +17,26 @@ const REPLY_BYTES_MAX: usize = 128 << 10;
 /// The expected bytes of a reply per key.
 const KEY_REPLY_BYTES: usize = 96;
 
+fn is_short_read(keyed: &Keyed<'_>) -> bool {
+    matches!(keyed.kind, KeyedKind::MGet | KeyedKind::Exists) && (2..=KEYS_MAX).contains(&keyed.len())
+}
+
 impl<O: Owner> Core<O> {
+    /// The job of a command whose keys are in several groups.
+    pub(super) fn job_of_keyed(&self, conn: ConnId, keyed: &Keyed<'_>) -> Job {
+        if !is_short_read(keyed) || self.level() < Level::LONG_MEMBERS {
+            return self.job_of(conn, keyed.operation());
+        }
+        let keys = (0..keyed.len()).flat_map(|index| keyed.items(index));
+        Job::of_peekable(Peekable::new(self.databases(conn).selected, keyed.kind == KeyedKind::MGet, keys))
+    }
+
     /// Returns `None` if the command must take its usual path.
     #[inline(never)]
     pub(super) fn read_locally(&mut self, conn: ConnId, keyed: &Keyed<'_>) -> Option<()> {
         // The read takes effect now, so all earlier commands of its connection must have.
         let connection = self.connections.router.conns.get(conn).filter(|it| it.ring.is_empty())?;
-        if !matches!(keyed.kind, KeyedKind::MGet | KeyedKind::Exists)
-            || !(2..=KEYS_MAX).contains(&keyed.len())
-        {
+        if !is_short_read(keyed) {
             return None;
         }
         let (mut keys, mut groups) = (Vec::with_capacity(keyed.len()), Vec::with_capacity(keyed.len()));

@@ -111,6 +111,7 @@ impl Inventory {
             jobs.extend(state.tenure.fence.as_ref().map(|fence| fence.job));
             groups.extend(state.tenure.fence.as_ref().map(|fence| fence.target));
             // A transaction waits for a group that is yet to come, but not for a retired one.
+            groups.extend(state.transactions.staged.values().flatten().map(|group| group.0));
             for standing in state.transactions.open.values() {
                 match standing {
                     Standing::Prepared { primary, .. } => groups.push(primary.0),

@@ -6,7 +6,8 @@ use super::{Claim, KeySet, Stage};
 use crate::group::{After, Group, Moment, refuse};
 use crate::limits::{GATE_SHUT_MS, LOCK_LEASE_MS_MAX, LOCKS_MAX, OPEN_TRANSACTIONS_MAX};
 use crate::operation::transaction::{
-    Commit, Decoded, Fetch, FetchRange, Grant, Lock, Outcome, Prepare, Release, Renew, Resolve, Verdict,
+    self, Commit, Decide, Decoded, Fetch, FetchRange, Grant, Lock, Outcome, Prepare, Release, Renew, Resolve,
+    Verdict,
 };
 use crate::transaction::{LockStatus, Standing, TransactionId};
 use crate::{
@@ -73,6 +74,7 @@ impl Group {
         let (now, refusal) = (moment.mono, Reply::Error(ReplyError::TryAgain));
         match message {
             Decoded::Lock(lock) => self.request_lock(&lock, (to, read.epoch), moment, time_ms, out),
+            Decoded::Peek(peek) => self.peek(peek, (read, to), moment, time_ms, out),
             Decoded::Renew(Renew { id }) => out.reply(to, self.renew(id, now).map_or(refusal, |_| Reply::Ok)),
             Decoded::Fetch(Fetch { id, .. }) | Decoded::FetchRange(FetchRange { id, .. }) => {
                 let is_requested = |claim: &&mut Claim| claim.owner == Some(*id) && claim.since().is_some();
@@ -99,6 +101,14 @@ impl Group {
             Decoded::Outcome(Outcome { id, started }) => {
                 self.admit(moment, time_ms, out);
                 let knows = self.gate.is_restored && self.may_read(now);
+                let transactions = &self.machine.apply.state().transactions;
+                if knows && transactions.is_prepared(id) {
+                    let secondaries = transactions.staged.get(id).into_iter().flatten();
+                    return out.reply(
+                        to,
+                        Reply::Bulk(&Vec::from_iter(secondaries.flat_map(|it| it.0.to_le_bytes()))),
+                    );
+                }
                 out.reply(to, if knows { self.verdict(id, Timestamp(started)).reply() } else { refusal });
             }
             // No lock can change what they return.
@@ -107,6 +117,8 @@ impl Group {
             }
             Decoded::Prepare(_)
             | Decoded::Commit(_)
+            | Decoded::Stage(_)
+            | Decoded::Decide(_)
             | Decoded::Resolve(_)
             | Decoded::Forget(_)
             | Decoded::Pin(_) => {
@@ -224,11 +236,12 @@ impl Group {
             Some(Decoded::Prepare(Prepare { id, time_ms, .. })) => {
                 self.log_locks(id, time_ms, planted::is("late-prepare-accepted"))
             }
-            Some(Decoded::Commit(Commit { id, time_ms, .. })) => {
-                self.log_locks(id, time_ms, planted::is("commit-in-another-term"))
-            }
+            Some(
+                Decoded::Commit(Commit { id, time_ms, .. })
+                | Decoded::Stage(transaction::Stage { id, time_ms, .. }),
+            ) => self.log_locks(id, time_ms, planted::is("commit-in-another-term")),
             // A `Prepare` that comes after its rollback finds no locks (T9).
-            Some(Decoded::Resolve(Resolve { id, .. })) => {
+            Some(Decoded::Resolve(Resolve { id, .. }) | Decoded::Decide(Decide { id, .. })) => {
                 self.unlock(id, out);
                 Ok(())
             }

@@ -19,6 +19,7 @@
 mod keys;
 mod local;
 mod locks;
+mod peek;
 mod steps;
 
 pub(super) use keys::KeySet;

@@ -191,6 +191,7 @@ impl Store {
             self.census = Rc::new(RefCell::new(census));
         }
         self.forget_flushes();
+        self.reshaped_at = self.state.last;
         self.state.own_only(RangeId(self.tree.id().0.into()), epoch, slots);
         self.release_garbage();
         self.follow_ranges();

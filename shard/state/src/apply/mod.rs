@@ -20,6 +20,7 @@ mod hand_over;
 mod in_flight;
 mod journal;
 mod line;
+mod peek;
 mod prefetch;
 pub(crate) mod read;
 mod reply_cache;

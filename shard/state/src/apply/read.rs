@@ -12,6 +12,7 @@ use pinion_lsm::{Get, Probe};
 use super::{Apply, Prefetch, live};
 use crate::command::execute::Env;
 use crate::command::operation::Program;
+use crate::command::operation::transaction::Decoded;
 use crate::command::read::{Page, tell_one};
 use crate::command::tx::{self, Interrupt, Tx};
 use crate::encoding::part::{array_items, reply_of};
@@ -216,6 +217,13 @@ impl Apply {
             Read::Copies => {
                 // Rows know of no replica.
                 out.reply(to, Reply::Nil);
+                None
+            }
+            Read::Operation { operation }
+                if operation.is_transaction_message()
+                    && let Some(Decoded::Peek(peek)) = operation.transaction_message() =>
+            {
+                out.reply(to, Reply::Bulk(&self.peek(&peek, prepared.database, at, time_ms)));
                 None
             }
             Read::Operation { operation }

@@ -132,6 +132,8 @@ pub(super) struct Store {
     pub garbage: Garbage,
     pub journal: Journal,
     pub handing: Handing,
+    /// No flush, swap or change of the range has a later timestamp. These change keys without writing their rows.
+    pub reshaped_at: Timestamp,
     /// The databases whose flushed rows the tree was told to drop. `None` stands for all.
     flushed_scopes: BTreeSet<Option<u8>>,
     database_bytes: DatabaseBytes,
@@ -153,6 +155,7 @@ impl Store {
             garbage: Garbage::default(),
             journal: Journal::default(),
             handing: Handing::default(),
+            reshaped_at: state.last,
             flushed_scopes: BTreeSet::new(),
             database_bytes: DatabaseBytes { by_database: Vec::new(), others: table_bytes },
             flushed: tree.flushed_index(),
@@ -312,6 +315,7 @@ impl Store {
         }
         if let Some(databases) = outcome.databases.take() {
             self.state.databases = databases;
+            self.reshaped_at = env.at;
             self.journal.note_flush();
         }
         self.journal.note_events(&mut outcome.events);
@@ -368,6 +372,7 @@ impl Store {
     /// Deletes one database, or all. `stays_empty` is false if the same transaction also writes rows.
     fn flush(&mut self, database: Option<u8>, at: Timestamp, stays_empty: bool) {
         self.state.flush(database, at);
+        self.reshaped_at = at;
         self.journal.note_flush();
         self.census.borrow_mut().flush(database, at, stays_empty);
         // Several databases share the memtable and some tables, so this is another upper bound.

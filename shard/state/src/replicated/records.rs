@@ -14,7 +14,7 @@ pub type TransactionId = [u8; 24];
 /// How a transaction stands in a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// The group is a secondary, and holds locks until it learns the outcome.
+    /// The group holds locks until it learns the outcome. In a parallel commit, the primary does so too.
     Prepared {
         /// The group that decides.
         primary: GroupId,
@@ -47,6 +47,8 @@ pub struct Open {
 #[derive(Debug)]
 pub(crate) enum Update {
     Insert(TransactionId, Standing),
+    /// The group prepares as the primary of these secondaries.
+    Stage(TransactionId, Standing, Vec<GroupId>),
     /// `is_awaited` says that the coordinators may still ask for these decisions.
     Remove {
         ids: Vec<TransactionId>,
@@ -61,7 +63,12 @@ pub struct Records {
     pub open: BTreeMap<TransactionId, Standing>,
     /// The newest commit timestamp among the decisions that were removed while they were awaited.
     pub forgotten: Timestamp,
+    /// The secondaries of the transactions that the group has prepared as their primary.
+    pub staged: BTreeMap<TransactionId, Vec<GroupId>>,
 }
+
+/// No flag has this value.
+const STAGED: u8 = 2;
 
 pub(crate) fn group_id(number: u64) -> GroupId {
     GroupId(u32::try_from(number).unwrap_or(u32::MAX))
@@ -70,9 +77,17 @@ pub(crate) fn group_id(number: u64) -> GroupId {
 impl Records {
     pub(crate) fn update(&mut self, update: Update) {
         match update {
-            Update::Insert(id, standing) => drop(self.open.insert(id, standing)),
+            Update::Insert(id, standing) => {
+                self.open.insert(id, standing);
+                self.staged.remove(&id);
+            }
+            Update::Stage(id, standing, secondaries) => {
+                self.open.insert(id, standing);
+                self.staged.insert(id, secondaries);
+            }
             Update::Remove { ids, is_awaited } => {
                 for id in ids {
+                    self.staged.remove(&id);
                     if let (Some(Standing::Committed { at, .. }), true) = (self.open.remove(&id), is_awaited)
                     {
                         self.forgotten = self.forgotten.max(at);
@@ -87,7 +102,7 @@ impl Records {
     }
 
     /// Each record has its id, whether it is committed, the primary or the commit timestamp, the time,
-    /// and an optional list of positions or groups.
+    /// and an optional list of positions or groups. A staged one has [`STAGED`] and its secondaries after its id.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_words(out, &[self.forgotten.0, self.open.len() as u64]);
         for (id, standing) in &self.open {
@@ -100,6 +115,11 @@ impl Records {
                 }
             };
             out.extend_from_slice(id);
+            if let Some(secondaries) = self.staged.get(id) {
+                out.push(STAGED);
+                put_count(out, secondaries.len());
+                secondaries.iter().for_each(|group| put_words(out, &[group.0.into()]));
+            }
             out.push(is_committed.into());
             put_words(out, &words);
             out.push(list.is_some().into());
@@ -113,7 +133,12 @@ impl Records {
     pub fn decode(input: &mut &[u8]) -> Result<Self, Malformed> {
         let mut records = Self { forgotten: Timestamp(take_word(input)?), ..Self::default() };
         for _ in 0..take_word(input)? {
-            let (id, is_committed) = (take_array(input)?, take_flag(input)?);
+            let id = take_array(input)?;
+            if let [STAGED, rest @ ..] = *input {
+                *input = rest;
+                records.staged.insert(id, take_list(input)?.into_iter().map(group_id).collect());
+            }
+            let is_committed = take_flag(input)?;
             let (word, time_ms) = (take_word(input)?, take_word(input)?);
             let list = take_flag(input)?.then(|| take_list(input)).transpose()?;
             let standing = if is_committed {

@@ -17,6 +17,7 @@ use super::{Abort, Link, TransactionId};
 use crate::command::tx::Locks;
 use crate::command::tx::effects::Share;
 use crate::limits::{INHERITED_BYTES_MAX, RECORD_BYTES_MAX, RESOLVE_TRIES, TRANSACTION_PAUSE_MS};
+use crate::membership::members::Level;
 use crate::operation::transaction::{Commit, Outcome, Prepare, Release, Resolve, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
 use crate::{GroupId, ReplyError, Timestamp, planted};
@@ -47,6 +48,16 @@ impl Ballot<'_> {
         let secondaries = self.locked.groups.keys().copied().filter(|&group| group != primary);
         let secondaries: Vec<GroupId> = secondaries.filter(has_keys).filter(validates).collect();
         let prepares: Vec<_> = secondaries.iter().map(|&group| self.prepare_record(group, primary)).collect();
+        let changes_databases = self.shares[&primary].changes_databases();
+        let is_small = self.shares.values().map(Share::bytes).sum::<usize>() <= INHERITED_BYTES_MAX
+            && !changes_databases;
+        if is_small
+            && !secondaries.is_empty()
+            && link.level() >= Level::LONG_MEMBERS
+            && !self.has_one_log().await
+        {
+            return Box::pin(self.commit_staged(primary, secondaries, prepares, until)).await;
+        }
         let commit = self.commit_record(primary, &secondaries);
         if prepares
             .iter()
@@ -55,9 +66,7 @@ impl Ballot<'_> {
         {
             return Err(Abort::Refused(ReplyError::TransactionTooLarge));
         }
-        let changes_databases = self.shares[&primary].changes_databases();
-        let is_small = self.shares.values().map(Share::bytes).sum::<usize>() <= INHERITED_BYTES_MAX;
-        let shares = Some(self.shares).filter(|_| is_small && !changes_databases);
+        let shares = Some(self.shares).filter(|_| is_small);
 
         let begun = link.now();
         let prepares = secondaries.iter().copied().zip(prepares).collect();
@@ -65,7 +74,7 @@ impl Ballot<'_> {
         let (decision, mut resolves) = match link.locally(|link, local| records.send(link, local)).await {
             Sent::Commit { decision, resolves } => (decision, resolves),
             Sent::Prepares { answers, commit } => {
-                if let Err(abort) = await_prepares(answers).await {
+                if let Err((group, error)) = await_prepares(answers).await {
                     link.spawn(finish(
                         link.clone(),
                         id,
@@ -73,7 +82,9 @@ impl Ballot<'_> {
                         resolve(link, &id, &secondaries, None),
                         None,
                     ));
-                    return Err(abort);
+                    // A prepare that may have been logged is rolled back like any other.
+                    let error = if error == ReplyError::Unknown { ReplyError::TryAgain } else { error };
+                    return Err(Abort::Unavailable(group, error));
                 }
                 (link.read(primary, 0, commit), Vec::new())
             }
@@ -82,7 +93,7 @@ impl Ballot<'_> {
         let verdict = match decision.await.map(|reply| Verdict::of(&reply)) {
             Ok(Verdict::Committed(at)) => Ok(at),
             Err(error) if error != ReplyError::Unknown && !is_resolved => Err(error),
-            _ => match learn_outcome(link, &id, primary, self.started, until).await? {
+            _ => match learn_outcome(link, &id, primary, release(&id), self.started, until).await? {
                 None if is_resolved => return Err(Abort::Unknown),
                 committed => committed.ok_or(ReplyError::TryAgain),
             },
@@ -105,6 +116,13 @@ impl Ballot<'_> {
         verdict.map(drop).map_err(|error| Abort::Unavailable(primary, error))
     }
 
+    async fn has_one_log(&self) -> bool {
+        let groups = Vec::from_iter(
+            self.locked.groups.keys().copied().filter(|&group| self.locked.has_keys_in(group)),
+        );
+        self.link.locally(move |_, local| groups.iter().all(|&group| local.commits_alone(group))).await
+    }
+
     fn prepare_record(&self, group: GroupId, primary: GroupId) -> OperationBuf {
         let mut packed = Vec::new();
         let keys = self.locked.groups[&group].as_ref();
@@ -124,17 +142,22 @@ impl Ballot<'_> {
     }
 }
 
-/// Returns the commit timestamp, or `None` if the transaction can no longer commit.
-async fn learn_outcome(
+/// Without its locks, a `Commit` that is still on its way is refused.
+fn release(id: &TransactionId) -> OperationBuf {
+    Release { id, time_ms: 0, hits: 0, misses: 0 }.encode()
+}
+
+/// Sends `cancel` until the outcome is certain. Returns the commit timestamp, or `None` after an abort.
+pub(super) async fn learn_outcome(
     link: &Link,
     id: &TransactionId,
     primary: GroupId,
+    cancel: OperationBuf,
     started: Timestamp,
     until: Mono,
 ) -> Result<Option<Timestamp>, Abort> {
     loop {
-        // Without its locks, a `Commit` that is still on its way is refused.
-        drop(link.ask(primary, &Release { id, time_ms: 0, hits: 0, misses: 0 }));
+        drop(link.read(primary, 0, cancel.clone()));
         match link.ask(primary, &Outcome { id, started: started.0 }).await.map(|reply| Verdict::of(&reply)) {
             Ok(Verdict::Committed(at)) => return Ok(Some(at)),
             Ok(Verdict::Aborted) => return Ok(None),
@@ -145,14 +168,10 @@ async fn learn_outcome(
     }
 }
 
-async fn await_prepares(answers: Answers) -> Result<(), Abort> {
+/// Returns the first group that fails.
+pub(super) async fn await_prepares(answers: Answers) -> Result<(), (GroupId, ReplyError)> {
     for (group, answer) in answers.into_iter().filter(|_| !planted::is("timestamp-before-prepares")) {
-        match answer.await {
-            Ok(_) => {}
-            // A prepare that may have been logged is rolled back like any other.
-            Err(ReplyError::Unknown) => return Err(Abort::Unavailable(group, ReplyError::TryAgain)),
-            Err(error) => return Err(Abort::Unavailable(group, error)),
-        }
+        answer.await.map_err(|error| (group, error))?;
     }
     Ok(())
 }
@@ -178,7 +197,7 @@ pub(super) async fn unresolved(resolves: Answers) -> Vec<GroupId> {
 }
 
 /// Waits until the secondaries are resolved. Recovery takes care of those that do not answer in time.
-async fn finish(
+pub(super) async fn finish(
     link: Link,
     id: TransactionId,
     primary: GroupId,

@@ -14,6 +14,8 @@
 //! | `session` | steps 1 and 2 |
 //! | `commit` | steps 3 to 5 |
 //! | `one_log` | the same with one sync, if all participants share a log |
+//! | `staged` | the same with one consensus round before the reply |
+//! | `peek` | reads that need no session |
 //! | `recovery` | finishes the transactions of a coordinator that has failed |
 //!
 //! The [messages](crate::operation::transaction) are operations. `command::tx` fetches remote rows through
@@ -21,9 +23,13 @@
 
 mod commit;
 mod one_log;
+pub(crate) mod peek;
 mod recovery;
 pub(crate) mod session;
+mod staged;
 
+#[doc(hidden)]
+pub use peek::{Peekable, peek};
 pub use recovery::Recovery;
 pub use session::{Session, Terms};
 

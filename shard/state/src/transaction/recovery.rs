@@ -17,8 +17,8 @@ use crate::operation::transaction::{Forget, Outcome, Verdict};
 /// Watches the open transactions of the groups that a core leads.
 #[derive(Debug, Default)]
 pub struct Recovery {
-    /// When each transaction is attended to, if it is still open.
-    due: BTreeMap<(GroupId, TransactionId), Mono>,
+    /// When each transaction is attended to, if it is still open. The flag says that it is prepared.
+    due: BTreeMap<(GroupId, TransactionId, bool), Mono>,
     next_look: Mono,
 }
 
@@ -36,8 +36,8 @@ impl Recovery {
         for open in open {
             let is_prepared = matches!(open.standing, Standing::Prepared { .. });
             let later = now.plus_millis(if is_prepared { PREPARED_PATIENCE_MS } else { DECISION_KEPT_MS });
-            let due = earlier.get(&(open.group, open.id)).copied().unwrap_or(later);
-            self.due.insert((open.group, open.id), if due <= now { later } else { due });
+            let due = earlier.get(&(open.group, open.id, is_prepared)).copied().unwrap_or(later);
+            self.due.insert((open.group, open.id, is_prepared), if due <= now { later } else { due });
             if due <= now {
                 link.spawn(recover(link.clone(), open));
             }
@@ -47,6 +47,9 @@ impl Recovery {
 
 async fn recover(link: Link, Open { group, id, standing }: Open) {
     match standing {
+        Standing::Prepared { primary, .. } if primary == group => {
+            super::staged::recover(&link, &id, group).await
+        }
         Standing::Prepared { primary, .. } => {
             // A primary keeps its decision until this group has resolved it.
             let reply = link.ask(primary, &Outcome { id: &id, started: u64::MAX }).await;

@@ -20,6 +20,7 @@ const LATE_INQUIRY: &str = "a late inquiry calls a committed attempt aborted";
 const SEES_WRITE: &str = "a commit builds on the plain write";
 const SECOND_COMMITS: &str = "the second attempt commits while the first has a request in flight";
 const SEES_FIRST: &str = "the second attempt commits and has read the first";
+const ONE_ROUND: &str = "the client has its reply before the decision";
 const ONE_SYNC: &str = "all records wait for one sync";
 const FALLS_BACK: &str = "the coordinator awaits its prepares";
 const RESOLVES_FIRST: &str = "a secondary applies the writes before the primary";
@@ -88,6 +89,9 @@ pub fn properties() -> Vec<Property<Search<Commit>>> {
         sometimes(SEES_FIRST, |_, Hashed(state, _)| {
             state.attempts[1].is(Outcome::Committed) && state.attempts[1].fetched[1].has(0)
         }),
+        sometimes(ONE_ROUND, |_, Hashed(state, _)| {
+            state.attempts[0].is(Outcome::Committed) && state.groups[0].is_prepared(0)
+        }),
         sometimes(ONE_SYNC, |_, Hashed(state, _)| state.unsynced == [1, 2, 0, 1, 2]),
         sometimes(FALLS_BACK, |_, Hashed(state, _)| state.attempts[0].phase == Phase::Preparing),
         sometimes(RESOLVES_FIRST, |_, Hashed(state, _)| {
@@ -114,6 +118,7 @@ fn three_groups() -> Commit {
         plans: vec![WRITER],
         has_one_log: false,
         has_plain_write: true,
+        is_staged: false,
         bug: None,
     }
 }
@@ -176,6 +181,20 @@ fn two_writers_on_one_log() {
     assert_correct(bounds, &[SEES_FIRST, SECOND_COMMITS, RESOLVES_FIRST]);
 }
 
+fn staged(bounds: Commit) -> Commit {
+    Commit { is_staged: true, ..bounds }
+}
+
+#[test]
+fn one_staged_transaction() {
+    assert_correct(staged(three_groups()), &[ONE_ROUND, ROLLS_FORWARD, FORGOTTEN, SEES_WRITE]);
+}
+
+#[test]
+fn two_staged_transactions() {
+    assert_correct(Commit { has_plain_write: false, ..staged(rivals()) }, &[ONE_ROUND, SEES_FIRST]);
+}
+
 #[test]
 fn each_broken_variant_violates_its_invariant() {
     let primary_last = Commit { groups: BOTH, plans: vec![Plan { primary: 1, ..WRITER }], ..three_groups() };
@@ -194,6 +213,11 @@ fn each_broken_variant_violates_its_invariant() {
         (Bug::OneSyncWithReplicas, three_groups(), ATOMIC),
         (Bug::CommitAfterRefusedPrepare, one_log(three_groups()), ATOMIC),
         (Bug::ResolveAfterRefusedCommit, one_log(three_groups()), ATOMIC),
+        (Bug::ResolveBeforeDecision, staged(three_groups()), ATOMIC),
+        (Bug::ProbeIgnoresLocks, staged(three_groups()), ATOMIC),
+        (Bug::RecoveryTrustsOnePrepare, staged(three_groups()), ATOMIC),
+        (Bug::LaterDecisionWins, staged(three_groups()), ATOMIC),
+        (Bug::LostReplyMeansAborted, staged(three_groups()), TRUE_REPLIES),
         (Bug::CommitSentTwice, three_groups(), TRUE_REPLIES),
         (Bug::LostReplyMeansAborted, three_groups(), TRUE_REPLIES),
         (Bug::ForgottenMeansAborted, three_groups(), TRUE_REPLIES),

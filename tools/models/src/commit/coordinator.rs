@@ -12,8 +12,10 @@ pub struct Attempt {
     awaited: Set,
     /// The value that it has read in each group.
     pub fetched: [Set; GROUPS_MAX],
-    /// Whether the primary has accepted its `Commit`. Nobody awaits the reply to a later copy.
-    pub is_commit_accepted: bool,
+    /// The groups that have accepted a record that can decide it. Nobody awaits the reply to a later copy.
+    pub accepted: Set,
+    /// The secondaries that the primary's recovery has found prepared.
+    pub probed: Set,
     /// The secondaries that have acknowledged the commit, to the coordinator or to the primary.
     pub resolved: Set,
 }
@@ -28,6 +30,8 @@ pub enum Phase {
     /// It has all grants, and will append its records without waiting for acknowledgements.
     Appending,
     Preparing,
+    /// It awaits the records of all participants. `Prepare` at the primary stands for `Stage`.
+    Staging,
     Committing,
     /// The reply to `Commit` was lost.
     Inquiring,
@@ -63,6 +67,7 @@ impl Commit {
             Phase::Idle | Phase::Locking => (Request::Lock, self.groups),
             Phase::Appending => (Request::Prepare, Set::EMPTY),
             Phase::Preparing => (Request::Prepare, self.secondaries(attempt)),
+            Phase::Staging => (Request::Prepare, self.groups),
             Phase::Committing => (Request::Commit, self.primary(attempt)),
             Phase::Inquiring => (Request::Outcome, self.primary(attempt)),
             Phase::Confirming | Phase::Ended(_) => (Request::Release, self.groups),
@@ -100,6 +105,9 @@ impl Commit {
         own.awaited = own.awaited.without(group);
         match own.phase {
             _ if !own.awaited.is_empty() => {}
+            Phase::Locking if self.is_staged && !self.plans[attempt].writes.is_empty() => {
+                self.enter(state, attempt, Phase::Staging)
+            }
             Phase::Locking if !self.plans[attempt].writes.is_empty() => {
                 let appends = self.has_one_log || self.has(Bug::OneSyncWithReplicas);
                 self.enter(state, attempt, if appends { Phase::Appending } else { Phase::Preparing })
@@ -119,16 +127,27 @@ impl Commit {
                 state.send(Request::Release, attempt, self.primary(attempt));
                 self.enter(state, attempt, Phase::Inquiring);
             }
+            Phase::Staging if !self.has(Bug::LostReplyMeansAborted) => {
+                state.send(Request::DecideAbort, attempt, self.primary(attempt));
+                self.enter(state, attempt, Phase::Inquiring);
+            }
             Phase::Inquiring => self.end(state, attempt, Outcome::Unknown),
             _ => self.end(state, attempt, Outcome::Aborted),
         }
     }
 
     pub(super) fn end(&self, state: &mut State, attempt: usize, outcome: Outcome) {
-        let prepared = state.network[attempt][Request::Prepare as usize];
+        let prepared = state.network[attempt][Request::Prepare as usize].and(self.secondaries(attempt));
+        let is_staging = state.attempts[attempt].phase == Phase::Staging;
         match outcome {
+            Outcome::Committed if is_staging => self.acknowledge_staged(state, attempt),
             Outcome::Committed => state.send(Request::ResolveCommitted, attempt, prepared),
-            Outcome::Aborted => state.send(Request::ResolveAborted, attempt, prepared),
+            Outcome::Aborted => {
+                state.send(Request::ResolveAborted, attempt, prepared);
+                if is_staging {
+                    state.send(Request::DecideAbort, attempt, self.primary(attempt));
+                }
+            }
             Outcome::Unknown => {}
         }
         // Dropping what can no longer have an effect merges equivalent states.

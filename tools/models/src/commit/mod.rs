@@ -15,6 +15,7 @@ mod checks;
 mod coordinator;
 mod one_log;
 mod participant;
+mod staged;
 
 use coordinator::{Attempt, Outcome, Phase};
 use one_log::Delays;
@@ -36,6 +37,8 @@ struct Commit {
     /// Whether the groups are sole voters on one log. Otherwise they commit independently.
     has_one_log: bool,
     has_plain_write: bool,
+    /// Whether the primary logs its record beside the prepares.
+    is_staged: bool,
     bug: Option<Bug>,
 }
 
@@ -70,6 +73,10 @@ enum Bug {
     CommitAfterRefusedPrepare,
     ResolveAfterRefusedCommit,
     LocalReadPassesLock,
+    ResolveBeforeDecision,
+    ProbeIgnoresLocks,
+    RecoveryTrustsOnePrepare,
+    LaterDecisionWins,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -108,9 +115,13 @@ enum Request {
     Forget,
     /// `Forget` from the primary's recovery.
     ForgetAwaited,
+    /// `Outcome` from the primary of a staged transaction to a secondary.
+    Probe,
+    DecideCommit,
+    DecideAbort,
 }
 
-const REQUESTS: [Request; 10] = {
+const REQUESTS: [Request; 13] = {
     use Request::*;
     [
         Lock,
@@ -123,6 +134,9 @@ const REQUESTS: [Request; 10] = {
         ResolveAborted,
         Forget,
         ForgetAwaited,
+        Probe,
+        DecideCommit,
+        DecideAbort,
     ]
 };
 

@@ -53,6 +53,10 @@ impl Group {
         self.records.open.contains_key(&id(attempt))
     }
 
+    pub fn is_prepared(&self, attempt: usize) -> bool {
+        self.records.is_prepared(&id(attempt))
+    }
+
     pub fn is_logging(&self, attempt: usize) -> bool {
         [Request::Prepare, Request::Commit]
             .iter()
@@ -107,23 +111,25 @@ impl Commit {
             }
             Request::Prepare | Request::Commit => {
                 let is_commit = request == Request::Commit;
-                let is_accepted = &mut state.attempts[attempt].is_commit_accepted;
+                let accepted = &mut state.attempts[attempt].accepted;
                 let bug = if is_commit { Bug::CommitWithoutLock } else { Bug::PrepareWithoutLock };
-                if is_commit
-                    && *is_accepted
+                if accepted.has(group)
                     && own.lock != Some(Lock::Granted(attempt))
                     && !self.has(Bug::CommitSentTwice)
                 {
                     return;
                 }
                 if own.unlock(attempt) || self.has(bug) {
-                    *is_accepted |= is_commit;
+                    if is_commit || self.is_staged {
+                        *accepted = accepted.with(group);
+                    }
                     own.lock.get_or_insert(Lock::Logged(attempt));
                     return self.propose(state, group, Entry::Record(request, attempt));
                 }
                 Reply::Refused
             }
             Request::Outcome => Reply::Verdict(self.verdict(state, attempt, started(attempt))),
+            Request::Probe => return self.probe(state, attempt, group),
             Request::Inquiry => {
                 let Some(resolve) = self.resolution(state, attempt) else { return };
                 return state.send(resolve, attempt, Set::of([group]));
@@ -131,8 +137,10 @@ impl Commit {
             Request::ResolveCommitted
             | Request::ResolveAborted
             | Request::Forget
-            | Request::ForgetAwaited => {
-                if matches!(request, Request::ResolveCommitted | Request::ResolveAborted) {
+            | Request::ForgetAwaited
+            | Request::DecideCommit
+            | Request::DecideAbort => {
+                if !matches!(request, Request::Forget | Request::ForgetAwaited) {
                     own.unlock(attempt);
                 }
                 // An entry that will find no record commutes with those before it.
@@ -168,6 +176,9 @@ impl Commit {
 
     /// Notes in the history that a `Commit` can no longer be lost.
     pub(super) fn decide(&self, state: &mut State, attempt: usize) {
+        if self.is_staged && state.history.committed.has(attempt) {
+            return;
+        }
         let fetched = state.attempts[attempt].fetched;
         let is_stale = self.groups.iter().any(|it| fetched[it] != self.true_value(state, it));
         state.history.has_committed_stale_read |= is_stale;
@@ -183,9 +194,17 @@ impl Commit {
             return;
         };
         let (id, plan, fetched) = (id(attempt), self.plans[attempt], state.attempts[attempt].fetched);
+        let is_undecided = state.groups[group].is_prepared(attempt) || self.has(Bug::LaterDecisionWins);
+        let request = match request {
+            Request::DecideCommit | Request::DecideAbort if !is_undecided => return,
+            Request::DecideCommit => Request::Commit,
+            request => request,
+        };
         let update = match request {
             Request::Prepare => {
-                if !self.has(Bug::SecondaryNeverAsks) {
+                if group == plan.primary {
+                    state.send(Request::Probe, attempt, self.secondaries(attempt));
+                } else if !self.has(Bug::SecondaryNeverAsks) {
                     state.send(Request::Inquiry, attempt, Set::of([group]));
                 }
                 let primary = GroupId(plan.primary as u32);
@@ -240,6 +259,9 @@ impl Commit {
         let asks = state.groups[group].has_record(attempt) && !self.has(Bug::SecondaryNeverAsks);
         match request {
             Request::Inquiry => asks,
+            Request::Probe | Request::DecideCommit | Request::DecideAbort => {
+                self.is_repeated_by_primary(state, request, attempt)
+            }
             Request::ResolveAborted => asks && self.resolution(state, attempt) == Some(request),
             Request::ResolveCommitted | Request::ForgetAwaited => {
                 state.groups[self.plans[attempt].primary].has_record(attempt)

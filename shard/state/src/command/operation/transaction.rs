@@ -35,6 +35,7 @@ operations! {
     /// expiry by `time_ms` at the earliest. `hits` and `misses` are for the statistics.
     read 5 Release { id: &'a TransactionId, time_ms: u64, hits: u64, misses: u64 } => release;
     /// Asks the primary for its verdict. No commit timestamp of the transaction is below `started`.
+    /// A group that is prepared replies with a bulk: the secondaries if it is the primary.
     read 6 Outcome { id: &'a TransactionId, started: u64 } => unanswered;
     /// Stores the effects on a secondary, and replicates its locks. `keys` are those that it writes.
     write 7 Prepare {
@@ -57,6 +58,29 @@ operations! {
     read 12 ListPins { nothing: Nothing<'a> } => unanswered;
     /// Replies with a [page](crate::snapshot::Page) of a pinned snapshot.
     read 13 ReadPage { at: u64, since: Option<u64>, from: &'a [u8] } => unanswered;
+    /// The `Prepare` of the primary in a parallel commit. This and the later messages need feature level 2.
+    #[doc(hidden)]
+    write 14 Stage {
+        id: &'a TransactionId,
+        primary: u64,
+        time_ms: u64,
+        positions: Option<Sequence<'a, u64>>,
+        secondaries: Sequence<'a, u64>,
+        keys: Sequence<'a, Key<'a>>,
+        effects: Effects<'a>,
+    } => stage;
+    /// Commits a staged transaction if it names the secondaries, or else aborts it. Replies with that verdict,
+    /// or with null if the transaction is not staged.
+    #[doc(hidden)]
+    write 15 Decide { id: &'a TransactionId, secondaries: Option<Sequence<'a, u64>> } => decide;
+    /// Reads the keys that have not changed `since`, without locks. The gate fills in the indexes of the `locked` ones.
+    #[doc(hidden)]
+    read 16 Peek {
+        since: u64,
+        wants_values: bool,
+        keys: Sequence<'a, &'a [u8]>,
+        locked: Sequence<'a, u64>,
+    } => unanswered;
 }
 
 impl<'a> Operation<'a> {
@@ -65,6 +89,12 @@ impl<'a> Operation<'a> {
     #[must_use]
     pub fn is_transaction_message(&self) -> bool {
         self.0[0] == FAMILY
+    }
+
+    /// Whether it is a record of a parallel commit.
+    #[inline]
+    pub(crate) fn is_staged_record(&self) -> bool {
+        [Stage::OPCODE, Decide::OPCODE].iter().any(|opcode| self.0.starts_with(opcode))
     }
 
     /// Whether [`crate::snapshot`] answers it.
@@ -222,6 +252,30 @@ async fn prepare(tx: &mut Tx, prepare: Prepare<'_>) -> Done {
         Standing::Prepared { primary: group_id(primary), positions, time_ms },
     ));
     tx.reply(Part::Ok)
+}
+
+async fn stage(tx: &mut Tx, stage: Stage<'_>) -> Done {
+    let Stage { id, primary, time_ms, positions, secondaries, effects, .. } = stage;
+    Box::pin(tx.store_effects(id, effects)).await?;
+    let positions = positions.map(|positions| positions.iter().collect());
+    let standing = Standing::Prepared { primary: group_id(primary), positions, time_ms };
+    tx.update_records(Update::Stage(*id, standing, secondaries.iter().map(group_id).collect()));
+    tx.reply(Part::Ok)
+}
+
+async fn decide(tx: &mut Tx, Decide { id, secondaries }: Decide<'_>) -> Done {
+    let at = tx.context().env.at;
+    // A primary always has effects, so they show whether it is still staged.
+    if !Box::pin(tx.resolve_effects(id, secondaries.map(|_| at))).await? {
+        return tx.forward(Verdict::Undecided.reply());
+    }
+    let Some(secondaries) = secondaries else {
+        tx.update_records(Update::Remove { ids: vec![*id], is_awaited: false });
+        return tx.forward(Verdict::Aborted.reply());
+    };
+    let secondaries = secondaries.iter().map(group_id).collect();
+    tx.update_records(Update::Insert(*id, Standing::Committed { at, secondaries }));
+    tx.forward(Verdict::Committed(at).reply())
 }
 
 async fn commit(tx: &mut Tx, Commit { id, secondaries, effects, .. }: Commit<'_>) -> Done {

@@ -271,8 +271,8 @@ impl Tx {
         Ok(())
     }
 
-    /// Deletes the stored effects of a transaction, if there are any, and performs them if it has committed.
-    pub async fn resolve_effects(&mut self, id: &TransactionId, committed: Option<Timestamp>) -> Done {
+    /// Deletes the stored effects of a transaction, and performs them if it has committed. Returns whether it had any.
+    pub async fn resolve_effects(&mut self, id: &TransactionId, committed: Option<Timestamp>) -> Done<bool> {
         let mut encoded = Vec::new();
         for number in 0.. {
             let row = Key::new(&chunk_name(id, number)).row(SYSTEM_KEYSPACE, RowKind::Metadata);
@@ -286,7 +286,10 @@ impl Tx {
             }
         }
         self.removed.bytes += encoded.len();
-        let Some(at) = committed.filter(|_| !encoded.is_empty()) else { return Ok(()) };
-        self.apply_effects(Effects::take(&mut &encoded[..]).map_err(|_| RowError::of(&encoded))?, at).await
+        if let Some(at) = committed.filter(|_| !encoded.is_empty()) {
+            self.apply_effects(Effects::take(&mut &encoded[..]).map_err(|_| RowError::of(&encoded))?, at)
+                .await?;
+        }
+        Ok(!encoded.is_empty())
     }
 }

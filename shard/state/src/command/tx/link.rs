@@ -124,6 +124,8 @@ struct State {
     /// The decisions that their primaries need not keep.
     obsolete: BTreeMap<GroupId, Vec<TransactionId>>,
     next_forgetting: Mono,
+    /// The newest published timestamp that each group has reported.
+    published: FxHashMap<GroupId, Timestamp>,
     statistics: Statistics,
 }
 
@@ -304,6 +306,21 @@ impl Link {
             state.timers.insert((state.now.mono.plus_millis(millis), state.last_ticket), mailbox.clone());
         }
         let _ = Answer(mailbox).await;
+    }
+
+    /// A timestamp that a group has published by now.
+    pub(crate) fn published(&self, group: GroupId) -> Timestamp {
+        self.0.state.borrow().published.get(&group).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn note_published(&self, group: GroupId, at: Timestamp) {
+        let published = &mut self.0.state.borrow_mut().published;
+        // This removes retired groups.
+        if published.len() > 2 * self.groups().len() {
+            published.clear();
+        }
+        let known = published.entry(group).or_default();
+        *known = at.max(*known);
     }
 
     /// Begins a session and returns its id.

@@ -1,0 +1,81 @@
+//! The leader's side of [reads without locks](crate::transaction::peek).
+
+use pinion_lsm::{Cell, Get};
+
+use super::{Apply, Prefetch, live};
+use crate::limits::PREFETCH_COMMANDS;
+use crate::operation::Argument;
+use crate::operation::transaction::Peek;
+use crate::transaction::peek::Seen;
+use crate::{Key, Keyspace, Timestamp, ValueType, planted};
+
+/// Further values need a session, which accounts for their memory.
+const REPLY_BYTES_MAX: usize = 256 << 10;
+
+impl Apply {
+    /// Returns `at` and `time_ms`, and then a [`Seen`] for each key.
+    #[inline(never)]
+    pub(super) fn peek(&self, peek: &Peek<'_>, database: u8, at: Timestamp, time_ms: u64) -> Vec<u8> {
+        let (state, since) = (self.state(), Timestamp(peek.since));
+        let keyspace = state.databases.stored(Keyspace::of_database(database));
+        let is_reshaped = self.store.reshaped_at > since && !planted::is("peek-misses-flush");
+        let (mut keys, mut locked) =
+            ((0..).zip(peek.keys.iter().map(Key::new)), peek.locked.iter().peekable());
+        let (mut out, mut window) =
+            (Vec::with_capacity(peek.keys.count() as usize * 96), Vec::with_capacity(PREFETCH_COMMANDS));
+        (at.0, time_ms).put(&mut out);
+        loop {
+            let next = keys.by_ref().take(PREFETCH_COMMANDS);
+            window.extend(
+                next.map(|(index, key)| (index, key.slot(), Prefetch::of_key(self.tree(), keyspace, &key))),
+            );
+            if window.is_empty() {
+                return out;
+            }
+            while window.iter_mut().fold(false, |more, (.., it)| more | it.advance(self.tree())) {}
+            for (index, slot, Prefetch { place, .. }) in window.drain(..) {
+                let (floor, room_bytes) = (
+                    state.marks().floor(place.database(), slot, at),
+                    REPLY_BYTES_MAX.saturating_sub(out.len()),
+                );
+                let see = |version, cell: Cell<'_>| {
+                    let seen = match live(version, cell, floor, 0) {
+                        _ if version > since && !planted::is("peek-misses-write") => Seen::Changed,
+                        Ok(None) => Seen::Absent,
+                        Ok(Some(row)) => match Some(row.value)
+                            .filter(|_| peek.wants_values && row.kind == ValueType::String)
+                        {
+                            Some(value) if value.len() > room_bytes => Seen::NeedsLock,
+                            value => Seen::Row { deadline_ms: row.deadline_ms(), value },
+                        },
+                        Err(_) => Seen::NeedsLock,
+                    };
+                    self.tell(seen, time_ms, &mut out);
+                };
+                let seen = if locked.next_if_eq(&index).is_some() || !state.owns(slot) {
+                    Seen::NeedsLock
+                } else if is_reshaped {
+                    Seen::Changed
+                } else {
+                    match self.tree().get(&place.row, place.hash, at, see) {
+                        Get::Found(()) => continue,
+                        // A compaction may have dropped its tombstone.
+                        Get::Absent if since < state.safe_point => Seen::Changed,
+                        Get::Absent => Seen::Absent,
+                        Get::OnDisk(_) => Seen::NeedsLock,
+                    }
+                };
+                self.tell(seen, time_ms, &mut out);
+            }
+        }
+    }
+
+    fn tell(&self, seen: Seen<'_>, time_ms: u64, out: &mut Vec<u8>) {
+        match seen {
+            Seen::Row { deadline_ms, .. } => self.lookups().note(deadline_ms.is_none_or(|it| time_ms <= it)),
+            Seen::Absent => self.lookups().note(false),
+            Seen::Changed | Seen::NeedsLock => {}
+        }
+        seen.put(out);
+    }
+}
