@@ -201,7 +201,7 @@ mod tests {
         let committed = Standing::Committed { at: Timestamp(40), secondaries: vec![GroupId(18)] };
         let open = [([1; 24], prepared), ([2; 24], committed)].into();
         let (mut bytes, mut expected, mut packed) = (Vec::new(), Vec::new(), Vec::new());
-        Records { open, forgotten: Timestamp(30) }.encode(&mut bytes);
+        Records { open, forgotten: Timestamp(30), ..Records::default() }.encode(&mut bytes);
         (30u64, 2u64).put(&mut expected);
         ((&[1u8; 24], false), ((17u64, 5u64), None::<u64>)).put(&mut expected);
         ((&[2u8; 24], true), ((40u64, 0u64), Some(Sequence::pack([18u64], &mut packed)))).put(&mut expected);

@@ -26,13 +26,16 @@ const REQUEST_KEYS_MAX: u32 = 128;
 
 /// An MGET, or an EXISTS.
 pub struct Peekable {
+    /// The database of all keys.
     pub database: u8,
+    /// Whether it is MGET rather than EXISTS.
     pub wants_values: bool,
     count: u32,
     keys: Vec<u8>,
 }
 
 impl Peekable {
+    /// A read of `keys`.
     pub fn new<'k>(database: u8, wants_values: bool, keys: impl Iterator<Item = &'k [u8]>) -> Self {
         let mut packed = Vec::with_capacity(256);
         let count = keys.fold(0, |count, key| {
@@ -42,6 +45,7 @@ impl Peekable {
         Self { database, wants_values, count, keys: packed }
     }
 
+    /// The keys, in the order of the reply.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         Sequence::of_encoded(self.count, &self.keys).iter()
     }
