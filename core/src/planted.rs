@@ -31,6 +31,10 @@
 //! | `object-read-before-sync` | an object file can be read before its name is durable |
 //! | `directory-not-locked` | a server uses a data directory without locking it |
 //! | `overload-is-final` | overload is answered with an error after which no client tries again |
+//! | `large-replies-dropped` | the reply of a write is dropped as soon as memory is full |
+//! | `writes-never-pause` | replies of writes are kept without a limit |
+//! | `takes-unpaced` | a pipeline pops all its elements at once, although its client does not read |
+//! | `retry-repeats-all-replies` | a retry also fetches the replies that have arrived |
 //! | `replies-never-pause` | a client that takes no replies is read on |
 //! | `slow-reader-spared` | a client that takes a little now and then keeps all replies that were made ahead for it |
 //! | `turn-without-bound` | a turn takes in all that clients have sent |

@@ -18,6 +18,7 @@ mod gateways;
 mod hand_overs;
 mod keyspace;
 mod laggards;
+mod large_replies;
 mod lasting_faults;
 mod leadership;
 mod levels;

@@ -127,6 +127,7 @@ impl Connections {
     /// Takes over the time of a new turn, and any change to pauses or monitors.
     pub fn begin_turn(&mut self, clock: &TurnClock) {
         (self.now, self.begun_ticks, self.turn) = (clock.now, clock.begun_ticks, clock.turn);
+        self.router.begin_turn(clock.now.mono);
         self.refresh_traffic();
     }
 
@@ -187,10 +188,17 @@ impl Connections {
             self.router.takes_from_siblings() || self.intake.partial_commands.borrower().is_some();
         let pressure = holds_shared_memory.then(|| self.now.mono.plus_millis(settle::LOOK_MILLIS));
         let retry = self.router.flights.retries().and_then(Retries::next_deadline);
-        [self.timeouts.next_look(), self.next_halt_end(), self.parked.next_deadline(), pressure, retry]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.timeouts.next_look(),
+            self.next_halt_end(),
+            self.parked.next_deadline(),
+            pressure,
+            retry,
+            self.router.next_look_for_room(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Asserts the invariants that hold between turns.

@@ -235,6 +235,12 @@ impl<O: Owner> Core<O> {
         &mut self.owner
     }
 
+    /// Replaces the budgets for replies while the node is idle, for tests.
+    #[doc(hidden)]
+    pub fn set_reply_budgets(&mut self, budgets: &pinion_command::budget::ledger::Budgets) {
+        self.connections.router.set_budgets(budgets);
+    }
+
     /// The connections.
     #[must_use]
     pub const fn conns(&self) -> &Conns {

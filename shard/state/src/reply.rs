@@ -227,6 +227,18 @@ pub trait Replies {
     /// Takes one answer, or the next part of an array.
     fn reply(&mut self, to: ReplyTo, reply: Reply<'_>);
 
+    /// Takes the reply to a command that was executed. Dropping it may lose the only copy of a value.
+    #[doc(hidden)]
+    fn reply_to_write(&mut self, to: ReplyTo, reply: Reply<'_>) {
+        self.reply(to, reply);
+    }
+
+    /// Whether it can take such replies now. After `false`, it must arrange for another turn.
+    #[doc(hidden)]
+    fn takes_writes(&mut self) -> bool {
+        true
+    }
+
     /// Hears how far the batch in `slot` of `core` has come. Its answers come later.
     fn reached(&mut self, _core: CoreId, _slot: u32, _milestone: Milestone) {}
 

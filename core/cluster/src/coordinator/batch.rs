@@ -15,6 +15,9 @@ const BYTES_MAX: usize = 512 << 10;
 /// A batch begins no further job after this many milliseconds, because others wait for its locks.
 const RUN_MILLIS_MAX: u64 = 20;
 
+/// Nor does it after this many bytes of replies.
+const REPLY_BYTES_MAX: usize = 4 << 20;
+
 /// Jobs that run in one session.
 pub(super) struct Batch {
     /// The number, the connection and the program of each.
@@ -100,6 +103,7 @@ impl Batch {
         let end = link.now().plus_millis(RUN_MILLIS_MAX);
         // The connections with a job that must run again. Their later jobs wait for it.
         let mut delayed: Vec<ConnId> = Vec::new();
+        let mut reply_bytes = 0;
         for (index, ((_, conn, program), verdict)) in self.jobs.iter().zip(verdicts).enumerate() {
             if delayed.contains(conn) {
                 continue;
@@ -114,7 +118,9 @@ impl Batch {
                 Err(Abort::Conflict(_) | Abort::Flushes) => delayed.push(*conn),
                 _ => {}
             }
-            let is_last = result == Err(Abort::NeedsRoom) || link.now() > end;
+            reply_bytes += result.as_ref().map_or(0, Vec::len);
+            let is_last =
+                result == Err(Abort::NeedsRoom) || link.now() > end || reply_bytes > REPLY_BYTES_MAX;
             verdict.result = Some(result);
             if is_last {
                 break;

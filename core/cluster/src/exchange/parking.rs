@@ -105,7 +105,8 @@ pub struct Returned {
 
 impl Returned {
     /// Whether a reply is one of these, or a displaced request. It is small or already counted, so it is never dropped for memory.
-    pub(super) fn is(reply: Reply<'_>) -> bool {
+    #[must_use]
+    pub fn is(reply: Reply<'_>) -> bool {
         matches!(reply, Reply::Nested(bytes) if matches!(parts(bytes).next(), Some(Part::Blocked(_) | Part::Displaced(_))))
     }
 

@@ -76,9 +76,9 @@ impl Responder {
         self.reached.push((core, flight, milestone));
     }
 
-    /// Buffers a reply to another core or node.
+    /// Buffers a reply to another core or node. A value for another core must fit into `transit`, if that is given.
     #[inline]
-    pub fn reply(&mut self, to: ReplyTo, reply: Reply<'_>, transit: &Transit) {
+    pub fn reply(&mut self, to: ReplyTo, reply: Reply<'_>, transit: Option<&Transit>) {
         if is_guest(to.core) {
             self.outgoing_bytes += self.guests.reply(to, reply);
             return;
@@ -94,7 +94,8 @@ impl Responder {
         // It is `Unknown`, because the command may be a write that was executed.
         let reply = match reply {
             Reply::Bulk(bytes) | Reply::Nested(bytes)
-                if !transit.has_room(outgoing.message.len(), bytes.len()) && !Returned::is(reply) =>
+                if transit.is_some_and(|it| !it.has_room(outgoing.message.len(), bytes.len()))
+                    && !Returned::is(reply) =>
             {
                 Reply::Error(ReplyError::Unknown)
             }

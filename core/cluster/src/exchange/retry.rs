@@ -126,6 +126,12 @@ impl<W: Recipient> Retries<W> {
         &mut self.by_flight[flight as usize]
     }
 
+    /// Whether it keeps the batch of a flight.
+    #[must_use]
+    pub fn has_batch(&self, flight: u32) -> bool {
+        self.by_flight.get(flight as usize).is_some_and(|kept| kept.batch.is_some())
+    }
+
     /// Returns true if a reply is withheld, so that its request is sent again.
     pub(super) fn screen(&mut self, flight: u32, index: u32, recipient: W, reply: Reply<'_>) -> bool {
         match self.kept(flight).batch {

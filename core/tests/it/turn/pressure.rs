@@ -55,32 +55,6 @@ fn replies_beyond_the_budget_are_typed_errors() {
     expect(&mut host, clients[0], &words("EXISTS k"), ":1\r\n");
 }
 
-/// A write whose reply exceeds the budget has been executed. TRYAGAIN would claim that it was not.
-#[test]
-fn a_write_whose_reply_is_dropped_has_an_unknown_outcome() {
-    let mut host = memory_node(seed(23), 2, 2, World::default(), |settings| {
-        settings.budgets.send_buffers = Budget::fixed(1 << 20)
-    });
-    let writer = host.connect(0);
-    let keys: Vec<String> = (0..20).map(|number| format!("key:{number}")).collect();
-    for key in &keys {
-        expect(&mut host, writer, &request(&[b"SET", key.as_bytes(), &vec![b'v'; 100 << 10]]), "+OK\r\n");
-    }
-    let clients: Vec<_> = keys.iter().map(|_| host.connect(0)).collect();
-    for (&client, key) in clients.iter().zip(&keys) {
-        host.set_reading(client, false);
-        host.send(client, &words(&format!("GETDEL {key}")));
-    }
-    host.run_until(100, |_| false);
-    clients.iter().for_each(|&client| host.set_reading(client, true));
-    host.run_until(100, |_| false);
-    let count =
-        |start: &[u8]| clients.iter().filter(|&&client| host.received(client).starts_with(start)).count();
-    let (unknown, answered) = (count(b"-UNKNOWN"), count(b"$102400"));
-    assert!(unknown >= 9 && unknown + answered == keys.len(), "{unknown} unknown, {answered} answered");
-    expect(&mut host, writer, &words(&format!("EXISTS {}", keys.join(" "))), ":0\r\n");
-}
-
 /// O1, O5: replies that a core makes itself count like those of its groups. While replies are refused, who takes nothing for
 /// long is closed, and the others are served again.
 #[test]

@@ -36,6 +36,11 @@ impl Allowance {
         self.borrower.as_ref()
     }
 
+    /// What all connections together may hold now.
+    pub const fn covered_bytes(&self) -> usize {
+        self.covered_bytes
+    }
+
     /// The most that one connection can hold on an idle node.
     pub fn bytes_max(&self) -> usize {
         self.lease.bytes_max().max(self.lease.overdraft_bytes())

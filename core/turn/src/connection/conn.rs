@@ -31,6 +31,7 @@ mod ring;
 mod session;
 mod socket_waits;
 mod table;
+pub(crate) mod takes;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -175,6 +176,7 @@ pub struct Connection {
     pub(crate) expected_bytes_min: usize,
     /// The size of its recent replies with a whole collection, if there were any.
     pub(crate) collection_bytes: Option<usize>,
+    pub(crate) takes: takes::Takes,
     /// When its client last took something, began to be owed something, or was suspected to take nothing.
     pub taken_at: Mono,
     /// How far it has come.
@@ -261,6 +263,7 @@ impl Connection {
             newest_bytes: None,
             expected_bytes_min: 0,
             collection_bytes: None,
+            takes: takes::Takes::default(),
             taken_at: Mono::default(),
             phase: Phase::Open,
             paused: false,

@@ -5,12 +5,13 @@
 //!                -> flight -> waiter -> scatter-gather request -> reply ring -> send buffer
 //! ```
 //!
-//! The router is the exchange's `Collector`. It also limits reply memory. A reply with a value
-//! becomes a retryable error when the core cannot reserve memory for it.
+//! The router is the exchange's `Collector`. It also limits reply memory. The value of a read
+//! becomes a retryable error when the core cannot reserve memory for it. That of a write goes to the `overflow`.
 
 mod collect;
 mod displaced;
 mod feed;
+mod overflow;
 mod parked;
 mod record;
 mod remote;
@@ -156,6 +157,7 @@ pub struct ReplyRouter {
     /// Bytes of elements in gatherings.
     gathered_bytes: usize,
     send_buffers: Allowance,
+    overflow: overflow::Overflow,
     /// Connections whose reads were throttled in this turn.
     pub(super) throttled: Vec<ConnId>,
     /// For connections that are answered next.
@@ -208,6 +210,7 @@ impl ReplyRouter {
             awaited_bytes: 0,
             gathered_bytes: 0,
             send_buffers: Allowance::new(budgets.send_buffers.lease()),
+            overflow: overflow::Overflow::default(),
             throttled: Vec::new(),
             buffers: Vec::new(),
             large_buffers: Vec::new(),
@@ -307,7 +310,9 @@ impl ReplyRouter {
     /// Whether replies of this core take from what siblings could use.
     #[must_use]
     pub const fn takes_from_siblings(&self) -> bool {
-        self.send_buffers.lease().is_above_floor() || self.send_buffers.borrower().is_some()
+        self.send_buffers.lease().is_above_floor()
+            || self.send_buffers.borrower().is_some()
+            || self.overflow.is_in_use
     }
 
     /// Whether, since the last call, replies that clients do not take, here or on a sibling, kept others from theirs.
@@ -541,9 +546,11 @@ impl ReplyRouter {
         {
             connection.write_answered(group);
         }
-        // A short reply is never dropped if that would hide the outcome of a write.
-        let is_exempt = writes.is_some() && value_bytes <= SHORT_REPLY_BYTES;
-        if !is_exempt && !self.admits(conn, value_bytes) {
+        let is_admitted = match writes {
+            Some(_) => value_bytes <= SHORT_REPLY_BYTES || self.admits_write(conn, value_bytes),
+            None => self.admits(conn, value_bytes),
+        };
+        if !is_admitted {
             self.counters.replies_refused += 1;
             if value_bytes >= LONG_BYTES {
                 self.throttle(Waiter::Conn { conn, place, command });
@@ -688,7 +695,18 @@ impl Replies for ReplyRouter {
         if to.core == self.core {
             return self.deliver(to.slot, to.index, reply);
         }
-        self.responder.reply(to, reply, &self.transit);
+        self.responder.reply(to, reply, Some(&self.transit));
+    }
+
+    fn reply_to_write(&mut self, to: ReplyTo, reply: Reply<'_>) {
+        if to.core == self.core {
+            return self.deliver(to.slot, to.index, reply);
+        }
+        self.responder.reply(to, reply, self.overflow.has_given_up().then_some(&self.transit));
+    }
+
+    fn takes_writes(&mut self) -> bool {
+        self.may_execute()
     }
 
     fn reached(&mut self, core: CoreId, slot: u32, milestone: Milestone) {

@@ -366,6 +366,13 @@ impl Cluster {
         }
     }
 
+    /// Makes a client stop reading, or read again.
+    pub fn set_reading(&mut self, client: ClusterClient, reads: bool) {
+        if let Some(node) = self.node_of(client) {
+            node.set_reading(client.client, reads);
+        }
+    }
+
     /// Takes what a client has received; `None`: its connection is gone.
     pub fn take_received(&mut self, client: ClusterClient) -> Option<Vec<u8>> {
         let member = &mut self.members[client.node];

@@ -233,7 +233,7 @@ impl<O: Owner> Core<O> {
         let recovers = self.owner.has_open_transactions() && !self.shutdown.has_begun();
         let recovery = recovers.then(|| self.coordinator.recovery.next_look());
         let next = [replies, recovery, self.coordinator.next_deadline()].into_iter().flatten().min();
-        next.map(|next| next.max(self.clock.now.mono))
+        next.map(|next| next.max(self.connections.router.next_look_for_room().unwrap_or(self.clock.now.mono)))
     }
 
     /// Lets the coordinator go on, before the requests of this turn are sent.
@@ -271,7 +271,9 @@ impl<O: Owner> Core<O> {
         for _ in 0..ROUNDS_MAX {
             let router = &mut self.connections.router;
             router.coordinated.drain(..).for_each(|(ticket, reply)| link.answer(ticket, reply));
-            self.coordinator.start_batches(rules);
+            if router.may_execute() {
+                self.coordinator.start_batches(rules);
+            }
             self.tasks.run(Class::Client, TASK_MICROS);
             let finished = self.coordinator.finish_batches(&mut router.counters);
             for Finished { flight, reply } in &finished {

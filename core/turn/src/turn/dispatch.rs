@@ -23,6 +23,7 @@ use pinion_shard::{Command, Key, Read, Slot, TypeFilter};
 use super::Core;
 use super::transaction::{fails_at_exec, is_queued};
 use crate::connection::conn::Connection;
+use crate::connection::conn::takes::is_take;
 use crate::connection::gathering::ScanQuery;
 use crate::connection::intake::Server;
 use crate::connection::{Connections, Flow, Sender};
@@ -317,7 +318,9 @@ impl<O: Owner> Core<O> {
             self.connections.refuse(conn, &NO_DATABASES_YET);
             return Flow::Next;
         }
-        let flow = if may_need_order && let Some(flow) = self.keep_order(conn, command, &action, &request) {
+        let flow = if is_take(command, &action) && !self.connections.router.may_take(conn) {
+            Flow::Wait
+        } else if may_need_order && let Some(flow) = self.keep_order(conn, command, &action, &request) {
             flow
         } else {
             self.act(conn, command, action, request)

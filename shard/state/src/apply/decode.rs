@@ -76,6 +76,12 @@ impl Item {
         self.is_identified.then(|| Identity::read(&data[self.batch_at..])).flatten()
     }
 
+    /// Whether it [takes the place](crate::BatchBuf::blank) of a command whose reply has arrived.
+    pub fn is_blank(&self, data: &[u8]) -> bool {
+        self.kind == Kind::Commands
+            && matches!(Command::open(&data[self.span.clone()]), Ok(Command::Del { keys }) if keys.iter().next().is_none())
+    }
+
     /// Decodes the item. `data` is its entry.
     #[inline]
     pub fn open<'d>(&self, data: &'d [u8]) -> Result<Work<'d>, BatchError> {

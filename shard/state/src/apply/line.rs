@@ -388,11 +388,8 @@ impl Queued {
                 return Ok(false);
             }
         }
-        let (to, env) = (self.item.to, &self.item.env);
-        let mut answer = |reply: Reply<'_>| {
-            replies.keep(&self.data, &self.item, reply);
-            to.into_iter().for_each(|to| out.reply(to, reply));
-        };
+        let env = &self.item.env;
+        let mut answer = |reply: Reply<'_>| replies.answer(&self.data, &self.item, reply, out);
         loop {
             self.progress = match std::mem::replace(&mut self.progress, Progress::Deferred) {
                 Progress::Ready | Progress::Deferred => {

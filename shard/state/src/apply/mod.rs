@@ -12,6 +12,7 @@
 //! | the memtable is sealed only between commands | a replay must begin exactly where the tables end |
 //! | it is sealed within an entry only when memory is full | an entry may write more than fits |
 //! | a command begins to write only while memtables have room | nothing else bounds what an entry writes |
+//! | a command begins only while there is room for replies | a dropped reply would lose a popped element |
 //! | each entry is the one after the last | commands are not idempotent |
 
 mod decode;
@@ -122,6 +123,8 @@ pub struct Apply {
     executed: Option<Timestamp>,
     /// Bytes that memtables had room for when this run began.
     room_bytes: usize,
+    /// The bytes of rows and replies after which this run ends. It is 0 while there is no room for replies.
+    run_bytes_max: usize,
     halted: Option<Halt>,
     in_flight: InFlight,
     replies: ReplyCache,
@@ -157,6 +160,7 @@ impl Apply {
             intake: Intake::Open,
             executed,
             room_bytes: usize::MAX,
+            run_bytes_max: 0,
             halted: None,
             in_flight: InFlight::default(),
         })
@@ -430,7 +434,9 @@ impl Apply {
         // Most runs of most groups find nothing to execute.
         let nothing = self.submitted.is_empty() && self.reading.is_none() && self.line.is_empty();
         self.room_bytes = if nothing { usize::MAX } else { self.tree().room_bytes() };
-        self.store.written_bytes = 0;
+        let may_reply = self.in_flight.is_empty() || out.takes_writes();
+        self.run_bytes_max = if may_reply { APPLY_WRITTEN_BYTES_MAX } else { 0 };
+        (self.store.written_bytes, self.replies.sent_bytes) = (0, 0);
         self.store.journal.follow(out.interest(), || self.line.is_writing());
         let result = self.advance(commands_max, out);
         if let Err(halt) = &result {
@@ -485,7 +491,7 @@ impl Apply {
             }
             if admitted == 0 {
                 self.line.start_early(&self.store);
-                let is_paused = !self.may_write() && !self.is_starved();
+                let is_paused = !self.may_write() && !self.is_starved() && self.run_bytes_max > 0;
                 let may_admit = (left == 0 || is_paused) && self.has_entries() && self.line.has_room();
                 return Ok(may_admit || is_paused && self.line.is_front_ready());
             }
@@ -500,7 +506,7 @@ impl Apply {
 
     /// Whether this run may write more.
     const fn may_write(&self) -> bool {
-        !self.is_starved() && self.store.written_bytes < APPLY_WRITTEN_BYTES_MAX
+        !self.is_starved() && self.store.written_bytes + self.replies.sent_bytes < self.run_bytes_max
     }
 
     /// Retires queued commands until one has to wait.
@@ -689,14 +695,7 @@ impl Apply {
                 }
             }
         }
-        let answer = |reply: Reply<'_>| {
-            if item.is_identified {
-                self.replies.keep(data, &item, reply);
-            }
-            if let Some(to) = item.to {
-                out.reply(to, reply);
-            }
-        };
+        let answer = |reply: Reply<'_>| self.replies.answer(data, &item, reply, out);
         match self.store.perform(&work, place.as_ref(), &item.env, answer)? {
             Performed::Done => {
                 self.line.metrics.straight += 1;

@@ -30,6 +30,10 @@ fn key_of(identity: &Identity) -> Key {
     (identity.session, identity.role != Role::Writes, identity.number)
 }
 
+const fn value_bytes(reply: Reply<'_>) -> usize {
+    if let Reply::Bulk(bytes) | Reply::Nested(bytes) = reply { bytes.len() } else { 0 }
+}
+
 /// By session: a blocking request up to this number may have succeeded although it has no entry.
 type Missing = BTreeMap<u128, u64>;
 
@@ -88,6 +92,8 @@ pub(super) struct ReplyCache {
     missing: Missing,
     bytes: usize,
     pub bytes_max: usize,
+    /// The bytes of the values that this run has sent.
+    pub sent_bytes: usize,
 }
 
 impl ReplyCache {
@@ -100,6 +106,7 @@ impl ReplyCache {
             missing: decode_missing(flushed).unwrap_or_else(|_| sessions.attempted().collect()),
             bytes: 0,
             bytes_max: REPLY_CACHE_BYTES_MAX,
+            sent_bytes: 0,
         }
     }
 
@@ -120,6 +127,9 @@ impl ReplyCache {
             }
             (_, None) => {}
             (Verdict::Refuse(error), Some(to)) => out.reply(to, Reply::Error(error)),
+            (Verdict::Recall, Some(to)) if identity.role == Role::Writes && item.is_blank(data) => {
+                out.reply(to, Reply::Int(0))
+            }
             (Verdict::Recall, Some(_)) => return self.recall(store, &identity, item, out),
         }
         Admission::Answered
@@ -161,10 +171,10 @@ impl ReplyCache {
             return out.reply(to, Reply::Ok);
         }
         out.duplicate();
-        out.reply(
-            to,
-            known.find_map(|entry| entry.get(item.number)).unwrap_or(Reply::Error(ReplyError::ReplyLost)),
-        );
+        let reply =
+            known.find_map(|entry| entry.get(item.number)).unwrap_or(Reply::Error(ReplyError::ReplyLost));
+        self.sent_bytes += value_bytes(reply);
+        out.reply_to_write(to, reply);
         self.recalled = stored.filter(|entry| item.number < entry.last());
     }
 
@@ -185,9 +195,20 @@ impl ReplyCache {
             self.entries.extract_if(received, |_, _| true).map(|(_, old)| old.bytes()).sum::<usize>();
     }
 
-    /// Keeps the reply of an executed command. `data` is its entry. Call [`ReplyCache::trim`] afterwards.
+    /// Keeps and sends the reply of an executed command. `data` is its entry. Call [`ReplyCache::trim`] afterwards.
+    #[inline]
+    pub fn answer(&mut self, data: &[u8], item: &Item, reply: Reply<'_>, out: &mut dyn Replies) {
+        if item.is_identified {
+            self.keep(data, item, reply);
+        }
+        if let Some(to) = item.to {
+            self.sent_bytes += value_bytes(reply);
+            out.reply_to_write(to, reply);
+        }
+    }
+
     #[inline(never)]
-    pub fn keep(&mut self, data: &[u8], item: &Item, reply: Reply<'_>) {
+    fn keep(&mut self, data: &[u8], item: &Item, reply: Reply<'_>) {
         let Some(identity) = item.identity(data) else { return };
         let took_nothing = match reply {
             Reply::Nested(bytes) => {

@@ -64,6 +64,26 @@ impl BatchBuf {
         identity.write(&mut self.bytes);
     }
 
+    /// A copy in which a DEL without keys replaces each command that `is_answered` selects. A group does not
+    /// repeat the replies of those when it answers the copy as a duplicate.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn blank(&self, is_answered: &dyn Fn(u32) -> bool) -> Self {
+        let (batch, _) = Batch::split(&self.bytes).expect("it was checked or encoded here");
+        let Header { kind, keyspace, exec_level, origin, .. } = batch.header;
+        let mut builder = BatchBuilder::default().in_keyspace(keyspace).in_epoch(self.epoch());
+        (builder.holds_operations, builder.exec_level) = (kind != Kind::Commands, exec_level);
+        for (index, archive) in (0..).zip(batch.archives()) {
+            if is_answered(index) {
+                builder.push(&Command::Del { keys: crate::List::new(&[]) });
+            } else {
+                builder.framed(|bytes| bytes.extend_from_slice(archive));
+            }
+        }
+        // A command may be shorter than its replacement.
+        if builder.len() <= BATCH_BYTES_MAX { builder.finish(kind, origin) } else { self.clone() }
+    }
+
     /// How many commands there are.
     #[must_use]
     pub fn count(&self) -> u32 {

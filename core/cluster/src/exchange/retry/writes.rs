@@ -13,7 +13,7 @@
 use std::collections::VecDeque;
 
 use pinion_shard::{BatchBuf, GroupId, Identity, Reply, ReplyError, Role};
-use pinion_wal::Mono;
+use pinion_wal::{Mono, planted};
 
 use super::{Recipient, Retries, Terms};
 
@@ -42,6 +42,19 @@ pub(super) struct KeptBatch<W> {
 }
 
 impl<W> KeptBatch<W> {
+    /// It asks only for the missing replies, because all replies together may not fit on their way.
+    fn next_copy(&self) -> BatchBuf {
+        let bytes = self.bytes.as_ref().expect("it was finished in this turn or before");
+        if !(1..bytes.count() as usize).contains(&self.withheld.len())
+            || planted::is("retry-repeats-all-replies")
+        {
+            return bytes.clone();
+        }
+        let mut is_answered = vec![true; bytes.count() as usize];
+        self.withheld.iter().for_each(|(index, _)| is_answered[*index as usize] = false);
+        bytes.blank(&|index| is_answered[index as usize])
+    }
+
     fn len(&self) -> usize {
         self.bytes.as_ref().map_or(0, |bytes| bytes.as_bytes().len())
     }
@@ -271,7 +284,7 @@ impl<W: Recipient> Retries<W> {
                 return copies;
             }
             *room_bytes = room_bytes.saturating_sub(batch.len());
-            let mut bytes = batch.bytes.clone().expect("it was finished in this turn or before");
+            let mut bytes = batch.next_copy();
             let (flight, withheld) = (batch.flight, std::mem::take(&mut batch.withheld));
             stream.depart(at, &mut bytes, &self.terms);
             copies.push(BatchCopy { flight, bytes, withheld });

@@ -11,13 +11,15 @@ const SMALL_BYTES: usize = 64 << 10;
 pub struct Transit {
     bytes: Arc<AtomicU64>,
     bytes_max: u64,
+    /// How often a congestion has ended.
+    reliefs: Arc<AtomicU64>,
 }
 
 impl Transit {
     /// At most `bytes_max` bytes; more only for one value that is larger by itself.
     #[must_use]
     pub fn new(bytes_max: u64) -> Self {
-        Self { bytes: Arc::default(), bytes_max }
+        Self { bytes: Arc::default(), bytes_max, reliefs: Arc::default() }
     }
 
     /// Whether a message that has `built` bytes may take a value of `more`.
@@ -29,6 +31,16 @@ impl Transit {
         more == 0 || alone || under_way + (built + more) as u64 <= self.bytes_max
     }
 
+    /// `None` while at most half of the budget is used, counting `built` further bytes. Otherwise it returns a number
+    /// that changes whenever the use falls below that.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn congestion(&self, built: usize) -> Option<u64> {
+        (self.bytes.load(Ordering::Relaxed) + built as u64 > self.bytes_max / 2)
+            .then(|| self.reliefs.load(Ordering::Relaxed))
+    }
+
     /// A message of so many bytes leaves.
     pub fn depart(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -38,6 +50,9 @@ impl Transit {
     pub fn arrive(&self, bytes: usize) {
         let before = self.bytes.fetch_sub(bytes as u64, Ordering::Relaxed);
         assert!(before >= bytes as u64, "a message arrived that never left");
+        if (before - bytes as u64..before).contains(&(self.bytes_max / 2)) {
+            self.reliefs.fetch_add(1, Ordering::Relaxed);
+        }
     }
 }
 

@@ -20,7 +20,7 @@ impl ReplyRouter {
     pub(super) fn finish_attempt(&mut self, to: ReplyTo, flight: u32, reply: Reply<'_>) {
         let failure = Returned::of(reply);
         if failure.is_none() {
-            self.reply(to, reply);
+            self.reply_to_write(to, reply);
         }
         self.responder.attempts.push((to, failure));
         self.flights.release(flight);

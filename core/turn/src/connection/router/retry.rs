@@ -1,11 +1,35 @@
 //! Drops the replies that a retry replaces or repeats.
 
+use pinion_cluster::exchange::parking::Returned;
 use pinion_shard::{Reply, ReplyError};
+use pinion_wal::planted;
 
-use super::{HeadKind, Open, ReplyRouter, Waiter};
+use super::{HeadKind, Open, ReplyRouter, SHORT_REPLY_BYTES, Waiter};
 use crate::connection::conn::Way;
 
 impl ReplyRouter {
+    /// Whether the reply of a write does not fit in memory, and its group can repeat it.
+    fn must_fetch_again(&mut self, flight: u32, waiter: Waiter, reply: Reply<'_>) -> bool {
+        let (Reply::Bulk(value) | Reply::Nested(value)) = reply else { return false };
+        if value.len() <= SHORT_REPLY_BYTES || Returned::is(reply) {
+            return false;
+        }
+        let has_batch = self.flights.retries().is_some_and(|retries| retries.has_batch(flight));
+        let (conn, place) = match waiter {
+            Waiter::Parked { conn, place, role: Some(_), .. } => (conn, place),
+            Waiter::Conn { conn, place, .. } if has_batch => (conn, place),
+            Waiter::Part { gathering, .. } if has_batch => {
+                let whole = self.gatherings.get_mut(gathering);
+                (whole.conn, whole.place)
+            }
+            _ => return false,
+        };
+        let Some(connection) = self.conns.get(conn).filter(|it| !it.is_gone()) else { return false };
+        // Later replies may have filled the budget, and cannot leave before this one.
+        let may_overflow = place == connection.ring.first_place() && self.transit.has_room(0, value.len());
+        !(may_overflow || self.admits(conn, value.len()) || planted::is("writes-never-pause"))
+    }
+
     /// Returns true if `waiter` does not get this reply. The elements of an array are then dropped too.
     #[inline(never)]
     pub(super) fn drop_for_retry(
@@ -15,6 +39,13 @@ impl ReplyRouter {
         waiter: Waiter,
         reply: Reply<'_>,
     ) -> bool {
+        if self.must_fetch_again(flight, waiter, reply) {
+            let lost = Reply::Error(ReplyError::Unknown);
+            if !self.flights.screen(flight, index, waiter, lost) {
+                self.finish(waiter, flight, lost);
+            }
+            return true;
+        }
         if !self.flights.screen(flight, index, waiter, reply) {
             return false;
         }

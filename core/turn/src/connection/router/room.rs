@@ -9,12 +9,14 @@
 
 use std::sync::LazyLock;
 
+use pinion_command::budget::ledger::Budgets;
 use pinion_command::command::{COUNT, CommandId, TABLE};
 use pinion_host::ConnId;
 
 use super::{ReplyRouter, Waiter};
 use crate::connection::Connections;
-use crate::connection::conn::{Conns, UNSENT_BYTES_MAX};
+use crate::connection::allowance::Allowance;
+use crate::connection::conn::{Conns, LONG_BYTES, UNSENT_BYTES_MAX};
 use crate::connection::gathering::Gatherings;
 
 /// Whether a command may return a whole collection, as HGETALL and LRANGE do.
@@ -41,6 +43,29 @@ impl ReplyRouter {
         let used = self.unsent_bytes + self.gathered_bytes;
         send_buffers.follow(used, |conn| bytes_of(conns, gatherings, conn));
         self.full = !self.send_buffers.reach(used + 1);
+        if self.overflow.is_in_use {
+            self.follow_overflow();
+        }
+    }
+
+    /// Replaces the budgets for replies. No reply may be on its way.
+    pub(crate) fn set_budgets(&mut self, budgets: &Budgets) {
+        (self.send_buffers, self.transit) =
+            (Allowance::new(budgets.send_buffers.lease()), budgets.transit.clone());
+    }
+
+    /// Whether `conn` may get the reply of a write.
+    #[inline(never)]
+    pub(super) fn admits_write(&mut self, conn: ConnId, bytes: usize) -> bool {
+        let Some(connection) = self.conns.get_mut(conn).filter(|it| !it.is_gone()) else { return true };
+        connection.takes.note_reply(bytes);
+        self.admits(conn, bytes) || self.overflow(bytes)
+    }
+
+    /// Counts a write that may return a value. Returns false if it must wait for the earlier replies.
+    #[inline(never)]
+    pub(crate) fn may_take(&mut self, conn: ConnId) -> bool {
+        self.conns.get_mut(conn).is_none_or(|it| it.takes.begin(&it.ring, self.send_buffers.bytes_max()))
     }
 
     /// Whether `conn` may get a complete reply of `bytes`.
@@ -60,7 +85,9 @@ impl ReplyRouter {
     fn overdraw(&mut self, conn: ConnId, bytes: usize) -> bool {
         let own_bytes = bytes_of(&self.conns, &self.gatherings, conn) + bytes;
         let is_there = self.conns.get(conn).is_some_and(|connection| !connection.is_gone());
-        let admitted = is_there && self.send_buffers.overdraw(conn, own_bytes);
+        // The overflow leaves no room at all, and must not stop clients with short replies.
+        let is_short = self.overflow.is_in_use && own_bytes < LONG_BYTES;
+        let admitted = is_there && (is_short || self.send_buffers.overdraw(conn, own_bytes));
         // Disconnecting other clients does not help a reply that is too large by itself.
         self.pressed |= is_there && !admitted && own_bytes <= self.send_buffers.bytes_max();
         admitted

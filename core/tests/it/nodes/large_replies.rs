@@ -1,0 +1,159 @@
+//! T10, O1: the replies of writes exceed the memory for replies.
+
+use pinion_command::budget::ledger::Budgets;
+use pinion_command::protocol::resp::reply::Value;
+
+use super::leadership::keys_led;
+use super::order::replies;
+use super::*;
+
+const BUDGET_BYTES: usize = 2 << 20;
+const ELEMENT_BYTES: usize = 256 << 10;
+const ELEMENTS: usize = 120;
+
+/// A full list, whose leader is the last node. The clients of node 0 have little memory for replies.
+struct Scene {
+    cluster: Cluster,
+    key: String,
+    clients: Vec<ClusterClient>,
+}
+
+impl Scene {
+    fn new(nodes: usize) -> Self {
+        let mut options = NodeOptions { request_timeout_ms: 10_000, ..NodeOptions::small(2, 6, seed(420)) };
+        (options.shard, options.rows) = Default::default();
+        let mut cluster = Cluster::start(vec![options; nodes]);
+        cluster.run_until(MILLIS, |_| false);
+        let (key, writer) = (keys_led(&mut cluster, nodes - 1).remove(0), cluster.connect(nodes - 1, 0));
+        for number in 0..ELEMENTS {
+            let element = format!("{number:04}").repeat(ELEMENT_BYTES / 4);
+            assert_eq!(
+                settled(&mut cluster, writer, &format!("RPUSH {key} {element}")),
+                format!(":{}\r\n", number + 1)
+            );
+        }
+        cluster.run_until(1_000, |_| false);
+        let budgets = Budgets::fixed(BUDGET_BYTES as u64);
+        (0..2).for_each(|core| cluster.node_mut(0).unwrap().machine_mut(core).set_reply_budgets(&budgets));
+        Self { cluster, key, clients: Vec::new() }
+    }
+
+    /// Lets some clients pop all elements without reading. Their earlier replies were short if `is_surprise`.
+    fn pop(&mut self, command: &str, clients: usize, is_surprise: bool) {
+        self.clients = (0..clients).map(|at| self.cluster.connect(0, at % 2)).collect();
+        for &client in self.clients.iter().filter(|_| is_surprise) {
+            settled(&mut self.cluster, client, "LPOP absent");
+        }
+        self.set_reading(false);
+        let pops = words(&command.replace("$k", &self.key)).repeat(ELEMENTS / clients);
+        self.clients.iter().for_each(|&client| self.cluster.send(client, &pops));
+    }
+
+    fn set_reading(&mut self, reads: bool) {
+        self.clients.iter().for_each(|&client| self.cluster.set_reading(client, reads));
+    }
+
+    fn wait(&mut self, millis: u64) {
+        self.cluster.cut(0, 0, millis);
+        self.cluster.run_until(millis, |_| false);
+        let node = self.cluster.node(0).unwrap();
+        node.check();
+        let held: usize =
+            node.machines().flat_map(|core| core.conns().iter()).map(|conn| conn.reply_bytes()).sum();
+        assert!(held < 20 << 20, "{held} bytes of replies");
+    }
+
+    /// The numbers of the elements that the clients get, and the number of `UNKNOWN` errors.
+    fn read(&mut self) -> (Vec<usize>, usize) {
+        self.set_reading(true);
+        let (mut numbers, mut errors) = (Vec::new(), 0);
+        for &client in &self.clients {
+            let before = numbers.len();
+            for reply in replies(&mut self.cluster, client, ELEMENTS / self.clients.len()) {
+                match if let Value::Array(items) = &reply { &items[1] } else { &reply } {
+                    Value::Bulk(Some(element)) => {
+                        numbers.push(str::from_utf8(&element[..4]).unwrap().parse().unwrap())
+                    }
+                    Value::Error(text) if text.starts_with(b"UNKNOWN") => errors += 1,
+                    other => panic!("{other:?}"),
+                }
+            }
+            assert!(numbers[before..].is_sorted());
+        }
+        numbers.sort_unstable();
+        (numbers, errors)
+    }
+}
+
+const POPS: [(&str, usize); 4] = [
+    ("LPOP $k", 1),
+    ("LPOP $k", 30),
+    ("BLPOP $k 0", 120),
+    ("EVAL return(redis.call('LPOP',KEYS[1])) 1 $k", 4),
+];
+
+#[test]
+fn pops_beyond_the_reply_budget_lose_no_element() {
+    for (command, clients) in POPS {
+        let mut scene = Scene::new(1);
+        scene.pop(command, clients, true);
+        scene.wait(2_000);
+        assert_eq!(scene.read(), (Vec::from_iter(0..ELEMENTS), 0), "{clients} times {command}");
+    }
+}
+
+#[test]
+fn a_member_fetches_such_replies_from_the_next_leader() {
+    for (command, clients) in POPS {
+        let mut scene = Scene::new(3);
+        scene.pop(command, clients, true);
+        scene.wait(200);
+        scene.cluster.crash(2, Pattern::Nothing);
+        assert_eq!(scene.read(), (Vec::from_iter(0..ELEMENTS), 0), "{clients} times {command}");
+    }
+}
+
+#[test]
+fn a_retry_fetches_only_the_missing_replies() {
+    let mut scene = Scene::new(3);
+    scene.pop("LPOP $k", 1, true);
+    scene.wait(200);
+    assert_eq!(scene.read(), (Vec::from_iter(0..ELEMENTS), 0));
+    let counted = |node| scene.cluster.node(node).unwrap().machines().map(|core| core.counted());
+    let (missing, repeated): (u64, u64) =
+        (counted(0).map(|it| it.requests_retried).sum(), counted(2).map(|it| it.duplicate_writes).sum());
+    assert!((1..=missing).contains(&repeated), "{repeated} replies for {missing} missing ones");
+}
+
+#[test]
+fn a_pipeline_of_pops_waits_for_its_client() {
+    let mut scene = Scene::new(1);
+    scene.pop("LPOP $k", 1, false);
+    scene.wait(8_000);
+    assert_eq!(scene.read(), (Vec::from_iter(0..ELEMENTS), 0));
+}
+
+/// The writes were executed, so TRYAGAIN would be wrong.
+#[test]
+fn clients_that_do_not_read_delay_other_writes_only_for_a_while() {
+    let mut scene = Scene::new(1);
+    scene.pop("LPOP $k", ELEMENTS, true);
+    scene.wait(6_000);
+    let other = scene.cluster.connect(0, 0);
+    assert_eq!(answer(&mut scene.cluster, other, &format!("RPUSH {} x", scene.key)).unwrap(), ":1\r\n");
+    assert_eq!(answer(&mut scene.cluster, other, &format!("LINDEX {} 0", scene.key)).unwrap(), "$1\r\nx\r\n");
+    assert!(scene.read().1 > 0);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn bugs_with_large_replies_are_caught() {
+    for (bug, test) in [
+        ("large-replies-dropped", "pops_beyond_the_reply_budget_lose_no_element"),
+        ("writes-never-pause", "pops_beyond_the_reply_budget_lose_no_element"),
+        ("takes-unpaced", "a_pipeline_of_pops_waits_for_its_client"),
+        ("retry-repeats-all-replies", "a_retry_fetches_only_the_missing_replies"),
+    ] {
+        pinion_core::planted::assert_caught(bug, &[&format!("nodes::large_replies::{test}")]);
+    }
+}

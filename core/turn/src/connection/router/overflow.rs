@@ -1,0 +1,91 @@
+//! Keeps the replies of writes that exceed the reply budget. Such a reply may hold the only copy of a value.
+//!
+//! They count against the node's [`Transit`](pinion_command::budget::ledger::Transit) budget instead. While more than
+//! half of that is used, the node is *congested*, and its cores execute no further writes of clients. Clients that do
+//! not read must not stop the others, so a core goes on after [`PAUSE_MS_MAX`], and drops what does not fit.
+//!
+//! A leader on another node does not pause. A member therefore [fetches a reply again](super::retry) instead.
+
+use pinion_command::budget::ledger::OVERDRAFT_BYTES_MAX;
+use pinion_wal::{Mono, planted};
+
+use super::ReplyRouter;
+
+const PAUSE_MS_MAX: u64 = 5_000;
+
+/// The state of one core.
+#[derive(Default)]
+pub(super) struct Overflow {
+    /// Whether replies of writes exceed the core's reservation.
+    pub is_in_use: bool,
+    /// What the core has added to the budget for them.
+    counted_bytes: usize,
+    /// The number of the congestion that the core has seen last, and when it stops waiting for its end.
+    congestion: Option<(u64, Mono)>,
+    /// Whether a write has had to wait in this turn.
+    has_paused: bool,
+    now: Mono,
+}
+
+impl Overflow {
+    pub fn has_given_up(&self) -> bool {
+        self.congestion.is_some_and(|(_, until)| until <= self.now) || planted::is("large-replies-dropped")
+    }
+}
+
+impl ReplyRouter {
+    pub(in crate::connection) fn begin_turn(&mut self, now: Mono) {
+        (self.overflow.now, self.overflow.has_paused) = (now, false);
+        self.overflow.congestion.take_if(|(number, _)| self.transit.congestion(0) != Some(*number));
+    }
+
+    /// Whether the core may execute some more writes.
+    #[inline]
+    pub(crate) fn may_execute(&mut self) -> bool {
+        let Some(number) = self.transit.congestion(self.responder.outgoing_bytes()) else { return true };
+        let overflow = &mut self.overflow;
+        // Each core takes one step in each congestion, because another core may use up all room at once.
+        if overflow.congestion.is_none() {
+            overflow.congestion = Some((number, overflow.now.plus_millis(PAUSE_MS_MAX)));
+            return true;
+        }
+        let may_execute = overflow.has_given_up() || planted::is("writes-never-pause");
+        overflow.has_paused |= !may_execute;
+        may_execute
+    }
+
+    /// When paused writes look for room again. The core that frees it tells nobody.
+    pub(crate) fn next_look_for_room(&self) -> Option<Mono> {
+        self.overflow.has_paused.then(|| self.overflow.now.plus_millis(1))
+    }
+
+    /// Takes the reply of a write beyond the reservation. Returns false if it must be dropped.
+    #[cold]
+    pub(super) fn overflow(&mut self, bytes: usize) -> bool {
+        let is_kept = !self.overflow.has_given_up() || self.transit.has_room(0, bytes);
+        if is_kept {
+            self.overflow.is_in_use = true;
+            self.count_overflow(self.overflow.counted_bytes + bytes);
+        }
+        is_kept
+    }
+
+    /// Corrects the count at the end of a turn.
+    #[cold]
+    pub(super) fn follow_overflow(&mut self) {
+        let excess_bytes = self.unsent_bytes.saturating_sub(self.send_buffers.covered_bytes());
+        // Replies that wait for earlier ones must not pause the writes that they wait for.
+        let early_bytes: usize = self.conns.iter().map(|conn| conn.ring.early_bytes()).sum();
+        self.overflow.is_in_use = excess_bytes > 0;
+        self.count_overflow(excess_bytes.saturating_sub(early_bytes.min(OVERDRAFT_BYTES_MAX)));
+    }
+
+    fn count_overflow(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.overflow.counted_bytes, bytes);
+        if bytes >= before {
+            self.transit.depart(bytes - before)
+        } else {
+            self.transit.arrive(before - bytes)
+        }
+    }
+}
