@@ -35,6 +35,8 @@
 //! | `writes-never-pause` | replies of writes are kept without a limit |
 //! | `takes-unpaced` | a pipeline pops all its elements at once, although its client does not read |
 //! | `retry-repeats-all-replies` | a retry also fetches the replies that have arrived |
+//! | `read-overtakes-returned-write` | a read is sent again although the write before it runs as a job |
+//! | `shipped-script-overtakes` | the scripts of a pipeline run on different cores |
 //! | `replies-never-pause` | a client that takes no replies is read on |
 //! | `slow-reader-spared` | a client that takes a little now and then keeps all replies that were made ahead for it |
 //! | `turn-without-bound` | a turn takes in all that clients have sent |

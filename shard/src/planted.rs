@@ -101,6 +101,8 @@
 //! | `waiting-read-overtaken` | a read is answered at once although an earlier read of its key waits for newer writes |
 //! | `replies-expire-early` | a compaction drops replies that a retry still needs |
 //! | `acknowledged-replies-kept` | large stored replies stay on the disk until they expire |
+//! | `lock-wait-delays-others` | a request that waits for a lock holds back those of other clients |
+//! | `recent-rows-forgotten` | each session fetches the pages of a collection one by one |
 //! | `replies-not-stored` | a restart or a snapshot loses the replies that retries need |
 //! | `unreadable-row-not-retried` | a read fails on a damaged replica although another one has the row |
 //! | `failed-checkpoint-ignored` | a core judges its disk only by its log, its flushes and its reads |

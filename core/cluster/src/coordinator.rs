@@ -8,7 +8,7 @@
 //! | the jobs of a connection take effect in their order | pipelining |
 //! | a job runs again only if its last run certainly had no effect | exactly once (T10) |
 //! | a job that keeps meeting new keys ends up locking whole groups | every job finishes |
-//! | jobs that a failed group has stopped wait in a lane of their own | the others go on |
+//! | jobs that a failed group or an old lock has stopped wait in a lane of their own | the others go on |
 
 mod batch;
 mod flush;
@@ -18,7 +18,7 @@ mod peeks;
 mod snapshot;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -30,7 +30,7 @@ use pinion_shard::limits::{LOCK_LEASE_MS, LOCK_LEASE_MS_MAX, TRANSACTION_PAUSE_M
 use pinion_shard::operation::OperationBuf;
 use pinion_shard::part::Part;
 use pinion_shard::transaction::{Abort, Footprint, Link, Peekable, Ranges, Recovery, Session};
-use pinion_shard::{GroupId, Keyspace, ReplyError};
+use pinion_shard::{CoreId, Displaced, GroupId, Keyspace, ReplyError, ReplyTo};
 use pinion_wal::Mono;
 use rustc_hash::FxHashMap;
 
@@ -42,10 +42,15 @@ const CHAINED_BATCHES_MAX: usize = 16;
 const OVERDUE_MILLIS: u64 = 10;
 /// After this many conflicts, a job locks the whole group of its next one.
 const CONFLICTS_MAX: u32 = 2;
+/// After its batch has yielded this often, a job waits for old locks too.
+const YIELDS_MAX: u32 = 8;
 /// The arguments of the jobs that wait or run.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 /// The memory of a declared key, besides its bytes.
 const KEY_BYTES: usize = 128;
+
+/// A connection of any core of this node.
+type Client = (CoreId, ConnId);
 
 /// A run of a [`Program`]. It returns the reply, as [parts](pinion_shard::part).
 pub type Run<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, Abort>> + 'a>>;
@@ -156,14 +161,15 @@ struct Running {
 
 struct Queued {
     job: Job,
-    conn: ConnId,
-    flight: u32,
+    conn: Client,
+    to: ReplyTo,
     lane: Lane,
     is_running: bool,
     not_before: Mono,
     /// When it gives up on a group that fails. It is set by the first attempt.
     until: Option<Mono>,
     conflicts: u32,
+    yields: u32,
     lease_ms: u64,
 }
 
@@ -177,8 +183,7 @@ pub struct Rules {
 
 /// A job that has ended.
 pub struct Finished {
-    /// The flight that it was submitted with.
-    pub flight: u32,
+    pub to: ReplyTo,
     pub reply: Result<Vec<u8>, ReplyError>,
 }
 
@@ -226,8 +231,8 @@ impl Coordinator {
         [self.next_start, ended, self.link.next_deadline()].into_iter().flatten().min()
     }
 
-    /// Queues a job of a connection. It ends as one [`Finished`] with this flight.
-    pub fn submit(&mut self, mut job: Job, conn: ConnId, flight: u32) {
+    /// Queues a job of a connection of the core `to.core`. It ends as one [`Finished`].
+    pub fn submit(&mut self, mut job: Job, conn: ConnId, to: ReplyTo) {
         let is_alone = job.declared.flushes() || job.program.run_without_locks(&self.link).is_some();
         let lane = match (is_alone, job.is_shared) {
             (true, _) => Lane::Alone,
@@ -239,13 +244,14 @@ impl Coordinator {
         (self.last_number, self.queued_bytes) = (self.last_number + 1, self.queued_bytes + job.bytes);
         let queued = Queued {
             job,
-            conn,
-            flight,
+            conn: (to.core, conn),
+            to,
             lane,
             is_running: false,
             not_before: Mono(0),
             until: None,
             conflicts: 0,
+            yields: 0,
             lease_ms: LOCK_LEASE_MS,
         };
         self.queue.insert(self.last_number, queued);
@@ -284,7 +290,7 @@ impl Coordinator {
         }
         let mut batches: Vec<(Lane, Batch)> = Vec::new();
         // The lane of each connection's last job, if that job has joined a batch.
-        let mut joined: FxHashMap<ConnId, Option<Lane>> = FxHashMap::default();
+        let mut joined: FxHashMap<Client, Option<Lane>> = FxHashMap::default();
         for (&number, queued) in &mut self.queue {
             let (lane, last) = (queued.lane, joined.entry(queued.conn).or_insert(Some(queued.lane)));
             if last.take() != Some(lane) || queued.is_running {
@@ -309,7 +315,10 @@ impl Coordinator {
             batches[known].1.add(number, queued.conn, &queued.job, queued.lease_ms, until);
             (queued.is_running, *last) = (true, Some(lane));
         }
-        for (lane, batch) in batches {
+        for (lane, mut batch) in batches {
+            if matches!(lane, Lane::Reads | Lane::Writes) {
+                batch.declared.let_yield();
+            }
             let is_appended = batch.is_appended.clone();
             self.running.push(Running { lane: Some(lane), begun: now, is_appended: is_appended.clone() });
             let (link, ended) = (self.link.clone(), self.ended.clone());
@@ -323,7 +332,7 @@ impl Coordinator {
 
     /// Takes the results of batches. Returns the jobs that have ended, and queues the others again.
     pub fn finish_batches(&mut self, counters: &mut Counters) -> Vec<Finished> {
-        let (mut finished, now) = (Vec::new(), self.link.now());
+        let (mut finished, now, contested) = (Vec::new(), self.link.now(), self.link.take_contested());
         for Ended { is_appended, verdicts, link } in self.ended.take() {
             let at = self.running.iter().position(|running| Rc::ptr_eq(&running.is_appended, &is_appended));
             let Running { begun, .. } = self.running.remove(at.expect("a batch runs until it has ended"));
@@ -336,9 +345,9 @@ impl Coordinator {
                 let number = verdict.number;
                 let queued = self.queue.get_mut(&number).expect("a job stays while it runs");
                 counters.transaction_retries += u64::from(matches!(verdict.result, Some(Err(_))));
-                if let Some(reply) = queued.conclude(verdict, &self.link, begun) {
+                if let Some(reply) = queued.conclude(verdict, &self.link, begun, &contested) {
                     counters.transactions += 1;
-                    finished.push(Finished { flight: queued.flight, reply });
+                    finished.push(Finished { to: queued.to, reply });
                     self.queued_bytes -= queued.job.bytes;
                     self.queue.remove(&number);
                 }
@@ -368,6 +377,7 @@ impl Queued {
         verdict: Verdict,
         link: &Link,
         begun: Mono,
+        contested: &BTreeSet<u64>,
     ) -> Option<Result<Vec<u8>, ReplyError>> {
         self.is_running = false;
         if self.lane == Lane::Peeks && verdict.result.is_none() {
@@ -388,6 +398,12 @@ impl Queued {
             Abort::Flushes => {
                 declared.add_flush(link.groups().iter().copied());
                 self.lane = Lane::Alone;
+            }
+            Abort::Unavailable(group, Displaced::LOCKED) => {
+                self.yields += 1;
+                if self.yields >= YIELDS_MAX || declared.has_any(contested) {
+                    self.lane = Lane::Retries(group);
+                }
             }
             // Another job of the batch has brought that group in.
             Abort::Unavailable(group, _) if !declared.touches(group) && !declared.is_empty() => {}

@@ -1,4 +1,4 @@
-//! Lua scripts and functions. A script runs once, on the core of its client, as a job of the
+//! Lua scripts and functions. A script runs once, on the node of its client, as a job of the
 //! coordinator. Only its effects are replicated.
 //!
 //! This crate is internal, and has no stable API. Start with [`job`]. Each core has its own [`Scripts`].

@@ -23,7 +23,8 @@
 //! | `transaction` | MULTI, EXEC and WATCH |
 //! | `coordination` | commands with keys in several groups |
 //! | `local_reads` | MGET and EXISTS, if this core leads all their groups |
-//! | `script` | scripts and functions |
+//! | `script`, `shipping` | scripts and functions, and the core that runs them |
+//! | `notes` | requests to the coordinators of other cores |
 //! | `pubsub` | pub/sub commands and CLIENT TRACKING |
 //! | `ranges` | new routes, and requests that old ones have misled |
 //! | `retry` | delays commands that a retry would reorder or fail |
@@ -35,6 +36,7 @@ mod dispatch;
 mod events;
 mod figures;
 mod local_reads;
+mod notes;
 mod order;
 mod pubsub;
 mod ranges;
@@ -43,6 +45,7 @@ mod replica_reads;
 pub mod reporter;
 mod retry;
 mod script;
+mod shipping;
 mod shutdown;
 mod transaction;
 
@@ -113,7 +116,12 @@ pub struct Core<O> {
     connections: Connections,
     exchange: Exchange,
     coordinator: Coordinator,
+    /// The flight of the last job, with its connection and whether it only reads, until the coordinator runs.
+    job_flight: Option<(u32, (pinion_host::ConnId, bool))>,
+    notes: notes::Notes,
     scripts: Rc<Scripts>,
+    /// The user of shipped scripts.
+    unrestricted: pinion_command::acl::Identity,
     bus: Bus,
     cluster: Cluster,
     /// The count of the owner's catalog changes that the routes reflect.
@@ -186,6 +194,9 @@ impl<O: Owner> Core<O> {
         cluster.peering.iter_mut().for_each(|peering| peering.links.check_starts(owner.register().cloned()));
         Self {
             coordinator: Coordinator::new(link),
+            job_flight: None,
+            notes: notes::Notes::default(),
+            unrestricted: pinion_command::acl::Identity::unrestricted(),
             scripts: Rc::new(Scripts::new(settings.busy_scripts.clone())),
             clock: TurnClock::new(ticks, live.latency_tracking),
             connections,
@@ -375,6 +386,9 @@ impl<O: Owner> Core<O> {
         self.owner.begin(self.clock.now, &mut self.connections.router);
         self.connections.router.mark_answered(begun, self.clock.counter());
         self.follow_catalog();
+        if !self.notes.recalls.is_empty() {
+            self.recall_requests();
+        }
     }
 
     /// Phases 3 and 4.
@@ -409,6 +423,7 @@ impl<O: Owner> Core<O> {
         self.connections.router.mark_answered(begun, ended);
         let ready = self.tasks.run(Class::Apply, TASK_MICROS);
         self.wake_siblings(outbox);
+        self.send_notes(outbox);
         self.bus().flush(outbox);
         if self.cluster.peering.is_some() {
             for took in self.connections.router.replicated.drain(..) {
@@ -518,7 +533,9 @@ impl<O: Owner> Core<O> {
             outbox.stop_node();
         }
         self.end_if_over(outbox);
-        let left = self.connections.has_follow_ups() || self.exchange.has_postponed();
+        let left = self.connections.has_follow_ups()
+            || self.exchange.has_postponed()
+            || !self.notes.recalls.is_empty();
         self.set_deadline(ready || more || left, outbox);
         if self.tasks.is_any_ready() {
             outbox.leave_background();

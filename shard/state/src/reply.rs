@@ -239,6 +239,13 @@ pub trait Replies {
         true
     }
 
+    /// Asks a core to recall its requests that wait in a group. Returns false if origins keep their requests, so that
+    /// a refusal is enough.
+    #[doc(hidden)]
+    fn ask_to_recall(&mut self, _origin: CoreId, _group: crate::GroupId) -> bool {
+        true
+    }
+
     /// Hears how far the batch in `slot` of `core` has come. Its answers come later.
     fn reached(&mut self, _core: CoreId, _slot: u32, _milestone: Milestone) {}
 

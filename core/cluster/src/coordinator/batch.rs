@@ -3,11 +3,10 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use pinion_host::ConnId;
 use pinion_shard::transaction::{Abort, Footprint, Link, Session, Terms};
 use pinion_wal::Mono;
 
-use super::{Job, Program};
+use super::{Client, Job, Program};
 
 /// A batch takes no further job beyond these bounds.
 const JOBS_MAX: usize = 512;
@@ -21,8 +20,8 @@ const REPLY_BYTES_MAX: usize = 4 << 20;
 /// Jobs that run in one session.
 pub(super) struct Batch {
     /// The number, the connection and the program of each.
-    pub jobs: Vec<(u64, ConnId, Rc<dyn Program>)>,
-    declared: Footprint,
+    pub jobs: Vec<(u64, Client, Rc<dyn Program>)>,
+    pub declared: Footprint,
     terms: Terms,
     bytes: usize,
     until: Mono,
@@ -65,7 +64,7 @@ impl Batch {
         self.jobs.len() >= if self.terms.is_alone { 1 } else { JOBS_MAX } || self.bytes >= BYTES_MAX
     }
 
-    pub fn add(&mut self, number: u64, conn: ConnId, job: &Job, lease_ms: u64, until: Mono) {
+    pub fn add(&mut self, number: u64, conn: Client, job: &Job, lease_ms: u64, until: Mono) {
         self.jobs.push((number, conn, job.program.clone()));
         self.declared.merge(&job.declared);
         self.terms.is_shared &= job.is_shared;
@@ -102,7 +101,7 @@ impl Batch {
         let mut session = Session::open(link, &self.declared, self.terms).await?;
         let end = link.now().plus_millis(RUN_MILLIS_MAX);
         // The connections with a job that must run again. Their later jobs wait for it.
-        let mut delayed: Vec<ConnId> = Vec::new();
+        let mut delayed: Vec<Client> = Vec::new();
         let mut reply_bytes = 0;
         for (index, ((_, conn, program), verdict)) in self.jobs.iter().zip(verdicts).enumerate() {
             if delayed.contains(conn) {

@@ -19,7 +19,7 @@
 //! | 7 frame | | bytes to the end: what another node said to groups of the receiver |
 //! | 8 requests of | as 1 | guest u16, then the items |
 //! | 9 replies to | as 2 | guest u16, then the items |
-//! | 10 nudge | | none: the receiver is to take a turn |
+//! | 10 nudge | | bytes to the end: requests to the coordinator of the receiver, which takes a turn |
 //! | 20 bus | | bytes to the end: a packet of the pub/sub bus |
 //!
 //! Items stand in the order in which the owner carries them out: a read that waits for a batch of its own turn stands

@@ -38,7 +38,17 @@ impl Identity {
     /// That of a gateway of this server, which checks the rights of its own clients.
     #[must_use]
     pub fn gateway() -> Self {
-        let mut user = User::new(GATEWAY_ID, b"(gateway)".to_vec());
+        Self::with_all_rights(User::new(GATEWAY_ID, b"(gateway)".to_vec()))
+    }
+
+    /// It stands for any user without restrictions. No connection has it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unrestricted() -> Self {
+        Self::with_all_rights(User::new(GATEWAY_ID - 1, b"(unrestricted)".to_vec()))
+    }
+
+    fn with_all_rights(mut user: User) -> Self {
         for rule in ["on", "~*", "&*", "+@all"] {
             user.apply(rule.as_bytes()).expect("it is a rule");
         }

@@ -74,7 +74,7 @@ impl Scene {
                     Value::Bulk(Some(element)) => {
                         numbers.push(str::from_utf8(&element[..4]).unwrap().parse().unwrap())
                     }
-                    Value::Error(text) if text.starts_with(b"UNKNOWN") => errors += 1,
+                    Value::Error(text) if text.starts_with("UNKNOWN") => errors += 1,
                     other => panic!("{other:?}"),
                 }
             }

@@ -45,7 +45,7 @@ impl Scene {
     }
 
     /// Lets exactly this much time pass. The end of a cut that affects nothing is an event.
-    fn pass(&mut self, millis: u64) {
+    pub fn pass(&mut self, millis: u64) {
         let end = self.cluster.now().plus_millis(millis);
         self.cluster.cut(0, 0, millis);
         self.cluster.run_until(millis, |cluster| cluster.now() >= end);

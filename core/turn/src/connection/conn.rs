@@ -231,6 +231,8 @@ pub(crate) struct Fence {
     pub selected: Option<Rc<Cell<Option<u8>>>>,
     /// Whether only jobs of the coordinator are outstanding, so that further jobs may follow them.
     pub admits_jobs: bool,
+    /// The other core that has all its outstanding commands, which are scripts, and their bytes.
+    pub shipped: Option<(pinion_shard::CoreId, usize)>,
 }
 
 /// One of 64 bits, by which a connection remembers a group.

@@ -128,6 +128,8 @@ pub struct ReplyRouter {
     pub(super) probed: Vec<(ConnId, u32, u16, Probed)>,
     /// The replies to the coordinator's requests, by ticket.
     pub(crate) coordinated: Vec<(u32, OwnedReply)>,
+    /// The cores that should recall their requests from a group of this core.
+    pub(crate) wanted_recalls: Vec<(CoreId, pinion_shard::GroupId)>,
     /// Split reads that must run again as transactions.
     pub(crate) outdated_reads: Vec<(ConnId, Waiter, SplitRead)>,
     /// The requests that came back because their routes were outdated.
@@ -193,6 +195,7 @@ impl ReplyRouter {
             parked_outcomes: Vec::new(),
             probed: Vec::new(),
             coordinated: Vec::new(),
+            wanted_recalls: Vec::new(),
             outdated_reads: Vec::new(),
             displaced: Displacements::default(),
             counters: Counters::default(),
@@ -703,6 +706,12 @@ impl Replies for ReplyRouter {
             return self.deliver(to.slot, to.index, reply);
         }
         self.responder.reply(to, reply, self.overflow.has_given_up().then_some(&self.transit));
+    }
+
+    fn ask_to_recall(&mut self, origin: CoreId, group: pinion_shard::GroupId) -> bool {
+        let is_standalone = self.flights.retries().is_none();
+        self.wanted_recalls.extend(is_standalone.then_some((origin, group)));
+        is_standalone
     }
 
     fn takes_writes(&mut self) -> bool {

@@ -119,13 +119,18 @@ impl Sender<'_> {
 }
 
 impl Sender<'_> {
-    /// Ranges have changed. A connection sends nothing by the new routes until everything that it
-    /// sent by the old ones is answered.
-    pub fn follow_ranges(&mut self) {
+    /// Lets each connection send nothing until all its commands so far are answered.
+    pub fn fence_all(&mut self) {
         let waits = !planted::is("displaced-request-overtaken");
         for connection in self.connections.router.conns.iter_mut().filter(|it| waits && !it.ring.is_empty()) {
             connection.fence.get_or_insert_default();
         }
+    }
+
+    /// Ranges have changed. A connection sends nothing by the new routes until everything that it
+    /// sent by the old ones is answered.
+    pub fn follow_ranges(&mut self) {
+        self.fence_all();
         self.wait_for_all_groups();
         self.connections.parked.follow_ranges();
     }

@@ -12,7 +12,7 @@ use pinion_shard::operation::keyspace::Write;
 use pinion_shard::operation::{Encode, OperationBuf};
 use pinion_shard::part::reply_of;
 use pinion_shard::transaction::{RECORD_KEYSPACE, Request};
-use pinion_shard::{ALL_DATABASES, Command, Keyspace, Read, Reply, ReplyError};
+use pinion_shard::{ALL_DATABASES, Command, Keyspace, Read, Replies, Reply, ReplyError, ReplyTo};
 use pinion_wal::Mono;
 use pinion_wal::task::Class;
 
@@ -167,13 +167,18 @@ impl<O: Owner> Core<O> {
     /// Passes a job to the coordinator, and returns its flight.
     pub(super) fn start_job(&mut self, conn: ConnId, job: Job, waiter: Waiter) -> u32 {
         let router = &mut self.connections.router;
-        // Which groups it writes to shows only when it runs. A later WAIT therefore covers all.
-        let flight = router.flights.start((!job.is_shared).then(|| self.cluster.routes.groups()[0].group));
-        router.flights.join(flight, waiter);
+        // The jobs of a pipeline share a flight, so that their latencies are recorded together.
+        let flight = match self.job_flight {
+            Some((flight, kind)) if kind == (conn, job.is_shared) => flight,
+            // Which groups it writes to shows only when it runs. A later WAIT therefore covers all.
+            _ => router.flights.start((!job.is_shared).then(|| self.cluster.routes.groups()[0].group)),
+        };
+        self.job_flight = Some((flight, (conn, job.is_shared)));
+        let index = router.flights.join(flight, waiter);
         if let Some(connection) = router.conns.get_mut(conn).filter(|_| !job.is_shared) {
             connection.lanes = u64::MAX;
         }
-        self.coordinator.submit(job, conn, flight);
+        self.coordinator.submit(job, conn, ReplyTo { core: self.settings.core, slot: flight, index });
         flight
     }
 
@@ -260,6 +265,7 @@ impl<O: Owner> Core<O> {
         let (link, now, ticks) = (self.coordinator.link.clone(), self.clock.now, self.clock.ticks.clone());
         link.tick(pinion_shard::Now { mono: now.mono, wall_ms: now.wall_ms });
         link.set_level(self.level());
+        self.job_flight = None;
         if self.coordinator.recovery.next_look() <= now.mono && !self.shutdown.has_begun() {
             self.coordinator.recovery.look(&link, self.owner.open_transactions());
         }
@@ -276,10 +282,9 @@ impl<O: Owner> Core<O> {
             }
             self.tasks.run(Class::Client, TASK_MICROS);
             let finished = self.coordinator.finish_batches(&mut router.counters);
-            for Finished { flight, reply } in &finished {
-                router.deliver(
-                    *flight,
-                    0,
+            for Finished { to, reply } in &finished {
+                router.reply_to_write(
+                    *to,
                     reply.as_ref().map_or_else(|&error| Reply::Error(error), |parts| reply_of(parts)),
                 );
             }
@@ -302,7 +307,7 @@ impl<O: Owner> Core<O> {
         );
     }
 
-    fn send_request(
+    pub(super) fn send_request(
         &mut self,
         request @ &Request { group, epoch, database, ref operation, ticket }: &Request,
     ) {

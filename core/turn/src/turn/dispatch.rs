@@ -143,10 +143,17 @@ impl<O: Owner> Core<O> {
     fn may_pass_fence(&mut self, conn: ConnId, request: Request<'_>) -> bool {
         self.connections.router.conns.get_mut(conn).is_some_and(Connection::pass_fence)
             || self.connections.router.conns.get(conn).is_some_and(|connection| {
-                connection.fence.as_ref().is_some_and(|fence| fence.admits_jobs)
-                    && self
-                        .resolve(connection, request)
-                        .is_ok_and(|(_, action)| self.follows_jobs(conn, &action))
+                let Some(fence) =
+                    connection.fence.as_ref().filter(|it| it.admits_jobs || it.shipped.is_some())
+                else {
+                    return false;
+                };
+                self.resolve(connection, request).is_ok_and(|(_, action)| match fence.shipped {
+                    Some((_, bytes)) => {
+                        super::shipping::follows_shipped(connection, bytes, &action, &request)
+                    }
+                    None => self.follows_jobs(conn, &action),
+                })
             })
     }
 

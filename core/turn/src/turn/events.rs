@@ -129,7 +129,7 @@ impl<O: Owner> Core<O> {
             }
             Message::Bus(packet) => self.bus().take_sibling_packet(from, packet, outbox),
             Message::Quiet => self.shutdown.note_quiet_core(),
-            Message::Nudge => {}
+            Message::Nudge => self.take_notes(from, bytes),
         }
     }
 }

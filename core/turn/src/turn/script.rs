@@ -22,18 +22,27 @@ impl<O: Owner> Core<O> {
         ask: ScriptAsk,
         request: Request<'_>,
     ) -> Flow {
+        let core = if let ScriptAsk::Run { key_count, .. } = ask {
+            self.core_for_script(conn, key_count, &request)
+        } else {
+            None
+        };
         match ask {
             ScriptAsk::Kill { functions } => {
                 self.connections.answer(conn, |encoder| self.scripts.busy.kill(functions, encoder));
                 return Flow::Next;
             }
-            _ if self.must_delay_job(conn) => return Flow::Wait,
+            _ if core.is_none() && self.must_delay_job(conn) => return Flow::Wait,
             ScriptAsk::Run { key_count, .. }
                 if self.redirect_span(conn, Span::of_keys(request.args(3).take(key_count).map(Key::new))) =>
             {
                 return Flow::Next;
             }
             _ => {}
+        }
+        if let Some(core) = core {
+            self.ship_script(conn, command, core, &request);
+            return Flow::Next;
         }
         let step = Step::script(ask, &request, self.databases(conn).selected);
         let job = self.script_job(conn, None, vec![step]);

@@ -165,7 +165,7 @@ impl<O: Owner> Core<O> {
             // A later PUBLISH must not overtake those of the transaction.
             let selected = plan.selected();
             if selected.is_some() || plan.has_deferred() {
-                connection.fence = Some(Fence { selected, admits_jobs: false });
+                connection.fence = Some(Fence { selected, ..Fence::default() });
             }
         }
         let once = transaction.numbering().map(|(name, number)| Once {

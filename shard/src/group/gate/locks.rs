@@ -73,7 +73,24 @@ impl Group {
     ) {
         let (now, refusal) = (moment.mono, Reply::Error(ReplyError::TryAgain));
         match message {
-            Decoded::Lock(lock) => self.request_lock(&lock, (to, read.epoch), moment, time_ms, out),
+            Decoded::Lock(lock) => self.request_lock((&lock, true), (to, read.epoch), moment, time_ms, out),
+            Decoded::YieldingLock(transaction::YieldingLock {
+                id,
+                positions,
+                is_shared,
+                is_first,
+                waits,
+                wants_timestamp,
+                lease_ms,
+            }) => {
+                let lock = Lock { id, positions, is_shared, is_first, waits, wants_timestamp, lease_ms };
+                self.request_lock((&lock, false), (to, read.epoch), moment, time_ms, out);
+            }
+            Decoded::Recall(_) => {
+                self.admit(moment, time_ms, out);
+                self.recall(to.core, out);
+                out.reply(to, Reply::Ok);
+            }
             Decoded::Peek(peek) => self.peek(peek, (read, to), moment, time_ms, out),
             Decoded::Renew(Renew { id }) => out.reply(to, self.renew(id, now).map_or(refusal, |_| Reply::Ok)),
             Decoded::Fetch(Fetch { id, .. }) | Decoded::FetchRange(FetchRange { id, .. }) => {
@@ -149,7 +166,7 @@ impl Group {
 
     fn request_lock(
         &mut self,
-        lock: &Lock<'_>,
+        (lock, is_patient): (&Lock<'_>, bool),
         (to, epoch): (ReplyTo, u64),
         moment: &Moment<'_>,
         time_ms: u64,
@@ -170,8 +187,11 @@ impl Group {
         let lease_ms = lease_ms.min(LOCK_LEASE_MS_MAX);
         let request = Request { to, since: now, is_first, wants_timestamp, lease_ms, epoch };
         let keys = KeySet::of_positions(positions.map(|positions| positions.iter()));
-        let claim =
-            Claim { locked_at: now, ..Claim::new(keys, is_shared, Some(*id), Stage::Requested(request)) };
+        let claim = Claim {
+            locked_at: now,
+            is_patient,
+            ..Claim::new(keys, is_shared, Some(*id), Stage::Requested(request))
+        };
         let may_deadlock =
             |other: &Claim| !matches!(other.stage, Stage::Logged { .. }) && other.conflicts(&claim);
         if !waits && self.gate.claims.iter().any(may_deadlock) {

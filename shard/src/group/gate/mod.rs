@@ -19,10 +19,12 @@
 mod keys;
 mod local;
 mod locks;
+mod long_waits;
 mod peek;
 mod steps;
 
 pub(super) use keys::KeySet;
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use locks::Request;
@@ -56,6 +58,10 @@ pub(super) struct Gate {
     held_bytes: usize,
     /// How long a batch or read may wait, if that is longer than usual.
     held_ms_max: u64,
+    /// When a lock that holds a request back becomes [old](long_waits).
+    next_old_lock: Option<Mono>,
+    /// The origins and numbers of the last batches that were refused because of such a lock.
+    refused: VecDeque<(CoreId, u64)>,
 }
 
 struct Claim {
@@ -76,6 +82,8 @@ struct Claim {
     appended: Option<Rc<AppendedRows>>,
     /// The session that may pass it then.
     heir: Option<TransactionId>,
+    /// Whether it also waits for old locks.
+    is_patient: bool,
 }
 
 enum Stage {
@@ -109,6 +117,7 @@ impl Claim {
             loan: None,
             appended: None,
             heir: None,
+            is_patient: false,
         }
     }
 
@@ -179,7 +188,9 @@ impl Gate {
 
     /// When the first lease ends, or the first claim has waited too long.
     pub fn next_deadline(&self, wait_ms_max: u64) -> Option<Mono> {
-        self.claims.iter().filter_map(|claim| claim.deadline(wait_ms_max, self.held_ms_max)).min()
+        let first =
+            self.claims.iter().filter_map(|claim| claim.deadline(wait_ms_max, self.held_ms_max)).min()?;
+        Some(self.next_old_lock.map_or(first, |at| at.min(first)))
     }
 
     fn push(&mut self, claim: Claim) {
@@ -317,6 +328,7 @@ impl Group {
         // On a full disk, no lock will end soon.
         let is_well = self.gate.is_restored && moment.refuse.is_none();
         self.gate.held_ms_max = if is_well { moment.lock_wait_ms_max } else { 0 };
+        self.gate.next_old_lock = None;
         let (mut claims, mut kept) = (std::mem::take(&mut self.gate.claims), 0);
         for at in 0..claims.len() {
             let (earlier, rest) = claims.split_at_mut(at);
@@ -381,7 +393,7 @@ impl Group {
             if is_overdue {
                 claim.refuse(ReplyError::TryAgain, out);
             }
-            return !is_overdue;
+            return !is_overdue && !self.end_long_wait(claim, earlier, moment.mono, out);
         };
         for HeldRead { archive, epoch, to, after } in std::mem::take(&mut claim.reads) {
             let mut read = self.machine.apply.prepare(Read::open(&archive).expect("it was archived here"));

@@ -149,7 +149,9 @@ impl State {
     }
 
     /// The feature level of the last applied configuration.
-    pub(crate) fn level(&self) -> Level {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn level(&self) -> Level {
         self.configuration.as_ref().map_or(Level(0), |configuration| configuration.members.level)
     }
 

@@ -61,7 +61,12 @@ pub struct Session {
 
 /// Locks the declared keys: first in all groups at once, and after a conflict one group at a time.
 async fn lock_declared(link: &Link, declared: &Footprint, terms: Terms) -> Result<(Remote, Grant), Abort> {
-    let mut remote = Remote::new(link, terms.is_shared, terms.lease_ms);
+    let begin = || {
+        let mut remote = Remote::new(link, terms.is_shared, terms.lease_ms);
+        remote.yields = declared.yields && link.level() >= Level::LONG_MEMBERS;
+        remote
+    };
+    let mut remote = begin();
     remote.predecessors = (!terms.is_shared && !terms.is_alone).then(Vec::new);
     let mut declared = declared.by_group();
     if declared.is_empty() {
@@ -73,7 +78,7 @@ async fn lock_declared(link: &Link, declared: &Footprint, terms: Terms) -> Resul
         Err(Abort::Conflict(_)) => drop(remote),
         result => return result.map(|grant| (remote, grant)),
     }
-    let (mut remote, mut first) = (Remote::new(link, terms.is_shared, terms.lease_ms), None);
+    let (mut remote, mut first) = (begin(), None);
     for one in declared.chunks(1) {
         let grant = remote.lock(one, true).await?;
         let (time_ms, first) = (grant.time_ms, first.get_or_insert(grant));

@@ -125,11 +125,27 @@ impl<W: Recipient> Retries<W> {
                 && !planted::is("read-misses-retried-write")
         });
         let is_outdated = std::mem::replace(&mut read.state, State::Answered) == State::Outdated;
-        let is_withheld = is_outdated || may_miss_a_write || reply == Reply::Error(ReplyError::TryAgain);
+        let (group, is_locked_out) = (read.group, reply == Reply::Error(pinion_shard::Displaced::LOCKED));
+        if is_locked_out {
+            self.return_reads(group);
+        }
+        let is_withheld =
+            is_outdated || may_miss_a_write || is_locked_out || reply == Reply::Error(ReplyError::TryAgain);
         if is_withheld {
             self.withhold_read(flight, index);
         }
         is_withheld
+    }
+
+    /// Lets the reads of a group so far run as jobs, if they have to run again. Jobs keep the order of a connection.
+    pub(super) fn return_reads(&mut self, group: GroupId) {
+        self.streams.entry(group).or_default().returned_reads = self.read_count;
+        self.disturbances += 1;
+    }
+
+    pub(super) fn is_returned(&self, group: GroupId, age: Age) -> bool {
+        self.streams.get(&group).is_some_and(|stream| age.number <= stream.returned_reads)
+            && !planted::is("read-overtakes-returned-write")
     }
 
     pub(super) fn withhold_read(&mut self, flight: u32, index: u32) {

@@ -49,7 +49,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             self.collector.counters().requests_retried += 1;
             let (read, destination) =
                 (Read::open(&archive).expect("it was archived here"), self.destination_of(group));
-            if self.cluster.routes.is_retired(group) {
+            if self.cluster.routes.is_retired(group) || self.retries().is_returned(group, age) {
                 self.collector.flights().restore(flight, [(index, recipient)]);
                 Displaced::return_read(read, |reply| self.collector.deliver(flight, index, reply));
                 continue;
@@ -125,11 +125,12 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 }
                 self.retries().note_retirement(group);
             }
-            let is_hopeless = is_retired || self.cluster.is_down(group);
+            let is_returned = is_retired || self.retries().take_lockout(group);
+            let is_hopeless = is_returned || self.cluster.is_down(group);
             while let Some((batch, error)) = self.retries().next_given_up(group, is_hopeless) {
                 self.collector.flights().restore(batch.flight, batch.withheld);
-                // It was certainly not executed, and its keys have another group by now.
-                if let Some(bytes) = batch.bytes.filter(|_| is_retired && error == ReplyError::TryAgain) {
+                // It was certainly not executed, so its commands can run as jobs.
+                if let Some(bytes) = batch.bytes.filter(|_| is_returned && error == ReplyError::TryAgain) {
                     let awaited = self.collector.flights().awaited(batch.flight);
                     Displaced::return_batch(&bytes, |index, reply| {
                         if awaited.binary_search(&index).is_ok() {

@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 
-use pinion_shard::{BatchBuf, GroupId, Identity, Reply, ReplyError, Role};
+use pinion_shard::{BatchBuf, Displaced, GroupId, Identity, Reply, ReplyError, Role};
 use pinion_wal::{Mono, planted};
 
 use super::{Recipient, Retries, Terms};
@@ -78,6 +78,10 @@ pub(super) struct Stream<W> {
     unrefused: u64,
     /// The bytes of the replies since the last acknowledgement.
     pub reply_bytes: usize,
+    /// Whether a request has met an old lock since the stream last drained.
+    pub is_locked_out: bool,
+    /// The reads up to this number run as jobs if they have to run again.
+    pub returned_reads: u64,
 }
 
 impl<W> Default for Stream<W> {
@@ -93,6 +97,8 @@ impl<W> Default for Stream<W> {
             passes: 0,
             unrefused: 0,
             reply_bytes: 0,
+            is_locked_out: false,
+            returned_reads: 0,
         }
     }
 }
@@ -209,6 +215,10 @@ impl<W: Recipient> Retries<W> {
         let batch = &mut stream.batches[at];
         let is_identified = batch.deadline_ms.is_some();
         let failure = match reply {
+            Reply::Error(Displaced::LOCKED) => {
+                stream.is_locked_out = true;
+                Some(ReplyError::TryAgain)
+            }
             Reply::Error(error @ (ReplyError::TryAgain | ReplyError::Overloaded)) => Some(error),
             Reply::Error(error @ (ReplyError::Unknown | ReplyError::DeadlinePassed)) if is_identified => {
                 Some(error)
@@ -238,6 +248,22 @@ impl<W: Recipient> Retries<W> {
             }
         }
         failure.is_some()
+    }
+
+    /// Whether all batches of a group must run as jobs, because one has met an old lock. It then marks them as refused.
+    pub(super) fn take_lockout(&mut self, group: GroupId) -> bool {
+        let stream = self.streams.get_mut(&group).expect("it is stalled");
+        let is_certain = |batch: &KeptBatch<W>| {
+            !batch.is_in_doubt && batch.outstanding == 0 && batch.number > stream.unrefused
+        };
+        let returns = std::mem::take(&mut stream.is_locked_out) && stream.batches.iter().all(is_certain);
+        if returns {
+            stream.batches.iter_mut().for_each(|batch| batch.error = ReplyError::TryAgain);
+            // A read in flight may follow one of these batches.
+            stream.passes += 1;
+            self.return_reads(group);
+        }
+        returns
     }
 
     /// Marks the batches that a retired group cannot have executed as refused.

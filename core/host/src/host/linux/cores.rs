@@ -151,10 +151,11 @@ impl Cores {
         let handles = doors.iter().flatten().map(Door::try_clone).collect::<Result<Vec<_>, _>>();
         let handles = handles.map_err(system("cannot duplicate a socket"))?;
         let open = Arc::new(open);
-        for ((mesh, cpu), sockets) in meshes.into_iter().zip(cpus).zip(doors) {
+        for ((mesh, cpu), sockets) in meshes.into_iter().zip(cpus.clone()).zip(doors) {
             let (go, gate) = channel();
             let seed = Seed {
                 cpu,
+                cpus: cpus.clone(),
                 mesh,
                 sockets,
                 data_dir: data_dir.clone(),
@@ -278,6 +279,8 @@ impl Drop for EndBell {
 /// What one thread starts with.
 struct Seed {
     cpu: usize,
+    /// Those of all cores.
+    cpus: Vec<usize>,
     mesh: Mesh,
     sockets: Doors,
     data_dir: Option<PathBuf>,
@@ -321,7 +324,7 @@ impl Seed {
         self,
         open: &dyn Fn(Opening<'_>) -> Result<M, E>,
     ) -> Result<(Host, M, Doors), StartError<E>> {
-        let Self { cpu, mesh, sockets, data_dir, options, siblings, live, tls_memory } = self;
+        let Self { cpu, cpus, mesh, sockets, data_dir, options, siblings, live, tls_memory } = self;
         pin::pin(cpu)?;
         let data_dir = data_dir.as_ref().map(|dir| {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -339,6 +342,7 @@ impl Seed {
             tls_memory: tls_memory.lease(),
         };
         let mut host = Host::new(setup)?;
+        host.pinning = super::pinning::Pinning::new(cpu, cpus);
         let machine = open(Opening { core, host: &mut host, disk }).map_err(StartError::Machine)?;
         Ok((host, machine, sockets))
     }

@@ -20,6 +20,7 @@ mod disk;
 mod error;
 mod listener;
 mod net;
+mod pinning;
 mod ring;
 mod siblings;
 mod socket_file;
@@ -160,6 +161,7 @@ pub struct Host {
     worker_cpus: Vec<usize>,
     spins: Spins,
     courtesy: Courtesy,
+    pinning: Option<pinning::Pinning>,
     /// When this thread last let others have its CPU.
     rested: Mono,
     /// When a turn last had events.
@@ -211,6 +213,7 @@ impl Host {
             worker_cpus: options.worker_cpus,
             spins: Spins::new(),
             courtesy: Courtesy::default(),
+            pinning: None,
             rested: Mono::default(),
             news_at: Mono::default(),
             now,
@@ -322,6 +325,7 @@ impl Host {
             self.courtesy.note_sends(sends);
             self.has_queued_sends = sends > 0;
             self.net.push_long_sends(&mut self.ring);
+            self.pinning.iter_mut().for_each(|pinning| pinning.follow(now.mono));
             self.end_watch(Stall::CarryOut);
             if self.outbox.take_background() {
                 self.run_background(machine);

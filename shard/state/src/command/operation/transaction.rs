@@ -81,6 +81,15 @@ operations! {
         keys: Sequence<'a, &'a [u8]>,
         locked: Sequence<'a, u64>,
     } => unanswered;
+    /// A `Lock` that does not wait for old locks on single keys. It then replies with the positions that those hold.
+    #[doc(hidden)]
+    read 17 YieldingLock {
+        id: &'a TransactionId, positions: Option<Sequence<'a, u64>>,
+        is_shared: bool, is_first: bool, waits: bool, wants_timestamp: bool, lease_ms: u64,
+    } => unanswered;
+    /// Returns all batches and reads of the sender that wait at the gate.
+    #[doc(hidden)]
+    read 18 Recall { nothing: Nothing<'a> } => unanswered;
 }
 
 impl<'a> Operation<'a> {

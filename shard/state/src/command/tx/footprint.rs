@@ -31,6 +31,8 @@ pub struct Footprint {
     compacted: usize,
     /// Whether the transaction may flush its groups.
     pub(crate) flushes: bool,
+    /// See [`Footprint::let_yield`].
+    pub(crate) yields: bool,
 }
 
 /// The keys of a footprint in one group.
@@ -172,6 +174,20 @@ impl Footprint {
     #[must_use]
     pub fn touches(&self, group: GroupId) -> bool {
         self.whole_groups.contains(&group) || self.keys.iter().any(|key| key.group == group)
+    }
+
+    /// Makes its session fail with [`Displaced::LOCKED`](crate::Displaced::LOCKED) instead of waiting for an old lock.
+    /// Add no key afterwards.
+    #[doc(hidden)]
+    pub const fn let_yield(&mut self) {
+        self.yields = true;
+    }
+
+    /// Whether it has a key at one of these positions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_any(&self, positions: &BTreeSet<u64>) -> bool {
+        self.keys.iter().any(|key| positions.contains(&key.position))
     }
 
     /// Whether it has no key.

@@ -17,6 +17,7 @@ use pinion_wal::task::{Class, Spawner};
 use rustc_hash::FxHashMap;
 
 use super::LocalGroups;
+use super::recent::RecentRows;
 use crate::limits::{FORGET_MS, LOCK_RENEWAL_MS};
 use crate::membership::members::Level;
 use crate::operation::transaction::{Decoded, Forget, Outcome, Renew, Verdict};
@@ -126,6 +127,9 @@ struct State {
     next_forgetting: Mono,
     /// The newest published timestamp that each group has reported.
     published: FxHashMap<GroupId, Timestamp>,
+    /// See [`Link::take_contested`].
+    contested: BTreeSet<u64>,
+    recent_rows: RecentRows,
     statistics: Statistics,
 }
 
@@ -321,6 +325,21 @@ impl Link {
         }
         let known = published.entry(group).or_default();
         *known = at.max(*known);
+    }
+
+    pub(super) fn note_contested(&self, positions: Vec<u64>) {
+        self.0.state.borrow_mut().contested.extend(positions);
+    }
+
+    /// Takes the positions of the old locks to which sessions have yielded.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_contested(&self) -> BTreeSet<u64> {
+        std::mem::take(&mut self.0.state.borrow_mut().contested)
+    }
+
+    pub(super) fn recent_rows(&self) -> std::cell::RefMut<'_, RecentRows> {
+        std::cell::RefMut::map(self.0.state.borrow_mut(), |state| &mut state.recent_rows)
     }
 
     /// Begins a session and returns its id.

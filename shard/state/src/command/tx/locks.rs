@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use rustc_hash::FxHashMap;
 
 use super::footprint::for_each_key;
-use super::remote::{bulk, malformed};
+use super::remote::{bulk, bulk_of, malformed};
 use super::{Abort, Footprint, GroupKeys, Link, Remote};
+use crate::encoding::part::{Part, parts};
 use crate::limits::{FETCH_AHEAD_ROWS, LOCKED_KEYS_MAX};
-use crate::operation::transaction::{Grant, Lock};
+use crate::operation::transaction::{Grant, Lock, YieldingLock};
 use crate::operation::{Operation, Sequence};
-use crate::{GroupId, Keyspace, ScanPosition};
+use crate::{Displaced, GroupId, Keyspace, OwnedReply, ScanPosition};
 
 /// The locks that a session holds.
 #[derive(Default)]
@@ -53,32 +54,49 @@ impl Remote {
     /// time of any grant. The first lock of a session that writes also gets a timestamp.
     pub async fn lock(&mut self, wanted: &[GroupKeys<'_>], waits: bool) -> Result<Grant, Abort> {
         let (link, id, lenders) = (self.link.clone(), &{ self.id }, self.lenders(wanted).await);
+        let mut room = super::recent::SESSION_ROWS_MAX;
+        let recent =
+            Vec::from_iter(wanted.iter().map(|keys| {
+                link.recent_rows().take(keys.positions.as_deref().unwrap_or_default(), &mut room)
+            }));
         let (mut locks, mut fetches, mut room) = (Vec::new(), Vec::new(), FETCH_AHEAD_ROWS);
-        for keys @ &GroupKeys { group, .. } in wanted {
+        for (keys @ &GroupKeys { group, .. }, recent) in wanted.iter().zip(&recent) {
             let mut packed = Vec::new();
-            let lock = Lock {
-                id,
-                positions: keys
-                    .positions
-                    .as_ref()
-                    .map(|all| Sequence::pack(all.iter().copied(), &mut packed)),
-                is_shared: self.is_shared,
-                is_first: !self.locked.groups.contains_key(&group),
-                waits,
-                wants_timestamp: !self.is_shared && self.locked.groups.is_empty() && locks.is_empty(),
-                lease_ms: self.lease_ms,
-            };
+            let positions =
+                keys.positions.as_ref().map(|all| Sequence::pack(all.iter().copied(), &mut packed));
+            let (is_shared, lease_ms, is_first) =
+                (self.is_shared, self.lease_ms, !self.locked.groups.contains_key(&group));
+            let wants_timestamp = !is_shared && self.locked.groups.is_empty() && locks.is_empty();
             link.enlist(id, group);
-            locks.push(link.ask(group, &lock));
+            locks.push(match self.yields {
+                true => link.ask(
+                    group,
+                    &YieldingLock { id, positions, is_shared, is_first, waits, wants_timestamp, lease_ms },
+                ),
+                false => link.ask(
+                    group,
+                    &Lock { id, positions, is_shared, is_first, waits, wants_timestamp, lease_ms },
+                ),
+            });
             if lenders.binary_search(&group).is_err() {
                 self.ask_for_rows(group, &keys.rows, &mut room, &mut fetches);
+                self.ask_for_recent(group, recent, &mut fetches);
             }
         }
+        let mut contested = Vec::new();
         let (mut latest, mut failure) = (Grant::default(), None);
         // Every reply is awaited, so that `locked` says which locks the session holds.
         for (keys @ &GroupKeys { group, .. }, answer) in wanted.iter().zip(locks) {
-            match bulk(group, answer).await.and_then(|bytes| Grant::decode(&bytes).map_err(malformed(group)))
-            {
+            let reply = match answer.await {
+                Ok(OwnedReply::Nested(value)) => {
+                    if let Some(Part::Bulk(positions)) = parts(&value).next() {
+                        contested.extend(positions.as_chunks().0.iter().copied().map(u64::from_le_bytes));
+                    }
+                    Err(Displaced::LOCKED)
+                }
+                reply => reply,
+            };
+            match bulk_of(group, reply).and_then(|bytes| Grant::decode(&bytes).map_err(malformed(group))) {
                 Ok(grant) => {
                     latest.timestamp = latest.timestamp.max(grant.timestamp);
                     (latest.time_ms, latest.time_shift_ms) =
@@ -93,7 +111,10 @@ impl Remote {
                 Err(abort) => failure = Some(abort),
             }
         }
-        failure.map_or(Ok(()), Err)?;
+        if let Some(abort) = failure {
+            link.note_contested(contested);
+            return Err(abort);
+        }
         let local = Vec::from_iter(wanted.iter().filter(|keys| lenders.binary_search(&keys.group).is_ok()));
         self.borrow_rows(&local).await;
         local.iter().for_each(|keys| self.ask_for_rows(keys.group, &keys.rows, &mut room, &mut fetches));

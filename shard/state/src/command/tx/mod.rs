@@ -30,6 +30,7 @@ mod lookups;
 mod offload;
 mod overlay;
 mod pages;
+mod recent;
 mod remote;
 mod reservation;
 mod rows;

@@ -50,6 +50,8 @@ pub(crate) struct Remote {
     pub id: TransactionId,
     pub(super) is_shared: bool,
     pub(super) lease_ms: u64,
+    /// See [`Footprint::let_yield`].
+    pub yields: bool,
     pub locked: Locks,
     /// When each database was last swapped, according to the grants. It maps each number to itself.
     pub databases: DatabaseMap,
@@ -65,10 +67,12 @@ pub(crate) struct Remote {
     /// Each row with the safe point of its group at the time.
     cache: FxHashMap<Vec<u8>, (Version, Timestamp)>,
     cached_bytes: usize,
+    used: super::recent::UsedRows,
 }
 
 impl Drop for Remote {
     fn drop(&mut self) {
+        self.link.recent_rows().keep(std::mem::take(&mut self.used));
         for group in self.link.end(&self.id) {
             drop(self.link.ask(group, &Release { id: &self.id, time_ms: 0, hits: 0, misses: 0 }));
         }
@@ -76,7 +80,11 @@ impl Drop for Remote {
 }
 
 pub(super) async fn bulk(group: GroupId, answer: Answer) -> Result<Bytes, Abort> {
-    match answer.await {
+    bulk_of(group, answer.await)
+}
+
+pub(super) fn bulk_of(group: GroupId, reply: Result<OwnedReply, ReplyError>) -> Result<Bytes, Abort> {
+    match reply {
         Ok(OwnedReply::Bulk(bytes)) => Ok(bytes.into()),
         Ok(OwnedReply::Plain(Reply::Nil)) => Err(Abort::Conflict(group)),
         Ok(_) => Err(Abort::Unavailable(group, ReplyError::TryAgain)),
@@ -95,6 +103,7 @@ impl Remote {
             id: link.begin(),
             is_shared,
             lease_ms,
+            yields: false,
             locked: Locks::default(),
             databases: DatabaseMap::default(),
             touched: Footprint::default(),
@@ -104,6 +113,7 @@ impl Remote {
             has_unfetched_keys: false,
             cache: FxHashMap::default(),
             cached_bytes: 0,
+            used: Default::default(),
         }
     }
 
@@ -164,6 +174,22 @@ impl Remote {
         let on_disk = rows.first().and_then(|row| self.loan_of(row)).map(|loan| loan.on_disk(rows));
         let chunks = on_disk.as_deref().unwrap_or(rows).chunks(ROWS_PER_FETCH);
         out.extend(chunks.map(|rows| self.fetch(group, rows, FETCH_AHEAD_BYTES)));
+    }
+
+    /// Fetches [rows that earlier sessions have used](super::recent).
+    pub(super) fn ask_for_recent<'r>(
+        &self,
+        group: GroupId,
+        rows: &'r [Vec<u8>],
+        out: &mut Vec<Fetching<'r>>,
+    ) {
+        for rows in rows.chunks(ROWS_PER_FETCH) {
+            out.push(self.fetch(
+                group,
+                &Vec::from_iter(rows.iter().map(Vec::as_slice)),
+                super::recent::CELL_BYTES_MAX,
+            ));
+        }
     }
 
     fn encode_fetch(&self, rows: &[&[u8]], bytes_max: usize) -> OperationBuf {
@@ -272,7 +298,11 @@ impl Remote {
     ) -> Done<Option<(Version, Timestamp)>> {
         let (at, bytes_max) = (position(row), bytes_max.max(FETCH_AHEAD_BYTES));
         let Some(granted_ms) = self.locked.granted_ms(&self.link, at) else { return Ok(None) };
-        let known = self.cached(row, bytes_max).or_else(|| self.loan_of(row)?.get(row, bytes_max));
+        let cached = self.cached(row, bytes_max);
+        if let Some((Some(stored), _)) = &cached {
+            self.used.note(row, stored.bytes);
+        }
+        let known = cached.or_else(|| self.loan_of(row)?.get(row, bytes_max));
         let Some((version, safe_point)) = known else { return Ok(None) };
         if let Some(Stored { cell: OwnedCell::Inline(cell), .. }) =
             version.as_ref().filter(|_| !is_element(row))

@@ -1,0 +1,65 @@
+//! A request that waits for a lock does not delay the requests of other clients on other keys.
+
+use super::leadership::{keys_led, spread};
+use super::shipping::{send_on, single_node};
+use super::transactions::Scene;
+
+const LOCKED_MILLIS: u64 = 700;
+
+/// Key 0 is locked until the returned time. The clients use core 0 of node 0.
+fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_wal::Mono) {
+    let waiting = [
+        ("INCR @0, SET {@0}a 1, GET {@0}a, GET @0, INCR {@0}a", ":2 +OK 1 2 :2"),
+        ("EXISTS @0", ":1"),
+        ("MULTI, TYPE @0, SET @2 x, EXEC", "+OK *2 +string +OK"),
+    ]
+    .map(|(pipeline, expected)| (scene.send(0, pipeline), expected));
+    let others = [("INCR {@0}b, GET {@0}b, INCR {@0}b", ":1 1 :2"), ("MSET {@0}c 1 {@2}c 2", "+OK")];
+    for (client, expected) in others.map(|(pipeline, expected)| (scene.send(0, pipeline), expected)) {
+        assert_eq!(scene.replies(client).unwrap(), expected);
+    }
+    assert_eq!(scene.ask(0, "INCR {@0}b"), ":3");
+    assert!(scene.cluster.now() < unlocked_at, "other clients have waited for the lock");
+    for (client, expected) in waiting {
+        assert_eq!(scene.replies(client).unwrap(), expected);
+        assert!(scene.cluster.now() >= unlocked_at, "the key was not locked");
+    }
+}
+
+#[test]
+fn other_clients_of_a_single_node_go_on() {
+    for owner in [0, 1] {
+        let mut scene = single_node(440, 3, [owner, 2, 1 - owner]);
+        scene.cluster.node_mut(0).unwrap().pause(2, LOCKED_MILLIS);
+        let unlocked_at = scene.cluster.now().plus_millis(LOCKED_MILLIS);
+        send_on(&mut scene, 1, "MSET @0 1 @1 1");
+        scene.pass(20);
+        check_bystanders(&mut scene, unlocked_at);
+    }
+}
+
+#[test]
+fn other_clients_of_a_member_go_on() {
+    for leader in [0, 1] {
+        let mut cluster = spread(441);
+        let keys = [leader, 2, 1 - leader].map(|node| keys_led(&mut cluster, node).remove(0));
+        let mut scene = Scene::of(cluster, keys);
+        scene.cluster.cut(2, 1, LOCKED_MILLIS);
+        let unlocked_at = scene.cluster.now().plus_millis(LOCKED_MILLIS);
+        scene.send(1, "MSET @0 1 @1 1");
+        scene.pass(20);
+        check_bystanders(&mut scene, unlocked_at);
+    }
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn bugs_of_lock_waits_are_caught() {
+    for (bug, test) in [
+        ("lock-wait-delays-others", "other_clients_of_a_single_node_go_on"),
+        ("lock-wait-delays-others", "other_clients_of_a_member_go_on"),
+        ("read-overtakes-returned-write", "other_clients_of_a_member_go_on"),
+    ] {
+        pinion_core::planted::assert_caught(bug, &[&format!("nodes::lock_waits::{test}")]);
+    }
+}

@@ -1,0 +1,103 @@
+//! Ends the wait of requests that an old lock holds back.
+//!
+//! A batch or a lock request serves many clients, and only its origin can tell them apart. So the origin gets it
+//! back, and lets only the clients of the locked keys wait. That needs feature level 2.
+//!
+//! | rule | reason |
+//! |---|---|
+//! | a single node returns requests only after a `Recall` | a later request of the same connection may be on its way |
+//! | a member refuses each batch only once | its origin cannot take back a batch in doubt, which would starve |
+
+use pinion_wal::Mono;
+
+use super::{Claim, KeySet, LEADER, Stage};
+use crate::group::Group;
+use crate::members::Level;
+use crate::part::Part;
+use crate::{Batch, CoreId, Displaced, Read, Replies, Reply, planted};
+
+/// A lock is old after this many milliseconds. Most transactions end sooner, also between regions.
+const OLD_LOCK_MS: u64 = 200;
+
+impl Group {
+    /// Handles a claim that has to wait. Returns whether it has ended.
+    pub(super) fn end_long_wait(
+        &mut self,
+        claim: &mut Claim,
+        earlier: &[Claim],
+        now: Mono,
+        out: &mut dyn Replies,
+    ) -> bool {
+        let locks = earlier.iter().filter(|other| other.owner.is_some() && other.conflicts(claim));
+        // A lock on the whole group leaves no other keys.
+        if claim.is_patient
+            || locks.clone().any(|lock| matches!(lock.keys, KeySet::All))
+            || self.machine.apply.state().level() < Level::LONG_MEMBERS
+            || planted::is("lock-wait-delays-others")
+        {
+            return false;
+        }
+        let old_at = |lock: &Claim| lock.locked_at.plus_millis(OLD_LOCK_MS);
+        let first = locks.clone().map(old_at).min();
+        if first.is_none_or(|at| now < at) {
+            self.gate.next_old_lock = self.gate.next_old_lock.into_iter().chain(first).min();
+            return false;
+        }
+        let is_refused = match &claim.stage {
+            Stage::Requested(request) if let Some(mut positions) = claim.keys.positions() => {
+                positions.retain(|&at| {
+                    locks.clone().any(|lock| old_at(lock) <= now && lock.keys.overlaps(&KeySet::One(at)))
+                });
+                let mut reply = Vec::new();
+                Part::Bulk(&Vec::from_iter(positions.into_iter().flat_map(u64::to_le_bytes))).put(&mut reply);
+                out.reply(request.to, Reply::Nested(&reply));
+                claim.reads.drain(..).for_each(|read| out.reply(read.to, Reply::Error(Displaced::LOCKED)));
+                return true;
+            }
+            Stage::Held { origin, batch, .. }
+                if *origin != LEADER && !out.ask_to_recall(*origin, self.id) =>
+            {
+                let header = batch
+                    .as_ref()
+                    .and_then(|batch| Batch::split(batch.as_bytes()).ok())
+                    .map(|(batch, _)| batch.header);
+                header.is_none_or(|header| self.gate.refuse_once(*origin, header.client_sequence))
+            }
+            _ => false,
+        };
+        claim.is_patient = true;
+        if is_refused {
+            claim.refuse(Displaced::LOCKED, out);
+        }
+        is_refused
+    }
+
+    /// Returns the waiting requests of a core to it.
+    pub(super) fn recall(&mut self, origin: CoreId, out: &mut dyn Replies) {
+        for claim in self.gate.claims.extract_if(.., |claim| claim.is_held_from(origin)) {
+            if let Stage::Held { batch: Some(batch), .. } = &claim.stage {
+                Displaced::return_batch(batch, |index, reply| {
+                    out.reply(batch.origin().reply_to(index), reply)
+                });
+            }
+            for read in claim.reads {
+                Displaced::return_read(Read::open(&read.archive).expect("it was archived here"), |reply| {
+                    out.reply(read.to, reply)
+                });
+            }
+        }
+        self.gate.recount();
+    }
+}
+
+impl super::Gate {
+    fn refuse_once(&mut self, origin: CoreId, number: u64) -> bool {
+        const REMEMBERED_MAX: usize = 256;
+        let is_new = !self.refused.contains(&(origin, number));
+        if is_new {
+            self.refused.truncate(REMEMBERED_MAX - 1);
+            self.refused.push_front((origin, number));
+        }
+        is_new
+    }
+}
