@@ -34,7 +34,9 @@ impl Scene {
         }
         cluster.run_until(1_000, |_| false);
         let budgets = Budgets::fixed(BUDGET_BYTES as u64);
-        (0..2).for_each(|core| cluster.node_mut(0).unwrap().machine_mut(core).set_reply_budgets(&budgets));
+        (0..2).for_each(|core| {
+            cluster.node_mut(0).expect("the node runs").machine_mut(core).set_reply_budgets(&budgets)
+        });
         Self { cluster, key, clients: Vec::new() }
     }
 
@@ -56,7 +58,7 @@ impl Scene {
     fn wait(&mut self, millis: u64) {
         self.cluster.cut(0, 0, millis);
         self.cluster.run_until(millis, |_| false);
-        let node = self.cluster.node(0).unwrap();
+        let node = self.cluster.node(0).expect("the node runs");
         node.check();
         let held: usize =
             node.machines().flat_map(|core| core.conns().iter()).map(|conn| conn.reply_bytes()).sum();
@@ -71,9 +73,9 @@ impl Scene {
             let before = numbers.len();
             for reply in replies(&mut self.cluster, client, ELEMENTS / self.clients.len()) {
                 match if let Value::Array(items) = &reply { &items[1] } else { &reply } {
-                    Value::Bulk(Some(element)) => {
-                        numbers.push(str::from_utf8(&element[..4]).unwrap().parse().unwrap())
-                    }
+                    Value::Bulk(Some(element)) => numbers.push(
+                        str::from_utf8(&element[..4]).expect("it is text").parse().expect("it is a number"),
+                    ),
                     Value::Error(text) if text.starts_with("UNKNOWN") => errors += 1,
                     other => panic!("{other:?}"),
                 }
@@ -119,7 +121,8 @@ fn a_retry_fetches_only_the_missing_replies() {
     scene.pop("LPOP $k", 1, true);
     scene.wait(200);
     assert_eq!(scene.read(), (Vec::from_iter(0..ELEMENTS), 0));
-    let counted = |node| scene.cluster.node(node).unwrap().machines().map(|core| core.counted());
+    let counted =
+        |node| scene.cluster.node(node).expect("the node runs").machines().map(|core| core.counted());
     let (missing, repeated): (u64, u64) =
         (counted(0).map(|it| it.requests_retried).sum(), counted(2).map(|it| it.duplicate_writes).sum());
     assert!((1..=missing).contains(&repeated), "{repeated} replies for {missing} missing ones");
@@ -140,8 +143,14 @@ fn clients_that_do_not_read_delay_other_writes_only_for_a_while() {
     scene.pop("LPOP $k", ELEMENTS, true);
     scene.wait(6_000);
     let other = scene.cluster.connect(0, 0);
-    assert_eq!(answer(&mut scene.cluster, other, &format!("RPUSH {} x", scene.key)).unwrap(), ":1\r\n");
-    assert_eq!(answer(&mut scene.cluster, other, &format!("LINDEX {} 0", scene.key)).unwrap(), "$1\r\nx\r\n");
+    assert_eq!(
+        answer(&mut scene.cluster, other, &format!("RPUSH {} x", scene.key)).expect("the node runs"),
+        ":1\r\n"
+    );
+    assert_eq!(
+        answer(&mut scene.cluster, other, &format!("LINDEX {} 0", scene.key)).expect("the node runs"),
+        "$1\r\nx\r\n"
+    );
     assert!(scene.read().1 > 0);
 }
 

@@ -16,12 +16,12 @@ fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_wal::Mono) {
     .map(|(pipeline, expected)| (scene.send(0, pipeline), expected));
     let others = [("INCR {@0}b, GET {@0}b, INCR {@0}b", ":1 1 :2"), ("MSET {@0}c 1 {@2}c 2", "+OK")];
     for (client, expected) in others.map(|(pipeline, expected)| (scene.send(0, pipeline), expected)) {
-        assert_eq!(scene.replies(client).unwrap(), expected);
+        assert_eq!(scene.replies(client).expect("the node runs"), expected);
     }
     assert_eq!(scene.ask(0, "INCR {@0}b"), ":3");
     assert!(scene.cluster.now() < unlocked_at, "other clients have waited for the lock");
     for (client, expected) in waiting {
-        assert_eq!(scene.replies(client).unwrap(), expected);
+        assert_eq!(scene.replies(client).expect("the node runs"), expected);
         assert!(scene.cluster.now() >= unlocked_at, "the key was not locked");
     }
 }
@@ -30,7 +30,7 @@ fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_wal::Mono) {
 fn other_clients_of_a_single_node_go_on() {
     for owner in [0, 1] {
         let mut scene = single_node(440, 3, [owner, 2, 1 - owner]);
-        scene.cluster.node_mut(0).unwrap().pause(2, LOCKED_MILLIS);
+        scene.cluster.node_mut(0).expect("the node runs").pause(2, LOCKED_MILLIS);
         let unlocked_at = scene.cluster.now().plus_millis(LOCKED_MILLIS);
         send_on(&mut scene, 1, "MSET @0 1 @1 1");
         scene.pass(20);

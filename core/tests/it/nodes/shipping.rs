@@ -15,7 +15,11 @@ pub fn single_node(default: u64, cores: u16, owners: [u16; 3]) -> Scene {
     let mut names = (0..).map(|number| format!("key:{number}"));
     Scene::of(
         cluster,
-        owners.map(|core| names.find(|key| routes.of_key(&Key::new(key.as_bytes())).core.0 == core).unwrap()),
+        owners.map(|core| {
+            names
+                .find(|key| routes.of_key(&Key::new(key.as_bytes())).core.0 == core)
+                .expect("each core has keys")
+        }),
     )
 }
 
