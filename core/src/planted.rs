@@ -36,6 +36,8 @@
 //! | `takes-unpaced` | a pipeline pops all its elements at once, although its client does not read |
 //! | `retry-repeats-all-replies` | a retry also fetches the replies that have arrived |
 //! | `read-overtakes-returned-write` | a read is sent again although the write before it runs as a job |
+//! | `waiting-read-counts-as-long` | a few reads of a locked key hold back all new connections |
+//! | `watch-shares-batch` | a returned WATCH takes an earlier write of its connection for a later one |
 //! | `shipped-script-overtakes` | the scripts of a pipeline run on different cores |
 //! | `replies-never-pause` | a client that takes no replies is read on |
 //! | `slow-reader-spared` | a client that takes a little now and then keeps all replies that were made ahead for it |

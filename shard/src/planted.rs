@@ -102,6 +102,7 @@
 //! | `replies-expire-early` | a compaction drops replies that a retry still needs |
 //! | `acknowledged-replies-kept` | large stored replies stay on the disk until they expire |
 //! | `lock-wait-delays-others` | a request that waits for a lock holds back those of other clients |
+//! | `scan-loses-its-place` | a scan that meets an old lock begins again |
 //! | `recent-rows-forgotten` | each session fetches the pages of a collection one by one |
 //! | `replies-not-stored` | a restart or a snapshot loses the replies that retries need |
 //! | `unreadable-row-not-retried` | a read fails on a damaged replica although another one has the row |

@@ -30,7 +30,7 @@ use pinion_shard::limits::{LOCK_LEASE_MS, LOCK_LEASE_MS_MAX, TRANSACTION_PAUSE_M
 use pinion_shard::operation::OperationBuf;
 use pinion_shard::part::Part;
 use pinion_shard::transaction::{Abort, Footprint, Link, Peekable, Ranges, Recovery, Session};
-use pinion_shard::{CoreId, Displaced, GroupId, Keyspace, ReplyError, ReplyTo};
+use pinion_shard::{CoreId, GroupId, Keyspace, ReplyError, ReplyTo};
 use pinion_wal::Mono;
 use rustc_hash::FxHashMap;
 
@@ -323,9 +323,12 @@ impl Coordinator {
             self.running.push(Running { lane: Some(lane), begun: now, is_appended: is_appended.clone() });
             let (link, ended) = (self.link.clone(), self.ended.clone());
             self.link.spawn(async move {
-                let verdicts =
-                    if lane == Lane::Peeks { batch.peek(&link).await } else { batch.run(&link).await };
-                ended.borrow_mut().push(Ended { is_appended, verdicts, link });
+                let (verdicts, lookups) = if lane == Lane::Peeks {
+                    batch.peek(&link).await
+                } else {
+                    (batch.run(&link).await, [0; 2])
+                };
+                ended.borrow_mut().push(Ended { is_appended, verdicts, lookups, link });
             });
         }
     }
@@ -333,9 +336,11 @@ impl Coordinator {
     /// Takes the results of batches. Returns the jobs that have ended, and queues the others again.
     pub fn finish_batches(&mut self, counters: &mut Counters) -> Vec<Finished> {
         let (mut finished, now, contested) = (Vec::new(), self.link.now(), self.link.take_contested());
-        for Ended { is_appended, verdicts, link } in self.ended.take() {
+        for Ended { is_appended, verdicts, lookups, link } in self.ended.take() {
             let at = self.running.iter().position(|running| Rc::ptr_eq(&running.is_appended, &is_appended));
             let Running { begun, .. } = self.running.remove(at.expect("a batch runs until it has ended"));
+            counters.keyspace_hits += lookups[0];
+            counters.keyspace_misses += lookups[1];
             for mut verdict in verdicts {
                 let conflicts = self.queue.get(&verdict.number).map_or(0, |queued| queued.conflicts);
                 if let (Some(Err(Abort::Conflict(group))), CONFLICTS_MAX..) = (&verdict.result, conflicts) {
@@ -399,7 +404,7 @@ impl Queued {
                 declared.add_flush(link.groups().iter().copied());
                 self.lane = Lane::Alone;
             }
-            Abort::Unavailable(group, Displaced::LOCKED) => {
+            Abort::Unavailable(group, ReplyError::LOCKED) => {
                 self.yields += 1;
                 if self.yields >= YIELDS_MAX || declared.has_any(contested) {
                     self.lane = Lane::Retries(group);

@@ -174,6 +174,10 @@ const BY_CODE: [ReplyError; 28] = [
 const MOVED_CODE: u32 = 1 << 16;
 
 impl ReplyError {
+    /// The reply to a request that has met an old lock, if its sender has kept it. It needs feature level 2.
+    #[doc(hidden)]
+    pub const LOCKED: Self = Self::Moved { slot: u16::MAX };
+
     /// The number that represents the error between cores and nodes.
     #[must_use]
     pub fn code(self) -> u32 {

@@ -43,6 +43,8 @@ pub(super) struct Ended {
     /// It identifies the batch.
     pub is_appended: Rc<Cell<bool>>,
     pub verdicts: Vec<Verdict>,
+    /// The hits and the misses that no group has counted.
+    pub lookups: [u64; 2],
     /// It has the ranges that the batch has used.
     pub link: Link,
 }

@@ -38,8 +38,9 @@ impl Job {
 }
 
 impl Batch {
-    /// A job that needs locks gets no result, and its keys as `touched`.
-    pub(super) async fn peek(self, link: &Link) -> Vec<Verdict> {
+    /// A job that needs locks gets no result, and its keys as `touched`. It also returns the hits and the misses.
+    pub(super) async fn peek(self, link: &Link) -> (Vec<Verdict>, [u64; 2]) {
+        let (mut hits, mut lookups) = (0, 0);
         let read_of = |index: usize| self.jobs[index].2.peekable().expect("its lane has only such jobs");
         let (mut replies, mut left) = (vec![None; self.jobs.len()], Vec::from_iter(0..self.jobs.len()));
         for _ in 0..ROUNDS_MAX {
@@ -49,7 +50,11 @@ impl Batch {
             for (index, result) in std::mem::take(&mut left).into_iter().zip(results) {
                 let conn = self.jobs[index].1;
                 match result {
-                    Ok(reply) if !may_retry.contains_key(&conn) => replies[index] = Some(reply),
+                    Ok((reply, found)) if !may_retry.contains_key(&conn) => {
+                        replies[index] = Some(reply);
+                        (hits, lookups) =
+                            (hits + u64::from(found), lookups + u64::from(read_of(index).count));
+                    }
                     result => {
                         let may_retry = may_retry.entry(conn).or_insert(true);
                         *may_retry &= result != Err(false);
@@ -67,6 +72,6 @@ impl Batch {
             }
             Verdict { number: self.jobs[index].0, result: reply.map(Ok), touched }
         };
-        replies.into_iter().enumerate().map(verdict_of).collect()
+        (replies.into_iter().enumerate().map(verdict_of).collect(), [hits, lookups - hits])
     }
 }

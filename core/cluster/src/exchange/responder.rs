@@ -16,6 +16,9 @@ use super::message;
 use super::parking::Returned;
 use crate::cluster::peers::is_guest;
 
+/// A message up to this size always has room, so that large replies do not fail short reads.
+const SHORT_MESSAGE_BYTES: usize = 16 << 10;
+
 /// Replies to one sibling core.
 #[derive(Default)]
 struct Outgoing {
@@ -94,7 +97,8 @@ impl Responder {
         // It is `Unknown`, because the command may be a write that was executed.
         let reply = match reply {
             Reply::Bulk(bytes) | Reply::Nested(bytes)
-                if transit.is_some_and(|it| !it.has_room(outgoing.message.len(), bytes.len()))
+                if outgoing.message.len() + bytes.len() > SHORT_MESSAGE_BYTES
+                    && transit.is_some_and(|it| !it.has_room(outgoing.message.len(), bytes.len()))
                     && !Returned::is(reply) =>
             {
                 Reply::Error(ReplyError::Unknown)

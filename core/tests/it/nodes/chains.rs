@@ -13,7 +13,7 @@ const UNDECLARED: &str = "EVAL return(redis.call('INCR',ARGV[1]))";
 /// Sends each pipeline through a connection of its own, all within one sync.
 fn within_one_sync<const N: usize>(scene: &mut Scene, pipelines: [&str; N]) -> [ClusterClient; N] {
     assert_eq!(scene.ask(0, &format!("{UNDECLARED} 0 other, {UNDECLARED} 0 other")), ":1 :2");
-    slow_disk(&mut scene.cluster, 0, 240);
+    slow_disk(&mut scene.cluster, 0, 80);
     pipelines.map(|pipeline| {
         let client = scene.send(0, pipeline);
         wait(scene, 3);

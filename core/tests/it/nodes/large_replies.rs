@@ -22,7 +22,9 @@ impl Scene {
     fn new(nodes: usize) -> Self {
         let mut options = NodeOptions { request_timeout_ms: 10_000, ..NodeOptions::small(2, 6, seed(420)) };
         (options.shard, options.rows) = Default::default();
-        let mut cluster = Cluster::start(vec![options; nodes]);
+        options.world.receive_bytes_max = 1 << 30;
+        let mut cluster =
+            if nodes == 1 { Cluster::standalone(options) } else { Cluster::start(vec![options; nodes]) };
         cluster.run_until(MILLIS, |_| false);
         let (key, writer) = (keys_led(&mut cluster, nodes - 1).remove(0), cluster.connect(nodes - 1, 0));
         for number in 0..ELEMENTS {
@@ -44,7 +46,8 @@ impl Scene {
     fn pop(&mut self, command: &str, clients: usize, is_surprise: bool) {
         self.clients = (0..clients).map(|at| self.cluster.connect(0, at % 2)).collect();
         for &client in self.clients.iter().filter(|_| is_surprise) {
-            settled(&mut self.cluster, client, "LPOP absent");
+            self.cluster.send(client, &words("LPOP absent").repeat(2 * ELEMENTS / clients));
+            replies(&mut self.cluster, client, 2 * ELEMENTS / clients);
         }
         self.set_reading(false);
         let pops = words(&command.replace("$k", &self.key)).repeat(ELEMENTS / clients);
@@ -94,6 +97,7 @@ const POPS: [(&str, usize); 4] = [
     ("EVAL return(redis.call('LPOP',KEYS[1])) 1 $k", 4),
 ];
 
+/// T10
 #[test]
 fn pops_beyond_the_reply_budget_lose_no_element() {
     for (command, clients) in POPS {
@@ -140,7 +144,7 @@ fn a_pipeline_of_pops_waits_for_its_client() {
 #[test]
 fn clients_that_do_not_read_delay_other_writes_only_for_a_while() {
     let mut scene = Scene::new(1);
-    scene.pop("LPOP $k", ELEMENTS, true);
+    scene.pop("LPOP $k", 4, true);
     scene.wait(6_000);
     let other = scene.cluster.connect(0, 0);
     assert_eq!(

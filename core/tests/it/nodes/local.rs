@@ -94,7 +94,7 @@ fn only_groups_without_other_voters_log_all_records_at_once() {
     let node = groups(&mut cluster, 0).layout().node;
     (0..3).for_each(|at| _ = groups(&mut cluster, at).pin_leader(pinion_shard::CLOCK_GROUP, Some(node)));
     cluster.run_until(MILLIS, |_| false);
-    assert_eq!(first_entries(&mut cluster), 1, "one prepare");
+    assert_eq!(first_entries(&mut cluster), 2, "a prepare and the staged record");
 }
 
 /// T11

@@ -11,6 +11,7 @@ fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_wal::Mono) {
     let waiting = [
         ("INCR @0, SET {@0}a 1, GET {@0}a, GET @0, INCR {@0}a", ":2 +OK 1 2 :2"),
         ("EXISTS @0", ":1"),
+        ("PERSIST @0, SET {@0}w 1, WATCH {@0}w, MULTI, INCR {@0}w, EXEC", ":0 +OK +OK +OK *1 :2"),
         ("MULTI, TYPE @0, SET @2 x, EXEC", "+OK *2 +string +OK"),
     ]
     .map(|(pipeline, expected)| (scene.send(0, pipeline), expected));
@@ -18,6 +19,8 @@ fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_wal::Mono) {
     for (client, expected) in others.map(|(pipeline, expected)| (scene.send(0, pipeline), expected)) {
         assert_eq!(scene.replies(client).expect("the node runs"), expected);
     }
+    (0..10).for_each(|_| _ = scene.send(0, "GET @0"));
+    scene.pass(20);
     assert_eq!(scene.ask(0, "INCR {@0}b"), ":3");
     assert!(scene.cluster.now() < unlocked_at, "other clients have waited for the lock");
     for (client, expected) in waiting {
@@ -53,11 +56,25 @@ fn other_clients_of_a_member_go_on() {
 }
 
 #[test]
+fn a_scan_keeps_its_place() {
+    let mut scene = single_node(442, 3, [0, 2, 1]);
+    scene.cluster.node_mut(0).unwrap().pause(2, LOCKED_MILLIS);
+    send_on(&mut scene, 1, "MSET @0 1 @1 1");
+    scene.pass(20);
+    let scanner = scene.send(0, "DBSIZE");
+    assert!(scene.replies(scanner).unwrap().starts_with(':'));
+    assert_eq!(scene.cluster.node(0).unwrap().machines().next().unwrap().counted().requests_retried, 0);
+}
+
+#[test]
 #[cfg(debug_assertions)]
 fn bugs_of_lock_waits_are_caught() {
     for (bug, test) in [
         ("lock-wait-delays-others", "other_clients_of_a_single_node_go_on"),
         ("lock-wait-delays-others", "other_clients_of_a_member_go_on"),
+        ("scan-loses-its-place", "a_scan_keeps_its_place"),
+        ("waiting-read-counts-as-long", "other_clients_of_a_single_node_go_on"),
+        ("watch-shares-batch", "other_clients_of_a_single_node_go_on"),
         ("read-overtakes-returned-write", "other_clients_of_a_member_go_on"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::lock_waits::{test}")]);

@@ -39,7 +39,10 @@ fn is_refusal(reply: &Value) -> bool {
 
 /// A cluster, a client of node 0, a key that node 0 leads, and one that a node without the oracle leads.
 fn scene(seed: u64) -> (Cluster, ClusterClient, String, (usize, String)) {
-    let mut cluster = spread(seed);
+    scene_in(spread(seed))
+}
+
+fn scene_in(mut cluster: Cluster) -> (Cluster, ClusterClient, String, (usize, String)) {
     let other = if groups(&mut cluster, 1).leads(pinion_shard::CLOCK_GROUP).is_some() { 2 } else { 1 };
     let [near, far] = [0, other].map(|node| keys_led(&mut cluster, node).remove(0));
     let client = cluster.connect(0, 0);
@@ -167,7 +170,14 @@ fn a_pipeline_runs_to_its_end_after_its_client_has_reset_the_connection() {
 /// O8: a script holds the counter for long. The leader refuses the first read after 2 seconds, and serves the second.
 #[test]
 fn reads_do_not_go_back_when_only_the_first_is_retried() {
-    let (mut cluster, reader, near, (other, far)) = scene(706);
+    // From feature level 2 on, a read that waits this long runs as a job instead.
+    let options = NodeOptions {
+        level: pinion_shard::members::Level::OPERATIONS,
+        ..NodeOptions::small(1, 6, seed(706))
+    };
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(2 * MILLIS, |_| false);
+    let (mut cluster, reader, near, (other, far)) = scene_in(cluster);
     let [holder, writer, next_holder] = [0, 0, 3 - other].map(|node| cluster.connect(node, 0));
     cluster.node_mut(other).expect("it runs").set_delay(50_000);
     let script =

@@ -16,9 +16,9 @@ fn a_read_does_not_wait_for_a_write_in_flight() {
     let mut scene = with_old_values(440);
     scene.ask(0, "RPUSH @0 x, SET gone x PX 1");
     scene.wait(50);
-    slow_disk(&mut scene.cluster, 2, 120);
+    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 120));
     scene.send(2, "SET @2 new");
-    scene.wait(5);
+    scene.pass(5);
     let replies = scene.ask(0, "MGET @0 @1 @2 gone, EXISTS @0 @1 @1 gone, SELECT 1, EXISTS @1 @2");
     assert_eq!(replies, "*4 $-1 old old $-1 :3 +OK :0");
 }

@@ -198,10 +198,11 @@ fn a_large_reply_outlasts_a_flush_and_a_restart() {
 #[test]
 fn a_pipeline_of_large_pops_survives_the_loss_of_its_leader() {
     let mut scene = Scene::of(spread(411));
-    let elements = Vec::from_iter((100..300).map(|number| number.to_string().repeat(number * 20)));
+    let elements = Vec::from_iter((100..300).map(|number| number.to_string().repeat(number * 45)));
     elements.iter().for_each(|element| drop(scene.elsewhere(&format!("RPUSH $k {element}"))));
-    scene.send("LPOP absent");
-    scene.expect("$-1");
+    // Short replies let more pops run at once.
+    scene.send(&["LPOP absent"; 200].join("; "));
+    scene.expect(&["$-1"; 200].join(" "));
     scene.leave_reply_to_restarted_replica(&["LPOP $k"; 200].join("; "));
     let expected = Vec::from_iter(elements.into_iter().map(|it| Value::Bulk(Some(it.into()))));
     assert!(super::order::replies(&mut scene.cluster, scene.client, 200) == expected);

@@ -9,7 +9,7 @@ use super::*;
 
 /// One node, and a key on each of the `owners`.
 pub fn single_node(default: u64, cores: u16, owners: [u16; 3]) -> Scene {
-    let mut cluster = Cluster::start(vec![NodeOptions::small(cores, 6, seed(default))]);
+    let mut cluster = Cluster::standalone(NodeOptions::small(cores, 6, seed(default)));
     cluster.run_until(1_000, |_| false);
     let routes = Routes::of(groups(&mut cluster, 0).layout());
     let mut names = (0..).map(|number| format!("key:{number}"));

@@ -34,7 +34,7 @@ fn lock_secondary(scene: &mut Scene) -> ClusterClient {
 fn recovery_aborts_if_a_prepare_is_lost() {
     let mut scene = Scene::new(431);
     lock_secondary(&mut scene);
-    scene.cluster.cut(0, 1, 600);
+    scene.cluster.cut(0, 1, 3_000);
     scene.wait(400);
     assert_eq!((scene.open_transactions(|_| true), scene.prepared()), (1, 0));
     scene.cluster.crash(0, Pattern::Nothing);
@@ -52,6 +52,7 @@ fn a_coordinator_learns_that_recovery_has_committed() {
     assert_eq!(scene.replies(client).as_deref(), Some("+OK *3 :1 :1 +OK"));
 }
 
+/// T9
 #[cfg(debug_assertions)]
 #[test]
 fn bugs_of_parallel_commits_are_caught() {

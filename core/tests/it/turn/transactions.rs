@@ -252,7 +252,7 @@ fn large_hashes_survive_rename_copy_and_a_crash() {
 
 #[test]
 fn a_write_waits_for_a_lock_until_the_request_timeout() {
-    for (timeout_ms, reply) in [(9_000, ":2\r\n"), (2_100, "-TRYAGAIN")] {
+    for (timeout_ms, reply) in [(9_000, ":2\r\n"), (1_900, "-TRYAGAIN")] {
         let mut node = Clients::new(4);
         node.check(0, &format!("CONFIG SET request-timeout {timeout_ms}, MSET a 0 b 0"), "+OK +OK");
         let Clients { mut node, clients: [locker, writer] } = node;

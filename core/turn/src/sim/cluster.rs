@@ -64,6 +64,8 @@ impl Member {
 /// See the module page.
 pub struct Cluster {
     pub(super) members: Vec<Member>,
+    /// Whether its only node is configured without any nodes.
+    is_standalone: bool,
     /// Until when nothing comes from one node to another.
     cuts: BTreeMap<(usize, usize), Mono>,
     /// When the next of these ends.
@@ -106,12 +108,23 @@ impl Cluster {
     /// When one cannot be opened, or there is none.
     #[must_use]
     pub fn start(options: Vec<NodeOptions>) -> Self {
+        Self::start_as(options, false)
+    }
+
+    /// One node that is no member of a cluster, and therefore retries nothing.
+    #[must_use]
+    pub fn standalone(options: NodeOptions) -> Self {
+        Self::start_as(vec![options], true)
+    }
+
+    fn start_as(options: Vec<NodeOptions>, is_standalone: bool) -> Self {
         let (count, seed) = (options.len(), options[0].seed);
         let members = options.into_iter().enumerate().map(|(own, options)| {
             Member::new(NodeOptions { member: (own, count), ..options }, seed ^ (own as u64) << 40)
         });
         let mut cluster = Self {
             members: members.collect(),
+            is_standalone,
             cuts: BTreeMap::new(),
             mends_at: NEVER,
             names: BTreeMap::new(),
@@ -206,7 +219,8 @@ impl Cluster {
         // The operator keeps the list of nodes in each configuration up to date. In a large cluster, it has only a few.
         let listed =
             self.belonging().enumerate().filter(|&(rank, other)| rank < MEMBERS_MAX || other == node);
-        self.members[node].options.listed = listed.map(|(_, other)| other).collect();
+        self.members[node].options.listed =
+            listed.map(|(_, other)| other).filter(|_| !self.is_standalone).collect();
         let member = &mut self.members[node];
         let disk = member.disk.take().expect("it is down");
         member.starts += 1;

@@ -101,13 +101,14 @@ impl<O: Owner> Core<O> {
             .iter()
             .for_each(|&number| u64::from(number).put(out));
         (connection.protocol() == Protocol::Resp3, connection.session.client.database).put(out);
+        (connection.ring.len() == 1).put(out);
         request.args(0).for_each(|argument| argument.put(out));
     }
 
     /// Queues the job of a script that another core has shipped.
     pub(super) fn take_script(&mut self, from: CoreId, input: &mut &[u8]) {
         let [flight, slot, generation, count] = [(); 4].map(|()| take::<u64>(input) as u32);
-        let (is_resp3, selected): (bool, u8) = take(input);
+        let ((is_resp3, selected), is_first): ((bool, u8), bool) = take(input);
         let mut bytes = Vec::with_capacity(128);
         let ends = Vec::from_iter((0..count).map(|_| {
             bytes.extend_from_slice(take::<&[u8]>(input));
@@ -116,7 +117,8 @@ impl<O: Owner> Core<O> {
         let (request, to) =
             (OwnedRequest::from_parts(bytes, &ends), ReplyTo { core: from, slot: flight, index: 0 });
         self.connections.router.begin_foreign(from, flight);
-        if self.coordinator.is_full() {
+        // The later scripts of a pipeline have their own limit.
+        if is_first && self.coordinator.is_full() {
             return self.connections.router.reply(to, Reply::Error(ReplyError::Overloaded));
         }
         let (conn, identity) = (ConnId { slot, generation }, self.unrestricted.clone());

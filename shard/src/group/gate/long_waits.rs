@@ -6,6 +6,7 @@
 //! | rule | reason |
 //! |---|---|
 //! | a single node returns requests only after a `Recall` | a later request of the same connection may be on its way |
+//! | a request on all keys stays, and so do those of its core | a scan cannot wait as a job, and would starve |
 //! | a member refuses each batch only once | its origin cannot take back a batch in doubt, which would starve |
 
 use pinion_wal::Mono;
@@ -14,10 +15,16 @@ use super::{Claim, KeySet, LEADER, Stage};
 use crate::group::Group;
 use crate::members::Level;
 use crate::part::Part;
-use crate::{Batch, CoreId, Displaced, Read, Replies, Reply, planted};
+use crate::{Batch, CoreId, Displaced, Read, Replies, Reply, ReplyError, planted};
 
 /// A lock is old after this many milliseconds. Most transactions end sooner, also between regions.
 const OLD_LOCK_MS: u64 = 200;
+
+impl Claim {
+    fn has_all_keys(&self) -> bool {
+        matches!(self.keys, KeySet::All) && !planted::is("scan-loses-its-place")
+    }
+}
 
 impl Group {
     /// Handles a claim that has to wait. Returns whether it has ended.
@@ -31,7 +38,7 @@ impl Group {
         let locks = earlier.iter().filter(|other| other.owner.is_some() && other.conflicts(claim));
         // A lock on the whole group leaves no other keys.
         if claim.is_patient
-            || locks.clone().any(|lock| matches!(lock.keys, KeySet::All))
+            || locks.clone().chain([&*claim]).any(Claim::has_all_keys)
             || self.machine.apply.state().level() < Level::LONG_MEMBERS
             || planted::is("lock-wait-delays-others")
         {
@@ -51,7 +58,7 @@ impl Group {
                 let mut reply = Vec::new();
                 Part::Bulk(&Vec::from_iter(positions.into_iter().flat_map(u64::to_le_bytes))).put(&mut reply);
                 out.reply(request.to, Reply::Nested(&reply));
-                claim.reads.drain(..).for_each(|read| out.reply(read.to, Reply::Error(Displaced::LOCKED)));
+                claim.reads.drain(..).for_each(|read| out.reply(read.to, Reply::Error(ReplyError::LOCKED)));
                 return true;
             }
             Stage::Held { origin, batch, .. }
@@ -67,13 +74,16 @@ impl Group {
         };
         claim.is_patient = true;
         if is_refused {
-            claim.refuse(Displaced::LOCKED, out);
+            claim.refuse(ReplyError::LOCKED, out);
         }
         is_refused
     }
 
     /// Returns the waiting requests of a core to it.
     pub(super) fn recall(&mut self, origin: CoreId, out: &mut dyn Replies) {
+        if self.gate.claims.iter().any(|claim| claim.is_held_from(origin) && claim.has_all_keys()) {
+            return;
+        }
         for claim in self.gate.claims.extract_if(.., |claim| claim.is_held_from(origin)) {
             if let Stage::Held { batch: Some(batch), .. } = &claim.stage {
                 Displaced::return_batch(batch, |index, reply| {

@@ -50,7 +50,7 @@ impl Apply {
                         },
                         Err(_) => Seen::NeedsLock,
                     };
-                    self.tell(seen, time_ms, &mut out);
+                    seen.put(&mut out);
                 };
                 let seen = if locked.next_if_eq(&index).is_some() || !state.owns(slot) {
                     Seen::NeedsLock
@@ -65,17 +65,8 @@ impl Apply {
                         Get::OnDisk(_) => Seen::NeedsLock,
                     }
                 };
-                self.tell(seen, time_ms, &mut out);
+                seen.put(&mut out);
             }
         }
-    }
-
-    fn tell(&self, seen: Seen<'_>, time_ms: u64, out: &mut Vec<u8>) {
-        match seen {
-            Seen::Row { deadline_ms, .. } => self.lookups().note(deadline_ms.is_none_or(|it| time_ms <= it)),
-            Seen::Absent => self.lookups().note(false),
-            Seen::Changed | Seen::NeedsLock => {}
-        }
-        seen.put(out);
     }
 }

@@ -19,10 +19,6 @@ impl<'a> Displaced<'a> {
     /// The reply to a request that names no keys, and to one whose sender has kept it.
     pub const REFUSAL: ReplyError = ReplyError::Moved { slot: 0 };
 
-    /// The reply to a request that has met an old lock, if its sender has kept it. It needs feature level 2.
-    #[doc(hidden)]
-    pub const LOCKED: ReplyError = ReplyError::Moved { slot: u16::MAX };
-
     /// Decodes a reply of this kind.
     #[must_use]
     #[inline]

@@ -30,7 +30,8 @@ pub struct Peekable {
     pub database: u8,
     /// Whether it is MGET rather than EXISTS.
     pub wants_values: bool,
-    count: u32,
+    /// The number of keys.
+    pub count: u32,
     keys: Vec<u8>,
 }
 
@@ -88,7 +89,8 @@ impl<'a> Seen<'a> {
 }
 
 /// Runs one round. Returns the reply to each read, or else whether another round may succeed.
-pub async fn peek(link: &Link, reads: &[&Peekable]) -> Vec<Result<Vec<u8>, bool>> {
+/// A reply comes with the number of its keys that exist.
+pub async fn peek(link: &Link, reads: &[&Peekable]) -> Vec<Result<(Vec<u8>, u32), bool>> {
     let (requests, request_of_key) = divide(link, reads);
     let answers = Vec::from_iter(requests.iter().map(
         |&(group, Peekable { database, wants_values, count, ref keys })| {
@@ -145,8 +147,8 @@ fn reply_to<'a>(
     read: &Peekable,
     seen: impl Iterator<Item = Seen<'a>>,
     times_ms: Range<u64>,
-) -> Result<Vec<u8>, bool> {
-    let (mut reply, mut found, mut may_retry) = (Vec::with_capacity(read.count as usize * 96), 0, None);
+) -> Result<(Vec<u8>, u32), bool> {
+    let (mut reply, mut found, mut may_retry) = (Vec::with_capacity(read.count as usize * 96), 0_u32, None);
     Part::Array(read.count).put(&mut reply);
     for seen in seen.take(read.count as usize) {
         match seen {
@@ -166,7 +168,7 @@ fn reply_to<'a>(
     }
     if !read.wants_values {
         reply.clear();
-        Part::Int(found).put(&mut reply);
+        Part::Int(found.into()).put(&mut reply);
     }
-    may_retry.map_or(Ok(reply), Err)
+    may_retry.map_or(Ok((reply, found)), Err)
 }

@@ -125,7 +125,7 @@ impl<W: Recipient> Retries<W> {
                 && !planted::is("read-misses-retried-write")
         });
         let is_outdated = std::mem::replace(&mut read.state, State::Answered) == State::Outdated;
-        let (group, is_locked_out) = (read.group, reply == Reply::Error(pinion_shard::Displaced::LOCKED));
+        let (group, is_locked_out) = (read.group, reply == Reply::Error(ReplyError::LOCKED));
         if is_locked_out {
             self.return_reads(group);
         }

@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 
-use pinion_shard::{BatchBuf, Displaced, GroupId, Identity, Reply, ReplyError, Role};
+use pinion_shard::{BatchBuf, GroupId, Identity, Reply, ReplyError, Role};
 use pinion_wal::{Mono, planted};
 
 use super::{Recipient, Retries, Terms};
@@ -215,7 +215,7 @@ impl<W: Recipient> Retries<W> {
         let batch = &mut stream.batches[at];
         let is_identified = batch.deadline_ms.is_some();
         let failure = match reply {
-            Reply::Error(Displaced::LOCKED) => {
+            Reply::Error(ReplyError::LOCKED) => {
                 stream.is_locked_out = true;
                 Some(ReplyError::TryAgain)
             }

@@ -13,8 +13,8 @@ use super::{Place, ReplyRing, UNSENT_BYTES_MAX};
 
 /// This many of the largest values fit into the overdraft.
 const FIRST_WINDOW: usize = 4;
-/// After short replies, a window has one take per MiB of reply memory, and at least this many.
-const SHORT_WINDOW_MIN: usize = 128;
+/// Full windows double up to this size, or to one take per MiB of reply memory if that is more.
+const FULL_WINDOW: usize = 128;
 
 /// Whether a command is a take. A blocking command need not be one, because it always runs alone.
 #[inline]
@@ -37,9 +37,10 @@ pub fn is_take(command: CommandId, action: &Action<'_>) -> bool {
 pub struct Takes {
     /// The place of the last take.
     last: Option<Place>,
+    size: usize,
     /// The takes that may still begin.
     left: usize,
-    /// The longest reply in this window, or half of that of the one before.
+    /// The longest reply in this window.
     longest_bytes: usize,
 }
 
@@ -51,11 +52,12 @@ impl Takes {
     /// Counts the next command in `ring` as a take. Returns false if the window is full.
     pub fn begin(&mut self, ring: &ReplyRing, memory_bytes: usize) -> bool {
         match self.last {
-            None => self.left = FIRST_WINDOW,
+            None => (self.size, self.left) = (FIRST_WINDOW, FIRST_WINDOW),
             Some(last) if ring.label_of(last).is_none() => {
-                self.left = (UNSENT_BYTES_MAX / self.longest_bytes.max(1))
-                    .clamp(1, SHORT_WINDOW_MIN.max(memory_bytes >> 20));
-                self.longest_bytes /= 2;
+                let grown = if self.left == 0 { 2 * self.size } else { self.size };
+                let fitting = UNSENT_BYTES_MAX / std::mem::take(&mut self.longest_bytes).max(1);
+                self.size = grown.min(fitting).clamp(1, FULL_WINDOW.max(memory_bytes >> 20));
+                self.left = self.size;
             }
             Some(_) if self.left == 0 => return planted::is("takes-unpaced"),
             Some(_) => {}

@@ -1,4 +1,4 @@
-//! Keeps the requests that came back because their routes were outdated, until they may run again.
+//! Keeps the requests that came back because of outdated routes or an old lock, until they may run again.
 //!
 //! A group that returns one request of a connection returns all its later ones too, because they carry
 //! the same epoch. The connection sends nothing new meanwhile. So its order holds if each request runs
@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use pinion_command::command::{CommandId, Label};
 use pinion_host::ConnId;
 use pinion_shard::operation::OperationBuf;
 use pinion_shard::{Displaced, Keyspace, Reply, ReplyError};
@@ -16,6 +17,7 @@ use crate::connection::conn::Way;
 
 /// A read of many pages begins again after this pause, in milliseconds.
 const PAUSE_MS: u64 = 5;
+const WATCH: CommandId = CommandId::named("watch").expect("it is in the table");
 
 /// What has to run again.
 pub(crate) enum Rerun {
@@ -69,6 +71,10 @@ impl ReplyRouter {
             self.conns.get_mut(conn).filter(|_| !planted::is("displaced-request-overtaken"))
         {
             connection.fence.get_or_insert_default().admits_jobs = false;
+            // It may wait long for a lock, and must not hold back the long reads of other clients.
+            if !planted::is("waiting-read-counts-as-long") {
+                self.awaited_bytes -= super::long_bytes(connection.ring.unexpect(entry.place));
+            }
             connection.replica_reads.iter_mut().for_each(|state| state.note(entry.place, Way::Leader));
         }
         let entries = self.displaced.0.entry(conn).or_default();
@@ -107,6 +113,13 @@ impl ReplyRouter {
         for place in connection.ring.awaited_places() {
             let parts = entries[count..].iter().take_while(|entry| entry.place == place).count();
             match entries.get_mut(count).filter(|_| parts > 0) {
+                // In one batch with earlier writes, a WATCH would take them for later ones.
+                _ if count > 0
+                    && connection.ring.label_of(place) == Some(Label::of_command(WATCH))
+                    && !planted::is("watch-shares-batch") =>
+                {
+                    break;
+                }
                 Some(Entry { rerun: Rerun::Job { .. }, .. }) => count += parts,
                 // Pages do not keep their order with jobs.
                 Some(Entry { not_before, .. }) if count == 0 => {

@@ -11,7 +11,7 @@ use crate::encoding::part::{Part, parts};
 use crate::limits::{FETCH_AHEAD_ROWS, LOCKED_KEYS_MAX};
 use crate::operation::transaction::{Grant, Lock, YieldingLock};
 use crate::operation::{Operation, Sequence};
-use crate::{Displaced, GroupId, Keyspace, OwnedReply, ScanPosition};
+use crate::{GroupId, Keyspace, OwnedReply, ReplyError, ScanPosition};
 
 /// The locks that a session holds.
 #[derive(Default)]
@@ -92,7 +92,7 @@ impl Remote {
                     if let Some(Part::Bulk(positions)) = parts(&value).next() {
                         contested.extend(positions.as_chunks().0.iter().copied().map(u64::from_le_bytes));
                     }
-                    Err(Displaced::LOCKED)
+                    Err(ReplyError::LOCKED)
                 }
                 reply => reply,
             };
