@@ -52,12 +52,16 @@ fn a_script_runs_on_the_core_of_its_keys_unless_its_user_is_restricted() {
 
 #[test]
 fn the_scripts_of_a_pipeline_keep_their_order() {
-    let mut scene = single_node(451, 3, [0, 1, 2]);
-    scene.ask(0, &format!("{INCR} 1 other"));
-    scene.cluster.node_mut(0).unwrap().pause(1, 50);
-    let pipeline =
-        format!("{INCR} 3 @0 @1 @1, {INCR} 3 @0 @2 @2, {INCR} 1 @0, INCR @0, {INCR} 3 @0 @2 @2, MGET @0 @1");
-    assert_eq!(scene.ask(0, &pipeline), ":1 :2 :3 :4 :5 *2 5 $-1");
+    // All scripts wait for the core that has the registry, so each other core pauses once.
+    for paused in [1, 2] {
+        let mut scene = single_node(451, 3, [0, paused, 3 - paused]);
+        scene.ask(0, &format!("{INCR} 1 other"));
+        scene.cluster.node_mut(0).unwrap().pause(paused.into(), 50);
+        let pipeline = format!(
+            "{INCR} 3 @0 @1 @1, {INCR} 3 @0 @2 @2, {INCR} 1 @0, INCR @0, {INCR} 3 @0 @2 @2, MGET @0 @1"
+        );
+        assert_eq!(scene.ask(0, &pipeline), ":1 :2 :3 :4 :5 *2 5 $-1");
+    }
 }
 
 #[test]

@@ -22,11 +22,11 @@ fn an_acknowledged_commit_outlasts_all_nodes_without_a_decision() {
 
 /// Starts the block. Its lock on key 2 waits for a slow write, so it has sent no record yet.
 fn lock_secondary(scene: &mut Scene) -> ClusterClient {
-    slow_disk(&mut scene.cluster, 2, 30);
+    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 30));
     scene.send(2, "SET @2 0");
-    scene.wait(5);
+    scene.pass(5);
     let client = scene.send(0, BLOCK);
-    scene.wait(5);
+    scene.pass(5);
     client
 }
 
@@ -36,7 +36,13 @@ fn recovery_aborts_if_a_prepare_is_lost() {
     lock_secondary(&mut scene);
     scene.cluster.cut(0, 1, 3_000);
     scene.wait(400);
-    assert_eq!((scene.open_transactions(|_| true), scene.prepared()), (1, 0));
+    assert_eq!(
+        (
+            scene.open_transactions(|open| matches!(open.standing, Standing::Prepared { .. })),
+            scene.prepared()
+        ),
+        (1, 0)
+    );
     scene.cluster.crash(0, Pattern::Nothing);
     assert_eq!(scene.ask(1, "MGET @1 @2"), "*2 $-1 0");
 }
