@@ -4,11 +4,10 @@
 #![expect(clippy::disallowed_methods, reason = "what a real server prints goes to a real file")]
 
 use std::fs::File;
-use std::net::{SocketAddr, TcpListener};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-
-use super::wire::{Connection, Peer};
 
 const REDIS: &str = "/usr/bin/redis-server";
 /// The file with what a server prints, and how much of it a failing test shows.
@@ -144,8 +143,13 @@ impl Server {
             if self.child.try_wait().expect("it is our child").is_some() {
                 return false;
             }
-            if let Ok(mut connection) = Connection::open(self.address) {
-                connection.ask(&[b"PING".to_vec()]);
+            // A socket that only tests whether the port is free can accept the connection, and then resets it.
+            let ping = |mut stream: TcpStream| {
+                stream.set_read_timeout(Some(std::time::Duration::from_secs(20)))?;
+                stream.write_all(b"PING\r\n")?;
+                stream.read_exact(&mut [0])
+            };
+            if TcpStream::connect(self.address).and_then(ping).is_ok() {
                 return true;
             }
             std::thread::park_timeout(std::time::Duration::from_millis(10));
