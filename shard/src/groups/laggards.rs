@@ -69,7 +69,10 @@ impl Groups {
                 continue;
             }
             let Member { group, snapshots, .. } = &mut self.members[at];
-            group.node.evict(share);
+            // A replica that is fed from the log catches up only if the next entries stay in memory during a read.
+            let is_read = self.laggards.reads.iter().any(|reading| reading.laggard.0 == at)
+                && !crate::planted::is("laggard-chases-evictions");
+            group.node.evict(share.saturating_add(if is_read { ENTRY_BYTES_MAX } else { 0 }));
             let surplus = LogIndex(group.node.evicted().0.saturating_sub(entries_max));
             if surplus > group.node.prev().index {
                 // Who takes a snapshot needs the entries behind it.

@@ -1,7 +1,8 @@
 //! A node comes back that lacks entries which the others have not kept in memory.
 
 use pinion_shard::{FIRST_DATA_GROUP, Groups};
-use pinion_wal::disk::BLOCK_BYTES;
+use pinion_wal::disk::sim::{Fault, Faults, Rule};
+use pinion_wal::disk::{BLOCK_BYTES, OpKind};
 
 use super::leadership::groups;
 use super::*;
@@ -58,6 +59,40 @@ fn it_catches_up_from_the_log_of_its_leader() {
             "{read} entries, {snapshots} snapshots"
         );
     }
+}
+
+#[test]
+fn it_reaches_the_entries_in_memory_although_reads_are_slow() {
+    let mut cluster = without_one(133, ROOMY);
+    for node in 0..2 {
+        let rule = Rule {
+            kind: Some(OpKind::Read),
+            path_part: "segment-".into(),
+            nth: 1,
+            for_ever: true,
+            fault: Fault::Slow(200_000),
+        };
+        let faults = Faults { rules: vec![rule], ..Faults::default() };
+        cluster.node_mut(node).and_then(|node| node.disk_mut()).expect("it runs").set_faults(faults);
+    }
+    cluster.restart(2);
+    let client = cluster.connect(0, 0);
+    let [before, after] = [300, 50].map(|writes| {
+        for _ in 0..writes {
+            cluster.send(client, &words("INCR counter"));
+            cluster.cut(0, 0, 50);
+            cluster.run_until(50, |_| false);
+        }
+        (0..2).map(|node| groups(&mut cluster, node).entries_read_back()).sum::<u64>()
+    });
+    assert!(before >= WRITES && after == before, "{before} entries were read, and then {after}");
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn chasing_evictions_is_caught() {
+    let test = "nodes::laggards::it_reaches_the_entries_in_memory_although_reads_are_slow";
+    pinion_core::planted::assert_caught("laggard-chases-evictions", &[test]);
 }
 
 #[test]
