@@ -33,6 +33,7 @@
 //! | `overload-is-final` | overload is answered with an error after which no client tries again |
 //! | `large-replies-dropped` | the reply of a write is dropped as soon as memory is full |
 //! | `writes-never-pause` | replies of writes are kept without a limit |
+//! | `fetching-times-out` | a member gives up large replies at the timeout, although its client is reading them |
 //! | `takes-unpaced` | a pipeline pops all its elements at once, although its client does not read |
 //! | `retry-repeats-all-replies` | a retry also fetches the replies that have arrived |
 //! | `read-overtakes-returned-write` | a read is sent again although the write before it runs as a job |

@@ -20,7 +20,11 @@ struct Scene {
 
 impl Scene {
     fn new(nodes: usize) -> Self {
-        let mut options = NodeOptions { request_timeout_ms: 10_000, ..NodeOptions::small(2, 6, seed(420)) };
+        Self::with_timeout(nodes, 10_000)
+    }
+
+    fn with_timeout(nodes: usize, request_timeout_ms: u64) -> Self {
+        let mut options = NodeOptions { request_timeout_ms, ..NodeOptions::small(2, 6, seed(420)) };
         (options.shard, options.rows) = Default::default();
         options.world.receive_bytes_max = 1 << 30;
         let mut cluster =
@@ -120,6 +124,30 @@ fn a_member_fetches_such_replies_from_the_next_leader() {
 }
 
 #[test]
+fn fetching_may_outlast_the_timeout_while_the_client_reads() {
+    let mut scene = Scene::with_timeout(3, 4_000);
+    scene.pop("LPOP $k", 1, true);
+    scene.wait(200);
+    scene.cluster.crash(2, Pattern::Nothing);
+    for _ in 0..2 {
+        scene.wait(2_000);
+        scene.set_reading(true);
+        scene.wait(1);
+        scene.set_reading(false);
+    }
+    scene.wait(2_000);
+    assert_eq!(scene.read(), (Vec::from_iter(0..ELEMENTS), 0));
+}
+
+#[test]
+fn a_member_stops_fetching_for_a_client_that_does_not_read() {
+    let mut scene = Scene::with_timeout(3, 4_000);
+    scene.pop("LPOP $k", 1, true);
+    scene.wait(6_000);
+    assert!(scene.read().1 > 0);
+}
+
+#[test]
 fn a_retry_fetches_only_the_missing_replies() {
     let mut scene = Scene::new(3);
     scene.pop("LPOP $k", 1, true);
@@ -164,6 +192,7 @@ fn bugs_with_large_replies_are_caught() {
     for (bug, test) in [
         ("large-replies-dropped", "pops_beyond_the_reply_budget_lose_no_element"),
         ("writes-never-pause", "pops_beyond_the_reply_budget_lose_no_element"),
+        ("fetching-times-out", "fetching_may_outlast_the_timeout_while_the_client_reads"),
         ("takes-unpaced", "a_pipeline_of_pops_waits_for_its_client"),
         ("retry-repeats-all-replies", "a_retry_fetches_only_the_missing_replies"),
     ] {

@@ -72,6 +72,8 @@ pub(super) struct Stream<W> {
     /// Whether nothing is sent until no copy is in flight.
     must_drain: bool,
     pub not_before: Mono,
+    /// When the group last sent an awaited reply of the oldest batch. Fetching large replies may outlast the timeout.
+    heard_at: Mono,
     /// How often waiting batches were sent.
     pub passes: u64,
     /// The last batch without an identity that was not refused.
@@ -94,6 +96,7 @@ impl<W> Default for Stream<W> {
             destination: 0,
             must_drain: false,
             not_before: Mono(0),
+            heard_at: Mono(0),
             passes: 0,
             unrefused: 0,
             reply_bytes: 0,
@@ -147,7 +150,9 @@ impl<W> Stream<W> {
     fn final_error(&self, terms: &Terms, is_hopeless: bool) -> Option<ReplyError> {
         let oldest = self.batches.front().filter(|_| self.in_flight == 0)?;
         let is_late = oldest.error == ReplyError::DeadlinePassed;
-        let is_over = is_hopeless || terms.is_overdue(oldest.since);
+        let is_fetching =
+            oldest.is_in_doubt && !terms.is_overdue(self.heard_at) && !planted::is("fetching-times-out");
+        let is_over = is_hopeless || (terms.is_overdue(oldest.since) && !is_fetching);
         if oldest.is_in_doubt {
             return (is_over || is_late).then_some(ReplyError::Unknown);
         }
@@ -200,6 +205,15 @@ impl<W: Recipient> Retries<W> {
         may_leave
     }
 
+    /// Notes that a reply has come, and that the origin drops it for lack of memory.
+    pub fn note_dropped_reply(&mut self, flight: u32) {
+        let Some((group, number)) = self.kept(flight).batch else { return };
+        let stream = self.streams.get_mut(&group).expect("the batch is kept");
+        if stream.position(number) == 0 {
+            stream.heard_at = self.terms.now;
+        }
+    }
+
     pub(super) fn screen_write(
         &mut self,
         (group, number): (GroupId, u64),
@@ -226,6 +240,9 @@ impl<W: Recipient> Retries<W> {
             Reply::Error(error) if is_identified && is_lasting(error) => Some(error),
             _ => None,
         };
+        if failure.is_none() && at == 0 && command.1 != W::DISCARDED {
+            stream.heard_at = self.terms.now;
+        }
         if failure.is_none() && !is_identified {
             stream.unrefused = stream.unrefused.max(number);
         }

@@ -1,6 +1,7 @@
 //! Drops the replies that a retry replaces or repeats.
 
 use pinion_cluster::exchange::parking::Returned;
+use pinion_host::ConnId;
 use pinion_shard::{Reply, ReplyError};
 use pinion_wal::planted;
 
@@ -8,11 +9,11 @@ use super::{HeadKind, Open, ReplyRouter, SHORT_REPLY_BYTES, Waiter};
 use crate::connection::conn::Way;
 
 impl ReplyRouter {
-    /// Whether the reply of a write does not fit in memory, and its group can repeat it.
-    fn must_fetch_again(&mut self, flight: u32, waiter: Waiter, reply: Reply<'_>) -> bool {
-        let (Reply::Bulk(value) | Reply::Nested(value)) = reply else { return false };
+    /// The connection of a write whose reply does not fit in memory, if its group can repeat that reply.
+    fn lacks_room(&mut self, flight: u32, waiter: Waiter, reply: Reply<'_>) -> Option<ConnId> {
+        let (Reply::Bulk(value) | Reply::Nested(value)) = reply else { return None };
         if value.len() <= SHORT_REPLY_BYTES || Returned::is(reply) {
-            return false;
+            return None;
         }
         let has_batch = self.flights.retries().is_some_and(|retries| retries.has_batch(flight));
         let (conn, place) = match waiter {
@@ -22,12 +23,13 @@ impl ReplyRouter {
                 let whole = self.gatherings.get_mut(gathering);
                 (whole.conn, whole.place)
             }
-            _ => return false,
+            _ => return None,
         };
-        let Some(connection) = self.conns.get(conn).filter(|it| !it.is_gone()) else { return false };
+        let connection = self.conns.get(conn).filter(|it| !it.is_gone())?;
         // Later replies may have filled the budget, and cannot leave before this one.
         let may_overflow = place == connection.ring.first_place() && self.transit.has_room(0, value.len());
-        !(may_overflow || self.admits(conn, value.len()) || planted::is("writes-never-pause"))
+        let fits = may_overflow || self.admits(conn, value.len()) || planted::is("writes-never-pause");
+        (!fits).then_some(conn)
     }
 
     /// Returns true if `waiter` does not get this reply. The elements of an array are then dropped too.
@@ -39,9 +41,16 @@ impl ReplyRouter {
         waiter: Waiter,
         reply: Reply<'_>,
     ) -> bool {
-        if self.must_fetch_again(flight, waiter, reply) {
-            let lost = Reply::Error(ReplyError::Unknown);
-            if !self.flights.screen(flight, index, waiter, lost) {
+        if let Some(conn) = self.lacks_room(flight, waiter, reply) {
+            let (lost, retries) = (
+                Reply::Error(ReplyError::Unknown),
+                self.flights.retries_mut().expect("only a member retries"),
+            );
+            retries.note_dropped_reply(flight);
+            // The reply is not fetched again for a client that has stopped reading.
+            let has_stopped =
+                self.conns.get(conn).is_some_and(|it| it.unsent_bytes > 0 && retries.is_overdue(it.taken_at));
+            if !self.flights.screen(flight, index, waiter, if has_stopped { reply } else { lost }) {
                 self.finish(waiter, flight, lost);
             }
             return true;
