@@ -18,7 +18,7 @@ mod peeks;
 mod snapshot;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, VecDeque};
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -46,6 +46,8 @@ const CONFLICTS_MAX: u32 = 2;
 const YIELDS_MAX: u32 = 8;
 /// The arguments of the jobs that wait or run.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
+/// An empty queue keeps room for this many jobs.
+const IDLE_CAPACITY: usize = 1024;
 /// The memory of a declared key, besides its bytes.
 const KEY_BYTES: usize = 128;
 
@@ -160,6 +162,7 @@ struct Running {
 }
 
 struct Queued {
+    number: u64,
     job: Job,
     conn: Client,
     to: ReplyTo,
@@ -192,7 +195,7 @@ pub struct Coordinator {
     pub link: Link,
     pub recovery: Recovery,
     /// The jobs that wait or run, in the order of their arrival.
-    queue: BTreeMap<u64, Queued>,
+    queue: VecDeque<Queued>,
     queued_bytes: usize,
     last_number: u64,
     running: Vec<Running>,
@@ -206,7 +209,7 @@ impl Coordinator {
         Self {
             link,
             recovery: Recovery::default(),
-            queue: BTreeMap::new(),
+            queue: VecDeque::new(),
             queued_bytes: 0,
             last_number: 0,
             running: Vec::new(),
@@ -243,6 +246,7 @@ impl Coordinator {
         job.bytes += job.declared.named_keys_max() * KEY_BYTES;
         (self.last_number, self.queued_bytes) = (self.last_number + 1, self.queued_bytes + job.bytes);
         let queued = Queued {
+            number: self.last_number,
             job,
             conn: (to.core, conn),
             to,
@@ -254,14 +258,14 @@ impl Coordinator {
             yields: 0,
             lease_ms: LOCK_LEASE_MS,
         };
-        self.queue.insert(self.last_number, queued);
+        self.queue.push_back(queued);
         let opens_at = opens_at(&self.running, lane);
         self.next_start = self.next_start.into_iter().chain(opens_at).min();
     }
 
     /// Lets the newest job share a batch with writes, even if it only reads.
     pub fn batch_last_with_writes(&mut self) {
-        if let Some(last) = self.queue.values_mut().next_back().filter(|last| last.lane == Lane::Reads) {
+        if let Some(last) = self.queue.back_mut().filter(|last| last.lane == Lane::Reads) {
             last.lane = Lane::Writes;
         }
     }
@@ -269,7 +273,7 @@ impl Coordinator {
     /// Lets all further attempts use other ranges.
     pub fn follow_ranges(&mut self, ranges: Rc<dyn Ranges>) {
         let link = self.link.with_ranges(ranges);
-        for queued in self.queue.values_mut() {
+        for queued in &mut self.queue {
             queued.job.declared.regroup(&self.link, &link);
             queued.not_before = Mono(0);
         }
@@ -291,7 +295,7 @@ impl Coordinator {
         let mut batches: Vec<(Lane, Batch)> = Vec::new();
         // The lane of each connection's last job, if that job has joined a batch.
         let mut joined: FxHashMap<Client, Option<Lane>> = FxHashMap::default();
-        for (&number, queued) in &mut self.queue {
+        for queued in &mut self.queue {
             let (lane, last) = (queued.lane, joined.entry(queued.conn).or_insert(Some(queued.lane)));
             if last.take() != Some(lane) || queued.is_running {
                 continue;
@@ -312,7 +316,7 @@ impl Coordinator {
                 continue;
             }
             let until = *queued.until.get_or_insert(now.plus_millis(rules.timeout_ms));
-            batches[known].1.add(number, queued.conn, &queued.job, queued.lease_ms, until);
+            batches[known].1.add(queued.number, queued.conn, &queued.job, queued.lease_ms, until);
             (queued.is_running, *last) = (true, Some(lane));
         }
         for (lane, mut batch) in batches {
@@ -342,22 +346,33 @@ impl Coordinator {
             counters.keyspace_hits += lookups[0];
             counters.keyspace_misses += lookups[1];
             for mut verdict in verdicts {
-                let conflicts = self.queue.get(&verdict.number).map_or(0, |queued| queued.conflicts);
-                if let (Some(Err(Abort::Conflict(group))), CONFLICTS_MAX..) = (&verdict.result, conflicts) {
+                // Most jobs end in the order of their arrival.
+                let at = match self.queue.front() {
+                    Some(oldest) if oldest.number == verdict.number => 0,
+                    _ => self
+                        .queue
+                        .binary_search_by_key(&verdict.number, |it| it.number)
+                        .expect("a job stays while it runs"),
+                };
+                let queued = &mut self.queue[at];
+                if let (Some(Err(Abort::Conflict(group))), CONFLICTS_MAX..) =
+                    (&verdict.result, queued.conflicts)
+                {
                     verdict.touched.add_group(*group);
                 }
                 verdict.touched.regroup(&link, &self.link);
-                let number = verdict.number;
-                let queued = self.queue.get_mut(&number).expect("a job stays while it runs");
                 counters.transaction_retries += u64::from(matches!(verdict.result, Some(Err(_))));
                 if let Some(reply) = queued.conclude(verdict, &self.link, begun, &contested) {
                     counters.transactions += 1;
                     finished.push(Finished { to: queued.to, reply });
                     self.queued_bytes -= queued.job.bytes;
-                    self.queue.remove(&number);
+                    self.queue.remove(at);
                 }
             }
             self.next_start = (!self.queue.is_empty()).then_some(now);
+        }
+        if self.queue.is_empty() {
+            self.queue.shrink_to(IDLE_CAPACITY);
         }
         finished
     }

@@ -1,9 +1,12 @@
 //! Runs the commands that a script calls, with the permissions of its client.
 
+use std::sync::LazyLock;
+
 use pinion_command::acl::{Denied, Users};
 use pinion_command::command::transaction::{Source, has_no_effect, lists_keys, step_of};
 use pinion_command::command::{
-    Action, Client, CommandError, CommandId, Databases, Local, PubSubAsk, Server, answer, find, resolve,
+    Action, COUNT, Client, CommandError, CommandId, Databases, Local, PubSubAsk, Server, TABLE, answer, find,
+    resolve,
 };
 use pinion_command::protocol::resp::{Encoder, Protocol, Request};
 use pinion_shard::part::{Part, reply_of};
@@ -109,8 +112,13 @@ impl Commands<'_> {
         CommandError::Text(text)
     }
 
-    /// Checks and parses a command.
-    fn admit<'r>(&mut self, request: Request<'r>) -> Result<(CommandId, Action<'r>), CommandError<'r>> {
+    /// Applies the rules for commands in scripts.
+    #[cold]
+    fn check<'r>(
+        &mut self,
+        request: Request<'r>,
+        error: Option<&CommandError<'r>>,
+    ) -> Result<(), CommandError<'r>> {
         let spec = match find(request) {
             Ok((_, spec)) => spec,
             Err(error @ CommandError::Later(_)) => {
@@ -125,8 +133,7 @@ impl Commands<'_> {
         if spec.has_flag("noscript") {
             return Err(CommandError::Text("ERR This Redis command is not allowed from script"));
         }
-        let resolved = resolve(request, &self.caller.identity);
-        if let Err(CommandError::NoPermission(name, denied)) = resolved {
+        if let Some(&CommandError::NoPermission(name, denied)) = error {
             return Err(self.deny(name, denied, &request));
         }
         if self.is_read_only
@@ -139,12 +146,27 @@ impl Commands<'_> {
         }
         self.lacks_memory = self.lacks_memory && !spec.has_flag("write");
         // Redis also denies patterns to a user who may not read all keys.
-        if let (Err(CommandError::Unsupported(denial)), "sort" | "sort_ro") = (&resolved, spec.name) {
+        if let (Some(CommandError::Unsupported(denial)), "sort" | "sort_ro") = (error, spec.name) {
             return Err(CommandError::Text(denial));
+        }
+        Ok(())
+    }
+
+    /// Checks and parses a command.
+    fn admit<'r>(&mut self, request: Request<'r>) -> Result<(CommandId, Action<'r>), CommandError<'r>> {
+        static IS_ALLOWED: LazyLock<[bool; COUNT]> = LazyLock::new(|| {
+            TABLE.each_ref().map(|spec| spec.subcommands.is_empty() && !spec.has_flag("noscript"))
+        });
+        let resolved = resolve(request, &self.caller.identity);
+        if self.is_read_only
+            || self.lacks_memory
+            || !resolved.as_ref().is_ok_and(|(command, _)| IS_ALLOWED[command.index()])
+        {
+            self.check(request, resolved.as_ref().err())?;
         }
         match resolved? {
             (command, Action::BetweenDatabases(between)) => Ok((command, between.resolve(self.databases())?)),
-            (_, Action::Blocking(_)) if spec.group == "stream" => Err(CommandError::Quoting(
+            (command, Action::Blocking(_)) if command.spec().group == "stream" => Err(CommandError::Quoting(
                 "ERR ",
                 request.name(),
                 " command is not allowed with BLOCK option from scripts",

@@ -112,6 +112,7 @@ fn clean(lua: &mut Lua<'_>, meter: &Meter, had_large_values: bool) -> Done {
     library::reset(lua);
     let slows_hook = meter.has_long_strings() || (lua.has_large_values() && !had_large_values);
     if slows_hook || lua.used_bytes() > 2 * IDLE_BYTES_MAX {
+        library::forget_arguments(lua);
         lua.collect_garbage()?;
         meter.forget_strings();
         if lua.used_bytes() > IDLE_BYTES_MAX {

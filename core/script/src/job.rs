@@ -13,7 +13,8 @@ use pinion_command::protocol::resp::{Encoder, OwnedRequest};
 use pinion_shard::operation::{Operation, OperationBuf};
 use pinion_shard::part::{Part, parts};
 use pinion_shard::transaction::{Abort, Footprint, Link, Session};
-use pinion_shard::{Key, Keyspace, REDIS_KEYSPACE, ReplyError};
+use pinion_shard::{Keyspace, REDIS_KEYSPACE, ReplyError};
+use smallvec::SmallVec;
 
 use super::commands::Commands;
 use super::convert::{REPLY_BYTES_MAX, SHORT_REPLY_BYTES};
@@ -48,7 +49,7 @@ struct ScriptJob {
     /// An EXEC without steps, which checks the watched keys.
     watches: Option<OperationBuf>,
     /// Each step with what it will look up.
-    steps: Vec<(Step, Option<Wanted>)>,
+    steps: SmallVec<[(Step, Option<Wanted>); 1]>,
     ticket: Cell<Ticket>,
     /// Whether it may change the epoch of the registry.
     is_writer: bool,
@@ -64,7 +65,7 @@ pub fn job(
     link: &Link,
     caller: Caller,
     watches: Option<OperationBuf>,
-    steps: Vec<Step>,
+    steps: &mut dyn Iterator<Item = Step>,
 ) -> Job {
     let (mut declared, mut bytes, mut is_writer) = (Footprint::default(), 0, false);
     let mut declare = |declared: &mut Footprint, keyspace, operation: Operation<'_>| {
@@ -89,8 +90,11 @@ pub fn job(
                 script_bytes += request.bytes();
                 is_writer |= *ask == ScriptAsk::Flush || ask.changes_libraries();
                 if let (ScriptAsk::Run { callee, key_count, .. }, request) = (*ask, request.as_request()) {
-                    let keys = request.args(3).take(key_count).map(Key::new);
-                    keys.for_each(|key| declared.add_key(link, Keyspace::of_database(*database), key));
+                    declared.add_keys(
+                        link,
+                        Keyspace::of_database(*database),
+                        request.args(3).take(key_count),
+                    );
                     wanted = match (callee, request.arg(1)) {
                         (Callee::Text, text) => {
                             (text.len() <= SOURCE_BYTES_MAX).then(|| Wanted::Script(Digest::of(text)))
@@ -103,7 +107,7 @@ pub fn job(
         }
         (step, wanted)
     };
-    let steps = steps.into_iter().map(&mut plan).collect();
+    let steps = steps.map(&mut plan).collect();
     let ticket = Cell::new(scripts.registry.admit(is_writer));
     let program = Rc::new(ScriptJob {
         scripts: scripts.clone(),

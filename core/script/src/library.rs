@@ -73,6 +73,10 @@ pub fn reset(lua: &mut Lua<'_>) {
     lua.reset_environment();
     lua.push_nil();
     lua.set_slot(Slot::JsonSettings);
+}
+
+/// Removes the arguments of the last script. The next script needs no such call, because it replaces them.
+pub fn forget_arguments(lua: &mut Lua<'_>) {
     lua.push_slot(Slot::Globals);
     for name in ["KEYS", "ARGV"] {
         lua.push_nil();

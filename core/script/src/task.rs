@@ -6,7 +6,7 @@ use pinion_command::protocol::resp::{Protocol, Request};
 
 use super::convert::Writer;
 use super::engine::{Done, Error, Lua, Slot, Type};
-use super::library::{show_globals, until_zero};
+use super::library::{forget_arguments, show_globals, until_zero};
 use super::source::{Failure, Function, Source, failure};
 
 /// An error message is cut to this length.
@@ -107,6 +107,7 @@ pub fn evaluate(lua: &mut Lua<'_>, script: &Source, call: Call<'_>) -> Result<Ve
 
 /// Runs the function `name` of a library. Returns its encoded reply, or why it could not start.
 pub fn invoke(lua: &mut Lua<'_>, library: &Source, name: &[u8], call: Call<'_>) -> Result<Vec<u8>, Failure> {
+    forget_arguments(lua);
     lua.push_slot(Slot::ErrorHandler);
     if !push_cached(lua, library, Type::Table) {
         load(lua, library)?;

@@ -4,7 +4,7 @@ use pinion_command::protocol::resp::{OwnedRequest, Protocol};
 
 use super::engine::{Ask, Engine, Halt, Run, Step};
 use super::source::Source;
-use super::task::{Call, evaluate};
+use super::task::{Call, evaluate, invoke};
 
 const STEPS: u64 = 20_000_000;
 
@@ -44,6 +44,24 @@ fn catchers(body: &str) -> [String; 7] {
         "pcall(table.sort, {1, 2}, f) return 1",
     ]
     .map(|catcher| format!("local function f() {body} end {catcher}"))
+}
+
+#[test]
+fn a_function_does_not_see_the_arguments_of_the_last_script() {
+    let engine = Engine::default();
+    assert_eq!(reply(&engine, "return #ARGV"), ":0\r\n");
+    let mut run = engine.start(1, STEPS, |lua| {
+        let library = Source::new(b"redis.register_function('f', function() return ARGV end)").unwrap();
+        let request = OwnedRequest::from_parts(b"fcall0".to_vec(), &[5, 5, 6]);
+        let call = Call { request: request.as_request(), key_count: 0, protocol: Protocol::Resp2 };
+        String::from_utf8(invoke(lua, &library, b"f", call).unwrap()).unwrap()
+    });
+    let reply = loop {
+        if let Step::Done(reply) = run.resume(Vec::new()) {
+            break reply.unwrap();
+        }
+    };
+    assert!(reply.contains("nonexistent global variable 'ARGV'"), "{reply}");
 }
 
 #[test]

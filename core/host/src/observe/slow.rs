@@ -177,6 +177,21 @@ impl Slow {
         self.is_logged(nanos) || self.is_among_slowest(nanos)
     }
 
+    /// How many of these requests the later ones would push out of the log. Each item has their time and number.
+    #[doc(hidden)]
+    pub fn surplus(&self, requests: impl Iterator<Item = (u64, usize)>) -> usize {
+        let logged = requests.filter(|(nanos, _)| self.is_logged(*nanos));
+        logged.map(|(_, count)| count).sum::<usize>().saturating_sub(self.log_max)
+    }
+
+    /// Counts a request against that surplus. Returns whether it needs no record.
+    #[doc(hidden)]
+    pub fn skips(&self, whole_nanos: u64, elapsed_nanos: u64, surplus: &mut usize) -> bool {
+        let is_surplus = *surplus > 0 && self.is_logged(whole_nanos);
+        *surplus -= usize::from(is_surplus);
+        is_surplus && !self.is_among_slowest(elapsed_nanos)
+    }
+
     /// As the oracle decides it: a request of just the threshold is logged.
     fn is_logged(&self, nanos: u64) -> bool {
         self.log_max > 0 && self.log_above_nanos.is_some_and(|above| nanos >= above)
@@ -250,6 +265,17 @@ pub fn slowest(mut records: Vec<Record>, count: usize) -> Vec<Record> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_requests_that_neither_list_would_keep_are_skipped() {
+        let mut slow = Slow::new(1, 2);
+        let mut surplus = slow.surplus([(1_000, 3), (999, 9), (2_000, 2)].into_iter());
+        assert_eq!(surplus, 3);
+        assert!(!slow.skips(1_000, 1_000, &mut surplus), "it is among the slowest");
+        slow.slowest_max = 0;
+        let skipped = [1_000, 999, 1_000, 2_000, 2_000].map(|nanos| slow.skips(nanos, nanos, &mut surplus));
+        assert_eq!(skipped, [true, false, true, false, false]);
+    }
 
     fn record(id: u64, nanos: u64) -> Record {
         let mut stage_nanos = [0; STAGE_COUNT];

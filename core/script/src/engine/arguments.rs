@@ -92,14 +92,6 @@ impl<'a> Lua<'a> {
         self.get(table)
     }
 
-    /// Pops a value into `table[name]`, without metamethods.
-    pub fn set_field(&mut self, table: i32, name: impl AsRef<[u8]>) {
-        let table = self.absolute(table);
-        self.push_bytes(name.as_ref());
-        self.insert(-2);
-        self.set(table).expect("a string is a valid key");
-    }
-
     pub fn push_native(&mut self, native: Native) {
         self.push_nil();
         self.push_nil();

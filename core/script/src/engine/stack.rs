@@ -407,6 +407,18 @@ impl<'a> Lua<'a> {
         Ok(())
     }
 
+    /// Pops a value into `table[name]`, without metamethods.
+    pub fn set_field(&mut self, table: i32, name: impl AsRef<[u8]>) {
+        let table = self.table(self.absolute(table));
+        self.push_bytes(name.as_ref());
+        assert!(table < self.top() - 1, "the table is not below the value");
+        // SAFETY: as in `set`. A string is a valid key.
+        unsafe {
+            ffi::lua_insert(self.with_removable(2), -2);
+            ffi::lua_rawset(self.state, table);
+        }
+    }
+
     /// Pops a value into `table[index]`, without metamethods.
     #[inline]
     pub fn set_item(&mut self, table: i32, index: i32) {

@@ -18,6 +18,7 @@ mod remote;
 mod reports;
 mod retry;
 mod room;
+mod script;
 
 use displaced::Displacements;
 pub(crate) use displaced::Rerun;
@@ -439,6 +440,12 @@ impl ReplyRouter {
             Reply::Bulk(bytes) => (reply, bytes.len()),
             Reply::Nested(_) if let Some(request) = Displaced::of(reply) => {
                 return self.displace(waiter, flight, request);
+            }
+            Reply::Nested(value)
+                if let Waiter::Conn { conn, place, command } = waiter
+                    && command.spec().group == "scripting" =>
+            {
+                return self.finish_script((conn, place, command), flight, value);
             }
             Reply::Nested(bytes) => {
                 self.note_nested(waiter, bytes.len());

@@ -2,7 +2,7 @@
 
 use pinion_cluster::cluster::owner::Owner;
 use pinion_cluster::coordinator::Job;
-use pinion_command::command::transaction::{ReplyPlan, Step};
+use pinion_command::command::transaction::Step;
 use pinion_command::command::{CommandId, ScriptAsk, Span};
 use pinion_command::protocol::resp::Request;
 use pinion_host::ConnId;
@@ -45,8 +45,11 @@ impl<O: Owner> Core<O> {
             return Flow::Next;
         }
         let step = Step::script(ask, &request, self.databases(conn).selected);
-        let job = self.script_job(conn, None, vec![step]);
-        self.submit_block(conn, command, job, ReplyPlan::of_script());
+        if !self.refuse_job(conn, command) {
+            let job = self.script_job(conn, None, &mut std::iter::once(step));
+            let waiter = self.connections.take_place(conn, command);
+            self.submit_job(conn, job, waiter);
+        }
         Flow::Next
     }
 
@@ -55,7 +58,7 @@ impl<O: Owner> Core<O> {
         &mut self,
         conn: ConnId,
         watches: Option<OperationBuf>,
-        steps: Vec<Step>,
+        steps: &mut dyn Iterator<Item = Step>,
     ) -> Job {
         let connection = self.connections.router.conns.get(conn).expect("a command comes from a connection");
         let caller = Caller {

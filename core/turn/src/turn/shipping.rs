@@ -8,8 +8,7 @@
 //! | only scripts of users without restrictions travel | the other core cannot log a denial for the connection |
 
 use pinion_cluster::cluster::owner::Owner;
-use pinion_cluster::waiter::Waiter;
-use pinion_command::command::transaction::{ReplyPlan, Step};
+use pinion_command::command::transaction::Step;
 use pinion_command::command::{Action, CommandId, Databases, ScriptAsk, resolve};
 use pinion_command::protocol::resp::{OwnedRequest, Protocol, Request};
 use pinion_host::ConnId;
@@ -21,7 +20,6 @@ use pinion_wal::planted;
 use super::Core;
 use super::notes::{SCRIPT, take};
 use crate::connection::conn::{Connection, Fence};
-use crate::connection::gathering::Shape;
 
 /// The arguments that a connection may have on another core.
 const SHIPPED_BYTES_MAX: usize = 256 << 10;
@@ -86,10 +84,10 @@ impl<O: Owner> Core<O> {
         if self.refuse_job(conn, command) {
             return;
         }
-        let gathering = self.connections.gather(conn, command, Shape::Exec(ReplyPlan::of_script()), 1);
+        let waiter = self.connections.take_place(conn, command);
         let (router, group) = (&mut self.connections.router, self.cluster.routes.groups()[0].group);
         let flight = router.flights.start(Some(group));
-        router.flights.join(flight, Waiter::Part { gathering, part: 0 });
+        router.flights.join(flight, waiter);
         router.counters.writes += 1;
         let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
         connection.wrote(group, 0, flight, 0);
@@ -139,7 +137,7 @@ impl<O: Owner> Core<O> {
         };
         let step = Step::Script { ask, request: request.into(), database: selected };
         self.coordinator.submit(
-            script::job(&self.scripts, &self.coordinator.link, caller, None, vec![step]),
+            script::job(&self.scripts, &self.coordinator.link, caller, None, &mut std::iter::once(step)),
             conn,
             to,
         );

@@ -193,7 +193,7 @@ impl<O: Owner> Core<O> {
                 self.connections.answer_encoded(conn, &reply);
             }
             Ok(Execution::Scripts(watches, steps, plan)) => {
-                let job = self.script_job(conn, watches, steps);
+                let job = self.script_job(conn, watches, &mut steps.into_iter());
                 self.submit_block(conn, EXEC, guarded(self, job), plan);
             }
             Ok(Execution::Remote(operation, plan)) if self.needs_coordinator(&transaction) => {
@@ -235,7 +235,7 @@ impl<O: Owner> Core<O> {
         }
     }
 
-    /// Queues the job of a MULTI block or a script, unless no job can begin.
+    /// Queues the job of a MULTI block, unless no job can begin.
     pub(super) fn submit_block(&mut self, conn: ConnId, command: CommandId, job: Job, plan: ReplyPlan) {
         if !self.refuse_job(conn, command) {
             let gathering = self.connections.gather(conn, command, Shape::Exec(plan), 1);

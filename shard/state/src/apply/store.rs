@@ -329,7 +329,7 @@ impl Store {
             && let Some((row, cell)) = outcome.writes.pop()
         {
             let cell = cell.as_deref().map_or(Cell::Tombstone, Cell::Inline);
-            self.write(&row, Tree::hash(&row), env.at, cell);
+            self.write(row, Tree::hash(row), env.at, cell);
             cost_bytes += ROW_COST_BYTES + row.len() + cell.bytes().len();
         }
         while cost_bytes < APPLY_WRITTEN_BYTES_MAX && !outcome.writes.effects.is_empty() {

@@ -272,6 +272,18 @@ impl RowKey {
         Self(Repr::Heap(bytes))
     }
 
+    /// The key that consists of these two parts.
+    pub(crate) fn join(front: &[u8], back: &[u8]) -> Self {
+        let len = front.len() + back.len();
+        if len > INLINE_BYTES {
+            return Self(Repr::Heap([front, back].concat()));
+        }
+        let mut bytes = [0; INLINE_BYTES];
+        bytes[..front.len()].copy_from_slice(front);
+        bytes[front.len()..len].copy_from_slice(back);
+        Self(Repr::Inline { len: len as u8, bytes })
+    }
+
     /// The key of an element row of the collection whose metadata row this is.
     pub(crate) fn element(&self, generation: Timestamp, name: &[u8]) -> Self {
         let mut bytes = [&self[..self.len() - 1], &generation.0.to_be_bytes(), name].concat();

@@ -1,5 +1,7 @@
 //! A request as spans of the bytes it arrived in.
 
+use smallvec::SmallVec;
+
 /// Where one argument lies, relative to the start of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(super) struct Span {
@@ -41,7 +43,7 @@ pub struct Request<'a> {
 #[derive(Debug)]
 pub struct OwnedRequest {
     bytes: Vec<u8>,
-    spans: Box<[Span]>,
+    spans: SmallVec<[Span; 6]>,
 }
 
 impl From<&Request<'_>> for OwnedRequest {
@@ -51,7 +53,8 @@ impl From<&Request<'_>> for OwnedRequest {
             bytes.extend_from_slice(argument);
             Span::new(bytes.len() - argument.len(), argument.len())
         };
-        let spans = request.args(0).map(copy).collect();
+        let mut spans = SmallVec::with_capacity(request.len());
+        spans.extend(request.args(0).map(copy));
         Self { bytes, spans }
     }
 }
@@ -75,7 +78,7 @@ impl OwnedRequest {
 
     /// The heap memory that it takes.
     pub fn bytes(&self) -> usize {
-        self.bytes.len() + size_of_val(&*self.spans)
+        self.bytes.len() + size_of_val(&self.spans[..])
     }
 }
 

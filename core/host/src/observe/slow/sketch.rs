@@ -94,7 +94,7 @@ pub fn draft(command: CommandId, request: &Request<'_>, mut put: impl FnMut(&[u8
 /// The sketch of what [`draft`] kept; nothing, if it kept nothing.
 #[must_use]
 pub fn finish(draft: &[u8]) -> Vec<u8> {
-    let mut sketch = Vec::new();
+    let mut sketch = Vec::with_capacity(draft.len());
     match draft.split_first() {
         None => {}
         Some((&SKETCHED, written)) => sketch.extend_from_slice(written),

@@ -150,14 +150,33 @@ impl ReplyRouter {
 
     /// Keeps the requests of the last turn that took long. It skips whole runs by an upper bound.
     fn keep_slow(&self, slow: &mut Slow, send_ticks: u64, ticks_per_micro: u64) {
+        let mut surplus = None;
         for Measured { run, trail, end_ticks } in &self.measured[self.last_turn.first_run..] {
             let Passed { start_ticks, label, .. } = run.passed;
             let ticks_max =
                 self.last_turn.receive_ticks_max + end_ticks.saturating_sub(start_ticks) + send_ticks;
             if slow.wants(nanos(ticks_max, ticks_per_micro)) && !label.is_rejected() {
-                self.keep(run, &trail.durations(start_ticks, *end_ticks), send_ticks, ticks_per_micro, slow);
+                let surplus = surplus.get_or_insert_with(|| self.log_surplus(slow, ticks_per_micro));
+                self.keep(
+                    run,
+                    &trail.durations(start_ticks, *end_ticks),
+                    send_ticks,
+                    ticks_per_micro,
+                    slow,
+                    surplus,
+                );
             }
         }
+    }
+
+    /// See [`Slow::surplus`].
+    #[cold]
+    fn log_surplus(&self, slow: &Slow, ticks_per_micro: u64) -> usize {
+        let runs =
+            self.measured[self.last_turn.first_run..].iter().filter(|it| !it.run.passed.label.is_rejected());
+        slow.surplus(runs.map(|it| {
+            (nanos(it.end_ticks.saturating_sub(it.run.passed.start_ticks), ticks_per_micro), it.run.count)
+        }))
     }
 
     fn forget_last_turn(&mut self) {
@@ -181,19 +200,28 @@ impl ReplyRouter {
         send_ticks: u64,
         ticks_per_micro: u64,
         slow: &mut Slow,
+        surplus: &mut usize,
     ) {
         let stage_nanos = stage_nanos(durations, ticks_per_micro);
+        let (whole_nanos, mut peer) = (stage_nanos.iter().sum::<u64>(), (None, String::new()));
         let replies = self.last_turn.replies[run.first..].iter();
         for left in replies.filter(|left| left.passed == run.passed).take(run.count) {
             let connection = self.conns.get(left.conn);
             let receive_ticks = connection.map_or(0, |it| it.socket_waits.before(run.passed.start_ticks));
             let socket_nanos = [receive_ticks, send_ticks].map(|ticks| nanos(ticks, ticks_per_micro));
-            if !slow.wants(stage_nanos.iter().chain(&socket_nanos).sum()) {
+            let elapsed_nanos = whole_nanos + socket_nanos.iter().sum::<u64>();
+            if !slow.wants(elapsed_nanos) {
+                continue;
+            }
+            let id = slow.next_id(self.core.0, self.cores);
+            if slow.skips(whole_nanos, elapsed_nanos, surplus) {
                 continue;
             }
             let session = connection.map(|connection| &connection.session);
             let sketch = connection.map_or(&[][..], |connection| connection.ring.sketched(left.sketch));
-            let id = slow.next_id(self.core.0, self.cores);
+            if peer.0 != Some(left.conn) {
+                peer = (Some(left.conn), session.map(|session| session.peer.to_string()).unwrap_or_default());
+            }
             slow.keep(slow::Record {
                 id,
                 core: self.core.0,
@@ -202,7 +230,7 @@ impl ReplyRouter {
                 stage_nanos,
                 socket_nanos,
                 sketch: slow::sketch::finish(sketch),
-                peer: session.map(|session| session.peer.to_string()).unwrap_or_default(),
+                peer: peer.1.clone(),
                 name: session.map(|session| session.client.name.clone()).unwrap_or_default(),
             });
         }

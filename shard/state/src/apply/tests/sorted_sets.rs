@@ -84,7 +84,7 @@ fn writes(replica: &Replica, operation: &OperationBuf) -> Vec<(Vec<u8>, Option<V
         Program::Operation(operation.as_operation()),
     );
     let mut writes = outcome.expect("the rows are in memory").writes;
-    std::iter::from_fn(|| writes.pop()).collect()
+    std::iter::from_fn(|| writes.pop().map(|(row, cell)| (row.to_vec(), cell))).collect()
 }
 
 #[derive(Default)]

@@ -44,6 +44,7 @@ pub mod sort;
 pub mod sorted_set;
 pub mod stream;
 pub mod transaction;
+mod varint;
 
 pub use argument::{Argument, Piece, Sequence};
 pub(crate) use dictionary::entry_name_of;

@@ -28,7 +28,7 @@ impl Tx {
         if planted::is("later-lock-passes") {
             self.remote_mut().predecessors = Some(Vec::new());
         }
-        for (row, cell) in predecessors.iter().rev().flat_map(|rows| rows.0.iter()) {
+        for (row, cell) in predecessors.iter().flat_map(|rows| rows.0.iter()) {
             if self.remote_mut().covers(position(row)) || planted::is("unlocked-rows-inherited") {
                 self.overlay.inherit(row, cell);
                 self.remote_mut().awaits_proposed = !planted::is("inherited-rows-shown-early");

@@ -181,15 +181,15 @@ impl Tx {
             locked.groups.keys().for_each(|&group| shares.entry(group).or_default().swaps.push((number, id)));
         }
         let (mut keys, mut key) = (0, Vec::new());
-        for (row, cell) in self.overlay.take_rows() {
-            let share = shares.entry(link.group_of(super::remote::position(&row).slot())).or_default();
+        while let Some((row, cell)) = self.overlay.pop() {
+            let share = shares.entry(link.group_of(super::remote::position(row).slot())).or_default();
             key.clear();
-            if !is_element(&row) && decode_row(&row, &mut key).is_some() {
+            if !is_element(row) && decode_row(row, &mut key).is_some() {
                 key.as_slice().put(&mut share.keys);
                 (share.key_count, keys) = (share.key_count + 1, keys + 1);
             }
             share.bytes += row.len() + cell.as_ref().map_or(0, Vec::len);
-            share.rows.push(&row, cell.as_deref());
+            share.rows.push(row, cell.as_deref());
             if share.rows.count.is_multiple_of(64) {
                 link.pace().await;
             }
@@ -280,7 +280,7 @@ impl Tx {
             let Some(OwnedCell::Inline(cell)) = stored.map(|stored| stored.cell) else { break };
             self.pace_bytes(cell.len()).await?;
             encoded.extend_from_slice(cell.get(1..).unwrap_or_default());
-            self.write(row.to_vec(), None)?;
+            self.write(&row, None)?;
             if cell.len() <= CHUNK_BYTES {
                 break;
             }

@@ -9,7 +9,7 @@ use pinion_lsm::{Cursor, KeyRange, OwnedCell, Row};
 
 use super::pages::Pages;
 use super::{Done, Interrupt, Source, Tx};
-use crate::encoding::key::{element_prefix, prefix_end};
+use crate::encoding::key::{RowKey, element_prefix, prefix_end};
 use crate::limits::{FIELD_BYTES_MAX, TX_PACE_ROW_BYTES, TX_STACK_SCAN_BYTES_MAX};
 use crate::{Key, Timestamp};
 
@@ -28,8 +28,8 @@ impl Elements {
         self.generation
     }
 
-    fn row(&self, name: &[u8]) -> Vec<u8> {
-        [&self.prefix, name].concat()
+    fn row(&self, name: &[u8]) -> RowKey {
+        RowKey::join(&self.prefix, name)
     }
 }
 
@@ -115,12 +115,12 @@ impl Tx {
 
     /// Writes an element row. The command must also write the metadata row, which WATCH checks.
     pub fn put_element(&mut self, elements: &Elements, name: &[u8], cell: Vec<u8>) -> Done {
-        self.write(elements.row(name), Some(cell))
+        self.write(&elements.row(name), Some(cell))
     }
 
     /// Deletes an element row.
     pub fn delete_element(&mut self, elements: &Elements, name: &[u8]) -> Done {
-        self.write(elements.row(name), None)
+        self.write(&elements.row(name), None)
     }
 
     /// Begins a scan at the first element whose name is `from` or greater.
@@ -136,8 +136,10 @@ impl Tx {
         to: Option<&[u8]>,
         is_reverse: bool,
     ) -> Done<Scan> {
-        let (from, to) =
-            (elements.row(from), to.map_or_else(|| prefix_end(&elements.prefix), |to| elements.row(to)));
+        let (from, to) = (
+            elements.row(from).to_vec(),
+            to.map_or_else(|| prefix_end(&elements.prefix), |to| elements.row(to).to_vec()),
+        );
         let range = KeyRange { from: &from, to: Some(&to) };
         let cursor = match &self.source {
             _ if self.is_new(elements) || from >= to => None,

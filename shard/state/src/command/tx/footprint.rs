@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use super::Link;
 use crate::command::execute::Footprint as Touched;
+use crate::encoding::key::{PREFIX_BYTES, SUFFIX_BYTES};
 use crate::limits::LOCKED_KEYS_MAX;
 use crate::operation::{Operation, Piece};
 use crate::{Command, GroupId, Key, Keyspace, RowKind, ScanPosition};
@@ -118,6 +119,21 @@ impl Footprint {
             all.insert(at, GroupKeys { group, positions: None, rows: Vec::new() });
         }
         all
+    }
+
+    /// Adds keys that will probably be read.
+    #[doc(hidden)]
+    pub fn add_keys<'k>(
+        &mut self,
+        link: &Link,
+        keyspace: Keyspace,
+        keys: impl ExactSizeIterator<Item = &'k [u8]> + Clone,
+    ) {
+        self.keys.reserve(keys.len().min(LOCKED_KEYS_MAX));
+        self.rows.reserve(
+            keys.clone().take(LOCKED_KEYS_MAX).map(|key| PREFIX_BYTES + key.len() + SUFFIX_BYTES).sum(),
+        );
+        keys.for_each(|key| self.add_key(link, keyspace, Key::new(key)));
     }
 
     /// Adds a key that will probably be read.

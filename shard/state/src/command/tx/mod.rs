@@ -33,6 +33,7 @@ mod pages;
 mod recent;
 mod remote;
 mod reservation;
+mod row_map;
 mod rows;
 
 use std::pin::pin;
@@ -496,7 +497,7 @@ impl Tx {
         }
     }
 
-    fn write(&mut self, row: Vec<u8>, cell: Option<Vec<u8>>) -> Done {
+    fn write(&mut self, row: &[u8], cell: Option<Vec<u8>>) -> Done {
         let row_bytes = self.limits.row_overhead_bytes + row.len();
         let bytes = row_bytes + cell.as_ref().map_or(0, Vec::len);
         let replaced = self.overlay.insert(row, cell).map_or(0, |cell_bytes| row_bytes + cell_bytes);

@@ -1,13 +1,13 @@
 //! The writes of a transaction that have not reached the tree, in row order.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use pinion_wal::task::Spawner;
 
 use super::effects::PackedRows;
 use super::gradual::{STEP_ITEMS, release};
+use super::row_map::RowMap;
 use crate::Keyspace;
 
 /// A row's new cell, or `None` for a deletion.
@@ -27,13 +27,16 @@ struct Written {
 pub(crate) struct Overlay {
     /// Frees large maps gradually.
     spawner: Option<Spawner>,
-    rows: BTreeMap<Vec<u8>, Written>,
+    rows: RowMap<Written>,
+    has_inherited: bool,
     /// The effects of a transaction across groups. Nothing reads them before they are in the tree.
     pub effects: PackedRows,
     /// The databases that the transaction flushes before it writes `rows`. `None` stands for all.
     flushes: BTreeSet<Option<u8>>,
-    /// Changed rows with their earlier content, oldest first. `None` means that the overlay did not have the row.
-    undo: Vec<(Vec<u8>, Option<Written>)>,
+    /// Where the name of each changed row begins in `undo_names`, and its earlier content, oldest first. `None` means
+    /// that the overlay did not have the row.
+    undo: Vec<(usize, Option<Written>)>,
+    undo_names: Vec<u8>,
     /// The length of `undo` at the savepoint.
     savepoint: Option<usize>,
     /// Counts savepoints and jobs.
@@ -62,19 +65,21 @@ impl Overlay {
     }
 
     /// Returns the first write after `from`.
-    pub(super) fn first_from(&self, from: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
-        let (row, Written { cell, .. }) = self.rows.range::<[u8], _>((from, Bound::Unbounded)).next()?;
+    pub(super) fn first_from(&mut self, from: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
+        let (row, Written { cell, .. }) =
+            self.rows.sorted().range::<[u8], _>((from, Bound::Unbounded)).next()?;
         Some((row, cell.as_deref()))
     }
 
     /// Returns the last write before `to`.
-    pub(super) fn last_before(&self, to: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
-        let (row, Written { cell, .. }) = self.rows.range::<[u8], _>((Bound::Unbounded, to)).next_back()?;
+    pub(super) fn last_before(&mut self, to: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
+        let (row, Written { cell, .. }) =
+            self.rows.sorted().range::<[u8], _>((Bound::Unbounded, to)).next_back()?;
         Some((row, cell.as_deref()))
     }
 
     fn clear_rows(&mut self) {
-        let rows = std::mem::take(&mut self.rows);
+        let rows = std::mem::take(&mut self.rows).into_rest();
         if let Some(spawner) = self.spawner.as_ref().filter(|_| !rows.is_empty()) {
             release(spawner, rows.into_iter());
         }
@@ -85,40 +90,33 @@ impl Overlay {
             Some(spawner) => release(spawner, std::mem::take(&mut self.undo).into_iter()),
             None => self.undo.clear(),
         }
+        self.undo_names.clear();
         self.savepoint = None;
     }
 
-    const fn may_roll_back(&self) -> bool {
-        self.savepoint.is_some() || self.is_later_job
+    /// Notes what a row held before the current step.
+    fn log_undo(&mut self, row: &[u8], earlier: Option<Written>) {
+        if (self.savepoint.is_some() || self.is_later_job)
+            && earlier.as_ref().is_none_or(|it| it.step != self.step)
+        {
+            self.undo.push((self.undo_names.len(), earlier));
+            self.undo_names.extend_from_slice(row);
+        }
     }
 
-    /// Shows the write of an earlier transaction, unless it has a newer one. Call it before the first job.
+    /// Shows the write of an earlier transaction. Call it before the first job, with the oldest write first.
     pub(super) fn inherit(&mut self, row: &[u8], cell: Option<&[u8]>) {
-        self.rows
-            .entry(row.to_vec())
-            .or_insert_with(|| Written { cell: cell.map(<[u8]>::to_vec), step: INHERITED });
+        self.rows.insert(row, Written { cell: cell.map(<[u8]>::to_vec), step: INHERITED });
+        self.has_inherited = true;
     }
 
     /// Returns the length of the cell that it replaces, if the row was written before.
-    pub(super) fn insert(&mut self, row: Vec<u8>, cell: Write) -> Option<usize> {
-        let (written, may_roll_back) = (Written { cell, step: self.step }, self.may_roll_back());
-        match self.rows.entry(row) {
-            Entry::Vacant(entry) => {
-                if may_roll_back {
-                    self.undo.push((entry.key().clone(), None));
-                }
-                entry.insert(written);
-                None
-            }
-            Entry::Occupied(mut entry) => {
-                let earlier = entry.insert(written);
-                let bytes = (earlier.step != INHERITED).then(|| earlier.cell.as_ref().map_or(0, Vec::len));
-                if may_roll_back && earlier.step != self.step {
-                    self.undo.push((entry.key().clone(), Some(earlier)));
-                }
-                bytes
-            }
-        }
+    pub(super) fn insert(&mut self, row: &[u8], cell: Write) -> Option<usize> {
+        let earlier = self.rows.insert(row, Written { cell, step: self.step });
+        let own = earlier.as_ref().filter(|earlier| earlier.step != INHERITED);
+        let bytes = own.map(|earlier| earlier.cell.as_ref().map_or(0, Vec::len));
+        self.log_undo(row, earlier);
+        bytes
     }
 
     /// Discards the writes to all rows that begin with `prefix`.
@@ -127,10 +125,8 @@ impl Overlay {
             self.first_from(Bound::Included(prefix)).filter(|(row, _)| row.starts_with(prefix))
         {
             let row = row.to_vec();
-            let earlier = self.rows.remove(&row).filter(|earlier| earlier.step != self.step);
-            if earlier.is_some() && self.may_roll_back() {
-                self.undo.push((row, earlier));
-            }
+            let earlier = self.rows.remove(&row);
+            self.log_undo(&row, earlier);
         }
     }
 
@@ -179,18 +175,13 @@ impl Overlay {
     }
 
     fn restore(&mut self, undo_len: usize) {
-        for (row, earlier) in self.undo.drain(undo_len..).rev() {
+        for (start, earlier) in self.undo.drain(undo_len..).rev() {
             match earlier {
-                Some(written) => self.rows.insert(row, written),
-                None => self.rows.remove(&row),
+                Some(written) => self.rows.insert(&self.undo_names[start..], written),
+                None => self.rows.remove(&self.undo_names[start..]),
             };
+            self.undo_names.truncate(start);
         }
-    }
-
-    /// Removes and returns all writes, in order.
-    pub(super) fn take_rows(&mut self) -> impl Iterator<Item = (Vec<u8>, Write)> + use<> {
-        let own = std::mem::take(&mut self.rows).into_iter().filter(|(_, written)| written.step != INHERITED);
-        own.map(|(row, written)| (row, written.cell))
     }
 
     /// Removes and returns the first flush.
@@ -198,9 +189,12 @@ impl Overlay {
         self.flushes.pop_first()
     }
 
-    /// Removes and returns the first write.
-    pub fn pop(&mut self) -> Option<(Vec<u8>, Write)> {
-        self.rows.pop_first().map(|(row, written)| (row, written.cell))
+    /// Removes and returns the first of its own writes. Nothing can be read or written afterwards.
+    pub fn pop(&mut self) -> Option<(&[u8], Write)> {
+        if std::mem::take(&mut self.has_inherited) {
+            self.rows.retain(|written| written.step != INHERITED);
+        }
+        self.rows.pop().map(|(row, written)| (row, written.cell))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -210,6 +204,8 @@ impl Overlay {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]
@@ -234,7 +230,10 @@ mod tests {
                     model = before_job;
                 }
             }
-            assert!(overlay.take_rows().eq(model), "seed {seed}");
+            assert!(
+                std::iter::from_fn(|| overlay.pop().map(|(row, cell)| (row.to_vec(), cell))).eq(model),
+                "seed {seed}"
+            );
         }
     }
 
@@ -246,7 +245,7 @@ mod tests {
             model.retain(|other, _| other[0] != row[0]);
         } else {
             let replaced = model.insert(row.clone(), cell.clone()).map(|cell| cell.map_or(0, |it| it.len()));
-            assert_eq!(overlay.insert(row, cell), replaced);
+            assert_eq!(overlay.insert(&row, cell), replaced);
         }
     }
 
@@ -255,7 +254,7 @@ mod tests {
         let mut overlay = Overlay::default();
         for _ in 0..3 {
             overlay.savepoint();
-            (0..10).for_each(|cell| _ = overlay.insert("a".into(), Some(vec![cell])));
+            (0..10).for_each(|cell| _ = overlay.insert(b"a", Some(vec![cell])));
             assert_eq!(overlay.undo.len(), 1);
         }
     }

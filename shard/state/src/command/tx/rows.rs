@@ -296,12 +296,12 @@ impl Tx {
 
     /// Writes the metadata row of a key from its encoded form.
     pub fn put_cell(&mut self, key: Key<'_>, cell: Vec<u8>) -> Done {
-        self.write(self.metadata_row(&key).to_vec(), Some(cell))
+        self.write(&self.metadata_row(&key), Some(cell))
     }
 
     /// Deletes a key. The element rows of a collection become garbage and are reclaimed later.
     pub fn delete(&mut self, key: Key<'_>) -> Done {
-        self.write(self.metadata_row(&key).to_vec(), None)
+        self.write(&self.metadata_row(&key), None)
     }
 
     /// Deletes the group's keys in the selected keyspace. The command must not fail afterwards.
@@ -322,7 +322,7 @@ impl Tx {
         self.overlay.flush(scope);
         for row in written {
             self.pace().await?;
-            self.overlay.insert(row, None);
+            self.overlay.insert(&row, None);
         }
         Ok(())
     }

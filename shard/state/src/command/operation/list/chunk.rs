@@ -1,8 +1,9 @@
-//! A run of consecutive list elements, and the variable-length integers that lists are stored with.
+//! A run of consecutive list elements.
 //!
 //! Each element is its length as a varint (LEB128), then its bytes.
 
 use super::End;
+pub(super) use crate::operation::varint::{put_varint, take_varint};
 
 /// Consecutive elements in their stored form.
 #[derive(Default)]
@@ -11,31 +12,12 @@ pub(super) struct Chunk {
     len: usize,
 }
 
-pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-pub(super) fn take_varint(input: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = *input.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
-}
-
 /// The stored size of an element.
 pub(super) const fn stored_bytes(element: &[u8]) -> usize {
     (element.len() | 1).ilog2() as usize / 7 + 1 + element.len()
 }
 
+#[inline]
 fn take_element<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let mut rest = *input;
     let len = take_varint(&mut rest)?;

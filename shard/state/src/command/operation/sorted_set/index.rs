@@ -101,7 +101,7 @@ impl Node {
     }
 
     fn put_counts(&self, out: &mut Vec<u8>) {
-        self.counts.iter().flatten().for_each(|&count| put_varint(count, out));
+        self.counts.iter().flatten().for_each(|&count| put_varint(out, count));
     }
 
     fn total(&self) -> u64 {
@@ -165,8 +165,8 @@ impl Index {
     pub fn close(mut self, tx: &mut Tx) -> Done<Vec<u8>> {
         let mut header = Vec::with_capacity(3 * CHILDREN_MAX);
         header.extend_from_slice(&self.root);
-        put_varint(self.ids, &mut header);
-        put_varint(self.height as u64, &mut header);
+        put_varint(&mut header, self.ids);
+        put_varint(&mut header, self.height as u64);
         match self.path.first_mut() {
             None => header.extend_from_slice(&self.root_counts),
             Some(root) => {

@@ -1,27 +1,8 @@
 //! A page: a list of byte strings in one row. Each item is its length (LEB128), then its bytes.
 
-/// Appends a number in LEB128.
-pub(super) fn put_varint(mut number: u64, out: &mut Vec<u8>) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
+pub(super) use crate::operation::varint::{put_varint, take_varint};
 
-/// Splits a number in LEB128 off `bytes`.
-pub(super) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *bytes.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
-}
-
+#[inline]
 fn take_item<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = usize::try_from(take_varint(bytes)?).ok()?;
     bytes.split_off(..len)
@@ -85,7 +66,7 @@ impl Page {
 
     pub fn insert(&mut self, index: usize, item: &[u8]) {
         let (start, end) = (self.start(index), self.bytes.len());
-        put_varint(item.len() as u64, &mut self.bytes);
+        put_varint(&mut self.bytes, item.len() as u64);
         self.bytes.extend_from_slice(item);
         let added = self.bytes.len() - end;
         self.bytes[start..].rotate_right(added);
