@@ -115,6 +115,7 @@
 //! | `short-stalls-ignored` | a core keeps its leaderships although many short stalls take most of its time |
 //! | `stuck-requests-kept` | a former leader keeps the requests that its disk cannot finish |
 //! | `laggard-chases-evictions` | a leader evicts new entries as fast as it reads older ones for a replica |
+//! | `backlog-looks-like-outage` | origins give up their writes in doubt while a new leader applies them |
 //! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |
 //! | `shared-tail-repeated` | a diverged candidate keeps fetching entries that it has |
 //! | `assumption-unchecked` | a call commits although its function was replaced while it ran |

@@ -23,7 +23,22 @@ impl Group {
                 break;
             }
         }
-        self.refuse_overdue(moment, ReplyError::TryAgain, out);
+        if !self.pending.is_empty() {
+            self.refuse_overdue(moment, self.delay_error(), out);
+        }
+    }
+
+    /// The error for a write that cannot wait any longer. `Overloaded` says that this leader has a quorum, and is
+    /// still applying the entries of its predecessor. Origins then keep waiting for their writes in doubt.
+    pub(super) fn delay_error(&self) -> ReplyError {
+        let is_applying = self
+            .own_entry
+            .is_some_and(|own| self.machine.applied().index < own && own <= self.node.committed());
+        if is_applying && !planted::is("backlog-looks-like-outage") {
+            ReplyError::Overloaded
+        } else {
+            ReplyError::TryAgain
+        }
     }
 
     /// Refuses what has waited too long.

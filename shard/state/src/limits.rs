@@ -348,6 +348,9 @@ pub const LOCK_LEASE_MS_MAX: u64 = 6_000;
 pub(crate) const LOCK_RENEWAL_MS: u64 = LOCK_LEASE_MS / 5;
 /// The pause before a step of a transaction is tried again, in milliseconds.
 pub const TRANSACTION_PAUSE_MS: u64 = 20;
+/// An overloaded leader extends the wait for a write in doubt for at most this many milliseconds.
+#[doc(hidden)]
+pub const DOUBT_MS_MAX: u64 = 300_000;
 /// A coordinator sends a `Resolve` this often, and then leaves it to recovery.
 pub(crate) const RESOLVE_TRIES: usize = 10;
 /// A coordinator collects obsolete decisions for this many milliseconds.

@@ -2,6 +2,8 @@
 
 use pinion_command::budget::ledger::Budgets;
 use pinion_command::protocol::resp::reply::Value;
+use pinion_wal::disk::OpKind;
+use pinion_wal::disk::sim::{Fault, Faults, Rule};
 
 use super::leadership::keys_led;
 use super::order::replies;
@@ -20,12 +22,15 @@ struct Scene {
 
 impl Scene {
     fn new(nodes: usize) -> Self {
-        Self::with_timeout(nodes, 10_000)
+        Self::with(nodes, 10_000, false)
     }
 
-    fn with_timeout(nodes: usize, request_timeout_ms: u64) -> Self {
+    fn with(nodes: usize, request_timeout_ms: u64, is_on_disk: bool) -> Self {
         let mut options = NodeOptions { request_timeout_ms, ..NodeOptions::small(2, 6, seed(420)) };
         (options.shard, options.rows) = Default::default();
+        if is_on_disk {
+            options.rows.memtable_bytes_seal = 1 << 20;
+        }
         options.world.receive_bytes_max = 1 << 30;
         let mut cluster =
             if nodes == 1 { Cluster::standalone(options) } else { Cluster::start(vec![options; nodes]) };
@@ -125,7 +130,7 @@ fn a_member_fetches_such_replies_from_the_next_leader() {
 
 #[test]
 fn fetching_may_outlast_the_timeout_while_the_client_reads() {
-    let mut scene = Scene::with_timeout(3, 4_000);
+    let mut scene = Scene::with(3, 4_000, false);
     scene.pop("LPOP $k", 1, true);
     scene.wait(200);
     scene.cluster.crash(2, Pattern::Nothing);
@@ -141,10 +146,46 @@ fn fetching_may_outlast_the_timeout_while_the_client_reads() {
 
 #[test]
 fn a_member_stops_fetching_for_a_client_that_does_not_read() {
-    let mut scene = Scene::with_timeout(3, 4_000);
+    let mut scene = Scene::with(3, 4_000, false);
     scene.pop("LPOP $k", 1, true);
     scene.wait(6_000);
     assert!(scene.read().1 > 0);
+}
+
+#[test]
+fn writes_in_doubt_wait_while_the_next_leader_applies_them() {
+    let mut scene = Scene::with(3, 4_000, true);
+    let ([blocked, scripted], key) = ([0, 1].map(|core| scene.cluster.connect(0, core)), scene.key.clone());
+    let script = format!("EVAL return(redis.call('INCR',KEYS[1])) 1 {{{key}}}n");
+    assert_eq!(settled(&mut scene.cluster, blocked, &format!("RPUSH {{{key}}}b x")), ":1\r\n");
+    assert_eq!(settled(&mut scene.cluster, scripted, &script), ":1\r\n");
+    for node in 0..3 {
+        let rule = Rule {
+            kind: Some(OpKind::Read),
+            path_part: String::new(),
+            nth: 1,
+            for_ever: true,
+            fault: Fault::Slow(80_000),
+        };
+        let disk = scene.cluster.node_mut(node).and_then(|node| node.disk_mut()).expect("it runs");
+        disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
+    }
+    scene.pop("LPOP $k", 30, false);
+    scene.set_reading(true);
+    scene.wait(20);
+    scene.cluster.send(blocked, &words(&format!("BLPOP {{{key}}}b 0")));
+    scene.cluster.send(scripted, &words(&script));
+    scene.wait(500);
+    scene.cluster.crash(2, Pattern::Nothing);
+    scene.wait(30_000);
+    let [popped, counted] =
+        [blocked, scripted].map(|client| replies(&mut scene.cluster, client, 1).remove(0));
+    let (numbers, errors) = scene.read();
+    assert!(
+        errors == 0 && matches!((&popped, &counted), (Value::Array(_), Value::Int(2))),
+        "{errors} errors, {popped:?}, {counted:?}"
+    );
+    assert_eq!(numbers, Vec::from_iter(0..ELEMENTS));
 }
 
 #[test]
@@ -193,6 +234,7 @@ fn bugs_with_large_replies_are_caught() {
         ("large-replies-dropped", "pops_beyond_the_reply_budget_lose_no_element"),
         ("writes-never-pause", "pops_beyond_the_reply_budget_lose_no_element"),
         ("fetching-times-out", "fetching_may_outlast_the_timeout_while_the_client_reads"),
+        ("backlog-looks-like-outage", "writes_in_doubt_wait_while_the_next_leader_applies_them"),
         ("takes-unpaced", "a_pipeline_of_pops_waits_for_its_client"),
         ("retry-repeats-all-replies", "a_retry_fetches_only_the_missing_replies"),
     ] {

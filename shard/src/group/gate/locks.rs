@@ -126,7 +126,14 @@ impl Group {
                         Reply::Bulk(&Vec::from_iter(secondaries.flat_map(|it| it.0.to_le_bytes()))),
                     );
                 }
-                out.reply(to, if knows { self.verdict(id, Timestamp(started)).reply() } else { refusal });
+                out.reply(
+                    to,
+                    if knows {
+                        self.verdict(id, Timestamp(started)).reply()
+                    } else {
+                        Reply::Error(self.delay_error())
+                    },
+                );
             }
             // No lock can change what they return.
             Decoded::ListPins(_) | Decoded::ReadPage(_) => {

@@ -391,6 +391,11 @@ impl Group {
             let is_overdue =
                 claim.deadline(moment.wait_ms_max, self.gate.held_ms_max).is_some_and(|at| at <= moment.mono);
             if is_overdue {
+                if let Stage::Held { batch, .. } = &mut claim.stage
+                    && let Some(batch) = batch.take()
+                {
+                    refuse(&batch, self.delay_error(), out);
+                }
                 claim.refuse(ReplyError::TryAgain, out);
             }
             return !is_overdue && !self.end_long_wait(claim, earlier, moment.mono, out);

@@ -16,11 +16,16 @@ use super::one_log::{Answers, Records, Sent};
 use super::{Abort, Link, TransactionId};
 use crate::command::tx::Locks;
 use crate::command::tx::effects::Share;
-use crate::limits::{INHERITED_BYTES_MAX, RECORD_BYTES_MAX, RESOLVE_TRIES, TRANSACTION_PAUSE_MS};
+use crate::limits::{
+    DOUBT_MS_MAX, INHERITED_BYTES_MAX, RECORD_BYTES_MAX, RESOLVE_TRIES, TRANSACTION_PAUSE_MS,
+};
 use crate::membership::members::Level;
 use crate::operation::transaction::{Commit, Outcome, Prepare, Release, Resolve, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
 use crate::{GroupId, ReplyError, Timestamp, planted};
+
+/// After an overloaded leader has answered, it has this many milliseconds more to tell an outcome.
+const OVERLOAD_GRACE_MS: u64 = 10_000;
 
 /// A session that has written something, and still holds its locks.
 pub(crate) struct Ballot<'a> {
@@ -156,15 +161,22 @@ pub(super) async fn learn_outcome(
     started: Timestamp,
     until: Mono,
 ) -> Result<Option<Timestamp>, Abort> {
+    let (last, mut until) = (until.plus_millis(DOUBT_MS_MAX), until);
     loop {
         drop(link.read(primary, 0, cancel.clone()));
         match link.ask(primary, &Outcome { id, started: started.0 }).await.map(|reply| Verdict::of(&reply)) {
             Ok(Verdict::Committed(at)) => return Ok(Some(at)),
             Ok(Verdict::Aborted) => return Ok(None),
             Ok(Verdict::Forgotten) => return Err(Abort::Unknown),
-            _ if link.now() >= until => return Err(Abort::Unknown),
-            _ => link.pause(TRANSACTION_PAUSE_MS).await,
+            Err(ReplyError::Overloaded) => {
+                until = link.now().plus_millis(OVERLOAD_GRACE_MS).clamp(until, last)
+            }
+            _ => {}
         }
+        if link.now() >= until {
+            return Err(Abort::Unknown);
+        }
+        link.pause(TRANSACTION_PAUSE_MS).await;
     }
 }
 

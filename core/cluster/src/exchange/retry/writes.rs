@@ -12,6 +12,7 @@
 
 use std::collections::VecDeque;
 
+use pinion_shard::limits::DOUBT_MS_MAX;
 use pinion_shard::{BatchBuf, GroupId, Identity, Reply, ReplyError, Role};
 use pinion_wal::{Mono, planted};
 
@@ -72,7 +73,8 @@ pub(super) struct Stream<W> {
     /// Whether nothing is sent until no copy is in flight.
     must_drain: bool,
     pub not_before: Mono,
-    /// When the group last sent an awaited reply of the oldest batch. Fetching large replies may outlast the timeout.
+    /// When the group last sent an awaited reply of the oldest batch. An overloaded leader counts too.
+    /// The timeout of a batch in doubt begins anew then.
     heard_at: Mono,
     /// How often waiting batches were sent.
     pub passes: u64,
@@ -150,9 +152,9 @@ impl<W> Stream<W> {
     fn final_error(&self, terms: &Terms, is_hopeless: bool) -> Option<ReplyError> {
         let oldest = self.batches.front().filter(|_| self.in_flight == 0)?;
         let is_late = oldest.error == ReplyError::DeadlinePassed;
-        let is_fetching =
+        let is_alive =
             oldest.is_in_doubt && !terms.is_overdue(self.heard_at) && !planted::is("fetching-times-out");
-        let is_over = is_hopeless || (terms.is_overdue(oldest.since) && !is_fetching);
+        let is_over = is_hopeless || (terms.is_overdue(oldest.since) && !is_alive);
         if oldest.is_in_doubt {
             return (is_over || is_late).then_some(ReplyError::Unknown);
         }
@@ -240,7 +242,9 @@ impl<W: Recipient> Retries<W> {
             Reply::Error(error) if is_identified && is_lasting(error) => Some(error),
             _ => None,
         };
-        if failure.is_none() && at == 0 && command.1 != W::DISCARDED {
+        let is_busy =
+            failure == Some(ReplyError::Overloaded) && self.terms.now < batch.since.plus_millis(DOUBT_MS_MAX);
+        if (failure.is_none() || is_busy) && at == 0 && command.1 != W::DISCARDED {
             stream.heard_at = self.terms.now;
         }
         if failure.is_none() && !is_identified {

@@ -45,9 +45,11 @@ impl ReplyRouter {
         let outcome = match reply {
             Reply::Error(ReplyError::ReplyLost) => Outcome::Answered,
             Reply::Ok if role == Some(Role::Inquiry) => Outcome::TookNothing,
+            Reply::Error(ReplyError::Unknown) if role.is_some() => Outcome::InDoubt,
+            // The leader is alive, so the timeout begins anew.
+            Reply::Error(ReplyError::Overloaded) if role == Some(Role::Inquiry) => Outcome::InDoubt,
             // The reply of a successful attempt is no error, so this is a failure of the inquiry.
             Reply::Error(_) if role == Some(Role::Inquiry) => Outcome::Refused,
-            Reply::Error(ReplyError::Unknown) if role.is_some() => Outcome::InDoubt,
             Reply::Error(ReplyError::Moved { .. }) => Outcome::Displaced,
             Reply::Error(ReplyError::TryAgain | ReplyError::Overloaded | ReplyError::DeadlinePassed) => {
                 Outcome::Refused

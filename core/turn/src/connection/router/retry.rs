@@ -47,7 +47,7 @@ impl ReplyRouter {
                 self.flights.retries_mut().expect("only a member retries"),
             );
             retries.note_dropped_reply(flight);
-            // The reply is not fetched again for a client that has stopped reading.
+            // If the client has stopped reading, the retries take the reply as delivered, and do not ask for it again.
             let has_stopped =
                 self.conns.get(conn).is_some_and(|it| it.unsent_bytes > 0 && retries.is_overdue(it.taken_at));
             if !self.flights.screen(flight, index, waiter, if has_stopped { reply } else { lost }) {
