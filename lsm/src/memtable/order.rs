@@ -24,6 +24,8 @@ pub(super) struct Order {
     branches: Vec<Branch>,
     keys: usize,
     leaves: usize,
+    /// The prefix of the last key that was added, and about its spot.
+    last: (u64, Spot),
 }
 
 #[derive(Clone, Copy)]
@@ -45,7 +47,7 @@ struct Leaf {
 }
 
 /// A position between or at keys; valid until the next insertion.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Spot {
     branch: usize,
     leaf: usize,
@@ -132,10 +134,12 @@ impl Order {
             self.leaves = 1;
             return;
         }
-        let b = probe.child(&self.firsts);
+        let spot = self.spot_after_last(&probe).unwrap_or_else(|| self.search(&probe));
+        self.last = (probe.prefix, spot);
+        let b = spot.branch;
         let branch = &mut self.branches[b];
         let before = branch.leaves.len();
-        branch.insert(&probe, first);
+        branch.insert(spot, first);
         self.leaves += branch.leaves.len() - before;
         self.firsts[b] = branch.firsts[0];
         if branch.leaves.len() > BRANCH {
@@ -143,6 +147,27 @@ impl Order {
             self.firsts.insert(b + 1, upper.firsts[0]);
             self.branches.insert(b + 1, upper);
         }
+    }
+
+    /// Where a key belongs. The spot may be the end of a leaf.
+    #[inline]
+    fn search(&self, probe: &Probe<'_>) -> Spot {
+        let branch = probe.child(&self.firsts);
+        let leaf = probe.child(&self.branches[branch].firsts);
+        let found = &self.branches[branch].leaves[leaf];
+        found.prefetch();
+        Spot { branch, leaf, key: found.position(probe) }
+    }
+
+    /// The same, if the key directly follows the last one. The new rows of a collection often do.
+    #[inline]
+    fn spot_after_last(&self, probe: &Probe<'_>) -> Option<Spot> {
+        let (prefix, last) = self.last;
+        let key_at = |spot| self.at(spot).map(|at| probe.arena.entry(at).key());
+        let follows = prefix == probe.prefix
+            && key_at(last)? < probe.key
+            && key_at(self.next(last)).is_none_or(|next| probe.key < next);
+        follows.then_some(Spot { key: last.key + 1, ..last })
     }
 
     /// Asks for the leaf to which `key` belongs.
@@ -162,10 +187,7 @@ impl Order {
         if self.branches.is_empty() {
             return Spot { branch: 0, leaf: 0, key: 0 };
         }
-        let branch = probe.child(&self.firsts);
-        let leaf = probe.child(&self.branches[branch].firsts);
-        let key = self.branches[branch].leaves[leaf].position(&probe);
-        self.normalized(Spot { branch, leaf, key })
+        self.normalized(self.search(&probe))
     }
 
     /// The spot past the last key.
@@ -211,11 +233,8 @@ impl Order {
 }
 
 impl Branch {
-    fn insert(&mut self, probe: &Probe<'_>, first: First) {
-        let l = probe.child(&self.firsts);
+    fn insert(&mut self, Spot { leaf: l, key: at, .. }: Spot, first: First) {
         let leaf = &mut self.leaves[l];
-        leaf.prefetch();
-        let at = leaf.position(probe);
         if leaf.len < LEAF {
             leaf.insert(at, first);
             self.firsts[l] = self.leaves[l].first();

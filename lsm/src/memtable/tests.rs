@@ -132,6 +132,22 @@ fn keys_whose_hashes_collide_are_told_apart() {
 }
 
 #[test]
+fn runs_of_keys_with_one_prefix_keep_the_order() {
+    let table = Rc::new(Memtable::new(&Slab::new(), &Rc::default()));
+    let (mut rng, mut model) = (fastrand::Rng::with_seed(7), Model::new());
+    for _ in 0..600 {
+        let prefix = [rng.u8(..3); 8];
+        for number in (rng.u32(..50_000)..).step_by(rng.usize(1..9)).take(rng.usize(1..150)) {
+            let key = [&prefix[..], &number.to_be_bytes()].concat();
+            if model.entry(key.clone()).or_default().insert(1, OwnedCell::Tombstone).is_none() {
+                table.put(&key, hash_of(&key), Timestamp(1), Cell::Tombstone);
+            }
+        }
+    }
+    walk(&table, &model);
+}
+
+#[test]
 fn rising_and_falling_keys_keep_the_order() {
     for falling in [false, true] {
         let table = Rc::new(Memtable::new(&Slab::new(), &Rc::default()));

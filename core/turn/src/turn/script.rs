@@ -34,7 +34,11 @@ impl<O: Owner> Core<O> {
             }
             _ if core.is_none() && self.must_delay_job(conn) => return Flow::Wait,
             ScriptAsk::Run { key_count, .. }
-                if self.redirect_span(conn, Span::of_keys(request.args(3).take(key_count).map(Key::new))) =>
+                if self.cluster.redirects()
+                    && self.redirect_span(
+                        conn,
+                        Span::of_keys(request.args(3).take(key_count).map(Key::new)),
+                    ) =>
             {
                 return Flow::Next;
             }

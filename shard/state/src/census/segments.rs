@@ -168,6 +168,12 @@ impl Segments {
     /// Makes the segment that contains `point` due at `due_ms` at the latest.
     #[inline(never)]
     pub fn hasten(&mut self, point: Point, due_ms: u64) {
+        // With one TTL for all keys, every segment is due earlier.
+        if self.by_due.len() == self.by_start.len()
+            && self.by_due.last().is_some_and(|(latest_ms, _)| *latest_ms <= due_ms)
+        {
+            return;
+        }
         let (&start, segment) =
             self.by_start.range_mut(..=point).next_back().expect("one begins at the first point");
         if due_ms < segment.due_ms {

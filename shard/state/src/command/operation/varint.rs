@@ -1,4 +1,4 @@
-//! The variable-length integers that lists and sorted sets are stored with.
+//! The variable-length integers that lists, sorted sets and streams are stored with.
 
 /// Appends a number in LEB128.
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {

@@ -1,13 +1,6 @@
 //! The integers and byte strings that the rows of a stream are made of.
 
-/// Appends a number as a LEB128 varint.
-pub(super) fn put_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
+pub(super) use crate::operation::varint::{put_varint as put_number, take_varint as take_number};
 
 pub(super) fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
     numbers.iter().for_each(|number| put_number(out, *number));
@@ -20,18 +13,7 @@ pub(super) fn encode_numbers(numbers: &[u64]) -> Vec<u8> {
     out
 }
 
-pub(super) fn take_number(input: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = *input.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
-}
-
+#[inline]
 pub(super) fn take_numbers<const N: usize>(input: &mut &[u8]) -> Option<[u64; N]> {
     let mut numbers = [0; N];
     for number in &mut numbers {
