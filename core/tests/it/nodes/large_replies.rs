@@ -159,6 +159,10 @@ fn writes_in_doubt_wait_while_the_next_leader_applies_them() {
     let script = format!("EVAL return(redis.call('INCR',KEYS[1])) 1 {{{key}}}n");
     assert_eq!(settled(&mut scene.cluster, blocked, &format!("RPUSH {{{key}}}b x")), ":1\r\n");
     assert_eq!(settled(&mut scene.cluster, scripted, &script), ":1\r\n");
+    scene.wait(1_000);
+    // Shortly after a transaction, a lock need not wait for the writes to other keys.
+    scene.cluster.send(scripted, &words(&script));
+    scene.wait(50);
     for node in 0..3 {
         let rule = Rule {
             kind: Some(OpKind::Read),
@@ -175,14 +179,14 @@ fn writes_in_doubt_wait_while_the_next_leader_applies_them() {
     scene.wait(20);
     scene.cluster.send(blocked, &words(&format!("BLPOP {{{key}}}b 0")));
     scene.cluster.send(scripted, &words(&script));
-    scene.wait(500);
+    scene.wait(1_000);
     scene.cluster.crash(2, Pattern::Nothing);
     scene.wait(30_000);
-    let [popped, counted] =
-        [blocked, scripted].map(|client| replies(&mut scene.cluster, client, 1).remove(0));
+    let popped = replies(&mut scene.cluster, blocked, 1).remove(0);
+    let counted = replies(&mut scene.cluster, scripted, 2).remove(1);
     let (numbers, errors) = scene.read();
     assert!(
-        errors == 0 && matches!((&popped, &counted), (Value::Array(_), Value::Int(2))),
+        errors == 0 && matches!((&popped, &counted), (Value::Array(_), Value::Int(3))),
         "{errors} errors, {popped:?}, {counted:?}"
     );
     assert_eq!(numbers, Vec::from_iter(0..ELEMENTS));
