@@ -168,6 +168,8 @@ struct Queued {
     to: ReplyTo,
     lane: Lane,
     is_running: bool,
+    /// It leaves the queue together with the other jobs of its batch.
+    has_ended: bool,
     not_before: Mono,
     /// When it gives up on a group that fails. It is set by the first attempt.
     until: Option<Mono>,
@@ -252,6 +254,7 @@ impl Coordinator {
             to,
             lane,
             is_running: false,
+            has_ended: false,
             not_before: Mono(0),
             until: None,
             conflicts: 0,
@@ -345,6 +348,7 @@ impl Coordinator {
             let Running { begun, .. } = self.running.remove(at.expect("a batch runs until it has ended"));
             counters.keyspace_hits += lookups[0];
             counters.keyspace_misses += lookups[1];
+            let mut has_gaps = false;
             for mut verdict in verdicts {
                 // Most jobs end in the order of their arrival.
                 let at = match self.queue.front() {
@@ -366,8 +370,16 @@ impl Coordinator {
                     counters.transactions += 1;
                     finished.push(Finished { to: queued.to, reply });
                     self.queued_bytes -= queued.job.bytes;
-                    self.queue.remove(at);
+                    queued.has_ended = true;
+                    if at == 0 {
+                        self.queue.pop_front();
+                    } else {
+                        has_gaps = true;
+                    }
                 }
+            }
+            if has_gaps {
+                self.queue.retain(|queued| !queued.has_ended);
             }
             self.next_start = (!self.queue.is_empty()).then_some(now);
         }
