@@ -7,16 +7,16 @@
 pub struct Mono(pub u64);
 
 impl Mono {
-    /// This point plus `micros` microseconds.
+    /// This point plus `micros` microseconds, or the last point if the sum exceeds it.
     #[must_use]
     pub const fn plus_micros(self, micros: u64) -> Self {
-        Self(self.0 + micros * 1_000)
+        Self(self.0.saturating_add(micros * 1_000))
     }
 
-    /// This point plus `millis` milliseconds.
+    /// This point plus `millis` milliseconds, or the last point if the sum exceeds it.
     #[must_use]
     pub const fn plus_millis(self, millis: u64) -> Self {
-        Self(self.0 + millis * 1_000_000)
+        Self(self.0.saturating_add(millis * 1_000_000))
     }
 
     /// Nanoseconds from `earlier` to this point; 0 when `earlier` lies after it.
@@ -68,5 +68,16 @@ impl SimClock {
     #[must_use]
     pub const fn when(&self, local: Mono) -> Mono {
         Mono(self.since.0 + local.0.saturating_sub(self.local.0).div_ceil(self.percent) * 100)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Mono;
+
+    #[test]
+    fn an_unlimited_deadline_can_be_extended() {
+        let never = Mono(u64::MAX);
+        assert_eq!((never.plus_millis(300_000), never.plus_micros(1)), (never, never));
     }
 }
