@@ -45,24 +45,21 @@ pub fn plant(name: &str) {
     PLANTED.set(name.to_owned());
 }
 
-/// Runs each of `tests` of this test program in a process of its own: it passes as it is, and fails with the bug planted.
+/// Checks that each of `tests` of this test program fails with the bug planted. Each runs in its own process.
+/// The test harness runs the same tests without the bug.
 ///
 /// # Panics
-/// When one of them does otherwise, or does not exist.
+/// If one of them passes, is ignored, or does not exist.
 #[cfg(debug_assertions)]
 pub fn assert_caught(bug: &str, tests: &[&str]) {
-    let outcome = |test: &str, planted: &str| {
-        let mut command =
-            std::process::Command::new(std::env::current_exe().expect("a program knows its path"));
-        command.args([test, "--exact"]).env("PINION_PLANTED", planted);
-        let output = command.output().expect("this program can be started");
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(said.contains("running 1 test\n"), "there is no test {test}");
-        (output.status.success(), said)
-    };
     for test in tests {
-        let (passes, said) = outcome(test, "");
-        assert!(passes, "{test} fails without a planted bug:\n{said}");
-        assert!(!outcome(test, bug).0, "{bug} was not caught by {test}");
+        let output = std::process::Command::new(std::env::current_exe().expect("a program knows its path"))
+            .args([test, "--exact"])
+            .envs([("PINION_PLANTED", bug), ("RUST_BACKTRACE", "0")])
+            .output()
+            .expect("this program can be started");
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(said.contains("running 1 test\n"), "there is no test {test}");
+        assert!(!output.status.success(), "{bug} was not caught by {test}");
     }
 }
