@@ -203,3 +203,22 @@ impl Segments {
         Some(start..next.map_or(Point::END, |(end, _)| *end))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Point, Segments};
+
+    #[test]
+    fn each_segment_is_due_at_its_earliest_deadline() {
+        let (mut segments, middle) = (Segments::default(), Point::range_of(1).start);
+        segments.split(middle);
+        // In turn, the segment is never due, due later, and due earlier.
+        for deadlines in [&[30][..], &[40, 30], &[30, 40]] {
+            segments.hasten(Point::FIRST, 10);
+            deadlines.iter().for_each(|&due_ms| segments.hasten(middle, due_ms));
+            assert_eq!(segments.take_due(11), Some(Point::FIRST..middle));
+            assert_eq!(segments.next_due_ms(), Some(30));
+            assert_eq!(segments.take_due(31), Some(middle..Point::END));
+        }
+    }
+}
