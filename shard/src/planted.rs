@@ -115,6 +115,8 @@
 //! | `short-stalls-ignored` | a core keeps its leaderships although many short stalls take most of its time |
 //! | `stuck-requests-kept` | a former leader keeps the requests that its disk cannot finish |
 //! | `laggard-chases-evictions` | a leader evicts new entries as fast as it reads older ones for a replica |
+//! | `catch-up-displaced` | a growing log drops the entries that follow a snapshot, although they are few |
+//! | `log-shrinks-after-snapshot` | a log drops those entries as soon as the snapshot is installed |
 //! | `backlog-looks-like-outage` | origins give up their writes in doubt while a new leader applies them |
 //! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |
 //! | `shared-tail-repeated` | a diverged candidate keeps fetching entries that it has |

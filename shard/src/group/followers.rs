@@ -1,5 +1,7 @@
 //! What a leader knows of its followers beside what Raft does: how they fare, and how long entries take to reach their disks.
 
+use std::ops::Range;
+
 use pinion_wal::{LogIndex, Mono};
 
 use super::{Group, headers_of};
@@ -86,6 +88,14 @@ impl Group {
     /// Whether a follower has answered within the time of a lease.
     pub fn has_heard(&self, replica: ReplicaId, now: Mono) -> bool {
         self.conditions.iter().any(|(known, (_, at))| *known == replica && now < at.plus_millis(LEASE_MS))
+    }
+
+    /// Whether this replica leads, and a working follower has its last entry at one of these positions.
+    pub fn feeds_follower_at(&self, positions: &Range<LogIndex>, now: Mono) -> bool {
+        let works = |replica| self.has_heard(replica, now) && !self.has_faulty_disk(replica);
+        self.node.is_leader()
+            && self.node.confirmed().any(|(replica, last)| positions.contains(&last) && works(replica))
+            && !planted::is("log-shrinks-after-snapshot")
     }
 
     /// Whether this leader has had no answer from a follower since `then`, and has led for that long.

@@ -88,14 +88,29 @@ impl Groups {
         }
     }
 
-    /// Whether a group holds the oldest segment for who copies its snapshot, and may: the log grows to twice its size for that.
-    pub(super) fn keeps_for_snapshot(&self, at: usize) -> bool {
-        let Member { group, snapshots, .. } = &self.members[at];
-        let is_needed = |behind| {
-            group.node.prev().index <= behind && Some(behind) < self.env.wal.last_in_oldest(group.id)
-        };
-        snapshots.needed_behind().is_some_and(is_needed)
-            && self.env.wal.retained_bytes() < 2 * self.env.options.wal.retained_bytes_max
+    /// Keeps a group's entries in the oldest segment if a replica needs them to catch up. Returns whether it does.
+    ///
+    /// The log grows to twice its size for that. From halfway there, it copies these entries forward. The writes of
+    /// other groups would otherwise displace them during each snapshot, and the replica would never catch up.
+    pub(super) fn keep_for_catch_up(&mut self, at: usize) -> bool {
+        let (Member { group, snapshots, .. }, wal) = (&self.members[at], &mut self.env.wal);
+        let (bytes, normal_bytes) = (wal.retained_bytes(), self.env.options.wal.retained_bytes_max);
+        // A replica whose last entry is one of these needs the oldest segment.
+        let positions = group.node.prev().index..wal.last_in_oldest(group.id).unwrap_or_default();
+        let is_offered = snapshots.needed_behind().is_some_and(|index| positions.contains(&index));
+        let is_fed = group.feeds_follower_at(&positions, self.env.now.mono);
+        let is_kept = (is_offered || is_fed) && bytes < 2 * normal_bytes;
+        // The limit on the cost ends the copying if the group's own entries fill the log.
+        if is_kept
+            && (is_fed || snapshots.has_given_pieces())
+            && bytes >= normal_bytes + normal_bytes / 2
+            && wal.rewrite_cost_bytes(group.id) <= 2 * normal_bytes
+            && wal.writable().is_ok()
+            && !crate::planted::is("catch-up-displaced")
+        {
+            wal.rewrite(group.id);
+        }
+        is_kept
     }
 
     /// Gives up the evicted entries of a group that hold the oldest segment of the log, as far as tables have them. Answers whether there were any.

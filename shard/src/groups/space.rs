@@ -93,7 +93,7 @@ impl Groups {
         let mut stuck = !holders.is_empty();
         for group in holders {
             let Some(at) = self.position_of(group) else { continue };
-            if self.keeps_for_snapshot(at) || self.drop_oldest_evicted(at) {
+            if self.keep_for_catch_up(at) || self.drop_oldest_evicted(at) {
                 stuck = false;
                 continue;
             }

@@ -61,20 +61,24 @@ fn it_catches_up_from_the_log_of_its_leader() {
     }
 }
 
-#[test]
-fn it_reaches_the_entries_in_memory_although_reads_are_slow() {
-    let mut cluster = without_one(133, ROOMY);
+fn slow_down_log_reads(cluster: &mut Cluster, micros: u64) {
     for node in 0..2 {
         let rule = Rule {
             kind: Some(OpKind::Read),
             path_part: "segment-".into(),
             nth: 1,
             for_ever: true,
-            fault: Fault::Slow(200_000),
+            fault: Fault::Slow(micros),
         };
         let faults = Faults { rules: vec![rule], ..Faults::default() };
         cluster.node_mut(node).and_then(|node| node.disk_mut()).expect("it runs").set_faults(faults);
     }
+}
+
+#[test]
+fn it_reaches_the_entries_in_memory_although_reads_are_slow() {
+    let mut cluster = without_one(133, ROOMY);
+    slow_down_log_reads(&mut cluster, 200_000);
     cluster.restart(2);
     let client = cluster.connect(0, 0);
     let [before, after] = [300, 50].map(|writes| {
@@ -88,11 +92,48 @@ fn it_reaches_the_entries_in_memory_although_reads_are_slow() {
     assert!(before >= WRITES && after == before, "{before} entries were read, and then {after}");
 }
 
+/// Each small write takes a block of the log, so the log turns over several times during the copy.
+#[test]
+fn one_slow_snapshot_suffices_while_the_log_turns_over() {
+    let mut options = NodeOptions::small(1, 1, seed(134));
+    (options.shard.laggard_bytes_max, options.shard.snapshot_bytes_per_second) = (0, 64 << 10);
+    let (mut cluster, mut rng) = (Cluster::start(vec![options; 3]), fastrand::Rng::with_seed(1));
+    cluster.run_until(MILLIS, |_| false);
+    cluster.crash(2, Pattern::Everything);
+    cluster.run_until(MILLIS, |_| false);
+    let client = cluster.connect(0, 0);
+    for key in 0..200 {
+        let value = String::from_iter(std::iter::repeat_with(|| rng.alphanumeric()).take(1_500));
+        assert_eq!(settled(&mut cluster, client, &format!("SET {key} {value}")), "+OK\r\n");
+        cluster.run_until(5, |_| false);
+    }
+    slow_down_log_reads(&mut cluster, 30_000);
+    cluster.restart(2);
+    let mut write = |count| {
+        for _ in 0..count {
+            cluster.send(client, &words("INCR counter"));
+            cluster.cut(0, 0, 30);
+            cluster.run_until(30, |_| false);
+        }
+        let has_rows =
+            groups(&mut cluster, 2).machine(FIRST_DATA_GROUP).is_some_and(|it| it.applied().0.0 > 100);
+        (has_rows, cluster.snapshots())
+    };
+    let (has_rows, system_snapshots) = write(130);
+    assert!(!has_rows, "the copy is under way");
+    assert_eq!(write(300), (true, system_snapshots + 1));
+}
+
 #[test]
 #[cfg(debug_assertions)]
-fn chasing_evictions_is_caught() {
-    let test = "nodes::laggards::it_reaches_the_entries_in_memory_although_reads_are_slow";
-    pinion_core::planted::assert_caught("laggard-chases-evictions", &[test]);
+fn endless_catch_ups_are_caught() {
+    for (bug, test) in [
+        ("laggard-chases-evictions", "it_reaches_the_entries_in_memory_although_reads_are_slow"),
+        ("catch-up-displaced", "one_slow_snapshot_suffices_while_the_log_turns_over"),
+        ("log-shrinks-after-snapshot", "one_slow_snapshot_suffices_while_the_log_turns_over"),
+    ] {
+        pinion_core::planted::assert_caught(bug, &[&format!("nodes::laggards::{test}")]);
+    }
 }
 
 #[test]

@@ -32,6 +32,7 @@ pub(super) enum Gives {
 pub(super) struct Checkpoint {
     snapshot: Snapshot,
     files: Vec<CopiedFile>,
+    has_given_pieces: bool,
 }
 
 impl Gives {
@@ -45,6 +46,11 @@ impl Gives {
 }
 
 impl Snapshots {
+    /// Whether a replica has begun to copy the current checkpoint.
+    pub const fn has_given_pieces(&self) -> bool {
+        matches!(&self.gives, Gives::Ready(checkpoint, _) if checkpoint.has_given_pieces)
+    }
+
     /// Makes, offers and removes the checkpoint of a group. Raft names who is behind again and again, as long as it is.
     pub fn oversee_given(&mut self, group: &mut Group, env: &mut Env) {
         let now = env.now.mono;
@@ -160,6 +166,7 @@ impl Snapshots {
             return;
         };
         *used = env.now.mono;
+        checkpoint.has_given_pieces = true;
         self.pieces_given += 1;
         let (path, disk) = (format!("{}/{}", dir_of(GIVEN, id), file.path), env.disk.clone());
         let from = env.layout.replica();
@@ -187,7 +194,7 @@ async fn make(tree: Tree, disk: Disk, group: GroupId) -> Result<Checkpoint, Chec
     let boundary = tree.checkpoint(&dir).await?;
     let (manifest, files) = contents(&disk, &dir, tree.id()).await?;
     let point = LogPoint { index: boundary.index, term: boundary.term };
-    Ok(Checkpoint { snapshot: Snapshot { point, manifest }, files })
+    Ok(Checkpoint { snapshot: Snapshot { point, manifest }, files, has_given_pieces: false })
 }
 
 fn lies_in(file: &CopiedFile, piece: Piece) -> bool {
