@@ -268,6 +268,14 @@ impl Group {
         !self.proposed.is_empty()
     }
 
+    /// Whether a flush would advance its tables. A replica without rows never flushes.
+    pub fn has_unflushed_rows(&self) -> bool {
+        let apply = &self.machine.apply;
+        // An entry may have written rows although it is not applied completely.
+        !self.state.lacks_rows()
+            && (apply.applied().0 > apply.tree().flushed_index() || apply.tree().active_bytes() > 0)
+    }
+
     /// Whether the memtable was asked to be sealed, or one is on its way to tables.
     pub fn is_sealing(&self) -> bool {
         let apply = &self.machine.apply;

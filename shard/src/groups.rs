@@ -124,8 +124,7 @@ pub struct Groups {
     stopped: Option<Stopped>,
     /// In the order in which they halted.
     halted: Vec<GroupId>,
-    /// Segments that the log had started when its oldest one was copied forward.
-    rewrote_at: u64,
+    rewrite_pace: space::RewritePace,
     snapshots_taken: u64,
 }
 

@@ -117,6 +117,9 @@
 //! | `laggard-chases-evictions` | a leader evicts new entries as fast as it reads older ones for a replica |
 //! | `catch-up-displaced` | a growing log drops the entries that follow a snapshot, although they are few |
 //! | `log-shrinks-after-snapshot` | a log drops those entries as soon as the snapshot is installed |
+//! | `full-segments-copied` | a log copies those entries forward although they fill it |
+//! | `log-freed-at-half-rate` | while a node is away, a log frees one segment for every two that it starts |
+//! | `unapplied-entry-holds-log` | a replica that awaits a snapshot keeps its log from freeing any segment |
 //! | `backlog-looks-like-outage` | origins give up their writes in doubt while a new leader applies them |
 //! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |
 //! | `shared-tail-repeated` | a diverged candidate keeps fetching entries that it has |

@@ -33,6 +33,8 @@ pub struct EntryCache {
     /// Those behind the evicted ones.
     entries: VecDeque<Entry>,
     bytes: usize,
+    /// An estimate of the payload of the evicted entries. Each dropped one counts with the mean size.
+    evicted_bytes: u64,
     /// Replicas that Raft wanted to send entries to which are gone.
     behind: RefCell<BTreeSet<u64>>,
 }
@@ -42,7 +44,7 @@ impl EntryCache {
     #[must_use]
     pub fn new(configuration: ConfState, hard_state: HardState, prev: LogPoint) -> Self {
         let (evicted, lent, entries, behind) = Default::default();
-        Self { configuration, hard_state, prev, evicted, lent, entries, bytes: 0, behind }
+        Self { configuration, hard_state, prev, evicted, lent, entries, bytes: 0, evicted_bytes: 0, behind }
     }
 
     /// Adds entries; those that stand at their indexes or behind them are replaced.
@@ -82,6 +84,8 @@ impl EntryCache {
         while self.prev.index < to
             && let Some(&LogPoint { index, term }) = self.evicted.front()
         {
+            let last = self.evicted().index.0;
+            self.evicted_bytes = self.evicted_bytes / (last - self.prev.index.0) * (last - index.min(to).0);
             self.prev = LogPoint { index: index.min(to), term };
             self.evicted.pop_front_if(|last| last.index <= to);
         }
@@ -98,6 +102,7 @@ impl EntryCache {
             && let Some(gone) = self.entries.pop_front_if(|entry| entry.index <= to.0)
         {
             self.bytes -= gone.data.len();
+            self.evicted_bytes += gone.data.len() as u64;
             self.evicted.pop_back_if(|last| last.term.0 == gone.term);
             self.evicted.push_back(LogPoint { index: LogIndex(gone.index), term: Term(gone.term) });
         }
@@ -154,6 +159,11 @@ impl EntryCache {
     #[must_use]
     pub const fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Estimates the payload of all entries that are not dropped.
+    pub(crate) const fn kept_bytes(&self) -> u64 {
+        self.evicted_bytes + self.bytes as u64
     }
 
     /// Notes the hard state that was handed out to be persisted.
@@ -303,6 +313,7 @@ mod tests {
         assert_eq!(from(&cache, 8).unwrap(), all[3..]);
         cache.drop_to(LogIndex(6));
         assert_eq!((cache.term(6).unwrap(), from(&cache, 6)), (3, Err(StorageError::Compacted.into())));
+        assert_eq!(cache.kept_bytes(), 21);
         cache.drop_to(LogIndex(9));
         assert_eq!([cache.prev(), cache.evicted()], [cache.last(); 2]);
     }

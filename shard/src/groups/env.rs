@@ -124,14 +124,7 @@ impl Env {
     }
 
     pub fn request_seal(&mut self, group: &mut Group) {
-        // A replica without rows never seals, so each request would cause another turn.
-        if group.state.is_installing() || group.state.lacks_rows() {
-            return;
-        }
-        let apply = &group.machine.apply;
-        // Within an entry there may be rows to write out although none was applied whole.
-        let something = apply.applied().0 > apply.tree().flushed_index() || apply.tree().active_bytes() > 0;
-        if !group.is_sealing() && something {
+        if !group.state.is_installing() && !group.is_sealing() && group.has_unflushed_rows() {
             group.machine.apply.request_seal();
             self.mark(group);
         }

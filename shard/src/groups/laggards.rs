@@ -100,8 +100,11 @@ impl Groups {
         let is_offered = snapshots.needed_behind().is_some_and(|index| positions.contains(&index));
         let is_fed = group.feeds_follower_at(&positions, self.env.now.mono);
         let is_kept = (is_offered || is_fed) && bytes < 2 * normal_bytes;
-        // The limit on the cost ends the copying if the group's own entries fill the log.
+        // Copies of a group that fills the log would free nothing.
+        let is_small =
+            group.node.kept_bytes() <= normal_bytes / 2 || crate::planted::is("full-segments-copied");
         if is_kept
+            && is_small
             && (is_fed || snapshots.has_given_pieces())
             && bytes >= normal_bytes + normal_bytes / 2
             && wal.rewrite_cost_bytes(group.id) <= 2 * normal_bytes

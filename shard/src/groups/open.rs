@@ -219,7 +219,7 @@ impl Groups {
             writing_starts: None,
             stopped: None,
             halted: Vec::new(),
-            rewrote_at: 0,
+            rewrite_pace: super::space::RewritePace::default(),
             snapshots_taken: 0,
         };
         let clock = groups.standing(CLOCK_GROUP);

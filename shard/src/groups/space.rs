@@ -1,13 +1,41 @@
 //! Keeps the memtables and the log of a core within their budgets, and passes on requests to free space.
 
+use pinion_wal::Wal;
+
 use super::{Groups, Member};
 use crate::consensus::storage::LogPoint;
+use crate::planted;
 
 /// Below so many bytes a memtable is too small for a table, which costs three syncs and a part in a compaction.
 const SMALL_BYTES: u64 = 256 << 10;
 
 /// Copies for the sake of such memtables take about this part of the log at most.
 const REWRITTEN_PART: u64 = 8;
+
+/// Paces the copying of entries that no flush can remove from the oldest segment.
+///
+/// The next copy may begin once the log is smaller than before the last one. Otherwise it waits for two new
+/// segments, of which the copy filled at most one. So copying stops soon after the other writes do.
+#[derive(Default)]
+pub(super) struct RewritePace {
+    /// The size of the log and the number of started segments when the last copy began.
+    last: Option<(u64, u64)>,
+}
+
+impl RewritePace {
+    /// Call this in every turn, because the log may soon grow again.
+    fn allows(&mut self, wal: &Wal) -> bool {
+        self.last.take_if(|&mut (bytes, started)| {
+            (wal.retained_bytes() < bytes && !planted::is("log-freed-at-half-rate"))
+                || wal.metrics().segments_started >= started + 2
+        });
+        self.last.is_none()
+    }
+
+    fn note(&mut self, wal: &Wal) {
+        self.last = Some((wal.retained_bytes(), wal.metrics().segments_started));
+    }
+}
 
 impl Member {
     /// Up to where tables hold what the log was not told yet that they do. A replica that is behind may still ask for what is kept for
@@ -99,7 +127,8 @@ impl Groups {
             }
             let member = &self.members[at];
             // What tables hold already stays for a replica that is behind: another flush would not free it.
-            let frees = member.group.machine.apply.tree().flushed_index() <= member.group.log.flushed;
+            let frees = member.group.machine.apply.tree().flushed_index() <= member.group.log.flushed
+                && (member.group.has_unflushed_rows() || planted::is("unapplied-entry-holds-log"));
             if !member.group.state.is_stopped() && frees && !member.group.machine.apply.is_held() {
                 stuck = false;
                 if self.is_worth_rewriting(at) {
@@ -110,11 +139,8 @@ impl Groups {
                 }
             }
         }
-        // Who does not apply does not truncate: its entries are copied out of the oldest segment. That fills one segment at
-        // most, and one that others filled must have come before: however much it holds, copying never feeds itself.
-        let started = self.env.wal.metrics().segments_started;
-        if stuck && started >= self.rewrote_at + 2 {
-            self.rewrote_at = started;
+        if self.rewrite_pace.allows(&self.env.wal) && stuck {
+            self.rewrite_pace.note(&self.env.wal);
             self.env.wal.rewrite_oldest();
         }
     }

@@ -124,11 +124,81 @@ fn one_slow_snapshot_suffices_while_the_log_turns_over() {
     assert_eq!(write(300), (true, system_snapshots + 1));
 }
 
+/// The normal size of a log in these simulations.
+const LOG_BYTES: u64 = 512 << 10;
+
+/// Fills the log of one group several times, and rarely writes to the other. Returns the largest log of a node.
+fn turn_log_over(cluster: &mut Cluster, busy_key: &str, quiet_key: &str, node: usize) -> u64 {
+    let client = cluster.connect(0, 0);
+    let sizes = (0..400).map(|number| {
+        // It takes room only in the log.
+        assert_eq!(settled(cluster, client, &format!("SET {busy_key} {number:08000} XX")), "$-1\r\n");
+        if number % 4 == 0 {
+            assert_eq!(settled(cluster, client, &format!("SET {{{quiet_key}}}q 1")), "+OK\r\n");
+        }
+        cluster.cut(0, 0, 10);
+        cluster.run_until(10, |_| false);
+        groups(cluster, node).log().retained_bytes()
+    });
+    sizes.max().expect("there are writes")
+}
+
+/// Two groups with slow snapshots. The last node has crashed before it learned that its last entry is committed.
+fn two_groups_without_one() -> Cluster {
+    let mut options = NodeOptions::small(1, 2, seed(135));
+    (options.shard.laggard_bytes_max, options.shard.snapshot_bytes_per_second) = (128 << 10, 64 << 10);
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(MILLIS, |_| false);
+    let client = cluster.connect(0, 0);
+    assert_eq!(settled(&mut cluster, client, "DEL a"), ":0\r\n");
+    cluster.run_until(20, |_| false);
+    cluster.crash(2, Pattern::Everything);
+    cluster.run_until(MILLIS, |_| false);
+    cluster
+}
+
+/// The last node has just come back, and needs over 10 seconds to copy the group of the key `a`.
+fn during_a_long_copy() -> Cluster {
+    let (mut cluster, mut rng) = (two_groups_without_one(), fastrand::Rng::with_seed(1));
+    let client = cluster.connect(0, 0);
+    for key in 0..100 {
+        let value = String::from_iter(std::iter::repeat_with(|| rng.alphanumeric()).take(10_000));
+        assert_eq!(settled(&mut cluster, client, &format!("SET {{a}}{key} {value}")), "+OK\r\n");
+    }
+    cluster.run_until(MILLIS, |_| false);
+    cluster.restart(2);
+    cluster.run_until(1_000, |_| false);
+    cluster
+}
+
+#[test]
+fn a_quiet_group_does_not_make_the_log_grow_while_a_node_is_away() {
+    let bytes = turn_log_over(&mut two_groups_without_one(), "a", "b", 0);
+    assert!(bytes < 2 * LOG_BYTES, "{bytes}");
+}
+
+#[test]
+fn the_receiver_of_a_snapshot_keeps_its_log_small() {
+    let bytes = turn_log_over(&mut during_a_long_copy(), "b", "a", 2);
+    assert!(bytes < 2 * LOG_BYTES, "{bytes}");
+}
+
+#[test]
+fn entries_that_fill_the_log_are_not_copied_forward() {
+    let mut cluster = during_a_long_copy();
+    turn_log_over(&mut cluster, "a", "a", 0);
+    let copied = [0, 1].map(|node| groups(&mut cluster, node).log().metrics().entries_rewritten);
+    assert!(copied[0].abs_diff(copied[1]) < 25, "the leader and its follower copied {copied:?} entries");
+}
+
 #[test]
 #[cfg(debug_assertions)]
-fn endless_catch_ups_are_caught() {
+fn bugs_in_catching_up_are_caught() {
     for (bug, test) in [
         ("laggard-chases-evictions", "it_reaches_the_entries_in_memory_although_reads_are_slow"),
+        ("log-freed-at-half-rate", "a_quiet_group_does_not_make_the_log_grow_while_a_node_is_away"),
+        ("unapplied-entry-holds-log", "the_receiver_of_a_snapshot_keeps_its_log_small"),
+        ("full-segments-copied", "entries_that_fill_the_log_are_not_copied_forward"),
         ("catch-up-displaced", "one_slow_snapshot_suffices_while_the_log_turns_over"),
         ("log-shrinks-after-snapshot", "one_slow_snapshot_suffices_while_the_log_turns_over"),
     ] {

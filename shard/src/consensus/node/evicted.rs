@@ -13,6 +13,11 @@ impl Node {
         self.raw.mut_store().evict(bytes, applied);
     }
 
+    /// Estimates the payload of the entries in memory and of the evicted ones.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        self.raw.store().kept_bytes()
+    }
+
     /// The last entry that is not in memory.
     #[must_use]
     pub fn evicted(&self) -> LogIndex {
