@@ -52,24 +52,30 @@ fn a_seed_replays_to_the_same_hash() {
 }
 
 /// Puts the seeds first that are known to find a rare bug. That shortens the search, and cannot change
-/// whether it succeeds.
+/// whether it succeeds. A protocol change can outdate them, and make the tests take minutes longer.
+/// `--nocapture` shows the current seeds.
 #[cfg(debug_assertions)]
 fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<Item = u64> {
     let likely: &[u64] = match bug {
-        "ignored-sync-error" | "retry-failed-sync" => &[24, 75],
+        "acknowledge-before-sync" => &[15],
+        "ignored-sync-error" => &[7, 24, 75],
+        "retry-failed-sync" => &[24, 75],
         "report-before-stable" => &[18],
         "announcement-overtakes" => &[2],
-        "waiting-read-overtaken" => &[3],
+        "waiting-read-overtaken" => &[2],
         "replica-reads-before-apply" => &[72],
-        "retry-applied-twice" => &[15],
-        "left-over-timestamps-used" | "late-prepare-accepted" => &[5],
-        "cut-link-ignored" => &[6],
-        "read-passes-lock" => &[57],
+        "retry-applied-twice" => &[31],
+        "left-over-timestamps-used" => &[3],
+        "late-prepare-accepted" => &[5],
+        "cut-link-ignored" => &[5],
+        "commit-in-another-term" => &[54],
+        "fence-lost-in-restart" => &[55],
+        "adopted-without-floor" => &[26],
         "full-tables-ignored" => &[50],
         "logged-adoption-counts-as-copy" => &[28],
-        "rerouted-wait-fails" => &[5],
+        "rerouted-wait-fails" => &[16],
         "repair-begins-late" => &[9],
-        "retried-read-overtaken" => &[175],
+        "retried-read-overtaken" => &[3, 175],
         "time-resumes-at-ceiling" => &[3],
         _ => &[],
     };
