@@ -120,6 +120,7 @@
 //! | `full-segments-copied` | a log copies those entries forward although they fill it |
 //! | `log-freed-at-half-rate` | while a node is away, a log frees one segment for every two that it starts |
 //! | `unapplied-entry-holds-log` | a replica that awaits a snapshot keeps its log from freeing any segment |
+//! | `large-entry-copied-again` | a log keeps copying an uncommitted entry that exceeds its size |
 //! | `backlog-looks-like-outage` | origins give up their writes in doubt while a new leader applies them |
 //! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |
 //! | `shared-tail-repeated` | a diverged candidate keeps fetching entries that it has |

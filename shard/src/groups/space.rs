@@ -126,9 +126,15 @@ impl Groups {
                 continue;
             }
             let member = &self.members[at];
+            // Unapplied entries are copied forward, unless the copy alone would make the log too large again.
+            let is_large = member.group.node.cached_bytes() as u64
+                > self.env.options.wal.retained_bytes_max / 2
+                && !planted::is("large-entry-copied-again");
+            let awaits_flush =
+                member.group.has_unflushed_rows() || is_large || planted::is("unapplied-entry-holds-log");
             // What tables hold already stays for a replica that is behind: another flush would not free it.
-            let frees = member.group.machine.apply.tree().flushed_index() <= member.group.log.flushed
-                && (member.group.has_unflushed_rows() || planted::is("unapplied-entry-holds-log"));
+            let frees =
+                awaits_flush && member.group.machine.apply.tree().flushed_index() <= member.group.log.flushed;
             if !member.group.state.is_stopped() && frees && !member.group.machine.apply.is_held() {
                 stuck = false;
                 if self.is_worth_rewriting(at) {

@@ -192,6 +192,33 @@ fn entries_that_fill_the_log_are_not_copied_forward() {
 }
 
 #[test]
+fn an_uncommitted_entry_that_exceeds_the_log_is_not_copied_again_and_again() {
+    let mut options = NodeOptions::small(1, 1, seed(136));
+    options.shard.wal.retained_bytes_max = 128 << 10;
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(MILLIS, |_| false);
+    let leads =
+        |&node: &usize| groups(&mut cluster, node).replica(FIRST_DATA_GROUP).is_some_and(|it| it.is_leader());
+    let leader = (0..3).find(leads).expect("one leads");
+    let client = cluster.connect(leader, 0);
+    assert_eq!(settled(&mut cluster, client, "SET k 1"), "+OK\r\n");
+    cluster.run_until(200, |_| false);
+    cluster.send(client, &words(&format!("SET k {}", "x".repeat(200_000))));
+    assert!(cluster.run_until(1_000, |cluster| {
+        cluster
+            .running_cores()
+            .filter_map(|core| core.replica(FIRST_DATA_GROUP))
+            .any(|it| it.cached_bytes() >= 200_000)
+    }));
+    (0..3).filter(|node| *node != leader).for_each(|node| cluster.crash(node, Pattern::Nothing));
+    let [before, after] = [2_000, 500].map(|millis| {
+        cluster.run_until(millis, |_| false);
+        groups(&mut cluster, leader).log().metrics().entries_rewritten
+    });
+    assert_eq!(before, after);
+}
+
+#[test]
 #[cfg(debug_assertions)]
 fn bugs_in_catching_up_are_caught() {
     for (bug, test) in [
@@ -199,6 +226,10 @@ fn bugs_in_catching_up_are_caught() {
         ("log-freed-at-half-rate", "a_quiet_group_does_not_make_the_log_grow_while_a_node_is_away"),
         ("unapplied-entry-holds-log", "the_receiver_of_a_snapshot_keeps_its_log_small"),
         ("full-segments-copied", "entries_that_fill_the_log_are_not_copied_forward"),
+        (
+            "large-entry-copied-again",
+            "an_uncommitted_entry_that_exceeds_the_log_is_not_copied_again_and_again",
+        ),
         ("catch-up-displaced", "one_slow_snapshot_suffices_while_the_log_turns_over"),
         ("log-shrinks-after-snapshot", "one_slow_snapshot_suffices_while_the_log_turns_over"),
     ] {
