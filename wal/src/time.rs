@@ -10,13 +10,13 @@ impl Mono {
     /// This point plus `micros` microseconds, or the last point if the sum exceeds it.
     #[must_use]
     pub const fn plus_micros(self, micros: u64) -> Self {
-        Self(self.0.saturating_add(micros * 1_000))
+        Self(self.0.saturating_add(micros.saturating_mul(1_000)))
     }
 
     /// This point plus `millis` milliseconds, or the last point if the sum exceeds it.
     #[must_use]
     pub const fn plus_millis(self, millis: u64) -> Self {
-        Self(self.0.saturating_add(millis * 1_000_000))
+        Self(self.0.saturating_add(millis.saturating_mul(1_000_000)))
     }
 
     /// Nanoseconds from `earlier` to this point; 0 when `earlier` lies after it.
@@ -79,5 +79,6 @@ mod tests {
     fn an_unlimited_deadline_can_be_extended() {
         let never = Mono(u64::MAX);
         assert_eq!((never.plus_millis(300_000), never.plus_micros(1)), (never, never));
+        assert_eq!((Mono(0).plus_millis(u64::MAX), Mono(0).plus_micros(u64::MAX)), (never, never));
     }
 }
