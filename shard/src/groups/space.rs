@@ -15,25 +15,42 @@ const REWRITTEN_PART: u64 = 8;
 /// Paces the copying of entries that no flush can remove from the oldest segment.
 ///
 /// The next copy may begin once the log is smaller than before the last one. Otherwise it waits for two new
-/// segments, of which the copy filled at most one. So copying stops soon after the other writes do.
+/// segments, and for two more per segment of copied entries. Copies alone do not start that many, so copying stops
+/// soon after the other writes do.
 #[derive(Default)]
 pub(super) struct RewritePace {
-    /// The size of the log and the number of started segments when the last copy began.
-    last: Option<(u64, u64)>,
+    last: Option<RewriteStart>,
+}
+
+/// The counters of the log when a copy began.
+struct RewriteStart {
+    retained_bytes: u64,
+    rewritten_bytes: u64,
+    segments_started: u64,
 }
 
 impl RewritePace {
     /// Call this in every turn, because the log may soon grow again.
-    fn allows(&mut self, wal: &Wal) -> bool {
-        self.last.take_if(|&mut (bytes, started)| {
-            (wal.retained_bytes() < bytes && !planted::is("log-freed-at-half-rate"))
-                || wal.metrics().segments_started >= started + 2
+    fn allows(&mut self, wal: &Wal, segment_bytes: u64) -> bool {
+        self.last.take_if(|start| {
+            let copied_bytes = if planted::is("large-entry-copied-again") {
+                0
+            } else {
+                wal.rewritten_bytes() - start.rewritten_bytes
+            };
+            (wal.retained_bytes() < start.retained_bytes && !planted::is("log-freed-at-half-rate"))
+                || wal.metrics().segments_started
+                    >= start.segments_started + 2 + 2 * copied_bytes / segment_bytes
         });
         self.last.is_none()
     }
 
     fn note(&mut self, wal: &Wal) {
-        self.last = Some((wal.retained_bytes(), wal.metrics().segments_started));
+        self.last = Some(RewriteStart {
+            retained_bytes: wal.retained_bytes(),
+            rewritten_bytes: wal.rewritten_bytes(),
+            segments_started: wal.metrics().segments_started,
+        });
     }
 }
 
@@ -126,12 +143,8 @@ impl Groups {
                 continue;
             }
             let member = &self.members[at];
-            // Unapplied entries are copied forward, unless the copy alone would make the log too large again.
-            let is_large = member.group.node.cached_bytes() as u64
-                > self.env.options.wal.retained_bytes_max / 2
-                && !planted::is("large-entry-copied-again");
-            let awaits_flush =
-                member.group.has_unflushed_rows() || is_large || planted::is("unapplied-entry-holds-log");
+            // No flush frees unapplied entries, so they are copied forward.
+            let awaits_flush = member.group.has_unflushed_rows() || planted::is("unapplied-entry-holds-log");
             // What tables hold already stays for a replica that is behind: another flush would not free it.
             let frees =
                 awaits_flush && member.group.machine.apply.tree().flushed_index() <= member.group.log.flushed;
@@ -145,7 +158,7 @@ impl Groups {
                 }
             }
         }
-        if self.rewrite_pace.allows(&self.env.wal) && stuck {
+        if self.rewrite_pace.allows(&self.env.wal, self.env.options.wal.segment_bytes) && stuck {
             self.rewrite_pace.note(&self.env.wal);
             self.env.wal.rewrite_oldest();
         }

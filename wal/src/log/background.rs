@@ -62,6 +62,7 @@ pub(super) struct Background {
     /// Whose entries are to be copied out of which segment.
     pub rewrites: BTreeMap<GroupId, Epoch>,
     pub rewrite_error: Option<(GroupId, ReadError)>,
+    pub rewritten_bytes: u64,
 }
 
 impl Background {

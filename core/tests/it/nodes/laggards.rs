@@ -144,13 +144,16 @@ fn turn_log_over(cluster: &mut Cluster, busy_key: &str, quiet_key: &str, node: u
 }
 
 /// Two groups with slow snapshots. The last node has crashed before it learned that its last entry is committed.
-fn two_groups_without_one() -> Cluster {
+fn two_groups_without_one(last_entry_bytes: usize) -> Cluster {
     let mut options = NodeOptions::small(1, 2, seed(135));
     (options.shard.laggard_bytes_max, options.shard.snapshot_bytes_per_second) = (128 << 10, 64 << 10);
     let mut cluster = Cluster::start(vec![options; 3]);
     cluster.run_until(MILLIS, |_| false);
     let client = cluster.connect(0, 0);
-    assert_eq!(settled(&mut cluster, client, "DEL a"), ":0\r\n");
+    assert_eq!(
+        settled(&mut cluster, client, &format!("SET a {} XX", "x".repeat(last_entry_bytes))),
+        "$-1\r\n"
+    );
     cluster.run_until(20, |_| false);
     cluster.crash(2, Pattern::Everything);
     cluster.run_until(MILLIS, |_| false);
@@ -158,8 +161,8 @@ fn two_groups_without_one() -> Cluster {
 }
 
 /// The last node has just come back, and needs over 10 seconds to copy the group of the key `a`.
-fn during_a_long_copy() -> Cluster {
-    let (mut cluster, mut rng) = (two_groups_without_one(), fastrand::Rng::with_seed(1));
+fn during_a_long_copy(last_entry_bytes: usize) -> Cluster {
+    let (mut cluster, mut rng) = (two_groups_without_one(last_entry_bytes), fastrand::Rng::with_seed(1));
     let client = cluster.connect(0, 0);
     for key in 0..100 {
         let value = String::from_iter(std::iter::repeat_with(|| rng.alphanumeric()).take(10_000));
@@ -173,19 +176,25 @@ fn during_a_long_copy() -> Cluster {
 
 #[test]
 fn a_quiet_group_does_not_make_the_log_grow_while_a_node_is_away() {
-    let bytes = turn_log_over(&mut two_groups_without_one(), "a", "b", 0);
+    let bytes = turn_log_over(&mut two_groups_without_one(1), "a", "b", 0);
     assert!(bytes < 2 * LOG_BYTES, "{bytes}");
 }
 
 #[test]
 fn the_receiver_of_a_snapshot_keeps_its_log_small() {
-    let bytes = turn_log_over(&mut during_a_long_copy(), "b", "a", 2);
+    let bytes = turn_log_over(&mut during_a_long_copy(1), "b", "a", 2);
     assert!(bytes < 2 * LOG_BYTES, "{bytes}");
 }
 
 #[test]
+fn a_large_unapplied_entry_leaves_the_log_bounded() {
+    let bytes = turn_log_over(&mut during_a_long_copy(300_000), "b", "a", 2);
+    assert!(bytes < 2 * LOG_BYTES + 3 * 300_000, "{bytes}");
+}
+
+#[test]
 fn entries_that_fill_the_log_are_not_copied_forward() {
-    let mut cluster = during_a_long_copy();
+    let mut cluster = during_a_long_copy(1);
     turn_log_over(&mut cluster, "a", "a", 0);
     let copied = [0, 1].map(|node| groups(&mut cluster, node).log().metrics().entries_rewritten);
     assert!(copied[0].abs_diff(copied[1]) < 25, "the leader and its follower copied {copied:?} entries");
@@ -225,6 +234,7 @@ fn bugs_in_catching_up_are_caught() {
         ("laggard-chases-evictions", "it_reaches_the_entries_in_memory_although_reads_are_slow"),
         ("log-freed-at-half-rate", "a_quiet_group_does_not_make_the_log_grow_while_a_node_is_away"),
         ("unapplied-entry-holds-log", "the_receiver_of_a_snapshot_keeps_its_log_small"),
+        ("unapplied-entry-holds-log", "a_large_unapplied_entry_leaves_the_log_bounded"),
         ("full-segments-copied", "entries_that_fill_the_log_are_not_copied_forward"),
         (
             "large-entry-copied-again",
