@@ -131,3 +131,21 @@ impl Responder {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_short_values_pass_between_congested_cores() {
+        let transit = Transit::new(1 << 20);
+        transit.depart(2 << 20);
+        let passes = |bytes: usize| {
+            let (mut responder, to) =
+                (Responder::new(CoreId(0), 2), ReplyTo { core: CoreId(1), slot: 0, index: 0 });
+            responder.reply(to, Reply::Bulk(&vec![0; bytes]), Some(&transit));
+            responder.outgoing_bytes() >= bytes
+        };
+        assert!(passes(1_000) && !passes(100_000));
+    }
+}

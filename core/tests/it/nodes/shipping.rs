@@ -3,7 +3,7 @@
 use pinion_core::route::Routes;
 use pinion_shard::Key;
 
-use super::leadership::groups;
+use super::leadership::{groups, slow_disk};
 use super::transactions::Scene;
 use super::*;
 
@@ -65,6 +65,23 @@ fn the_scripts_of_a_pipeline_keep_their_order() {
 }
 
 #[test]
+fn a_full_coordinator_refuses_no_script_in_the_middle_of_a_pipeline() {
+    let mut scene = single_node(453, 2, [0, 1, 1]);
+    scene.ask(0, &format!("{INCR} 1 @2"));
+    slow_disk(&mut scene.cluster, 0, 300);
+    let clients = Vec::from_iter((0..200).map(|_| scene.cluster.connect(0, 0)));
+    for bytes in [1, 200_000] {
+        let script = words(&scene.expand(&format!("{INCR} 1 @1 {}", "x".repeat(bytes))));
+        clients.iter().for_each(|&client| scene.cluster.send(client, &script));
+        scene.wait(10);
+    }
+    for client in clients {
+        super::order::replies(&mut scene.cluster, client, 2);
+    }
+    assert_eq!(scene.ask(0, "GET @1"), "400");
+}
+
+#[test]
 fn the_pages_of_a_queue_come_with_its_lock() {
     let mut scene = Scene::new(452);
     for first in (0..2_000).step_by(200) {
@@ -90,6 +107,7 @@ fn the_pages_of_a_queue_come_with_its_lock() {
 fn bugs_of_shipping_are_caught() {
     for (bug, test) in [
         ("shipped-script-overtakes", "the_scripts_of_a_pipeline_keep_their_order"),
+        ("shipped-pipeline-refused", "a_full_coordinator_refuses_no_script_in_the_middle_of_a_pipeline"),
         ("recent-rows-forgotten", "the_pages_of_a_queue_come_with_its_lock"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::shipping::{test}")]);

@@ -116,7 +116,7 @@ impl<O: Owner> Core<O> {
             (OwnedRequest::from_parts(bytes, &ends), ReplyTo { core: from, slot: flight, index: 0 });
         self.connections.router.begin_foreign(from, flight);
         // The later scripts of a pipeline have their own limit.
-        if is_first && self.coordinator.is_full() {
+        if (is_first || planted::is("shipped-pipeline-refused")) && self.coordinator.is_full() {
             return self.connections.router.reply(to, Reply::Error(ReplyError::Overloaded));
         }
         let (conn, identity) = (ConnId { slot, generation }, self.unrestricted.clone());
