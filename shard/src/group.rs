@@ -11,6 +11,7 @@
 //! | `applied <= committed <= last`, and only stable entries are applied | D1 |
 
 pub(crate) mod adoption;
+mod backlog;
 pub(crate) mod copies;
 mod followers;
 mod gate;
@@ -151,6 +152,7 @@ pub(crate) struct Group {
     own_entry: Option<LogIndex>,
     /// When it was seen to be applied: what the oracle said before may lie below what a predecessor served.
     ready_since: Option<Mono>,
+    backlog: backlog::Backlog,
     /// The newest rounds of the lease that followers have confirmed in this term.
     confirmed: Vec<(ReplicaId, u64)>,
     /// How they fared when they answered last in this term, and when that was.
@@ -206,6 +208,7 @@ impl Group {
             proposed_bytes: 0,
             own_entry: None,
             ready_since: None,
+            backlog: backlog::Backlog::default(),
             confirmed: Vec::new(),
             conditions: Vec::new(),
             last_place: Place::Refused { before: None },
@@ -243,9 +246,14 @@ impl Group {
         let batch = self.pending.front().map(|pending| pending.since);
         let oldest = [batch, self.waiting.oldest()].into_iter().flatten().min();
         // What has waited for exactly so long may wait on.
-        let overdue = oldest.map(|oldest| Mono(oldest.plus_millis(wait_ms_max).0 + 1));
+        let overdue =
+            oldest.map(|oldest| Mono(oldest.max(self.backlog.seen_at).plus_millis(wait_ms_max).0 + 1));
         let questions = [self.replica_reads.next_deadline(), self.vouching.next_deadline()];
-        [overdue, self.gate.next_deadline(wait_ms_max)].into_iter().chain(questions).flatten().min()
+        [overdue, self.gate.next_deadline(self.backlog.seen_at, wait_ms_max)]
+            .into_iter()
+            .chain(questions)
+            .flatten()
+            .min()
     }
 
     /// Whether it knows which slots are its own. A new group does not: requests wait for the entry that tells.
@@ -635,9 +643,8 @@ impl Group {
             moment.fetched.want(1);
         }
         let error = self.state.refusal().or_else(|| self.elsewhere());
-        let limit = moment.mono.0.saturating_sub(moment.wait_ms_max * 1_000_000);
-        let limit = if error.is_some() { u64::MAX } else { limit };
-        while let Some(to) = self.waiting.next_overdue(Mono(limit)) {
+        let limit = if error.is_some() { Mono(u64::MAX) } else { self.overdue_before(moment) };
+        while let Some(to) = self.waiting.next_overdue(limit) {
             out.reply(to, Reply::Error(error.unwrap_or(ReplyError::TryAgain)));
         }
         self.waiting.tidy();

@@ -577,6 +577,7 @@ impl Groups {
         let moment = self.env.moment(refuse);
         let member = &mut self.members[at];
         member.group.notice_ready(self.env.now.mono);
+        member.group.notice_backlog(moment.mono, || refuse.is_none() && !self.env.is_disk_hung(moment.mono));
         member.group.admit(&moment, self.env.time_ms, out);
         let tree = member.group.machine.apply.tree();
         let is_slowed = tree.is_slowed();

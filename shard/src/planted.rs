@@ -121,7 +121,8 @@
 //! | `log-freed-at-half-rate` | while a node is away, a log frees one segment for every two that it starts |
 //! | `unapplied-entry-holds-log` | a replica that awaits a snapshot keeps its log from freeing any segment |
 //! | `large-entry-copied-again` | a log keeps copying an uncommitted entry that exceeds its size |
-//! | `backlog-looks-like-outage` | origins give up their writes in doubt while a new leader applies them |
+//! | `backlog-looks-like-outage` | requests time out while their leader applies earlier entries |
+//! | `backlog-uses-up-timeout` | a request that has waited for a busy leader has no time left for a failover |
 //! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |
 //! | `shared-tail-repeated` | a diverged candidate keeps fetching entries that it has |
 //! | `assumption-unchecked` | a call commits although its function was replaced while it ran |

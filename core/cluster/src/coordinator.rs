@@ -29,7 +29,7 @@ use pinion_host::observe::metrics::Counters;
 use pinion_shard::limits::{LOCK_LEASE_MS, LOCK_LEASE_MS_MAX, TRANSACTION_PAUSE_MS};
 use pinion_shard::operation::OperationBuf;
 use pinion_shard::part::Part;
-use pinion_shard::transaction::{Abort, Footprint, Link, Peekable, Ranges, Recovery, Session};
+use pinion_shard::transaction::{Abort, Footprint, Link, Peekable, Ranges, Recovery, Session, postpone};
 use pinion_shard::{CoreId, GroupId, Keyspace, ReplyError, ReplyTo};
 use pinion_wal::Mono;
 use rustc_hash::FxHashMap;
@@ -412,6 +412,7 @@ impl Queued {
         contested: &BTreeSet<u64>,
     ) -> Option<Result<Vec<u8>, ReplyError>> {
         self.is_running = false;
+        self.until = self.until.map(|until| postpone(until, begun, link.now()));
         if self.lane == Lane::Peeks && verdict.result.is_none() {
             (self.lane, self.job.declared) = (Lane::Reads, verdict.touched);
             return None;

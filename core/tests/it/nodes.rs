@@ -3,6 +3,7 @@
 mod abandoned_jobs;
 mod admission;
 mod adoptions;
+mod backlog;
 mod blocking;
 mod bulk;
 mod chains;

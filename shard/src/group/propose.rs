@@ -24,27 +24,13 @@ impl Group {
             }
         }
         if !self.pending.is_empty() {
-            self.refuse_overdue(moment, self.delay_error(), out);
-        }
-    }
-
-    /// The error for a write that cannot wait any longer. `Overloaded` says that this leader has a quorum, and is
-    /// still applying the entries of its predecessor. Origins then keep waiting for their writes in doubt.
-    pub(super) fn delay_error(&self) -> ReplyError {
-        let is_applying = self
-            .own_entry
-            .is_some_and(|own| self.machine.applied().index < own && own <= self.node.committed());
-        if is_applying && !planted::is("backlog-looks-like-outage") {
-            ReplyError::Overloaded
-        } else {
-            ReplyError::TryAgain
+            self.refuse_overdue(moment, ReplyError::TryAgain, out);
         }
     }
 
     /// Refuses what has waited too long.
     pub fn refuse_overdue(&mut self, moment: &Moment<'_>, error: ReplyError, out: &mut dyn Replies) {
-        let limit = Mono(moment.mono.0.saturating_sub(moment.wait_ms_max * 1_000_000));
-        self.refuse_pending(limit, error, out);
+        self.refuse_pending(self.overdue_before(moment), error, out);
     }
 
     /// Stamps what waits, up to the limit of an entry, and proposes it.

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use pinion_shard::transaction::{Abort, Footprint, Link, Session, Terms};
+use pinion_shard::transaction::{Abort, Footprint, Link, Session, Terms, postpone};
 use pinion_wal::Mono;
 
 use super::{Client, Job, Program};
@@ -97,6 +97,7 @@ impl Batch {
             verdicts[0].result = Some(run.await);
             return Ok(());
         }
+        let begun = link.now();
         for preparation in self.jobs.iter().filter_map(|(.., program)| program.prepare(link)) {
             preparation.await;
         }
@@ -128,6 +129,6 @@ impl Batch {
             }
         }
         session.report_append(self.is_appended.clone());
-        session.commit(self.until).await
+        session.commit(postpone(self.until, begun, link.now())).await
     }
 }

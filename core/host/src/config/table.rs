@@ -274,7 +274,7 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Count,
         "MILLIS",
         "10000",
-        "Retry a request inside the server for this many milliseconds before it fails with TRYAGAIN or UNKNOWN. A write in doubt waits longer while its leader is overloaded or its replies arrive",
+        "Retry a request inside the server for this many milliseconds before it fails with TRYAGAIN or UNKNOWN. Waiting for a busy leader can take longer",
     )
     .within(1, super::REQUEST_TIMEOUT_MS_MAX)
     .counting("milliseconds")

@@ -2,8 +2,6 @@
 
 use pinion_command::budget::ledger::Budgets;
 use pinion_command::protocol::resp::reply::Value;
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule};
 
 use super::leadership::keys_led;
 use super::order::replies;
@@ -22,15 +20,12 @@ struct Scene {
 
 impl Scene {
     fn new(nodes: usize) -> Self {
-        Self::with(nodes, 10_000, false)
+        Self::with(nodes, 10_000)
     }
 
-    fn with(nodes: usize, request_timeout_ms: u64, is_on_disk: bool) -> Self {
+    fn with(nodes: usize, request_timeout_ms: u64) -> Self {
         let mut options = NodeOptions { request_timeout_ms, ..NodeOptions::small(2, 6, seed(420)) };
         (options.shard, options.rows) = Default::default();
-        if is_on_disk {
-            options.rows.memtable_bytes_seal = 1 << 20;
-        }
         options.world.receive_bytes_max = 1 << 30;
         let mut cluster =
             if nodes == 1 { Cluster::standalone(options) } else { Cluster::start(vec![options; nodes]) };
@@ -130,7 +125,7 @@ fn a_member_fetches_such_replies_from_the_next_leader() {
 
 #[test]
 fn fetching_may_outlast_the_timeout_while_the_client_reads() {
-    let mut scene = Scene::with(3, 4_000, false);
+    let mut scene = Scene::with(3, 4_000);
     scene.pop("LPOP $k", 1, true);
     scene.wait(200);
     scene.cluster.crash(2, Pattern::Nothing);
@@ -146,50 +141,10 @@ fn fetching_may_outlast_the_timeout_while_the_client_reads() {
 
 #[test]
 fn a_member_stops_fetching_for_a_client_that_does_not_read() {
-    let mut scene = Scene::with(3, 4_000, false);
+    let mut scene = Scene::with(3, 4_000);
     scene.pop("LPOP $k", 1, true);
     scene.wait(6_000);
     assert!(scene.read().1 > 0);
-}
-
-#[test]
-fn writes_in_doubt_wait_while_the_next_leader_applies_them() {
-    let mut scene = Scene::with(3, 4_000, true);
-    let ([blocked, scripted], key) = ([0, 1].map(|core| scene.cluster.connect(0, core)), scene.key.clone());
-    let script = format!("EVAL return(redis.call('INCR',KEYS[1])) 1 {{{key}}}n");
-    assert_eq!(settled(&mut scene.cluster, blocked, &format!("RPUSH {{{key}}}b x")), ":1\r\n");
-    assert_eq!(settled(&mut scene.cluster, scripted, &script), ":1\r\n");
-    scene.wait(1_000);
-    // Shortly after a transaction, a lock need not wait for the writes to other keys.
-    scene.cluster.send(scripted, &words(&script));
-    scene.wait(50);
-    for node in 0..3 {
-        let rule = Rule {
-            kind: Some(OpKind::Read),
-            path_part: String::new(),
-            nth: 1,
-            for_ever: true,
-            fault: Fault::Slow(80_000),
-        };
-        let disk = scene.cluster.node_mut(node).and_then(|node| node.disk_mut()).expect("it runs");
-        disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
-    }
-    scene.pop("LPOP $k", 30, false);
-    scene.set_reading(true);
-    scene.wait(20);
-    scene.cluster.send(blocked, &words(&format!("BLPOP {{{key}}}b 0")));
-    scene.cluster.send(scripted, &words(&script));
-    scene.wait(1_000);
-    scene.cluster.crash(2, Pattern::Nothing);
-    scene.wait(30_000);
-    let popped = replies(&mut scene.cluster, blocked, 1).remove(0);
-    let counted = replies(&mut scene.cluster, scripted, 2).remove(1);
-    let (numbers, errors) = scene.read();
-    assert!(
-        errors == 0 && matches!((&popped, &counted), (Value::Array(_), Value::Int(3))),
-        "{errors} errors, {popped:?}, {counted:?}"
-    );
-    assert_eq!(numbers, Vec::from_iter(0..ELEMENTS));
 }
 
 #[test]
@@ -238,7 +193,6 @@ fn bugs_with_large_replies_are_caught() {
         ("large-replies-dropped", "pops_beyond_the_reply_budget_lose_no_element"),
         ("writes-never-pause", "pops_beyond_the_reply_budget_lose_no_element"),
         ("fetching-times-out", "fetching_may_outlast_the_timeout_while_the_client_reads"),
-        ("backlog-looks-like-outage", "writes_in_doubt_wait_while_the_next_leader_applies_them"),
         ("takes-unpaced", "a_pipeline_of_pops_waits_for_its_client"),
         ("retry-repeats-all-replies", "a_retry_fetches_only_the_missing_replies"),
     ] {

@@ -17,6 +17,7 @@ use pinion_cluster::waiter::Waiter;
 use pinion_command::command::{Awaited, Blocking, CommandError, CommandId, Span, encode};
 use pinion_host::ConnId;
 use pinion_shard::limits::FENCED_MS_MAX;
+use pinion_shard::transaction::postpone;
 use pinion_shard::{Identity, Reply, ReplyError, Role};
 use pinion_wal::{Mono, planted};
 use spread::Spread;
@@ -79,6 +80,8 @@ struct Client {
     sent: Option<Sent>,
     /// Since when no attempt is known to have run.
     failing_since: Option<Mono>,
+    /// When the request last left.
+    sent_at: Mono,
     /// The identity with which it was last sent. It is that of an inquiry while the request is in doubt.
     identity: Option<Identity>,
     /// When it was first sent with that identity.
@@ -222,6 +225,7 @@ impl Sender<'_> {
             end: None,
             sent: None,
             failing_since: None,
+            sent_at: Mono(0),
             identity: None,
             identified_at: Mono(0),
             quiet_until: Mono(0),
@@ -245,7 +249,9 @@ impl Sender<'_> {
             self.connections.router.flights.unpark();
             let client = self.connections.parked.clients.get_mut(&conn).expect("it stays until its reply");
             let now = self.connections.now.mono;
-            client.sent = None;
+            if client.sent.take().is_some() {
+                client.failing_since = client.failing_since.map(|since| postpone(since, client.sent_at, now));
+            }
             if let Some(spread) = &mut client.spread {
                 spread.end_attempt(matches!(outcome, Outcome::Returned(_)));
             }
@@ -361,7 +367,7 @@ impl Sender<'_> {
                 let park = Park { identity, ..park(&client.blocking, client.database, client.ticket) };
                 client.sent =
                     Some(self.exchange.park(self.cluster, client.route, &park, waiter, &mut router.flights));
-                client.quiet_until = now.plus_millis(RESEND_MILLIS);
+                (client.sent_at, client.quiet_until) = (now, now.plus_millis(RESEND_MILLIS));
                 router.flights.park();
             }
             _ => {}

@@ -130,8 +130,11 @@ impl Group {
                     to,
                     if knows {
                         self.verdict(id, Timestamp(started)).reply()
+                    } else if self.has_committed_own_entry() && !self.leads_ready() {
+                        // The coordinator then keeps asking beyond its timeout.
+                        Reply::Error(ReplyError::Overloaded)
                     } else {
-                        Reply::Error(self.delay_error())
+                        refusal
                     },
                 );
             }

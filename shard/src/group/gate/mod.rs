@@ -141,10 +141,12 @@ impl Claim {
     }
 
     /// When its lease ends, or it has waited too long.
-    fn deadline(&self, wait_ms_max: u64, held_ms_max: u64) -> Option<Mono> {
+    fn deadline(&self, backlog_at: Mono, wait_ms_max: u64, held_ms_max: u64) -> Option<Mono> {
         match self.stage {
-            Stage::Held { since, .. } => Some(since.plus_millis(wait_ms_max.max(held_ms_max))),
-            Stage::Requested(Request { since, .. }) => Some(since.plus_millis(wait_ms_max)),
+            Stage::Held { since, .. } => {
+                Some(since.max(backlog_at).plus_millis(wait_ms_max.max(held_ms_max)))
+            }
+            Stage::Requested(Request { since, .. }) => Some(since.max(backlog_at).plus_millis(wait_ms_max)),
             Stage::Granted { until, .. } => Some(until),
             Stage::Logged { .. } => None,
         }
@@ -187,9 +189,12 @@ impl Gate {
     }
 
     /// When the first lease ends, or the first claim has waited too long.
-    pub fn next_deadline(&self, wait_ms_max: u64) -> Option<Mono> {
-        let first =
-            self.claims.iter().filter_map(|claim| claim.deadline(wait_ms_max, self.held_ms_max)).min()?;
+    pub fn next_deadline(&self, backlog_at: Mono, wait_ms_max: u64) -> Option<Mono> {
+        let first = self
+            .claims
+            .iter()
+            .filter_map(|claim| claim.deadline(backlog_at, wait_ms_max, self.held_ms_max))
+            .min()?;
         Some(self.next_old_lock.map_or(first, |at| at.min(first)))
     }
 
@@ -388,14 +393,10 @@ impl Group {
             Stage::Held { .. } | Stage::Requested(_) => None,
         };
         let Some(stays) = stays else {
-            let is_overdue =
-                claim.deadline(moment.wait_ms_max, self.gate.held_ms_max).is_some_and(|at| at <= moment.mono);
+            let is_overdue = claim
+                .deadline(self.backlog.seen_at, moment.wait_ms_max, self.gate.held_ms_max)
+                .is_some_and(|at| at <= moment.mono);
             if is_overdue {
-                if let Stage::Held { batch, .. } = &mut claim.stage
-                    && let Some(batch) = batch.take()
-                {
-                    refuse(&batch, self.delay_error(), out);
-                }
                 claim.refuse(ReplyError::TryAgain, out);
             }
             return !is_overdue && !self.end_long_wait(claim, earlier, moment.mono, out);

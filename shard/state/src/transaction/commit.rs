@@ -13,7 +13,7 @@ use std::rc::Rc;
 use pinion_wal::Mono;
 
 use super::one_log::{Answers, Records, Sent};
-use super::{Abort, Link, TransactionId};
+use super::{Abort, Link, TransactionId, postpone};
 use crate::command::tx::Locks;
 use crate::command::tx::effects::Share;
 use crate::limits::{
@@ -98,7 +98,16 @@ impl Ballot<'_> {
         let verdict = match decision.await.map(|reply| Verdict::of(&reply)) {
             Ok(Verdict::Committed(at)) => Ok(at),
             Err(error) if error != ReplyError::Unknown && !is_resolved => Err(error),
-            _ => match learn_outcome(link, &id, primary, release(&id), self.started, until).await? {
+            _ => match learn_outcome(
+                link,
+                &id,
+                primary,
+                release(&id),
+                self.started,
+                postpone(until, begun, link.now()),
+            )
+            .await?
+            {
                 None if is_resolved => return Err(Abort::Unknown),
                 committed => committed.ok_or(ReplyError::TryAgain),
             },
@@ -163,7 +172,9 @@ pub(super) async fn learn_outcome(
 ) -> Result<Option<Timestamp>, Abort> {
     let (last, mut until) = (until.plus_millis(DOUBT_MS_MAX), until);
     loop {
-        drop(link.read(primary, 0, cancel.clone()));
+        let begun = link.now();
+        drop(link.read(primary, 0, cancel.clone()).await);
+        until = postpone(until, begun, link.now()).min(last);
         match link.ask(primary, &Outcome { id, started: started.0 }).await.map(|reply| Verdict::of(&reply)) {
             Ok(Verdict::Committed(at)) => return Ok(Some(at)),
             Ok(Verdict::Aborted) => return Ok(None),

@@ -27,11 +27,14 @@ pub(crate) mod peek;
 mod recovery;
 pub(crate) mod session;
 mod staged;
+mod timeout;
 
 #[doc(hidden)]
 pub use peek::{Peekable, peek};
 pub use recovery::Recovery;
 pub use session::{Session, Terms};
+#[doc(hidden)]
+pub use timeout::postpone;
 
 pub use crate::command::tx::{
     Abort, Answer, AppendedRows, Footprint, LentRows, Link, LocalGroups, Ranges, Request, Statistics,

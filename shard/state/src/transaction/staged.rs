@@ -14,7 +14,7 @@
 use pinion_wal::Mono;
 
 use super::commit::{Ballot, await_prepares, finish, learn_outcome, resolve};
-use super::{Abort, Link, TransactionId};
+use super::{Abort, Link, TransactionId, postpone};
 use crate::operation::transaction::{Decide, Outcome, Stage, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
 use crate::{GroupId, OwnedReply, ReplyError, planted};
@@ -48,7 +48,8 @@ impl Ballot<'_> {
         };
         let (abort, is_lost) = (Decide { id: &id, secondaries: None }.encode(), error == ReplyError::Unknown);
         let committed = if is_lost && !planted::is("lost-stage-means-aborted") {
-            learn_outcome(&link, &id, primary, abort, self.started, until).await?
+            learn_outcome(&link, &id, primary, abort, self.started, postpone(until, begun, link.now()))
+                .await?
         } else {
             drop(link.read(primary, 0, abort));
             None

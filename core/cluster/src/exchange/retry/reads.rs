@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use pinion_shard::transaction::postpone;
 use pinion_shard::{GroupId, Read, Reply, ReplyError};
 use pinion_wal::{Mono, planted};
 
@@ -18,7 +19,7 @@ use crate::exchange::depart::{After, Target};
 /// A flight keeps buffers up to this size for its next use.
 const BUFFER_BYTES_KEPT: usize = 4 << 10;
 
-/// When a read first left, and its number among the reads of this core.
+/// The start of a read's timeout, and its number among the reads of this core.
 #[derive(Clone, Copy)]
 pub(in crate::exchange) struct Age {
     since: Mono,
@@ -42,6 +43,7 @@ struct KeptRead<W> {
     epoch: u64,
     archive: Range<usize>,
     age: Age,
+    sent_at: Mono,
     /// The last batch that it must see, and the passes of that stream when it left.
     after: Option<(u64, u64)>,
 }
@@ -77,6 +79,8 @@ pub(super) struct WithheldRead<W> {
     pub index: u32,
     pub recipient: W,
     read: KeptRead<W>,
+    /// Whether it failed after its timeout. Otherwise it leaves again, however long it waits for earlier writes.
+    is_overdue: bool,
 }
 
 /// A withheld read that is due.
@@ -104,14 +108,24 @@ impl<W: Recipient> Retries<W> {
         let stream = if after == After::Nothing { None } else { self.streams.get(&group) };
         let after = stream.map(|stream| (batch.unwrap_or(stream.finished), stream.passes));
         self.read_count += 1;
-        let age = age.unwrap_or(Age { since: self.terms.now, number: self.read_count });
+        let sent_at = self.terms.now;
+        let age = age.unwrap_or(Age { since: sent_at, number: self.read_count });
         let KeptReads { reads, archives } = &mut self.kept(flight).reads;
         let start = archives.len();
         read.archive(archives);
         let archive = start..archives.len();
         let bytes = archive.len();
         reads.resize(index as usize, None);
-        reads.push(Some(KeptRead { recipient, state: State::InFlight, group, epoch, archive, age, after }));
+        reads.push(Some(KeptRead {
+            recipient,
+            state: State::InFlight,
+            group,
+            epoch,
+            archive,
+            age,
+            sent_at,
+            after,
+        }));
         self.bytes += bytes;
     }
 
@@ -149,11 +163,12 @@ impl<W: Recipient> Retries<W> {
     }
 
     pub(super) fn withhold_read(&mut self, flight: u32, index: u32) {
-        let read = self.kept(flight).reads.reads[index as usize].take().expect("the read is kept");
-        let due = self.terms.retry_at(read.age.since);
+        let mut read = self.kept(flight).reads.reads[index as usize].take().expect("the read is kept");
+        read.age.since = postpone(read.age.since, read.sent_at, self.terms.now);
+        let (due, is_overdue) = (self.terms.retry_at(read.age.since), self.terms.is_overdue(read.age.since));
         self.reads_due = Some(self.reads_due.map_or(due, |earlier| earlier.min(due)));
         self.disturbances += 1;
-        self.withheld_reads.push(WithheldRead { flight, index, recipient: read.recipient, read });
+        self.withheld_reads.push(WithheldRead { flight, index, recipient: read.recipient, read, is_overdue });
     }
 
     /// The recipient, the group and the number of each withheld read that may leave again in this turn.
@@ -161,7 +176,7 @@ impl<W: Recipient> Retries<W> {
         if self.reads_due.is_none_or(|due| due > self.terms.now) || planted::is("retried-read-overtaken") {
             return Vec::new();
         }
-        let timely = self.withheld_reads.iter().filter(|it| !self.terms.is_overdue(it.read.age.since));
+        let timely = self.withheld_reads.iter().filter(|it| !it.is_overdue);
         timely.map(|it| (it.recipient, it.read.group, it.read.age.number)).collect()
     }
 
@@ -195,7 +210,7 @@ impl<W: Recipient> Retries<W> {
         all.sort_by_key(|withheld| withheld.read.age.number);
         for withheld in all {
             let KeptRead { group, epoch, ref archive, age, after, .. } = withheld.read;
-            if terms.is_overdue(age.since) || is_hopeless(group) {
+            if withheld.is_overdue || is_hopeless(group) {
                 taken.push((withheld, Due::GivenUp));
             } else if blocked.contains(&group)
                 || after.is_some_and(|(number, _)| !self.streams[&group].is_settled(number))

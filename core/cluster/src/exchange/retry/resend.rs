@@ -127,6 +127,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             }
             let is_returned = is_retired || self.retries().take_lockout(group);
             let is_hopeless = is_returned || self.cluster.is_down(group);
+            self.retries().end_attempt(group);
             while let Some((batch, error)) = self.retries().next_given_up(group, is_hopeless) {
                 self.collector.flights().restore(batch.flight, batch.withheld);
                 // It was certainly not executed, so its commands can run as jobs.

@@ -13,6 +13,7 @@
 use std::collections::VecDeque;
 
 use pinion_shard::limits::DOUBT_MS_MAX;
+use pinion_shard::transaction::postpone;
 use pinion_shard::{BatchBuf, GroupId, Identity, Reply, ReplyError, Role};
 use pinion_wal::{Mono, planted};
 
@@ -28,6 +29,9 @@ pub(super) struct KeptBatch<W> {
     number: u64,
     pub flight: u32,
     since: Mono,
+    /// The start of its timeout, and of its current attempt.
+    timed_from: Mono,
+    attempted_at: Mono,
     /// `None` until the end of the turn that fills it.
     pub bytes: Option<BatchBuf>,
     /// The replies that the copy in flight still owes.
@@ -154,7 +158,7 @@ impl<W> Stream<W> {
         let is_late = oldest.error == ReplyError::DeadlinePassed;
         let is_alive =
             oldest.is_in_doubt && !terms.is_overdue(self.heard_at) && !planted::is("fetching-times-out");
-        let is_over = is_hopeless || (terms.is_overdue(oldest.since) && !is_alive);
+        let is_over = is_hopeless || (terms.is_overdue(oldest.timed_from) && !is_alive);
         if oldest.is_in_doubt {
             return (is_over || is_late).then_some(ReplyError::Unknown);
         }
@@ -181,6 +185,8 @@ impl<W: Recipient> Retries<W> {
             number,
             flight,
             since: self.terms.now,
+            timed_from: self.terms.now,
+            attempted_at: self.terms.now,
             bytes: None,
             outstanding: 0,
             deadline_ms: None,
@@ -269,6 +275,17 @@ impl<W: Recipient> Retries<W> {
             }
         }
         failure.is_some()
+    }
+
+    /// Ends the attempt of all batches of a group, once no copy is in flight.
+    pub(super) fn end_attempt(&mut self, group: GroupId) {
+        let (stream, now) = (self.streams.get_mut(&group).expect("it is stalled"), self.terms.now);
+        if stream.in_flight == 0 {
+            for batch in &mut stream.batches {
+                (batch.timed_from, batch.attempted_at) =
+                    (postpone(batch.timed_from, batch.attempted_at, now), now);
+            }
+        }
     }
 
     /// Whether all batches of a group must run as jobs, because one has met an old lock. It then marks them as refused.
