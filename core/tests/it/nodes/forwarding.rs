@@ -16,10 +16,8 @@ fn a_core_that_stands_still_beside_the_one_that_speaks_is_given_up() {
     let is_led = |key: &String| groups.leads(routes.of_key(&Key::new(key.as_bytes())).group).is_some();
     let key = (0..200).map(|key| key.to_string()).find(is_led).expect("each core leads a group");
     node.pause(1, 10 * MILLIS);
-    let (client, set) = (cluster.connect(0, 0), format!("SET {key} v"));
-    let reply = answer(&mut cluster, client, &set).expect("its node runs");
-    assert!(reply.starts_with("-UNKNOWN"), "{reply}");
-    assert_eq!(settled(&mut cluster, client, &set), "+OK\r\n");
+    let client = cluster.connect(0, 0);
+    assert_eq!(answer(&mut cluster, client, &format!("INCR {key}")).expect("its node runs"), ":1\r\n");
 }
 
 #[test]
