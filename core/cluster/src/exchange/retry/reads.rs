@@ -79,7 +79,7 @@ pub(super) struct WithheldRead<W> {
     pub index: u32,
     pub recipient: W,
     read: KeptRead<W>,
-    /// Whether it failed after its timeout. Otherwise it leaves again, however long it waits for earlier writes.
+    /// Whether it failed after its timeout. Otherwise it waits for earlier writes, however long they take.
     is_overdue: bool,
 }
 
@@ -210,7 +210,8 @@ impl<W: Recipient> Retries<W> {
         all.sort_by_key(|withheld| withheld.read.age.number);
         for withheld in all {
             let KeptRead { group, epoch, ref archive, age, after, .. } = withheld.read;
-            if withheld.is_overdue || is_hopeless(group) {
+            let follows_failure = after.is_some_and(|(number, _)| number <= self.streams[&group].failed);
+            if withheld.is_overdue || (follows_failure && terms.is_overdue(age.since)) || is_hopeless(group) {
                 taken.push((withheld, Due::GivenUp));
             } else if blocked.contains(&group)
                 || after.is_some_and(|(number, _)| !self.streams[&group].is_settled(number))

@@ -84,6 +84,8 @@ pub(super) struct Stream<W> {
     pub passes: u64,
     /// The last batch without an identity that was not refused.
     unrefused: u64,
+    /// The last batch that failed in spite of retries.
+    pub failed: u64,
     /// The bytes of the replies since the last acknowledgement.
     pub reply_bytes: usize,
     /// Whether a request has met an old lock since the stream last drained.
@@ -105,6 +107,7 @@ impl<W> Default for Stream<W> {
             heard_at: Mono(0),
             passes: 0,
             unrefused: 0,
+            failed: 0,
             reply_bytes: 0,
             is_locked_out: false,
             returned_reads: 0,
@@ -150,6 +153,14 @@ impl<W> Stream<W> {
         }
         batch.outstanding = copy.count();
         self.in_flight += 1;
+    }
+
+    /// Counts the time since the last call toward the timeouts, as one attempt.
+    fn count_time(&mut self, now: Mono) {
+        for batch in &mut self.batches {
+            (batch.timed_from, batch.attempted_at) =
+                (postpone(batch.timed_from, batch.attempted_at, now), now);
+        }
     }
 
     /// The error with which the oldest batch is given up, if it is.
@@ -234,7 +245,7 @@ impl<W: Recipient> Retries<W> {
         }
         let stream = self.streams.get_mut(&group).expect("the batch is kept");
         let at = stream.position(number);
-        let batch = &mut stream.batches[at];
+        let batch = &stream.batches[at];
         let is_identified = batch.deadline_ms.is_some();
         let failure = match reply {
             Reply::Error(ReplyError::LOCKED) => {
@@ -257,6 +268,11 @@ impl<W: Recipient> Retries<W> {
             stream.unrefused = stream.unrefused.max(number);
         }
         let failure = failure.filter(|_| command.1 != W::DISCARDED);
+        if failure.is_some() && !stream.must_drain {
+            // The wait for the later copies counts separately.
+            stream.count_time(self.terms.now);
+        }
+        let batch = &mut stream.batches[at];
         if let Some(error) = failure {
             batch.withheld.push(command);
             (batch.error, batch.is_in_doubt) = (error, batch.is_in_doubt || error == ReplyError::Unknown);
@@ -279,12 +295,9 @@ impl<W: Recipient> Retries<W> {
 
     /// Ends the attempt of all batches of a group, once no copy is in flight.
     pub(super) fn end_attempt(&mut self, group: GroupId) {
-        let (stream, now) = (self.streams.get_mut(&group).expect("it is stalled"), self.terms.now);
+        let stream = self.streams.get_mut(&group).expect("it is stalled");
         if stream.in_flight == 0 {
-            for batch in &mut stream.batches {
-                (batch.timed_from, batch.attempted_at) =
-                    (postpone(batch.timed_from, batch.attempted_at, now), now);
-            }
+            stream.count_time(self.terms.now);
         }
     }
 
@@ -322,6 +335,9 @@ impl<W: Recipient> Retries<W> {
         let stream = self.streams.get_mut(&group)?;
         let error = stream.final_error(&self.terms, is_hopeless)?;
         let batch = stream.batches.pop_front()?;
+        if !is_hopeless {
+            stream.failed = batch.number;
+        }
         self.bytes -= batch.len();
         self.kept(batch.flight).batch = None;
         Some((batch, error))
