@@ -190,6 +190,7 @@ impl Connections {
         let retry = self.router.flights.retries().and_then(Retries::next_deadline);
         [
             self.timeouts.next_look(),
+            self.intake.stuck_at,
             self.next_halt_end(),
             self.parked.next_deadline(),
             pressure,

@@ -135,11 +135,36 @@ fn waiting_requests_fail_when_the_new_leader_loses_its_quorum() {
 }
 
 #[test]
+fn each_client_gets_its_error_soon_after_the_timeout() {
+    let mut cluster = super::leadership::spread(422);
+    let key = keys_led(&mut cluster, 0).remove(0);
+    let client = cluster.connect(0, 0);
+    assert_eq!(settled(&mut cluster, client, "CONFIG SET request-timeout 10000"), "+OK\r\n");
+    (1..3).for_each(|node| cluster.crash(node, Pattern::Nothing));
+    let (mut clients, mut longest_ms) = (Vec::new(), 0);
+    for _ in 0..300 {
+        let client = cluster.connect(0, 0);
+        send(&mut cluster, client, &format!("INCR {key}; GET {key}"));
+        clients.push((client, cluster.now(), 2));
+        cluster.cut(0, 0, 100);
+        cluster.run_until(100, |_| false);
+        clients.retain_mut(|(client, sent_at, missing)| {
+            *missing -= str::from_utf8(&cluster.take_received(*client).unwrap()).unwrap().lines().count();
+            longest_ms = longest_ms.max(cluster.now().nanos_since(*sent_at) / 1_000_000);
+            *missing > 0
+        });
+    }
+    // The last round of copies takes twice as long as one refusal.
+    assert!((10_000..16_000).contains(&longest_ms), "{longest_ms} ms");
+}
+
+#[test]
 #[cfg(debug_assertions)]
 fn bugs_with_a_backlog_are_caught() {
     for (bug, test) in [
         ("backlog-looks-like-outage", "new_requests_wait_for_the_backlog_of_a_new_leader"),
         ("backlog-looks-like-outage", "requests_wait_for_the_backlog_of_an_established_leader"),
+        ("stuck-reads-block-newcomers", "each_client_gets_its_error_soon_after_the_timeout"),
         ("backlog-uses-up-timeout", "requests_that_have_waited_longer_than_the_timeout_survive_a_failover"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::backlog::{test}")]);

@@ -10,10 +10,11 @@ use pinion_command::budget::ledger::Budgets;
 use pinion_command::protocol::resp::limits::Limits;
 use pinion_command::protocol::resp::{Arguments, Next, Request};
 use pinion_host::ConnId;
+use pinion_wal::{Mono, planted};
 
 use super::Connections;
 use super::allowance::Allowance;
-use super::conn::Phase;
+use super::conn::{LONG_BYTES, Phase};
 use super::oversize::INPUT_FLOOR_BYTES;
 use super::portion::{LONG_REPLY_BYTES_MAX, Made, Portion};
 
@@ -21,6 +22,8 @@ use super::portion::{LONG_REPLY_BYTES_MAX, Made, Portion};
 const BACKLOG_SLACK: usize = 64;
 /// Room for incomplete input that a connection keeps while it has none.
 const INPUT_BYTES_KEPT: usize = 1 << 10;
+/// New connections leave the line for long replies once it has stood still for this many milliseconds.
+const LONG_LINE_WAIT_MS: u64 = 250;
 
 /// What the parser does after a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +57,8 @@ pub struct Intake {
     pub line: VecDeque<ConnId>,
     /// The same for connections with long replies.
     pub long_line: VecDeque<ConnId>,
+    /// When that line counts as stuck.
+    pub(crate) stuck_at: Option<Mono>,
     /// Whether the connection being parsed came from one of these queues.
     resuming: bool,
     /// Whether the core was overloaded since the last scan of the backlog.
@@ -79,6 +84,7 @@ impl Intake {
             backlog: Vec::new(),
             line: VecDeque::new(),
             long_line: VecDeque::new(),
+            stuck_at: None,
             resuming: false,
             was_crowded: false,
             partial_commands: Allowance::new(budgets.partial_commands.lease()),
@@ -241,6 +247,9 @@ pub fn resume_backlog(server: &mut impl Server) {
     if relieved || conns.intake.backlog.len() > 2 * conns.router.conns.len() + BACKLOG_SLACK {
         conns.look_at_backlog();
     }
+    if conns.intake.stuck_at.take_if(|at| *at <= conns.now.mono).is_some() {
+        conns.let_newcomers_pass();
+    }
     // What is left awaited is owed by others: what has just come takes nothing from those who wait.
     server.execute_reads();
     server.connections().begin_portion();
@@ -259,6 +268,8 @@ pub fn resume_backlog(server: &mut impl Server) {
             break;
         }
         let next = conns.intake.long_line.pop_front();
+        conns.intake.stuck_at =
+            conns.intake.long_line.front().map(|_| conns.now.mono.plus_millis(LONG_LINE_WAIT_MS));
         next.into_iter().for_each(|conn| resume(server, conn));
     }
 }
@@ -313,10 +324,28 @@ impl Connections {
         if let Some(connection) = self.router.conns.get_mut(conn)
             && !std::mem::replace(&mut connection.queued, true)
         {
-            let line =
-                if connection.asks_for_long() { &mut self.intake.long_line } else { &mut self.intake.line };
-            line.push_back(conn);
+            if connection.asks_for_long() {
+                self.intake.long_line.push_back(conn);
+                self.intake.stuck_at.get_or_insert(self.now.mono.plus_millis(LONG_LINE_WAIT_MS));
+            } else {
+                self.intake.line.push_back(conn);
+            }
         }
+    }
+
+    /// Moves the connections that have had no reply yet to the line for short replies. Otherwise a few reads of an
+    /// unavailable group would keep every new client out.
+    #[cold]
+    fn let_newcomers_pass(&mut self) {
+        self.intake.long_line.retain(|&conn| {
+            let Some(connection) = self.router.conns.get_mut(conn) else { return false };
+            let passes = connection.newest_bytes.is_none() && !planted::is("stuck-reads-block-newcomers");
+            if passes {
+                connection.first_bytes = LONG_BYTES - 1;
+                self.intake.line.push_back(conn);
+            }
+            !passes
+        });
     }
 
     /// Lets everybody in the backlog go on, and forgets who left it.
