@@ -267,13 +267,8 @@ impl<'a, T: Argument<'a>> Debug for Sequence<'a, T> {
     }
 }
 
-/// Enough for the count of a sequence and a few short arguments after it.
-const SPARE_BYTES: usize = 24;
-
 impl<'a, T: Argument<'a>> Argument<'a> for Sequence<'a, T> {
     fn put(&self, out: &mut Vec<u8>) {
-        // Without spare room, the next argument would copy a long sequence again.
-        out.reserve(self.items.len() + SPARE_BYTES);
         out.extend_from_slice(&self.count.to_le_bytes());
         out.extend_from_slice(self.items);
     }

@@ -19,9 +19,6 @@ use crate::{GroupId, Key, Malformed, ReplyError, RowKind, SYSTEM_KEYSPACE, Times
 /// The size of a chunk of prepared effects. Only the last chunk is shorter.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// The rows of a share start with room for at most this many bytes.
-const RESERVED_BYTES_MAX: usize = 64 << 10;
-
 /// In a session, this stands for the timestamp of its own swaps.
 const UNCOMMITTED: Timestamp = Timestamp::MAX;
 
@@ -184,12 +181,8 @@ impl Tx {
             locked.groups.keys().for_each(|&group| shares.entry(group).or_default().swaps.push((number, id)));
         }
         let (mut keys, mut key) = (0, Vec::new());
-        let share_bytes = (self.written_bytes / locked.groups.len().max(1)).min(RESERVED_BYTES_MAX);
         while let Some((row, cell)) = self.overlay.pop() {
             let share = shares.entry(link.group_of(super::remote::position(row).slot())).or_default();
-            if share.rows.is_empty() {
-                share.rows.bytes.reserve(share_bytes);
-            }
             key.clear();
             if !is_element(row) && decode_row(row, &mut key).is_some() {
                 key.as_slice().put(&mut share.keys);

@@ -31,7 +31,6 @@ pub(super) use ranks::{draw_ranks, sample_size};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::tx::{Class, Done, Elements, Need, Stop, Tx};
-use crate::encoding::key::RowKey;
 use crate::encoding::row::{Row, RowError};
 use crate::{Key, ReplyError, ValueType};
 
@@ -45,14 +44,12 @@ pub(super) fn position_of(field: &[u8]) -> u64 {
     xxh3_64(field) >> (64 - 8 * POSITION_BYTES)
 }
 
-fn entry_name(position: u64, field: &[u8]) -> RowKey {
-    let mut head = [ENTRY_ROW; 1 + POSITION_BYTES];
-    head[1..].copy_from_slice(&position.to_be_bytes()[8 - POSITION_BYTES..]);
-    RowKey::join(&head, field)
+fn entry_name(position: u64, field: &[u8]) -> Vec<u8> {
+    [&[ENTRY_ROW], &position.to_be_bytes()[8 - POSITION_BYTES..], field].concat()
 }
 
 /// The name of the entry row of the field with this [`Name`].
-pub(crate) fn entry_name_of(field: &[u8]) -> RowKey {
+pub(crate) fn entry_name_of(field: &[u8]) -> Vec<u8> {
     entry_name(position_of(field), field)
 }
 
@@ -216,7 +213,7 @@ mod tests {
     #[test]
     fn stored_dictionaries_keep_their_encoding() {
         // The XXH3-64 of no bytes is 0x2d06_8005_38d3_94c2.
-        assert_eq!(*entry_name(position_of(b""), b"f"), [0, 0x2d, 0x06, 0x80, 0x05, 0x38, 0xd3, b'f']);
+        assert_eq!(entry_name(position_of(b""), b"f"), [0, 0x2d, 0x06, 0x80, 0x05, 0x38, 0xd3, b'f']);
         assert_eq!(index_name(0x0102, b"f"), [1, 0, 0, 0, 0, 0, 0, 1, 2, b'f']);
         assert_eq!(split_cell(b"\0v"), Ok((None, &b"v"[..])));
         assert_eq!(split_cell(b"\x01\x02\x01\0\0\0\0\0\0v"), Ok((Some(0x0102), &b"v"[..])));
