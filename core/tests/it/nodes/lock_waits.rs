@@ -1,6 +1,7 @@
 //! A request that waits for a lock does not delay the requests of other clients on other keys.
 
 use super::leadership::{keys_led, spread};
+use super::order::pipeline;
 use super::shipping::{send_on, single_node};
 use super::transactions::Scene;
 
@@ -19,9 +20,14 @@ fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_wal::Mono) {
     for (client, expected) in others.map(|(pipeline, expected)| (scene.send(0, pipeline), expected)) {
         assert_eq!(scene.replies(client).expect("the node runs"), expected);
     }
+    let long_reader = scene.cluster.connect(0, 0);
+    let (write, read) = (scene.expand("SETRANGE {@0}long 20000 x"), scene.expand("GET {@0}long"));
+    pipeline(&mut scene.cluster, long_reader, &write);
+    let long_reply = pipeline(&mut scene.cluster, long_reader, &read);
     (0..10).for_each(|_| _ = scene.send(0, "GET @0"));
     scene.pass(20);
     assert_eq!(scene.ask(0, "INCR {@0}b"), ":3");
+    assert_eq!(pipeline(&mut scene.cluster, long_reader, &read), long_reply);
     assert!(scene.cluster.now() < unlocked_at, "other clients have waited for the lock");
     for (client, expected) in waiting {
         assert_eq!(scene.replies(client).expect("the node runs"), expected);
