@@ -88,6 +88,7 @@ fn bulk(text: &str) -> Value {
     Value::Bulk(Some(text.into()))
 }
 
+/// T10
 #[test]
 fn new_requests_wait_for_the_backlog_of_a_new_leader() {
     let mut scene = Scene::new();
