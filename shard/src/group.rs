@@ -247,9 +247,9 @@ impl Group {
         let oldest = [batch, self.waiting.oldest()].into_iter().flatten().min();
         // What has waited for exactly so long may wait on.
         let overdue =
-            oldest.map(|oldest| Mono(oldest.max(self.backlog.seen_at).plus_millis(wait_ms_max).0 + 1));
+            oldest.map(|oldest| Mono(self.backlog.start_of_limit(oldest).plus_millis(wait_ms_max).0 + 1));
         let questions = [self.replica_reads.next_deadline(), self.vouching.next_deadline()];
-        [overdue, self.gate.next_deadline(self.backlog.seen_at, wait_ms_max)]
+        [overdue, self.gate.next_deadline(&self.backlog, wait_ms_max)]
             .into_iter()
             .chain(questions)
             .flatten()

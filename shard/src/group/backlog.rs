@@ -3,18 +3,33 @@
 use pinion_wal::{LogIndex, Mono};
 
 use super::{Group, Moment};
+use crate::limits::WAIT_MS_MAX;
 use crate::planted;
 
 /// A leader has a backlog if a committed entry is unapplied after this many milliseconds. It is below half of
-/// [`WAIT_MS_MAX`](crate::limits::WAIT_MS_MAX), so the leader notices before a request behind that entry is overdue.
+/// [`WAIT_MS_MAX`], so the leader notices before a request behind that entry is overdue.
 const LAG_MS: u64 = 800;
+const _: () = assert!(2 * LAG_MS < WAIT_MS_MAX);
+/// A backlog extends one wait by at most this many milliseconds, because a busy group may always have one.
+const EXTENSION_MS_MAX: u64 = 60_000;
+
+fn extension_ms_max() -> u64 {
+    if planted::is("backlog-waits-for-ever") { u32::MAX.into() } else { EXTENSION_MS_MAX }
+}
 
 #[derive(Default)]
 pub(super) struct Backlog {
     /// An unapplied entry, and a time at which it was already committed.
     watched: Option<(LogIndex, Mono)>,
-    /// When there last was a backlog. The time limit of a waiting request starts no earlier.
-    pub seen_at: Mono,
+    /// When there last was a backlog.
+    seen_at: Mono,
+}
+
+impl Backlog {
+    /// When the time limit begins for a request that has waited since `since`.
+    pub fn start_of_limit(&self, since: Mono) -> Mono {
+        if self.seen_at <= since { since } else { self.seen_at.min(since.plus_millis(extension_ms_max())) }
+    }
 }
 
 impl Group {
@@ -43,6 +58,10 @@ impl Group {
     /// Requests that came before this time have waited too long.
     pub(super) fn overdue_before(&self, moment: &Moment<'_>) -> Mono {
         let limit = Mono(moment.mono.0.saturating_sub(moment.wait_ms_max * 1_000_000));
-        if self.backlog.seen_at < limit { limit } else { Mono(0) }
+        if self.backlog.seen_at < limit {
+            limit
+        } else {
+            Mono(limit.0.saturating_sub(extension_ms_max() * 1_000_000))
+        }
     }
 }

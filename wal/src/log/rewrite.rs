@@ -55,7 +55,7 @@ impl Wal {
         state.map_or(0, |state| state.rewritten_bytes.saturating_add(state.entries() as u64 * ENTRY_BYTES))
     }
 
-    /// The bytes of the entries that were copied forward since the log was opened.
+    /// The bytes of the records that were copied forward since the log was opened.
     #[must_use]
     pub const fn rewritten_bytes(&self) -> u64 {
         self.background.rewritten_bytes
@@ -92,7 +92,7 @@ impl Wal {
             if self.groups.get(&group).and_then(|state| state.epoch_of(index.0)) == Some(epoch) {
                 self.append_again(group, &EntryRef { index, term, kind, data: &data });
                 self.metrics.entries_rewritten += 1;
-                self.background.rewritten_bytes += data.len() as u64;
+                self.background.rewritten_bytes += (super::format::RECORD_HEADER_BYTES + data.len()) as u64;
                 cost_bytes += ENTRY_BYTES + data.len() as u64;
             }
         }

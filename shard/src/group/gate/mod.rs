@@ -31,6 +31,7 @@ use locks::Request;
 use pinion_wal::{LogIndex, Mono};
 pub(super) use steps::displace;
 
+use super::backlog::Backlog;
 use super::waiting::BatchNumber;
 use super::{After, Group, Moment, refuse};
 use crate::transaction::{AppendedRows, LentRows, Standing, TransactionId};
@@ -141,12 +142,14 @@ impl Claim {
     }
 
     /// When its lease ends, or it has waited too long.
-    fn deadline(&self, backlog_at: Mono, wait_ms_max: u64, held_ms_max: u64) -> Option<Mono> {
+    fn deadline(&self, backlog: &Backlog, wait_ms_max: u64, held_ms_max: u64) -> Option<Mono> {
         match self.stage {
             Stage::Held { since, .. } => {
-                Some(since.max(backlog_at).plus_millis(wait_ms_max.max(held_ms_max)))
+                Some(backlog.start_of_limit(since).plus_millis(wait_ms_max.max(held_ms_max)))
             }
-            Stage::Requested(Request { since, .. }) => Some(since.max(backlog_at).plus_millis(wait_ms_max)),
+            Stage::Requested(Request { since, .. }) => {
+                Some(backlog.start_of_limit(since).plus_millis(wait_ms_max))
+            }
             Stage::Granted { until, .. } => Some(until),
             Stage::Logged { .. } => None,
         }
@@ -189,11 +192,11 @@ impl Gate {
     }
 
     /// When the first lease ends, or the first claim has waited too long.
-    pub fn next_deadline(&self, backlog_at: Mono, wait_ms_max: u64) -> Option<Mono> {
+    pub fn next_deadline(&self, backlog: &Backlog, wait_ms_max: u64) -> Option<Mono> {
         let first = self
             .claims
             .iter()
-            .filter_map(|claim| claim.deadline(backlog_at, wait_ms_max, self.held_ms_max))
+            .filter_map(|claim| claim.deadline(backlog, wait_ms_max, self.held_ms_max))
             .min()?;
         Some(self.next_old_lock.map_or(first, |at| at.min(first)))
     }
@@ -394,7 +397,7 @@ impl Group {
         };
         let Some(stays) = stays else {
             let is_overdue = claim
-                .deadline(self.backlog.seen_at, moment.wait_ms_max, self.gate.held_ms_max)
+                .deadline(&self.backlog, moment.wait_ms_max, self.gate.held_ms_max)
                 .is_some_and(|at| at <= moment.mono);
             if is_overdue {
                 claim.refuse(ReplyError::TryAgain, out);

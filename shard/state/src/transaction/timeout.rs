@@ -7,8 +7,8 @@ use crate::planted;
 
 /// Moves the start or the end of a timeout, so that an attempt from `begun` to `ended` counts for at most [`WAIT_MS_MAX`].
 ///
-/// A group that cannot serve refuses a request within that time. A longer attempt has waited for the work of a
-/// leader, and the request still needs its time to outlast a failover.
+/// A group that cannot serve refuses a request within that time. A longer attempt has waited for a busy
+/// or hung leader, and the request still needs its time to outlast a failover.
 #[must_use]
 pub fn postpone(point: Mono, begun: Mono, ended: Mono) -> Mono {
     let excess = ended.nanos_since(begun.plus_millis(WAIT_MS_MAX));
