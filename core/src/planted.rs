@@ -40,7 +40,8 @@
 //! | `waiting-read-counts-as-long` | a few reads of a locked key hold back all new connections |
 //! | `watch-shares-batch` | a returned WATCH takes an earlier write of its connection for a later one |
 //! | `shipped-pipeline-refused` | a full coordinator refuses a script in the middle of a pipeline |
-//! | `stuck-reads-block-newcomers` | a few unanswered reads keep all new connections waiting |
+//! | `stuck-reads-block-others` | a few unanswered reads keep new connections and readers of long values waiting |
+//! | `large-read-refused` | a member refuses a read whose reply does not fit, instead of running it again |
 //! | `shipped-script-overtakes` | the scripts of a pipeline run on different cores |
 //! | `replies-never-pause` | a client that takes no replies is read on |
 //! | `slow-reader-spared` | a client that takes a little now and then keeps all replies that were made ahead for it |

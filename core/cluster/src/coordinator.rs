@@ -40,6 +40,8 @@ const LANE_BATCHES_MAX: usize = 4;
 const CHAINED_BATCHES_MAX: usize = 16;
 /// A further batch of writes starts beside one that has run for this many milliseconds.
 const OVERDUE_MILLIS: u64 = 10;
+/// Reads that wait for reply memory look again after this many milliseconds.
+const MEMORY_PAUSE_MILLIS: u64 = 2;
 /// After this many conflicts, a job locks the whole group of its next one.
 const CONFLICTS_MAX: u32 = 2;
 /// After its batch has yielded this often, a job waits for old locks too.
@@ -284,8 +286,8 @@ impl Coordinator {
         self.link = link;
     }
 
-    /// Starts batches for the jobs that may run.
-    pub fn start_batches(&mut self, rules: Rules) {
+    /// Starts batches for the jobs that may run. `is_short_of_memory` holds back the reads that may have large replies.
+    pub fn start_batches(&mut self, rules: Rules, is_short_of_memory: bool) {
         let now = self.link.now();
         let room = CHAINED_BATCHES_MAX - self.running.iter().filter(|batch| batch.lane.is_none()).count();
         let makes_way = |batch: &&mut Running| batch.lane == Some(Lane::Writes) && batch.is_appended.get();
@@ -302,6 +304,9 @@ impl Coordinator {
             let (lane, last) = (queued.lane, joined.entry(queued.conn).or_insert(Some(queued.lane)));
             if last.take() != Some(lane) || queued.is_running {
                 continue;
+            }
+            if is_short_of_memory && queued.job.is_shared && !matches!(lane, Lane::Peeks | Lane::Writes) {
+                queued.not_before = queued.not_before.max(now.plus_millis(MEMORY_PAUSE_MILLIS));
             }
             let Some(at) = opens_at(&self.running, lane).map(|at| at.max(queued.not_before)) else {
                 continue;

@@ -24,10 +24,12 @@ fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_wal::Mono) {
     let (write, read) = (scene.expand("SETRANGE {@0}long 20000 x"), scene.expand("GET {@0}long"));
     pipeline(&mut scene.cluster, long_reader, &write);
     let long_reply = pipeline(&mut scene.cluster, long_reader, &read);
+    let sent_at = scene.cluster.now();
     (0..10).for_each(|_| _ = scene.send(0, "GET @0"));
     scene.pass(20);
     assert_eq!(scene.ask(0, "INCR {@0}b"), ":3");
     assert_eq!(pipeline(&mut scene.cluster, long_reader, &read), long_reply);
+    assert!(scene.cluster.now() < sent_at.plus_millis(200), "other clients have waited for those reads");
     assert!(scene.cluster.now() < unlocked_at, "other clients have waited for the lock");
     for (client, expected) in waiting {
         assert_eq!(scene.replies(client).expect("the node runs"), expected);

@@ -174,8 +174,8 @@ pub struct Connection {
     pub newest_bytes: Option<usize>,
     /// The lower bound of `newest_bytes`. It is raised for a while after a reply was refused.
     pub(crate) expected_bytes_min: usize,
-    /// The expected length of the reply to its first read.
-    pub(crate) first_bytes: usize,
+    /// Its part of the bytes of long replies that its core awaits.
+    pub(crate) awaited_long_bytes: usize,
     /// The size of its recent replies with a whole collection, if there were any.
     pub(crate) collection_bytes: Option<usize>,
     pub(crate) takes: takes::Takes,
@@ -266,7 +266,7 @@ impl Connection {
             probation_bytes: PROBATION_BYTES,
             newest_bytes: None,
             expected_bytes_min: 0,
-            first_bytes: UNKNOWN_BYTES,
+            awaited_long_bytes: 0,
             collection_bytes: None,
             takes: takes::Takes::default(),
             taken_at: Mono::default(),
@@ -429,12 +429,12 @@ impl Connection {
     /// Whether its commands may have long replies: the newest had one, or there was none yet.
     #[must_use]
     pub fn asks_for_long(&self) -> bool {
-        self.newest_bytes.unwrap_or(self.first_bytes) >= LONG_BYTES
+        self.newest_bytes.unwrap_or(UNKNOWN_BYTES) >= LONG_BYTES
     }
 
     /// Notes that its newest command reads. Answers how many bytes the reply is expected to have, if that was not known before.
     pub fn expect_reply(&mut self) -> usize {
-        let bytes = self.newest_bytes.unwrap_or(self.first_bytes);
+        let bytes = self.newest_bytes.unwrap_or(UNKNOWN_BYTES);
         if self.ring.expect(bytes) { bytes } else { 0 }
     }
 
@@ -485,6 +485,7 @@ impl Connection {
         self.ring.check();
         assert!(self.written.iter().all(|written| written.unanswered > 0));
         assert!(self.excused_bytes <= self.unsent_bytes);
+        assert!(self.awaited_long_bytes <= self.ring.awaited().filter(|&bytes| bytes >= LONG_BYTES).sum());
         assert!(!(self.paused && self.is_on_probation()), "probation keeps a client from sending");
         assert!(self.ring.len() <= PENDING_REPLIES_MAX, "more commands were taken in than may wait");
     }

@@ -14,7 +14,7 @@ use pinion_wal::{Mono, planted};
 
 use super::Connections;
 use super::allowance::Allowance;
-use super::conn::{LONG_BYTES, Phase};
+use super::conn::Phase;
 use super::oversize::INPUT_FLOOR_BYTES;
 use super::portion::{LONG_REPLY_BYTES_MAX, Made, Portion};
 
@@ -22,7 +22,7 @@ use super::portion::{LONG_REPLY_BYTES_MAX, Made, Portion};
 const BACKLOG_SLACK: usize = 64;
 /// Room for incomplete input that a connection keeps while it has none.
 const INPUT_BYTES_KEPT: usize = 1 << 10;
-/// New connections leave the line for long replies once it has stood still for this many milliseconds.
+/// The line for long replies is stuck once it has stood still for this many milliseconds.
 const LONG_LINE_WAIT_MS: u64 = 250;
 
 /// What the parser does after a command.
@@ -59,6 +59,8 @@ pub struct Intake {
     pub long_line: VecDeque<ConnId>,
     /// When that line counts as stuck.
     pub(crate) stuck_at: Option<Mono>,
+    /// This many connections at its front were in it when it got stuck. Their reads do not count as awaited.
+    released: usize,
     /// Whether the connection being parsed came from one of these queues.
     resuming: bool,
     /// Whether the core was overloaded since the last scan of the backlog.
@@ -85,6 +87,7 @@ impl Intake {
             line: VecDeque::new(),
             long_line: VecDeque::new(),
             stuck_at: None,
+            released: 0,
             resuming: false,
             was_crowded: false,
             partial_commands: Allowance::new(budgets.partial_commands.lease()),
@@ -248,7 +251,7 @@ pub fn resume_backlog(server: &mut impl Server) {
         conns.look_at_backlog();
     }
     if conns.intake.stuck_at.take_if(|at| *at <= conns.now.mono).is_some() {
-        conns.let_newcomers_pass();
+        conns.release_long_line();
     }
     // What is left awaited is owed by others: what has just come takes nothing from those who wait.
     server.execute_reads();
@@ -267,10 +270,15 @@ pub fn resume_backlog(server: &mut impl Server) {
         if conns.intake.portion.is_full_of_long(conns.router.made, conns.router.awaited_bytes()) {
             break;
         }
-        let next = conns.intake.long_line.pop_front();
+        let Some(conn) = conns.intake.long_line.pop_front() else { break };
         conns.intake.stuck_at =
             conns.intake.long_line.front().map(|_| conns.now.mono.plus_millis(LONG_LINE_WAIT_MS));
-        next.into_iter().for_each(|conn| resume(server, conn));
+        resume(server, conn);
+        let conns = server.connections();
+        if conns.intake.released > 0 {
+            conns.intake.released -= 1;
+            conns.router.forget_awaited(conn);
+        }
     }
 }
 
@@ -333,19 +341,17 @@ impl Connections {
         }
     }
 
-    /// Moves the connections that have had no reply yet to the line for short replies. Otherwise a few reads of an
-    /// unavailable group would keep every new client out.
+    /// Stops waiting for the long replies so far, because their group may be unavailable. A member also admits the
+    /// whole line, because it can repeat the reads whose replies do not fit.
     #[cold]
-    fn let_newcomers_pass(&mut self) {
-        self.intake.long_line.retain(|&conn| {
-            let Some(connection) = self.router.conns.get_mut(conn) else { return false };
-            let passes = connection.newest_bytes.is_none() && !planted::is("stuck-reads-block-newcomers");
-            if passes {
-                connection.first_bytes = LONG_BYTES - 1;
-                self.intake.line.push_back(conn);
-            }
-            !passes
-        });
+    fn release_long_line(&mut self) {
+        if planted::is("stuck-reads-block-others") {
+            return;
+        }
+        self.router.forget_all_awaited();
+        if self.router.flights.retries().is_some() {
+            self.intake.released = self.intake.long_line.len();
+        }
     }
 
     /// Lets everybody in the backlog go on, and forgets who left it.

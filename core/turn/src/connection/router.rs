@@ -5,8 +5,9 @@
 //!                -> flight -> waiter -> scatter-gather request -> reply ring -> send buffer
 //! ```
 //!
-//! The router is the exchange's `Collector`. It also limits reply memory. The value of a read
-//! becomes a retryable error when the core cannot reserve memory for it. That of a write goes to the `overflow`.
+//! The router is the exchange's `Collector`. It also limits reply memory. If the core cannot reserve memory for the
+//! reply to a read, a member runs the read again as a job, and a standalone node returns a retryable error. The reply to
+//! a write or a job goes to the `overflow`.
 
 mod collect;
 mod displaced;
@@ -263,7 +264,9 @@ impl ReplyRouter {
     /// The connection of a command that reads, with the reply noted that it awaits.
     pub fn reader(&mut self, conn: ConnId) -> Option<&Connection> {
         let connection = self.conns.get_mut(conn)?;
-        self.awaited_bytes += long_bytes(connection.expect_reply());
+        let bytes = long_bytes(connection.expect_reply());
+        connection.awaited_long_bytes += bytes;
+        self.awaited_bytes += bytes;
         Some(connection)
     }
 
@@ -405,6 +408,11 @@ impl ReplyRouter {
         }
         if let Some(error) = open.refused {
             self.scratch = Vec::new();
+            if matches!(error, ReplyError::Overloaded | ReplyError::Unknown)
+                && self.rerun_read(open.flight, open.index, open.waiter)
+            {
+                return;
+            }
             self.counters.replies_refused += 1;
             return self.finish(open.waiter, open.flight, Reply::Error(error));
         }
@@ -558,7 +566,7 @@ impl ReplyRouter {
         }
         let is_admitted = match writes {
             Some(_) => value_bytes <= SHORT_REPLY_BYTES || self.admits_write(conn, value_bytes),
-            None => self.admits(conn, value_bytes),
+            None => self.admits(conn, value_bytes) || self.overflow_read(value_bytes),
         };
         if !is_admitted {
             self.counters.replies_refused += 1;
@@ -613,7 +621,11 @@ impl ReplyRouter {
         }
         let expected_long = connection.asks_for_long();
         connection.newest_bytes = Some(newest_bytes.max(connection.expected_bytes_min));
-        self.awaited_bytes -= long_bytes(expected);
+        if expected >= LONG_BYTES {
+            let counted_bytes = expected.min(connection.awaited_long_bytes);
+            connection.awaited_long_bytes -= counted_bytes;
+            self.awaited_bytes -= counted_bytes;
+        }
         let made_bytes = connection.out.len() + connection.ring.early_bytes() - before;
         self.unsent_bytes += made_bytes;
         self.made.add(made_bytes, expected_long);
@@ -676,9 +688,8 @@ impl ReplyRouter {
         let Some(connection) = self.conns.get_mut(conn) else { return };
         let bytes = connection.out.len() + connection.ring.early_bytes();
         connection.out = Vec::new();
-        let Self { flights, awaited_bytes, .. } = self;
-        let not_awaited = |bytes| *awaited_bytes -= long_bytes(bytes);
-        connection.ring.abandon(|left| flights.release(left.flight), not_awaited);
+        connection.ring.abandon(|left| self.flights.release(left.flight), |_| ());
+        self.forget_awaited(conn);
         self.sent(bytes);
     }
 
@@ -693,8 +704,7 @@ impl ReplyRouter {
         let held: usize =
             self.conns.iter().map(|conn| conn.unsent_bytes + conn.out.len() + conn.ring.early_bytes()).sum();
         assert_eq!(held, self.unsent_bytes, "reply bytes are counted wrongly");
-        let awaited = self.conns.iter().flat_map(|conn| conn.ring.awaited());
-        let awaited: usize = awaited.map(long_bytes).sum();
+        let awaited: usize = self.conns.iter().map(|conn| conn.awaited_long_bytes).sum();
         assert_eq!(awaited, self.awaited_bytes, "awaited bytes are counted wrongly");
         assert_eq!(self.gatherings.held_bytes(), self.gathered_bytes, "gathered bytes are counted wrongly");
     }

@@ -278,12 +278,12 @@ impl<O: Owner> Core<O> {
             let router = &mut self.connections.router;
             router.coordinated.drain(..).for_each(|(ticket, reply)| link.answer(ticket, reply));
             if router.may_execute() {
-                self.coordinator.start_batches(rules);
+                self.coordinator.start_batches(rules, router.must_reads_wait());
             }
             self.tasks.run(Class::Client, TASK_MICROS);
             let finished = self.coordinator.finish_batches(&mut router.counters);
             for Finished { to, reply } in &finished {
-                router.reply_to_write(
+                router.reply_to_job(
                     *to,
                     reply.as_ref().map_or_else(|&error| Reply::Error(error), |parts| reply_of(parts)),
                 );

@@ -3,6 +3,7 @@
 use pinion_cluster::cluster::owner::Owner;
 use pinion_cluster::cluster::route::{Owners, Routes};
 use pinion_cluster::coordinator::Job;
+use pinion_cluster::waiter::Waiter;
 use pinion_shard::operation::Encode;
 use pinion_shard::operation::keyspace::Write;
 use pinion_shard::{Command, Reply, ReplyError};
@@ -55,7 +56,11 @@ impl<O: Owner> Core<O> {
             }
             let job = Job::of_operation(&self.coordinator.link, keyspace, operation);
             // Reads share the batches of the writes around them. A WATCH gets its timestamp in that way.
-            let flight = self.start_job(conn, Job { is_shared: false, ..job }, waiter);
+            // But after a reply did not fit, reads use their own lane, which waits for memory.
+            let is_throttled =
+                self.connections.router.conns.get(conn).is_some_and(|it| it.expected_bytes_min > 0);
+            let is_shared = job.is_shared && is_throttled && matches!(waiter, Waiter::Conn { .. });
+            let flight = self.start_job(conn, Job { is_shared, ..job }, waiter);
             let router = &mut self.connections.router;
             if let Some((group, connection)) =
                 router.flights.get(flight).writes.zip(router.conns.get_mut(conn))

@@ -157,6 +157,19 @@ impl<W: Recipient> Retries<W> {
         self.disturbances += 1;
     }
 
+    /// Lets a read run again as a job, because its reply was dropped. Returns false if the read is not kept, or if the
+    /// feature level has no jobs.
+    pub fn return_answered_read(&mut self, flight: u32, index: u32) -> bool {
+        let has_jobs = self.terms.deadline_ms.is_some();
+        let Some(Some(read)) = self.kept(flight).reads.reads.get(index as usize).filter(|_| has_jobs) else {
+            return false;
+        };
+        let group = read.group;
+        self.return_reads(group);
+        self.withhold_read(flight, index);
+        true
+    }
+
     pub(super) fn is_returned(&self, group: GroupId, age: Age) -> bool {
         self.streams.get(&group).is_some_and(|stream| age.number <= stream.returned_reads)
             && !planted::is("read-overtakes-returned-write")

@@ -147,17 +147,6 @@ impl ReplyRing {
         true
     }
 
-    /// Undoes [`ReplyRing::expect`] for a place. Returns the bytes.
-    pub(crate) fn unexpect(&mut self, place: Place) -> usize {
-        let entry = self
-            .entries
-            .get_mut(place.0.wrapping_sub(self.head) as usize)
-            .filter(|entry| entry.len == WAITING);
-        let bytes = entry.map_or(0, |entry| std::mem::take(&mut entry.at));
-        self.awaited_bytes -= bytes;
-        bytes
-    }
-
     /// Tells what the next place is counted for.
     pub fn begin(&mut self, label: Label) {
         self.label = label;

@@ -1,4 +1,5 @@
-//! Keeps the requests that came back because of outdated routes or an old lock, until they may run again.
+//! Keeps the requests that came back because of outdated routes, an old lock or a lack of reply memory,
+//! until they may run again.
 //!
 //! A group that returns one request of a connection returns all its later ones too, because they carry
 //! the same epoch. The connection sends nothing new meanwhile. So its order holds if each request runs
@@ -71,11 +72,11 @@ impl ReplyRouter {
             self.conns.get_mut(conn).filter(|_| !planted::is("displaced-request-overtaken"))
         {
             connection.fence.get_or_insert_default().admits_jobs = false;
-            // It may wait long for a lock, and must not hold back the long reads of other clients.
-            if !planted::is("waiting-read-counts-as-long") {
-                self.awaited_bytes -= super::long_bytes(connection.ring.unexpect(entry.place));
-            }
             connection.replica_reads.iter_mut().for_each(|state| state.note(entry.place, Way::Leader));
+        }
+        // It may wait long for a lock, and must not hold back the long reads of other clients.
+        if !planted::is("waiting-read-counts-as-long") {
+            self.forget_awaited(conn);
         }
         let entries = self.displaced.0.entry(conn).or_default();
         entries.insert(entries.partition_point(|other| !entry.place.is_before(other.place)), entry);

@@ -5,8 +5,12 @@
 //! not read must not stop the others, so a core goes on after [`PAUSE_MS_MAX`], and drops what does not fit.
 //!
 //! A leader on another node does not pause. A member therefore [fetches a reply again](super::retry) instead.
+//!
+//! The replies of jobs that only read may overflow too. Such jobs pause as soon as their core overflows, so they seldom
+//! congest the node. Once that has lasted for [`PAUSE_MS_MAX`], they go on and their replies no longer overflow.
 
 use pinion_command::budget::ledger::OVERDRAFT_BYTES_MAX;
+use pinion_shard::{Replies, Reply, ReplyTo};
 use pinion_wal::{Mono, planted};
 
 use super::ReplyRouter;
@@ -20,6 +24,10 @@ pub(super) struct Overflow {
     pub is_in_use: bool,
     /// What the core has added to the budget for them.
     counted_bytes: usize,
+    /// When that last rose from zero.
+    counted_since: Mono,
+    /// Whether the reply that is being delivered is that of a job.
+    is_for_job: bool,
     /// The number of the congestion that the core has seen last, and when it stops waiting for its end.
     congestion: Option<(u64, Mono)>,
     /// Whether a write has had to wait in this turn.
@@ -70,6 +78,26 @@ impl ReplyRouter {
         is_kept
     }
 
+    /// Whether jobs that only read should wait until clients have taken replies.
+    pub(crate) fn must_reads_wait(&self) -> bool {
+        let Overflow { counted_bytes, counted_since, now, .. } = self.overflow;
+        counted_bytes > 0 && now < counted_since.plus_millis(PAUSE_MS_MAX)
+    }
+
+    pub(crate) fn reply_to_job(&mut self, to: ReplyTo, reply: Reply<'_>) {
+        self.overflow.is_for_job = true;
+        self.reply_to_write(to, reply);
+        self.overflow.is_for_job = false;
+    }
+
+    /// Takes the reply of a read beyond the reservation. Returns false if it must be refused.
+    #[cold]
+    pub(super) fn overflow_read(&mut self, bytes: usize) -> bool {
+        self.overflow.is_for_job
+            && (self.overflow.counted_bytes == 0 || self.must_reads_wait())
+            && self.overflow(bytes)
+    }
+
     /// Corrects the count at the end of a turn.
     #[cold]
     pub(super) fn follow_overflow(&mut self) {
@@ -82,6 +110,9 @@ impl ReplyRouter {
 
     fn count_overflow(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.overflow.counted_bytes, bytes);
+        if before == 0 {
+            self.overflow.counted_since = self.overflow.now;
+        }
         if bytes >= before {
             self.transit.depart(bytes - before)
         } else {

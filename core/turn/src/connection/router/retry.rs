@@ -2,7 +2,8 @@
 
 use pinion_cluster::exchange::parking::Returned;
 use pinion_host::ConnId;
-use pinion_shard::{Reply, ReplyError};
+use pinion_shard::limits::PAGE_BYTES_MAX;
+use pinion_shard::{Displaced, Reply, ReplyError};
 use pinion_wal::planted;
 
 use super::{HeadKind, Open, ReplyRouter, SHORT_REPLY_BYTES, Waiter};
@@ -32,6 +33,44 @@ impl ReplyRouter {
         (!fits).then_some(conn)
     }
 
+    /// Whether this is the reply to a read, and its value does not fit here or did not fit on its way.
+    fn lacks_room_for_read(&mut self, flight: u32, waiter: Waiter, reply: Reply<'_>) -> bool {
+        match reply {
+            _ if self.flights.get(flight).writes.is_some() => false,
+            Reply::Bulk(value) | Reply::Nested(value) => {
+                self.conn_of(waiter).is_some_and(|conn| !self.admits(conn, value.len()))
+                    && !Returned::is(reply)
+                    && Displaced::of(reply).is_none()
+            }
+            reply => reply == Reply::Error(ReplyError::Unknown),
+        }
+    }
+
+    /// Lets a read whose reply did not fit run again as a job, which waits for memory. Returns false if it cannot.
+    #[cold]
+    pub(super) fn rerun_read(&mut self, flight: u32, index: u32, waiter: Waiter) -> bool {
+        let Some(conn) = self.conn_of(waiter) else { return false };
+        // A read of many pages begins anew, and may be too large by itself.
+        let is_rerun = self.conns.get(conn).is_some_and(|it| !it.is_gone())
+            && !matches!(waiter, Waiter::Part { gathering, .. } if self.gatherings.get_mut(gathering).held_bytes() > PAGE_BYTES_MAX)
+            && !planted::is("large-read-refused")
+            && self.flights.retries_mut().is_some_and(|retries| retries.return_answered_read(flight, index));
+        if is_rerun {
+            self.throttle(waiter);
+            self.note_retry(waiter);
+        }
+        is_rerun
+    }
+
+    /// A retry goes to the leader, whose state may be newer than the replica's.
+    fn note_retry(&mut self, waiter: Waiter) {
+        if let Waiter::Conn { conn, place, .. } = waiter
+            && let Some(state) = self.conns.get_mut(conn).and_then(|it| it.replica_reads.as_mut())
+        {
+            state.note(place, Way::Leader);
+        }
+    }
+
     /// Returns true if `waiter` does not get this reply. The elements of an array are then dropped too.
     #[inline(never)]
     pub(super) fn drop_for_retry(
@@ -56,14 +95,9 @@ impl ReplyRouter {
             return true;
         }
         if !self.flights.screen(flight, index, waiter, reply) {
-            return false;
+            return self.lacks_room_for_read(flight, waiter, reply) && self.rerun_read(flight, index, waiter);
         }
-        // A retry goes to the leader, whose state may be newer than the replica's.
-        if let Waiter::Conn { conn, place, .. } = waiter
-            && let Some(state) = self.conns.get_mut(conn).and_then(|it| it.replica_reads.as_mut())
-        {
-            state.note(place, Way::Leader);
-        }
+        self.note_retry(waiter);
         let len = match (reply, waiter) {
             (Reply::Array(len), _) => len,
             (Reply::Page { count, .. }, Waiter::Part { gathering, .. })

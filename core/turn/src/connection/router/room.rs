@@ -1,6 +1,6 @@
 //! Decides whether a reply fits in memory, and paces the reads of connections with large replies.
 //!
-//! The size of a reply is unknown until the read has run, and a read cannot run twice: later
+//! The size of a reply is unknown until the read has run, and a standalone node cannot run it twice: later
 //! writes of its connection may have been applied. So a pipeline can ask for more than fits. Two
 //! rules keep that rare, and make a retry succeed:
 //!
@@ -46,6 +46,19 @@ impl ReplyRouter {
         if self.overflow.is_in_use {
             self.follow_overflow();
         }
+    }
+
+    /// Stops counting the long replies that a connection awaits, so that they hold back no other connection.
+    pub(crate) fn forget_awaited(&mut self, conn: ConnId) {
+        if let Some(connection) = self.conns.get_mut(conn) {
+            self.awaited_bytes -= std::mem::take(&mut connection.awaited_long_bytes);
+        }
+    }
+
+    /// The same for all connections.
+    pub(crate) fn forget_all_awaited(&mut self) {
+        self.conns.iter_mut().for_each(|connection| connection.awaited_long_bytes = 0);
+        self.awaited_bytes = 0;
     }
 
     /// Replaces the budgets for replies. No reply may be on its way.
