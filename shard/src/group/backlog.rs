@@ -13,10 +13,6 @@ const _: () = assert!(2 * LAG_MS < WAIT_MS_MAX);
 /// A backlog extends one wait by at most this many milliseconds, because a busy group may always have one.
 const EXTENSION_MS_MAX: u64 = 60_000;
 
-fn extension_ms_max() -> u64 {
-    if planted::is("backlog-waits-for-ever") { u32::MAX.into() } else { EXTENSION_MS_MAX }
-}
-
 #[derive(Default)]
 pub(super) struct Backlog {
     /// An unapplied entry, and a time at which it was already committed.
@@ -28,7 +24,12 @@ pub(super) struct Backlog {
 impl Backlog {
     /// When the time limit begins for a request that has waited since `since`.
     pub fn start_of_limit(&self, since: Mono) -> Mono {
-        if self.seen_at <= since { since } else { self.seen_at.min(since.plus_millis(extension_ms_max())) }
+        if self.seen_at <= since { since } else { self.seen_at.min(since.plus_millis(EXTENSION_MS_MAX)) }
+    }
+
+    /// The time limit began before `start` for exactly the requests that came before the returned time.
+    fn began_before(&self, start: Mono) -> Mono {
+        if self.seen_at < start { start } else { Mono(start.0.saturating_sub(EXTENSION_MS_MAX * 1_000_000)) }
     }
 }
 
@@ -57,11 +58,23 @@ impl Group {
 
     /// Requests that came before this time have waited too long.
     pub(super) fn overdue_before(&self, moment: &Moment<'_>) -> Mono {
-        let limit = Mono(moment.mono.0.saturating_sub(moment.wait_ms_max * 1_000_000));
-        if self.backlog.seen_at < limit {
-            limit
-        } else {
-            Mono(limit.0.saturating_sub(extension_ms_max() * 1_000_000))
+        self.backlog.began_before(Mono(moment.mono.0.saturating_sub(moment.wait_ms_max * 1_000_000)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backlog_extends_a_wait_by_at_most_a_minute() {
+        let at = |seconds: u64| Mono(0).plus_millis(seconds * 1_000);
+        for (seen, start) in [(5, 10), (40, 40), (500, 70)] {
+            let backlog = Backlog { watched: None, seen_at: at(seen) };
+            assert_eq!(backlog.start_of_limit(at(10)), at(start));
+            assert!(
+                backlog.began_before(at(start)) <= at(10) && at(10) < backlog.began_before(at(start + 1))
+            );
         }
     }
 }

@@ -23,10 +23,6 @@ struct Scene {
 impl Scene {
     /// Every replica pops a list from a slow disk. The last node leads that group.
     fn new() -> Self {
-        Self::with(300)
-    }
-
-    fn with(read_ms: u64) -> Self {
         let mut options =
             NodeOptions { request_timeout_ms: TIMEOUT_MS, ..NodeOptions::small(1, 3, seed(421)) };
         (options.shard, options.rows) = Default::default();
@@ -44,7 +40,7 @@ impl Scene {
         scene.expect(2, &format!("RPUSH $queue 1; {SCRIPT} $first"), Value::Int(1));
         scene.check();
         for node in 0..3 {
-            let (kind, fault) = (Some(OpKind::Read), Fault::Slow(read_ms * 1_000));
+            let (kind, fault) = (Some(OpKind::Read), Fault::Slow(300_000));
             let rule = Rule { kind, path_part: String::new(), nth: 1, for_ever: true, fault };
             let disk = scene.cluster.node_mut(node).and_then(|node| node.disk_mut()).expect("it runs");
             disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
@@ -122,20 +118,6 @@ fn requests_wait_for_the_backlog_of_an_established_leader() {
 }
 
 #[test]
-fn a_backlog_extends_one_wait_by_at_most_a_minute() {
-    let mut scene = Scene::with(1_000);
-    scene.waiting.clear();
-    scene.expect(1, "INCR $a; GET $a", bulk("1"));
-    let retried = |scene: &Scene| {
-        scene.cluster.node(1).unwrap().machines().map(|core| core.counted().requests_retried).sum::<u64>()
-    };
-    let before = retried(&scene);
-    scene.wait(300_000);
-    scene.check();
-    assert_eq!(retried(&scene), before + 1);
-}
-
-#[test]
 fn waiting_requests_fail_when_the_new_leader_loses_its_quorum() {
     let mut scene = Scene::new();
     scene.cluster.crash(2, Pattern::Nothing);
@@ -183,7 +165,6 @@ fn bugs_with_a_backlog_are_caught() {
     for (bug, test) in [
         ("backlog-looks-like-outage", "new_requests_wait_for_the_backlog_of_a_new_leader"),
         ("backlog-looks-like-outage", "requests_wait_for_the_backlog_of_an_established_leader"),
-        ("backlog-waits-for-ever", "a_backlog_extends_one_wait_by_at_most_a_minute"),
         ("stuck-reads-block-others", "each_client_gets_its_error_soon_after_the_timeout"),
         ("backlog-uses-up-timeout", "requests_that_have_waited_longer_than_the_timeout_survive_a_failover"),
     ] {
