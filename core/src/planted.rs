@@ -41,6 +41,8 @@
 //! | `watch-shares-batch` | a returned WATCH takes an earlier write of its connection for a later one |
 //! | `shipped-pipeline-refused` | a full coordinator refuses a script in the middle of a pipeline |
 //! | `stuck-reads-block-others` | a few unanswered reads keep new connections and readers of long values waiting |
+//! | `short-reads-wait-for-room` | small transactions wait while the replies of other clients fill the memory |
+//! | `pages-unpaced` | many KEYS commands collect their pages at the same time, until none fits |
 //! | `large-read-refused` | a member refuses a read whose reply does not fit, instead of running it again |
 //! | `shipped-script-overtakes` | the scripts of a pipeline run on different cores |
 //! | `replies-never-pause` | a client that takes no replies is read on |

@@ -31,7 +31,7 @@ use pinion_shard::operation::OperationBuf;
 use pinion_shard::part::Part;
 use pinion_shard::transaction::{Abort, Footprint, Link, Peekable, Ranges, Recovery, Session, postpone};
 use pinion_shard::{CoreId, GroupId, Keyspace, ReplyError, ReplyTo};
-use pinion_wal::Mono;
+use pinion_wal::{Mono, planted};
 use rustc_hash::FxHashMap;
 
 /// The batches of one lane that may run at the same time.
@@ -40,6 +40,8 @@ const LANE_BATCHES_MAX: usize = 4;
 const CHAINED_BATCHES_MAX: usize = 16;
 /// A further batch of writes starts beside one that has run for this many milliseconds.
 const OVERDUE_MILLIS: u64 = 10;
+/// A read with a shorter reply never waits for reply memory.
+const LONG_REPLY_BYTES: usize = 16 << 10;
 /// Reads that wait for reply memory look again after this many milliseconds.
 const MEMORY_PAUSE_MILLIS: u64 = 2;
 /// After this many conflicts, a job locks the whole group of its next one.
@@ -158,6 +160,7 @@ enum Lane {
 struct Running {
     /// `None` once the next batch may follow it.
     lane: Option<Lane>,
+    is_shared: bool,
     begun: Mono,
     /// Its session sets this if later sessions can pass its locks.
     is_appended: Rc<Cell<bool>>,
@@ -172,6 +175,8 @@ struct Queued {
     is_running: bool,
     /// It leaves the queue together with the other jobs of its batch.
     has_ended: bool,
+    /// Whether its reply was dropped for lack of memory.
+    has_long_reply: bool,
     not_before: Mono,
     /// When it gives up on a group that fails. It is set by the first attempt.
     until: Option<Mono>,
@@ -257,6 +262,7 @@ impl Coordinator {
             lane,
             is_running: false,
             has_ended: false,
+            has_long_reply: false,
             not_before: Mono(0),
             until: None,
             conflicts: 0,
@@ -286,7 +292,7 @@ impl Coordinator {
         self.link = link;
     }
 
-    /// Starts batches for the jobs that may run. `is_short_of_memory` holds back the reads that may have large replies.
+    /// Starts batches for the jobs that may run. `is_short_of_memory` holds back the reads whose replies were dropped.
     pub fn start_batches(&mut self, rules: Rules, is_short_of_memory: bool) {
         let now = self.link.now();
         let room = CHAINED_BATCHES_MAX - self.running.iter().filter(|batch| batch.lane.is_none()).count();
@@ -305,7 +311,7 @@ impl Coordinator {
             if last.take() != Some(lane) || queued.is_running {
                 continue;
             }
-            if is_short_of_memory && queued.job.is_shared && !matches!(lane, Lane::Peeks | Lane::Writes) {
+            if is_short_of_memory && (queued.has_long_reply || planted::is("short-reads-wait-for-room")) {
                 queued.not_before = queued.not_before.max(now.plus_millis(MEMORY_PAUSE_MILLIS));
             }
             let Some(at) = opens_at(&self.running, lane).map(|at| at.max(queued.not_before)) else {
@@ -332,7 +338,12 @@ impl Coordinator {
                 batch.declared.let_yield();
             }
             let is_appended = batch.is_appended.clone();
-            self.running.push(Running { lane: Some(lane), begun: now, is_appended: is_appended.clone() });
+            self.running.push(Running {
+                lane: Some(lane),
+                is_shared: batch.is_shared(),
+                begun: now,
+                is_appended: is_appended.clone(),
+            });
             let (link, ended) = (self.link.clone(), self.ended.clone());
             self.link.spawn(async move {
                 let (verdicts, lookups) = if lane == Lane::Peeks {
@@ -346,14 +357,16 @@ impl Coordinator {
     }
 
     /// Takes the results of batches. Returns the jobs that have ended, and queues the others again.
-    pub fn finish_batches(&mut self, counters: &mut Counters) -> Vec<Finished> {
+    /// If the core `is_short_of_memory`, a batch of reads drops its long replies, and those jobs run again later.
+    pub fn finish_batches(&mut self, is_short_of_memory: bool, counters: &mut Counters) -> Vec<Finished> {
         let (mut finished, now, contested) = (Vec::new(), self.link.now(), self.link.take_contested());
         for Ended { is_appended, verdicts, lookups, link } in self.ended.take() {
             let at = self.running.iter().position(|running| Rc::ptr_eq(&running.is_appended, &is_appended));
-            let Running { begun, .. } = self.running.remove(at.expect("a batch runs until it has ended"));
+            let Running { begun, is_shared, .. } =
+                self.running.remove(at.expect("a batch runs until it has ended"));
             counters.keyspace_hits += lookups[0];
             counters.keyspace_misses += lookups[1];
-            let mut has_gaps = false;
+            let (mut has_gaps, mut delayed) = (false, Vec::new());
             for mut verdict in verdicts {
                 // Most jobs end in the order of their arrival.
                 let at = match self.queue.front() {
@@ -364,6 +377,16 @@ impl Coordinator {
                         .expect("a job stays while it runs"),
                 };
                 let queued = &mut self.queue[at];
+                if is_short_of_memory && is_shared {
+                    let is_long =
+                        matches!(&verdict.result, Some(Ok(reply)) if reply.len() >= LONG_REPLY_BYTES);
+                    // A job that runs again sees newer values, so the later jobs of its connection must follow it.
+                    if is_long || delayed.contains(&queued.conn) {
+                        delayed.push(queued.conn);
+                        (queued.is_running, queued.has_long_reply, queued.until) = (false, is_long, None);
+                        continue;
+                    }
+                }
                 if let (Some(Err(Abort::Conflict(group))), CONFLICTS_MAX..) =
                     (&verdict.result, queued.conflicts)
                 {

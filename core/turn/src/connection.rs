@@ -174,8 +174,8 @@ impl Connections {
     }
 
     /// Whether replies arrived that the next turn must follow up.
-    pub const fn has_follow_ups(&self) -> bool {
-        !self.router.next_pages.is_empty()
+    pub fn has_follow_ups(&self) -> bool {
+        self.router.has_due_pages()
             || !self.router.counted.is_empty()
             || !self.router.outdated_reads.is_empty()
             || self.router.feed.has_committed()

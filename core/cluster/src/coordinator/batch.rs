@@ -62,6 +62,11 @@ impl Batch {
         }
     }
 
+    /// Whether all its jobs only read.
+    pub const fn is_shared(&self) -> bool {
+        self.terms.is_shared
+    }
+
     pub const fn is_full(&self) -> bool {
         self.jobs.len() >= if self.terms.is_alone { 1 } else { JOBS_MAX } || self.bytes >= BYTES_MAX
     }

@@ -100,6 +100,41 @@ fn a_repeated_read_keeps_its_place_among_writes() {
     assert_eq!(all[81..], [Value::Int(2), Value::Bulk(None)]);
 }
 
+/// T10
+#[test]
+fn long_scans_that_a_failover_starts_together_all_succeed() {
+    for (command, clients, items) in [("HKEYS $hash", 60, 6_000), ("KEYS *_", 20, 6_000)] {
+        let mut scene = Scene::new();
+        let pairs: String = (0..items).map(|number| format!(" ${number:_<100} 1")).collect();
+        let writer = scene.start(&format!("HSET $hash{pairs}; MSET{pairs}"));
+        replies(&mut scene.cluster, writer, 2);
+        scene.cluster.crash(2, Pattern::Nothing);
+        for client in Vec::from_iter((0..clients).map(|_| scene.start(command))) {
+            let reply = replies(&mut scene.cluster, client, 1).remove(0);
+            assert!(
+                matches!(&reply, Value::Array(all) if all.len() == items),
+                "{command}: {:.200}",
+                format!("{reply:?}")
+            );
+        }
+    }
+}
+
+#[test]
+fn a_short_read_of_two_groups_does_not_wait_for_room() {
+    let mut scene = Scene::new();
+    let budgets = Budgets { transit: Budgets::fixed(80 << 20).transit, ..Budgets::fixed(2 << 20) };
+    (0..2).for_each(|core| scene.cluster.node_mut(0).unwrap().machine_mut(core).set_reply_budgets(&budgets));
+    for _ in 0..CLIENTS {
+        let client = scene.start("GET $k");
+        scene.cluster.set_reading(client, false);
+    }
+    scene.wait(1_000);
+    let bystander = scene.start("SUNION $a %a");
+    scene.wait(500);
+    assert_eq!(scene.cluster.take_received(bystander).unwrap(), b"*0\r\n");
+}
+
 /// O1
 #[test]
 fn reads_fail_if_clients_take_no_replies_for_long() {
@@ -134,6 +169,9 @@ fn bugs_with_large_reads_are_caught() {
     for (bug, test) in [
         ("large-read-refused", "reads_that_a_failover_answers_together_all_succeed"),
         ("large-read-refused", "a_repeated_read_keeps_its_place_among_writes"),
+        ("large-read-refused", "long_scans_that_a_failover_starts_together_all_succeed"),
+        ("pages-unpaced", "long_scans_that_a_failover_starts_together_all_succeed"),
+        ("short-reads-wait-for-room", "a_short_read_of_two_groups_does_not_wait_for_room"),
         ("stuck-reads-block-others", "stuck_reads_do_not_hold_back_a_reader_of_long_values"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::large_reads::{test}")]);

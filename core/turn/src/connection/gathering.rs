@@ -523,6 +523,16 @@ impl Gatherings {
         self.slots.iter().flatten().filter(|it| it.conn == conn).map(Gathering::held_bytes).sum()
     }
 
+    /// The bytes that one of them holds.
+    pub(crate) fn bytes_in(&self, slot: u32) -> usize {
+        self.slots[slot as usize].as_ref().map_or(0, Gathering::held_bytes)
+    }
+
+    /// The one that holds the most.
+    pub(crate) fn largest(&self) -> Option<u32> {
+        (0..self.slots.len() as u32).max_by_key(|&slot| self.bytes_in(slot))
+    }
+
     /// How many are in the making.
     #[must_use]
     pub const fn count(&self) -> usize {

@@ -150,7 +150,7 @@ impl Sender<'_> {
 
     /// Asks for the pages that gatherings go on with.
     pub fn ask_next_pages(&mut self) {
-        for page in std::mem::take(&mut self.connections.router.next_pages) {
+        for page in self.connections.router.take_due_pages() {
             let gathering = self.connections.router.gatherings.get_mut(page.gathering);
             let (conn, routes) = (gathering.conn, &gathering.paging.as_ref().expect("it has pages").routes);
             let mut route = routes.groups()[page.part as usize];

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The router is the exchange's `Collector`. It also limits reply memory. If the core cannot reserve memory for the
-//! reply to a read, a member runs the read again as a job, and a standalone node returns a retryable error. The reply to
+//! reply to a read, a member runs the read again as a job, and a standalone node refuses it. The reply to
 //! a write or a job goes to the `overflow`.
 
 mod collect;

@@ -12,7 +12,7 @@ use pinion_shard::operation::keyspace::Write;
 use pinion_shard::operation::{Encode, OperationBuf};
 use pinion_shard::part::reply_of;
 use pinion_shard::transaction::{RECORD_KEYSPACE, Request};
-use pinion_shard::{ALL_DATABASES, Command, Keyspace, Read, Replies, Reply, ReplyError, ReplyTo};
+use pinion_shard::{ALL_DATABASES, Command, Keyspace, Read, Reply, ReplyError, ReplyTo};
 use pinion_wal::Mono;
 use pinion_wal::task::Class;
 
@@ -281,7 +281,7 @@ impl<O: Owner> Core<O> {
                 self.coordinator.start_batches(rules, router.must_reads_wait());
             }
             self.tasks.run(Class::Client, TASK_MICROS);
-            let finished = self.coordinator.finish_batches(&mut router.counters);
+            let finished = self.coordinator.finish_batches(router.must_reads_wait(), &mut router.counters);
             for Finished { to, reply } in &finished {
                 router.reply_to_job(
                     *to,

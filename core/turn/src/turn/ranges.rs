@@ -37,7 +37,12 @@ impl<O: Owner> Core<O> {
 
     #[cold]
     pub(super) fn rerun_displaced(&mut self) {
-        for (conn, rerun) in self.connections.router.take_reruns(self.clock.now.mono) {
+        let reruns = self.connections.router.take_reruns(self.clock.now.mono);
+        let is_plain_read = |rerun: &Rerun| matches!(rerun, Rerun::Job { waiter: Waiter::Conn { .. }, operation, .. } if !operation.as_operation().writes());
+        // They are sorted by connection.
+        let writers =
+            Vec::from_iter(reruns.iter().filter(|(_, rerun)| !is_plain_read(rerun)).map(|(conn, _)| *conn));
+        for (conn, rerun) in reruns {
             let (waiter, keyspace, operation) = match rerun {
                 Rerun::Job { waiter, keyspace, operation } => (waiter, keyspace, operation),
                 Rerun::Pages { gathering, flight } => {
@@ -56,10 +61,7 @@ impl<O: Owner> Core<O> {
             }
             let job = Job::of_operation(&self.coordinator.link, keyspace, operation);
             // Reads share the batches of the writes around them. A WATCH gets its timestamp in that way.
-            // But after a reply did not fit, reads use their own lane, which waits for memory.
-            let is_throttled =
-                self.connections.router.conns.get(conn).is_some_and(|it| it.expected_bytes_min > 0);
-            let is_shared = job.is_shared && is_throttled && matches!(waiter, Waiter::Conn { .. });
+            let is_shared = job.is_shared && writers.binary_search(&conn).is_err();
             let flight = self.start_job(conn, Job { is_shared, ..job }, waiter);
             let router = &mut self.connections.router;
             if let Some((group, connection)) =

@@ -6,8 +6,8 @@
 //!
 //! A leader on another node does not pause. A member therefore [fetches a reply again](super::retry) instead.
 //!
-//! The replies of jobs that only read may overflow too. Such jobs pause as soon as their core overflows, so they seldom
-//! congest the node. Once that has lasted for [`PAUSE_MS_MAX`], they go on and their replies no longer overflow.
+//! The replies of jobs that only read may overflow too. Those with long replies pause as soon as their core overflows,
+//! so they seldom congest the node. Once that has lasted for [`PAUSE_MS_MAX`], they go on and their replies no longer overflow.
 
 use pinion_command::budget::ledger::OVERDRAFT_BYTES_MAX;
 use pinion_shard::{Replies, Reply, ReplyTo};
@@ -78,7 +78,7 @@ impl ReplyRouter {
         is_kept
     }
 
-    /// Whether jobs that only read should wait until clients have taken replies.
+    /// Whether jobs that read long values should wait until clients have taken replies.
     pub(crate) fn must_reads_wait(&self) -> bool {
         let Overflow { counted_bytes, counted_since, now, .. } = self.overflow;
         counted_bytes > 0 && now < counted_since.plus_millis(PAUSE_MS_MAX)

@@ -2,7 +2,6 @@
 
 use pinion_cluster::exchange::parking::Returned;
 use pinion_host::ConnId;
-use pinion_shard::limits::PAGE_BYTES_MAX;
 use pinion_shard::{Displaced, Reply, ReplyError};
 use pinion_wal::planted;
 
@@ -33,7 +32,7 @@ impl ReplyRouter {
         (!fits).then_some(conn)
     }
 
-    /// Whether this is the reply to a read, and its value does not fit here or did not fit on its way.
+    /// Whether this is the reply to a read, and its value does not fit here or did not fit on its way or at the leader.
     fn lacks_room_for_read(&mut self, flight: u32, waiter: Waiter, reply: Reply<'_>) -> bool {
         match reply {
             _ if self.flights.get(flight).writes.is_some() => false,
@@ -42,7 +41,7 @@ impl ReplyRouter {
                     && !Returned::is(reply)
                     && Displaced::of(reply).is_none()
             }
-            reply => reply == Reply::Error(ReplyError::Unknown),
+            reply => matches!(reply, Reply::Error(ReplyError::Unknown | ReplyError::Overloaded)),
         }
     }
 
@@ -52,7 +51,7 @@ impl ReplyRouter {
         let Some(conn) = self.conn_of(waiter) else { return false };
         // A read of many pages begins anew, and may be too large by itself.
         let is_rerun = self.conns.get(conn).is_some_and(|it| !it.is_gone())
-            && !matches!(waiter, Waiter::Part { gathering, .. } if self.gatherings.get_mut(gathering).held_bytes() > PAGE_BYTES_MAX)
+            && !matches!(waiter, Waiter::Part { gathering, .. } if self.gatherings.get_mut(gathering).held_bytes() > self.send_buffers.bytes_max() / 2)
             && !planted::is("large-read-refused")
             && self.flights.retries_mut().is_some_and(|retries| retries.return_answered_read(flight, index));
         if is_rerun {

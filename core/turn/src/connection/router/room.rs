@@ -12,8 +12,9 @@ use std::sync::LazyLock;
 use pinion_command::budget::ledger::Budgets;
 use pinion_command::command::{COUNT, CommandId, TABLE};
 use pinion_host::ConnId;
+use pinion_wal::planted;
 
-use super::{ReplyRouter, Waiter};
+use super::{NextPage, ReplyRouter, Waiter};
 use crate::connection::Connections;
 use crate::connection::allowance::Allowance;
 use crate::connection::conn::{Conns, LONG_BYTES, UNSENT_BYTES_MAX};
@@ -46,6 +47,32 @@ impl ReplyRouter {
         if self.overflow.is_in_use {
             self.follow_overflow();
         }
+    }
+
+    /// Selects the pages that may be read now. If memory is short, only the largest of the long gatherings goes on.
+    /// Otherwise many KEYS commands would fill the memory together, and none could finish.
+    fn page_filter(&self) -> impl Fn(&NextPage) -> bool {
+        let is_short = self.gathered_bytes > self.spare_bytes() && !planted::is("pages-unpaced");
+        let largest = is_short.then(|| self.gatherings.largest()).flatten();
+        move |page| {
+            largest.is_none_or(|largest| {
+                page.gathering == largest || self.gatherings.bytes_in(page.gathering) < LONG_BYTES
+            })
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_due_pages(&self) -> bool {
+        !self.next_pages.is_empty() && self.next_pages.iter().any(self.page_filter())
+    }
+
+    #[inline]
+    pub(crate) fn take_due_pages(&mut self) -> Vec<NextPage> {
+        let mut due = Vec::new();
+        if !self.next_pages.is_empty() {
+            (due, self.next_pages) = self.next_pages.iter().copied().partition(self.page_filter());
+        }
+        due
     }
 
     /// Stops counting the long replies that a connection awaits, so that they hold back no other connection.
