@@ -377,6 +377,12 @@ impl World {
                         Ok(None) => return Some(seen),
                         Err(_) => return None,
                     }
+                    if seen.len() % 3 == 1 {
+                        cursor.lend_from_memtable(&mut |row| {
+                            seen.push(owned(row));
+                            seen.len() % 7 != 0
+                        });
+                    }
                 }
             };
             let Some(mut seen) = self.wait(walk)? else { return Ok(true) };

@@ -31,6 +31,8 @@ const HEADER_BYTES: usize = 24;
 const VALUE_BITS: u32 = 28;
 const ANCHOR_BIT: u32 = 1 << VALUE_BITS;
 
+/// Free memory is prefetched this far ahead of the last entry.
+const AHEAD_BYTES: usize = 2048;
 const KEY_BITS: u32 = 31;
 
 /// The largest value of a cell, in bytes.
@@ -129,6 +131,12 @@ impl Arena {
         let offset = self.next;
         self.next += bytes.next_multiple_of(UNIT);
         let at = Ref(u32::try_from((chunk << OFFSET_BITS) | (offset / UNIT)).expect("checked in `grow`"));
+        // Otherwise the stores of the next entries miss the cache, and hold up all later stores.
+        let (mut line, end) = (offset + AHEAD_BYTES, offset + AHEAD_BYTES + bytes.min(AHEAD_BYTES));
+        while line < end {
+            self.chunks[chunk].prefetch(line);
+            line += 64;
+        }
         (at, &mut self.chunks[chunk][offset..offset + bytes])
     }
 

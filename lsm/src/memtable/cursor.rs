@@ -10,6 +10,8 @@ use crate::ids::Timestamp;
 
 /// Keys whose entries are asked for together.
 const PREFETCHED_KEYS: usize = 16;
+/// A cursor that lends rows prefetches this many keys ahead.
+const LENT_KEYS_AHEAD: usize = 6;
 /// Versions of each that are asked for, at most.
 const PREFETCHED_VERSIONS: usize = 4;
 
@@ -95,6 +97,44 @@ impl MemtableCursor {
             }
         }
         keys
+    }
+
+    /// Passes the next rows that are visible at `at` and lie before `end` to `each`, while it returns true. Stores the
+    /// last key that it has passed in `last`, and returns a cursor at the next one.
+    pub fn lend(
+        &self,
+        at: Timestamp,
+        end: Option<&[u8]>,
+        last: &mut Vec<u8>,
+        mut each: impl FnMut(&[u8], Timestamp, &[u8]) -> bool,
+    ) -> Self {
+        let inner = self.table.inner.borrow();
+        let (order, arena, spot) = (&inner.order, &inner.arena, self.current_spot());
+        let (anchors, mut passed) = (spot.map_or(&[][..], |spot| order.rest_of_leaf(spot)), 0);
+        anchors.iter().take(LENT_KEYS_AHEAD).for_each(|&anchor| arena.prefetch(anchor));
+        for &anchor in anchors {
+            if let Some(&ahead) = anchors.get(passed + LENT_KEYS_AHEAD) {
+                arena.prefetch(ahead);
+                arena.prefetch(arena.entry(anchors[passed + LENT_KEYS_AHEAD / 2]).newest());
+            }
+            let first = arena.entry(anchor);
+            if end.is_some_and(|end| first.key() >= end) {
+                break;
+            }
+            // The caller limits the keys without a row that it passes.
+            let Some(entry) = inner.visible(first.newest(), at) else { break };
+            let Cell::Inline(value) = entry.cell() else { break };
+            passed += 1;
+            if !each(first.key(), entry.at(), value) {
+                break;
+            }
+        }
+        if let Some(&anchor) = anchors[..passed].last() {
+            arena.entry(anchor).key().clone_into(last);
+        }
+        let mut moved = Self::new(self.table.clone());
+        moved.settle(spot.map(|spot| order.skip(spot, passed)));
+        moved
     }
 
     /// Copies the key under the cursor; answers whether there is one.

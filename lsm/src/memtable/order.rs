@@ -4,8 +4,12 @@
 //! nearly all keys apart by one integer compare; only equal prefixes read the keys themselves. Three levels: the root
 //! names branches, a branch names leaves, a leaf holds up to [`LEAF`] keys in order.
 //!
+//! The rows of one collection share far more than eight bytes. A leaf, or a run of children with one prefix, therefore
+//! *skips* the bytes that all its keys share, and keeps the next eight of each key.
+//!
 //! Invariants: no leaf and no branch is empty; firsts[i] is the first key of child i; keys rise strictly.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::arena::{Arena, Ref};
@@ -32,6 +36,42 @@ pub(super) struct Order {
 struct First {
     prefix: u64,
     at: Ref,
+    /// The bytes that all its neighbors with the same prefix share, and the prefix of the rest of its key.
+    skipped: u32,
+    rest: u64,
+}
+
+impl First {
+    fn of(at: Ref, arena: &Arena) -> Self {
+        let prefix = prefix_of(arena.entry(at).key());
+        Self { prefix, at, skipped: 0, rest: prefix }
+    }
+}
+
+fn shared_bytes(first: Ref, last: Ref, arena: &Arena) -> usize {
+    arena.entry(first).key().iter().zip(arena.entry(last).key()).take_while(|(a, b)| a == b).count()
+}
+
+/// The indexes of the sorted `items` whose number is `wanted`.
+#[inline]
+fn equal_range<T>(items: &[T], wanted: u64, number: impl Fn(&T) -> u64) -> Range<usize> {
+    let end = items.partition_point(|item| number(item) <= wanted);
+    match items[..end].last() {
+        Some(last) if number(last) == wanted => {
+            items[..end].partition_point(|item| number(item) < wanted)..end
+        }
+        _ => end..end,
+    }
+}
+
+/// Adds a child, and lets the run of its prefix skip what its keys share now.
+fn insert_first(firsts: &mut Vec<First>, index: usize, at: Ref, arena: &Arena) {
+    firsts.insert(index, First::of(at, arena));
+    let run = equal_range(firsts, firsts[index].prefix, |first| first.prefix);
+    let skipped = shared_bytes(firsts[run.start].at, firsts[run.end - 1].at, arena);
+    for first in firsts[run].iter_mut().filter(|first| first.skipped as usize != skipped) {
+        (first.skipped, first.rest) = (skipped as u32, prefix_of(&arena.entry(first.at).key()[skipped..]));
+    }
 }
 
 struct Branch {
@@ -41,7 +81,9 @@ struct Branch {
 }
 
 struct Leaf {
+    /// The prefix of each key after the `skipped` bytes, which all its keys share.
     prefixes: [u64; LEAF],
+    skipped: usize,
     refs: [Ref; LEAF],
     len: usize,
 }
@@ -69,17 +111,37 @@ impl<'a> Probe<'a> {
 
     /// The last child whose first key is not after the probe; the first child if there is none.
     fn child(&self, firsts: &[First]) -> usize {
-        let mut count = firsts.partition_point(|first| first.prefix <= self.prefix);
-        if count > 0 && firsts[count - 1].prefix == self.prefix {
-            let start = firsts[..count].partition_point(|first| first.prefix < self.prefix);
-            count = self.search(start..count, |index| firsts[index].at, |key| key <= self.key);
+        let mut ties = equal_range(firsts, self.prefix, |first| first.prefix);
+        if ties.len() > 1 {
+            let run = &firsts[ties.clone()];
+            let within = self.narrow(run, (run[0].at, run[0].skipped as usize), |first| first.rest);
+            ties = ties.start + within.start..ties.start + within.end;
         }
-        count.saturating_sub(1)
+        self.search(ties, |index| firsts[index].at, |key| key <= self.key).saturating_sub(1)
+    }
+
+    /// The items that their prefixes do not tell from the probe. Their keys begin with the `skipped` bytes of `sample`.
+    #[inline]
+    fn narrow<T>(
+        &self,
+        items: &[T],
+        (sample, skipped): (Ref, usize),
+        prefix: impl Fn(&T) -> u64,
+    ) -> Range<usize> {
+        if skipped == 0 {
+            return equal_range(items, self.prefix, prefix);
+        }
+        let (front, rest) = self.key.split_at(skipped.min(self.key.len()));
+        match front.cmp(&self.arena.entry(sample).key()[..skipped]) {
+            Ordering::Less => 0..0,
+            Ordering::Equal => equal_range(items, prefix_of(rest), prefix),
+            Ordering::Greater => items.len()..items.len(),
+        }
     }
 
     /// The first index in `ties` whose key is not `is_before`, or the end of `ties`.
     ///
-    /// The rows of a collection share their prefix, so each comparison reads an entry that is rarely in
+    /// Each comparison reads an entry that is rarely in
     /// the CPU's cache. A step prefetches all the entries that it may compare, and their misses overlap.
     fn search(
         &self,
@@ -87,6 +149,11 @@ impl<'a> Probe<'a> {
         entry: impl Fn(usize) -> Ref,
         is_before: impl Fn(&[u8]) -> bool,
     ) -> usize {
+        // Many collections grow at their end.
+        if ties.is_empty() || is_before(self.arena.entry(entry(ties.end - 1)).key()) {
+            return ties.end;
+        }
+        ties.end -= 1;
         while !ties.is_empty() {
             let stride = ties.len().div_ceil(WAYS);
             let mut pivots = [Ref::NONE; WAYS];
@@ -126,26 +193,36 @@ impl Order {
     /// Adds the key of the entry at `at`, which is not in the index.
     pub fn insert(&mut self, at: Ref, arena: &Arena) {
         let probe = Probe::new(arena.entry(at).key(), arena);
-        let first = First { prefix: probe.prefix, at };
         self.keys += 1;
         if self.branches.is_empty() {
-            self.branches.push(Branch { firsts: vec![first], leaves: vec![Leaf::with(first)] });
-            self.firsts.push(first);
+            self.firsts.push(First::of(at, arena));
+            self.branches.push(Branch { firsts: self.firsts.clone(), leaves: vec![Leaf::with(at, &probe)] });
             self.leaves = 1;
             return;
         }
         let spot = self.spot_after_last(&probe).unwrap_or_else(|| self.search(&probe));
         self.last = (probe.prefix, spot);
-        let b = spot.branch;
-        let branch = &mut self.branches[b];
-        let before = branch.leaves.len();
-        branch.insert(spot, first);
-        self.leaves += branch.leaves.len() - before;
-        self.firsts[b] = branch.firsts[0];
+        let branch = &mut self.branches[spot.branch];
+        // Only the smallest key of all comes first in its leaf.
+        if spot.key == 0 {
+            for firsts in [&mut branch.firsts, &mut self.firsts] {
+                firsts.remove(0);
+                insert_first(firsts, 0, at, arena);
+            }
+        }
+        let leaf = &mut branch.leaves[spot.leaf];
+        if leaf.len < LEAF {
+            return leaf.insert(spot.key, at, &probe);
+        }
+        // Rising keys leave full leaves behind them; others leave room on both sides.
+        let upper = if spot.key == LEAF { Leaf::with(at, &probe) } else { leaf.split(spot.key, at, &probe) };
+        insert_first(&mut branch.firsts, spot.leaf + 1, upper.refs[0], arena);
+        branch.leaves.insert(spot.leaf + 1, upper);
+        self.leaves += 1;
         if branch.leaves.len() > BRANCH {
             let upper = branch.split();
-            self.firsts.insert(b + 1, upper.firsts[0]);
-            self.branches.insert(b + 1, upper);
+            insert_first(&mut self.firsts, spot.branch + 1, upper.firsts[0].at, arena);
+            self.branches.insert(spot.branch + 1, upper);
         }
     }
 
@@ -156,6 +233,10 @@ impl Order {
         let leaf = probe.child(&self.branches[branch].firsts);
         let found = &self.branches[branch].leaves[leaf];
         found.prefetch();
+        let first = &self.branches[branch].firsts[leaf];
+        if first.prefix == probe.prefix {
+            probe.arena.prefetch(first.at);
+        }
         Spot { branch, leaf, key: found.position(probe) }
     }
 
@@ -203,7 +284,18 @@ impl Order {
 
     /// The spot after `spot`.
     pub fn next(&self, spot: Spot) -> Spot {
-        self.normalized(Spot { key: spot.key + 1, ..spot })
+        self.skip(spot, 1)
+    }
+
+    /// The spot after some keys of [`Order::rest_of_leaf`].
+    pub fn skip(&self, spot: Spot, keys: usize) -> Spot {
+        self.normalized(Spot { key: spot.key + keys, ..spot })
+    }
+
+    /// The first versions of the key at `spot` and of some that follow it.
+    pub fn rest_of_leaf(&self, spot: Spot) -> &[Ref] {
+        let leaf = &self.branches[spot.branch].leaves[spot.leaf];
+        &leaf.refs[spot.key..leaf.len]
     }
 
     /// The spot before `spot`, unless it is the first.
@@ -233,20 +325,6 @@ impl Order {
 }
 
 impl Branch {
-    fn insert(&mut self, Spot { leaf: l, key: at, .. }: Spot, first: First) {
-        let leaf = &mut self.leaves[l];
-        if leaf.len < LEAF {
-            leaf.insert(at, first);
-            self.firsts[l] = self.leaves[l].first();
-            return;
-        }
-        // Rising keys leave full leaves behind them; others leave room on both sides.
-        let upper = if at == LEAF { Leaf::with(first) } else { leaf.split(at, first) };
-        self.firsts[l] = leaf.first();
-        self.firsts.insert(l + 1, upper.first());
-        self.leaves.insert(l + 1, upper);
-    }
-
     fn split(&mut self) -> Self {
         let half = self.leaves.len() / 2;
         Self { firsts: self.firsts.split_off(half), leaves: self.leaves.split_off(half) }
@@ -254,9 +332,11 @@ impl Branch {
 }
 
 impl Leaf {
-    fn with(first: First) -> Box<Self> {
-        let mut leaf = Box::new(Self { prefixes: [0; LEAF], refs: [Ref::NONE; LEAF], len: 0 });
-        leaf.insert(0, first);
+    const EMPTY: Self = Self { prefixes: [0; LEAF], skipped: 0, refs: [Ref::NONE; LEAF], len: 0 };
+
+    fn with(at: Ref, probe: &Probe<'_>) -> Box<Self> {
+        let mut leaf = Box::new(Self::EMPTY);
+        leaf.insert(0, at, probe);
         leaf
     }
 
@@ -267,40 +347,52 @@ impl Leaf {
         }
     }
 
-    const fn first(&self) -> First {
-        First { prefix: self.prefixes[0], at: self.refs[0] }
-    }
-
     /// The number of keys before the probe.
     fn position(&self, probe: &Probe<'_>) -> usize {
-        let prefixes = &self.prefixes[..self.len];
-        let start = prefixes.partition_point(|&prefix| prefix < probe.prefix);
-        if prefixes.get(start) != Some(&probe.prefix) {
-            return start;
-        }
-        let end = prefixes.partition_point(|&prefix| prefix <= probe.prefix);
-        probe.search(start..end, |index| self.refs[index], |key| key < probe.key)
+        let ties = probe.narrow(&self.prefixes[..self.len], (self.refs[0], self.skipped), |&prefix| prefix);
+        probe.search(ties, |index| self.refs[index], |key| key < probe.key)
     }
 
-    fn insert(&mut self, at: usize, first: First) {
-        self.prefixes.copy_within(at..self.len, at + 1);
-        self.refs.copy_within(at..self.len, at + 1);
-        self.prefixes[at] = first.prefix;
-        self.refs[at] = first.at;
+    fn insert(&mut self, index: usize, at: Ref, probe: &Probe<'_>) {
+        self.prefixes.copy_within(index..self.len, index + 1);
+        self.refs.copy_within(index..self.len, index + 1);
+        self.prefixes[index] = prefix_of(probe.key.get(self.skipped..).unwrap_or_default());
+        self.refs[index] = at;
         self.len += 1;
+        if self.skipped > 0 && (index == 0 || index + 1 == self.len) {
+            self.skip(self.skipped, probe.arena);
+        }
     }
 
-    /// Moves the upper half to a new leaf and inserts `first` at its place `at` in one of the two.
-    fn split(&mut self, at: usize, first: First) -> Box<Self> {
+    /// Skips the bytes that its keys share, up to `bytes_max`.
+    fn skip(&mut self, bytes_max: usize, arena: &Arena) {
+        let refs = &self.refs[..self.len];
+        let skipped = shared_bytes(refs[0], refs[self.len - 1], arena).min(bytes_max);
+        if std::mem::replace(&mut self.skipped, skipped) != skipped {
+            refs.iter().for_each(|&at| arena.prefetch(at));
+            for (prefix, &at) in self.prefixes.iter_mut().zip(refs) {
+                *prefix = prefix_of(&arena.entry(at).key()[skipped..]);
+            }
+        }
+    }
+
+    /// Moves the upper half to a new leaf, and inserts a key at its `index` in one of the two.
+    fn split(&mut self, index: usize, at: Ref, probe: &Probe<'_>) -> Box<Self> {
         const HALF: usize = LEAF / 2;
-        let mut upper = Box::new(Self { prefixes: [0; LEAF], refs: [Ref::NONE; LEAF], len: LEAF - HALF });
+        let mut upper = Box::new(Self { len: LEAF - HALF, skipped: self.skipped, ..Self::EMPTY });
         upper.prefixes[..LEAF - HALF].copy_from_slice(&self.prefixes[HALF..]);
         upper.refs[..LEAF - HALF].copy_from_slice(&self.refs[HALF..]);
         self.len = HALF;
-        if at <= HALF {
-            self.insert(at, first);
+        if index <= HALF {
+            self.insert(index, at, probe);
         } else {
-            upper.insert(at - HALF, first);
+            upper.insert(index - HALF, at, probe);
+        }
+        for half in [self, &mut upper] {
+            // Skipping reads every key, so it pays only if many prefixes are equal.
+            if half.prefixes[..half.len].windows(WAYS).any(|run| run[0] == run[WAYS - 1]) {
+                half.skip(usize::MAX, probe.arena);
+            }
         }
         upper
     }

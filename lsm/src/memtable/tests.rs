@@ -12,7 +12,13 @@ type Model = BTreeMap<Vec<u8>, BTreeMap<u64, OwnedCell>>;
 /// Keys of several shapes: short ones, long shared prefixes (equal first eight bytes), prefixes of one another.
 fn random_key(rng: &mut fastrand::Rng, spread: u32) -> Vec<u8> {
     let number = rng.u32(..spread);
-    match rng.u8(..4) {
+    match rng.u8(..7) {
+        // The rows of a few collections, some of which share their first eight bytes.
+        4.. => {
+            let owner = ["collection-a", "collection-b", "collection-bb", "other-collection"][rng.usize(..4)];
+            let name = [hash_of(&number.to_le_bytes()), number.into()][rng.usize(..2)].to_be_bytes();
+            [owner.as_bytes(), &[0; 9][..rng.usize(8..10)], &name[..rng.usize(..40).min(8)]].concat()
+        }
         0 => number.to_be_bytes()[..rng.usize(0..=4)].to_vec(),
         1 => format!("shared-prefix-{number:06}").into_bytes(),
         2 => hash_of(&number.to_le_bytes()).to_be_bytes().to_vec(),
@@ -33,7 +39,7 @@ fn check_point(table: &Memtable, model: &Model, key: &[u8], at: u64) {
 #[test]
 fn equals_a_map_of_versions_under_random_puts_reads_and_walks() {
     let mut rng = fastrand::Rng::with_seed(seed(1));
-    for (keys, rows) in [(3, 200), (300, 3_000), (100_000, 20_000)] {
+    for (keys, rows) in [(3, 200), (300, 3_000), (100_000, 60_000)] {
         let slab = Slab::new();
         let table = Rc::new(Memtable::new(&slab, &Rc::default()));
         let mut model = Model::new();

@@ -15,12 +15,13 @@ use std::rc::Rc;
 
 use pinion_wal::planted;
 
-use super::TreeShared;
+use super::{Get, TreeShared};
 use crate::cell::Cell;
 use crate::hash::hash_of;
 use crate::ids::Timestamp;
 use crate::metrics::Cached;
 use crate::row_cache::{Row, RowCache, Source};
+use crate::table::Look;
 use crate::version::Version;
 
 /// A read of tables.
@@ -38,13 +39,37 @@ impl TreeShared {
         self.engine.cache.rows()
     }
 
-    /// Gives `with` what the tables would answer, if that is cached.
+    /// Reads a row of tables from the caches. Returns `None` if that needs the disk. The row cache describes only the
+    /// tables of the moment, so it is used only if those that are asked `are_current`.
     #[inline]
-    pub(super) fn cached_row<R>(
+    pub(super) fn look<R>(
         &self,
         asked: Asked<'_>,
-        with: impl FnOnce(Timestamp, Cell<'_>) -> R,
-    ) -> Option<R> {
+        are_current: bool,
+        mut with: impl FnMut(Timestamp, Cell<'_>) -> R,
+    ) -> Option<Get<R>> {
+        if are_current && let Some(found) = self.cached_row(asked, &mut with) {
+            return Some(Get::Found(found));
+        }
+        let mut with = |at: Timestamp, cell: Cell<'_>| {
+            if are_current {
+                self.cache_row(asked, at, cell, Source::CachedBlock);
+            }
+            with(at, cell)
+        };
+        for table in asked.version.candidates(asked.key, asked.at) {
+            match table.look(asked.key, asked.hash, asked.at, &mut with) {
+                Look::Found(found) => return Some(Get::Found(found)),
+                Look::Absent => {}
+                Look::Wait => return None,
+            }
+        }
+        Some(Get::Absent)
+    }
+
+    /// Gives `with` what the tables would answer, if that is cached.
+    #[inline]
+    fn cached_row<R>(&self, asked: Asked<'_>, with: impl FnOnce(Timestamp, Cell<'_>) -> R) -> Option<R> {
         let with = |row: Row<'_>| with(row.at, Cell::Inline(row.value));
         let found = self.rows().get(self.owner.get(), asked.key, asked.hash, asked.at, with)?;
         self.reads.hit(Cached::Row);

@@ -191,6 +191,26 @@ impl Cursor {
         }
     }
 
+    /// Continues a forward walk without copies, while the next rows come from one memtable and `each` returns true.
+    /// It passes a few dozen keys at most, and may pass none. `each` must not write to the tree.
+    #[doc(hidden)]
+    pub fn lend_from_memtable(&mut self, each: &mut dyn FnMut(Row<'_>) -> bool) {
+        let is_plain = self.way == Some(Way::Forward) && self.ranks.alone && !self.returns_tombstones;
+        let (Some(best), Some(last)) = (self.ranks.best.filter(|_| is_plain), &mut self.key) else { return };
+        let Source { rows: Rows::Memtable { walk, .. }, excised, .. } = &self.sources[best] else { return };
+        if !excised.is_empty() {
+            return;
+        }
+        let second = self.ranks.second.and_then(|second| self.sources[second].key());
+        let end = second.into_iter().chain(self.to.as_deref()).min();
+        let moved = walk.lend(self.at, end, last, |key, at, value| each(Row { key, at, value }));
+        if let Rows::Memtable { walk, .. } = &mut self.sources[best].rows {
+            *walk = moved;
+        }
+        self.sources[best].rows.settle();
+        self.rank(Way::Forward);
+    }
+
     async fn step(&mut self, way: Way, avoids_io: bool) -> Result<Option<Row<'_>>, ReadError> {
         if std::mem::replace(&mut self.avoids_io, avoids_io) != avoids_io {
             for source in &mut self.sources {

@@ -56,7 +56,7 @@ use crate::memtable::Memtable;
 use crate::metrics::{Reads, Spell, TreeMetrics, Work};
 use crate::options::Options;
 use crate::row_cache::{self, Owner};
-use crate::table::{BlockPlace, Damage, Look, Table};
+use crate::table::{BlockPlace, Damage, Table};
 use crate::tokens::IoClass;
 use crate::version::{TablePlace, Version};
 
@@ -379,24 +379,9 @@ impl Tree {
         self.shared.reads.point();
         let version = self.shared.version.borrow();
         let asked = Asked { key, hash, at, version: instead.unwrap_or(&version) };
-        let caches_rows = instead.is_none();
-        if caches_rows && let Some(found) = self.shared.cached_row(asked, &mut once) {
-            return Get::Found(found);
-        }
-        let mut once = |at: Timestamp, cell: Cell<'_>| {
-            if caches_rows {
-                self.shared.cache_row(asked, at, cell, row_cache::Source::CachedBlock);
-            }
-            once(at, cell)
-        };
-        for table in asked.version.candidates(key, at) {
-            match table.look(key, hash, at, &mut once) {
-                Look::Found(found) => return Get::Found(found),
-                Look::Absent => {}
-                Look::Wait => return Get::OnDisk(memtables.probe(key, hash, at, &version)),
-            }
-        }
-        Get::Absent
+        self.shared
+            .look(asked, instead.is_none(), once)
+            .unwrap_or_else(|| Get::OnDisk(memtables.probe(key, hash, at, &version)))
     }
 
     /// The highest value that was passed to [`Tree::set_safe_point`].

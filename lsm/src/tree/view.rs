@@ -8,10 +8,9 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::cursor::Source;
-use super::{Cursor, Get, KeyRange, Memtables, Probe, Tree};
+use super::{Asked, Cursor, Get, KeyRange, Memtables, Probe, Tree};
 use crate::cell::Cell;
 use crate::ids::Timestamp;
-use crate::table::Look;
 use crate::version::Version;
 
 /// The rows of a tree that are visible at one timestamp. It also sees rows that are put later at
@@ -43,14 +42,10 @@ impl View {
             Ok(found) => return Get::Found(found),
             Err(replacement) => replacement,
         };
-        for table in replacement.unwrap_or(&self.version).candidates(key, self.at) {
-            match table.look(key, hash, self.at, &mut once) {
-                Look::Found(found) => return Get::Found(found),
-                Look::Absent => {}
-                Look::Wait => return Get::OnDisk(self.memtables.probe(key, hash, self.at, &self.version)),
-            }
-        }
-        Get::Absent
+        let (shared, version) = (&self.tree.shared, replacement.unwrap_or(&self.version));
+        let are_current = Rc::ptr_eq(version, &shared.version.borrow());
+        let found = shared.look(Asked { key, hash, at: self.at, version }, are_current, once);
+        found.unwrap_or_else(|| Get::OnDisk(self.memtables.probe(key, hash, self.at, &self.version)))
     }
 
     /// Like [`Tree::cursor`].

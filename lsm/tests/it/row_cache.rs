@@ -262,3 +262,22 @@ fn blocks_bypass_the_cache_while_none_is_wanted_again() {
     let seen = [1, 1, 2, 2].map(&mut bypassed);
     assert!(matches!(seen, [_, 1_500..2_000, 0..20, 0]), "{seen:?}");
 }
+
+#[test]
+fn a_view_uses_cached_rows_only_while_its_tables_are_current() {
+    const KEYS: u64 = 10_000;
+    let mut rows = Rows::new(1, KEYS, 128 << 10);
+    rows.missed(5_000, |rows| rows.skewed(KEYS));
+    let (view, then, boundary) = (rows.tree.view(Timestamp::MAX), rows.now, rows.boundary());
+    let seen = |key: [u8; 8]| view.get(&key, Tree::hash(&key), |at, _| at.0);
+    let cached = Vec::from_iter((0..200).map(key).filter(|&key| matches!(rows.ask(key, then), Ok(None))));
+    assert!(cached.len() > 100 && cached.iter().all(|&key| matches!(seen(key), Get::Found(_))));
+
+    rows.tree.seal(boundary);
+    cached.iter().for_each(|&key| rows.put(key, true));
+    let boundary = rows.boundary();
+    rows.tree.seal(boundary);
+    rows.world.run();
+    rows.missed(5_000, |rows| rows.skewed(KEYS));
+    assert!(!cached.iter().any(|&key| matches!(seen(key), Get::Found(at) if at > then)));
+}
