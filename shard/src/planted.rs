@@ -122,6 +122,7 @@
 //! | `unapplied-entry-holds-log` | a replica that awaits a snapshot keeps its log from freeing any segment |
 //! | `large-entry-copied-again` | a log keeps copying an uncommitted entry that exceeds its size |
 //! | `backlog-looks-like-outage` | requests time out while their leader applies earlier entries |
+//! | `changed-piece-forgotten` | a command that changes two pieces of a string writes only the last |
 //! | `backlog-uses-up-timeout` | a request that has waited for a busy leader has no time left for a failover |
 //! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |
 //! | `shared-tail-repeated` | a diverged candidate keeps fetching entries that it has |

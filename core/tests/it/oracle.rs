@@ -16,6 +16,7 @@ mod hyperloglogs;
 mod interruption;
 mod lists;
 mod long_members;
+mod long_strings;
 mod patterns;
 mod payloads;
 mod process;

@@ -229,6 +229,15 @@ pub(crate) struct ExecLimits {
     pub member_bytes_max: usize,
     /// Whether EXEC notices a watched key that appeared, and that a swap or a flush took away again.
     pub sees_transient_keys: bool,
+    /// The length to which a string may grow.
+    pub string_bytes_max: usize,
+    /// A change to a part of a longer string divides it into pieces.
+    pub undivided_bytes_max: usize,
+    /// The buffers of a list grow to hold this many elements, and the leaves of a sorted set this many members.
+    pub buffer_elements: usize,
+    pub leaf_members: usize,
+    /// Whether an approximate trim of a stream assumes full blocks, instead of reading the first one.
+    pub assumes_full_blocks: bool,
 }
 
 /// The newest behaviour version. This version executes every one from 1 on. The feature level in
@@ -237,6 +246,7 @@ pub(crate) const EXEC_LEVEL: u16 = 2;
 
 impl ExecLimits {
     /// The limits of an exec level that a batch header has accepted.
+    #[inline]
     pub fn at(level: u16) -> Self {
         const FIRST: ExecLimits = ExecLimits {
             // A request has at most 32 MiB and 2^20 keys, and escaping at most doubles a key. So
@@ -251,9 +261,25 @@ impl ExecLimits {
             inline_bytes_max: 1024,
             member_bytes_max: FIELD_BYTES_MAX,
             sees_transient_keys: false,
+            string_bytes_max: VALUE_BYTES_MAX,
+            undivided_bytes_max: usize::MAX,
+            buffer_elements: 0,
+            leaf_members: 1,
+            assumes_full_blocks: false,
         };
-        const LEVELS: [ExecLimits; EXEC_LEVEL as usize] =
-            [FIRST, ExecLimits { member_bytes_max: VALUE_BYTES_MAX, sees_transient_keys: true, ..FIRST }];
+        const LEVELS: [ExecLimits; EXEC_LEVEL as usize] = [
+            FIRST,
+            ExecLimits {
+                member_bytes_max: VALUE_BYTES_MAX,
+                sees_transient_keys: true,
+                string_bytes_max: 512 << 20,
+                undivided_bytes_max: 2048,
+                buffer_elements: 12,
+                leaf_members: 32,
+                assumes_full_blocks: true,
+                ..FIRST
+            },
+        ];
         const _: () = assert!(LEVELS[LEVELS.len() - 1].reply_value_bytes_max == READ_BYTES_MAX);
         LEVELS[usize::from(level) - 1]
     }

@@ -305,7 +305,7 @@ fn what_a_full_disk_left_in_memory_is_replayed() {
 /// Bytes of each row of [`amplifying`].
 const ROW_BYTES: usize = 100_000;
 
-/// One batch of short commands that write far more than the memtables may hold: new rows, and copies of a large one. All keys
+/// One batch of short commands that write far more than the memtables may hold: copies of a long string. All keys
 /// are in the slot of `tag`.
 fn amplifying(tag: &str, rows: u32) -> BatchBuf {
     let mut builder = BatchBuilder::default();
@@ -313,7 +313,11 @@ fn amplifying(tag: &str, rows: u32) -> BatchBuf {
     for number in 0..rows {
         let name = format!("{{{tag}}}{number}");
         let offset = ROW_BYTES as u64 - 1;
-        builder.push(&Command::SetRange { key: Key::new(name.as_bytes()), offset, value: b"x" });
+        let keys = [first.as_bytes(), name.as_bytes()];
+        builder.push(&match number {
+            0 => Command::SetRange { key: Key::new(first.as_bytes()), offset, value: b"x" },
+            _ => Command::Transfer { keys: pinion_shard::List::new(&keys), replace: true, remove: false },
+        });
         builder.push(&Command::Append { key: Key::new(first.as_bytes()), value: b"yz" });
     }
     builder.finish(Kind::Commands, Origin { slot: 7, ..Origin::default() })

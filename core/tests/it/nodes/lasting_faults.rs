@@ -169,7 +169,7 @@ fn move_leader_beside_full_disk(writes: usize) {
     scene.run(&place(vec![1, 2, 3]));
     fill_table_disk(&mut scene.cluster, 0);
     for key in 0..writes {
-        assert_eq!(scene.ask(1, &format!("SETRANGE key{key} 19999 x")), ":20000");
+        assert_eq!(scene.ask(1, &format!("SET key{key} {}", "x".repeat(20_000))), "+OK");
     }
     groups(&mut scene.cluster, 0).flush();
     scene.wait(2_000);

@@ -126,7 +126,7 @@ fn a_command_that_only_pinion_refuses_undoes_its_script() {
         ("pcall(redis.call, 'keys', long)", "-ERR pattern exceeds", 3),
         ("redis.pcall('hscan', 'h', 0, 'match', long)", "-ERR pattern exceeds", 3),
         ("redis.pcall('xgroup', 'create', 's', long, 0, 'mkstream')", "-ERR group or consumer name", 3),
-        ("redis.pcall('setrange', 's', 2e7, 'x')", "-ERR string exceeds", 3),
+        ("redis.pcall('setrange', 's', 6e8, 'x')", "-ERR string exceeds", 3),
         ("redis.pcall('sadd', 's', long:rep(500))", "-TOOLONG a command", 3),
         ("for i = 1, 500 do redis.pcall('publish', 'c', long) end", "-TOOLONG a script may publish", 3),
         ("redis.call('info')", "-ERR 'info' is not supported", 3),

@@ -218,7 +218,10 @@ fn input_beyond_each_limit_gets_a_final_error() {
         check(server, &inline((64 << 10) + 1), &["-ERR Protocol error: too big inline request"]);
 
         check(server, &words("SETBIT s 134217727 1"), &[":"]);
-        for line in ["SETBIT s 134217728 1", "SETRANGE s 16777216 x", "APPEND s x"] {
+        check(server, &words("SETBIT long 4294967295 1"), &[":"]);
+        check(server, &words("GETRANGE long 1 67108864"), &["$67108864"]);
+        check(server, &words("GET long"), &["-TOOLONG"]);
+        for line in ["SETRANGE s 536870912 x", "APPEND long x"] {
             check(server, &words(line), &["-ERR string exceeds maximum allowed size"]);
         }
         check(server, &words(&format!("BITOP OR s{}", " s".repeat(9))), &["-TOOLONG the number of strings"]);
@@ -241,6 +244,7 @@ fn input_beyond_each_limit_gets_a_final_error() {
         );
         let queued =
             [&["+OK"][..], &["+QUEUED"; 70], &["-TOOLONG the command or transaction would"]].concat();
+        check(server, &request("SET s", &[text(16 << 20)]), &["+OK"]);
         check(server, &block(words("STRLEN s").repeat(70)), &queued);
     });
 }

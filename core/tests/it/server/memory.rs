@@ -180,12 +180,9 @@ fn resident_memory_stays_within_its_bound() {
 /// Sends commands of a few KB together that each write a row of 4 MiB, and waits for the replies.
 fn write_much_in_few_bytes(server: &Server) {
     const ROWS: usize = 100;
-    let mut requests = Vec::new();
-    for number in 0..ROWS {
-        let key = format!("{{t}}{number}");
-        let head = format!("*4\r\n$8\r\nSETRANGE\r\n${}\r\n{key}\r\n", key.len());
-        requests.extend_from_slice(head.as_bytes());
-        requests.extend_from_slice(b"$7\r\n4194303\r\n$1\r\nx\r\n");
+    let mut requests = b"SETRANGE {t}0 4194303 x\r\nEXISTS {t}0\r\n".to_vec();
+    for number in 1..ROWS {
+        requests.extend_from_slice(format!("BITOP OR {{t}}{number} {{t}}{}\r\n", number - 1).as_bytes());
         requests.extend_from_slice(b"*3\r\n$6\r\nEXPIRE\r\n$4\r\n{t}0\r\n$6\r\n100000\r\n");
     }
     let mut stream = connect(server);

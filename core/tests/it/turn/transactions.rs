@@ -93,7 +93,7 @@ fn a_transaction_that_cannot_be_served_executes_nothing() {
         node.check(1, "EXISTS a b {a}n", ":0");
     }
     let too_long = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)";
-    let pipeline = "MULTI, SET a 1, SETRANGE {a}s 20000000 x, EXEC, EXISTS a";
+    let pipeline = "MULTI, SET a 1, SETRANGE {a}s 600000000 x, EXEC, EXISTS a";
     node.check(0, pipeline, &format!("+OK +QUEUED +QUEUED {too_long} :0"));
     // A client that ignores the error of its WATCH must not commit without the guard.
     let too_long = "-ERR key exceeds maximum allowed size (32768 bytes)";

@@ -313,7 +313,7 @@ impl Launcher {
 
     fn start_early(&self, store: &Store, data: &Bytes, item: &Item) -> Progress {
         let program = program_of(data, item);
-        if store.redirect(&program).is_some() {
+        if store.redirect(&program, None).is_some() {
             return Progress::Deferred;
         }
         let reservation = self.pool.reserve(APPLY_FETCHED_BYTES_MAX);
@@ -394,7 +394,7 @@ impl Queued {
             self.progress = match std::mem::replace(&mut self.progress, Progress::Deferred) {
                 Progress::Ready | Progress::Deferred => {
                     let work = self.item.open(&self.data)?;
-                    match store.perform(&work, store.place_of(&work, env).as_ref(), env, &mut answer)? {
+                    match store.perform(&work, store.place_of(&work, env).as_ref(), None, env, &mut answer)? {
                         Performed::Done => return Ok(true),
                         Performed::NeedsTask => launcher.spawn(store, &self.data, &self.item, usize::MAX),
                     }

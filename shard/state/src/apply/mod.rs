@@ -308,11 +308,6 @@ impl Apply {
         self.store.context(env)
     }
 
-    /// The redirect for the first key of a program that the group does not own.
-    pub(crate) fn redirect(&self, program: &Program<'_>) -> Option<Reply<'static>> {
-        self.store.redirect(program)
-    }
-
     #[doc(hidden)]
     pub const fn spawner(&self) -> &Spawner {
         &self.store.spawner
@@ -646,7 +641,7 @@ impl Apply {
             if let Some(place) = &place {
                 self.tree().prefetch_slot(place.hash);
             }
-            *slot = Some(Opened { item, work, place });
+            *slot = Some(Opened { item, work, place, only_slot: None });
         }
         let mut others = 0;
         for opened in window[..opened].iter().flatten() {
@@ -656,18 +651,19 @@ impl Apply {
             }
         }
         if others > 1 {
-            self.prefetch_operations(&window[..opened]);
+            self.prefetch_operations(&mut window[..opened]);
         }
         Ok(opened)
     }
 
     /// Prefetches the first rows of the operations in a window.
     #[inline(never)]
-    fn prefetch_operations(&self, window: &[Option<Opened<'_>>]) {
+    fn prefetch_operations(&self, window: &mut [Option<Opened<'_>>]) {
         let mut prefetches = [const { None }; PREFETCH_COMMANDS];
-        for (opened, prefetch) in window.iter().flatten().zip(&mut prefetches) {
+        for (opened, prefetch) in window.iter_mut().flatten().zip(&mut prefetches) {
             if let Work::Program(Program::Operation(operation)) = opened.work {
                 *prefetch = Prefetch::of_operation(self.tree(), opened.item.env.keyspace, operation);
+                opened.only_slot = prefetch.as_ref().and_then(|it| it.only_slot);
             }
         }
         while prefetches.iter_mut().flatten().fold(false, |any, each| each.advance(self.tree()) | any) {}
@@ -681,7 +677,7 @@ impl Apply {
         opened: Opened<'_>,
         out: &mut dyn Replies,
     ) -> Result<(), HaltCause> {
-        let Opened { item, work, place } = opened;
+        let Opened { item, work, place, only_slot } = opened;
         self.store.journal.begin(&item, out);
         if item.is_identified {
             match self.replies.admit(&mut self.store, data, &item, out) {
@@ -696,7 +692,7 @@ impl Apply {
             }
         }
         let answer = |reply: Reply<'_>| self.replies.answer(data, &item, reply, out);
-        match self.store.perform(&work, place.as_ref(), &item.env, answer)? {
+        match self.store.perform(&work, place.as_ref(), only_slot, &item.env, answer)? {
             Performed::Done => {
                 self.line.metrics.straight += 1;
                 self.replies.trim(&mut self.store, item.env.at);
@@ -725,4 +721,5 @@ struct Opened<'d> {
     item: Item,
     work: Work<'d>,
     place: Option<Place>,
+    only_slot: Option<crate::Slot>,
 }

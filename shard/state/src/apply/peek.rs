@@ -42,6 +42,7 @@ impl Apply {
                     let seen = match live(version, cell, floor, 0) {
                         _ if version > since && !planted::is("peek-misses-write") => Seen::Changed,
                         Ok(None) => Seen::Absent,
+                        Ok(Some(row)) if peek.wants_values && row.is_divided() => Seen::NeedsLock,
                         Ok(Some(row)) => match Some(row.value)
                             .filter(|_| peek.wants_values && row.kind == ValueType::String)
                         {

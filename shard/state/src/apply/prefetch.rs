@@ -9,7 +9,7 @@ use pinion_lsm::{Get, Hint, Tree};
 use super::Place;
 use crate::command::operation::{Operation, entry_name_of};
 use crate::encoding::row::Row;
-use crate::{Key, Keyspace, Timestamp};
+use crate::{Key, Keyspace, Slot, Timestamp};
 
 /// The progress of one command's prefetch.
 pub(crate) struct Prefetch<'a> {
@@ -20,6 +20,8 @@ pub(crate) struct Prefetch<'a> {
     is_requested: bool,
     /// The member whose row comes next.
     member: Option<&'a [u8]>,
+    /// The slot of an operation with one key. It spares the check of ownership another decoding.
+    pub only_slot: Option<Slot>,
 }
 
 impl<'a> Prefetch<'a> {
@@ -32,14 +34,14 @@ impl<'a> Prefetch<'a> {
     /// Begins to prefetch the first rows of an operation, if it works on a collection.
     #[inline(never)]
     pub fn of_operation(tree: &Tree, keyspace: Keyspace, operation: Operation<'a>) -> Option<Self> {
-        let (key, member) = operation.first_key_and_member()?;
-        Some(Self { member, ..Self::of_key(tree, keyspace, &key) })
+        let (key, member, is_only) = operation.first_key_and_member()?;
+        Some(Self { member, only_slot: is_only.then_some(key.slot()), ..Self::of_key(tree, keyspace, &key) })
     }
 
     #[inline]
     fn of_place(tree: &Tree, place: Place) -> Self {
         tree.prefetch_slot(place.hash);
-        Self { place, hint: Hint::default(), is_requested: false, member: None }
+        Self { place, hint: Hint::default(), is_requested: false, member: None, only_slot: None }
     }
 
     /// Requests the next memory. Returns true if another round would request more.
@@ -60,7 +62,9 @@ impl<'a> Prefetch<'a> {
             tree.get(row, *hash, Timestamp::MAX, |_, cell| Row::decode(cell.bytes()).ok()?.generation);
         let Get::Found(Some(generation)) = found else { return false };
         let row = row.element(generation, &entry_name_of(member));
-        *self = Self::of_place(tree, Place { hash: Tree::hash(&row), row });
+        self.place = Place { hash: Tree::hash(&row), row };
+        tree.prefetch_slot(self.place.hash);
+        (self.hint, self.is_requested) = (Hint::default(), false);
         true
     }
 }

@@ -7,7 +7,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use pinion_lsm::{Get, Probe};
+use pinion_lsm::{Cell, Get, Probe};
 
 use super::{Apply, Prefetch, live};
 use crate::command::execute::Env;
@@ -16,6 +16,7 @@ use crate::command::operation::transaction::Decoded;
 use crate::command::read::{Page, tell_one};
 use crate::command::tx::{self, Interrupt, Tx};
 use crate::encoding::part::{array_items, reply_of};
+use crate::encoding::row::RowError;
 use crate::limits::READ_TASK_BYTES_MAX;
 use crate::{
     Keyspace, OwnedReply, Read, ReadFailure, Replies, Reply, ReplyError, ReplyTo, Timestamp, TypeFilter,
@@ -83,8 +84,16 @@ impl PendingRead {
         })
     }
 
-    /// A read of one key, whose row the disk has.
-    fn one(apply: &Apply, floor: Timestamp, time_ms: u64, read: &Read<'_>, probe: Probe) -> Self {
+    /// A read of one key, whose row the disk has. It runs in a transaction if the row turns out to be a divided string.
+    #[inline(never)]
+    fn one(
+        apply: &Apply,
+        Prepared { read, database, .. }: &Prepared<'_>,
+        [floor, at]: [Timestamp; 2],
+        time_ms: u64,
+        probe: Probe,
+    ) -> Self {
+        let tx = Box::new(apply.pin(apply.read_context(*database, at, time_ms)));
         let (tree, lookups) = (apply.tree().clone(), apply.lookups().clone());
         let mut archive = Vec::new();
         read.archive(&mut archive);
@@ -95,6 +104,9 @@ impl PendingRead {
                 Some((at, cell)) => live(*at, cell.borrow(), floor, time_ms)?,
                 None => None,
             };
+            if row.is_some_and(|row| row.is_divided()) {
+                return Self::transaction(*tx, &read).await;
+            }
             lookups.note(row.is_some());
             Ok(tell_one(&read, row, time_ms, |answer| OwnedReply::from(answer)))
         })
@@ -162,28 +174,27 @@ impl Apply {
                 return None;
             }
             let floor = self.state().marks().floor(place.database(), key.slot(), at);
-            let mut failed = None;
-            let got = self.tree().get(&place.row, place.hash, at, |version, cell| {
-                match live(version, cell, floor, time_ms) {
-                    Ok(row) => {
-                        self.lookups().note(row.is_some());
-                        tell_one(&prepared.read, row, time_ms, |answer| out.reply(to, answer));
-                    }
-                    Err(error) => failed = Some(error),
+            // Returns whether it has answered.
+            let answer = |version, cell: Cell<'_>| {
+                let row = live(version, cell, floor, time_ms)?;
+                if row.is_some_and(|row| row.is_divided()) {
+                    return Ok::<_, RowError>(false);
                 }
-            });
-            match (got, failed) {
-                (Get::Found(()), None) => return None,
-                (Get::Absent, _) => {
+                self.lookups().note(row.is_some());
+                tell_one(&prepared.read, row, time_ms, |answer| out.reply(to, answer));
+                Ok(true)
+            };
+            match self.tree().get(&place.row, place.hash, at, answer) {
+                Get::Found(Ok(true)) => return None,
+                Get::Found(Ok(false)) => {}
+                Get::Found(Err(error)) => return Some(PendingRead::failed(error)),
+                Get::Absent => {
                     self.lookups().note(false);
                     tell_one(&prepared.read, None, time_ms, |answer| out.reply(to, answer));
                     return None;
                 }
-                (_, Some(error)) => {
-                    return Some(PendingRead::failed(error));
-                }
-                (Get::OnDisk(probe), None) => {
-                    return Some(PendingRead::one(self, floor, time_ms, &prepared.read, probe));
+                Get::OnDisk(probe) => {
+                    return Some(PendingRead::one(self, prepared, [floor, at], time_ms, probe));
                 }
             }
         }
@@ -241,39 +252,48 @@ impl Apply {
     /// Runs a read in a transaction context: on the stack if it can, else as a task.
     fn transact(
         &self,
-        Prepared { read, database, .. }: &Prepared<'_>,
+        Prepared { read, database, prefetch, .. }: &Prepared<'_>,
         at: Timestamp,
         time_ms: u64,
         to: ReplyTo,
         out: &mut dyn Replies,
     ) -> Option<PendingRead> {
         let program = Program::Read(*read);
-        if let Some(redirect) = self.redirect(&program) {
+        if let Some(redirect) = self.store.redirect(&program, prefetch.as_ref().and_then(|it| it.only_slot)) {
             out.reply(to, redirect);
             return None;
         }
-        let (time_shift_ms, level) = (self.state().time_shift_ms(), self.state().level().exec_level());
-        let env = Env { at, time_ms, time_shift_ms, keyspace: Keyspace::of_database(*database), level };
         self.lookups().transactions.update(|count| count + 1);
-        let seed = at.0 ^ self.lookups().transactions.get().rotate_left(32);
-        let context = || tx::Context { is_logged: false, seed, ..self.context(&env) };
+        let context = || self.read_context(*database, at, time_ms);
         match Tx::run_now(self.tree(), context(), None, program) {
-            Ok(outcome) => match flat_items(read, &outcome.reply) {
+            Ok(ref outcome) => match flat_items(read, &outcome.reply) {
                 Some((count, items)) => {
                     std::iter::once(Reply::Array(count)).chain(items).for_each(|item| out.reply(to, item))
                 }
                 None => out.reply(to, reply_of(&outcome.reply)),
             },
             Err(Interrupt::Failed(failure)) => return Some(PendingRead::failed(failure)),
-            Err(_) => {
-                let reservation = self.lookups().read_pool.reserve(READ_TASK_BYTES_MAX);
-                return Some(PendingRead::transaction(
-                    Tx::pinned(self.tree(), context(), Some(reservation)),
-                    read,
-                ));
-            }
+            Err(_) => return Some(PendingRead::transaction(self.pin(context()), read)),
         }
         None
+    }
+
+    #[inline]
+    fn read_context(&self, database: u8, at: Timestamp, time_ms: u64) -> tx::Context {
+        let (time_shift_ms, level) = (self.state().time_shift_ms(), self.state().level().exec_level());
+        let mut context = self.context(&Env {
+            at,
+            time_ms,
+            time_shift_ms,
+            keyspace: Keyspace::of_database(database),
+            level,
+        });
+        (context.is_logged, context.seed) = (false, at.0 ^ self.lookups().transactions.get().rotate_left(32));
+        context
+    }
+
+    fn pin(&self, context: tx::Context) -> Tx {
+        Tx::pinned(self.tree(), context, Some(self.lookups().read_pool.reserve(READ_TASK_BYTES_MAX)))
     }
 }
 

@@ -19,7 +19,7 @@ use crate::batch::displaced::return_program;
 use crate::catalog::Delta;
 use crate::census::Census;
 use crate::command::execute::{Env, Footprint, Write, execute_one};
-use crate::command::operation::Program;
+use crate::command::operation::{Program, changes_pieces};
 use crate::command::tx::effects::PackedRows;
 use crate::command::tx::{Context, Interrupt, Outcome, StateUpdate, Tx};
 use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element, prefix_end};
@@ -28,7 +28,7 @@ use crate::encoding::row::{Row, RowError};
 use crate::limits::{
     APPLY_CELL_BYTES_KEPT, APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, WITHHELD_TOMBSTONES_MAX,
 };
-use crate::replicated::Owned;
+use crate::replicated::{FlushMarks, Owned};
 use crate::{Command, Control, Key, LogIndex, RangeId, Reply, ReplyError, RowKey, RowKind, Slot, Timestamp};
 
 /// Inserting a row takes about as long as copying this many bytes.
@@ -143,6 +143,8 @@ pub(super) struct Store {
     pub withholds_space: bool,
     /// The flushed index at the last call of `release_garbage`.
     flushed: LogIndex,
+    /// The flush marks of the last context.
+    marks: RefCell<Rc<FlushMarks>>,
     /// A buffer for the cell of a single-row command.
     cell: Vec<u8>,
 }
@@ -168,6 +170,7 @@ impl Store {
             wrote_elements: true,
             withholds_space: false,
             cell: Vec::new(),
+            marks: RefCell::default(),
         };
         store.release_garbage();
         store.follow_ranges();
@@ -183,10 +186,15 @@ impl Store {
     }
 
     /// The context of a logged program.
+    #[inline]
     pub fn context(&self, env: &Env) -> Context {
+        let mut marks = self.marks.borrow_mut();
+        if !marks.is_same(self.state.marks()) {
+            *marks = Rc::new(self.state.marks().clone());
+        }
         Context {
             spawner: self.spawner.clone(),
-            marks: self.state.marks().clone(),
+            marks: marks.clone(),
             databases: self.state.databases.clone(),
             safe_point: self.state.safe_point,
             // A control batch is in the system keyspace, but its only program, `Reap`, names Redis keys.
@@ -204,8 +212,13 @@ impl Store {
         }
     }
 
-    /// The redirect for the first key of a program that the group does not own (S1).
-    pub fn redirect(&self, program: &Program<'_>) -> Option<Reply<'static>> {
+    /// The redirect for the first key of a program that the group does not own (S1). `only_slot` is that of all its
+    /// keys, if the caller knows it.
+    #[inline]
+    pub fn redirect(&self, program: &Program<'_>, only_slot: Option<Slot>) -> Option<Reply<'static>> {
+        if only_slot.is_some_and(|slot| self.state.owns(slot)) {
+            return None;
+        }
         let mut foreign = None;
         program.for_each_key(|key| {
             foreign = foreign.or(Some(key.slot()).filter(|&slot| !self.state.owns(slot)))
@@ -220,6 +233,7 @@ impl Store {
         &mut self,
         work: &Work<'_>,
         place: Option<&Place>,
+        only_slot: Option<Slot>,
         env: &Env,
         answer: impl FnOnce(Reply<'_>),
     ) -> Result<Performed, HaltCause> {
@@ -227,7 +241,7 @@ impl Store {
             (Work::Program(Program::Command(command)), Some(place)) => {
                 return self.single_row(command, place, env, answer);
             }
-            (Work::Program(program), _) => return self.program(*program, env, answer),
+            (Work::Program(program), _) => return self.program(*program, only_slot, env, answer),
             (Work::Control(control), _) => self.control(control, env)?,
             (Work::Displaced(program), _) => return_program(env.keyspace, *program, answer),
             (Work::Late, _) => answer(Reply::Error(ReplyError::DeadlinePassed)),
@@ -254,8 +268,11 @@ impl Store {
         let mut answer = Some(answer);
         let mut value_bytes = None;
         let mut execute = |row: Option<Row<'_>>| {
+            if reads && (row.is_some_and(|row| row.is_divided()) || changes_pieces(command, env, row)) {
+                return None;
+            }
             value_bytes = row.map(|row| row.value.len());
-            execute_one(command, env, row, cell, answer.take().expect("a command is executed once"))
+            Some(execute_one(command, env, row, cell, answer.take().expect("a command is executed once")))
         };
         let found = match reads {
             false => Get::Absent,
@@ -268,6 +285,14 @@ impl Store {
             Get::Found(write) => write?,
             Get::Absent => execute(None),
             Get::OnDisk(_) => return Ok(Performed::NeedsTask),
+        };
+        let Some(write) = write else {
+            return self.program(
+                Program::Command(*command),
+                Some(key.slot()),
+                env,
+                answer.expect("it was not executed"),
+            );
         };
         self.journal.note_single_row(command, write, value_bytes.is_some(), env.keyspace.id, &key);
         let cell = std::mem::take(&mut self.cell);
@@ -289,21 +314,23 @@ impl Store {
     fn program(
         &mut self,
         program: Program<'_>,
+        only_slot: Option<Slot>,
         env: &Env,
         answer: impl FnOnce(Reply<'_>),
     ) -> Result<Performed, HaltCause> {
-        if let Some(redirect) = self.redirect(&program) {
+        if let Some(redirect) = self.redirect(&program, only_slot) {
             answer(redirect);
             return Ok(Performed::Done);
         }
-        let mut outcome = match Tx::run_now(&self.tree, self.context(env), None, program) {
-            Ok(outcome) => outcome,
+        let mut result = Tx::run_now(&self.tree, self.context(env), None, program);
+        let outcome = match result {
+            Ok(ref mut outcome) => outcome,
             Err(Interrupt::NeedsTask | Interrupt::NoRoom) => return Ok(Performed::NeedsTask),
             Err(Interrupt::Failed(failure)) => return Err(failure.into()),
             Err(Interrupt::Aborted(_)) => unreachable!("only a session is aborted"),
         };
         // A program on the stack writes few rows, so they are written at once.
-        while !self.write_some(&mut outcome, env) {}
+        while !self.write_some(outcome, env) {}
         answer(reply_of(&outcome.reply));
         Ok(Performed::Done)
     }
@@ -325,11 +352,13 @@ impl Store {
             self.lookups.expired.update(|keys| keys + removed.expired_keys as u64);
         }
         let mut cost_bytes = 0;
+        // The cache misses of the rows overlap. The transaction has prefetched their index slots.
+        outcome.writes.few_hashes().for_each(|hash| self.tree.prefetch_entry(hash));
         while cost_bytes < APPLY_WRITTEN_BYTES_MAX
-            && let Some((row, cell)) = outcome.writes.pop()
+            && let Some((row, hash, cell)) = outcome.writes.pop_any()
         {
             let cell = cell.as_deref().map_or(Cell::Tombstone, Cell::Inline);
-            self.write(row, Tree::hash(row), env.at, cell);
+            self.write(row, hash, env.at, cell);
             cost_bytes += ROW_COST_BYTES + row.len() + cell.bytes().len();
         }
         while cost_bytes < APPLY_WRITTEN_BYTES_MAX && !outcome.writes.effects.is_empty() {

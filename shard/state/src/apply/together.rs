@@ -10,7 +10,7 @@ use crate::{Key, Keyspace, Row, planted};
 
 impl Apply {
     /// Passes the published row of each key to `each`. Returns `None` as soon as `each` does, or if a row
-    /// is not in memory. The groups judge expiry by `times_ms`, so no key may expire between those.
+    /// is not in memory or lacks its value. The groups judge expiry by `times_ms`, so no key may expire between those.
     #[doc(hidden)]
     pub fn read_together(
         keys: &[Key<'_>],
@@ -40,6 +40,7 @@ impl Apply {
                     Some(row) if row.expired(*times_ms.end()) && !planted::is("local-read-revives-key") => {
                         None
                     }
+                    Some(row) if row.is_divided() => None,
                     row => each(row.inspect(|_| hits += 1)),
                 };
                 match group.tree().get(&place.row, place.hash, group.published(), pass_on) {

@@ -93,7 +93,10 @@ pub(crate) fn is_element(encoded: &[u8]) -> bool {
 #[doc(hidden)]
 pub fn element_prefix(keyspace: Keyspace, key: &Key<'_>, generation: Timestamp) -> Vec<u8> {
     let row = key.row(keyspace.elements(), RowKind::Metadata);
-    [&row[..row.len() - 1], &generation.0.to_be_bytes()].concat()
+    let mut prefix = Vec::with_capacity(row.len() + size_of::<Timestamp>());
+    prefix.extend_from_slice(&row[..row.len() - 1]);
+    prefix.extend_from_slice(&generation.0.to_be_bytes());
+    prefix
 }
 
 /// The smallest byte string that is greater than all that begin with `prefix`.
@@ -273,6 +276,7 @@ impl RowKey {
     }
 
     /// The key that consists of these two parts.
+    #[inline]
     pub(crate) fn join(front: &[u8], back: &[u8]) -> Self {
         let len = front.len() + back.len();
         if len > INLINE_BYTES {

@@ -74,11 +74,12 @@ impl<'a> Part<'a> {
     }
 
     /// Appends it to an answer.
+    #[inline]
     pub fn put(self, out: &mut Vec<u8>) {
         let mut counted = |tag, count: u32, bytes: &[u8]| {
             out.reserve(5 + bytes.len());
-            out.push(tag);
-            out.extend_from_slice(&count.to_le_bytes());
+            let [a, b, c, d] = count.to_le_bytes();
+            out.extend_from_slice(&[tag, a, b, c, d]);
             out.extend_from_slice(bytes);
         };
         let len = |bytes: &[u8]| u32::try_from(bytes.len()).expect("limits bound every value");

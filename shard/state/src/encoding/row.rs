@@ -6,7 +6,7 @@
 //! | 1 | type: 1 string, 2 hash, 3 list, 4 set, 5 sorted set, 6 stream |
 //! | 1 | flags: 1 has an expiry, 2 has a generation |
 //! | 0 or 8 | expiry, in milliseconds of the oracle's wall time |
-//! | 0 or 8 | generation (a timestamp): of collections |
+//! | 0 or 8 | generation (a timestamp): of collections and divided strings |
 //! | n | the value of a string; for a collection, what its type defines |
 //!
 //! The value of a collection with a generation begins with two `u64`: the number of its elements and
@@ -26,7 +26,7 @@ pub(crate) const DEADLINE_BYTES: usize = 3 * 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ValueType {
-    /// A string of bytes, in the row itself.
+    /// A string of bytes.
     String = 1,
     /// Fields with values.
     Hash = 2,
@@ -64,7 +64,7 @@ pub struct Row<'a> {
     pub expiry_ms: Option<u64>,
     /// The generation of its elements.
     pub generation: Option<Timestamp>,
-    /// The value of a string.
+    /// The value of a string without a generation. Otherwise the type defines it.
     pub value: &'a [u8],
 }
 
@@ -93,6 +93,12 @@ impl<'a> Row<'a> {
     #[must_use]
     pub const fn string(value: &'a [u8], expiry_ms: Option<u64>) -> Self {
         Self { kind: ValueType::String, expiry_ms, generation: None, value }
+    }
+
+    /// Whether it is a string whose bytes are in element rows.
+    #[inline]
+    pub(crate) fn is_divided(&self) -> bool {
+        self.generation.is_some() && self.kind == ValueType::String
     }
 
     /// When the key ceases to exist: at its own expiry, or earlier with the last field of a hash.

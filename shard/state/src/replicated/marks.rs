@@ -34,6 +34,11 @@ impl Mark {
 pub struct FlushMarks(Arc<Vec<Mark>>);
 
 impl FlushMarks {
+    /// Whether one is a clone of the other.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     /// A read at `at` does not see versions below the returned timestamp.
     #[inline]
     pub fn floor(&self, database: u8, slot: Slot, at: Timestamp) -> Timestamp {

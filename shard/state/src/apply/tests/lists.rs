@@ -101,7 +101,7 @@ impl Stored {
         let (totals, mut rest) = value.split_at(16);
         let [root, height, _, left_bytes] = [(); 4].map(|()| varint(&mut rest));
         let (left, right) = rest.split_at(left_bytes);
-        assert!(left.len() <= 256 && right.len() <= 256);
+        assert!(left.len() <= 1024 && right.len() <= 1024);
         decode_chunk(left, &mut elements);
         let [_, bytes] = self.walk(root, height, &mut elements);
         decode_chunk(right, &mut elements);

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use crate::encoding::part::Part;
-use crate::limits::VALUE_BYTES_MAX;
 use crate::reply::OwnedReply;
 use crate::{
     BitOp, Command, Expire, ExpireWhen, FieldAct, FieldOperation, FieldOverflow, List, ObjectField, Read,
     Reply, ReplyError, SetWhen, field_operations,
 };
+
+const STRING_BYTES_MAX: usize = 512 << 20;
 
 #[derive(Clone, Default)]
 pub struct Model {
@@ -79,7 +80,7 @@ impl Model {
                     return int(entry.value.len() as i64);
                 }
                 let end = offset as usize + value.len();
-                if end > VALUE_BYTES_MAX {
+                if end > STRING_BYTES_MAX {
                     return error(ReplyError::StringTooLong);
                 }
                 entry.value.resize(entry.value.len().max(end), 0);
@@ -91,7 +92,7 @@ impl Model {
             Command::SetBit { key, offset, bit } => {
                 let mut entry = self.live(key.bytes(), now).cloned().unwrap_or_default();
                 let at = (offset / 8) as usize;
-                if at >= VALUE_BYTES_MAX {
+                if at >= STRING_BYTES_MAX {
                     return error(ReplyError::StringTooLong);
                 }
                 entry.value.resize(entry.value.len().max(at + 1), 0);
@@ -239,7 +240,7 @@ impl Model {
                 let written = operations().filter(|operation| operation.act != FieldAct::Get);
                 let end = written.map(|operation| operation.offset as usize + operation.bits as usize).max();
                 let end = end.unwrap_or(0).next_multiple_of(8);
-                if end > 8 * VALUE_BYTES_MAX {
+                if end > 8 * STRING_BYTES_MAX {
                     return error(ReplyError::StringTooLong);
                 }
                 bits.resize(bits.len().max(end), false);

@@ -1,6 +1,7 @@
 //! Directed tests of operations: large hashes, MULTI blocks and WATCH.
 
 mod field_expiry;
+mod pieces;
 mod prefetch;
 mod sets;
 
@@ -157,7 +158,10 @@ fn a_write_after_a_flush_in_one_block_survives() {
 fn a_block_over_the_write_limit_has_no_effect() {
     let mut replica = Replica::open(4);
     let keys: Vec<[u8; 1]> = (0..9).map(|key| [key]).collect();
-    let grow = |key| wrap(Command::SetRange { key: Key::new(key), offset: (16 << 20) - 1, value: b"x" });
+    replica.execute(50, 0, &[set(b"large", &vec![1; 16 << 20])]);
+    let grow = |key: &[u8]| {
+        wrap(Command::Transfer { keys: List::new(&[b"large", key]), replace: true, remove: false })
+    };
     let steps: Vec<_> = keys.iter().map(|key| grow(key)).collect();
     let digest = replica.apply.digest();
     let refused = OwnedReply::Plain(Reply::Error(ReplyError::TransactionTooLarge));
@@ -171,12 +175,12 @@ fn a_block_over_the_work_limit_has_no_effect() {
     let mut replica = Replica::open(4);
     let key = Key::new(b"bits");
     replica.execute(100, 0, &[set(b"bits", &vec![0; 4 << 20])]);
-    let set_bit = wrap(Command::SetBit { key, offset: 0, bit: true });
-    let reply = replica.operate(200, 0, &exec(&[], &vec![set_bit.clone(); 40]));
+    let expire = wrap(Command::Expire { key, expire: Expire::In(1_000), when: ExpireWhen::Always });
+    let reply = replica.operate(200, 0, &exec(&[], &vec![expire.clone(); 40]));
     assert!(matches!(reply, OwnedReply::Nested(_)), "{reply:?}");
     let digest = replica.apply.digest();
     let mut steps = vec![Query { read: Read::Exists { keys: List::new(&[b"bits"]) } }.encode(); 260];
-    steps[0] = set_bit;
+    steps[0] = expire;
     let refused = OwnedReply::Plain(Reply::Error(ReplyError::TransactionTooLarge));
     assert_eq!(replica.operate(300, 0, &exec(&[], &steps)), refused);
     assert_eq!(replica.apply.digest(), digest);

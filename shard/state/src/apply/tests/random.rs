@@ -80,7 +80,7 @@ fn fields(rng: &mut fastrand::Rng, writes: bool) -> Vec<u8> {
             _ => FieldAct::IncrBy(by, overflow),
         };
         let bits = if signed { rng.u8(1..=64) } else { rng.u8(1..=63) };
-        let offset = if rng.u8(..40) == 0 { 8 << 24 } else { rng.u64(..700) };
+        let offset = if rng.u8(..40) == 0 { 8 << 29 } else { rng.u64(..700) };
         FieldOperation { act, signed, bits, offset }.pack(&mut packed);
     }
     packed
@@ -108,8 +108,10 @@ fn random_command(rng: &mut fastrand::Rng, now: u64, then: impl FnOnce(&Command<
             Command::Set { key, value: &bytes, when, expire, get: rng.u8(..4) == 0 }
         }
         10..14 => Command::Append { key, value: &bytes },
-        14..17 => Command::SetRange { key, offset: rng.u64(..400), value: &bytes },
-        17 => Command::SetRange { key, offset: 16 << 20, value: &bytes },
+        14..17 => {
+            Command::SetRange { key, offset: rng.u64(..400) * [1, 1, 9][rng.usize(..3)], value: &bytes }
+        }
+        17 => Command::SetRange { key, offset: 512 << 20, value: &bytes },
         18..24 => Command::IncrBy { key, delta: if rng.u8(..9) == 0 { i64::MAX } else { rng.i64(-9..9) } },
         24..26 => Command::GetDel { key },
         26..28 => Command::GetEx { key, expire: set_expire(rng, now) },
@@ -142,7 +144,7 @@ fn random_command(rng: &mut fastrand::Rng, now: u64, then: impl FnOnce(&Command<
         }
         53.. => Command::BitField { key, fields: &fields },
         40..42 => Command::SetBit { key, offset: rng.u64(..400), bit: rng.bool() },
-        _ => Command::SetBit { key, offset: (8 << 24) + rng.u64(..9) * (8 << 30), bit: true },
+        _ => Command::SetBit { key, offset: (8 << 29) + rng.u64(..9) * (8 << 30), bit: true },
     });
 }
 

@@ -46,7 +46,7 @@ fn drive(sim: &mut SimDisk, disk: &Disk) -> bool {
     sim.next_due().is_some_and(|due| sim.drive(disk, due) > 0)
 }
 
-fn origin() -> Origin {
+pub fn origin() -> Origin {
     Origin { node: NodeId(1), core: CoreId(0), slot: 3 }
 }
 

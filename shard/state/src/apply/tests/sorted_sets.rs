@@ -75,8 +75,12 @@ fn element_rows(replica: &mut Replica) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 /// The rows that an operation would write. It must run on the stack.
 fn writes(replica: &Replica, operation: &OperationBuf) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+    writes_at(EXEC_LEVEL, replica, operation)
+}
+
+fn writes_at(level: u16, replica: &Replica, operation: &OperationBuf) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
     let at = Timestamp(100 * replica.next_index().0);
-    let env = Env { at, time_ms: 0, time_shift_ms: 0, keyspace: REDIS_KEYSPACE, level: EXEC_LEVEL };
+    let env = Env { at, time_ms: 0, time_shift_ms: 0, keyspace: REDIS_KEYSPACE, level };
     let outcome = Tx::run_now(
         replica.apply.tree(),
         replica.apply.context(&env),
@@ -236,7 +240,7 @@ fn a_queue_writes_few_bytes_and_frees_its_pages() {
         // The metadata row, the member, a leaf and the counts of its parent.
         let rows = writes(&replica, &operation);
         let bytes: usize = rows.iter().map(|(row, cell)| row.len() + cell.as_ref().map_or(0, Vec::len)).sum();
-        assert!(rows.len() == 4 && bytes < 800, "{} rows, {bytes} bytes", rows.len());
+        assert!(rows.len() == 4 && bytes < 1_400, "{} rows, {bytes} bytes", rows.len());
     }
     for left in (1..5_000).rev().step_by(250) {
         assert_eq!(run(&mut replica, &pop(Some(left.min(250)))).len() as u64, 2 * left.min(250));
@@ -273,9 +277,9 @@ fn hex(bytes: &[u8]) -> String {
 /// Tables contain these bytes, so they must never change.
 #[test]
 fn stored_sorted_sets_keep_their_encoding() {
-    let mut replica = Replica::open(4);
+    let replica = Replica::open(4);
     let cells = |operation| {
-        writes(&replica, &operation).into_iter().map(|(_, cell)| cell.expect("it is no deletion"))
+        writes_at(1, &replica, &operation).into_iter().map(|(_, cell)| cell.expect("it is no deletion"))
     };
     let small = cells(zadd(0, &[(1, b"b".to_vec()), (-1, Vec::new())])).next().expect("one row");
     assert_eq!(hex(&small[3..]), "08400fffffffffffff09bff000000000000062");
@@ -284,8 +288,10 @@ fn stored_sorted_sets_keep_their_encoding() {
     let metadata = cells(large.clone()).find(|cell| cell.len() == 37).expect("the metadata row");
     let expected = "c800000000000000 0200000000000000 c004000000000000 000000000002 03 01 0101";
     assert_eq!(hex(&metadata[3..]), expected.replace(' ', ""));
-    run(&mut replica, &large);
-    let rows = element_rows(&mut replica);
+    let prefix = element_prefix(REDIS_KEYSPACE, &key(), Timestamp(200));
+    let rows = writes_at(1, &replica, &large).into_iter();
+    let rows =
+        Vec::from_iter(rows.filter_map(|(row, cell)| Some((row.strip_prefix(&prefix[..])?.to_vec(), cell?))));
     let start = |bytes: &[u8], len: usize| hex(&bytes[..bytes.len().min(len)]);
     assert_eq!(hex(&rows[0].1), "00bff0000000000000");
     let pages: Vec<_> = rows[2..]

@@ -59,9 +59,9 @@ pub(crate) fn bit_at(value: &[u8], offset: u64) -> bool {
 }
 
 /// The bits from `start` to `end`, both included, in bytes or in bits; negative ones count from the end. `None` when there is none.
-pub(crate) fn bit_range(value: &[u8], start: i64, end: i64, in_bits: bool) -> Option<Range<usize>> {
+pub(crate) fn bit_range(bytes: usize, start: i64, end: i64, in_bits: bool) -> Option<Range<usize>> {
     let unit = if in_bits { 1 } else { 8 };
-    let len = (value.len() * 8 / unit) as i64;
+    let len = (bytes * 8 / unit) as i64;
     let from_end = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
     let (start, end) = (from_end(start), from_end(end).min(len - 1));
     (start <= end).then(|| start as usize * unit..(end as usize + 1) * unit)

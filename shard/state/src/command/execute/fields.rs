@@ -91,7 +91,7 @@ impl FieldOperation {
     }
 
     /// The last byte that it touches.
-    const fn last_byte(&self) -> u64 {
+    pub(crate) const fn last_byte(&self) -> u64 {
         (self.offset + self.bits as u64 - 1) / 8
     }
 
@@ -116,7 +116,7 @@ pub(crate) fn check(packed: &[u8]) -> Result<(), Malformed> {
 }
 
 /// Bytes that a string has at least, after these operations.
-fn bytes_touched(packed: &[u8]) -> u64 {
+pub(crate) fn bytes_touched(packed: &[u8]) -> u64 {
     let writes = field_operations(packed).filter(FieldOperation::writes);
     writes.map(|operation| operation.last_byte() + 1).max().unwrap_or(0)
 }
@@ -148,30 +148,39 @@ pub(super) fn write(
     let value = &mut cell[head..];
     begin(packed, answer);
     for operation in field_operations(packed) {
-        let old = get(value, &operation);
-        let (new, answered) = match operation.act {
-            FieldAct::Get => (None, Some(old)),
-            FieldAct::Set(new, overflow) => {
-                let new = fitting(&operation, new, 0, overflow);
-                (new, new.map(|_| old))
-            }
-            FieldAct::IncrBy(by, overflow) => {
-                let new = fitting(&operation, old, by, overflow);
-                (new, new)
-            }
-        };
-        if let Some(new) = new.filter(|&new| new != old) {
+        let (new, answered) = evaluate(value, &operation);
+        if let Some(new) = new {
             set(value, &operation, new);
             changed = true;
         }
-        answered.map_or(Part::Nil, Part::Int).put(answer);
+        answered.put(answer);
     }
     Ok(if changed { Write::Put } else { Write::Nothing })
 }
 
+/// Returns the number that an operation must write, if it differs from the old one, and the reply.
+pub(crate) fn evaluate(value: &[u8], operation: &FieldOperation) -> (Option<i64>, Part<'static>) {
+    let old = get(value, operation);
+    let (new, answered) = match operation.act {
+        FieldAct::Get => (None, Some(old)),
+        FieldAct::Set(new, overflow) => {
+            let new = fitting(operation, new, 0, overflow);
+            (new, new.map(|_| old))
+        }
+        FieldAct::IncrBy(by, overflow) => {
+            let new = fitting(operation, old, by, overflow);
+            (new, new)
+        }
+    };
+    (new.filter(|&new| new != old), answered.map_or(Part::Nil, Part::Int))
+}
+
+pub(crate) fn count(packed: &[u8]) -> u32 {
+    u32::try_from(packed.len() / PACKED_BYTES).expect("limits bound every command")
+}
+
 fn begin(packed: &[u8], answer: &mut Vec<u8>) {
-    let count = u32::try_from(packed.len() / PACKED_BYTES).expect("limits bound every command");
-    Part::Array(count).put(answer);
+    Part::Array(count(packed)).put(answer);
 }
 
 /// The bytes that hold a number of up to 64 bits, as one integer, and how many bits stand behind the number.
@@ -191,7 +200,7 @@ fn get(value: &[u8], operation: &FieldOperation) -> i64 {
     if operation.signed { (bits << unused) as i64 >> unused } else { (bits << unused >> unused) as i64 }
 }
 
-fn set(value: &mut [u8], operation: &FieldOperation, number: i64) {
+pub(crate) fn set(value: &mut [u8], operation: &FieldOperation, number: i64) {
     let (window, behind) = window(value, operation);
     let mask = (u128::from(u64::MAX >> (64 - u32::from(operation.bits)))) << behind;
     let bytes = (window & !mask | u128::from(number as u64) << behind & mask).to_be_bytes();

@@ -5,15 +5,15 @@
 
 use std::collections::BTreeSet;
 
-use super::{Argument, Piece, Sequence};
+use super::{Argument, Piece, Sequence, divided};
 use crate::command::execute::bits::combine;
 use crate::command::execute::{Footprint, Write as RowWrite, as_string, execute_one};
 use crate::command::read::{longest_common_subsequence, tell_one};
-use crate::command::tx::{Class, Done, Need, Stop, Tx, single_row_events};
+use crate::command::tx::{Class, Done, Need, Pieces, Stop, Tx, single_row_events};
 use crate::encoding::part::Part;
 use crate::encoding::row::Row;
-use crate::limits::BITOP_BYTES_MAX;
-use crate::{BitOp, Command, Key, Keyspace, List, Malformed, Read, ReplyError, ValueType, planted};
+use crate::limits::{BITOP_BYTES_MAX, FLOAT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::{BitOp, Command, Key, Keyspace, List, Malformed, Read, Reply, ReplyError, ValueType, planted};
 
 operations! {
     family 1;
@@ -89,11 +89,30 @@ async fn write_one(
     events: impl FnOnce(RowWrite) -> &'static [(Class, &'static str)],
 ) -> Done {
     let Footprint::One { key, reads } = command.footprint() else { unreachable!("it has one key") };
-    let found = if reads { Some(tx.find(key, Need::Value).await?) } else { None };
+    let is_number = matches!(command, Command::IncrBy { .. } | Command::IncrByFloat { .. });
+    let need = if is_number { Need::StringPrefix(FLOAT_BYTES_MAX + 1) } else { Need::Value };
+    let found = if reads { Some(tx.find(key, need).await?) } else { None };
     let row = found.as_ref().map(|found| found.live()).transpose()?.flatten();
-    let (env, mut cell, mut replied) = (tx.context().env, Vec::with_capacity(32), Ok(()));
-    let write = execute_one(command, &env, row, &mut cell, |reply| replied = tx.forward(reply));
-    replied?;
+    let env = tx.context().env;
+    if divided::changes_pieces(command, &env, row) {
+        if Box::pin(divided::write(tx, command, key, row)).await? {
+            events(RowWrite::Put).iter().for_each(|&(class, name)| tx.notify(class, name, key));
+        }
+        return Ok(());
+    }
+    // The other commands change only the metadata row of a divided string, but some reply with its value.
+    let (mut cell, mut returned) = (Vec::with_capacity(32), Ok(None));
+    let write = execute_one(command, &env, row, &mut cell, |reply| {
+        returned = match reply {
+            Reply::Bulk(_) if row.is_some_and(|row| row.is_divided()) => {
+                Pieces::open(tx, key, row).map(|it| it.map(Box::new))
+            }
+            reply => tx.forward(reply).map(|()| None),
+        }
+    });
+    if let Some(pieces) = returned? {
+        Box::pin(divided::reply_range(tx, &pieces, 0..pieces.len())).await?;
+    }
     events(write).iter().for_each(|&(class, name)| tx.notify(class, name, key));
     match write {
         RowWrite::Nothing => Ok(()),
@@ -208,7 +227,11 @@ async fn copy_key(
     tx: &mut Tx,
     Transfer { from, to, database, replace, remove }: Transfer<'_>,
 ) -> Done<Option<bool>> {
-    let found = tx.find(from, Need::Value).await?;
+    let mut found = tx.find(from, Need::Value).await?;
+    // Each piece would repeat the new key, which may be much longer.
+    if Pieces::open(tx, from, found.live()?)?.is_some_and(|pieces| pieces.len() <= VALUE_BYTES_MAX) {
+        found = tx.find(from, Need::String).await?;
+    }
     let Some(mut row) = found.live()? else { return Ok(None) };
     let elements = row.generation.map(|generation| tx.elements(from, generation));
     let home = tx.select(Keyspace::of_database(database));
@@ -246,7 +269,7 @@ async fn bit_op(tx: &mut Tx, op: BitOp, keys: List<'_>) -> Done {
     let mut keys = keys.keys();
     let target = keys.next().expect("the archive has a target");
     let (mut result, mut is_first) = (Vec::new(), true);
-    tx.find_each(keys, Need::Prefix(source_bytes_max + 1), |_, _, found| {
+    tx.find_each(keys, Need::StringPrefix(source_bytes_max + 1), |_, _, found| {
         let value = as_string(found.live()?)?.map_or(&[][..], |row| row.value);
         if value.len() > source_bytes_max {
             return Err(ReplyError::TooLongToCombine.into());
@@ -256,7 +279,12 @@ async fn bit_op(tx: &mut Tx, op: BitOp, keys: List<'_>) -> Done {
     })
     .await?;
     if !result.is_empty() {
-        tx.put(target, &Row::string(&result, None))?;
+        let row = Row::string(&result, None);
+        if result.len() > VALUE_BYTES_MAX {
+            Box::pin(Pieces::divide(tx, target, row, result.len())).await?.save(tx)?;
+        } else {
+            tx.put(target, &row)?;
+        }
         tx.notify(Class::String, "set", target);
     } else {
         if tx.find(target, Need::Head).await?.live()?.is_some() {
@@ -276,10 +304,15 @@ async fn query(tx: &mut Tx, Query { read }: Query<'_>) -> Done {
         }
         Read::Lcs { keys, answer } => longest_common_subsequence(tx, keys, answer).await,
         _ => {
-            let found =
-                tx.find(read.single_key().expect("the other reads have one key"), Need::Value).await?;
+            let key = read.single_key().expect("the other reads have one key");
+            let found = tx.find(key, Need::Value).await?;
             let mut row = found.live()?;
             tx.count_lookup(row.is_some());
+            if let Some(pieces) = Pieces::open(tx, key, row)?
+                && Box::pin(divided::read(tx, &read, pieces)).await?
+            {
+                return Ok(());
+            }
             if let (Read::Ttl { absolute: true, .. }, Some(Row { expiry_ms: Some(at), .. })) =
                 (read, &mut row)
             {
@@ -292,7 +325,7 @@ async fn query(tx: &mut Tx, Query { read }: Query<'_>) -> Done {
 
 async fn get_many(tx: &mut Tx, keys: List<'_>) -> Done {
     tx.reply(Part::array(keys.len()))?;
-    tx.find_each(keys.keys(), Need::Value, |tx, _, found| {
+    tx.find_each(keys.keys(), Need::String, |tx, _, found| {
         let row = found.live()?;
         tx.count_lookup(row.is_some());
         tx.reply(row.filter(|row| row.kind == ValueType::String).map(|row| row.value))

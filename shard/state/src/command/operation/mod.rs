@@ -30,6 +30,7 @@ mod declare;
 mod argument;
 pub mod blocking;
 mod dictionary;
+mod divided;
 pub mod exec;
 pub mod geo;
 pub mod hash;
@@ -49,6 +50,7 @@ mod varint;
 pub use argument::{Argument, Piece, Sequence};
 pub(crate) use dictionary::entry_name_of;
 use dictionary::is_long;
+pub(crate) use divided::changes_pieces;
 use exec::Exec;
 use rkyv::rancor::Fallible;
 use rkyv::ser::Writer;
@@ -227,19 +229,21 @@ impl<'a> Operation<'a> {
 
     /// The first key of an operation on a collection. For a hash, set or sorted set, also the first
     /// byte string among its arguments, which is nearly always a member of that key, unless it is long.
-    pub(crate) fn first_key_and_member(&self) -> Option<(Key<'a>, Option<&'a [u8]>)> {
+    /// The flag says whether it has no other key.
+    pub(crate) fn first_key_and_member(&self) -> Option<(Key<'a>, Option<&'a [u8]>, bool)> {
         let has_members = match self.0[0] {
             hash::FAMILY | set::FAMILY | sorted_set::FAMILY => true,
-            list::FAMILY | stream::FAMILY => false,
+            list::FAMILY | stream::FAMILY | hyperloglog::FAMILY => false,
             _ => return None,
         };
-        let (mut first_key, mut member) = (None, None);
+        let (mut first_key, mut member, mut is_only) = (None, None, true);
         self.visit(&mut |piece| match piece {
             Piece::Key(key) if first_key.is_none() => first_key = Some(key),
+            Piece::Key(_) => is_only = false,
             Piece::Bytes(bytes) if has_members && member.is_none() => member = Some(bytes),
             _ => {}
         });
-        Some((first_key?, member.filter(|member| !is_long(member))))
+        Some((first_key?, member.filter(|member| !is_long(member)), is_only))
     }
 
     /// Passes each key of the operation to `each`, including repetitions.

@@ -117,7 +117,7 @@ impl Pattern<'_> {
                 hash => hash?.get(tx, field).await?.map(Vec::from),
             },
             None => {
-                let found = tx.find(Key::new(&name), Need::Value).await?;
+                let found = tx.find(Key::new(&name), Need::String).await?;
                 let row = found.live()?;
                 tx.count_lookup(row.is_some());
                 row.filter(|row| row.kind == ValueType::String).map(|row| row.value.to_vec())

@@ -1,6 +1,7 @@
 //! The variable-length integers that lists, sorted sets and streams are stored with.
 
 /// Appends a number in LEB128.
+#[inline]
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);

@@ -4,6 +4,8 @@ mod glob;
 mod page;
 mod subsequence;
 
+use std::ops::Range;
+
 pub(crate) use glob::Glob;
 pub use glob::glob_matches;
 pub(crate) use page::Page;
@@ -35,7 +37,8 @@ fn object(key: &Key<'_>, row: &Row<'_>, field: ObjectField) -> Reply<'static> {
     let number = parse_int(row.value).filter(|_| row.kind == ValueType::String);
     match field {
         ObjectField::Encoding => Reply::Bulk(match (row.kind, row.generation) {
-            (ValueType::String, _) => encoding(row.value).as_bytes(),
+            (ValueType::String, Some(_)) => b"raw",
+            (ValueType::String, None) => encoding(row.value).as_bytes(),
             (ValueType::List, _) => b"quicklist",
             (ValueType::Stream, _) => b"stream",
             (ValueType::Hash | ValueType::SortedSet, None) => b"listpack",
@@ -91,13 +94,13 @@ fn answer_one<'r>(read: &Read<'_>, row: Option<Row<'r>>, time_ms: u64) -> Reply<
         Read::GetBit { offset, .. } => {
             string(Reply::Int(0), &|value| Reply::Int(bits::bit_at(value, offset).into()))
         }
-        Read::BitCount { start, end, in_bits, .. } => {
-            string(Reply::Int(0), &|value| Reply::Int(bit_count(value, start, end, in_bits)))
-        }
-        Read::BitPos { bit, start, end, in_bits, .. } => {
-            let absent = Reply::Int(if bit { -1 } else { 0 });
-            string(absent, &|value| Reply::Int(bit_pos(value, bit, start, end, in_bits)))
-        }
+        Read::BitCount { .. } => string(Reply::Int(0), &|value| {
+            Reply::Int(bits_of(read, value.len()).map_or(0, |bits| bits::count_bits(value, bits)))
+        }),
+        Read::BitPos { bit, .. } => string(Reply::Int(if bit { -1 } else { 0 }), &|value| {
+            let found = bits_of(read, value.len()).and_then(|bits| bits::find_bit(value, bits, bit));
+            Reply::Int(found.map_or_else(|| missing_bit(read, value.len()), |at| at as i64))
+        }),
         Read::Object { key, field } => row.map_or(Reply::Nil, |row| object(&key, &row, field)),
         Read::Type { .. } => Reply::Simple(row.map_or("none", |row| row.kind.name()).as_bytes()),
         Read::Ttl { in_millis, absolute, .. } => Reply::Int(ttl(row, in_millis, absolute, time_ms)),
@@ -139,31 +142,36 @@ fn row_bytes(key: &Key<'_>, row: &Row<'_>) -> usize {
     empty_row_bytes + head.len() + row.value.len() + copies * element_bytes as usize
 }
 
-/// The bytes from `start` to `end`, both included; negative ones count from the end.
 fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
-    let len = value.len() as i64;
-    if start < 0 && end < 0 && start > end {
-        return b"";
-    }
-    let from_end = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
-    let (start, end) = (from_end(start), from_end(end).min(len - 1));
-    if start > end { b"" } else { &value[start as usize..=end as usize] }
+    &value[byte_range(value.len(), start, end)]
 }
 
-fn bit_count(value: &[u8], start: i64, end: i64, in_bits: bool) -> i64 {
-    if start < 0 && end < 0 && start > end {
-        return 0;
-    }
-    bits::bit_range(value, start, end, in_bits).map_or(0, |bits| bits::count_bits(value, bits))
+/// The bytes from `start` to `end`, both included; negative ones count from the end.
+pub(crate) fn byte_range(len: usize, start: i64, end: i64) -> Range<usize> {
+    let bits = bits::bit_range(len, start, end, false).filter(|_| !is_reversed(start, end));
+    bits.map_or(0..0, |bits| bits.start / 8..bits.end / 8)
 }
 
-/// The place of the first such bit. Without an end, a zero follows the string.
-fn bit_pos(value: &[u8], bit: bool, start: i64, end: Option<i64>, in_bits: bool) -> i64 {
-    let Some(within) = bits::bit_range(value, start, end.unwrap_or(-1), in_bits) else { return -1 };
-    match bits::find_bit(value, within, bit) {
-        Some(at) => at as i64,
-        None if bit || end.is_some() => -1,
-        None => value.len() as i64 * 8,
+const fn is_reversed(start: i64, end: i64) -> bool {
+    start < 0 && end < start
+}
+
+/// The bits that BITCOUNT or BITPOS examines in a string of `len` bytes.
+pub(crate) fn bits_of(read: &Read<'_>, len: usize) -> Option<Range<usize>> {
+    match *read {
+        Read::BitCount { start, end, in_bits, .. } if !is_reversed(start, end) => {
+            bits::bit_range(len, start, end, in_bits)
+        }
+        Read::BitPos { start, end, in_bits, .. } => bits::bit_range(len, start, end.unwrap_or(-1), in_bits),
+        _ => None,
+    }
+}
+
+/// The reply of a BITPOS that has found nothing. Without an end, a zero follows the string.
+pub(crate) fn missing_bit(read: &Read<'_>, len: usize) -> i64 {
+    match read {
+        Read::BitPos { bit: false, end: None, .. } if bits_of(read, len).is_some() => len as i64 * 8,
+        _ => -1,
     }
 }
 

@@ -25,7 +25,7 @@ const WORDS_PER_PACE: usize = 4096;
 /// LCS of the first two keys.
 pub(crate) async fn longest_common_subsequence(tx: &mut Tx, keys: List<'_>, answer: LcsAnswer) -> Done {
     let mut strings = Vec::new();
-    tx.find_each(keys.keys().take(2), Need::Prefix(LCS_BYTES_MAX + 1), |tx, _, found| {
+    tx.find_each(keys.keys().take(2), Need::StringPrefix(LCS_BYTES_MAX + 1), |tx, _, found| {
         let row = found.live()?;
         tx.count_lookup(row.is_some());
         if row.is_some_and(|row| row.kind != ValueType::String) {

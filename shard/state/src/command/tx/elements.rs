@@ -5,7 +5,7 @@
 
 use std::ops::Bound;
 
-use pinion_lsm::{Cursor, KeyRange, OwnedCell, Row};
+use pinion_lsm::{Cursor, KeyRange, OwnedCell, Row, Tree};
 
 use super::pages::Pages;
 use super::{Done, Interrupt, Source, Tx};
@@ -90,10 +90,13 @@ impl Tx {
     /// Reads the cell of an element row.
     pub async fn element(&mut self, elements: &Elements, name: &[u8]) -> Done<Option<bytes::Bytes>> {
         let row = elements.row(name);
-        if self.is_new(elements) && self.overlay.get(&row).is_none() {
+        if self.is_new(elements) && self.overlay.get(&row, Tree::hash(&row)).is_none() {
             return self.pace().await.map(|()| None);
         }
-        let stored = self.version(&row, usize::MAX).await?;
+        let stored = match self.source {
+            Source::Memory(_) => self.version_in_memory(&row, usize::MAX)?,
+            _ => self.version(&row, usize::MAX).await?,
+        };
         let Some(OwnedCell::Inline(cell)) = stored.map(|stored| stored.cell) else { return Ok(None) };
         self.processed_bytes += cell.len();
         self.element_bytes += cell.len();
@@ -101,6 +104,15 @@ impl Tx {
             self.pace_bytes(cell.len()).await?;
         }
         Ok(Some(cell))
+    }
+
+    /// Prefetches element rows that the command is going to read, so that their cache misses overlap.
+    pub fn prefetch_elements<const N: usize>(&self, elements: &Elements, names: [&[u8]; N]) {
+        if let Source::Memory(tree) = &self.source {
+            let hashes = names.map(|name| Tree::hash(&elements.row(name)));
+            hashes.iter().for_each(|&hash| tree.prefetch_slot(hash));
+            hashes.iter().for_each(|&hash| tree.prefetch_entry(hash));
+        }
     }
 
     /// Counts the work of hashing a long member. Exec level 1 counts none.
@@ -155,7 +167,63 @@ impl Tx {
     }
 }
 
+/// Takes the name and the cell of an element, and returns whether to go on. It must not read or write rows.
+pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&mut Tx, &[u8], &[u8]) -> Done<bool>;
+
 impl Scan {
+    /// Lends the next elements to `each`. It counts the same work as [`Scan::next`], and mostly copies nothing.
+    /// Box its future, which holds that of a disk read.
+    pub async fn visit(&mut self, tx: &mut Tx, each: Visitor<'_>) -> Done {
+        let is_plain = !self.is_reverse
+            && self.stored.is_none()
+            && tx
+                .overlay
+                .first_from(self.position.as_ref().map(Vec::as_slice))
+                .is_none_or(|(row, _)| row >= &self.end[..]);
+        let Some(Reader::Tree(cursor)) = self.cursor.as_mut().filter(|_| is_plain) else {
+            while let Some((name, cell)) = self.next(tx).await?
+                && each(tx, name, &cell)?
+            {}
+            return Ok(());
+        };
+        let mut lend = |tx: &mut Tx, row: Row<'_>| -> Done<bool> {
+            tx.processed_bytes += row.key.len() + row.value.len();
+            tx.element_bytes += row.value.len();
+            let goes_on = each(tx, &row.key[self.prefix_len..], row.value)?;
+            if !goes_on {
+                self.position = Bound::Excluded(row.key.to_vec());
+            }
+            Ok(goes_on)
+        };
+        loop {
+            let mut should_yield = tx.count_row()?;
+            let row = match tx.source {
+                Source::Memory(_) if tx.processed_bytes > TX_STACK_SCAN_BYTES_MAX => {
+                    return Err(Interrupt::NeedsTask.into());
+                }
+                Source::Memory(_) => cursor.try_step(false).ok_or(Interrupt::NeedsTask)??,
+                _ => cursor.next().await?,
+            };
+            let Some(row) = row else { break };
+            let mut goes_on = Ok(lend(tx, row)?);
+            if matches!(goes_on, Ok(true)) {
+                cursor.lend_from_memtable(&mut |row| {
+                    goes_on =
+                        tx.count_row().map(|is_due| should_yield |= is_due).and_then(|()| lend(tx, row));
+                    matches!(goes_on, Ok(true)) && row.value.len() <= TX_PACE_ROW_BYTES
+                });
+            }
+            if should_yield {
+                tx.context.spawner.pace().await;
+            }
+            if !goes_on? {
+                return Ok(());
+            }
+        }
+        self.cursor = None;
+        Ok(())
+    }
+
     /// Returns the name and the cell of the next element.
     pub async fn next(&mut self, tx: &mut Tx) -> Done<Option<(&[u8], Vec<u8>)>> {
         let cell = loop {

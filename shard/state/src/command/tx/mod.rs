@@ -30,13 +30,14 @@ mod lookups;
 mod offload;
 mod overlay;
 mod pages;
+mod pieces;
 mod recent;
 mod remote;
 mod reservation;
 mod row_map;
 mod rows;
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
@@ -58,6 +59,7 @@ pub use local::{LentRows, LocalGroups};
 pub(crate) use locks::Locks;
 pub(crate) use lookups::Lookups;
 pub(crate) use overlay::Overlay;
+pub(crate) use pieces::Pieces;
 pub(crate) use remote::Remote;
 pub(crate) use reservation::{Pool, Reservation};
 pub(crate) use rows::Need;
@@ -76,7 +78,8 @@ use crate::{Keyspace, ReadFailure, Reply, ReplyError, Timestamp};
 #[derive(Clone)]
 pub(crate) struct Context {
     pub spawner: Spawner,
-    pub marks: FlushMarks,
+    /// Behind an `Rc`, because an atomic count would make each command wait for the stores of the last one.
+    pub marks: Rc<FlushMarks>,
     pub databases: DatabaseMap,
     pub safe_point: Timestamp,
     /// `env.at` is the timestamp of the writes, or the snapshot timestamp of a read.
@@ -243,7 +246,16 @@ pub(crate) struct Tx {
     has_swapped: bool,
 }
 
+#[inline(always)]
+fn poll_once(future: Pin<&mut impl Future<Output = Done>>) -> Done {
+    match future.poll(&mut std::task::Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => unreachable!("a transaction over memory never suspends"),
+    }
+}
+
 impl Tx {
+    #[inline(always)]
     fn new(context: Context, source: Source, reservation: Option<Reservation>) -> Self {
         Self {
             limits: ExecLimits::at(context.env.level),
@@ -274,11 +286,12 @@ impl Tx {
         reservation: Option<Reservation>,
         program: Program<'_>,
     ) -> Result<Outcome, Interrupt> {
-        let run = pin!(Self::new(context, Source::Memory(tree.clone()), reservation).run(program));
-        match run.poll(&mut std::task::Context::from_waker(Waker::noop())) {
-            Poll::Ready(outcome) => outcome,
-            Poll::Pending => unreachable!("a transaction over memory never suspends"),
+        let mut tx = Self::new(context, Source::Memory(tree.clone()), reservation);
+        let mut result = poll_once(pin!(program.run(&mut tx)));
+        if result.is_ok() && tx.context.notifies_new_keys {
+            result = poll_once(pin!(tx.notify_new_keys()));
         }
+        tx.finish(result)
     }
 
     /// Creates a transaction over the tree as it is now. Call [`Tx::run`] from a task.
@@ -307,6 +320,11 @@ impl Tx {
             Ok(()) if self.context.notifies_new_keys => Box::pin(self.notify_new_keys()).await,
             result => result,
         };
+        self.finish(result)
+    }
+
+    #[inline(always)]
+    fn finish(mut self, result: Done) -> Result<Outcome, Interrupt> {
         match result {
             Ok(()) => {}
             Err(Stop::Interrupt(interrupt)) => return Err(interrupt),
@@ -416,6 +434,16 @@ impl Tx {
         self.count_reply(before, if let Reply::Bulk(value) = reply { value.len() } else { 0 })
     }
 
+    /// Fails if no reply could hold a value of this length.
+    pub const fn check_value(&self, bytes: usize) -> Done {
+        if bytes > self.limits.reply_value_bytes_max {
+            Err(Stop::Limit(ReplyError::AnswerTooLong))
+        } else {
+            Ok(())
+        }
+    }
+
+    #[inline]
     fn count_reply(&mut self, before: usize, value_bytes: usize) -> Done {
         self.value_bytes += value_bytes;
         let ExecLimits { reply_value_bytes_max, reply_bytes_max, .. } = self.limits;
@@ -426,6 +454,7 @@ impl Tx {
     }
 
     /// Accounts for memory that the program holds.
+    #[inline]
     pub fn reserve(&mut self, bytes: usize) -> Done {
         let fits = self.reservation.as_mut().is_none_or(|reservation| reservation.grow(bytes));
         if fits { Ok(()) } else { Err(Interrupt::NoRoom.into()) }
@@ -433,18 +462,31 @@ impl Tx {
 
     /// Counts one row of work, and lets other tasks run from time to time. Every loop whose length
     /// depends on arguments or data must call it, or a method that reads a row.
+    #[inline]
     pub async fn pace(&mut self) -> Done {
+        if self.count_row()? {
+            self.context.spawner.pace().await;
+        }
+        Ok(())
+    }
+
+    /// Counts one row of work. Returns whether the program should offer to yield.
+    #[inline]
+    fn count_row(&mut self) -> Done<bool> {
         self.rows += 1;
         if self.element_bytes + self.rows * self.limits.row_work_bytes > self.limits.command_work_bytes_max {
             return Err(Stop::Limit(ReplyError::TransactionTooLarge));
         }
         match self.source {
-            Source::Memory(_) if self.rows > TX_STACK_ROWS_MAX => return Err(Interrupt::NeedsTask.into()),
-            Source::Memory(_) => {}
-            _ if self.rows.is_multiple_of(TX_PACE_ROWS) => self.context.spawner.pace().await,
-            _ => {}
+            Source::Memory(_) => self.expect_rows(0).map(|()| false),
+            _ => Ok(self.rows.is_multiple_of(TX_PACE_ROWS)),
         }
-        Ok(())
+    }
+
+    /// Moves a program to a task at once, if this many further rows would move it there later.
+    #[inline]
+    pub fn expect_rows(&self, rows: usize) -> Done {
+        if self.rows + rows > TX_STACK_ROWS_MAX { self.need_task() } else { Ok(()) }
     }
 
     /// Like [`Tx::pace`], for a step that processes this many bytes.
@@ -500,7 +542,12 @@ impl Tx {
     fn write(&mut self, row: &[u8], cell: Option<Vec<u8>>) -> Done {
         let row_bytes = self.limits.row_overhead_bytes + row.len();
         let bytes = row_bytes + cell.as_ref().map_or(0, Vec::len);
-        let replaced = self.overlay.insert(row, cell).map_or(0, |cell_bytes| row_bytes + cell_bytes);
+        let hash = Tree::hash(row);
+        if let Source::Memory(tree) = &self.source {
+            tree.prefetch_slot(hash);
+        }
+        let replaced =
+            self.overlay.insert_hashed(row, hash, cell).map_or(0, |cell_bytes| row_bytes + cell_bytes);
         self.count_write(bytes, replaced)
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use pinion_lsm::Tree;
 use pinion_wal::task::Spawner;
 
 use super::effects::PackedRows;
@@ -47,21 +48,26 @@ pub(crate) struct Overlay {
 }
 
 impl Drop for Overlay {
+    #[inline]
     fn drop(&mut self) {
-        self.clear_rows();
-        self.clear_undo();
+        if self.rows.has_sorted() || !self.undo.is_empty() {
+            self.clear_rows();
+            self.clear_undo();
+        }
     }
 }
 
 impl Overlay {
+    #[inline]
     pub(super) fn new(spawner: &Spawner) -> Self {
         let mut overlay = Self::default();
         overlay.spawner = Some(spawner.clone());
         overlay
     }
 
-    pub(super) fn get(&self, row: &[u8]) -> Option<Option<&[u8]>> {
-        self.rows.get(row).map(|written| written.cell.as_deref())
+    #[inline]
+    pub(super) fn get(&self, row: &[u8], hash: u64) -> Option<Option<&[u8]>> {
+        self.rows.get(row, hash).map(|written| written.cell.as_deref())
     }
 
     /// Returns the first write after `from`.
@@ -95,6 +101,7 @@ impl Overlay {
     }
 
     /// Notes what a row held before the current step.
+    #[inline]
     fn log_undo(&mut self, row: &[u8], earlier: Option<Written>) {
         if (self.savepoint.is_some() || self.is_later_job)
             && earlier.as_ref().is_none_or(|it| it.step != self.step)
@@ -106,13 +113,18 @@ impl Overlay {
 
     /// Shows the write of an earlier transaction. Call it before the first job, with the oldest write first.
     pub(super) fn inherit(&mut self, row: &[u8], cell: Option<&[u8]>) {
-        self.rows.insert(row, Written { cell: cell.map(<[u8]>::to_vec), step: INHERITED });
+        self.rows.insert(row, Tree::hash(row), Written { cell: cell.map(<[u8]>::to_vec), step: INHERITED });
         self.has_inherited = true;
     }
 
     /// Returns the length of the cell that it replaces, if the row was written before.
     pub(super) fn insert(&mut self, row: &[u8], cell: Write) -> Option<usize> {
-        let earlier = self.rows.insert(row, Written { cell, step: self.step });
+        self.insert_hashed(row, Tree::hash(row), cell)
+    }
+
+    #[inline]
+    pub(super) fn insert_hashed(&mut self, row: &[u8], hash: u64, cell: Write) -> Option<usize> {
+        let earlier = self.rows.insert(row, hash, Written { cell, step: self.step });
         let own = earlier.as_ref().filter(|earlier| earlier.step != INHERITED);
         let bytes = own.map(|earlier| earlier.cell.as_ref().map_or(0, Vec::len));
         self.log_undo(row, earlier);
@@ -176,9 +188,10 @@ impl Overlay {
 
     fn restore(&mut self, undo_len: usize) {
         for (start, earlier) in self.undo.drain(undo_len..).rev() {
+            let row = &self.undo_names[start..];
             match earlier {
-                Some(written) => self.rows.insert(&self.undo_names[start..], written),
-                None => self.rows.remove(&self.undo_names[start..]),
+                Some(written) => self.rows.insert(row, Tree::hash(row), written),
+                None => self.rows.remove(row),
             };
             self.undo_names.truncate(start);
         }
@@ -194,7 +207,19 @@ impl Overlay {
         if std::mem::take(&mut self.has_inherited) {
             self.rows.retain(|written| written.step != INHERITED);
         }
-        self.rows.pop().map(|(row, written)| (row, written.cell))
+        self.rows.pop(true).map(|(row, _, written)| (row, written.cell))
+    }
+
+    /// Like [`Overlay::pop`], with the hash of the row. A few rows come in any order.
+    #[inline]
+    pub fn pop_any(&mut self) -> Option<(&[u8], u64, Write)> {
+        debug_assert!(!self.has_inherited, "only a session inherits rows");
+        self.rows.pop(false).map(|(row, hash, written)| (row, hash, written.cell))
+    }
+
+    /// The hashes of some rows.
+    pub fn few_hashes(&self) -> impl Iterator<Item = u64> {
+        self.rows.few_hashes()
     }
 
     pub fn is_empty(&self) -> bool {

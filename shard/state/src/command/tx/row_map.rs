@@ -1,128 +1,167 @@
 //! An ordered map of rows that sorts them only on demand.
 //!
-//! Most transactions read and write single rows, and need their order only at the end. So new rows go to a hash
-//! table, and their names to one buffer. They move to a B-tree when a scan needs them, or when the table is full.
-//! Each row is in only one of the two.
+//! Most transactions read and write single rows, and need their order only at the end. So new rows go to a list, and
+//! their names to one buffer. A long list gets a hash index. Its rows move to a B-tree when a scan needs them, or when
+//! it is full. Each row is in only one of the two.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use hashbrown::HashTable;
-use hashbrown::hash_table::Entry;
-use xxhash_rust::xxh3::xxh3_64;
+use pinion_lsm::Tree;
 
 /// These bound the time that one sort takes.
 const RECENT_ROWS_MAX: usize = if cfg!(test) { 5 } else { 1536 };
 const NAMES_BYTES_MAX: usize = 96 << 10;
-/// The rows of most commands fit without growing.
-const FIRST_ROWS: usize = 7;
-const FIRST_NAMES_BYTES: usize = 384;
+/// The rows of most commands need no index, and fit without growing.
+const FEW_ROWS: usize = if cfg!(test) { 2 } else { 10 };
+const FIRST_NAMES_BYTES: usize = 512;
 
+struct Recent<V> {
+    hash: u64,
+    span: Range<u32>,
+    value: V,
+}
+
+impl<V> Recent<V> {
+    fn name<'a>(&self, names: &'a [u8]) -> &'a [u8] {
+        &names[self.span.start as usize..self.span.end as usize]
+    }
+}
+
+/// The `hash` of a row is that of [`Tree::hash`].
 pub(super) struct RowMap<V> {
     sorted: BTreeMap<Vec<u8>, V>,
-    recent: HashTable<(Range<u32>, V)>,
+    recent: Vec<Recent<V>>,
+    /// The positions of all recent rows, or of none.
+    index: HashTable<usize>,
     /// The names of the recent rows.
     names: Vec<u8>,
-    /// The recent rows in descending order, once [`RowMap::pop`] was called.
-    leaving: Vec<(Range<u32>, V)>,
+    /// Whether [`RowMap::pop`] was called.
+    is_leaving: bool,
 }
 
 impl<V> Default for RowMap<V> {
     fn default() -> Self {
-        Self { sorted: BTreeMap::new(), recent: HashTable::new(), names: Vec::new(), leaving: Vec::new() }
+        Self {
+            sorted: BTreeMap::new(),
+            recent: Vec::new(),
+            index: HashTable::new(),
+            names: Vec::new(),
+            is_leaving: false,
+        }
     }
-}
-
-fn name<'a>(names: &'a [u8], span: &Range<u32>) -> &'a [u8] {
-    &names[span.start as usize..span.end as usize]
 }
 
 impl<V> RowMap<V> {
     pub fn is_empty(&self) -> bool {
-        self.recent.is_empty() && self.leaving.is_empty() && self.sorted.is_empty()
+        self.recent.is_empty() && self.sorted.is_empty()
+    }
+
+    pub fn has_sorted(&self) -> bool {
+        !self.sorted.is_empty()
     }
 
     #[inline]
-    pub fn get(&self, row: &[u8]) -> Option<&V> {
-        if !self.recent.is_empty()
-            && let Some((_, value)) =
-                self.recent.find(xxh3_64(row), |(span, _)| name(&self.names, span) == row)
-        {
-            return Some(value);
+    fn position(&self, row: &[u8], hash: u64) -> Option<usize> {
+        let is_row = |recent: &Recent<V>| recent.hash == hash && recent.name(&self.names) == row;
+        if self.index.is_empty() {
+            self.recent.iter().position(is_row)
+        } else {
+            self.index.find(hash, |&at| is_row(&self.recent[at])).copied()
         }
-        self.sorted.get(row)
+    }
+
+    #[inline]
+    pub fn get(&self, row: &[u8], hash: u64) -> Option<&V> {
+        self.position(row, hash).map(|at| &self.recent[at].value).or_else(|| self.sorted.get(row))
     }
 
     /// Returns the value that it replaces.
-    pub fn insert(&mut self, row: &[u8], value: V) -> Option<V> {
-        debug_assert!(self.leaving.is_empty(), "the rows are being taken");
+    #[inline]
+    pub fn insert(&mut self, row: &[u8], hash: u64, value: V) -> Option<V> {
+        debug_assert!(!self.is_leaving, "the rows are being taken");
         if self.names.capacity() == 0 {
-            (self.names, self.recent) =
-                (Vec::with_capacity(FIRST_NAMES_BYTES), HashTable::with_capacity(FIRST_ROWS));
+            (self.names, self.recent) = (Vec::with_capacity(FIRST_NAMES_BYTES), Vec::with_capacity(FEW_ROWS));
         } else if self.recent.len() >= RECENT_ROWS_MAX || self.names.len() >= NAMES_BYTES_MAX {
             self.sorted();
         }
-        let Self { sorted, recent, names, .. } = self;
-        match recent.entry(
-            xxh3_64(row),
-            |(span, _)| name(names, span) == row,
-            |(span, _)| xxh3_64(name(names, span)),
-        ) {
-            Entry::Occupied(entry) => Some(std::mem::replace(&mut entry.into_mut().1, value)),
-            Entry::Vacant(_) if let Some(known) = sorted.get_mut(row) => {
-                Some(std::mem::replace(known, value))
-            }
-            Entry::Vacant(entry) => {
-                entry.insert((names.len() as u32..(names.len() + row.len()) as u32, value));
-                names.extend_from_slice(row);
-                None
+        if let Some(known) =
+            self.position(row, hash).map(|at| &mut self.recent[at].value).or_else(|| self.sorted.get_mut(row))
+        {
+            return Some(std::mem::replace(known, value));
+        }
+        self.recent.push(Recent {
+            hash,
+            span: self.names.len() as u32..(self.names.len() + row.len()) as u32,
+            value,
+        });
+        self.names.extend_from_slice(row);
+        if self.recent.len() > FEW_ROWS || !self.index.is_empty() {
+            for at in self.index.len()..self.recent.len() {
+                self.index.insert_unique(self.recent[at].hash, at, |&at| self.recent[at].hash);
             }
         }
+        None
     }
 
+    /// It sorts the rows. Only a rollback or a scan removes any.
     pub fn remove(&mut self, row: &[u8]) -> Option<V> {
-        match self.recent.find_entry(xxh3_64(row), |(span, _)| name(&self.names, span) == row) {
-            Ok(entry) => Some(entry.remove().0.1),
-            Err(_) => self.sorted.remove(row),
-        }
+        self.sorted();
+        self.sorted.remove(row)
     }
 
     pub fn retain(&mut self, keeps: impl Fn(&V) -> bool) {
-        self.recent.retain(|(_, value)| keeps(value));
+        self.index.clear();
+        self.recent.retain(|recent| keeps(&recent.value));
         self.sorted.retain(|_, value| keeps(value));
     }
 
     /// All rows in order.
     pub fn sorted(&mut self) -> &BTreeMap<Vec<u8>, V> {
         if !self.recent.is_empty() {
-            self.sorted
-                .extend(self.recent.drain().map(|(span, value)| (name(&self.names, &span).to_vec(), value)));
+            self.index.clear();
+            self.sorted.extend(
+                self.recent.drain(..).map(|recent| (recent.name(&self.names).to_vec(), recent.value)),
+            );
         }
         self.names.clear();
         &self.sorted
     }
 
-    /// Removes the first row. Until the map is empty, it allows no other access.
-    pub fn pop(&mut self) -> Option<(&[u8], V)> {
-        if !self.sorted.is_empty() {
+    pub fn few_hashes(&self) -> impl Iterator<Item = u64> {
+        self.recent.iter().take(4 * FEW_ROWS).map(|recent| recent.hash)
+    }
+
+    /// Removes the first row, or any of a few unless it `needs_order`. Until the map is empty, it allows no other access.
+    #[inline]
+    pub fn pop(&mut self, needs_order: bool) -> Option<(&[u8], u64, V)> {
+        if self.has_sorted() {
             self.sorted();
             let (row, value) = self.sorted.pop_first()?;
             self.names = row;
-            return Some((&self.names, value));
+            return Some((&self.names, Tree::hash(&self.names), value));
         }
-        if !self.recent.is_empty() {
-            let names = &self.names;
-            self.leaving = Vec::from_iter(self.recent.drain());
-            // The first bytes hold a hash of the key, so they decide most comparisons.
-            self.leaving.sort_unstable_by(|(a, _), (b, _)| {
-                let [a, b] = [a, b].map(|span| name(names, span));
-                match (a.first_chunk(), b.first_chunk()) {
-                    (Some(&a), Some(&b)) if a != b => u64::from_be_bytes(b).cmp(&u64::from_be_bytes(a)),
-                    _ => b.cmp(a),
-                }
-            });
+        if !self.is_leaving {
+            self.index.clear();
+            if needs_order || self.recent.len() > FEW_ROWS {
+                self.sort_descending();
+            }
         }
-        self.leaving.pop().map(|(span, value)| (name(&self.names, &span), value))
+        self.is_leaving = self.recent.len() > 1;
+        self.recent.pop().map(|recent| (recent.name(&self.names), recent.hash, recent.value))
+    }
+
+    #[inline(never)]
+    fn sort_descending(&mut self) {
+        // The first bytes hold a hash of the key, so they decide most comparisons.
+        self.recent.sort_unstable_by(|a, b| {
+            let [a, b] = [a, b].map(|recent| recent.name(&self.names));
+            match (a.first_chunk(), b.first_chunk()) {
+                (Some(&a), Some(&b)) if a != b => u64::from_be_bytes(b).cmp(&u64::from_be_bytes(a)),
+                _ => b.cmp(a),
+            }
+        });
     }
 
     /// Drops the recent rows. Returns the others, which may be too many to drop at once.
@@ -149,14 +188,21 @@ mod tests {
                         model.retain(|_, value| *value % 2 == 0);
                     }
                     2..6 => assert_eq!(map.remove(&row), model.remove(&row), "seed {seed}"),
-                    6..10 => assert_eq!(map.get(&row), model.get(&row), "seed {seed}"),
-                    _ => assert_eq!(map.insert(&row, value), model.insert(row, value), "seed {seed}"),
+                    6..10 => assert_eq!(map.get(&row, Tree::hash(&row)), model.get(&row), "seed {seed}"),
+                    _ => assert_eq!(
+                        map.insert(&row, Tree::hash(&row), value),
+                        model.insert(row, value),
+                        "seed {seed}"
+                    ),
                 }
             }
             for (row, value) in model {
-                assert!(!map.is_empty() && map.pop() == Some((&row[..], value)), "seed {seed}");
+                assert!(
+                    !map.is_empty() && map.pop(true) == Some((&row[..], Tree::hash(&row), value)),
+                    "seed {seed}"
+                );
             }
-            assert!(map.is_empty() && map.pop().is_none(), "seed {seed}");
+            assert!(map.is_empty() && map.pop(true).is_none(), "seed {seed}");
         }
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use pinion_lsm::{Cell, Get, OwnedCell, Probe, ReadError, Tree};
 use pinion_wal::task::{Class, Join};
 
-use super::{Done, Source, Tx};
+use super::{Done, Interrupt, Pieces, Source, Tx};
 use crate::encoding::row::{DEADLINE_BYTES, HEAD_BYTES_MAX, Row};
 use crate::limits::{FETCH_AHEAD_ROWS, READ_ROWS_IN_FLIGHT};
 use crate::{Key, Keyspace, RowKey, RowKind, Timestamp};
@@ -25,6 +25,7 @@ pub(super) struct Stored {
 
 impl Stored {
     /// Copies at most `bytes_max` bytes of a cell.
+    #[inline]
     pub(super) fn copy(at: Timestamp, cell: Cell<'_>, bytes_max: usize) -> Self {
         let Cell::Inline(whole) = cell else { return (at, OwnedCell::Tombstone).into() };
         Self { at, cell: Cell::Inline(&whole[..whole.len().min(bytes_max)]).to_owned(), bytes: whole.len() }
@@ -46,14 +47,18 @@ pub(crate) enum Need {
     Prefix(usize),
     /// All of it.
     Value,
+    /// Like `Prefix`, but a divided string appears as an undivided one.
+    StringPrefix(usize),
+    /// The same for all of it. It fails if no reply could hold the string.
+    String,
 }
 
 impl Need {
     const fn cell_bytes(self) -> usize {
         match self {
             Self::Head => HEAD_BYTES_MAX + DEADLINE_BYTES,
-            Self::Prefix(bytes) => HEAD_BYTES_MAX + DEADLINE_BYTES + bytes,
-            Self::Value => usize::MAX,
+            Self::Prefix(bytes) | Self::StringPrefix(bytes) => HEAD_BYTES_MAX + DEADLINE_BYTES + bytes,
+            Self::Value | Self::String => usize::MAX,
         }
     }
 }
@@ -100,6 +105,12 @@ impl Found {
         }
     }
 
+    #[inline]
+    fn lacks_pieces(&self, need: Need) -> bool {
+        matches!(need, Need::String | Need::StringPrefix(_))
+            && matches!(self.live(), Ok(Some(row)) if row.is_divided())
+    }
+
     /// The row, if the key exists.
     pub fn live(&self) -> Done<Option<Row<'_>>> {
         Ok(self.stored()?.filter(|row| !row.expired(self.time_ms)))
@@ -121,19 +132,21 @@ impl Tx {
 
     /// The version of a row that this transaction has written or flushed.
     #[inline]
-    fn written(&self, row: &[u8], bytes_max: usize) -> Option<Version> {
-        let Some(cell) = self.overlay.get(row) else { return self.overlay.flushes(row).then_some(None) };
+    fn written(&self, row: &[u8], hash: u64, bytes_max: usize) -> Option<Version> {
+        let Some(cell) = self.overlay.get(row, hash) else {
+            return self.overlay.flushes(row).then_some(None);
+        };
         Some(Some(Stored::copy(self.context.env.at, cell.map_or(Cell::Tombstone, Cell::Inline), bytes_max)))
     }
 
     /// Returns a row from the overlay or from memory, or else the disk read that finds it. It copies
     /// at most `bytes_max` bytes of the cell.
     fn peek(&self, row: &[u8], bytes_max: usize) -> Done<Result<Version, Probe>> {
-        if let Some(version) = self.written(row, bytes_max) {
+        let hash = Tree::hash(row);
+        if let Some(version) = self.written(row, hash, bytes_max) {
             return Ok(Ok(version));
         }
         let own = |at, cell: Cell<'_>| Stored::copy(at, cell, bytes_max);
-        let hash = Tree::hash(row);
         let got = match &self.source {
             Source::Pinned(_, view) => view.get(row, hash, own),
             _ => self.tree().get(row, hash, self.context.visible_at(), own),
@@ -142,6 +155,23 @@ impl Tx {
             Get::Found(version) => Ok(Ok(Some(version))),
             Get::Absent => Ok(Ok(None)),
             Get::OnDisk(probe) => self.need_task().map(|()| Err(probe)),
+        }
+    }
+
+    /// Like [`Tx::version`], for a program on the stack.
+    #[inline(always)]
+    pub(super) fn version_in_memory(&mut self, row: &[u8], bytes_max: usize) -> Done<Version> {
+        self.count_row()?;
+        let hash = Tree::hash(row);
+        if let Some(version) = self.written(row, hash, bytes_max) {
+            return Ok(version);
+        }
+        let mut version = None;
+        match self.tree().get(row, hash, self.context.visible_at(), |at, cell| {
+            version = Some(Stored::copy(at, cell, bytes_max))
+        }) {
+            Get::OnDisk(_) => Err(Interrupt::NeedsTask.into()),
+            _ => Ok(version),
         }
     }
 
@@ -189,7 +219,7 @@ impl Tx {
 
     #[inline(never)]
     fn known_remote_version(&mut self, row: &[u8], bytes_max: usize) -> Done<Option<Version>> {
-        if let written @ Some(_) = self.written(row, bytes_max) {
+        if let written @ Some(_) = self.written(row, Tree::hash(row), bytes_max) {
             return Ok(written);
         }
         let time_ms = self.context.env.time_ms;
@@ -216,8 +246,23 @@ impl Tx {
 
     /// Reads the metadata row of a key.
     pub async fn find(&mut self, key: Key<'_>, need: Need) -> Done<Found> {
-        let version = self.version(&self.metadata_row(&key), need.cell_bytes()).await?;
-        Ok(self.found(&key, version))
+        let version = match self.source {
+            Source::Memory(_) => self.version_in_memory(&self.metadata_row(&key), need.cell_bytes())?,
+            _ => self.version(&self.metadata_row(&key), need.cell_bytes()).await?,
+        };
+        let found = self.found(&key, version);
+        if found.lacks_pieces(need) { Box::pin(self.join(key, found, need)).await } else { Ok(found) }
+    }
+
+    /// Replaces the row of a divided string by that of the same string undivided.
+    async fn join(&mut self, key: Key<'_>, found: Found, need: Need) -> Done<Found> {
+        let pieces = Pieces::open(self, key, found.live()?)?.expect("the string is divided");
+        let bytes_max = match need {
+            Need::StringPrefix(bytes) => bytes,
+            _ => self.check_value(pieces.len()).map(|()| usize::MAX)?,
+        };
+        let cell = OwnedCell::Inline(pieces.join(self, bytes_max).await?.into());
+        Ok(Found { version: found.written_at().map(|at| (at, cell).into()), ..found })
     }
 
     /// Reads the metadata rows of several keys with overlapping disk reads, and passes them to
@@ -250,7 +295,10 @@ impl Tx {
                 Lookup::Ready(version) => version,
                 Lookup::Reading(read) => self.fetched(read.await?)?,
             };
-            let found = self.found(&key, version);
+            let mut found = self.found(&key, version);
+            if found.lacks_pieces(need) {
+                found = Box::pin(self.join(key, found, need)).await?;
+            }
             each(self, key, &found)?;
         }
     }

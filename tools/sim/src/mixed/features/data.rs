@@ -70,6 +70,9 @@ pub(super) async fn databases(world: &World, round: u64) -> Outcome {
 /// Renames, copies and deletes a large collection across groups.
 pub(super) async fn collections(world: &World, round: u64) -> Outcome {
     let [first, second, third] = ["first", "second", "third"].map(|name| format!("{name}:{round}"));
+    if world.draw(..4) == 0 {
+        return long_string(world, &first, &second).await;
+    }
     let (add, store, read) = match world.draw(..4) {
         0 => ("SADD", format!("SUNIONSTORE {third} {second} {first}"), "SORT KEY ALPHA"),
         1 => ("ZADD", format!("ZRANGESTORE {third} {second} 0 -1"), "ZRANGE KEY 0 -1"),
@@ -88,5 +91,24 @@ pub(super) async fn collections(world: &World, round: u64) -> Outcome {
     world.add_fact(read.replace("KEY", &third), format!("[{}]", list(ELEMENTS, element)));
     client.expect(&format!("DEL {first} {second}; RPUSH {second} new"), "1; 1").await?;
     world.add_fact(format!("EXISTS {first}; LRANGE {second} 0 -1"), "0; [new]");
+    Ok(())
+}
+
+/// Changes the pieces of two strings, with single commands and in a transaction.
+async fn long_string(world: &World, first: &str, second: &str) -> Outcome {
+    let (mut client, len) = (world.connect()?, 3_000 + world.draw(..600));
+    let value = "x".repeat(len as usize);
+    client.expect(&format!("APPEND {first} {value}"), &len.to_string()).await?;
+    world.pause(300).await;
+    let block = format!("MULTI; COPY {first} {second}; SETRANGE {second} 511 ab; SETBIT {first} 7 1; EXEC");
+    client.expect(&block, &format!("OK; QUEUED; QUEUED; QUEUED; [1 {len} 0]")).await?;
+    world.pause(300).await;
+    client
+        .expect(&format!("APPEND {second} z; GETRANGE {second} 510 513"), &format!("{}; xabx", len + 1))
+        .await?;
+    world.add_fact(
+        format!("MGET {first} {second}"),
+        format!("[y{} {}ab{}z]", &value[1..], &value[..511], &value[513..]),
+    );
     Ok(())
 }

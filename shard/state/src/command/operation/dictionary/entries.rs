@@ -51,6 +51,37 @@ impl Entries<'_> {
         }
     }
 
+    /// Lends all remaining fields and values to `each`, which must not read or write rows.
+    pub async fn for_each(
+        &mut self,
+        tx: &mut Tx,
+        mut each: impl FnMut(&mut Tx, &[u8], &[u8]) -> Done,
+    ) -> Done {
+        match self {
+            Self::Inline(rest) => {
+                std::iter::from_fn(|| split_entry(rest)).try_for_each(|(field, value)| each(tx, field, value))
+            }
+            Self::Listed(fields) => fields.try_for_each(|field| each(tx, &field, b"")),
+            Self::Pairs(pairs) => pairs.try_for_each(|(field, value)| each(tx, &field, &value)),
+            Self::Large { elements, scan, index_key_min } => loop {
+                let mut long = None;
+                let mut lend = |tx: &mut Tx, name: &[u8], cell: &[u8]| {
+                    let field = name.get(1 + POSITION_BYTES..).ok_or_else(|| RowError::of(name))?;
+                    match split_cell(cell)? {
+                        (Some(index_key), _) if index_key < *index_key_min => {}
+                        (_, value) if is_long(field) => long = Some((field.to_vec(), value.to_vec())),
+                        (_, value) => each(tx, field, value)?,
+                    }
+                    Ok(long.is_none())
+                };
+                Box::pin(scan.visit(tx, &mut lend)).await?;
+                let Some((name, value)) = long else { return Ok(()) };
+                let field = resolve(tx, elements, name).await?;
+                each(tx, &field, &value)?;
+            },
+        }
+    }
+
     /// Replaces the name of an entry's field by the field.
     pub async fn resolve(&self, tx: &mut Tx, entry: Entry) -> Done<Entry> {
         let Self::Large { elements, .. } = self else { return Ok(entry) };

@@ -44,8 +44,18 @@ pub(super) fn position_of(field: &[u8]) -> u64 {
     xxh3_64(field) >> (64 - 8 * POSITION_BYTES)
 }
 
+/// Faster than `concat`, because the length of `front` is a constant.
+#[inline]
+pub(super) fn join<const N: usize>(front: [u8; N], back: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(N + back.len());
+    bytes.extend_from_slice(&front);
+    bytes.extend_from_slice(back);
+    bytes
+}
+
 fn entry_name(position: u64, field: &[u8]) -> Vec<u8> {
-    [&[ENTRY_ROW], &position.to_be_bytes()[8 - POSITION_BYTES..], field].concat()
+    let [_, _, a, b, c, d, e, f] = position.to_be_bytes();
+    join([ENTRY_ROW, a, b, c, d, e, f], field)
 }
 
 /// The name of the entry row of the field with this [`Name`].
@@ -55,7 +65,8 @@ pub(crate) fn entry_name_of(field: &[u8]) -> Vec<u8> {
 
 /// The name of an index row.
 pub(super) fn index_name(index_key: u64, suffix: &[u8]) -> Vec<u8> {
-    [&[INDEX_ROW][..], &index_key.to_be_bytes(), suffix].concat()
+    let [a, b, c, d, e, f, g, h] = index_key.to_be_bytes();
+    join([INDEX_ROW, a, b, c, d, e, f, g, h], suffix)
 }
 
 /// Splits the cell of an entry row into its index key and its value.
@@ -175,7 +186,7 @@ impl Large {
         self.bytes += (field.member_bytes() + value.len()) as u64;
         self.bytes -= old_bytes.map_or(0, |old| field.member_bytes() + old) as u64;
         let cell = match index_key {
-            None => [&[0], value].concat(),
+            None => join([0], value),
             Some(index_key) => [&[1][..], &index_key.to_le_bytes(), value].concat(),
         };
         tx.put_element(&self.elements, &entry_name_of(field.bytes()), cell)

@@ -155,16 +155,16 @@ async fn hlen(tx: &mut Tx, HLen { key }: HLen<'_>) -> Done {
 async fn hgetall(tx: &mut Tx, HGetAll { key, fields, values }: HGetAll<'_>) -> Done {
     let hash = Hash::open(tx, key).await?;
     let header = tx.reply_header(if fields && values { Part::Map } else { Part::Array })?;
-    let (mut entries, mut len) = (hash.entries(tx, 0)?, 0);
-    while let Some(entry) = entries.next(tx).await? {
+    tx.expect_rows(hash.rows())?;
+    let mut len = 0;
+    let reply = |tx: &mut Tx, field: &[u8], value: &[u8]| {
         len += 1;
         if fields {
-            tx.reply(Part::Bulk(&entry.field))?;
+            tx.reply(Part::Bulk(field))?;
         }
-        if values {
-            tx.reply(Part::Bulk(&entry.value))?;
-        }
-    }
+        if values { tx.reply(Part::Bulk(value)) } else { Ok(()) }
+    };
+    hash.entries(tx, 0)?.for_each(tx, reply).await?;
     tx.set_count(header, len);
     Ok(())
 }

@@ -62,6 +62,11 @@ impl<'k> Hash<'k> {
         })
     }
 
+    /// The number of entry rows.
+    pub const fn rows(&self) -> usize {
+        if let Body::Large(large, _) = &self.body { large.len as usize } else { 0 }
+    }
+
     /// Whether any field has a deadline, even one that has passed.
     pub const fn has_deadlines(&self) -> bool {
         matches!(&self.body, Body::Large(_, deadlines) if deadlines.count > 0)

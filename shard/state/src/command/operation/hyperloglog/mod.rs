@@ -6,12 +6,13 @@ mod sparse;
 
 use bytes::Bytes;
 pub use sketch::self_test;
-use sketch::{Corrupted, REGISTERS, SOUND_BYTES_MAX, Sketch, count_registers, merge_dense};
+use sketch::{Corrupted, REGISTERS, SOUND_BYTES_MAX, Sketch, add_to_pieces, count_registers, merge_dense};
 
 use super::Sequence;
+use super::divided::divides;
 use crate::Key;
 use crate::command::execute::as_string;
-use crate::command::tx::{Class, Done, Need, Stop, Tx};
+use crate::command::tx::{Class, Done, Need, Pieces, Stop, Tx};
 use crate::encoding::part::Part;
 use crate::encoding::row::Row;
 use crate::limits::OFFLOAD_BYTES_MIN;
@@ -30,7 +31,9 @@ operations! {
 }
 
 /// Enough of a string to tell that it is too long.
-const NEED: Need = Need::Prefix(SOUND_BYTES_MAX + 1);
+const NEED: Need = Need::StringPrefix(SOUND_BYTES_MAX + 1);
+/// A PFADD with more elements reads a divided sketch whole.
+const FEW_ELEMENTS_MAX: u32 = 16;
 
 impl From<Corrupted> for Stop {
     fn from(Corrupted: Corrupted) -> Self {
@@ -79,15 +82,42 @@ async fn merge(tx: &mut Tx, keys: Sequence<'_, Key<'_>>, registers: &mut Vec<u8>
 }
 
 async fn pfadd(tx: &mut Tx, PfAdd { key, elements }: PfAdd<'_>) -> Done {
-    let found = tx.find(key, NEED).await?;
+    let mut found = tx.find(key, Need::Prefix(SOUND_BYTES_MAX + 1)).await?;
+    let mut pieces = Pieces::open(tx, key, found.live()?)?;
+    if let Some(pieces) = &mut pieces {
+        if elements.count() <= FEW_ELEMENTS_MAX && add_to_pieces(tx, pieces, elements.iter()).await? {
+            return finish_pieces(tx, key, pieces);
+        }
+        found = tx.find(key, NEED).await?;
+    }
     let row = found.live()?;
     let (mut sketch, mut has_changed) = (open(row)?.unwrap_or_else(Sketch::empty), row.is_none());
     for element in elements.iter() {
         tx.pace().await?;
         has_changed |= sketch.add(element)?;
     }
+    let len = sketch.bytes().len();
+    if has_changed && sketch.is_dense() && divides(&tx.context().env, len) {
+        sketch.invalidate();
+        let old = row.unwrap_or(Row::string(b"", None));
+        let mut pieces = match pieces.filter(|pieces| pieces.len() == len) {
+            Some(mut pieces) => {
+                Box::pin(pieces.write_difference(tx, old.value, sketch.bytes())).await.map(|()| pieces)?
+            }
+            None => Box::pin(Pieces::divide(tx, key, Row { value: sketch.bytes(), ..old }, len)).await?,
+        };
+        return finish_pieces(tx, key, &mut pieces);
+    }
     if has_changed {
         commit(tx, key, row, sketch)?;
+    }
+    tx.reply(has_changed)
+}
+
+fn finish_pieces(tx: &mut Tx, key: Key<'_>, pieces: &mut Pieces<'_>) -> Done {
+    let has_changed = pieces.save(tx)?;
+    if has_changed {
+        tx.notify(Class::String, "pfadd", key);
     }
     tx.reply(has_changed)
 }

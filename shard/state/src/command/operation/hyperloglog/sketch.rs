@@ -14,6 +14,7 @@ use std::borrow::Cow;
 
 use super::estimate::{Histogram, estimate};
 use super::sparse::{self, Raised};
+use crate::command::tx::{Done, Pieces, Tx};
 
 const INDEX_BITS: u32 = 14;
 pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
@@ -62,6 +63,46 @@ fn pack(registers: [u8; 4]) -> [u8; 3] {
     [a, b, c]
 }
 
+/// The register of an element, and the value that it gives that register.
+fn register_of(element: &[u8]) -> (usize, u8) {
+    let hash = hash(element);
+    (hash as usize % REGISTERS, (hash >> INDEX_BITS).trailing_zeros().min(RANK_BITS) as u8 + 1)
+}
+
+/// The 3 bytes that hold a register after it was raised to `value`, if it is lower.
+fn raised(group: [u8; 3], index: usize, value: u8) -> Option<[u8; 3]> {
+    let mut registers = unpack(group);
+    (std::mem::replace(&mut registers[index % 4], value) < value).then(|| pack(registers))
+}
+
+/// Adds elements to a divided string, and reads only their registers. Returns false unless it is a dense sketch.
+pub(super) async fn add_to_pieces(
+    tx: &mut Tx,
+    pieces: &mut Pieces<'_>,
+    elements: impl Iterator<Item = &[u8]>,
+) -> Done<bool> {
+    let (mut header, mut has_changed) = ([0; HEADER_BYTES], false);
+    pieces.read(tx, 0, &mut header).await?;
+    if !header.starts_with(MAGIC) || (header[FORM_AT], pieces.len()) != (DENSE, DENSE_BYTES) {
+        return Ok(false);
+    }
+    for (index, value) in elements.map(register_of) {
+        let (offset, mut group) = (HEADER_BYTES + index / 4 * 3, [0; 3]);
+        pieces.read(tx, offset, &mut group).await?;
+        if let Some(group) = raised(group, index, value) {
+            pieces.write(tx, offset, &group).await?;
+            has_changed = true;
+        }
+    }
+    if let [.., last] = header
+        && has_changed
+        && last & STALE == 0
+    {
+        pieces.write(tx, HEADER_BYTES - 1, &[last | STALE]).await?;
+    }
+    Ok(true)
+}
+
 impl<'a> Sketch<'a> {
     /// A sparse sketch of no elements.
     pub fn empty() -> Self {
@@ -97,8 +138,8 @@ impl<'a> Sketch<'a> {
 
     /// Adds an element. Returns whether a register has changed.
     pub fn add(&mut self, element: &[u8]) -> Result<bool, Corrupted> {
-        let hash = hash(element);
-        self.raise(hash as usize % REGISTERS, (hash >> INDEX_BITS).trailing_zeros().min(RANK_BITS) as u8 + 1)
+        let (index, value) = register_of(element);
+        self.raise(index, value)
     }
 
     /// Raises a register to `value` if it is lower. Returns whether it was.
@@ -110,13 +151,9 @@ impl<'a> Sketch<'a> {
                 Raised::NeedsDense => self.make_dense()?,
             }
         }
-        let mut group = unpack(self.groups()[index / 4]);
-        let is_lower = group[index % 4] < value;
-        if is_lower {
-            group[index % 4] = value;
-            self.0.to_mut()[HEADER_BYTES..].as_chunks_mut().0[index / 4] = pack(group);
-        }
-        Ok(is_lower)
+        let Some(group) = raised(self.groups()[index / 4], index, value) else { return Ok(false) };
+        self.0.to_mut()[HEADER_BYTES..].as_chunks_mut().0[index / 4] = group;
+        Ok(true)
     }
 
     pub fn make_dense(&mut self) -> Result<(), Corrupted> {

@@ -21,10 +21,8 @@ use crate::command::tx::{Done, Need, Tx};
 use crate::encoding::row::{Row, RowError};
 use crate::{Key, ReplyError, ValueType};
 
-/// A buffer that outgrows this size moves to the tree.
-const BUFFER_BYTES_MAX: usize = 256;
-/// An empty buffer takes this many bytes from the tree. It leaves room for pushes.
-const REFILL_BYTES: usize = BUFFER_BYTES_MAX * 3 / 4;
+/// The bounds on the size from which a buffer moves to the tree.
+const BUFFER_BYTES: [usize; 2] = [256, 1024];
 /// A batch of copied elements ends when it takes this much memory.
 const BATCH_BYTES: usize = 64 << 10;
 /// A trim copies the rest to a new generation if it removes this many times as many elements,
@@ -140,6 +138,11 @@ impl<'k> List<'k> {
         self.buffers[0].size() + self.tree.as_ref().map_or(0, Tree::size) + self.buffers[1].size()
     }
 
+    /// A buffer that outgrows this size moves to the tree. The list must not be empty.
+    fn buffer_bytes_max(&self, tx: &Tx) -> usize {
+        (tx.limits().buffer_elements * self.size() / self.len()).clamp(BUFFER_BYTES[0], BUFFER_BYTES[1])
+    }
+
     /// Visits the elements at these distances from one end, nearest first. `each` gets the distance
     /// and the element, and returns whether to go on. The range may reach beyond the list.
     pub async fn visit(
@@ -207,9 +210,11 @@ impl<'k> List<'k> {
     /// Removes between 1 and `count` elements at one end of a list that is not empty.
     async fn take(&mut self, tx: &mut Tx, end: End, count: usize) -> Done<Chunk> {
         if self.buffers[end as usize].is_empty() {
+            // The buffer keeps room for pushes.
+            let refill_bytes = self.buffer_bytes_max(tx) * 3 / 4;
             match self.tree.as_mut().filter(|tree| tree.len() > 0) {
                 Some(tree) => {
-                    self.buffers[end as usize] = Box::pin(tree.pop(tx, end, count, REFILL_BYTES)).await?
+                    self.buffers[end as usize] = Box::pin(tree.pop(tx, end, count, refill_bytes)).await?
                 }
                 None => self.buffers.swap(0, 1),
             }
@@ -317,8 +322,9 @@ impl<'k> List<'k> {
             return tx.delete(self.key);
         }
         let is_inline = self.tree_len() == 0 && self.size() <= usize::from(tx.limits().inline_bytes_max);
+        let buffer_bytes_max = self.buffer_bytes_max(tx);
         for end in [End::Left, End::Right] {
-            if !is_inline && self.buffers[end as usize].size() > BUFFER_BYTES_MAX {
+            if !is_inline && self.buffers[end as usize].size() > buffer_bytes_max {
                 self.spill(tx, end).await?;
             }
         }

@@ -56,7 +56,7 @@ impl Payload {
 
 /// Replies to DUMP, or to DEBUG OBJECT if it `describes`.
 pub(super) async fn reply(tx: &mut Tx, key: Key<'_>, describes: bool) -> Done {
-    let found = tx.find(key, Need::Value).await?;
+    let found = tx.find(key, Need::String).await?;
     let (row, mut out) = (found.live()?, Payload::default());
     match row.map(|row| row.kind) {
         None | Some(ValueType::String) => {

@@ -162,11 +162,8 @@ async fn smembers(tx: &mut Tx, SMembers { key }: SMembers<'_>) -> Done {
 
 async fn reply_all(tx: &mut Tx, set: &Set<'_>, header: fn(u32) -> Part<'static>) -> Done {
     tx.reply(header(u32::try_from(set.len()).unwrap_or(u32::MAX)))?;
-    let mut members = set.members(tx)?;
-    while let Some(member) = members.next(tx).await? {
-        tx.reply(Part::Bulk(&member))?;
-    }
-    Ok(())
+    tx.expect_rows(if set.is_large() { set.len() } else { 0 })?;
+    set.members(tx)?.reply(tx).await
 }
 
 async fn sscan(tx: &mut Tx, SScan { key, cursor, count, pattern }: SScan<'_>) -> Done {

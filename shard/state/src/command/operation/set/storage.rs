@@ -12,9 +12,10 @@
 use super::integers::Integers;
 use crate::command::execute::number::parse_int;
 use crate::command::operation::dictionary::{
-    Entries, Head, Inline, Large, Name, inconsistent, index_name, resolve,
+    Entries, Head, Inline, Large, Name, inconsistent, index_name, is_long, resolve,
 };
 use crate::command::tx::{Done, Elements, Scan, Tx};
+use crate::encoding::part::Part;
 use crate::{Key, ValueType};
 
 const INLINE_FORMAT: u8 = 0;
@@ -227,6 +228,9 @@ impl<'k> Set<'k> {
     /// Removes and returns a random member. The set must not be empty.
     pub(super) async fn pop(&mut self, tx: &mut Tx) -> Done<Vec<u8>> {
         let rank = tx.random_below(self.len() as u64);
+        if let Body::Large(large) = &self.body {
+            tx.prefetch_elements(&large.elements, [&index_name(rank, b""), &index_name(large.len - 1, b"")]);
+        }
         let member = self.nth(tx, rank).await?;
         match &mut self.body {
             Body::Large(_) if crate::planted::is("popped-member-stays") => {}
@@ -281,6 +285,27 @@ impl Members<'_> {
                 None => None,
             },
         })
+    }
+
+    /// Appends all remaining members to the reply.
+    pub(super) async fn reply(self, tx: &mut Tx) -> Done {
+        let (elements, mut scan) = match self.0 {
+            Source::Entries(mut entries) => {
+                return entries.for_each(tx, |tx, member, _| tx.reply(Part::Bulk(member))).await;
+            }
+            Source::Index(elements, scan) => (elements, scan),
+        };
+        loop {
+            let mut long = None;
+            let mut lend = |tx: &mut Tx, _: &[u8], name: &[u8]| {
+                long = is_long(name).then(|| name.to_vec());
+                if long.is_some() { Ok(false) } else { tx.reply(Part::Bulk(name)).map(|()| true) }
+            };
+            Box::pin(scan.visit(tx, &mut lend)).await?;
+            let Some(name) = long else { return Ok(()) };
+            let member = resolve(tx, elements, name).await?;
+            tx.reply(Part::Bulk(&member))?;
+        }
     }
 
     /// The [name](Name) of the next member.

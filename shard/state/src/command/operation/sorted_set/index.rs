@@ -35,8 +35,9 @@ use crate::command::tx::{Done, Elements, Tx};
 const PAGE_ROW: u8 = 1;
 const COUNTS_ROW: u8 = 2;
 const ID_BYTES: usize = 6;
-/// A larger leaf is split, unless it has one key. Every write of a member rewrites a leaf.
-const LEAF_BYTES_MAX: usize = 512;
+/// A leaf above the first size is split unless it has few keys, and one above the second unless it has one key.
+/// Every write of a member rewrites a leaf.
+const LEAF_BYTES_MAX: [usize; 2] = [512, 2_048];
 const CHILDREN_MAX: usize = 64;
 /// A larger branch is split, unless it has fewer than 4 children.
 const BRANCH_BYTES_MAX: usize = 3_072;
@@ -88,6 +89,9 @@ fn is_in_run(key: &[u8]) -> bool {
 }
 
 fn decode_counts(mut bytes: &[u8], children: usize) -> Option<Vec<u64>> {
+    if children > 0 && bytes.len() == children && bytes.is_ascii() {
+        return Some(bytes.iter().copied().map(u64::from).collect());
+    }
     let mut counts = Vec::with_capacity(children + 1);
     while !bytes.is_empty() {
         counts.push(take_varint(&mut bytes)?);
@@ -101,17 +105,22 @@ impl Node {
     }
 
     fn put_counts(&self, out: &mut Vec<u8>) {
-        self.counts.iter().flatten().for_each(|&count| put_varint(out, count));
+        let counts = self.counts.as_deref().unwrap_or_default();
+        // The counts of leaves take one byte each.
+        if counts.iter().fold(0, |bits, count| bits | count) < 0x80 {
+            return out.extend(counts.iter().map(|&count| count as u8));
+        }
+        counts.iter().for_each(|&count| put_varint(out, count));
     }
 
     fn total(&self) -> u64 {
         self.counts.as_ref().map_or(self.page.len() as u64, |counts| counts.iter().sum())
     }
 
-    fn is_overfull(&self) -> bool {
+    fn is_overfull(&self, leaf_members: usize) -> bool {
         let (len, bytes) = (self.page.len(), self.page.bytes().len());
         match self.counts {
-            None => bytes > LEAF_BYTES_MAX && len > 1,
+            None => bytes > LEAF_BYTES_MAX[usize::from(len <= leaf_members)] && len > 1,
             Some(_) => len > CHILDREN_MAX || bytes > BRANCH_BYTES_MAX && len >= 4,
         }
     }
@@ -185,6 +194,9 @@ impl Index {
 
     async fn load(&self, tx: &mut Tx, id: Id, depth: usize) -> Done<Node> {
         let is_leaf = depth == self.height;
+        if !is_leaf && depth > 0 {
+            tx.prefetch_elements(&self.elements, [&row_name(PAGE_ROW, id), &row_name(COUNTS_ROW, id)]);
+        }
         let cell = tx.element(&self.elements, &row_name(PAGE_ROW, id)).await?.ok_or_else(inconsistent)?;
         let page = Page::decode(cell.into(), if is_leaf { SCORE_BYTES } else { ID_BYTES })
             .ok_or_else(inconsistent)?;
@@ -349,7 +361,7 @@ impl Index {
         let is_last = index + 1 == leaf.len()
             && self.path[..self.height].iter().all(|branch| branch.child + 1 == branch.page.len());
         self.count_change(1);
-        while let Some(mut left) = self.path.pop_if(|node| node.is_overfull()) {
+        while let Some(mut left) = self.path.pop_if(|node| node.is_overfull(tx.limits().leaf_members)) {
             let index = if is_last { left.page.len() - 1 } else { left.page.len() / 2 };
             let (right, separator) = left.split_off(index, self.new_id());
             if self.path.is_empty() {

@@ -8,6 +8,15 @@ fn take_item<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     bytes.split_off(..len)
 }
 
+/// Compares sort keys or their prefixes. The scores mostly decide.
+#[inline]
+fn is_less(a: &[u8], b: &[u8]) -> bool {
+    match (a.first_chunk(), b.first_chunk()) {
+        (Some(&a), Some(&b)) if a != b => u64::from_be_bytes(a) < u64::from_be_bytes(b),
+        _ => a < b,
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Page {
     bytes: Vec<u8>,
@@ -18,12 +27,18 @@ pub(super) struct Page {
 impl Page {
     /// Returns `None` unless `bytes` are whole items of at least `item_bytes_min` bytes.
     pub fn decode(bytes: Vec<u8>, item_bytes_min: usize) -> Option<Self> {
-        let (mut rest, mut starts) = (&bytes[..], Vec::with_capacity(64));
-        while !rest.is_empty() {
-            starts.push(bytes.len() - rest.len());
-            take_item(&mut rest).filter(|item| item.len() >= item_bytes_min)?;
+        let (mut start, mut starts) = (0, Vec::with_capacity(64));
+        while let Some(&len) = bytes.get(start) {
+            starts.push(start);
+            if (item_bytes_min..0x80).contains(&usize::from(len)) {
+                start += 1 + usize::from(len);
+            } else {
+                let mut rest = &bytes[start..];
+                take_item(&mut rest).filter(|item| item.len() >= item_bytes_min)?;
+                start = bytes.len() - rest.len();
+            }
         }
-        Some(Self { bytes, starts })
+        (start == bytes.len()).then_some(Self { bytes, starts })
     }
 
     pub fn bytes(&self) -> &[u8] {
@@ -38,6 +53,7 @@ impl Page {
         self.starts.len()
     }
 
+    #[inline]
     fn item_at(&self, start: usize) -> &[u8] {
         take_item(&mut &self.bytes[start..]).expect("items are checked when a page is decoded")
     }
@@ -61,7 +77,7 @@ impl Page {
 
     /// The index at which `item` is, or belongs, in a sorted page.
     pub fn position(&self, item: &[u8]) -> usize {
-        self.count_while(0, |other| other < item)
+        self.count_while(0, |other| is_less(other, item))
     }
 
     pub fn insert(&mut self, index: usize, item: &[u8]) {

@@ -25,8 +25,10 @@ pub(super) struct Block {
     pub bytes: u64,
     /// The id of the last entry that was added, even if that entry was deleted.
     pub last_added: Id,
-    /// The entries that exist, in ascending order.
+    /// The entries that exist, in ascending order. Only [`Block::delete`] may remove any.
     pub ids: Vec<Id>,
+    /// The triples that were decoded, without the last one, and the number of their ids. An append leaves them valid.
+    closed_runs: (Vec<u8>, usize),
 }
 
 impl Block {
@@ -35,8 +37,10 @@ impl Block {
             out,
             &[self.number, self.added, self.bytes, self.last_added.ms, self.last_added.sequence],
         );
-        let mut previous_ms = 0;
-        for run in self.ids.chunk_by(|a, b| a.ms == b.ms && a.sequence + 1 == b.sequence) {
+        let (closed, open) = self.ids.split_at(self.closed_runs.1);
+        out.extend_from_slice(&self.closed_runs.0);
+        let mut previous_ms = closed.last().map_or(0, |id| id.ms);
+        for run in open.chunk_by(|a, b| a.ms == b.ms && a.sequence + 1 == b.sequence) {
             put_numbers(out, &[run[0].ms - previous_ms, run[0].sequence, run.len() as u64]);
             previous_ms = run[0].ms;
         }
@@ -46,12 +50,21 @@ impl Block {
         let [number, added, bytes, ms, sequence] = take_numbers(&mut input)?;
         let last_added = Id { ms, sequence };
         let (mut ids, mut ms) = (Vec::with_capacity(added.min(BLOCK_ENTRIES) as usize + 1), 0_u64);
+        let (runs, mut closed) = (input, (0, 0));
         while !input.is_empty() {
+            closed = (runs.len() - input.len(), ids.len());
             let [elapsed_ms, first, len] = take_numbers(&mut input).filter(|run| run[2] <= BLOCK_ENTRIES)?;
             ms = ms.checked_add(elapsed_ms)?;
-            ids.extend((0..len).map(|offset| Id { ms, sequence: first.wrapping_add(offset) }));
+            (0..len).for_each(|offset| ids.push(Id { ms, sequence: first.wrapping_add(offset) }));
         }
-        Some(Self { number, added, bytes, last_added, ids })
+        Some(Self {
+            number,
+            added,
+            bytes,
+            last_added,
+            ids,
+            closed_runs: (runs[..closed.0].to_vec(), closed.1),
+        })
     }
 
     /// Decodes the row of a sealed block.
@@ -71,6 +84,7 @@ impl Block {
     pub fn delete(&mut self, tx: &mut Tx, rows: &Rows, indexes: Range<usize>) -> Done<u64> {
         let bytes = (self.bytes * indexes.len() as u64).checked_div(self.ids.len() as u64).unwrap_or(0);
         self.bytes -= bytes;
+        self.closed_runs = Default::default();
         tx.removed.bytes += bytes as usize;
         self.ids.drain(indexes).try_for_each(|id| rows.delete(tx, Name::Entry(self.number, id)))?;
         Ok(bytes)

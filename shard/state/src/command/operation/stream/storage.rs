@@ -194,7 +194,7 @@ impl<'k> Stream<'k> {
     pub fn save(&mut self, tx: &mut Tx) -> Done {
         self.save_sealed(tx)?;
         self.index.as_mut().map_or(Ok(()), |index| index.save(tx))?;
-        let mut value = Vec::with_capacity(128);
+        let mut value = Vec::with_capacity(128 + 4 * self.tail.ids.len());
         value.extend_from_slice([self.len, self.bytes].map(u64::to_le_bytes).as_flattened());
         put_numbers(&mut value, &[self.rows.next_number.get(), self.entries_added]);
         for id in [self.last_id, self.first_id, self.max_deleted_id] {
@@ -325,7 +325,7 @@ impl<'k> Stream<'k> {
         if self.tail.added == 0 {
             self.tail.number = self.rows.allocate();
         }
-        let mut cell = Vec::with_capacity(64);
+        let mut cell = Vec::with_capacity(256);
         put_number(&mut cell, count.into());
         for field in fields {
             tx.pace().await?;
@@ -388,6 +388,15 @@ impl<'k> Stream<'k> {
     /// Removes the oldest entries. Returns their number.
     pub async fn trim(&mut self, tx: &mut Tx, Trim { keep, limit }: Trim) -> Done<u64> {
         if matches!(keep, Keep::From(id) if self.len > 0 && id <= self.first_id) {
+            return Ok(0);
+        }
+        // Without deletions among the entries, all sealed blocks but the first are full.
+        if let (Keep::Newest(count), Some(_), sealed @ 1..) =
+            (keep, limit, self.len - self.tail.ids.len() as u64)
+            && tx.limits().assumes_full_blocks
+            && self.max_deleted_id < self.first_id
+            && self.len.saturating_sub(count) <= (sealed - 1) % BLOCK_ENTRIES
+        {
             return Ok(0);
         }
         let (before, mut garbage) = (self.len, None);
