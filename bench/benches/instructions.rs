@@ -12,6 +12,7 @@ const CONNECTIONS: usize = 50;
 const PIPELINE: usize = 16;
 const KEYS: usize = 20_000;
 const VALUE: [u8; 128] = [b'v'; 128];
+const COLLECTIONS: usize = 20;
 const MGET_KEYS: usize = 10;
 const SCRIPT: &str =
     "local count = redis.call('INCR', KEYS[1]) redis.call('PEXPIRE', KEYS[1], ARGV[1]) return count";
@@ -25,14 +26,34 @@ enum Operation {
     Script,
     /// MULTI, DECR, INCR and EXEC. The two keys are always in different halves of the slot range.
     Transfer,
+    /// These use 20 collections of 1,000 elements.
+    Hget,
+    Hset,
+    /// RPOPLPUSH of a list onto itself.
+    Rotate,
+    /// It gives each member a new score.
+    Zadd,
 }
 
 impl Operation {
-    fn request(self, number: usize) -> Vec<u8> {
+    fn request(self, number: usize, pass: usize) -> Vec<u8> {
         // A stride coprime to `KEYS` visits every key in scattered order.
         let name = |number: usize| format!("key:{:012}", number * 7_919 % KEYS);
         let key = name(number);
+        let collection = format!("collection:{}", number % COLLECTIONS);
         match self {
+            Self::Hget => array(&["HGET", &collection, &key]),
+            Self::Hset => array(&[b"HSET", collection.as_bytes(), key.as_bytes(), &VALUE]),
+            Self::Rotate if pass == 1 => [
+                array(&["CLIENT", "REPLY", "SKIP"]),
+                array(&[b"LPUSH", collection.as_bytes(), &VALUE]),
+                array(&["LINDEX", &collection, "0"]),
+            ]
+            .concat(),
+            Self::Rotate => array(&["RPOPLPUSH", &collection, &collection]),
+            Self::Zadd => {
+                array(&["ZADD", &collection, &((number + 1) * pass * 48_271 % 100_003).to_string(), &key])
+            }
             Self::Get => array(&["GET", &key]),
             Self::Set => array(&[b"SET", key.as_bytes(), &VALUE]),
             Self::Mget => {
@@ -53,7 +74,8 @@ impl Operation {
     /// The replies to one pipeline, in pass number `pass` over the keys.
     fn replies(self, pass: usize) -> Vec<u8> {
         let reply = match self {
-            Self::Get => bulk(&VALUE),
+            Self::Get | Self::Hget | Self::Rotate => bulk(&VALUE),
+            Self::Hset | Self::Zadd => format!(":{}\r\n", u8::from(pass == 1)).into(),
             Self::Set => b"+OK\r\n".to_vec(),
             Self::Mget => array(&[VALUE; MGET_KEYS]),
             Self::Script => format!(":{pass}\r\n").into(),
@@ -62,9 +84,10 @@ impl Operation {
         reply.repeat(PIPELINE)
     }
 
-    /// The pipelines of `passes` passes. A pass has one operation for every key.
-    fn pipelines(self, passes: usize) -> Vec<Vec<u8>> {
-        let pipeline = |first| (first..first + PIPELINE).flat_map(|number| self.request(number)).collect();
+    /// The pipelines of `passes` passes like number `pass`. A pass has one operation for every key.
+    fn pipelines(self, pass: usize, passes: usize) -> Vec<Vec<u8>> {
+        let pipeline =
+            |first| (first..first + PIPELINE).flat_map(|number| self.request(number, pass)).collect();
         (0..passes * KEYS).step_by(PIPELINE).map(pipeline).collect()
     }
 }
@@ -108,6 +131,10 @@ fn main() {
         Some("mget") => (Operation::Set, Operation::Mget, 1),
         Some("script") => (Operation::Script, Operation::Script, 1),
         Some("transfer") => (Operation::Transfer, Operation::Transfer, 1),
+        Some("hget") => (Operation::Hset, Operation::Hget, 1),
+        Some("hset") => (Operation::Hset, Operation::Hset, 1),
+        Some("list") => (Operation::Rotate, Operation::Rotate, 1),
+        Some("zadd") => (Operation::Zadd, Operation::Zadd, 1),
         _ => return println!("run tools/compat/instructions to count instructions"),
     };
     let mut options = NodeOptions::small(1, 4, 1);
@@ -124,9 +151,9 @@ fn main() {
         let load = array(&["SCRIPT", "LOAD", SCRIPT]);
         exchange(&mut node, &clients[..1], &[load], &bulk(SCRIPT_SHA1.as_bytes()));
     }
-    exchange(&mut node, &clients, &preload.pipelines(1), &preload.replies(1));
+    exchange(&mut node, &clients, &preload.pipelines(1, 1), &preload.replies(1));
 
-    let (pipelines, replies) = (operation.pipelines(passes), operation.replies(2));
+    let (pipelines, replies) = (operation.pipelines(2, passes), operation.replies(2));
     measured(&mut || exchange(&mut node, &clients, &pipelines, &replies));
     println!("{}", pipelines.len() * PIPELINE);
 }

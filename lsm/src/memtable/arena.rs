@@ -13,7 +13,7 @@
 
 use crate::cell::{Cell, CellTag};
 use crate::ids::Timestamp;
-use crate::slab::{PIECE_BYTES_MIN, Piece, REGION_BYTES, Slab};
+use crate::slab::{PIECE_BYTES_MIN, Piece, REGION_BYTES, Slab, prefetch};
 
 /// Where an entry starts: 14 bits of chunk, 18 bits of offset in units of 8 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,8 @@ const HEADER_BYTES: usize = 24;
 const VALUE_BITS: u32 = 28;
 const ANCHOR_BIT: u32 = 1 << VALUE_BITS;
 
+/// The cache lines of a short entry.
+const PREFETCHED_BYTES: usize = 3 * 64;
 /// Free memory is prefetched this far ahead of the last entry.
 const AHEAD_BYTES: usize = 2048;
 const KEY_BITS: u32 = 31;
@@ -115,9 +117,7 @@ impl Arena {
     pub fn prefetch(&self, at: Ref) {
         let (chunk, offset) = split(at);
         if let Some(chunk) = self.chunks.get(chunk) {
-            for line in 0..3 {
-                chunk.prefetch(offset + line * 64);
-            }
+            prefetch_lines(chunk.as_ptr().wrapping_add(offset));
         }
     }
 
@@ -132,12 +132,13 @@ impl Arena {
         self.next += bytes.next_multiple_of(UNIT);
         let at = Ref(u32::try_from((chunk << OFFSET_BITS) | (offset / UNIT)).expect("checked in `grow`"));
         // Otherwise the stores of the next entries miss the cache, and hold up all later stores.
-        let (mut line, end) = (offset + AHEAD_BYTES, offset + AHEAD_BYTES + bytes.min(AHEAD_BYTES));
-        while line < end {
-            self.chunks[chunk].prefetch(line);
-            line += 64;
+        let entry = &mut self.chunks[chunk][offset..offset + bytes];
+        let mut line = 0;
+        while line < bytes.min(AHEAD_BYTES) {
+            prefetch_lines(entry.as_ptr().wrapping_add(AHEAD_BYTES + line));
+            line += PREFETCHED_BYTES;
         }
-        (at, &mut self.chunks[chunk][offset..offset + bytes])
+        (at, entry)
     }
 
     fn grow(&mut self, bytes: usize) {
@@ -149,6 +150,11 @@ impl Arena {
         self.chunks.push(chunk);
         self.next = start;
     }
+}
+
+#[inline]
+fn prefetch_lines(start: *const u8) {
+    (0..PREFETCHED_BYTES / 64).for_each(|line| prefetch(start.wrapping_add(line * 64)));
 }
 
 #[inline]
