@@ -161,9 +161,10 @@ fn combine(dump: Value, time: Value, base_ms: u64) -> Fetched {
     }
 }
 
-/// Builds the reply of DUMP for a collection that exceeds Pinion's reply limit. The checksum is zero.
+/// Builds the reply of DUMP for a value that exceeds Pinion's reply limit. The checksum is zero.
 fn dump_in_pages(server: &mut Connection, key: &[u8]) -> Result<Value, String> {
     let (kind, scan): (u8, &[u8]) = match server.demand(&[b"TYPE", key])?.text().as_deref() {
+        Some("string") => return dump_string(server, key),
         Some("list") => (kind::LIST, b"LRANGE"),
         Some("set") => (kind::SET, b"SSCAN"),
         Some("zset") => (kind::SORTED_SET, b"ZSCAN"),
@@ -234,6 +235,21 @@ fn dump_in_pages(server: &mut Connection, key: &[u8]) -> Result<Value, String> {
     }
     rdb::put_length(count, &mut head);
     Ok(Value::Bulk(Some([&head[..], &records, &version.to_le_bytes(), &[0; 8]].concat())))
+}
+
+fn dump_string(server: &mut Connection, key: &[u8]) -> Result<Value, String> {
+    const PAGE_BYTES: usize = 4 << 20;
+    let (mut string, mut payload) = (Vec::new(), vec![kind::STRING]);
+    loop {
+        match server.call(&[b"GETRANGE", key, &text(string.len()), &text(string.len() + PAGE_BYTES - 1)])? {
+            Value::Bulk(Some(page)) if page.is_empty() => break,
+            Value::Bulk(Some(page)) => string.extend(page),
+            error => return Ok(error),
+        }
+    }
+    rdb::put_string(&string, usize::MAX, &mut payload);
+    payload.extend(rdb::VERSION.to_le_bytes().into_iter().chain([0; 8]));
+    Ok(Value::Bulk(Some(payload)))
 }
 
 /// The source code of all function libraries, sorted.

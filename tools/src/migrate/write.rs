@@ -96,7 +96,10 @@ fn store_in_parts(server: &mut Connection, key: &Key, value: &Stored<'_>) -> Res
     let mut parts = Parts { server, key, commands: Vec::new(), bytes: 0, items: 0 };
     parts.add(&[b"DEL"], &[])?;
     if value.kind == kind::STRING {
-        parts.add(&[b"SET"], &[&take_string(&mut &*value.body).map_err(|stop| stop.to_string())?])?;
+        let string = take_string(&mut &*value.body).map_err(|stop| stop.to_string())?;
+        let (first, rest) = string.split_at(if string.len() > VALUE_BYTES_MAX { 0 } else { string.len() });
+        parts.add(&[b"SET"], &[first])?;
+        rest.chunks(RESTORE_BYTES_MAX).try_for_each(|part| parts.add(&[b"APPEND"], &[part]))?;
     } else {
         let format = value.format().ok_or("the type is not supported")?;
         if format.value_type == ValueType::Stream {

@@ -157,3 +157,14 @@ fn follower_keeps_its_keys_and_warns_when_redis_restarts_empty() {
     assert!(log.contains("may have lost data") && log.contains("Only then empty Pinion"), "{log}");
     assert_eq!(ok(&mut connect(&servers.new), "EXISTS kept"), Value::Int(1));
 }
+
+#[test]
+fn a_string_beyond_the_largest_reply_is_exported_and_imported() {
+    let Some(servers) = Servers::start("long-string") else { return };
+    let mut new = connect(&servers.new);
+    ok(&mut new, "SETRANGE long 68000000 end");
+    servers.ctl("export long.rdb --address NEW", true);
+    ok(&mut new, "FLUSHALL");
+    servers.ctl("import long.rdb --address NEW", true);
+    assert_eq!(ok(&mut new, "GETRANGE long 67999999 -1"), Value::Bulk(Some(b"\0end".into())));
+}
