@@ -87,7 +87,7 @@ pub trait Program {
 
 impl Program for (Keyspace, OperationBuf) {
     fn run<'a>(&'a self, session: &'a mut Session, _: &'a Link) -> Run<'a> {
-        Box::pin(session.run(self.0, self.1.as_operation()))
+        session.run_only(self.0, self.1.as_operation())
     }
 }
 
@@ -162,7 +162,7 @@ struct Running {
     lane: Option<Lane>,
     is_shared: bool,
     begun: Mono,
-    /// Its session sets this if later sessions can pass its locks.
+    /// Its session sets this if later sessions can pass its locks, or if it writes in steps.
     is_appended: Rc<Cell<bool>>,
 }
 
@@ -296,7 +296,9 @@ impl Coordinator {
     pub fn start_batches(&mut self, rules: Rules, is_short_of_memory: bool) {
         let now = self.link.now();
         let room = CHAINED_BATCHES_MAX - self.running.iter().filter(|batch| batch.lane.is_none()).count();
-        let makes_way = |batch: &&mut Running| batch.lane == Some(Lane::Writes) && batch.is_appended.get();
+        let makes_way = |batch: &&mut Running| {
+            matches!(batch.lane, Some(Lane::Writes | Lane::Alone)) && batch.is_appended.get()
+        };
         for batch in self.running.iter_mut().filter(makes_way).take(room) {
             (batch.lane, self.next_start) = (None, Some(now));
         }

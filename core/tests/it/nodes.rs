@@ -19,6 +19,7 @@ mod gateways;
 mod hand_overs;
 mod keyspace;
 mod laggards;
+mod large_copies;
 mod large_reads;
 mod large_replies;
 mod lasting_faults;

@@ -56,7 +56,7 @@ pub enum ReplyError {
     #[error("the string exceeds the maximum allowed size")]
     StringTooLong,
     /// The answer would have more than [`READ_BYTES_MAX`](crate::limits::READ_BYTES_MAX).
-    #[error("the reply would exceed 64 MiB: ask for fewer keys or fields, or use HSCAN")]
+    #[error("the reply would exceed 64 MiB: ask for fewer keys or fields, or use HSCAN or GETRANGE")]
     AnswerTooLong,
     /// The strings of a BITOP have more than [`BITOP_BYTES_MAX`](crate::limits::BITOP_BYTES_MAX).
     #[error("the number of strings times the longest is more than 128 MiB: combine them in several steps")]

@@ -107,6 +107,7 @@ impl Batch {
             preparation.await;
         }
         let mut session = Session::open(link, &self.declared, self.terms).await?;
+        session.report_append(self.is_appended.clone());
         let end = link.now().plus_millis(RUN_MILLIS_MAX);
         // The connections with a job that must run again. Their later jobs wait for it.
         let mut delayed: Vec<Client> = Vec::new();
@@ -133,7 +134,6 @@ impl Batch {
                 break;
             }
         }
-        session.report_append(self.is_appended.clone());
         session.commit(postpone(self.until, begun, link.now())).await
     }
 }

@@ -106,8 +106,8 @@ fn long_scans_that_a_failover_starts_together_all_succeed() {
     for (command, clients, items) in [("HKEYS $hash", 60, 6_000), ("KEYS *_", 20, 6_000)] {
         let mut scene = Scene::new();
         let pairs: String = (0..items).map(|number| format!(" ${number:_<100} 1")).collect();
-        let writer = scene.start(&format!("HSET $hash{pairs}; MSET{pairs}"));
-        replies(&mut scene.cluster, writer, 2);
+        let writer = scene.start(&format!("HSET $hash{pairs}; MSET{pairs}; CONFIG SET request-timeout 2500"));
+        replies(&mut scene.cluster, writer, 3);
         scene.cluster.crash(2, Pattern::Nothing);
         for client in Vec::from_iter((0..clients).map(|_| scene.start(command))) {
             let reply = replies(&mut scene.cluster, client, 1).remove(0);

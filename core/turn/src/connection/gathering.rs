@@ -528,9 +528,11 @@ impl Gatherings {
         self.slots[slot as usize].as_ref().map_or(0, Gathering::held_bytes)
     }
 
-    /// The one that holds the most.
+    /// The read of many pages that holds the most.
     pub(crate) fn largest(&self) -> Option<u32> {
-        (0..self.slots.len() as u32).max_by_key(|&slot| self.bytes_in(slot))
+        (0..self.slots.len() as u32)
+            .filter(|&slot| self.slots[slot as usize].as_ref().is_some_and(|it| it.paging.is_some()))
+            .max_by_key(|&slot| self.bytes_in(slot))
     }
 
     /// How many are in the making.

@@ -5,9 +5,10 @@ use pinion_cluster::coordinator::{Finished, Job, Rules};
 use pinion_cluster::waiter::Waiter;
 use pinion_command::command::transaction::Transaction;
 use pinion_command::command::{
-    Action, CommandError, CommandId, Keyed, ScriptAsk, Span, TransactionAsk, encode,
+    Action, CommandError, CommandId, Keyed, KeyedKind, ScriptAsk, Span, TransactionAsk, encode,
 };
 use pinion_host::ConnId;
+use pinion_shard::members::Level;
 use pinion_shard::operation::keyspace::Write;
 use pinion_shard::operation::{Encode, OperationBuf};
 use pinion_shard::part::reply_of;
@@ -76,6 +77,34 @@ impl<O: Owner> Core<O> {
         span.needs_session || self.cluster.routes.owner_of(span.slots()).is_none()
     }
 
+    /// Whether an action may copy a large collection. It then runs as a job even within one group.
+    #[inline]
+    pub(super) fn is_copy(&self, action: &Action<'_>) -> bool {
+        let copies = match action {
+            Action::Keyed(keyed) => {
+                matches!(keyed.kind, KeyedKind::Rename | KeyedKind::RenameNx | KeyedKind::Copy { .. })
+            }
+            Action::Operation(operation) => operation.as_operation().copies_elements(),
+            // SWAPDB is always a job too.
+            Action::BetweenDatabases(_) => true,
+            _ => false,
+        };
+        copies && self.level() >= Level::LONG_MEMBERS
+    }
+
+    #[inline(never)]
+    pub(super) fn copy(&mut self, conn: ConnId, command: CommandId, operation: OperationBuf) -> Flow {
+        if self.redirect_span(conn, Span::of_operation(operation.as_operation())) {
+            return Flow::Next;
+        }
+        let flow = self.coordinate(conn, command, |core| core.job_of(conn, operation));
+        // The rest of a long pipeline then runs as jobs too, so that it does not wait for a sync at every copy.
+        if let Some(connection) = self.connections.router.conns.get_mut(conn).filter(|_| flow == Flow::Wait) {
+            connection.order.get_or_insert_default().has_waited = true;
+        }
+        flow
+    }
+
     /// Whether an action may begin while jobs of its connection are outstanding.
     pub(super) fn follows_jobs(&self, conn: ConnId, action: &Action<'_>) -> bool {
         let transaction = self.connections.transaction(conn).filter(|transaction| transaction.is_open());
@@ -85,6 +114,7 @@ impl<O: Owner> Core<O> {
             (_, Some(_)) => is_queued(action),
             (Action::Local(_), _) => self.is_batching(conn),
             _ if super::order::may_batch(action) && self.is_batching(conn) => true,
+            _ if self.is_copy(action) => true,
             (Action::Script(ask), _) => !matches!(ask, ScriptAsk::Kill { .. }),
             (Action::Keyed(keyed), _) => {
                 self.is_spread(Span::of_keys(keyed.keys())) && self.has_transactions()

@@ -370,6 +370,12 @@ impl<O: Owner> Core<O> {
                 let waiter = self.connections.take_place(conn, command);
                 self.sender().read(conn, route, &read, waiter);
             }
+            Action::Keyed(ref keyed) if self.is_copy(&action) => {
+                return self.copy(conn, command, keyed.operation());
+            }
+            Action::Operation(ref operation) if self.is_copy(&action) => {
+                return self.copy(conn, command, operation.clone());
+            }
             Action::Keyed(keyed) if self.read_locally(conn, &keyed).is_some() => {}
             Action::Keyed(keyed) => match self.cluster.routes.owner_of(Span::of_keys(keyed.keys()).slots()) {
                 Some(route) => self.sender().keyed(conn, command, route, &keyed),

@@ -153,8 +153,9 @@ impl<O: Owner> Core<O> {
             if self.must_delay_job(conn) {
                 return Some(Flow::Wait);
             }
+            let is_copy = self.is_copy(action);
             let order = self.connections.router.conns.get_mut(conn)?.order.as_mut()?;
-            let needs_order = is_strict || (is_announcement && order.last_write != Some(label));
+            let needs_order = is_strict || is_copy || (is_announcement && order.last_write != Some(label));
             // The handler of EXEC must still find credit.
             order.batch_credit =
                 if needs_order { BATCH_CREDIT } else { (order.batch_credit - 1).max(is_exec.into()) };

@@ -48,6 +48,11 @@ impl Group {
         })
     }
 
+    /// Whether a transaction is writing a collection in steps.
+    pub fn has_spills(&self) -> bool {
+        self.gate.claims.iter().any(|claim| claim.has_spilled) && !planted::is("spilled-rows-collected")
+    }
+
     /// Extends the lease of a running transaction. Returns its claim, unless it has lost its locks.
     pub(super) fn renew(&mut self, id: &TransactionId, now: Mono) -> Option<&mut Claim> {
         let claim = self.gate.claims.iter_mut().find(|claim| claim.is_granted_to(Some(*id)))?;
@@ -148,6 +153,7 @@ impl Group {
             | Decoded::Decide(_)
             | Decoded::Resolve(_)
             | Decoded::Forget(_)
+            | Decoded::Spill(_)
             | Decoded::Pin(_) => {
                 out.reply(to, refusal);
             }
@@ -274,6 +280,10 @@ impl Group {
             Some(Decoded::Resolve(Resolve { id, .. }) | Decoded::Decide(Decide { id, .. })) => {
                 self.unlock(id, out);
                 Ok(())
+            }
+            Some(Decoded::Spill(transaction::Spill { id, .. })) => {
+                let claim = self.renew(id, now).filter(|claim| !claim.is_shared);
+                claim.map(|claim| claim.has_spilled = true).ok_or(ReplyError::TryAgain)
             }
             Some(Decoded::Forget(_) | Decoded::Pin(_)) => Ok(()),
             _ => Err(ReplyError::TryAgain),

@@ -30,6 +30,10 @@ impl Group {
 
     /// Asks for the lock of a step. It ends by itself after [`STEP_LOCK_MS`].
     pub fn lock_for_step(&mut self, now: Mono) {
+        // All requests would wait behind this lock, and it would most likely end before that transaction does.
+        if self.has_spills() {
+            return;
+        }
         self.shut_gate(now);
         let stage = Stage::Granted { until: now.plus_millis(STEP_LOCK_MS), lease_ms: STEP_LOCK_MS };
         self.gate.push(Claim::new(KeySet::All, false, Some(OWNER), stage));

@@ -101,6 +101,11 @@ impl Collector {
         if let Some(pass) = &self.pass {
             return pass.take().into_iter().for_each(|pass| self.conclude_pass(group, env, pass));
         }
+        // Spilled rows look like garbage. Their deletion would wait at the gate, and delay other keys of its batch.
+        if group.has_spills() {
+            self.rest = now.plus_millis(env.options.reap_ms);
+            return;
+        }
         // A proposal that was lost with a leadership is never published.
         let is_in_flight = group.has_proposed() && group.machine.apply.published() < self.proposed;
         let apply = &mut group.machine.apply;

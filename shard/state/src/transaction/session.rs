@@ -220,6 +220,23 @@ impl Session {
         })
     }
 
+    /// Like [`Session::run`], for the only operation of a job. If the session has no other job, it may copy a
+    /// collection of any size.
+    #[doc(hidden)]
+    pub fn run_only<'a>(
+        &'a mut self,
+        keyspace: Keyspace,
+        operation: Operation<'a>,
+    ) -> BoxFuture<'a, Result<Vec<u8>, Abort>> {
+        if self.is_alone()
+            && operation.copies_elements()
+            && self.tx.context().env.level >= Level::LONG_MEMBERS.exec_level()
+        {
+            self.remote().has_spilled = Some(self.is_appended.clone());
+        }
+        self.run(keyspace, operation)
+    }
+
     /// Fetches rows for the `rest` of a block, if that is due before its step with this index.
     #[doc(hidden)]
     pub fn fetch_ahead<'a>(
@@ -233,7 +250,8 @@ impl Session {
         Some(Box::pin(async move { self.tx.fetch_steps(&mut rest.take(FETCH_AHEAD_STEPS).flatten()).await }))
     }
 
-    /// Makes the commit set `flag` if later sessions of this core can pass its locks.
+    /// Makes the commit set `flag` if later sessions of this core can pass its locks. A session with one job also sets it
+    /// once it writes in steps, because it then needs little memory but much time.
     #[doc(hidden)]
     pub fn report_append(&mut self, flag: Rc<Cell<bool>>) {
         self.is_appended = flag;

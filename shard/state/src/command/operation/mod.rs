@@ -210,6 +210,19 @@ impl<'a> Operation<'a> {
         is_long(self.0) && self.decode().adds_long_member()
     }
 
+    /// Whether it copies elements from one key to another. A session can do that for any number of them.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn copies_elements(&self) -> bool {
+        match self.split() {
+            (keyspace::Write::OPCODE, mut input) => {
+                matches!(Argument::take(&mut input), Ok(Command::Transfer { .. }))
+            }
+            (opcode, _) => opcode == keyspace::Transfer::OPCODE || opcode == sorted_set::ZRangeStore::OPCODE,
+        }
+    }
+
     /// Whether it is SWAPDB, which only a session can run.
     #[must_use]
     pub fn swaps_databases(&self) -> bool {

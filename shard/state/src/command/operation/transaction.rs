@@ -90,6 +90,9 @@ operations! {
     /// Returns all batches and reads of the sender that wait at the gate.
     #[doc(hidden)]
     read 18 Recall { nothing: Nothing<'a> } => unanswered;
+    /// Writes element rows of a generation that only the commit of the transaction makes visible.
+    #[doc(hidden)]
+    write 19 Spill { id: &'a TransactionId, effects: Effects<'a> } => spill;
 }
 
 impl<'a> Operation<'a> {
@@ -100,10 +103,10 @@ impl<'a> Operation<'a> {
         self.0[0] == FAMILY
     }
 
-    /// Whether it is a record of a parallel commit.
+    /// Whether it is a record that needs feature level 2.
     #[inline]
-    pub(crate) fn is_staged_record(&self) -> bool {
-        [Stage::OPCODE, Decide::OPCODE].iter().any(|opcode| self.0.starts_with(opcode))
+    pub(crate) fn is_level_2_record(&self) -> bool {
+        [Stage::OPCODE, Decide::OPCODE, Spill::OPCODE].iter().any(|opcode| self.0.starts_with(opcode))
     }
 
     /// Whether [`crate::snapshot`] answers it.
@@ -292,6 +295,12 @@ async fn commit(tx: &mut Tx, Commit { id, secondaries, effects, .. }: Commit<'_>
     Box::pin(tx.apply_effects(effects, at)).await?;
     tx.update_records(Update::Insert(*id, Standing::Committed { at, secondaries }));
     tx.reply(at.0.cast_signed())
+}
+
+async fn spill(tx: &mut Tx, Spill { effects, .. }: Spill<'_>) -> Done {
+    let at = tx.context().env.at;
+    Box::pin(tx.apply_effects(effects, at)).await?;
+    tx.reply(Part::Ok)
 }
 
 async fn resolve(tx: &mut Tx, Resolve { id, committed }: Resolve<'_>) -> Done {

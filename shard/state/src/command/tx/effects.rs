@@ -129,6 +129,11 @@ pub(crate) struct Share {
 }
 
 impl Share {
+    pub(super) fn push(&mut self, row: &[u8], cell: Option<&[u8]>) {
+        self.bytes += row.len() + cell.map_or(0, <[u8]>::len);
+        self.rows.push(row, cell);
+    }
+
     /// The size of its rows.
     pub const fn bytes(&self) -> usize {
         self.bytes
@@ -188,8 +193,7 @@ impl Tx {
                 key.as_slice().put(&mut share.keys);
                 (share.key_count, keys) = (share.key_count + 1, keys + 1);
             }
-            share.bytes += row.len() + cell.as_ref().map_or(0, Vec::len);
-            share.rows.push(row, cell.as_deref());
+            share.push(row, cell.as_deref());
             if share.rows.count.is_multiple_of(64) {
                 link.pace().await;
             }

@@ -84,7 +84,7 @@ impl Tx {
 
     /// Whether this transaction began the generation, so that the tree has none of its rows.
     fn is_new(&self, elements: &Elements) -> bool {
-        self.context.is_logged && elements.generation == self.context.env.at
+        self.context.is_logged && elements.generation == self.context.env.at && !self.has_spilled()
     }
 
     /// Reads the cell of an element row.
@@ -104,6 +104,21 @@ impl Tx {
             self.pace_bytes(cell.len()).await?;
         }
         Ok(Some(cell))
+    }
+
+    /// Whether a session needs a round trip to read an element row.
+    pub(super) fn must_fetch(&self, elements: &Elements, name: &[u8]) -> bool {
+        matches!(&self.source, Source::Remote(remote) if !self.is_new(elements) && remote.must_fetch(&elements.row(name)))
+    }
+
+    /// Fetches element rows of a session side by side.
+    pub(super) async fn fetch_elements(
+        &mut self,
+        elements: &Elements,
+        names: impl Iterator<Item = [u8; 4]>,
+    ) -> Done {
+        let rows = Vec::from_iter(names.map(|name| elements.row(&name)));
+        Ok(self.remote_mut().fetch_ahead(&rows).await?)
     }
 
     /// Prefetches element rows that the command is going to read, so that their cache misses overlap.
@@ -171,6 +186,13 @@ impl Tx {
 pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&mut Tx, &[u8], &[u8]) -> Done<bool>;
 
 impl Scan {
+    /// Lets a session fetch this many rows with its first request.
+    pub fn expect(&mut self, rows: usize) {
+        if let Some(Reader::Leader(pages)) = &mut self.cursor {
+            pages.count = (rows as u64).saturating_add(1);
+        }
+    }
+
     /// Lends the next elements to `each`. It counts the same work as [`Scan::next`], and mostly copies nothing.
     /// Box its future, which holds that of a disk read.
     pub async fn visit(&mut self, tx: &mut Tx, each: Visitor<'_>) -> Done {

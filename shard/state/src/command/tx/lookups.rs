@@ -21,6 +21,8 @@ pub struct Lookups {
     pub watched_absent_key: Cell<bool>,
     /// The memory that read tasks hold.
     pub(crate) read_pool: Rc<Pool>,
+    /// The reads that have outgrown it.
+    pub(super) large_reads: super::queue::Queue,
     /// The memory of inputs that wait for another core.
     pub(crate) backlog_pool: Rc<Pool>,
     /// Rows that logged commands are reading from the disk now.

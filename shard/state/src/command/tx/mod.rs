@@ -31,11 +31,13 @@ mod offload;
 mod overlay;
 mod pages;
 mod pieces;
+mod queue;
 mod recent;
 mod remote;
 mod reservation;
 mod row_map;
 mod rows;
+mod spill;
 
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -309,6 +311,10 @@ impl Tx {
                 Err(Stop::Interrupt(Interrupt::NoRoom)) if !self.context.is_logged => {
                     self.select(keyspace);
                     self = Self { turn: self.turn, ..Self::new(self.context, self.source, None) };
+                    // Few may wait for a turn. This read holds only its view, so it can wait for its place among those.
+                    let lookups = self.context.lookups.clone();
+                    let waits = self.turn.is_none() && !crate::planted::is("large-reads-not-queued");
+                    let _front = if waits { Some(lookups.large_reads.reach_front().await) } else { None };
                     if let Err(overloaded) = self.take_turn().await {
                         break Err(overloaded);
                     }

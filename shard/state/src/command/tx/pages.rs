@@ -20,7 +20,7 @@ pub(super) struct Pages {
     /// The range that is left to fetch. `None` after its last page.
     range: Option<(Vec<u8>, Vec<u8>)>,
     page: VecDeque<(Vec<u8>, Vec<u8>)>,
-    count: u64,
+    pub count: u64,
     cursor: Option<Cursor>,
 }
 
@@ -70,7 +70,7 @@ impl Pages {
             let last = self.page.back().filter(|_| has_more).map(|(row, _)| &row[..]);
             self.range =
                 last.map(|last| if is_reverse { (from, last.to_vec()) } else { ([last, &[0]].concat(), to) });
-            self.count = (count * 4).min(*PAGE_ROWS.end());
+            self.count = count.saturating_mul(4).min(*PAGE_ROWS.end());
         }
         Ok(self.page.pop_front())
     }

@@ -21,7 +21,10 @@ use crate::{Key, planted};
 const PIECE_BYTES: [usize; 2] = [512, 2048];
 const SHORT_BYTES_MAX: usize = 256 << 10;
 /// Each row repeats the key, so a piece is at least this many times as long.
-const PIECE_KEYS_MIN: usize = 4;
+const PIECE_KEYS_MIN: usize = 16;
+
+/// A session that must fetch a second piece fetches all of a string up to this length. This affects no result.
+const FETCHED_BYTES_MAX: usize = 128 << 10;
 
 static ZEROS: [u8; 4096] = [0; _];
 
@@ -96,6 +99,15 @@ impl<'k> Pieces<'k> {
     async fn load(&mut self, tx: &mut Tx, offset: usize) -> Done<(&mut Vec<u8>, &mut bool)> {
         let number = offset >> self.piece_bytes.ilog2();
         if self.current.as_ref().is_none_or(|(current, ..)| *current != number) {
+            if self.current.is_some()
+                && self.len <= FETCHED_BYTES_MAX
+                && tx.must_fetch(&self.elements, &name(number))
+            {
+                Box::pin(
+                    tx.fetch_elements(&self.elements, (0..self.len.div_ceil(self.piece_bytes)).map(name)),
+                )
+                .await?;
+            }
             if !planted::is("changed-piece-forgotten") {
                 self.put_current(tx)?;
             }
@@ -167,6 +179,7 @@ impl<'k> Pieces<'k> {
         tx.expect_rows(numbers.len())?;
         let mut scan =
             tx.scan_range(&self.elements, &name(numbers.start), Some(&name(numbers.end)), false)?;
+        scan.expect(numbers.len());
         let mut next = range.start;
         // Passes on what is left of the range in `bytes`, which begin at `start`.
         let mut pass = |next: &mut usize, start: usize, bytes: &[u8]| {

@@ -64,6 +64,8 @@ pub(crate) struct Remote {
     pub awaits_proposed: bool,
     /// Whether it has locked keys without fetching their rows ahead.
     pub(super) has_unfetched_keys: bool,
+    /// Whether it has [spilled](super::spill) rows. `None` if it must not.
+    pub has_spilled: Option<Rc<std::cell::Cell<bool>>>,
     /// Each row with the safe point of its group at the time.
     cache: FxHashMap<Vec<u8>, (Version, Timestamp)>,
     cached_bytes: usize,
@@ -111,6 +113,7 @@ impl Remote {
             predecessors: None,
             awaits_proposed: false,
             has_unfetched_keys: false,
+            has_spilled: None,
             cache: FxHashMap::default(),
             cached_bytes: 0,
             used: Default::default(),
@@ -206,9 +209,13 @@ impl Remote {
         }
     }
 
+    pub(super) fn clear_cache(&mut self) {
+        (self.cache, self.cached_bytes) = Default::default();
+    }
+
     pub(super) async fn cache_all(&mut self, fetches: Vec<Fetching<'_>>) -> Result<(), Abort> {
         if self.cached_bytes > FETCHED_BYTES_MAX {
-            (self.cache, self.cached_bytes) = Default::default();
+            self.clear_cache();
         }
         for Fetching { group, rows, answer } in fetches {
             let bytes = bulk(group, answer).await?;
@@ -230,7 +237,7 @@ impl Remote {
         Ok(())
     }
 
-    /// Fetches the metadata rows of locked keys side by side, unless they are cached.
+    /// Fetches rows of locked keys side by side, unless they are cached.
     pub async fn fetch_ahead(&mut self, rows: &[RowKey]) -> Result<(), Abort> {
         let mut by_group = std::collections::BTreeMap::<GroupId, Vec<&[u8]>>::new();
         for row in rows.iter().map(|row| &row[..]).filter(|row| !self.cache.contains_key(*row)) {
@@ -242,6 +249,10 @@ impl Remote {
         let (mut fetches, mut room) = (Vec::new(), FETCH_AHEAD_ROWS);
         by_group.iter().for_each(|(&group, rows)| self.ask_for_rows(group, rows, &mut room, &mut fetches));
         if fetches.is_empty() { Ok(()) } else { self.cache_all(fetches).await }
+    }
+
+    pub(super) fn must_fetch(&self, row: &[u8]) -> bool {
+        self.loan_of(row).is_none() && !self.cache.contains_key(row)
     }
 
     fn cached(&self, row: &[u8], bytes_max: usize) -> Option<(Version, Timestamp)> {

@@ -104,6 +104,22 @@ fn exec_level_1_keeps_strings_whole_and_limits_them_to_16_mib() {
 }
 
 #[test]
+fn many_long_reads_wait_for_memory() {
+    let mut replica = Replica::open(4);
+    replica.execute(10, 0, &[Command::Append { key: Key::new(b"k"), value: &vec![1; 1 << 20] }]);
+    replica.flush();
+    let begin = |_| {
+        replica
+            .apply
+            .spawner()
+            .spawn_join(pinion_wal::task::Class::Client, replica.begin_read(&get(b"k"), 10, 0).unwrap_err())
+    };
+    for read in Vec::from_iter((0..40).map(begin)) {
+        assert!(matches!(replica.finish(read), Ok(OwnedReply::Bulk(value)) if value.len() == 1 << 20));
+    }
+}
+
+#[test]
 fn a_write_across_two_pieces_changes_both() {
     let (mut replica, key) = (Replica::open(4), Key::new(b"k"));
     replica.execute(10, 0, &[Command::SetRange { key, offset: 4_095, value: b"ab" }]);
@@ -115,7 +131,9 @@ fn a_write_across_two_pieces_changes_both() {
 
 #[test]
 #[cfg(debug_assertions)]
-fn a_forgotten_piece_is_caught() {
+fn bugs_with_pieces_are_caught() {
+    let test = "apply::tests::operations::pieces::many_long_reads_wait_for_memory";
+    pinion_wal::planted::assert_caught("large-reads-not-queued", &[test]);
     let test = "apply::tests::operations::pieces::a_write_across_two_pieces_changes_both";
     pinion_wal::planted::assert_caught("changed-piece-forgotten", &[test]);
 }

@@ -39,7 +39,7 @@ pub(super) fn ordinal(score: f64) -> u64 {
 
 /// The bytes whose order is the order of a sorted set: the score's ordinal, then the member.
 pub(super) fn sort_key(score: f64, member: &[u8]) -> Vec<u8> {
-    [&ordinal(score).to_be_bytes(), member].concat()
+    crate::operation::dictionary::join(ordinal(score).to_be_bytes(), member)
 }
 
 /// Splits a sort key into its score and member.

@@ -255,12 +255,25 @@ impl<'k> SortedSet<'k> {
             tx.pace_member(&member).await?;
             set.change(tx, &member, None, Some(score))?;
         }
-        let len = set.len();
+        set.replace_key(tx, event).await
+    }
+
+    /// [Spills](Tx::spill) the rows of a new set.
+    pub(super) async fn spill(&mut self, tx: &mut Tx) -> Done {
+        if let Body::Large(large) = &mut self.body {
+            large.update_index(tx).await?;
+        }
+        tx.spill().await
+    }
+
+    /// Saves a new set, and replies with the number of its members.
+    pub(super) async fn replace_key(self, tx: &mut Tx, event: &'static str) -> Done {
+        let (len, key) = (self.len(), self.key());
         if len > 0 {
             tx.notify(Class::SortedSet, event, key);
         }
         if len > 0 || tx.find(key, Need::Head).await?.live()?.is_some() {
-            set.save(tx).await?;
+            self.save(tx).await?;
         }
         tx.reply(len as i64)
     }
@@ -279,8 +292,14 @@ impl<'k> SortedSet<'k> {
 
 impl Large {
     async fn save(mut self, tx: &mut Tx, head: Head<'_>) -> Done {
+        self.update_index(tx).await?;
+        let header = self.index.close(tx)?;
+        head.save(tx, Some(&self.members), &[&header])
+    }
+
+    async fn update_index(&mut self, tx: &mut Tx) -> Done {
         let mut removed_long_keys = Vec::new();
-        for (key, is_insert) in self.changes.into_items() {
+        while let Some((key, is_insert)) = self.changes.pop_first() {
             tx.pace().await?;
             if is_insert { self.index.insert(tx, &key).await } else { self.index.remove(tx, &key).await }?;
             if !is_insert && is_long(&key[SCORE_BYTES..]) {
@@ -294,8 +313,7 @@ impl Large {
                 name.delete_tail(tx, &self.members.elements)?;
             }
         }
-        let header = self.index.close(tx)?;
-        head.save(tx, Some(&self.members), &[&header])
+        Ok(())
     }
 
     fn change(&mut self, tx: &mut Tx, member: &Name<'_>, old: Option<f64>, new: Option<f64>) -> Done {

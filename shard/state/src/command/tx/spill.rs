@@ -1,0 +1,71 @@
+//! Lets a session build a collection of any size in bounded memory.
+//!
+//! No metadata row names a new generation before the commit, so nobody else reads its element rows. The session can
+//! therefore *spill* them: it logs them early, in steps. If it never commits, they are garbage like any other.
+//!
+//! | rule | without it |
+//! |---|---|
+//! | the session has one command | a later command could begin the same generation again, and find these rows |
+//! | every step is acknowledged before the commit | the collection lacks rows |
+//! | the garbage collector's deletions wait for locks, and a commit needs unbroken locks | the same |
+
+use super::remote::position;
+use super::{Abort, Done, Source, Tx};
+use crate::ReplyError;
+use crate::command::tx::effects::Share;
+use crate::encoding::key::is_element;
+use crate::limits::TRANSACTION_PAUSE_MS;
+use crate::operation::Encode;
+use crate::operation::transaction::Spill;
+
+/// The bytes of one step.
+const STEP_BYTES: usize = 512 << 10;
+/// A step is sent again for this many milliseconds while its leader is overloaded.
+const PATIENCE_MS: u64 = 60_000;
+
+impl Tx {
+    /// Whether the command may call [`Tx::spill`].
+    pub const fn may_spill(&self) -> bool {
+        matches!(&self.source, Source::Remote(remote) if remote.has_spilled.is_some())
+    }
+
+    /// Whether it should do so now.
+    pub const fn should_spill(&self) -> bool {
+        self.written_bytes >= STEP_BYTES && self.may_spill()
+    }
+
+    pub(super) fn has_spilled(&self) -> bool {
+        matches!(&self.source, Source::Remote(remote) if remote.has_spilled.as_ref().is_some_and(|flag| flag.get()))
+    }
+
+    /// Logs the writes so far. They must all be element rows of the one generation that the command has begun.
+    pub async fn spill(&mut self) -> Done {
+        let (link, mut share, mut group) = (self.remote_mut().link.clone(), Share::default(), None);
+        while let Some((row, cell)) = self.overlay.pop() {
+            let owner = link.group_of(position(row).slot());
+            assert!(
+                is_element(row) && *group.get_or_insert(owner) == owner,
+                "only hidden rows may be spilled"
+            );
+            share.push(row, cell.as_deref());
+        }
+        self.overlay.savepoint();
+        (self.written_bytes, self.processed_bytes, self.element_bytes, self.rows) = (0, 0, 0, 0);
+        let (Some(group), remote) = (group, self.remote_mut()) else { return Ok(()) };
+        remote.has_spilled.iter().for_each(|flag| flag.set(true));
+        remote.clear_cache();
+        let record = share.with_arguments(|_, effects| Spill { id: &remote.id, effects }.encode());
+        let until = link.now().plus_millis(PATIENCE_MS);
+        loop {
+            match link.read(group, 0, record.clone()).await {
+                Ok(_) => return Ok(()),
+                Err(ReplyError::Overloaded) if link.now() < until => link.pause(TRANSACTION_PAUSE_MS).await,
+                // The next attempt begins another generation, so it does not matter whether the step was logged.
+                Err(ReplyError::Unknown) => {
+                    return Err(Abort::Unavailable(group, ReplyError::TryAgain).into());
+                }
+                Err(error) => return Err(Abort::Unavailable(group, error).into()),
+            }
+        }
+    }
+}
