@@ -25,7 +25,7 @@ pub(super) const ROWS: &[Spec] = &[
         group: "bitmap",
         since: "3.2.0",
         summary: "Reads, sets or increments integers of any width up to 64 bits inside a string",
-        complexity: "Reads the whole string, and rewrites it after a change",
+        complexity: "Divides a long string into pieces once, and rewrites those that change",
         parse: bitfield::bitfield,
         ..EMPTY
     },
@@ -38,7 +38,7 @@ pub(super) const ROWS: &[Spec] = &[
         group: "bitmap",
         since: "6.0.0",
         summary: "Reads integers at given bit offsets of a string",
-        complexity: "Reads the whole string",
+        complexity: "Reads the whole string, or only some pieces of a divided one",
         parse: bitfield::bitfield_ro,
         ..EMPTY
     },
@@ -65,7 +65,7 @@ pub(super) const ROWS: &[Spec] = &[
         group: "bitmap",
         since: "2.2.0",
         summary: "Writes one bit of a string and returns what it was before",
-        complexity: "Reads and rewrites the whole string",
+        complexity: "Divides a long string into pieces once, and rewrites those that change",
         parse: setbit,
         ..EMPTY
     },
@@ -78,7 +78,7 @@ pub(super) const ROWS: &[Spec] = &[
         group: "bitmap",
         since: "2.2.0",
         summary: "Tells whether one bit of a string is 0 or 1",
-        complexity: "Reads the whole string",
+        complexity: "Reads the whole string, or only some pieces of a divided one",
         parse: getbit,
         ..EMPTY
     },
@@ -91,7 +91,7 @@ pub(super) const ROWS: &[Spec] = &[
         group: "bitmap",
         since: "2.6.0",
         summary: "Returns how many bits are 1, in all of a string or in a range",
-        complexity: "Reads the whole string",
+        complexity: "Reads the whole string, or only some pieces of a divided one",
         parse: bitcount,
         ..EMPTY
     },
@@ -104,7 +104,7 @@ pub(super) const ROWS: &[Spec] = &[
         group: "bitmap",
         since: "2.8.7",
         summary: "Returns the lowest offset at which a string has a given bit",
-        complexity: "Reads the whole string",
+        complexity: "Reads the whole string, or only some pieces of a divided one",
         parse: bitpos,
         ..EMPTY
     },

@@ -177,7 +177,7 @@ pub(super) const ROWS: &[Spec] = &[
         group: "string",
         since: "2.0.0",
         summary: "Extends a string at its end and returns the new length",
-        complexity: "Reads and rewrites the whole string",
+        complexity: "Divides a long string into pieces once, and rewrites those that change",
         parse: append,
         ..EMPTY
     },
@@ -203,7 +203,7 @@ pub(super) const ROWS: &[Spec] = &[
         group: "string",
         since: "2.4.0",
         summary: "Returns the bytes between two offsets of a string",
-        complexity: "Reads the whole string",
+        complexity: "Reads the whole string, or only some pieces of a divided one",
         parse: getrange,
         ..EMPTY
     },
@@ -216,7 +216,7 @@ pub(super) const ROWS: &[Spec] = &[
         group: "string",
         since: "1.0.0",
         summary: "An older name for GETRANGE",
-        complexity: "Reads the whole string",
+        complexity: "Reads the whole string, or only some pieces of a divided one",
         deprecated: Some(("2.0.0", "`GETRANGE`")),
         parse: getrange,
         ..EMPTY
@@ -243,7 +243,7 @@ pub(super) const ROWS: &[Spec] = &[
         group: "string",
         since: "2.2.0",
         summary: "Writes bytes into a string, and fills any gap before them with zeros",
-        complexity: "Reads and rewrites the whole string",
+        complexity: "Divides a long string into pieces once, and rewrites those that change",
         parse: setrange,
         ..EMPTY
     },
