@@ -88,6 +88,20 @@ fn reads_that_a_failover_answers_together_all_succeed() {
     }
 }
 
+/// T10
+#[test]
+fn reads_after_a_failover_wait_while_clients_take_replies_slowly() {
+    let mut scene = Scene::new();
+    scene.cluster.crash(2, Pattern::Nothing);
+    let clients = Vec::from_iter((0..CLIENTS).map(|_| scene.start("GET $k")));
+    for reading in 0..10 {
+        scene.pause(&clients[reading..], 1_000);
+    }
+    for client in clients {
+        assert!(replies(&mut scene.cluster, client, 1) == [value()]);
+    }
+}
+
 #[test]
 fn a_repeated_read_keeps_its_place_among_writes() {
     let mut scene = Scene::new();
@@ -170,6 +184,7 @@ fn bugs_with_large_reads_are_caught() {
         ("large-read-refused", "reads_that_a_failover_answers_together_all_succeed"),
         ("large-read-refused", "a_repeated_read_keeps_its_place_among_writes"),
         ("large-read-refused", "long_scans_that_a_failover_starts_together_all_succeed"),
+        ("slow-readers-look-stopped", "reads_after_a_failover_wait_while_clients_take_replies_slowly"),
         ("pages-unpaced", "long_scans_that_a_failover_starts_together_all_succeed"),
         ("short-reads-wait-for-room", "a_short_read_of_two_groups_does_not_wait_for_room"),
         ("stuck-reads-block-others", "stuck_reads_do_not_hold_back_a_reader_of_long_values"),

@@ -7,7 +7,8 @@
 //! A leader on another node does not pause. A member therefore [fetches a reply again](super::retry) instead.
 //!
 //! The replies of jobs that only read may overflow too. Those with long replies pause as soon as their core overflows,
-//! so they seldom congest the node. Once that has lasted for [`PAUSE_MS_MAX`], they go on and their replies no longer overflow.
+//! so they seldom congest the node. If the overflow does not shrink for [`PAUSE_MS_MAX`], they go on and their replies no
+//! longer overflow.
 
 use pinion_command::budget::ledger::OVERDRAFT_BYTES_MAX;
 use pinion_shard::{Replies, Reply, ReplyTo};
@@ -24,8 +25,10 @@ pub(super) struct Overflow {
     pub is_in_use: bool,
     /// What the core has added to the budget for them.
     counted_bytes: usize,
-    /// When that last rose from zero.
-    counted_since: Mono,
+    /// The least that it has been at the end of a turn, since it last rose from zero.
+    lowest_bytes: usize,
+    /// When it rose from zero, or fell below that.
+    shrunk_at: Mono,
     /// Whether the reply that is being delivered is that of a job.
     is_for_job: bool,
     /// The number of the congestion that the core has seen last, and when it stops waiting for its end.
@@ -72,16 +75,20 @@ impl ReplyRouter {
     pub(super) fn overflow(&mut self, bytes: usize) -> bool {
         let is_kept = !self.overflow.has_given_up() || self.transit.has_room(0, bytes);
         if is_kept {
-            self.overflow.is_in_use = true;
-            self.count_overflow(self.overflow.counted_bytes + bytes);
+            self.add_overflow(bytes);
         }
         is_kept
     }
 
+    fn add_overflow(&mut self, bytes: usize) {
+        self.overflow.is_in_use = true;
+        self.count_overflow(self.overflow.counted_bytes + bytes);
+    }
+
     /// Whether jobs that read long values should wait until clients have taken replies.
     pub(crate) fn must_reads_wait(&self) -> bool {
-        let Overflow { counted_bytes, counted_since, now, .. } = self.overflow;
-        counted_bytes > 0 && now < counted_since.plus_millis(PAUSE_MS_MAX)
+        let Overflow { counted_bytes, shrunk_at, now, .. } = self.overflow;
+        counted_bytes > 0 && now < shrunk_at.plus_millis(PAUSE_MS_MAX)
     }
 
     pub(crate) fn reply_to_job(&mut self, to: ReplyTo, reply: Reply<'_>) {
@@ -93,9 +100,12 @@ impl ReplyRouter {
     /// Takes the reply of a read beyond the reservation. Returns false if it must be refused.
     #[cold]
     pub(super) fn overflow_read(&mut self, bytes: usize) -> bool {
-        self.overflow.is_for_job
-            && (self.overflow.counted_bytes == 0 || self.must_reads_wait())
-            && self.overflow(bytes)
+        let is_kept =
+            self.overflow.is_for_job && (self.overflow.counted_bytes == 0 || self.must_reads_wait());
+        if is_kept {
+            self.add_overflow(bytes);
+        }
+        is_kept
     }
 
     /// Corrects the count at the end of a turn.
@@ -106,12 +116,16 @@ impl ReplyRouter {
         let early_bytes: usize = self.conns.iter().map(|conn| conn.ring.early_bytes()).sum();
         self.overflow.is_in_use = excess_bytes > 0;
         self.count_overflow(excess_bytes.saturating_sub(early_bytes.min(OVERDRAFT_BYTES_MAX)));
+        let overflow = &mut self.overflow;
+        if overflow.counted_bytes < overflow.lowest_bytes && !planted::is("slow-readers-look-stopped") {
+            (overflow.lowest_bytes, overflow.shrunk_at) = (overflow.counted_bytes, overflow.now);
+        }
     }
 
     fn count_overflow(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.overflow.counted_bytes, bytes);
         if before == 0 {
-            self.overflow.counted_since = self.overflow.now;
+            (self.overflow.lowest_bytes, self.overflow.shrunk_at) = (usize::MAX, self.overflow.now);
         }
         if bytes >= before {
             self.transit.depart(bytes - before)
