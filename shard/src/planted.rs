@@ -124,6 +124,7 @@
 //! | `backlog-looks-like-outage` | requests time out while their leader applies earlier entries |
 //! | `changed-piece-forgotten` | a command that changes two pieces of a string writes only the last |
 //! | `spilled-rows-collected` | the garbage collector ignores locks, and deletes the rows of a copy in progress |
+//! | `read-passes-after-deadline` | a read finds a key expired that a long command has found alive |
 //! | `large-reads-not-queued` | the 17th read that waits for memory is refused |
 //! | `backlog-uses-up-timeout` | a request that has waited for a busy leader has no time left for a failover |
 //! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |

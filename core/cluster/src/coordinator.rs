@@ -38,6 +38,8 @@ use rustc_hash::FxHashMap;
 const LANE_BATCHES_MAX: usize = 4;
 /// At most this many batches of writes make way for the next one while the log syncs them.
 const CHAINED_BATCHES_MAX: usize = 16;
+/// At most this many jobs that write in steps make way for the next one. Each holds up to about 50 MiB.
+const STEPWISE_JOBS_MAX: usize = 2;
 /// A further batch of writes starts beside one that has run for this many milliseconds.
 const OVERDUE_MILLIS: u64 = 10;
 /// A read with a shorter reply never waits for reply memory.
@@ -158,12 +160,19 @@ enum Lane {
 
 /// A batch that has not ended.
 struct Running {
-    /// `None` once the next batch may follow it.
-    lane: Option<Lane>,
+    lane: Lane,
+    /// Whether the next batch of its lane may follow it.
+    has_made_way: bool,
     is_shared: bool,
     begun: Mono,
     /// Its session sets this if later sessions can pass its locks, or if it writes in steps.
     is_appended: Rc<Cell<bool>>,
+}
+
+impl Running {
+    fn occupies(&self, lane: Lane) -> bool {
+        self.lane == lane && !self.has_made_way
+    }
 }
 
 struct Queued {
@@ -295,12 +304,13 @@ impl Coordinator {
     /// Starts batches for the jobs that may run. `is_short_of_memory` holds back the reads whose replies were dropped.
     pub fn start_batches(&mut self, rules: Rules, is_short_of_memory: bool) {
         let now = self.link.now();
-        let room = CHAINED_BATCHES_MAX - self.running.iter().filter(|batch| batch.lane.is_none()).count();
-        let makes_way = |batch: &&mut Running| {
-            matches!(batch.lane, Some(Lane::Writes | Lane::Alone)) && batch.is_appended.get()
-        };
-        for batch in self.running.iter_mut().filter(makes_way).take(room) {
-            (batch.lane, self.next_start) = (None, Some(now));
+        for (lane, limit) in [(Lane::Writes, CHAINED_BATCHES_MAX), (Lane::Alone, STEPWISE_JOBS_MAX)] {
+            let room =
+                limit - self.running.iter().filter(|batch| batch.lane == lane && batch.has_made_way).count();
+            let makes_way = |batch: &&mut Running| batch.occupies(lane) && batch.is_appended.get();
+            for batch in self.running.iter_mut().filter(makes_way).take(room) {
+                (batch.has_made_way, self.next_start) = (true, Some(now));
+            }
         }
         if self.next_start.take_if(|at| *at <= now).is_none() {
             return;
@@ -341,7 +351,8 @@ impl Coordinator {
             }
             let is_appended = batch.is_appended.clone();
             self.running.push(Running {
-                lane: Some(lane),
+                lane,
+                has_made_way: false,
                 is_shared: batch.is_shared(),
                 begun: now,
                 is_appended: is_appended.clone(),
@@ -422,7 +433,7 @@ impl Coordinator {
 
 /// When a lane may start its next batch. `None` if one must end first.
 fn opens_at(running: &[Running], lane: Lane) -> Option<Mono> {
-    let starts = || running.iter().filter(|batch| batch.lane == Some(lane)).map(|batch| batch.begun);
+    let starts = || running.iter().filter(|batch| batch.occupies(lane)).map(|batch| batch.begun);
     match (lane, starts().max()) {
         (_, None) => Some(Mono(0)),
         _ if lane == Lane::Alone || starts().count() >= LANE_BATCHES_MAX => None,

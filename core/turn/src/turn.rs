@@ -252,6 +252,12 @@ impl<O: Owner> Core<O> {
         self.connections.router.set_budgets(budgets);
     }
 
+    /// Makes jobs build even small collections in steps.
+    #[doc(hidden)]
+    pub fn use_small_steps(&self) {
+        self.coordinator.link.use_small_steps();
+    }
+
     /// The connections.
     #[must_use]
     pub const fn conns(&self) -> &Conns {

@@ -17,7 +17,7 @@ use crate::consensus::node::{Misuse, Ready};
 use crate::consensus::peer::{
     Ask, Beat, Condition, Frame, Grant, Heartbeats, Outgoing, Role, Said, is_answer,
 };
-use crate::group::{Group, Led};
+use crate::group::Led;
 use crate::limits::{CONTRADICTION_TOLD_MS, FRAME_BEATS_MAX, TICK_MS, UNAPPLIED_BYTES_MAX};
 use crate::membership::members::Members;
 use crate::register::Register;
@@ -252,12 +252,12 @@ impl Groups {
 
     /// The groups that could be opened, for simulations.
     #[cfg(feature = "harness")]
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Group> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &crate::group::Group> {
         self.members.iter().map(|member| &member.group)
     }
 
     #[cfg(feature = "harness")]
-    pub(crate) fn all_mut(&mut self) -> impl Iterator<Item = &mut Group> {
+    pub(crate) fn all_mut(&mut self) -> impl Iterator<Item = &mut crate::group::Group> {
         self.members.iter_mut().map(|member| &mut member.group)
     }
 

@@ -1,4 +1,4 @@
-//! T7, O1: RENAME, COPY, MOVE and ZRANGESTORE build a large collection in steps.
+//! T7, O1: RENAME, COPY, MOVE, the STORE commands and range removals build a large collection in steps.
 
 use super::leadership::{groups, keys_led, slow_disk};
 use super::transactions::Scene;
@@ -56,6 +56,7 @@ fn each_command_copies_every_row_within_a_group_and_across_groups() {
         ("MOVE @1 3, SWAPDB 0 3", ":1 +OK", "@1"),
         ("ZRANGESTORE @2 @1 0 -1", ":3000", "@2"),
         ("ZRANGESTORE @1 @1 0 -1 REV", ":3000", "@1"),
+        ("ZUNIONSTORE @2 2 @1 @1 AGGREGATE MAX", ":3000", "@2"),
     ] {
         let (mut scene, members) = scene();
         let client = start_slowly(&mut scene, command);
@@ -96,8 +97,117 @@ fn a_long_pipeline_of_renames_in_one_group_needs_few_syncs() {
 }
 
 #[test]
+fn reads_see_the_old_values_meanwhile_until_a_key_expires() {
+    let (mut scene, _) = scene();
+    assert_eq!(scene.ask(1, "PEXPIRE @1 250"), ":1");
+    let client = start_slowly(&mut scene, "ZRANGESTORE @2 @1 0 -1");
+    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 80));
+    assert_eq!(scene.ask(2, "ZCARD @1, GET @2"), ":3000 old");
+    scene.wait(250);
+    assert_eq!(scene.cluster.take_received(client), Some(Vec::new()));
+    assert_eq!(scene.ask(2, "ZCARD @1"), ":0");
+    assert_eq!(scene.ask(2, "TYPE @2"), "+zset");
+}
+
+/// A MULTI block computes its result in memory.
+#[test]
+fn commands_store_the_same_result_in_steps_as_in_memory() {
+    let mut scene = Scene::new(426);
+    scene.cluster.node(0).unwrap().machines().for_each(|core| core.use_small_steps());
+    let mut rng = fastrand::Rng::with_seed(seed(426));
+    for (command, numbers) in [
+        ("ZADD @0", 2),
+        ("ZADD @1", 2),
+        ("SADD {@0}s", 1),
+        ("SADD {@1}s", 1),
+        ("RPUSH {@1}l", 1),
+        ("GEOADD {@1}g", 3),
+    ] {
+        let arguments =
+            String::from_iter((0..700 * numbers).map(|_| format!(" {}.{}", rng.i8(-50..50), rng.u8(..12))));
+        assert!(scene.ask(1, &format!("{command}{arguments}")).starts_with(':'));
+    }
+    let long = "7".repeat(33_000);
+    scene.ask(
+        1,
+        &format!("ZADD @0 1 {long}, ZADD @1 2 {long}, SADD {{@0}}s {long} a a\0 a\0b, ZADD {{@0}}few 5 1.1"),
+    );
+    for command in [
+        "SUNIONSTORE @2 {@0}s {@1}s absent",
+        "SINTERSTORE @2 {@0}s {@1}s",
+        "SDIFFSTORE @2 {@0}s {@1}s",
+        "ZUNIONSTORE @2 4 @0 @1 {@1}s {@0}few WEIGHTS 0.1 -0.7 3 1",
+        "ZINTERSTORE @2 2 @0 @1 AGGREGATE MIN",
+        "ZINTERSTORE @2 2 {@0}s @1",
+        "ZDIFFSTORE @2 3 @0 {@1}s {@0}few",
+        "GEOSEARCHSTORE @2 {@1}g FROMLONLAT 0 0 BYRADIUS 5000 km STOREDIST",
+        "GEOSEARCHSTORE @2 {@1}g FROMLONLAT 0 0 BYRADIUS 5000 km COUNT 200",
+        "GEOSEARCHSTORE @2 {@1}g FROMLONLAT 0 0 BYRADIUS 5000 km COUNT 200 ANY",
+        "SORT {@1}l STORE @2",
+        "SORT {@1}l DESC LIMIT 90 300 GET # GET none STORE @2",
+        "SORT {@0}s ALPHA DESC STORE @2",
+        "SORT @1 BY nosort DESC LIMIT 5 400 STORE @2",
+    ] {
+        let read = match &command[..2] {
+            "SO" => "LRANGE @2 0 -1",
+            "SU" | "SI" | "SD" => "SORT @2 ALPHA",
+            _ => "ZRANGE @2 0 -1 WITHSCORES",
+        };
+        let expected = scene.ask(1, &format!("MULTI, {command}, EXEC, {read}, DEL @2"));
+        let stored = scene.ask(0, &format!("{command}, {read}, DEL @2"));
+        assert!(stored.len() > 500 && expected == format!("+OK *1 {stored}"), "{command}: {stored:.200}");
+    }
+    assert!(scene.ask(0, "RPUSH {@1}l text, SORT {@1}l STORE @2, EXISTS @2").ends_with("double :0"));
+}
+
+/// One node, and a key whose element rows are long.
+fn standalone_scene() -> Scene {
+    let mut options = NodeOptions::small(1, 1, seed(427));
+    (options.shard, options.rows) = Default::default();
+    options.world.receive_bytes_max = 1 << 30;
+    let mut scene = Scene::of(Cluster::standalone(options), ["a", "b", "c"].map(|key| key.repeat(30_000)));
+    scene.wait(1_000);
+    scene
+}
+
+#[test]
+fn a_lone_command_in_one_group_may_exceed_the_write_limit() {
+    let mut scene = standalone_scene();
+    scene.ask(
+        0,
+        &format!("ZADD short{}", String::from_iter((0..7_000).map(|number| format!(" {number} {number}")))),
+    );
+    for (command, replies) in
+        [("ZUNIONSTORE @0 1 short", ":7000 :7000 :1"), ("ZREMRANGEBYRANK @0 1 4600", ":4600 :2400 :0")]
+    {
+        let client = scene.cluster.connect(0, 0);
+        scene.cluster.send(client, &words(&scene.expand(command)));
+        scene.cluster.cut(0, 0, 2);
+        scene.wait(2);
+        let later = scene.expand("ZCARD @0, EXPIRE @0 1000 NX, ECHO end-of-replies");
+        scene.cluster.send(client, &Vec::from_iter(later.split(", ").flat_map(words)));
+        assert_eq!(scene.replies(client).unwrap(), replies);
+    }
+    assert_eq!(scene.ask(0, "ZRANGE @0 0 2, ZMSCORE @0 4600 6999"), "*3 0 4601 4602 *2 $-1 6999");
+}
+
+#[test]
+fn a_block_that_copies_keeps_its_write_limit_in_a_long_pipeline() {
+    let mut scene = standalone_scene();
+    scene
+        .ask(0, &format!("HSET short{}", String::from_iter((0..1_800).map(|number| format!(" {number} 1")))));
+    let replies = scene.ask(0, &("SET x 1, RENAME x y, ".repeat(20) + "MULTI, COPY short @0, EXEC"));
+    assert!(replies.ends_with("*1 :1"), "{replies}");
+}
+
+#[test]
 #[cfg(debug_assertions)]
-fn a_collector_that_deletes_spilled_rows_is_caught() {
-    let test = "nodes::large_copies::each_command_copies_every_row_within_a_group_and_across_groups";
-    pinion_core::planted::assert_caught("spilled-rows-collected", &[test]);
+fn bugs_with_large_copies_are_caught() {
+    for (bug, test) in [
+        ("spilled-rows-collected", "each_command_copies_every_row_within_a_group_and_across_groups"),
+        ("read-passes-after-deadline", "reads_see_the_old_values_meanwhile_until_a_key_expires"),
+        ("copying-block-batched", "a_block_that_copies_keeps_its_write_limit_in_a_long_pipeline"),
+    ] {
+        pinion_core::planted::assert_caught(bug, &[&format!("nodes::large_copies::{test}")]);
+    }
 }

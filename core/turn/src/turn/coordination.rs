@@ -105,6 +105,16 @@ impl<O: Owner> Core<O> {
         flow
     }
 
+    /// Lets a command of one group come back as a job if it is large. Later commands must then wait for its reply,
+    /// which would cost a pipeline a sync per command.
+    #[inline]
+    pub(super) fn begin_attempt(&mut self, conn: ConnId, operation: &OperationBuf) -> Option<OperationBuf> {
+        let may_return = self.connections.is_lone_command(conn) && self.level() >= Level::LONG_MEMBERS;
+        let attempt = may_return.then(|| operation.as_operation().as_attempt())??;
+        self.connections.router.conns.get_mut(conn)?.fence = Some(Fence::default());
+        Some(attempt)
+    }
+
     /// Whether an action may begin while jobs of its connection are outstanding.
     pub(super) fn follows_jobs(&self, conn: ConnId, action: &Action<'_>) -> bool {
         let transaction = self.connections.transaction(conn).filter(|transaction| transaction.is_open());

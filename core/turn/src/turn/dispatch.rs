@@ -246,6 +246,7 @@ impl<O: Owner> Core<O> {
             return self.coordinate(conn, command, |core| core.job_of(conn, operation));
         }
         if self.admit(conn, span) {
+            let operation = self.begin_attempt(conn, &operation).unwrap_or(operation);
             let waiter = self.connections.take_place(conn, command);
             self.sender().operation(conn, span.first(), operation.as_operation(), waiter);
         }

@@ -75,6 +75,13 @@ fn announces(command: CommandId) -> bool {
     ) && !planted::is("announcement-overtakes")
 }
 
+/// Whether a command may write far more than its arguments.
+fn copies(command: CommandId) -> bool {
+    let name = command.spec().name;
+    let others = ["copy", "rename", "renamenx", "move", "sort", "bitop", "georadius", "georadiusbymember"];
+    (name.ends_with("store") || others.contains(&name)) && !planted::is("copying-block-batched")
+}
+
 /// Whether an action can be an announcement. Plain reads and writes need no further look.
 #[inline]
 pub(super) const fn may_announce(action: &Action<'_>) -> bool {
@@ -186,11 +193,12 @@ impl<O: Owner> Core<O> {
     }
 
     /// Whether a block of one group joins those jobs. One that publishes may have no keys, and would overtake them.
+    /// One that copies elements stays out too, because a job has a lower write limit.
     fn is_batched_block(&self, conn: ConnId, block: &Transaction) -> bool {
-        let publishes = |command: CommandId| command.spec().name.ends_with("publish");
+        let stays_out = |command: CommandId| command.spec().name.ends_with("publish") || copies(command);
         self.is_batching(conn)
             && !self.needs_coordinator(block)
-            && !block.requests().any(|request| lookup(request.name()).is_some_and(publishes))
+            && !block.requests().any(|request| lookup(request.name()).is_some_and(stays_out))
     }
 
     pub(super) fn runs_as_job(&self, conn: ConnId, block: &Transaction) -> bool {

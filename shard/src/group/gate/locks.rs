@@ -48,9 +48,10 @@ impl Group {
         })
     }
 
-    /// Whether a transaction is writing a collection in steps.
+    /// Whether a transaction that runs in steps has locks here.
     pub fn has_spills(&self) -> bool {
-        self.gate.claims.iter().any(|claim| claim.has_spilled) && !planted::is("spilled-rows-collected")
+        self.gate.claims.iter().any(|claim| claim.admits_reads_until_ms > 0)
+            && !planted::is("spilled-rows-collected")
     }
 
     /// Extends the lease of a running transaction. Returns its claim, unless it has lost its locks.
@@ -98,6 +99,11 @@ impl Group {
             }
             Decoded::Peek(peek) => self.peek(peek, (read, to), moment, time_ms, out),
             Decoded::Renew(Renew { id }) => out.reply(to, self.renew(id, now).map_or(refusal, |_| Reply::Ok)),
+            Decoded::AdmitReads(transaction::AdmitReads { id, until_ms }) => {
+                let admitted = self.renew(id, now).map(|claim| claim.admits_reads_until_ms = until_ms);
+                out.reply(to, admitted.map_or(refusal, |()| Reply::Ok));
+                self.admit(moment, time_ms, out);
+            }
             Decoded::Fetch(Fetch { id, .. }) | Decoded::FetchRange(FetchRange { id, .. }) => {
                 let is_requested = |claim: &&mut Claim| claim.owner == Some(*id) && claim.since().is_some();
                 if let Some(claim) = self.gate.claims.iter_mut().rfind(is_requested) {
@@ -248,8 +254,7 @@ impl Group {
             false => (Timestamp::ZERO, 0),
         };
         let state = self.machine.apply.state();
-        let times = [time_ms, issued_ms, state.time_ms, self.last_time_ms, self.served_time_ms];
-        let time_ms = times.into_iter().fold(0, u64::max);
+        let time_ms = self.latest_time_ms(time_ms.max(issued_ms));
         let grant = Grant {
             timestamp,
             time_ms,
@@ -282,8 +287,7 @@ impl Group {
                 Ok(())
             }
             Some(Decoded::Spill(transaction::Spill { id, .. })) => {
-                let claim = self.renew(id, now).filter(|claim| !claim.is_shared);
-                claim.map(|claim| claim.has_spilled = true).ok_or(ReplyError::TryAgain)
+                self.renew(id, now).filter(|claim| !claim.is_shared).map(drop).ok_or(ReplyError::TryAgain)
             }
             Some(Decoded::Forget(_) | Decoded::Pin(_)) => Ok(()),
             _ => Err(ReplyError::TryAgain),

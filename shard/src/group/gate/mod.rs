@@ -85,8 +85,8 @@ struct Claim {
     heir: Option<TransactionId>,
     /// Whether it also waits for old locks.
     is_patient: bool,
-    /// Whether its owner has logged rows ahead of its commit.
-    has_spilled: bool,
+    /// Reads with an earlier expiry time pass it while it is granted. It is 0 unless its owner runs in steps.
+    admits_reads_until_ms: u64,
 }
 
 enum Stage {
@@ -121,7 +121,7 @@ impl Claim {
             appended: None,
             heir: None,
             is_patient: false,
-            has_spilled: false,
+            admits_reads_until_ms: 0,
         }
     }
 
@@ -130,6 +130,12 @@ impl Claim {
             && !(self.is_shared && later.is_shared)
             && !self.lets_pass(later)
             && self.keys.overlaps(&later.keys)
+    }
+
+    /// Whether a read that is served at once, with this expiry time, takes effect before its owner.
+    fn admits_read(&self, time_ms: u64) -> bool {
+        let time_ms = if planted::is("read-passes-after-deadline") { 0 } else { time_ms };
+        matches!(self.stage, Stage::Granted { .. }) && time_ms < self.admits_reads_until_ms
     }
 
     fn is_held_from(&self, core: CoreId) -> bool {
@@ -255,8 +261,13 @@ impl Group {
             Claim::new(keys, true, None, Stage::Held { origin: to.core, since: moment.mono, batch: None });
         let is_ready =
             self.gate.is_restored && self.may_read(moment.mono) && self.knows_enough(moment.mono, moment);
+        let passes = |lock: &Claim| {
+            lock.admits_read(self.latest_time_ms(time_ms))
+                && self.waiting.ahead_of(read.read(), to.core).is_none()
+        };
         let is_behind = |earlier: &Claim| {
-            earlier.conflicts(&claim) || earlier.is_held_from(to.core) && earlier.keys.overlaps(&claim.keys)
+            earlier.conflicts(&claim) && !passes(earlier)
+                || earlier.is_held_from(to.core) && earlier.keys.overlaps(&claim.keys)
         };
         // Its connection has no write here, so only the claims on its own keys matter.
         if after == After::Nothing && is_ready && !self.gate.claims.iter().any(is_behind) {
@@ -376,11 +387,14 @@ impl Group {
         time_ms: u64,
         out: &mut dyn Replies,
     ) -> bool {
+        let passes = |lock: &Claim| {
+            lock.admits_read(self.latest_time_ms(time_ms)) && self.would_serve_at_once(claim, moment)
+        };
         let blocks = |other: &Claim| {
             let is_held_write = || matches!(other.stage, Stage::Held { batch: Some(_), .. });
             matches!(claim.stage, Stage::Held { origin, .. }
                 if other.is_held_from(origin) || is_held_write() && other.keys.overlaps(&claim.keys))
-                || other.conflicts(claim)
+                || other.conflicts(claim) && !passes(other)
         };
         let is_free = claim.since().is_some() && self.gate.is_restored && !earlier.iter().any(blocks);
         let stays = match claim.stage {
@@ -414,6 +428,24 @@ impl Group {
         }
         // A read that still waits may be judged by the time of a batch before it.
         stays && (claim.owner.is_some() || !claim.is_shared || !self.waiting.is_empty())
+    }
+
+    /// Whether a claim has only reads, and none of them would wait after the gate.
+    fn would_serve_at_once(&self, claim: &Claim, moment: &Moment<'_>) -> bool {
+        let is_next = |read: &HeldRead| {
+            let opened = Read::open(&read.archive).expect("it was archived here").split_database().1;
+            (read.after == After::Nothing || self.pending.is_empty() && self.proposed.is_empty())
+                && self.waiting.ahead_of(&opened, read.to.core).is_none()
+        };
+        matches!(claim.stage, Stage::Held { batch: None, .. })
+            && self.may_read(moment.mono)
+            && self.knows_enough(moment.mono, moment)
+            && claim.reads.iter().all(is_next)
+    }
+
+    /// No request of this group has judged expiry by a later time.
+    fn latest_time_ms(&self, time_ms: u64) -> u64 {
+        time_ms.max(self.machine.apply.state().time_ms).max(self.last_time_ms).max(self.served_time_ms)
     }
 
     const fn last_batch(&self) -> BatchNumber {

@@ -220,7 +220,7 @@ impl Session {
         })
     }
 
-    /// Like [`Session::run`], for the only operation of a job. If the session has no other job, it may copy a
+    /// Like [`Session::run`], for the only operation of a job. If the session has no other job, it may build a
     /// collection of any size.
     #[doc(hidden)]
     pub fn run_only<'a>(
@@ -228,13 +228,27 @@ impl Session {
         keyspace: Keyspace,
         operation: Operation<'a>,
     ) -> BoxFuture<'a, Result<Vec<u8>, Abort>> {
-        if self.is_alone()
-            && operation.copies_elements()
-            && self.tx.context().env.level >= Level::LONG_MEMBERS.exec_level()
-        {
-            self.remote().has_spilled = Some(self.is_appended.clone());
+        if !operation.can_run_in_steps() || self.tx.context().env.level < Level::LONG_MEMBERS.exec_level() {
+            return self.run(keyspace, operation);
         }
-        self.run(keyspace, operation)
+        self.remote().has_spilled = self.is_alone().then(|| self.is_appended.clone());
+        Box::pin(async move {
+            if self.is_alone() {
+                return self.run(keyspace, operation).await;
+            }
+            // A command that reads much and writes little leaves its batch too.
+            let work_bytes = self.remote().link.step_bytes(8 * SESSION_BYTES_MAX);
+            let limit = std::mem::replace(&mut self.tx.limits_mut().command_work_bytes_max, work_bytes);
+            let result = self.run(keyspace, operation).await;
+            self.tx.limits_mut().command_work_bytes_max = limit;
+            result.map_err(|abort| {
+                if abort == Abort::Refused(ReplyError::TransactionTooLarge) {
+                    Abort::NeedsRoom
+                } else {
+                    abort
+                }
+            })
+        })
     }
 
     /// Fetches rows for the `rest` of a block, if that is due before its step with this index.

@@ -243,14 +243,7 @@ async fn copy_key(
             let mut scan = tx.scan(&source, b"")?;
             while let Some((name, cell)) = scan.next(tx).await? {
                 tx.put_element(&target, name, cell)?;
-                if tx.should_spill() {
-                    let next = [name, &[0]].concat();
-                    // A cursor would keep the memtables of the whole copy alive.
-                    drop(scan);
-                    Box::pin(tx.spill()).await?;
-                    scan = tx.scan(&source, &next)?;
-                    scan.expect(usize::MAX);
-                }
+                tx.spill_if_due().await?;
             }
             row.generation = Some(target.generation());
         }

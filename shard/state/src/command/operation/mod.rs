@@ -23,11 +23,13 @@
 //! | 12 | [`payload`] | DUMP and RESTORE of collections |
 //! | 13 | [`transaction`] | the messages of transactions across groups, and of snapshots |
 //! | 14 | [`record`] | the records of gateways |
+//! | 15 | `attempt` | the first run of a command that may turn out large |
 
 #[macro_use]
 mod declare;
 
 mod argument;
+mod attempt;
 pub mod blocking;
 mod dictionary;
 mod divided;
@@ -77,6 +79,7 @@ families! {
     Blocking: blocking,
     Transaction: transaction,
     Record: record,
+    Attempt: attempt,
 }
 
 const CHECKED: &str = "an operation is checked when it is created";
@@ -221,6 +224,20 @@ impl<'a> Operation<'a> {
             }
             (opcode, _) => opcode == keyspace::Transfer::OPCODE || opcode == sorted_set::ZRangeStore::OPCODE,
         }
+    }
+
+    /// The same operation, except that it comes back [displaced](crate::Displaced) if it is large. Returns `None`
+    /// unless it is a STORE command or a range removal that a session can run in steps.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn as_attempt(&self) -> Option<OperationBuf> {
+        attempt::Attempt::of(*self).map(|attempt| attempt.encode())
+    }
+
+    /// Whether a session can run it on any number of elements.
+    pub(crate) fn can_run_in_steps(&self) -> bool {
+        self.copies_elements() || self.0[0] == attempt::FAMILY || attempt::Attempt::of(*self).is_some()
     }
 
     /// Whether it is SWAPDB, which only a session can run.

@@ -3,6 +3,8 @@
 //! The elements pass through a binary heap, so that every step is short and can be paced. The heap
 //! keeps only the elements up to the end of the LIMIT window. An idle core may do the heap's work.
 
+mod steps;
+
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::ops::Range;
@@ -258,20 +260,20 @@ impl Elements<'_> {
     }
 }
 
-/// Returns the elements in the LIMIT window, last first.
-async fn select(
+/// Opens the elements that the command must read, and returns them with the LIMIT window.
+async fn open<'s, 'k: 's>(
     tx: &mut Tx,
-    key: Key<'_>,
-    mut order: Order<'_>,
+    key: Key<'k>,
+    order: &mut Order<'_>,
     stores: bool,
-    memory: &mut Memory,
-) -> Done<Gradual<Vec<Vec<u8>>>> {
-    let (kind, set) = (tx.find(key, Need::Head).await?.live()?.map(|row| row.kind), &mut None);
+    set: &'s mut Option<Set<'k>>,
+) -> Done<(Elements<'s>, Range<usize>)> {
+    let kind = tx.find(key, Need::Head).await?.live()?.map(|row| row.kind);
     let (len, source) = match kind {
         Some(ValueType::Set) => {
             // Like Redis, never store the arbitrary order of a set.
             if stores && !order.sorts {
-                order = Order { sorts: true, by: None, is_alpha: true, ..order };
+                *order = Order { sorts: true, by: None, is_alpha: true, ..*order };
             }
             let set = set.insert(Set::open(tx, key).await?);
             (set.len(), Source::Set(set.members(tx)?, 0))
@@ -287,9 +289,22 @@ async fn select(
     };
     let [start, end] =
         [order.offset, order.offset.saturating_add(order.count)].map(|at| at.min(len as u64) as usize);
+    let (wanted, is_reverse) = if order.sorts { (0..len, false) } else { (start..end, order.is_descending) };
+    Ok((Elements { source, wanted, is_reverse }, start..end))
+}
+
+/// Returns the elements in the LIMIT window, last first.
+async fn select(
+    tx: &mut Tx,
+    key: Key<'_>,
+    mut order: Order<'_>,
+    stores: bool,
+    memory: &mut Memory,
+) -> Done<Gradual<Vec<Vec<u8>>>> {
+    let mut set = None;
+    let (mut elements, Range { start, end }) = open(tx, key, &mut order, stores, &mut set).await?;
     let mut selected = tx.gradual::<Vec<_>>();
     if !order.sorts {
-        let mut elements = Elements { source, wanted: start..end, is_reverse: order.is_descending };
         while let Some(element) = elements.next(tx).await? {
             memory.hold(tx, element.len())?;
             selected.push(element);
@@ -297,8 +312,7 @@ async fn select(
         selected.reverse();
         return Ok(selected);
     }
-    let (mut elements, mut heap) =
-        (Elements { source, wanted: 0..len, is_reverse: false }, tx.gradual::<BinaryHeap<Weighted>>());
+    let mut heap = tx.gradual::<BinaryHeap<Weighted>>();
     // Every weight must be valid, even if the window is empty.
     let kept = if start < end { end } else { 0 };
     let sift = move |heap: &mut BinaryHeap<Weighted>, weighted: Weighted| {
@@ -359,6 +373,10 @@ async fn sort(tx: &mut Tx, Sort { key, order, gets }: Sort<'_>) -> Done {
 
 async fn store(tx: &mut Tx, SortStore { key, order, gets, target }: SortStore<'_>) -> Done {
     Box::pin(async {
+        if tx.may_spill() {
+            let list = Box::pin(steps::build(tx, SortStore { key, order, gets, target })).await?;
+            return replace_target(tx, list).await;
+        }
         // All reads come first, because the source or a pattern may name the target.
         let (mut memory, mut values) = (Memory::default(), tx.gradual::<Vec<_>>());
         let mut selected = select(tx, key, order, true, &mut memory).await?;
@@ -375,16 +393,21 @@ async fn store(tx: &mut Tx, SortStore { key, order, gets, target }: SortStore<'_
             tx.pace_bytes(value.len()).await?;
             list.push(tx, End::Right, &value).await?;
         }
-        if !list.is_empty() {
-            list.save(tx).await?;
-            tx.notify(Class::List, "sortstore", target);
-        } else if tx.find(target, Need::Head).await?.live()?.is_some() {
-            tx.delete(target)?;
-            tx.notify(Class::Generic, "del", target);
-        }
-        tx.reply(list.len())
+        replace_target(tx, list).await
     })
     .await
+}
+
+async fn replace_target(tx: &mut Tx, mut list: List<'_>) -> Done {
+    let target = list.key();
+    if !list.is_empty() {
+        list.save(tx).await?;
+        tx.notify(Class::List, "sortstore", target);
+    } else if tx.find(target, Need::Head).await?.live()?.is_some() {
+        tx.delete(target)?;
+        tx.notify(Class::Generic, "del", target);
+    }
+    tx.reply(list.len())
 }
 
 #[cfg(test)]

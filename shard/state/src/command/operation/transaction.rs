@@ -93,6 +93,9 @@ operations! {
     /// Writes element rows of a generation that only the commit of the transaction makes visible.
     #[doc(hidden)]
     write 19 Spill { id: &'a TransactionId, effects: Effects<'a> } => spill;
+    /// Lets plain reads pass the locks of a transaction until it logs its commit, or until this time of the oracle.
+    #[doc(hidden)]
+    read 20 AdmitReads { id: &'a TransactionId, until_ms: u64 } => unanswered;
 }
 
 impl<'a> Operation<'a> {
@@ -106,7 +109,9 @@ impl<'a> Operation<'a> {
     /// Whether it is a record that needs feature level 2.
     #[inline]
     pub(crate) fn is_level_2_record(&self) -> bool {
-        [Stage::OPCODE, Decide::OPCODE, Spill::OPCODE].iter().any(|opcode| self.0.starts_with(opcode))
+        [Stage::OPCODE, Decide::OPCODE, Spill::OPCODE, super::attempt::Attempt::OPCODE]
+            .iter()
+            .any(|opcode| self.0.starts_with(opcode))
     }
 
     /// Whether [`crate::snapshot`] answers it.

@@ -112,12 +112,12 @@ impl Tx {
     }
 
     /// Fetches element rows of a session side by side.
-    pub(super) async fn fetch_elements(
+    pub async fn fetch_elements(
         &mut self,
         elements: &Elements,
-        names: impl Iterator<Item = [u8; 4]>,
+        names: impl Iterator<Item = impl AsRef<[u8]>>,
     ) -> Done {
-        let rows = Vec::from_iter(names.map(|name| elements.row(&name)));
+        let rows = Vec::from_iter(names.map(|name| elements.row(name.as_ref())));
         Ok(self.remote_mut().fetch_ahead(&rows).await?)
     }
 

@@ -42,6 +42,10 @@ impl Tx {
         remote
     }
 
+    pub const fn is_session(&self) -> bool {
+        matches!(self.source, Source::Remote(_))
+    }
+
     pub const fn has_reservation(&self) -> bool {
         self.reservation.is_some()
     }

@@ -113,6 +113,7 @@ struct State {
     errands: Vec<Errand>,
     /// Whether the core calls [`Link::run_errands`].
     has_local_groups: bool,
+    has_small_steps: bool,
     awaited: FxHashMap<u32, Rc<Mailbox>>,
     last_ticket: u32,
     timers: BTreeMap<(Mono, u32), Rc<Mailbox>>,
@@ -208,6 +209,17 @@ impl Link {
     #[doc(hidden)]
     pub fn set_level(&self, level: Level) {
         self.0.state.borrow_mut().level = level;
+    }
+
+    /// Makes commands run in steps from a thousandth of the usual size on. Simulations use it.
+    #[doc(hidden)]
+    pub fn use_small_steps(&self) {
+        self.0.state.borrow_mut().has_small_steps = true;
+    }
+
+    /// Scales a size at which a command takes its next step.
+    pub(crate) fn step_bytes(&self, usual: usize) -> usize {
+        if self.0.state.borrow().has_small_steps { usual >> 10 } else { usual }
     }
 
     pub(crate) fn level(&self) -> Level {

@@ -37,6 +37,7 @@ mod remote;
 mod reservation;
 mod row_map;
 mod rows;
+mod sorter;
 mod spill;
 
 use std::pin::{Pin, pin};
@@ -65,6 +66,7 @@ pub(crate) use pieces::Pieces;
 pub(crate) use remote::Remote;
 pub(crate) use reservation::{Pool, Reservation};
 pub(crate) use rows::Need;
+pub(crate) use sorter::Sorter;
 
 use crate::command::execute::Env;
 use crate::command::operation::Program;
@@ -347,7 +349,7 @@ impl Tx {
 
     /// Replaces all effects by an error.
     #[cold]
-    fn fail(&mut self, error: Part<'_>) {
+    pub fn fail(&mut self, error: Part<'_>) {
         (self.overlay, self.reply, self.removed, self.events, self.update) = Default::default();
         self.has_swapped = false;
         error.put(&mut self.reply);
@@ -372,7 +374,6 @@ impl Tx {
         &self.limits
     }
 
-    #[cfg(test)]
     pub const fn limits_mut(&mut self) -> &mut ExecLimits {
         &mut self.limits
     }

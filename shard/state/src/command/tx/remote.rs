@@ -62,6 +62,8 @@ pub(crate) struct Remote {
     pub predecessors: Option<Vec<Rc<AppendedRows>>>,
     /// Whether its reads hold only after the proposed entries: it has inherited a row, or may have found one expired.
     pub awaits_proposed: bool,
+    /// The earliest deadline of the keys that it has found alive.
+    pub(super) first_deadline_ms: u64,
     /// Whether it has locked keys without fetching their rows ahead.
     pub(super) has_unfetched_keys: bool,
     /// Whether it has [spilled](super::spill) rows. `None` if it must not.
@@ -112,6 +114,7 @@ impl Remote {
             loans: FxHashMap::default(),
             predecessors: None,
             awaits_proposed: false,
+            first_deadline_ms: u64::MAX,
             has_unfetched_keys: false,
             has_spilled: None,
             cache: FxHashMap::default(),
@@ -209,13 +212,13 @@ impl Remote {
         }
     }
 
-    pub(super) fn clear_cache(&mut self) {
-        (self.cache, self.cached_bytes) = Default::default();
+    pub(super) fn forget(&mut self, row: &[u8]) {
+        self.cache.remove(row);
     }
 
     pub(super) async fn cache_all(&mut self, fetches: Vec<Fetching<'_>>) -> Result<(), Abort> {
         if self.cached_bytes > FETCHED_BYTES_MAX {
-            self.clear_cache();
+            (self.cache, self.cached_bytes) = Default::default();
         }
         for Fetching { group, rows, answer } in fetches {
             let bytes = bulk(group, answer).await?;
@@ -322,6 +325,9 @@ impl Remote {
             let fields = Deadlines::of_row(&row).map(|deadlines| deadlines.due_ms());
             let deadline_ms = row.deadline_ms().into_iter().chain(fields).min().unwrap_or(u64::MAX);
             self.awaits_proposed |= deadline_ms < time_ms;
+            if let Some(deadline_ms) = row.deadline_ms().filter(|_| !row.expired(time_ms)) {
+                self.first_deadline_ms = self.first_deadline_ms.min(deadline_ms);
+            }
             // A reader may already have seen it expired, so this session must not find it alive.
             if granted_ms > time_ms && deadline_ms < granted_ms && !row.expired(time_ms) {
                 let group = self.link.group_of(at.slot());

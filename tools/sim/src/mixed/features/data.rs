@@ -73,7 +73,14 @@ pub(super) async fn collections(world: &World, round: u64) -> Outcome {
     if world.draw(..4) == 0 {
         return long_string(world, &first, &second).await;
     }
-    let (add, store, read) = match world.draw(..4) {
+    if world.draw(..4) == 0 {
+        let cluster = &world.scene().patient.cluster;
+        let nodes = (0..cluster.count()).filter_map(|node| cluster.node(node));
+        nodes.flat_map(|node| node.machines()).for_each(|core| core.use_small_steps());
+    }
+    let (add, store, read) = match world.draw(..6) {
+        4 => ("ZADD", format!("ZUNIONSTORE {third} 2 {second} {second}"), "ZRANGE KEY 0 -1"),
+        5 => ("SADD", format!("ZINTERSTORE {third} 2 {second} {second}"), "ZRANGE KEY 0 -1"),
         0 => ("SADD", format!("SUNIONSTORE {third} {second} {first}"), "SORT KEY ALPHA"),
         1 => ("ZADD", format!("ZRANGESTORE {third} {second} 0 -1"), "ZRANGE KEY 0 -1"),
         2 => ("RPUSH", format!("SORT {second} ALPHA STORE {third}"), "LRANGE KEY 0 -1"),

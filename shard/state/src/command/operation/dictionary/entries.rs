@@ -12,6 +12,9 @@ use crate::limits::PAGE_BYTES_MAX;
 /// Steps of matching a long field that count as one row of work.
 const GLOB_STEPS: usize = 1024;
 
+const WINDOW_ENTRIES: usize = 512;
+const WINDOW_BYTES: usize = 128 << 10;
+
 /// A field and its value.
 #[derive(Default)]
 pub(crate) struct Entry {
@@ -49,6 +52,18 @@ impl Entries<'_> {
             Some(entry) if is_long(&entry.field) => self.resolve(tx, entry).await.map(Some),
             entry => Ok(entry),
         }
+    }
+
+    /// The next entries, which a session looks up elsewhere together. It is empty at the end.
+    pub async fn next_window(&mut self, tx: &mut Tx) -> Done<Vec<Entry>> {
+        let (mut window, mut bytes) = (Vec::new(), 0);
+        while bytes < WINDOW_BYTES
+            && let Some(entry) = self.next(tx).await?
+        {
+            bytes += WINDOW_BYTES / WINDOW_ENTRIES + entry.field.len();
+            window.push(entry);
+        }
+        Ok(window)
     }
 
     /// Lends all remaining fields and values to `each`, which must not read or write rows.

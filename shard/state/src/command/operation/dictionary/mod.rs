@@ -171,6 +171,13 @@ impl Large {
         Ok(Some(Stored { index_key, value: cell }))
     }
 
+    /// Lets a session fetch the entry rows of some fields side by side.
+    pub async fn fetch(&self, tx: &mut Tx, entries: &[Entry]) -> Done {
+        let names =
+            entries.iter().filter(|entry| !is_long(&entry.field)).map(|entry| entry_name_of(&entry.field));
+        if entries.len() > 1 { Box::pin(tx.fetch_elements(&self.elements, names)).await } else { Ok(()) }
+    }
+
     /// Writes an entry row. `old_bytes` is the length of the value that it replaces.
     pub fn put(
         &mut self,

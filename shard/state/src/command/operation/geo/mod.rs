@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, btree_map};
 
 pub use grid::{Point, Shape};
 
-use super::sorted_set::{Held, Members, SortedSet};
+use super::sorted_set::{Builder, Held, Members, SortedSet};
 use super::{Argument, Piece};
 use crate::command::tx::{Done, Gradual, Stop, Tx};
 use crate::encoding::part::Part;
@@ -107,10 +107,12 @@ async fn open<'k>(tx: &mut Tx, key: Key<'k>, search: &Search<'_>) -> Done<(Sorte
 }
 
 /// The matches in the order of the reply. Equal distances stay in the order in which they were found.
+/// With a `sink`, the matches that are certain go there instead. Its flag selects the distance as their score.
 async fn find(
     tx: &mut Tx,
     key: Key<'_>,
     search: Search<'_>,
+    mut sink: Option<(&mut Builder<'_>, bool)>,
 ) -> Done<Gradual<btree_map::IntoIter<(u64, u64), Match>>> {
     let (mut set, center) = open(tx, key, &search).await?;
     let (count, takes_any) = search.limit.unwrap_or((u64::MAX, false));
@@ -120,6 +122,7 @@ async fn find(
     'cells: for cell in search.shape.cells(center) {
         let start = set.count_below(tx, cell.start, false).await?;
         for rank in start..set.len() {
+            tx.spill_if_due().await?;
             let (score, member) = set.at(tx, rank).await?;
             if score >= cell.end {
                 break;
@@ -131,9 +134,13 @@ async fn find(
             let order = is_descending
                 .map_or(0, |is_descending| if is_descending { !meters.to_bits() } else { meters.to_bits() });
             found += 1;
-            if found <= count || matches.last_key_value().is_some_and(|(&(last, _), _)| order < last) {
+            let distance = meters / search.shape.unit_meters;
+            if let Some((builder, stores_distance)) =
+                sink.as_mut().filter(|_| takes_any || search.limit.is_none())
+            {
+                builder.add(tx, if *stores_distance { distance } else { score }, member).await?;
+            } else if found <= count || matches.last_key_value().is_some_and(|(&(last, _), _)| order < last) {
                 held.add(tx, size_of::<[f64; 4]>() + member.len())?;
-                let distance = meters / search.shape.unit_meters;
                 matches.insert((order, found), Match { member: member.to_vec(), score, distance });
                 if found > count
                     && let Some((_, evicted)) = matches.pop_last()
@@ -167,7 +174,7 @@ fn reply_point(tx: &mut Tx, point: Point) -> Done {
 
 async fn geosearch(tx: &mut Tx, arguments: GeoSearch<'_>) -> Done {
     let GeoSearch { key, search, with_distance, with_score, with_point } = arguments;
-    let matches = Box::pin(find(tx, key, search)).await?;
+    let matches = Box::pin(find(tx, key, search, None)).await?;
     let extras = u32::from(with_distance) + u32::from(with_score) + u32::from(with_point);
     tx.reply(Part::array(matches.len()))?;
     for (_, Match { member, score, distance }) in matches {
@@ -191,11 +198,22 @@ async fn geosearch(tx: &mut Tx, arguments: GeoSearch<'_>) -> Done {
 
 async fn geosearchstore(tx: &mut Tx, arguments: GeoSearchStore<'_>) -> Done {
     let GeoSearchStore { destination, key, search, stores_distance, is_radius } = arguments;
-    let matches = Box::pin(find(tx, key, search)).await?;
+    let mut builder = tx.may_spill().then(|| Builder::new(tx, destination));
+    let matches = Box::pin(find(tx, key, search, builder.as_mut().zip(Some(stores_distance)))).await?;
     let entries =
         matches.map(|(_, found)| (if stores_distance { found.distance } else { found.score }, found.member));
     let event = if is_radius { "georadiusstore" } else { "geosearchstore" };
-    Box::pin(SortedSet::store(tx, destination, entries, event)).await
+    Box::pin(async {
+        let Some(mut builder) = builder else {
+            return SortedSet::store(tx, destination, entries, event).await;
+        };
+        for (score, member) in entries {
+            tx.pace().await?;
+            builder.add(tx, score, &member).await?;
+        }
+        builder.store(tx, event).await
+    })
+    .await
 }
 
 async fn geolocate(tx: &mut Tx, GeoLocate { key, members, as_geohash }: GeoLocate<'_>) -> Done {

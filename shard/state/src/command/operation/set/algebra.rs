@@ -116,6 +116,9 @@ async fn combine(tx: &mut Tx, operator: Operator, keys: Sequence<'_, Key<'_>>, s
 
 /// Passes on the members of `first` that are in all of the others, or in none of them.
 async fn filter(tx: &mut Tx, first: &Set<'_>, others: &[Set<'_>], in_all: bool, sink: Sink<'_>) -> Done {
+    if tx.is_session() && !first.is_short() {
+        return Box::pin(filter_windows(tx, first, others, in_all, sink)).await;
+    }
     let mut members = if first.is_short() { first.members(tx)? } else { first.entries(tx, 0)?.into() };
     'members: while let Some(member) = members.next(tx).await? {
         for other in others {
@@ -126,6 +129,36 @@ async fn filter(tx: &mut Tx, first: &Set<'_>, others: &[Set<'_>], in_all: bool, 
         if !sink(tx, &member)? {
             break;
         }
+    }
+    Ok(())
+}
+
+/// Like [`filter`], with one round trip for many lookups.
+async fn filter_windows(
+    tx: &mut Tx,
+    first: &Set<'_>,
+    others: &[Set<'_>],
+    in_all: bool,
+    sink: Sink<'_>,
+) -> Done {
+    let mut entries = first.entries(tx, 0)?;
+    while let mut window = entries.next_window(tx).await?
+        && !window.is_empty()
+    {
+        for other in others {
+            other.fetch(tx, &window).await?;
+            for entry in std::mem::take(&mut window) {
+                if other.contains(tx, &entry.field).await? == in_all {
+                    window.push(entry);
+                }
+            }
+        }
+        for entry in window {
+            if !sink(tx, &entry.field)? {
+                return Ok(());
+            }
+        }
+        tx.spill_if_due().await?;
     }
     Ok(())
 }
@@ -184,6 +217,7 @@ async fn merge(tx: &mut Tx, sets: &[Set<'_>], mut held: Held, sink: Sink<'_>) ->
         if !sink(tx, &member)? {
             break;
         }
+        tx.spill_if_due().await?;
         for stream in reached {
             advance(tx, &mut streams, stream, &mut frontier).await?;
         }
@@ -228,12 +262,13 @@ pub(super) async fn count(tx: &mut Tx, SInterCard { keys, limit }: SInterCard<'_
 }
 
 pub(super) async fn store(tx: &mut Tx, SStore { operator, target, keys }: SStore<'_>) -> Done {
-    let mut pending = Pending::default();
-    let mut sink = |tx: &mut Tx, member: &[u8]| pending.push(tx, member).map(|()| true);
+    let (mut pending, mut set) = (Pending::default(), Set::new(target, None));
+    let mut sink = |tx: &mut Tx, member: &[u8]| {
+        if tx.may_spill() { set.add(tx, member) } else { pending.push(tx, member) }.map(|()| true)
+    };
     Box::pin(combine(tx, operator, keys, &mut sink)).await?;
     let old = tx.find(target, Need::Head).await?;
     let existed = old.live()?.is_some();
-    let mut set = Set::new(target, None);
     pending.add_to(tx, &mut set).await?;
     if set.len() > 0 {
         tx.notify(Class::Set, ["sinterstore", "sunionstore", "sdiffstore"][operator as usize], target);

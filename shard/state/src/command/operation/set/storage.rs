@@ -12,7 +12,7 @@
 use super::integers::Integers;
 use crate::command::execute::number::parse_int;
 use crate::command::operation::dictionary::{
-    Entries, Head, Inline, Large, Name, inconsistent, index_name, is_long, resolve,
+    Entries, Entry, Head, Inline, Large, Name, inconsistent, index_name, is_long, resolve,
 };
 use crate::command::tx::{Done, Elements, Scan, Tx};
 use crate::encoding::part::Part;
@@ -131,6 +131,11 @@ impl<'k> Set<'k> {
             Body::Large(large) => large.bytes + large.len * MEMBER_OVERHEAD_BYTES as u64 <= SHORT_BYTES_MAX,
             _ => true,
         }
+    }
+
+    /// Lets a session fetch the rows of members that it is going to look up.
+    pub async fn fetch(&self, tx: &mut Tx, members: &[Entry]) -> Done {
+        if let Body::Large(large) = &self.body { large.fetch(tx, members).await } else { Ok(()) }
     }
 
     pub async fn contains(&self, tx: &mut Tx, member: &[u8]) -> Done<bool> {
@@ -259,7 +264,7 @@ impl<'k> Set<'k> {
 
     /// The members of a large set in the order of positions, from `position` on. A small set always
     /// yields all of its members.
-    pub(super) fn entries(&self, tx: &Tx, position: u64) -> Done<Entries<'_>> {
+    pub fn entries(&self, tx: &Tx, position: u64) -> Done<Entries<'_>> {
         match &self.body {
             Body::Integers(integers) => {
                 Ok(Entries::Listed(integers.iter().map(text).collect::<Vec<_>>().into_iter()))

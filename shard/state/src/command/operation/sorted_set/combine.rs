@@ -1,5 +1,7 @@
 //! Union, intersection and difference. An input is a sorted set, or a set whose scores are all 1.
 
+mod steps;
+
 use std::collections::BTreeMap;
 
 use super::range::Listing;
@@ -275,6 +277,9 @@ pub(super) async fn zcombinestore(tx: &mut Tx, arguments: ZCombineStore<'_>) -> 
         Combination::Intersection(_) => "zinterstore",
         Combination::Difference => "zdiffstore",
     };
+    if tx.may_spill() {
+        return Box::pin(steps::store(tx, arguments, event)).await;
+    }
     let result = Box::pin(combine(tx, inputs, combination)).await?;
     let entries = result.into_items().map(|(key, score)| (score, key[SCORE_BYTES..].to_vec()));
     Box::pin(SortedSet::store(tx, destination, entries, event)).await

@@ -239,6 +239,12 @@ impl Index {
             if self.path.get(depth).is_none_or(|node| node.id != id) {
                 self.truncate_path(tx, depth)?;
                 let node = self.load(tx, id, depth).await?;
+                // A command that spills reads many leaves in order.
+                if tx.may_spill() && depth + 1 == self.height {
+                    let leaves = node.page.items().filter_map(<[u8]>::first_chunk);
+                    Box::pin(tx.fetch_elements(&self.elements, leaves.map(|&id| row_name(PAGE_ROW, id))))
+                        .await?;
+                }
                 self.path.push(node);
             }
             let Node { page, counts: Some(counts), child, .. } = &mut self.path[depth] else { break };

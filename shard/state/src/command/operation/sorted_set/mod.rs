@@ -11,9 +11,10 @@ mod storage;
 pub use combine::{Aggregate, Combination};
 use range::Listing;
 pub use range::{Limit, Span};
+pub(crate) use score::ordinal;
 pub use score::{parse_score, parse_score_bound};
 use score::{reply_score, sort_key};
-pub(crate) use storage::{Held, SortedSet};
+pub(crate) use storage::{Builder, Held, SortedSet};
 
 use super::Sequence;
 use crate::Key;

@@ -196,7 +196,9 @@ pub(super) async fn zrangestore(tx: &mut Tx, arguments: ZRangeStore<'_>) -> Done
     let mut set = SortedSet::open(tx, key).await?;
     if tx.may_spill() {
         let ranks = set.ranks(tx, span, is_reverse, limit).await?;
-        return Box::pin(store_in_steps(tx, set, ranks, destination)).await;
+        let mut target = SortedSet::new(destination);
+        Box::pin(target.append_ranks(tx, &mut set, ranks)).await?;
+        return Box::pin(target.replace_key(tx, "zrangestore")).await;
     }
     // The destination may be the source, so all members are read first.
     let (mut entries, mut held) = (tx.gradual::<Vec<_>>(), Held::default());
@@ -206,25 +208,6 @@ pub(super) async fn zrangestore(tx: &mut Tx, arguments: ZRangeStore<'_>) -> Done
         entries.push((score, member.to_vec()));
     }
     Box::pin(SortedSet::store(tx, destination, entries.into_items(), "zrangestore")).await
-}
-
-/// A command that may spill is the first of its session, so the new generation differs from that of the source.
-async fn store_in_steps(
-    tx: &mut Tx,
-    mut source: SortedSet<'_>,
-    ranks: Range<u64>,
-    key: crate::Key<'_>,
-) -> Done {
-    let mut target = SortedSet::new(key);
-    for rank in ranks {
-        let (score, member) = source.at(tx, rank).await?;
-        tx.pace_member(member).await?;
-        target.change(tx, member, None, Some(score))?;
-        if tx.should_spill() {
-            target.spill(tx).await?;
-        }
-    }
-    target.replace_key(tx, "zrangestore").await
 }
 
 pub(super) async fn zremrange(tx: &mut Tx, ZRemRange { key, span }: ZRemRange<'_>) -> Done {

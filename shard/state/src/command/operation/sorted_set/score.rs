@@ -33,7 +33,7 @@ impl<'a> Argument<'a> for f64 {
 }
 
 /// Maps a score to an integer with the same order. Both zeros map to the same integer.
-pub(super) fn ordinal(score: f64) -> u64 {
+pub(crate) fn ordinal(score: f64) -> u64 {
     if score < 0.0 { !score.to_bits() } else { score.to_bits() | SIGN }
 }
 

@@ -14,15 +14,17 @@ use super::index::Index;
 use super::page::Page;
 use super::score::{SCORE_BYTES, sort_key, split_sort_key};
 use crate::command::operation::dictionary::{
-    self, Entries, Head, Name, PREFIX_BYTES, inconsistent, is_long, resolve,
+    self, Entries, Entry, Head, Name, PREFIX_BYTES, inconsistent, is_long, resolve,
 };
-use crate::command::tx::{Class, Done, Gradual, Need, Stop, Tx};
+use crate::command::tx::{Class, Done, Gradual, Need, Sorter, Stop, Tx};
 use crate::{Key, ReplyError, ValueType};
 
 /// What an entry of a map in memory costs besides its key.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// A removal of fewer members never rebuilds the rest of the set.
 const REBUILD_REMOVED_MIN: u64 = 256;
+/// A job removes members in place only if it expects their tombstones to fit in this many bytes.
+const REMOVED_BYTES_MAX: u64 = 32 << 20;
 
 /// A sorted set that a command has opened. A key that does not exist is an empty set.
 ///
@@ -119,6 +121,11 @@ impl<'k> SortedSet<'k> {
         }
     }
 
+    /// Lets a session fetch the rows of members that it is going to look up.
+    pub async fn fetch(&self, tx: &mut Tx, members: &[Entry]) -> Done {
+        if let Body::Large(large) = &self.body { large.members.fetch(tx, members).await } else { Ok(()) }
+    }
+
     pub async fn score(&self, tx: &mut Tx, member: &[u8]) -> Done<Option<f64>> {
         match &self.body {
             Body::Inline(page) => {
@@ -204,6 +211,14 @@ impl<'k> SortedSet<'k> {
     /// Removes the members with these ranks. If few remain, they become a new generation instead.
     pub(super) async fn remove_ranks(&mut self, tx: &mut Tx, ranks: Range<u64>) -> Done {
         let (len, removed) = (self.len(), ranks.end - ranks.start);
+        if tx.may_spill() && self.should_copy_rest(removed) {
+            let mut old =
+                std::mem::replace(self, Self { head: self.head, body: Body::Inline(Page::default()) });
+            for kept in [0..ranks.start, ranks.end..len] {
+                Box::pin(self.append_ranks(tx, &mut old, kept)).await?;
+            }
+            return Ok(());
+        }
         // Removing a long member costs far less than writing it again.
         let is_heavy = matches!(&self.body, Body::Large(large) if large.members.bytes > len * (SCORE_BYTES + PREFIX_BYTES) as u64);
         let rebuilds = removed == len || !is_heavy && removed >= REBUILD_REMOVED_MIN.max(2 * (len - removed));
@@ -258,12 +273,38 @@ impl<'k> SortedSet<'k> {
         set.replace_key(tx, event).await
     }
 
-    /// [Spills](Tx::spill) the rows of a new set.
-    pub(super) async fn spill(&mut self, tx: &mut Tx) -> Done {
-        if let Body::Large(large) = &mut self.body {
-            large.update_index(tx).await?;
+    /// Adds a member to a new set, in a command that [spills](Tx::spill). Members should come in order.
+    async fn append(&mut self, tx: &mut Tx, score: f64, member: &[u8]) -> Done {
+        tx.pace_member(member).await?;
+        self.change(tx, member, None, Some(score))?;
+        if tx.should_spill()
+            && let Body::Large(large) = &mut self.body
+        {
+            Box::pin(large.update_index(tx)).await?;
         }
-        tx.spill().await
+        tx.spill_if_due().await
+    }
+
+    /// The same for the members of another set that have these ranks.
+    pub(super) async fn append_ranks(
+        &mut self,
+        tx: &mut Tx,
+        source: &mut SortedSet<'_>,
+        ranks: Range<u64>,
+    ) -> Done {
+        for rank in ranks {
+            let (score, member) = source.at(tx, rank).await?;
+            self.append(tx, score, member).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a command that spills should copy the other members instead of removing so many.
+    fn should_copy_rest(&self, removed: u64) -> bool {
+        let Body::Large(Large { members, .. }) = &self.body else { return false };
+        let name_bytes = (members.bytes / members.len).min(PREFIX_BYTES as u64);
+        let tombstone_bytes = name_bytes + (2 * self.key().bytes().len() + ENTRY_OVERHEAD_BYTES) as u64;
+        removed >= members.len / 2 || removed * tombstone_bytes > REMOVED_BYTES_MAX
     }
 
     /// Saves a new set, and replies with the number of its members.
@@ -287,6 +328,28 @@ impl<'k> SortedSet<'k> {
             }
             Body::Large(large) => large.members.entries(tx, position, 0),
         }
+    }
+}
+
+/// Collects distinct members in any order and number, in a command that [spills](Tx::spill).
+pub(crate) struct Builder<'k>(Key<'k>, Sorter<'k>);
+
+impl<'k> Builder<'k> {
+    pub fn new(tx: &Tx, key: Key<'k>) -> Self {
+        Self(key, Sorter::new(tx, key))
+    }
+
+    pub async fn add(&mut self, tx: &mut Tx, score: f64, member: &[u8]) -> Done {
+        self.1.push(tx, sort_key(score, member), Vec::new()).await
+    }
+
+    /// Like [`SortedSet::store`].
+    pub async fn store(self, tx: &mut Tx, event: &'static str) -> Done {
+        let (mut set, mut sorted) = (SortedSet::new(self.0), self.1.finish(tx, false)?);
+        while let Some((key, _)) = sorted.next(tx).await? {
+            set.append(tx, score_of(&key)?, &key[SCORE_BYTES..]).await?;
+        }
+        set.replace_key(tx, event).await
     }
 }
 
